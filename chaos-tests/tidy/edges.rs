@@ -73,10 +73,15 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
         ],
         &["conclave-client"],
     ),
-    ("conclave-bench", &["conclave-proto", "conclave-client", "conclave-storage", "conclave-keys"], &[]),
+    (
+        "conclave-bench",
+        &["conclave-proto", "conclave-client", "conclave-storage", "conclave-keys", "conclave-stress"],
+        &[],
+    ),
+    ("conclave-stress", &[], &[]),
     ("conclave-oracle", &[], &[]),
     // Judges from outside: nothing that it believes comes from the server.
-    ("conclave-chaos", &["conclave-oracle", "conclave-faults"], &[]),
+    ("conclave-chaos", &["conclave-oracle", "conclave-faults", "conclave-stress"], &[]),
     // The server itself in other surroundings, judged as from outside.
     (
         "conclave-sim",

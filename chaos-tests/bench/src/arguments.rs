@@ -60,6 +60,54 @@ pub struct Arguments {
     pub static_roles: u64,
     #[command(flatten)]
     pub questions: QuestionSizes,
+    #[command(flatten)]
+    pub faults: FaultSizes,
+}
+
+#[derive(Args)]
+#[command(next_help_heading = "The part `availability`")]
+pub struct FaultSizes {
+    /// Measure only these rows.
+    #[arg(long, value_enum, value_delimiter = ',')]
+    pub faults: Vec<Fault>,
+    /// Duration of each fault, in seconds.
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    pub fault_seconds: u64,
+    /// Round trip between nodes in the row `long-links`.
+    #[arg(long, default_value_t = 400, value_parser = clap::value_parser!(u64).range(0..=10_000))]
+    pub round_trip_ms: u64,
+    /// Each way takes up to so much more or less.
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u8).range(0..=100))]
+    pub jitter_percent: u8,
+    /// Duration of a sync in the row `leader-disk-slow`.
+    #[arg(long, default_value_t = 400, value_parser = clap::value_parser!(u64).range(1..=60_000))]
+    pub leader_sync_ms: u64,
+    /// Duration of a sync in the row `all-disks-slow`.
+    #[arg(long, default_value_t = 2_000, value_parser = clap::value_parser!(u64).range(1..=60_000))]
+    pub sync_ms: u64,
+    /// Number of connections of a flood.
+    #[arg(long, default_value_t = 400, value_parser = clap::value_parser!(u16).range(1..=4_096))]
+    pub flood_connections: u16,
+    /// Flood the leader instead of a follower.
+    #[arg(long)]
+    pub flood_leader: bool,
+    /// Measure Conclave only.
+    #[arg(long)]
+    pub without_peer: bool,
+    /// Copy the servers' logs into this directory.
+    #[arg(long, value_name = "DIR")]
+    pub keep_logs: Option<PathBuf>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Fault {
+    LongLinks,
+    LeaderDiskHangs,
+    LeaderDiskSlow,
+    AllDisksSlow,
+    LoginFlood,
+    WriteFlood,
+    LeaderKilled,
 }
 
 #[derive(Args, Clone, Copy)]
@@ -104,6 +152,8 @@ pub enum Part {
     Logins,
     /// Time without acknowledged writes after the leader is killed.
     Failover,
+    /// What a modest client sees during long links, slow and hung disks, floods and the death of the leader.
+    Availability,
     /// A cluster with very many secrets: memory, restart, takeover.
     Million,
     /// A cluster with very many certificates, and with none: restart, takeover, one more revocation.

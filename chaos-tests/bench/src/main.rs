@@ -9,6 +9,7 @@
 
 mod agent;
 mod arguments;
+mod availability;
 mod aws;
 mod bare_crypto;
 mod bearer_reads;
@@ -31,6 +32,7 @@ mod measured;
 mod million;
 mod process;
 mod questions;
+mod relay;
 mod report;
 mod returning_agents;
 mod static_roles;
@@ -130,6 +132,9 @@ async fn run_on_all_cores(arguments: &Arguments, report: &mut Report) -> anyhow:
         let openbao = Cluster::openbao(&arguments.bao(), Audit::Off).await?;
         let theirs = failover::measure(openbao, arguments.peer_kills).await?;
         report.failover(&ours, &theirs);
+    }
+    if arguments.measures(Part::Availability) {
+        availability::measure(arguments, report).await?;
     }
     if arguments.measures(Part::Million) {
         million::measure(arguments, report).await?;

@@ -77,9 +77,18 @@ impl Process {
 
     /// Resident memory, in bytes.
     pub fn resident_bytes(&self) -> anyhow::Result<u64> {
+        self.memory_bytes("VmRSS:")
+    }
+
+    /// The most resident memory that it has had, in bytes.
+    pub fn peak_bytes(&self) -> anyhow::Result<u64> {
+        self.memory_bytes("VmHWM:")
+    }
+
+    fn memory_bytes(&self, field: &str) -> anyhow::Result<u64> {
         let running = self.running.as_ref().context("the process has ended")?;
         let status = std::fs::read_to_string(format!("/proc/{}/status", running.pid))?;
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("no VmRSS line")?;
+        let line = status.lines().find_map(|line| line.strip_prefix(field)).context("it has no memory")?;
         let kibibytes: u64 = line.trim().trim_end_matches(" kB").trim().parse()?;
         Ok(kibibytes * 1024)
     }
@@ -93,6 +102,10 @@ impl Process {
             time += Duration::from_nanos(figures.split(' ').next().unwrap_or_default().parse()?);
         }
         Ok(time)
+    }
+
+    pub fn log(&self) -> &Path {
+        &self.log
     }
 
     /// The last lines of its log, to explain a failure.

@@ -17,6 +17,8 @@ pub struct Report {
     preamble: String,
     began: Option<Ticks>,
     rows: Vec<[String; 5]>,
+    /// Those with columns of their own.
+    tables: String,
 }
 
 /// Cell text where there is nothing to compare.
@@ -45,7 +47,7 @@ impl Report {
             arguments.seconds,
             arguments.short_turns()
         );
-        Ok(Self { preamble, began: Ticks::now(), rows: Vec::new() })
+        Ok(Self { preamble, began: Ticks::now(), rows: Vec::new(), tables: String::new() })
     }
 
     /// One operation with one type of key. If it is slower than OpenBao's, the row says why.
@@ -89,6 +91,11 @@ impl Report {
         self.row([figure, &ours, &theirs, &times(measured.ratio(0, 1)), share]);
     }
 
+    pub fn table(&mut self, markdown: &str) {
+        self.tables.push('\n');
+        self.tables.push_str(markdown);
+    }
+
     pub fn row(&mut self, cells: [&str; 5]) {
         self.rows.push(cells.map(str::to_owned));
     }
@@ -100,13 +107,15 @@ impl fmt::Display for Report {
         if let Some((now, began)) = Ticks::now().zip(self.began) {
             write!(f, " · steal time: {:.0} %", now.stolen_percent(began))?;
         }
-        writeln!(f, "\n")?;
-        writeln!(f, "| figure | Conclave | OpenBao | ratio | share, or note |")?;
-        writeln!(f, "|---|---|---|---|---|")?;
+        writeln!(f)?;
+        if !self.rows.is_empty() {
+            writeln!(f, "\n| figure | Conclave | OpenBao | ratio | share, or note |")?;
+            writeln!(f, "|---|---|---|---|---|")?;
+        }
         for row in &self.rows {
             writeln!(f, "| {} |", row.join(" | "))?;
         }
-        Ok(())
+        f.write_str(&self.tables)
     }
 }
 
@@ -169,7 +178,7 @@ mod tests {
     }
 
     fn empty() -> Report {
-        Report { preamble: String::new(), began: None, rows: Vec::new() }
+        Report { preamble: String::new(), began: None, rows: Vec::new(), tables: String::new() }
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Three nodes of one system on loopback, ready to serve: how to start, ask, kill and bring back each.
 
-use std::ffi::OsString;
+mod site;
+
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -18,6 +19,7 @@ use crate::load::{AppRole, Prepared, Work};
 use crate::process::Process;
 use crate::say;
 use crate::tls::Authority;
+pub use site::Site;
 
 /// Longest wait for a node to serve after it was started, or for a leader after one was lost.
 const READY: Duration = Duration::from_secs(120);
@@ -79,7 +81,10 @@ impl Cluster {
     /// Conclave and OpenBao as people run them: with TLS and an audit log.
     pub async fn both_as_deployed(arguments: &Arguments) -> anyhow::Result<[Self; 2]> {
         let conclave = Self::start_conclave(&arguments.conclave, Audit::File, Tls::On).await?;
-        Ok([conclave, Self::start_openbao(&arguments.bao(), Audit::File, Tls::On).await?])
+        Ok([
+            conclave,
+            Self::start_openbao(&arguments.bao(), Audit::File, Tls::On, &mut Site::default()).await?,
+        ])
     }
 
     /// Conclave alone, in the same way.
@@ -94,7 +99,7 @@ impl Cluster {
 
     /// Without TLS.
     pub async fn openbao(program: &Path, audit: Audit) -> anyhow::Result<Self> {
-        Self::start_openbao(program, audit, Tls::Off).await
+        Self::start_openbao(program, audit, Tls::Off, &mut Site::default()).await
     }
 
     async fn start_conclave(program: &Path, audit: Audit, tls: Tls) -> anyhow::Result<Self> {
@@ -136,55 +141,66 @@ impl Cluster {
     }
 
     /// OpenBao with integrated storage and its default settings.
-    async fn start_openbao(program: &Path, audit: Audit, tls: Tls) -> anyhow::Result<Self> {
+    async fn start_openbao(program: &Path, audit: Audit, tls: Tls, site: &mut Site) -> anyhow::Result<Self> {
         say("starting three OpenBao nodes");
-        let folder = tempfile::Builder::new().prefix("openbao-bench-").tempdir()?;
+        let mut cluster = Self::empty("OpenBao")?;
+        let folder = cluster.folder.path();
         let (authority, listener) =
-            (tls == Tls::On).then(|| Authority::for_openbao(folder.path())).transpose()?.unzip();
-        let mut nodes = Vec::new();
-        for number in 1..=NODES {
-            nodes.push(openbao_node(
-                program,
-                folder.path(),
-                &format!("n{number}"),
-                audit,
-                listener.as_deref(),
-            )?);
+            (tls == Tls::On).then(|| Authority::for_openbao(folder)).transpose()?.unzip();
+        cluster.authority = authority;
+        for node in 0..NODES {
+            cluster.nodes.push(openbao_node(program, folder, node, audit, listener.as_deref(), site).await?);
         }
-        let mut cluster = Self {
-            name: "OpenBao",
-            token: String::new(),
-            nodes,
-            authority,
-            unseal: Vec::new(),
-            key_shares: Vec::new(),
-            folder,
-        };
-        cluster.join_openbao().await?;
-        cluster.ready().await?;
-        // Autopilot makes the two others voters after ten quiet seconds; before that a killed
-        // leader is the end.
-        cluster.wait_for_voters().await?;
-        cluster.api(0).put("sys/mounts/secret", &json!({"type": "kv", "options": {"version": "2"}})).await?;
-        tokio::time::sleep(Duration::from_secs(2)).await;
+        cluster.initialise().await?;
+        cluster.join_openbao(site).await?;
+        cluster.complete().await?;
         Ok(cluster)
     }
 
-    async fn join_openbao(&mut self) -> anyhow::Result<()> {
+    fn empty(name: &'static str) -> anyhow::Result<Self> {
+        Ok(Self {
+            name,
+            token: String::new(),
+            nodes: Vec::new(),
+            authority: None,
+            unseal: Vec::new(),
+            key_shares: Vec::new(),
+            folder: tempfile::Builder::new().prefix(&format!("{}-bench-", name.to_lowercase())).tempdir()?,
+        })
+    }
+
+    /// Waits for the nodes that join, and mounts `secret/`.
+    async fn complete(&self) -> anyhow::Result<()> {
+        self.ready().await?;
+        // OpenBao's autopilot makes the two others voters after ten quiet seconds; before that a killed
+        // leader is the end.
+        self.wait_for_voters().await?;
+        self.api(0).put("sys/mounts/secret", &json!({"type": "kv", "options": {"version": "2"}})).await?;
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        // OpenBao refuses requests until it has prepared the mount.
+        eventually("the mount serves", async || Ok(self.api(0).get("secret/config").await?.status == 200))
+            .await
+    }
+
+    /// Returns when the first node leads.
+    async fn initialise(&mut self) -> anyhow::Result<()> {
         let first = self.api(0);
-        eventually("OpenBao answers", async || Ok(first.get("sys/init").await?.status.is_success())).await?;
+        eventually("the first node answers", async || Ok(first.get("sys/init").await?.status.is_success()))
+            .await?;
         let shares = json!({"secret_shares": 1, "secret_threshold": 1});
-        // It answers only after its first election, which alone takes up to ten seconds.
+        // OpenBao answers only after its first election, which alone takes up to ten seconds.
         let made = first.call_within(READY, Method::PUT, "sys/init", Some(&shares)).await?.json()?;
         self.token = made["root_token"].as_str().context("init gives a root token")?.to_owned();
         self.unseal = vec![made["keys_base64"][0].as_str().context("init gives a share")?.to_owned()];
         self.unseal_node(0).await?;
-        let mut join = json!({"leader_api_addr": self.nodes[0].address});
+        eventually("the first node leads", async || Ok(first.get("sys/health").await?.status == 200)).await
+    }
+
+    async fn join_openbao(&self, site: &mut Site) -> anyhow::Result<()> {
+        let mut join = json!({"leader_api_addr": site.join_address(&self.nodes[0]).await?});
         if let Some(authority) = &self.authority {
             join["leader_ca_cert"] = std::fs::read_to_string(&authority.file)?.into();
         }
-        let leads = self.api(0);
-        eventually("OpenBao leads", async || Ok(leads.get("sys/health").await?.status == 200)).await?;
         for node in 1..NODES {
             self.api(node).put("sys/storage/raft/join", &join).await?;
             self.unseal_node(node).await?;
@@ -359,23 +375,25 @@ impl Cluster {
 }
 
 /// `tls`: the listener's settings for it.
-fn openbao_node(
+async fn openbao_node(
     program: &Path,
     folder: &Path,
-    name: &str,
+    node: usize,
     audit: Audit,
     tls: Option<&str>,
+    site: &mut Site,
 ) -> anyhow::Result<Node> {
     let (api, cluster) = (free_port()?, free_port()?);
+    let (name, for_peers) = (format!("n{}", node + 1), site.port_for_peers(cluster).await?);
     let (scheme, tls) = tls.map_or(("http", "tls_disable = true"), |settings| ("https", settings));
     let address = format!("{scheme}://127.0.0.1:{api}");
-    let data = folder.join(name);
+    let data = folder.join(&name);
     std::fs::create_dir(&data)?;
     let config = folder.join(format!("{name}.hcl"));
     let text = format!(
         "storage \"raft\" {{\n  path = \"{}\"\n  node_id = \"{name}\"\n}}\n\
          listener \"tcp\" {{\n  address = \"127.0.0.1:{api}\"\n  cluster_address = \"127.0.0.1:{cluster}\"\n  {tls}\n}}\n\
-         api_addr = \"{address}\"\ncluster_addr = \"https://127.0.0.1:{cluster}\"\n",
+         api_addr = \"{address}\"\ncluster_addr = \"https://127.0.0.1:{for_peers}\"\n",
         data.display()
     );
     let audit_section = match audit {
@@ -386,10 +404,16 @@ fn openbao_node(
         ),
     };
     std::fs::write(&config, text + &audit_section)?;
-    let arguments: Vec<OsString> =
-        vec![program.into(), "server".into(), "-config".into(), config.into(), "-log-level=error".into()];
+    let mut arguments = site.wrapper(node);
+    arguments.extend([
+        program.into(),
+        "server".into(),
+        "-config".into(),
+        config.into(),
+        "-log-level=error".into(),
+    ]);
     let process = Process::start(arguments, &folder.join(format!("{name}.log")))?;
-    Ok(Node { name: name.to_owned(), address, process })
+    Ok(Node { name, address, process })
 }
 
 pub fn free_port() -> anyhow::Result<u16> {

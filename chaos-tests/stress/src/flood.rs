@@ -1,0 +1,87 @@
+//! One user who asks as fast as it can on many connections, and ignores `Retry-After`.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use bytes::Bytes;
+use futures::future::join_all;
+use reqwest::Method;
+use serde_json::json;
+use tokio::sync::oneshot;
+
+use crate::client::{Client, MOUNT, User};
+
+const VALUE_BYTES: usize = 400_000;
+/// After a refusal. Without it the flood would spin where nothing listens.
+const PAUSE: Duration = Duration::from_millis(20);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Load {
+    Logins,
+    /// Each connection overwrites a secret of its own.
+    LargeWrites,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub struct Flood {
+    pub load: Load,
+    pub connections: usize,
+    pub lasts: Duration,
+    /// It ends early once so many requests were served, before a disk is full.
+    pub served_max: u64,
+}
+
+#[derive(Debug, Default, Clone, Copy)]
+pub struct Answers {
+    pub served: u64,
+    pub failed: u64,
+}
+
+impl Flood {
+    /// It has a thread of its own, so that other clients of this program do not queue behind it.
+    pub async fn run(self, url: &str, user: &User) -> anyhow::Result<Answers> {
+        let client = Client::new(url, user)?;
+        let (sender, answers) = oneshot::channel();
+        std::thread::Builder::new().name("flood".to_owned()).spawn(move || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+            drop(sender.send(runtime.map(|runtime| runtime.block_on(self.send(&client)))));
+        })?;
+        Ok(answers.await.context("the flood panicked")??)
+    }
+
+    async fn send(self, client: &Client) -> Answers {
+        let body = Bytes::from(json!({"value": "x".repeat(VALUE_BYTES)}).to_string());
+        let (served, failed) = (Cell::new(0), Cell::new(0));
+        let connection = async |number: usize| {
+            while served.get() < self.served_max {
+                let answer = match self.load {
+                    Load::Logins => client.log_in().await,
+                    Load::LargeWrites => client.call(Method::PUT, &path(number), body.clone()).await,
+                };
+                if answer.is_ok() {
+                    served.set(served.get() + 1);
+                } else {
+                    failed.set(failed.get() + 1);
+                    tokio::time::sleep(PAUSE).await;
+                }
+            }
+        };
+        drop(tokio::time::timeout(self.lasts, join_all((0..self.connections).map(&connection))).await);
+        Answers { served: served.get(), failed: failed.get() }
+    }
+
+    /// Replaces the large values by small ones, as far as the node serves.
+    pub async fn shrink(self, url: &str, user: &User) -> anyhow::Result<()> {
+        if self.load == Load::LargeWrites {
+            let (client, body) = (Client::new(url, user)?, json!({"value": ""}));
+            let paths: Vec<String> = (0..self.connections).map(path).collect();
+            join_all(paths.iter().map(|path| client.put(path, &body))).await;
+        }
+        Ok(())
+    }
+}
+
+fn path(connection: usize) -> String {
+    format!("{MOUNT}/{connection}")
+}
