@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use conclave_oracle::availability::Effect;
 use parking_lot::Mutex;
 use serde::Serialize;
 
@@ -30,6 +31,8 @@ pub struct Event {
     pub node: usize,
     pub began_us: u64,
     pub ended_us: u64,
+    #[serde(skip)]
+    pub effects: Vec<Effect>,
     /// Another fault of the episode went on at the same time.
     pub overlapping: bool,
     /// Why it is not counted.
@@ -53,6 +56,7 @@ impl Event {
             node: 0,
             began_us,
             ended_us,
+            effects: Vec::new(),
             overlapping: false,
             not_counted: None,
             met: Vec::new(),
@@ -153,6 +157,7 @@ async fn act(
         node,
         began_us,
         ended_us: shared.recorder.now(),
+        effects: fault.effects(&scene),
         overlapping: false,
         not_counted: fault.exercised().err(),
         met: noted.met,

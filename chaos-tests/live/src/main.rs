@@ -5,6 +5,7 @@
 
 mod agents;
 mod arguments;
+mod availability;
 mod calm;
 mod client;
 mod clocks;
@@ -37,12 +38,14 @@ use std::time::Instant;
 
 use anyhow::Context as _;
 use clap::Parser as _;
+use conclave_stress::syncs::Syncs;
 
 use crate::agents::Agents;
 use crate::arguments::Arguments;
 use crate::cluster::{Cluster, ClusterOptions};
 use crate::database::Database;
 use crate::disk::Disks;
+use crate::fault::Kind;
 use crate::invariant::audit_logs;
 use crate::net::Net;
 use crate::report::Report;
@@ -166,10 +169,15 @@ async fn broken(
     };
     let disks = match settings.diskless {
         Some(_) => Disks::plain(net.nodes(), folder)?,
+        None if settings.kinds.contains(&Kind::WriteFlood) => {
+            Disks::of_size(net.run(), net.nodes(), folder, disk::LARGE_IMAGE_BYTES).await?
+        }
         None => Disks::new(net.run(), net.nodes(), folder).await?,
     };
+    let delays_syncs = settings.points.is_empty() && settings.kinds.iter().any(|kind| kind.delays_syncs());
     let options = ClusterOptions {
         disks,
+        syncs: delays_syncs.then(|| Syncs::new(folder)).transpose()?,
         environment: arguments.env.clone(),
         bends_clocks: settings.bends_clocks(),
         heal_max: settings.heal_max,

@@ -25,6 +25,10 @@ impl Recorder {
         Ok(Self { began: Instant::now(), inner: Mutex::new(inner) })
     }
 
+    pub fn began(&self) -> Instant {
+        self.began
+    }
+
     /// Microseconds since the run began.
     pub fn now(&self) -> u64 {
         self.at(Instant::now())

@@ -10,12 +10,13 @@ use conclave_oracle::location::Location;
 use serde::Serialize;
 
 use crate::agents::Delivered;
+use crate::availability::Availability;
 use crate::calm::Calm;
 use crate::coverage::Rights;
 use crate::crash::Hits;
 use crate::episode::Event;
 use crate::failover::Gaps;
-use crate::fault::{Aim, Kind};
+use crate::fault::Aim;
 use crate::percentiles::percentiles;
 
 /// Runs without an event bound its probability by this over their number, with 95 % confidence.
@@ -35,6 +36,7 @@ pub struct Report {
     pub operations: Totals,
     pub rights: Rights,
     pub failover: Gaps,
+    pub availability: Availability,
     /// Milliseconds from the end of an episode's last fault until all nodes served.
     pub healing_ms: Vec<u64>,
     /// Why faults were not counted, and how often.
@@ -224,11 +226,11 @@ impl Report {
                 *report.met.entry(met.clone()).or_default() += 1;
             }
             report.without_quorum_ms.extend(&event.waits_ms);
-            let counts = report.faults.entry(name(event.kind)).or_default();
+            let counts = report.faults.entry(event.kind.name()).or_default();
             counts.made += 1;
             match &event.not_counted {
                 Some(reason) => {
-                    *report.not_counted.entry(format!("{}: {reason}", name(event.kind))).or_default() += 1;
+                    *report.not_counted.entry(format!("{}: {reason}", event.kind.name())).or_default() += 1;
                 }
                 None => {
                     counts.counted += 1;
@@ -249,7 +251,7 @@ impl Report {
                 for second in &episode[place + 1..] {
                     let together = first.began_us < second.ended_us && second.began_us < first.ended_us;
                     if together && first.not_counted.is_none() && second.not_counted.is_none() {
-                        let mut pair = [name(first.kind), name(second.kind)];
+                        let mut pair = [first.kind.name(), second.kind.name()];
                         pair.sort_unstable();
                         *self.pairs.entry(pair.join(" + ")).or_default() += 1;
                     }
@@ -280,6 +282,7 @@ impl Report {
         self.crashes.add(other.crashes);
         self.operations.add(&other.operations);
         self.rights.add(other.rights);
+        self.availability.add(other.availability);
         self.failover.add(other.failover);
         self.healing_ms.extend(other.healing_ms);
         for (met, count) in other.met {
@@ -335,6 +338,7 @@ impl Report {
         writeln!(text, "| {} | {} | {} | {} |\n", totals.all, totals.ok, totals.failed, totals.unknown)?;
         self.write_operations(text)?;
         self.rights.write_markdown(text)?;
+        self.availability.write_markdown(text)?;
         self.failover.write_markdown(text)?;
         if !self.healing_ms.is_empty() {
             let (p50, p99, max) = percentiles(&self.healing_ms);
@@ -398,17 +402,10 @@ fn words(numbers: &[impl ToString]) -> String {
     numbers.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// A kind as the reports spell it.
-fn name(kind: Kind) -> String {
-    match serde_json::to_value(kind) {
-        Ok(serde_json::Value::String(name)) => name,
-        _ => unreachable!("a kind without fields is a text"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fault::Kind;
 
     fn event(kind: Kind, times: (u64, u64), not_counted: Option<&str>) -> Event {
         Event {

@@ -7,9 +7,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use conclave_faults::failpoint::PointRow;
+use conclave_stress::client::Users;
 use tokio::task::JoinSet;
 
 use crate::agents::Agents;
+use crate::availability::ModestClients;
 use crate::calm::Calm;
 use crate::client::{
     Agent, Application, AwsKey, Client, Consumer, Holder, KeyOwner, Mover, Shared, Subscriber, Watcher,
@@ -81,9 +83,11 @@ pub async fn run(
         database.configure(&cluster.api(0)).await?;
     }
     let agents = Agents::start(cluster, database.as_ref()).await?;
-    let shared = Arc::new(Shared::new(urls, cluster.token(), recorder, database, agents));
+    let users = Users::create(&cluster.url(0), &cluster.token()).await?;
+    let shared = Arc::new(Shared::new(urls, cluster.token(), users, recorder, database, agents));
     let watch = Watch::begin(shared.clone())?;
     let mut clients = start_clients(cluster, settings, &shared).await?;
+    let modest = ModestClients::start(&shared, folder)?;
     let began = Instant::now();
     tokio::time::sleep(SETTLE).await;
     let mut events = Vec::new();
@@ -114,6 +118,7 @@ pub async fn run(
     while let Some(ended) = clients.join_next().await {
         ended.context("a client panicked")??;
     }
+    let (availability, unavailable) = modest.end(&shared).await?.judge(&events);
     let pressure = watch.end()?;
     let mut compared = Compared::default();
     if violations.is_empty() {
@@ -139,11 +144,13 @@ pub async fn run(
     compared.revocations = shared.revocations_seen.load(Ordering::Relaxed);
     compared.transfers = shared.transfers.each_ref().map(|count| count.load(Ordering::Relaxed));
     violations.extend(found);
+    violations.extend(unavailable);
     let crashed_us: Vec<u64> =
         cluster.crashed().into_iter().map(|moment| shared.recorder.at(moment)).collect();
     let about = (settings.seed, cluster.nodes(), began.elapsed());
     let mut report = Report::of_run(about, &events, &crashed_us, &operations, violations);
     report.failover = failover::gaps(settings.seed, &events, &operations, &pressure);
+    report.availability = availability;
     calm.explain(&pressure);
     (report.compared, report.calm, report.delivered) = (compared, calm, delivered);
     report.crashes = crashes.hits().clone();

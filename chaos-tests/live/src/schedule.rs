@@ -22,6 +22,8 @@ const LASTS_MAX: Duration = Duration::from_secs(6);
 const LONG_PERCENT: u64 = 5;
 const LONG_MAX: Duration = Duration::from_secs(25);
 const VERY_LONG_MAX: Duration = Duration::from_secs(60);
+/// Added for the lasting kinds.
+const LASTING: Duration = Duration::from_secs(10);
 /// A second fault begins within this time of the first.
 const STAGGER_MAX: Duration = Duration::from_secs(3);
 /// The cluster runs undisturbed for so long between two episodes.
@@ -81,12 +83,13 @@ impl Schedule {
         let after = if staggered { random.between(Duration::ZERO, STAGGER_MAX) } else { Duration::ZERO };
         let longest = if kind.lasts_long() { VERY_LONG_MAX } else { LONG_MAX };
         let most = if random.chance(LONG_PERCENT) { longest } else { LASTS_MAX };
+        let added = if kind.is_lasting() { LASTING } else { Duration::ZERO };
         Planned {
             id: self.faults,
             kind,
             aim,
             after_ms: milliseconds(after),
-            lasts_ms: milliseconds(random.between(LASTS_MIN, most)),
+            lasts_ms: milliseconds(added + random.between(LASTS_MIN, most)),
             seed: random.next(),
         }
     }

@@ -11,11 +11,13 @@
 //! - [`judge`] runs them all; [`verdict`] is how they report. The program `conclave-oracle` does it
 //!   to a file.
 //! - [`delivery`] judges something else: the files that agents have written for applications.
+//! - [`availability`] says which requests must be served during faults, and how soon.
 //!
 //! Nothing here knows a server: it can judge any history, also one made by hand or by a simulation.
 
 pub mod access;
 pub mod acknowledged;
+pub mod availability;
 pub mod cas;
 pub mod delivery;
 pub mod expiry;

@@ -35,6 +35,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use conclave_oracle::history::{Action, Operation, Outcome};
+use conclave_stress::client::Users;
 use parking_lot::Mutex;
 use reqwest::RequestBuilder;
 use serde_json::Value;
@@ -75,6 +76,7 @@ const VERSIONS_MAX: usize = 1000;
 pub struct Shared {
     pub urls: Vec<String>,
     pub token: String,
+    pub users: Users,
     pub recorder: Recorder,
     /// Where the cluster makes users, if the run has one.
     pub database: Option<Arc<Database>>,
@@ -110,6 +112,7 @@ impl Shared {
     pub fn new(
         urls: Vec<String>,
         token: String,
+        users: Users,
         recorder: Recorder,
         database: Option<Arc<Database>>,
         agents: Agents,
@@ -117,6 +120,7 @@ impl Shared {
         Self {
             urls,
             token,
+            users,
             recorder,
             database,
             agents,

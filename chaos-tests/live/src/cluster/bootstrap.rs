@@ -28,7 +28,7 @@ impl Cluster {
         options: ClusterOptions,
     ) -> anyhow::Result<Self> {
         let nodes = net.nodes();
-        let ClusterOptions { disks, environment, bends_clocks, heal_max, has_points } = options;
+        let ClusterOptions { disks, syncs, environment, bends_clocks, heal_max, has_points } = options;
         let clocks = bends_clocks.then(|| Clocks::new(folder, nodes).map(Arc::new)).transpose()?;
         let http = reqwest::Client::builder().no_proxy().connect_timeout(CONNECT_MAX).build()?;
         let cluster = Self {
@@ -42,6 +42,7 @@ impl Cluster {
             processes: (0..nodes).map(|_| Mutex::new(None)).collect(),
             conditions: (0..nodes).map(|_| Mutex::default()).collect(),
             disks,
+            syncs,
             keys: Mutex::default(),
             deaths: Mutex::default(),
             crashed: Mutex::default(),

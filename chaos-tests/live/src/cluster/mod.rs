@@ -9,10 +9,13 @@ mod lost;
 mod member;
 mod process;
 
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use anyhow::Context as _;
+use conclave_stress::syncs::Syncs;
 use parking_lot::Mutex;
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -55,6 +58,7 @@ const CRASH_SNAPSHOTS: (&str, &str) = ("60", "10");
 /// A cluster's settings besides its network.
 pub struct ClusterOptions {
     pub disks: Disks,
+    pub syncs: Option<Syncs>,
     pub environment: Vec<Variable>,
     pub bends_clocks: bool,
     /// How long it may take, once it was healed, until all nodes serve.
@@ -84,6 +88,7 @@ pub struct Cluster {
     conditions: Vec<Mutex<Condition>>,
     /// Declared after the processes, which use the disks: fields are dropped in order.
     pub disks: Disks,
+    syncs: Option<Syncs>,
     keys: Mutex<Keys>,
     /// Servers that ended although nobody killed them: node and how.
     deaths: Mutex<Vec<String>>,
@@ -109,6 +114,10 @@ impl Cluster {
     /// The nodes' clocks, if the run bends them.
     pub fn clocks(&self) -> Option<&Arc<Clocks>> {
         self.clocks.as_ref()
+    }
+
+    pub fn syncs(&self) -> anyhow::Result<&Syncs> {
+        self.syncs.as_ref().context("the run does not delay syncs")
     }
 
     pub fn heal_max(&self) -> Duration {
@@ -173,7 +182,10 @@ impl Cluster {
         if process.is_some() {
             return Ok(());
         }
-        let mut command = self.net.command(node, &self.program);
+        let wrapper = self.syncs.iter().flat_map(|syncs| syncs.wrapper(node));
+        let line: Vec<_> = wrapper.chain([self.program.clone().into()]).collect();
+        let mut command = self.net.command(node, Path::new(&line[0]));
+        command.args(&line[1..]);
         command.args(["server", "--tls-disable", "--node-name", &name(node), "--data-dir"]);
         command.arg(self.data(node));
         command.arg("--audit-dir").arg(self.disks.audit_dir(node)).args(["--audit-file", AUDIT_LOG]);
@@ -238,6 +250,11 @@ impl Cluster {
             tokio::time::sleep(REST_POLL).await;
         }
         Ok(())
+    }
+
+    /// For signals to the node's present process, which can never reach a later one.
+    pub fn pidfd(&self, node: usize) -> Option<OwnedFd> {
+        self.processes[node].lock().as_ref()?.pidfd()
     }
 
     pub fn resume(&self, node: usize) -> anyhow::Result<()> {

@@ -1,12 +1,13 @@
 //! One server process: started in its namespace, killed, paused, and watched.
 
 use std::fs::OpenOptions;
+use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open};
 
 /// These keep a program from a cloud's metadata service.
 const NO_METADATA: [(&str, &str); 3] = [
@@ -66,6 +67,10 @@ impl Process {
     pub fn resume(&mut self) -> anyhow::Result<()> {
         self.paused = false;
         self.send(Signal::CONT)
+    }
+
+    pub fn pidfd(&self) -> Option<OwnedFd> {
+        pidfd_open(Pid::from_child(&self.child), PidfdFlags::empty()).ok()
     }
 
     pub fn is_paused(&self) -> bool {

@@ -7,6 +7,7 @@
 mod cut;
 pub mod damage;
 mod erase;
+mod freeze;
 mod leftover;
 mod probe;
 mod tool;
@@ -25,6 +26,7 @@ use tool::tool;
 
 pub use cut::Flush;
 pub use erase::zero_fill;
+pub use freeze::Frozen;
 pub use leftover::remove_leftovers;
 pub use probe::limit;
 
@@ -32,6 +34,8 @@ pub use probe::limit;
 const MOUNTS: &str = "/run/conclave-chaos-disks";
 /// Size of a node's file system; the file is sparse.
 const IMAGE_BYTES: u64 = 512 * 1024 * 1024;
+/// The same with room for floods of large writes.
+pub const LARGE_IMAGE_BYTES: u64 = 8 * IMAGE_BYTES;
 /// Longest wait until the kernel has let go of a file system that nobody uses any more.
 const RELEASE_MAX: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(20);
@@ -71,6 +75,10 @@ impl Disk {
 impl Disks {
     /// Makes and mounts an image a node, which lie in `folder`.
     pub async fn new(run: &str, nodes: usize, folder: &Path) -> anyhow::Result<Self> {
+        Self::of_size(run, nodes, folder, IMAGE_BYTES).await
+    }
+
+    pub async fn of_size(run: &str, nodes: usize, folder: &Path, bytes: u64) -> anyhow::Result<Self> {
         let (run, lock) = net::take((1..).map(|number| format!("{run}-{number}")), leftover::LOCK)?;
         let base = Path::new(MOUNTS).join(&run);
         let disk = |node| Disk::new(image(folder, node), base.join(name(node)));
@@ -80,7 +88,7 @@ impl Disks {
         tool("mount", &["--make-shared", text(&base)?]).await?;
         for (node, disk) in disks.disks.iter().enumerate() {
             std::fs::create_dir(&disk.mount)?;
-            File::create(&disk.image)?.set_len(IMAGE_BYTES)?;
+            File::create(&disk.image)?.set_len(bytes)?;
             // Nothing kept back for root, since the server under test may be root; no journal
             // larger than needed.
             tool("mkfs.ext4", &["-q", "-F", "-m", "0", text(&disk.image)?]).await?;

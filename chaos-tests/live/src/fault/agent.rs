@@ -7,7 +7,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
 use super::quorum::NoQuorum;
-use super::{Fault, Kind, Observations, Scene};
+use super::{Effect, Fault, Kind, Observations, Scene};
 use crate::agents::Observer;
 
 /// The quorum stays away until the files are back, at most so long: enough for the oracle to decide.
@@ -77,6 +77,10 @@ impl Fault for AgentFault {
             Some(outage) => outage.end(scene),
             None => async { Ok(()) }.boxed(),
         }
+    }
+
+    fn effects(&self, scene: &Scene<'_>) -> Vec<Effect> {
+        self.outage.as_ref().map(|outage| outage.effects(scene)).unwrap_or_default()
     }
 
     fn exercised(&self) -> Result<(), String> {

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
-use super::{Fault, Scene};
+use super::{Effect, Fault, Scene, down};
 use crate::cluster::{Cluster, Health};
 
 /// The request is repeated for so long, as an operator would: another fault may have stopped all nodes.
@@ -70,6 +70,10 @@ impl Fault for Churn {
             Ok(())
         }
         .boxed()
+    }
+
+    fn effects(&self, scene: &Scene<'_>) -> Vec<Effect> {
+        down([scene.node])
     }
 
     fn exercised(&self) -> Result<(), String> {

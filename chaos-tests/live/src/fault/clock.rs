@@ -10,7 +10,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::task::JoinHandle;
 
-use super::{Fault, Kind, Observations, Scene};
+use super::{Effect, Fault, Kind, Observations, Scene, down};
 use crate::clocks::Clocks;
 use crate::cluster::Api;
 use crate::random::Random;
@@ -78,6 +78,10 @@ impl Fault for Clock {
             scene.cluster.clocks().context("the run does not bend clocks")?.set(scene.node, 0)
         }
         .boxed()
+    }
+
+    fn effects(&self, scene: &Scene<'_>) -> Vec<Effect> {
+        down((self.kind == Kind::ClockBoot).then_some(scene.node))
     }
 
     fn exercised(&self) -> Result<(), String> {

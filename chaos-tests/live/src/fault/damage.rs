@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
-use super::{Fault, Kind, Observations, Scene};
+use super::{Effect, Fault, Kind, Observations, Scene, down};
 use crate::cluster::Health;
 use crate::disk::damage::{PARTS, WAYS, Way, copy, damage, same};
 use crate::random::Random;
@@ -130,6 +130,10 @@ impl Fault for Damage {
             Ok(())
         }
         .boxed()
+    }
+
+    fn effects(&self, scene: &Scene<'_>) -> Vec<Effect> {
+        down([scene.node])
     }
 
     fn exercised(&self) -> Result<(), String> {

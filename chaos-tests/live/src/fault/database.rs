@@ -3,7 +3,7 @@
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
-use super::{Fault, Kind, Scene};
+use super::{Effect, Fault, Kind, Scene};
 use crate::database::Control;
 
 pub struct DatabaseFault {
@@ -43,6 +43,10 @@ impl Fault for DatabaseFault {
             }
         }
         .boxed()
+    }
+
+    fn effects(&self, _scene: &Scene<'_>) -> Vec<Effect> {
+        Vec::new()
     }
 
     fn exercised(&self) -> Result<(), String> {

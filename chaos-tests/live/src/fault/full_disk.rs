@@ -4,7 +4,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use reqwest::Method;
 
-use super::{Fault, Scene};
+use super::{Effect, Fault, Scene, down};
 use crate::cluster::SNAPSHOT;
 
 /// The kernel's error message, which the server must pass on.
@@ -62,6 +62,10 @@ impl Fault for FullDisk {
             Ok(())
         }
         .boxed()
+    }
+
+    fn effects(&self, scene: &Scene<'_>) -> Vec<Effect> {
+        down([scene.node])
     }
 
     fn exercised(&self) -> Result<(), String> {

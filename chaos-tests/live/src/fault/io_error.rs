@@ -6,7 +6,7 @@
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
-use super::{Fault, Scene};
+use super::{Effect, Fault, Scene, down};
 use crate::disk::Flush;
 
 /// The kernel's error message, which the server must pass on.
@@ -55,6 +55,10 @@ impl Fault for IoError {
             cluster.start(node, None)
         }
         .boxed()
+    }
+
+    fn effects(&self, scene: &Scene<'_>) -> Vec<Effect> {
+        down([scene.node])
     }
 
     fn exercised(&self) -> Result<(), String> {

@@ -6,7 +6,7 @@
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
-use super::{Fault, Scene};
+use super::{Effect, Fault, Scene, down};
 
 /// How often all are killed while clients stand still, in percent.
 const QUIET_PERCENT: u64 = 50;
@@ -55,6 +55,10 @@ impl Fault for Kill {
     fn end<'a>(&'a mut self, scene: &'a Scene<'a>) -> BoxFuture<'a, anyhow::Result<()>> {
         async move { self.nodes(scene).into_iter().try_for_each(|node| scene.cluster.start(node, None)) }
             .boxed()
+    }
+
+    fn effects(&self, scene: &Scene<'_>) -> Vec<Effect> {
+        down(self.nodes(scene))
     }
 
     fn exercised(&self) -> Result<(), String> {

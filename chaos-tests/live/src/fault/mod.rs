@@ -8,6 +8,8 @@ mod churn;
 mod clock;
 mod damage;
 mod database;
+mod flood;
+mod frozen_disk;
 mod full_disk;
 mod io_error;
 mod kill;
@@ -21,12 +23,16 @@ mod quorum;
 mod relocate;
 mod restore;
 mod slow;
+mod slow_disk;
 mod snapshot;
 mod suspend;
 mod takeover;
+mod throttle;
 
 use std::sync::Arc;
 
+use conclave_oracle::availability::Effect;
+use conclave_stress::flood::Load;
 use futures::future::BoxFuture;
 use serde::Serialize;
 
@@ -115,6 +121,32 @@ pub enum Kind {
     AgentRestart,
     /// The same while a majority of the nodes is dead, hangs or is cut off.
     AgentOutage,
+    /// Two nodes do not reach each other, but all others.
+    CutLink,
+    /// The same in one direction.
+    OneWayLink,
+    /// Round trips between all nodes take up to 400 ms, with jitter.
+    LongLinks,
+    /// A node's syncs take up to 2 s.
+    SlowDisk,
+    SlowDiskFollowers,
+    SlowDiskAll,
+    /// Only those of the audit log: at one node, the followers, or all.
+    SlowAudit,
+    /// A node's syncs hang.
+    HungDisk,
+    /// Those of the followers, or of all.
+    HungDiskMajority,
+    /// Only those of a node's audit log.
+    HungAudit,
+    /// All writes to a node's disk hang.
+    FrozenDisk,
+    /// A node runs for a half to a tenth of the time.
+    Throttle,
+    /// One user logs in on 400 connections.
+    LoginFlood,
+    /// One user writes values of 400 kB on 400 connections.
+    WriteFlood,
 }
 
 /// The node that a fault is aimed at.
@@ -153,6 +185,10 @@ impl Scene<'_> {
         Random::new(self.planned.seed)
     }
 
+    fn all(&self) -> std::ops::Range<usize> {
+        0..self.cluster.nodes()
+    }
+
     /// Whether the node still leads: a fault that was meant for the leader must meet it.
     async fn meets_its_aim(&self) -> bool {
         match self.planned.aim {
@@ -179,12 +215,28 @@ pub trait Fault: Send {
 
     fn end<'a>(&'a mut self, scene: &'a Scene<'a>) -> BoxFuture<'a, anyhow::Result<()>>;
 
+    /// Called after its end: what it did to nodes and links. For all that it does not declare, the cluster must serve as ever.
+    fn effects(&self, scene: &Scene<'_>) -> Vec<Effect>;
+
     /// Called after its end: `Ok` if it happened as meant, else the reason why it does not count.
     fn exercised(&self) -> Result<(), String>;
 
     /// Called once, after its end.
     fn noted(&mut self) -> Observations {
         Observations::default()
+    }
+}
+
+fn down(nodes: impl IntoIterator<Item = usize>) -> Vec<Effect> {
+    nodes.into_iter().map(Effect::Down).collect()
+}
+
+/// For a fault that must have met its aim and had an effect.
+fn exercised_if(met: bool, had_effect: bool, otherwise: &str) -> Result<(), String> {
+    match (met, had_effect) {
+        (false, _) => Err("the node did not lead any more".to_owned()),
+        (_, false) => Err(otherwise.to_owned()),
+        _ => Ok(()),
     }
 }
 
@@ -197,9 +249,10 @@ pub fn make(kind: Kind) -> Box<dyn Fault> {
         Kind::Isolate | Kind::Mute | Kind::Deafen | Kind::Bridge | Kind::Ring => {
             Box::new(partition::Partition::new(kind))
         }
+        Kind::CutLink | Kind::OneWayLink => Box::new(partition::Partition::new(kind)),
         Kind::Loss => Box::new(loss::Loss::default()),
         Kind::Slow => Box::new(slow::Slow::default()),
-        Kind::Latency => Box::new(latency::Latency::default()),
+        Kind::Latency | Kind::LongLinks => Box::new(latency::Latency::default()),
         Kind::Relocate => Box::new(relocate::Relocate::default()),
         Kind::Churn => Box::new(churn::Churn::removed()),
         Kind::Leave => Box::new(churn::Churn::leaving()),
@@ -215,6 +268,17 @@ pub fn make(kind: Kind) -> Box<dyn Fault> {
         Kind::SnapshotSave => Box::new(operator::SnapshotSave::default()),
         Kind::PowerCut | Kind::PowerCutMinority | Kind::PowerCutAll => Box::new(power::PowerCut::new(kind)),
         Kind::FullDisk => Box::new(full_disk::FullDisk::default()),
+        Kind::SlowDisk
+        | Kind::SlowDiskFollowers
+        | Kind::SlowDiskAll
+        | Kind::SlowAudit
+        | Kind::HungDisk
+        | Kind::HungDiskMajority
+        | Kind::HungAudit => Box::new(slow_disk::SlowDisk::default()),
+        Kind::FrozenDisk => Box::new(frozen_disk::FrozenDisk::default()),
+        Kind::Throttle => Box::new(throttle::Throttle::default()),
+        Kind::LoginFlood => Box::new(flood::Flooding::new(Load::Logins)),
+        Kind::WriteFlood => Box::new(flood::Flooding::new(Load::LargeWrites)),
         Kind::IoError => Box::new(io_error::IoError::default()),
         Kind::Damage | Kind::Rollback | Kind::Wipe => Box::new(damage::Damage::new(kind)),
         Kind::KillSnapshot => Box::new(snapshot::KillSnapshot::default()),
@@ -229,6 +293,14 @@ pub fn make(kind: Kind) -> Box<dyn Fault> {
 }
 
 impl Kind {
+    /// As the reports spell it.
+    pub fn name(self) -> String {
+        match serde_json::to_value(self) {
+            Ok(serde_json::Value::String(name)) => name,
+            _ => unreachable!("a kind without fields is a text"),
+        }
+    }
+
     /// Smallest cluster in which the fault has an effect.
     pub fn nodes_min(self) -> usize {
         match self {
@@ -248,7 +320,12 @@ impl Kind {
     pub fn needs_disks(self) -> bool {
         matches!(
             self,
-            Self::PowerCut | Self::PowerCutMinority | Self::PowerCutAll | Self::FullDisk | Self::IoError
+            Self::PowerCut
+                | Self::PowerCutMinority
+                | Self::PowerCutAll
+                | Self::FullDisk
+                | Self::IoError
+                | Self::FrozenDisk
         )
     }
 
@@ -261,7 +338,10 @@ impl Kind {
                 true
             }
             Self::Damage | Self::Rollback | Self::Wipe | Self::KillSnapshot | Self::KillTakeover => true,
-            Self::ClockBoot => true,
+            Self::ClockBoot | Self::Throttle => true,
+            Self::SlowDisk | Self::SlowDiskFollowers | Self::SlowDiskAll | Self::SlowAudit => false,
+            Self::HungDisk | Self::HungDiskMajority | Self::HungAudit | Self::FrozenDisk => false,
+            Self::CutLink | Self::OneWayLink | Self::LongLinks | Self::LoginFlood | Self::WriteFlood => false,
             Self::Isolate | Self::Mute | Self::Deafen | Self::Bridge | Self::Ring => false,
             Self::Loss | Self::Slow | Self::Latency | Self::Rotate | Self::StepDown | Self::SnapshotSave => {
                 false
@@ -297,6 +377,27 @@ impl Kind {
         )
     }
 
+    /// Whether the servers must start through the wrapper that delays syncs.
+    pub fn delays_syncs(self) -> bool {
+        matches!(
+            self,
+            Self::SlowDisk
+                | Self::SlowDiskFollowers
+                | Self::SlowDiskAll
+                | Self::SlowAudit
+                | Self::HungDisk
+                | Self::HungDiskMajority
+                | Self::HungAudit
+        )
+    }
+
+    /// Whether it must go on for longer than a request may wait: else a cluster could pass by waiting for its end.
+    pub fn is_lasting(self) -> bool {
+        let links = matches!(self, Self::CutLink | Self::OneWayLink | Self::LongLinks);
+        let load = matches!(self, Self::Throttle | Self::LoginFlood | Self::WriteFlood);
+        links || load || self.delays_syncs() || self == Self::FrozenDisk
+    }
+
     /// Whether it bends a node's wall clock.
     pub fn bends_clock(self) -> bool {
         matches!(self, Self::ClockOff | Self::ClockDrift | Self::ClockJump | Self::ClockBoot)
@@ -328,8 +429,22 @@ impl Kind {
         let clocks = self.bends_clock() && (other.bends_clock() || other.stops_all());
         let clocks = clocks || (other.bends_clock() && self.stops_all());
         let databases = self.breaks_database() && other.breaks_database();
+        let hindered = self.hinders(other) || other.hinders(self);
         // The same kind twice at a time tells little more than once.
-        self != other && !clocks && !databases && !self.is_alone() && !other.is_alone()
+        self != other && !clocks && !databases && !hindered && !self.is_alone() && !other.is_alone()
+    }
+
+    /// Whether the harness cannot make `other` meanwhile.
+    fn hinders(self, other: Self) -> bool {
+        match self {
+            // A node has one wire.
+            Self::LongLinks => other == Self::Latency,
+            // A process that waits for it can be neither stopped nor killed.
+            Self::FrozenDisk => other.holds_process(),
+            // It would wake a node that must stand still while its disk goes away.
+            Self::Throttle => matches!(other, Self::PowerCutMinority | Self::PowerCutAll),
+            _ => false,
+        }
     }
 
     /// Whether it is made at times for much longer than others.

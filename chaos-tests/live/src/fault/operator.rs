@@ -7,7 +7,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use reqwest::Method;
 
-use super::{Fault, Scene};
+use super::{Effect, Fault, Scene, down};
 use crate::cluster::{Health, SNAPSHOT};
 
 /// Longest wait until a leader that stepped down is followed by another.
@@ -41,6 +41,10 @@ impl Fault for Seal {
             Ok(())
         }
         .boxed()
+    }
+
+    fn effects(&self, scene: &Scene<'_>) -> Vec<Effect> {
+        down([scene.node])
     }
 
     fn exercised(&self) -> Result<(), String> {
@@ -77,6 +81,10 @@ impl Fault for Command {
 
     fn end<'a>(&'a mut self, _scene: &'a Scene<'a>) -> BoxFuture<'a, anyhow::Result<()>> {
         async { Ok(()) }.boxed()
+    }
+
+    fn effects(&self, _scene: &Scene<'_>) -> Vec<Effect> {
+        Vec::new()
     }
 
     fn exercised(&self) -> Result<(), String> {
@@ -116,6 +124,10 @@ impl Fault for StepDown {
         async { Ok(()) }.boxed()
     }
 
+    fn effects(&self, _scene: &Scene<'_>) -> Vec<Effect> {
+        Vec::new()
+    }
+
     fn exercised(&self) -> Result<(), String> {
         if self.moved { Ok(()) } else { Err("no other node led afterwards".to_owned()) }
     }
@@ -140,6 +152,10 @@ impl Fault for SnapshotSave {
 
     fn end<'a>(&'a mut self, _scene: &'a Scene<'a>) -> BoxFuture<'a, anyhow::Result<()>> {
         async { Ok(()) }.boxed()
+    }
+
+    fn effects(&self, _scene: &Scene<'_>) -> Vec<Effect> {
+        Vec::new()
     }
 
     fn exercised(&self) -> Result<(), String> {

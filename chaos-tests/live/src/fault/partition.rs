@@ -3,7 +3,7 @@
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
-use super::{Fault, Kind, Scene};
+use super::{Effect, Fault, Kind, Scene, exercised_if};
 use crate::net::Cuts;
 
 pub struct Partition {
@@ -19,7 +19,11 @@ impl Partition {
 
     fn cuts(&self, scene: &Scene<'_>) -> Cuts {
         let nodes = scene.cluster.nodes();
+        let other = (scene.node + 1 + scene.random().index(nodes - 1)) % nodes;
         match self.kind {
+            Kind::CutLink => Cuts::between(&[scene.node], &[other]),
+            Kind::OneWayLink if scene.planned.id.is_multiple_of(2) => Cuts::one_way(scene.node, other),
+            Kind::OneWayLink => Cuts::one_way(other, scene.node),
             Kind::Mute => Cuts::mute(scene.node, nodes),
             Kind::Deafen => Cuts::deafen(scene.node, nodes),
             Kind::Bridge => {
@@ -49,11 +53,11 @@ impl Fault for Partition {
         .boxed()
     }
 
+    fn effects(&self, scene: &Scene<'_>) -> Vec<Effect> {
+        self.cuts(scene).effects()
+    }
+
     fn exercised(&self) -> Result<(), String> {
-        match (self.met, self.dropped) {
-            (false, _) => Err("the node did not lead any more".to_owned()),
-            (true, 0) => Err("no packet met the cut".to_owned()),
-            _ => Ok(()),
-        }
+        exercised_if(self.met, self.dropped > 0, "no packet met the cut")
     }
 }

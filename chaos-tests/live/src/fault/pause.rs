@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
-use super::{Aim, Fault, Observations, Scene};
+use super::{Aim, Effect, Fault, Observations, Scene, down};
 
 /// After so long without its leader a cluster has another, on a busy machine too.
 const ELECTION: Duration = Duration::from_secs(3);
@@ -42,6 +42,10 @@ impl Fault for Pause {
             scene.cluster.resume(scene.node)
         }
         .boxed()
+    }
+
+    fn effects(&self, scene: &Scene<'_>) -> Vec<Effect> {
+        down([scene.node])
     }
 
     fn exercised(&self) -> Result<(), String> {

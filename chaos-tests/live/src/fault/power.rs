@@ -4,7 +4,7 @@
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
-use super::{Fault, Kind, Scene};
+use super::{Effect, Fault, Kind, Scene, down};
 use crate::cluster::minority;
 use crate::disk::Flush;
 
@@ -78,6 +78,10 @@ impl Fault for PowerCut {
             self.cut.iter().try_for_each(|node| scene.cluster.start(*node, None))
         }
         .boxed()
+    }
+
+    fn effects(&self, _scene: &Scene<'_>) -> Vec<Effect> {
+        down(self.cut.clone())
     }
 
     fn exercised(&self) -> Result<(), String> {

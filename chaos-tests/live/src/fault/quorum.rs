@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use reqwest::Method;
 use serde_json::json;
 
-use super::{Fault, Observations, Scene};
+use super::{Effect, Fault, Observations, Scene, down};
 use crate::cluster::Probe;
 use crate::net::Cuts;
 use crate::node::name;
@@ -131,6 +131,13 @@ impl Fault for NoQuorum {
             Ok(())
         }
         .boxed()
+    }
+
+    fn effects(&self, scene: &Scene<'_>) -> Vec<Effect> {
+        match self.way {
+            Way::Kill | Way::Pause => down(self.lost.clone()),
+            Way::Cut => Cuts::everywhere(scene.cluster.nodes()).effects(),
+        }
     }
 
     fn exercised(&self) -> Result<(), String> {

@@ -4,7 +4,7 @@
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
-use super::{Fault, Scene};
+use super::{Effect, Fault, Scene, down};
 
 #[derive(Default)]
 pub struct Relocate {
@@ -33,6 +33,10 @@ impl Fault for Relocate {
             })
         }
         .boxed()
+    }
+
+    fn effects(&self, scene: &Scene<'_>) -> Vec<Effect> {
+        down(scene.all())
     }
 
     fn exercised(&self) -> Result<(), String> {

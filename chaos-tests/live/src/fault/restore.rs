@@ -17,7 +17,7 @@ use conclave_oracle::history::{Operation, Outcome};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
-use super::{Fault, Observations, Scene};
+use super::{Effect, Fault, Observations, Scene, down};
 use crate::client::Shared;
 use crate::cluster::SNAPSHOT;
 use crate::invariant::{audit_logs, serves};
@@ -110,6 +110,11 @@ impl Fault for Restore {
 
     fn end<'a>(&'a mut self, _scene: &'a Scene<'a>) -> BoxFuture<'a, anyhow::Result<()>> {
         async { Ok(()) }.boxed()
+    }
+
+    fn effects(&self, scene: &Scene<'_>) -> Vec<Effect> {
+        // The state of every node is replaced.
+        down(scene.all())
     }
 
     fn exercised(&self) -> Result<(), String> {

@@ -3,7 +3,8 @@
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
-use super::{Fault, Scene};
+use super::{Effect, Fault, Scene, exercised_if};
+use crate::net::QUEUE;
 
 /// Rates in kbit/s: from a bad telephone line to one on which heartbeats just fit beside the load.
 const RATES: std::ops::Range<u64> = 64..1500;
@@ -32,11 +33,12 @@ impl Fault for Slow {
         .boxed()
     }
 
+    fn effects(&self, scene: &Scene<'_>) -> Vec<Effect> {
+        // Its link may not carry the load, and its own clients use it too.
+        vec![Effect::Down(scene.node), Effect::Delay(scene.node, QUEUE / 2)]
+    }
+
     fn exercised(&self) -> Result<(), String> {
-        match (self.met, self.late) {
-            (false, _) => Err("the node did not lead any more".to_owned()),
-            (true, 0) => Err("no packet had to wait".to_owned()),
-            _ => Ok(()),
-        }
+        exercised_if(self.met, self.late > 0, "no packet had to wait")
     }
 }

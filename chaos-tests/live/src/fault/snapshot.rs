@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
-use super::{Fault, Scene};
+use super::{Effect, Fault, Scene, down};
 
 /// Where a server receives snapshots, below its data directory.
 const INCOMING: &str = "incoming";
@@ -69,6 +69,10 @@ impl Fault for KillSnapshot {
 
     fn end<'a>(&'a mut self, scene: &'a Scene<'a>) -> BoxFuture<'a, anyhow::Result<()>> {
         async move { self.killed.iter().try_for_each(|node| scene.cluster.start(*node, None)) }.boxed()
+    }
+
+    fn effects(&self, scene: &Scene<'_>) -> Vec<Effect> {
+        down(self.killed.iter().copied().chain([scene.node]))
     }
 
     fn exercised(&self) -> Result<(), String> {

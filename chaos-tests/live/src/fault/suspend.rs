@@ -4,7 +4,7 @@
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
-use super::{Fault, Scene};
+use super::{Effect, Fault, Scene, down};
 
 #[derive(Default)]
 pub struct Suspend {
@@ -26,6 +26,10 @@ impl Fault for Suspend {
 
     fn end<'a>(&'a mut self, scene: &'a Scene<'a>) -> BoxFuture<'a, anyhow::Result<()>> {
         async move { (0..self.nodes).try_for_each(|node| scene.cluster.resume(node)) }.boxed()
+    }
+
+    fn effects(&self, scene: &Scene<'_>) -> Vec<Effect> {
+        down(scene.all())
     }
 
     fn exercised(&self) -> Result<(), String> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
-use super::{Fault, Scene};
+use super::{Effect, Fault, Scene, down};
 
 /// The second kill comes up to so long after the first: during the election or just after it.
 const AFTER_MAX: Duration = Duration::from_millis(1200);
@@ -42,6 +42,10 @@ impl Fault for KillTakeover {
 
     fn end<'a>(&'a mut self, scene: &'a Scene<'a>) -> BoxFuture<'a, anyhow::Result<()>> {
         async move { self.killed.iter().try_for_each(|node| scene.cluster.start(*node, None)) }.boxed()
+    }
+
+    fn effects(&self, _scene: &Scene<'_>) -> Vec<Effect> {
+        down(self.killed.clone())
     }
 
     fn exercised(&self) -> Result<(), String> {

@@ -116,15 +116,7 @@ impl Canary {
 }
 
 fn holds(bytes: &[u8], word: &[u8]) -> bool {
-    let Some((first, rest)) = word.split_first() else { return false };
-    let mut from = 0;
-    while let Some(at) = bytes[from..].iter().position(|byte| byte == first) {
-        from += at + 1;
-        if bytes[from..].starts_with(rest) {
-            return true;
-        }
-    }
-    false
+    !word.is_empty() && memchr::memmem::find(bytes, word).is_some()
 }
 
 #[cfg(test)]

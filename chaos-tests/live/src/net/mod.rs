@@ -24,6 +24,7 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tokio::io::AsyncWriteExt as _;
 
 pub use leftover::{lock, remove_leftovers, take, unlock};
+pub use pace::QUEUE;
 pub use rules::Cuts;
 pub use wire::Wire;
 

@@ -1,21 +1,23 @@
 //! Slow links: a token bucket for a node's outgoing packets, to the other nodes and to clients.
 
+use std::time::Duration;
+
 use super::Net;
 
 /// How much may be sent at once, and how long a packet may wait before it is dropped.
 const BURST: &str = "16kb";
-const QUEUE: &str = "500ms";
+pub const QUEUE: Duration = Duration::from_millis(500);
 
 impl Net {
     /// The node sends no faster than this from now on.
     pub async fn slow(&self, node: usize, kilobits: u64) -> anyhow::Result<()> {
         self.links.lock().await.touched = true;
-        let rate = format!("{kilobits}kbit");
+        let (rate, queue) = (format!("{kilobits}kbit"), format!("{}ms", QUEUE.as_millis()));
         self.tc(
             node,
             &[
                 "qdisc", "replace", "dev", "eth0", "root", "tbf", "rate", &rate, "burst", BURST, "latency",
-                QUEUE,
+                &queue,
             ],
         )
         .await?;

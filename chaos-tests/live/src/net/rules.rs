@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::net::Ipv4Addr;
 
+use conclave_oracle::availability::Effect;
+
 /// All packets of a link, in thousandths.
 pub const EVERY: u16 = 1000;
 
@@ -28,11 +30,20 @@ pub struct Cut {
 pub struct Cuts(pub Vec<Cut>);
 
 impl Cuts {
+    pub fn effects(&self) -> Vec<Effect> {
+        self.0.iter().map(|cut| Effect::Cut { from: cut.from, to: cut.to }).collect()
+    }
+
     /// No packet between the groups, either way.
     pub fn between(left: &[usize], right: &[usize]) -> Self {
         let pairs = left.iter().flat_map(|from| right.iter().map(move |to| (*from, *to)));
         let both = pairs.flat_map(|(a, b)| [(a, b), (b, a)]);
         Self(both.map(|(from, to)| Cut { from, to, lost: EVERY }).collect())
+    }
+
+    /// One direction of one link.
+    pub fn one_way(from: usize, to: usize) -> Self {
+        Self(vec![Cut { from, to, lost: EVERY }])
     }
 
     /// The node is apart from all others.

@@ -1,7 +1,7 @@
 //! A short seeded run against real servers: three nodes, several kinds of faults, everything judged.
 //!
-//! It is about safety only. On a busy machine, faults may not happen as meant and requests may be
-//! refused for long; the answers must be right nevertheless. The run needs the same programs and
+//! On a busy machine, faults may not happen as meant and requests may be refused for long; the answers must be right
+//! nevertheless. Availability is judged as far as the machine was not starved. The run needs the same programs and
 //! rights as `conclave-chaos`, and says so if they are missing. Afterwards the run's audit logs are
 //! damaged in every way that an attacker might choose.
 
@@ -65,11 +65,14 @@ fn checked(report: &str) -> Result<String, String> {
     let tried = report["rights"]["uses"].as_u64().unwrap_or(0);
     let undeleted = report["compared"]["transfers"][1].as_u64().unwrap_or(0);
     let revoked = report["compared"]["revocations"].as_u64().unwrap_or(0);
+    let [judged, starved] =
+        ["judged", "starved"].map(|count| report["availability"]["all"][count].as_u64().unwrap_or(0));
     let summary = format!(
         "{counted} faults, {answered} requests answered, tokens used {tried} times, {verified} lines of audit logs, \
-         {undeleted} folders moved and restored from the trash, {revoked} revocations confirmed by OCSP"
+         {undeleted} folders moved and restored from the trash, {revoked} revocations confirmed by OCSP, \
+         availability judged for {judged} requests, and not for {starved} on a starved machine"
     );
-    if counted == 0 || answered == 0 || verified == 0 || tried == 0 || undeleted == 0 || revoked == 0 {
+    if [counted, answered, verified, tried, undeleted, revoked, judged + starved].contains(&0) {
         return Err(summary);
     }
     Ok(summary)
