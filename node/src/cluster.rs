@@ -5,6 +5,7 @@ mod format;
 pub mod last_reads;
 pub mod long_read;
 pub mod reported;
+pub mod slowness;
 pub mod sweep;
 pub mod watchers;
 
@@ -445,6 +446,7 @@ impl Cluster {
             contacts: self.contacts.to_report(),
             storage_format: *conclave_storage::format::READ.end(),
             reasons: self.contacts.own_reasons(),
+            sync_latency_us: Some(self.sync_latency().as_micros() as u64),
         })
     }
 

@@ -73,6 +73,8 @@ pub enum Failure {
     },
     /// The change may have been made or may still be made.
     Unknown,
+    /// A change of the cluster has begun, and is not complete.
+    Pending(String),
     /// A rate limit refuses it.
     RateLimited {
         path: String,
@@ -135,7 +137,7 @@ impl Failure {
             | Self::Unrecorded
             | Self::Stopping => 503,
             // "Gateway timeout": the outcome is unknown, and clients must not take this for a refusal.
-            Self::Unknown | Self::AnswerUnrecorded => 504,
+            Self::Unknown | Self::Pending(_) | Self::AnswerUnrecorded => 504,
             Self::Fenced => STATUS_REMOVED,
             Self::Forwarded { status, .. } => *status,
         }
@@ -191,6 +193,7 @@ impl Failure {
             Self::TooLarge(message)
             | Self::UnsupportedMediaType(message)
             | Self::Overloaded(message)
+            | Self::Pending(message)
             | Self::Internal(message) => message.clone(),
             Self::TooSlow { waited } => {
                 format!("the request's body did not arrive within {} s", waited.as_secs())

@@ -4,7 +4,7 @@ mod backup;
 pub mod failing;
 pub mod issuers;
 
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 use conclave_kernel::lease::quota::LeaseQuotas;
 use conclave_kernel::{Mount, MountTable};
@@ -70,6 +70,13 @@ fn observe_members(cluster: &Cluster) {
     let reached = members.iter().filter(|member| reaches(member.node_id)).count();
     gauge!("conclave_members_reachable").set(reached as f64);
     for member in members {
+        let seconds = |took: Option<Duration>| took.map_or(f64::NAN, |took| took.as_secs_f64());
+        gauge!("conclave_member_sync_seconds", "member" => member.node.name.clone())
+            .set(seconds(cluster.sync_latency_of(member.node_id)));
+        if let Some(contact) = cluster.contacts.of(member.node_id) {
+            gauge!("conclave_member_round_trip_seconds", "member" => member.node.name.clone())
+                .set(seconds(contact.round_trip()));
+        }
         let reached = flag(reaches(member.node_id));
         gauge!("conclave_member_reachable", "member" => member.node.name).set(reached);
     }

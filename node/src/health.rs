@@ -11,7 +11,6 @@ use crate::backup::slot;
 use crate::cluster::Cluster;
 use crate::formation::progress::Progress;
 use crate::node::Node;
-use crate::raft::Role;
 
 /// Why a node cannot serve.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,6 +26,10 @@ pub enum Problem {
     NoMajority {
         voters: usize,
         reached: usize,
+        /// The names of the others.
+        missing: Vec<String>,
+        /// A change of the membership that has begun. The numbers are those of the side that lacks its majority.
+        pending: Option<String>,
     },
     /// A majority can be reached, but no leader has confirmed this node's state.
     NoLeader,
@@ -72,9 +75,13 @@ impl Problem {
             ),
             Self::Removed => "this node was removed from its cluster".to_owned(),
             Self::Sealed => "this node is sealed".to_owned(),
-            Self::NoMajority { voters, reached } => format!(
-                "no majority: this node reaches {reached} of {voters} voters, itself included, and {} are needed",
-                voters / 2 + 1
+            Self::NoMajority { voters, reached, missing, pending } => format!(
+                "no majority: this node reaches {reached} of {voters} voters, and {} are needed; it waits for {}{}",
+                voters / 2 + 1,
+                missing.join(", "),
+                pending.as_ref().map_or_else(String::new, |change| format!(
+                    "; {change} is pending, so the voters before and after it each need a majority"
+                ))
             ),
             Self::NoLeader => {
                 "no leader: a majority can be reached, but no leader has confirmed this node's state \
@@ -147,21 +154,26 @@ pub fn without_leader(cluster: &Cluster) -> Option<Problem> {
     if !cluster.is_cut_off() {
         return None;
     }
-    let voters: Vec<u64> = cluster
-        .members()
-        .iter()
-        .filter(|member| member.role != Role::Learner)
-        .map(|member| member.node_id)
-        .collect();
     let reaches = |voter: &u64| *voter == cluster.node_id || cluster.contacts.has_answered(*voter);
     // In the middle of a change, each set of voters needs its majority.
-    let has_majority = cluster
-        .membership
-        .quorum_sets()
-        .iter()
-        .all(|set| set.iter().filter(|voter| reaches(voter)).count() > set.len() / 2);
-    let reached = voters.iter().filter(|voter| reaches(voter)).count();
-    Some(if has_majority { Problem::NoLeader } else { Problem::NoMajority { voters: voters.len(), reached } })
+    for set in cluster.membership.quorum_sets() {
+        let missing = set.iter().filter(|voter| !reaches(voter));
+        let missing: Vec<_> = missing.map(|voter| cluster.membership.name(*voter)).collect();
+        let (voters, reached) = (set.len(), set.len() - missing.len());
+        if reached <= voters / 2 {
+            return Some(Problem::NoMajority {
+                voters,
+                reached,
+                missing,
+                pending: cluster.membership.pending_text(),
+            });
+        }
+    }
+    Some(Problem::NoLeader)
+}
+
+pub fn lacks_majority(cluster: &Cluster) -> bool {
+    matches!(without_leader(cluster), Some(Problem::NoMajority { .. }))
 }
 
 fn is_restoring(cluster: &Cluster) -> bool {
@@ -174,14 +186,15 @@ mod tests {
 
     #[test]
     fn what_is_missing_for_a_majority_is_said_in_numbers() {
-        let message = Problem::NoMajority { voters: 5, reached: 2 }.message();
+        let message =
+            Problem::NoMajority { voters: 5, reached: 2, missing: Vec::new(), pending: None }.message();
         assert!(message.contains("2 of 5 voters") && message.contains("3 are needed"), "{message}");
     }
 
     #[test]
     fn each_trouble_of_an_unsealed_member_is_a_label() {
         let all = [
-            Problem::NoMajority { voters: 3, reached: 1 },
+            Problem::NoMajority { voters: 3, reached: 1, missing: Vec::new(), pending: None },
             Problem::NoLeader,
             Problem::Restoring,
             Problem::AuditBlocked,

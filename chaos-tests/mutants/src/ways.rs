@@ -77,6 +77,10 @@ pub fn ways(bug: Bug) -> Vec<Way> {
         | Bug::CutLinksIgnored
         | Bug::LonelyLeaderStays
         | Bug::SuspicionFixed => vec![Way::Sim],
+        Bug::MembershipUnguarded
+        | Bug::AnswerTakenForLife
+        | Bug::SuccessorUnasked
+        | Bug::MinQuorumIgnored => members(bug),
         Bug::CrlUnguarded => vec![test(PKI, "tests::invariants::a_crl_number_has_one_content")],
         Bug::RevocationsNotCarried => {
             vec![test(PKI, "tests::invariants::a_restore_neither_undoes_a_revocation_nor_lowers_the_number")]
@@ -102,6 +106,19 @@ pub fn ways(bug: Bug) -> Vec<Way> {
         | Bug::TrailBegunAnew => rights(bug),
         _ => cluster(bug),
     }
+}
+
+fn members(bug: Bug) -> Vec<Way> {
+    let name = match bug {
+        Bug::MembershipUnguarded => {
+            "majority::a_removal_that_leaves_no_living_majority_is_refused_with_the_right_order"
+        }
+        Bug::AnswerTakenForLife => "majority::a_hung_disk_is_named_and_its_node_does_not_count_as_living",
+        Bug::SuccessorUnasked => "majority::leadership_is_not_handed_to_a_dead_or_sealed_node",
+        Bug::MinQuorumIgnored => "majority::autopilot_removes_dead_nodes_down_to_its_minimum",
+        _ => return Vec::new(),
+    };
+    vec![test("cluster", name)]
 }
 
 fn log(bug: Bug) -> Vec<Way> {

@@ -5,18 +5,23 @@
 //! has heard of others, so that a node that has just started also knows how long a dead member has been
 //! silent.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use conclave_proto::peer::{MemberContact, Reason, StatusResponse};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::raft::membership::guard::sync_latency;
+
 /// After this long without an answer, a member or a leader counts as lost. Answers come every second or two.
 pub const SILENCE_MAX: Duration = Duration::from_secs(4);
 
 /// Answers that took longer are too inaccurate for comparing clocks.
 const CLOCK_ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
+
+/// The round trip to a member is the quickest of this many probes: a busy moment or a new connection only adds time.
+const PROBES_KEPT: usize = 5;
 
 /// The last known status of one other member.
 #[derive(Debug, Clone, PartialEq)]
@@ -35,6 +40,11 @@ pub struct Contact {
     pub version: String,
     /// How far its clock is ahead of this node's, in milliseconds.
     pub clock_ahead_ms: Option<i64>,
+    pub sync_latency: Option<Duration>,
+    /// The round trips that it has measured to other members.
+    pub links: BTreeMap<u64, Duration>,
+    /// What its last answers took.
+    probes: VecDeque<Duration>,
 }
 
 impl Contact {
@@ -49,7 +59,15 @@ impl Contact {
             reasons: Vec::new(),
             version,
             clock_ahead_ms: None,
+            sync_latency: None,
+            links: BTreeMap::new(),
+            probes: VecDeque::new(),
         }
+    }
+
+    /// From this node; `None` until enough probes were answered, and while it is not reached.
+    pub fn round_trip(&self) -> Option<Duration> {
+        self.probes.iter().min().copied().filter(|_| self.probes.len() == PROBES_KEPT && self.is_reached())
     }
 
     /// It has not been heard from for so long that it counts as dead.
@@ -114,6 +132,11 @@ impl Contacts {
         contact.sealed = answer.sealed;
         contact.reasons.clone_from(&answer.reasons);
         contact.version.clone_from(&answer.version);
+        contact.sync_latency = sync_latency(answer);
+        contact.probes.push_front(took);
+        contact.probes.truncate(PROBES_KEPT);
+        let link = |to: &MemberContact| Some((to.node_id, Duration::from_micros(to.round_trip_us?)));
+        contact.links = answer.contacts.iter().filter_map(link).collect();
         for reported in &answer.contacts {
             let Some(other) = known.get_mut(&reported.node_id) else { continue };
             let heard = now.checked_sub(Duration::from_millis(reported.silent_ms));
@@ -138,6 +161,7 @@ impl Contacts {
             .map(|(node_id, contact)| MemberContact {
                 node_id: *node_id,
                 silent_ms: contact.last.elapsed().as_millis() as u64,
+                round_trip_us: contact.round_trip().map(|took| took.as_micros() as u64),
             })
             .collect()
     }
@@ -194,7 +218,10 @@ mod tests {
     }
 
     fn reported(node_id: u64, silent_ms: u64) -> StatusResponse {
-        StatusResponse { contacts: vec![MemberContact { node_id, silent_ms }], ..StatusResponse::default() }
+        StatusResponse {
+            contacts: vec![MemberContact { node_id, silent_ms, round_trip_us: None }],
+            ..StatusResponse::default()
+        }
     }
 
     #[test]
@@ -213,6 +240,19 @@ mod tests {
         // Another one hears it: only the way from here is broken.
         contacts.hear_at(later, 3, probe(), &reported(2, 100));
         assert_eq!(dead_and_reached(later), (false, false));
+    }
+
+    #[test]
+    fn a_busy_moment_is_no_long_link() {
+        let contacts = Contacts::default();
+        contacts.keep(&[2]);
+        let known = [900, 1, 700, 200, 300, 250, 400].map(|took_ms| {
+            let probe = probe();
+            contacts.hear_at(probe.at + Duration::from_millis(took_ms), 2, probe, &StatusResponse::default());
+            contacts.of(2).unwrap().round_trip().map(|took| took.as_millis())
+        });
+        assert_eq!(known, [None, None, None, None, Some(1), Some(1), Some(200)]);
+        assert_eq!(contacts.of(2).unwrap().sync_latency, None, "an earlier release does not say");
     }
 
     #[test]

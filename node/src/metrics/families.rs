@@ -55,6 +55,14 @@ const GAUGES: &[(&str, &str)] = &[
     ("conclave_members", "Members of the cluster."),
     ("conclave_members_reachable", "Members that answer this node, itself included."),
     ("conclave_member_reachable", "1 while the member answers this node, by the member's name."),
+    (
+        "conclave_member_sync_seconds",
+        "What a sync of the member's log takes now; it grows while one hangs. NaN: not known.",
+    ),
+    (
+        "conclave_member_round_trip_seconds",
+        "The quickest of the last five round trips from this node to the member. NaN: not known.",
+    ),
     ("conclave_foreign_peers", "Nodes in this node's retry_join that belong to another cluster."),
     ("conclave_disk_free_bytes", "Free space for this node on the disk of its data directory."),
     ("conclave_disk_size_bytes", "Size of the disk of the data directory."),

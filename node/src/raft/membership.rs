@@ -3,6 +3,8 @@
 //! All changes are made by the leader and are idempotent: repeating one that was made, or half made by a leader that
 //! died, completes it. A node id is never given to another node: it stands for one log.
 
+pub mod guard;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,18 +17,18 @@ use openraft::errors::ChangeMembershipError;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 
+use self::guard::UnfitMembers;
+use super::dependencies::Dependencies;
 use super::follower_lease::Grants;
 use super::leader_lease::LeaderLease;
+use super::{Peers, Proposer};
 
-/// A learner that is at most this many entries behind can become a voter.
-pub const PROMOTION_LAG_ENTRIES_MAX: u64 = 1_000;
-/// How long a change may wait for a quorum.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long another node may take to become leader.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// How long ago a node may have answered last that a change counts on.
-pub const PROMOTION_CONTACT_MAX: Duration = Duration::from_secs(2);
+/// How long a change may wait for a quorum: it has two entries, and each may wait for several slow syncs.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long another node may take to become leader: its vote, the others' and its first entry are synced in turn.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a handover waits for a change. That may wait for a disk which is the reason for the handover.
+const CHANGE_PATIENCE: Duration = Duration::from_millis(500);
 
 /// A membership change was not made, or not certainly.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -36,19 +38,26 @@ pub enum MembershipError {
     NotLeader,
     #[error("node {0} is not a member")]
     NotMember(u64),
-    /// Not yet a voter: it would weaken the quorum.
-    #[error("node {node_id} is {lag_entries} entries behind and cannot vote yet")]
-    NotCaughtUp { node_id: u64, lag_entries: u64 },
-    #[error("the cluster's last voter cannot be removed")]
+    #[error("this is the cluster's only voter: add another node first")]
     LastVoter,
-    /// Nothing was done: without the node that is to go, the change would wait for ever and block all others.
     #[error(
-        "of the {voters} voters, only {answering} others answer, and {quorum} are needed to continue without \
-         node {node_id}"
+        "this would stop the cluster, so nothing was changed: only {living} of the {voters} remaining voters \
+         would work, which is no majority. {unfit}. First repair that, or remove what is lost for good: {}",
+        .unfit.removals()
     )]
-    NoQuorumWithout { node_id: u64, voters: usize, answering: usize, quorum: usize },
-    #[error("no other voter can become the leader")]
-    NoSuccessor,
+    NoMajorityLeft { living: usize, voters: usize, unfit: UnfitMembers },
+    /// The change itself needs these members.
+    #[error("the membership cannot be changed now: {0}. Repair that, and try again")]
+    NotNow(UnfitMembers),
+    #[error("no other voter can become the leader, so nothing was changed: {0}. Repair that first")]
+    NoSuccessor(UnfitMembers),
+    #[error("no other voter has taken over the leadership in time: see 'conclave members'")]
+    NotTakenOver,
+    #[error(
+        "{0} is pending: it is in the log, and can still take effect when enough voters are back. Start the \
+         nodes that are down, and then see 'conclave members'"
+    )]
+    Pending(String),
     /// The change may have been made: repeat it.
     #[error("the change was not confirmed in time: {0}")]
     Unknown(String),
@@ -83,13 +92,26 @@ pub struct Membership {
     raft: Raft,
     /// Held during a change: the next one begins when it is committed.
     changing: Arc<Mutex<()>>,
+    handing_over: Arc<Mutex<()>>,
     lease: Arc<LeaderLease>,
     grants: Arc<Grants>,
+    peers: Peers,
+    proposer: Proposer,
 }
 
 impl Membership {
-    pub fn new(node_id: u64, raft: Raft, lease: Arc<LeaderLease>, grants: Arc<Grants>) -> Self {
-        Self { node_id, raft, lease, grants, changing: Arc::new(Mutex::new(())) }
+    pub(super) fn new(dependencies: Dependencies, proposer: Proposer) -> Self {
+        let Dependencies { node_id, raft, lease, grants, peers, .. } = dependencies;
+        Self {
+            node_id,
+            raft,
+            lease,
+            grants,
+            peers,
+            proposer,
+            changing: Arc::default(),
+            handing_over: Arc::default(),
+        }
     }
 
     /// All members, by node id.
@@ -135,6 +157,27 @@ impl Membership {
         metrics.membership_config.membership().get_joint_config().clone()
     }
 
+    /// The voters, as they are after a pending change.
+    pub fn voters(&self) -> BTreeSet<u64> {
+        self.quorum_sets().pop().unwrap_or_default()
+    }
+
+    /// The member whose "removal" or "promotion" has begun, and is not complete.
+    pub fn pending(&self) -> Option<(u64, &'static str)> {
+        let [before, after] = <[_; 2]>::try_from(self.quorum_sets()).ok()?;
+        let node_id = *before.symmetric_difference(&after).next()?;
+        Some((node_id, if before.contains(&node_id) { "removal" } else { "promotion" }))
+    }
+
+    /// [`Membership::pending`], for a message.
+    pub fn pending_text(&self) -> Option<String> {
+        self.pending().map(|(node_id, change)| format!("the {change} of {}", self.name(node_id)))
+    }
+
+    pub fn name(&self, node_id: u64) -> String {
+        self.node(node_id).map_or_else(|| format!("node {node_id}"), |node| node.name)
+    }
+
     /// Makes this node a new cluster of one. Does nothing if it has a log already.
     ///
     /// # Errors
@@ -160,42 +203,25 @@ impl Membership {
     /// Makes a learner a voter, if it has caught up.
     ///
     /// # Errors
-    /// [`MembershipError::NotCaughtUp`], or as every change.
+    /// [`MembershipError::NotNow`], or as every change.
     pub async fn promote(&self, node_id: u64) -> Result<(), MembershipError> {
         let _one_at_a_time = self.begin().await?;
         let member = self.member(node_id).ok_or(MembershipError::NotMember(node_id))?;
         if member.role != Role::Learner {
             return Ok(());
         }
-        let lag_entries = self.lag_entries(&member);
-        // A node that was never heard of may not exist: as a voter it would take the quorum with it.
-        let answers = member.last_log_index.is_some()
-            && member.last_contact.is_some_and(|ago| ago < PROMOTION_CONTACT_MAX);
-        if !answers || lag_entries > PROMOTION_LAG_ENTRIES_MAX {
-            return Err(MembershipError::NotCaughtUp { node_id, lag_entries });
-        }
-        self.change(ChangeMembers::AddVoterIds(BTreeSet::from([node_id]))).await
+        let new = BTreeSet::from([node_id]);
+        self.guard(&(&self.voters() | &new)).await?;
+        self.change(ChangeMembers::AddVoterIds(new)).await
     }
 
-    /// Makes every learner a voter that has caught up, and says which. A change that an earlier leader left half made is
-    /// completed first: until then every decision needs a majority of the members before it as well.
-    ///
-    /// # Errors
-    /// As every change; those before it in the list stay promoted.
-    pub async fn promote_ready(&self) -> Result<Vec<u64>, MembershipError> {
+    /// Completes a change that was left half made: until then every decision needs a majority of the voters before it as well.
+    pub async fn complete(&self) -> Result<(), MembershipError> {
         self.lead()?;
         if self.is_joint() {
             drop(self.begin().await?);
         }
-        let mut promoted = Vec::new();
-        for member in self.members().into_iter().filter(|member| member.role == Role::Learner) {
-            match self.promote(member.node_id).await {
-                Ok(()) => promoted.push(member.node_id),
-                Err(MembershipError::NotCaughtUp { .. }) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(promoted)
+        Ok(())
     }
 
     /// Removes a node: from the commit on no member answers it.
@@ -205,48 +231,35 @@ impl Membership {
     /// # Errors
     /// [`MembershipError::NotLeader`] also after handing over: repeat at the new leader.
     pub async fn remove(&self, node_id: u64) -> Result<(), MembershipError> {
+        self.remove_after(node_id, std::future::ready(Ok(()))).await
+    }
+
+    /// As [`Membership::remove`]. `first` runs before the change, and only if that is not refused.
+    pub async fn remove_after<E: From<MembershipError>>(
+        &self,
+        node_id: u64,
+        first: impl Future<Output = Result<(), E>>,
+    ) -> Result<(), E> {
         let one_at_a_time = self.begin().await?;
         let Some(member) = self.member(node_id) else { return Ok(()) };
-        if member.role == Role::Learner {
-            return self.change(ChangeMembers::RemoveNodes(BTreeSet::from([node_id]))).await;
-        }
-        if self.members().iter().filter(|member| member.role != Role::Learner).count() == 1 {
-            return Err(MembershipError::LastVoter);
-        }
+        let removed = BTreeSet::from([node_id]);
+        let change = if member.role == Role::Learner {
+            ChangeMembers::RemoveNodes(removed)
+        } else {
+            let goal = &self.voters() - &removed;
+            if goal.is_empty() {
+                return Err(MembershipError::LastVoter.into());
+            }
+            self.guard(&goal).await?;
+            ChangeMembers::RemoveVoters(removed)
+        };
         if node_id == self.node_id {
             drop(one_at_a_time);
             self.transfer_leadership().await?;
-            return Err(MembershipError::NotLeader);
+            return Err(MembershipError::NotLeader.into());
         }
-        self.change(ChangeMembers::RemoveVoters(BTreeSet::from([node_id]))).await
-    }
-
-    /// Removes a node that lost its log, if it is a member and the others can commit that without it.
-    pub async fn remove_lost(&self, node_id: u64) -> Result<(), MembershipError> {
-        self.lead()?;
-        self.can_do_without(node_id)?;
-        self.remove(node_id).await
-    }
-
-    /// Whether the other voters that answer can commit without `node_id`.
-    pub fn can_do_without(&self, node_id: u64) -> Result<(), MembershipError> {
-        let answers = |voter: u64| {
-            let heard = self.member(voter).and_then(|member| member.last_contact);
-            voter != node_id && heard.is_some_and(|ago| ago < PROMOTION_CONTACT_MAX)
-        };
-        let metrics = self.raft.metrics();
-        let membership = metrics.borrow_watched().membership_config.clone();
-        for config in membership.membership().get_joint_config() {
-            if !config.contains(&node_id) {
-                continue;
-            }
-            let (voters, quorum) = (config.len(), config.len() / 2 + 1);
-            let answering = config.iter().filter(|voter| answers(**voter)).count();
-            if answering < quorum {
-                return Err(MembershipError::NoQuorumWithout { node_id, voters, answering, quorum });
-            }
-        }
-        Ok(())
+        first.await?;
+        Ok(self.change(change).await?)
     }
 
     /// Writes a member's new addresses into the membership.
@@ -259,18 +272,13 @@ impl Membership {
         }
     }
 
-    /// Hands leadership to the voter that is furthest, and waits until another node leads.
+    /// Hands leadership to a voter that answers, is unsealed and has the log, and waits until another node leads.
     ///
     /// # Errors
-    /// [`MembershipError::NoSuccessor`] if there is no other voter or none took over in time.
+    /// [`MembershipError::NoSuccessor`] if there is none; [`MembershipError::NotTakenOver`].
     pub async fn transfer_leadership(&self) -> Result<(), MembershipError> {
-        let successor = self
-            .members()
-            .into_iter()
-            .filter(|member| member.role == Role::Voter)
-            .max_by_key(|member| (member.last_log_index, std::cmp::Reverse(member.last_contact)))
-            .ok_or(MembershipError::NoSuccessor)?;
-        self.transfer_leadership_to(successor.node_id).await
+        self.lead()?;
+        self.transfer_leadership_to(self.successor().await?).await
     }
 
     /// Hands leadership to `node_id`, and waits until this node no longer leads.
@@ -294,18 +302,23 @@ impl Membership {
     }
 
     async fn hand_over(&self, node_id: u64) -> Result<(), MembershipError> {
-        let _one_at_a_time = self.changing.lock().await;
+        let _one_at_a_time = self.handing_over.lock().await;
+        let _no_change_meanwhile = tokio::time::timeout(CHANGE_PATIENCE, self.changing.lock()).await;
+        let vote = self.raft.server_metrics().borrow_watched().vote;
         self.trigger_transfer(node_id).await?;
         let deadline = Instant::now() + TRANSFER_TIMEOUT;
         let mut metrics = self.raft.server_metrics();
         loop {
-            let leader = metrics.borrow_and_update().current_leader;
-            if leader.is_some_and(|leader| leader != self.node_id) {
-                return Ok(());
+            let now = metrics.borrow_and_update().clone();
+            match now.current_leader {
+                Some(leader) if leader != self.node_id => return Ok(()),
+                // This node was elected again. The caller repeats its request, as after any election.
+                Some(_) if now.vote != vote => return Err(MembershipError::NotLeader),
+                _ => {}
             }
             match timeout_at(deadline, metrics.changed()).await {
                 Ok(Ok(())) => {}
-                Ok(Err(_)) | Err(_) => return Err(MembershipError::NoSuccessor),
+                Ok(Err(_)) | Err(_) => return Err(MembershipError::NotTakenOver),
             }
         }
     }
@@ -339,11 +352,6 @@ impl Membership {
         self.members().into_iter().find(|member| member.node_id == node_id)
     }
 
-    fn lag_entries(&self, member: &Member) -> u64 {
-        let last = self.raft.metrics().borrow_watched().last_log_index.map_or(0, |index| index + 1);
-        last.saturating_sub(member.last_log_index.map_or(0, |index| index + 1))
-    }
-
     /// Waits for the change before, and completes it if a leader died in its middle.
     async fn begin(&self) -> Result<tokio::sync::MutexGuard<'_, ()>, MembershipError> {
         let guard = self.changing.lock().await;
@@ -358,19 +366,22 @@ impl Membership {
     async fn change(&self, change: ChangeMembers) -> Result<(), MembershipError> {
         let _under_way = self.grants.begin_change().await;
         let deadline = Instant::now() + CHANGE_TIMEOUT;
+        let pending = || {
+            MembershipError::Pending(
+                self.pending_text().unwrap_or_else(|| "a change of the membership".to_owned()),
+            )
+        };
         // Removed voters do not stay as learners.
         match timeout_at(deadline, self.raft.change_membership(change, false)).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(RaftError::APIError(error))) => Err(match error {
                 ClientWriteError::ForwardToLeader(_) => MembershipError::NotLeader,
                 ClientWriteError::LogEntryDiscarded(_) => MembershipError::Unknown(error.to_string()),
-                ClientWriteError::ChangeMembershipError(ChangeMembershipError::InProgress(_)) => {
-                    MembershipError::Unknown("the previous change is not committed yet".into())
-                }
+                ClientWriteError::ChangeMembershipError(ChangeMembershipError::InProgress(_)) => pending(),
                 _ => MembershipError::Refused(error.to_string()),
             }),
             Ok(Err(RaftError::Fatal(error))) => Err(MembershipError::Unknown(error.to_string())),
-            Err(_) => Err(MembershipError::Unknown("no quorum".into())),
+            Err(_) => Err(pending()),
         }
     }
 }

@@ -196,7 +196,7 @@ impl RaftNode {
         let proposer = Proposer::start(runtime.handle(), dependencies.clone(), options.lease_promise());
         let node = Self {
             node_id,
-            membership: Membership::new(node_id, raft.clone(), lease.clone(), grants.clone()),
+            membership: Membership::new(dependencies, proposer.clone()),
             lease,
             raft,
             reader,

@@ -67,7 +67,6 @@ impl Service {
                         call,
                         route.capture(&call.path).unwrap_or_default(),
                     ),
-                    Action::AutopilotConfiguration => Ok(sys::membership::autopilot_configuration()),
                     Action::HostInfo => sys::host::host_info(self).await,
                     Action::SaveSnapshot => sys::snapshot::save(self, &cluster).await,
                     Action::RestorePart => {

@@ -35,7 +35,7 @@ pub mod route;
 mod rsa_keys;
 pub mod sys;
 mod unread;
-mod write;
+pub(crate) mod write;
 mod write_locks;
 
 use std::net::SocketAddr;
@@ -303,6 +303,13 @@ impl Service {
             }
             Scope::Replicated if !call.changes() || endpoint.is_some_and(|endpoint| endpoint.only_reads) => {
                 self.read(&cluster, route, call).await
+            }
+            _ if route.only_reads() && matches!(call.headers.consistency, Consistency::Stale { .. }) => {
+                Box::pin(self.read(&cluster, route, call)).await
+            }
+            _ if route.changes_members() => {
+                let changed = Box::pin(self.change_members(&cluster, route, call)).await;
+                changed.map_err(|failure| sys::membership::or_pending(&cluster, failure))
             }
             _ if route.revokes_by_prefix() => Box::pin(self.revoke_below(&cluster, route, call)).await,
             _ => Box::pin(self.write(&cluster, route, call, None)).await,

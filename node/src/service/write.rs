@@ -113,6 +113,22 @@ impl Service {
         }
     }
 
+    /// Takes a change of the members or of their leader to the leader, with time for all its steps while a majority answers.
+    pub(super) async fn change_members(
+        &self,
+        cluster: &Arc<Cluster>,
+        route: &'static Route,
+        call: &Call,
+    ) -> Result<Answer, Failure> {
+        let wait = if crate::health::lacks_majority(cluster) {
+            Duration::ZERO
+        } else {
+            sys::membership::CHANGE_WAIT
+        };
+        let deadline = Instant::now() + wait.max(self.node.config.request_wait);
+        self.decide_at_leader(cluster, route, call, deadline, Duration::ZERO).await
+    }
+
     /// Takes a request that changes another system to the leader, with extra time for that system.
     pub(super) async fn forward_external_change(
         &self,
@@ -136,7 +152,7 @@ impl Service {
     ) -> Result<Answer, Failure> {
         let waited = self.node.config.request_wait;
         let attempt = Bytes::copy_from_slice(&rand::random::<[u8; ATTEMPT_ID_BYTES]>());
-        let mut may_be_applied = false;
+        let (began, mut may_be_applied) = (Instant::now(), false);
         // The node that the client asked writes the audit records, and the leader may act as soon as it has
         // the request (I9).
         self.record_before_effect(call).await?;
@@ -181,7 +197,8 @@ impl Service {
                     may_be_applied = true;
                 }
             }
-            if cluster.deadlines.has_passed(deadline - TRY_TIME) {
+            let is_hopeless = began.elapsed() >= waited && crate::health::lacks_majority(cluster);
+            if is_hopeless || cluster.deadlines.has_passed(deadline - TRY_TIME) {
                 return Err(if may_be_applied {
                     Failure::Unknown
                 } else {

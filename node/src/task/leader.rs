@@ -1,4 +1,4 @@
-//! The leader's background work: promoting learners, rotating keys, tidying mounts, dropping expired records, and stepping
+//! The leader's background work: rotating keys, tidying mounts, dropping expired records, and stepping
 //! aside while sealed.
 
 use std::sync::Arc;
@@ -8,18 +8,16 @@ use conclave_core::seal::{self, SEALS_RESERVED_AT_ONCE};
 use conclave_kernel::Error;
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
-use tokio::time::Instant;
 
 use super::background_job::{BackgroundJob, commit};
 use crate::cluster::Cluster;
 use crate::cluster::sweep::Sweep;
+use crate::raft::MembershipError;
 use crate::seal::Unsealed;
 use crate::service::sys::keys::Rotation;
 
 /// Pause between rounds.
 const PAUSE: Duration = Duration::from_millis(200);
-/// How long a peer may take to say whether it is sealed.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How often a round goes on dropping expired records.
 const PIECES_PER_ROUND_MAX: usize = 32;
@@ -43,9 +41,6 @@ pub async fn run(cluster: Arc<Cluster>) {
             reserved = None;
             sweep = Sweep::default();
             continue;
-        }
-        if let Err(error) = cluster.membership.promote_ready().await {
-            tracing::debug!(%error, "a learner was not promoted yet");
         }
         sweep.round(&cluster).await;
         if cluster.seal.is_sealed() {
@@ -94,15 +89,10 @@ async fn drop_expired(cluster: &Cluster, leads: bool, dropped_until_ms: &mut u64
 
 /// A sealed leader can decide nothing: it hands leadership to a member that can.
 async fn step_aside(cluster: &Cluster) {
-    for member in cluster.other_voters() {
-        let status = cluster.status_of(member.node_id, Instant::now() + STATUS_TIMEOUT).await;
-        if status.is_some_and(|status| !status.sealed) {
-            tracing::info!(to = %member.node.name, "transferring leadership, because this node is sealed");
-            if let Err(error) = cluster.membership.transfer_leadership_to(member.node_id).await {
-                tracing::warn!(%error, "leadership could not be transferred");
-            }
-            return;
-        }
+    match cluster.membership.transfer_leadership().await {
+        Ok(()) => tracing::info!("transferred leadership, because this node is sealed"),
+        Err(MembershipError::LastVoter | MembershipError::NoSuccessor(_)) => {}
+        Err(error) => tracing::warn!(%error, "leadership could not be transferred"),
     }
 }
 

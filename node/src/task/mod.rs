@@ -6,6 +6,7 @@
 mod activity;
 mod alerts;
 mod audit;
+mod autopilot;
 mod background_job;
 mod backup;
 mod bulk_revocation;
@@ -79,6 +80,7 @@ fn begin(service: &Arc<Service>, cluster: Arc<Cluster>) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     tasks.spawn(activity::run(Arc::clone(&node), Arc::clone(&cluster)));
     tasks.spawn(alerts::run(Arc::clone(&node), Arc::clone(&cluster)));
+    tasks.spawn(autopilot::run(Arc::clone(&cluster)));
     tasks.spawn(unseal::run(Arc::clone(&node), Arc::clone(&cluster)));
     tasks.spawn(leader::run(Arc::clone(&cluster)));
     tasks.spawn({

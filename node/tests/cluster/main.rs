@@ -33,6 +33,7 @@ mod load;
 mod login_mfa;
 mod logins;
 mod lost;
+mod majority;
 mod membership;
 mod metrics;
 mod moved;

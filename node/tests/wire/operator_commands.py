@@ -79,7 +79,12 @@ def raft() -> None:
     for program in (OURS, *THEIRS):
         state = json.loads(run(program, "operator raft autopilot state -format=json"))
         equal((state["Healthy"], state["FailureTolerance"], state["Servers"]["n2"]["ID"], state["Servers"]["n2"]["NodeStatus"]), (True, 1, "n2", "alive"), "the state")
-        equal(json.loads(run(program, "operator raft autopilot get-config -format=json"))["max_trailing_logs"], 1000, "a setting")
+        for flags, wanted in (("-cleanup-dead-servers -min-quorum=3 -dead-server-last-contact-threshold=600", [True, 3, "10m0s", 1000]),
+                              ("-cleanup-dead-servers=false -min-quorum=5", [False, 5, "10m0s", 1000])):
+            run(program, f"operator raft autopilot set-config {flags}")
+            settings = json.loads(run(program, "operator raft autopilot get-config -format=json"))
+            names = ("cleanup_dead_servers", "min_quorum", "dead_server_last_contact_threshold", "max_trailing_logs")
+            equal([settings[name] for name in names], wanted, "the settings")
         before = api("GET", "sys/leader").json.get("leader_address")
         check("Success!" in run(program, "operator step-down"), "step-down says so")
         eventually(lambda old=before: api("GET", "sys/leader").json.get("leader_address") not in (old, None), "another node leads")

@@ -309,6 +309,22 @@ bugs! {
         needs "removal of a node"
         breaks "A node that learns that it was removed goes on answering from its state (I10)."
         caught by Refusal, StaleBound;
+    MembershipUnguarded "membership-unguarded" on Cluster
+        needs "a dead node, and the removal of a living one"
+        breaks "Voters are removed without a look at which of the others live."
+        caught by AllServed;
+    AnswerTakenForLife "answer-taken-for-life" on Cluster
+        needs "a disk that hangs, and the removal of another node"
+        breaks "A node that answers counts as living, although it stores nothing."
+        caught by AllServed;
+    SuccessorUnasked "successor-unasked" on Cluster
+        needs "a dead or sealed node, and a leader that steps down"
+        breaks "Leadership is handed to a voter without asking whether it can lead."
+        caught by AllServed;
+    MinQuorumIgnored "min-quorum-ignored" on Cluster
+        needs "dead nodes, with the cleanup of dead servers turned on"
+        breaks "Autopilot removes dead voters below its configured minimum."
+        caught by AllServed;
     StrangersAdmitted "strangers-admitted" on Cluster
         needs "removal of a node"
         breaks "A valid certificate is enough to call a node: membership is not checked (I10)."

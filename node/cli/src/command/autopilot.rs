@@ -1,21 +1,47 @@
-//! `conclave operator raft autopilot`: the health of the nodes, with Vault's output.
+//! `conclave operator raft autopilot`: the health of the nodes and autopilot's settings, with Vault's output.
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 use conclave_client::{Client, Request};
 use conclave_toolkit::failure::Failure;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::kv::object;
 use super::pages::items;
 use crate::output::value::plain;
 use crate::output::{Report, table};
 
+const CONFIGURATION: &str = "sys/storage/raft/autopilot/configuration";
+
 #[derive(Subcommand)]
 pub enum Autopilot {
     /// Show the health of each node, and how many of them may fail
     State,
-    /// Show when a new node becomes a voter
+    /// Show when a new node becomes a voter, and when a dead one is removed
     GetConfig,
+    /// Set when a new node becomes a voter, and when a dead one is removed; other settings stay
+    SetConfig(SetConfig),
+}
+
+#[derive(Args)]
+pub struct SetConfig {
+    /// Remove dead nodes automatically; needs --min-quorum
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    cleanup_dead_servers: Option<bool>,
+    /// Silence after which a node is removed, at least 1m
+    #[arg(long, value_name = "DURATION")]
+    dead_server_last_contact_threshold: Option<String>,
+    /// Number of voters that the cleanup always leaves, at least 3
+    #[arg(long, value_name = "NUMBER")]
+    min_quorum: Option<u64>,
+    /// Time without contact to the leader after which a node is unhealthy
+    #[arg(long, value_name = "DURATION")]
+    last_contact_threshold: Option<String>,
+    /// Number of log entries that a healthy node may be behind
+    #[arg(long, value_name = "NUMBER")]
+    max_trailing_logs: Option<u64>,
+    /// Time for which a new node must be healthy before it votes
+    #[arg(long, value_name = "DURATION")]
+    server_stabilization_time: Option<String>,
 }
 
 pub async fn run(autopilot: Autopilot, client: &Client) -> Result<Report, Failure> {
@@ -24,8 +50,21 @@ pub async fn run(autopilot: Autopilot, client: &Client) -> Result<Report, Failur
             let answer = client.send(Request::get("sys/storage/raft/autopilot/state")).await?;
             Ok(Report::new(state(answer.data()), &with_go_names(answer.data())))
         }
+        Autopilot::SetConfig(args) => {
+            let fields = [
+                ("cleanup_dead_servers", json!(args.cleanup_dead_servers)),
+                ("dead_server_last_contact_threshold", json!(args.dead_server_last_contact_threshold)),
+                ("min_quorum", json!(args.min_quorum)),
+                ("last_contact_threshold", json!(args.last_contact_threshold)),
+                ("max_trailing_logs", json!(args.max_trailing_logs)),
+                ("server_stabilization_time", json!(args.server_stabilization_time)),
+            ];
+            let body: Value = fields.into_iter().filter(|(_, given)| !given.is_null()).collect();
+            let answer = super::change::send(client, Request::post(CONFIGURATION, body)).await?;
+            Ok(super::change::written(&answer, CONFIGURATION))
+        }
         Autopilot::GetConfig => {
-            let answer = client.send(Request::get("sys/storage/raft/autopilot/configuration")).await?;
+            let answer = client.send(Request::get(CONFIGURATION)).await?;
             let names = [
                 "cleanup_dead_servers",
                 "last_contact_threshold",

@@ -5,6 +5,7 @@ use conclave_client::{Client, Method, Request};
 use conclave_toolkit::failure::{Failure, UNKNOWN_AUTHORITY};
 use serde_json::{Value, json};
 
+use super::pages::items;
 use super::{send_to_node, trimmed};
 use crate::output::{Report, table, value};
 
@@ -42,7 +43,10 @@ fn render(members: &Value) -> String {
         .map(|member| {
             let [id, api, cluster, role] =
                 ["id", "api_addr", "cluster_addr", "role"].map(|name| text(member, name));
-            [id, api, cluster, role, status(member)]
+            let mut notes = vec![status(member)];
+            notes.extend(member["pending"].as_str().map(|change| format!("{change} pending")));
+            notes.extend(items(&member["warnings"]).iter().map(|warning| text(warning, "message")));
+            [id, api, cluster, role, notes.join("; ")]
         })
         .collect();
     table::columns(["Node", "API Address", "Cluster Address", "Role", "Status"], &rows)

@@ -26,7 +26,7 @@ pub enum Raft {
     ListPeers,
     /// Permanently remove a node from the cluster
     RemovePeer(RemovePeer),
-    /// Show the health of the nodes
+    /// Show the health of the nodes, and set when they are promoted or removed
     #[command(subcommand)]
     Autopilot(Autopilot),
     /// Save, verify and restore backups
@@ -53,9 +53,11 @@ pub async fn run(raft: Raft, session: &Session, verify: BackupVerify) -> Result<
         }
         Raft::RemovePeer(args) => {
             let body = json!({ "server_id": args.server_id });
-            let answer =
-                super::change::send(&session.client()?, Request::post("sys/storage/raft/remove-peer", body))
-                    .await?;
+            let answer = super::change::send(
+                &session.client()?,
+                Request::post("sys/storage/raft/remove-peer", body).long_running(),
+            )
+            .await?;
             Ok(super::change::report(
                 &answer,
                 "Peer removed successfully!",

@@ -190,6 +190,6 @@ async fn a_change_that_a_leader_left_half_made_is_completed_by_the_next() {
         cluster.restart(node_id).await;
     }
     assert_eq!(cluster.leader().await.membership.quorum_sets().len(), 2);
-    cluster.change(|membership| async move { membership.promote_ready().await.map(drop) }).await;
+    cluster.change(|membership| async move { membership.complete().await }).await;
     assert_eq!(cluster.leader().await.membership.quorum_sets(), [BTreeSet::from([1, 2, 3])]);
 }

@@ -127,10 +127,9 @@ impl Decision<'_> {
             }
             Action::TuneMount => sys::mounts::tune(ctx, (permit, &caller.identity), table, captured, body)?,
             Action::Remount => conclave_core::mount::remount(ctx, permit, table, body)?,
-            Action::JoinToken => {
-                let (txn, data) = sys::membership::plan_join_token(self.cluster, ctx, body)?;
-                Plan { txn, reply: Reply::json(&data) }
-            }
+            Action::JoinToken => sys::membership::plan_join_token(self.cluster, ctx, body)?,
+            Action::AutopilotConfiguration => sys::autopilot::configuration(ctx)?.into(),
+            Action::ConfigureAutopilot => sys::autopilot::configure(ctx, body)?,
             Action::Members => Reply::json(&sys::membership::members(self.cluster)).into(),
             Action::RaftConfiguration => {
                 Reply::json(&sys::membership::raft_configuration(self.cluster)).into()

@@ -125,6 +125,13 @@ const FIELDS: &[(&str, &[&str])] = &[
     ("sys/quotas/lease-count/{name}", &["name type path role inheritable max_leases"]),
     ("sys/rotate/config", KEY_ROTATION),
     ("sys/rotate/keyring/config", KEY_ROTATION),
+    (
+        "sys/storage/raft/autopilot/configuration",
+        &[
+            "cleanup_dead_servers dead_server_last_contact_threshold last_contact_threshold max_trailing_logs \
+            min_quorum server_stabilization_time disable_upgrade_migration",
+        ],
+    ),
     ("sys/secrets/copy/{path}", TRANSFER),
     ("sys/secrets/move/{path}", TRANSFER),
     ("sys/secrets/find-value", &["value path after limit"]),

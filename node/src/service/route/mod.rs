@@ -81,6 +81,7 @@ pub enum Action {
     RemovePeer,
     AutopilotState,
     AutopilotConfiguration,
+    ConfigureAutopilot,
     SaveSnapshot,
     RestoreSnapshot,
     RestorePart,
@@ -312,6 +313,15 @@ impl Route {
     /// answers it from its own state, marked as stale, even to clients that have not asked for stale reads.
     pub fn lists_members(&self) -> bool {
         matches!(self.action, Action::Members | Action::HaStatus | Action::RaftConfiguration)
+    }
+
+    pub fn changes_members(&self) -> bool {
+        matches!(self.action, Action::RemovePeer | Action::StepDown | Action::AdmitNode)
+    }
+
+    /// Whether it is a read in all but its method, so that a caller can accept a stale answer.
+    pub fn only_reads(&self) -> bool {
+        self.action == Action::Rights(RightsRequest::CapabilitiesSelf)
     }
 
     pub fn operations(&self) -> &'static [Operation] {

@@ -19,7 +19,7 @@ use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use tokio::time::Instant;
 
-use super::membership::{change_failed, load_ca};
+use super::membership::load_ca;
 use super::registry::{Registry, name_is_taken};
 use crate::cluster::Cluster;
 use crate::config::is_node_name;
@@ -129,13 +129,13 @@ pub async fn admit(cluster: &Arc<Cluster>, data_dir: &Path, call: &Call) -> Resu
         return Err(Failure::Denied.into());
     }
     if let Some(lost) = replaced.filter(|lost| *lost != node_id) {
-        cluster.membership.remove_lost(lost).await.map_err(change_failed)?;
+        cluster.membership.remove(lost).await?;
         tracing::info!(node_id = lost, "removed the node that is being replaced");
     }
     let address =
         Address { name: request.name, api_addr: request.api_addr, cluster_addr: request.cluster_addr };
     tracing::info!(node_id, name = %address.name, "admitting a node");
-    cluster.membership.add_learner(node_id, address).await.map_err(change_failed)?;
+    cluster.membership.add_learner(node_id, address).await?;
     hit(Point::AdmitAdded);
     Ok(Answer::bare(200, &json!({ "data": response })))
 }
@@ -179,8 +179,7 @@ pub(super) fn check_release(data_dir: &Path, request: &JoinRequest) -> Result<()
     Ok(())
 }
 
-/// The member whose place the holder of `token` takes, if it is one. It must be lost: it neither answers nor is it needed
-/// to commit its removal.
+/// The member whose place the holder of `token` takes, if it is one. It must be lost: it does not answer.
 async fn lost_member(
     cluster: &Cluster,
     unsealed: &Unsealed,
@@ -201,7 +200,6 @@ async fn lost_member(
         )
         .into());
     }
-    cluster.membership.can_do_without(member.node_id).map_err(change_failed)?;
     Ok(Some(member.node_id))
 }
 

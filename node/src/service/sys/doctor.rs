@@ -18,6 +18,7 @@ use crate::envelope::Shape;
 use crate::failure::Failure;
 use crate::health;
 use crate::node::Node;
+use crate::raft::membership::guard::STATUS_TIMEOUT;
 use crate::raft::{Member, Role};
 use crate::registry::{ENGINES, METHODS};
 use crate::service::answer::Answer;
@@ -97,6 +98,11 @@ async fn of_members(service: &Arc<Service>, cluster: &Cluster) -> Findings {
             Ok(own) => own.findings.into_iter().for_each(|finding| all.add_of(&name, finding)),
             Err(reason) => all.add_of(&name, unanswered(cluster, member, &reason).await),
         }
+        // Not from the member's examination, which may need its disk.
+        for warning in cluster.warnings_of(member.node_id) {
+            let problem = format!("The node has a {}", warning.message);
+            all.add_of(&name, Finding::new(&warning.code.replace('_', "-"), problem, warning.remedy));
+        }
     }
     let contacts = members.iter().filter_map(|member| cluster.contacts.of(member.node_id));
     let others = contacts.filter(|contact| contact.is_reached()).map(|contact| contact.version);
@@ -126,7 +132,7 @@ fn of_voters(voters: usize) -> Option<Finding> {
 
 /// Why a member did not examine itself. The last contact may be seconds old, so it is asked again.
 async fn unanswered(cluster: &Cluster, member: &Member, reason: &str) -> Finding {
-    let deadline = tokio::time::Instant::now() + Duration::from_secs(1);
+    let deadline = tokio::time::Instant::now() + STATUS_TIMEOUT;
     match cluster.status_of(member.node_id, deadline).await {
         None => {
             let remedy = "Start it. If it is lost for good, remove it, and add another node";

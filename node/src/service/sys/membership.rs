@@ -1,15 +1,13 @@
 //! The cluster's nodes: inviting, listing and removing them, and moving leadership.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_core::seal::join_token;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::time::time_text;
-use conclave_kernel::{Context, Error};
+use conclave_kernel::{Context, Error, Plan, Reply};
 use conclave_proto::log::Txn;
-use conclave_proto::peer::StatusResponse;
 use conclave_proto::secret::Secret;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -19,11 +17,9 @@ use super::admission;
 use super::registry::Registry;
 use crate::cluster::Cluster;
 use crate::cluster::contacts::Contact;
-use crate::envelope::Shape;
 use crate::failure::Failure;
 use crate::health::Problem;
 use crate::identity::ClusterCa;
-use crate::raft::membership::{PROMOTION_CONTACT_MAX, PROMOTION_LAG_ENTRIES_MAX};
 use crate::raft::{Member, MembershipError, Role};
 use crate::service::Service;
 use crate::service::answer::Answer;
@@ -31,10 +27,12 @@ use crate::service::call::Call;
 use crate::service::write::AttemptError;
 use crate::version::VERSION;
 
-/// How long a member may take to answer when all are asked how they are.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a client waits for a change: the guard, a handover and the change are up to eight commits in a row.
+pub const CHANGE_WAIT: Duration = Duration::from_secs(45);
+/// How long a leader that steps down waits for its last write. Its own disk may be the one that hangs.
+const LAST_WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a removed node may take to notice that it is none any more, before the removal is answered.
-const FENCE_TIMEOUT: Duration = Duration::from_millis(500);
+const FENCE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a join token lives when the caller does not say.
 const JOIN_TOKEN_TTL_MS: u64 = 10 * 60 * 1000;
 
@@ -59,7 +57,7 @@ pub fn plan_join_token(
     cluster: &Cluster,
     ctx: &mut Context<'_>,
     body: &Map<String, Value>,
-) -> Result<(Txn, Value), Failure> {
+) -> Result<Plan, Failure> {
     let ttl_ms = match body.get("ttl") {
         None | Some(Value::Null) => JOIN_TOKEN_TTL_MS,
         Some(ttl) => conclave_proto::duration::from_json_s(ttl)
@@ -92,7 +90,7 @@ pub fn plan_join_token(
         "api_addr": cluster.node(cluster.node_id).map(|node| node.api_addr),
         "replaces": replaces,
     });
-    Ok((txn, data))
+    Ok(Plan { txn, reply: Reply::json(&data) })
 }
 
 /// Removes a member for good: it is refused by the others from then on, and answers no requests.
@@ -100,12 +98,20 @@ pub async fn remove_peer(cluster: &Arc<Cluster>, call: &Call) -> Result<Answer, 
     let name = call.json()?.get("server_id").and_then(Value::as_str).filter(|name| !name.is_empty());
     let name = name.ok_or_else(|| Failure::invalid("no server id provided"))?;
     let _no_admission_meanwhile = cluster.admitting.lock().await;
-    admission::revoke(cluster, name).await?;
-    // As with Vault, removing a node that is no member is done already.
-    let Some(member) = cluster.find_member(name) else { return Ok(Answer::unchanged(call)) };
+    let Some(member) = cluster.find_member(name) else {
+        admission::revoke(cluster, name).await?;
+        // As with Vault, removing a node that is no member is done already.
+        return Ok(Answer::unchanged(call));
+    };
+    remove(cluster, &member).await?;
+    Ok(Answer::no_content())
+}
+
+/// Removes a member and takes back its admission. The caller holds [`Cluster::admitting`].
+pub async fn remove(cluster: &Arc<Cluster>, member: &Member) -> Result<(), AttemptError> {
     let node_id = member.node_id;
     // The leader hands over first, and the next leader removes it: no write waits for an election.
-    cluster.membership.remove(node_id).await.map_err(change_failed)?;
+    cluster.membership.remove_after(node_id, admission::revoke(cluster, &member.node.name)).await?;
     tracing::info!(node_id, "removed a node");
     // Otherwise the node would serve stale reads until it notices by itself, within a second.
     let notified =
@@ -113,7 +119,7 @@ pub async fn remove_peer(cluster: &Arc<Cluster>, call: &Call) -> Result<Answer, 
     if let Err(error) = notified {
         tracing::info!(node_id, %error, "the removed node could not be notified");
     }
-    Ok(Answer::no_content())
+    Ok(())
 }
 
 /// Takes this node out of its cluster and wipes its identity.
@@ -175,16 +181,36 @@ pub async fn step_down(cluster: &Arc<Cluster>) -> Result<Answer, AttemptError> {
             Failure::invalid("this is the cluster's only node: no other node can become the leader").into()
         );
     }
-    cluster.membership.transfer_leadership().await.map_err(change_failed)?;
+    // A node whose disk has hung since the last write falls behind by this one, and is not chosen.
+    let _any_outcome =
+        cluster.propose_stored_until(Txn::default(), Instant::now() + LAST_WRITE_TIMEOUT).await;
+    cluster.membership.transfer_leadership().await?;
     Ok(Answer::no_content())
 }
 
-pub fn change_failed(error: MembershipError) -> AttemptError {
-    match error {
-        MembershipError::NotLeader => AttemptError::NotLeader,
-        error => {
-            AttemptError::Failed(Failure::Internal(format!("the membership could not be changed: {error}")))
-        }
+impl From<MembershipError> for AttemptError {
+    fn from(error: MembershipError) -> Self {
+        let message = error.to_string();
+        Self::Failed(match error {
+            MembershipError::NotLeader => return Self::NotLeader,
+            MembershipError::Unknown(_) => return Self::Unknown,
+            MembershipError::LastVoter
+            | MembershipError::NoMajorityLeft { .. }
+            | MembershipError::NoSuccessor(_) => Failure::invalid(message),
+            MembershipError::NotNow(_) => Failure::Overloaded(message),
+            MembershipError::Pending(_) | MembershipError::NotTakenOver => Failure::Pending(message),
+            MembershipError::NotMember(_) | MembershipError::Refused(_) => {
+                Failure::Internal(format!("the membership could not be changed: {message}"))
+            }
+        })
+    }
+}
+
+/// A request for a change that has run out of time must not look refused while a change is in the log.
+pub fn or_pending(cluster: &Cluster, failure: Failure) -> Failure {
+    match cluster.membership.pending_text().filter(|_| failure.bound() == Some("time")) {
+        Some(change) => Failure::Pending(MembershipError::Pending(change).to_string()),
+        None => failure,
     }
 }
 
@@ -260,6 +286,13 @@ pub fn members(cluster: &Cluster) -> Value {
         let reasons = reasons.iter().flatten();
         let reasons: Vec<_> =
             reasons.map(|why| json!({ "code": why.code, "message": why.message })).collect();
+        let ms = |took: Duration| took.as_micros() as f64 / 1000.0;
+        let round_trips = cluster.round_trips_of(member.node_id).into_iter();
+        let round_trips: Value = round_trips.map(|(name, took)| (name, ms(took))).collect();
+        let warnings = cluster.warnings_of(member.node_id).into_iter();
+        let warnings: Value =
+            warnings.map(|why| json!({ "code": why.code, "message": why.message })).collect();
+        let pending = cluster.membership.pending().filter(|(node_id, _)| *node_id == member.node_id);
         json!({
             "id": member.node.name,
             "raft_id": member.node_id,
@@ -271,6 +304,10 @@ pub fn members(cluster: &Cluster) -> Value {
             "sealed": sealed,
             "serving": if dead.is_some() { Some(false) } else { serving },
             "reasons": reasons,
+            "warnings": warnings,
+            "pending": pending.map(|(_, change)| change),
+            "sync_ms": cluster.sync_latency_of(member.node_id).map(ms),
+            "round_trip_ms": round_trips,
         })
     };
     let members: Vec<_> = members_now(cluster).into_iter().map(describe).collect();
@@ -283,100 +320,10 @@ fn time_of(cluster: &Cluster, contact: &Contact) -> String {
     time_text(now_s.saturating_sub(contact.last.elapsed().as_secs()) * 1000)
 }
 
-fn role_name(role: Role) -> &'static str {
+pub(super) fn role_name(role: Role) -> &'static str {
     match role {
         Role::Leader => "leader",
         Role::Voter => "voter",
         Role::Learner => "learner",
-    }
-}
-
-/// `sys/storage/raft/autopilot/state`: asks every member how it is.
-pub async fn autopilot_state(cluster: &Arc<Cluster>) -> Answer {
-    let deadline = Instant::now() + STATUS_TIMEOUT;
-    let asked = cluster.members().into_iter().map(|member| async move {
-        let status = cluster.status_of(member.node_id, deadline).await;
-        (member, status)
-    });
-    let (mut servers, mut non_voters) = (Map::new(), Vec::new());
-    let (mut voters, mut healthy_voters, mut leader) = (Vec::new(), BTreeSet::new(), None);
-    for (member, status) in futures::future::join_all(asked).await {
-        let name = member.node.name.clone();
-        let healthy = status.is_some();
-        if member.role == Role::Learner {
-            non_voters.push(name.clone());
-        } else {
-            voters.push(name.clone());
-            healthy_voters.extend(healthy.then_some(member.node_id));
-        }
-        if member.role == Role::Leader {
-            leader = Some(name.clone());
-        }
-        servers.insert(name, server_state(&member, status.as_ref()));
-    }
-    let data = json!({
-        "healthy": healthy_voters.len() == voters.len(),
-        "failure_tolerance": failure_tolerance(&cluster.membership.quorum_sets(), &healthy_voters),
-        "leader": leader,
-        "voters": voters,
-        "non_voters": non_voters,
-        "servers": servers,
-    });
-    Answer::data(&data, Shape::Envelope)
-}
-
-/// `sys/storage/raft/autopilot/configuration`: the fixed rules of membership, in Vault's terms.
-pub fn autopilot_configuration() -> Answer {
-    let data = json!({
-        "cleanup_dead_servers": false,
-        "dead_server_last_contact_threshold": "0s",
-        "last_contact_threshold": format!("{}s", PROMOTION_CONTACT_MAX.as_secs()),
-        "max_trailing_logs": PROMOTION_LAG_ENTRIES_MAX,
-        "min_quorum": 0,
-        "server_stabilization_time": "0s",
-    });
-    Answer::data(&data, Shape::Envelope)
-}
-
-/// How many nodes may be lost, whichever they are: in the middle of a change every set of voters needs its majority.
-fn failure_tolerance(quorum_sets: &[BTreeSet<u64>], healthy: &BTreeSet<u64>) -> usize {
-    let spare = |set: &BTreeSet<u64>| set.intersection(healthy).count().saturating_sub(set.len() / 2 + 1);
-    quorum_sets.iter().map(spare).min().unwrap_or(0)
-}
-
-fn server_state(member: &Member, status: Option<&StatusResponse>) -> Value {
-    let votes = member.role != Role::Learner;
-    json!({
-        "id": member.node.name,
-        "name": member.node.name,
-        "address": member.node.cluster_addr,
-        "node_status": if status.is_some() { "alive" } else { "failed" },
-        "sealed": status.map(|status| status.sealed),
-        "last_contact": member.last_contact.map(|ago| format!("{}ms", ago.as_millis())),
-        "last_term": status.map_or(0, |status| status.term),
-        "last_index": status.map_or(0, |status| status.last_log_index),
-        "healthy": status.is_some(),
-        "status": if votes { role_name(member.role) } else { "non-voter" },
-        "version": status.map_or("", |status| status.version.as_str()),
-        "node_type": if votes { "voter" } else { "non-voter" },
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn in_the_middle_of_a_change_no_set_of_voters_may_lose_its_majority() {
-        let set = |nodes: &[u64]| nodes.iter().copied().collect::<BTreeSet<_>>();
-        let healthy = set(&[1, 2, 3]);
-        assert_eq!(failure_tolerance(&[set(&[1, 2, 3])], &healthy), 1);
-        assert_eq!(failure_tolerance(&[set(&[1, 2, 3])], &set(&[1, 2])), 0);
-        assert_eq!(
-            failure_tolerance(&[set(&[1, 2]), set(&[1, 2, 3])], &healthy),
-            0,
-            "of two both are needed"
-        );
-        assert_eq!(failure_tolerance(&[set(&[1])], &set(&[])), 0);
     }
 }

@@ -3,6 +3,7 @@
 pub mod admission;
 pub mod audit;
 pub mod audit_query;
+pub mod autopilot;
 pub mod config_state;
 pub mod doctor;
 pub mod handshake;
@@ -60,7 +61,7 @@ pub async fn act(
         }
         Action::RemovePeer => membership::remove_peer(cluster, call).await,
         Action::StepDown => membership::step_down(cluster).await,
-        Action::AutopilotState => Ok(membership::autopilot_state(cluster).await),
+        Action::AutopilotState => Ok(autopilot::state(cluster).await?),
         _ => Err(Failure::Unsupported.into()),
     }
 }

@@ -25,7 +25,7 @@ use crate::service::write::AttemptError;
 /// Bytes that name one loss.
 const ATTEMPT_ID_BYTES: usize = 16;
 /// How long proving that this node leads may take.
-const PROOF_TIMEOUT: Duration = Duration::from_secs(1);
+const PROOF_TIMEOUT: Duration = Duration::from_secs(5);
 /// A node that answered this short a time ago runs, so a node that asks in its name is a copy of it, or it has only just died.
 const ALIVE_MAX: Duration = Duration::from_secs(2);
 
@@ -54,7 +54,7 @@ pub async fn readmit(
     let Granted { response, name, former_ids } = granted;
     let node_id = response.node_id;
     for former in former_ids {
-        cluster.membership.remove_lost(former).await.map_err(change_failed)?;
+        cluster.membership.remove(former).await.map_err(change_failed)?;
     }
     tracing::info!(former = caller, node_id, name, "readmitting a node that lost its data");
     let address = Address { name, api_addr: request.api_addr, cluster_addr: request.cluster_addr };

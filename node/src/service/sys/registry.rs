@@ -7,6 +7,7 @@ use conclave_kernel::{Context, Error};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
+use super::autopilot::Settings;
 use crate::failure::Failure;
 
 /// Most admissions whose join tokens still live.
@@ -33,6 +34,9 @@ pub struct Registry {
     /// Names under which no node is admitted, whatever it proves.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     barred: BTreeSet<String>,
+    /// Release 0.3.0 ignores them, and drops them when it writes the register: then no member is removed by itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub autopilot: Option<Settings>,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use super::admission::{self, JoinRequest, JoinResponse, commit};
 use super::handshake::{Verified, greet};
-use super::membership::{change_failed, load_ca};
+use super::membership::load_ca;
 use super::registry::Registry;
 use crate::auto_seal::Seal;
 use crate::cluster::Cluster;
@@ -146,7 +146,6 @@ async fn replace_and_add(
                 format!("a running member is named {name}: each node needs a name (node_id) of its own");
             return Err(Failure::invalid(message).into());
         }
-        cluster.membership.can_do_without(former).map_err(change_failed)?;
     }
     let plan = || {
         cluster.plan(&unsealed, |ctx| {
@@ -159,12 +158,12 @@ async fn replace_and_add(
     };
     let response = commit(cluster, plan).await?;
     if let Some(former) = former {
-        cluster.membership.remove_lost(former).await.map_err(change_failed)?;
+        cluster.membership.remove(former).await?;
     }
     tracing::info!(node_id = response.node_id, name, former, "admitting a node that has proven the seal");
     let JoinRequest { name, api_addr, cluster_addr, .. } = request;
     let address = Address { name, api_addr, cluster_addr };
-    cluster.membership.add_learner(response.node_id, address).await.map_err(change_failed)?;
+    cluster.membership.add_learner(response.node_id, address).await?;
     Ok(response)
 }
 

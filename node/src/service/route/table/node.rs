@@ -125,8 +125,15 @@ pub(super) const ROUTES: &[Route] = &[
         Action::AutopilotConfiguration,
         &[Read],
         "sys/storage/raft/autopilot/configuration",
-        Scope::Node,
-        "Report when a new node becomes a voter.",
+        Scope::Replicated,
+        "Report when a new node becomes a voter, and when a dead one is removed.",
+    ),
+    token(
+        Action::ConfigureAutopilot,
+        &[Write],
+        "sys/storage/raft/autopilot/configuration",
+        Scope::Replicated,
+        "Set when a new node becomes a voter, and when a dead one is removed.",
     ),
     token(Action::SaveSnapshot, &[Read], "sys/storage/raft/snapshot", Scope::Node, "Download a backup."),
     token(Action::RestoreSnapshot, &[Write], "sys/storage/raft/snapshot", Scope::Node, "Restore a backup.")

@@ -1,0 +1,70 @@
+//! What makes a member slow without keeping it from serving: its disk, and its links to the others.
+
+use std::time::Duration;
+
+use super::Cluster;
+use crate::raft::membership::guard::{SYNC_HUNG, SYNC_SLOW};
+
+/// A link with such round trips is long. The alert rules that are shipped have the same threshold.
+const ROUND_TRIP_LONG: Duration = Duration::from_millis(50);
+
+pub struct Warning {
+    pub code: &'static str,
+    pub message: String,
+    pub remedy: &'static str,
+}
+
+impl Cluster {
+    /// What a member's log syncs take; `None`: it is not reached, or runs a release that does not say.
+    pub fn sync_latency_of(&self, node_id: u64) -> Option<Duration> {
+        if node_id == self.node_id {
+            return Some(self.sync_latency());
+        }
+        self.contacts.of(node_id).filter(|contact| contact.is_reached())?.sync_latency
+    }
+
+    /// The round trips between a member and the others, by their names, as far as either end has measured them.
+    pub fn round_trips_of(&self, node_id: u64) -> Vec<(String, Duration)> {
+        let measured = |from: u64, to: u64| {
+            if from == self.node_id {
+                return self.contacts.of(to)?.round_trip();
+            }
+            self.contacts.of(from).filter(|contact| contact.is_reached())?.links.get(&to).copied()
+        };
+        let between = |other| measured(node_id, other).or_else(|| measured(other, node_id));
+        self.members()
+            .into_iter()
+            .filter_map(|other| Some((other.node.name, between(other.node_id)?)))
+            .collect()
+    }
+
+    pub fn warnings_of(&self, node_id: u64) -> Vec<Warning> {
+        let disk = self.sync_latency_of(node_id).and_then(of_disk);
+        disk.into_iter().chain(of_links(&self.round_trips_of(node_id))).collect()
+    }
+}
+
+fn of_disk(sync: Duration) -> Option<Warning> {
+    if sync >= SYNC_HUNG {
+        return Some(Warning {
+            code: "hung_disk",
+            message: format!("hung disk: a sync has taken {} s", sync.as_secs()),
+            remedy: "Repair the volume of data_dir, or replace the node. Until then it does not count for the majority",
+        });
+    }
+    (sync >= SYNC_SLOW).then(|| Warning {
+        code: "slow_disk",
+        message: format!("slow disk: a sync takes {} ms", sync.as_millis()),
+        remedy: "Give data_dir a quicker volume, or one of its own. Each write waits for the disks of a majority",
+    })
+}
+
+fn of_links(round_trips: &[(String, Duration)]) -> Option<Warning> {
+    let long = round_trips.iter().filter(|(_, took)| *took >= ROUND_TRIP_LONG);
+    let long: Vec<_> = long.map(|(name, took)| format!("{} ms to {name}", took.as_millis())).collect();
+    (!long.is_empty()).then(|| Warning {
+        code: "long_link",
+        message: format!("long link: a round trip takes {}", long.join(", ")),
+        remedy: "Check the network: requests wait for round trips. If the distance is intended, ignore this finding",
+    })
+}

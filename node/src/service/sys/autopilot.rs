@@ -1,0 +1,197 @@
+//! `sys/storage/raft/autopilot/`: when a member is healthy, when a new one votes, and when a dead one is removed.
+//! `task/autopilot.rs` acts on it.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use conclave_kernel::{Context, Error, Plan, Reply, fields};
+use conclave_proto::duration::format_s;
+use conclave_proto::peer::StatusResponse;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use tokio::time::Instant;
+
+use super::membership::role_name;
+use super::registry::Registry;
+use crate::cluster::Cluster;
+use crate::envelope::Shape;
+use crate::raft::membership::guard::{STATUS_TIMEOUT, SYNC_HUNG, sync_latency};
+use crate::raft::{Member, Role};
+use crate::service::answer::Answer;
+
+/// The least values with which dead servers may be removed, as in Vault.
+const QUORUM_MIN: u64 = 3;
+const DEAD_AFTER_S_MIN: u64 = 60;
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Settings {
+    pub cleanup_dead_servers: bool,
+    pub dead_after_s: u64,
+    pub last_contact_s: u64,
+    pub max_trailing_logs: u64,
+    pub min_quorum: u64,
+    pub stabilization_s: u64,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            cleanup_dead_servers: false,
+            dead_after_s: 24 * 3600,
+            last_contact_s: 10,
+            max_trailing_logs: 1_000,
+            min_quorum: 0,
+            stabilization_s: 0,
+        }
+    }
+}
+
+impl Settings {
+    /// As this node's state has them. A sealed leader goes by the defaults: it may need a new voter to hand over to.
+    pub fn of(cluster: &Cluster) -> Result<Self, Error> {
+        let Some(unsealed) = cluster.seal.unsealed() else { return Ok(Self::default()) };
+        cluster.plan(&unsealed, |ctx| Self::load(ctx))
+    }
+
+    fn load(ctx: &Context<'_>) -> Result<Self, Error> {
+        Ok(Registry::load(ctx)?.0.autopilot.unwrap_or_default())
+    }
+
+    /// Whether a member that has given this status is well, and follows a log that ends at `last_index`.
+    pub fn is_healthy(&self, member: &Member, status: Option<&StatusResponse>, last_index: u64) -> bool {
+        status.is_some_and(|status| {
+            sync_latency(status) < Some(SYNC_HUNG)
+                && member.last_contact <= Some(Duration::from_secs(self.last_contact_s))
+                && last_index.saturating_sub(status.last_log_index) <= self.max_trailing_logs
+        })
+    }
+
+    fn with(self, body: &Map<String, Value>) -> Result<Self, Error> {
+        // Vault's client for Go sends 0 for what its caller has not set.
+        let or = |given: Option<u64>, present| given.filter(|given| *given > 0).unwrap_or(present);
+        let count =
+            |name| fields::integer(body, name)?.map(|given| fields::not_negative(name, given)).transpose();
+        let seconds = |name| fields::seconds(body, name);
+        let new = Self {
+            cleanup_dead_servers: fields::boolean(body, "cleanup_dead_servers")?
+                .unwrap_or(self.cleanup_dead_servers),
+            dead_after_s: or(seconds("dead_server_last_contact_threshold")?, self.dead_after_s),
+            last_contact_s: or(seconds("last_contact_threshold")?, self.last_contact_s),
+            max_trailing_logs: or(count("max_trailing_logs")?, self.max_trailing_logs),
+            min_quorum: or(count("min_quorum")?, self.min_quorum),
+            // Here 0 is the default, to which there must be a way back.
+            stabilization_s: seconds("server_stabilization_time")?.unwrap_or(self.stabilization_s),
+        };
+        if new.cleanup_dead_servers && new.min_quorum < QUORUM_MIN {
+            return Err(Error::invalid(format!(
+                "min_quorum must be set when cleanup_dead_servers is: give the number of voters to keep, at \
+                 least {QUORUM_MIN}"
+            )));
+        }
+        if new.cleanup_dead_servers && new.dead_after_s < DEAD_AFTER_S_MIN {
+            return Err(Error::invalid(format!(
+                "dead_server_last_contact_threshold must be at least {DEAD_AFTER_S_MIN}s, or a restart would \
+                 remove a node"
+            )));
+        }
+        Ok(new)
+    }
+}
+
+pub fn configuration(ctx: &Context<'_>) -> Result<Reply, Error> {
+    let settings = Settings::load(ctx)?;
+    Ok(Reply::json(&json!({
+        "cleanup_dead_servers": settings.cleanup_dead_servers,
+        "dead_server_last_contact_threshold": format_s(settings.dead_after_s.cast_signed()),
+        "last_contact_threshold": format_s(settings.last_contact_s.cast_signed()),
+        "max_trailing_logs": settings.max_trailing_logs,
+        "min_quorum": settings.min_quorum,
+        "server_stabilization_time": format_s(settings.stabilization_s.cast_signed()),
+    })))
+}
+
+pub fn configure(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
+    let (mut registry, mut txn) = Registry::load(ctx)?;
+    registry.autopilot = Some(registry.autopilot.unwrap_or_default().with(body)?);
+    registry.put(ctx, &mut txn)?;
+    Ok(Plan { txn, reply: Reply::no_content() })
+}
+
+/// Asks every member how it is.
+pub async fn state(cluster: &Cluster) -> Result<Answer, Error> {
+    let (settings, last_index) = (Settings::of(cluster)?, cluster.raft_metrics().last_log_index.unwrap_or(0));
+    let deadline = Instant::now() + STATUS_TIMEOUT;
+    let asked = cluster.members().into_iter().map(|member| async move {
+        let status = cluster.status_of(member.node_id, deadline).await;
+        (member, status)
+    });
+    let (mut servers, mut non_voters) = (Map::new(), Vec::new());
+    let (mut voters, mut healthy_voters, mut leader) = (Vec::new(), BTreeSet::new(), None);
+    for (member, status) in futures::future::join_all(asked).await {
+        let name = member.node.name.clone();
+        let healthy = settings.is_healthy(&member, status.as_ref(), last_index);
+        if member.role == Role::Learner {
+            non_voters.push(name.clone());
+        } else {
+            voters.push(name.clone());
+            healthy_voters.extend(healthy.then_some(member.node_id));
+        }
+        if member.role == Role::Leader {
+            leader = Some(name.clone());
+        }
+        servers.insert(name, server_state(&member, status.as_ref(), healthy));
+    }
+    let data = json!({
+        "healthy": healthy_voters.len() == voters.len(),
+        "failure_tolerance": failure_tolerance(&cluster.membership.quorum_sets(), &healthy_voters),
+        "leader": leader,
+        "voters": voters,
+        "non_voters": non_voters,
+        "servers": servers,
+    });
+    Ok(Answer::data(&data, Shape::Envelope))
+}
+
+/// How many nodes may be lost, whichever they are: in the middle of a change every set of voters needs its majority.
+fn failure_tolerance(quorum_sets: &[BTreeSet<u64>], healthy: &BTreeSet<u64>) -> usize {
+    let spare = |set: &BTreeSet<u64>| set.intersection(healthy).count().saturating_sub(set.len() / 2 + 1);
+    quorum_sets.iter().map(spare).min().unwrap_or(0)
+}
+
+fn server_state(member: &Member, status: Option<&StatusResponse>, healthy: bool) -> Value {
+    let votes = member.role != Role::Learner;
+    json!({
+        "id": member.node.name,
+        "name": member.node.name,
+        "address": member.node.cluster_addr,
+        "node_status": if status.is_some() { "alive" } else { "failed" },
+        "sealed": status.map(|status| status.sealed),
+        "last_contact": member.last_contact.map(|ago| format!("{}ms", ago.as_millis())),
+        "last_term": status.map_or(0, |status| status.term),
+        "last_index": status.map_or(0, |status| status.last_log_index),
+        "healthy": healthy,
+        "status": if votes { role_name(member.role) } else { "non-voter" },
+        "version": status.map_or("", |status| status.version.as_str()),
+        "node_type": if votes { "voter" } else { "non-voter" },
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn in_the_middle_of_a_change_no_set_of_voters_may_lose_its_majority() {
+        let set = |nodes: &[u64]| nodes.iter().copied().collect::<BTreeSet<_>>();
+        let healthy = set(&[1, 2, 3]);
+        assert_eq!(failure_tolerance(&[set(&[1, 2, 3])], &healthy), 1);
+        assert_eq!(failure_tolerance(&[set(&[1, 2, 3])], &set(&[1, 2])), 0);
+        assert_eq!(
+            failure_tolerance(&[set(&[1, 2]), set(&[1, 2, 3])], &healthy),
+            0,
+            "of two both are needed"
+        );
+        assert_eq!(failure_tolerance(&[set(&[1])], &set(&[])), 0);
+    }
+}
