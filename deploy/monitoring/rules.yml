@@ -29,6 +29,30 @@ groups:
           summary: "{{ $labels.job }}: {{ $labels.member }} is down"
           description: "No other member hears {{ $labels.member }}. The cluster keeps serving while a majority is up."
 
+      - alert: ConclaveDiskSlow
+        expr: max by (job, member) (conclave_member_sync_seconds) >= 0.25 < 5
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: the disk of {{ $labels.member }} is slow"
+          description: "Its syncs take a quarter of a second or more. Each write waits for the disks of a majority."
+
+      - alert: ConclaveDiskHangs
+        expr: max by (job, member) (conclave_member_sync_seconds) >= 5
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: the disk of {{ $labels.member }} hangs"
+          description: "The node stores nothing, so it does not count for the majority."
+
+      - alert: ConclaveLongLink
+        expr: conclave_member_round_trip_seconds >= 0.05
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: the link from {{ $labels.instance }} to {{ $labels.member }} is long"
+          description: "Its round trips take 50 ms or more. Requests wait for them."
+
       - alert: ConclaveForeignPeer
         expr: conclave_foreign_peers > 0
         for: 1m

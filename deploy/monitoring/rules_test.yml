@@ -135,6 +135,38 @@ tests:
               summary: "conclave: no node responds"
               description: "No node gives Prometheus its metrics: all nodes are down, the network to them is, or Prometheus' token has expired."
 
+  - name: a slow disk, a hung disk and a long link
+    interval: 30s
+    input_series:
+      - {series: 'conclave_member_sync_seconds{job="conclave", instance="n1", member="n1"}', values: 0.002x28 1x2}
+      - {series: 'conclave_member_sync_seconds{job="conclave", instance="n1", member="n2"}', values: 0.7x30}
+      - {series: 'conclave_member_sync_seconds{job="conclave", instance="n1", member="n3"}', values: 0+30x30}
+      - {series: 'conclave_member_sync_seconds{job="conclave", instance="n1", member="n4"}', values: NaN+0x30}
+      - {series: 'conclave_member_round_trip_seconds{job="conclave", instance="n1", member="n2"}', values: 0.002x30}
+      - {series: 'conclave_member_round_trip_seconds{job="conclave", instance="n1", member="n3"}', values: 0.2x30}
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: ConclaveDiskSlow
+        exp_alerts:
+          - exp_labels: {severity: warning, job: conclave, member: n2}
+            exp_annotations:
+              summary: "conclave: the disk of n2 is slow"
+              description: "Its syncs take a quarter of a second or more. Each write waits for the disks of a majority."
+      - eval_time: 15m
+        alertname: ConclaveDiskHangs
+        exp_alerts:
+          - exp_labels: {severity: warning, job: conclave, member: n3}
+            exp_annotations:
+              summary: "conclave: the disk of n3 hangs"
+              description: "The node stores nothing, so it does not count for the majority."
+      - eval_time: 15m
+        alertname: ConclaveLongLink
+        exp_alerts:
+          - exp_labels: {severity: warning, job: conclave, instance: n1, member: n3}
+            exp_annotations:
+              summary: "conclave: the link from n1 to n3 is long"
+              description: "Its round trips take 50 ms or more. Requests wait for them."
+
   - name: a listed node is of another cluster
     interval: 30s
     input_series:
