@@ -274,6 +274,38 @@ async function explorer(): Promise<void> {
   assert.deepEqual(await stored(name), data);
 }
 
+async function withoutMajority(): Promise<void> {
+  await put("work/old", { a: `old-${CANARY}` });
+  const others = cluster.nodes.filter((node) => node !== cluster.node);
+  const page = await visit("/ui/secrets/secret/work/old", ROOT);
+  await see(page, /^Edit$/);
+  for (const { pid } of others) process.kill(pid, "SIGSTOP");
+  try {
+    // Before the node has noticed.
+    await press(page, "Show a");
+    await see(page, `old-${CANARY}`);
+    await page.reload();
+    await press(page, "Show a");
+    await see(page, `old-${CANARY}`);
+    await see(page, /Read-only, and possibly out of date: the state of .*Start the missing nodes/);
+    for (const { id } of others) await see(page, new RegExp(`waits for.* ${id}`));
+    assert.equal(await page.getByText(/^Edit$/).count(), 0);
+    await inspect(page, "old-secret");
+    const second = await visit("/ui/");
+    await see(second, "only a token can log in");
+    await fill(second, { Token: ROOT });
+    await press(second, "Log in");
+    await follow(second, "Cluster");
+    await see(second, "0 of 3 nodes serving");
+    await inspect(second, "old-nodes");
+  } finally {
+    for (const { pid } of others) process.kill(pid, "SIGCONT");
+  }
+  await page.bringToFront();
+  await see(page, /^Edit$/);
+  await page.getByText("out of date").waitFor({ state: "hidden" });
+}
+
 async function outages(): Promise<void> {
   await put("work/outage", { a: "0" });
   const first = await leader();
@@ -288,6 +320,13 @@ async function outages(): Promise<void> {
   await follow(page, "Cluster");
   await see(page, "2 of 3 nodes serving");
   await inspect(page, "nodes-one-dead");
+  await press(page, `Actions for ${third.id}`);
+  await press(page, "Remove…");
+  await see(page, `the removal will be refused. Repair or remove ${first.id} first`);
+  await submit(page, "Remove");
+  await see(page, `remove-peer ${first.id}`);
+  await inspect(page, "removal-refused");
+  await submit(page, "Cancel");
   await turnTo(page, "/ui/secrets/secret/work/outage?tab=edit");
   await fill(page, { "Value of a": `two-${CANARY}` });
   process.kill(third.pid, "SIGSTOP");
@@ -319,5 +358,6 @@ export const OPERATING: Journey[] = [
   ["a user of a database is fetched, and its lease revoked", database],
   ["the cluster shows its nodes, findings, alerts, backups and audit log", overview],
   ["any endpoint is called from a form, and by the command that it shows", explorer],
+  ["without a majority the console opens read-only, and says what to do", withoutMajority],
   ["an edit outlasts the leader, the majority and its own node", outages],
 ];

@@ -1,13 +1,13 @@
 //! The nodes as a live picture: who leads, who follows how closely, and who is sealed or gone.
 
-import { read, write } from "../lib/api.ts";
+import { cutOff, read, write } from "../lib/api.ts";
 import { counted, shellWord } from "../lib/format.ts";
 import { health, type Reason } from "../lib/live.ts";
 import { POLLED, useLoad } from "../lib/load.ts";
 import { me } from "../lib/session.ts";
 import { useStore } from "../lib/store.ts";
-import { Await, Badge, Button, Card, Copyable, Facts, Menu, Notice, Time, type Tone } from "../ui/basics.tsx";
-import { confirmThen, prompt } from "../ui/dialog.tsx";
+import { Await, Badge, Button, Card, Copyable, Facts, Menu, Notice, Time, type Tone, Warnings } from "../ui/basics.tsx";
+import { confirmThen, DialogForm, prompt, show } from "../ui/dialog.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
 import { Traffic } from "./traffic.tsx";
 
@@ -19,13 +19,16 @@ type Member = {
   sealed: boolean | null;
   serving: boolean | null;
   reasons: Reason[];
+  /** Earlier releases have neither. */
+  warnings?: Reason[];
+  pending?: string | null;
   dead_since: string | null;
 };
 type Progress = { leader: string; failure_tolerance: number; servers: Record<string, { last_index: number; version: string } | undefined> };
 type Node = Member & { lag: number | null; version: string; state: string; tone: Tone };
 
 async function load(): Promise<{ nodes: Node[]; tolerance: number | undefined }> {
-  const mayAsk = me().may("sys/storage/raft/autopilot/state", "read");
+  const mayAsk = !cutOff.value && me().may("sys/storage/raft/autopilot/state", "read");
   const [{ members }, progress] = await Promise.all([
     read<{ members: Member[] }>("sys/cluster/members"),
     mayAsk ? read<Progress>("sys/storage/raft/autopilot/state").catch(() => null) : null,
@@ -41,8 +44,9 @@ async function load(): Promise<{ nodes: Node[]; tolerance: number | undefined }>
   return { nodes, tolerance: progress?.failure_tolerance };
 }
 
-function stateOf({ status, sealed, serving }: Member): [string, Tone] {
+function stateOf({ status, sealed, serving, warnings }: Member): [string, Tone] {
   if (status !== "alive") return [status, "bad"];
+  if (warnings?.some(({ code }) => code === "hung_disk")) return ["hung disk", "bad"];
   if (sealed) return ["sealed", "warn"];
   return serving ? ["serving", "good"] : ["not serving", "warn"];
 }
@@ -92,7 +96,27 @@ function addNode(): void {
   });
 }
 
-function Actions({ node: { id, role }, isAlone }: { node: Node; isAlone: boolean }) {
+/** What the cluster is left with, by the last picture. The server looks again, and decides. */
+function Remaining({ id, nodes }: { id: string; nodes: Node[] }) {
+  const voters = nodes.filter((node) => node.id !== id && node.role !== "learner");
+  const down = voters.filter((node) => node.tone === "bad").map((node) => node.id);
+  const working = voters.length - down.length;
+  const spare = working - Math.floor(voters.length / 2) - 1;
+  const outcome =
+    spare < 0
+      ? "That is no majority, so the removal will be refused."
+      : spare === 0
+        ? "One more failure would stop the cluster."
+        : `The cluster would survive the loss of ${counted(spare, "node")}.`;
+  return (
+    <Notice tone={spare < 0 ? "bad" : spare === 0 ? "warn" : "plain"}>
+      Without {id}, {working} of {counted(voters.length, "voter")} would work. {outcome}{" "}
+      {down.length > 0 && `Repair or remove ${down.join(" and ")} first.`}
+    </Notice>
+  );
+}
+
+function Actions({ node: { id, role }, nodes }: { node: Node; nodes: Node[] }) {
   const stepDown = () =>
     confirmThen(
       `Have ${id} step down`,
@@ -102,18 +126,22 @@ function Actions({ node: { id, role }, isAlone }: { node: Node; isAlone: boolean
       `${id} has stepped down`,
     );
   const removeNode = () =>
-    confirmThen(
+    show(
       `Remove ${id}`,
-      "It leaves the cluster, and needs a new join token to come back.",
-      "Remove",
-      () => write("sys/storage/raft/remove-peer", { server_id: id }),
-      `Removed ${id}`,
+      <DialogForm
+        verb="Remove"
+        isDanger
+        submit={() => write("sys/storage/raft/remove-peer", { server_id: id }).then(() => `Removed ${id}`)}
+      >
+        <p>It leaves the cluster, and needs a new join token to come back.</p>
+        <Remaining id={id} nodes={nodes} />
+      </DialogForm>,
     );
   return (
     <Menu
       label={`Actions for ${id}`}
       items={
-        isAlone
+        nodes.length === 1 || cutOff.value
           ? []
           : [
               role === "leader" && me().may("sys/step-down", "sudo") && { name: "Step down…", run: stepDown },
@@ -144,9 +172,11 @@ export function Nodes() {
         {({ nodes, tolerance }) => (
           <>
             {!!loaded.error && <Notice tone="warn">This is the last picture that could be fetched.</Notice>}
+            <Warnings texts={nodes.flatMap(({ id, warnings = [] }) => warnings.map(({ message }) => `The node ${id} has a ${message}.`))} />
             <Card
               title={`${nodes.filter((node) => node.tone === "good").length} of ${counted(nodes.length, "node")} serving`}
               actions={
+                !cutOff.value &&
                 may("sys/cluster/join-token", "sudo") && (
                   <Button icon="plus" onClick={addNode}>
                     Add a node
@@ -186,11 +216,18 @@ export function Nodes() {
                     (node) => (
                       <>
                         <strong>{node.id}</strong> {node.id === here && <Badge>serves this page</Badge>}
-                        <small>{node.api_addr}</small>
+                        <small class="address">{node.api_addr}</small>
                       </>
                     ),
                   ],
-                  ["Role", (node) => node.role],
+                  [
+                    "Role",
+                    (node) => (
+                      <>
+                        {node.role} {node.pending && <Badge tone="warn">{node.pending} pending</Badge>}
+                      </>
+                    ),
+                  ],
                   [
                     "State",
                     (node) => (
@@ -204,7 +241,7 @@ export function Nodes() {
                   ],
                   ["Lag", (node) => (node.lag === null ? "–" : node.lag === 0 ? "none" : counted(node.lag, "entry", "entries"))],
                   ["Release", (node) => node.version || "–"],
-                  [ACTIONS, (node) => <Actions node={node} isAlone={nodes.length === 1} />],
+                  [ACTIONS, (node) => <Actions node={node} nodes={nodes} />],
                 ]}
               />
             </Card>

@@ -1,10 +1,11 @@
 //! The login: by password with a second factor, by OIDC, or with a token. The address stays, so the view that was asked for follows.
 
 import { useEffect, useState } from "preact/hooks";
-import { type Auth, call, hasStatus } from "../lib/api.ts";
+import { type Auth, call, cutOff, hasStatus } from "../lib/api.ts";
 import { useAction, useLoad } from "../lib/load.ts";
 import { route } from "../lib/router.ts";
 import { expired, logIn, type Mount, visibleMounts } from "../lib/session.ts";
+import { useStore } from "../lib/store.ts";
 import { Button, Choice, Failure, Loading, Notice } from "../ui/basics.tsx";
 import { Form, type Input } from "../ui/form.tsx";
 import { Frame } from "./frame.tsx";
@@ -82,6 +83,7 @@ function FirstFactor({ method, listed, accept }: { method: Method; listed: Mount
 export function Login() {
   const [chosen, setChosen] = useState(METHODS.find((one) => one === localStorage.getItem("method")));
   const [needed, setNeeded] = useState<Requirement | null>(null);
+  const isCutOff = useStore(cutOff);
   const listed = useLoad("logins", async () => (await visibleMounts("").catch(() => null))?.logins ?? [], { once: true }).data;
   const callback = useAction();
   const accept: Accept = async (auth) => (auth.mfa_requirement ? setNeeded(auth.mfa_requirement) : logIn(auth.client_token, true));
@@ -89,7 +91,7 @@ export function Login() {
     if (isCallback(route.value.path)) void callback.run(async () => accept(await completeOidc()));
   }, []);
   const has = (...types: string[]) => listed?.some((mount) => types.includes(mount.type));
-  const method = chosen ?? (has("oidc") ? "OIDC" : has("userpass") ? "Password" : "Token");
+  const method = chosen ?? (isCutOff ? "Token" : has("oidc") ? "OIDC" : has("userpass") ? "Password" : "Token");
   return (
     <Frame title="Log in">
       {expired.value && (
@@ -100,15 +102,16 @@ export function Login() {
             : "What you have typed is kept only if you log in as the same user, or with a token that has the same name and policies."}
         </Notice>
       )}
+      {isCutOff && <Notice>Until the cluster serves again, only a token can log in.</Notice>}
       <Failure error={callback.error} />
       {needed ? (
         <SecondFactor needed={needed} accept={accept} cancel={() => setNeeded(null)} />
-      ) : !listed || callback.busy ? (
+      ) : (!listed && !isCutOff) || callback.busy ? (
         <Loading />
       ) : (
         <>
           <Choice label="Login method" options={METHODS} value={method} onChange={setChosen} />
-          <FirstFactor key={method} method={method} listed={listed} accept={accept} />
+          <FirstFactor key={method} method={method} listed={listed ?? []} accept={accept} />
         </>
       )}
     </Frame>

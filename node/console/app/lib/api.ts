@@ -30,11 +30,18 @@ type Options = {
 };
 
 const TIMEOUT_MS = 60_000;
+/** The end of a refusal for want of a leader. It is advice for programs, which the console follows by itself. */
+const STALE_ADVICE = /; reads with 'X-Conclave-Consistency.*/;
+const READ_ONLY = "Nothing can be changed until this node has a leader again. Until then, only a token that exists already can log in.";
 
 /** The token of this tab's session; empty without one. */
 export const token = new Store("");
 /** Set when a request finds the node gone or out of service, or the session's token dead. */
 export const trouble = new Store<"node" | "token" | null>(null);
+/** The node has no leader: reads accept its last state, and nothing else is sent. */
+export const cutOff = new Store(false);
+/** When the state of a node that is cut off was last known to be current. */
+export const confirmedAt = new Store<number | null>(null);
 
 export class ApiError extends Error {
   /** 0: there was no answer. */
@@ -70,16 +77,31 @@ export async function send(method: string, path: string, options: Options = {}):
   if (/(^|\/)\.\.?(\/|$)/.test(path)) throw new ApiError(400, path, "A path cannot have “.” or “..” as a part.");
   const sent = options.token ?? token.value;
   if (/[^ -~]/.test(sent)) throw new ApiError(400, path, "This is not a token: it has signs that no token has.");
-  const headers = { "X-Vault-Request": "true", "X-Conclave-Warnings": "all", ...(sent && { "X-Vault-Token": sent }), ...options.headers };
+  const [isRead, isStale] = [method === "GET" || path === "sys/capabilities-self", cutOff.value];
+  if (isStale && !isRead) throw new ApiError(503, path, READ_ONLY);
+  const headers = {
+    "X-Vault-Request": "true",
+    "X-Conclave-Warnings": "all",
+    ...(sent && { "X-Vault-Token": sent }),
+    ...(isStale && { "X-Conclave-Consistency": "stale" }),
+    ...options.headers,
+  };
   const body = options.body === undefined ? null : stringify(options.body);
   const signal = options.signal === undefined ? AbortSignal.timeout(TIMEOUT_MS) : options.signal;
   const url = `/v1/${encodePath(path)}${queryText(options.query)}`;
   const request = { method, headers, signal, cache: "no-store", redirect: "error", ...(body && { body }) } as const;
   const response = await fetch(url, request).catch(() => null);
+  const age = response?.headers.get("X-Conclave-Stale-For");
+  if (age && cutOff.value && confirmedAt.value === null) confirmedAt.set(Date.now() - Number.parseInt(age, 10));
   if (response && (response.ok || response.status === options.accepts)) return response;
   const error = response ? await refusal(response, path) : new ApiError(0, path, "The node does not answer.");
   if (!options.signal && (error.status === 0 || error.status >= 502)) trouble.set("node");
   if (sent && sent === token.value && error.status === 403 && error.message.includes("invalid token")) trouble.set("token");
+  if (isRead && !isStale && STALE_ADVICE.test(error.message)) {
+    cutOff.set(true);
+    return send(method, path, options);
+  }
+  error.message = error.message.replace(STALE_ADVICE, "");
   throw error;
 }
 

@@ -1,6 +1,6 @@
 //! Follows the node's health and the changes of secrets, and tells the views when to load again.
 
-import { hasStatus, send, token, trouble } from "./api.ts";
+import { confirmedAt, cutOff, hasStatus, send, token, trouble } from "./api.ts";
 import { refreshSession, session } from "./session.ts";
 import { Store } from "./store.ts";
 
@@ -29,10 +29,14 @@ export const health = new Store<Health>({ answers: true, status: null, node: "" 
 /** The path of a secret that has changed, or `null` if anything may have. */
 export const changed = new Store<string | null>(null);
 export const streaming = new Store(false);
+/** Why the session could not be loaded. */
+export const sessionError = new Store<unknown>(null);
 
 let stream: AbortController | null = null;
 let sessionDue = 0;
 
+export const isNew = ({ initialized, reasons = [] }: SealStatus): boolean =>
+  !initialized && reasons.every(({ code }) => code === "not_initialized");
 const isUp = ({ answers, status }: Health) => answers && status?.serving === true;
 
 export async function checkHealth(): Promise<void> {
@@ -45,7 +49,14 @@ export async function checkHealth(): Promise<void> {
     now = { ...before, answers: false };
   }
   if (JSON.stringify(now) !== JSON.stringify(health.value)) health.set(now);
-  if (isUp(now) && before.status && !isUp(before)) changed.set(null);
+  // A sealed node gives that as its first reason.
+  const [wasCutOff, isCutOff] = [cutOff.value, now.answers && ["no_majority", "no_leader"].includes(now.status?.reasons?.[0]?.code ?? "")];
+  if (isCutOff !== wasCutOff) {
+    cutOff.set(isCutOff);
+    confirmedAt.set(null);
+    sessionDue = 0;
+  }
+  if (isUp(now) && (wasCutOff || (before.status && !isUp(before)))) changed.set(null);
 }
 
 function announce(line: string): void {
@@ -92,11 +103,11 @@ async function keepSession(): Promise<void> {
   if (!token.value || (session.value && Date.now() < sessionDue)) return;
   sessionDue = Date.now() + SESSION_MS;
   // A dead node is told through `trouble`. A token that may not even see its mounts is of no more use than a dead one.
-  await refreshSession().catch((error: unknown) => hasStatus(error, 403) && trouble.set("token"));
+  await refreshSession().catch((error: unknown) => (hasStatus(error, 403) ? trouble.set("token") : sessionError.set(error)));
 }
 
 async function tick(): Promise<void> {
-  if (!document.hidden || !health.value.status) await Promise.all([checkHealth(), keepSession()]);
+  if (!document.hidden || !health.value.status) await checkHealth().then(keepSession);
   keepStream();
   setTimeout(tick, HEALTH_MS);
 }

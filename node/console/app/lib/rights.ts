@@ -1,11 +1,12 @@
 //! What the caller may do at a path. The console asks first and does not just try, since refusals raise alerts.
 
-import { list, read, unless, write } from "./api.ts";
+import { cutOff, list, read, unless, write } from "./api.ts";
 
 export type Rights = (path: string, ...anyOf: string[]) => boolean;
 type Capabilities = Record<string, string[]> | null;
 
 const PATHS_AT_ONCE = 500;
+const CHANGES = new Set(["create", "update", "patch", "delete"]);
 
 /** The questions of one moment, such as those of all rows of a table, share a request. */
 let gathering: { paths: Set<string>; answer: Promise<Capabilities> } | null = null;
@@ -19,13 +20,17 @@ function gather(): NonNullable<typeof gathering> {
   return { paths, answer };
 }
 
-/** If the token may not ask, everything is offered, and the server refuses. */
+/** If the token may not ask, everything is offered, and the server refuses. A node that is cut off offers no changes. */
 export async function rightsOn(paths: string[]): Promise<Rights> {
   if (paths.length === 0) return () => false;
   if (!gathering || gathering.paths.size >= PATHS_AT_ONCE) gathering = gather();
   for (const path of paths) gathering.paths.add(path);
   const known = await gathering.answer;
-  return (path, ...anyOf) => !known || (known[path] ?? []).some((one) => one === "root" || anyOf.includes(one));
+  const isReadOnly = cutOff.value;
+  return (path, ...anyOf) => {
+    if (isReadOnly && anyOf.every((one) => CHANGES.has(one))) return false;
+    return !known || (known[path] ?? []).some((one) => one === "root" || anyOf.includes(one));
+  };
 }
 
 /** The result of `work`, or `null` if the caller lacks the capability for it. */

@@ -6,31 +6,14 @@ import { Login } from "../entry/login.tsx";
 import { Initialise, NewKeys, newKeys, Unseal } from "../entry/seal.tsx";
 import { Shared } from "../entry/shared.tsx";
 import { token } from "../lib/api.ts";
-import { type Health, health, type SealStatus } from "../lib/live.ts";
+import { health, isNew, sessionError } from "../lib/live.ts";
 import { route } from "../lib/router.ts";
 import { expired, isResuming, session } from "../lib/session.ts";
 import { useStore } from "../lib/store.ts";
-import { Loading, Notice, toast } from "../ui/basics.tsx";
+import { Failure, Loading, Notice, toast } from "../ui/basics.tsx";
 import { covered } from "../ui/dialog.tsx";
-import { Icon } from "../ui/icon.tsx";
+import { Outage } from "./outage.tsx";
 import { Shell } from "./shell.tsx";
-
-const isNew = ({ initialized, reasons = [] }: SealStatus) => !initialized && reasons.every(({ code }) => code === "not_initialized");
-
-function Outage({ now: { answers, status, node } }: { now: Health }) {
-  if (answers && (!status || status.serving || (status.initialized ? status.sealed : isNew(status)))) return null;
-  const reason = answers
-    ? `${node} cannot serve: ${status?.reasons?.[0]?.message ?? "it gives no reason"}.`
-    : `${node || "The node"} does not answer.`;
-  return (
-    <div class="outage" role="alert">
-      <Icon name="warning" />
-      <span>
-        <strong>{reason}</strong> What you have typed is kept, and this page goes on when the node does.
-      </span>
-    </div>
-  );
-}
 
 function Toast() {
   const shown = useStore(toast);
@@ -44,6 +27,7 @@ function Toast() {
 function useFront() {
   const { status } = useStore(health);
   const [{ path }, keys, current, hasExpired] = [useStore(route), useStore(newKeys), useStore(session), useStore(expired)];
+  const error = useStore(sessionError);
   useStore(token);
   if (keys) return <NewKeys keys={keys} />;
   // A node that is starting, or healing its data, is not initialised either, but is no new one.
@@ -51,13 +35,7 @@ function useFront() {
   if (path === "shared") return <Shared />;
   if (status?.initialized && status.sealed) return <Unseal status={status} />;
   if (current && !hasExpired) return null;
-  return !current && isResuming() ? (
-    <Frame title="Connecting">
-      <Loading />
-    </Frame>
-  ) : (
-    <Login />
-  );
+  return !current && isResuming() ? <Frame title="Connecting">{error ? <Failure error={error} /> : <Loading />}</Frame> : <Login />;
 }
 
 export function App() {
@@ -67,7 +45,7 @@ export function App() {
   useLayoutEffect(() => covered.set(isCovered), [isCovered]);
   return (
     <>
-      <Outage now={health.value} />
+      <Outage />
       {front}
       {/* Another person who logs in gets nothing of what was on the screen. */}
       {self && (

@@ -1,6 +1,7 @@
 //! What surrounds the views in a session: the navigation, the search and the caller's name.
 
 import { useEffect, useErrorBoundary, useState } from "preact/hooks";
+import { cutOff } from "../lib/api.ts";
 import { secretLink, stores } from "../lib/kv.ts";
 import { health } from "../lib/live.ts";
 import { mayLeave, route, type Route } from "../lib/router.ts";
@@ -93,6 +94,7 @@ export function Shell() {
   useStore(session);
   const current = useStore(route);
   const { answers, status, node } = useStore(health);
+  const isCutOff = useStore(cutOff);
   const [isOpen, setOpen] = useState(false);
   useEffect(() => setOpen(false), [current]);
   useEffect(keepFocus, []);
@@ -130,7 +132,7 @@ export function Shell() {
             <strong>{me().self.display_name.replace(/^(userpass|oidc)-/, "")}</strong>
             <small>
               <i class={isUp ? "dot good" : "dot bad"} />
-              {isUp ? `at ${node}` : "no service"}
+              {isUp ? `at ${node}` : isCutOff ? "read-only" : "no service"}
             </small>
           </div>
           <Button kind="quiet" icon="theme" label="Switch between light and dark" onClick={switchTheme} />
