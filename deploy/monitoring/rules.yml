@@ -181,6 +181,14 @@ groups:
           summary: "{{ $labels.job }}: unusual requests ({{ $labels.rule }})"
           description: "Conclave has raised an alert about a client. `conclave audit alerts` names it."
 
+      - alert: ConclaveHeavyCaller
+        expr: max by (job, resource) (conclave_heavy_callers) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: a client saturates a node ({{ $labels.resource }})"
+          description: "It is held back, and others are served first. `conclave doctor` names it."
+
       - alert: ConclaveErrors
         expr: |
           sum by (job) (rate(conclave_requests_total{status="5xx", operation!="status"}[5m]))

@@ -61,6 +61,7 @@ tests:
       - {eval_time: 1h, alertname: ConclaveClocksApart}
       - {eval_time: 1h, alertname: ConclaveLoginsFail}
       - {eval_time: 1h, alertname: ConclaveUnusualRequests}
+      - {eval_time: 1h, alertname: ConclaveHeavyCaller}
       - {eval_time: 1h, alertname: ConclaveErrors}
       - {eval_time: 1h, alertname: ConclaveLeasesIrrevocable}
       - {eval_time: 1h, alertname: ConclaveRotationsFail}
@@ -326,6 +327,20 @@ tests:
             exp_annotations:
               summary: "conclave: unusual requests (refusals)"
               description: "Conclave has raised an alert about a client. `conclave audit alerts` names it."
+
+  - name: a client that floods a node, and one with a short burst
+    interval: 30s
+    input_series:
+      - {series: 'conclave_heavy_callers{job="conclave", instance="n1", resource="bodies"}', values: 0x10 1x30}
+      - {series: 'conclave_heavy_callers{job="conclave", instance="n1", resource="rsa_keys"}', values: 0x18 1x2 0x20}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: ConclaveHeavyCaller
+        exp_alerts:
+          - exp_labels: {severity: warning, job: conclave, resource: bodies}
+            exp_annotations:
+              summary: "conclave: a client saturates a node (bodies)"
+              description: "It is held back, and others are served first. `conclave doctor` names it."
 
   - name: an issuer that nothing renews
     interval: 30s

@@ -31,13 +31,13 @@ use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 use self::contacts::{Contacts, Probe, SILENCE_MAX};
-use self::long_read::LongReads;
 use self::reported::Reported;
 use self::watchers::{WATCHED_KINDS, Watchers};
 use crate::backup::slot::{self, RestoreMarker, Slot};
 use crate::backup::{Draft, DraftError, handover};
 use crate::config::Config;
 use crate::failure::Failure;
+use crate::fair::Queues;
 use crate::fault::Faults;
 use crate::identity::{ClusterId, IdentityError, LiveTls, certificate_der};
 use crate::raft::follower_lease::decision_time_ms;
@@ -73,8 +73,8 @@ pub struct Cluster {
     pub contacts: Contacts,
     /// Held while this node, as leader, adds an admitted node to the membership or removes one.
     pub admitting: tokio::sync::Mutex<()>,
-    /// For decisions that read very many records.
-    pub long_reads: LongReads,
+    /// For what is scarce at this node.
+    pub queues: Queues,
     pub last_reads: last_reads::LastReads,
     /// The subscriptions to events at this node.
     pub watchers: Watchers,
@@ -137,7 +137,7 @@ impl Cluster {
             seal: SealState::new(&config.data_dir, config.seals.clone()),
             contacts: Contacts::default(),
             admitting: tokio::sync::Mutex::default(),
-            long_reads: LongReads::default(),
+            queues: Queues::default(),
             last_reads: last_reads::LastReads::default(),
             watchers: Watchers::default(),
             reported: Reported::default(),
@@ -428,6 +428,15 @@ impl Cluster {
         self.members().into_iter().filter(votes).collect()
     }
 
+    /// The callers that a member holds back. Never for clients without a token.
+    pub fn heavy_callers_of(&self, node_id: u64) -> Vec<String> {
+        if node_id == self.node_id {
+            return self.queues.heavy.list().iter().map(ToString::to_string).collect();
+        }
+        let contact = self.contacts.of(node_id).filter(|contact| contact.is_reached());
+        contact.map(|contact| contact.heavy_callers).unwrap_or_default()
+    }
+
     /// This node's own status.
     pub fn own_status(&self) -> Result<StatusResponse, StorageError> {
         let raft = self.raft_metrics();
@@ -442,6 +451,7 @@ impl Cluster {
             hash_index: hash.as_ref().map_or(0, |hash| hash.index),
             state_hash: hash.map_or_else(Default::default, |hash| hash.hash.to_vec().into()),
             last_log_index: raft.last_log_index.unwrap_or(0),
+            heavy_callers: self.heavy_callers_of(self.node_id),
             wall_clock_ms: (self.wall_clock)(),
             contacts: self.contacts.to_report(),
             storage_format: *conclave_storage::format::READ.end(),

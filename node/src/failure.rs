@@ -80,6 +80,10 @@ pub enum Failure {
         path: String,
         retry_after: Duration,
     },
+    /// The node is saturated with such requests, and this caller has sent most of them.
+    Throttled {
+        requests: &'static str,
+    },
     /// No audit device took the request's record, so nothing was done.
     Unrecorded,
     /// No audit device took the answer's record, so it is withheld.
@@ -121,7 +125,7 @@ impl Failure {
             Self::TooSlow { .. } => 408,
             Self::Rule(Error::TooLarge(_)) | Self::TooLarge(_) => 413,
             Self::UnsupportedMediaType(_) => 415,
-            Self::RateLimited { .. } | Self::Rule(Error::LeaseQuota { .. }) => 429,
+            Self::RateLimited { .. } | Self::Throttled { .. } | Self::Rule(Error::LeaseQuota { .. }) => 429,
             Self::Rule(Error::Corrupt(_) | Error::View(_) | Error::Unresolved(_)) | Self::Internal(_) => 500,
             Self::Rule(Error::Upstream(_)) => 502,
             Self::NotInitialized
@@ -152,7 +156,7 @@ impl Failure {
             | Self::OutOfTime { .. }
             | Self::NoQuorum { .. }
             | Self::Unknown => Some("time"),
-            Self::Overloaded(_) => Some("load"),
+            Self::Overloaded(_) | Self::Throttled { .. } => Some("load"),
             _ => None,
         }
     }
@@ -184,6 +188,10 @@ impl Failure {
             Self::Rule(error) => error.to_string(),
             Self::Denied => DENIED.to_owned(),
             Self::RateLimited { path, .. } => format!("request path {path:?}: rate limit quota exceeded"),
+            Self::Throttled { requests } => format!(
+                "this node is saturated, and too many {requests} of this client are waiting: send fewer at once, and \
+                 try again in a moment"
+            ),
             Self::NoRoute { path } => format!("no handler for route \"{path}\". route entry not found."),
             Self::NoMountToSee { path } => format!(
                 "preflight capability check returned 403, please ensure client's policies grant access to path \
@@ -305,6 +313,9 @@ impl Failure {
             // The header has whole seconds, so round up: a client that waits that long must not be refused
             // again.
             return Some(Duration::from_secs(retry_after.as_secs() + 1));
+        }
+        if matches!(self, Self::Throttled { .. } | Self::Forwarded { status: 429, .. }) {
+            return Some(RETRY_AFTER);
         }
         (self.status() == 503 && !matches!(self, Self::Sealed | Self::NotInitialized)).then_some(RETRY_AFTER)
     }

@@ -11,8 +11,9 @@ use conclave_kernel::{Mount, MountTable};
 use metrics::gauge;
 
 use crate::cluster::Cluster;
+use crate::fair::Resource;
 use crate::health::{self, Problem};
-use crate::metrics::{LEASES, QUOTA_LEASES, QUOTA_LEASES_MAX};
+use crate::metrics::{HEAVY_CALLER, LEASES, QUEUED, QUOTA_LEASES, QUOTA_LEASES_MAX};
 use crate::node::Node;
 
 fn flag(value: bool) -> f64 {
@@ -44,7 +45,21 @@ pub fn observe(node: &Node) {
         observe_audit_devices(node, &cluster);
         observe_members(&cluster);
         observe_seals(&cluster);
+        observe_queues(&cluster);
         observe_cluster(&cluster);
+    }
+}
+
+fn observe_queues(cluster: &Cluster) {
+    let heavy = cluster.queues.heavy.list();
+    for resource in Resource::ALL {
+        let callers = heavy.iter().filter(|heavy| heavy.resource == resource).count();
+        gauge!("conclave_heavy_callers", "resource" => resource.name()).set(callers as f64);
+        gauge!(QUEUED, "resource" => resource.name()).set(cluster.queues.waiting(resource) as f64);
+    }
+    for heavy in heavy {
+        gauge!(HEAVY_CALLER, "resource" => heavy.resource.name(), "caller" => heavy.caller.label.clone())
+            .set(heavy.held_back as f64);
     }
 }
 

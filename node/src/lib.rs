@@ -15,6 +15,7 @@
 //! cluster                           a member's replica: views, proposals, peers
 //! raft, seal, audit, backup         consensus; keys; the audit log; backup files and slots (`recover` is a tool on `raft`)
 //! config, identity, member_api      settings; certificates and TLS; calls to a member's API
+//! fair                              queues for what is scarce, by caller
 //! auto_seal                         static keys and keys in a KMS
 //! envelope, failure, fault, kubernetes, logging, metrics, registry, request_syntax, version
 //! ```
@@ -29,6 +30,7 @@ pub mod config;
 mod discovery;
 pub mod envelope;
 pub mod failure;
+pub mod fair;
 pub mod fault;
 pub mod formation;
 mod gauges;

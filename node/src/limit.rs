@@ -180,7 +180,7 @@ fn changed(cluster: &Cluster, revision: u64) -> Result<Option<(Quotas, u64)>, Er
 }
 
 /// The network that a client counts as: a client with one IPv6 address has 2^64 of them (RFC 6177).
-fn network_of(client: IpAddr) -> IpAddr {
+pub fn network_of(client: IpAddr) -> IpAddr {
     match client.to_canonical() {
         IpAddr::V6(address) => {
             let [a, b, c, d, ..] = address.segments();

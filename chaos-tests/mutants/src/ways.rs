@@ -81,6 +81,18 @@ pub fn ways(bug: Bug) -> Vec<Way> {
         | Bug::AnswerTakenForLife
         | Bug::SuccessorUnasked
         | Bug::MinQuorumIgnored => members(bug),
+        Bug::CallersShareOneQueue | Bug::QueueUnbounded => vec![test(
+            "cluster",
+            "floods::large_requests_of_one_caller_wait_apart_and_are_refused_at_each_api",
+        )],
+        Bug::MadeUpNamesWin => vec![test(
+            NODE,
+            "fair::tests::no_flood_from_the_same_address_delays_a_login_by_more_than_a_few_turns",
+        )],
+        Bug::GoneClientsQueued => vec![test(
+            "cluster",
+            "floods::a_login_passes_a_flood_from_its_own_address_which_ends_with_its_client",
+        )],
         Bug::CrlUnguarded => vec![test(PKI, "tests::invariants::a_crl_number_has_one_content")],
         Bug::RevocationsNotCarried => {
             vec![test(PKI, "tests::invariants::a_restore_neither_undoes_a_revocation_nor_lowers_the_number")]

@@ -35,6 +35,7 @@ pub struct Contact {
     /// It did not answer this node's last probe.
     pub missed: bool,
     pub sealed: bool,
+    pub heavy_callers: Vec<String>,
     /// Why it cannot serve.
     pub reasons: Vec<Reason>,
     pub version: String,
@@ -56,6 +57,7 @@ impl Contact {
             here: None,
             missed: false,
             sealed: false,
+            heavy_callers: Vec::new(),
             reasons: Vec::new(),
             version,
             clock_ahead_ms: None,
@@ -129,6 +131,7 @@ impl Contacts {
                 Some(answer.wall_clock_ms.cast_signed().wrapping_sub(own_ms.cast_signed()));
         }
         (contact.last, contact.here, contact.was_heard, contact.missed) = (now, Some(now), true, false);
+        contact.heavy_callers.clone_from(&answer.heavy_callers);
         contact.sealed = answer.sealed;
         contact.reasons.clone_from(&answer.reasons);
         contact.version.clone_from(&answer.version);

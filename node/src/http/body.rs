@@ -1,5 +1,6 @@
 //! Receives a request's body, with a timeout and a memory limit, and converts forms to JSON.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,8 +13,9 @@ use hyper::header::CONTENT_TYPE;
 use serde_json::{Map, Value};
 
 use crate::failure::Failure;
+use crate::fair::{SMALL_BYTES_MAX, Turn, pause_if_throttled};
 use crate::request_syntax::decode_form;
-use crate::service::{Body, Budget, Call, Reservation, Unread, route};
+use crate::service::{Body, Budget, Call, Reservation, Service, Unread, route};
 
 /// How long a client may take to send a body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -21,23 +23,36 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 const FORM_BYTES_MAX: usize = 64 * 1024;
 const FORM_FIELDS_MAX: usize = 1_000;
 
-/// Reads a request's body, and counts it in `budget` until it is answered. An upload is left to its handler,
+/// Reads a request's body, and counts it in the budget until it is answered. An upload is left to its handler,
 /// which reads it after the client has been authorized.
-pub async fn receive(call: &mut Call, bytes_max: usize, budget: &Arc<Budget>) -> Result<(), Failure> {
+pub async fn receive(call: &mut Call, bytes_max: usize, service: &Service) -> Result<(), Failure> {
     if route::takes_upload(call.operation, &call.path) {
         return Ok(());
     }
     if let Some(body) = call.take_unread().filter(|body| !body.is_end_stream()) {
         // Boxed, so that the future stays small for requests without a body, which are most.
-        let body = Box::pin(read(body, bytes_max, budget)).await?;
+        let body =
+            Box::pin(read(body, bytes_max, service, call.token().unwrap_or_default(), call.client)).await?;
+        let budget = service.body_budget();
         call.body = if is_form(&call.headers.sent, &body) { fields_of_form(&body, budget)? } else { body };
     }
     Ok(())
 }
 
-/// Reads a body as it is.
-pub async fn read(body: Unread, bytes_max: usize, budget: &Arc<Budget>) -> Result<Body, Failure> {
-    read_within(BODY_TIMEOUT, body, bytes_max, budget).await
+/// Reads a body as it is. `credential` and `client` say whose it is.
+pub async fn read(
+    body: Unread,
+    bytes_max: usize,
+    service: &Service,
+    credential: &str,
+    client: Option<SocketAddr>,
+) -> Result<Body, Failure> {
+    let turn = |bytes| Box::pin(service.body_turn(credential, client, bytes));
+    let read = read_within(BODY_TIMEOUT, body, bytes_max, service.body_budget(), turn).await;
+    if let Err(failure) = &read {
+        pause_if_throttled(failure).await;
+    }
+    read
 }
 
 /// Whether a body is a form, as `curl -d 'role_id=...&secret_id=...'` sends it. JSON that is sent by `curl -d` says that it is a
@@ -76,23 +91,31 @@ fn fields_of_form(form: &[u8], budget: &Arc<Budget>) -> Result<Body, Failure> {
 }
 
 /// Reads a body that has to come within `limit`.
-async fn read_within<B>(
+async fn read_within<B, T>(
     limit: Duration,
     body: B,
     bytes_max: usize,
     budget: &Arc<Budget>,
+    turn: impl FnOnce(usize) -> T,
 ) -> Result<Body, Failure>
 where
     B: hyper::body::Body<Data = Bytes> + Unpin,
+    T: Future<Output = Result<Option<Turn>, Failure>>,
 {
-    let read = tokio::time::timeout(limit, read_body(body, bytes_max, budget)).await;
+    let read = tokio::time::timeout(limit, read_body(body, bytes_max, budget, turn)).await;
     read.map_err(|_| Failure::TooSlow { waited: limit })?
 }
 
-/// Reads a body, refusing it at the first byte that is too much.
-async fn read_body<B>(mut body: B, bytes_max: usize, budget: &Arc<Budget>) -> Result<Body, Failure>
+/// Reads a body, refusing it at the first byte that is too much. A large one stays with the client until it has its `turn`.
+async fn read_body<B, T>(
+    mut body: B,
+    bytes_max: usize,
+    budget: &Arc<Budget>,
+    turn: impl FnOnce(usize) -> T,
+) -> Result<Body, Failure>
 where
     B: hyper::body::Body<Data = Bytes> + Unpin,
+    T: Future<Output = Result<Option<Turn>, Failure>>,
 {
     let too_large = || {
         let max = match bytes_max {
@@ -107,7 +130,14 @@ where
     }
     let mut whole = BytesMut::new();
     let mut reservation = Reservation::of(budget);
-    while let Some(frame) = body.frame().await {
+    let (announced, mut ask, mut turn) = (announced as usize, Some(turn), None);
+    loop {
+        if let Some(ask) = ask.take_if(|_| announced.max(whole.len()) > SMALL_BYTES_MAX) {
+            // A body of unknown length counts as the largest.
+            turn = ask(if announced > 0 { announced } else { bytes_max }).await?;
+            whole.reserve(announced.min(wire::RECORD_BYTES_MAX));
+        }
+        let Some(frame) = body.frame().await else { break };
         let frame = frame.map_err(|_| Failure::invalid("the request's body ended early"))?;
         let Ok(chunk) = frame.into_data() else { continue };
         if whole.len() + chunk.len() > bytes_max {
@@ -115,11 +145,11 @@ where
         }
         reservation.grow(chunk.len())?;
         if whole.is_empty() && body.is_end_stream() {
-            return Ok(Body::new(chunk, reservation));
+            return Ok(Body::new(chunk, reservation).holding(turn));
         }
         whole.extend_from_slice(&chunk);
     }
-    Ok(Body::new(whole.freeze(), reservation))
+    Ok(Body::new(whole.freeze(), reservation).holding(turn))
 }
 
 #[cfg(test)]
@@ -127,6 +157,10 @@ mod tests {
     use std::convert::Infallible;
 
     use super::*;
+
+    fn at_once(_bytes: usize) -> std::future::Ready<Result<Option<Turn>, Failure>> {
+        std::future::ready(Ok(None))
+    }
 
     #[test]
     fn a_form_says_what_json_would() {
@@ -160,6 +194,7 @@ mod tests {
                 http_body_util::StreamBody::new(stopped),
                 wire::BODY_BYTES_MAX,
                 &budget,
+                at_once,
             );
             let failure = read.await.map(|_| ()).unwrap_err();
             assert_eq!((failure.status(), failure.bound()), (408, Some("time")));
@@ -174,22 +209,34 @@ mod tests {
             let frames = (0..count).map(move |_| Ok::<_, Infallible>(hyper::body::Frame::data(part.clone())));
             http_body_util::StreamBody::new(futures::stream::iter(frames))
         };
-        assert_eq!(read_body(parts(3), wire::BODY_BYTES_MAX, &budget).await.unwrap().len(), 3 * 1024 * 1024);
         assert_eq!(
-            read_body(parts(33), wire::BODY_BYTES_MAX, &budget).await.map(|_| ()).unwrap_err().status(),
+            read_body(parts(3), wire::BODY_BYTES_MAX, &budget, at_once).await.unwrap().len(),
+            3 * 1024 * 1024
+        );
+        assert_eq!(
+            read_body(parts(33), wire::BODY_BYTES_MAX, &budget, at_once)
+                .await
+                .map(|_| ())
+                .unwrap_err()
+                .status(),
             413
         );
-        let kept: Vec<_> =
-            futures::future::join_all((0..6).map(|_| read_body(parts(32), wire::BODY_BYTES_MAX, &budget)))
-                .await;
+        let kept: Vec<_> = futures::future::join_all(
+            (0..6).map(|_| read_body(parts(32), wire::BODY_BYTES_MAX, &budget, at_once)),
+        )
+        .await;
         assert!(kept.iter().all(Result::is_ok));
         assert_eq!(
-            read_body(parts(1), wire::BODY_BYTES_MAX, &budget).await.map(|_| ()).unwrap_err().status(),
+            read_body(parts(1), wire::BODY_BYTES_MAX, &budget, at_once)
+                .await
+                .map(|_| ())
+                .unwrap_err()
+                .status(),
             503
         );
         drop(kept);
         assert!(
-            read_body(parts(1), wire::BODY_BYTES_MAX, &budget).await.is_ok(),
+            read_body(parts(1), wire::BODY_BYTES_MAX, &budget, at_once).await.is_ok(),
             "what was answered is still counted"
         );
     }

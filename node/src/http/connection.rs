@@ -26,6 +26,9 @@ use super::response::Payload;
 const HEADER_BYTES_MAX: usize = 64 * 1024;
 /// Most concurrent requests on one HTTP/2 connection.
 const STREAMS_MAX: u32 = 256;
+/// What HTTP/2 takes in of a body that is not read yet. The connection's window has room for all streams: else bodies that wait
+/// for their turn would block those that have it.
+const STREAM_WINDOW_BYTES: u32 = 256 * 1024;
 
 /// How long a client may take.
 pub struct Bounds {
@@ -80,6 +83,8 @@ impl Server {
         http.http2()
             .timer(TokioTimer::new())
             .max_concurrent_streams(STREAMS_MAX)
+            .initial_stream_window_size(STREAM_WINDOW_BYTES)
+            .initial_connection_window_size(2 * STREAMS_MAX * STREAM_WINDOW_BYTES)
             .max_header_list_size(HEADER_BYTES_MAX as u32)
             .keep_alive_interval(Some(bounds.ping_interval))
             .keep_alive_timeout(bounds.ping_timeout);

@@ -210,9 +210,7 @@ fn handle(
             // No route takes its method.
             (Err(malformed), Some(CrossOrigin::Preflight(_))) => (Answer::new(200, ""), true, &malformed.id),
             (Ok(call), _) => {
-                let answer = match body::receive(call, session.settings.body_bytes_max, service.body_budget())
-                    .await
-                {
+                let answer = match body::receive(call, session.settings.body_bytes_max, service).await {
                     Ok(()) => service.answer(call).await,
                     Err(failure) => Box::pin(service.refuse(&RejectedRequest::from(&*call), &failure)).await,
                 };

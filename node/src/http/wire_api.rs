@@ -67,7 +67,11 @@ impl Exchange {
     pub async fn body(&mut self, bytes_max: usize) -> Result<Body, Failure> {
         self.check()?;
         let Some(unread) = self.unread.take() else { return Ok(Body::default()) };
-        body::read(unread, bytes_max.min(self.body_bytes_max), self.service.body_budget()).await
+        // A bearer token, or the key ID of AWS's `Credential=ID/...`, whose signature needs the body.
+        let credential =
+            self.header("authorization").and_then(|sent| sent.split([' ', '/']).nth(1)).unwrap_or_default();
+        body::read(unread, bytes_max.min(self.body_bytes_max), &self.service, credential, Some(self.client))
+            .await
     }
 
     fn check(&self) -> Result<(), Failure> {

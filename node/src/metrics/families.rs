@@ -18,6 +18,7 @@ const GONE_AFTER: Duration = Duration::from_secs(60);
 const COUNTERS: &[(&str, &str)] = &[
     (super::REQUESTS, "Requests answered, by operation and status class."),
     (super::LIMITED, "Requests refused by a rate limit, by the limit's name."),
+    (super::THROTTLED, "Requests of heavy callers that a saturated node refused, by resource."),
     (super::REFUSED, "Requests refused by a resource limit of the node, by resource."),
     (
         super::LOGINS_FAILED,
@@ -79,6 +80,9 @@ const GAUGES: &[(&str, &str)] = &[
         "conclave_cluster_time_ahead_seconds",
         "How far the cluster's time is ahead of what most members' clocks agree on; negative if behind.",
     ),
+    (super::QUEUED, "Requests that wait for their turn, by resource."),
+    ("conclave_heavy_callers", "Callers that were held back in the last minute, by resource."),
+    (super::HEAVY_CALLER, "Requests that were held back, by resource and caller. Needs a token."),
     (super::LEASES, "Stored leases."),
     (super::LEASES_IRREVOCABLE, "Leases that keep failing to be revoked."),
     (

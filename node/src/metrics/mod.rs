@@ -2,7 +2,7 @@
 //! module `gauges`.
 //!
 //! Labels come from closed sets (actions, operations, status classes), never from a request: a label is forever, and a
-//! path or a token in one would be a leak.
+//! path or a token in one would be a leak. Only [`HEAVY_CALLER`] names clients: a few, for a minute, by IDs and addresses.
 
 mod families;
 mod samples;
@@ -19,6 +19,9 @@ const REQUESTS: &str = "conclave_requests_total";
 const REQUEST_SECONDS: &str = "conclave_request_seconds";
 const LIMITED: &str = "conclave_rate_limited_total";
 const REFUSED: &str = "conclave_requests_refused_total";
+const THROTTLED: &str = "conclave_throttled_total";
+pub const QUEUED: &str = "conclave_queued_requests";
+pub const HEAVY_CALLER: &str = "conclave_heavy_caller_requests";
 const LOGINS_FAILED: &str = "conclave_logins_failed_total";
 pub const LEASES: &str = "conclave_leases";
 const LEASES_REFUSED: &str = "conclave_leases_refused_total";
@@ -67,6 +70,11 @@ pub fn limited(quota: &str) {
 /// Counts one request that was larger, took longer or came with more others than the node allows.
 pub fn refused(bound: &'static str) {
     counter!(REFUSED, "bound" => bound).increment(1);
+}
+
+/// Counts one request of a heavy caller that was refused.
+pub fn throttled(resource: &'static str) {
+    counter!(THROTTLED, "resource" => resource).increment(1);
 }
 
 /// Counts one login that was refused.

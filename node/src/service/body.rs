@@ -8,6 +8,7 @@ use bytes::Bytes;
 use serde_json::{Map, Value};
 
 use crate::failure::Failure;
+use crate::fair::Turn;
 
 /// Memory for all bodies of requests that are not answered yet, in bytes.
 const BUDGET_BYTES: usize = 256 * 1024 * 1024;
@@ -74,6 +75,7 @@ pub struct Body {
     bytes: Bytes,
     reservation: Reservation,
     parsed: OnceLock<Result<Parsed, Failure>>,
+    _turn: Option<Box<Turn>>,
 }
 
 struct Parsed {
@@ -84,7 +86,13 @@ struct Parsed {
 impl Body {
     /// `reservation` has been grown for `bytes`.
     pub fn new(bytes: Bytes, reservation: Reservation) -> Self {
-        Self { bytes, reservation, parsed: OnceLock::new() }
+        Self { bytes, reservation, parsed: OnceLock::new(), _turn: None }
+    }
+
+    /// Keeps the turn in which it was read.
+    #[must_use]
+    pub fn holding(self, turn: Option<Turn>) -> Self {
+        Self { _turn: turn.map(Box::new), ..self }
     }
 
     /// A body that has been received already, if there is memory for it as well.

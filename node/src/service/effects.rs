@@ -5,41 +5,86 @@ use std::sync::Arc;
 use conclave_drivers::ExternalExecutor;
 use conclave_drivers::external_client::ExternalClient;
 use conclave_kernel::effect::{Effect, EffectResult};
+use conclave_kernel::password_hash::{HashMemory, PasswordDone, PasswordWork};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::passwords::Passwords;
-use super::rsa_keys::RsaKeys;
 use crate::failure::Failure;
+use crate::fair::{Caller, Queues, Resource, Turn};
 
-/// Each runner has its own bounds for requests, hashes and keys. All share the node's connections to other systems.
+/// Each runner has its own bounds for requests. All share the node's connections to other systems.
 pub struct EffectRunner {
     client: ExternalClient,
-    passwords: Passwords,
-    rsa_keys: RsaKeys,
+    /// The memory of finished hashes: no more of them than have ever run at once.
+    hash_memory: Arc<Mutex<Vec<HashMemory>>>,
     executor: Arc<dyn ExternalExecutor>,
 }
 
 impl EffectRunner {
     pub fn new(client: ExternalClient, executor: Arc<dyn ExternalExecutor>) -> Self {
-        Self { client, passwords: Passwords::default(), rsa_keys: RsaKeys::default(), executor }
+        Self { client, hash_memory: Arc::default(), executor }
     }
 
     /// The caller has committed the intent. Another system's failure is a result, for the decision to deal with.
     ///
     /// # Errors
-    /// [`Failure::Overloaded`]: the effect has not begun, because too many others wait.
-    pub async fn run(&self, effect: &Effect, deadline: Instant) -> Result<EffectResult, Failure> {
+    /// [`Failure::Overloaded`], [`Failure::Throttled`]: the effect has not begun, because too many others wait.
+    pub async fn run(
+        &self,
+        effect: &Effect,
+        deadline: Instant,
+        queues: &Queues,
+        caller: impl FnOnce() -> Arc<Caller>,
+    ) -> Result<EffectResult, Failure> {
         Ok(match effect {
             Effect::Request(request) => {
                 let outcome = self.client.run(request, deadline).await;
                 let outcome = outcome.map_err(|overloaded| Failure::Overloaded(overloaded.to_string()))?;
                 EffectResult::Response(request.clone(), outcome)
             }
-            Effect::PasswordHash(work) => EffectResult::PasswordHash(self.passwords.run(work.clone()).await?),
-            Effect::RsaKey { bits } => EffectResult::RsaKey(self.rsa_keys.generate(*bits).await?),
+            Effect::PasswordHash(work) => {
+                EffectResult::PasswordHash(self.hash(work.clone(), queues, caller()).await?)
+            }
+            &Effect::RsaKey { bits } => {
+                let generate = move || conclave_keys::rsa::generate_bits(bits, &mut rand::rng());
+                let turn = queues.enter(Resource::RsaKeys, &caller(), 1);
+                EffectResult::RsaKey(compute(turn, generate).await?)
+            }
             Effect::Change(change) => {
                 EffectResult::Change(conclave_drivers::execute(&*self.executor, change, deadline).await)
             }
         })
     }
+
+    async fn hash(
+        &self,
+        work: PasswordWork,
+        queues: &Queues,
+        caller: Arc<Caller>,
+    ) -> Result<PasswordDone, Failure> {
+        let (salt, spare) = (rand::random(), Arc::clone(&self.hash_memory));
+        let hash = move || {
+            let mut memory = spare.lock().pop().unwrap_or_default();
+            let done = work.run_in(salt, &mut memory);
+            spare.lock().push(memory);
+            done
+        };
+        let done = compute(queues.enter(Resource::PasswordHashes, &caller, 1), hash).await;
+        queues.logins.remember(&caller, matches!(done, Ok(PasswordDone::Verified { matches: true, .. })));
+        done
+    }
+}
+
+/// Does `work` in its turn, away from the threads that answer requests.
+async fn compute<T: Send + 'static>(
+    turn: Turn,
+    work: impl FnOnce() -> Result<T, conclave_kernel::Error> + Send + 'static,
+) -> Result<T, Failure> {
+    let turn = Box::pin(turn.wait()).await?;
+    let work = tokio::task::spawn_blocking(move || {
+        // The work itself holds the turn: a client that disconnects does not make room for another one.
+        let _turn = turn;
+        work()
+    });
+    Ok(work.await.map_err(Failure::internal)??)
 }

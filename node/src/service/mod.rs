@@ -24,15 +24,14 @@ mod idempotency;
 mod in_flight;
 mod local;
 mod metric_label;
-mod passwords;
 pub mod peer;
 pub mod plan;
 mod question;
+mod queueing;
 mod quotas;
 mod read;
 mod revocation;
 pub mod route;
-mod rsa_keys;
 pub mod sys;
 mod unread;
 pub(crate) mod write;
@@ -61,6 +60,7 @@ pub use unread::Unread;
 use self::effects::EffectRunner;
 use crate::cluster::Cluster;
 use crate::failure::Failure;
+use crate::fair::pause_if_throttled;
 use crate::limit::{Allowance, Limits, RateLimited};
 use crate::metrics;
 use crate::node::Node;
@@ -195,6 +195,9 @@ impl Service {
             elapsed_us = began.elapsed().as_micros() as u64,
             "answered"
         );
+        if let AnswerBody::Failure(failure) = &answer.body {
+            pause_if_throttled(failure).await;
+        }
         answer
     }
 

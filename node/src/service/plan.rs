@@ -35,13 +35,15 @@ use super::audited::{AuditCaller, AuditContext};
 use super::call::Call;
 use super::decided::{Decided, envelope};
 use super::idempotency::Name;
+use super::queueing;
 use super::route::{Action, Route};
 use super::sys;
 use crate::backup::slot::RestoreMarker;
 use crate::cluster::Cluster;
-use crate::cluster::long_read::{self, StepLimitedView, Workload};
+use crate::cluster::long_read::{self, StepLimitedView};
 use crate::envelope::Shape;
 use crate::failure::Failure;
+use crate::fair::Resource;
 use crate::registry::{ENGINES, METHODS};
 use crate::seal::Unsealed;
 
@@ -130,8 +132,8 @@ pub async fn decide(
     let decided = attempt(long_read::STEPS_MAX);
     let Some(&excess) = excess.get() else { return decided };
     drop(decided);
-    let excess = if route.scans { Workload::Records } else { excess };
-    cluster.long_reads.run(excess, || attempt(usize::MAX)).await
+    let excess = if route.scans { Resource::LongReads } else { excess };
+    long_read::run(&cluster.queues, excess, queueing::caller_of(cluster, call), || attempt(usize::MAX)).await
 }
 
 /// Runs one step of a request that has several, apart from the threads that answer, with the caller's rights as they are now.
@@ -149,7 +151,8 @@ pub async fn as_caller<T>(
             Ok(step(ctx, &caller, &table)?)
         })
     };
-    cluster.long_reads.run(Workload::Records, || with_fresh_keys(cluster, run)).await
+    let caller = queueing::caller_of(cluster, call);
+    long_read::run(&cluster.queues, Resource::LongReads, caller, || with_fresh_keys(cluster, run)).await
 }
 
 /// Maps a transaction to the slot in use in this view. It conflicts if a restore has switched slots.
@@ -210,6 +213,13 @@ pub fn look_up_caller(cluster: &Cluster, call: &Call) -> Result<AuditContext, Fa
             unsealed.caches.mounts.store(Some(table));
         }
         seen
+    })
+}
+
+/// The holder of a token, as this node's state stands.
+pub fn look_up_token(cluster: &Cluster, token: &str, from: Option<IpAddr>) -> Result<Identified, Failure> {
+    with_fresh_keys(cluster, |unsealed| {
+        cluster.optimistic_now(|view, now_ms| identify_token(view, unsealed, now_ms, token, from))
     })
 }
 

@@ -1,30 +1,44 @@
 //! Keeps a node's concurrent writes to one secret, or to one record, in order.
 //!
 //! Without it they would still be right, since a transaction names the revisions it was planned from; but of many
-//! writers to one key all but one would conflict and plan again. Stripes bound the memory; two subjects that share one
-//! merely wait for each other, so no request may wait for a second turn while holding a first.
+//! writers to one key all but one would conflict and plan again. Each subject has a lock of its own, because its holder may
+//! wait in a fair queue. No request may wait for a second lock while holding a first.
 
 use std::hash::{BuildHasher as _, RandomState};
+use std::sync::{Arc, Weak};
 
-use tokio::sync::{Mutex, MutexGuard};
+use tokio::sync::{Mutex, OwnedMutexGuard};
 
-const STRIPES: usize = 4096;
+const SHARDS: usize = 256;
+
+/// Locks by the hashes of their subjects.
+type Shard = parking_lot::Mutex<Vec<(u64, Weak<Mutex<()>>)>>;
 
 pub struct KeyedLocks {
-    stripes: Vec<Mutex<()>>,
+    shards: Vec<Shard>,
     hasher: RandomState,
 }
 
 impl Default for KeyedLocks {
     fn default() -> Self {
-        Self { stripes: (0..STRIPES).map(|_| Mutex::new(())).collect(), hasher: RandomState::new() }
+        Self { shards: (0..SHARDS).map(|_| Shard::default()).collect(), hasher: RandomState::new() }
     }
 }
 
 impl KeyedLocks {
     /// Waits for earlier writes of the same subject: a record's name or key.
-    pub async fn lock(&self, subject: &[u8]) -> MutexGuard<'_, ()> {
-        let stripe = usize::try_from(self.hasher.hash_one(subject) % STRIPES as u64).unwrap_or(0);
-        self.stripes[stripe].lock().await
+    pub async fn lock(&self, subject: &[u8]) -> OwnedMutexGuard<()> {
+        self.lock_of(self.hasher.hash_one(subject)).lock_owned().await
+    }
+
+    fn lock_of(&self, hash: u64) -> Arc<Mutex<()>> {
+        let mut shard = self.shards[hash as usize % SHARDS].lock();
+        shard.retain(|(_, lock)| lock.strong_count() > 0);
+        let used = shard.iter().filter(|(subject, _)| *subject == hash).find_map(|(_, lock)| lock.upgrade());
+        used.unwrap_or_else(|| {
+            let lock = Arc::default();
+            shard.push((hash, Arc::downgrade(&lock)));
+            lock
+        })
     }
 }

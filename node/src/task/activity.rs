@@ -48,6 +48,9 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
             reporter.begin(cluster.leader(), Instant::now());
             run_blocking(|| reporter.add(client_activity, mounts.as_deref(), now_ms));
         }
+        if reporter.waiting.len() < WAITING_MAX {
+            reporter.waiting.extend(cluster.queues.heavy.take_activities());
+        }
         reporter.send(&cluster).await;
     }
 }

@@ -21,6 +21,7 @@ use super::due_queue::DueQueue;
 use crate::backup::slot::RestoreMarker;
 use crate::cluster::Cluster;
 use crate::failure::Failure;
+use crate::fair::Caller;
 use crate::metrics;
 use crate::registry::ENGINES;
 use crate::service::effects::EffectRunner;
@@ -129,7 +130,10 @@ impl DueWork {
                 Some(effect) => effect,
             };
             let deadline = Instant::now() + Duration::from_millis(CHANGE_MS_MAX);
-            let Ok(result) = self.effects.run(&effect, deadline).await else { return (self, None) };
+            let Ok(result) = self.effects.run(&effect, deadline, &self.cluster.queues, Caller::node).await
+            else {
+                return (self, None);
+            };
             results = result.into();
         }
     }
@@ -140,7 +144,7 @@ impl DueWork {
         let mut next = Some(first);
         while let Some(effect @ Effect::Request(request)) = &next {
             let deadline = Instant::now() + Duration::from_millis(ANSWER_MS_MAX);
-            let result = self.effects.run(effect, deadline).await;
+            let result = self.effects.run(effect, deadline, &self.cluster.queues, Caller::node).await;
             let unsent = |failure: Failure| {
                 EffectResult::Response(request.clone(), Arc::new(Err(failure.messages().concat())))
             };

@@ -19,6 +19,7 @@ mod damage;
 mod doctor;
 mod elsewhere;
 mod failover;
+mod floods;
 mod founding;
 mod full_disk;
 mod harness;

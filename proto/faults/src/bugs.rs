@@ -471,6 +471,24 @@ bugs! {
         breaks "A leader without a quorum keeps its last followers from electing another."
         caught by Availability;
 
+    // Floods.
+    CallersShareOneQueue "callers-share-one-queue" on Cluster
+        needs "a client that floods a node"
+        breaks "Requests for what is scarce are served in the order of their arrival, so all clients wait behind a flood."
+        caught by AllServed;
+    MadeUpNamesWin "made-up-names-win" on Cluster
+        needs "a flood of logins with ever new names"
+        breaks "Each name of a login counts as a caller, so a client gets as many shares as it makes up names."
+        caught by AllServed;
+    QueueUnbounded "queue-unbounded" on Cluster
+        needs "a flood of large requests"
+        breaks "A full queue refuses nobody (I11)."
+        caught by AllServed;
+    GoneClientsQueued "gone-clients-queued" on Cluster
+        needs "clients that give up while they wait"
+        breaks "A request keeps its place in a queue after its client has gone."
+        caught by AllServed;
+
     // Founding.
     SilenceTakenForEmpty "silence-taken-for-empty" on Cluster
         needs "a first node whose disk is emptied while the others cannot be reached"

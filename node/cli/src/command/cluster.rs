@@ -53,6 +53,11 @@ fn render(members: &Value) -> String {
 }
 
 fn status(member: &Value) -> String {
+    let callers = member["heavy_callers"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    callers.fold(condition(member), |status, caller| format!("{status}; heavy caller: {caller}"))
+}
+
+fn condition(member: &Value) -> String {
     match (member["status"].as_str(), member["dead_since"].as_str()) {
         (Some(status), Some(since)) => format!("{status} since {since}"),
         (Some(_), None) if member["sealed"] == true => "sealed".to_owned(),

@@ -184,6 +184,19 @@ impl Detector {
         activity: &Activity,
     ) -> Result<(), Error> {
         let client = Client::of(activity);
+        if activity.held_back > 0 {
+            // A login has a name too.
+            let client = Client { display_name: activity.display_name.clone(), ..client };
+            let held_back = Finding::of(activity, activity.held_back, activity.held_back);
+            self.raise(
+                ctx,
+                settings,
+                Rule::HeavyCaller,
+                &client,
+                &Finding { networks: &activity.networks, ..held_back },
+            );
+            return Ok(());
+        }
         let refused = Finding { acts: &activity.refused, ..Finding::of(activity, 0, activity.refusals) };
         self.count(ctx, settings, &client, Rule::Refusals, &refused);
         if !activity.token_is_valid {
@@ -337,6 +350,9 @@ impl Detector {
         let alert = &mut kept.alert;
         alert.count += count;
         alert.last_ms = now_ms;
+        if alert.client.display_name.is_empty() {
+            alert.client.display_name.clone_from(&client.display_name);
+        }
         for act in acts {
             add_example(&mut alert.paths, &act.path);
             if alert.request_id.is_empty() {

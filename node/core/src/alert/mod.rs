@@ -77,6 +77,7 @@ impl Client {
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alert {
     pub id: u64,
+    #[serde(flatten, with = "rule::stored")]
     pub rule: Rule,
     #[serde(flatten)]
     pub client: Client,

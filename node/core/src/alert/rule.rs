@@ -22,6 +22,7 @@ pub enum Rule {
     RevokedToken,
     /// A node that cannot reach the others still accepts tokens that were revoked meanwhile.
     StaleReads,
+    HeavyCaller,
 }
 
 /// The settings of a rule. Each rule uses some of them.
@@ -49,9 +50,10 @@ pub enum Measure {
 }
 
 impl Rule {
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::AuditChanged,
         Self::FirstRead,
+        Self::HeavyCaller,
         Self::ManyReads,
         Self::ManySecrets,
         Self::NewNetwork,
@@ -73,6 +75,7 @@ impl Rule {
             Self::AuditChanged => "audit-changed",
             Self::RevokedToken => "revoked-token",
             Self::StaleReads => "stale-reads",
+            Self::HeavyCaller => "heavy-caller",
         }
     }
 
@@ -87,7 +90,13 @@ impl Rule {
             Self::AuditChanged => "An audit device was enabled or disabled.",
             Self::RevokedToken => "A token was used after it had been revoked.",
             Self::StaleReads => "A client read many secrets from a node that could not reach the others.",
+            Self::HeavyCaller => "A client saturated a node, and its requests were held back.",
         }
+    }
+
+    /// Release 0.3.0 cannot read a record that has such a rule where it expects one. So it is stored in fields of its own.
+    pub(super) fn is_later(self) -> bool {
+        self == Self::HeavyCaller
     }
 
     pub fn named(name: &str) -> Option<Self> {
@@ -102,7 +111,7 @@ impl Rule {
             Self::Refusals => Measure::Rate { threshold: 10, window_s: MINUTE_S },
             Self::StaleReads => Measure::Rate { threshold: 100, window_s: 5 * MINUTE_S },
             Self::FirstRead | Self::NewNetwork => Measure::News,
-            Self::RootToken | Self::AuditChanged | Self::RevokedToken => Measure::Each,
+            Self::RootToken | Self::AuditChanged | Self::RevokedToken | Self::HeavyCaller => Measure::Each,
         }
     }
 
@@ -114,5 +123,29 @@ impl Rule {
         };
         let learning_s = if self.measure() == Measure::News { 7 * DAY_S } else { 0 };
         Tuning { enabled: true, threshold, window_s, learning_s, repeat_s: HOUR_S }
+    }
+}
+
+/// The rule of an alert. Releases that do not know it show the alert as one of [`Rule::Refusals`].
+pub(super) mod stored {
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    use super::Rule;
+
+    #[derive(Serialize, Deserialize)]
+    struct Stored {
+        rule: Rule,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        later_rule: Option<String>,
+    }
+
+    pub fn serialize<S: Serializer>(rule: &Rule, to: S) -> Result<S::Ok, S::Error> {
+        let later_rule = rule.is_later().then(|| rule.name().to_owned());
+        Stored { rule: if rule.is_later() { Rule::Refusals } else { *rule }, later_rule }.serialize(to)
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Rule, D::Error> {
+        let Stored { rule, later_rule } = Stored::deserialize(from)?;
+        Ok(later_rule.as_deref().and_then(Rule::named).unwrap_or(rule))
     }
 }

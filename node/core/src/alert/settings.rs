@@ -21,6 +21,11 @@ pub struct Settings {
     pub(super) silences: BTreeMap<String, Silence>,
     #[serde(default)]
     pub webhook: Option<Webhook>,
+    /// Only in the record: what is set for rules that are [later](Rule::is_later).
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    later_rules: BTreeMap<Rule, Tuning>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    later_silences: BTreeMap<String, Silence>,
     #[serde(skip)]
     revision: u64,
 }
@@ -66,7 +71,11 @@ impl Settings {
     /// [`Error::Corrupt`], [`Error::View`]: they cannot be read.
     pub fn load(view: &dyn View, barrier: &Barrier) -> Result<Self, Error> {
         let found = stored::load::<Self>(view, barrier, &record_key(), 0)?;
-        Ok(found.map(|found| Self { revision: found.revision, ..found.value }).unwrap_or_default())
+        let mut settings =
+            found.map(|found| Self { revision: found.revision, ..found.value }).unwrap_or_default();
+        settings.rules.append(&mut settings.later_rules);
+        settings.silences.append(&mut settings.later_silences);
+        Ok(settings)
     }
 
     /// Whether the state has no newer ones.
@@ -75,9 +84,17 @@ impl Settings {
     }
 
     pub(super) fn plan_save(&self, ctx: &mut Context<'_>) -> Result<Txn, Error> {
+        let (later_rules, rules) = self.rules.clone().into_iter().partition(|(rule, _)| rule.is_later());
+        let (later_silences, silences) = self
+            .silences
+            .clone()
+            .into_iter()
+            .partition(|(_, silence)| silence.rule.is_some_and(Rule::is_later));
+        let record =
+            Self { rules, silences, webhook: self.webhook.clone(), later_rules, later_silences, revision: 0 };
         let mut txn = Txn::default();
         txn.require(record_key(), self.revision);
-        stored::put(ctx, &mut txn, &record_key(), "alerts", self, 0)?;
+        stored::put(ctx, &mut txn, &record_key(), "alerts", &record, 0)?;
         Ok(txn)
     }
 

@@ -112,6 +112,7 @@ fn activity_of(record: &Value) -> Activity {
         requests: 1,
         request_id: text("/request/id"),
         reads: is_read.into(),
+        held_back: 0,
         stale_reads: (is_read && is_stale).into(),
         secrets: if is_read { act.clone() } else { Vec::new() },
         refusals: is_refused.into(),
@@ -153,7 +154,21 @@ fn each_rule_is_raised_by_its_trace_and_by_nothing_usual() {
         assert_eq!(rules_of(rule, raises), [rule]);
         assert_eq!(rules_of(rule, usual), [], "{rule:?}");
     }
-    assert_eq!(TRACES.map(|(rule, _)| rule), Rule::ALL);
+    let audited = Rule::ALL.into_iter().filter(|rule| *rule != Rule::HeavyCaller);
+    assert!(audited.eq(TRACES.map(|(rule, _)| rule)));
+}
+
+#[test]
+fn a_heavy_caller_raises_an_alert_that_earlier_releases_can_read_unless_it_is_silenced() {
+    let mut leader = Leader::new();
+    let silence = json!({ "rule": "heavy-caller", "entity_id": "load-test", "ttl": "1h" });
+    leader.ask(AlertRequest::SilenceWrite, "load", silence).unwrap();
+    for entity in ["load-test", "app"] {
+        leader.observe(&Activity { held_back: 70, ..reads(entity, []) });
+    }
+    assert_eq!(leader.alerts(), [(Rule::HeavyCaller, "app".to_owned(), 70)]);
+    let ctx = leader.harness.context();
+    assert_eq!(json!(super::load(ctx.view, ctx.barrier).unwrap()[0].0)["rule"], "refusals");
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Errors as AWS's services send them: in JSON from Secrets Manager, in XML from STS.
 
+use std::time::Duration;
+
 use conclave_core::cloud_api::signature::Rejected;
 use conclave_kernel::Error;
 use conclave_kv::cloud::Refusal;
@@ -87,11 +89,12 @@ pub struct AwsError {
     pub message: String,
     /// The service has seen the request, and has left its audit records.
     pub is_recorded: bool,
+    pub retry_after: Option<Duration>,
 }
 
 impl AwsError {
     pub fn new(reason: Reason, message: impl Into<String>) -> Self {
-        Self { reason, code: None, message: message.into(), is_recorded: false }
+        Self { reason, code: None, message: message.into(), is_recorded: false, retry_after: None }
     }
 
     /// An error of the client, with status 400.
@@ -158,7 +161,7 @@ impl From<Failure> for AwsError {
             403 if messages == Failure::TokenNotValid.messages() => Self::unknown_key(),
             403 => Self::new(Reason::Denied, message),
             400 if message == REPLAYED => Self::new(Reason::Throttled, message),
-            429 => Self::new(Reason::Throttled, message),
+            429 => Self { retry_after: failure.retry_after(), ..Self::new(Reason::Throttled, message) },
             ..500 => Self::new(Reason::Invalid, message),
             503 | crate::failure::STATUS_REMOVED => Self::new(Reason::Unavailable, message),
             504 => Self::new(Reason::Internal, UNKNOWN_OUTCOME),

@@ -9,7 +9,7 @@ mod sts;
 use std::time::Duration;
 
 use conclave_kernel::Operation;
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName, HeaderValue};
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER};
 use hyper::{Method, Request, Response};
 
 use self::error::{Api, AwsError};
@@ -70,7 +70,11 @@ async fn refuse(exchange: &Exchange, api: Api, mut error: AwsError) -> Response<
         Api::SecretsManager => secrets_manager::render_error(code, &error.message),
         Api::Sts => sts::render_error(status, code, &error.message, &exchange.request_id),
     };
-    respond(exchange, api, status, body)
+    let mut response = respond(exchange, api, status, body);
+    if let Some(pause) = error.retry_after {
+        response.headers_mut().insert(RETRY_AFTER, pause.as_secs().into());
+    }
+    response
 }
 
 fn respond(exchange: &Exchange, api: Api, status: u16, body: Vec<u8>) -> Response<Payload> {

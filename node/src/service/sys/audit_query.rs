@@ -40,13 +40,15 @@ use tokio::time::Instant;
 
 use crate::audit::search::{Coverage, Found, Identities, Query};
 use crate::cluster::Cluster;
-use crate::cluster::long_read::Workload;
+use crate::cluster::long_read;
 use crate::envelope::Shape;
 use crate::failure::Failure;
+use crate::fair::Resource;
 use crate::service::Service;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
 use crate::service::question::Question;
+use crate::service::queueing::caller_of;
 
 /// How long the members search, and how much of that they may take to follow a name. Clients wait for a minute.
 const SEARCH_TIME: Duration = Duration::from_secs(45);
@@ -70,7 +72,8 @@ pub async fn handle(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
     }
     let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
     let complete = || Ok(cluster.plan(&unsealed, |ctx| complete(ctx, &mut query))?);
-    let former_paths = cluster.long_reads.run(Workload::Records, complete).await?;
+    let former_paths =
+        long_read::run(&cluster.queues, Resource::LongReads, caller_of(cluster, call), complete).await?;
     let mut unfollowed = Lacking::new();
     if let Some(name) = query.by.clone() {
         let question = Question::AuditIdentities { name, time: FOLLOWING_TIME };

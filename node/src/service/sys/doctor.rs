@@ -16,6 +16,7 @@ use crate::cluster::Cluster;
 use crate::config::audit::Target;
 use crate::envelope::Shape;
 use crate::failure::Failure;
+use crate::fair::HeavyCaller;
 use crate::health;
 use crate::node::Node;
 use crate::raft::membership::guard::STATUS_TIMEOUT;
@@ -165,6 +166,7 @@ pub async fn examine_here(service: &Arc<Service>) -> Result<Value, String> {
         findings.extend(of_seals);
         findings.extend(of_audit(&node, &cluster).map_err(|failure| failure.messages().concat())?);
         findings.extend(of_certificates(&node));
+        findings.extend(cluster.queues.heavy.list().iter().map(of_heavy_caller));
         Ok(json!(Findings { findings }))
     };
     tokio::task::spawn_blocking(examine).await.map_err(|error| error.to_string())?
@@ -196,6 +198,21 @@ fn of_disk(setting: &str, bytes: Option<(u64, u64)>) -> Option<Finding> {
         problem,
         "Free some space, or enlarge the disk: the node stops serving when it is full",
     ))
+}
+
+fn of_heavy_caller(heavy: &HeavyCaller) -> Finding {
+    let (client, requests) = (&heavy.caller.client, heavy.resource.requests());
+    let name = if client.display_name.is_empty() { "no valid token" } else { &client.display_name };
+    let problem =
+        format!("A heavy caller saturates the node with {requests}: {} ({name})", heavy.caller.label);
+    let remedy =
+        "It is held back, and others are served first. Make it send fewer at once, or set a rate limit";
+    let command = match (client.entity_id.as_str(), client.accessor.as_str()) {
+        ("", "") => "conclave read sys/in-flight-req".to_owned(),
+        ("", accessor) => format!("conclave token lookup -accessor {}", quoted(accessor)),
+        (entity_id, _) => format!("conclave read identity/entity/id/{}", quoted(entity_id)),
+    };
+    Finding::new("heavy-caller", problem, remedy).with_command(command)
 }
 
 fn of_audit(node: &Node, cluster: &Cluster) -> Result<Vec<Finding>, Failure> {

@@ -299,6 +299,7 @@ pub fn members(cluster: &Cluster) -> Value {
             "api_addr": member.node.api_addr,
             "cluster_addr": member.node.cluster_addr,
             "role": role_name(member.role),
+            "heavy_callers": cluster.heavy_callers_of(member.node_id),
             "status": if dead.is_some() { "dead" } else { "alive" },
             "dead_since": dead.map(|contact| time_of(cluster, contact)),
             "sealed": sealed,

@@ -22,7 +22,8 @@ pub async fn answer(
     call: &mut Call,
 ) -> Answer {
     if call.opens_metrics || service.node().config.unauthenticated_metrics_access {
-        return all(service, call).unwrap_or_else(|failure| Answer::failure(&failure));
+        return render_answer(service, call, without_callers)
+            .unwrap_or_else(|failure| Answer::failure(&failure));
     }
     call.trace = service.trace(lookup).await;
     let answer = service.recorded(lookup, call).await;
@@ -31,6 +32,10 @@ pub async fn answer(
     }
     let filter = |text: &str| metrics::public_only(text);
     render_answer(service, call, filter).unwrap_or_else(|failure| Answer::failure(&failure))
+}
+
+fn without_callers(text: &str) -> String {
+    text.split_inclusive('\n').filter(|line| !line.contains(metrics::HEAVY_CALLER)).collect()
 }
 
 /// All metrics, for clients that may read them.

@@ -22,16 +22,18 @@ use conclave_kernel::{Operation, hold, trash};
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
 use serde_json::Map;
-use tokio::sync::MutexGuard;
+use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 
 use super::{AttemptError, PLANS_MAX, read_barrier};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
+use crate::fair::{Resource, Turn};
 use crate::raft::ProposeError;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
 use crate::service::decided::Decided;
+use crate::service::queueing::caller_of;
 use crate::service::route::{Action, Route};
 use crate::service::{Service, known_endpoint, known_mounts, plan};
 
@@ -54,8 +56,17 @@ impl Service {
         deadline: Instant,
     ) -> Result<Answer, AttemptError> {
         let (is_confirmed, lock) = (first.is_some(), WriteLock::None);
-        let mut write =
-            PendingWrite { service: self, cluster, route, call, deadline, is_confirmed, plans: 0, lock };
+        let mut write = PendingWrite {
+            service: self,
+            cluster,
+            route,
+            call,
+            deadline,
+            is_confirmed,
+            plans: 0,
+            lock,
+            turn: None,
+        };
         write.lock_secret().await?;
         while write.may_plan(plans_max) {
             if let Some(answer) = write.step(first.take()).await? {
@@ -77,24 +88,26 @@ struct PendingWrite<'a> {
     is_confirmed: bool,
     /// Plans made so far, which are bounded.
     plans: usize,
-    lock: WriteLock<'a>,
+    lock: WriteLock,
+    /// The turn that it has waited for, for its next plan.
+    turn: Option<Turn>,
 }
 
 /// The lock by which a write avoids conflicts with others at this node. It holds one at most.
-enum WriteLock<'a> {
+enum WriteLock {
     None,
     /// The lock of its secret, taken before the first plan.
     Secret {
-        _guard: MutexGuard<'a, ()>,
+        _guard: OwnedMutexGuard<()>,
     },
     /// The lock of the record that its last conflict was about.
     Record {
         key: Bytes,
-        _guard: MutexGuard<'a, ()>,
+        _guard: OwnedMutexGuard<()>,
     },
 }
 
-impl<'a> PendingWrite<'a> {
+impl PendingWrite<'_> {
     /// A request that has got a private response from another server (for a code that is accepted once, say) cannot be
     /// repeated at the leader, so it may plan here as often as the leader would.
     fn may_plan(&self, plans_max: usize) -> bool {
@@ -114,6 +127,8 @@ impl<'a> PendingWrite<'a> {
         if began.elapsed() >= LONG_DECISION {
             self.extend_deadline();
         }
+        // A turn is for a proposal, and must not be held through an effect.
+        let turn = self.turn.take().filter(|_| decided.as_ref().is_ok_and(|decided| !decided.is_blocked()));
         match decided {
             // A stale state could send a secret to a receiver that has been replaced, or send the wrong one.
             Ok(decided) if !self.is_confirmed && decided.sends_secrets() => self.confirm().await?,
@@ -124,8 +139,7 @@ impl<'a> PendingWrite<'a> {
             Ok(decided)
                 if !decided.plan.txn.is_empty() && (self.is_confirmed || decided.only_changes(self.call)) =>
             {
-                let revision = self.propose(&decided).await?;
-                return Ok(revision.map(|revision| self.answer(decided, revision)));
+                return self.propose_in_turn(decided, turn).await;
             }
             Ok(decided) if self.is_confirmed && decided.plan.txn.is_empty() => {
                 return Ok(Some(self.answer(decided, self.cluster.reader.applied_index())));
@@ -163,8 +177,33 @@ impl<'a> PendingWrite<'a> {
         Answer { index: Some(index), ..decided.into_answer(None) }
     }
 
-    /// Proposes the decision's transaction. Returns its revision if that completes the request.
-    async fn propose(&mut self, decided: &Decided) -> Result<Option<u64>, AttemptError> {
+    /// Proposes at once if there is room. Else it waits for its turn and has to plan again: plans that wait would fill the
+    /// memory, and grow stale.
+    async fn propose_in_turn(
+        &mut self,
+        decided: Decided,
+        turn: Option<Turn>,
+    ) -> Result<Option<Answer>, AttemptError> {
+        let (cluster, bytes) = (self.cluster, decided.plan.txn.size_bytes());
+        let bypass = if turn.is_none() { cluster.queues.bypass(bytes) } else { None };
+        let enter = || cluster.queues.enter(Resource::Proposals, &caller_of(cluster, self.call), bytes);
+        match turn.or_else(|| bypass.is_none().then(enter)) {
+            Some(turn) if !turn.is_granted() => {
+                drop(decided);
+                let began = Instant::now();
+                self.turn = Some(Box::pin(turn.wait()).await?);
+                self.deadline += began.elapsed();
+                Ok(None)
+            }
+            turn => Ok(self
+                .propose(&decided, (bypass, turn))
+                .await?
+                .map(|revision| self.answer(decided, revision))),
+        }
+    }
+
+    /// Proposes the decision's transaction, and holds `room` meanwhile. Returns its revision if that completes the request.
+    async fn propose(&mut self, decided: &Decided, room: impl Send) -> Result<Option<u64>, AttemptError> {
         self.plans += 1;
         // Checked only now, so that unauthorized clients do not learn which releases run here.
         self.check_format().await?;
@@ -177,6 +216,8 @@ impl<'a> PendingWrite<'a> {
             }
             Outcome::Applied { revision } => return Ok(Some(revision)),
             Outcome::Conflict { precondition } => {
+                // The holder of the lock may wait for it.
+                drop(room);
                 self.lock_record(conflicting_key(&decided.plan.txn, precondition)).await?
             }
         }
@@ -221,7 +262,7 @@ impl<'a> PendingWrite<'a> {
                 Effect::Change(_) => Instant::now().min(decided_at + change_max) + change_max,
                 _ => self.deadline,
             };
-            match service.effects.run(effect, deadline).await? {
+            match service.effects.run(effect, deadline, &cluster.queues, || caller_of(cluster, call)).await? {
                 result @ EffectResult::Response(..) => {
                     service.limit_by_answer(cluster, call, || call.results.lock().add(result))?
                 }
@@ -261,14 +302,14 @@ impl<'a> PendingWrite<'a> {
             WriteLock::Record { key: held, .. } if *held == key => return Ok(()),
             _ => {}
         }
-        // Released first: two records may share a stripe, and this write would wait for itself.
+        // Released first: two writes could else wait for each other.
         self.lock = WriteLock::None;
         self.lock = WriteLock::Record { _guard: self.acquire(&key).await?, key };
         Ok(())
     }
 
     /// A request that times out here has changed nothing.
-    async fn acquire(&self, subject: &[u8]) -> Result<MutexGuard<'a, ()>, AttemptError> {
+    async fn acquire(&self, subject: &[u8]) -> Result<OwnedMutexGuard<()>, AttemptError> {
         let guard =
             self.cluster.deadlines.timeout_at(self.deadline, self.service.write_locks.lock(subject)).await;
         guard.map_err(|_| AttemptError::NotLeader)

@@ -1,0 +1,144 @@
+//! Who counts as one caller, and by what names operators know them.
+//!
+//! ```text
+//! an entity, or a token without one
+//! all without a valid token -> address -> names that have logged in from there -> name
+//!                                      -> those of them that have just tried   -> name
+//!                                      -> connections on which a login has just failed
+//!                                      -> all others                           -> name
+//! ```
+//!
+//! Each level divides its parent's share, so making up names gains nothing. Whether a name exists plays no part: the time in a
+//! queue would reveal it.
+
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, Hash, RandomState};
+use std::net::IpAddr;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use conclave_access::token::Identified;
+use conclave_core::alert::Client;
+use conclave_faults::{Bug, planted};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::flows::PAUSE;
+
+/// Names, and connections, that are remembered.
+const REMEMBERED_MAX: usize = 16_384;
+const ACCEPTED_FOR: Duration = Duration::from_secs(7 * 86_400);
+/// Short, because ports are used again.
+const FAILED_FOR: Duration = Duration::from_secs(10);
+
+fn key(of: impl Hash) -> u64 {
+    static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+    HASHER.hash_one(of)
+}
+
+pub struct Caller {
+    /// Its place in the tree above; never empty.
+    pub(super) path: Vec<u64>,
+    /// The same for all its requests, wherever they are in the tree.
+    pub(super) key: u64,
+    connection: Option<u64>,
+    /// For logs and metrics: without a name or an accessor.
+    pub label: String,
+    /// For operators with `sudo`.
+    pub client: Client,
+}
+
+impl Caller {
+    pub(super) fn new(key: u64, label: String, client: Client) -> Arc<Self> {
+        Arc::new(Self { path: vec![key], key, connection: None, label, client })
+    }
+
+    /// The node's own background work.
+    pub fn node() -> Arc<Self> {
+        Self::new(key("node"), "node".to_owned(), Client::default())
+    }
+
+    pub fn of_token(token: &Identified) -> Arc<Self> {
+        let entity_id =
+            token.resolved.as_ref().map_or(&token.entry.entity_id, |resolved| &resolved.entity.id);
+        let client = Client { display_name: token.entry.display_name.clone(), ..Client::default() };
+        if entity_id.is_empty() {
+            let label = format!("token:{}", &token.hash()[..8]);
+            return Self::new(
+                key(token.mac),
+                label,
+                Client { accessor: token.entry.accessor.clone(), ..client },
+            );
+        }
+        Self::new(
+            key(entity_id),
+            format!("entity:{entity_id}"),
+            Client { entity_id: entity_id.clone(), ..client },
+        )
+    }
+}
+
+/// How logins by password have ended at this node.
+#[derive(Default)]
+pub struct Logins {
+    accepted: Remembered,
+    just_tried: Remembered,
+    failed: Remembered,
+}
+
+impl Logins {
+    /// A caller without a valid token. `claim`: the path and role of its login, or the credential that it shows.
+    pub fn caller(&self, (network, port): (IpAddr, u16), claim: &str) -> Arc<Caller> {
+        let (name, connection) = (key((network, claim)), key((network, port)));
+        let mut client = Client { network: network.to_string(), ..Client::default() };
+        let (class, member) = if planted::is(Bug::MadeUpNamesWin) {
+            ("new", name)
+        } else if self.accepted.has(name) {
+            // Any other claim may be a secret, such as a password in the wrong field.
+            claim.clone_into(&mut client.display_name);
+            (if self.just_tried.has(name) { "again" } else { "accepted" }, name)
+        } else if self.failed.has(connection) {
+            ("failed", 0)
+        } else {
+            ("new", name)
+        };
+        let path = vec![key("anonymous"), key(network), key(class), member];
+        Arc::new(Caller {
+            path,
+            key: name,
+            connection: Some(connection),
+            label: format!("address:{network}"),
+            client,
+        })
+    }
+
+    pub fn remember(&self, caller: &Caller, is_accepted: bool) {
+        let Some(connection) = caller.connection else { return };
+        if is_accepted {
+            self.accepted.add(caller.key, ACCEPTED_FOR);
+        } else {
+            self.failed.add(connection, FAILED_FOR);
+        }
+        self.just_tried.add(caller.key, if is_accepted { PAUSE } else { FAILED_FOR });
+    }
+}
+
+/// Keys with their ends.
+#[derive(Default)]
+struct Remembered(Mutex<BTreeMap<u64, Instant>>);
+
+impl Remembered {
+    fn has(&self, key: u64) -> bool {
+        self.0.lock().get(&key).is_some_and(|end| Instant::now() < *end)
+    }
+
+    fn add(&self, key: u64, time: Duration) {
+        let mut ends = self.0.lock();
+        if ends.len() == REMEMBERED_MAX {
+            let mut sorted: Vec<_> = ends.values().copied().collect();
+            let middle = *sorted.select_nth_unstable(REMEMBERED_MAX / 2).1;
+            ends.retain(|_, end| *end > middle);
+        }
+        ends.insert(key, Instant::now() + time);
+    }
+}

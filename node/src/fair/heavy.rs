@@ -1,0 +1,83 @@
+//! The callers that a node has held back lately, for its log, its metrics, alerts and `doctor`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use conclave_proto::peer::Activity;
+use parking_lot::{Mutex, MutexGuard};
+use tokio::time::Instant;
+
+use super::{Caller, Resource};
+
+/// Also bounds log lines and labels.
+const CALLERS_MAX: usize = 16;
+const KEPT_FOR: Duration = Duration::from_secs(60);
+
+#[derive(Clone)]
+pub struct HeavyCaller {
+    pub resource: Resource,
+    pub caller: Arc<Caller>,
+    /// Requests that waited for long or were refused.
+    pub held_back: u64,
+    reported: u64,
+    last: Instant,
+}
+
+impl std::fmt::Display for HeavyCaller {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} ({})", self.caller.label, self.resource.requests())
+    }
+}
+
+#[derive(Default)]
+pub struct HeavyCallers(Mutex<Vec<HeavyCaller>>);
+
+impl HeavyCallers {
+    fn recent(&self) -> MutexGuard<'_, Vec<HeavyCaller>> {
+        let mut all = self.0.lock();
+        all.retain(|heavy| heavy.last.elapsed() < KEPT_FOR);
+        all
+    }
+
+    /// Counts one request.
+    pub(super) fn note(&self, resource: Resource, caller: &Arc<Caller>) {
+        let (mut all, last) = (self.recent(), Instant::now());
+        if let Some(known) =
+            all.iter_mut().find(|known| known.resource == resource && known.caller.label == caller.label)
+        {
+            (known.held_back, known.last) = (known.held_back + 1, last);
+            // A login gets its name once it was accepted.
+            if known.caller.key != caller.key || !caller.client.display_name.is_empty() {
+                known.caller = Arc::clone(caller);
+            }
+        } else if all.len() < CALLERS_MAX {
+            all.push(HeavyCaller { resource, caller: Arc::clone(caller), held_back: 1, reported: 0, last });
+            drop(all);
+            let (caller, resource) = (caller.label.as_str(), resource.name());
+            tracing::warn!(caller, resource, "a heavy caller is held back: 'conclave doctor' says who it is");
+        }
+    }
+
+    pub fn list(&self) -> Vec<HeavyCaller> {
+        self.recent().clone()
+    }
+
+    /// What the leader has not been told yet.
+    pub fn take_activities(&self) -> Vec<Activity> {
+        let activity = |heavy: &mut HeavyCaller| {
+            let client = heavy.caller.client.clone();
+            Activity {
+                held_back: heavy.held_back - std::mem::replace(&mut heavy.reported, heavy.held_back),
+                token_is_valid: client.network.is_empty(),
+                entity_id: client.entity_id,
+                accessor: client.accessor,
+                display_name: client.display_name,
+                networks: Vec::from_iter(Some(client.network).filter(|network| !network.is_empty())),
+                // A leader of an earlier release must not take the token for one that never expires.
+                token_expires_at_ms: 1,
+                ..Activity::default()
+            }
+        };
+        self.recent().iter_mut().filter(|heavy| heavy.held_back > heavy.reported).map(activity).collect()
+    }
+}

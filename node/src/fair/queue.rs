@@ -1,0 +1,172 @@
+//! The queue of one resource: its bounds in size and time, and who is refused at them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use conclave_faults::{Bug, planted};
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout};
+
+use super::flows::{Flow, Waiter};
+use super::{Caller, HeavyCallers, Resource};
+use crate::failure::Failure;
+use crate::metrics;
+
+/// Requests in one queue at most, whatever they cost.
+const WAITING_MAX: usize = 4_096;
+/// How long any request waits.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// A caller is heavy while so many of its requests wait, one of them for a [`LOOK_INTERVAL`].
+const HEAVY_WAITING: usize = 64;
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a heavy caller's request waits if others need the resource too.
+const HEAVY_PATIENCE: Duration = Duration::from_secs(5);
+const REFUSAL_PAUSE: Duration = Duration::from_millis(500);
+
+/// In the units of a resource. The request that reaches `share` or `capacity` may exceed it.
+pub struct Limits {
+    /// What one caller holds, and the most that one request counts for.
+    pub share: usize,
+    pub capacity: usize,
+    pub waiting: usize,
+}
+
+pub struct Queue {
+    resource: Resource,
+    limits: Limits,
+    heavy: Arc<HeavyCallers>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    flows: Flow,
+    arrivals: u64,
+    /// The caller that came last, and the arrival since which no other has come.
+    last_caller: u64,
+    alone_since: u64,
+}
+
+impl Queue {
+    pub fn new(resource: Resource, limits: Limits, heavy: Arc<HeavyCallers>) -> Arc<Self> {
+        Arc::new(Self { resource, limits, heavy, state: Mutex::default() })
+    }
+
+    pub fn enter(self: &Arc<Self>, caller: &Arc<Caller>, cost: usize) -> Turn {
+        let caller = if planted::is(Bug::CallersShareOneQueue) { Caller::node() } else { Arc::clone(caller) };
+        let (cost, now) = (cost.clamp(1, self.limits.share), Instant::now());
+        let (granted, mut grant) = oneshot::channel();
+        let mut state = self.state.lock();
+        state.arrivals += 1;
+        let number = state.arrivals;
+        if std::mem::replace(&mut state.last_caller, caller.key) != caller.key {
+            state.alone_since = number;
+        }
+        let flows = &mut state.flows;
+        flows.push(&caller.path, Waiter { number, cost, granted }, now);
+        self.grant(flows);
+        let is_granted = grant.try_recv().is_ok();
+        let is_full = |flows: &Flow| flows.waiting > WAITING_MAX || flows.waiting_cost > self.limits.waiting;
+        while is_full(flows) && !planted::is(Bug::QueueUnbounded) && flows.evict(now).is_some() {}
+        Turn { queue: Arc::clone(self), caller, number, cost, grant, is_granted }
+    }
+
+    fn grant(&self, flows: &mut Flow) {
+        while flows.held < self.limits.capacity
+            && let Some(waiter) = flows.grant(self.limits.share)
+        {
+            // A turn leaves the queue before it drops its receiver.
+            let _received = waiter.granted.send(());
+        }
+    }
+
+    pub fn waiting(&self) -> usize {
+        self.state.lock().flows.waiting
+    }
+}
+
+/// A place in a queue, and then a part of its resource. Dropping it gives up either.
+pub struct Turn {
+    queue: Arc<Queue>,
+    caller: Arc<Caller>,
+    number: u64,
+    cost: usize,
+    /// Closed if the request was pushed out of a full queue.
+    grant: oneshot::Receiver<()>,
+    is_granted: bool,
+}
+
+impl Turn {
+    /// Whether there is no need to wait.
+    pub fn is_granted(&self) -> bool {
+        self.is_granted
+    }
+
+    /// # Errors
+    /// [`Failure::Throttled`]: this caller asks for too much. [`Failure::Overloaded`]: all together do.
+    pub async fn wait(mut self) -> Result<Self, Failure> {
+        let (began, mut is_noted) = (Instant::now(), false);
+        while !self.is_granted {
+            let is_refused = match timeout(LOOK_INTERVAL, &mut self.grant).await {
+                Ok(Ok(())) => {
+                    self.is_granted = true;
+                    break;
+                }
+                Ok(Err(_evicted)) => true,
+                Err(_) => match self.patience_if_heavy(began.elapsed()) {
+                    Some(patience) => began.elapsed() >= patience,
+                    None if began.elapsed() < PATIENCE => continue,
+                    None => return Err(self.overloaded()),
+                },
+            };
+            let Queue { resource, heavy, .. } = &*self.queue;
+            if !std::mem::replace(&mut is_noted, true) {
+                heavy.note(*resource, &self.caller);
+            }
+            if is_refused {
+                metrics::throttled(resource.name());
+                return Err(Failure::Throttled { requests: resource.requests() });
+            }
+        }
+        Ok(self)
+    }
+
+    fn patience_if_heavy(&self, waited: Duration) -> Option<Duration> {
+        let (state, path) = (self.queue.state.lock(), &self.caller.path);
+        // Many names at one address may be many people, so it is blamed only when the time is over anyway.
+        let blamed = if waited < PATIENCE { path } else { &path[..path.len().min(2)] };
+        let is_alone = state.alone_since <= self.number;
+        (state.flows.waiting_at(blamed) >= HEAVY_WAITING).then_some(if is_alone {
+            PATIENCE
+        } else {
+            HEAVY_PATIENCE
+        })
+    }
+
+    fn overloaded(&self) -> Failure {
+        let requests = self.queue.resource.requests();
+        Failure::Overloaded(format!(
+            "too many {requests} are waiting: try again in a moment, or use another node"
+        ))
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        let flows = &mut self.queue.state.lock().flows;
+        if self.is_granted || self.grant.try_recv().is_ok() {
+            flows.release(&self.caller.path, self.cost, Instant::now());
+            self.queue.grant(flows);
+        } else if !planted::is(Bug::GoneClientsQueued) {
+            flows.cancel(&self.caller.path, self.number, Instant::now());
+        }
+    }
+}
+
+/// Delays a refusal: a client that ignores `Retry-After` would else keep the node busy with refusing it.
+pub async fn pause_if_throttled(failure: &Failure) {
+    if matches!(failure, Failure::Throttled { .. }) {
+        Box::pin(tokio::time::sleep(REFUSAL_PAUSE)).await;
+    }
+}

@@ -1,0 +1,50 @@
+//! Finds out whose request it is, for the fair queues. Only requests that need something scarce pay for that.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use super::call::Call;
+use super::{Service, plan, quotas};
+use crate::cluster::Cluster;
+use crate::failure::Failure;
+use crate::fair::{Caller, Resource, Turn};
+use crate::limit::network_of;
+
+/// By this node's state, which may lag: it decides about a place in a queue, and about no right.
+pub fn caller_of(cluster: &Cluster, call: &Call) -> Arc<Caller> {
+    if quotas::login_method(cluster, call).is_none() {
+        return holder_of(cluster, call.token().unwrap_or_default(), call.client);
+    }
+    let role = quotas::role_of_login(cluster, call).map(|role| format!(" ({role})")).unwrap_or_default();
+    stranger(cluster, &format!("{}{role}", call.path.to_lowercase()), call.client)
+}
+
+fn holder_of(cluster: &Cluster, credential: &str, client: Option<SocketAddr>) -> Arc<Caller> {
+    match plan::look_up_token(cluster, credential, client.map(|client| client.ip())) {
+        Ok(token) => Caller::of_token(&token),
+        // Marked, so that it cannot pass for the path of a login.
+        Err(_) => stranger(cluster, &format!("credential {credential}"), client),
+    }
+}
+
+fn stranger(cluster: &Cluster, claim: &str, client: Option<SocketAddr>) -> Arc<Caller> {
+    let of =
+        |client: SocketAddr| cluster.queues.logins.caller((network_of(client.ip()), client.port()), claim);
+    client.map_or_else(Caller::node, of)
+}
+
+impl Service {
+    /// Waits until a large body may be read. A node without a cluster has no queues.
+    pub async fn body_turn(
+        &self,
+        credential: &str,
+        client: Option<SocketAddr>,
+        bytes: usize,
+    ) -> Result<Option<Turn>, Failure> {
+        let enter = |cluster: Arc<Cluster>| {
+            cluster.queues.enter(Resource::Bodies, &holder_of(&cluster, credential, client), bytes)
+        };
+        let Some(turn) = self.node.cluster().map(enter) else { return Ok(None) };
+        turn.wait().await.map(Some)
+    }
+}
