@@ -77,6 +77,14 @@ groups:
           summary: "The seal {{ $labels.seal }} does not work at {{ $labels.instance }}"
           description: "It would not unseal this node after a restart. 'conclave operator seals list' says why."
 
+      - alert: ConclaveSealTokenEnds
+        expr: conclave_seal_token_left_seconds < 14 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The token of the seal {{ $labels.seal }} at {{ $labels.instance }} may end within 14 days"
+          description: "Once it has expired, that seal unseals no node."
+
       - alert: ConclaveNoColdStart
         expr: max by (job) (conclave_cold_start_ready) == 0
         for: 5m

@@ -199,6 +199,20 @@ tests:
               summary: "n1 is sealed"
               description: "Peers unseal a restarted node within seconds. This node is still sealed."
 
+  - name: the token of one seal ends, and that of another does not
+    interval: 1m
+    input_series:
+      - {series: 'conclave_seal_token_left_seconds{job="conclave", instance="n1", seal="old"}', values: 86400-60x10}
+      - {series: 'conclave_seal_token_left_seconds{job="conclave", instance="n1", seal="periodic"}', values: NaN+0x10}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: ConclaveSealTokenEnds
+        exp_alerts:
+          - exp_labels: {severity: warning, job: conclave, instance: n1, seal: old}
+            exp_annotations:
+              summary: "The token of the seal old at n1 may end within 14 days"
+              description: "Once it has expired, that seal unseals no node."
+
   - name: a seal fails at one node, and later at both
     interval: 1m
     input_series:

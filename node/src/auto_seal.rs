@@ -7,11 +7,13 @@ use std::fs::File;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 use conclave_core::seal::slot::STATIC;
 use conclave_core::seal::{NewSlot, SealConfig, Slot, StaticKey};
+use conclave_faults::{Bug, planted};
 use conclave_kernel::crypto::{
     ClusterId, KEY_BYTES, NONCE_BYTES, RootKey, cipher, decrypt_in_place, derive_key, encrypt_in_place,
     random_key,
@@ -24,6 +26,10 @@ use zeroize::Zeroizing;
 
 /// More than any spelling of a key takes.
 const KEY_FILE_BYTES_MAX: usize = 4096;
+/// How long before its end a seal's token is warned of.
+const TOKEN_WARNING: Duration = Duration::from_secs(14 * 86_400);
+pub const TOKEN_REMEDY: &str = "Give the seal an orphan token with a period and no explicit maximum. If an agent \
+    replaces its token_file, set disable_renewal";
 
 type Key = Secret<[u8; KEY_BYTES]>;
 
@@ -171,11 +177,31 @@ impl Seal {
         source.read().ok()
     }
 
-    /// Keeps the KMS's token alive.
-    pub async fn renew(&self) {
-        if let Keys::Kms(kms) = &*self.keys {
-            kms.renew().await;
-        }
+    /// Keeps the KMS's token alive. Returns how long a renewal is good for.
+    pub async fn renew(&self) -> Option<Duration> {
+        let Keys::Kms(kms) = &*self.keys else { return None };
+        kms.renew().await
+    }
+
+    /// How long the KMS's token is sure to last, if it has an end.
+    pub fn token_time_left(&self) -> Option<Duration> {
+        let Keys::Kms(kms) = &*self.keys else { return None };
+        let end = kms.token_end().filter(|_| !planted::is(Bug::SealTokenEndUntold))?;
+        Some(end.duration_since(SystemTime::now()).unwrap_or_default())
+    }
+
+    /// Says so if that is soon. The text changes seldom, so that nodes agree on it.
+    pub fn token_warning(&self) -> Option<String> {
+        let when = match self.token_time_left().filter(|left| *left < TOKEN_WARNING)?.as_secs() {
+            0 => "may have ended".to_owned(),
+            1..3_600 => "may end within an hour".to_owned(),
+            3_600..86_400 => "may end within a day".to_owned(),
+            seconds => format!("may end within {} days", seconds / 86_400 + 1),
+        };
+        Some(format!(
+            "The token of the seal {} {when}: once it has expired, that seal unseals no node",
+            self.name
+        ))
     }
 
     /// What a KMS has wrapped was read back.

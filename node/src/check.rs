@@ -38,8 +38,10 @@ impl Verdict {
         let mut verdict = Self { warnings: config.warnings.clone(), ..Self::default() };
         let is_member = verdict.data_dir(&config.data_dir);
         verdict.addresses(&config);
+        // Only a running node finds its entry in the list.
+        let knows_host = !config.formation.gives_api_addr || config.formation.entries().next().is_none();
         for (index, listener) in config.listeners.iter().enumerate() {
-            verdict.certificate(listener, Some(config.api_host()).filter(|_| index == 0));
+            verdict.certificate(listener, Some(config.api_host()).filter(|_| index == 0 && knows_host));
         }
         if let Some(file) = &config.pid_file {
             verdict.require("pid_file", writable_file(file));

@@ -60,10 +60,10 @@ pub struct Config {
     pub listeners: Vec<ListenerSettings>,
     /// The address of the listener that `api_addr` leads to.
     pub api_listen: SocketAddr,
-    /// The URL at which clients reach this node.
+    /// The URL at which clients reach this node, unless its entry in the list gives another: see `Node::address`.
     pub api_addr: String,
     pub cluster_listen: SocketAddr,
-    /// `host:port` at which the other nodes reach this node.
+    /// `host:port` at which the other nodes reach this node, with the same exception.
     pub cluster_addr: String,
     /// The TLS of the listener that `api_addr` leads to.
     pub tls: ApiTls,
@@ -228,6 +228,11 @@ impl Config {
             initialize: declared.initialize,
             founding: declared.founding,
         };
+        let formation = Formation {
+            gives_api_addr: api_addr.is_none(),
+            gives_cluster_addr: cluster_addr.is_none() && cluster_listen.ip().is_unspecified(),
+            ..formation::read(blocks, declared.non_voter, &mut warnings)?
+        };
         let config = Self {
             node_name: settings.node_name.unwrap_or_else(|| host.clone()),
             data_dir,
@@ -244,7 +249,7 @@ impl Config {
             tls,
             tls_names: tls_names(settings.tls_names.unwrap_or_default())?,
             join,
-            formation: formation::read(blocks, declared.non_voter, &mut warnings)?,
+            formation,
             seals: seal::read(declared.seals, settings.seal_key_file, &mut warnings)?,
             peer_unseal: settings.peer_unseal.unwrap_or(true),
             request_wait: Duration::from_millis(settings.request_wait_ms.unwrap_or(REQUEST_WAIT_MS)),

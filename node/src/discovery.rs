@@ -23,8 +23,8 @@ use crate::raft::roster::Access;
 
 /// Pause between rounds.
 const PAUSE: Duration = Duration::from_millis(250);
-/// How long a member may take to answer.
-const TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a member may take to answer, on a new connection over a long link.
+const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The answer of `sys/cluster/address`, as far as it is needed.
 #[derive(Deserialize)]
@@ -33,12 +33,18 @@ pub struct MemberAddress {
     pub cluster_addr: String,
 }
 
-/// Never ends.
-pub async fn run(config: &Config, tls: &LiveTls, cluster: &Cluster) -> Infallible {
+/// Never ends. `own_addr` gives the address of this node's cluster port.
+pub async fn run(
+    config: &Config,
+    tls: &LiveTls,
+    cluster: &Cluster,
+    own_addr: impl Fn() -> String,
+) -> Infallible {
     let mut last_logged = String::new();
     loop {
-        if !cluster.fence.is_fenced() && address_has_changed(config, cluster) {
-            let outcome = round(config, tls, cluster).await;
+        let own_addr = own_addr();
+        if !cluster.fence.is_fenced() && address_has_changed(&own_addr, cluster) {
+            let outcome = round(config, tls, cluster, &own_addr).await;
             let reason = outcome.err().unwrap_or_default();
             if !reason.is_empty() && reason != last_logged {
                 tracing::warn!(
@@ -53,15 +59,15 @@ pub async fn run(config: &Config, tls: &LiveTls, cluster: &Cluster) -> Infallibl
 }
 
 /// Whether the membership has another address of this node than it has now.
-fn address_has_changed(config: &Config, cluster: &Cluster) -> bool {
+fn address_has_changed(own_addr: &str, cluster: &Cluster) -> bool {
     let known = cluster.raft().roster().node(cluster.node_id);
-    known.is_some_and(|known| known.cluster_addr != config.cluster_addr)
+    known.is_some_and(|known| known.cluster_addr != own_addr)
 }
 
 /// Exchanges addresses with all others. The error message says why some are not found.
-async fn round(config: &Config, tls: &LiveTls, cluster: &Cluster) -> Result<(), String> {
+async fn round(config: &Config, tls: &LiveTls, cluster: &Cluster, own_addr: &str) -> Result<(), String> {
     let (this_node, roster) = (cluster.node_id, cluster.raft().roster());
-    roster.note_own_address(this_node, &config.cluster_addr, cluster.book.starts());
+    roster.note_own_address(this_node, own_addr, cluster.book.starts());
     let known = roster.known_addresses();
     let others = known.addresses.iter().map(|address| address.node_id).filter(|other| *other != this_node);
     let exchanges = others.map(|other| {

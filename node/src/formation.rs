@@ -4,6 +4,7 @@
 //! `docs/internals/founding.md` has the rules.
 
 pub mod mark;
+pub mod patience;
 pub mod progress;
 pub mod proof;
 pub mod transport;
@@ -17,7 +18,7 @@ use parking_lot::Mutex;
 use self::proof::Prover;
 use self::transport::{Http, Transport};
 use crate::config::formation::Target;
-use crate::identity::PeerIdentity;
+use crate::identity::{ClusterId, PeerIdentity};
 
 #[derive(Default)]
 pub struct FormationState {
@@ -47,6 +48,8 @@ pub struct PendingJoin {
     /// Who this node was when it began: once it is somebody else, the join is over.
     pub former: Option<PeerIdentity>,
     pub member: Target,
+    /// The member's. After a restore, the key shares name the cluster that made the backup.
+    pub cluster_id: ClusterId,
     pub opening: Opening,
 }
 

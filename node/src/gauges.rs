@@ -103,6 +103,10 @@ fn observe_seals(cluster: &Cluster) {
     let proofs = cluster.seal.proofs.all();
     let any_works = proofs.values().flatten().map(Result::is_ok).max();
     gauge!("conclave_cold_start_ready").set(any_works.map_or(f64::NAN, flag));
+    for seal in cluster.seal.configured.iter().filter(|seal| seal.kind() == "transit") {
+        gauge!("conclave_seal_token_left_seconds", "seal" => seal.name().to_owned())
+            .set(seal.token_time_left().map_or(f64::NAN, |left| left.as_secs_f64()));
+    }
     for (name, proof) in proofs {
         gauge!("conclave_seal_working", "seal" => name)
             .set(proof.map_or(f64::NAN, |proof| flag(proof.is_ok())));

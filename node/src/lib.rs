@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! server                            starts and stops the process
-//! check                             `server --check`
+//! check, recover_root               `server --check`; `operator recover-root`
 //! http                              Vault's wire API
 //! task                              background work
 //! service                           the request pipeline
@@ -45,6 +45,7 @@ pub mod metrics;
 pub mod node;
 pub mod raft;
 pub mod recover;
+pub mod recover_root;
 pub mod registry;
 pub mod rejoin;
 pub mod request_syntax;

@@ -16,6 +16,7 @@ fn main() -> ExitCode {
         api_version: conclave_node::version::API_VERSION,
         server: conclave_node::server::main,
         recover: conclave_node::recover::run,
+        recover_root: conclave_node::recover_root::run,
         audit_search: conclave_node::audit::search::run,
         audit_verify: conclave_node::audit::verify::run,
         backup_verify: conclave_node::backup::run,

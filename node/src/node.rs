@@ -1,6 +1,7 @@
 //! One node: its settings, its identity, and its cluster once it belongs to one.
 
 mod disk;
+mod entry;
 mod error;
 mod loss;
 
@@ -12,12 +13,14 @@ use arc_swap::ArcSwapOption;
 use conclave_drivers::{ExternalExecutor, PooledExecutor};
 use conclave_faults::failpoint::{Point, hit};
 use conclave_proto::peer::RejoinResponse;
+use conclave_storage::types::Node as Address;
 use conclave_storage::{Opened, Options, StorageError, Store, durable};
 use metrics_exporter_prometheus::PrometheusHandle;
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 
 pub use self::disk::Disk;
+use self::entry::{OwnEntry, certificate_names};
 pub use self::error::StartError;
 pub use self::loss::Loss;
 use self::loss::{LOSS_FILE, may_rejoin, open_storage};
@@ -40,6 +43,9 @@ use crate::raft::{ClusterHandler, Environment};
 const MOVED_PATIENCE: Duration = Duration::from_secs(8);
 /// How long requests that are being answered may hold the data of a cluster that the node is no part of any more.
 const PARTING_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Connections that wait at a port until they are accepted.
+const QUEUED_CONNECTIONS_MAX: usize = 128;
 
 /// The initial reason why a node that lost its data has not rejoined.
 const NOT_ASKED_YET: &str = "its cluster has not been asked yet";
@@ -73,6 +79,7 @@ pub struct Node {
     /// The operator's own certificates of the API, in the order of the listeners.
     api_certificates: parking_lot::Mutex<Vec<Arc<FileCertificate>>>,
     pub formation: FormationState,
+    pub entry: OwnEntry,
     /// Why this node cannot go on.
     pub faults: Faults,
     /// The disk of the data directory.
@@ -120,7 +127,7 @@ impl Node {
         executor: Arc<dyn ExternalExecutor>,
     ) -> Result<Arc<Self>, StartError> {
         let identity = IdentityStore::open(&config.data_dir)?;
-        let names = certificate_names(&config);
+        let names = certificate_names(&config, config.formation.entries());
         let own = identity.load_or_create_provisional(&config.node_name, &names, SystemTime::now())?;
         let applied = bootstrap.storage.as_ref().map_or(0, |storage| storage.reader.applied_index());
         // Data without a member's identity cannot take part in its cluster, and must not become part of a new
@@ -129,6 +136,7 @@ impl Node {
             return Err(StartError::Orphaned(config.data_dir));
         }
         let own_id = own.peer().map(|peer| peer.node_id);
+        let entry = OwnEntry::open(&config, own_id.is_some()).map_err(StartError::Entry)?;
         let disk = Disk::default();
         if let Err(error) = disk.measure(&config.data_dir) {
             tracing::warn!(%error, "the free disk space cannot be determined");
@@ -147,7 +155,8 @@ impl Node {
             loss: parking_lot::Mutex::new(loss),
             faults: Faults::default(),
             formation: FormationState::default(),
-            has_moved: has_moved(&config, own_id)?,
+            has_moved: has_moved(&config, &entry.address(&config), own_id)?,
+            entry,
             disk,
             audit_disk: Disk::default(),
             api_certificates: parking_lot::Mutex::default(),
@@ -155,6 +164,25 @@ impl Node {
             audit: AuditLog::open(&config.audit, &config.node_name)?,
             config,
         }))
+    }
+
+    /// Where clients and the other nodes reach this one.
+    pub fn address(&self) -> Address {
+        self.entry.address(&self.config)
+    }
+
+    pub fn certificate_names(&self) -> Vec<String> {
+        self.entry.certificate_names(&self.config)
+    }
+
+    /// Closes the connections by which others have tried the cluster port of this empty node: a full queue would silence it.
+    pub fn clear_cluster_port(&self) {
+        if let Ok(bootstrap) = self.bootstrap.try_lock()
+            && let Some(port) = &bootstrap.cluster_port
+            && port.set_nonblocking(true).is_ok()
+        {
+            port.incoming().take(QUEUED_CONNECTIONS_MAX).map_while(Result::ok).for_each(drop);
+        }
     }
 
     pub fn cluster(&self) -> Option<Arc<Cluster>> {
@@ -261,7 +289,7 @@ impl Node {
             biased;
             recalled = cluster.raft().recall(patience) => recalled?,
             // The members to ask may have moved, so they may have to be found first.
-            never = discovery::run(&self.config, &self.tls, &cluster) => match never {},
+            never = discovery::run(&self.config, &self.tls, &cluster, || self.address().cluster_addr) => match never {},
         };
         if let Some(reason) = recalled {
             cluster.stop().await;
@@ -409,10 +437,10 @@ impl Node {
 }
 
 /// Whether the node stands at another address than in its last known state of the cluster.
-fn has_moved(config: &Config, own_id: Option<u64>) -> Result<bool, StartError> {
+fn has_moved(config: &Config, own: &Address, own_id: Option<u64>) -> Result<bool, StartError> {
     let Some(own_id) = own_id else { return Ok(false) };
     let members = PeerBook::members_at(&config.data_dir).map_err(StartError::Rejoining)?;
-    Ok(members.get(&own_id).is_some_and(|known| known.cluster_addr != config.cluster_addr))
+    Ok(members.get(&own_id).is_some_and(|known| known.cluster_addr != own.cluster_addr))
 }
 
 /// The identity under which the node goes on.
@@ -456,26 +484,4 @@ fn finish_leaving(config: &Config) -> Result<(), StartError> {
     }
     tracing::info!("erased the data of the cluster that this node left");
     Ok(())
-}
-
-/// The names under which API clients may reach this node.
-pub fn certificate_names(config: &Config) -> Vec<String> {
-    let mut names = vec![config.api_host().to_owned(), "localhost".to_owned(), "127.0.0.1".to_owned()];
-    let bound = config.listeners.iter().map(|listener| listener.address.ip());
-    names.extend(bound.filter(|address| !address.is_unspecified()).map(|address| address.to_string()));
-    names.extend(config.tls_names.iter().cloned());
-    names.push(config.node_name.clone());
-    names.sort();
-    names.dedup();
-    names.retain(|name| name.parse::<std::net::IpAddr>().is_ok() || is_dns_name(name));
-    names
-}
-
-fn is_dns_name(name: &str) -> bool {
-    name.split('.').all(|label| {
-        !label.is_empty()
-            && !label.starts_with('-')
-            && !label.ends_with('-')
-            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
-    })
 }

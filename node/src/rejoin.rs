@@ -15,15 +15,14 @@ use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 use crate::discovery;
-use crate::node::{Loss, Node, StartError, certificate_names};
+use crate::formation::patience;
+use crate::node::{Loss, Node, StartError};
 use crate::raft::dial::Dialer;
 use crate::raft::peer_book::PeerBook;
 use crate::raft::{Fence, Peers, Roster};
 
 /// Pause between rounds over all members.
 const PAUSE: Duration = Duration::from_secs(1);
-/// How long a member may take to answer: two changes of the membership.
-const TIMEOUT: Duration = Duration::from_secs(25);
 
 /// Asks until the cluster readmits the node, and makes it a member again.
 ///
@@ -61,12 +60,13 @@ async fn ask_members(node: &Node, loss: &Loss) -> Result<Result<RejoinResponse, 
     let dialer = Dialer::new(tls, names, Arc::clone(&roster), here.clone(), here);
     let fence = Fence::open(data_dir, loss.node_id()).map_err(crate::raft::RaftError::from)?;
     let peers = Peers::new(dialer, Arc::new(fence));
+    let Address { api_addr, cluster_addr, .. } = node.address();
     let request = RejoinRequest {
         attempt_id: hex::decode(loss.attempt_id()).unwrap_or_default().into(),
         csr_pem: own.key().csr_pem()?,
-        names: certificate_names(&node.config),
-        api_addr: node.config.api_addr.clone(),
-        cluster_addr: node.config.cluster_addr.clone(),
+        names: node.certificate_names(),
+        api_addr,
+        cluster_addr,
     };
     let members = PeerBook::members_at(data_dir).map_err(StartError::Rejoining)?;
     // The node must not ask its own former id.
@@ -86,7 +86,7 @@ async fn ask_members(node: &Node, loss: &Loss) -> Result<Result<RejoinResponse, 
             continue;
         }
         roster.hint(node_id, &address);
-        match peers.rejoin(node_id, request.clone(), Instant::now() + TIMEOUT).await {
+        match peers.rejoin(node_id, request.clone(), Instant::now() + patience::ADMISSION).await {
             Ok(response) if response.node_id != 0 => return Ok(Ok(response)),
             Ok(response) => match response.leader {
                 Some(leader) => {

@@ -155,6 +155,14 @@ pub fn uri(path: &str, query: &Query) -> String {
     uri
 }
 
+/// The value of the header that asks for a refusal in place of a warning.
+pub fn refused_warning(text: &str) -> Result<&'static str, Failure> {
+    use conclave_proto::wire::{REFUSE_LOCK_OUT, REFUSE_UNKNOWN_FIELDS};
+    [REFUSE_LOCK_OUT, REFUSE_UNKNOWN_FIELDS].into_iter().find(|kind| *kind == text).ok_or_else(|| {
+        Failure::invalid(format!("X-Conclave-Refuse must be {REFUSE_LOCK_OUT} or {REFUSE_UNKNOWN_FIELDS}"))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

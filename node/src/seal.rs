@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::{ArcSwapOption, Guard};
+use conclave_access::review::lock_out::LastSearch;
 use conclave_access::token::TokenCaches;
 use conclave_core::cloud_api::signature::SigningKeys;
 use conclave_core::seal::{self, Progress, SealConfig, StaticKey, UnsealProgress};
@@ -52,6 +53,7 @@ pub struct Caches {
     pub folders: Folders,
     pub listings: conclave_kv::cloud::Indexes,
     pub values: PerCpu<Values>,
+    pub administrator: Mutex<LastSearch>,
 }
 
 impl Default for Caches {
@@ -65,6 +67,7 @@ impl Default for Caches {
             folders: Folders::default(),
             listings: Default::default(),
             values: PerCpu::default(),
+            administrator: Mutex::default(),
         }
     }
 }

@@ -47,6 +47,36 @@ fn bao_joins_nodes_by_key_shares_and_by_the_seal() {
 }
 
 #[test]
+fn nodes_take_their_addresses_from_the_list_and_wait_for_the_cluster_ports() {
+    run_alone("own_addresses.py");
+}
+
+#[test]
+fn every_way_of_joining_works_after_every_way_of_restoring() {
+    run_alone("joining_restored.py");
+}
+
+#[test]
+fn a_misspelled_first_request_can_be_corrected() {
+    run_alone("owners.py misspelled");
+}
+
+#[test]
+fn taking_away_the_last_administrator_is_warned_of() {
+    run_alone("owners.py warned");
+}
+
+#[test]
+fn a_nodes_data_and_seal_give_a_root_token_and_less_does_not() {
+    run_alone("owners.py recovered");
+}
+
+#[test]
+fn the_end_of_a_transit_seals_token_is_warned_of() {
+    run_alone("seal_tokens.py");
+}
+
+#[test]
 fn everything_readable_in_a_running_openbao_is_imported() {
     run(&["moving_in.py"]);
 }

@@ -25,6 +25,16 @@ pub const HEADER_WARNINGS: &str = "x-conclave-warnings";
 pub const WARNINGS_ALL: &str = "all";
 /// One of these warnings: everything was as requested already, or there was nothing to act on.
 pub const WARNING_NOTHING_CHANGED: &str = "The request changed nothing";
+/// Another of them. It is also the value of [`HEADER_WARNING`], and of a refusal for [`REFUSE_LOCK_OUT`].
+pub const WARNING_LOCK_OUT: &str = "This change takes away the last administrator: afterwards no login and no lasting \
+    token may write policies. The ways back in are 'conclave operator recover-root' beside a node with an automatic \
+    seal, and 'conclave operator generate-root' with key shares";
+/// A warning that must not be lost where the answer has no body.
+pub const HEADER_WARNING: &str = "x-conclave-warning";
+/// Refuse the change, instead of making it with this kind of warning.
+pub const HEADER_REFUSE: &str = "x-conclave-refuse";
+pub const REFUSE_LOCK_OUT: &str = "lock-out";
+pub const REFUSE_UNKNOWN_FIELDS: &str = "unknown-fields";
 /// Identifies the request in logs and in the response's `request_id`.
 pub const HEADER_REQUEST_ID: &str = "x-request-id";
 

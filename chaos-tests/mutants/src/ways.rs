@@ -93,6 +93,14 @@ pub fn ways(bug: Bug) -> Vec<Way> {
             "cluster",
             "floods::a_login_passes_a_flood_from_its_own_address_which_ends_with_its_client",
         )],
+        Bug::FoundedWithoutPorts
+        | Bug::OwnEntryIgnored
+        | Bug::JoinsBackupsCluster
+        | Bug::UnknownFieldsTaken
+        | Bug::AdministratorAssumed
+        | Bug::RootWithoutData
+        | Bug::RootRecoveryReplayed
+        | Bug::SealTokenEndUntold => owners(bug),
         Bug::CrlUnguarded => vec![test(PKI, "tests::invariants::a_crl_number_has_one_content")],
         Bug::RevocationsNotCarried => {
             vec![test(PKI, "tests::invariants::a_restore_neither_undoes_a_revocation_nor_lowers_the_number")]
@@ -202,6 +210,24 @@ fn snapshots(bug: Bug) -> Vec<Way> {
             vec![test(STORAGE, "snapshot_writer::tests::bad_content_is_refused")]
         }
         Bug::InstallKeepsSummary | Bug::InstallKeepsState => vec![installed],
+        _ => Vec::new(),
+    }
+}
+
+fn owners(bug: Bug) -> Vec<Way> {
+    match bug {
+        Bug::FoundedWithoutPorts | Bug::OwnEntryIgnored => {
+            vec![test("compat", "nodes_take_their_addresses_from_the_list_and_wait_for_the_cluster_ports")]
+        }
+        Bug::JoinsBackupsCluster => {
+            vec![test("compat", "every_way_of_joining_works_after_every_way_of_restoring")]
+        }
+        Bug::UnknownFieldsTaken => vec![test("compat", "a_misspelled_first_request_can_be_corrected")],
+        Bug::AdministratorAssumed => vec![test("compat", "taking_away_the_last_administrator_is_warned_of")],
+        Bug::RootWithoutData | Bug::RootRecoveryReplayed => {
+            vec![test("compat", "a_nodes_data_and_seal_give_a_root_token_and_less_does_not")]
+        }
+        Bug::SealTokenEndUntold => vec![test("compat", "the_end_of_a_transit_seals_token_is_warned_of")],
         _ => Vec::new(),
     }
 }

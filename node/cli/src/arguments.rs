@@ -17,7 +17,7 @@ use crate::command::doctor::Doctor;
 use crate::command::identity::Identity;
 use crate::command::kv::Kv;
 use crate::command::lease::Lease;
-use crate::command::logical::{List, Path, Read, Unwrap, Write};
+use crate::command::logical::{Delete, List, Path, Read, Unwrap, Write};
 use crate::command::login::Login;
 use crate::command::logout::Logout;
 use crate::command::monitor::Monitor;
@@ -135,7 +135,7 @@ pub enum Command {
     /// Write to any path of the API
     Write(Write),
     /// Delete any path of the API
-    Delete(Path),
+    Delete(Delete),
     /// List the names below any path of the API
     List(List),
     /// Update some fields at any path of the API

@@ -34,7 +34,7 @@ use conclave_toolkit::failure::{self, Failure};
 pub use conclave_toolkit::{service_manager, yaml};
 
 use self::arguments::{Arguments, Command};
-pub use self::local::Local;
+pub use self::local::{Local, OwnNode};
 use self::output::{Format, Report};
 use self::session::Session;
 pub use self::token_file::store as store_token;

@@ -17,6 +17,8 @@ pub struct Local {
     /// `conclave operator recover`: reports the effect of recovering the member in this data directory, and
     /// applies it if the flag is true. `Err` is an error message.
     pub recover: Recover,
+    /// `conclave operator recover-root`: has the node make a root token. `Err` is an error message.
+    pub recover_root: RecoverRoot,
     /// `conclave audit verify`: reports the changes of an audit log in these files. Also takes the number of
     /// the first line, and a file of heads that were recorded elsewhere. `Err` is an error message.
     pub audit_verify: AuditVerify,
@@ -29,6 +31,18 @@ pub struct Local {
     pub policy_format: PolicyFormat,
 }
 
+/// A node that runs on this machine.
+pub struct OwnNode {
+    /// Its settings, as for `conclave server`.
+    pub server_flags: Vec<OsString>,
+    /// Whether the listener of these settings is tried, before `addresses`.
+    pub tries_listener: bool,
+    pub addresses: Vec<String>,
+    pub client_cert: Option<PathBuf>,
+    pub client_key: Option<PathBuf>,
+}
+
+pub type RecoverRoot = fn(&OwnNode) -> Result<Value, String>;
 pub type Recover = fn(&Path, bool) -> Result<Value, String>;
 pub type BackupVerify = fn(&Path, Option<&Path>) -> Result<Value, String>;
 pub type PolicyFormat = fn(&str) -> Result<String, String>;

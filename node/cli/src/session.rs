@@ -108,6 +108,10 @@ impl Session {
         self.format == Format::Table && self.field.is_none() && std::io::stdout().is_terminal()
     }
 
+    pub fn has_address_flag(&self) -> bool {
+        !self.global.address.is_empty()
+    }
+
     /// Whether wrapped responses are requested.
     pub fn wraps(&self) -> bool {
         self.global.wrap_ttl.is_some()

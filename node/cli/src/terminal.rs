@@ -1,6 +1,6 @@
 //! What commands need for a person at a terminal: names that are safe to print, confirmations, and progress.
 
-use std::io::{BufRead as _, IsTerminal as _, stderr, stdin, stdout};
+use std::io::{BufRead, IsTerminal as _, stderr, stdin, stdout};
 use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -55,10 +55,14 @@ pub fn confirm(question: &str, yes: bool) -> Result<(), Failure> {
     if !asks(yes) {
         return Ok(());
     }
+    ask(question, stdin().lock())
+}
+
+/// Asks, and fails unless the answer on `keyboard` agrees.
+pub fn ask(question: &str, mut keyboard: impl BufRead) -> Result<(), Failure> {
     eprint!("{} [y/N] ", printable_lines(question));
     let mut answer = String::new();
-    stdin()
-        .lock()
+    keyboard
         .read_line(&mut answer)
         .map_err(|error| Failure::local(format!("cannot read the answer: {error}")))?;
     match answer.trim().to_lowercase().as_str() {

@@ -46,6 +46,7 @@ fn run_at(address: &str, line: &str) -> Outcome {
         version: "0",
         server: |_| std::process::ExitCode::FAILURE,
         recover: |_, _| Err("not asked for".to_owned()),
+        recover_root: |_| Err("not asked for".to_owned()),
         audit_search: |_, _| Err("not asked for".to_owned()),
         audit_verify: |_, _, _| Err("not asked for".to_owned()),
         backup_verify: |path, _| Err(format!("{}: the file is empty", path.display())),

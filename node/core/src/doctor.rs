@@ -152,7 +152,7 @@ impl AccessFindings {
                 "root-token",
                 "Root tokens are valid, with these accessors",
                 "Give administrators logins of their own, then revoke these tokens, which ends their children \
-                 too. 'conclave operator generate-root' makes a new one when it is needed",
+                 too. 'conclave operator generate-root' or 'recover-root' makes a new one when it is needed",
             ),
             self.ending_tokens.into_finding(
                 "token-expiry",

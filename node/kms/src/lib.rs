@@ -20,15 +20,17 @@ mod transit;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use conclave_cloud::Variables;
 use conclave_proto::secret::Secret;
+use parking_lot::Mutex;
 use zeroize::Zeroizing;
 
 pub use crate::envelope::Wrapped;
 pub use crate::error::{KmsError, SettingError};
 use crate::settings::Settings;
+use crate::transit::TokenLife;
 
 /// The kinds of services, as a `seal` block names them.
 pub const KINDS: [&str; 5] = ["transit", "awskms", "pkcs11", "gcpckms", "azurekeyvault"];
@@ -50,6 +52,7 @@ pub struct Kms {
     kind: &'static str,
     service: Arc<Service>,
     warnings: Vec<String>,
+    token: Arc<Mutex<TokenLife>>,
 }
 
 impl fmt::Debug for Kms {
@@ -80,7 +83,7 @@ impl Kms {
         };
         let warnings =
             settings.finish().into_iter().map(|warning| format!("seal \"{kind}\": {warning}")).collect();
-        Ok(Self { kind, service: Arc::new(service), warnings })
+        Ok(Self { kind, service: Arc::new(service), warnings, token: Arc::default() })
     }
 
     pub fn kind(&self) -> &'static str {
@@ -139,13 +142,21 @@ impl Kms {
         .await
     }
 
-    /// Keeps a transit token alive; call it every minute. A failure is logged.
-    pub async fn renew(&self) {
-        if let Service::Transit(service) = &*self.service
-            && let Err(error) = within_limit(service.renew()).await
-        {
-            tracing::warn!(%error, "the token of the transit seal was not renewed");
+    /// Keeps a transit token alive, and returns how long its last renewal was good for. A failure is logged.
+    pub async fn renew(&self) -> Option<Duration> {
+        let Service::Transit(service) = &*self.service else { return None };
+        match within_limit(service.renew()).await {
+            Ok(life) => *self.token.lock() = life,
+            Err(error) => {
+                tracing::warn!(%error, "the token of the transit seal was not renewed, and its end is not known")
+            }
         }
+        self.token.lock().lease
+    }
+
+    /// When a transit token may end in spite of renewals, as the last one has shown.
+    pub fn token_end(&self) -> Option<SystemTime> {
+        self.token.lock().end
     }
 }
 

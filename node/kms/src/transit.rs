@@ -1,5 +1,7 @@
 //! A key of the transit engine of Vault, OpenBao or another Conclave.
 
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use conclave_cloud::http::{Answer, Request, Tls, below, code};
@@ -13,6 +15,15 @@ use crate::error::{KmsError, SettingError, decoded};
 use crate::settings::{Settings, Source, missing};
 
 const SERVER: &str = "the transit server";
+
+/// How long the seal's token is sure to last.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct TokenLife {
+    /// Until it needs another renewal; `None`: it gets none.
+    pub lease: Option<Duration>,
+    /// When it may end in spite of renewals; `None`: never.
+    pub end: Option<SystemTime>,
+}
 
 pub struct Transit {
     address: Url,
@@ -90,10 +101,14 @@ impl Transit {
         format!("{}{}/{}", namespace.unwrap_or_default(), self.mount_path, self.key_name)
     }
 
-    async fn post(&self, path: &str, body: Value) -> Result<Answer, KmsError> {
+    /// A POST of `body`, or a GET if there is none.
+    async fn send(&self, path: &str, body: Option<Value>) -> Result<Answer, KmsError> {
         let url = below(&self.address, ["v1"].into_iter().chain(path.split('/')));
-        let mut request =
-            Request::json(SERVER, url, &body).header("x-vault-request", "true").tls(self.tls.clone());
+        let request = match body {
+            Some(body) => Request::json(SERVER, url, &body),
+            None => Request::get(SERVER, url),
+        };
+        let mut request = request.header("x-vault-request", "true").tls(self.tls.clone());
         if let Some(token) = &self.token {
             request = request.header("x-vault-token", token.read().await?.expose());
         }
@@ -105,7 +120,7 @@ impl Transit {
 
     async fn call(&self, operation: &str, body: Value) -> Result<Answer, KmsError> {
         let path = format!("{}/{operation}/{}", self.mount_path, self.key_name);
-        let answer = self.post(&path, body).await?;
+        let answer = self.send(&path, Some(body)).await?;
         let hint = match answer.status {
             _ if answer.is_success() => return Ok(answer),
             401 | 403 => format!("permission denied: the seal needs a valid token that may update {path}"),
@@ -129,16 +144,49 @@ impl Transit {
         decoded(SERVER, &self.call("decrypt", json!({ "ciphertext": ciphertext })).await?, "/data/plaintext")
     }
 
-    pub async fn renew(&self) -> Result<(), KmsError> {
-        if !self.renews || self.token.is_none() {
-            return Ok(());
+    /// Renews the token, and finds out how long it will last.
+    pub async fn renew(&self) -> Result<TokenLife, KmsError> {
+        // A proxy adds the token, or an agent replaces its file.
+        if matches!((&self.token, self.renews), (None, _) | (Some(Source::File(..)), false)) {
+            return Ok(TokenLife::default());
         }
-        let answer = self.post("auth/token/renew-self", json!({})).await?;
-        // 400: the token is not renewable, as one that never expires.
-        if answer.is_success() || answer.status == 400 {
-            return Ok(());
+        let mut renewed = Value::Null;
+        if self.renews {
+            let answer = self.send("auth/token/renew-self", Some(json!({}))).await?;
+            match answer.status {
+                200..300 => renewed = answer.json().unwrap_or_default(),
+                // It is not renewable, may not renew itself, or has ended: the lookup tells which.
+                400 | 403 => {}
+                _ => return Err(KmsError::refused(SERVER, "renew the token", &answer, None, "see its log")),
+            }
         }
-        let hint = "replace the token if it has ended, or set disable_renewal if it may not renew itself";
-        Err(KmsError::refused(SERVER, "renew the token", &answer, None, hint))
+        let (now, lease) = (SystemTime::now(), seconds(&renewed["auth"]["lease_duration"]));
+        let answer = self.send("auth/token/lookup-self", None).await?;
+        let end = match answer.json().filter(|_| answer.is_success()) {
+            Some(found) => end_of(&found["data"], lease.is_some(), now),
+            // All that a renewal tells is a warning, once it is cut short.
+            None if lease.is_some() => {
+                lease.filter(|_| renewed["warnings"][0].is_string()).and_then(|lease| now.checked_add(lease))
+            }
+            None => {
+                let hint = "replace the token if it has ended, or give it the policy default";
+                return Err(KmsError::refused(SERVER, "renew or look up the token", &answer, None, hint));
+            }
+        };
+        Ok(TokenLife { lease, end })
     }
+}
+
+fn seconds(number: &Value) -> Option<Duration> {
+    number.as_u64().filter(|seconds| *seconds > 0).map(Duration::from_secs)
+}
+
+/// Only a periodic token outlives the maximum lifetime of its server, which a lookup does not show.
+fn end_of(token: &Value, is_renewed: bool, now: SystemTime) -> Option<SystemTime> {
+    if is_renewed && seconds(&token["period"]).is_some() {
+        let created = UNIX_EPOCH.checked_add(seconds(&token["creation_time"])?)?;
+        return created.checked_add(seconds(&token["explicit_max_ttl"])?);
+    }
+    // In its last second its `ttl` is 0, as that of a token without an end.
+    token["expire_time"].as_str().and_then(|_| now.checked_add(seconds(&token["ttl"]).unwrap_or_default()))
 }

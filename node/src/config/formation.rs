@@ -9,7 +9,7 @@ pub use self::target::{Pem, Target};
 use super::block::{Block, ConfigError};
 
 /// Most `retry_join` blocks: each round asks all of them.
-const LISTED_MAX: usize = 32;
+pub const LISTED_MAX: usize = 32;
 
 pub const NO_NON_VOTERS: &str =
     "permanent non-voters are not supported: every node gets a vote once it has caught up";
@@ -35,9 +35,21 @@ pub struct Formation {
     pub admitted: Vec<String>,
     /// The requests that set a new cluster up.
     pub steps: Vec<Step>,
+    /// Whether the settings leave each of these to the node's entry in the list.
+    pub gives_api_addr: bool,
+    pub gives_cluster_addr: bool,
 }
 
 impl Formation {
+    /// The entries that a node may take its addresses from. A single address to join at may be that of a load balancer, and
+    /// loopback leads others to a node only if all are on one host.
+    pub fn entries(&self) -> impl Iterator<Item = &Target> {
+        let has_several = self.listed.len() > 1;
+        let is_used = (self.gives_api_addr || self.gives_cluster_addr) && (has_several || self.founds);
+        let is_one_host = has_several && self.listed.iter().all(Target::is_loopback);
+        self.listed.iter().filter(move |entry| is_used && (is_one_host || !entry.is_loopback()))
+    }
+
     /// The node at `url`, if that matches one of the admitted patterns. It is reached as the first listed one is.
     pub fn admitted_at(&self, url: &str) -> Option<Target> {
         let target = Target::at(url).ok()?;

@@ -114,13 +114,13 @@ pub(super) struct Settings {
     /// Address to listen on for the API [default: 0.0.0.0:8200].
     #[arg(long, env = "CONCLAVE_API_LISTEN")]
     pub api_listen: Option<SocketAddr>,
-    /// URL at which clients reach this node [default: derived from --api-listen].
+    /// URL at which clients reach this node [default: its entry in retry_join, or derived from --api-listen].
     #[arg(long, env = "CONCLAVE_API_ADDR")]
     pub api_addr: Option<String>,
     /// Address to listen on for the other nodes [default: 0.0.0.0:8201].
     #[arg(long, env = "CONCLAVE_CLUSTER_LISTEN")]
     pub cluster_listen: Option<SocketAddr>,
-    /// host:port at which the other nodes reach this node [default: derived from --cluster-listen].
+    /// host:port at which the other nodes reach this node [default: derived from --cluster-listen and its entry in retry_join].
     #[arg(long, env = "CONCLAVE_CLUSTER_ADDR")]
     pub cluster_addr: Option<String>,
     /// Serve the API over plain HTTP.

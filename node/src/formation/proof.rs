@@ -190,6 +190,11 @@ impl Prover {
         format!("{stamp}.{}", self.nonce_key.mac(Role::Callee, &[&stamp]))
     }
 
+    /// A secret that belongs to `nonce`, and takes no memory either.
+    pub fn secret_of(&self, nonce: &str) -> Key {
+        Secret::new(*derive_key(self.nonce_key.0.expose(), "secret-of-nonce", nonce.as_bytes()))
+    }
+
     /// Whether this process made `nonce` a short time ago.
     pub fn is_fresh(&self, nonce: &str) -> bool {
         let age = || {

@@ -2,7 +2,6 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use conclave_runtime::blocking::run_blocking;
@@ -15,10 +14,9 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 
+use super::patience;
 use super::proof::MESSAGE_BYTES_MAX;
 use crate::config::formation::Target;
-
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A status and a body, or why there is none.
 pub type Exchanged = Result<(u16, Bytes), String>;
@@ -27,12 +25,23 @@ pub type Exchanged = Result<(u16, Bytes), String>;
 pub trait Transport: Send + Sync {
     /// A POST of `body` to `/v1/PATH`, or a GET if there is none.
     fn send<'a>(&'a self, to: &'a Target, path: &'a str, body: Option<Bytes>) -> BoxFuture<'a, Exchanged>;
+
+    /// Whether a connection to this cluster port can be made. A simulation has no ports.
+    fn reach<'a>(&'a self, _cluster_addr: &'a str) -> BoxFuture<'a, io::Result<()>> {
+        Box::pin(async { Ok(()) })
+    }
 }
 
 /// A connection for each request, without proxies and redirects: only the listed address itself counts.
 pub struct Http;
 
 impl Transport for Http {
+    fn reach<'a>(&'a self, cluster_addr: &'a str) -> BoxFuture<'a, io::Result<()>> {
+        Box::pin(
+            async move { dns::OTHERS.connect(cluster_addr, patience::ANSWER, |_| async { Ok(()) }).await },
+        )
+    }
+
     fn send<'a>(&'a self, to: &'a Target, path: &'a str, body: Option<Bytes>) -> BoxFuture<'a, Exchanged> {
         Box::pin(async move {
             let authority = to.authority();
@@ -47,12 +56,12 @@ impl Transport for Http {
             let exchanged = async {
                 let Some((config, name)) = tls else {
                     let stream =
-                        dns::OTHERS.connect(&authority, CONNECT_TIMEOUT, |stream| async { Ok(stream) });
+                        dns::OTHERS.connect(&authority, patience::ANSWER, |stream| async { Ok(stream) });
                     return exchange(stream.await?, request).await;
                 };
                 let connector = TlsConnector::from(Arc::new(config));
                 let handshake = |stream| connector.connect(name.clone(), stream);
-                exchange(dns::OTHERS.connect(&authority, CONNECT_TIMEOUT, handshake).await?, request).await
+                exchange(dns::OTHERS.connect(&authority, patience::ANSWER, handshake).await?, request).await
             };
             exchanged.await.map_err(|error| error.to_string())
         })

@@ -30,6 +30,7 @@ const REQUEST_ID: HeaderName = HeaderName::from_static(wire::HEADER_REQUEST_ID);
 const CONSISTENCY: HeaderName = HeaderName::from_static(wire::HEADER_CONSISTENCY);
 const MAX_STALE: HeaderName = HeaderName::from_static(wire::HEADER_MAX_STALE);
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static(wire::HEADER_IDEMPOTENCY_KEY);
+const REFUSE: HeaderName = HeaderName::from_static(wire::HEADER_REFUSE);
 const WARNINGS: HeaderName = HeaderName::from_static(wire::HEADER_WARNINGS);
 const WRAP_TTL: HeaderName = HeaderName::from_static(wire::HEADER_WRAP_TTL);
 const WRAP_FORMAT: HeaderName = HeaderName::from_static("x-vault-wrap-format");
@@ -176,6 +177,7 @@ fn parse_headers(headers: &HeaderMap) -> Result<CallHeaders, Failure> {
         merge_patch: text(CONTENT_TYPE)?
             .and_then(|value| value.split(';').next())
             .is_some_and(|mime| mime.trim().eq_ignore_ascii_case("application/merge-patch+json")),
+        refuse: text(REFUSE)?.map(request_syntax::refused_warning).transpose()?,
         all_warnings: text(WARNINGS)? == Some(wire::WARNINGS_ALL),
         wrap_ttl_s: text(WRAP_TTL)?.map(wrap_ttl_s).transpose()?.flatten(),
         codes: codes(headers)?,

@@ -104,6 +104,10 @@ const GAUGES: &[(&str, &str)] = &[
         "When a role of a PKI mount begins to fail, or its default issuer ends, in Unix time, by path. Only for the next 30 \
          days. Told by the leader.",
     ),
+    (
+        "conclave_seal_token_left_seconds",
+        "How long the token of this transit seal is sure to last; NaN if no end is known.",
+    ),
     ("conclave_seal_working", "1 if this automatic seal opened the root key when this node tried it last."),
     (
         "conclave_cold_start_ready",

@@ -9,6 +9,8 @@ use crate::identity::IdentityError;
 
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
+    #[error("the file listed-as in the data directory cannot be used: {0}")]
+    Entry(std::io::Error),
     #[error(transparent)]
     Storage(#[from] StorageError),
     #[error(transparent)]

@@ -59,6 +59,8 @@ pub struct CallHeaders {
     pub merge_patch: bool,
     /// The client wants warnings also where Vault answers without a body.
     pub all_warnings: bool,
+    /// The kind of warning for which the client wants a refusal instead.
+    pub refuse: Option<&'static str>,
     /// The answer is to be wrapped for so long, in seconds.
     pub wrap_ttl_s: Option<u64>,
     /// The MFA codes sent with a login.

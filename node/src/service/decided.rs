@@ -7,6 +7,7 @@ use conclave_access::rights::RightsRequest;
 use conclave_core::seal::ceremony;
 use conclave_kernel::effect::Effect;
 use conclave_kernel::{Plan, PlanOutcome, Reply};
+use conclave_proto::wire::WARNING_LOCK_OUT;
 
 use super::answer::Answer;
 use super::call::Call;
@@ -66,12 +67,17 @@ impl Decided {
     /// Whether the answer reveals nothing of the state and is no refusal, so that the transaction's
     /// preconditions make it linearizable.
     pub fn only_changes(&self, call: &Call) -> bool {
-        call.changes() && self.refusal.is_none() && self.acts
+        call.changes() && self.refusal.is_none() && self.acts && !self.locks_out()
     }
 
     /// Whether it is one part of the request, so that the next one is to be decided once this one is committed.
     pub fn has_more_steps(&self) -> bool {
         self.plan.reply.has_more_steps
+    }
+
+    /// Whether it takes away the last administrator.
+    pub(super) fn locks_out(&self) -> bool {
+        self.plan.reply.warnings.iter().any(|warning| warning == WARNING_LOCK_OUT)
     }
 
     pub fn into_answer(self, stale_for: Option<Duration>) -> Answer {

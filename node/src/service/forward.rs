@@ -119,6 +119,7 @@ pub fn forwarded_call(
             wire::HEADER_IDEMPOTENCY_KEY => headers.idempotency_key = Some(idempotency_key(value()?)?),
             MERGE_PATCH => headers.merge_patch = true,
             wire::HEADER_WARNINGS => headers.all_warnings = true,
+            wire::HEADER_REFUSE => headers.refuse = Some(request_syntax::refused_warning(value()?)?),
             OAUTH_CLIENT => headers.client = Some(value()?.to_owned().into()),
             CLIENT_CERTIFICATE => {
                 let shown = certificates.get_or_insert_default();
@@ -196,6 +197,9 @@ pub fn to_wire(call: &Call, attempt: &Bytes) -> ForwardRequest {
     }
     if call.headers.merge_patch {
         push(MERGE_PATCH, "");
+    }
+    if let Some(kind) = call.headers.refuse {
+        push(wire::HEADER_REFUSE, kind);
     }
     if call.headers.all_warnings {
         push(wire::HEADER_WARNINGS, wire::WARNINGS_ALL);

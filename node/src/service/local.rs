@@ -35,6 +35,8 @@ impl Service {
             Action::Challenge => Ok(sys::handshake::challenge(&self.node).await),
             Action::Handshake => sys::handshake::state(&self.node, call).await,
             Action::AdmitBySeal => sys::seal_admission::admit(self, call).await,
+            Action::RootChallenge => sys::root_recovery::challenge(self, call).await,
+            Action::RootRecovery => sys::root_recovery::token(self, call).await,
             Action::Metrics => {
                 self.authorize_allowing_stale(call).await?;
                 sys::metrics::all(self, call)
@@ -45,7 +47,7 @@ impl Service {
                 let data = |data| Ok(Answer::data(&data, Shape::Envelope));
                 match route.action {
                     Action::Monitor => sys::monitor::stream(self, call),
-                    Action::ConfigState => data(sys::config_state::sanitized(&self.node.config)),
+                    Action::ConfigState => data(sys::config_state::sanitized(&self.node)),
                     Action::InFlight => Ok(Answer::bare(200, &self.in_flight.list())),
                     _ => data(serde_json::json!({ "mode": "disabled" })),
                 }

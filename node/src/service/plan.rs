@@ -553,6 +553,8 @@ impl Decision<'_> {
             Action::Lease(request) => self.lease(ctx, request, permit, table, body)?,
             _ => self.plan(ctx, permit, caller, table, body)?.into(),
         };
+        self.refuse_ignored_fields(table, body, &outcome)?;
+        self.warn_of_lock_out(ctx, caller, table, &mut outcome)?;
         self.warn(ctx, caller.identity.acl(), table, body, &mut outcome)?;
         self.completed(ctx, permit, outcome)
     }

@@ -22,10 +22,11 @@ use super::answer::Answer;
 use super::call::Call;
 use super::decided::Decided;
 use super::forward::{ATTEMPT_ID_BYTES, Forwarded};
-use super::route::{Route, Scope};
+use super::route::{Action, Route, Scope};
 use super::{Service, plan, sys};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
+use crate::formation::patience;
 use crate::raft::proposer::ProposeError;
 use crate::raft::read_index::ReadIndexError;
 
@@ -76,7 +77,8 @@ impl Service {
         let waited = self.node.config.request_wait;
         let deadline = Instant::now() + waited;
         if route.scope != Scope::Replicated {
-            return self.decide_at_leader(cluster, route, call, deadline, Duration::ZERO).await;
+            let extra = if route.action == Action::AdmitNode { patience::ADMISSION } else { Duration::ZERO };
+            return self.decide_at_leader(cluster, route, call, deadline, extra).await;
         }
         if !cluster.knows_time() {
             // The node has just started. A transaction planned by its own clock would outlast a correction of

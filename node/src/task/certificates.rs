@@ -33,23 +33,21 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
                 }
             }
         }
-        tokio::time::sleep(pause).await;
+        let _is_time = tokio::time::timeout(pause, node.entry.changed.notified()).await;
     }
 }
 
 fn is_due(node: &Node) -> bool {
     let identity = node.tls.identity();
     identity.renew_at().is_ok_and(|at| at <= SystemTime::now())
-        || identity.covers(&crate::node::certificate_names(&node.config)).is_ok_and(|covers| !covers)
+        || identity.covers(&node.certificate_names()).is_ok_and(|covers| !covers)
 }
 
 async fn renew(node: &Node, cluster: &Arc<Cluster>) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     let leader = cluster.leader().ok_or("there is no leader")?;
     let identity = node.tls.identity();
-    let request = RenewCertificateRequest {
-        csr_pem: identity.key().csr_pem()?,
-        names: crate::node::certificate_names(&node.config),
-    };
+    let request =
+        RenewCertificateRequest { csr_pem: identity.key().csr_pem()?, names: node.certificate_names() };
     let response = if leader == cluster.node_id {
         crate::service::peer::sign(cluster, cluster.node_id, &request)?
     } else {

@@ -66,6 +66,7 @@ impl Rounds {
             if targets.is_empty() && !formation.founds {
                 return Ok(());
             }
+            node.clear_cluster_port();
             let peers = survey(&node, &targets, None).await;
             return self.round_of_empty_node(&peers).await;
         };
@@ -104,7 +105,7 @@ impl Rounds {
         }
         if own.node_id != FIRST_NODE_ID && node.cluster().is_some_and(|cluster| cluster.members().is_empty())
         {
-            return Err(format!("for the leader to reach it at {}", node.config.cluster_addr));
+            return Err(format!("for the leader to reach it at {}", node.address().cluster_addr));
         }
         Ok(())
     }
@@ -147,7 +148,7 @@ impl Rounds {
     ) -> Result<(), String> {
         let node = &self.node;
         let mut others = peers.iter().filter(|peer| !is_this_node(node, peer));
-        if enabled_seals(node).next().is_none() {
+        if !joins_by_seal(node, peers) {
             let awaits = others.any(|peer| {
                 let challenge = peer.challenge.as_ref().filter(|found| found.cluster_id == Some(cluster_id));
                 challenge.is_some_and(|challenge| await_shares(node, &peer.target, challenge, former))
@@ -182,7 +183,16 @@ impl Rounds {
 
 /// Greets all `targets`, and notes what others need to know of that. `own`: this node's cluster.
 async fn survey(node: &Node, targets: &[Target], own: Option<ClusterId>) -> Vec<Peer> {
-    let peers = join_all(targets.iter().map(|target| greet(node, target, None))).await;
+    let greetings = targets.iter().map(|target| async move {
+        let peer = greet(node, target, None).await;
+        // Not only when the last one has timed out: an operator may initialize this node meanwhile.
+        if node.entry.is_missing() {
+            note_entry(node, std::slice::from_ref(&peer));
+        }
+        peer
+    });
+    let peers = join_all(greetings).await;
+    note_entry(node, &peers);
     let proven = |peer: &Peer| peer.state.as_ref().ok()?.cluster_id;
     let has_seal = enabled_seals(node).next().is_some();
     let ours = own.or_else(|| peers.iter().find_map(proven));
@@ -207,6 +217,23 @@ async fn survey(node: &Node, targets: &[Target], own: Option<ClusterId>) -> Vec<
     };
     drop(findings);
     peers
+}
+
+fn note_entry(node: &Node, peers: &[Peer]) {
+    let own: Vec<_> =
+        peers.iter().filter(|peer| is_this_node(node, peer)).map(|peer| peer.target.url()).collect();
+    if let Err(error) = node.entry.note(&node.config, &own) {
+        tracing::error!(%error, "this node's entry in the list cannot be saved");
+    }
+}
+
+/// Whether this node joins by its seal: it has one, and the listed members do not all ask for key shares instead.
+fn joins_by_seal(node: &Node, peers: &[Peer]) -> bool {
+    let proven = peers.iter().filter(|peer| !is_this_node(node, peer) && peer.state.is_ok());
+    let challenges = proven.filter_map(|peer| peer.challenge.as_ref());
+    let mut with_shares = challenges.filter(|challenge| challenge.share_lock.is_some()).peekable();
+    let needs_shares = with_shares.peek().is_some() && with_shares.all(|challenge| challenge.needs_shares);
+    enabled_seals(node).next().is_some() && !needs_shares
 }
 
 fn is_this_node(node: &Node, peer: &Peer) -> bool {

@@ -10,6 +10,7 @@ use conclave_faults::failpoint::{Point, hit};
 use conclave_kernel::stored::Stored;
 use conclave_kernel::{Operation, Query, fields};
 use conclave_proto::secret::Secret;
+use conclave_proto::wire::REFUSE_UNKNOWN_FIELDS;
 use conclave_runtime::blocking::run_blocking;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
@@ -118,7 +119,13 @@ async fn perform(service: &Arc<Service>, step: &Step, progress: &Progress) -> Re
     }
     let mut call = call_of(&request, progress).map_err(|failure| unmade(failure.messages().concat()))?;
     call.headers.idempotency_key = call.changes().then(|| format!("initialize-{:016x}", name_hash(name)));
+    // A request that has taken effect is done for good, so a mistake must keep it from that.
+    call.headers.refuse = (!request.allows_failure).then_some(REFUSE_UNKNOWN_FIELDS);
+    call.headers.all_warnings = true;
     let (status, response) = send(service, call).await;
+    for warning in response["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+        tracing::warn!(name, warning, "a request of an initialize block has a warning");
+    }
     let errors = response["errors"].as_array().into_iter().flatten().filter_map(Value::as_str);
     let message = errors.collect::<Vec<_>>().join("; ");
     let is_absent = status == 404 && message.is_empty();

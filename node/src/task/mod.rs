@@ -86,7 +86,7 @@ fn begin(service: &Arc<Service>, cluster: Arc<Cluster>) -> JoinSet<()> {
     tasks.spawn({
         let (node, cluster) = (Arc::clone(&node), Arc::clone(&cluster));
         async move {
-            discovery::run(&node.config, &node.tls, &cluster).await;
+            discovery::run(&node.config, &node.tls, &cluster, || node.address().cluster_addr).await;
         }
     });
     tasks.spawn(replica::run(Arc::clone(&node), Arc::clone(&cluster)));

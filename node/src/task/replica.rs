@@ -41,14 +41,12 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
 /// A node whose address changed comes back by itself: it reaches the leader, and the leader learns where it is now.
 async fn report_address(node: &Node, cluster: &Cluster) -> Result<(), String> {
     let Some(known) = cluster.node(cluster.node_id) else { return Ok(()) };
-    if known.api_addr == node.config.api_addr && known.cluster_addr == node.config.cluster_addr {
+    let own = node.address();
+    if known.api_addr == own.api_addr && known.cluster_addr == own.cluster_addr {
         return Ok(());
     }
     let Some(leader) = cluster.leader() else { return Ok(()) };
-    let request = UpdateAddressRequest {
-        api_addr: node.config.api_addr.clone(),
-        cluster_addr: node.config.cluster_addr.clone(),
-    };
+    let request = UpdateAddressRequest { api_addr: own.api_addr, cluster_addr: own.cluster_addr };
     let saved = if leader == cluster.node_id {
         let member = conclave_storage::types::Node {
             name: known.name,

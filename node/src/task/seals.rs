@@ -11,7 +11,7 @@ use conclave_core::seal::{SealConfig, Slot};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::auto_seal::{self, Seal};
+use crate::auto_seal::{self, Seal, TOKEN_REMEDY};
 use crate::cluster::Cluster;
 use crate::node::Node;
 use crate::service::Service;
@@ -28,9 +28,21 @@ const RENEWAL_PAUSE: Duration = Duration::from_secs(60);
 
 /// Also before the node is a member: it may wait long for its cluster.
 pub async fn renew_tokens(node: Arc<Node>) {
-    while node.config.seals.iter().any(|seal| seal.kind() != STATIC) {
-        join_all(node.config.seals.iter().map(Seal::renew)).await;
-        sleep(RENEWAL_PAUSE).await;
+    join_all(node.config.seals.iter().filter(|seal| seal.kind() != STATIC).map(renew_token)).await;
+}
+
+async fn renew_token(seal: &Seal) {
+    let mut last_logged = None;
+    loop {
+        let lease = seal.renew().await;
+        let warning = seal.token_warning();
+        if let Some(news) = warning.as_ref().filter(|_| warning != last_logged) {
+            tracing::warn!("{news}. {TOKEN_REMEDY}");
+        }
+        last_logged = warning;
+        // The last leases of a token that has ended were short.
+        let lease = lease.filter(|_| seal.token_time_left() != Some(Duration::ZERO));
+        sleep(lease.map_or(RENEWAL_PAUSE, |lease| (lease / 3).clamp(PAUSE_WAITING, RENEWAL_PAUSE))).await;
     }
 }
 

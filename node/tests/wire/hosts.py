@@ -14,10 +14,18 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from basics import TIMEOUT_S, check, free_port
+from basics import TIMEOUT_S, check, reserved_port
 
 CONCLAVE = os.environ["CONCLAVE"]
 PATIENCE_S = 60
+EVERYTHING = 'path "*" { capabilities = ["create", "read", "update", "patch", "delete", "list", "sudo"] }'
+FIRST_LOGIN = f"""
+initialize "access" {{
+  request "policy" {{ operation = "update" path = "sys/policies/acl/admin" data = {{ policy = {json.dumps(EVERYTHING)} }} }}
+  request "method" {{ operation = "update" path = "sys/auth/userpass" data = {{ type = "userpass" }} }}
+  request "admin" {{ operation = "update" path = "auth/userpass/users/admin" data = {{ password = "a password", token_policies = "admin" }} }}
+}}
+"""
 # Nodes that are no members yet have self-signed certificates.
 _ANY_CERTIFICATE = ssl.create_default_context()
 _ANY_CERTIFICATE.check_hostname = False
@@ -33,17 +41,17 @@ def new_folder() -> Path:
 class Host:
     def __init__(self, folder: Path, name: str, scheme: str) -> None:
         self.name, self.scheme = name, scheme
-        self.port, self.cluster_port = free_port(), free_port()
+        self.port, self.cluster_port = reserved_port(), reserved_port()
         self.url = f"{scheme}://127.0.0.1:{self.port}"
+        cluster = f"127.0.0.1:{self.cluster_port}"
+        self.addresses = ["--api-listen", f"127.0.0.1:{self.port}", "--api-addr", self.url, "--cluster-listen", cluster, "--cluster-addr", cluster]
         self.config, self.data, self.log = folder / "all.hcl", folder / name, folder / f"{name}.log"
         self.process: subprocess.Popen[bytes] | None = None
         atexit.register(self.stop)
 
     def start(self, *flags: str, **variables: str) -> None:
-        cluster = f"127.0.0.1:{self.cluster_port}"
         command = [CONCLAVE, "server", f"-config={self.config}", "--node-name", self.name, "--data-dir", str(self.data)]
-        command += ["--api-listen", f"127.0.0.1:{self.port}", "--api-addr", self.url]
-        command += ["--cluster-listen", cluster, "--cluster-addr", cluster, *flags]
+        command += [*self.addresses, *flags]
         command += ["--tls-disable"] if self.scheme == "http" else []
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(command, env={**os.environ, **variables}, stdout=log, stderr=log)
@@ -78,7 +86,7 @@ class Host:
             print(f"{self.name}: {path}: {answer}")
             time.sleep(0.2)
             status, answer = self.ask(method, path, body, token)
-        check(status == 200, f"{self.name}: {method} {path}: {status} {answer}")
+        check(status in (200, 204), f"{self.name}: {method} {path}: {status} {answer}")
         return answer
 
     def status(self) -> Any:
@@ -101,6 +109,9 @@ class Host:
         """Waits until its status gives a reason with all these texts."""
         self.until(lambda: all(text in str(self.status().get("reasons")) for text in texts), f"it does not say {texts}")
 
+    def log_in(self, user: str = "admin") -> str:
+        return str(self.insist("POST", f"auth/userpass/login/{user}", {"password": "a password"})["auth"]["client_token"])
+
     def has_voters(self, count: int, token: str) -> None:
         def voters() -> list[bool]:
             status, answer = self.ask("GET", "sys/cluster/members", token=token)
@@ -108,13 +119,18 @@ class Host:
 
         self.until(lambda: voters() == [True] * count, f"there are not {count} voters")
 
-    def run(self, program: str, *arguments: str, token: str = "", code: int = 0) -> str:
-        """The output of `conclave`, `bao` or `vault` at this node, which trusts the node's present authority."""
+    def variables(self, token: str) -> dict[str, str]:
+        """Of a client at this node, which trusts the node's present authority."""
         variables = {"PATH": os.environ["PATH"], "HOME": str(self.data.parent), "VAULT_ADDR": self.url, "VAULT_TOKEN": token}
         variables["AWS_EC2_METADATA_DISABLED"] = "true"
+        variables |= {name: value for name, value in os.environ.items() if name == "CONCLAVE_PLANTED_BUG"}
         if self.scheme == "https":
             variables["VAULT_CACERT"] = str(self.data / "tls/ca.pem")
-        done = subprocess.run([program, *arguments], env=variables, capture_output=True, text=True, timeout=PATIENCE_S, check=False)
+        return variables
+
+    def run(self, program: str, *arguments: str, token: str = "", code: int = 0) -> str:
+        """The output of `conclave`, `bao` or `vault` at this node."""
+        done = subprocess.run([program, *arguments], env=self.variables(token), capture_output=True, text=True, timeout=PATIENCE_S, check=False)
         check(done.returncode == code, f"{arguments[:3]} at {self.name}: exit code {done.returncode}\n{done.stdout}{done.stderr}")
         return done.stdout + done.stderr
 

@@ -215,6 +215,11 @@ def losses() -> None:
         equal(release.ask("GET", "secret/data/saved")["data"]["data"], {"in": "the backup"}, "a secret of the backup")
         release.until_whole(3)
 
+        # As after a restore of another namespace's backup.
+        release.ask("POST", "auth/kubernetes/role/admin", {"bound_service_account_namespaces": "elsewhere"})
+        type_in(release, block("kubernetes-recovery.md", "recover-root"))
+        release.connect()
+
 
 SCENARIOS = {scenario.__name__: scenario for scenario in (install, serving, losses, image, compose)}
 

@@ -33,6 +33,7 @@ impl Method {
 }
 
 /// A request below `/v1/`.
+#[derive(Clone)]
 pub struct Request {
     pub(crate) method: Method,
     pub(crate) path: String,
@@ -46,6 +47,7 @@ pub struct Request {
 }
 
 /// Whether a change may be retried.
+#[derive(Clone)]
 pub(crate) enum Repeat {
     /// With a new idempotency key for this request.
     WithNewKey,

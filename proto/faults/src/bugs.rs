@@ -489,7 +489,39 @@ bugs! {
         breaks "A request keeps its place in a queue after its client has gone."
         caught by AllServed;
 
-    // Founding.
+    // Founding, joining, and the way back in.
+    FoundedWithoutPorts "founded-without-ports" on Cluster
+        needs "a listed node whose cluster port cannot be reached"
+        breaks "A cluster is founded although its nodes cannot reach each other's cluster ports."
+        caught by AllServed;
+    OwnEntryIgnored "own-entry-ignored" on Cluster
+        needs "a host that is listed under another name than its own"
+        breaks "A new node takes its addresses from its host's name, not from its entry in the list."
+        caught by AllServed;
+    JoinsBackupsCluster "joins-backups-cluster" on Cluster
+        needs "a join by key shares after a restore into a new cluster"
+        breaks "A node that was given key shares asks to join the cluster that made the backup."
+        caught by AllServed;
+    UnknownFieldsTaken "unknown-fields-taken" on Cluster
+        needs "a misspelled field in an initialize block"
+        breaks "A request of an initialize block takes effect without its unknown fields."
+        caught by Refusal;
+    AdministratorAssumed "administrator-assumed" on Cluster
+        needs "a change that takes away the last administrator"
+        breaks "An administrator who was found once is taken to remain after every change."
+        caught by Lockout;
+    RootWithoutData "root-without-data" on Cluster
+        needs "somebody who has the seal and not the node's data"
+        breaks "The seal alone gives a root token."
+        caught by Secrecy;
+    RootRecoveryReplayed "root-recovery-replayed" on Cluster
+        needs "a recorded request for a root token"
+        breaks "A request that has recovered a root token makes another when it is repeated."
+        caught by Refusal;
+    SealTokenEndUntold "seal-token-end-untold" on Cluster
+        needs "a transit seal whose token has a maximum lifetime"
+        breaks "Nothing warns before the token of a transit seal ends."
+        caught by AllServed;
     SilenceTakenForEmpty "silence-taken-for-empty" on Cluster
         needs "a first node whose disk is emptied while the others cannot be reached"
         breaks "The first listed node founds a cluster although other listed nodes have not answered."

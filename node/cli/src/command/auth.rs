@@ -7,6 +7,7 @@ use serde_json::{Map, Value, json};
 
 use super::change_password::{self, ChangePassword};
 use super::deletion::Deletion;
+use super::lock_out::Guard;
 use super::secrets::{Marks, Settings, detailed_mounts, relocate, short_mounts};
 use super::totp::Totp;
 use super::{change, trimmed};
@@ -149,7 +150,9 @@ pub async fn run(auth: Auth, client: &Client) -> Result<Report, Failure> {
         Auth::Disable { path, deletion } => {
             let path = trimmed(&path);
             deletion.confirm_disable(&format!("auth/{path}"), client).await?;
-            let answer = change::send(client, deletion.request(format!("sys/auth/{path}"))).await?;
+            let answer = Guard { yes: deletion.yes }
+                .send(client, deletion.request(format!("sys/auth/{path}")))
+                .await?;
             let done = format!("Success! Disabled the auth method (if it existed) at: {path}/");
             let nothing = format!("Nothing was disabled: no auth method is mounted at auth/{path}/");
             Ok(change::report(&answer, &done, &nothing))

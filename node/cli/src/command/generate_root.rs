@@ -81,7 +81,8 @@ pub async fn run(args: GenerateRoot, client: &Client) -> Result<Report, Failure>
         }
         let begun = client.send(Request::put(ATTEMPT, body)).await;
         // Most operators run this command because they have no token.
-        let hint = "without a token, authenticate with a key share: --init KEY";
+        let hint = "without a token, authenticate with a key share: --init KEY. Without key shares, run \
+                    'conclave operator recover-root' beside a node";
         return Ok(report(&begun.map_err(|error| Failure::with_permission_hint(error, hint))?.into_body()));
     }
     if args.cancel {

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Args, Subcommand};
 use conclave_client::{Client, Method, Request};
-use conclave_toolkit::failure::Failure;
+use conclave_toolkit::failure::{CODE_LOCAL, Failure};
 use serde_json::{Value, json};
 
 use super::access::principal_name;
+use super::lock_out::{self, Guard};
 use super::pages::{Pages, cell, items, time_cell};
 use super::{audit_query, trimmed};
 use crate::output::{Report, table};
@@ -48,8 +49,9 @@ pub async fn run(Identity::Offboard(args): Identity, client: &Client) -> Result<
         format!("Nothing was changed: this is a dry run. Offboarding {shown_name} would end:\n\n")
     } else {
         terminal::confirm(&format!("{}\nEnd all of this for good?", belongings(&answer.data)), args.yes)?;
-        answer.data["blocked_by"] =
-            offboard(&path, args.mount.as_deref(), client).await?["blocked_by"].clone();
+        answer.data["blocked_by"] = offboard(&path, args.mount.as_deref(), Guard { yes: args.yes }, client)
+            .await?["blocked_by"]
+            .clone();
         answer.data["dry_run"] = false.into();
         format!("Success! Offboarded {shown_name}. This has ended:\n\n")
     };
@@ -62,18 +64,21 @@ pub async fn run(Identity::Offboard(args): Identity, client: &Client) -> Result<
     Ok(answer.report(shown))
 }
 
-async fn offboard(path: &str, mount: Option<&str>, client: &Client) -> Result<Value, Failure> {
-    let _progress = Progress::start("Offboarding");
+async fn offboard(path: &str, mount: Option<&str>, guard: Guard, client: &Client) -> Result<Value, Failure> {
+    let mut progress = Some(Progress::start("Offboarding"));
     let mut fields = json!({ "limit": 1 });
     if let Some(mount) = mount {
         fields["mount"] = mount.into();
     }
     loop {
-        let sent = client.send(Request::post(path, fields.clone()).long_running()).await;
-        let answer = sent.map_err(|error| {
-            Failure::from(error)
-                .with_hint("The person may be locked out already: repeat the command to finish")
+        let sent = guard
+            .send_during(client, Request::post(path, fields.clone()).long_running(), &mut progress)
+            .await;
+        let answer = sent.map_err(|failure| match failure.code() {
+            CODE_LOCAL => failure,
+            _ => failure.with_hint("The person may be locked out already: repeat the command to finish"),
         })?;
+        lock_out::pass_on_warning(&answer);
         if answer.status() != STATUS_UNFINISHED {
             return Ok(answer.data().clone());
         }

@@ -6,6 +6,7 @@ use conclave_toolkit::failure::Failure;
 use serde_json::{Map, Value, json};
 
 use super::kv::object;
+use super::lock_out::Guard;
 use super::{change, trimmed};
 use crate::input;
 use crate::output::{Report, table};
@@ -30,6 +31,16 @@ pub struct Write {
     /// Fields to write: key=value, key=@file, key=-, @file or -
     #[arg(value_name = "DATA")]
     data: Vec<String>,
+    #[command(flatten)]
+    guard: Guard,
+}
+
+#[derive(Args)]
+pub struct Delete {
+    /// A path of the API, such as sys/mounts
+    path: String,
+    #[command(flatten)]
+    guard: Guard,
 }
 
 #[derive(Args)]
@@ -84,14 +95,18 @@ async fn send(
         return Err(Failure::usage("Must supply data, or --force to write without any"));
     }
     let data = input::data(&args.data)?;
-    let answer = change::send(client, request(path.to_owned(), Value::Object(data))).await?;
+    let request = request(path.to_owned(), Value::Object(data));
+    let answer = match args.data.iter().any(|word| word == "-" || word.ends_with("=-")) {
+        true => args.guard.send_piped(client, request).await?,
+        false => args.guard.send(client, request).await?,
+    };
     let is_bare = answer.data().is_null() && answer.auth().is_none() && wrapped(&answer).is_none();
     Ok(if is_bare { change::written(&answer, path) } else { report(&answer) })
 }
 
-pub async fn delete(args: Path, client: &Client) -> Result<Report, Failure> {
+pub async fn delete(args: Delete, client: &Client) -> Result<Report, Failure> {
     let path = trimmed(&args.path);
-    let answer = change::send(client, Request::delete(path)).await?;
+    let answer = args.guard.send(client, Request::delete(path)).await?;
     if !change::changed_nothing(&answer) {
         return Ok(change::done(&answer, &format!("Success! Data deleted (if it existed) at: {path}")));
     }

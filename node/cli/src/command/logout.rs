@@ -5,15 +5,15 @@ use conclave_client::{Client, Error, Request};
 use conclave_toolkit::failure::Failure;
 use serde_json::json;
 
-use super::change;
 use super::pages::items;
+use super::{change, lock_out};
 use crate::output::Report;
 use crate::session::Session;
 use crate::{terminal, token_file};
 
 const KEPT: &str = "The token is still stored. To forget it without revoking it: conclave logout -no-revoke";
 const IN_ENVIRONMENT: &str = "a token is set in the environment (CONCLAVE_TOKEN, VAULT_TOKEN or BAO_TOKEN), and commands go on using it: unset it";
-const ROOT_QUESTION: &str = "The stored token is a root token. If it is the last one, a new one takes the key shares. \
+const ROOT_QUESTION: &str = "The stored token is a root token. If it is the last one, a new one takes the key shares or the seal. \
     (-no-revoke only forgets it.) Revoke it, with all its child tokens?";
 
 #[derive(Args)]
@@ -60,7 +60,10 @@ async fn revoke(client: &Client, yes: bool) -> Result<Option<&'static str>, Fail
     let says = |error: &Error, reason: &str| {
         error.refusal().is_some_and(|refusal| refusal.errors().iter().any(|text| text.contains(reason)))
     };
-    match client.send(Request::post("auth/token/revoke-self", json!({}))).await {
+    match change::send(client, Request::post("auth/token/revoke-self", json!({})))
+        .await
+        .inspect(lock_out::pass_on_warning)
+    {
         Ok(_) => Ok(None),
         Err(error) if says(&error, "invalid token") => Ok(Some("this cluster does not accept it any more")),
         Err(error) if says(&error, "batch tokens") => {

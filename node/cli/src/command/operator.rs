@@ -10,6 +10,7 @@ use super::generate_root::{self, GenerateRoot};
 use super::kv::object;
 use super::raft::{self, Raft};
 use super::recover::{self, Recovery};
+use super::recover_root::{self, RootRecovery};
 use super::rekey::{self, Rekey};
 use super::seals::{self, Seals};
 use super::snapshot::{self, Snapshot};
@@ -38,6 +39,8 @@ pub enum Operator {
     StepDown,
     /// Generate a root token with a quorum of unseal keys
     GenerateRoot(GenerateRoot),
+    /// Get a root token beside a running node, with its data directory and its automatic seal
+    RecoverRoot(RootRecovery),
     /// Generate new unseal keys with a quorum of the old ones
     #[command(alias = "rotate-keys")]
     Rekey(Rekey),
@@ -139,6 +142,7 @@ pub async fn run(operator: Operator, session: &Session, local: &Local) -> Result
         }
         Operator::Snapshot(snapshot) => snapshot::run(snapshot, session, local.backup_verify).await,
         Operator::Raft(raft) => raft::run(raft, session, local.backup_verify).await,
+        Operator::RecoverRoot(args) => recover_root::run(args, session, local.recover_root).await,
         Operator::Recover(args) => recover::run(args, local.recover).await,
     }
 }

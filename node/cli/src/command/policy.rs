@@ -9,6 +9,7 @@ use conclave_toolkit::text_file;
 use serde_json::json;
 
 use super::explain::{self, Explain};
+use super::lock_out::Guard;
 use super::{access, change, trimmed};
 use crate::local::PolicyFormat;
 use crate::output::Report;
@@ -35,11 +36,15 @@ pub enum Policy {
         /// Write nothing: show who would gain and who would lose what
         #[arg(long)]
         dry_run: bool,
+        #[command(flatten)]
+        guard: Guard,
     },
     /// Delete a policy
     Delete {
         /// The policy's name
         name: String,
+        #[command(flatten)]
+        guard: Guard,
     },
     /// Format a policy file in place, keeping its comments; or format standard input (-)
     Fmt {
@@ -70,19 +75,22 @@ pub async fn run(policy: Policy, session: &Session, format: PolicyFormat) -> Res
             let text = format!("{}\n", text.trim_end_matches('\n'));
             Ok(Report::new(text, &json!({ "policy": answer.data()["policy"] })))
         }
-        Policy::Write { name, file, dry_run: true } => {
+        Policy::Write { name, file, dry_run: true, .. } => {
             access::dry_run(&client()?, trimmed(&name), text_in(&file)?).await
         }
-        Policy::Write { name, file, dry_run: false } => {
+        Policy::Write { name, file, dry_run: false, guard } => {
             let name = trimmed(&name).to_owned();
             let body = json!({ "policy": text_in(&file)? });
-            let answer = client()?.send(Request::put(format!("sys/policies/acl/{name}"), body)).await?;
+            let request = Request::put(format!("sys/policies/acl/{name}"), body);
+            let answer = match file.as_str() {
+                "-" => guard.send_piped(&client()?, request).await?,
+                _ => guard.send(&client()?, request).await?,
+            };
             Ok(change::done(&answer, &format!("Success! Uploaded policy: {name}")))
         }
-        Policy::Delete { name } => {
+        Policy::Delete { name, guard } => {
             let name = trimmed(&name).to_owned();
-            let answer =
-                change::send(&client()?, Request::delete(format!("sys/policies/acl/{name}"))).await?;
+            let answer = guard.send(&client()?, Request::delete(format!("sys/policies/acl/{name}"))).await?;
             let nothing = format!("Nothing was deleted: there is no policy {name}");
             Ok(change::report(&answer, &format!("Success! Deleted policy: {name}"), &nothing))
         }

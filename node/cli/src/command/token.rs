@@ -6,6 +6,7 @@ use conclave_toolkit::failure::Failure;
 use serde_json::{Map, Value, json};
 
 use super::kv::object;
+use super::lock_out::Guard;
 use super::token_search::{self, Selection};
 use super::{change, logical, trimmed};
 use crate::input;
@@ -107,6 +108,8 @@ pub struct Revoke {
     mode: Option<String>,
     #[command(flatten)]
     selection: Selection,
+    #[command(flatten)]
+    guard: Guard,
 }
 
 #[derive(Args)]
@@ -140,13 +143,13 @@ pub async fn run(token: Token, client: &Client) -> Result<Report, Failure> {
             Ok(logical::report(&answer))
         }
         Token::List(selection) => token_search::list(&selection, client).await,
-        Token::Revoke(Revoke { which, own, mode, selection }) if !selection.is_empty() => {
+        Token::Revoke(Revoke { which, own, mode, selection, guard }) if !selection.is_empty() => {
             if which.token.is_some() || which.accessor || own || mode.is_some() {
                 return Err(Failure::usage(
                     "--user, --role, --entity and --mount exclude a token, --accessor, --self and --mode",
                 ));
             }
-            token_search::revoke(&selection, client).await
+            token_search::revoke(&selection, guard, client).await
         }
         Token::Revoke(revoke) => {
             let nothing = match (revoke.mode.as_deref(), &revoke.which.token) {
@@ -156,7 +159,7 @@ pub async fn run(token: Token, client: &Client) -> Result<Report, Failure> {
                 ),
                 _ => "Nothing was revoked: there is no such token".to_owned(),
             };
-            let answer = change::send(client, revoke.request()?).await?;
+            let answer = revoke.guard.send(client, revoke.request()?).await?;
             if answer.warnings().contains(&NO_SUCH_ACCESSOR) {
                 return Ok(change::unchanged(&answer, &nothing));
             }

@@ -5,6 +5,7 @@ use conclave_client::{Client, Method, Request};
 use conclave_toolkit::failure::Failure;
 use serde_json::{Map, Value, json};
 
+use super::lock_out::{self, Guard};
 use super::pages::{Pages, cell, count, counted, time_cell};
 use crate::output::Report;
 use crate::terminal::Progress;
@@ -63,20 +64,24 @@ pub async fn list(selection: &Selection, client: &Client) -> Result<Report, Fail
     Ok(answer.report(shown))
 }
 
-pub async fn revoke(selection: &Selection, client: &Client) -> Result<Report, Failure> {
-    let (mut fields, progress) = (selection.fields(), Progress::start("Revoking tokens"));
+pub async fn revoke(selection: &Selection, guard: Guard, client: &Client) -> Result<Report, Failure> {
+    let (mut fields, mut progress) = (selection.fields(), Some(Progress::start("Revoking tokens")));
     let (mut total, mut revoked) = (None, 0);
     loop {
         let request = Request::post("auth/token/revoke-matching", fields.clone().into()).long_running();
-        let answer = client.send(request).await.map_err(|error| match revoked {
-            0 => Failure::from(error),
-            _ => Failure::from(error)
-                .with_hint(&format!("Revoked {} before: repeat the command", counted(revoked, "token"))),
-        })?;
+        let answer =
+            guard.send_during(client, request, &mut progress).await.map_err(|failure| match revoked {
+                0 => failure,
+                _ => failure
+                    .with_hint(&format!("Revoked {} before: repeat the command", counted(revoked, "token"))),
+            })?;
+        lock_out::pass_on_warning(&answer);
         let data = answer.data();
         total = total.or(data["total"].as_u64());
         revoked += count(&data["revoked"]);
-        progress.set(format!("Revoked {revoked} of {} tokens", total.unwrap_or_default()));
+        if let Some(progress) = &progress {
+            progress.set(format!("Revoked {revoked} of {} tokens", total.unwrap_or_default()));
+        }
         if data["next"].is_null() {
             break;
         }

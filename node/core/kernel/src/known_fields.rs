@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 use crate::plan::Reply;
 
 /// How Vault's warning about unknown fields begins.
-const IGNORED: &str = "Endpoint ignored these unrecognized parameters";
+pub const IGNORED: &str = "Endpoint ignored these unrecognized parameters";
 /// Parameters that every endpoint knows, because they choose the operation.
 const KNOWN_EVERYWHERE: [&str; 3] = ["help", "list", "scan"];
 /// Unknown names of one request that are compared with the known ones.

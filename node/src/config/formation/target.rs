@@ -1,5 +1,6 @@
 //! The API of another node, and how its certificate is checked.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 use conclave_drivers::trust::{self, Check};
@@ -62,9 +63,23 @@ impl Target {
         &self.url
     }
 
+    /// As a certificate names it.
+    pub fn host(&self) -> &str {
+        self.host.trim_matches(['[', ']'])
+    }
+
+    pub fn is_loopback(&self) -> bool {
+        self.host == "localhost" || self.host().parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+    }
+
+    /// Its host with another port.
+    pub fn at_port(&self, port: u16) -> String {
+        format!("{}:{port}", self.host)
+    }
+
     /// Host and port.
     pub fn authority(&self) -> String {
-        format!("{}:{}", self.host, self.port)
+        self.at_port(self.port)
     }
 
     /// The TLS of a connection to it; `None`: plain HTTP. Without an authority or a name to check, any certificate
@@ -91,7 +106,7 @@ impl Target {
             let error = error.replace("tls_ca", "leader_ca_cert").replace("private_key", "leader_client_key");
             error.replace("tls_certificate", "leader_client_cert")
         })?;
-        let name = server_name.as_deref().unwrap_or(self.host.trim_matches(['[', ']']));
+        let name = server_name.as_deref().unwrap_or(self.host());
         let name = ServerName::try_from(name.to_owned());
         Ok(Some((config, name.map_err(|_| "the server's name is neither a DNS name nor an IP address")?)))
     }

@@ -1,11 +1,17 @@
 //! Adds the warnings that all requests to change something have in common.
 
+use conclave_access::policy::api::PolicyRequest;
 use conclave_access::policy::{Acl, Right};
+use conclave_access::review::{Review, lock_out};
+use conclave_access::token::Identified;
 use conclave_core::warnings;
+use conclave_faults::{Bug, planted};
 use conclave_kernel::backend::endpoint;
 use conclave_kernel::known_fields::{self, KnownFields};
-use conclave_kernel::{Context, MountTable, Operation, PlanOutcome};
-use conclave_proto::wire::WARNING_NOTHING_CHANGED;
+use conclave_kernel::{Context, MountTable, Operation, PlanOutcome, Reply};
+use conclave_proto::wire::{
+    REFUSE_LOCK_OUT, REFUSE_UNKNOWN_FIELDS, WARNING_LOCK_OUT, WARNING_NOTHING_CHANGED,
+};
 use serde_json::{Map, Value};
 
 use super::super::route::Action;
@@ -48,6 +54,64 @@ impl Decision<'_> {
             plan.reply.show_warnings();
         }
         Ok(())
+    }
+
+    /// Warns of a change that takes away the last administrator, or refuses it if the client has asked for that.
+    pub(super) fn warn_of_lock_out(
+        &self,
+        ctx: &mut Context<'_>,
+        caller: &Identified,
+        table: &MountTable,
+        outcome: &mut PlanOutcome,
+    ) -> Result<(), Failure> {
+        let PlanOutcome::Ready(plan) = outcome else { return Ok(()) };
+        if self.route.action == Action::Secret || plan.txn.is_empty() {
+            return Ok(());
+        }
+        let review = Review { acl: caller.identity.acl(), mounts: table, methods: METHODS };
+        let remembered = &self.unsealed.caches.administrator;
+        let before = remembered.lock().clone();
+        let mut last = before.clone();
+        let locks_out = lock_out::takes_last_administrator(ctx, review, caller, &mut plan.txn, &mut last)?;
+        if last != before {
+            *remembered.lock() = last;
+        }
+        if !locks_out {
+            return Ok(());
+        }
+        if self.call.headers.refuse == Some(REFUSE_LOCK_OUT) {
+            return Err(Failure::invalid(WARNING_LOCK_OUT));
+        }
+        plan.reply.warnings.push(WARNING_LOCK_OUT.to_owned());
+        // Only there must every client expect warnings. Elsewhere programs rely on the status 204.
+        if matches!(self.route.action, Action::Policy(PolicyRequest::Write, _)) {
+            plan.reply.show_warnings();
+        }
+        Ok(())
+    }
+
+    /// For a client that has asked for it: before the change has any effect, here or in another system.
+    pub(super) fn refuse_ignored_fields(
+        &self,
+        table: &MountTable,
+        body: &Map<String, Value>,
+        outcome: &PlanOutcome,
+    ) -> Result<(), Failure> {
+        let is_asked = self.call.headers.refuse == Some(REFUSE_UNKNOWN_FIELDS) && self.call.changes();
+        if !is_asked || planted::is(Bug::UnknownFieldsTaken) {
+            return Ok(());
+        }
+        let mut said = Reply::no_content();
+        if let PlanOutcome::Ready(plan) = outcome {
+            said.warnings.clone_from(&plan.reply.warnings);
+        }
+        if let Some(known) = self.known_fields(table) {
+            known_fields::warn_of_unknown(&mut said, body, known);
+        }
+        match said.warnings.iter().find_map(|warning| warning.strip_prefix(known_fields::IGNORED)) {
+            Some(names) => Err(Failure::invalid(format!("correct or remove these unknown fields{names}"))),
+            None => Ok(()),
+        }
     }
 
     fn known_fields(&self, table: &MountTable) -> Option<KnownFields> {

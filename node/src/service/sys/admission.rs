@@ -5,7 +5,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use conclave_core::seal::join_token::{self, Holder, JoinProof, Redemption};
 use conclave_faults::failpoint::{Point, hit};
@@ -24,7 +24,9 @@ use super::registry::{Registry, name_is_taken};
 use crate::cluster::Cluster;
 use crate::config::is_node_name;
 use crate::failure::Failure;
-use crate::identity::{ClusterCa, public_key_of_request};
+use crate::formation::patience;
+use crate::identity::{ClusterCa, IdentityError, NodeKey, public_key_of_request};
+use crate::node::Node;
 use crate::seal::Unsealed;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
@@ -36,8 +38,6 @@ const REQUEST_BYTES_MAX: usize = 64 * 1024;
 pub(super) const NAMES_MAX: usize = 16;
 /// Longest address of a node, in bytes.
 const ADDRESS_BYTES_MAX: usize = 512;
-/// How long a node that is to be replaced may take to say that it runs.
-const ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a plan is made anew when another admission came in between.
 const PLANS_MAX: usize = 32;
 
@@ -57,6 +57,21 @@ pub struct JoinRequest {
 }
 
 impl JoinRequest {
+    /// That of `node`, without a token.
+    pub fn of(node: &Node, key: &NodeKey) -> Result<Self, IdentityError> {
+        let Address { name, api_addr, cluster_addr } = node.address();
+        let (names, storage_format) = (node.certificate_names(), *format::READ.end());
+        Ok(Self {
+            token: String::new(),
+            csr: key.csr_pem()?,
+            name,
+            api_addr,
+            cluster_addr,
+            names,
+            storage_format,
+        })
+    }
+
     /// # Errors
     /// [`Failure`]: it is no such request, or says more than there is room for.
     pub fn parse(body: &[u8]) -> Result<Self, Failure> {
@@ -194,7 +209,7 @@ async fn lost_member(
         return Ok(None);
     }
     let Some(member) = cluster.find_member(&request.name) else { return Ok(None) };
-    if cluster.status_of(member.node_id, Instant::now() + ALIVE_TIMEOUT).await.is_some() {
+    if cluster.status_of(member.node_id, Instant::now() + patience::ANSWER).await.is_some() {
         return Err(Failure::invalid(
             "the node to be replaced is still running: stop it, or remove it with 'conclave leave'",
         )

@@ -2,12 +2,14 @@
 
 use serde_json::{Value, json};
 
+use crate::config::ApiTls;
 use crate::config::listener::ListenerSettings;
-use crate::config::{ApiTls, Config};
 use crate::logging::LogFormat;
+use crate::node::Node;
 
 /// Under Vault's names where it has them. Each setting is named here, so that a new one with a secret cannot slip in.
-pub fn sanitized(config: &Config) -> Value {
+pub fn sanitized(node: &Node) -> Value {
+    let (config, own) = (&node.config, node.address());
     let listener = |listener: &ListenerSettings| {
         let settings = json!({
             "address": listener.address.to_string(),
@@ -24,8 +26,8 @@ pub fn sanitized(config: &Config) -> Value {
         seals.push(json!({ "type": "shamir", "disabled": false }));
     }
     json!({
-        "api_addr": config.api_addr,
-        "cluster_addr": format!("https://{}", config.cluster_addr),
+        "api_addr": own.api_addr,
+        "cluster_addr": format!("https://{}", own.cluster_addr),
         "cluster_name": config.cluster_name,
         "enable_ui": config.ui,
         "listeners": config.listeners.iter().map(listener).collect::<Value>(),

@@ -14,10 +14,12 @@ use serde_json::Value;
 use tokio::time::{Instant, timeout};
 
 use crate::auto_seal::Seal;
-use crate::config::formation::Target;
+use crate::config::formation::{LISTED_MAX, Target};
 use crate::config::is_node_name;
 use crate::failure::Failure;
+use crate::formation::patience;
 use crate::formation::proof::{MESSAGE_BYTES_MAX, Offer, Role, SharedKey, random_text};
+use crate::formation::transport::Transport;
 use crate::formation::vote::Vote;
 use crate::identity::ClusterId;
 use crate::node::Node;
@@ -27,7 +29,7 @@ use crate::service::call::Call;
 const PATH: &str = "sys/cluster/handshake";
 /// How long a node may take to answer: longer than its KMS may.
 const TIMEOUT: Duration = Duration::from_secs(15);
-/// How long a member may take to confirm that it has a majority, and a node to be free to vote.
+/// How long a member that has been cut off may take to find a majority, and a node to be free to vote.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Offers of one challenge that are looked at.
 const OFFERS_MAX: usize = 8;
@@ -43,6 +45,9 @@ pub struct Challenge {
     offers: Vec<Offer>,
     /// Of an unsealed member.
     pub share_lock: Option<ShareLock>,
+    /// None of its seals opens the cluster, as after a restore of a backup that had others.
+    #[serde(default)]
+    pub needs_shares: bool,
 }
 
 /// Where the key of a MAC comes from.
@@ -76,6 +81,9 @@ struct Greeting {
     name: String,
     /// The caller founds this cluster, and asks for the node's vote.
     proposal: Option<ClusterId>,
+    /// The node refuses unless it reaches these cluster ports.
+    #[serde(default)]
+    cluster_addrs: Vec<String>,
 }
 
 /// What a node says of itself under its MAC.
@@ -83,6 +91,9 @@ struct Greeting {
 pub struct State {
     pub name: String,
     pub instance: String,
+    /// `None`: it is of release 0.3.
+    #[serde(default)]
+    pub cluster_addr: Option<String>,
     /// `None`: it is empty.
     pub cluster_id: Option<ClusterId>,
     pub vote: Option<Vote>,
@@ -99,20 +110,38 @@ pub struct Peer {
 }
 
 pub async fn greet(node: &Node, target: &Target, proposal: Option<ClusterId>) -> Peer {
+    exchange(
+        node,
+        target,
+        Greeting { name: node.config.node_name.clone(), proposal, cluster_addrs: Vec::new() },
+    )
+    .await
+}
+
+/// Has the node at `target` try these cluster ports.
+pub async fn try_ports(node: &Node, target: &Target, cluster_addrs: Vec<String>) -> Result<(), String> {
+    let greeting = Greeting { name: node.config.node_name.clone(), proposal: None, cluster_addrs };
+    exchange(node, target, greeting)
+        .await
+        .state
+        .map(drop)
+        .map_err(|reason| format!("{}: {reason}", target.url()))
+}
+
+async fn exchange(node: &Node, target: &Target, greeting: Greeting) -> Peer {
     let challenge = match fetch_challenge(node, target).await {
         Ok(challenge) => challenge,
         Err(reason) => return Peer { target: target.clone(), challenge: None, state: Err(reason) },
     };
     let state = async {
         let credential = Credential::by_seal(node, &challenge).await?;
-        let greeting = Greeting { name: node.config.node_name.clone(), proposal };
         credential.call::<State>(node, target, &challenge, PATH, &greeting, TIMEOUT).await
     };
     Peer { state: state.await, target: target.clone(), challenge: Some(challenge) }
 }
 
 pub async fn fetch_challenge(node: &Node, target: &Target) -> Result<Challenge, String> {
-    send(node, target, PATH, None, TIMEOUT).await
+    send(node.formation.transport(), target, PATH, None, TIMEOUT).await
 }
 
 /// The means of a caller to prove itself to one node.
@@ -158,7 +187,7 @@ impl Credential {
         let mac = self.key.mac(Role::Caller, &[&nonce, &own_nonce, path, &message]);
         let signed = Signed { nonce, own_nonce, basis: self.basis.clone(), message, mac };
         let body = serde_json::to_vec(&signed).map_err(|error| error.to_string())?;
-        let answer: SignedAnswer = send(node, target, path, Some(body), wait).await?;
+        let answer: SignedAnswer = send(node.formation.transport(), target, path, Some(body), wait).await?;
         if !self.key.verifies(Role::Callee, &[&signed.mac, &answer.message], &answer.mac) {
             return Err("its answer does not prove that it has the cluster's seal".to_owned());
         }
@@ -166,14 +195,14 @@ impl Credential {
     }
 }
 
-async fn send<T: DeserializeOwned>(
-    node: &Node,
+pub async fn send<T: DeserializeOwned>(
+    transport: &dyn Transport,
     target: &Target,
     path: &str,
     body: Option<Vec<u8>>,
     wait: Duration,
 ) -> Result<T, String> {
-    let sent = timeout(wait, node.formation.transport().send(target, path, body.map(Into::into))).await;
+    let sent = timeout(wait, transport.send(target, path, body.map(Into::into))).await;
     let sent = sent.unwrap_or_else(|_| Err("timed out".to_owned()));
     let (status, body) = sent.map_err(|error| format!("it does not answer ({error})"))?;
     let stranger =
@@ -200,12 +229,17 @@ pub async fn challenge(node: &Node) -> Answer {
     seals.sort_by_key(|seal| !opens(seal));
     let offers = join_all(seals.into_iter().map(|seal| prover.offer(seal))).await;
     let serving = cluster.as_ref().filter(|cluster| !cluster.seal.is_sealed() && !cluster.fence.is_fenced());
+    let config = serving.and_then(|cluster| cluster.seal_config());
+    let are_tried = serving.zip(config.as_ref()).is_some_and(|(cluster, config)| {
+        config.slots().iter().all(|slot| cluster.seal.proofs.of(&slot.name).is_some())
+    });
     let challenge = Challenge {
         nonce: prover.nonce(),
         instance: prover.instance.clone(),
         cluster_id: node.tls.peer().ok().map(|peer| peer.cluster_id),
         offers: offers.into_iter().flatten().collect(),
-        share_lock: serving.and_then(|cluster| cluster.seal_config()?.share_lock()),
+        share_lock: config.and_then(|config| config.share_lock()),
+        needs_shares: are_tried && !enabled_seals(node).any(opens),
     };
     Answer::bare(200, &challenge)
 }
@@ -218,20 +252,18 @@ pub struct Verified<'a> {
     signed: Signed,
 }
 
-impl Signed {
-    pub fn parse(body: &[u8]) -> Result<Self, Failure> {
-        if body.len() > MESSAGE_BYTES_MAX {
-            return Err(Failure::TooLarge(format!("such a request has at most {MESSAGE_BYTES_MAX} bytes")));
-        }
-        serde_json::from_slice(body)
-            .map_err(|_| Failure::invalid("only nodes send this request, to each other"))
+/// The body of a caller who has proven nothing yet.
+pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failure> {
+    if body.len() > MESSAGE_BYTES_MAX {
+        return Err(Failure::TooLarge(format!("such a request has at most {MESSAGE_BYTES_MAX} bytes")));
     }
+    serde_json::from_slice(body).map_err(|_| Failure::invalid("only the program conclave sends this request"))
 }
 
 impl<'a> Verified<'a> {
     /// Whatever is wrong with the proof, the refusal is the same: a stranger learns nothing of what was unwrapped.
     pub async fn of(node: &'a Node, call: &Call) -> Result<Self, Failure> {
-        let (signed, prover) = (Signed::parse(&call.body)?, &node.formation.prover);
+        let (signed, prover) = (parse::<Signed>(&call.body)?, &node.formation.prover);
         if !prover.is_fresh(&signed.nonce) {
             return Err(Failure::Denied);
         }
@@ -263,17 +295,18 @@ impl<'a> Verified<'a> {
 async fn key_by_shares(node: &Node, numbers: &[u8]) -> Option<SharedKey> {
     let cluster = node.cluster()?;
     // A member that lags would still take the shares that a rekey has replaced.
-    cluster.read_index.catch_up(Instant::now() + node.config.request_wait).await.ok()?;
+    cluster.read_index.catch_up(Instant::now() + patience::STEP).await.ok()?;
     cluster.seal_config()?.proof_key(&cluster.seal.unsealed()?.root_key, numbers).map(SharedKey)
 }
 
 /// `POST sys/cluster/handshake`.
 pub async fn state(node: &Node, call: &Call) -> Result<Answer, Failure> {
     let verified = Verified::of(node, call).await?;
-    let Greeting { name, proposal } = verified.message()?;
+    let Greeting { name, proposal, cluster_addrs } = verified.message()?;
     if !is_node_name(&name) {
         return Err(Failure::invalid("the caller's name is not a node's"));
     }
+    reach_all(node, &cluster_addrs).await?;
     let vote = match proposal {
         Some(_) if node.config.formation.listed.is_empty() => {
             return Err(Failure::invalid("it has no retry_join, so it would never join"));
@@ -284,17 +317,29 @@ pub async fn state(node: &Node, call: &Call) -> Result<Answer, Failure> {
     let mut state = State {
         name: node.config.node_name.clone(),
         instance: node.formation.prover.instance.clone(),
+        cluster_addr: Some(node.address().cluster_addr),
         vote: vote.map_err(Failure::invalid)?,
         // After the vote, which is forgotten only once the node is a member.
         cluster_id: node.tls.peer().ok().map(|peer| peer.cluster_id),
         members: None,
     };
     if let Some(cluster) = node.cluster()
-        && cluster.read_index.catch_up(Instant::now() + LOOK_TIMEOUT).await.is_ok()
+        && let wait = if cluster.is_cut_off() { LOOK_TIMEOUT } else { patience::ANSWER }
+        && cluster.read_index.catch_up(Instant::now() + wait).await.is_ok()
     {
         state.members = Some(cluster.members().iter().map(|member| member.node_id).collect());
     }
     verified.answer(&state)
+}
+
+async fn reach_all(node: &Node, cluster_addrs: &[String]) -> Result<(), Failure> {
+    if !cluster_addrs.is_empty() && (node.tls.peer().is_ok() || cluster_addrs.len() > LISTED_MAX) {
+        return Err(Failure::invalid("only an empty node tries cluster ports, and only those of one list"));
+    }
+    let tried = join_all(cluster_addrs.iter().map(|addr| node.formation.transport().reach(addr))).await;
+    cluster_addrs.iter().zip(tried).try_for_each(|(addr, reached)| {
+        reached.map_err(|error| Failure::invalid(format!("it cannot reach {addr} ({error})")))
+    })
 }
 
 /// The vote that stands afterwards; `None`: this node is not empty.

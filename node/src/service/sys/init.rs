@@ -17,14 +17,14 @@ use conclave_proto::secret::Secret;
 use conclave_proto::txn::Outcome;
 use conclave_runtime::blocking::run_blocking;
 use conclave_runtime::clock::wall_clock_ms;
-use conclave_storage::types::Node as Address;
 use serde_json::{Map, Value, json};
 use tokio::time::Instant;
 
 use crate::cluster::Cluster;
 use crate::failure::Failure;
+use crate::formation::patience;
 use crate::identity::{ClusterCa, ClusterId, Identity, NodeKey, PeerIdentity};
-use crate::node::{Bootstrap, Node, certificate_names};
+use crate::node::{Bootstrap, Node};
 use crate::service::Service;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
@@ -33,8 +33,6 @@ use crate::service::sys::seals::refusal;
 
 /// The founding node's id in the Raft group.
 pub const FIRST_NODE_ID: u64 = 1;
-/// How long a single node may take to elect itself.
-const ELECTION_WAIT: Duration = Duration::from_secs(10);
 
 pub fn status(service: &Service) -> Answer {
     let node = service.node();
@@ -124,12 +122,7 @@ async fn start_alone(
     hit(Point::InitIdentity);
     let cluster = node.start_cluster(bootstrap).await.map_err(Failure::internal)?;
     hit(Point::InitRaft);
-    let address = Address {
-        name: node.config.node_name.clone(),
-        api_addr: node.config.api_addr.clone(),
-        cluster_addr: node.config.cluster_addr.clone(),
-    };
-    cluster.membership.initialize(address).await.map_err(Failure::internal)?;
+    cluster.membership.initialize(node.address()).await.map_err(Failure::internal)?;
     wait_for_leadership(&cluster).await?;
     hit(Point::InitMembership);
     Ok((cluster, ca))
@@ -138,6 +131,8 @@ async fn start_alone(
 /// Commits the first records, and unseals the node if the cluster has an automatic seal.
 async fn commit(cluster: &Cluster, keys: Initialized, txn: Txn) -> Result<(), Failure> {
     hit(Point::InitRecords);
+    // The entries of the election must not use up the time of a commit whose keys would be lost with its answer.
+    let _is_current = cluster.read_index.catch_up(Instant::now() + patience::STEP).await;
     match cluster.propose_with_retries(txn).await {
         Ok(Outcome::Applied { .. }) => {}
         Ok(Outcome::Conflict { .. }) => return Err(Failure::AlreadyInitialized),
@@ -234,7 +229,7 @@ fn become_first_member(node: &Arc<Node>, cluster_id: ClusterId) -> Result<Cluste
     let found = || {
         let ca = ClusterCa::generate(cluster_id, now)?;
         let key = NodeKey::generate()?;
-        let certificate = ca.issue(&key.csr_pem()?, FIRST_NODE_ID, &certificate_names(&node.config), now)?;
+        let certificate = ca.issue(&key.csr_pem()?, FIRST_NODE_ID, &node.certificate_names(), now)?;
         let peer = PeerIdentity { cluster_id, node_id: FIRST_NODE_ID };
         let identity = Identity::member(
             &node.config.node_name,
@@ -250,7 +245,7 @@ fn become_first_member(node: &Arc<Node>, cluster_id: ClusterId) -> Result<Cluste
 }
 
 async fn wait_for_leadership(cluster: &Cluster) -> Result<(), Failure> {
-    let deadline = Instant::now() + ELECTION_WAIT;
+    let deadline = Instant::now() + patience::STEP;
     while cluster.leader() != Some(cluster.node_id) {
         if Instant::now() >= deadline {
             return Err(Failure::Internal(

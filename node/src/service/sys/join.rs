@@ -8,26 +8,19 @@ use std::time::Duration;
 
 use conclave_core::seal::join_token::JoinToken;
 use conclave_faults::failpoint::{Point, hit};
-use conclave_storage::format;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::admission::{JoinRequest, JoinResponse};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
+use crate::formation::patience;
 use crate::identity::{CaFingerprint, Identity, PeerIdentity, certificate_der};
 use crate::member_api::{self, MemberApiError};
-use crate::node::{Node, certificate_names};
+use crate::node::Node;
 use crate::service::Service;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
-
-/// How long the member may take to answer.
-const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a member may take to make sure that it is one.
-const PROOF_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the leader may take to reach a node that was let in.
-const CONTACT_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub async fn join(service: &Service, call: &Call) -> Result<Answer, Failure> {
     let body = call.json()?;
@@ -68,11 +61,11 @@ async fn is_member_of_its_cluster(
         check_cluster(node, token)?;
     }
     // It may have been removed and not have heard of that.
-    let proven = cluster.read_index.catch_up(Instant::now() + PROOF_TIMEOUT).await;
+    let proven = cluster.read_index.catch_up(Instant::now() + patience::ANSWER).await;
     match (cluster.fence.is_fenced(), proven) {
         (true, _) => Ok(false),
         (false, Ok(_)) => Ok(true),
-        (false, Err(_)) => Err(Failure::NoLeader { waited: PROOF_TIMEOUT }),
+        (false, Err(_)) => Err(Failure::NoLeader { waited: patience::ANSWER }),
     }
 }
 
@@ -104,15 +97,7 @@ pub async fn join_at(node: &Arc<Node>, addr: &str, token: &JoinToken) -> Result<
     // The key that it has kept since it was first started: should the answer be lost, even in a crash, the member
     // knows by it that the same node asks again.
     let key = node.tls.identity().key().clone();
-    let mut request = JoinRequest {
-        token: String::new(),
-        csr: key.csr_pem().map_err(Failure::internal)?,
-        name: node.config.node_name.clone(),
-        api_addr: node.config.api_addr.clone(),
-        cluster_addr: node.config.cluster_addr.clone(),
-        names: certificate_names(&node.config),
-        storage_format: *format::READ.end(),
-    };
+    let mut request = JoinRequest::of(node, &key).map_err(Failure::internal)?;
     request.token = token.show(&request.sha256()).to_text();
     hit(Point::JoinAsk);
     let response = ask(node, addr, token, &request).await?;
@@ -135,13 +120,13 @@ pub async fn join_at(node: &Arc<Node>, addr: &str, token: &JoinToken) -> Result<
 
 /// Waits until the leader has reached this node: before that it has nothing of the cluster but a name.
 pub(super) async fn wait_for_leader(node: &Node, cluster: &Cluster) -> Result<(), Failure> {
-    let deadline = Instant::now() + CONTACT_TIMEOUT;
+    let deadline = Instant::now() + patience::STEP;
     while cluster.leader().is_none() {
         if Instant::now() >= deadline {
             return Err(Failure::Internal(format!(
                 "the cluster has admitted this node, but its leader cannot reach it at {}: make sure that \
                  the other nodes can connect there, or start this node with another --cluster-addr",
-                node.config.cluster_addr
+                node.address().cluster_addr
             )));
         }
         cluster.leader_change(Duration::from_millis(50)).await;
@@ -157,7 +142,8 @@ async fn ask(
 ) -> Result<JoinResponse, Failure> {
     let pin = CaFingerprint::new(*token.ca_sha256());
     let body = serde_json::to_value(request).map_err(Failure::internal)?;
-    let answer = member_api::ask(&node.config, addr, "sys/cluster/join", pin, Some(body), JOIN_TIMEOUT).await;
+    let answer =
+        member_api::ask(&node.config, addr, "sys/cluster/join", pin, Some(body), patience::ADMISSION).await;
     let unreachable = |error: &dyn std::fmt::Display| {
         Failure::invalid(format!("the request to the member at leader_api_addr failed: {error}"))
     };

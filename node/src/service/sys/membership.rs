@@ -170,7 +170,7 @@ pub fn address(service: &Service) -> Result<Answer, Failure> {
     if node.cluster().is_some_and(|cluster| cluster.fence.is_fenced()) {
         return Err(Failure::Fenced);
     }
-    let body = json!({ "node_id": peer.node_id, "cluster_addr": node.config.cluster_addr });
+    let body = json!({ "node_id": peer.node_id, "cluster_addr": node.address().cluster_addr });
     Ok(Answer::bare(200, &body))
 }
 

@@ -19,6 +19,7 @@ pub mod openapi;
 pub mod path_help;
 pub mod readmission;
 pub mod registry;
+pub mod root_recovery;
 pub mod seal_admission;
 pub mod seal_join;
 pub mod seals;

@@ -18,14 +18,13 @@ use super::membership::load_ca;
 use super::registry::Registry;
 use crate::cluster::Cluster;
 use crate::failure::Failure;
+use crate::formation::patience;
 use crate::raft::{MembershipError, Role};
 use crate::seal::Unsealed;
 use crate::service::write::AttemptError;
 
 /// Bytes that name one loss.
 const ATTEMPT_ID_BYTES: usize = 16;
-/// How long proving that this node leads may take.
-const PROOF_TIMEOUT: Duration = Duration::from_secs(5);
 /// A node that answered this short a time ago runs, so a node that asks in its name is a copy of it, or it has only just died.
 const ALIVE_MAX: Duration = Duration::from_secs(2);
 
@@ -47,7 +46,7 @@ pub async fn readmit(
     let sealed = || Status::failed_precondition("the leader is sealed: unseal it");
     let unsealed = cluster.seal.unsealed().ok_or_else(sealed)?;
     // Neither the membership nor the register may be those of a leader of the past.
-    let proven = cluster.read_index.catch_up(Instant::now() + PROOF_TIMEOUT).await;
+    let proven = cluster.read_index.catch_up(Instant::now() + patience::ANSWER).await;
     proven.map_err(|_| Status::unavailable("the leader could not be confirmed by a majority"))?;
     let _no_other_change = cluster.admitting.lock().await;
     let granted = commit(cluster, || plan(cluster, &unsealed, caller, &request)).await.map_err(refusal)?;

@@ -4,7 +4,6 @@
 //! new Raft id, in place of a silent member of that name. So a node that lost the answer simply asks again.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use conclave_kernel::Operation;
 use conclave_proto::log::Txn;
@@ -24,6 +23,7 @@ use crate::cluster::Cluster;
 use crate::config::is_node_name;
 use crate::envelope::Shape;
 use crate::failure::Failure;
+use crate::formation::patience;
 use crate::identity::ClusterId;
 use crate::node::Node;
 use crate::service::Service;
@@ -34,12 +34,8 @@ use crate::service::write::{AttemptError, read_barrier};
 
 /// The name of the node follows, so that the audit log has it in clear.
 pub const PATH: &str = "sys/cluster/admit/";
-/// How long the leader may take: two changes of the membership.
-pub const LEADER_TIMEOUT: Duration = Duration::from_secs(25);
-/// How long a member that is to be replaced may take to say that it runs.
-const ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the name is reserved in the register, in milliseconds: until the node is in the membership.
-const RESERVED_MS: u64 = 30_000;
+const RESERVED_MS: u64 = patience::ADMISSION.as_secs() * 1_000;
 /// Earlier releases would drop the barred names from the register.
 const BARS_SINCE_FORMAT: u32 = 7;
 
@@ -65,7 +61,8 @@ pub async fn admit(service: &Arc<Service>, call: &Call) -> Result<Answer, Failur
     if let Some(seal) = verified.seal {
         if !cluster.seal.proofs.opens(seal.name()) {
             return Err(Failure::invalid(format!(
-                "the seal {} is not known to open this cluster",
+                "the seal {0} is not known to open this cluster: run 'conclave operator seals add {0}' at a member, \
+                 or join with a token from 'conclave join-token'",
                 seal.name()
             )));
         }
@@ -75,7 +72,7 @@ pub async fn admit(service: &Arc<Service>, call: &Call) -> Result<Answer, Failur
         Some(leader) if leader == cluster.node_id => decide(node, application.request).await,
         Some(leader) => {
             let question = Question::Admit(application.request);
-            ask_peer(&cluster, leader, &question, Instant::now() + LEADER_TIMEOUT).await
+            ask_peer(&cluster, leader, &question, Instant::now() + patience::ADMISSION).await
         }
         None => Err("there is no leader".to_owned()),
     };
@@ -141,7 +138,7 @@ async fn replace_and_add(
     admission::forget_excluded(cluster, &unsealed, data_dir).await?;
     let former = cluster.find_member(name).map(|member| member.node_id);
     if let Some(former) = former {
-        if cluster.status_of(former, Instant::now() + ALIVE_TIMEOUT).await.is_some() {
+        if cluster.status_of(former, Instant::now() + patience::ANSWER).await.is_some() {
             let message =
                 format!("a running member is named {name}: each node needs a name (node_id) of its own");
             return Err(Failure::invalid(message).into());

@@ -6,30 +6,29 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_core::seal::config::share_lock::{Opened, Opening};
-use conclave_storage::format;
+use conclave_faults::{Bug, planted};
 use serde_json::{Map, Value, json};
 use tokio::time::Instant;
 
 use super::admission::{JoinRequest, JoinResponse};
 use super::handshake::{Basis, Challenge, Credential, enabled_seals, fetch_challenge};
-use super::seal_admission::{self, Application, LEADER_TIMEOUT};
+use super::seal_admission::{self, Application};
 use crate::cluster::Cluster;
 use crate::config::formation::{NO_AUTO_JOIN, NO_NON_VOTERS, Pem, Target};
 use crate::failure::Failure;
 use crate::formation::PendingJoin;
+use crate::formation::patience;
 use crate::formation::proof::SharedKey;
 use crate::formation::vote::Vote;
 use crate::identity::{ClusterId, Identity, PeerIdentity};
-use crate::node::{Node, certificate_names};
+use crate::node::Node;
 use crate::service::answer::Answer;
 
 /// How long a member may take to admit: it greets this node, and then asks the leader.
-const ADMISSION_TIMEOUT: Duration = LEADER_TIMEOUT.saturating_mul(2);
+const ADMISSION_TIMEOUT: Duration = patience::ADMISSION.saturating_add(patience::STEP);
 /// How long, and how often, a node that was given key shares asks again after a refusal.
 const RETRY_TIME: Duration = Duration::from_secs(8);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// How long the last key share waits for this node to have the cluster's state.
-const CATCH_UP: Duration = Duration::from_secs(20);
 
 /// Asks `member` to admit this node, which was `former` when that was decided, and becomes that member. Old data is set
 /// aside only once the node is admitted. `opened`: key shares, in place of the seal.
@@ -56,15 +55,7 @@ pub async fn apply(
         None => Credential::by_seal(node, &challenge).await?,
     };
     let (name, key) = (&node.config.node_name, node.tls.identity().key().clone());
-    let request = JoinRequest {
-        token: String::new(),
-        csr: key.csr_pem().map_err(|error| error.to_string())?,
-        name: name.clone(),
-        api_addr: node.config.api_addr.clone(),
-        cluster_addr: node.config.cluster_addr.clone(),
-        names: certificate_names(&node.config),
-        storage_format: *format::READ.end(),
-    };
+    let request = JoinRequest::of(node, &key).map_err(|error| error.to_string())?;
     let own_url = node.formation.findings.lock().own_url.clone();
     let instance = node.formation.prover.instance.clone();
     let application = Application { cluster_id, instance, own_url, request: json!(request) };
@@ -93,11 +84,11 @@ pub fn await_shares(
     challenge: &Challenge,
     former: Option<PeerIdentity>,
 ) -> bool {
-    let Some(lock) = &challenge.share_lock else { return false };
+    let (Some(lock), Some(cluster_id)) = (&challenge.share_lock, challenge.cluster_id) else { return false };
     let mut pending = node.formation.pending.lock();
     let same = pending.take().filter(|pending| pending.former == former && pending.opening.lock() == lock);
     let opening = same.map_or_else(|| Opening::new(lock.clone()), |pending| pending.opening);
-    *pending = Some(PendingJoin { former, member: member.clone(), opening });
+    *pending = Some(PendingJoin { former, member: member.clone(), cluster_id, opening });
     true
 }
 
@@ -146,7 +137,7 @@ pub fn check_options(body: &Map<String, Value>) -> Result<(), Failure> {
 async fn join_once(node: Arc<Node>, member: Target) -> Result<Option<Arc<Cluster>>, String> {
     let challenge = fetch_challenge(&node, &member).await?;
     let cluster_id = challenge.cluster_id.ok_or("it is not initialized")?;
-    if enabled_seals(&node).next().is_some() {
+    if enabled_seals(&node).next().is_some() && !(challenge.needs_shares && challenge.share_lock.is_some()) {
         return apply(&node, &member, cluster_id, None, None).await.map(Some);
     }
     match await_shares(&node, &member, &challenge, None) {
@@ -166,11 +157,13 @@ pub async fn unseal(node: &Arc<Node>, share: &str, reset: bool) -> Result<bool, 
             return Ok(None);
         }
         let opened = pending.opening.submit(share, &mut rand::rng())?;
-        Ok::<_, Failure>(opened.map(|opened| (opened, pending.member.clone(), pending.former)))
+        Ok::<_, Failure>(
+            opened.map(|opened| (opened, pending.member.clone(), pending.cluster_id, pending.former)),
+        )
     });
     let Some(submitted) = submitted else { return Ok(false) };
-    if let Some((opened, member, former)) = submitted? {
-        let joining = tokio::spawn(join_and_unseal(Arc::clone(node), member, former, opened));
+    if let Some((opened, member, cluster_id, former)) = submitted? {
+        let joining = tokio::spawn(join_and_unseal(Arc::clone(node), member, cluster_id, former, opened));
         joining.await.map_err(Failure::internal)??;
     }
     Ok(true)
@@ -179,10 +172,13 @@ pub async fn unseal(node: &Arc<Node>, share: &str, reset: bool) -> Result<bool, 
 async fn join_and_unseal(
     node: Arc<Node>,
     member: Target,
+    cluster_id: ClusterId,
     former: Option<PeerIdentity>,
     opened: Opened,
 ) -> Result<(), Failure> {
-    let attempt = || apply(&node, &member, ClusterId::new(opened.cluster_id), former, Some(&opened));
+    let cluster_id =
+        if planted::is(Bug::JoinsBackupsCluster) { ClusterId::new(opened.cluster_id) } else { cluster_id };
+    let attempt = || apply(&node, &member, cluster_id, former, Some(&opened));
     let mut cluster = attempt().await;
     // An election at the wrong moment must not make people type their shares again.
     let deadline = Instant::now() + RETRY_TIME;
@@ -198,7 +194,7 @@ async fn join_and_unseal(
     })?;
     super::join::wait_for_leader(&node, &cluster).await?;
     // The shares are not asked for twice where peers do not unseal each other.
-    let is_current = cluster.read_index.catch_up(Instant::now() + CATCH_UP).await.is_ok();
+    let is_current = cluster.read_index.catch_up(Instant::now() + patience::STEP).await.is_ok();
     if let Some(config) = cluster.seal_config().filter(|_| is_current) {
         cluster.view(|view| cluster.seal.open(view, &config, Arc::new(opened.root_key)))?;
     }

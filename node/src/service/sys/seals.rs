@@ -18,7 +18,7 @@ use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::auto_seal::{self, Seal, SealError};
+use crate::auto_seal::{self, Seal, SealError, TOKEN_REMEDY};
 use crate::cluster::Cluster;
 use crate::envelope::Shape;
 use crate::failure::Failure;
@@ -44,6 +44,9 @@ struct Proven {
     unused: BTreeMap<String, String>,
     /// By the slot's name: the disabled block that opens it.
     disabled: BTreeMap<String, String>,
+    /// Of tokens that end soon.
+    #[serde(default)]
+    warnings: Vec<String>,
 }
 
 /// By the member's name. `Err`: why it gave no answer.
@@ -201,7 +204,8 @@ pub async fn prove_here(cluster: &Cluster, config: &str, only: Option<&str>) -> 
         Some((slot.name.clone(), opener.clone()))
     });
     let (unused, disabled) = (unused.collect(), disabled.collect());
-    Ok(json!(Proven { unused, disabled, failures: proofs.iter().map(failure).collect() }))
+    let warnings = cluster.seal.configured.iter().filter_map(Seal::token_warning).collect();
+    Ok(json!(Proven { unused, disabled, warnings, failures: proofs.iter().map(failure).collect() }))
 }
 
 fn is_disabled(cluster: &Cluster, name: &str) -> bool {
@@ -273,6 +277,11 @@ async fn list(service: &Arc<Service>, cluster: &Cluster, config: &SealConfig) ->
     }));
     let disabled: BTreeMap<_, _> = proven().flat_map(|(_, proven)| &proven.disabled).collect();
     reply.warnings.extend(disabled.into_iter().map(|(name, opener)| needs_disabled_block(name, opener)));
+    for (member, proven) in proven() {
+        reply
+            .warnings
+            .extend(proven.warnings.iter().map(|warning| format!("{member}: {warning}. {TOKEN_REMEDY}")));
+    }
     for (member, answer) in &answers {
         let reason = answer.as_ref().err();
         reply.warnings.extend(reason.map(|reason| format!("the seals were not tried at {member}: {reason}")));
@@ -320,9 +329,11 @@ pub(super) async fn examine(cluster: &Cluster) -> Vec<Finding> {
         Finding::new("seal-unused", problem, "Add it, or take it out of the configuration")
             .with_command(format!("conclave operator seals add {}", seal.name()))
     }));
+    let ending = cluster.seal.configured.iter().filter_map(Seal::token_warning);
+    findings.extend(ending.map(|problem| Finding::new("seal-token", problem, TOKEN_REMEDY)));
     if config.shares() == 0 {
-        let problem =
-            "The cluster has no recovery keys: if its seals are lost, so are all secrets and backups";
+        let problem = "The cluster has no recovery keys: if its seals are lost, so are all secrets and backups. \
+             If its last administrator is lost, only 'conclave operator recover-root' beside a node helps";
         findings.push(
             Finding::new("recovery-keys", problem, "Make them, and distribute them to different people")
                 .with_command("conclave operator rekey -target=recovery -init -verify"),

@@ -21,6 +21,7 @@ use conclave_kernel::external_change::CHANGE_MS_MAX;
 use conclave_kernel::{Operation, hold, trash};
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
+use conclave_proto::wire::{HEADER_WARNING, WARNING_LOCK_OUT};
 use serde_json::Map;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
@@ -66,6 +67,7 @@ impl Service {
             plans: 0,
             lock,
             turn: None,
+            locked_out: false,
         };
         write.lock_secret().await?;
         while write.may_plan(plans_max) {
@@ -91,6 +93,8 @@ struct PendingWrite<'a> {
     lock: WriteLock,
     /// The turn that it has waited for, for its next plan.
     turn: Option<Turn>,
+    /// One of its steps has taken away the last administrator.
+    locked_out: bool,
 }
 
 /// The lock by which a write avoids conflicts with others at this node. It holds one at most.
@@ -173,7 +177,14 @@ impl PendingWrite<'_> {
         self.deadline = self.deadline.max(Instant::now() + TIME_LEFT);
     }
 
-    fn answer(&self, decided: Decided, index: u64) -> Answer {
+    fn answer(&self, mut decided: Decided, index: u64) -> Answer {
+        if self.locked_out {
+            tracing::warn!(request_id = %self.call.request_id, "{WARNING_LOCK_OUT}");
+            if !decided.locks_out() {
+                decided.plan.reply.warnings.push(WARNING_LOCK_OUT.to_owned());
+            }
+            decided.plan.reply.headers.push((HEADER_WARNING.to_owned(), WARNING_LOCK_OUT.to_owned()));
+        }
         Answer { index: Some(index), ..decided.into_answer(None) }
     }
 
@@ -208,10 +219,10 @@ impl PendingWrite<'_> {
         // Checked only now, so that unauthorized clients do not learn which releases run here.
         self.check_format().await?;
         self.service.record_before_effect(self.call).await?;
-        match self.cluster.propose_stored_until(decided.plan.txn.clone(), self.deadline).await? {
-            Outcome::Applied { .. }
-                if decided.has_more_steps() && !self.cluster.deadlines.has_passed(self.deadline) =>
-            {
+        let outcome = self.cluster.propose_stored_until(decided.plan.txn.clone(), self.deadline).await?;
+        self.locked_out |= matches!(outcome, Outcome::Applied { .. }) && decided.locks_out();
+        match outcome {
+            Outcome::Applied { .. } if decided.has_more_steps() && !self.cluster.deadlines.has_passed(self.deadline) => {
                 (self.plans, self.is_confirmed) = (0, false);
             }
             Outcome::Applied { revision } => return Ok(Some(revision)),

@@ -2,7 +2,7 @@
 //!
 //! Silence never shows that there is no cluster, so there is no timeout here, and no majority.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use conclave_faults::failpoint::{Point, hit};
@@ -16,7 +16,7 @@ use crate::formation::progress::Progress;
 use crate::formation::vote::Vote;
 use crate::identity::{ClusterId, PeerIdentity};
 use crate::node::Node;
-use crate::service::sys::handshake::{Peer, cast_vote, greet};
+use crate::service::sys::handshake::{Peer, cast_vote, greet, try_ports};
 use crate::service::sys::init::{FIRST_NODE_ID, initialize_unattended};
 use crate::service::sys::seal_join::bound_by;
 
@@ -43,6 +43,9 @@ pub async fn found(node: &Arc<Node>, peers: &[Peer], vote: Option<Vote>) -> Resu
     let resumed = vote.map(|vote| vote.cluster_id);
     // Nobody is bound to a founding that cannot succeed: `operator init` stays possible until now.
     all_agree(node, peers, resumed, false)?;
+    if !planted::is(Bug::FoundedWithoutPorts) {
+        all_reach_each_other(node, peers).await?;
+    }
     let mark =
         config.formation.config_map.as_deref().map(|name| Mark::new(name, &config.service_account_dir));
     let mark = mark.transpose()?;
@@ -61,6 +64,37 @@ pub async fn found(node: &Arc<Node>, peers: &[Peer], vote: Option<Vote>) -> Resu
     }
     hit(Point::FoundingAgreed);
     initialize(node, cluster_id).await
+}
+
+/// Whether each reaches the cluster ports of the others. Else the founder would serve as the only voter, beside dead learners.
+async fn all_reach_each_other(node: &Node, peers: &[Peer]) -> Result<(), String> {
+    let mut by_addr = BTreeMap::new();
+    for peer in peers {
+        let Some(told) = peer.state.as_ref().ok().and_then(|state| state.cluster_addr.clone()) else {
+            continue;
+        };
+        // It may have found its entry in the list only by that answer.
+        let addr = if is_this_node(node, peer) { node.address().cluster_addr } else { told };
+        if let Some(other) = by_addr.insert(addr.clone(), &peer.target) {
+            let (one, other) = (peer.target.url(), other.url());
+            return Err(format!(
+                "{other} and {one} both have the cluster address {addr}: give each a cluster_addr of its own"
+            ));
+        }
+    }
+    let mut attempts = Vec::new();
+    for (own, target) in &by_addr {
+        attempts.push(try_ports(node, target, by_addr.keys().filter(|addr| *addr != own).cloned().collect()));
+    }
+    let failures: Vec<_> = join_all(attempts).await.into_iter().filter_map(Result::err).collect();
+    if failures.is_empty() {
+        return Ok(());
+    }
+    Err(format!(
+        "for the cluster ports to answer, before it founds a cluster: open them between the nodes, or correct \
+         cluster_addr. {}",
+        failures.join("; ")
+    ))
 }
 
 /// Whether all are different nodes, empty, and bound to no other cluster than `cluster_id`.

@@ -4,9 +4,11 @@
 //! may list these, and rules only of policies that the caller may read.
 
 pub mod dry_run;
+pub mod lock_out;
 pub mod offboard;
 mod overlap;
 mod policy_set;
+mod preview;
 pub mod principal;
 pub mod reach;
 pub mod tokens;

@@ -13,7 +13,7 @@ use crate::policy::{Acl, Caller, Named, Policy, Subject, name, store};
 const REMEMBERED_MAX: usize = 20_000;
 
 /// The policies that matter to a question, parsed.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(super) struct PolicySet(HashMap<String, (Named, bool)>);
 
 impl PolicySet {
@@ -26,6 +26,18 @@ impl PolicySet {
             }
         }
         Ok(set)
+    }
+
+    /// Adds the policies of `principal`, for a question that may end long before it has needed all.
+    pub(super) fn add_of(&mut self, ctx: &Context<'_>, principal: &Principal) -> Result<(), Error> {
+        for name in principal.policies() {
+            if !self.0.contains_key(name)
+                && let Some(named) = store::named(ctx.view, ctx.barrier, name)?
+            {
+                self.insert(named);
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn insert(&mut self, named: Named) {

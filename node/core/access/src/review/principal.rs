@@ -10,7 +10,7 @@ use conclave_kernel::{Context, Error, Mount, MountTable, stored};
 use serde_json::{Value, json};
 
 use super::{GROUPS, Review};
-use crate::identity::{self, Alias, Entity, ResolvedEntity, TOKEN_MOUNT_PATH};
+use crate::identity::{self, Alias, Entity, Group, ResolvedEntity, TOKEN_MOUNT_PATH};
 use crate::login::policies_of;
 use crate::method::LoginSubject;
 use crate::policy::iam::{Origin, Profile};
@@ -175,13 +175,7 @@ impl Review<'_> {
             stored::each(ctx.view, ctx.barrier, Kind::TokenRole, 0, |role| visit(of_token_role(role)))?;
         }
         if is_shown(PrincipalKind::Group, self.may_list(GROUPS)) {
-            identity::each_group(ctx, |group| {
-                let member = Entity { group_ids: vec![group.id], ..new_entity() };
-                let mut resolved = ResolvedEntity::after_login(ctx.view, ctx.barrier, member)?;
-                resolved.subject.entity = None;
-                let own = Principal::new(PrincipalKind::Group, group.name, group.policies);
-                visit(Principal { identity: Some(Arc::new(resolved)), ..own })
-            })?;
+            identity::each_group(ctx, |group| visit(of_group(ctx, group)?))?;
         }
         if is_shown(PrincipalKind::Entity, self.may_list("identity/entity/name/")) {
             identity::each_entity(ctx, |entity| {
@@ -259,6 +253,15 @@ impl Entities {
 
 fn new_entity() -> Entity {
     Entity::new(NEW_ENTITY.to_owned(), NEW_ENTITY.to_owned(), 0)
+}
+
+/// A group with the rights that it gives a member.
+pub(super) fn of_group(ctx: &Context<'_>, group: Group) -> Result<Principal, Error> {
+    let member = Entity { group_ids: vec![group.id], ..new_entity() };
+    let mut resolved = ResolvedEntity::after_login(ctx.view, ctx.barrier, member)?;
+    resolved.subject.entity = None;
+    let own = Principal::new(PrincipalKind::Group, group.name, group.policies);
+    Ok(Principal { identity: Some(Arc::new(resolved)), ..own })
 }
 
 /// A user or role with the rights that its next login would get.

@@ -47,7 +47,7 @@ pub use renew::{Renewed, plan_renew};
 pub use revoke::{end_all, plan_revoke, plan_revoke_once, plan_revoke_orphan};
 pub use role::matches_glob;
 pub use role_api::has_role;
-pub use root::plan_root_token;
+pub use root::{plan_recovered_root_token, plan_root_token};
 pub use store::{StoredToken, accessor_of, accessors, find, find_by_accessor, find_token, token_key};
 pub use text::{TOKEN_CHARACTERS, one_time_password};
 pub use wrapping::plan_wrapping_token;

@@ -1,4 +1,4 @@
-//! Root tokens: only `init` and the holders of key shares can create them.
+//! Root tokens: only `init`, the holders of key shares, and those of a node's data and seal can create them.
 
 use conclave_kernel::{Context, Error};
 use conclave_proto::log::Txn;
@@ -23,14 +23,32 @@ pub fn plan_root_token(ctx: &mut Context<'_>, fixed: Option<&str>) -> Result<(Se
         Some(text) => fixed_token(text)?,
         None => text::service(ctx.rng),
     };
+    plan(ctx, token, name::ROOT, 0)
+}
+
+/// Creates a root token that ends after `ttl_ms`, and that audit records tell from others by its name.
+pub fn plan_recovered_root_token(ctx: &mut Context<'_>, ttl_ms: u64) -> Result<(Secret<String>, Txn), Error> {
+    let token = text::service(ctx.rng);
+    plan(ctx, token, "recovered-root", ttl_ms)
+}
+
+/// `ttl_ms`: 0 for one that never expires.
+fn plan(
+    ctx: &mut Context<'_>,
+    token: Secret<String>,
+    display_name: &str,
+    ttl_ms: u64,
+) -> Result<(Secret<String>, Txn), Error> {
     let hash = ctx.barrier.token_hash(token.expose().as_bytes());
     let accessor = store::accessor_of(ctx.barrier, &hash);
     let entry = TokenEntry {
-        display_name: name::ROOT.to_owned(),
+        display_name: display_name.to_owned(),
+        ttl_ms,
+        explicit_max_ttl_ms: ttl_ms,
         ..TokenEntry::new(accessor, vec![name::ROOT.to_owned()], ROOT_PATH, ctx.now_ms)
     };
     let mut txn = Txn::default();
-    store::put_new(ctx, &mut txn, &hash, &entry, 0)?;
+    store::put_new(ctx, &mut txn, &hash, &entry, entry.ends_at_latest_ms().unwrap_or(0))?;
     Ok((token, txn))
 }
 

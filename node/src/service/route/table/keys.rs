@@ -5,7 +5,7 @@ use conclave_kernel::Operation;
 use conclave_kernel::operation::Operation::{Delete, Read, Write};
 
 use super::super::{Action, Route, Scope, SealsRequest};
-use super::token;
+use super::{open, token};
 
 /// A path that key shares authorize. A client without a token submits a share instead; the handler decides.
 const fn shares(
@@ -84,6 +84,20 @@ pub(super) const ROUTES: &[Route] = &[
     .with_sudo(),
     token(Action::RotateKeyring, &[Write], "sys/rotate", Scope::Replicated, "Rotate the encryption key.")
         .with_sudo(),
+    open(
+        Action::RootChallenge,
+        &[Write],
+        "sys/recover-root/challenge",
+        Scope::Node,
+        "Prove this node's data, and get a challenge for its seal.",
+    ),
+    open(
+        Action::RootRecovery,
+        &[Write],
+        "sys/recover-root/token",
+        Scope::Node,
+        "Prove this node's data and seal, and get a root token.",
+    ),
     shares(Step::RootAttempt, VAULT, RWD, "sys/generate-root/attempt", MAKE_ROOT),
     shares(Step::RootUpdate, VAULT, &[Write], "sys/generate-root/update", GIVE_SHARE),
     shares(Step::RootAttempt, OPENBAO, RWD, "sys/generate-root-token/attempt", MAKE_ROOT),

@@ -1,0 +1,76 @@
+//! Changes that may take away the last administrator: a person at a terminal is asked first, and a script is warned.
+
+use std::fs::File;
+use std::io::{BufReader, IsTerminal as _, stderr, stdout};
+
+use clap::Args;
+use conclave_client::{Answer, Client, Request};
+use conclave_proto::wire::{HEADER_REFUSE, REFUSE_LOCK_OUT, WARNING_LOCK_OUT};
+use conclave_toolkit::failure::Failure;
+
+use super::change;
+use crate::terminal::{self, Progress};
+
+#[derive(Args, Clone, Copy)]
+pub struct Guard {
+    /// Do not ask at a terminal before the last administrator is taken away
+    #[arg(long)]
+    pub yes: bool,
+}
+
+impl Guard {
+    /// As [`change::send`].
+    pub async fn send(self, client: &Client, request: Request) -> Result<Answer, Failure> {
+        self.send_during(client, request, &mut None).await
+    }
+
+    /// A question ends the line of progress, which would overwrite it.
+    pub async fn send_during(
+        self,
+        client: &Client,
+        request: Request,
+        progress: &mut Option<Progress>,
+    ) -> Result<Answer, Failure> {
+        if !terminal::asks(self.yes) {
+            return Ok(change::send(client, request).await?);
+        }
+        send_asking(client, request, |question| {
+            *progress = None;
+            terminal::confirm(question, false)
+        })
+        .await
+    }
+
+    /// For a command whose data came by standard input: that alone does not make it part of a script.
+    pub async fn send_piped(self, client: &Client, request: Request) -> Result<Answer, Failure> {
+        let is_watched = !self.yes && stdout().is_terminal() && stderr().is_terminal();
+        match is_watched.then(|| File::open("/dev/tty")) {
+            Some(Ok(keyboard)) => {
+                send_asking(client, request, |question| terminal::ask(question, BufReader::new(keyboard)))
+                    .await
+            }
+            _ => self.send(client, request).await,
+        }
+    }
+}
+
+async fn send_asking(
+    client: &Client,
+    request: Request,
+    ask: impl FnOnce(&str) -> Result<(), Failure>,
+) -> Result<Answer, Failure> {
+    match change::send(client, request.clone().header(HEADER_REFUSE, REFUSE_LOCK_OUT)).await {
+        Err(error) if error.to_string().contains(WARNING_LOCK_OUT) => {
+            ask(&format!("{WARNING_LOCK_OUT}.\nMake it all the same?"))?;
+            Ok(change::send(client, request).await?)
+        }
+        answered => Ok(answered?),
+    }
+}
+
+/// For a command that does not show the server's answer.
+pub fn pass_on_warning(answer: &Answer) {
+    if answer.warnings().contains(&WARNING_LOCK_OUT) {
+        eprintln!("Warning: {WARNING_LOCK_OUT}");
+    }
+}

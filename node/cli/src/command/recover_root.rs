@@ -1,0 +1,54 @@
+//! `conclave operator recover-root`: a root token for the operator who has a running node's data and its seal.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use clap::Args;
+use conclave_proto::duration::format_short_s;
+use conclave_toolkit::failure::Failure;
+
+use crate::local::{OwnNode, RecoverRoot};
+use crate::output::Report;
+use crate::session::Session;
+
+#[derive(Args)]
+pub struct RootRecovery {
+    /// The node's configuration, as for "server"; can be repeated. The server's variables count too
+    #[arg(long, value_name = "FILE|FOLDER")]
+    config: Vec<PathBuf>,
+    /// The node's data directory, if the configuration does not name it
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
+    /// The node's key file, if the configuration does not name it
+    #[arg(long, value_name = "FILE")]
+    seal_key_file: Option<PathBuf>,
+}
+
+pub async fn run(args: RootRecovery, session: &Session, recover: RecoverRoot) -> Result<Report, Failure> {
+    let environment = session.environment()?;
+    // The variables may name a load balancer, so the node's own configuration comes first.
+    let tries_listener =
+        environment.addresses.is_empty() || !(session.has_address_flag() || args.config.is_empty());
+    let mut flags: Vec<_> = args.config.into_iter().map(|path| ("--config", path)).collect();
+    flags.extend(args.data_dir.map(|path| ("--data-dir", path)));
+    flags.extend(args.seal_key_file.map(|path| ("--seal-key-file", path)));
+    let own = OwnNode {
+        server_flags: flags
+            .into_iter()
+            .flat_map(|(flag, path)| [OsString::from(flag), path.into()])
+            .collect(),
+        tries_listener,
+        addresses: environment.addresses,
+        client_cert: environment.client_cert,
+        client_key: environment.client_key,
+    };
+    let done = tokio::task::spawn_blocking(move || recover(&own)).await;
+    let done = done.map_err(|error| Failure::local(format!("the recovery stopped early: {error}")))?;
+    let made = done.map_err(Failure::refused)?;
+    let hint = format!(
+        "This root token ends in {}, with its child tokens. Repair a login, and then revoke it: conclave token revoke -self",
+        format_short_s(made["ttl"].as_i64().unwrap_or_default())
+    );
+    let report = Report::new(format!("{}\n", made["token"].as_str().unwrap_or_default()), &made);
+    Ok(report.with_fields(made.as_object().cloned().unwrap_or_default()).with_hint(hint))
+}

@@ -1,0 +1,196 @@
+//! Whether a change takes away the last administrator: somebody who may write policies, and so can get every other right.
+//!
+//! It goes by the transaction, so it holds for every route. Only those count who last: those who can log in, and tokens without
+//! an end. A node remembers where it has found one, so that most changes cost one look at them and no search.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+use conclave_faults::{Bug, planted};
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::{Context, Error, MountTable, Operation};
+use conclave_proto::log::{Txn, Write};
+
+use super::Review;
+use super::policy_set::{Memo, PolicySet};
+use super::preview::{Keys, Preview};
+use super::principal::{Entities, Principal, PrincipalKind, of_group, of_subject};
+use crate::identity::{self, ResolvedEntity};
+use crate::policy::{Acl, Right};
+use crate::token::live::{self, LiveToken};
+use crate::token::{Identified, token_key};
+
+/// Replacing or deleting one of these can take rights away. A policy can even when it is new.
+const GIVE_RIGHTS: [Kind; 11] = [
+    Kind::Mounts,
+    Kind::Entity,
+    Kind::Group,
+    Kind::UserpassUser,
+    Kind::AppRole,
+    Kind::JwtRole,
+    Kind::KubernetesRole,
+    Kind::GcpRole,
+    Kind::AzureRole,
+    Kind::CertRole,
+    Kind::AwsRole,
+];
+/// What a search of all principals is announced as, so that it leaves the threads that answer.
+const SEARCH_STEPS: usize = 100_000;
+/// How long after a search in vain only an administrator's change causes another.
+const NONE_KNOWN_MS: u64 = 60_000;
+
+/// The result of the last search. It is only a hint where to look.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct LastSearch {
+    administrator: Keys,
+    none_until_ms: u64,
+}
+
+#[derive(Clone, Copy)]
+enum Among<'a> {
+    All,
+    Records(&'a Keys),
+    /// The caller's token, however soon it ends.
+    Caller(&'a Keys),
+}
+
+/// If an administrator remains, `txn` comes to require their records: two changes must not each count on whom the other removes.
+pub fn takes_last_administrator(
+    ctx: &mut Context<'_>,
+    review: Review<'_>,
+    caller: &Identified,
+    txn: &mut Txn,
+    last: &mut LastSearch,
+) -> Result<bool, Error> {
+    let (changes_rights, revoked) = (changes_rights(ctx, txn)?, revoked_tokens(txn));
+    if !changes_rights && (revoked.is_empty() || find(ctx, review, &[], Among::Records(&revoked))?.is_none())
+    {
+        return Ok(false);
+    }
+    if planted::is(Bug::AdministratorAssumed) && !last.administrator.is_empty() {
+        return Ok(false);
+    }
+    let mut remaining = find(ctx, review, &txn.writes, Among::Records(&last.administrator))?;
+    if remaining.is_none() {
+        let by_administrator = administers(review.acl, caller.entry.policies.iter().map(String::as_str));
+        if !by_administrator && ctx.now_ms < last.none_until_ms {
+            return Ok(false);
+        }
+        ctx.view.spend(SEARCH_STEPS)?;
+        remaining = find(ctx, review, &txn.writes, Among::All)?;
+    }
+    if let Some(administrator) = remaining {
+        for key in &administrator {
+            txn.require(key.clone(), ctx.view.stamp(key)?.map_or(0, |stamp| stamp.revision));
+        }
+        *last = LastSearch { administrator, none_until_ms: 0 };
+        return Ok(false);
+    }
+    if find(ctx, review, &[], Among::All)?.is_some() {
+        return Ok(true);
+    }
+    last.none_until_ms = ctx.now_ms + NONE_KNOWN_MS;
+    let own = Keys::from([token_key(ctx.barrier, &caller.hash())]);
+    Ok(find(ctx, review, &[], Among::Caller(&own))?.is_some()
+        && find(ctx, review, &txn.writes, Among::Caller(&own))?.is_none())
+}
+
+fn is_of(write: &Write, kind: Kind) -> bool {
+    write.key.first() == Some(&kind.byte())
+}
+
+fn changes_rights(ctx: &Context<'_>, txn: &Txn) -> Result<bool, Error> {
+    for write in &txn.writes {
+        let gives_rights = GIVE_RIGHTS.iter().any(|kind| is_of(write, *kind));
+        // A new alias can tie a user to an entity that is disabled, or has a policy that denies.
+        let binds = is_of(write, Kind::Policy) || is_of(write, Kind::EntityAlias);
+        if binds || (gives_rights && ctx.view.stamp(&write.key)?.is_some()) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn revoked_tokens(txn: &Txn) -> Keys {
+    // The record of a token whose children live on is replaced.
+    let replaces = txn.writes.iter().any(|write| is_of(write, Kind::TokenReplaced));
+    let revokes = |write: &&Write| is_of(write, Kind::Token) && (replaces || write.value.is_none());
+    txn.writes.iter().filter(revokes).map(|write| write.key.to_vec()).collect()
+}
+
+/// Whether the holder of these policies may rewrite one of them, or write policies of any name.
+fn administers<'p>(acl: &Acl, policies: impl Iterator<Item = &'p str>) -> bool {
+    let paths = |name| [format!("sys/policies/acl/{name}"), format!("sys/policy/{name}")];
+    policies.chain(["_"]).flat_map(paths).any(|path| acl.judge(&Right::new(Operation::Write, path)).0)
+}
+
+/// The token of a login is not renewed once its user or role has changed.
+fn lasts(token: &LiveToken) -> bool {
+    let is_periodic = token.entry.period_ms > 0 && token.entry.explicit_max_ttl_ms == 0;
+    token.lineage.login.is_none() && token.entry.uses_left == 0 && (token.expires_at_ms == 0 || is_periodic)
+}
+
+/// The records by which one administrator is found after `writes`.
+fn find(
+    ctx: &mut Context<'_>,
+    review: Review<'_>,
+    writes: &[Write],
+    among: Among<'_>,
+) -> Result<Option<Keys>, Error> {
+    let only = match among {
+        Among::All => None,
+        Among::Records(keys) | Among::Caller(keys) => Some(keys),
+    };
+    let preview = Preview::new(ctx.view, writes, only);
+    let (barrier, now_ms, agreed_ms) = (ctx.barrier, ctx.now_ms, ctx.agreed_ms);
+    let ctx = &Context { view: &preview, barrier, now_ms, agreed_ms, rng: &mut *ctx.rng };
+    let changes_mounts = writes.iter().any(|write| is_of(write, Kind::Mounts));
+    let changed = changes_mounts.then(|| MountTable::load(ctx.view, barrier)).transpose()?;
+    let review = Review {
+        acl: review.acl,
+        mounts: changed.as_ref().unwrap_or(review.mounts),
+        methods: review.methods,
+    };
+    let (mut policies, mut verdicts, mut found) = (PolicySet::default(), Memo::new(), None::<Keys>);
+    let mut judge = |principal: Principal, role: Option<Vec<u8>>| -> Result<(), Error> {
+        policies.add_of(ctx, &principal)?;
+        let verdict = || administers(&policies.compile(&principal, now_ms), principal.policies().into_iter());
+        if !principal.is_disabled() && *verdicts.result(policies.fingerprint(&principal), verdict) {
+            found = Some(role.into_iter().chain([preview.position()]).collect());
+            preview.end_scans();
+        }
+        Ok(())
+    };
+    // By the mount's accessor: a role that many log in by. The other users and roles are judged with their entities and groups.
+    let mut shared_roles = BTreeMap::new();
+    for (mount, method) in review.login_mounts() {
+        method.each_subject(ctx, mount, &mut |subject| {
+            if subject.alias.is_none() {
+                shared_roles.insert(mount.accessor(), preview.position());
+            }
+            judge(of_subject(ctx, PrincipalKind::Role, mount, subject)?, None)
+        })?;
+    }
+    if !shared_roles.is_empty() {
+        let role_for = |alias: &identity::Alias| shared_roles.get(alias.mount_accessor.as_str()).cloned();
+        identity::each_group(ctx, |group| match group.alias.as_ref().and_then(role_for) {
+            Some(role) => judge(of_group(ctx, group)?, Some(role)),
+            None => Ok(()),
+        })?;
+        identity::each_entity(ctx, |entity| {
+            let Some(role) = entity.aliases.iter().find_map(role_for) else { return Ok(()) };
+            let resolved = ResolvedEntity::load(ctx.view, barrier, &entity.id)?;
+            resolved.map_or(Ok(()), |resolved| judge(Principal::of_entity(resolved), Some(role)))
+        })?;
+    }
+    let mut entities = Entities::default();
+    live::each(ctx, None, |token| {
+        if (lasts(&token) || matches!(among, Among::Caller(_)))
+            && let Some(principal) = review.of_token(ctx, &mut entities, token)?
+        {
+            judge(principal, None)?;
+        }
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(found)
+}

@@ -1,0 +1,103 @@
+//! A node's addresses and certificate names: those of its settings, or else those of its entry in `retry_join`.
+//!
+//! The entry is the listed address at which the node finds itself. It is kept in a file, since a member needs it before it
+//! answers. Only an empty node creates that file, so a member that joined under its host's name stays there.
+
+use std::io;
+
+use conclave_faults::{Bug, planted};
+use conclave_runtime::blocking::run_blocking;
+use conclave_storage::durable;
+use conclave_storage::types::Node as Address;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::config::Config;
+use crate::config::formation::Target;
+
+/// Has the entry's URL; it is empty until that is found.
+const ENTRY_FILE: &str = "listed-as";
+
+pub struct OwnEntry {
+    follows_list: bool,
+    entry: Mutex<Option<Target>>,
+    pub changed: Notify,
+}
+
+impl OwnEntry {
+    pub(super) fn open(config: &Config, is_member: bool) -> io::Result<Self> {
+        let path = config.data_dir.join(ENTRY_FILE);
+        if !is_member && config.formation.entries().next().is_some() {
+            durable::write(&path, b"")?;
+        } else if !is_member && path.exists() {
+            durable::remove(&path)?;
+        }
+        let kept = durable::read(&path)?;
+        let entry = kept.as_ref().and_then(|url| Target::at(str::from_utf8(url).ok()?).ok());
+        let follows_list = kept.is_some() && !planted::is(Bug::OwnEntryIgnored);
+        Ok(Self { follows_list, entry: Mutex::new(entry), changed: Notify::new() })
+    }
+
+    /// Notes the URLs at which this node has just found itself. It keeps its entry while that is one of them, or there are none.
+    pub fn note(&self, config: &Config, own_urls: &[&str]) -> io::Result<()> {
+        let is_own = |entry: &Target| own_urls.contains(&entry.url());
+        if !self.follows_list || self.entry.lock().as_ref().is_some_and(is_own) {
+            return Ok(());
+        }
+        let Some(found) = config.formation.entries().find(|entry| is_own(entry)) else { return Ok(()) };
+        run_blocking(|| durable::write(&config.data_dir.join(ENTRY_FILE), found.url().as_bytes()))?;
+        *self.entry.lock() = Some(found.clone());
+        self.changed.notify_one();
+        tracing::info!(entry = found.url(), "this node has found its entry in the list");
+        Ok(())
+    }
+
+    pub fn is_missing(&self) -> bool {
+        self.follows_list && self.entry.lock().is_none()
+    }
+
+    pub(super) fn address(&self, config: &Config) -> Address {
+        let (entry, formation) = (self.entry.lock(), &config.formation);
+        Address {
+            name: config.node_name.clone(),
+            api_addr: match &*entry {
+                Some(entry) if formation.gives_api_addr => entry.url().to_owned(),
+                _ => config.api_addr.clone(),
+            },
+            cluster_addr: match &*entry {
+                Some(entry) if formation.gives_cluster_addr => entry.at_port(config.cluster_listen.port()),
+                _ => config.cluster_addr.clone(),
+            },
+        }
+    }
+
+    pub(super) fn certificate_names(&self, config: &Config) -> Vec<String> {
+        certificate_names(config, self.entry.lock().iter())
+    }
+}
+
+/// The names under which API clients may reach a node that is listed as one of `entries`.
+pub(super) fn certificate_names<'a>(
+    config: &Config,
+    entries: impl Iterator<Item = &'a Target>,
+) -> Vec<String> {
+    let mut names = vec![config.api_host().to_owned(), "localhost".to_owned(), "127.0.0.1".to_owned()];
+    names.extend(entries.filter(|_| config.formation.gives_api_addr).map(|entry| entry.host().to_owned()));
+    let bound = config.listeners.iter().map(|listener| listener.address.ip());
+    names.extend(bound.filter(|address| !address.is_unspecified()).map(|address| address.to_string()));
+    names.extend(config.tls_names.iter().cloned());
+    names.push(config.node_name.clone());
+    names.sort();
+    names.dedup();
+    names.retain(|name| name.parse::<std::net::IpAddr>().is_ok() || is_dns_name(name));
+    names
+}
+
+fn is_dns_name(name: &str) -> bool {
+    name.split('.').all(|label| {
+        !label.is_empty()
+            && !label.starts_with('-')
+            && !label.ends_with('-')
+            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+    })
+}

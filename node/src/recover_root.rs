@@ -1,0 +1,118 @@
+//! `conclave operator recover-root`: proves to a running node that the caller has its data and its seal.
+//!
+//! It only reads the node's files. The node's side, and the protocol, are in `service/sys/root_recovery.rs`.
+
+use std::ffi::OsString;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use clap::Parser as _;
+use conclave_cli::OwnNode;
+use conclave_proto::secret::Secret;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use crate::auto_seal::Seal;
+use crate::config::formation::{Pem, Target};
+use crate::config::{ApiTls, Config, ServerArgs};
+use crate::formation::patience;
+use crate::formation::proof::{Offer, random_text};
+use crate::formation::transport::Http;
+use crate::identity::IdentityStore;
+use crate::service::sys::handshake::send;
+use crate::service::sys::root_recovery::{
+    CHALLENGE_PATH, CONTEXT, Challenge, Proof, ProofKey, Recovered, TOKEN_PATH,
+};
+
+/// Returns the token, its accessor and its lifetime.
+///
+/// # Errors
+/// An error message.
+pub fn run(own: &OwnNode) -> Result<Value, String> {
+    let words = [OsString::from("conclave server")].into_iter().chain(own.server_flags.iter().cloned());
+    let args = ServerArgs::try_parse_from(words).map_err(|error| error.to_string())?;
+    let config = Config::load(args)
+        .map_err(|error| format!("{error}. Give this command the node's -config, and its variables"))?;
+    let identity = IdentityStore::peek(&config.data_dir)
+        .map_err(|error| format!("{error}. Run this command as the node's user"))?;
+    let identity = identity.filter(|identity| identity.peer().is_some()).ok_or_else(|| {
+        format!("{} is not the data directory of a cluster member", config.data_dir.display())
+    })?;
+    conclave_tls::install();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| error.to_string())?;
+    let recovered = runtime.block_on(recover(own, &config, &ProofKey::of_data(identity.key())));
+    // Another seal may still hang.
+    runtime.shutdown_background();
+    recovered
+}
+
+async fn recover(own: &OwnNode, config: &Config, of_data: &ProofKey) -> Result<Value, String> {
+    let (node, Challenge { nonce, offers }) = fetch_challenge(own, config, of_data).await?;
+    let key = of_data.and_seal(&unwrap(&config.seals, &offers).await?);
+    let recovered: Recovered = post(&node, TOKEN_PATH, &key.prove(TOKEN_PATH, nonce)).await?;
+    let token = key.decrypt(&recovered).ok_or("the answer is not that of the node")?;
+    Ok(json!({ "token": token, "accessor": recovered.accessor, "ttl": recovered.ttl }))
+}
+
+/// From the first address at which the node with this data answers.
+async fn fetch_challenge(
+    own: &OwnNode,
+    config: &Config,
+    of_data: &ProofKey,
+) -> Result<(Target, Challenge), String> {
+    let mut addresses = Vec::from_iter(own.tries_listener.then(|| listener_url(config)));
+    addresses.extend(own.addresses.iter().cloned());
+    addresses.dedup();
+    let mut reasons = String::new();
+    for address in addresses {
+        let mut node = Target::at(&address).map_err(|error| format!("-address: {error}"))?;
+        node.tls.certificate = own.client_cert.clone().map(Pem::File);
+        node.tls.key = own.client_key.clone().map(Pem::File);
+        match post(&node, CHALLENGE_PATH, &of_data.prove(CHALLENGE_PATH, random_text())).await {
+            Ok(challenge) => return Ok((node, challenge)),
+            Err(reason) => reasons.push_str(&format!("{reason}\n")),
+        }
+    }
+    Err(format!(
+        "{reasons}No token was made. The node of {} itself must answer (see -address), run this release, be \
+         unsealed, and have a majority",
+        config.data_dir.display()
+    ))
+}
+
+fn listener_url(config: &Config) -> String {
+    let mut address = config.api_listen;
+    match address.ip() {
+        IpAddr::V4(any) if any.is_unspecified() => address.set_ip(Ipv4Addr::LOCALHOST.into()),
+        IpAddr::V6(any) if any.is_unspecified() => address.set_ip(Ipv6Addr::LOCALHOST.into()),
+        _ => {}
+    }
+    format!("{}://{address}", if config.tls == ApiTls::Disabled { "http" } else { "https" })
+}
+
+async fn post<T: DeserializeOwned>(node: &Target, path: &str, proof: &Proof) -> Result<T, String> {
+    let answer = send(&Http, node, path, Some(json!(proof).to_string().into_bytes()), patience::STEP).await;
+    answer.map_err(|reason| format!("{}: {reason}", node.url()))
+}
+
+/// By the first seal that works.
+async fn unwrap(seals: &[Seal], offers: &[Offer]) -> Result<Secret<[u8; 32]>, String> {
+    let attempts = offers.iter().map(|offer| async move {
+        let name = &offer.seal;
+        let seal = seals.iter().find(|seal| seal.name() == name.as_str());
+        let seal = seal.ok_or_else(|| format!("The seal {name} is not in this command's settings"))?;
+        seal.unwrap(CONTEXT, &offer.wrapped).await.map_err(|error| format!("The seal {name}: {error}"))
+    });
+    let (mut attempts, mut reasons) = (attempts.collect::<FuturesUnordered<_>>(), String::new());
+    while let Some(attempt) = attempts.next().await {
+        match attempt {
+            Ok(secret) => return Ok(secret),
+            Err(reason) => reasons.push_str(&format!("{reason}\n")),
+        }
+    }
+    Err(format!(
+        "{reasons}No token was made. Give this command the node's -config or -seal-key-file, and its variables"
+    ))
+}

@@ -1,0 +1,146 @@
+//! A root token for the operator who has this node's data and can open its seal: they could decrypt everything anyway.
+//!
+//! The node's private key stands for its data. A caller who proves it gets a new secret, wrapped by the cluster's seals. The
+//! request for the token has a MAC by both, and is good once. The answer is encrypted with both, so nothing relies on TLS.
+//! The root key would not do as proof: peers hand it to a member's key alone, and removed seals open it in old backups.
+
+use conclave_access::token::{accessor_of, plan_recovered_root_token};
+use conclave_core::seal::{SealConfig, Slot};
+use conclave_faults::{Bug, planted};
+use conclave_kernel::crypto::{NONCE_BYTES, cipher, decrypt_in_place, derive_key, encrypt_in_place};
+use conclave_proto::secret::Secret;
+use conclave_proto::txn::Outcome;
+use futures::future::join_all;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+use zeroize::Zeroizing;
+
+use super::handshake::parse;
+use crate::auto_seal;
+use crate::failure::Failure;
+use crate::formation::proof::{Offer, Role, SharedKey};
+use crate::identity::NodeKey;
+use crate::node::Node;
+use crate::service::Service;
+use crate::service::answer::Answer;
+use crate::service::call::Call;
+
+pub const CHALLENGE_PATH: &str = "sys/recover-root/challenge";
+pub const TOKEN_PATH: &str = "sys/recover-root/token";
+/// Keeps either side from unwrapping anything else.
+pub const CONTEXT: &[u8] = b"conclave/recover-root/1";
+/// Enough to repair a login. The token is printed, and terminals keep what they have shown.
+const LIFETIME_S: u64 = 3_600;
+
+/// The body of both requests.
+#[derive(Serialize, Deserialize)]
+pub struct Proof {
+    nonce: String,
+    mac: String,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct Challenge {
+    pub nonce: String,
+    pub offers: Vec<Offer>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct Recovered {
+    pub accessor: String,
+    pub ttl: u64,
+    /// In hex, after its nonce.
+    encrypted_token: String,
+}
+
+pub struct ProofKey(SharedKey);
+
+impl ProofKey {
+    pub fn of_data(key: &NodeKey) -> Self {
+        let pem = if planted::is(Bug::RootWithoutData) { "" } else { key.pem().expose().as_str() };
+        Self(SharedKey(Secret::new(Sha256::new().chain_update(CONTEXT).chain_update(pem).finalize().into())))
+    }
+
+    /// With the secret of a challenge.
+    #[must_use]
+    pub fn and_seal(&self, secret: &Secret<[u8; 32]>) -> Self {
+        Self(SharedKey(Secret::new(*derive_key(self.0.0.expose(), "recover-root", secret.expose()))))
+    }
+
+    pub fn prove(&self, path: &str, nonce: String) -> Proof {
+        Proof { mac: self.0.mac(Role::Caller, &[path, &nonce]), nonce }
+    }
+
+    fn check(&self, path: &str, proof: &Proof) -> Result<(), Failure> {
+        self.0.verifies(Role::Caller, &[path, &proof.nonce], &proof.mac).then_some(()).ok_or(Failure::Denied)
+    }
+
+    fn token_key(&self) -> Zeroizing<[u8; 32]> {
+        derive_key(self.0.0.expose(), "recovered-token", b"")
+    }
+
+    fn encrypt(&self, token: &str, accessor: String) -> Recovered {
+        let nonce: [u8; NONCE_BYTES] = rand::random();
+        let mut text = [&nonce[..], token.as_bytes()].concat();
+        encrypt_in_place(&cipher(&self.token_key()), &nonce, accessor.as_bytes(), &mut text, NONCE_BYTES);
+        Recovered { accessor, ttl: LIFETIME_S, encrypted_token: hex::encode(text) }
+    }
+
+    pub fn decrypt(&self, recovered: &Recovered) -> Option<String> {
+        let bytes = hex::decode(&recovered.encrypted_token).ok()?;
+        let (nonce, text) = bytes.split_first_chunk::<NONCE_BYTES>()?;
+        let mut text = text.to_vec();
+        decrypt_in_place(&cipher(&self.token_key()), nonce, recovered.accessor.as_bytes(), &mut text).ok()?;
+        String::from_utf8(text).ok()
+    }
+}
+
+/// Strangers cause no call to a KMS here.
+pub async fn challenge(service: &Service, call: &Call) -> Result<Answer, Failure> {
+    let node = service.node();
+    ProofKey::of_data(node.tls.identity().key()).check(CHALLENGE_PATH, &parse(&call.body)?)?;
+    let cluster = service.unsealed_cluster()?;
+    // A node that lags would still take a seal that was removed.
+    service.read_index(&cluster).await?;
+    let config = cluster.seal_config().ok_or(Failure::NotInitialized)?;
+    let (nonce, slots) = (node.formation.prover.nonce(), config.slots());
+    let tried = join_all(slots.iter().map(|slot| offer(node, &config, slot, &nonce))).await;
+    let offers: Vec<Offer> = tried.iter().flatten().cloned().collect();
+    if offers.is_empty() {
+        let reasons: String = tried.into_iter().filter_map(Result::err).collect();
+        return Err(Failure::invalid(format!(
+            "no automatic seal opens the cluster at this node. {reasons}With key shares or recovery keys, run \
+             'conclave operator generate-root -init KEY'"
+        )));
+    }
+    Ok(Answer::bare(200, &Challenge { nonce, offers }))
+}
+
+/// Only by a seal that opens the cluster now: anybody who can edit the configuration can name another.
+async fn offer(node: &Node, config: &SealConfig, slot: &Slot, nonce: &str) -> Result<Offer, String> {
+    let failed = |error: auto_seal::SealError| format!("The seal {}: {error}. ", slot.name);
+    let (seal, _) = auto_seal::open_slot(&node.config.seals, config, slot).await.map_err(failed)?;
+    let wrapped = seal.wrap(CONTEXT, &node.formation.prover.secret_of(nonce)).await.map_err(failed)?;
+    Ok(Offer { seal: seal.name().to_owned(), wrapped })
+}
+
+/// As for every act of a node, the audit log has the request before this runs.
+pub async fn token(service: &Service, call: &Call) -> Result<Answer, Failure> {
+    let (node, proof) = (service.node(), parse::<Proof>(&call.body)?);
+    let prover = &node.formation.prover;
+    let key = ProofKey::of_data(node.tls.identity().key()).and_seal(&prover.secret_of(&proof.nonce));
+    key.check(TOKEN_PATH, &proof)?;
+    if !prover.use_nonce(&proof.nonce) && !planted::is(Bug::RootRecoveryReplayed) {
+        return Err(Failure::Denied);
+    }
+    let cluster = service.unsealed_cluster()?;
+    cluster.refresh_keys()?;
+    let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
+    let (token, txn) = cluster.plan(&unsealed, |ctx| plan_recovered_root_token(ctx, LIFETIME_S * 1_000))?;
+    if let Outcome::Conflict { .. } = cluster.propose_with_retries(txn).await? {
+        return Err(Failure::invalid("a backup was restored meanwhile: try again"));
+    }
+    tracing::warn!(request_id = %call.request_id, "made a root token for the holder of this node's data and seal");
+    let accessor = accessor_of(&unsealed.barrier, &unsealed.barrier.token_hash(token.expose().as_bytes()));
+    Ok(Answer::bare(200, &key.encrypt(token.expose(), accessor)))
+}
