@@ -289,7 +289,14 @@ fn give_up(node: &Node, fault: Fault) -> StartError {
 async fn hand_over(node: &Node) {
     let Some(cluster) = node.cluster() else { return };
     if cluster.leader() == Some(cluster.node_id) && cluster.members().len() > 1 {
-        match tokio::time::timeout(HANDOVER_TIMEOUT, cluster.membership.transfer_leadership()).await {
+        match cluster
+            .deadlines
+            .timeout_at(
+                tokio::time::Instant::now() + HANDOVER_TIMEOUT,
+                cluster.membership.transfer_leadership(),
+            )
+            .await
+        {
             Ok(Ok(())) => tracing::info!("transferred leadership"),
             Ok(Err(error)) => tracing::warn!(%error, "leadership could not be transferred"),
             Err(_) => tracing::warn!("the leadership transfer took too long"),

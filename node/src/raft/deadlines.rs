@@ -16,7 +16,7 @@ use super::peer_health::sync_of;
 use super::roster::{Roster, is_quorum};
 
 /// A disk that takes longer for a sync is not slow but hung, and not waited for.
-pub const SYNC_MAX: Duration = Duration::from_secs(5);
+pub const SYNC_HUNG: Duration = Duration::from_secs(5);
 /// A former leader whose sync takes longer is not waited for.
 const STUCK: Duration = Duration::from_secs(1);
 /// Syncs, one after the other, of an election and a write.
@@ -65,14 +65,15 @@ impl Deadlines {
     /// What syncs take at the slowest member that works; zero if all are quick.
     pub(super) fn slowest_sync(&self) -> Duration {
         let syncs = self.roster.health.syncs().into_values().chain([self.disk.peak()]);
-        syncs.filter(|sync| (DiskLatency::NOTICEABLE..SYNC_MAX).contains(sync)).max().unwrap_or_default()
+        syncs.filter(|sync| (DiskLatency::NOTICEABLE..SYNC_HUNG).contains(sync)).max().unwrap_or_default()
     }
 
     fn grace(&self) -> Duration {
         let mut syncs = self.roster.health.syncs();
         syncs.insert(self.node_id, self.disk.peak());
         let works = |voter: u64| syncs.contains_key(&voter);
-        let is_worth_waiting = is_quorum(&self.roster.effective(), works) && self.disk.sustained() < SYNC_MAX;
+        let is_worth_waiting =
+            is_quorum(&self.roster.effective(), works) && self.disk.sustained() < SYNC_HUNG;
         if self.is_fixed || !is_worth_waiting || planted::is(Bug::DeadlinesFixed) {
             return Duration::ZERO;
         }

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use super::dependencies::Dependencies;
 use super::election::Election;
-use super::membership::{Membership, PROMOTION_LAG_ENTRIES_MAX};
+use super::membership::Membership;
 use super::roster::is_quorum;
 use super::successor::{Reason, Survey};
 
@@ -20,6 +20,8 @@ const INTERVAL: Duration = Duration::from_millis(100);
 const QUORUM_TIMEOUT: Duration = Duration::from_millis(1500);
 /// How long another node must have been better, beside the time for calls: longer than reports take to agree.
 const EVIDENCE: Duration = Duration::from_secs(1);
+/// A successor is at most so many entries behind.
+const LAG_ENTRIES_MAX: u64 = 1_000;
 /// Pause after a handover, whether it succeeded or not.
 const HANDOVER_PAUSE: Duration = Duration::from_secs(5);
 
@@ -81,7 +83,7 @@ fn survey(dependencies: &Dependencies) -> Option<Survey> {
     let Dependencies { node_id, raft, roster, reader, .. } = dependencies;
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
-    let needed = metrics.last_log_index?.saturating_sub(PROMOTION_LAG_ENTRIES_MAX);
+    let needed = metrics.last_log_index?.saturating_sub(LAG_ENTRIES_MAX);
     let caught_up = metrics
         .replication
         .as_ref()?

@@ -378,6 +378,10 @@ impl Membership {
                 ClientWriteError::ForwardToLeader(_) => MembershipError::NotLeader,
                 ClientWriteError::LogEntryDiscarded(_) => MembershipError::Unknown(error.to_string()),
                 ClientWriteError::ChangeMembershipError(ChangeMembershipError::InProgress(_)) => pending(),
+                // Not yet: its first entry is not committed.
+                ClientWriteError::ChangeMembershipError(ChangeMembershipError::UncommittedLeaderLog(_)) => {
+                    MembershipError::NotLeader
+                }
                 _ => MembershipError::Refused(error.to_string()),
             }),
             Ok(Err(RaftError::Fatal(error))) => Err(MembershipError::Unknown(error.to_string())),

@@ -196,7 +196,7 @@ impl RaftNode {
         let proposer = Proposer::start(runtime.handle(), dependencies.clone(), options.lease_promise());
         let node = Self {
             node_id,
-            membership: Membership::new(dependencies, proposer.clone()),
+            membership: Membership::new(dependencies.clone(), proposer.clone()),
             lease,
             raft,
             reader,

@@ -7,7 +7,7 @@ use conclave_faults::{Bug, planted};
 use conclave_proto::peer::PingResponse;
 use conclave_storage::DiskLatency;
 
-use super::deadlines::SYNC_MAX;
+use super::deadlines::SYNC_HUNG;
 use super::peer_health::sync_of;
 
 /// Disks that differ by less are equally good, so leadership does not move back and forth between them.
@@ -47,7 +47,7 @@ impl Survey {
             }
             let is_better_linked =
                 self.links(voter).len() > own_links.len() && !planted::is(Bug::CutLinksIgnored);
-            (is_better_linked && sync_of(report) < SYNC_MAX).then_some((voter, Reason::Links))
+            (is_better_linked && sync_of(report) < SYNC_HUNG).then_some((voter, Reason::Links))
         })
     }
 

@@ -15,13 +15,13 @@ use openraft::async_runtime::WatchReceiver as _;
 use tokio::time::{Instant, sleep};
 
 use super::{Membership, MembershipError, Role};
+use crate::raft::ProposeError;
+pub use crate::raft::deadlines::SYNC_HUNG;
 
 /// How long a member may take to say how it is. On a new connection that takes four round trips.
 pub const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 /// A disk whose syncs take this long is slow.
 pub const SYNC_SLOW: Duration = Duration::from_millis(250);
-/// A disk whose syncs take this long hangs.
-pub const SYNC_HUNG: Duration = Duration::from_secs(5);
 /// How long a member may take to store an entry, which may wait behind other syncs.
 const STORE_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long a successor that is quick has to show up, before a slow one is taken.
@@ -74,8 +74,14 @@ impl Membership {
         let present = self.voters();
         let index = self.raft.metrics().borrow_watched().last_log_index.map_or(0, |last| last + 1);
         let (proposer, deadline) = (self.proposer.clone(), Instant::now() + STORE_TIMEOUT);
-        // Its outcome does not matter: any later entry proves as much.
-        tokio::spawn(async move { proposer.propose(Txn::default(), deadline).await });
+        // Any later entry proves as much. A leader takes none until a quorum has answered it.
+        tokio::spawn(async move {
+            while proposer.propose(Txn::default(), deadline).await == Err(ProposeError::NotTaken)
+                && Instant::now() < deadline
+            {
+                sleep(POLL).await;
+            }
+        });
         let examine = |node_id: u64| async move {
             if node_id != self.node_id {
                 self.ask(node_id).await.map_err(|why| (node_id, why))?;

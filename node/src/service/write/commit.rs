@@ -222,7 +222,9 @@ impl PendingWrite<'_> {
         let outcome = self.cluster.propose_stored_until(decided.plan.txn.clone(), self.deadline).await?;
         self.locked_out |= matches!(outcome, Outcome::Applied { .. }) && decided.locks_out();
         match outcome {
-            Outcome::Applied { .. } if decided.has_more_steps() && !self.cluster.deadlines.has_passed(self.deadline) => {
+            Outcome::Applied { .. }
+                if decided.has_more_steps() && !self.cluster.deadlines.has_passed(self.deadline) =>
+            {
                 (self.plans, self.is_confirmed) = (0, false);
             }
             Outcome::Applied { revision } => return Ok(Some(revision)),
