@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use crate::random::Dice;
 
 /// How long a user's lease lasts, in seconds.
-const TTL_S: u64 = 5;
+pub const TTL_S: u64 = 5;
 /// Of the database, in milliseconds: as a rule, and when it hangs.
 const DELAY_MS: (u64, u64) = (1, 30);
 const HANGS_MS: (u64, u64) = (1_000, 30_000);

@@ -2,6 +2,7 @@
 //!
 //! It is looked up when a deadline has come, so a request also outlasts a slowness that began after it.
 
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -62,22 +63,32 @@ impl Deadlines {
         }
     }
 
-    /// What syncs take at the slowest member that works; zero if all are quick.
-    pub(super) fn slowest_sync(&self) -> Duration {
-        let syncs = self.roster.health.syncs().into_values().chain([self.disk.peak()]);
-        syncs.filter(|sync| (DiskLatency::NOTICEABLE..SYNC_HUNG).contains(sync)).max().unwrap_or_default()
+    /// What syncs take at the quickest majority; zero if none answers.
+    pub(super) fn quorum_sync(&self) -> Duration {
+        let (syncs, membership) = (self.syncs(), self.roster.effective());
+        let is_enough = |limit: &&Duration| {
+            is_quorum(&membership, |voter| syncs.get(&voter).is_some_and(|sync| sync <= *limit))
+        };
+        syncs.values().filter(is_enough).min().map_or(Duration::ZERO, |sync| SYNC_HUNG.min(*sync))
+    }
+
+    /// Of this node, and of the members that answer it.
+    fn syncs(&self) -> BTreeMap<u64, Duration> {
+        let mut syncs = self.roster.health.syncs();
+        syncs.insert(self.node_id, self.disk.peak());
+        syncs
     }
 
     fn grace(&self) -> Duration {
-        let mut syncs = self.roster.health.syncs();
-        syncs.insert(self.node_id, self.disk.peak());
-        let works = |voter: u64| syncs.contains_key(&voter);
+        let syncs = self.syncs();
+        let answers = |voter: u64| syncs.contains_key(&voter);
         let is_worth_waiting =
-            is_quorum(&self.roster.effective(), works) && self.disk.sustained() < SYNC_HUNG;
+            is_quorum(&self.roster.effective(), answers) && self.disk.sustained() < SYNC_HUNG;
         if self.is_fixed || !is_worth_waiting || planted::is(Bug::DeadlinesFixed) {
             return Duration::ZERO;
         }
-        self.slowest_sync() * SYNCS + self.roster.health.call_grace() * CALLS
+        let slow = syncs.into_values().filter(|sync| (DiskLatency::NOTICEABLE..SYNC_HUNG).contains(sync));
+        slow.max().unwrap_or_default() * SYNCS + self.roster.health.call_grace() * CALLS
     }
 }
 

@@ -37,7 +37,7 @@ pub async fn resign_without_quorum(election: Arc<Election>, promise: Duration) {
         unanswered = if needs_others && answered == newest { unanswered + INTERVAL } else { Duration::ZERO };
         newest = answered;
         let limit =
-            QUORUM_TIMEOUT.max(2 * promise) + roster.health.call_grace() + 2 * deadlines.slowest_sync();
+            QUORUM_TIMEOUT.max(2 * promise) + roster.health.call_grace() + 2 * deadlines.quorum_sync();
         if unanswered > limit && !planted::is(Bug::LonelyLeaderStays) {
             tracing::warn!("no majority answers this node: it gives up leadership");
             if election.resign().await.is_err() {

@@ -44,7 +44,11 @@ const APPEND_SETUP_TIMEOUT: Duration = Duration::from_secs(5);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 /// Unanswered appends of one stream. openraft takes in 64 for each sync, so a slow disk keeps up only if further entries wait here,
 /// where they are joined into fewer messages.
-const UNANSWERED_MAX: usize = 60;
+const UNANSWERED_MAX: u32 = 60;
+/// For each unanswered append beyond so many, the next waits this much longer. So the window lasts through two slow syncs, and that
+/// follower goes on hearing of commits.
+const UNPACED_MAX: u32 = 16;
+const PACE: Duration = Duration::from_millis(5);
 
 /// Makes the network clients of one node.
 #[derive(Clone)]
@@ -274,9 +278,15 @@ impl NetStreamAppend<TypeConfig> for PeerClient {
 }
 
 /// Counts the requests, and takes the next only while few enough are unanswered.
-fn limited<S: Stream + Unpin>(requests: S, unanswered: watch::Sender<usize>) -> impl Stream<Item = S::Item> {
+fn limited<S: Stream + Unpin>(requests: S, unanswered: watch::Sender<u32>) -> impl Stream<Item = S::Item> {
     futures::stream::unfold((requests, unanswered), |(mut requests, unanswered)| async move {
-        unanswered.subscribe().wait_for(|count| *count < UNANSWERED_MAX).await.ok()?;
+        let count = *unanswered.borrow();
+        if count > UNPACED_MAX {
+            let mut answers = unanswered.subscribe();
+            let caught_up = answers.wait_for(|count| *count <= UNPACED_MAX);
+            drop(tokio::time::timeout(PACE * (count - UNPACED_MAX), caught_up).await);
+            answers.wait_for(|count| *count < UNANSWERED_MAX).await.ok()?;
+        }
         let request = requests.next().await?;
         unanswered.send_modify(|count| *count += 1);
         Some((request, (requests, unanswered)))
@@ -287,7 +297,7 @@ fn limited<S: Stream + Unpin>(requests: S, unanswered: watch::Sender<usize>) -> 
 struct AppendSession<'s> {
     peer: &'s PeerClient,
     answers: Streaming<conclave_proto::peer::AppendResponse>,
-    unanswered: watch::Sender<usize>,
+    unanswered: watch::Sender<u32>,
 }
 
 impl Drop for AppendSession<'_> {

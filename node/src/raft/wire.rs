@@ -198,7 +198,7 @@ mod tests {
         #[test]
         fn append_results_survive_the_wire(result in append_results()) {
             let wire = peer::AppendResponse { result: Some(result), conflict_hint: None };
-            prop_assert!(append_result_to_proto(&append_result_from_proto(wire).unwrap()) == wire);
+            prop_assert!(append_result_to_proto(&append_result_from_proto(wire.clone()).unwrap()) == wire);
         }
 
         #[test]
@@ -208,7 +208,8 @@ mod tests {
             flag: bool,
         ) {
             let request = peer::VoteRequest { vote: Some(vote), last_log_id, leadership_transfer: flag };
-            prop_assert!(vote_request_to_proto(&vote_request_from_proto(&request).unwrap()) == peer::VoteRequest { leadership_transfer: false, ..request });
+            let believed = peer::VoteRequest { leadership_transfer: false, ..request };
+            prop_assert!(vote_request_to_proto(&vote_request_from_proto(&request).unwrap()) == believed);
             let response = peer::VoteResponse { vote: Some(vote), vote_granted: flag, last_log_id, time_ms: 0, wall_ms: 0 };
             prop_assert!(vote_response_to_proto(&vote_response_from_proto(&response).unwrap()) == response);
         }

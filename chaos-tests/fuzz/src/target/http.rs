@@ -9,7 +9,7 @@ use conclave_kernel::crypto::{Kind, key_len_of};
 use conclave_node::http::parse_head;
 use conclave_node::request_syntax::canonical_path;
 use conclave_node::service::sys::admission::JoinRequest;
-use conclave_node::service::sys::handshake::{Challenge, Signed};
+use conclave_node::service::sys::handshake::{self, Challenge, Signed};
 use conclave_node::service::{Call, forwarded_call, route, to_wire};
 use conclave_proto::duration;
 use conclave_proto::path::{PATH_BYTES_MAX, PATH_SEGMENTS_MAX, SecretPath, decode_percent};
@@ -119,7 +119,7 @@ pub fn json_body(input: &[u8]) {
     if let Err(failure) = JoinRequest::parse(body.as_bytes()).and_then(|request| request.holder()) {
         check_refusal(&failure);
     }
-    if let Err(failure) = Signed::parse(body.as_bytes()) {
+    if let Err(failure) = handshake::parse::<Signed>(body.as_bytes()) {
         check_refusal(&failure);
     }
     drop(serde_json::from_str::<Challenge>(&body));

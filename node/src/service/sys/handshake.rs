@@ -253,7 +253,7 @@ pub struct Verified<'a> {
 }
 
 /// The body of a caller who has proven nothing yet.
-pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failure> {
+pub fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failure> {
     if body.len() > MESSAGE_BYTES_MAX {
         return Err(Failure::TooLarge(format!("such a request has at most {MESSAGE_BYTES_MAX} bytes")));
     }
