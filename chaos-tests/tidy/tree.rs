@@ -41,8 +41,6 @@ const DOUBLE: &[&str] = &[
     "getrandom",
     "hashbrown",
     "itertools",
-    "phf",
-    "phf_shared",
     "rand",
     "rand_core",
     "sha1",

@@ -211,11 +211,9 @@ impl Failure {
                  to a cluster with 'conclave join'"
                     .to_owned()
             }
-            Self::Starting => {
-                "this node has just started and is looking for the other members: try again in \
-                               a moment, or use another node"
-                    .to_owned()
-            }
+            Self::Starting => "this node has just started and is looking for the other members: try \
+                               again in a moment, or use another node"
+                .to_owned(),
             Self::AlreadyInitialized => "Vault is already initialized".to_owned(),
             Self::Sealed => "Vault is sealed: this Conclave node needs 'conclave operator unseal'".to_owned(),
             Self::Fenced => "this node was removed from its cluster and no longer serves requests: use \

@@ -7,7 +7,6 @@
 
 mod api;
 mod arguments;
-mod availability;
 mod borrowers;
 mod clients;
 mod database;

@@ -1,5 +1,7 @@
 //! One simulation: a cluster is founded, worked on and broken, healed, and judged.
 
+mod availability;
+
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -14,7 +16,6 @@ use http::Method;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use crate::availability;
 use crate::borrowers::Borrowers;
 use crate::clients::Clients;
 use crate::database::{self, SimDatabase};
@@ -77,12 +78,12 @@ pub struct Report {
     pub availability: availability::Counts,
 }
 
-pub struct World {
-    pub now_us: u64,
-    pub hosts: Vec<Host>,
-    pub net: Arc<Net>,
-    pub settings: Settings,
-    pub dice: Dice,
+struct World {
+    now_us: u64,
+    hosts: Vec<Host>,
+    net: Arc<Net>,
+    settings: Settings,
+    dice: Dice,
     invariants: Invariants,
     database: Arc<SimDatabase>,
     borrowers: Borrowers,
@@ -198,7 +199,7 @@ impl World {
     }
 
     /// Everything that happens in one tick.
-    pub fn tick(&mut self, clients: Option<(&mut Clients, bool)>) -> Result<()> {
+    fn tick(&mut self, clients: Option<(&mut Clients, bool)>) -> Result<()> {
         self.now_us += TICK_US;
         self.net.deliver(self.now_us);
         if let Some((clients, asking)) = clients {
@@ -231,7 +232,7 @@ impl World {
     }
 
     /// Asks until the answer is a success.
-    pub fn insist(&mut self, host: usize, method: &Method, path: &str, body: &Value) -> Result<Value> {
+    fn insist(&mut self, host: usize, method: &Method, path: &str, body: &Value) -> Result<Value> {
         let deadline = self.now_us + FOUNDING_US;
         loop {
             let slot = self.hosts[host].ask(request::call(method, path, &[], body)?);

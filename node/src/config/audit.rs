@@ -22,6 +22,8 @@ pub use self::syslog::SyslogSender;
 
 /// How long a request waits for a device, by default and at most, in milliseconds.
 const LIMIT_MS: u64 = 2_000;
+/// For a file, whose record may wait for a slow sync that is under way, and then for its own.
+const FILE_LIMIT_MS: u64 = 5_000;
 const LIMIT_MS_MAX: u64 = 60_000;
 /// Longest name of a device, in bytes.
 const NAME_BYTES_MAX: usize = 64;
@@ -225,7 +227,7 @@ impl Settings {
             name: FILE_DEVICE.to_owned(),
             required: true,
             filter: None,
-            limit: Duration::from_millis(LIMIT_MS),
+            limit: Duration::from_millis(FILE_LIMIT_MS),
             target: Target::File { name, mode: FILE_MODE, sync: true, rotation: Rotation::default() },
         });
         let devices = short.map(Ok).into_iter().chain(written.into_iter().map(DeviceSection::complete));
@@ -282,7 +284,8 @@ impl DeviceSection {
 
     pub(crate) fn complete(self) -> Result<DeviceSettings, SettingsError> {
         let name = self.name.clone().unwrap_or_else(|| self.r#type.name().to_owned());
-        let limit_ms = self.limit_ms.unwrap_or(LIMIT_MS);
+        let limit_ms =
+            self.limit_ms.unwrap_or(if matches!(self.r#type, Type::File) { FILE_LIMIT_MS } else { LIMIT_MS });
         if !(1..=LIMIT_MS_MAX).contains(&limit_ms) {
             return Err(fault(&name, &format!("limit_ms must be 1 to {LIMIT_MS_MAX}")));
         }

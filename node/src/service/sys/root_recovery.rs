@@ -137,7 +137,15 @@ pub async fn token(service: &Service, call: &Call) -> Result<Answer, Failure> {
     cluster.refresh_keys()?;
     let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
     let (token, txn) = cluster.plan(&unsealed, |ctx| plan_recovered_root_token(ctx, LIFETIME_S * 1_000))?;
-    if let Outcome::Conflict { .. } = cluster.propose_with_retries(txn).await? {
+    let outcome = cluster.propose_with_retries(txn).await.map_err(|failure| match failure {
+        Failure::Unknown => Failure::Pending(
+            "no majority has confirmed the token: start the other nodes, and try again. If it was made, nobody has \
+             it, and it ends in an hour"
+                .to_owned(),
+        ),
+        failure => failure,
+    });
+    if let Outcome::Conflict { .. } = outcome? {
         return Err(Failure::invalid("a backup was restored meanwhile: try again"));
     }
     tracing::warn!(request_id = %call.request_id, "made a root token for the holder of this node's data and seal");

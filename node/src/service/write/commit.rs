@@ -218,7 +218,10 @@ impl PendingWrite<'_> {
         self.plans += 1;
         // Checked only now, so that unauthorized clients do not learn which releases run here.
         self.check_format().await?;
+        // Audit devices have time limits of their own.
+        let began = Instant::now();
         self.service.record_before_effect(self.call).await?;
+        self.deadline += began.elapsed();
         let outcome = self.cluster.propose_stored_until(decided.plan.txn.clone(), self.deadline).await?;
         self.locked_out |= matches!(outcome, Outcome::Applied { .. }) && decided.locks_out();
         match outcome {

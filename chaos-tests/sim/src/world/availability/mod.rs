@@ -10,11 +10,11 @@ use http::Method;
 use serde_json::{Value, json};
 
 use self::fault::{Damage, Fault, THROTTLE_PERIOD_US};
+use super::World;
 use crate::clients::Clients;
 use crate::host::{Host, Slot};
 use crate::net::Conditions;
 use crate::request;
-use crate::world::World;
 
 const SECOND_US: u64 = 1_000_000;
 /// Between an answer and the client's next request.
@@ -48,7 +48,7 @@ struct Judge<'a> {
 }
 
 /// Inflicts the faults on a cluster that serves, judges it, and ends them. `clients` work meanwhile, for the oracle.
-pub fn run(world: &mut World, clients: &mut Clients, counts: &mut Counts) -> Result<()> {
+pub(super) fn run(world: &mut World, clients: &mut Clients, counts: &mut Counts) -> Result<()> {
     world.insist(0, &Method::PUT, "secret/data/read", &json!({ "data": { "a": 1 } }))?;
     let nodes: Vec<u64> = world.hosts.iter().map(|host| host.node_id).collect();
     let both =
