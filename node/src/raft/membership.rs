@@ -114,12 +114,18 @@ impl Membership {
         }
     }
 
-    /// All members, by node id.
+    /// All members, by node id. A voter is one until its removal is committed.
     pub fn members(&self) -> Vec<Member> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
-        let voters: BTreeSet<u64> = membership.voter_ids().collect();
+        let committed = metrics.committed_membership_config.membership();
+        let voters: BTreeSet<u64> = membership.voter_ids().chain(committed.voter_ids()).collect();
+        let nodes: BTreeMap<_, _> = committed
+            .nodes()
+            .filter(|(node_id, _)| voters.contains(node_id))
+            .chain(membership.nodes())
+            .collect();
         let member = |(node_id, node): (&u64, &Node)| {
             let is_self = *node_id == metrics.id;
             let role = if metrics.current_leader == Some(*node_id) {
@@ -147,7 +153,7 @@ impl Membership {
                 },
             }
         };
-        membership.nodes().map(member).collect()
+        nodes.into_iter().map(member).collect()
     }
 
     /// The sets of voters whose majorities are needed, each of them: two while one takes the place of the other.
@@ -164,7 +170,9 @@ impl Membership {
 
     /// The member whose "removal" or "promotion" has begun, and is not complete.
     pub fn pending(&self) -> Option<(u64, &'static str)> {
-        let [before, after] = <[_; 2]>::try_from(self.quorum_sets()).ok()?;
+        // Raft leaves out the joint configuration where all old and new majorities overlap.
+        let committed = self.raft.metrics().borrow_watched().committed_membership_config.clone();
+        let (before, after) = (committed.membership().get_joint_config().first()?, self.voters());
         let node_id = *before.symmetric_difference(&after).next()?;
         Some((node_id, if before.contains(&node_id) { "removal" } else { "promotion" }))
     }
