@@ -63,6 +63,9 @@ pub fn membership_to_proto(membership: &Membership) -> log::Membership {
 }
 
 pub fn membership_from_proto(membership: log::Membership) -> Result<Membership, ConvertError> {
+    if membership.configs.iter().any(|config| config.voters.is_empty()) {
+        return Err(ConvertError::Membership("a configuration has no voters".to_owned()));
+    }
     let configs = membership.configs.into_iter().map(|config| config.voters.into_iter().collect()).collect();
     let nodes: BTreeMap<u64, Node> =
         membership.nodes.into_iter().map(|(id, node)| (id, node_from_proto(node))).collect();
