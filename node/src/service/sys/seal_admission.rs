@@ -137,12 +137,12 @@ async fn replace_and_add(
     admission::check_release(data_dir, &request)?;
     admission::forget_excluded(cluster, &unsealed, data_dir).await?;
     let former = cluster.find_member(name).map(|member| member.node_id);
-    if let Some(former) = former {
-        if cluster.status_of(former, Instant::now() + patience::ANSWER).await.is_some() {
-            let message =
-                format!("a running member is named {name}: each node needs a name (node_id) of its own");
-            return Err(Failure::invalid(message).into());
-        }
+    if let Some(former) = former
+        && cluster.status_of(former, Instant::now() + patience::ANSWER).await.is_some()
+    {
+        let message =
+            format!("a running member is named {name}: each node needs a name (node_id) of its own");
+        return Err(Failure::invalid(message).into());
     }
     let plan = || {
         cluster.plan(&unsealed, |ctx| {
