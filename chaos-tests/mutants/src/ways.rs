@@ -75,8 +75,11 @@ pub fn ways(bug: Bug) -> Vec<Way> {
         | Bug::PurgeBlocksRaft
         | Bug::SlowLeaderStays
         | Bug::CutLinksIgnored
-        | Bug::LonelyLeaderStays
-        | Bug::SuspicionFixed => vec![Way::Sim],
+        | Bug::LonelyLeaderStays => vec![Way::Sim],
+        Bug::SuspicionFixed => vec![test(
+            NODE,
+            "raft::silence::tests::an_irregular_or_distant_leader_gets_more_time_until_it_has_been_calm",
+        )],
         Bug::MembershipUnguarded
         | Bug::AnswerTakenForLife
         | Bug::SuccessorUnasked
