@@ -224,6 +224,7 @@ def recovered() -> None:
     n1.run(CONCLAVE, "operator", "snapshot", "save", backup, token=root)
     (copy,) = founded(1, "https")
     copy.run(CONCLAVE, "operator", "snapshot", "restore", "-force", backup, token=copy.log_in())
+    copy.serves()
     whole = shutil.copy(copy.config, folder / "whole.hcl")
     with open(whole, "a", encoding="utf-8") as file:
         file.write(f'storage "raft" {{ path = "{copy.data}" }}\nlistener "tcp" {{ address = "0.0.0.0:{copy.port}" }}\n')

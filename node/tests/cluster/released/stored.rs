@@ -216,6 +216,12 @@ async fn what_each_release_has_stored_opens_whole_and_grows_and_its_backup_is_re
                 cluster.call(node, "GET", "kv1/new", Value::Null).await.status == 404
             })
             .await;
+            for path in ["pki/cert/crl", "ssh/trust"] {
+                eventually("revocations are carried over", async || {
+                    cluster.call(node, "GET", path, Value::Null).await.status != 503
+                })
+                .await;
+            }
             check(&cluster, node, &folder, &release, released).await;
         }
         cluster.stop(0).await;
