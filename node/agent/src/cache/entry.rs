@@ -23,6 +23,8 @@ pub struct Entry {
     pub is_settled: bool,
     /// When the cluster gave the answer; `None`: it was loaded from disk.
     pub read_at: Option<Instant>,
+    /// When the request for that answer began.
+    pub asked_at: Option<Instant>,
     /// A change may have affected the answer since it was read.
     pub is_invalidated: bool,
     /// When the next request is due.
@@ -41,6 +43,7 @@ impl Entry {
             fault: None,
             is_settled: false,
             read_at: None,
+            asked_at: None,
             is_invalidated: true,
             due: now,
             is_busy: false,
@@ -76,9 +79,12 @@ pub struct ChangeLog {
     count: usize,
 }
 
-/// The position in the change log at which a request began.
+/// The position in the change log, and the time, at which a request began.
 #[derive(Clone, Copy)]
-pub struct Mark(usize);
+pub struct Mark {
+    changes: usize,
+    pub(super) at: Instant,
+}
 
 impl ChangeLog {
     pub fn add(&mut self, path: Option<&str>) {
@@ -90,12 +96,12 @@ impl ChangeLog {
     }
 
     pub fn mark(&self) -> Mark {
-        Mark(self.count)
+        Mark { changes: self.count, at: Instant::now() }
     }
 
     /// Whether a change after `since` may affect one of these paths. If the log no longer reaches back that far, it may.
     pub fn affect(&self, since: Mark, paths: &[String]) -> bool {
-        let count = self.count - since.0;
+        let count = self.count - since.changes;
         let affects = |changed: &Option<String>| changed.as_ref().is_none_or(|path| affects_any(path, paths));
         count > self.latest.len() || self.latest.iter().rev().take(count).any(affects)
     }

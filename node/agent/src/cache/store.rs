@@ -171,8 +171,14 @@ impl<Q: Query> Store<Q> {
         let entry = entries.entry(query.clone()).or_insert_with(Entry::new);
         let is_same = |before: &Answer| before.is_read() && before.digest == answer.digest;
         if !entry.answer.as_ref().is_some_and(is_same) {
+            // A later request has overtaken this one. Its answer is probably the newer, and another read makes sure.
+            if answer.is_read() && entry.answer.is_some() && entry.asked_at > Some(mark.at) {
+                entry.invalidate(now);
+                return self.due.notify_one();
+            }
             entry.saved_at = None;
         }
+        entry.asked_at = entry.asked_at.max(Some(mark.at));
         if is_invalidated || count == 0 {
             self.due.notify_one();
         }

@@ -108,3 +108,15 @@ async fn an_answer_of_an_earlier_release_serves() {
     disk(folder.path()).keep(b"a", body).unwrap();
     assert_eq!(open(folder.path()).get(&Stub("a", 503), MINUTE).await.unwrap().body, body[..]);
 }
+
+#[tokio::test]
+async fn a_late_answer_does_not_replace_that_of_a_later_request() {
+    let folder = tempfile::tempdir().unwrap();
+    let (cache, query, token) = (open(folder.path()), Stub("a", 0), Secret::new("s.token".to_owned()));
+    let version = |number: u8| answer("a", &json!({"data": {"version": number}}), Duration::ZERO);
+    let earlier = cache.mark();
+    tokio::time::sleep(Duration::from_millis(1)).await;
+    cache.insert(&query, version(7), &token, cache.mark());
+    cache.insert(&query, version(6), &token, earlier);
+    assert_eq!(cache.last(&query).unwrap().body, version(7).body);
+}
