@@ -103,6 +103,12 @@ impl Turn {
         self.is_granted
     }
 
+    /// Whether another caller waits for the same resource.
+    pub fn is_contended(&self) -> bool {
+        let flows = &self.queue.state.lock().flows;
+        flows.waiting > flows.waiting_at(&self.caller.path)
+    }
+
     /// # Errors
     /// [`Failure::Throttled`]: this caller asks for too much. [`Failure::Overloaded`]: all together do.
     pub async fn wait(mut self) -> Result<Self, Failure> {

@@ -11,6 +11,7 @@ use hyper::HeaderMap;
 use hyper::body::Body as _;
 use hyper::header::CONTENT_TYPE;
 use serde_json::{Map, Value};
+use tokio::time::{Instant, timeout_at};
 
 use crate::failure::Failure;
 use crate::fair::{SMALL_BYTES_MAX, Turn, pause_if_throttled};
@@ -19,6 +20,8 @@ use crate::service::{Body, Budget, Call, Reservation, Service, Unread, route};
 
 /// How long a client may take to send a body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a body that is still coming keeps its turn from other callers.
+const TURN_SLICE: Duration = Duration::from_millis(500);
 /// A form at most: its bytes and its fields.
 const FORM_BYTES_MAX: usize = 64 * 1024;
 const FORM_FIELDS_MAX: usize = 1_000;
@@ -131,13 +134,25 @@ where
     let mut whole = BytesMut::new();
     let mut reservation = Reservation::of(budget);
     let (announced, mut ask, mut turn) = (announced as usize, Some(turn), None);
+    let mut slice_end = None;
     loop {
         if let Some(ask) = ask.take_if(|_| announced.max(whole.len()) > SMALL_BYTES_MAX) {
             // A body of unknown length counts as the largest.
             turn = ask(if announced > 0 { announced } else { bytes_max }).await?;
             whole.reserve(announced.min(wire::RECORD_BYTES_MAX));
+            slice_end = Some(Instant::now() + TURN_SLICE);
         }
-        let Some(frame) = body.frame().await else { break };
+        let next = match slice_end {
+            Some(end) => timeout_at(end, body.frame()).await,
+            None => Ok(body.frame().await),
+        };
+        let Ok(next) = next else {
+            // A slow sender must not hold up others. From here on, only the budget bounds its body.
+            turn = turn.filter(|turn: &Turn| !turn.is_contended());
+            slice_end = turn.as_ref().map(|_| Instant::now() + TURN_SLICE);
+            continue;
+        };
+        let Some(frame) = next else { break };
         let frame = frame.map_err(|_| Failure::invalid("the request's body ended early"))?;
         let Ok(chunk) = frame.into_data() else { continue };
         if whole.len() + chunk.len() > bytes_max {

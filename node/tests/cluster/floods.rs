@@ -105,6 +105,15 @@ async fn large_requests_of_one_caller_wait_apart_and_are_refused_at_each_api() {
         .await;
 }
 
+/// All callers without a valid token have one share, and those of AWS's API are among them.
+#[tokio::test]
+async fn bodies_that_never_come_give_way_to_other_callers() {
+    let cluster = Cluster::start(1);
+    let _stalled = fill(&cluster, 0, "unknown").await;
+    let large = json!({ "data": { "value": "x".repeat(60_000) } });
+    cluster.call_as(0, "another", "POST", "secret/data/x", large).await.expect(403);
+}
+
 #[tokio::test]
 async fn a_login_passes_a_flood_from_its_own_address_which_ends_with_its_client() {
     let cluster = Cluster::start_with(1, &[("CONCLAVE_UNAUTHENTICATED_METRICS_ACCESS", "true")]);
