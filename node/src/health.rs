@@ -11,6 +11,7 @@ use crate::backup::slot;
 use crate::cluster::Cluster;
 use crate::formation::progress::Progress;
 use crate::node::Node;
+use crate::raft::membership::guard::SYNC_HUNG;
 
 /// Why a node cannot serve.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,7 +33,9 @@ pub enum Problem {
         pending: Option<String>,
     },
     /// A majority can be reached, but no leader has confirmed this node's state.
-    NoLeader,
+    NoLeader {
+        disk_hangs: bool,
+    },
     Restoring,
     AuditBlocked,
     DiskFull,
@@ -55,7 +58,7 @@ impl Problem {
             Self::Removed => "removed",
             Self::Sealed => "sealed",
             Self::NoMajority { .. } => "no_majority",
-            Self::NoLeader => "no_leader",
+            Self::NoLeader { .. } => "no_leader",
             Self::Restoring => "restoring",
             Self::AuditBlocked => "audit_blocked",
             Self::DiskFull => "disk_full",
@@ -83,7 +86,10 @@ impl Problem {
                     "; {change} is pending, so the voters before and after it each need a majority"
                 ))
             ),
-            Self::NoLeader => {
+            Self::NoLeader { disk_hangs: true } => {
+                "no leader: this node's disk hangs, so it cannot follow one".to_owned()
+            }
+            Self::NoLeader { disk_hangs: false } => {
                 "no leader: a majority can be reached, but no leader has confirmed this node's state \
                  recently"
                     .to_owned()
@@ -169,7 +175,7 @@ pub fn without_leader(cluster: &Cluster) -> Option<Problem> {
             });
         }
     }
-    Some(Problem::NoLeader)
+    Some(Problem::NoLeader { disk_hangs: cluster.sync_latency() >= SYNC_HUNG })
 }
 
 pub fn lacks_majority(cluster: &Cluster) -> bool {
@@ -195,7 +201,7 @@ mod tests {
     fn each_trouble_of_an_unsealed_member_is_a_label() {
         let all = [
             Problem::NoMajority { voters: 3, reached: 1, missing: Vec::new(), pending: None },
-            Problem::NoLeader,
+            Problem::NoLeader { disk_hangs: false },
             Problem::Restoring,
             Problem::AuditBlocked,
             Problem::DiskFull,

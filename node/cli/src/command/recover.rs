@@ -47,7 +47,7 @@ fn render(report: &Value) -> String {
     shown.push_str(&match report["recovered"] == true {
         true => format!(
             "\n{node} is now the only member. Removed members: {names}.\n\
-             Start it, and unseal it with its key shares. Then join new, empty nodes. Never start a removed\n\
+             Start it; without an automatic seal, unseal it. Then join new, empty nodes. Never start a removed\n\
              member with its old data: empty its data directory first.\n"
         ),
         false => format!(

@@ -42,7 +42,10 @@ pub async fn join(service: &Service, call: &Call) -> Result<Answer, Failure> {
         return super::seal_join::raft_join(node, addr, body).await;
     }
     let token = token.ok_or_else(|| {
-        Failure::invalid("'token' must be a join token, from 'conclave join-token' on a member")
+        Failure::invalid(
+            "this node has been a member before, so it needs a join token: run 'conclave join-token' on a \
+             member, and then 'conclave join' here",
+        )
     })?;
     // In a task of its own, so that a caller that disconnects does not leave the node between two clusters.
     let (node, addr) = (Arc::clone(node), addr.to_owned());

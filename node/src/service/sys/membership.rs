@@ -277,9 +277,10 @@ pub fn members(cluster: &Cluster) -> Value {
             }
             _ => (None, None),
         };
-        // Whether it is sealed is known from a later moment.
+        // Whether it is sealed is known from a later moment. A node that is unsealed is initialized too.
         let reasons = reasons.map(|mut reasons| {
-            reasons.retain(|why| why.code != Problem::Sealed.code() || sealed == Some(true));
+            let outdated = [Problem::Sealed.code(), Problem::NotInitialized.code()];
+            reasons.retain(|why| !outdated.contains(&why.code.as_str()) || sealed == Some(true));
             reasons
         });
         let serving = reasons.as_ref().map(|reasons| reasons.is_empty() && sealed == Some(false));
