@@ -15,12 +15,12 @@ use crate::ways::Way;
 
 /// A test that takes longer waits for an event that never comes, which is a failure too.
 const TEST_MAX: Duration = Duration::from_secs(180);
-/// A bug that shows itself by chance gets so many runs of its test.
-const TEST_RUNS: u32 = 3;
-/// One run of chaos; the next has another seed.
-const CHAOS_RUN_SECONDS: u64 = 25;
-/// All runs of chaos for one bug.
-const CHAOS_SECONDS: u64 = 150;
+/// A bug that shows itself by chance gets so many runs of its test, or of chaos.
+const RUNS: u32 = 3;
+/// The first run of chaos, which catches most bugs.
+const CHAOS_SHORT_SECONDS: u64 = 25;
+/// Each further run, with another seed. On a slow machine, clients need that long to lock a user out.
+const CHAOS_LONG_SECONDS: u64 = 100;
 /// Extra time for judging and healing.
 const CHAOS_EXTRA: Duration = Duration::from_secs(180);
 const CHAOS_NODES: &str = "3";
@@ -99,7 +99,7 @@ impl Harness {
             anyhow::bail!("{name} fails without any bug: {wrong}");
         }
         let began = Instant::now();
-        let runs = if matches!(way, Way::Test { .. }) { TEST_RUNS } else { 1 };
+        let runs = if way == Way::Sim { 1 } else { RUNS };
         let mut operations = None;
         let mut said = String::from("nothing");
         let mut caught = false;
@@ -121,7 +121,7 @@ impl Harness {
         match way {
             Way::Test { program, name } => self.test(bug, program, name, &folder, run),
             Way::Chaos { faults, clients } => {
-                self.chaos(bug, faults, clients, &folder.join(file_name(faults)))
+                self.chaos(bug, faults, clients, &folder.join(file_name(faults)), run)
             }
             Way::Sim => self.simulate(bug, &folder.join("sim")),
         }
@@ -160,15 +160,16 @@ impl Harness {
         faults: &str,
         clients: u8,
         folder: &Path,
+        run_number: u32,
     ) -> anyhow::Result<RunResult> {
         std::fs::create_dir_all(folder)?;
         let mut command = Command::new(&self.chaos);
         command.arg("--conclave").arg(&self.conclave).arg("--out").arg(folder);
-        command.args(["--nodes", CHAOS_NODES, "--faults", faults, "--seed", &self.seed.to_string()]);
+        let seed = self.seed + u64::from(run_number);
+        command.args(["--nodes", CHAOS_NODES, "--faults", faults, "--seed", &seed.to_string()]);
         command.args(["--clients", &clients.to_string()]);
-        // Without a bug, one run is enough to show that a violation seen with it is not there anyway.
-        let seconds = if bug.is_some() { CHAOS_SECONDS } else { CHAOS_RUN_SECONDS };
-        command.args(["--seconds", &seconds.to_string(), "--run-seconds", &CHAOS_RUN_SECONDS.to_string()]);
+        let seconds = if run_number == 0 { CHAOS_SHORT_SECONDS } else { CHAOS_LONG_SECONDS };
+        command.args(["--seconds", &seconds.to_string(), "--run-seconds", &seconds.to_string()]);
         command.arg("--until-violation").env_remove(planted::VARIABLE);
         if let Some(row) = bug {
             command.args(["--env", &format!("{}={}", planted::VARIABLE, row.name)]);

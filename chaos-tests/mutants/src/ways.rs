@@ -183,7 +183,7 @@ fn applying(bug: Bug) -> Vec<Way> {
         Bug::ConflictToldAsDone => {
             vec![test("cluster", "consistency::check_and_set_never_wins_twice"), chaos(CALM)]
         }
-        Bug::LocalClockInApply => vec![time, chaos(CALM)],
+        Bug::LocalClockInApply => vec![time, chaos("clock-off")],
         Bug::TimeRunsBackwards => vec![time],
         // The clients of chaos delete versions, which are records that stay.
         Bug::DeletesIgnored => {
@@ -281,7 +281,8 @@ fn rights(bug: Bug) -> Vec<Way> {
             "lease::tests::a_prefix_is_revoked_whole_segments_at_a_time_and_in_pieces_if_it_is_large",
         ),
         Bug::CodeUnguarded => both(LOGINS, "tests::mfa::of_two_who_show_one_code_at_once_one_comes_in"),
-        Bug::SignerUnguarded => both(LOGINS, "jwt::tests::a_login_falls_with_what_it_was_decided_from"),
+        // A node applies the new key within milliseconds, and chaos hardly ever logs in before that.
+        Bug::SignerUnguarded => vec![test(LOGINS, "jwt::tests::a_login_falls_with_what_it_was_decided_from")],
         Bug::OldVersionForgotten => {
             both(TRANSIT, "tests::each_key_that_encrypts_gives_back_what_it_took_also_once_it_was_rotated")
         }
