@@ -13,11 +13,9 @@ use conclave_storage::DiskLatency;
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout_at};
 
-use super::peer_health::sync_of;
+use super::peer_health::{SYNC_HUNG, sync_of};
 use super::roster::{Roster, is_quorum};
 
-/// A disk that takes longer for a sync is not slow but hung, and not waited for.
-pub const SYNC_HUNG: Duration = Duration::from_secs(5);
 /// A former leader whose sync takes longer is not waited for.
 const STUCK: Duration = Duration::from_secs(1);
 /// Syncs, one after the other, of an election and a write.
@@ -87,8 +85,7 @@ impl Deadlines {
         if self.is_fixed || !is_worth_waiting || planted::is(Bug::DeadlinesFixed) {
             return Duration::ZERO;
         }
-        let slow = syncs.into_values().filter(|sync| (DiskLatency::NOTICEABLE..SYNC_HUNG).contains(sync));
-        slow.max().unwrap_or_default() * SYNCS + self.roster.health.call_grace() * CALLS
+        self.roster.health.slowest_sync() * SYNCS + self.roster.health.call_grace() * CALLS
     }
 }
 

@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Keeps [`super::peer_health`] up to date, with at most one ping under way to each member.
 pub async fn run(dependencies: Dependencies) {
-    let Dependencies { node_id, roster, peers, fence, .. } = &dependencies;
+    let Dependencies { node_id, roster, peers, fence, reader, .. } = &dependencies;
     let ping = |peer: u64| async move {
         let sent = Instant::now();
         if let Ok(report) = peers.ping(peer, sent + TIMEOUT).await {
@@ -30,6 +30,7 @@ pub async fn run(dependencies: Dependencies) {
     while !fence.is_fenced() {
         tokio::select! {
             _ = ticks.tick() => {
+                roster.health.record_sync(reader.disk_latency().peak());
                 let members = roster.effective();
                 let members = members.membership().nodes().map(|(peer, _)| *peer);
                 under_way.extend(members.filter(|peer| peer != node_id && asked.insert(*peer)).map(ping));

@@ -7,7 +7,7 @@ use conclave_faults::{Bug, planted};
 use conclave_proto::peer::PingResponse;
 use conclave_storage::DiskLatency;
 
-use super::deadlines::SYNC_HUNG;
+use super::peer_health::SYNC_HUNG;
 use super::peer_health::sync_of;
 
 /// Disks that differ by less are equally good, so leadership does not move back and forth between them.

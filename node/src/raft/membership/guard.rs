@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{Membership, MembershipError, Role};
 use crate::raft::ProposeError;
-pub use crate::raft::deadlines::SYNC_HUNG;
+pub use crate::raft::peer_health::SYNC_HUNG;
 
 /// How long a member may take to say how it is. On a new connection that takes four round trips.
 pub const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
