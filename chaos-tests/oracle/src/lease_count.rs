@@ -25,12 +25,22 @@ pub fn check(history: &[Operation]) -> Verdict {
         }
     }
     let tokens = Tokens::of(history);
+    let commits: Vec<&Operation> = history.iter().filter(|operation| is_commit(operation)).collect();
     for (name, asked) in roles {
         let Some(most) = most(name) else { continue };
-        let role = Role { name, most, asked, tokens: &tokens };
+        let role = Role { name, most, asked, tokens: &tokens, commits: &commits };
         role.judge(&mut verdict);
     }
     verdict
+}
+
+/// Whether it certainly added an entry to the log. A repeat under an idempotency key adds none.
+fn is_commit(operation: &Operation) -> bool {
+    matches!(operation.outcome, Outcome::Ok(_))
+        && matches!(
+            operation.action,
+            Action::Write { idempotency_key: None, .. } | Action::Access(Access::CreateToken { .. })
+        )
 }
 
 fn most(role: &str) -> Option<usize> {
@@ -43,6 +53,7 @@ struct Role<'t, 'h> {
     /// All requests for tokens, whatever their outcome.
     asked: Vec<&'h Operation>,
     tokens: &'t Tokens<'h>,
+    commits: &'t [&'h Operation],
 }
 
 impl<'h> Role<'_, 'h> {
@@ -85,10 +96,16 @@ impl<'h> Role<'_, 'h> {
     /// The tokens that may have been made before `refused` was answered, and had not certainly
     /// ended when it was sent.
     fn perhaps_there(&self, refused: &Operation) -> Vec<&'h Operation> {
+        // An expired lease counts until the next entry deletes it, which takes as long as the disks do.
+        let before = self.commits.iter().filter(|commit| commit.returned_us < refused.invoked_us);
+        let last_commit = before.max_by_key(|commit| commit.invoked_us);
         let ended: Vec<&Operation> = self
             .tokens
             .of_role(self.name)
-            .filter(|token| token.surely_ended(refused))
+            .filter(|token| {
+                token.surely_revoked(refused)
+                    || last_commit.is_some_and(|commit| token.surely_over_ms(commit).is_some())
+            })
             .map(|token| token.made)
             .collect();
         let may_be = |asked: &&Operation| {
@@ -106,7 +123,7 @@ mod tests {
 
     use super::*;
     use crate::access::Way;
-    use crate::testing::{access, refused_with, unknown_access};
+    use crate::testing::{access, ok, refused_with, unknown_access, write};
 
     const ROLE: &str = "most-2-r";
 
@@ -168,8 +185,13 @@ mod tests {
         expect(&[access(20..45, revoking("a")), refused(40..50)], 0);
         expect(&[ended.clone(), unknown_access(32..35, making("c")), refused(40..50)], 0);
         expect(&[ended, refused_with(503, 32..35, making("c")), refused(40..50)], 1);
-        expect(&[refused(7_005..7_020)], 0);
-        expect(&[refused(7_020..7_030)], 1);
+    }
+
+    #[test]
+    fn an_expired_lease_counts_until_the_next_commit() {
+        expect(&[ok(7_005..7_020, write(1)), refused(7_030..7_040)], 0);
+        expect(&[ok(7_020..7_025, write(1)), refused(7_030..7_040)], 1);
+        expect(&[ok(7_020..9_000, write(1)), refused(7_030..7_040)], 0);
     }
 
     #[test]

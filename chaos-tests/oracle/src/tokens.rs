@@ -206,10 +206,10 @@ impl<'h> Token<'h> {
             && since_us.is_some_and(|since_us| at_us + SLACK_US < since_us + self.ttl_us)
     }
 
-    /// Whether the token had certainly ended when `operation` was sent, whatever became of its ancestors.
+    /// Whether the token was certainly revoked when `operation` was sent, whatever became of its ancestors.
     #[must_use]
-    pub fn surely_ended(&self, operation: &Operation) -> bool {
-        surely(&self.revocations, &[], operation).is_some() || self.surely_over_ms(operation).is_some()
+    pub fn surely_revoked(&self, operation: &Operation) -> bool {
+        surely(&self.revocations, &[], operation).is_some()
     }
 
     /// Whether the token cannot have expired while `operation` was in flight.
