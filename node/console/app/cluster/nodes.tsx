@@ -96,8 +96,11 @@ function addNode(): void {
   });
 }
 
-/** What the cluster is left with, by the last picture. The server looks again, and decides. */
-function Remaining({ id, nodes }: { id: string; nodes: Node[] }) {
+const useNodes = () => useLoad("nodes", load, { everyMs: 2000 });
+
+/** What the cluster is left with. It stays current, since a node may die while the dialog is open. The server decides. */
+function Remaining({ id, initial }: { id: string; initial: Node[] }) {
+  const nodes = useNodes().data?.nodes ?? initial;
   const voters = nodes.filter((node) => node.id !== id && node.role !== "learner");
   const down = voters.filter((node) => node.tone === "bad").map((node) => node.id);
   const working = voters.length - down.length;
@@ -134,7 +137,7 @@ function Actions({ node: { id, role }, nodes }: { node: Node; nodes: Node[] }) {
         submit={() => write("sys/storage/raft/remove-peer", { server_id: id }).then(() => `Removed ${id}`)}
       >
         <p>It leaves the cluster, and needs a new join token to come back.</p>
-        <Remaining id={id} nodes={nodes} />
+        <Remaining id={id} initial={nodes} />
       </DialogForm>,
     );
   return (
@@ -162,7 +165,7 @@ function Hold() {
 }
 
 export function Nodes() {
-  const loaded = useLoad("nodes", load, { everyMs: 2000 });
+  const loaded = useNodes();
   const { status, node: here } = useStore(health);
   const { may } = me();
   return (
