@@ -104,6 +104,11 @@ def yaml_output() -> None:
         as_yaml, as_json = yaml.safe_load(run(OURS, f"-format=yaml {line}")), json.loads(run(OURS, f"-format=json {line}"))
         if isinstance(as_json, dict) and "request_id" in as_json:
             as_json["request_id"] = as_yaml["request_id"]
+        if line == "members":
+            # Measurements, and the warnings about them, change between two calls.
+            for member in as_yaml["data"]["members"] + as_json["data"]["members"]:
+                for measured in ("round_trip_ms", "sync_ms", "warnings", "heavy_callers"):
+                    del member[measured]
         equal(as_yaml, as_json, line)
 
 
