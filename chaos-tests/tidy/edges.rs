@@ -53,6 +53,9 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
     ("conclave-console", &[], &[]),
     ("conclave-runtime", &["conclave-faults"], &[]),
     ("conclave-drivers", &[BASE, "conclave-kernel", "conclave-cloud", "conclave-runtime"], &[]),
+    ("conclave-node-audit", &[BASE, FLOORS, "conclave-core conclave-drivers conclave-runtime"], &[]),
+    ("conclave-node-identity", &[BASE, "conclave-kernel conclave-drivers conclave-runtime"], &[]),
+    ("conclave-node-raft", &[BASE, "conclave-node-identity conclave-runtime conclave-storage"], &[]),
     // The one binary dispatches to the programs, so node names the CLI; only its tests speak as a client.
     (
         "conclave-node",
@@ -68,6 +71,7 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
             "conclave-cloud",
             "conclave-kms",
             "conclave-console",
+            "conclave-node-audit conclave-node-identity conclave-node-raft",
             "conclave-drivers",
             "conclave-runtime",
         ],
@@ -119,7 +123,7 @@ const DOORS: &[(&str, &[&str])] = &[
     ("mongodb", &["conclave-drivers"]),
     ("mysql_async", &["conclave-drivers"]),
     ("redis", &["conclave-drivers"]),
-    ("openraft", &["conclave-storage", "conclave-node", "conclave-bench"]),
+    ("openraft", &["conclave-storage", "conclave-node", "conclave-node-raft", "conclave-bench"]),
 ];
 
 /// Libraries that no crate may use, and what to use instead.

@@ -113,6 +113,9 @@ fn servers_log_and_do_not_print() {
     let server = |name: &str| {
         let rooms = [
             "node/src/",
+            "node/audit/src/",
+            "node/identity/src/",
+            "node/raft/src/",
             "node/drivers/src/",
             "node/runtime/src/",
             "storage/src/",

@@ -15,7 +15,7 @@ use conclave_drivers::outbound::{self, Trust};
 use rustix::fs::Access;
 use serde_json::json;
 
-use crate::config::audit::{Authorities, DeviceSettings, Endpoint, Target};
+use crate::audit::settings::{Authorities, DeviceSettings, Endpoint, Target};
 use crate::config::listener::ListenerSettings;
 use crate::config::{ApiTls, CheckFormat, Config, ConfigError};
 use crate::identity::{FileCertificate, IdentityStore};
@@ -47,7 +47,7 @@ impl Verdict {
             verdict.require("pid_file", writable_file(file));
         }
         verdict.join(&config, is_member);
-        verdict.require("timeouts", RaftOptions::of(&config).config(config.node_name.as_str()));
+        verdict.require("timeouts", config.raft_options().config(config.node_name.as_str()));
         for seal in &config.seals {
             let setting =
                 if seal.is_key_file() { "seal_key_file".to_owned() } else { format!("seal {}", seal.name()) };

@@ -100,7 +100,7 @@ impl Cluster {
         faults: Faults,
     ) -> Result<Arc<Self>, RaftError> {
         let peer = tls.peer()?;
-        let mut options = RaftOptions::of(config);
+        let mut options = config.raft_options();
         if let Some(given) = &environment {
             options.entries_kept = given.entries_kept;
         }

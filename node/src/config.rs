@@ -4,7 +4,7 @@
 //! unknown key is an error, so that a misspelt one cannot pass unseen; in Vault's files it is a warning, as it is there.
 //! A key that restricts access is honoured or refused.
 
-pub mod audit;
+mod audit;
 mod backup;
 pub mod block;
 mod declared;
@@ -35,7 +35,9 @@ use self::settings::Settings;
 pub use self::settings::{CheckFormat, DevArgs, ServerArgs, with_two_dashes};
 use self::sockaddr::Network;
 use self::variables::Variables;
+use crate::audit::settings::Settings as AuditSettings;
 use crate::logging::{self, LogFormat};
+use crate::raft::{RaftOptions, ReadProof};
 
 /// Longest name of a node, in bytes.
 const NODE_NAME_BYTES_MAX: usize = 64;
@@ -90,7 +92,7 @@ pub struct Config {
     pub block_cache_bytes: usize,
     pub log_level: String,
     pub log_format: LogFormat,
-    pub audit: audit::Settings,
+    pub audit: AuditSettings,
     /// The configured backup schedule, beside those created through the API.
     pub backup: Option<Schedule>,
     /// Directory with `ca.crt` and `token` of the node's pod, if it runs in one.
@@ -144,19 +146,19 @@ pub struct Join {
     pub token: Option<Secret<String>>,
 }
 
-/// How a leader confirms its leadership before a read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, clap::ValueEnum)]
-#[serde(rename_all = "lowercase")]
-pub enum ReadProof {
-    /// By its lease, or by asking a quorum if the lease has expired.
-    #[default]
-    Lease,
-    /// By asking a quorum for each read. Safe even if a hypervisor pauses a virtual machine together with its
-    /// clocks.
-    Quorum,
-}
-
 impl Config {
+    pub fn raft_options(&self) -> RaftOptions {
+        let defaults = RaftOptions::default();
+        let options = RaftOptions {
+            snapshot_after_entries: self.snapshot_after_entries.unwrap_or(defaults.snapshot_after_entries),
+            entries_kept: self.entries_kept.unwrap_or(defaults.entries_kept),
+            read_proof: self.read_proof,
+            set_request_wait: self.is_request_wait_set,
+            ..defaults
+        };
+        options.with_timeouts(self.heartbeat_ms, self.election_timeout_min_ms, self.election_timeout_max_ms)
+    }
+
     pub fn load(args: ServerArgs) -> Result<Self, ConfigError> {
         Self::load_with(args, None)
     }
@@ -219,8 +221,8 @@ impl Config {
         refuse_vaults_data(&data_dir)?;
         let mut warnings = declared.warnings;
         let (mut audit_dir, mut devices) = (settings.audit_dir, settings.audit.unwrap_or_default());
-        devices.extend(audit::block::read(declared.audit, &mut audit_dir, &mut warnings)?);
-        let audit = audit::Settings::complete(audit_dir, settings.audit_file, devices, &data_dir)
+        devices.extend(audit::read(declared.audit, &mut audit_dir, &mut warnings)?);
+        let audit = AuditSettings::complete(audit_dir, settings.audit_file, devices, &data_dir)
             .map_err(|error| ConfigError(error.to_string()))?;
         let backup = settings.backup.complete().map_err(|error| ConfigError(format!("backup: {error}")))?;
         let blocks = formation::Blocks {

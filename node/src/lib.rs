@@ -19,8 +19,9 @@
 //! auto_seal                         static keys and keys in a KMS
 //! envelope, failure, fault, kubernetes, logging, metrics, registry, request_syntax, version
 //! ```
+//!
+//! `audit`, `identity` and `raft` are crates, so that they compile beside the engines, and not again after a change there.
 
-pub mod audit;
 pub mod auto_seal;
 pub mod backup;
 mod backup_schedule;
@@ -36,14 +37,12 @@ pub mod formation;
 mod gauges;
 pub mod health;
 pub mod http;
-pub mod identity;
 mod kubernetes;
 mod limit;
 pub mod logging;
 mod member_api;
 pub mod metrics;
 pub mod node;
-pub mod raft;
 pub mod recover;
 pub mod recover_root;
 pub mod registry;
@@ -56,3 +55,7 @@ pub mod task;
 #[cfg(test)]
 mod tests;
 pub mod version;
+
+pub use conclave_node_audit as audit;
+pub use conclave_node_identity as identity;
+pub use conclave_node_raft as raft;

@@ -71,7 +71,10 @@ pub fn filter_of(setting: &str) -> Result<String, String> {
     // Warnings of the modules that a filter does not name are still written.
     let general = general.unwrap_or(if modules.is_empty() { LevelFilter::INFO } else { LevelFilter::WARN });
     modules.insert(0, general.to_string());
-    let filter = modules.join(",");
+    // These parts of the server are crates, which log under their own names.
+    let filter = ["audit", "identity", "raft"].iter().fold(modules.join(","), |filter, part| {
+        filter.replace(&format!("conclave_node::{part}"), &format!("conclave_node_{part}"))
+    });
     filter.parse::<Targets>().map(|_| filter.clone()).map_err(|_| refuse())
 }
 
@@ -228,6 +231,7 @@ mod tests {
             ("Debug", "debug"),
             ("info, openraft=warning", "info,openraft=warn"),
             ("conclave_node::task=debug", "warn,conclave_node::task=debug"),
+            ("conclave_node::raft::ping=debug", "warn,conclave_node_raft::ping=debug"),
             ("info,conclave_node::task", "info,conclave_node::task"),
         ] {
             assert_eq!(filter_of(setting).as_deref(), Ok(filter), "{setting}");

@@ -31,6 +31,7 @@ const LOGINS: &str = "conclave_logins";
 const TRANSIT: &str = "conclave_transit";
 const DATABASE: &str = "conclave_database";
 const PKI: &str = "conclave_pki";
+const RAFT: &str = "conclave_node_raft";
 const NODE: &str = "conclave_node";
 
 const fn test(program: &'static str, name: &'static str) -> Way {
@@ -77,8 +78,8 @@ pub fn ways(bug: Bug) -> Vec<Way> {
         | Bug::CutLinksIgnored
         | Bug::LonelyLeaderStays => vec![Way::Sim],
         Bug::SuspicionFixed => vec![test(
-            NODE,
-            "raft::silence::tests::an_irregular_or_distant_leader_gets_more_time_until_it_has_been_calm",
+            RAFT,
+            "silence::tests::an_irregular_or_distant_leader_gets_more_time_until_it_has_been_calm",
         )],
         Bug::MembershipUnguarded
         | Bug::AnswerTakenForLife
@@ -301,41 +302,40 @@ fn rights(bug: Bug) -> Vec<Way> {
 }
 
 fn cluster(bug: Bug) -> Vec<Way> {
-    let consensus = |name: &'static str| test(NODE, name);
+    let consensus = |name: &'static str| test(RAFT, name);
     match bug {
         Bug::AckBeforeQuorum => vec![
-            consensus("raft::tests::consensus::without_a_quorum_nothing_is_read_or_acknowledged"),
+            consensus("tests::consensus::without_a_quorum_nothing_is_read_or_acknowledged"),
             chaos("isolate"),
         ],
         Bug::UnknownToldAsFailed => vec![consensus(
-            "raft::tests::consensus::what_was_not_taken_is_never_made_and_what_is_not_known_is_called_so",
+            "tests::consensus::what_was_not_taken_is_never_made_and_what_is_not_known_is_called_so",
         )],
         Bug::LeaseNeverExpires => vec![
-            consensus("raft::tests::consensus::a_leader_reads_by_its_lease_as_long_as_a_quorum_answers"),
+            consensus("tests::consensus::a_leader_reads_by_its_lease_as_long_as_a_quorum_answers"),
             chaos("isolate"),
         ],
-        Bug::VoteWithinLease => vec![consensus("raft::tests::consensus::a_late_handover_overrides_no_lease")],
+        Bug::VoteWithinLease => vec![consensus("tests::consensus::a_late_handover_overrides_no_lease")],
         Bug::LeaseKeptInHandover => vec![consensus(
-            "raft::tests::consensus::a_leader_that_began_to_hand_over_has_no_lease_any_more_in_its_term",
+            "tests::consensus::a_leader_that_began_to_hand_over_has_no_lease_any_more_in_its_term",
         )],
         Bug::FollowerLeaseBroken => {
-            vec![consensus("raft::tests::follower_leases::a_write_is_seen_by_a_follower_that_had_a_lease")]
+            vec![consensus("tests::follower_leases::a_write_is_seen_by_a_follower_that_had_a_lease")]
         }
-        Bug::FollowerLeaseNeverExpires => vec![
-            consensus("raft::tests::follower_leases::a_follower_without_a_leader_stops_reading"),
-            Way::Sim,
-        ],
+        Bug::FollowerLeaseNeverExpires => {
+            vec![consensus("tests::follower_leases::a_follower_without_a_leader_stops_reading"), Way::Sim]
+        }
         Bug::PromiseForgotten => vec![consensus(
-            "raft::tests::consensus::a_node_that_has_just_started_keeps_the_promise_of_its_former_life",
+            "tests::consensus::a_node_that_has_just_started_keeps_the_promise_of_its_former_life",
         )],
         Bug::ProofForLatecomers => vec![consensus(
-            "raft::tests::consensus::in_a_crowd_of_readers_everyone_sees_what_was_acknowledged_before_they_asked",
+            "tests::consensus::in_a_crowd_of_readers_everyone_sees_what_was_acknowledged_before_they_asked",
         )],
         Bug::RemovedNodeNotFenced => {
-            vec![consensus("raft::tests::members::a_removed_node_is_refused_fenced_and_stays_so")]
+            vec![consensus("tests::members::a_removed_node_is_refused_fenced_and_stays_so")]
         }
         Bug::StrangersAdmitted => {
-            vec![consensus("raft::tests::authorisation::a_certificate_of_this_cluster_alone_lets_nobody_in")]
+            vec![consensus("tests::authorisation::a_certificate_of_this_cluster_alone_lets_nobody_in")]
         }
         Bug::ReadWithoutBarrier => vec![
             // Followers are mostly too quick for it to be seen in them.

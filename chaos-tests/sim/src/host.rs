@@ -12,11 +12,12 @@ use conclave_drivers::ExternalExecutor;
 use conclave_node::auto_seal::Seal;
 use conclave_node::cluster::Cluster;
 use conclave_node::config::formation::Formation;
-use conclave_node::config::{ApiTls, Config, ReadProof};
+use conclave_node::config::{ApiTls, Config};
 use conclave_node::formation::transport::Transport;
 use conclave_node::identity::{ClusterCa, Identity, NodeKey, PeerIdentity};
 use conclave_node::logging::LogFormat;
 use conclave_node::node::{Node, StartError};
+use conclave_node::raft::ReadProof;
 use conclave_node::raft::follower_lease::Thresholds;
 use conclave_node::raft::{Environment, RaftError};
 use conclave_node::service::peer::PeerService;
@@ -344,7 +345,7 @@ impl Host {
             snapshot_after_entries: Some(settings.snapshot_after_entries),
             entries_kept: Some(settings.entries_kept),
             block_cache_bytes: 0,
-            audit: conclave_node::config::audit::Settings::default(),
+            audit: conclave_node::audit::settings::Settings::default(),
             backup: None,
             log_level: String::new(),
             log_format: LogFormat::Text,

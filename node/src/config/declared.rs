@@ -62,7 +62,7 @@ pub struct Declared {
 pub fn check_text(name: &str, text: &str) -> Result<Vec<String>, ConfigError> {
     let mut declared = Declared { network: Network::EXAMPLE, ..Declared::default() };
     declared.add_file(name, text)?;
-    super::audit::block::read(declared.audit, &mut None, &mut declared.warnings)?;
+    super::audit::read(declared.audit, &mut None, &mut declared.warnings)?;
     Ok(declared.warnings)
 }
 

@@ -8,8 +8,9 @@ use ipnet::IpNet;
 use serde::Deserialize;
 
 use super::backup::BackupSettings;
-use super::{ReadProof, audit};
+use crate::audit::settings::DeviceSection;
 use crate::logging::LogFormat;
+use crate::raft::ReadProof;
 
 /// `conclave server`: run one node.
 #[derive(clap::Parser)]
@@ -201,7 +202,7 @@ pub(super) struct Settings {
     #[arg(long, env = "CONCLAVE_AUDIT_FILE")]
     pub audit_file: Option<String>,
     #[arg(skip)]
-    pub audit: Option<Vec<audit::DeviceSection>>,
+    pub audit: Option<Vec<DeviceSection>>,
     #[command(flatten)]
     #[serde(default)]
     pub backup: BackupSettings,

@@ -14,9 +14,17 @@ fn root() -> PathBuf {
 /// The server's sources, without their tests.
 fn sources() -> String {
     let mut all = String::new();
-    let mut folders = ["node/src", "node/drivers/src", "node/core", "storage/src"]
-        .map(|folder| root().join(folder))
-        .to_vec();
+    let mut folders = [
+        "node/src",
+        "node/audit/src",
+        "node/identity/src",
+        "node/raft/src",
+        "node/drivers/src",
+        "node/core",
+        "storage/src",
+    ]
+    .map(|folder| root().join(folder))
+    .to_vec();
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(folder).unwrap() {
             let path = entry.unwrap().path();

@@ -12,8 +12,8 @@ use conclave_runtime::clock::wall_clock_ms;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::audit::settings::Target;
 use crate::cluster::Cluster;
-use crate::config::audit::Target;
 use crate::envelope::Shape;
 use crate::failure::Failure;
 use crate::fair::HeavyCaller;

@@ -158,8 +158,8 @@ async fn metrics(cluster: &Cluster) -> List {
             found.extend(names.map(|label| format!("{name}{{{label}}}")));
         }
     }
-    let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    for text in program(&sources) {
+    let node = Path::new(env!("CARGO_MANIFEST_DIR"));
+    for text in ["src", "audit/src", "raft/src"].iter().flat_map(|folder| program(&node.join(folder))) {
         let names = text.split('"').skip(1).filter(|word| word.starts_with("conclave_"));
         let is_name = |name: &&str| name.bytes().all(|sign| sign.is_ascii_lowercase() || sign == b'_');
         found.extend(names.filter(is_name).filter(|name| !name.ends_with('_')).map(str::to_owned));

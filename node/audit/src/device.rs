@@ -1,0 +1,387 @@
+//! One device, as requests see it: they offer it records, and wait until it has taken them.
+
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use conclave_core::audit::{Chain, Head, LogHead, members};
+use conclave_faults::{Bug, planted};
+use metrics::gauge;
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+
+use super::OpenError;
+use super::file::{FileSink, make_folder};
+use super::heads::HeadFile;
+use super::http::HttpSink;
+use super::queue::Queue;
+use super::records::Records;
+use super::sink::Sink;
+use super::socket::SocketSink;
+use super::syslog::SyslogSink;
+use super::timers::Timers;
+use super::writer::{State, Writer};
+use crate::settings::{DeviceSettings, Filter, Settings, Target};
+
+pub struct Device {
+    name: Arc<str>,
+    type_name: &'static str,
+    file_name: Option<String>,
+    required: bool,
+    filter: Option<Filter>,
+    limit: Duration,
+    timers: Timers,
+    record_bytes_max: usize,
+    /// See [`Device::offer_as_only`].
+    may_write_in_place: bool,
+    queue: Arc<Queue>,
+    state: Arc<State>,
+    /// Identifies this opening of the audit log.
+    opening: u64,
+}
+
+impl Device {
+    pub fn open(settings: &DeviceSettings, all: &Settings, node: &str) -> Result<Self, OpenError> {
+        let folder = &all.folder;
+        let fault = |error: io::Error| OpenError { device: settings.name.clone(), reason: error.to_string() };
+        make_folder(folder).map_err(fault)?;
+        let heads = HeadFile::open(folder, &settings.name).map_err(fault)?;
+        let opened = open_sink(settings, folder, node, &heads).map_err(fault)?;
+        let mut device = Self::start(settings, node, heads, opened).map_err(fault)?;
+        device.may_write_in_place = matches!(settings.target, Target::File { sync: false, .. })
+            && is_on_one_file_system(folder, &all.data_dir)
+            && Handle::current().metrics().num_workers() > 1;
+        Ok(device)
+    }
+
+    fn start(settings: &DeviceSettings, node: &str, heads: HeadFile, opened: Opened) -> io::Result<Self> {
+        let (sink, head, is_file) = opened;
+        let head = head.filter(|_| !planted::is(Bug::TrailBegunAnew));
+        let chain = Chain::resume(node, &settings.name, head.as_ref());
+        let name = settings.name.clone();
+        let state = Arc::new(State::new(&name, chain.head()));
+        let queue = Queue::new();
+        let writer = Writer {
+            name,
+            sink,
+            chain,
+            lines: Vec::new(),
+            heads,
+            is_file,
+            queue: Arc::clone(&queue),
+            state: Arc::clone(&state),
+        };
+        writer.start()?;
+        Ok(Self {
+            name: settings.name.as_str().into(),
+            type_name: settings.target.type_name(),
+            file_name: match &settings.target {
+                Target::File { name, .. } => Some(name.clone()),
+                _ => None,
+            },
+            required: settings.required,
+            filter: settings.filter.clone(),
+            limit: settings.limit,
+            timers: Timers::default(),
+            record_bytes_max: settings.target.record_bytes_max(),
+            may_write_in_place: false,
+            queue,
+            state,
+            opening: rand::random(),
+        })
+    }
+
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub fn type_name(&self) -> &'static str {
+        self.type_name
+    }
+
+    /// The name of its file in the audit folder, if it has one.
+    pub fn file_name(&self) -> Option<&str> {
+        self.file_name.as_deref()
+    }
+
+    pub fn is_required(&self) -> bool {
+        self.required
+    }
+
+    pub fn has_filter(&self) -> bool {
+        self.filter.is_some()
+    }
+
+    /// Whether its filter selects the request that these records are about. An alert is about none, and is always recorded.
+    pub fn wants(&self, records: &Records) -> bool {
+        let Some(filter) = &self.filter else { return true };
+        let Some(request) = records.iter().next().and_then(|record| members(record, ["request"])[0]) else {
+            return true;
+        };
+        let text =
+            |json: Option<&[u8]>| json.and_then(|json| serde_json::from_slice(json).ok()).unwrap_or_default();
+        filter.selects(&members(request, Filter::PROPERTIES).map(text))
+    }
+
+    /// Whether it accepts records, judged by the last ones.
+    pub fn works(&self) -> bool {
+        self.state.fault.lock().is_none() && !self.queue.is_stuck_for(self.limit)
+    }
+
+    /// Whether only another record can show that it works again, because its thread does not retry.
+    pub fn is_failing(&self) -> bool {
+        self.state.fault.lock().is_some() && !self.queue.is_stuck_for(Duration::ZERO)
+    }
+
+    pub fn standing(&self) -> LogHead {
+        LogHead { head: self.state.head.lock().clone(), opening: self.opening }
+    }
+
+    /// Queues records, shortened to the device's limit: one that is too long would be refused together with
+    /// all that are written in the same batch. `None`: the device is not required, or its queue is full, or
+    /// it hangs. Records offered to a device that hangs are written when it recovers.
+    pub fn offer(&self, records: Records) -> Option<oneshot::Receiver<bool>> {
+        self.enqueue(records, false)
+    }
+
+    /// As [`Device::offer`], for the only required device: if that hangs, no request can be answered anyway.
+    /// So a request thread may write in place, provided that the write only fills the page cache of the data
+    /// disk, and that another thread is left to time requests out.
+    pub fn offer_as_only(&self, records: Records) -> Option<oneshot::Receiver<bool>> {
+        self.enqueue(records, self.may_write_in_place)
+    }
+
+    fn enqueue(&self, records: Records, in_place: bool) -> Option<oneshot::Receiver<bool>> {
+        let size = records.size();
+        let records = records.shortened(self.record_bytes_max);
+        if records.size() < size && !self.state.has_shortened.swap(true, Ordering::Relaxed) {
+            self.warn_of_shortening();
+        }
+        let count = records.iter().count() as u64;
+        let is_awaited = self.required && !self.queue.is_stuck_for(self.limit);
+        let (taken, waits) = is_awaited.then(oneshot::channel).unzip();
+        let has_room =
+            if in_place { self.queue.put_in_place(&records, taken) } else { self.queue.put(&records, taken) };
+        if !has_room || self.required && !is_awaited {
+            self.state.failures.increment(count);
+        }
+        waits.filter(|_| has_room)
+    }
+
+    fn warn_of_shortening(&self) {
+        let (device, record_bytes_max) = (&*self.name, self.record_bytes_max);
+        tracing::warn!(
+            device,
+            record_bytes_max,
+            "an audit record was too long for its device: its long values are cut or omitted; if the syslog \
+             daemon accepts longer messages, set message_max_bytes to its limit"
+        );
+    }
+
+    /// Why the device does not take records, if it does not.
+    pub fn fault(&self) -> Option<String> {
+        self.state.fault.lock().clone()
+    }
+
+    /// Whether the device took the offered records, within its limit.
+    pub async fn await_taken(&self, taken: Option<oneshot::Receiver<bool>>) -> bool {
+        let Some(taken) = taken else { return false };
+        match self.timers.timeout(self.limit, taken).await {
+            Some(taken) => taken.unwrap_or(false),
+            None => {
+                self.state.failures.increment(1);
+                false
+            }
+        }
+    }
+
+    pub fn reopen(&self) {
+        self.queue.reopen();
+    }
+
+    pub fn observe(&self) {
+        let waiting = self.queue.len();
+        gauge!("conclave_audit_queue_length", "device" => self.name.to_string()).set(waiting as f64);
+    }
+}
+
+impl Drop for Device {
+    /// Its thread ends once it has written the queued records.
+    fn drop(&mut self) {
+        self.queue.close();
+    }
+}
+
+fn is_on_one_file_system(one: &Path, other: &Path) -> bool {
+    matches!((one.metadata(), other.metadata()), (Ok(one), Ok(other)) if one.dev() == other.dev())
+}
+
+type Opened = (Box<dyn Sink>, Option<Head>, bool);
+
+/// The sink, the head of its audit log, and whether that can be read from the log itself.
+fn open_sink(settings: &DeviceSettings, folder: &Path, node: &str, heads: &HeadFile) -> io::Result<Opened> {
+    Ok(match &settings.target {
+        Target::File { name, mode, sync, rotation } => {
+            let mut sink = FileSink::open(folder.join(name), *mode, *sync, *rotation)?;
+            let head = match sink.head() {
+                Ok(head) => head.or_else(|| heads.read()),
+                Err(error) => {
+                    tracing::error!(
+                        %error,
+                        device = settings.name,
+                        "cannot continue an audit log, which starts a new hash chain: check the file with \
+                         `conclave audit verify`"
+                    );
+                    None
+                }
+            };
+            (Box::new(sink), head, true)
+        }
+        Target::Syslog { endpoint, sender, .. } => {
+            let sink = SyslogSink::new(endpoint.clone(), sender.clone(), settings.limit, node);
+            (Box::new(sink), heads.read(), false)
+        }
+        Target::Socket { endpoint } => {
+            (Box::new(SocketSink::new(endpoint.clone(), settings.limit)), heads.read(), false)
+        }
+        Target::Http { url, authorities, headers } => {
+            let sink = HttpSink::new(url, authorities.as_ref(), headers, settings.limit)?;
+            (Box::new(sink), heads.read(), false)
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+
+    use tokio::runtime::{Builder, Runtime};
+
+    use super::*;
+    use crate::queue::QUEUE_JOBS;
+    use crate::settings::Endpoint;
+    use crate::tests::{PATIENCE, unsynced_file_device};
+
+    /// Takes nothing until it is let go.
+    struct Hanging(Receiver<()>);
+
+    impl Sink for Hanging {
+        fn write(&mut self, _lines: &[u8]) -> io::Result<()> {
+            self.0.recv().map_err(io::Error::other)
+        }
+    }
+
+    /// The same, but only on the threads of a runtime.
+    struct HangingInPlace(Hanging);
+
+    impl Sink for HangingInPlace {
+        fn write(&mut self, lines: &[u8]) -> io::Result<()> {
+            if Handle::try_current().is_ok() { self.0.write(lines) } else { Ok(()) }
+        }
+    }
+
+    fn hanging(limit: Duration) -> (tempfile::TempDir, SyncSender<()>, Device) {
+        let (release, released) = sync_channel(1);
+        let (folder, device) = device_of(Hanging(released), limit);
+        (folder, release, device)
+    }
+
+    fn device_of(sink: impl Sink + 'static, limit: Duration) -> (tempfile::TempDir, Device) {
+        let folder = tempfile::tempdir().unwrap();
+        let settings = DeviceSettings {
+            name: "a".to_owned(),
+            required: true,
+            filter: None,
+            limit,
+            target: Target::Socket { endpoint: Endpoint::Tcp("nowhere:1".to_owned()) },
+        };
+        let heads = HeadFile::open(folder.path(), "a").unwrap();
+        let device = Device::start(&settings, "n1", heads, (Box::new(sink), None, false)).unwrap();
+        (folder, device)
+    }
+
+    fn runtime(threads: usize) -> Runtime {
+        Builder::new_multi_thread().worker_threads(threads).enable_all().build().unwrap()
+    }
+
+    fn record() -> Records {
+        b"{\"a\":1}".to_vec().into()
+    }
+
+    #[tokio::test]
+    async fn once_a_device_hangs_nobody_waits_for_it_until_it_moves_again() {
+        let (_folder, release, device) = hanging(Duration::from_millis(50));
+        let first = device.offer(record()).unwrap();
+        assert!(!device.await_taken(Some(first)).await);
+        while let Some(taken) = device.offer(record()) {
+            assert!(!device.await_taken(Some(taken)).await);
+        }
+        for _ in 0..1000 {
+            assert!(device.offer(record()).is_none(), "it was waited for again");
+        }
+        drop(release);
+        while device.offer(record()).is_none() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn what_waits_for_a_device_is_bounded_in_number_and_in_bytes() {
+        let (_folder, _release, device) = hanging(Duration::from_secs(3600));
+        let fits = (0..2 * QUEUE_JOBS).take_while(|_| device.offer(record()).is_some()).count();
+        // The thread may have taken some of them before it began to hang.
+        assert!((QUEUE_JOBS..2 * QUEUE_JOBS).contains(&fits), "{fits}");
+        let (_folder, _release, device) = hanging(Duration::from_secs(3600));
+        let large = || [b"{\"a\":1", vec![b' '; 8 * 1024 * 1024].as_slice(), b"}"].concat().into();
+        assert!((7..=16).contains(&(0..100).take_while(|_| device.offer(large()).is_some()).count()));
+    }
+
+    #[test]
+    fn only_an_unsynced_file_beside_the_data_is_written_in_place_and_not_by_the_only_thread() {
+        let folder = tempfile::tempdir().unwrap();
+        let here = folder.path();
+        for (number, (sync, data_dir, threads, expected)) in [
+            (false, here, 2, true),
+            (true, here, 2, false),
+            (false, Path::new("/proc"), 2, false),
+            (false, here, 1, false),
+        ]
+        .into_iter()
+        .enumerate()
+        {
+            let runtime = runtime(threads);
+            let _inside = runtime.enter();
+            let mut settings = unsynced_file_device(&format!("a{number}"));
+            let Target::File { sync: is_synced, .. } = &mut settings.target else { panic!("it is a file") };
+            *is_synced = sync;
+            let all =
+                Settings { folder: here.to_owned(), data_dir: data_dir.to_owned(), devices: Vec::new() };
+            assert_eq!(Device::open(&settings, &all, "n1").unwrap().may_write_in_place, expected, "{number}");
+        }
+    }
+
+    #[test]
+    fn a_write_in_place_that_hangs_does_not_stop_the_runtime() {
+        let runtime = runtime(2);
+        let _inside = runtime.enter();
+        let (release, released) = sync_channel(1);
+        let (_folder, mut device) = device_of(HangingInPlace(Hanging(released)), Duration::from_millis(200));
+        device.may_write_in_place = true;
+        let (tell, told) = sync_channel(1);
+        runtime.spawn(async move {
+            loop {
+                // Then the thread that has waited for the timer is the only one that is awake.
+                tokio::time::sleep(Duration::from_millis(3)).await;
+                if !device.await_taken(device.offer_as_only(record())).await {
+                    return tell.send(()).unwrap();
+                }
+            }
+        });
+        let refused = told.recv_timeout(PATIENCE);
+        drop(release);
+        assert!(refused.is_ok(), "the request was not told that its record was not taken");
+    }
+}

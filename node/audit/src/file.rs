@@ -1,0 +1,252 @@
+//! The `file` device: lines appended to one file in the audit folder. Only its owner may read it, and its
+//! group if so configured. It is rotated between two writes, so the lines that share a hash are in one file.
+
+use std::fs::{self, DirBuilder, File, Permissions};
+use std::io::{self, Write as _};
+use std::num::NonZeroU64;
+use std::os::unix::fs::{
+    DirBuilderExt as _, FileExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _,
+};
+use std::path::{Path, PathBuf};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use conclave_core::audit::{Head, newest};
+use conclave_runtime::clock::wall_clock_ns;
+use jiff::Timestamp;
+use rustix::fs::{Advice, OFlags, fadvise};
+
+use super::lines::Stamp;
+use super::rotation::{self, Surplus};
+use super::sink::Sink;
+use crate::settings::{FILE_MODE, Rotation};
+
+const FOLDER_MODE: u32 = 0o700;
+/// No name in the audit folder may lead out of it.
+pub const NO_LINKS: i32 = OFlags::NOFOLLOW.bits() as i32;
+/// Where the newest lines are looked for at the end of a file, in bytes: twice what the records of one request may take.
+const END_BYTES: u64 = 16 * 1024 * 1024;
+/// The page cache of a file is released in parts of this size. Each release interrupts all processors.
+const RELEASED_BYTES: u64 = 8 * 1024 * 1024;
+/// How often each part is released: until it is on disk, that only has it written.
+const RELEASES: u64 = 3;
+/// How long a file goes on growing after its rotation has failed.
+const ROTATION_RETRY_PAUSE: Duration = Duration::from_secs(10);
+
+pub struct FileSink {
+    path: PathBuf,
+    mode: u32,
+    sync: bool,
+    rotation: Rotation,
+    file: File,
+    length: u64,
+    /// When the first line was written, in Unix nanoseconds.
+    begun_ns: Option<i128>,
+    rotation_failed_at: Option<Instant>,
+    /// Length of the complete lines, if an incomplete one behind them could not be removed.
+    torn_at: Option<u64>,
+    /// A sync failed: its writes may be lost, and no later sync would report it.
+    lost: bool,
+    /// The last lines that could not be written left nothing behind.
+    undone: bool,
+    /// The thread that released the page cache last.
+    releasing: Option<JoinHandle<()>>,
+}
+
+impl FileSink {
+    /// Opens the file and removes a line that a crash left torn, which was never acknowledged.
+    pub fn open(path: PathBuf, mode: u32, sync: bool, rotation: Rotation) -> io::Result<Self> {
+        let file = open_file(&path, mode)?;
+        let length = file.metadata()?.len();
+        // If its first line cannot be read, its age counts from the next write.
+        let begun_ns = Stamp::first_in(&file).ok().flatten().map(|first| first.time.as_nanosecond());
+        Ok(Self {
+            path,
+            mode,
+            sync,
+            rotation,
+            file,
+            length,
+            begun_ns,
+            rotation_failed_at: None,
+            torn_at: None,
+            lost: false,
+            undone: true,
+            releasing: None,
+        })
+    }
+
+    /// The head of the audit log, as the newest line has it. `None`: the file is empty.
+    ///
+    /// # Errors
+    /// The file cannot be read, or its newest line is none of an audit log.
+    pub fn head(&mut self) -> io::Result<Option<Head>> {
+        let length = self.file.metadata()?.len();
+        let begin = length.saturating_sub(END_BYTES);
+        let mut end = vec![0; usize::try_from(length - begin).map_err(io::Error::other)?];
+        self.file.read_exact_at(&mut end, begin)?;
+        let (whole, newest) = newest(&end);
+        if whole < end.len() {
+            tracing::warn!(
+                bytes = end.len() - whole,
+                "removed incomplete audit records, which were never acknowledged"
+            );
+            self.length = begin + whole as u64;
+            self.file.set_len(self.length)?;
+        }
+        if whole == 0 {
+            return Ok(None);
+        }
+        Head::of_lines(&end[newest..whole])
+            .map(Some)
+            .ok_or_else(|| io::Error::other("the newest lines in the file were changed"))
+    }
+
+    fn append(&mut self, lines: &[u8]) -> io::Result<()> {
+        let mut status = self.file.metadata()?;
+        if status.nlink() == 0 {
+            tracing::error!("the file of an audit device was removed: writing to a new one");
+            self.file = open_file(&self.path, self.mode)?;
+            status = self.file.metadata()?;
+            (self.torn_at, self.begun_ns) = (None, None);
+        }
+        let mut length = status.len();
+        if let Some(whole) = self.torn_at {
+            self.file.set_len(whole)?;
+            self.torn_at = None;
+            length = whole;
+        }
+        if let Err(error) = self.file.write_all(lines) {
+            if self.file.set_len(length).is_err() {
+                self.torn_at = Some(length);
+            }
+            return Err(error);
+        }
+        if self.sync
+            && let Err(error) = self.file.sync_data()
+        {
+            // The lines may be on disk or not, so their numbers are not used again.
+            (self.lost, self.undone) = (true, false);
+            return Err(error);
+        }
+        self.length = length + lines.len() as u64;
+        self.begun_ns.get_or_insert_with(wall_clock_ns);
+        self.release_cache(length, self.length);
+        Ok(())
+    }
+
+    /// A crash between the two steps leaves no file at the path, and the next start makes one.
+    fn rename_and_reopen(&mut self) -> io::Result<()> {
+        let now = Timestamp::from_nanosecond(wall_clock_ns()).unwrap_or_default();
+        let rotated = rotation::next_path(&self.path, now)?;
+        match fs::rename(&self.path, &rotated) {
+            // Another program has just rotated it.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return self.reopen(),
+            renamed => renamed?,
+        }
+        // If the lines go on in the old file, the next start must find them.
+        self.reopen().or_else(|error| fs::rename(&rotated, &self.path).and(Err(error)))
+    }
+
+    /// Lets the system free the memory of older lines, now that the file has grown. Else a busy audit log displaces the
+    /// state's files from the page cache. That may wait for the disk, so it has a thread of its own, one at a time.
+    fn release_cache(&mut self, before: u64, after: u64) {
+        let end = after - after % RELEASED_BYTES;
+        if end <= before || self.releasing.as_ref().is_some_and(|thread| !thread.is_finished()) {
+            return;
+        }
+        let Ok(file) = self.file.try_clone() else { return };
+        let begin = end.saturating_sub(RELEASES * RELEASED_BYTES);
+        let release = move || {
+            let _only_advice = fadvise(&file, begin, NonZeroU64::new(end - begin), Advice::DontNeed);
+        };
+        self.releasing = thread::Builder::new().name("audit-cache".to_owned()).spawn(release).ok();
+    }
+}
+
+impl Sink for FileSink {
+    fn write(&mut self, lines: &[u8]) -> io::Result<()> {
+        self.undone = true;
+        if self.lost {
+            return Err(io::Error::other(
+                "an earlier sync failed: rotate the file and send SIGHUP, or restart",
+            ));
+        }
+        self.append(lines)
+    }
+
+    fn undoes(&self) -> bool {
+        self.undone
+    }
+
+    fn is_rotation_due(&self) -> bool {
+        let Rotation { bytes, age, .. } = self.rotation;
+        let is_old = |(age, begun_ns): (Duration, i128)| wall_clock_ns() - begun_ns >= age.as_nanos() as i128;
+        (bytes.is_some_and(|bytes| self.length >= bytes) || age.zip(self.begun_ns).is_some_and(is_old))
+            && self.length > 0
+            && !self.lost
+            && self.torn_at.is_none()
+            && self.rotation_failed_at.is_none_or(|at| at.elapsed() >= ROTATION_RETRY_PAUSE)
+    }
+
+    fn rotate(&mut self, save_head: &dyn Fn() -> io::Result<()>) -> io::Result<Option<Surplus>> {
+        // The new file starts without this.
+        self.rotation_failed_at = Some(Instant::now());
+        save_head()?;
+        self.rename_and_reopen()?;
+        self.rotation.files_max.map_or(Ok(None), |files_max| Surplus::of(&self.path, files_max))
+    }
+
+    fn reopen(&mut self) -> io::Result<()> {
+        *self = Self::open(self.path.clone(), self.mode, self.sync, self.rotation)?;
+        Ok(())
+    }
+}
+
+fn open_file(path: &Path, mode: u32) -> io::Result<File> {
+    let file = File::options()
+        .read(true)
+        .append(true)
+        .create(true)
+        .mode(FILE_MODE)
+        // Opening a pipe without a reader would block forever.
+        .custom_flags(NO_LINKS | OFlags::NONBLOCK.bits() as i32)
+        .open(path)?;
+    let status = file.metadata()?;
+    if !status.is_file() {
+        return Err(io::Error::other("it is not a regular file"));
+    }
+    if status.permissions().mode() & 0o777 != mode {
+        file.set_permissions(Permissions::from_mode(mode))?;
+    }
+    if let Some(folder) = path.parent() {
+        File::open(folder)?.sync_all()?;
+    }
+    Ok(file)
+}
+
+/// Makes the audit folder, if it is not there.
+pub fn make_folder(folder: &Path) -> io::Result<()> {
+    if fs::symlink_metadata(folder).is_ok() {
+        return Ok(());
+    }
+    DirBuilder::new().recursive(true).mode(FOLDER_MODE).create(folder)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_refused_after_a_failed_sync_uses_up_no_number() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut sink =
+            FileSink::open(folder.path().join("a.log"), FILE_MODE, true, Rotation::default()).unwrap();
+        // As a sync leaves it that fails.
+        (sink.lost, sink.undone) = (true, false);
+        assert!(!sink.undoes());
+        assert!(sink.write(b"{}\n").is_err() && sink.undoes());
+        sink.reopen().unwrap();
+        sink.write(b"{}\n").unwrap();
+    }
+}

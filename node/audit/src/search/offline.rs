@@ -1,0 +1,51 @@
+//! `conclave audit query PATH FILE...`: searches files on this machine, without a cluster.
+
+use std::fs::{self, File};
+use std::io::{self, Read};
+
+use serde_json::{Map, Value};
+
+use super::findings::Findings;
+use super::identities::Identities;
+use super::query::Query;
+use crate::lines::Lines;
+
+const STANDARD_INPUT: &str = "-";
+
+/// Answers a `request` as `sys/audit-query` does, but with `invalid_lines` in place of the nodes. `followed` says whether `by` could be
+/// followed to child tokens: a pipe cannot be read twice.
+///
+/// # Errors
+/// An error message: the request is invalid, or a file cannot be read.
+pub fn run(files: &[String], request: &Value) -> Result<Value, String> {
+    let mut query =
+        Query::of(request.as_object().unwrap_or(&Map::new())).map_err(|error| error.to_string())?;
+    let is_pipe =
+        |name: &String| name == STANDARD_INPUT || fs::metadata(name).is_ok_and(|status| !status.is_file());
+    let can_follow = !files.iter().any(is_pipe);
+    if let Some(name) = query.by.clone().filter(|_| can_follow) {
+        let mut identities = Identities::default();
+        each_line(files, identities.learner(&name))?;
+        identities.widen(&mut query);
+    }
+    let mut findings = Findings::new(&query);
+    each_line(files, |line| findings.add(0, line))?;
+    let found = findings.end();
+    let invalid_lines = found.invalid_lines;
+    let mut data = found.into_json(&query, |_| None);
+    (data["invalid_lines"], data["followed"]) = (invalid_lines.into(), can_follow.into());
+    Ok(data)
+}
+
+fn each_line(files: &[String], mut visit: impl FnMut(&[u8])) -> Result<(), String> {
+    let mut read = |name: &str| {
+        let file: Box<dyn Read> =
+            if name == STANDARD_INPUT { Box::new(io::stdin().lock()) } else { Box::new(File::open(name)?) };
+        let mut lines = Lines::new(file)?;
+        while let Some(line) = lines.read()? {
+            visit(line);
+        }
+        io::Result::Ok(())
+    };
+    files.iter().try_for_each(|name| read(name).map_err(|error| format!("cannot read {name}: {error}")))
+}

@@ -1,0 +1,593 @@
+//! The settings of audit devices, and their form in the configuration file. `audit/options.rs` reads those of
+//! devices that were enabled through the API.
+
+mod filter;
+mod headers;
+pub mod options;
+mod rotation;
+mod syslog;
+
+use std::net::Ipv6Addr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{fs, io};
+
+use serde::Deserialize;
+
+pub use self::filter::Filter;
+pub use self::headers::DeviceHeaders;
+pub use self::rotation::Rotation;
+pub use self::syslog::SyslogSender;
+
+/// How long a request waits for a device, by default and at most, in milliseconds.
+const LIMIT_MS: u64 = 2_000;
+/// For a file, whose record may wait for a slow sync that is under way, and then for its own.
+const FILE_LIMIT_MS: u64 = 5_000;
+const LIMIT_MS_MAX: u64 = 60_000;
+/// Longest name of a device, in bytes.
+const NAME_BYTES_MAX: usize = 64;
+/// Devices at most: each is a thread.
+const DEVICES_MAX: usize = 16;
+/// The name of the device that `audit_file` sets up.
+const FILE_DEVICE: &str = "file";
+/// The folder of the audit logs in the data directory, unless another one is named.
+const FOLDER: &str = "audit";
+/// Permissions of an audit file: for its owner alone, or readable by its group too.
+pub const FILE_MODE: u32 = 0o600;
+pub const GROUP_MODE: u32 = 0o640;
+
+/// Where this system's syslog daemon listens.
+pub const LOCAL_SYSLOG: &str = "/dev/log";
+/// Default for the longest message to a syslog daemon, in bytes: rsyslog's default limit (`maxMessageSize`).
+/// syslog-ng accepts 64 KiB (`log-msg-size`). Daemons truncate longer messages.
+const MESSAGE_MAX_BYTES: usize = 8 * 1024;
+const MESSAGE_MAX_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// A message's bytes beside its record: the chain's link, and the header of syslog.
+const MESSAGE_HEAD_BYTES: usize = 1_024;
+const SCHEMES: [&str; 4] = ["unix", "udp", "tcp", "tls"];
+
+#[derive(Debug, thiserror::Error)]
+#[error("audit: {0}")]
+pub struct SettingsError(String);
+
+/// The folder of all audit logs, and the devices.
+#[derive(Debug, Clone, Default)]
+pub struct Settings {
+    pub folder: PathBuf,
+    /// The node's, which may be on the same disk.
+    pub data_dir: PathBuf,
+    pub devices: Vec<DeviceSettings>,
+}
+
+#[derive(Debug, Clone)]
+pub struct DeviceSettings {
+    pub name: String,
+    pub required: bool,
+    /// How long a request waits for the device at most.
+    pub limit: Duration,
+    pub target: Target,
+    /// `None`: it records all requests.
+    pub filter: Option<Filter>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Target {
+    /// A file in the audit folder. `sync`: records are synced to disk before their request continues.
+    File {
+        name: String,
+        /// The file's permissions, as for `chmod`.
+        mode: u32,
+        sync: bool,
+        rotation: Rotation,
+    },
+    Syslog {
+        endpoint: Endpoint,
+        sender: SyslogSender,
+        message_max_bytes: usize,
+    },
+    Socket {
+        endpoint: Endpoint,
+    },
+    /// `authorities`: for TLS.
+    Http {
+        url: String,
+        authorities: Option<Authorities>,
+        headers: DeviceHeaders,
+    },
+}
+
+impl Target {
+    /// Vault's name for it.
+    pub fn type_name(&self) -> &'static str {
+        match self {
+            Self::File { .. } => "file",
+            Self::Syslog { .. } => "syslog",
+            Self::Socket { .. } => "socket",
+            Self::Http { .. } => "http",
+        }
+    }
+
+    /// As [`Endpoint::record_bytes_max`].
+    pub fn record_bytes_max(&self) -> usize {
+        match self {
+            Self::Syslog { endpoint, message_max_bytes, .. } => {
+                endpoint.record_bytes_max().min(message_max_bytes - MESSAGE_HEAD_BYTES)
+            }
+            Self::Socket { endpoint } => endpoint.record_bytes_max(),
+            Self::File { .. } | Self::Http { .. } => usize::MAX,
+        }
+    }
+}
+
+/// Where lines are sent.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Endpoint {
+    Unix(PathBuf),
+    Udp(String),
+    Tcp(String),
+    Tls { authority: String, authorities: Authorities },
+}
+
+impl Endpoint {
+    /// The longest record that fits, in bytes, with room for the sender's header.
+    pub fn record_bytes_max(&self) -> usize {
+        match self {
+            // Below Linux's default limit for one send on a socket (`net.core.wmem_default`, 212,992).
+            Self::Unix(_) => 200_000,
+            // Below the 65,507 bytes that fit into a datagram.
+            Self::Udp(_) => 64_000,
+            Self::Tcp(_) | Self::Tls { .. } => usize::MAX,
+        }
+    }
+}
+
+/// The authorities that may sign a device's certificate.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Authorities {
+    /// Those in this file (PEM).
+    File(PathBuf),
+    /// These (PEM).
+    Text(String),
+    /// Those that the node's operating system trusts.
+    System,
+}
+
+impl Authorities {
+    /// As PEM; `None`: those of the system.
+    pub fn read(&self) -> io::Result<Option<Vec<u8>>> {
+        match self {
+            Self::File(path) => fs::read(path).map(Some),
+            Self::Text(text) => Ok(Some(text.clone().into_bytes())),
+            Self::System => Ok(None),
+        }
+    }
+}
+
+/// One `[[audit]]` section of the configuration file.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct DeviceSection {
+    pub r#type: Type,
+    /// By default the name of the type.
+    pub name: Option<String>,
+    /// A file's name in the audit folder.
+    pub path: Option<String>,
+    /// `0600`, or `0640` to let the server's group read it.
+    pub mode: Option<String>,
+    /// `unix:/path`, `udp:host:port`, `tcp:host:port`, `tls:host:port`, or a URL for `http`. The default for
+    /// `syslog` is this system's daemon. For `socket`, `host:port` means TCP.
+    pub address: Option<String>,
+    /// For TLS: a file on the node with the authorities to trust (PEM); by default those of its operating
+    /// system.
+    pub ca_file: Option<PathBuf>,
+    /// The same authorities as text, which the API accepts instead of a file.
+    #[serde(skip)]
+    pub ca_pem: Option<String>,
+    pub required: Option<bool>,
+    /// Selects the requests that it records. Such a device is never required.
+    pub filter: Option<String>,
+    pub limit_ms: Option<u64>,
+    pub sync: Option<bool>,
+    /// A file is rotated when it has this size, or when its first record has this age, such as `24h`.
+    pub rotate_bytes: Option<u64>,
+    pub rotate_duration: Option<String>,
+    /// The rotated files that are kept.
+    pub rotate_max_files: Option<usize>,
+    /// The sender's name in `syslog`, by default `conclave`.
+    pub tag: Option<String>,
+    pub facility: Option<String>,
+    /// The longest message that the syslog daemon takes: a longer record is written without its long parts.
+    pub message_max_bytes: Option<usize>,
+    /// Sent by `http` with each record.
+    pub headers: Option<DeviceHeaders>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Type {
+    File,
+    Syslog,
+    Socket,
+    Http,
+}
+
+impl Settings {
+    /// `file`: the short way to set up one required file.
+    ///
+    /// # Errors
+    /// [`SettingsError`]: the settings make no sense.
+    pub fn complete(
+        folder: Option<PathBuf>,
+        file: Option<String>,
+        written: Vec<DeviceSection>,
+        data_dir: &Path,
+    ) -> Result<Self, SettingsError> {
+        let short = file.map(|name| DeviceSettings {
+            name: FILE_DEVICE.to_owned(),
+            required: true,
+            filter: None,
+            limit: Duration::from_millis(FILE_LIMIT_MS),
+            target: Target::File { name, mode: FILE_MODE, sync: true, rotation: Rotation::default() },
+        });
+        let devices = short.map(Ok).into_iter().chain(written.into_iter().map(DeviceSection::complete));
+        let devices: Vec<_> = devices.collect::<Result<_, _>>()?;
+        if devices.len() > DEVICES_MAX {
+            return Err(SettingsError(format!("there can be at most {DEVICES_MAX} devices")));
+        }
+        for (index, device) in devices.iter().enumerate() {
+            check_device(device, &devices[..index])?;
+        }
+        Ok(Self {
+            folder: folder.unwrap_or_else(|| data_dir.join(FOLDER)),
+            data_dir: data_dir.to_owned(),
+            devices,
+        })
+    }
+}
+
+impl Type {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::File => FILE_DEVICE,
+            Self::Syslog => "syslog",
+            Self::Socket => "socket",
+            Self::Http => "http",
+        }
+    }
+}
+
+impl DeviceSection {
+    /// A device with defaults for all other settings.
+    pub fn new(r#type: Type, name: &str) -> Self {
+        Self {
+            r#type,
+            name: Some(name.to_owned()),
+            path: None,
+            mode: None,
+            address: None,
+            ca_file: None,
+            ca_pem: None,
+            required: None,
+            filter: None,
+            limit_ms: None,
+            sync: None,
+            rotate_bytes: None,
+            rotate_duration: None,
+            rotate_max_files: None,
+            tag: None,
+            facility: None,
+            message_max_bytes: None,
+            headers: None,
+        }
+    }
+
+    pub fn complete(self) -> Result<DeviceSettings, SettingsError> {
+        let name = self.name.clone().unwrap_or_else(|| self.r#type.name().to_owned());
+        let limit_ms =
+            self.limit_ms.unwrap_or(if matches!(self.r#type, Type::File) { FILE_LIMIT_MS } else { LIMIT_MS });
+        if !(1..=LIMIT_MS_MAX).contains(&limit_ms) {
+            return Err(fault(&name, &format!("limit_ms must be 1 to {LIMIT_MS_MAX}")));
+        }
+        let filter =
+            self.filter.as_deref().map(Filter::parse).transpose().map_err(|error| fault(&name, &error))?;
+        if filter.is_some() && self.required == Some(true) {
+            return Err(fault(
+                &name,
+                "a device with a filter cannot be required: add another one without a filter",
+            ));
+        }
+        Ok(DeviceSettings {
+            required: self.required.unwrap_or(filter.is_none()),
+            filter,
+            limit: Duration::from_millis(limit_ms),
+            target: self.target(&name)?,
+            name,
+        })
+    }
+
+    /// A setting that is set and does not apply to this type.
+    fn foreign(&self) -> Option<&'static str> {
+        let is_file = self.r#type == Type::File;
+        let (is_syslog, is_http) = (self.r#type == Type::Syslog, self.r#type == Type::Http);
+        let set = [
+            ("path", self.path.is_some(), is_file),
+            ("mode", self.mode.is_some(), is_file),
+            ("sync", self.sync.is_some(), is_file),
+            ("rotate_bytes", self.rotate_bytes.is_some(), is_file),
+            ("rotate_duration", self.rotate_duration.is_some(), is_file),
+            ("rotate_max_files", self.rotate_max_files.is_some(), is_file),
+            ("address", self.address.is_some(), !is_file),
+            ("ca_file", self.ca_file.is_some(), !is_file),
+            ("ca_pem", self.ca_pem.is_some(), !is_file),
+            ("tag", self.tag.is_some(), is_syslog),
+            ("facility", self.facility.is_some(), is_syslog),
+            ("message_max_bytes", self.message_max_bytes.is_some(), is_syslog),
+            ("headers", self.headers.is_some(), is_http),
+        ];
+        set.into_iter().find(|(_, is_set, is_known)| *is_set && !is_known).map(|(name, ..)| name)
+    }
+
+    fn target(self, name: &str) -> Result<Target, SettingsError> {
+        if let Some(foreign) = self.foreign() {
+            return Err(fault(
+                name,
+                &format!("the setting {foreign:?} does not apply to its type: remove it"),
+            ));
+        }
+        if self.r#type == Type::File {
+            let mode = match self.mode.as_deref().map(|mode| mode.trim_start_matches('0')) {
+                None | Some("600") => FILE_MODE,
+                Some("640") => GROUP_MODE,
+                Some(_) => {
+                    return Err(fault(name, "mode must be 0600, or 0640 for the server's group to read it"));
+                }
+            };
+            let path = self
+                .path
+                .ok_or_else(|| fault(name, "path is not set: set it to the file's name in audit_dir"))?;
+            let rotation =
+                Rotation::new(self.rotate_bytes, self.rotate_duration.as_deref(), self.rotate_max_files)
+                    .map_err(|error| fault(name, &error))?;
+            return Ok(Target::File { name: path, mode, sync: self.sync.unwrap_or(true), rotation });
+        }
+        let named = self.ca_file.map(Authorities::File).or(self.ca_pem.map(Authorities::Text));
+        let sender =
+            SyslogSender::new(self.facility.as_deref(), self.tag).map_err(|error| fault(name, &error))?;
+        let address = match (self.address, self.r#type) {
+            (Some(address), Type::Socket) if !has_scheme(&address) => format!("tcp:{address}"),
+            (Some(address), _) => address,
+            (None, Type::Syslog) => format!("unix:{LOCAL_SYSLOG}"),
+            (None, Type::Http) => {
+                return Err(fault(name, "address is not set: set it to the URL that receives the records"));
+            }
+            (None, _) => return Err(fault(name, "address is not set: set it, for example to host:port")),
+        };
+        if self.r#type == Type::Http {
+            let authorities = match (address.split_once("://"), named) {
+                (Some(("https", _)), named) => Some(named.unwrap_or(Authorities::System)),
+                (Some(("http", _)), None) => None,
+                (Some(("http", _)), Some(_)) => {
+                    return Err(fault(name, "certificate authorities have no use with http: use https"));
+                }
+                _ => return Err(fault(name, "address must be a URL")),
+            };
+            return Ok(Target::Http { url: address, authorities, headers: self.headers.unwrap_or_default() });
+        }
+        let endpoint = endpoint(name, &address, named)?;
+        let message_max_bytes = self.message_max_bytes.unwrap_or(MESSAGE_MAX_BYTES);
+        if !(MESSAGE_MAX_BYTES..=MESSAGE_MAX_BYTES_MAX).contains(&message_max_bytes) {
+            let bounds = format!("message_max_bytes must be {MESSAGE_MAX_BYTES} to {MESSAGE_MAX_BYTES_MAX}");
+            return Err(fault(name, &bounds));
+        }
+        Ok(match self.r#type {
+            Type::Syslog => Target::Syslog { endpoint, sender, message_max_bytes },
+            _ => Target::Socket { endpoint },
+        })
+    }
+}
+
+/// Whether an address begins with a scheme. `tcp:514` does not: that is a host name and a port.
+fn has_scheme(address: &str) -> bool {
+    let (scheme, rest) = address.split_once(':').unwrap_or_default();
+    SCHEMES.contains(&scheme) && rest.contains([':', '/'])
+}
+
+fn endpoint(name: &str, address: &str, named: Option<Authorities>) -> Result<Endpoint, SettingsError> {
+    let (scheme, rest) = address.split_once(':').unwrap_or((address, ""));
+    let is_host = rest.rsplit_once(':').is_some_and(|(host, port)| {
+        // An IPv6 address needs brackets, which separate its colons from the port's.
+        let is_name = match host.strip_prefix('[').map(|host| host.strip_suffix(']')) {
+            Some(address) => address.is_some_and(|address| address.parse::<Ipv6Addr>().is_ok()),
+            None => !host.is_empty() && !host.contains(':'),
+        };
+        is_name && port.parse::<u16>().is_ok()
+    });
+    match (scheme, named) {
+        ("unix", None) if rest.starts_with('/') => Ok(Endpoint::Unix(rest.into())),
+        ("udp", None) if is_host => Ok(Endpoint::Udp(rest.to_owned())),
+        ("tcp", None) if is_host => Ok(Endpoint::Tcp(rest.to_owned())),
+        ("tls", named) if is_host => {
+            let authorities = named.unwrap_or(Authorities::System);
+            Ok(Endpoint::Tls { authority: rest.to_owned(), authorities })
+        }
+        (_, Some(_)) => Err(fault(name, "only tls uses certificate authorities")),
+        _ => Err(fault(
+            name,
+            "address must be unix:/path, udp:host:port, tcp:host:port or tls:host:port, with an IPv6 address \
+             in brackets",
+        )),
+    }
+}
+
+pub fn check_device(device: &DeviceSettings, before: &[DeviceSettings]) -> Result<(), SettingsError> {
+    let name = device.name.as_str();
+    // The name is part of every record, of metrics and of a file's name.
+    if !is_plain_name(name) {
+        return Err(fault(
+            name,
+            "a name must be 1 to 64 letters, digits, '-', '_' or '.', and begin with a letter or a digit",
+        ));
+    }
+    if before.iter().any(|other| other.name == name) {
+        return Err(fault(name, "another device has this name"));
+    }
+    if let Target::File { name: path, .. } = &device.target {
+        if !is_plain_name(path) || path.ends_with(".head") {
+            return Err(fault(
+                name,
+                "path must be a plain file name, such as audit.log: the file is always in audit_dir",
+            ));
+        }
+        let same =
+            |other: &DeviceSettings| matches!(&other.target, Target::File { name, .. } if name == path);
+        if before.iter().any(same) {
+            return Err(fault(name, "another device writes to the same file"));
+        }
+    }
+    Ok(())
+}
+
+fn is_plain_name(name: &str) -> bool {
+    (1..=NAME_BYTES_MAX).contains(&name.len())
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+        && name.as_bytes()[0].is_ascii_alphanumeric()
+}
+
+pub fn fault(name: &str, message: &str) -> SettingsError {
+    SettingsError(format!("device \"{name}\": {message}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Deserialize)]
+    struct File {
+        audit: Vec<DeviceSection>,
+    }
+
+    fn settings(text: &str) -> Result<Settings, String> {
+        let file: File = toml::from_str(text).map_err(|error| error.to_string())?;
+        Settings::complete(None, None, file.audit, Path::new("/d")).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn devices_are_required_unless_it_is_said_otherwise() {
+        let text = "[[audit]]\ntype = 'file'\npath = 'a.log'\n[[audit]]\ntype = 'syslog'\naddress = 'unix:/dev/log'\n\
+                    required = false\nlimit_ms = 50";
+        let settings = settings(text).unwrap();
+        assert_eq!(settings.folder, Path::new("/d/audit"));
+        let [file, syslog] = &settings.devices[..] else { panic!("two devices") };
+        assert!(file.required && !syslog.required);
+        assert_eq!(
+            file.target,
+            Target::File {
+                name: "a.log".to_owned(),
+                mode: FILE_MODE,
+                sync: true,
+                rotation: Rotation::default()
+            }
+        );
+        assert_eq!((syslog.name.as_str(), syslog.limit), ("syslog", Duration::from_millis(50)));
+    }
+
+    #[test]
+    fn a_rotation_needs_a_sensible_size_or_age_and_a_filter_is_never_required() {
+        let file = |more: &str| settings(&format!("[[audit]]\ntype = 'file'\npath = 'a.log'\n{more}"));
+        let all = file("rotate_bytes = 100000\nrotate_duration = '1d'\nrotate_max_files = 3").unwrap();
+        let Target::File { rotation, .. } = all.devices[0].target else { panic!("it is a file") };
+        let age = Some(Duration::from_secs(86_400));
+        assert_eq!(rotation, Rotation { bytes: Some(100_000), age, files_max: Some(3) });
+        assert!(!file("filter = 'operation == read'").unwrap().devices[0].required);
+        for (more, words) in [
+            ("rotate_bytes = 100", "at least 65536"),
+            ("rotate_duration = 'daily'", "such as 24h"),
+            ("rotate_duration = '5ms'", "one second"),
+            ("rotate_max_files = 3", "no effect alone"),
+            ("filter = 'operation == read'\nrequired = true", "cannot be required"),
+        ] {
+            assert!(file(more).unwrap_err().contains(words), "{more}");
+        }
+    }
+
+    #[test]
+    fn the_systems_own_daemon_needs_no_address_and_no_header_is_shown() {
+        let text = "[[audit]]\ntype = 'syslog'\ntag = 'vault'\nfacility = 'LOCAL0'\n[[audit]]\ntype = 'http'\n\
+                    address = 'https://h/'\nheaders = { Authorization = 'canary-5d1f' }";
+        let all = settings(text).unwrap();
+        let sender = SyslogSender::new(Some("local0"), Some("vault".to_owned())).unwrap();
+        let endpoint = Endpoint::Unix("/dev/log".into());
+        assert_eq!(all.devices[0].target, Target::Syslog { endpoint, sender, message_max_bytes: 8192 });
+        let shown = format!("{all:?}");
+        assert!(shown.contains("authorization") && !shown.contains("canary"), "{shown}");
+        let message =
+            settings(&text.replace("{ Authorization = 'canary-5d1f' }", "'canary-5d1f'")).unwrap_err();
+        assert!(message.contains("must be a JSON object"), "{message}");
+    }
+
+    #[test]
+    fn an_address_of_version_6_stands_in_brackets_wherever_one_is_given() {
+        let endpoint = |address: &str| {
+            let text = format!("[[audit]]\ntype = 'syslog'\naddress = '{address}'");
+            match settings(&text).unwrap().devices.remove(0).target {
+                Target::Syslog { endpoint, .. } => endpoint,
+                other => panic!("{other:?}"),
+            }
+        };
+        let authority = || "[::1]:6514".to_owned();
+        assert_eq!(endpoint("udp:[::1]:6514"), Endpoint::Udp(authority()));
+        assert_eq!(endpoint("tcp:[::1]:6514"), Endpoint::Tcp(authority()));
+        let authorities = Authorities::System;
+        assert_eq!(endpoint("tls:[::1]:6514"), Endpoint::Tls { authority: authority(), authorities });
+        let url = "[[audit]]\ntype = 'http'\naddress = 'https://[::1]:6514/x'";
+        assert!(matches!(&settings(url).unwrap().devices[0].target, Target::Http { .. }));
+        for wrong in ["tls:::1:6514", "tls:[::1]", "tls:[::1:6514", "tls:[x]:6514", "udp:[]:1"] {
+            let text = format!("[[audit]]\ntype = 'syslog'\naddress = '{wrong}'");
+            assert!(settings(&text).unwrap_err().contains("host:port"), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn the_short_way_is_one_required_file() {
+        let settings =
+            Settings::complete(None, Some("a.log".to_owned()), Vec::new(), Path::new("/d")).unwrap();
+        assert!(settings.devices[0].required);
+        assert!(Settings::complete(None, Some("../a".to_owned()), Vec::new(), Path::new("/d")).is_err());
+    }
+
+    #[test]
+    fn a_file_lies_in_the_audit_folder_and_nowhere_else() {
+        for path in ["/etc/x", "../x", "a/b", ".", "..", "", ".hidden", "file.head", "a\\u0000b"] {
+            let message = settings(&format!("[[audit]]\ntype = 'file'\npath = \"{path}\"")).unwrap_err();
+            assert!(message.contains("plain file name"), "{path}: {message}");
+        }
+    }
+
+    #[test]
+    fn mistakes_are_named() {
+        for (text, words) in [
+            ("type = 'file'", "path is not set"),
+            ("type = 'pipe'", "unknown variant"),
+            ("type = 'file'\npath = 'a'\npaht = 'b'", "unknown field"),
+            ("type = 'file'\npath = 'a'\naddress = 'tcp:a:1'", "does not apply"),
+            ("type = 'socket'", "address is not set"),
+            ("type = 'socket'\naddress = 'tcp:a:1'\ntag = 'a'", "does not apply"),
+            ("type = 'syslog'\nheaders = {}", "does not apply"),
+            ("type = 'syslog'\nfacility = 'x'", "facility must be"),
+            ("type = 'syslog'\nmessage_max_bytes = 1024", "8192 to"),
+            ("type = 'socket'\naddress = 'tcp:nowhere'", "host:port"),
+            ("type = 'socket'\naddress = 'tpc:a:1'", "host:port"),
+            ("type = 'syslog'\naddress = 'tcp:a:1'\nca_file = 'a.pem'", "only tls"),
+            ("type = 'syslog'\naddress = 'tls:a:1'\nca_pem = 'a'", "unknown field"),
+            ("type = 'http'\naddress = 'http://a'\nca_file = 'a.pem'", "use https"),
+            ("type = 'http'\naddress = 'ftp://a'", "URL"),
+            ("type = 'file'\npath = 'a'\nlimit_ms = 0", "limit_ms"),
+            ("type = 'file'\npath = 'a'\nname = 'a b'", "name must be"),
+            ("type = 'file'\npath = 'a'\n[[audit]]\ntype = 'file'\npath = 'b'", "has this name"),
+            ("type = 'file'\npath = 'a'\n[[audit]]\ntype = 'file'\nname = 'c'\npath = 'a'", "same file"),
+        ] {
+            let message = settings(&format!("[[audit]]\n{text}")).unwrap_err();
+            assert!(message.contains(words), "{text}: {message}");
+        }
+    }
+}

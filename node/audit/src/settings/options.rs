@@ -1,0 +1,352 @@
+//! A device of the API or of an `audit` block: its options, named as Vault names them, as settings. An option that would
+//! let a client choose a file outside the audit folder, read a file of the node, or weaken the audit log is refused.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+
+use conclave_core::audit::Enabled;
+use conclave_drivers::outbound::{self, Trust};
+use conclave_proto::duration;
+use reqwest::Url;
+
+use crate::settings::{DeviceHeaders, DeviceSection, DeviceSettings, SettingsError, Type, fault};
+
+/// The option whose values are secrets.
+const HEADERS: &str = "headers";
+const FILTER: &str = "filter";
+
+/// Options of Vault that accept only these values here, because audit records are the same for all devices;
+/// and what the error message says about other values.
+const FIXED: [(&str, &[&str], &str); 5] = [
+    ("format", &["json"], "records are JSON"),
+    (
+        "log_raw",
+        &["false", "0"],
+        "secrets are logged only as hashes: use sys/audit-hash to get the hash of a text",
+    ),
+    (
+        "hmac_accessor",
+        &["true", "1"],
+        "accessors are logged only as hashes: use sys/audit-hash to get the hash of one",
+    ),
+    ("elide_list_responses", &["false", "0"], "list responses are logged completely, as hashes"),
+    ("prefix", &[""], "each line begins with its JSON object: the field \"chain\" there names the device"),
+];
+
+/// The options of a device of this type.
+fn known(r#type: Type) -> &'static str {
+    match r#type {
+        Type::File => {
+            "file_path, mode, sync, rotate_bytes, rotate_duration, rotate_max_files, filter, required, limit_ms"
+        }
+        Type::Syslog => "facility, tag, address, ca_pem, message_max_bytes, filter, required, limit_ms",
+        Type::Socket => "address, socket_type, write_timeout, ca_pem, filter, required, limit_ms",
+        Type::Http => "uri, headers, ca_pem, filter, required, limit_ms",
+    }
+}
+
+/// The settings of `enabled`, whose file, if it is one, lies in `folder`.
+///
+/// # Errors
+/// [`SettingsError`]: an option is unknown, unsupported or invalid.
+pub fn settings(enabled: &Enabled, folder: &Path) -> Result<DeviceSettings, SettingsError> {
+    section(enabled, folder)?.complete()
+}
+
+/// The section of a TOML file that says the same.
+pub fn section(enabled: &Enabled, folder: &Path) -> Result<DeviceSection, SettingsError> {
+    let name = enabled.name.as_str();
+    let r#type = match enabled.r#type.as_str() {
+        "file" => Type::File,
+        "syslog" => Type::Syslog,
+        "socket" => Type::Socket,
+        "http" => Type::Http,
+        _ => return Err(fault(name, "its type must be file, syslog, socket or http")),
+    };
+    let mut written = DeviceSection::new(r#type, name);
+    let mut socket_type = None;
+    for (option, value) in &enabled.options {
+        match (option.as_str(), r#type) {
+            ("file_path" | "path", Type::File) => written.path = Some(within(folder, value)),
+            ("mode", Type::File) => written.mode = Some(value.clone()),
+            ("sync", Type::File) => written.sync = Some(boolean(name, option, value)?),
+            ("rotate_bytes", Type::File) => written.rotate_bytes = Some(number(name, option, value)?),
+            ("rotate_duration", Type::File) => written.rotate_duration = Some(value.clone()),
+            ("rotate_max_files", Type::File) => written.rotate_max_files = Some(number(name, option, value)?),
+            ("tag", Type::Syslog) => written.tag = Some(value.clone()),
+            ("facility", Type::Syslog) => written.facility = Some(value.clone()),
+            ("socket_type", Type::Socket) => socket_type = Some(value.as_str()),
+            ("write_timeout", Type::Socket) => written.limit_ms = Some(timeout_ms(name, value)?),
+            (HEADERS, Type::Http) => {
+                written.headers = Some(DeviceHeaders::parse(value).map_err(|error| fault(name, &error))?);
+            }
+            ("address" | "uri", Type::Syslog | Type::Socket | Type::Http) => {
+                written.address = Some(value.clone());
+            }
+            ("ca_pem", Type::Syslog | Type::Socket | Type::Http) => {
+                written.ca_pem = Some(trusted(name, value)?);
+            }
+            (FILTER, _) => written.filter = Some(value.clone()),
+            ("required", _) => written.required = Some(boolean(name, option, value)?),
+            ("message_max_bytes", Type::Syslog) => {
+                written.message_max_bytes = Some(number(name, option, value)?);
+            }
+            ("limit_ms", _) => written.limit_ms = Some(number(name, option, value)?),
+            _ => fixed(name, r#type, option, value)?,
+        }
+    }
+    if let (Some(scheme), Some(address)) = (socket_type, &mut written.address) {
+        *address = format!("{scheme}:{address}");
+    }
+    if matches!(written.path.as_deref(), Some("stdout" | "discard")) {
+        return Err(fault(
+            name,
+            "the audit log must be kept: set a file name, such as audit.log, or use syslog, socket or http",
+        ));
+    }
+    Ok(written)
+}
+
+/// The storage format since which releases know all options of `enabled`, unless all releases do.
+pub fn since_format(enabled: &Enabled) -> Option<u32> {
+    enabled.options.keys().any(|option| option.starts_with("rotate_") || option == FILTER).then_some(7)
+}
+
+/// The options as a client that lists the devices sees them.
+pub fn shown(enabled: &Enabled) -> BTreeMap<String, String> {
+    let mut options = enabled.options.clone();
+    if options.contains_key(FILTER) {
+        options.insert("required".to_owned(), "false".to_owned());
+    }
+    if let Some(headers) = options.get_mut(HEADERS) {
+        // They were parsed when the device was enabled, so this does not fail.
+        *headers = DeviceHeaders::parse(headers).map(|headers| headers.shown()).unwrap_or_default();
+    }
+    if let Some(address) = options.values_mut().find(|value| has_password(value))
+        && let Ok(mut url) = Url::parse(address)
+        && url.set_password(Some("not-shown")).is_ok()
+    {
+        *address = url.into();
+    }
+    options
+}
+
+fn has_password(value: &str) -> bool {
+    value.contains("://") && Url::parse(value).is_ok_and(|url| url.password().is_some())
+}
+
+/// The file's name without the folder, if it was given with it; else the given text, which is refused later
+/// unless it is a plain name.
+fn within(folder: &Path, given: &str) -> String {
+    // The settings may name it from where the server was started, or by a link.
+    let spellings =
+        [Some(folder.to_owned()), std::path::absolute(folder).ok(), std::fs::canonicalize(folder).ok()];
+    let below = |folder: PathBuf| Path::new(given).strip_prefix(folder).ok()?.to_str();
+    spellings.into_iter().flatten().find_map(below).unwrap_or(given).to_owned()
+}
+
+fn trusted(name: &str, pem: &str) -> Result<String, SettingsError> {
+    outbound::tls(Trust::Authorities(pem.as_bytes())).map_err(|error| fault(name, &error.to_string()))?;
+    Ok(pem.to_owned())
+}
+
+fn boolean(name: &str, option: &str, value: &str) -> Result<bool, SettingsError> {
+    match value {
+        "true" | "1" => Ok(true),
+        "false" | "0" => Ok(false),
+        _ => Err(fault(name, &format!("the option {option:?} must be true or false"))),
+    }
+}
+
+fn number<T: FromStr>(name: &str, option: &str, value: &str) -> Result<T, SettingsError> {
+    value.parse().map_err(|_| fault(name, &format!("{option} must be a whole number")))
+}
+
+/// Vault's whole seconds.
+fn timeout_ms(name: &str, value: &str) -> Result<u64, SettingsError> {
+    let seconds = duration::parse_s(value).ok().and_then(|seconds| u64::try_from(seconds).ok());
+    let seconds = seconds.filter(|seconds| *seconds > 0).ok_or_else(|| {
+        fault(name, "write_timeout must be at least one second, such as 2s: use limit_ms for less")
+    })?;
+    Ok(seconds.saturating_mul(1_000))
+}
+
+fn fixed(name: &str, r#type: Type, option: &str, value: &str) -> Result<(), SettingsError> {
+    match FIXED.iter().find(|(fixed, ..)| *fixed == option) {
+        Some((_, values, _)) if values.contains(&value) => Ok(()),
+        Some((_, _, instead)) => {
+            Err(fault(name, &format!("the option {option:?} cannot be changed: {instead}")))
+        }
+        None => {
+            let (r#type, known) = (r#type.name(), known(r#type));
+            Err(fault(name, &format!("unknown option {option:?}: the options of {type} are {known}")))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::settings::{Authorities, Endpoint, SyslogSender, Target, check_device};
+
+    fn enabled(r#type: &str, options: &[(&str, &str)]) -> Enabled {
+        let options = options.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+        Enabled {
+            accessor: String::new(),
+            name: "a".to_owned(),
+            r#type: r#type.to_owned(),
+            description: String::new(),
+            options,
+        }
+    }
+
+    fn read(r#type: &str, options: &[(&str, &str)]) -> Result<DeviceSettings, String> {
+        let enabled = enabled(r#type, options);
+        let settings = settings(&enabled, Path::new("/var/log/audit")).map_err(|error| error.to_string())?;
+        check_device(&settings, &[]).map_err(|error| error.to_string())?;
+        Ok(settings)
+    }
+
+    #[test]
+    fn options_mean_what_the_configuration_means() {
+        for path in ["a.log", "/var/log/audit/a.log"] {
+            let file = read("file", &[("file_path", path), ("sync", "false"), ("mode", "0640")]).unwrap();
+            let expected = Target::File {
+                name: "a.log".to_owned(),
+                mode: 0o640,
+                sync: false,
+                rotation: Default::default(),
+            };
+            assert_eq!(file.target, expected);
+            assert!(file.required);
+        }
+        let whole = std::env::current_dir().unwrap().join("audit/a.log");
+        assert_eq!(within(Path::new("audit"), whole.to_str().unwrap()), "a.log");
+        let socket = [("address", "h:1"), ("socket_type", "udp"), ("required", "false"), ("limit_ms", "9")];
+        let socket = read("socket", &socket).unwrap();
+        assert_eq!(socket.target, Target::Socket { endpoint: Endpoint::Udp("h:1".to_owned()) });
+        assert_eq!((socket.required, socket.limit), (false, Duration::from_millis(9)));
+        read("http", &[("uri", "http://h/audit")]).unwrap();
+    }
+
+    #[test]
+    fn options_that_earlier_releases_refuse_need_their_upgrade() {
+        let since = |option| since_format(&enabled("file", &[("file_path", "a"), (option, "1")]));
+        assert_eq!(["sync", "rotate_bytes", "filter"].map(since), [None, Some(7), Some(7)]);
+    }
+
+    #[test]
+    fn devices_are_enabled_as_people_are_used_to() {
+        let unix = |path: &str| Endpoint::Unix(path.into());
+        let syslog = |sender: SyslogSender, message_max_bytes: usize| Target::Syslog {
+            endpoint: unix("/dev/log"),
+            sender,
+            message_max_bytes,
+        };
+        assert_eq!(read("syslog", &[]).unwrap().target, syslog(SyslogSender::default(), 8_192));
+        let options = [("tag", "vault"), ("facility", "AUTHPRIV"), ("message_max_bytes", "65536")];
+        let sender = SyslogSender::new(Some("authpriv"), Some("vault".to_owned())).unwrap();
+        assert_eq!(read("syslog", &options).unwrap().target, syslog(sender, 65_536));
+
+        let socket = |options: &[(&str, &str)]| match read("socket", options).unwrap() {
+            DeviceSettings { target: Target::Socket { endpoint }, limit, .. } => (endpoint, limit),
+            other => panic!("{other:?}"),
+        };
+        let tcp = |authority: &str| Endpoint::Tcp(authority.to_owned());
+        let two_seconds = Duration::from_secs(2);
+        assert_eq!(socket(&[("address", "h:1")]), (tcp("h:1"), two_seconds));
+        assert_eq!(socket(&[("address", "tcp:1")]), (tcp("tcp:1"), two_seconds));
+        assert_eq!(
+            socket(&[("address", "[::1]:1"), ("write_timeout", "5s")]),
+            (tcp("[::1]:1"), Duration::from_secs(5))
+        );
+        assert_eq!(socket(&[("address", "/run/a"), ("socket_type", "unix")]), (unix("/run/a"), two_seconds));
+        assert_eq!(socket(&[("address", "udp:h:1")]).0, Endpoint::Udp("h:1".to_owned()));
+    }
+
+    #[test]
+    fn what_proves_the_sender_to_an_http_server_is_used_and_not_shown() {
+        let given = "{\"Authorization\":[\"Bearer canary-5d1f\"]}";
+        let options = [("uri", "https://h/"), ("headers", given)];
+        let device = read("http", &options).unwrap();
+        let Target::Http { headers, .. } = &device.target else { panic!("{device:?}") };
+        assert_eq!(headers.get()["authorization"], "Bearer canary-5d1f");
+        assert!(!format!("{device:?}").contains("canary"), "{device:?}");
+        let shown = shown(&enabled("http", &options));
+        assert_eq!((shown["uri"].as_str(), shown["headers"].contains("authorization")), ("https://h/", true));
+        assert!(!shown["headers"].contains("canary"), "{shown:?}");
+        let with_password = enabled("http", &[("uri", "https://audit:canary-5d1f@h/x")]);
+        assert_eq!(super::shown(&with_password)["uri"], "https://audit:not-shown@h/x");
+    }
+
+    #[test]
+    fn a_refusal_says_what_to_do_instead() {
+        for (r#type, option, words) in [
+            ("file", ("file_path", "/var/log/vault_audit.log"), "such as audit.log"),
+            ("file", ("file_path", "stdout"), "such as audit.log"),
+            ("file", ("log_raw", "true"), "sys/audit-hash"),
+            ("file", ("mode", "0644"), "0640"),
+            ("file", ("facility", "AUTH"), "are file_path"),
+            ("file", ("rotate_bytes", "100MB"), "whole number"),
+            ("syslog", ("rotate_bytes", "100000"), "unknown option"),
+            ("syslog", ("facility", "x"), "one of kern"),
+            ("socket", ("write_timeout", "10ms"), "limit_ms"),
+            ("http", ("headers", "canary-5d1f"), "JSON object"),
+            ("http", ("required", "true"), "URL"),
+        ] {
+            let message = read(r#type, &[option]).unwrap_err();
+            assert!(message.contains(words) && !message.contains("canary"), "{option:?}: {message}");
+        }
+    }
+
+    fn authority() -> String {
+        rcgen::generate_simple_self_signed(["logs".to_owned()]).unwrap().cert.pem()
+    }
+
+    #[test]
+    fn tls_trusts_the_authorities_of_the_option_or_else_those_of_the_system() {
+        let authority = authority();
+        let named = read("http", &[("uri", "https://h/"), ("ca_pem", &authority)]).unwrap();
+        let authorities = Some(Authorities::Text(authority));
+        let headers = DeviceHeaders::default();
+        assert_eq!(named.target, Target::Http { url: "https://h/".to_owned(), authorities, headers });
+        let unnamed = read("socket", &[("address", "h:1"), ("socket_type", "tls")]).unwrap();
+        let endpoint = Endpoint::Tls { authority: "h:1".to_owned(), authorities: Authorities::System };
+        assert_eq!(unnamed.target, Target::Socket { endpoint });
+    }
+
+    #[test]
+    fn no_client_names_a_file_outside_the_folder_or_weakens_the_audit_log() {
+        let authority = &authority();
+        for (r#type, options) in [
+            ("file", &[("file_path", "/etc/cron.d/x")][..]),
+            ("file", &[("file_path", "/var/log/audit/../x")]),
+            ("file", &[("file_path", "../x")]),
+            ("file", &[("file_path", "/var/log/audit")]),
+            ("file", &[("file_path", "stdout")]),
+            ("file", &[("file_path", "discard")]),
+            ("file", &[("file_path", "a"), ("mode", "0755")]),
+            ("file", &[("file_path", "a"), ("prefix", "#!/bin/sh")]),
+            ("file", &[("file_path", "a"), ("log_raw", "true")]),
+            ("file", &[("file_path", "a"), ("hmac_accessor", "false")]),
+            ("file", &[("file_path", "a"), ("format", "jsonx")]),
+            ("file", &[("file_path", "a"), ("address", "h:1")]),
+            ("file", &[]),
+            ("socket", &[("address", "tls:h:1"), ("ca_file", "/etc/shadow")]),
+            ("socket", &[("address", "tls:h:1"), ("ca_pem", "/etc/shadow")]),
+            ("socket", &[("address", "h:1"), ("socket_type", "tls"), ("ca_pem", "")]),
+            ("http", &[("uri", "http://h/"), ("ca_pem", authority)]),
+            ("file", &[("file_path", "a"), ("ca_pem", authority)]),
+            ("syslog", &[("address", "unix:dev/log")]),
+            ("syslog", &[("tag", "a\n<0>b")]),
+            ("socket", &[("address", "h:1"), ("headers", "{}")]),
+            ("http", &[("uri", "http://h/"), ("headers", "{\"a\":\"file:///etc/shadow\"}")]),
+            ("pipe", &[]),
+        ] {
+            assert!(read(r#type, options).is_err(), "{type} {options:?}");
+        }
+    }
+}

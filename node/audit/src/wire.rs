@@ -1,0 +1,410 @@
+//! Connections to collectors: opened when there is something to send, and reopened after they break.
+//!
+//! A successful write means that the operating system has the line, not that the other side received it; only
+//! the `http` device knows that. So before each use a stream is checked for having been closed by the other
+//! side, and lines that may have been lost with a broken connection are sent again. A collector may get a
+//! line twice, but misses none.
+
+use std::io::{self, Read, Write};
+use std::net::{Shutdown, TcpStream, UdpSocket};
+use std::os::unix::net::{UnixDatagram, UnixStream};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use conclave_drivers::outbound::{self, Trust};
+use conclave_runtime::dns;
+use rustls::{ClientConnection, StreamOwned};
+use rustls_pki_types::ServerName;
+
+use crate::settings::Endpoint;
+
+/// If the other side had closed the connection before the last write, its reset would have arrived within
+/// this time.
+const PROOF_DELAY: Duration = Duration::from_secs(1);
+/// How often a stream that both sides have closed is asked whether its end has arrived.
+const CLOSING_POLL: Duration = Duration::from_millis(1);
+/// Most bytes that are kept to be sent again, beside those that are not sent yet.
+const UNPROVEN_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// How often a stream is read to find its end. The data that the other side sends is discarded.
+const READS_MAX: usize = 64;
+
+/// One end of a connection.
+enum Wire {
+    UnixDatagram(UnixDatagram),
+    Udp(UdpSocket),
+    Stream(Stream),
+}
+
+enum Stream {
+    Unix(UnixStream),
+    Tcp(TcpStream),
+    Tls(Box<StreamOwned<ClientConnection, TcpStream>>),
+}
+
+pub struct Connection {
+    endpoint: Endpoint,
+    limit: Duration,
+    wire: Option<Wire>,
+    /// How many messages are out of the lines that could not all be sent.
+    messages: usize,
+    stream: Outgoing,
+}
+
+/// Outgoing bytes of a stream: first those that were written and may be lost if the stream turns out to be broken, then the rest.
+#[derive(Default)]
+struct Outgoing {
+    bytes: Vec<u8>,
+    written: usize,
+    written_at: Option<Instant>,
+    /// Where the lines begin that are not written whole yet.
+    unfinished: Option<usize>,
+}
+
+/// The bytes of one line: on a stream, and as a message of its own.
+pub struct Framed<'l> {
+    pub in_stream: &'l [u8],
+    pub as_message: &'l [u8],
+}
+
+/// The state of a stream after it was not used for a while.
+#[derive(Debug, PartialEq, Eq)]
+enum StreamState {
+    Open,
+    /// The other side has read all that was written, and closed it.
+    Closed,
+    /// Something may have been lost.
+    Broken,
+}
+
+impl Connection {
+    pub fn new(endpoint: Endpoint, limit: Duration) -> Self {
+        Self { endpoint, limit, wire: None, messages: 0, stream: Outgoing::default() }
+    }
+
+    /// Closes the connection; the next lines open a new one.
+    pub fn close(&mut self) {
+        if self.settle().is_ok() {
+            self.stream = Outgoing::default();
+        }
+        self.wire = None;
+    }
+
+    /// Whether [`Connection::settle`] has anything to do.
+    pub fn is_unsettled(&self) -> bool {
+        !self.stream.bytes.is_empty()
+    }
+
+    /// Finds out whether the other side was still there for the last write, and sends it again if not.
+    ///
+    /// # Errors
+    /// The unconfirmed lines could not be sent again.
+    pub fn settle(&mut self) -> io::Result<()> {
+        let state = match &mut self.wire {
+            Some(Wire::Stream(stream)) => stream.state(self.stream.proven_at()),
+            Some(_) => return Ok(()),
+            None => StreamState::Broken,
+        };
+        match state {
+            StreamState::Open if self.stream.proven_at() <= Instant::now() => self.stream.prove(),
+            StreamState::Open => {}
+            StreamState::Closed => {
+                self.stream.prove();
+                self.lose();
+            }
+            StreamState::Broken => self.lose(),
+        }
+        if self.is_unsettled() { self.write() } else { Ok(()) }
+    }
+
+    /// Sends all lines. After an error see [`Connection::may_send_later`].
+    pub fn send(&mut self, lines: &[Framed<'_>]) -> io::Result<()> {
+        self.settle()?;
+        if matches!(self.wire()?, Wire::Stream(_)) {
+            if self.stream.unfinished.is_none() {
+                self.stream.add(lines);
+            }
+            return self.write();
+        }
+        for line in lines.iter().skip(self.messages) {
+            if let Err(error) = self.wire()?.send(line.as_message) {
+                self.wire = None;
+                return Err(error);
+            }
+            self.messages += 1;
+        }
+        self.messages = 0;
+        Ok(())
+    }
+
+    /// Whether the lines that could not be sent are to be given again: always, unless their size is the reason.
+    pub fn may_send_later(&mut self, error: &io::Error) -> bool {
+        let is_too_long = error.raw_os_error() == Some(rustix::io::Errno::MSGSIZE.raw_os_error());
+        if is_too_long {
+            self.messages = 0;
+        }
+        !is_too_long
+    }
+
+    /// Writes the rest of the stream's bytes.
+    fn write(&mut self) -> io::Result<()> {
+        let before = self.stream.written;
+        let written = match self.wire()? {
+            Wire::Stream(_) => self.write_on(),
+            _ => Err(io::Error::other("there is no stream any more")),
+        };
+        if let Err(error) = &written {
+            // A slow receiver gets the rest later; one that took nothing at all for so long may be gone.
+            let is_slow = error.kind() == io::ErrorKind::WouldBlock && self.stream.written > before;
+            if !is_slow {
+                self.lose();
+            }
+        }
+        written
+    }
+
+    fn write_on(&mut self) -> io::Result<()> {
+        let (Some(Wire::Stream(stream)), out) = (&mut self.wire, &mut self.stream) else { return Ok(()) };
+        while out.written < out.bytes.len() {
+            match stream.write(&out.bytes[out.written..]) {
+                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+                Ok(count) => out.written += count,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        stream.flush()?;
+        out.unfinished = None;
+        out.written_at = Some(Instant::now());
+        Ok(())
+    }
+
+    /// The connection is gone: whatever is not proven is written again.
+    fn lose(&mut self) {
+        self.wire = None;
+        self.stream.written = 0;
+    }
+
+    fn wire(&mut self) -> io::Result<&mut Wire> {
+        if self.wire.is_none() {
+            self.wire = Some(connect(&self.endpoint, self.limit)?);
+        }
+        Ok(self.wire.as_mut().expect("it was just made"))
+    }
+}
+
+impl Outgoing {
+    fn add(&mut self, lines: &[Framed<'_>]) {
+        if self.bytes.len() > UNPROVEN_BYTES_MAX {
+            self.prove();
+        }
+        self.unfinished = Some(self.bytes.len());
+        self.bytes.reserve(lines.iter().map(|line| line.in_stream.len()).sum());
+        lines.iter().for_each(|line| self.bytes.extend_from_slice(line.in_stream));
+    }
+
+    /// When the last write counts as received, unless a reset has come by then.
+    fn proven_at(&self) -> Instant {
+        self.written_at.map_or_else(Instant::now, |at| at + PROOF_DELAY)
+    }
+
+    /// All lines that were written whole have arrived.
+    fn prove(&mut self) {
+        let proven = self.unfinished.unwrap_or(self.bytes.len());
+        self.bytes.drain(..proven);
+        self.written = self.written.saturating_sub(proven);
+        self.unfinished = self.unfinished.map(|_| 0);
+        self.bytes.shrink_to(UNPROVEN_BYTES_MAX);
+    }
+}
+
+impl Wire {
+    fn send(&self, message: &[u8]) -> io::Result<()> {
+        match self {
+            Self::UnixDatagram(socket) => socket.send(message).map(drop),
+            Self::Udp(socket) => socket.send(message).map(drop),
+            Self::Stream(_) => Err(io::Error::other("a stream has no messages")),
+        }
+    }
+}
+
+impl Stream {
+    /// `proven_at`: [`Outgoing::proven_at`].
+    fn state(&mut self, proven_at: Instant) -> StreamState {
+        // The system reports this error only once, and a read that finds the end of the stream would hide it.
+        let fault = match self {
+            Self::Unix(stream) => stream.take_error(),
+            Self::Tcp(stream) => stream.take_error(),
+            Self::Tls(stream) => stream.sock.take_error(),
+        };
+        if !matches!(fault, Ok(None)) || self.set_nonblocking(true).is_err() {
+            return StreamState::Broken;
+        }
+        let mut heard = [0; 1024];
+        let end = (0..READS_MAX).find_map(|_| match self.read(&mut heard) {
+            Ok(0) => Some(StreamState::Closed),
+            Ok(_) => None,
+            Err(error) => match error.kind() {
+                io::ErrorKind::WouldBlock => Some(StreamState::Open),
+                io::ErrorKind::Interrupted => None,
+                // A TLS connection that was closed without `close_notify`.
+                io::ErrorKind::UnexpectedEof => Some(StreamState::Closed),
+                _ => Some(StreamState::Broken),
+            },
+        });
+        if self.set_nonblocking(false).is_err() {
+            return StreamState::Broken;
+        }
+        match (end.unwrap_or(StreamState::Open), self) {
+            (StreamState::Closed, Self::Tcp(stream)) => finish_closing(stream, proven_at),
+            (StreamState::Closed, Self::Tls(stream)) => finish_closing(&stream.sock, proven_at),
+            (state, _) => state,
+        }
+    }
+
+    fn set_nonblocking(&self, nonblocking: bool) -> io::Result<()> {
+        match self {
+            Self::Unix(stream) => stream.set_nonblocking(nonblocking),
+            Self::Tcp(stream) => stream.set_nonblocking(nonblocking),
+            Self::Tls(stream) => stream.sock.set_nonblocking(nonblocking),
+        }
+    }
+}
+
+/// The other side's close may have crossed the last lines on the network. So this side closes too, and waits a round trip:
+/// the other side then acknowledges that and all before it, or resets the connection.
+fn finish_closing(stream: &TcpStream, proven_at: Instant) -> StreamState {
+    // A connection that has ended has no peer any more, and cannot be shut down.
+    let _has_ended = stream.shutdown(Shutdown::Write);
+    while stream.peer_addr().is_ok() && Instant::now() < proven_at {
+        std::thread::sleep(CLOSING_POLL);
+    }
+    if matches!(stream.take_error(), Ok(None)) { StreamState::Closed } else { StreamState::Broken }
+}
+
+impl Read for Stream {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        match self {
+            Self::Unix(stream) => stream.read(buffer),
+            Self::Tcp(stream) => stream.read(buffer),
+            Self::Tls(stream) => stream.read(buffer),
+        }
+    }
+}
+
+impl Write for Stream {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        match self {
+            Self::Unix(stream) => stream.write(bytes),
+            Self::Tcp(stream) => stream.write(bytes),
+            Self::Tls(stream) => stream.write(bytes),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        match self {
+            Self::Unix(stream) => stream.flush(),
+            Self::Tcp(stream) => stream.flush(),
+            Self::Tls(stream) => stream.flush(),
+        }
+    }
+}
+
+fn connect(endpoint: &Endpoint, limit: Duration) -> io::Result<Wire> {
+    Ok(match endpoint {
+        Endpoint::Unix(path) => unix(path, limit)?,
+        Endpoint::Udp(authority) => {
+            let to = waiting(dns::OTHERS.first(authority))?;
+            let any = if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
+            let socket = UdpSocket::bind(any)?;
+            socket.connect(to)?;
+            socket.set_write_timeout(Some(limit))?;
+            Wire::Udp(socket)
+        }
+        Endpoint::Tcp(authority) => Wire::Stream(Stream::Tcp(tcp(authority, limit)?)),
+        Endpoint::Tls { authority, authorities } => {
+            let stream = tcp(authority, limit)?;
+            let host = authority.rsplit_once(':').map_or(authority.as_str(), |(host, _)| host);
+            let name = ServerName::try_from(dns::without_brackets(host).to_owned());
+            let name = name.map_err(io::Error::other)?;
+            let pem = authorities.read()?;
+            let config = outbound::tls(pem.as_deref().map_or(Trust::System, Trust::Authorities))?;
+            let session = ClientConnection::new(Arc::new(config), name).map_err(io::Error::other)?;
+            let mut stream = StreamOwned::new(session, stream);
+            // Complete the handshake first, so that nothing is sent to an untrusted peer.
+            while stream.conn.is_handshaking() {
+                stream.conn.complete_io(&mut stream.sock)?;
+            }
+            Wire::Stream(Stream::Tls(Box::new(stream)))
+        }
+    })
+}
+
+/// Datagrams, as `/dev/log` takes them, or else a stream.
+fn unix(path: &Path, limit: Duration) -> io::Result<Wire> {
+    let socket = UnixDatagram::unbound()?;
+    match socket.connect(path) {
+        Ok(()) => {
+            socket.set_write_timeout(Some(limit))?;
+            Ok(Wire::UnixDatagram(socket))
+        }
+        Err(error) if error.raw_os_error() == Some(rustix::io::Errno::PROTOTYPE.raw_os_error()) => {
+            let stream = UnixStream::connect(path)?;
+            stream.set_write_timeout(Some(limit))?;
+            Ok(Wire::Stream(Stream::Unix(stream)))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+fn tcp(authority: &str, limit: Duration) -> io::Result<TcpStream> {
+    let connected = dns::OTHERS.connect(authority, limit, |stream| std::future::ready(stream.into_std()));
+    let stream = waiting(connected)?;
+    stream.set_nonblocking(false)?;
+    stream.set_write_timeout(Some(limit))?;
+    stream.set_read_timeout(Some(limit))?;
+    Ok(stream)
+}
+
+/// Connections are rare, so the runtime that makes one lasts no longer than the attempt.
+fn waiting<T>(connected: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(connected)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpSocket;
+
+    use super::*;
+    use crate::tests::PATIENCE;
+
+    #[test]
+    fn a_line_that_is_under_way_when_the_collector_closes_is_sent_again() {
+        let collector = waiting(async {
+            let socket = TcpSocket::new_v4()?;
+            // So most of the first line stays under way.
+            socket.set_recv_buffer_size(1)?;
+            socket.bind(([127, 0, 0, 1], 0).into())?;
+            socket.listen(2)?.into_std()
+        });
+        let collector = collector.unwrap();
+        collector.set_nonblocking(false).unwrap();
+        let mut connection =
+            Connection::new(Endpoint::Tcp(collector.local_addr().unwrap().to_string()), PATIENCE);
+        let mut send =
+            |line: &[u8]| connection.send(&[Framed { in_stream: line, as_message: line }]).unwrap();
+        let first = [b'1'; 8 * 1024];
+        send(&first);
+        let (closing, _) = collector.accept().unwrap();
+        closing.shutdown(Shutdown::Write).unwrap();
+        let resets = std::thread::spawn(move || {
+            std::thread::sleep(PROOF_DELAY / 20);
+            drop(closing);
+        });
+        send(b"2");
+        resets.join().unwrap();
+        let mut again = [0];
+        collector.accept().unwrap().0.read_exact(&mut again).unwrap();
+        assert_eq!(&again, b"1");
+    }
+}

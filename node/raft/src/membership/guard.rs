@@ -1,0 +1,172 @@
+//! The guard of every change of voters or of the leader: the nodes that the cluster will depend on must work now.
+//!
+//! Past contacts prove nothing of a node that died a moment ago, and answers prove nothing of a disk. So a node counts as
+//! living only if it answers now, and syncs a log entry that is written for this purpose.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use conclave_faults::{Bug, planted};
+use conclave_proto::log::Txn;
+use conclave_proto::peer::StatusResponse;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use openraft::async_runtime::WatchReceiver as _;
+use tokio::time::{Instant, sleep};
+
+use super::{Membership, MembershipError, Role};
+use crate::ProposeError;
+pub use crate::peer_health::SYNC_HUNG;
+
+/// How long a member may take to say how it is. On a new connection that takes four round trips.
+pub const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
+/// A disk whose syncs take this long is slow.
+pub const SYNC_SLOW: Duration = Duration::from_millis(250);
+/// How long a member may take to store an entry, which may wait behind other syncs.
+const STORE_TIMEOUT: Duration = Duration::from_secs(8);
+/// How long a successor that is quick has to show up, before a slow one is taken.
+const HEAD_START: Duration = Duration::from_secs(1);
+const POLL: Duration = Duration::from_millis(5);
+
+/// What the member's syncs take; `None`: it runs a release that does not say.
+pub fn sync_latency(status: &StatusResponse) -> Option<Duration> {
+    status.sync_latency_us.map(Duration::from_micros)
+}
+
+/// Why the cluster cannot depend on a member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Unfit {
+    #[error("does not answer")]
+    Silent,
+    #[error("has a disk that hangs")]
+    DiskHangs,
+    #[error("does not store new log entries (its disk hangs, or it is far behind)")]
+    Behind,
+    #[error("is sealed")]
+    Sealed,
+}
+
+/// The members that have failed an examination, by name.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct UnfitMembers(BTreeMap<String, Unfit>);
+
+impl UnfitMembers {
+    pub(super) fn removals(&self) -> String {
+        let command = |name| format!("'conclave operator raft remove-peer {name}'");
+        self.0.keys().map(command).collect::<Vec<_>>().join(", ")
+    }
+}
+
+impl std::fmt::Display for UnfitMembers {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let all: Vec<_> = self.0.iter().map(|(name, why)| format!("{name} {why}")).collect();
+        f.write_str(&all.join(", "))
+    }
+}
+
+impl Membership {
+    /// Refuses unless a majority of the present voters lives, a majority of `goal`, and every voter that is new in `goal`.
+    /// It waits for no more members than that takes.
+    pub(super) async fn guard(&self, goal: &BTreeSet<u64>) -> Result<(), MembershipError> {
+        if planted::is(Bug::MembershipUnguarded) {
+            return Ok(());
+        }
+        let present = self.voters();
+        let index = self.raft.metrics().borrow_watched().last_log_index.map_or(0, |last| last + 1);
+        let (proposer, deadline) = (self.proposer.clone(), Instant::now() + STORE_TIMEOUT);
+        // Any later entry proves as much. A leader takes none until a quorum has answered it.
+        tokio::spawn(async move {
+            while proposer.propose(Txn::default(), deadline).await == Err(ProposeError::NotTaken)
+                && Instant::now() < deadline
+            {
+                sleep(POLL).await;
+            }
+        });
+        let examine = |node_id: u64| async move {
+            if node_id != self.node_id {
+                self.ask(node_id).await.map_err(|why| (node_id, why))?;
+            }
+            self.stores(node_id, Some(index), deadline).await.map(|()| node_id).map_err(|why| (node_id, why))
+        };
+        let mut examined: FuturesUnordered<_> = present.union(goal).copied().map(examine).collect();
+        let (mut living, mut unfit) = (BTreeSet::new(), UnfitMembers::default());
+        let has_majority =
+            |voters: &BTreeSet<u64>, living: &BTreeSet<u64>| (voters & living).len() > voters.len() / 2;
+        let can_begin =
+            |living: &BTreeSet<u64>| has_majority(&present, living) && (goal - &present).is_subset(living);
+        while let Some(result) = examined.next().await {
+            match result {
+                Ok(node_id) => living.extend([node_id]),
+                Err((node_id, why)) => unfit.0.extend([(self.name(node_id), why)]),
+            }
+            if can_begin(&living) && has_majority(goal, &living) {
+                return Ok(());
+            }
+        }
+        self.lead()?;
+        if !can_begin(&living) {
+            return Err(MembershipError::NotNow(unfit));
+        }
+        Err(MembershipError::NoMajorityLeft { living: (goal & &living).len(), voters: goal.len(), unfit })
+    }
+
+    /// The first other voter that shows that it can lead. Nothing is written, since this node's disk may hang.
+    pub(super) async fn successor(&self) -> Result<u64, MembershipError> {
+        let mut voters = self.members();
+        voters.retain(|member| member.role == Role::Voter);
+        // Equals take turns.
+        voters.sort_by_key(|member| member.node_id < self.node_id);
+        let furthest =
+            voters.iter().map(|member| member.last_log_index).max().ok_or(MembershipError::LastVoter)?;
+        let deadline = Instant::now() + STORE_TIMEOUT;
+        let examine = |node_id: u64| async move {
+            if planted::is(Bug::SuccessorUnasked) {
+                return Ok(node_id);
+            }
+            let status = self.ask(node_id).await.map_err(|why| (node_id, why))?;
+            if status.sealed {
+                return Err((node_id, Unfit::Sealed));
+            }
+            if sync_latency(&status) >= Some(SYNC_SLOW) {
+                sleep(HEAD_START).await;
+            }
+            self.stores(node_id, furthest, deadline).await.map(|()| node_id).map_err(|why| (node_id, why))
+        };
+        let mut examined = FuturesUnordered::new();
+        for member in voters {
+            examined.push(examine(member.node_id));
+        }
+        let mut unfit = UnfitMembers::default();
+        while let Some(result) = examined.next().await {
+            match result {
+                Ok(node_id) => return Ok(node_id),
+                Err((node_id, why)) => unfit.0.extend([(self.name(node_id), why)]),
+            }
+        }
+        self.lead()?;
+        Err(MembershipError::NoSuccessor(unfit))
+    }
+
+    async fn ask(&self, node_id: u64) -> Result<StatusResponse, Unfit> {
+        let status = self.peers.status(node_id, Instant::now() + STATUS_TIMEOUT).await;
+        let status = status.map_err(|_| Unfit::Silent)?;
+        if sync_latency(&status) >= Some(SYNC_HUNG) { Err(Unfit::DiskHangs) } else { Ok(status) }
+    }
+
+    /// Waits until the member has synced the log up to `index`.
+    async fn stores(&self, node_id: u64, index: Option<u64>, deadline: Instant) -> Result<(), Unfit> {
+        while self.synced_index(node_id) < index && !planted::is(Bug::AnswerTakenForLife) {
+            if Instant::now() >= deadline || self.lead().is_err() {
+                return Err(Unfit::Behind);
+            }
+            sleep(POLL).await;
+        }
+        Ok(())
+    }
+
+    fn synced_index(&self, node_id: u64) -> Option<u64> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        metrics.replication.as_ref()?.get(&node_id)?.map(|log_id| log_id.index())
+    }
+}

@@ -1,0 +1,465 @@
+//! Starts Raft on its own threads, serves the cluster port, and hands out the parts that the rest of the node uses.
+//!
+//! The order is: storage, Raft, the parts, and only then the port, whose handler may need the parts. Dropping the
+//! node ends all of it at once, as a crash would; [`RaftNode::stop`] lets Raft finish what it is writing.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use conclave_runtime::dns::Names;
+use conclave_storage::types::{Fatal, RaftMetrics};
+use conclave_storage::{Opened, Raft, SnapshotInbox, StateReader};
+use openraft::async_runtime::WatchReceiver as _;
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::agreement;
+use super::channel::Environment;
+use super::clock::{ClusterClock, WallClock, boot_clock, runtime_clock};
+use super::deadlines::Deadlines;
+use super::dependencies::Dependencies;
+use super::dial::Dialer;
+use super::election::Election;
+use super::fence::{Fence, FenceError};
+use super::follower_lease::Grants;
+use super::handler::ClusterHandler;
+use super::leader_lease::LeaderLease;
+use super::log_bound;
+use super::membership::Membership;
+use super::network::Network;
+use super::options::{RaftOptions, RaftOptionsError};
+use super::peer_book::PeerBook;
+use super::peers::Peers;
+use super::promise::Promise;
+use super::proposer::Proposer;
+use super::read_index::ReadIndexService;
+use super::rollback_check::{self, StartupGate};
+use super::roster::{Memberships, Roster};
+use super::runtime::RaftRuntime;
+use super::server::{self, Services};
+use super::service::PeerService;
+use super::silence::Silence;
+use super::{leader_check, ping};
+use conclave_node_identity::{IdentityError, LiveTls};
+
+/// How often a node makes sure of its cluster: its clock, its age for stale reads, and whether it still belongs.
+const PULSE_INTERVAL: Duration = Duration::from_secs(1);
+/// Least time between two rounds of asking members about a caller that this node does not know.
+const INQUIRY_PAUSE: Duration = Duration::from_secs(1);
+/// How long a member may take to answer such a question.
+const INQUIRY_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// How long Raft's threads may take to end.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Why Raft did not start or the port is not served.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    #[error(transparent)]
+    Options(#[from] RaftOptionsError),
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    #[error(transparent)]
+    Fence(#[from] FenceError),
+    #[error("the cluster port cannot be served: {0}")]
+    Io(#[from] std::io::Error),
+    #[error("raft: {0}")]
+    Raft(String),
+    /// It may have voted and acknowledged writes that it no longer knows of: it must never vote with an empty log (I12).
+    #[error(
+        "this node was a member and its log is gone: remove it from its cluster, empty its data directory \
+         and join it again"
+    )]
+    LogLost,
+}
+
+/// The parts that a member needs to take part.
+pub struct RaftNodeConfig {
+    /// Where the fence is kept.
+    pub data_dir: PathBuf,
+    pub options: RaftOptions,
+    /// A member's: with the node id that its certificate names.
+    pub tls: Arc<LiveTls>,
+    pub clock: WallClock,
+    /// The runtime of everything that is not Raft: calls between nodes are served there.
+    pub calls: Handle,
+    /// Set in a simulation, whose clock then replaces `clock`.
+    pub environment: Option<Environment>,
+}
+
+/// A running member.
+pub struct RaftNode {
+    node_id: u64,
+    raft: Raft,
+    reader: StateReader,
+    inbox: SnapshotInbox,
+    roster: Arc<Roster>,
+    dialer: Dialer,
+    clock: Arc<ClusterClock>,
+    pub(super) election: Arc<Election>,
+    pub deadlines: Deadlines,
+    pub read_index: ReadIndexService,
+    pub proposer: Proposer,
+    pub peers: Peers,
+    pub membership: Membership,
+    pub fence: Arc<Fence>,
+    pub book: Arc<PeerBook>,
+    pub lease: Arc<LeaderLease>,
+    /// The state of its storage when it started.
+    own: rollback_check::LocalProgress,
+    startup_gate: StartupGate,
+    tls: Arc<LiveTls>,
+    calls: Handle,
+    stop: CancellationToken,
+    /// Cancelled when Raft has ended.
+    ended: CancellationToken,
+    /// Last, so that everything above is still there when its tasks end.
+    runtime: Mutex<Option<RaftRuntime>>,
+}
+
+impl RaftNode {
+    /// Starts Raft on `storage`. The node takes part as soon as [`RaftNode::serve`] is called as well.
+    pub async fn start(config: RaftNodeConfig, storage: Opened) -> Result<Self, StartError> {
+        let RaftNodeConfig { data_dir, options, tls, clock, calls, environment } = config;
+        let peer = tls.peer()?;
+        let node_id = peer.node_id;
+        let raft_config = options.config(peer.cluster_id.to_string())?;
+        let fence = Arc::new(Fence::open(&data_dir, node_id)?);
+        let book = Arc::new(PeerBook::open(&data_dir, node_id)?);
+        let roster = Roster::new();
+        let is_real = environment.is_none();
+        let thresholds = environment.as_ref().map(|given| given.follower_leases).unwrap_or_default();
+        let clock = environment.as_ref().map_or(clock, |given| given.clock.clone());
+        let (runtime, dialer) =
+            runtime_and_dialer(environment, options.threads, &tls, book.names(), &calls, &roster)?;
+        let steady = if is_real { boot_clock() } else { runtime_clock() };
+        let clock = Arc::new(ClusterClock::new(clock, steady));
+        let promise = Arc::new(Promise::new(options.lease_promise()));
+        let silence = Arc::new(Silence::new(options.set_timeouts, promise.clone(), roster.health.clone()));
+        let network = Network::new(
+            node_id,
+            dialer.clone(),
+            fence.clone(),
+            clock.clone(),
+            promise.clone(),
+            options.read_lease(),
+        );
+        let announced = network.announced();
+        let own = rollback_check::LocalProgress::of(&storage);
+        let Opened { log, state_machine, reader, inbox } = storage;
+        let raft = runtime
+            .spawn(Raft::new(node_id, raft_config, network.clone(), log, state_machine))
+            .await
+            .map_err(|error| StartError::Raft(error.to_string()))?
+            .map_err(|error| StartError::Raft(error.to_string()))?;
+        let at_start = memberships(&raft).await?;
+        let knows_a_membership = super::roster::log_index(&at_start.0).is_some();
+        if fence.was_member() && !knows_a_membership {
+            let _stopped = raft.shutdown().await;
+            runtime.stop(STOP_TIMEOUT).await;
+            return Err(StartError::LogLost);
+        }
+        let promised = book.longest_promise(options.lease_promise());
+        if at_start.0.membership().voter_ids().any(|voter| voter != node_id) {
+            promise.resume(promised);
+        }
+        let newcomer = (!fence.was_member()).then_some(node_id);
+        roster.follow(raft.server_metrics(), at_start, newcomer);
+        let lease = Arc::new(LeaderLease::new(
+            raft.metrics(),
+            reader.clone(),
+            options.read_lease(),
+            announced,
+            is_real,
+        ));
+        let peers = Peers::new(dialer.clone(), fence.clone());
+        let grants = Arc::new(Grants::new(thresholds.quiet));
+        let disk = reader.disk_latency().clone();
+        let deadlines =
+            Deadlines { node_id, roster: roster.clone(), disk, is_fixed: options.set_request_wait };
+        let dependencies = Dependencies {
+            roster: roster.clone(),
+            deadlines: deadlines.clone(),
+            node_id,
+            raft: raft.clone(),
+            reader: reader.clone(),
+            peers: peers.clone(),
+            fence: fence.clone(),
+            clock: clock.clone(),
+            lease: lease.clone(),
+            grants: grants.clone(),
+        };
+        let read_index = ReadIndexService::start(dependencies.clone(), thresholds);
+        let proposer = Proposer::start(runtime.handle(), dependencies.clone(), options.lease_promise());
+        let node = Self {
+            node_id,
+            membership: Membership::new(dependencies.clone(), proposer.clone()),
+            lease,
+            raft,
+            reader,
+            inbox,
+            roster,
+            dialer,
+            clock,
+            election: Arc::new(Election::new(dependencies, promise, silence, options.election_timeouts())),
+            deadlines,
+            read_index,
+            proposer,
+            peers,
+            fence,
+            book,
+            own,
+            startup_gate: StartupGate::default(),
+            tls,
+            calls,
+            stop: CancellationToken::new(),
+            ended: CancellationToken::new(),
+            runtime: Mutex::new(Some(runtime)),
+        };
+        node.begin_tasks(&options, network);
+        Ok(node)
+    }
+
+    /// Begins the tasks that go on by themselves until the node stops.
+    fn begin_tasks(&self, options: &RaftOptions, network: Network) {
+        let (roster, metrics, ended) =
+            (self.roster.clone(), self.raft.server_metrics(), self.ended.clone().drop_guard());
+        self.spawn(async move {
+            roster.publish_changes(metrics).await;
+            drop(ended);
+        });
+        let (election, dialer, gate) =
+            (self.election.clone(), self.dialer.clone(), self.startup_gate.clone());
+        self.spawn(async move {
+            gate.opened().await;
+            let _stopped = election.stand_when_needed(&network, &dialer).await;
+        });
+        let dependencies = &self.election.dependencies;
+        self.spawn(ping::run(dependencies.clone()));
+        self.spawn(leader_check::resign_without_quorum(self.election.clone(), options.lease_promise()));
+        self.spawn(leader_check::hand_over_to_better(dependencies.clone(), self.membership.clone()));
+        self.spawn(follow_membership(dependencies.clone(), self.dialer.clone(), self.book.clone()));
+        self.spawn(pulse(self.read_index.clone()));
+        self.spawn(inquire(dependencies.clone()));
+        self.spawn(agreement::run(self.node_id, self.roster.clone(), self.peers.clone(), self.clock.clone()));
+        self.spawn(log_bound::run(self.raft.clone(), self.reader.clone(), options.log_bytes_kept));
+    }
+
+    /// Counts this start and asks the other members what they know of this node, which must be served. Returns why it
+    /// must not take part: it has less than it had. `patience`: how long it may take until a member answers.
+    ///
+    /// # Errors
+    /// [`StartError::Io`] if the start could not be counted.
+    pub async fn recall(&self, patience: Duration) -> Result<Option<String>, StartError> {
+        let own = rollback_check::LocalProgress { starts: self.book.count_start()?, ..self.own };
+        if !self.fence.was_member() {
+            return Ok(None);
+        }
+        let membership = self.roster.committed();
+        let others = membership.membership().nodes().map(|(node_id, _)| *node_id);
+        let others = others.filter(|other| *other != self.node_id).collect();
+        Ok(rollback_check::ask(&self.peers, own, others, patience).await)
+    }
+
+    /// From now on the node votes, acknowledges and answers others.
+    pub fn take_part(&self) {
+        self.startup_gate.open();
+    }
+
+    /// Serves the cluster port until the node stops. Only [`RaftNode::take_part`] makes the node a part of its cluster.
+    ///
+    /// # Errors
+    /// [`StartError::Io`] if the listener cannot be used.
+    pub fn serve(
+        &self,
+        listener: std::net::TcpListener,
+        handler: Arc<dyn ClusterHandler>,
+    ) -> Result<(), StartError> {
+        listener.set_nonblocking(true)?;
+        let services = self.services(handler);
+        let (tls, calls, stop) = (self.tls.clone(), self.calls.clone(), self.stop.clone());
+        let guard = self.runtime.lock();
+        let runtime = guard.as_ref().ok_or_else(|| StartError::Raft("the node is stopping".into()))?;
+        let _entered = runtime.handle().enter();
+        let listener = tokio::net::TcpListener::from_std(listener)?;
+        runtime.spawn(server::serve(listener, tls, services, calls, stop));
+        Ok(())
+    }
+
+    /// The services of the cluster port.
+    pub fn services(&self, handler: Arc<dyn ClusterHandler>) -> Services {
+        Services::new(PeerService {
+            node_id: self.node_id,
+            raft: self.raft.clone(),
+            roster: self.roster.clone(),
+            inbox: self.inbox.clone(),
+            election: self.election.clone(),
+            book: self.book.clone(),
+            startup_gate: self.startup_gate.clone(),
+            clock: self.clock.clone(),
+            handler,
+        })
+    }
+
+    pub fn node_id(&self) -> u64 {
+        self.node_id
+    }
+
+    pub fn raft(&self) -> &Raft {
+        &self.raft
+    }
+
+    pub fn reader(&self) -> &StateReader {
+        &self.reader
+    }
+
+    pub fn roster(&self) -> &Arc<Roster> {
+        &self.roster
+    }
+
+    /// The leader this node believes in: good for choosing which node to ask, never for answering.
+    pub fn leader(&self) -> Option<u64> {
+        self.roster.leader()
+    }
+
+    /// Raft's state of the moment.
+    pub fn metrics(&self) -> RaftMetrics {
+        self.raft.metrics().borrow_watched().clone()
+    }
+
+    /// Completes when Raft has ended: with the reason, unless it was stopped on purpose.
+    pub fn failure(&self) -> impl Future<Output = Option<String>> + use<> {
+        let (ended, metrics) = (self.ended.clone(), self.raft.metrics());
+        async move {
+            ended.cancelled().await;
+            match &metrics.borrow_watched().running_state {
+                Ok(()) | Err(Fatal::Stopped) => None,
+                Err(error) => Some(error.to_string()),
+            }
+        }
+    }
+
+    /// Waits until the leader this node believes in is not `known` any more, at most for `wait`.
+    pub async fn leader_change(&self, known: Option<u64>, wait: Duration) {
+        let _unchanged = tokio::time::timeout(wait, self.roster.leader_changed(known)).await;
+    }
+
+    /// The cluster's time as far as this node knows, Unix milliseconds; `state_ms` is that of the view it is for.
+    pub fn now_ms(&self, state_ms: u64) -> u64 {
+        self.clock.now_ms(state_ms)
+    }
+
+    /// The time that most members' clocks agree on, for timestamps of others; `cluster_ms` if that is not known.
+    pub fn agreed_ms(&self, cluster_ms: u64) -> u64 {
+        self.clock.agreed_ms(cluster_ms)
+    }
+
+    /// Whether that time came from a leader since this node started. If not, it may be as wrong as the wall clock.
+    pub fn knows_time(&self) -> bool {
+        self.clock.led_ms().is_some()
+    }
+
+    /// Ends Raft in order: writes under way are finished first. The port is closed. Call it on another runtime
+    /// than Raft's. The data directory is free when the last [`StateReader`] is dropped as well.
+    pub async fn stop(&self) {
+        self.stop.cancel();
+        if let Err(error) = self.raft.shutdown().await {
+            tracing::warn!(%error, "raft did not stop cleanly");
+        }
+        let runtime = self.runtime.lock().take();
+        if let Some(runtime) = runtime {
+            runtime.stop(STOP_TIMEOUT).await;
+        }
+    }
+
+    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        if let Some(runtime) = self.runtime.lock().as_ref() {
+            runtime.spawn(self.stop.clone().run_until_cancelled_owned(task));
+        }
+    }
+}
+
+impl Drop for RaftNode {
+    fn drop(&mut self) {
+        self.stop.cancel();
+    }
+}
+
+/// The membership that Raft works with, and the committed one.
+async fn memberships(raft: &Raft) -> Result<Memberships, StartError> {
+    raft.with_raft_state(|state| {
+        (state.membership_state.effective().clone(), state.membership_state.committed().clone())
+    })
+    .await
+    .map_err(|error| StartError::Raft(error.to_string()))
+}
+
+/// Where Raft runs, and its way to other nodes.
+fn runtime_and_dialer(
+    environment: Option<Environment>,
+    threads: usize,
+    tls: &Arc<LiveTls>,
+    names: &Names,
+    calls: &Handle,
+    roster: &Arc<Roster>,
+) -> Result<(RaftRuntime, Dialer), StartError> {
+    if let Some(Environment { transport, .. }) = environment {
+        return Ok((RaftRuntime::current(), Dialer::over(transport, roster.clone())));
+    }
+    let runtime = RaftRuntime::start(threads)?;
+    let raft = runtime.handle().clone();
+    let dialer = Dialer::new(tls.clone(), names.clone(), roster.clone(), raft, calls.clone());
+    Ok((runtime, dialer))
+}
+
+/// Passes every committed membership to the fence, and drops the connections to nodes that left.
+async fn follow_membership(dependencies: Dependencies, dialer: Dialer, book: Arc<PeerBook>) {
+    let Dependencies { node_id, roster, reader, fence, .. } = dependencies;
+    let (mut changes, mut applied) = (roster.changes(), reader.applied());
+    loop {
+        let (effective, committed) = roster.memberships();
+        let applied_index = *applied.borrow_and_update();
+        fence.observe_membership(&committed, applied_index);
+        book.note_members(effective.membership().nodes());
+        let knows = |node_id: u64| {
+            [&effective, &committed].iter().any(|set| set.membership().get_node(&node_id).is_some())
+        };
+        if knows(node_id) {
+            dialer.retain(knows);
+        }
+        // This task holds both senders.
+        tokio::select! {
+            _ = changes.changed() => {}
+            // A node that joins is a member as soon as it has stored that.
+            _ = applied.changed(), if !fence.was_member() => {}
+        }
+    }
+}
+
+/// Keeps the clock, the age of the state and the fence up to date when no client reads.
+async fn pulse(read_index: ReadIndexService) {
+    loop {
+        if read_index.age().is_none_or(|age| age >= PULSE_INTERVAL) {
+            // Called for its side effects; a reader gets any error itself.
+            let _unproven = read_index.catch_up(Instant::now() + PULSE_INTERVAL).await;
+        }
+        tokio::time::sleep(PULSE_INTERVAL).await;
+    }
+}
+
+/// When a node calls that this one does not know, asks the members it does know whether they know it.
+async fn inquire(dependencies: Dependencies) {
+    loop {
+        dependencies.roster.unknown_caller_seen().await;
+        let members: Vec<u64> =
+            dependencies.roster.committed().membership().nodes().map(|(node_id, _)| *node_id).collect();
+        for node_id in members.into_iter().filter(|node_id| *node_id != dependencies.node_id) {
+            // The answer's membership is taken over by `Peers::status`.
+            let _unreachable = dependencies.peers.status(node_id, Instant::now() + INQUIRY_TIMEOUT).await;
+        }
+        tokio::time::sleep(INQUIRY_PAUSE).await;
+    }
+}

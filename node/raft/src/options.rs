@@ -1,0 +1,204 @@
+//! Raft's settings: the few that an operator may change, and the ones that this product must not leave at openraft's
+//! defaults.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::{Config, SnapshotPolicy};
+use serde::{Deserialize, Serialize};
+
+/// Entries in one replication message at most; the log reader bounds the bytes.
+const REPLICATION_ENTRIES_MAX: u64 = 256;
+/// Entries that one purge removes at least, if so many are kept: each purge is a write, so few and large.
+const PURGE_ENTRIES_MIN: u64 = 1024;
+/// How long sending and installing one snapshot may take, in milliseconds.
+pub(super) const SNAPSHOT_TRANSFER_MS_MAX: u64 = 30 * 60 * 1000;
+/// Election timeouts where the operator has set only another one, in milliseconds.
+const SHORTEST_BESIDE_SET_MS: u64 = 150;
+const LONGEST_BESIDE_SET_MS: u64 = 300;
+/// Added to the election timeouts that openraft is given, in milliseconds. It times no election ([`super::election`]), but would refuse
+/// writes whenever a round trip takes longer than they, and a handover whenever a sync does.
+const OPENRAFT_SLACK_MS: u64 = 30_000;
+/// Waits between tries to reach a peer that does not answer.
+const RETRY_SERIES: &str = "20ms 50ms 100ms 200ms 500ms";
+
+/// How a leader confirms its leadership before a read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub enum ReadProof {
+    /// By its lease, or by asking a quorum if the lease has expired.
+    #[default]
+    Lease,
+    /// By asking a quorum for each read. Safe even if a hypervisor pauses a virtual machine together with its
+    /// clocks.
+    Quorum,
+}
+
+/// The settings of an operator. All times in milliseconds.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct RaftOptions {
+    /// How often a leader shows that it lives.
+    pub heartbeat_ms: u64,
+    pub election_timeout_min_ms: u64,
+    /// Also the leader's lease: no election starts before a silent leader's lease is over.
+    pub election_timeout_max_ms: u64,
+    /// The three above are the operator's, and nothing that is measured changes them.
+    pub set_timeouts: bool,
+    /// The operator has set how long requests wait: see [`super::deadlines`].
+    pub set_request_wait: bool,
+    /// A snapshot is built when the log has grown by this many entries.
+    pub snapshot_after_entries: u64,
+    /// Entries that openraft keeps behind a snapshot, so that a node that was away for a moment needs no snapshot; large ones
+    /// go before that ([`super::log_bound`]).
+    pub entries_kept: u64,
+    /// The newest entries of so many bytes are kept at least when the log is shortened by its size ([`super::log_bound`]).
+    pub log_bytes_kept: u64,
+    pub read_proof: ReadProof,
+    /// Threads of Raft's own runtime.
+    pub threads: usize,
+}
+
+impl Default for RaftOptions {
+    fn default() -> Self {
+        Self {
+            heartbeat_ms: 50,
+            election_timeout_min_ms: 120,
+            election_timeout_max_ms: 160,
+            set_timeouts: false,
+            set_request_wait: false,
+            snapshot_after_entries: 100_000,
+            entries_kept: 20_000,
+            log_bytes_kept: 4 * 1024 * 1024,
+            read_proof: ReadProof::default(),
+            threads: default_threads(),
+        }
+    }
+}
+
+/// Raft's tasks mostly wake each other, so on few cores one thread is faster than two.
+fn default_threads() -> usize {
+    std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(3).min(4))
+}
+
+/// Settings that contradict each other.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("the raft settings are invalid: {0}")]
+pub struct RaftOptionsError(String);
+
+impl RaftOptions {
+    /// With the timeouts, in milliseconds, that an operator has set: the heartbeats' interval, the shortest and the longest
+    /// election timeout.
+    pub fn with_timeouts(self, heartbeat: Option<u64>, shortest: Option<u64>, longest: Option<u64>) -> Self {
+        if heartbeat.or(shortest).or(longest).is_none() {
+            return self;
+        }
+        Self {
+            heartbeat_ms: heartbeat.unwrap_or(self.heartbeat_ms),
+            election_timeout_min_ms: shortest.unwrap_or(SHORTEST_BESIDE_SET_MS),
+            election_timeout_max_ms: longest.unwrap_or(LONGEST_BESIDE_SET_MS),
+            set_timeouts: true,
+            ..self
+        }
+    }
+
+    /// The election timeouts, if they are the operator's.
+    pub fn election_timeouts(&self) -> Option<Range<Duration>> {
+        self.set_timeouts.then(|| Duration::from_millis(self.election_timeout_min_ms)..self.lease_promise())
+    }
+
+    /// How long a leader may read after a quorum answered it; see [`super::leader_lease`].
+    pub fn read_lease(&self) -> Option<Duration> {
+        let lease = Duration::from_millis(self.election_timeout_min_ms);
+        (self.read_proof == ReadProof::Lease).then_some(lease)
+    }
+
+    /// How long a node that answers a leader neither votes for another node nor stands itself.
+    pub fn lease_promise(&self) -> Duration {
+        Duration::from_millis(self.election_timeout_max_ms)
+    }
+
+    /// openraft's settings for a cluster of this name.
+    ///
+    /// # Errors
+    /// [`RaftOptionsError`] if a timeout is not longer than the time that it must outlast.
+    pub fn config(&self, cluster_name: impl Into<String>) -> Result<Arc<Config>, RaftOptionsError> {
+        if self.threads == 0 {
+            return Err(RaftOptionsError("at least one thread is needed".into()));
+        }
+        if self.snapshot_after_entries == 0 {
+            return Err(RaftOptionsError("a snapshot needs at least one entry".into()));
+        }
+        let config = Config {
+            cluster_name: cluster_name.into(),
+            heartbeat_interval: self.heartbeat_ms,
+            election_timeout_min: self.election_timeout_min_ms,
+            election_timeout_max: self.election_timeout_max_ms,
+            install_snapshot_timeout: SNAPSHOT_TRANSFER_MS_MAX,
+            max_payload_entries: REPLICATION_ENTRIES_MAX,
+            snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_after_entries),
+            max_in_snapshot_log_to_keep: self.entries_kept,
+            // openraft asks for more than the snapshot policy, or a node between the two is never served.
+            replication_lag_threshold: self.snapshot_after_entries.saturating_add(self.entries_kept),
+            purge_batch_size: self.entries_kept.clamp(1, PURGE_ENTRIES_MIN),
+            backoff: Some(RETRY_SERIES.to_owned()),
+            // `election.rs` says when a node stands.
+            enable_elect: false,
+            // The state machine is not fsynced: a restarted leader must be elected before it serves.
+            enable_leader_restore: Some(false),
+            // A follower that lost acknowledged entries is detected when it starts (`rollback_check`).
+            // Without this setting, one that is not detected would stop the leader too.
+            allow_log_reversion: Some(true),
+            ..Config::default()
+        };
+        let mut config = config.validate().map_err(|error| RaftOptionsError(error.to_string()))?;
+        config.election_timeout_min = config.election_timeout_min.saturating_add(OPENRAFT_SLACK_MS);
+        config.election_timeout_max = config.election_timeout_max.saturating_add(OPENRAFT_SLACK_MS);
+        Ok(Arc::new(config))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_defaults_are_usable_and_switch_the_safety_on() {
+        let config = RaftOptions::default().config("test").unwrap();
+        assert!(!config.enable_elect);
+        assert_eq!(config.enable_leader_restore, Some(false));
+        assert!(config.install_snapshot_timeout > 60_000);
+        assert!(config.replication_lag_threshold > 100_000);
+    }
+
+    #[test]
+    fn timeouts_that_were_set_are_kept_to_and_bring_none_of_those_that_were_not() {
+        let defaults = RaftOptions::default();
+        assert_eq!(defaults.clone().with_timeouts(None, None, None), defaults);
+        let set = defaults.with_timeouts(Some(40), None, None);
+        assert_eq!(
+            (set.heartbeat_ms, set.election_timeout_min_ms, set.election_timeout_max_ms),
+            (40, 150, 300)
+        );
+        assert_eq!(set.election_timeouts(), Some(Duration::from_millis(150)..Duration::from_millis(300)));
+    }
+
+    #[test]
+    fn a_vote_is_promised_for_longer_than_a_leader_may_read() {
+        let defaults = RaftOptions::default();
+        assert!(defaults.lease_promise() * 3 >= defaults.read_lease().unwrap() * 4);
+    }
+
+    #[test]
+    fn an_election_timeout_below_the_heartbeat_is_refused() {
+        let options = RaftOptions { heartbeat_ms: 200, ..RaftOptions::default() };
+        assert!(options.config("test").is_err());
+    }
+
+    #[test]
+    fn unusable_sizes_are_refused() {
+        assert!(RaftOptions { threads: 0, ..RaftOptions::default() }.config("test").is_err());
+        assert!(RaftOptions { snapshot_after_entries: 0, ..RaftOptions::default() }.config("test").is_err());
+    }
+}
