@@ -36,7 +36,7 @@ build-tools:
 
 try: ## the shortest way to a program, not optimised and only to try it: target/try/conclave
 	@deploy/setup "$(VENV)" try
-	ROCKSDB_LIB_DIR="$(CURDIR)/target/rocksdb-try" cargo build --locked --profile try -p conclave-node --bin conclave
+	ROCKSDB_LIB_DIR="$(CURDIR)/target/rocksdb-try" cargo build --locked --profile try --no-default-features -p conclave-node --bin conclave
 
 build: build-tools ## build the program: target/release/conclave
 	cargo build --locked --release -p conclave-node --bin conclave

@@ -7,6 +7,7 @@ use std::process::ExitCode;
 ///
 /// RocksDB keeps the C library's allocator: a preloaded library that allocates when it is asked for the time, as libfaketime
 /// does, would deadlock in a `malloc` that asks for the time.
+#[cfg(feature = "full")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 

@@ -7,6 +7,8 @@
 //!
 //! Nothing here decides anything, or knows the cluster.
 
+#![cfg_attr(not(feature = "all-databases"), allow(dead_code, reason = "the drivers share code"))]
+
 mod aws;
 mod bounded;
 mod challenge;
@@ -14,12 +16,15 @@ mod executor;
 pub mod external_client;
 mod kubernetes;
 mod login;
+#[cfg(feature = "all-databases")]
 mod mongodb;
+#[cfg(feature = "all-databases")]
 mod mysql;
 pub mod outbound;
 mod pool;
 mod postgresql;
 mod rabbitmq;
+#[cfg(feature = "all-databases")]
 mod redis;
 mod server_clock;
 mod session;
