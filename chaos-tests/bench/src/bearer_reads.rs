@@ -1,11 +1,11 @@
 //! The reads of Google's and Azure's APIs as loads. They are of REST: wrk cannot speak gRPC.
 
 use anyhow::{Context as _, anyhow};
+use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::signature::{RSA_PKCS1_SHA256, RsaKeyPair};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use conclave_keys::{pem, rsa};
-use ring::rand::SystemRandom;
-use ring::signature::{RSA_PKCS1_SHA256, RsaKeyPair};
 use serde_json::json;
 
 use crate::cluster::Cluster;

@@ -55,7 +55,7 @@ const NO_FAKETIME: &str = "libfaketime is missing, so no clock is bent: apt-get 
 
 fn main() -> ExitCode {
     // The HTTP client wants one even for plain HTTP. Fails only if there is one already.
-    drop(rustls::crypto::ring::default_provider().install_default());
+    drop(rustls::crypto::aws_lc_rs::default_provider().install_default());
     match chaos(&Arguments::parse()) {
         Ok(report) => {
             println!("\n{}", report.markdown());

@@ -28,7 +28,7 @@ pub fn one(one: &One) -> Result<bool> {
         let filter = tracing_subscriber::EnvFilter::try_new(filter)?;
         tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).without_time().init();
     }
-    drop(rustls::crypto::ring::default_provider().install_default());
+    drop(rustls::crypto::aws_lc_rs::default_provider().install_default());
     let memory = PathBuf::from(MEMORY);
     let parent = if memory.is_dir() { memory } else { std::env::temp_dir() };
     // A name without random parts: a collision must not shift later random numbers.

@@ -80,7 +80,7 @@ pub struct Client {
 impl Client {
     pub fn new(url: &str, user: &User) -> anyhow::Result<Self> {
         // The library wants one even for plain HTTP. Fails only if there is one already.
-        drop(rustls::crypto::ring::default_provider().install_default());
+        drop(rustls::crypto::aws_lc_rs::default_provider().install_default());
         let http = reqwest::Client::builder().no_proxy().timeout(PATIENCE).build()?;
         Ok(Self { http, url: url.to_owned(), user: user.clone() })
     }

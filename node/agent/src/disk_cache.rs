@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
+use aws_lc_rs::hmac;
 use conclave_client::{OfflineCache, Secret};
 use conclave_toolkit::failure::Failure;
-use ring::hmac;
 
 use crate::config::Method;
 

@@ -3,14 +3,14 @@
 use std::convert::Infallible;
 use std::os::unix::fs::PermissionsExt as _;
 
+use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use aws_lc_rs::agreement::{EphemeralPrivateKey, UnparsedPublicKey, X25519, agree_ephemeral};
+use aws_lc_rs::hkdf::{HKDF_SHA256, Salt};
+use aws_lc_rs::rand::SystemRandom;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use conclave_client::{Client, Request, Secret};
 use conclave_toolkit::failure::Failure;
-use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
-use ring::agreement::{EphemeralPrivateKey, UnparsedPublicKey, X25519, agree_ephemeral};
-use ring::hkdf::{HKDF_SHA256, Salt};
-use ring::rand::SystemRandom;
 use rustix::fs::{Gid, Uid, fchown};
 use serde_json::{Value, json};
 use tokio::sync::watch;

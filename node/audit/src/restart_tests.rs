@@ -60,7 +60,7 @@ fn answer(stream: &mut TcpStream, status: &str) -> Option<Vec<String>> {
 
 #[tokio::test]
 async fn an_http_collector_that_closes_idle_connections_gets_each_record_once() {
-    drop(rustls::crypto::ring::default_provider().install_default());
+    drop(rustls::crypto::aws_lc_rs::default_provider().install_default());
     let folder = tempfile::tempdir().unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let audit_log = open(folder.path(), device(true, http(listener.local_addr().unwrap())));
@@ -78,7 +78,7 @@ async fn an_http_collector_that_closes_idle_connections_gets_each_record_once() 
 
 #[tokio::test]
 async fn an_http_collector_that_is_away_or_busy_for_a_while_misses_nothing() {
-    drop(rustls::crypto::ring::default_provider().install_default());
+    drop(rustls::crypto::aws_lc_rs::default_provider().install_default());
     let folder = tempfile::tempdir().unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();

@@ -283,7 +283,7 @@ fn counted_message(mut stream: TcpStream) -> Vec<u8> {
 
 #[tokio::test]
 async fn an_http_device_has_taken_lines_when_the_other_side_says_so() {
-    drop(rustls::crypto::ring::default_provider().install_default());
+    drop(rustls::crypto::aws_lc_rs::default_provider().install_default());
     let folder = tempfile::tempdir().unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}/audit", listener.local_addr().unwrap());

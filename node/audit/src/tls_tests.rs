@@ -38,7 +38,7 @@ fn peer(folder: &Path, hear: impl FnOnce(&mut Stream) -> Vec<u8> + Send + 'stati
     let ca_file = folder.join(format!("{port}.pem"));
     fs::write(&ca_file, certificate.pem()).unwrap();
     let secret = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(key.serialize_der()));
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let config = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
     let config =
         config.with_no_client_auth().with_single_cert(vec![certificate.der().clone()], secret).unwrap();

@@ -73,7 +73,7 @@ impl TestNode {
 
 impl TestCluster {
     pub async fn start() -> Self {
-        drop(rustls::crypto::ring::default_provider().install_default());
+        drop(rustls::crypto::aws_lc_rs::default_provider().install_default());
         let folder = tempfile::tempdir().unwrap();
         let (leader, follower) = (TestNode::start("n1", &folder).await, TestNode::start("n2", &folder).await);
         let made = leader.write("", "sys/init", json!({ "secret_shares": 1, "secret_threshold": 1 })).await;

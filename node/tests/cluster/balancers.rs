@@ -61,7 +61,7 @@ impl Balancer {
             .spawn()
             .expect("run `make setup`");
         let trusted = reqwest::Certificate::from_pem(certificate.as_bytes()).unwrap();
-        drop(rustls::crypto::ring::default_provider().install_default());
+        drop(rustls::crypto::aws_lc_rs::default_provider().install_default());
         let client = Client::builder().add_root_certificate(trusted).build().unwrap();
         Self { process, url: format!("https://localhost:{port}"), client }
     }

@@ -168,7 +168,7 @@ async fn a_certificate_without_its_key_ends_the_handshake() {
     let cluster = start(&authority).await;
     let alice = holder(&authority, "alice");
     let stolen = CertificateDer::from_pem_slice(alice.certificate.as_bytes()).expect("a certificate");
-    let provider = rustls::crypto::ring::default_provider();
+    let provider = rustls::crypto::aws_lc_rs::default_provider();
     for (key, is_owner) in [(&KeyPair::generate().expect("a key"), false), (&alice.key, true)] {
         let key = PrivateKeyDer::from_pem_slice(key.serialize_pem().as_bytes()).expect("a key");
         let key = provider.key_provider.load_private_key(key).expect("a key for signing");

@@ -438,12 +438,12 @@ fn command(node: &Node, more: &[&str]) -> Command {
 
 /// For a node without TLS.
 pub fn plain_client() -> Client {
-    drop(rustls::crypto::ring::default_provider().install_default());
+    drop(rustls::crypto::aws_lc_rs::default_provider().install_default());
     Client::new()
 }
 
 fn trusting(ca_cert: &Path) -> Client {
-    drop(rustls::crypto::ring::default_provider().install_default());
+    drop(rustls::crypto::aws_lc_rs::default_provider().install_default());
     let pem = std::fs::read(ca_cert).expect("the authority's certificate");
     Client::builder()
         .add_root_certificate(reqwest::Certificate::from_pem(&pem).expect("a certificate"))

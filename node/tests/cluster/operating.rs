@@ -35,7 +35,7 @@ fn replace_certificate(certificate: &Path, key: &Path) -> Client {
 
 #[tokio::test]
 async fn a_service_manager_is_notified_and_a_reload_loads_new_certificates_at_once() {
-    drop(rustls::crypto::ring::default_provider().install_default());
+    drop(rustls::crypto::aws_lc_rs::default_provider().install_default());
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = |name: &str| folder.path().join(name);
     let manager = UnixDatagram::bind(path("notify")).expect("a socket");

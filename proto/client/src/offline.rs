@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use aws_lc_rs::hmac;
 use conclave_proto::secret::Secret;
-use ring::hmac;
 
 use crate::sealed_file::SealedFile;
 

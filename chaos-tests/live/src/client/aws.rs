@@ -1,11 +1,11 @@
 //! Reads and writes through AWS Secrets Manager's API, of the secrets that other clients use through Vault's.
 
 use anyhow::Context as _;
+use aws_lc_rs::{digest, hmac};
 use conclave_oracle::history::{Action, Answer, Freshness, Outcome};
 use conclave_oracle::location::Location;
 use data_encoding::HEXLOWER;
 use reqwest::{Client, Method, RequestBuilder};
-use ring::{digest, hmac};
 use serde_json::{Value, json};
 
 use crate::cluster::Api;

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use aws_lc_rs::digest::{SHA256, digest};
 use conclave_faults::Checker;
 use data_encoding::{BASE64URL_NOPAD, HEXLOWER};
 use reqwest::Method;
-use ring::digest::{SHA256, digest};
 use serde_json::json;
 use x509_parser::prelude::{CertificateRevocationList, FromDer as _, X509Certificate};
 

@@ -88,7 +88,7 @@ mod tests {
 
     #[test]
     fn each_kind_of_secret_has_its_path() {
-        drop(rustls::crypto::ring::default_provider().install_default());
+        drop(rustls::crypto::aws_lc_rs::default_provider().install_default());
         let read =
             |key: &str| sent(&Action::Read { key: key.to_owned(), freshness: Freshness::Linearizable }).0;
         assert_eq!(read("e1/k2"), "GET secret/data/e1/k2");

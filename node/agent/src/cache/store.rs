@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
+use aws_lc_rs::digest::{SHA256, digest};
 use conclave_client::{Client, OfflineCache, Secret};
 use conclave_proto::duration::format_s;
 use parking_lot::Mutex;
-use ring::digest::{SHA256, digest};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 

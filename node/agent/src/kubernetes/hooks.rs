@@ -2,12 +2,12 @@
 
 use std::io::Write as _;
 
+use aws_lc_rs::rand::{SecureRandom as _, SystemRandom};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Subcommand;
 use conclave_toolkit::failure::Failure;
 use reqwest::Method;
-use ring::rand::{SecureRandom as _, SystemRandom};
 use serde_json::json;
 
 use super::api::Api;

@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use aws_lc_rs::hmac;
 use conclave_client::{Client, OfflineCache, Request, SealedFile, Secret};
 use conclave_toolkit::mount::{Kind, Location, Version};
 use futures::future::BoxFuture;
-use ring::hmac;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use tokio::sync::watch;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use aws_lc_rs::{digest, hmac};
 use base64::Engine as _;
 use base64::alphabet::{self, Alphabet};
 use base64::engine::general_purpose::{STANDARD, URL_SAFE};
@@ -9,7 +10,6 @@ use base64::engine::{GeneralPurpose, GeneralPurposeConfig};
 use gotmpl::{TemplateError, Value};
 use md5::{Digest as _, Md5};
 use regex::Regex;
-use ring::{digest, hmac};
 use serde_json::Value as Json;
 
 use super::sockaddr::sockaddr;

@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use aws_lc_rs::digest;
 use gotmpl::{TemplateError, Value};
-use ring::digest;
 
 use super::bytes;
 use super::plain::{self, FuncResult, Function, exec_error, map, one, raw, regex, text, texts};

@@ -1,9 +1,9 @@
 //! Requests to webhooks, signed as [Standard Webhooks](https://www.standardwebhooks.com) has it, so that receivers can take a
 //! library for that.
 
+use aws_lc_rs::hmac;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use ring::hmac;
 use serde_json::{Map, Value};
 use url::Url;
 use zeroize::Zeroizing;

@@ -1,11 +1,11 @@
 //! Encryption with a shared key: the bytes of a ciphertext are nonce, text and tag, as in OpenBao.
 
+use aws_lc_rs::aead::{
+    AES_128_GCM, AES_256_GCM, Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey,
+};
 use chacha20poly1305::aead::{Aead as _, KeyInit as _, Payload};
 use chacha20poly1305::{XChaCha20Poly1305, XNonce};
 use conclave_kernel::Error;
-use ring::aead::{
-    AES_128_GCM, AES_256_GCM, Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey,
-};
 use zeroize::Zeroizing;
 
 use crate::key_type::KeyType;

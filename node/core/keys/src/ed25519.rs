@@ -70,9 +70,9 @@ pub(crate) fn runs_graviola() -> bool {
 
 #[cfg(test)]
 mod tests {
+    use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
     use rand::rngs::StdRng;
     use rand::{Rng as _, SeedableRng as _};
-    use ring::signature::{Ed25519KeyPair, KeyPair as _};
 
     use super::*;
 

@@ -6,11 +6,11 @@ use ::rsa::pkcs8::{
 };
 use ::rsa::traits::{PublicKeyParts as _, SignatureScheme as _};
 use ::rsa::{Oaep, Pkcs1v15Encrypt, Pkcs1v15Sign, PrivateKey, Pss, PublicKey};
+use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::signature::{self as tuned, RsaEncoding, RsaKeyPair, RsaParameters, RsaPublicKeyComponents};
 use conclave_kernel::Error;
 use conclave_kernel::effect::RsaKey;
 use rand::CryptoRng;
-use ring::rand::SystemRandom;
-use ring::signature::{self as tuned, RsaEncoding, RsaKeyPair, RsaParameters, RsaPublicKeyComponents};
 use sha2::Sha256;
 use zeroize::Zeroizing;
 

@@ -11,9 +11,9 @@
 //! system, not from `Context::rng`. So a seeded run does not repeat these signatures. No decision depends on their bytes, and
 //! replicas never make them, so all that is applied stays a function of the log.
 
+use aws_lc_rs::signature::{ED25519, UnparsedPublicKey};
 use conclave_kernel::Error;
 use rand::CryptoRng;
-use ring::signature::{ED25519, UnparsedPublicKey};
 
 use crate::prepared::PreparedKey;
 use crate::rsa;

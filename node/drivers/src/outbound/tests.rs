@@ -101,7 +101,7 @@ async fn an_authority_that_is_not_trusted_is_told_as_that() {
         (params.self_signed(&key).unwrap(), key.serialize_der())
     };
     let (server, key) = own("server");
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let config = rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()

@@ -1,7 +1,7 @@
 //! A device that shows codes as in RFC 6238, by the cluster's time and not by this machine's.
 
+use aws_lc_rs::hmac;
 use data_encoding::BASE32_NOPAD;
-use ring::hmac;
 
 /// How long a code is the current one. The codes before and after it are accepted too, so that a
 /// slow request still arrives in time.

@@ -1,7 +1,7 @@
 //! Another signer of JWTs, whose keys are derived from numbers: there is nothing to store.
 
+use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
 use data_encoding::{BASE64, BASE64URL_NOPAD};
-use ring::signature::{Ed25519KeyPair, KeyPair as _};
 use serde_json::{Value, json};
 
 /// The audience of its tokens.
@@ -44,7 +44,7 @@ pub fn role(lasts: &str) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use ring::signature::{ED25519, UnparsedPublicKey};
+    use aws_lc_rs::signature::{ED25519, UnparsedPublicKey};
 
     use super::*;
 

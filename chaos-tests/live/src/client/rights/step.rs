@@ -196,7 +196,7 @@ mod tests {
             let header = request.headers().get("X-Vault-MFA").map(|code| code.to_str().unwrap().to_owned());
             (request.url().path().to_owned(), header, step.parts().2)
         };
-        drop(rustls::crypto::ring::default_provider().install_default());
+        drop(rustls::crypto::aws_lc_rs::default_provider().install_default());
         let (path, header, body) = request("");
         assert_eq!((path.as_str(), header.as_deref()), ("/v1/auth/coded/login", Some("device:123456")));
         assert!(body["jwt"].is_string());

@@ -1,7 +1,9 @@
 //! Public keys. The type of the key decides which algorithms it can verify: if the token decided,
 //! an RSA key could be used as an HMAC secret.
 
-use ring::signature::{self as ring_signature, EcdsaVerificationAlgorithm, RsaParameters, UnparsedPublicKey};
+use aws_lc_rs::signature::{
+    self as ring_signature, EcdsaVerificationAlgorithm, RsaParameters, UnparsedPublicKey,
+};
 use rustls_pki_types::pem::{PemObject as _, SectionKind};
 use x509_parser::prelude::{FromDer as _, SubjectPublicKeyInfo, X509Certificate};
 use x509_parser::public_key::PublicKey;

@@ -2,14 +2,14 @@
 
 #![expect(clippy::disallowed_methods, reason = "ring makes keys and signatures with no other random source")]
 
-use base64::Engine as _;
-use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use ring::rand::SystemRandom;
-use ring::signature::{
+use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::signature::{
     ECDSA_P256_SHA256_FIXED_SIGNING, ECDSA_P384_SHA384_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair,
     KeyPair as _, RSA_PKCS1_SHA256, RSA_PKCS1_SHA384, RSA_PKCS1_SHA512, RSA_PSS_SHA256, RSA_PSS_SHA384,
     RSA_PSS_SHA512, RsaKeyPair, RsaPublicKeyComponents,
 };
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use serde_json::{Value, json};
 
 /// Made for these tests, and used for nothing else.
@@ -113,7 +113,7 @@ impl Signer {
         let named = header["alg"].as_str().filter(|named| self.algorithms().contains(named));
         let signature = match self {
             Self::Rsa(key) => {
-                let padding: &'static dyn ring::signature::RsaEncoding = match named {
+                let padding: &'static dyn aws_lc_rs::signature::RsaEncoding = match named {
                     Some("RS384") => &RSA_PKCS1_SHA384,
                     Some("RS512") => &RSA_PKCS1_SHA512,
                     Some("PS256") => &RSA_PSS_SHA256,
