@@ -11,7 +11,6 @@ use std::path::Path;
 
 use conclave_core::backup_schedule::Destination;
 use conclave_core::seal::join_token::JoinToken;
-use conclave_drivers::outbound::{self, Trust};
 use rustix::fs::Access;
 use serde_json::json;
 
@@ -19,7 +18,6 @@ use crate::audit::settings::{Authorities, DeviceSettings, Endpoint, Target};
 use crate::config::listener::ListenerSettings;
 use crate::config::{ApiTls, CheckFormat, Config, ConfigError};
 use crate::identity::{FileCertificate, IdentityStore};
-use crate::raft::RaftOptions;
 
 /// Each message begins with the setting that it concerns.
 #[derive(Default)]
@@ -200,9 +198,7 @@ impl Verdict {
 }
 
 fn usable(authorities: &Authorities) -> Result<(), String> {
-    let pem = authorities.read().map_err(|error| format!("ca_file cannot be read: {error}"))?;
-    let roots = outbound::roots(pem.as_deref().map_or(Trust::System, Trust::Authorities));
-    roots.map(drop).map_err(|error| error.to_string())
+    authorities.roots().map(drop).map_err(|error| format!("ca_file: {error}"))
 }
 
 /// A folder that is missing is made at the start, in the nearest one that exists.

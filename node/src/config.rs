@@ -23,7 +23,6 @@ use std::time::Duration;
 use conclave_core::backup_schedule::Schedule;
 use conclave_kernel::mount::MountDefaults;
 use conclave_proto::secret::Secret;
-use serde::{Deserialize, Serialize};
 
 pub use self::block::{Block, ConfigError};
 use self::declared::Declared;
@@ -188,6 +187,7 @@ impl Config {
         if let Some(files) = dev {
             variables.apply_dev(&args.dev, files, &mut settings, &mut declared)?;
         }
+        apply_proxy_setting(&settings);
         let mut config = Self::complete(settings, declared)?;
         if args.dev.is_on() {
             // Also those that variables name.
@@ -314,8 +314,16 @@ impl Config {
 /// The seals of a configuration file or folder, which need not be complete otherwise.
 pub fn seals_in(path: &Path) -> Result<Vec<seal::Seal>, ConfigError> {
     let mut declared = Declared::of(&[path.to_owned()], Network::EXAMPLE)?;
-    let key_file = declared.take_settings().seal_key_file;
-    seal::read(declared.seals, key_file, &mut Vec::new())
+    let settings = declared.take_settings();
+    apply_proxy_setting(&settings);
+    seal::read(declared.seals, settings.seal_key_file, &mut Vec::new())
+}
+
+/// It holds for the whole process, as the variables do: also for the commands that open a node's seals.
+fn apply_proxy_setting(settings: &Settings) {
+    if settings.proxy_from_environment == Some(false) {
+        conclave_cloud::http::disable_proxies();
+    }
 }
 
 fn fault(message: &str) -> ConfigError {

@@ -6,15 +6,15 @@
 
 use std::time::Duration;
 
-use http::Method;
+use conclave_cloud::http::{Client, DOCUMENT_BYTES_MAX, Request, Settings, parse_url};
 use serde::Deserialize;
 use serde_json::Value;
 
 use crate::config::{ApiTls, Config};
 use crate::identity::{CaFingerprint, IdentityError, tls};
 
-/// How TLS says that a port does not speak HTTP: so does the cluster port.
-const OTHER_PROTOCOL: &str = "NoApplicationProtocol";
+/// TLS's `no_application_protocol`, by which the cluster port says that it does not speak HTTP.
+const OTHER_PROTOCOL: &str = "alert 120";
 
 /// A member gave no answer that can be used.
 #[derive(Debug, thiserror::Error)]
@@ -47,33 +47,28 @@ pub async fn ask(
     if !address.starts_with("https://") && !matches!(config.tls, ApiTls::Disabled) {
         return Err(MemberApiError::Plain(address));
     }
-    let unreachable = |error: reqwest::Error| {
-        let cause = root_cause(&error);
+    let unreachable = |error: conclave_cloud::Error| {
+        let cause = error.to_string();
         MemberApiError::Unreachable(match cause.contains(OTHER_PROTOCOL) {
             true => "that is the cluster port: use the API port, such as https://node1:8200".to_owned(),
             false => cause,
         })
     };
-    let client = reqwest::Client::builder()
-        .use_preconfigured_tls(tls::pinned_client(pin)?)
-        .timeout(timeout)
-        .redirect(reqwest::redirect::Policy::none())
-        .build()
-        .map_err(unreachable)?;
-    let method = if body.is_some() { Method::POST } else { Method::GET };
-    let mut request = client.request(method, format!("{address}/v1/{path}"));
-    if let Some(body) = &body {
-        request = request.json(body);
+    let settings = Settings { is_direct: true, ..Settings::default() };
+    let client = Client::new(tls::pinned_client(pin)?, settings).map_err(unreachable)?;
+    let url = parse_url(&format!("{address}/v1/{path}")).map_err(unreachable)?;
+    let request = match &body {
+        Some(body) => Request::json("it", url, body),
+        None => Request::get("it", url),
+    };
+    let request = request.limit(timeout).answer_bytes_max(DOCUMENT_BYTES_MAX);
+    let answer = client.send(&request).await.map_err(unreachable)?;
+    if !answer.is_success() {
+        let errors = serde_json::from_slice::<Refusal>(&answer.body).map(|refusal| refusal.errors.join("; "));
+        let message = errors.unwrap_or_else(|_| "it gives no reason".to_owned());
+        return Err(MemberApiError::Refused { status: answer.status, message });
     }
-    let response = request.send().await.map_err(unreachable)?;
-    let status = response.status();
-    let body = response.bytes().await.map_err(unreachable)?;
-    if !status.is_success() {
-        let errors = serde_json::from_slice::<Refusal>(&body).map(|refusal| refusal.errors.join("; "));
-        let message = errors.unwrap_or_else(|_| status.to_string());
-        return Err(MemberApiError::Refused { status: status.as_u16(), message });
-    }
-    serde_json::from_slice(&body)
+    serde_json::from_slice(&answer.body)
         .map_err(|_| MemberApiError::Unreachable("its response is not that of a cluster member".to_owned()))
 }
 
@@ -81,15 +76,6 @@ pub async fn ask(
 fn url(address: &str) -> String {
     let address = address.trim().trim_end_matches('/');
     if address.contains("://") { address.to_owned() } else { format!("https://{address}") }
-}
-
-/// The innermost error says what happened ("connection refused"); the outer ones only where.
-fn root_cause(error: &dyn std::error::Error) -> String {
-    let mut cause = error;
-    while let Some(source) = cause.source() {
-        cause = source;
-    }
-    cause.to_string()
 }
 
 #[cfg(test)]

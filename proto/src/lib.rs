@@ -2,6 +2,7 @@
 //!
 //! - [`log`]: the Raft log's entries and transactions, on disk and between nodes;
 //! - [`peer`]: node-to-node calls, over mTLS;
+//! - [`aws_partition`]: the hosts of AWS's services;
 //! - [`aws_signature`]: requests to AWS, signed;
 //! - [`counted`]: records whose number the state stores;
 //! - [`csi`]: the calls of Kubernetes' Secrets Store CSI driver;
@@ -13,6 +14,7 @@
 //!
 //! This crate contains no logic of the server, and third parties may link it.
 
+pub mod aws_partition;
 pub mod aws_signature;
 pub mod counted;
 pub mod duration;

@@ -4,9 +4,8 @@
 use std::io;
 use std::time::Duration;
 
-use conclave_drivers::outbound::{ANSWER_BYTES_MAX, Outbound, Settings, Trust};
-use reqwest::Method;
-use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
+use conclave_cloud::http::{Client, DOCUMENT_BYTES_MAX, Method, Request, Settings, parse_url};
+use conclave_tls::Verify;
 use tokio::runtime::{Builder, Runtime};
 
 use super::sink::Sink;
@@ -14,12 +13,12 @@ use crate::settings::{Authorities, DeviceHeaders};
 
 /// "Bad request", "content too large", "unprocessable content": the same lines would be refused again.
 const REFUSALS: [u16; 3] = [400, 413, 422];
-const MEDIA_TYPE: HeaderValue = HeaderValue::from_static("application/x-ndjson");
+const MEDIA_TYPE: &str = "application/x-ndjson";
 
 pub struct HttpSink {
-    url: String,
-    headers: HeaderMap,
-    outbound: Outbound,
+    client: Client,
+    /// All but the body.
+    request: Request,
     /// A runtime of its own, so that the device and the API do not delay each other. Its thread notices when
     /// the other side closes an idle connection.
     runtime: Runtime,
@@ -35,24 +34,28 @@ impl HttpSink {
     ) -> io::Result<Self> {
         let runtime =
             Builder::new_multi_thread().worker_threads(1).thread_name("audit-http").enable_all().build()?;
-        let pem = authorities.map(Authorities::read).transpose()?;
-        let trust = match &pem {
-            None => Trust::Nobody,
-            Some(pem) => pem.as_deref().map_or(Trust::System, Trust::Authorities),
-        };
-        let outbound = Outbound::new(&Settings { trust, limit, redirects_max: 0 })?;
-        let mut headers = HeaderMap::from_iter([(CONTENT_TYPE, MEDIA_TYPE)]);
-        // A configured header replaces the one of the same name.
-        headers.extend(sent.get().clone());
-        Ok(Self { url: url.to_owned(), headers, outbound, runtime })
+        let roots = authorities.map(Authorities::roots).transpose()?.unwrap_or_default();
+        let tls = conclave_tls::client_config(Verify::Full(roots), None);
+        let client = Client::new(tls, Settings::default()).map_err(io::Error::other)?;
+        // The device repeats a write itself, and must learn of each failure: clients may be waiting.
+        let mut request = Request::new("the server", Method::POST, parse_url(url).map_err(io::Error::other)?)
+            .retries(0)
+            .limit(limit)
+            .answer_bytes_max(DOCUMENT_BYTES_MAX);
+        if !sent.get().contains_key("content-type") {
+            request = request.header("content-type", MEDIA_TYPE);
+        }
+        for (name, value) in sent.get() {
+            request = request.header(name.as_str(), &String::from_utf8_lossy(value.as_bytes()));
+        }
+        Ok(Self { client, request, runtime })
     }
 }
 
 impl Sink for HttpSink {
     fn write(&mut self, lines: &[u8]) -> io::Result<()> {
-        let headers = self.headers.clone();
-        let asked = self.outbound.send(Method::POST, &self.url, headers, lines.to_vec(), ANSWER_BYTES_MAX);
-        let response = self.runtime.block_on(asked)?;
+        let request = self.request.clone().body(lines.to_vec());
+        let response = self.runtime.block_on(self.client.send(&request)).map_err(io::Error::other)?;
         if response.is_success() {
             return Ok(());
         }

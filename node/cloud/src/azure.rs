@@ -1,12 +1,23 @@
-//! Azure's access tokens: by an application's client secret, a workload identity, or a managed identity.
+//! Azure's access tokens: by an application's client secret or certificate, a workload identity, or a managed identity.
 
+use aws_lc_rs::digest::{SHA256, digest};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use conclave_proto::secret::Secret;
+use rustls_pki_types::CertificateDer;
+use rustls_pki_types::pem::PemObject as _;
+use serde_json::json;
+use url::Url;
 
-use crate::cache::{Cache, Expiring, access_token};
+use crate::cache::{Cache, Expiring, access_token, metadata_token, now_s};
 use crate::http::{Request, below, plain_url, secure_url};
-use crate::{Error, Variables, read_file};
+use crate::{Error, Variables, assertion, read_file};
 
 const TOKEN_FILE: &str = "AZURE_FEDERATED_TOKEN_FILE";
+const CERTIFICATE_FILE: &str = "AZURE_CLIENT_CERTIFICATE_PATH";
+const ASSERTION_TYPE: (&str, &str) =
+    ("client_assertion_type", "urn:ietf:params:oauth:client-assertion-type:jwt-bearer");
+const ASSERTION_LIFETIME_S: i64 = 600;
 
 type Token = Expiring<Secret<String>>;
 
@@ -95,9 +106,13 @@ impl Chain {
             }
             (None | Some(Method::WorkloadIdentity), _, Some(file)) => {
                 let assertion = read_file(TOKEN_FILE, file).await?;
-                let kind =
-                    ("client_assertion_type", "urn:ietf:params:oauth:client-assertion-type:jwt-bearer");
-                self.of_application(&[kind, ("client_assertion", assertion.expose())]).await
+                self.of_application(&[ASSERTION_TYPE, ("client_assertion", assertion.expose())]).await
+            }
+            (None | Some(Method::ClientSecret), ..)
+                if let Some(file) = self.variables.get(CERTIFICATE_FILE) =>
+            {
+                let assertion = self.certificate_assertion(&file).await?;
+                self.of_application(&[ASSERTION_TYPE, ("client_assertion", assertion.expose())]).await
             }
             (None | Some(Method::ManagedIdentity), ..) => self.of_managed_identity().await,
             (Some(Method::ClientSecret), ..) => {
@@ -109,21 +124,43 @@ impl Chain {
         }
     }
 
-    async fn of_application(&self, proof: &[(&str, &str)]) -> Result<Token, Error> {
-        let Options { tenant_id: Some(tenant), client_id: Some(client), cloud, resource, .. } = &self.options
-        else {
+    async fn certificate_assertion(&self, file: &str) -> Result<Secret<String>, Error> {
+        let form = "must hold the certificate and its RSA key in PEM, without a password: `openssl pkcs12 -nodes -clcerts` converts a PFX file";
+        let pem = read_file(CERTIFICATE_FILE, file)
+            .await
+            .map_err(|error| Error::failed(format!("{error}. It {form}")))?;
+        let unusable = || Error::invalid(format!("{CERTIFICATE_FILE} {form}"));
+        let certificate = CertificateDer::from_pem_slice(pem.expose().as_bytes()).map_err(|_| unusable())?;
+        let thumbprint = URL_SAFE_NO_PAD.encode(digest(&SHA256, &certificate));
+        let header = json!({ "alg": "PS256", "typ": "JWT", "x5t#S256": thumbprint });
+        let ((client, url), now) = (self.application()?, now_s());
+        let claims = json!({
+            "iss": client, "sub": client, "aud": url.as_str(), "jti": uuid::Uuid::new_v4().to_string(),
+            "nbf": now, "exp": now + ASSERTION_LIFETIME_S,
+        });
+        assertion::sign(pem.expose(), &header, &claims).map(Secret::new).ok_or_else(unusable)
+    }
+
+    /// The application's client ID, and the URL that gives it tokens.
+    fn application(&self) -> Result<(&str, Url), Error> {
+        let Options { tenant_id: Some(tenant), client_id: Some(client), cloud, .. } = &self.options else {
             return Err(Error::invalid(
                 "Azure's credentials are incomplete: set AZURE_TENANT_ID and AZURE_CLIENT_ID",
             ));
         };
         let setting = "AZURE_AUTHORITY_HOST";
-        let authority =
-            secure_url(setting, self.variables.get(setting).as_deref().unwrap_or(cloud.authority))?;
-        let scope = format!("{resource}/.default");
+        let host = self.variables.get(setting).unwrap_or_else(|| cloud.authority.to_owned());
+        let scheme = if host.contains("://") { "" } else { "https://" };
+        let authority = secure_url(setting, &format!("{scheme}{host}"))?;
+        Ok((client, below(&authority, [tenant, "oauth2", "v2.0", "token"])))
+    }
+
+    async fn of_application(&self, proof: &[(&str, &str)]) -> Result<Token, Error> {
+        let (client, url) = self.application()?;
+        let scope = format!("{}/.default", self.options.resource);
         let mut fields = vec![("grant_type", "client_credentials"), ("client_id", client), ("scope", &scope)];
         fields.extend(proof);
-        let url = below(&authority, [tenant, "oauth2", "v2.0", "token"]);
-        let answer = Request::form("Microsoft Entra ID", url, &fields).send().await?;
+        let answer = Request::form("Microsoft Entra ID", url, &fields).idempotent().send().await?;
         // Microsoft's documents explain errors by this number.
         match answer.text("/error_codes/0") {
             Some(number) => Err(answer.without("access token", Some(format!("AADSTS{number}")))),
@@ -166,12 +203,13 @@ impl Chain {
             .append_pair("api-version", version)
             .append_pair("resource", resource)
             .extend_pairs(identity);
-        let request = Request::get("Azure's metadata service", url).for_metadata().header(header, value);
-        request.send().await.and_then(|answer| access_token(&answer)).map_err(|error| {
-            Error::missing(format!(
-                "no Azure credentials: set AZURE_TENANT_ID, AZURE_CLIENT_ID, and AZURE_CLIENT_SECRET or {TOKEN_FILE}. \
-                 Also tried: a managed identity ({error})"
-            ))
-        })
+        let mut request = Request::get("Azure's metadata service", url).for_metadata().header(header, value);
+        // It answers so while it is being updated.
+        request.transient_statuses = &[404, 410];
+        let advice = format!(
+            "no Azure credentials: set AZURE_TENANT_ID, AZURE_CLIENT_ID, and AZURE_CLIENT_SECRET, {CERTIFICATE_FILE} \
+             or {TOKEN_FILE}. Also tried: a managed identity"
+        );
+        metadata_token(request, &advice).await
     }
 }

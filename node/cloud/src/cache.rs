@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use tokio::sync::Mutex;
 
 use crate::Error;
-use crate::http::Answer;
+use crate::http::{Answer, Request};
 
 /// How long before their end credentials are replaced, in seconds. AWS's metadata service has new ones by then.
 const MARGIN_S: i64 = 300;
@@ -75,6 +75,13 @@ pub fn access_token(answer: &Answer) -> Result<Expiring<Secret<String>>, Error> 
         }
         None => Err(answer.without("access token", answer.text("/error"))),
     }
+}
+
+/// The token of a metadata service. `advice` is for a machine without an identity, so not for a service that is only busy.
+pub async fn metadata_token(request: Request, advice: &str) -> Result<Expiring<Secret<String>>, Error> {
+    let missing = |error| Error::missing(format!("{advice} ({error})"));
+    let answer = request.send().await.map_err(missing)?;
+    access_token(&answer).map_err(|error| if answer.is_transient() { error } else { missing(error) })
 }
 
 #[cfg(test)]

@@ -2,17 +2,12 @@
 
 use std::path::PathBuf;
 
-use aws_lc_rs::signature::{RSA_PKCS1_SHA256, RsaKeyPair};
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use conclave_proto::secret::Secret;
-use rustls_pki_types::PrivateKeyDer;
-use rustls_pki_types::pem::PemObject as _;
 use serde_json::{Value, json};
 
-use crate::cache::{Cache, Expiring, access_token, now_s, time};
+use crate::cache::{Cache, Expiring, access_token, metadata_token, now_s, time};
 use crate::http::{Request, below, plain_url, secure_url};
-use crate::{Error, Variables, read_file};
+use crate::{Error, Variables, assertion, read_file};
 
 const SERVER: &str = "Google's token service";
 const SCOPE: &str = "https://www.googleapis.com/auth/cloud-platform";
@@ -20,6 +15,8 @@ const TOKEN_URI: &str = "https://oauth2.googleapis.com/token";
 const IAM_CREDENTIALS: &str = "https://iamcredentials.googleapis.com";
 const FILE_VARIABLE: &str = "GOOGLE_APPLICATION_CREDENTIALS";
 const GCLOUD_FILE: &str = ".config/gcloud/application_default_credentials.json";
+const IMPERSONATED: &str = "impersonated_service_account";
+const IMPERSONATION_URL: &str = "/service_account_impersonation_url";
 
 type Token = Expiring<Secret<String>>;
 
@@ -55,6 +52,9 @@ impl Chain {
             Error::missing(format!("this is no instance of Google Cloud with a service account: {error}"))
         };
         let answer = request.send().await.map_err(missing)?;
+        if answer.is_transient() {
+            return Err(answer.without("identity token", None));
+        }
         let token = answer.plain().filter(|_| answer.is_success());
         Ok(Secret::new(token.ok_or_else(|| missing(answer.without("identity token", None)))?.to_owned()))
     }
@@ -68,7 +68,8 @@ impl Chain {
     ) -> Result<Secret<String>, Error> {
         let file = self.file().await?;
         let own = file.as_ref().and_then(|file| Some((file, file.text("/client_email").ok()?)));
-        let Some(account) = account.or(own.map(|(_, email)| email)) else {
+        let impersonated = file.as_ref().and_then(File::impersonated_account);
+        let Some(account) = account.or(own.map(|(_, email)| email)).or(impersonated) else {
             return match file {
                 None => self.instance_identity(None, audience).await,
                 Some(_) => Err(Error::invalid(
@@ -84,8 +85,17 @@ impl Chain {
         let setting = "CLOUDSDK_API_ENDPOINT_OVERRIDES_IAMCREDENTIALS";
         let service = secure_url(setting, self.variables.get(setting).as_deref().unwrap_or(IAM_CREDENTIALS))?;
         let url = below(&service, ["v1", "projects", "-", "serviceAccounts", &format!("{account}:signJwt")]);
-        let request = Request::json("Google's IAM", url, &json!({ "payload": claims.to_string() }));
-        let answer = request.bearer(self.token().await?.expose()).send().await?;
+        let mut body = json!({ "payload": claims.to_string() });
+        let token = match file.as_ref().filter(|_| impersonated == Some(account)) {
+            // The source has the right to sign as the account, which the account itself seldom has.
+            Some(file) => {
+                body["delegates"] = file.delegates();
+                file.source().token().await?.0
+            }
+            None => self.token().await?,
+        };
+        let answer =
+            Request::json("Google's IAM", url, &body).idempotent().bearer(token.expose()).send().await?;
         let token = answer.text("/signedJwt").filter(|_| answer.is_success()).map(Secret::new);
         token.ok_or_else(|| {
             answer.without(
@@ -122,14 +132,10 @@ impl Chain {
 
     async fn fetch(&self) -> Result<Token, Error> {
         let Some(file) = self.file().await? else { return self.of_metadata().await };
-        match file.text("/type")? {
-            "service_account" => file.service_account().await,
-            "external_account" => file.external_account().await,
-            "authorized_user" => file.authorized_user().await,
-            _ => Err(Error::invalid(
-                "Google's credentials file must be of the type service_account, external_account or authorized_user",
-            )),
+        if file.text("/type")? == IMPERSONATED {
+            return file.impersonate(file.source().token().await?).await;
         }
+        file.token().await
     }
 
     /// A request for `what` of one of the instance's service accounts.
@@ -146,13 +152,11 @@ impl Chain {
     }
 
     async fn of_metadata(&self) -> Result<Token, Error> {
-        let request = self.metadata(None, "token", &[])?;
-        request.send().await.and_then(|answer| access_token(&answer)).map_err(|error| {
-            Error::missing(format!(
-                "no Google credentials: set {FILE_VARIABLE}, or give the machine or pod a service account. Also tried: \
-                 ~/{GCLOUD_FILE}; the metadata server ({error})"
-            ))
-        })
+        let advice = format!(
+            "no Google credentials: set {FILE_VARIABLE}, or give the machine or pod a service account. Also tried: \
+             ~/{GCLOUD_FILE}; the metadata server"
+        );
+        metadata_token(self.metadata(None, "token", &[])?, &advice).await
     }
 }
 
@@ -163,6 +167,32 @@ impl File {
     fn text(&self, pointer: &str) -> Result<&str, Error> {
         let text = self.0.pointer(pointer).and_then(Value::as_str);
         text.ok_or_else(|| Error::invalid(format!("Google's credentials file has no {}", &pointer[1..])))
+    }
+
+    async fn token(&self) -> Result<Token, Error> {
+        match self.text("/type")? {
+            "service_account" => self.service_account().await,
+            "external_account" => self.external_account().await,
+            "authorized_user" => self.authorized_user().await,
+            _ => Err(Error::invalid(format!(
+                "Google's credentials file must be of the type service_account, external_account or authorized_user, \
+                 or an {IMPERSONATED} with one of these as its source"
+            ))),
+        }
+    }
+
+    fn source(&self) -> Self {
+        Self(self.0["source_credentials"].clone())
+    }
+
+    /// The accounts between the source and the impersonated one.
+    fn delegates(&self) -> Value {
+        self.0["delegates"].as_array().cloned().unwrap_or_default().into()
+    }
+
+    fn impersonated_account(&self) -> Option<&str> {
+        let url = self.text(IMPERSONATION_URL).ok().filter(|_| self.0["type"] == IMPERSONATED)?;
+        url.rsplit('/').next()?.strip_suffix(":generateAccessToken")
     }
 
     fn token_uri(&self) -> &str {
@@ -182,20 +212,11 @@ impl File {
 
     /// A JSON Web Token, signed with the account's key.
     fn sign(&self, claims: &Value) -> Result<String, Error> {
-        let unusable = || Error::invalid("the private_key of Google's credentials file is no RSA key in PEM");
-        let key = match PrivateKeyDer::from_pem_slice(self.text("/private_key")?.as_bytes()) {
-            Ok(PrivateKeyDer::Pkcs8(der)) => RsaKeyPair::from_pkcs8(der.secret_pkcs8_der()).ok(),
-            Ok(PrivateKeyDer::Pkcs1(der)) => RsaKeyPair::from_der(der.secret_pkcs1_der()).ok(),
-            _ => None,
-        };
-        let key = key.ok_or_else(unusable)?;
         let header =
             json!({ "alg": "RS256", "typ": "JWT", "kid": self.text("/private_key_id").unwrap_or_default() });
-        let signed = [&header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
-        let mut signature = vec![0; key.public().modulus_len()];
-        let random = aws_lc_rs::rand::SystemRandom::new();
-        key.sign(&RSA_PKCS1_SHA256, &random, signed.as_bytes(), &mut signature).map_err(|_| unusable())?;
-        Ok(format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature)))
+        assertion::sign(self.text("/private_key")?, &header, claims).ok_or_else(|| {
+            Error::invalid("the private_key of Google's credentials file is no RSA key in PEM")
+        })
     }
 
     async fn authorized_user(&self) -> Result<Token, Error> {
@@ -232,10 +253,15 @@ impl File {
             ("subject_token", subject.expose()),
         ];
         let federated = exchange("token_url", self.text("/token_url")?, &fields).await?;
-        let Ok(url) = self.text("/service_account_impersonation_url") else { return Ok(federated) };
-        let url = secure_url("service_account_impersonation_url", url)?;
-        let request = Request::json("Google's IAM", url, &json!({ "scope": [SCOPE] }));
-        let answer = request.bearer(federated.0.expose()).send().await?;
+        if self.text(IMPERSONATION_URL).is_ok() { self.impersonate(federated).await } else { Ok(federated) }
+    }
+
+    /// Exchanges a token for one of the service account that the file names.
+    async fn impersonate(&self, source: Token) -> Result<Token, Error> {
+        let url = secure_url(&IMPERSONATION_URL[1..], self.text(IMPERSONATION_URL)?)?;
+        let request =
+            Request::json("Google's IAM", url, &json!({ "scope": [SCOPE], "delegates": self.delegates() }));
+        let answer = request.idempotent().bearer(source.0.expose()).send().await?;
         match answer.text("/accessToken").filter(|_| answer.is_success()) {
             Some(token) => Ok((Secret::new(token), time(answer.text("/expireTime")))),
             None => Err(answer.without("token of the service account", answer.text("/error/status"))),
@@ -244,7 +270,7 @@ impl File {
 }
 
 async fn exchange(setting: &str, url: &str, fields: &[(&str, &str)]) -> Result<Token, Error> {
-    access_token(&Request::form(SERVER, secure_url(setting, url)?, fields).send().await?)
+    access_token(&Request::form(SERVER, secure_url(setting, url)?, fields).idempotent().send().await?)
 }
 
 #[cfg(test)]

@@ -1,18 +1,20 @@
-//! Credentials of AWS, Google Cloud and Azure, found where their own libraries look for them.
+//! The HTTP client for other servers, and the credentials of AWS, Google Cloud and Azure, found where their own libraries look for them.
 //!
 //! ```text
 //! aws, google, azure:  a `Chain` each: the first source that is configured gives the credentials, or the error
 //! cache:               keeps temporary credentials, and replaces them before they expire
-//! http:                the requests: bounded in time and bytes, and never redirected
+//! http:                the one client: proxies, retries, bounds in time and bytes
 //! ```
 //!
 //! A source that is configured and fails ends the search: the next one would be another identity. No error contains a secret.
 
+mod assertion;
 pub mod aws;
 pub mod azure;
 mod cache;
 pub mod google;
 pub mod http;
+pub mod kubernetes;
 
 use std::fmt;
 use std::path::Path;
@@ -34,23 +36,34 @@ pub enum ErrorKind {
     Failed,
 }
 
+/// A failure of a request that may pass by itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Transient {
+    NotConnected,
+    /// The server has turned the request away without acting on it.
+    Throttled,
+    /// The request may have taken effect.
+    UnknownOutcome,
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Error {
     pub kind: ErrorKind,
     message: String,
+    transient: Option<Transient>,
 }
 
 impl Error {
     fn missing(message: impl Into<String>) -> Self {
-        Self { kind: ErrorKind::Missing, message: message.into() }
+        Self { kind: ErrorKind::Missing, message: message.into(), transient: None }
     }
 
     fn invalid(message: impl Into<String>) -> Self {
-        Self { kind: ErrorKind::Invalid, message: message.into() }
+        Self { kind: ErrorKind::Invalid, message: message.into(), transient: None }
     }
 
     fn failed(message: impl Into<String>) -> Self {
-        Self { kind: ErrorKind::Failed, message: message.into() }
+        Self { kind: ErrorKind::Failed, message: message.into(), transient: None }
     }
 }
 
@@ -61,6 +74,12 @@ impl fmt::Display for Error {
 }
 
 impl std::error::Error for Error {}
+
+impl From<Error> for String {
+    fn from(error: Error) -> Self {
+        error.message
+    }
+}
 
 type Lookup = dyn Fn(&str) -> Option<String> + Send + Sync;
 

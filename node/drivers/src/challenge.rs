@@ -21,9 +21,8 @@ use hickory_resolver::{Resolver, TokioResolver};
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::header::LOCATION;
 use reqwest::{Client, Url, redirect};
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
-use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::ClientConfig;
+use rustls_pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
@@ -180,11 +179,12 @@ async fn document(
         };
         let checked = Checked(addresses(resolver, probe, without_brackets(host), port).await?);
         let client = Client::builder()
-            .use_preconfigured_tls(tls()?)
+            .use_preconfigured_tls(tls())
             .dns_resolver(Arc::new(checked))
             .connect_timeout(CONNECT_LIMIT)
             .redirect(redirect::Policy::none())
             .user_agent("conclave-acme")
+            // A proxy would look the name up again, and could reach what the guard has refused.
             .no_proxy();
         let request = client.build().map_err(|_| unanswered)?.get(url.clone());
         let mut response = request.send().await.map_err(|_| unanswered)?;
@@ -233,7 +233,7 @@ async fn certificate(resolver: &TokioResolver, probe: &Probe, host: &str) -> Res
         .into_iter()
         .map(|address| Box::pin(TcpStream::connect(address)));
     let (stream, _) = select_ok(attempts).await.map_err(|_| "the connection to port 443 failed")?;
-    let mut config = tls()?;
+    let mut config = tls();
     config.alpn_protocols = vec![ALPN.to_vec()];
     let name = ServerName::try_from(server_name(host)).map_err(|_| NO_HANDSHAKE)?;
     let stream =
@@ -243,57 +243,7 @@ async fn certificate(resolver: &TokioResolver, probe: &Probe, host: &str) -> Res
     shown.and_then(<[_]>::first).map(|own| own.to_vec()).ok_or(NO_HANDSHAKE)
 }
 
-fn tls() -> Result<ClientConfig, &'static str> {
-    let provider = conclave_tls::provider();
-    let mut schemes = provider.signature_verification_algorithms.supported_schemes();
-    // No signature is checked, so the provider need not know it.
-    schemes.push(SignatureScheme::ECDSA_NISTP521_SHA512);
-    let verifier = Arc::new(AnyServer(schemes));
-    let builder =
-        ClientConfig::builder_with_provider(Arc::new(provider)).with_safe_default_protocol_versions();
-    Ok(builder
-        .map_err(|_| "TLS cannot be set up")?
-        .dangerous()
-        .with_custom_certificate_verifier(verifier)
-        .with_no_client_auth())
-}
-
-/// A host that asks for a certificate has none yet: the proof is what it serves. Not even its signature is checked, since any
-/// key would do, and the library refuses certificates with the critical extension of TLS-ALPN-01.
-#[derive(Debug)]
-struct AnyServer(Vec<SignatureScheme>);
-
-impl ServerCertVerifier for AnyServer {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.clone()
-    }
+/// A host that asks for a certificate has none yet: the proof is what it serves.
+fn tls() -> ClientConfig {
+    conclave_tls::client_config(conclave_tls::Verify::Nothing, None)
 }

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use conclave_cloud::http::{Answer, Client, Request};
 use conclave_kernel::external_change::{CHANGE_MS_MAX, ChangeResult, ExternalChange, ExternalUser, Protocol};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -65,9 +66,20 @@ pub async fn execute(
     ChangeResult {
         is_unanswered,
         is_login_refused,
+        is_refused: result.as_ref().is_err_and(|error| error.is_refused),
         answers: answers.into_inner(),
         ..ChangeResult::of(change, result.map_err(|error| error.message))
     }
+}
+
+/// Sends one request of a change by HTTP. No attempt begins after `deadline`.
+pub async fn send_before(
+    client: &Client,
+    request: Request,
+    deadline: Instant,
+) -> Result<Answer, ChangeError> {
+    let left = deadline.checked_duration_since(Instant::now()).ok_or("there was no time left for it")?;
+    client.send(&request.limit(left)).await.map_err(|error| ChangeError::new(error, true))
 }
 
 /// Why a change has failed.
@@ -76,20 +88,31 @@ pub struct ChangeError {
     pub message: String,
     /// The change may have reached the system, which may still be making it.
     pub is_unanswered: bool,
+    /// The system has judged the change itself, and would refuse it again.
+    pub is_refused: bool,
     /// The system answered, and refused the user's login.
     pub is_login_refused: bool,
 }
 
 impl ChangeError {
     pub fn new(message: impl ToString, is_unanswered: bool) -> Self {
-        Self { message: message.to_string(), is_unanswered, is_login_refused: false }
+        Self { message: message.to_string(), is_unanswered, is_refused: false, is_login_refused: false }
+    }
+
+    /// For an answer by HTTP that is not the expected one.
+    pub fn from_answer(message: String, answer: &Answer) -> Self {
+        // A gateway may have given up on a system that goes on.
+        let is_unanswered = answer.follows_unknown || answer.is_success() || answer.status >= 500;
+        // After a 401, the next session may have a newer token.
+        let is_refused = !is_unanswered && !answer.is_transient() && answer.status != 401;
+        Self { is_refused, ..Self::new(message, is_unanswered) }
     }
 }
 
 /// The system refused the change, or never received it.
 impl<T: Into<String>> From<T> for ChangeError {
     fn from(message: T) -> Self {
-        Self { message: message.into(), is_unanswered: false, is_login_refused: false }
+        Self::new(Into::<String>::into(message), false)
     }
 }
 

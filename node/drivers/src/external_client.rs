@@ -8,17 +8,17 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use conclave_cloud::http::{
+    Client, DOCUMENT_BYTES_MAX, Method, RETRIES, Request, Settings, authority, parse_url,
+};
 use conclave_kernel::external_call::{ExternalRequest, ExternalResponse, ExternalResult, PodFile, Task};
 use parking_lot::Mutex;
-use reqwest::Method;
-use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 use sha2::{Digest as _, Sha256};
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
 use crate::challenge::Prober;
-use crate::outbound::{ANSWER_BYTES_MAX, Outbound, OutboundError, Settings, Trust};
 
 /// Concurrent requests at most: in all, and to one server, so that one that hangs cannot take all permits.
 const AT_ONCE_MAX: usize = 64;
@@ -42,6 +42,8 @@ const USABLE: Duration = Duration::from_secs(60 * 60);
 const ANEW_PAUSE: Duration = Duration::from_secs(10);
 /// How soon a server that did not answer is asked again: requests that wait for the same answer need not wait in turn.
 const FAILED_PAUSE: Duration = Duration::from_secs(1);
+/// How soon another failure is logged: strangers can cause them by logging in.
+const WARNING_PAUSE: Duration = Duration::from_secs(10);
 /// Documents that are kept at most, answers to questions, and sets of connections.
 const DOCUMENTS_MAX: usize = 1_024;
 const ANSWERS_MAX: usize = 4_096;
@@ -62,11 +64,13 @@ pub struct ExternalClient {
     pod_dir: PathBuf,
     concurrency: ConcurrencyLimit,
     /// By the authorities that they trust, and whether they follow redirects.
-    clients: Mutex<BTreeMap<(String, bool), Outbound>>,
+    clients: Mutex<BTreeMap<(String, bool), Client>>,
     documents: Mutex<Cache>,
     /// To questions, as if each were a document. A client that causes many of them pushes no document out.
     answers: Mutex<Cache>,
     prober: Prober,
+    /// When a failure was last logged.
+    warned: Mutex<Option<Instant>>,
 }
 
 /// By the question and the server: see [`cache_key`].
@@ -131,7 +135,9 @@ impl ExternalClient {
             Task::Document { anew } => self.document(external, anew, left, Instant::now()).await,
             // Half of the time, so that there is some for another server that may say the same.
             Task::Question { anew, .. } => self.document(external, anew, left / 2, Instant::now()).await,
-            Task::Get | Task::Post(_) => self.ask(external, left).await.map(Arc::new),
+            Task::Get | Task::Post(_) | Task::Query(_) => {
+                self.ask(external, left, RETRIES).await.map(Arc::new)
+            }
             Task::PodFile(file) => Ok(Arc::new(self.read_pod_file(file).await)),
             Task::Challenge(ref probe) => Ok(Arc::new(self.prober.fetch(&external.url, probe, left).await)),
         }
@@ -147,7 +153,7 @@ impl ExternalClient {
             |error: io::Error| format!("{name} of the pod's service account cannot be read: {error}");
         let file = tokio::fs::File::open(self.pod_dir.join(name)).await.map_err(unread)?;
         let mut content = Vec::new();
-        file.take(ANSWER_BYTES_MAX as u64).read_to_end(&mut content).await.map_err(unread)?;
+        file.take(DOCUMENT_BYTES_MAX as u64).read_to_end(&mut content).await.map_err(unread)?;
         Ok(ExternalResponse::of_file(content))
     }
 
@@ -196,16 +202,16 @@ impl ExternalClient {
         };
         let left = left.saturating_sub(began.elapsed());
         let limit = if usable.is_some() { left.min(LIMIT_BESIDE_COPY) } else { left };
+        let is_document = matches!(external.task, Task::Document { .. });
+        // Nobody should wait for retries who has a copy, or another server for their question.
+        let retries = if is_document && usable.is_none() { RETRIES } else { 0 };
         let asked = Instant::now();
-        let outcome = match (self.ask(external, limit).await, usable.as_ref()) {
+        let outcome = match (self.ask(external, limit, retries).await, usable.as_ref()) {
             (Ok(outcome), _) => Arc::new(outcome),
             (Err(_), Some(usable)) => return Ok(Arc::clone(usable)),
             // This server's permits are all taken, so it counts as not answering: the caller may ask another,
             // or do without. An overload of this node as a whole must not be blamed on the server.
-            (Err(_), None)
-                if matches!(external.task, Task::Question { .. })
-                    && self.concurrency.are_all_taken_of(&external.url) =>
-            {
+            (Err(_), None) if !is_document && self.concurrency.are_all_taken_of(&external.url) => {
                 return Ok(unanswered());
             }
             (Err(overloaded), None) => return Err(overloaded),
@@ -223,6 +229,11 @@ impl ExternalClient {
             return Ok(outcome);
         }
         copies.failed = Some((now, Arc::clone(&outcome)));
+        // This is no outage: the document was withdrawn, such as the keys of a deleted account.
+        if is_document && matches!(*outcome, Ok(ExternalResponse { status: 404 | 410, .. })) {
+            copies.kept = None;
+            return Ok(outcome);
+        }
         Ok(usable.unwrap_or(outcome))
     }
 
@@ -242,59 +253,62 @@ impl ExternalClient {
         Arc::clone(documents.entry(key).or_default())
     }
 
-    async fn ask(&self, external: &ExternalRequest, limit: Duration) -> Result<ExternalResult, Overloaded> {
+    async fn ask(
+        &self,
+        external: &ExternalRequest,
+        limit: Duration,
+        retries: u32,
+    ) -> Result<ExternalResult, Overloaded> {
         let began = Instant::now();
         let deadline = began + limit;
         // A request that can be made only once is not sent when there is hardly any time left for the
         // response.
         let permit_by = if external.is_private() { began + limit / 2 } else { deadline };
         let _permit = self.concurrency.wait(&external.url, permit_by).await.ok_or(Overloaded)?;
-        Ok(match tokio::time::timeout_at(deadline, self.send(external)).await {
-            Ok(response) => response.map_err(|error| error.to_string()),
-            Err(_) => Err(UNANSWERED.to_owned()),
-        })
+        Ok(self.send(external, limit.saturating_sub(began.elapsed()).min(LIMIT), retries).await)
     }
 
-    async fn send(&self, external: &ExternalRequest) -> Result<ExternalResponse, OutboundError> {
-        let unusable = || OutboundError::Setup("a header cannot be sent".to_owned());
-        let mut headers = HeaderMap::new();
-        for (name, value) in &external.headers {
-            let name = HeaderName::try_from(name.as_str()).map_err(|_| unusable())?;
-            let mut value = HeaderValue::try_from(value.as_str()).map_err(|_| unusable())?;
-            value.set_sensitive(true);
-            headers.insert(name, value);
-        }
-        let (method, body, bytes_max) = match &external.task {
-            Task::Question { body, .. } => (Method::POST, body.clone(), ANSWER_TO_QUESTION_BYTES_MAX),
-            Task::Post(body) => (Method::POST, body.to_vec(), ANSWER_BYTES_MAX),
-            _ => (Method::GET, Vec::new(), ANSWER_BYTES_MAX),
+    async fn send(&self, external: &ExternalRequest, limit: Duration, retries: u32) -> ExternalResult {
+        let url = parse_url(&external.url)?;
+        let new =
+            |method| Request::new("the server", method, url.clone()).answer_bytes_max(DOCUMENT_BYTES_MAX);
+        let request = match &external.task {
+            Task::Question { body, .. } => {
+                new(Method::POST).body(body.clone()).answer_bytes_max(ANSWER_TO_QUESTION_BYTES_MAX)
+            }
+            Task::Post(body) => new(Method::POST).secret_body(body.to_vec()),
+            Task::Query(body) => new(Method::POST).secret_body(body.to_vec()).idempotent(),
+            _ => new(Method::GET),
         };
-        let client = self.client(external)?;
-        let response = client.send(method, &external.url, headers, body, bytes_max).await?;
-        let content_type = response.header("content-type").unwrap_or_default().to_owned();
-        Ok(ExternalResponse { status: response.status, content_type, body: response.body.into() })
+        let request =
+            external.headers.iter().fold(request, |request, (name, value)| request.header(name, value));
+        let outcome = self.client(external)?.send(&request.limit(limit).retries(retries)).await;
+        // A login may tell its client no more than "permission denied".
+        let answer = outcome.inspect_err(|error| {
+            let mut warned = self.warned.lock();
+            if warned.is_none_or(|at| at.elapsed() >= WARNING_PAUSE) {
+                *warned = Some(Instant::now());
+                tracing::warn!(server = authority(&url), %error, "a request to another server failed");
+            }
+        })?;
+        let content_type = answer.header("content-type").unwrap_or_default().to_owned();
+        Ok(ExternalResponse { status: answer.status, content_type, body: answer.body })
     }
 
-    fn client(&self, external: &ExternalRequest) -> Result<Outbound, OutboundError> {
+    fn client(&self, external: &ExternalRequest) -> Result<Client, String> {
         let follows = matches!(external.task, Task::Document { .. }) && external.headers.is_empty();
         let key = (external.authorities.clone(), follows);
         let mut clients = self.clients.lock();
         if let Some(client) = clients.get(&key) {
             return Ok(client.clone());
         }
-        let trust = match external.authorities.as_str() {
-            "" if external.url.starts_with("http://") => Trust::Nobody,
-            "" => Trust::System,
-            pem => Trust::Authorities(pem.as_bytes()),
-        };
         let redirects_max = if follows { REDIRECTS_MAX } else { 0 };
-        let client = Outbound::new(&Settings { trust, limit: LIMIT, redirects_max })?;
-        if trust != Trust::Nobody {
-            if clients.len() >= CLIENTS_MAX {
-                clients.clear();
-            }
-            clients.insert(key, client.clone());
+        let client =
+            Client::trusting(&external.authorities, Settings { redirects_max, ..Settings::default() })?;
+        if clients.len() >= CLIENTS_MAX {
+            clients.clear();
         }
+        clients.insert(key, client.clone());
         Ok(client)
     }
 }

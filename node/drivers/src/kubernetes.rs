@@ -3,22 +3,18 @@
 //!
 //! The system's password is the token. If it has a user name, what is missing is taken from the pod that the node runs in.
 
-use std::net::Ipv6Addr;
 use std::path::Path;
 use std::time::Duration;
 
-use conclave_cloud::{Variables, read_file};
+use conclave_cloud::http::{Client, Method, Request, Settings, parse_url};
+use conclave_cloud::{Variables, kubernetes, read_file};
 use conclave_kernel::external_change::ExternalSystem;
 use futures::future::BoxFuture;
-use reqwest::Method;
-use reqwest::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
-use serde_json::Value;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
-use crate::executor::{CHANGE_MAX, ChangeError};
+use crate::executor::{ChangeError, send_before};
 use crate::login::LoginError;
-use crate::outbound::{ANSWER_BYTES_MAX, Outbound, Settings, Trust};
 use crate::session::Session;
 
 /// How often an object is deleted before it counts as staying, as with a finalizer.
@@ -27,16 +23,9 @@ const PAUSE: Duration = Duration::from_millis(100);
 const MESSAGE_CHARS_MAX: usize = 500;
 
 pub struct Kubernetes {
-    outbound: Outbound,
+    client: Client,
     url: String,
-    headers: HeaderMap,
-}
-
-/// The API server of the pod's own cluster.
-fn own_url(variables: &Variables) -> Option<String> {
-    let (host, port) = (variables.get("KUBERNETES_SERVICE_HOST")?, variables.get("KUBERNETES_SERVICE_PORT")?);
-    let is_ipv6 = host.parse::<Ipv6Addr>().is_ok();
-    Some(if is_ipv6 { format!("https://[{host}]:{port}") } else { format!("https://{host}:{port}") })
+    token: Zeroizing<String>,
 }
 
 async fn pod_file(pod_dir: &Path, name: &str) -> Result<Zeroizing<String>, String> {
@@ -47,7 +36,7 @@ async fn pod_file(pod_dir: &Path, name: &str) -> Result<Zeroizing<String>, Strin
 impl Kubernetes {
     pub async fn open(system: &ExternalSystem, pod_dir: &Path) -> Result<Self, LoginError> {
         let url = match system.url.as_str() {
-            "" => own_url(&Variables::of_process())
+            "" => kubernetes::in_cluster_url(&Variables::of_process())
                 .ok_or("kubernetes_host must be set, since the node does not run in a pod")?,
             given => given.to_owned(),
         };
@@ -68,22 +57,11 @@ impl Kubernetes {
         } else if authorities.is_empty() && uses_pod {
             authorities = pod_file(pod_dir, "ca.crt").await.unwrap_or_default();
         }
-        let trust = match authorities.as_str() {
-            _ if !has_tls => Trust::Nobody,
-            "" => Trust::System,
-            own => Trust::Authorities(own.as_bytes()),
-        };
-        let outbound = Outbound::new(&Settings { trust, limit: CHANGE_MAX, redirects_max: 0 });
-        let outbound = outbound.map_err(|error| format!("kubernetes_ca_cert: {error}"))?;
-        let mut bearer = HeaderValue::from_str(&Zeroizing::new(format!("Bearer {}", token.as_str())))
-            .map_err(|_| "service_account_jwt has characters that cannot be sent")?;
-        bearer.set_sensitive(true);
+        let client = Client::trusting(if has_tls { &authorities } else { "" }, Settings::default());
+        let client = client.map_err(|error| format!("kubernetes_ca_cert: {error}"))?;
         // Any answer will do. Without one, it is certain that nothing was changed.
-        outbound.get(&format!("{url}/version")).await.map_err(|error| error.to_string())?;
-        let json = HeaderValue::from_static("application/json");
-        let headers =
-            HeaderMap::from_iter([(AUTHORIZATION, bearer), (ACCEPT, json.clone()), (CONTENT_TYPE, json)]);
-        Ok(Self { outbound, url, headers })
+        client.send(&Request::get("the server", parse_url(&format!("{url}/version"))?)).await?;
+        Ok(Self { client, url, token })
     }
 
     /// The answer; `None`: there is no such object.
@@ -94,26 +72,24 @@ impl Kubernetes {
         body: &str,
         deadline: Instant,
     ) -> Result<Option<Zeroizing<String>>, ChangeError> {
-        if Instant::now() >= deadline {
-            return Err("there was no time left for it".into());
+        let request =
+            kubernetes::request(method.clone(), &format!("{}{path}", self.url), &self.token, body.into())?;
+        let answer = send_before(&self.client, request, deadline).await?;
+        if answer.is_success() {
+            return Ok(Some(Zeroizing::new(answer.plain().unwrap_or_default().to_owned())));
         }
-        let url = format!("{}{path}", self.url);
-        let sending =
-            self.outbound.send(method.clone(), &url, self.headers.clone(), body.into(), ANSWER_BYTES_MAX);
-        let response = sending.await.map_err(|error| ChangeError::new(error, true))?;
-        let (status, is_success) = (response.status, response.is_success());
-        let text = Zeroizing::new(String::from_utf8(response.body).unwrap_or_default());
-        if is_success {
-            return Ok(Some(text));
-        }
-        let told: Value = serde_json::from_str(&text).unwrap_or_default();
+        let refusal = answer.json().unwrap_or_default();
         // The 404 of a proxy, or of another server, says nothing about the object.
-        if method != Method::POST && told["reason"] == "NotFound" && told["details"]["name"].is_string() {
+        if method != Method::POST && refusal["reason"] == "NotFound" && refusal["details"]["name"].is_string()
+        {
             return Ok(None);
         }
-        let reason = told["message"].as_str().unwrap_or("it gives no reason");
+        let reason = refusal["message"].as_str().unwrap_or("it gives no reason");
         let reason: String = reason.chars().take(MESSAGE_CHARS_MAX).collect();
-        Err(ChangeError::new(format!("{method} {path}: {reason} (status {status})"), status >= 500))
+        Err(ChangeError::from_answer(
+            format!("{method} {path}: {reason} (status {})", answer.status),
+            &answer,
+        ))
     }
 
     /// Reads back by deleting again, which needs no further right.

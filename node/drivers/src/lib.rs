@@ -3,7 +3,6 @@
 //! - [`ExternalExecutor`] makes the changes that engines ask for, such as a new user of a database. [`PooledExecutor`] is
 //!   the real one: it keeps a pool of sessions for each system, with one module for each protocol.
 //! - [`external_client`] sends the HTTP requests that a decision depends on, and caches their responses.
-//! - [`outbound`] is the HTTP client and the TLS trust below it, which audit devices and backups use too.
 //!
 //! Nothing here decides anything, or knows the cluster.
 
@@ -20,7 +19,6 @@ mod login;
 mod mongodb;
 #[cfg(feature = "all-databases")]
 mod mysql;
-pub mod outbound;
 mod pool;
 mod postgresql;
 mod rabbitmq;
@@ -29,7 +27,7 @@ mod redis;
 mod server_clock;
 mod session;
 mod tls_files;
-pub mod trust;
+mod trust;
 
 pub use aws::xml::leaves as aws_answer;
 pub use executor::{ChangeError, ExternalExecutor, execute};

@@ -3,49 +3,41 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use conclave_cloud::http::{Answer, Client, Method, Request, Settings, parse_url};
 use conclave_kernel::external_change::ExternalSystem;
 use futures::future::BoxFuture;
-use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
-use reqwest::{Method, StatusCode};
 use serde_json::Value;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
-use crate::executor::{CHANGE_MAX, ChangeError};
+use crate::executor::{ChangeError, send_before};
 use crate::login::{LoginError, Verdict};
-use crate::outbound::{HttpResponse, Outbound, Settings, Trust};
 use crate::session::Session;
 
-/// Bytes of an answer at most. None that is asked for is long.
-const ANSWER_BYTES_MAX: usize = 64 * 1024;
 /// The tag that a user needs to create others.
 const ADMINISTRATOR: &str = "administrator";
 
 pub struct RabbitMq {
-    outbound: Outbound,
+    client: Client,
     api: String,
-    headers: HeaderMap,
+    authorization: Zeroizing<String>,
     is_open: bool,
 }
 
 impl RabbitMq {
     pub async fn open(system: &ExternalSystem, password: Option<&str>) -> Result<Self, LoginError> {
-        let trust = match system.tls.authorities.as_str() {
-            _ if !system.url.starts_with("https:") => Trust::Nobody,
-            "" => Trust::System,
-            own => Trust::Authorities(own.as_bytes()),
-        };
-        let outbound = Outbound::new(&Settings { trust, limit: CHANGE_MAX, redirects_max: 0 });
+        let authorities = if system.url.starts_with("https:") { system.tls.authorities.as_str() } else { "" };
+        let login = Zeroizing::new(format!("{}:{}", system.username, password.unwrap_or(&system.password)));
         let session = Self {
-            outbound: outbound.map_err(|error| format!("tls_ca: {error}"))?,
+            client: Client::trusting(authorities, Settings::default())
+                .map_err(|error| format!("tls_ca: {error}"))?,
             api: format!("{}/api/", system.url.as_str()),
-            headers: headers(&system.username, password.unwrap_or(&system.password)),
+            authorization: Zeroizing::new(format!("Basic {}", STANDARD.encode(login.as_bytes()))),
             is_open: true,
         };
-        let response = session.send(Method::GET, "whoami", "").await?;
+        let response = session.client.send(&session.request(Method::GET, "whoami", "")?).await?;
         if !response.is_success() {
-            let verdict =
-                if response.status == StatusCode::UNAUTHORIZED { Verdict::Refused } else { Verdict::Unknown };
+            let verdict = if response.status == 401 { Verdict::Refused } else { Verdict::Unknown };
             return Err(LoginError { message: refusal(&response), verdict });
         }
         let user: Value = serde_json::from_slice(&response.body)
@@ -56,41 +48,24 @@ impl RabbitMq {
         Ok(session)
     }
 
-    async fn send(&self, method: Method, path: &str, body: &str) -> Result<HttpResponse, String> {
-        let url = format!("{}{path}", self.api);
-        let sending = self.outbound.send(
-            method,
-            &url,
-            self.headers.clone(),
-            body.as_bytes().to_vec(),
-            ANSWER_BYTES_MAX,
-        );
-        sending.await.map_err(|error| error.to_string())
+    fn request(&self, method: Method, path: &str, body: &str) -> Result<Request, String> {
+        Ok(Request::new("the server", method, parse_url(&format!("{}{path}", self.api))?)
+            .header("authorization", &self.authorization)
+            .header("content-type", "application/json")
+            .secret_body(body.into()))
     }
 
-    async fn execute_request(&self, statement: &str) -> Result<(), ChangeError> {
+    async fn execute_request(&self, statement: &str, deadline: Instant) -> Result<(), ChangeError> {
         let (method, rest) = statement.split_once(' ').ok_or("a request has no path")?;
         let (path, body) = rest.split_once(' ').unwrap_or((rest, ""));
         let method = Method::from_bytes(method.as_bytes()).map_err(|error| error.to_string())?;
-        let response =
-            self.send(method.clone(), path, body).await.map_err(|message| ChangeError::new(message, true))?;
-        let was_gone = method == Method::DELETE && response.status == StatusCode::NOT_FOUND;
+        let response = send_before(&self.client, self.request(method.clone(), path, body)?, deadline).await?;
+        let was_gone = method == Method::DELETE && response.status == 404;
         if response.is_success() || was_gone {
             return Ok(());
         }
-        // A proxy before the broker may have given up.
-        let message = format!("{method} {path}: {}", refusal(&response));
-        Err(ChangeError::new(message, response.status >= 500))
+        Err(ChangeError::from_answer(format!("{method} {path}: {}", refusal(&response)), &response))
     }
-}
-
-fn headers(username: &str, password: &str) -> HeaderMap {
-    let credentials = Zeroizing::new(format!("{username}:{password}"));
-    let credentials = Zeroizing::new(format!("Basic {}", STANDARD.encode(credentials.as_bytes())));
-    let mut value = HeaderValue::from_str(&credentials).expect("Base64 is text");
-    value.set_sensitive(true);
-    let json = HeaderValue::from_static("application/json");
-    HeaderMap::from_iter([(AUTHORIZATION, value), (CONTENT_TYPE, json)])
 }
 
 /// Brokers before 3.9 have the tags in one text.
@@ -103,7 +78,7 @@ fn is_administrator(user: &Value) -> bool {
 }
 
 /// Why a request was refused: the broker's own words, if it has any.
-fn refusal(response: &HttpResponse) -> String {
+fn refusal(response: &Answer) -> String {
     let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
     // Some reasons are Erlang terms, whose first part names them.
     let reason = body["reason"].as_str().or_else(|| body["reason"][0].as_str());
@@ -127,10 +102,7 @@ impl Session for RabbitMq {
     ) -> BoxFuture<'a, Result<(), ChangeError>> {
         Box::pin(async move {
             for statement in statements {
-                if Instant::now() >= deadline {
-                    return Err("there was no time left for it".into());
-                }
-                if let Err(error) = self.execute_request(statement).await {
+                if let Err(error) = self.execute_request(statement, deadline).await {
                     self.is_open = false;
                     return Err(error);
                 }
@@ -161,7 +133,7 @@ mod tests {
             (r#"{"error":"not_authorized","reason":"Not_Authorized"}"#, "Login failed (status 400)"),
             ("<html>", "status 400"),
         ] {
-            let response = HttpResponse { status: 400, headers: HeaderMap::new(), body: body.into() };
+            let response = Answer::new(400, body);
             assert_eq!(refusal(&response), expect);
         }
     }

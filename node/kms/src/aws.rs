@@ -2,8 +2,9 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use conclave_cloud::Variables;
 use conclave_cloud::aws::{self, Chain, Credentials, Options};
-use conclave_cloud::http::{Answer, Request, Tls, code};
+use conclave_cloud::http::{Answer, Request, code};
 use conclave_proto::aws_signature;
 use serde_json::{Value, json};
 use tokio::sync::OnceCell;
@@ -21,7 +22,7 @@ pub struct AwsKms {
     /// Set once it is known.
     region: OnceCell<String>,
     endpoint: Option<Url>,
-    tls: Tls,
+    variables: Variables,
     chain: Chain,
 }
 
@@ -59,7 +60,7 @@ impl AwsKms {
             key_id,
             region: OnceCell::new_with(region),
             endpoint: endpoint.map(|text| settings.url("endpoint", &text)).transpose()?,
-            tls: aws::tls(&variables),
+            variables: variables.clone(),
             chain: Chain::new(options, variables),
         })
     }
@@ -83,7 +84,7 @@ impl AwsKms {
         body["EncryptionContext"] =
             json!({ "purpose": "conclave-seal", "context": aws_signature::hash(context) });
         let (credentials, region) = (self.chain.credentials().await?, self.region().await?);
-        let usual = || Url::parse(&format!("https://{}/", aws::host("kms", &region))).ok();
+        let usual = || Url::parse(&format!("https://{}/", aws::host("kms", &region, &self.variables))).ok();
         let url = self
             .endpoint
             .clone()
@@ -91,7 +92,8 @@ impl AwsKms {
             .ok_or_else(|| KmsError::new("the region has no endpoint"))?;
         let request = Request::post(SERVER, url, "application/x-amz-json-1.1", body.to_string())
             .header("x-amz-target", &format!("TrentService.{action}"))
-            .tls(self.tls.clone());
+            .tls(aws::tls(&self.variables))
+            .idempotent();
         let answer = credentials.signed("kms", &region, request).send().await?;
         if answer.is_success() {
             return Ok(answer);
@@ -105,6 +107,7 @@ impl AwsKms {
             }
             "InvalidKeyUsageException" => "the key must be symmetric, for encryption",
             "ThrottlingException" => "the account makes too many requests",
+            _ if answer.is_transient() => "try again",
             _ => {
                 self.chain.forget().await;
                 "check the credentials and this node's clock, and allow kms:Encrypt and kms:Decrypt on the key"

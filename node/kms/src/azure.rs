@@ -29,7 +29,7 @@ fn method(settings: &mut Settings) -> Result<Option<Method>, SettingError> {
         if settings.text(key, variables).is_some() {
             return Err(SettingError::new(
                 key,
-                "is not supported: use a client secret, a workload or a managed identity",
+                "is not supported: name the certificate by AZURE_CLIENT_CERTIFICATE_PATH",
             ));
         }
     }
@@ -93,7 +93,7 @@ impl KeyVault {
         url.set_query(Some("api-version=7.4"));
         let body = json!({ "alg": "RSA-OAEP-256", "value": URL_SAFE_NO_PAD.encode(value) });
         let token = self.chain.token().await?;
-        let answer = Request::json(SERVER, url, &body).bearer(token.expose()).send().await?;
+        let answer = Request::json(SERVER, url, &body).idempotent().bearer(token.expose()).send().await?;
         let hint = match answer.status {
             _ if answer.is_success() => return Ok(answer),
             401 | 403 => {

@@ -64,7 +64,7 @@ impl CloudKms {
         body["additionalAuthenticatedDataCrc32c"] = json!(checksum(context));
         let url = below(&self.endpoint, format!("v1/{}:{method}", self.key_name()).split('/'));
         let token = self.chain.token().await?;
-        let answer = Request::json(SERVER, url, &body).bearer(token.expose()).send().await?;
+        let answer = Request::json(SERVER, url, &body).idempotent().bearer(token.expose()).send().await?;
         let hint = match answer.status {
             _ if answer.is_success() => return Ok(answer),
             401 | 403 => {

@@ -105,7 +105,7 @@ impl Transit {
     async fn send(&self, path: &str, body: Option<Value>) -> Result<Answer, KmsError> {
         let url = below(&self.address, ["v1"].into_iter().chain(path.split('/')));
         let request = match body {
-            Some(body) => Request::json(SERVER, url, &body),
+            Some(body) => Request::json(SERVER, url, &body).idempotent(),
             None => Request::get(SERVER, url),
         };
         let mut request = request.header("x-vault-request", "true").tls(self.tls.clone());

@@ -5,13 +5,10 @@ use std::io;
 use std::time::Duration;
 
 use conclave_cloud::aws::{Chain, Credentials, Options};
-use conclave_cloud::http::authority;
+use conclave_cloud::http::{self, Answer, Backoff, Client, DOCUMENT_BYTES_MAX, Method, Settings};
 use conclave_cloud::{ErrorKind, Variables};
 use conclave_core::backup_schedule::S3;
-use conclave_drivers::outbound::{ANSWER_BYTES_MAX, HttpResponse, Outbound, OutboundError, Settings, Trust};
-use conclave_proto::aws_signature::{self, Header, Scope, Unsigned, encode};
-use reqwest::Method;
-use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
+use conclave_proto::aws_signature::{self, encode};
 use tokio::runtime::Handle;
 use url::Url;
 
@@ -20,11 +17,9 @@ const SERVICE: &str = "s3";
 const LIMIT: Duration = Duration::from_secs(90);
 /// The limit for slow requests: joining the parts of a large object takes minutes.
 const SLOW_LIMIT: Duration = Duration::from_secs(30 * 60);
-/// How often a request is sent, and the pause before it is sent again, which doubles.
-const ATTEMPTS_MAX: u32 = 3;
+/// How often a request is repeated, and the first pause before that.
+const RETRIES: u32 = 2;
 const PAUSE: Duration = Duration::from_secs(1);
-/// Longest code of an error that is repeated, in bytes.
-const CODE_BYTES_MAX: usize = 64;
 
 /// A bucket, and the credentials to ask it with.
 pub struct Bucket {
@@ -32,8 +27,7 @@ pub struct Bucket {
     url: Url,
     region: String,
     chain: Chain,
-    outbound: Outbound,
-    slow_outbound: Outbound,
+    client: Client,
     runtime: Handle,
 }
 
@@ -57,13 +51,8 @@ impl Bucket {
     /// There are no credentials, or the settings cannot be used.
     pub fn new(settings: &S3, runtime: Handle) -> io::Result<Self> {
         let url = settings.base_url().map_err(io::Error::other)?;
-        let trust = match settings.authorities.as_str() {
-            _ if url.scheme() == "http" => Trust::Nobody,
-            "" => Trust::System,
-            pem => Trust::Authorities(pem.as_bytes()),
-        };
-        let outbound = Outbound::new(&Settings { trust, limit: LIMIT, redirects_max: 0 })?;
-        let slow_outbound = Outbound::new(&Settings { trust, limit: SLOW_LIMIT, redirects_max: 0 })?;
+        let authorities = if url.scheme() == "https" { settings.authorities.as_str() } else { "" };
+        let client = Client::trusting(authorities, Settings::default()).map_err(io::Error::other)?;
         let keys = settings.keys.as_ref().map(|keys| {
             Credentials::new(keys.id.clone(), keys.secret.clone(), Some(keys.session_token.clone()))
         });
@@ -75,7 +64,7 @@ impl Bucket {
             )),
             _ => io::Error::other(format!("there are no credentials for the bucket: {error}")),
         })?;
-        Ok(Self { url, region: settings.region.clone(), chain, outbound, slow_outbound, runtime })
+        Ok(Self { url, region: settings.region.clone(), chain, client, runtime })
     }
 
     /// Sends the request until the store answers with a success.
@@ -83,19 +72,29 @@ impl Bucket {
     /// # Errors
     /// The store refused; `doing` goes into the message. [`io::ErrorKind::NotConnected`]: it does not answer.
     /// [`io::ErrorKind::NotFound`]: it does not know the upload.
-    pub fn execute(&self, method: &Method, doing: &str, request: &Request<'_>) -> io::Result<HttpResponse> {
-        let mut pause = PAUSE;
-        for _ in 1..ATTEMPTS_MAX {
-            match self.send(method, request) {
-                Ok(response) if response.is_success() => return Ok(response),
-                Ok(response) if !is_busy(response.status) => return Err(refused(doing, &response)),
-                Ok(_) | Err(OutboundError::Unanswered(_)) => {}
-                Err(error) => return Err(error.into()),
+    pub fn execute(&self, method: &Method, doing: &str, request: &Request<'_>) -> io::Result<Answer> {
+        let limit = if request.is_slow { SLOW_LIMIT } else { LIMIT };
+        let unsigned = self.unsigned(method, request).limit(limit).retries(0);
+        let mut backoff = Backoff::new(RETRIES, PAUSE, limit * (RETRIES + 1));
+        let outcome = loop {
+            // For each attempt: a slow one may outlast its signature, and temporary credentials.
+            let credentials = self.runtime.block_on(self.chain.credentials()).map_err(io::Error::other)?;
+            let signed = credentials.signed(SERVICE, &self.region, unsigned.clone());
+            let mut outcome = self.runtime.block_on(self.client.send(&signed));
+            if let Ok(answer) = &mut outcome
+                && request.is_slow
+                && answer.is_success()
+                && first_text(&answer.body, "Error").is_some()
+            {
+                // AWS asks clients to try these again.
+                answer.status = 500;
             }
-            std::thread::sleep(pause);
-            pause *= 2;
-        }
-        match self.send(method, request) {
+            match backoff.pause_after(&outcome) {
+                Some(pause) => std::thread::sleep(pause),
+                None => break outcome,
+            }
+        };
+        match outcome {
             Ok(response) if response.is_success() => Ok(response),
             Ok(response) => Err(refused(doing, &response)),
             Err(error) => {
@@ -105,67 +104,26 @@ impl Bucket {
         }
     }
 
-    fn send(&self, method: &Method, request: &Request<'_>) -> Result<HttpResponse, OutboundError> {
-        let unusable = |what: &str| OutboundError::Setup(format!("{what} cannot be sent"));
+    fn unsigned(&self, method: &Method, request: &Request<'_>) -> http::Request {
         let mut path = self.url.path().trim_end_matches('/').to_owned();
         for segment in request.key.split('/').filter(|segment| !segment.is_empty()) {
             path.push('/');
             path.push_str(&encode(segment));
         }
-        if path.is_empty() {
-            path.push('/');
-        }
-        let query = aws_signature::query(request.query);
-        let body_sha256 = aws_signature::hash(request.body);
-        let mut headers = request.headers.to_vec();
-        headers.push(("x-amz-content-sha256", &body_sha256));
-        let host = authority(&self.url);
-        let scope = Scope { service: SERVICE, region: &self.region, host };
-        let unsigned = Unsigned {
-            method: method.as_str(),
-            path: &path,
-            query: &query,
-            headers: &headers,
-            body_sha256: &body_sha256,
-        };
-        // For each request: a large backup may outlast temporary credentials.
-        let credentials = self.runtime.block_on(self.chain.credentials());
-        let credentials = credentials.map_err(|error| OutboundError::Setup(error.to_string()))?;
-        let headers = header_map(&credentials.sign(scope, unsigned)).ok_or_else(|| unusable("a header"))?;
-        let url =
-            format!("{}://{host}{path}{}{query}", self.url.scheme(), if query.is_empty() { "" } else { "?" });
-        let answer_bytes_max = request.answer_bytes_max.max(ANSWER_BYTES_MAX);
-        let outbound = if request.is_slow { &self.slow_outbound } else { &self.outbound };
-        let sending = outbound.send(method.clone(), &url, headers, request.body.to_vec(), answer_bytes_max);
-        let mut response = self.runtime.block_on(sending)?;
-        if request.is_slow && response.is_success() && first_text(&response.body, "Error").is_some() {
-            // AWS asks clients to try these again.
-            response.status = 500;
-        }
-        Ok(response)
+        let (mut url, query) = (self.url.clone(), aws_signature::query(request.query));
+        url.set_path(&path);
+        url.set_query(Some(query.as_str()).filter(|query| !query.is_empty()));
+        let unsigned = http::Request::new("the server", method.clone(), url)
+            .body(request.body.to_vec())
+            .answer_bytes_max(request.answer_bytes_max.max(DOCUMENT_BYTES_MAX));
+        request.headers.iter().fold(unsigned, |unsigned, (name, value)| unsigned.header(name, value))
     }
-}
-
-fn header_map(signed: &[Header]) -> Option<HeaderMap> {
-    let mut headers = HeaderMap::new();
-    for (name, value) in signed {
-        let mut value = HeaderValue::from_str(value).ok()?;
-        value.set_sensitive(true);
-        headers.insert(HeaderName::try_from(name.as_str()).ok()?, value);
-    }
-    Some(headers)
-}
-
-fn is_busy(status: u16) -> bool {
-    matches!(status, 408 | 429 | 500 | 502..=504)
 }
 
 /// Only the error code of the response is shown: the rest may contain the signature or the signed text.
-fn refused(doing: &str, response: &HttpResponse) -> io::Error {
-    let code = first_text(&response.body, "Code").unwrap_or_default();
-    let is_code = code.len() <= CODE_BYTES_MAX && code.bytes().all(|byte| byte.is_ascii_alphanumeric());
-    let code = if is_code { code.as_str() } else { "" };
-    let hint = match (code, response.status) {
+fn refused(doing: &str, response: &Answer) -> io::Error {
+    let code = http::code(first_text(&response.body, "Code")).unwrap_or_default();
+    let hint = match (code.as_str(), response.status) {
         ("NoSuchBucket", _) => "the bucket does not exist: create it, or correct aws_s3_bucket",
         ("InvalidAccessKeyId" | "SignatureDoesNotMatch" | "InvalidToken" | "ExpiredToken", _) => {
             "the access key is wrong or has expired: set another one"
@@ -208,7 +166,7 @@ mod tests {
     #[test]
     fn a_refusal_says_what_to_do_and_repeats_nothing_secret() {
         let told = |status, body: &str| {
-            let response = HttpResponse { status, headers: HeaderMap::new(), body: body.as_bytes().to_vec() };
+            let response = Answer::new(status, body);
             refused("write a backup", &response).to_string()
         };
         let body = "<?xml version=\"1.0\"?><Error><Code>SignatureDoesNotMatch</Code><StringToSign>canary</StringToSign></Error>";

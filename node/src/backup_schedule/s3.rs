@@ -5,10 +5,10 @@ use std::io::{self, Read, Write};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use conclave_cloud::http::Method;
 use conclave_core::backup_schedule::file::Series;
 use conclave_core::backup_schedule::{Encryption, S3};
 use md5::{Digest as _, Md5};
-use reqwest::Method;
 use tokio::runtime::Handle;
 
 use super::request::{Bucket, Request, first_text, texts};
@@ -280,7 +280,7 @@ impl Read for Download<'_> {
             answer_bytes_max: PART_BYTES,
             ..Request::default()
         };
-        let part = self.bucket.execute(&Method::GET, "read a backup", &request)?.body;
+        let part = std::mem::take(&mut *self.bucket.execute(&Method::GET, "read a backup", &request)?.body);
         if part.len() as u64 != end - self.read {
             return Err(io::Error::other("the store returned another number of bytes than were written"));
         }

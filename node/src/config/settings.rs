@@ -142,6 +142,10 @@ pub(super) struct Settings {
     /// addresses can impersonate any client.
     #[arg(long, env = "CONCLAVE_TRUSTED_PROXIES", value_delimiter = ',')]
     pub trusted_proxies: Option<Vec<IpNet>>,
+    /// Reach other servers through the proxies in HTTPS_PROXY and HTTP_PROXY, except those in NO_PROXY. Members and
+    /// metadata services are always reached directly [default: true].
+    #[arg(long, env = "CONCLAVE_PROXY_FROM_ENVIRONMENT", num_args = 0..=1, default_missing_value = "true")]
+    pub proxy_from_environment: Option<bool>,
     /// API URL of a member (https://NODE:8200). A new node joins the cluster through it, with --join-token; a
     /// node that is already a member uses it to find the others when all of them have new addresses.
     #[arg(long, env = "CONCLAVE_JOIN_ADDR")]
@@ -233,6 +237,7 @@ impl Settings {
             tls_key_file,
             tls_names,
             trusted_proxies,
+            proxy_from_environment,
             join_addr,
             join_token,
             seal_key_file,

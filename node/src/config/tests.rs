@@ -205,7 +205,7 @@ fn audit_devices_and_lockouts_add_up_over_files() {
 fn templates_choose_an_interface() {
     for (template, address) in [
         ("GetPrivateIP", "10.0.0.5"),
-        ("GetPublicIP", "203.0.113.7"),
+        ("GetPublicIP", "11.0.0.1"),
         ("GetInterfaceIP \"^br\"", "172.17.0.1"),
         ("GetPrivateInterfaces | exclude \"name\" \"eth0|x\" | attr \"address\"", "172.17.0.1"),
         ("GetAllInterfaces|include `network` `127.0.0.0/8`|limit 1|attr `address`", "127.0.0.1"),

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use conclave_runtime::blocking::run_blocking;
 use conclave_runtime::dns;
 use futures::future::BoxFuture;
-use http::header::{CONTENT_TYPE, HOST};
+use http::header::{CONTENT_TYPE, HOST, USER_AGENT};
 use http::{Method, Request};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper_util::rt::TokioIo;
@@ -49,6 +49,7 @@ impl Transport for Http {
                 .method(if body.is_some() { Method::POST } else { Method::GET })
                 .uri(format!("/v1/{path}"))
                 .header(HOST, &authority)
+                .header(USER_AGENT, conclave_cloud::http::USER_AGENT)
                 .header(CONTENT_TYPE, "application/json")
                 .body(Full::new(body.unwrap_or_default()))
                 .map_err(|error| error.to_string())?;
@@ -63,7 +64,9 @@ impl Transport for Http {
                 let handshake = |stream| connector.connect(name.clone(), stream);
                 exchange(dns::OTHERS.connect(&authority, patience::ANSWER, handshake).await?, request).await
             };
-            exchanged.await.map_err(|error| error.to_string())
+            exchanged
+                .await
+                .map_err(|error| conclave_tls::explain(&error).unwrap_or_else(|| error.to_string()))
         })
     }
 }

@@ -102,7 +102,9 @@ class Network:
     def __init__(self, folder: Path) -> None:
         self.folder, self.names, self.trusted = folder, Names(), str(folder / "conclave.pem")
         self.names.addresses[f"ns.{ZONE}"] = NAME_SERVER
-        started = self.run(os.environ["CONCLAVE"], "dev", "--detach", "--json", "--dir", str(folder / "cluster"), **TIMING)
+        # No challenge may go to a proxy, which would get around the guard on addresses. This one is dead.
+        proxy = {"HTTP_PROXY": "http://127.0.0.1:1", "HTTPS_PROXY": "http://127.0.0.1:1", "NO_PROXY": "", "no_proxy": ""}
+        started = self.run(os.environ["CONCLAVE"], "dev", "--detach", "--json", "--dir", str(folder / "cluster"), **TIMING, **proxy)
         self.cluster = json.loads(started)
         self.nodes = self.cluster["nodes"]
         self.killed: list[tuple[Data, list[str], dict[str, str]]] = []

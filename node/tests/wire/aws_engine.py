@@ -22,7 +22,17 @@ from dynamic_secrets import (
     revoke,
     send,
 )
-from wire import CA_CERT, NODES, TOKEN, bao, bao_json, check, equal, eventually
+from wire import (
+    CA_CERT,
+    NODES,
+    TOKEN,
+    bao,
+    bao_json,
+    check,
+    conclave,
+    equal,
+    eventually,
+)
 
 ACCOUNT = "arn:aws:iam::123456789012"
 ROTATE = "aws/config/rotate-root"
@@ -36,6 +46,10 @@ def policy(action: str) -> str:
 
 def error(code: str) -> str:
     return f"<ErrorResponse><Error><Code>{code}</Code><Message>told by the test</Message></Error></ErrorResponse>"
+
+
+def action_in(asked: str) -> str:
+    return asked.partition("Action=")[2].partition("&")[0]
 
 
 def key_of(made: Any) -> tuple[str, ...]:
@@ -127,7 +141,7 @@ def sessions(account: Account) -> None:
 def failures(account: Account) -> None:
     proxy = account.proxy
     send("POST", "aws/roles/half", {"credential_type": "iam_user", "iam_groups": "absent"})
-    refusal("GET", "aws/creds/half", None, 502, "AddUserToGroup: NoSuchEntity")
+    refusal("GET", "aws/creds/half", None, 400, "AddUserToGroup: NoSuchEntity")
     eventually(lambda: not account.users() and not has_leases("aws/creds/half"), "half of a user is left")
     send("POST", "aws/config/root", {"secret_key": "wrong-canary"})
     check("canary" not in refusal("GET", "aws/creds/app", None, 502, "SignatureDoesNotMatch"), "an error has the secret")
@@ -153,6 +167,60 @@ def failures(account: Account) -> None:
     revoke(made)
     check(account.is_clean() and any("DeleteLoginProfile" in one for one in asked), "a user with a password stays")
     proxy.after = lambda _: None
+
+
+def transient_errors(account: Account) -> None:
+    proxy = account.proxy
+    faults = {"AssumeRole": (503, ""), "CreateUser": (500, error("ServiceFailure")), "DeleteUser": (429, "")}
+    proxy.instead = lambda asked: faults.pop(action_in(asked), None)
+    revoke(send("GET", "aws/sts/deploy"))
+    revoke(send("GET", "aws/creds/app"))
+    check(not faults and account.is_clean(), f"after faults that passed: {faults}")
+    asked: list[str] = []
+    proxy.instead, proxy.after = lambda one: (403, error("AccessDenied")) if action_in(one) == "AttachUserPolicy" else None, asked.append
+    conclave("read", "aws/creds/app", code=2)
+    eventually(account.is_clean, "half of a user is left")
+    equal([action_in(one) for one in asked].count("CreateUser"), 1, "users that a lasting refusal has cost")
+    proxy.instead, proxy.after = lambda _: None, lambda _: None
+
+
+def deleted_users(account: Account) -> None:
+    """With rights that are limited to a path, IAM denies all questions about a user who is gone."""
+    denied = (403, error("AccessDenied"))
+    made = send("GET", "aws/creds/app")
+    account.proxy.instead = lambda _: None if account.users() else (503, "")
+    revoke(made)
+    check(account.is_clean(), "a lease stays because its deletion was not read back")
+    account.proxy.instead = lambda _: None
+    made = send("GET", "aws/creds/app")
+    [name] = account.users()
+
+    def loses_the_answer(asked: str) -> tuple[int, str] | None:
+        if not account.users():
+            return denied
+        if action_in(asked) != "DeleteUser":
+            return None
+        account.iam.delete_user(UserName=name)
+        return 504, ""
+
+    account.proxy.instead = lambda asked: denied if "UserName=" in asked else None
+    refusal("POST", "sys/leases/revoke", {"lease_id": made["lease_id"]}, 502, "AccessDenied")
+    # The list of all users tells a missing user from a missing right.
+    account.proxy.instead = lambda asked: denied if "UserName=" in asked else (200, "<ListUsersResponse/>")
+    refusal("POST", "sys/leases/revoke", {"lease_id": made["lease_id"]}, 502, "does not show the user")
+    account.proxy.instead = loses_the_answer
+    eventually(account.is_clean, "a lease stays because the answer to its deletion was lost")
+    account.proxy.instead = lambda _: None
+
+
+def pages(account: Account) -> None:
+    empty = "<ListGroupPoliciesResponse><IsTruncated>true</IsTruncated><Marker>0</Marker></ListGroupPoliciesResponse>"
+    asked: list[str] = []
+    account.proxy.instead = lambda one: (200, empty) if action_in(one) == "ListGroupPolicies" and "Marker=0" not in one else None
+    account.proxy.after = asked.append
+    send("GET", "aws/sts/guest")
+    check("iam%3AListGroups" in asked[-1], f"the policy of the second page is missing: {asked[-1]}")
+    account.proxy.instead, account.proxy.after = lambda _: None, lambda _: None
 
 
 def rotation(account: Account) -> None:
@@ -194,7 +262,7 @@ def main() -> None:
     moto, url = start_moto()
     try:
         account = Account(url)
-        for part in [losses] if sys.argv[1:] == ["losses"] else [users, sessions, failures, own_credentials, rotation]:
+        for part in [losses] if sys.argv[1:] == ["losses"] else [users, sessions, failures, transient_errors, deleted_users, pages, own_credentials, rotation]:
             part(account)
         send("GET", "aws/creds/app")
         bao(NODES[1], "secrets", "disable", "aws")

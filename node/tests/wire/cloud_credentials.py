@@ -79,6 +79,9 @@ def by_source(account: Account, source: str) -> None:
     server.write("keys", f"[user]\naws_access_key_id = {account.key[0]}\naws_secret_access_key = {account.key[1]}\n")
     server.write(".aws/config", f"[profile role]\nrole_arn = {ROLE}\nsource_profile = user\nregion = us-east-1\n")
     server.write("pod", f"{POD_TOKEN}\n")
+    if source == "web identity":
+        # The role that it has already: the stand-in knows no AssumeRole.
+        server.settings["role_arn"] = ROLE
     server.round_trip()
     if source in ("web identity", "container", "instance"):
         equal(cloud.issued, 2, f"{source}: credentials that two processes fetched")

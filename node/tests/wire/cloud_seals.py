@@ -9,6 +9,7 @@ import os
 import shutil
 import subprocess
 from functools import partial
+from pathlib import Path
 
 from cloud_services import CANARY, CLIENT_SECRET, POD_TOKEN, Cloud, new_key
 from sealed_server import Server, together
@@ -56,10 +57,13 @@ def in_google() -> None:
                  "credential_source": {"file": "pod", "format": {"type": "json", "subject_token_field_name": "id_token"}}}
     user = {"type": "authorized_user", "client_id": "a", "client_secret": "b", "refresh_token": CLIENT_SECRET, "token_uri": f"{cloud.url}/token"}
     del server.variables["GOOGLE_APPLICATION_CREDENTIALS"]
-    for credentials in (federated, user):
+    impersonated = {"type": "impersonated_service_account", "source_credentials": user, "delegates": ["between"],
+                    "service_account_impersonation_url": f"{cloud.url}/v1/seal@shop.example:generateAccessToken"}
+    for credentials in (federated, user, impersonated):
         server.write("given.json", json.dumps(credentials))
         server.start(credentials="given.json")
         server.unseals()
+    check("/v1/seal@shop.example:generateAccessToken" in cloud.paths, "the source has served in the place of the account")
     server.waits("no Google credentials")
     server.variables["GCE_METADATA_HOST"] = cloud.host
     server.start()
@@ -83,6 +87,19 @@ def in_azure() -> None:
         server.start()
         server.unseals()
         equal(cloud.issued, 1, f"tokens that were fetched with {list(variables)}")
+    server.stop()
+
+
+def busy() -> None:
+    """`init` is tried only once, so it shows what a single call outlasts."""
+    cloud = Cloud()
+    server = azure(cloud, AZURE_CLIENT_ID="app", AZURE_POD_IDENTITY_AUTHORITY_HOST=cloud.url)
+    cloud.outages = {"/token": [429] * 1000}
+    server.start()
+    said = server.init().body.decode()
+    check("429" in said and "no Azure credentials" not in said, f"a metadata service that stays busy: {said}")
+    cloud.outages = {"/token": [429, 410], "/wrapkey": [500], "/unwrapkey": [503]}
+    server.founds()
     server.stop()
 
 
@@ -125,6 +142,17 @@ def in_hsm(is_rsa: bool) -> None:
     server.refuses_init("no such AES key or RSA key pair")
     create("root")
     create("other")
+    if not is_rsa:
+        source, strict = Path(__file__).with_name("strict_hsm.c"), str(server.folder / "strict.so")
+        subprocess.run(["cc", "-shared", "-fPIC", f'-DMODULE="{library}"', "-o", strict, source, "-ldl"], check=True)
+        server.start(lib=strict)
+        server.write("keeps-zeros", "")
+        server.refuses_init("HSM")
+        (server.folder / "keeps-zeros").unlink()
+        server.founds()
+        server.stop()
+        shutil.rmtree(server.folder / "data")
+        server.start()
     server.founds()
     server.waits("wrapped", key_label="other")
     if not is_rsa:
@@ -156,11 +184,11 @@ def by_transit() -> None:
     shutil.copy(CA_CERT, server.folder / "authorities")
     server.round_trip()
     server.waits("certificate", tls_server_name="other.example")
-    server.waits("UnknownIssuer", tls_ca_path="")
+    server.waits("not trusted here", tls_ca_path="")
     server.start(tls_ca_path="", tls_skip_verify="true")
     server.unseals()
     server.stop()
 
 
 if __name__ == "__main__":
-    together([slow, blocked, in_google, in_azure, partial(in_hsm, False), partial(in_hsm, True), by_transit])
+    together([slow, blocked, busy, in_google, in_azure, partial(in_hsm, False), partial(in_hsm, True), by_transit])

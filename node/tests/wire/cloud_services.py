@@ -59,6 +59,8 @@ class Cloud(http.server.ThreadingHTTPServer):
         # How often credentials were handed out, and the paths of all requests.
         self.issued = 0
         self.paths: list[str] = []
+        # Statuses that the next requests get, by the end of their path.
+        self.outages: dict[str, list[int]] = {}
         # How the KMS misbehaves.
         self.fault = ""
         self.google_keys = [AESGCM(os.urandom(32))]
@@ -89,7 +91,9 @@ class Handler(http.server.BaseHTTPRequestHandler):
         path, _, query = self.path.partition("?")
         self.fields = dict(urllib.parse.parse_qsl(query or self.body))
         self.server.paths.append(path)
-        if path.startswith(("/v1/projects/", "/keys/")):
+        if outage := next((left for end, left in self.server.outages.items() if left and path.endswith(end)), None):
+            status, body = outage.pop(), ""
+        elif path.startswith(("/v1/projects/", "/keys/")):
             status, body = self.kms(path)
         else:
             status, body = self.of_aws(path) or self.of_google(path) or self.of_azure(path) or (404, "")
@@ -155,6 +159,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
             return self.token(self.headers["Metadata-Flavor"] == "Google")
         if path == "/v1/token" and self.has(grant_type="urn:ietf:params:oauth:grant-type:token-exchange", subject_token=POD_TOKEN):
             return 200, {"access_token": "federated", "expires_in": 3600}
+        if path == "/v1/seal@shop.example:generateAccessToken" and self.headers["Authorization"] == f"Bearer {ACCESS_TOKEN}":
+            return (200, {"accessToken": ACCESS_TOKEN, "expireTime": self.end()}) if json.loads(self.body)["delegates"] == ["between"] else None
         if path.endswith(":generateAccessToken") and self.headers["Authorization"] == "Bearer federated":
             return 200, {"accessToken": ACCESS_TOKEN, "expireTime": self.end()}
         return None

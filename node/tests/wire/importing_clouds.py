@@ -78,7 +78,7 @@ def from_aws() -> None:
     for code, words, arguments, variables in (
         (2, "SignatureDoesNotMatch|status 403", [], {"AWS_SECRET_ACCESS_KEY": "wrong"}),
         (2, "nothing to import", ["-only=secret/none"], {}),
-        (2, "does not respond", ["-from=http://127.0.0.1:1"], {}),
+        (2, "did not answer", ["-from=http://127.0.0.1:1"], {}),
         (1, "lead to this cluster", [], {"AWS_ENDPOINT_URL": os.environ["AWS_ENDPOINT_URL"]}),
         (1, "region is missing", [], {"AWS_REGION": ""}),
         (1, "-project is not valid", ["-project=shop"], {}),

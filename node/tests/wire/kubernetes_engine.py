@@ -100,13 +100,13 @@ def lives(cluster: Cluster) -> None:
     eventually(lambda: not cluster.made(), "objects outlast their lease")
     for namespace in ("other", "absent"):
         refusal("POST", "kubernetes/creds/selected", {"kubernetes_namespace": namespace}, 400, "selector")
-    refusal("POST", "kubernetes/creds/bound", {"kubernetes_namespace": "absent"}, 502, "not found")
+    refusal("POST", "kubernetes/creds/bound", {"kubernetes_namespace": "absent"}, 400, "not found")
     refusal("POST", "kubernetes/creds/existing", {"ttl": "1m"}, 400, "10 minutes")
 
 
 def failures(cluster: Cluster, proxy: Proxy) -> None:
     send("POST", "kubernetes/roles/half", {**ROLES["made"], "generated_role_rules": "rules: [{verbs: [list]}]"})
-    refusal("POST", "kubernetes/creds/half", {}, 502, "is invalid")
+    refusal("POST", "kubernetes/creds/half", {}, 400, "is invalid")
     eventually(lambda: not cluster.made() and not has_leases("kubernetes/creds/half"), "an account without a role is left")
     made = send("POST", "kubernetes/creds/made", {})
     account = ("serviceaccount", made["data"]["service_account_name"], "-n", "shop", "--type=merge", "-p")

@@ -149,7 +149,7 @@ def own_certificate(folder: pathlib.Path) -> None:
             else:
                 check("Warning" not in conclave("status", code=2, BAO_ADDR=address, BAO_CACERT=authority), "nothing is warned of")
                 told = conclave("status", "-timeout=5", code=1, BAO_ADDR=address)
-                check("UnknownIssuer" in told and "the CA that issued it" in told, told)
+                check("not trusted here" in told and "the CA that issued it" in told, told)
                 expire(folder)
         finally:
             server.terminate()

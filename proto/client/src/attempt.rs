@@ -109,6 +109,9 @@ pub(crate) fn reason_of(error: reqwest::Error) -> String {
         let doing = if error.is_connect() { "the connection" } else { "the response" };
         return format!("{doing} took too long");
     }
+    if let Some(reason) = conclave_tls::explain(&error) {
+        return reason;
+    }
     let error = error.without_url();
     let mut reason = error.to_string();
     let mut source = error.source();

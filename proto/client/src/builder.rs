@@ -9,8 +9,8 @@ use conclave_proto::secret::Secret;
 use conclave_proto::wire::{
     HEADER_CONSISTENCY, HEADER_MAX_STALE, HEADER_MFA, HEADER_REQUEST, HEADER_TOKEN, HEADER_WRAP_TTL,
 };
+use conclave_tls::{Identity, Roots, Verify};
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
-use rustls_pki_types::CertificateDer;
 
 use crate::address::Address;
 use crate::client::Client;
@@ -18,7 +18,6 @@ use crate::environment::{Environment, split_addresses};
 use crate::error::Error;
 use crate::offline::OfflineCache;
 use crate::retry;
-use crate::tls;
 use crate::waiting::Listener;
 
 /// The default address of a node.
@@ -261,14 +260,24 @@ impl Builder {
         let local = addresses.iter().all(Address::is_loopback);
         let skip_verify = self.skip_verify || (self.trust_this_machine && local);
         let roots = match (&self.ca_cert, &self.ca_path) {
-            _ if !secure || skip_verify => Vec::new(),
-            (Some(file), _) => tls::authorities_of_file(file)?,
-            (None, _) if let Some(pem) = &self.ca_cert_pem => tls::authorities_of_variable(pem)?,
-            (None, Some(folder)) => tls::authorities_of_folder(folder)?,
-            (None, None) => rustls_native_certs::load_native_certs().certs,
+            _ if !secure || skip_verify => Roots::default(),
+            (None, _) if let Some(pem) = &self.ca_cert_pem => {
+                Roots::from_pem(pem.as_bytes()).map_err(unusable("the variable *_CACERT_BYTES"))?
+            }
+            (Some(path), _) | (None, Some(path)) => {
+                Roots::read(path).map_err(unusable("the CA certificate"))?
+            }
+            (None, None) => Roots::system(),
+        };
+        let verify = match &self.server_name {
+            _ if skip_verify => Verify::Nothing,
+            Some(name) => Verify::named(roots, name).map_err(unusable("the TLS server name"))?,
+            None => Verify::Full(roots),
         };
         let identity = match (&self.client_cert, &self.client_key) {
-            (Some(certificate), Some(key)) if secure => Some(tls::Identity::read(certificate, key)?),
+            (Some(certificate), Some(key)) if secure => {
+                Some(Identity::read(certificate, key).map_err(unusable("the client certificate"))?)
+            }
             (Some(_), None) | (None, Some(_)) => {
                 let message = "a client certificate and its key must be set together";
                 return Err(Error::Configuration(message.to_owned()));
@@ -276,13 +285,7 @@ impl Builder {
             _ => None,
         };
         Ok(Client {
-            http: http_client(
-                roots,
-                identity,
-                self.server_name.filter(|_| !skip_verify),
-                skip_verify,
-                local,
-            )?,
+            http: http_client(verify, identity.as_ref(), local)?,
             headers: headers(self.token.as_ref(), self.stale, self.wrap_ttl.as_deref(), &self.codes)?,
             addresses: addresses.into(),
             preferred: Arc::new(AtomicUsize::new(0)),
@@ -297,36 +300,26 @@ impl Builder {
     }
 }
 
-fn http_client(
-    roots: Vec<CertificateDer<'static>>,
-    identity: Option<tls::Identity>,
-    server_name: Option<String>,
-    skip_verify: bool,
-    local: bool,
-) -> Result<reqwest::Client, Error> {
+fn unusable(setting: &'static str) -> impl Fn(conclave_tls::Error) -> Error {
+    move |error| Error::Configuration(format!("{setting} cannot be used: {error}"))
+}
+
+fn http_client(verify: Verify, identity: Option<&Identity>, local: bool) -> Result<reqwest::Client, Error> {
+    // Programs that link this library may rely on it for their own connections.
     conclave_tls::install();
+    let mut tls = conclave_tls::client_config(verify, identity);
+    tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     let mut builder = reqwest::Client::builder()
         .user_agent(concat!("conclave-client/", env!("CARGO_PKG_VERSION")))
         // A redirect would send the token to another host.
         .redirect(reqwest::redirect::Policy::none())
         .connect_timeout(CONNECT_TIMEOUT)
-        .danger_accept_invalid_certs(skip_verify);
+        .use_preconfigured_tls(tls);
     if local {
         // As in Go's clients: a server on this host is never behind a proxy.
         builder = builder.no_proxy();
     }
-    if let Some(name) = server_name {
-        return tls::build(builder.use_preconfigured_tls(tls::config(&name, roots, identity)?));
-    }
-    if let Some(identity) = identity {
-        builder = builder.identity(identity.for_reqwest()?);
-    }
-    for root in roots {
-        let certificate = reqwest::Certificate::from_der(&root)
-            .map_err(|_| Error::Configuration("a CA certificate is invalid".to_owned()))?;
-        builder = builder.add_root_certificate(certificate);
-    }
-    tls::build(builder)
+    builder.build().map_err(|error| Error::Configuration(format!("cannot set up HTTP: {error}")))
 }
 
 fn headers(
@@ -385,7 +378,7 @@ mod tests {
         let variables = |name: &str| (name == "VAULT_CACERT_BYTES").then(|| "canary".to_owned());
         let environment = || Environment::from(variables).unwrap();
         let refusal = message(Client::builder().environment(environment()));
-        assert!(refusal.contains("CACERT_BYTES contains no certificate") && !refusal.contains("canary"));
+        assert!(refusal.contains("CACERT_BYTES cannot be used") && !refusal.contains("canary"));
         let named = Client::builder().ca_cert("/nonexistent/ca.pem").environment(environment());
         assert!(message(named).contains("/nonexistent/ca.pem"));
     }
@@ -397,7 +390,10 @@ mod tests {
         let secret = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(secret.path(), "canary").unwrap();
         let refusal = message(Client::builder().client_cert(secret.path()).client_key(secret.path()));
-        assert!(refusal.contains("not a client certificate") && !refusal.contains("canary"), "{refusal}");
+        assert!(
+            refusal.contains("client certificate cannot be used") && !refusal.contains("canary"),
+            "{refusal}"
+        );
     }
 
     #[test]

@@ -80,7 +80,6 @@ mod round_robin;
 mod sealed_file;
 #[cfg(test)]
 mod testing;
-mod tls;
 mod transfer;
 mod waiting;
 mod watch;
@@ -90,6 +89,7 @@ pub use builder::{Builder, Staleness};
 pub use client::Client;
 pub use conclave_proto::path::PathError;
 pub use conclave_proto::secret::Secret;
+pub use conclave_tls::UNTRUSTED;
 pub use envelope::is_encrypted;
 pub use environment::Environment;
 pub use error::{Error, NodeFailure, Refusal};

@@ -162,7 +162,7 @@ pub fn login(input: &[u8]) {
         }
         Ok(PlanOutcome::Blocked(_, Effect::Request(external))) => {
             assert_eq!((external.url.as_str(), path.as_str()), (STS, "auth/aws/login"), "only STS is asked");
-            let Task::Post(asked) = &external.task else { panic!("it is signed as a POST") };
+            let Task::Query(asked) = &external.task else { panic!("it is signed as a POST") };
             let asked = str::from_utf8(asked).expect("it was text");
             assert!(asked.contains("Action=GetCallerIdentity") && asked.matches("Action").count() == 1);
             for (name, value) in &external.headers {

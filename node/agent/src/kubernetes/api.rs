@@ -3,8 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use conclave_cloud::http::{Client, Method};
+use conclave_cloud::{Variables, kubernetes};
 use conclave_toolkit::failure::Failure;
-use reqwest::{Certificate, Client, Method, StatusCode};
 use serde_json::Value;
 
 use crate::config::Kubernetes;
@@ -26,17 +27,9 @@ impl Api {
     pub fn new(settings: &Kubernetes) -> Result<Self, Failure> {
         let host = match &settings.host {
             Some(host) => host.trim_end_matches('/').to_owned(),
-            None => {
-                let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-                let address = variable("KUBERNETES_SERVICE_HOST").zip(variable("KUBERNETES_SERVICE_PORT"));
-                let (host, port) = address.ok_or_else(|| {
-                    Failure::usage(
-                        "this is no pod of Kubernetes: set kubernetes.host, ca_cert and token_path",
-                    )
-                })?;
-                let host = if host.contains(':') { format!("[{host}]") } else { host };
-                format!("https://{host}:{port}")
-            }
+            None => kubernetes::in_cluster_url(&Variables::of_process()).ok_or_else(|| {
+                Failure::usage("this is no pod of Kubernetes: set kubernetes.host, ca_cert and token_path")
+            })?,
         };
         let of_pod = |path: &Option<PathBuf>, name: &str| {
             path.clone().unwrap_or_else(|| Path::new(ACCOUNT).join(name))
@@ -44,18 +37,10 @@ impl Api {
         let ca_cert = of_pod(&settings.ca_cert, "ca.crt");
         let fault =
             |reason: &dyn std::fmt::Display| Failure::local(format!("{}: {reason}", ca_cert.display()));
-        let authorities = std::fs::read(&ca_cert).map_err(|error| fault(&error))?;
-        let authorities =
-            Certificate::from_pem_bundle(&authorities).map_err(|_| fault(&"it has no certificate"))?;
-        conclave_tls::install();
-        let mut http =
-            Client::builder().timeout(TIMEOUT).redirect(reqwest::redirect::Policy::none()).no_proxy();
-        for authority in authorities {
-            http = http.add_root_certificate(authority);
-        }
+        let authorities = std::fs::read_to_string(&ca_cert).map_err(|error| fault(&error))?;
         let namespace = std::fs::read_to_string(Path::new(ACCOUNT).join("namespace"));
         Ok(Self {
-            http: http.build().map_err(|error| fault(&error))?,
+            http: kubernetes::client(&authorities).map_err(|error| fault(&error))?,
             host,
             token_path: of_pod(&settings.token_path, "token"),
             namespace: namespace.map_or_else(|_| "default".to_owned(), |name| name.trim().to_owned()),
@@ -65,7 +50,7 @@ impl Api {
     /// `None`: there is no object at this path.
     pub async fn find(&self, path: &str) -> Result<Option<Value>, Failure> {
         match self.exchange(Method::GET, path, None).await? {
-            (StatusCode::NOT_FOUND, _) => Ok(None),
+            (404, _) => Ok(None),
             (status, answer) => accepted(path, status, answer).map(Some),
         }
     }
@@ -81,31 +66,22 @@ impl Api {
         method: Method,
         path: &str,
         body: Option<&Value>,
-    ) -> Result<(StatusCode, Value), Failure> {
+    ) -> Result<(u16, Value), Failure> {
         let token = std::fs::read_to_string(&self.token_path)
             .map_err(|error| Failure::local(format!("{}: {error}", self.token_path.display())))?;
-        let is_patch = method == Method::PATCH;
-        let mut request = self.http.request(method, format!("{}{path}", self.host)).bearer_auth(token.trim());
-        if is_patch {
-            request = request.header(reqwest::header::CONTENT_TYPE, "application/merge-patch+json");
-        }
-        if let Some(body) = body {
-            request = request.json(body);
-        }
-        let fault = |error: reqwest::Error| {
-            Failure::local(format!("Kubernetes' API does not respond: {}", error.without_url()))
-        };
-        let response = request.send().await.map_err(fault)?;
-        let status = response.status();
+        let fault = |error: conclave_cloud::Error| Failure::local(error.to_string());
+        let (url, body) = (format!("{}{path}", self.host), body.map(Value::to_string).unwrap_or_default());
+        let request = kubernetes::request(method, &url, token.trim(), body).map_err(fault)?;
+        let answer = self.http.send(&request.limit(TIMEOUT)).await.map_err(fault)?;
         // A proxy in front of the API may respond with something that is not JSON.
-        Ok((status, serde_json::from_slice(&response.bytes().await.map_err(fault)?).unwrap_or_default()))
+        Ok((answer.status, answer.json().unwrap_or_default()))
     }
 }
 
-fn accepted(path: &str, status: StatusCode, answer: Value) -> Result<Value, Failure> {
-    if status.is_success() && answer.is_object() {
+fn accepted(path: &str, status: u16, answer: Value) -> Result<Value, Failure> {
+    if (200..300).contains(&status) && answer.is_object() {
         return Ok(answer);
     }
     let reason = answer["message"].as_str().unwrap_or("its answer is not one of the API");
-    Err(Failure::refused(format!("Kubernetes refuses {path}: {reason} (status {})", status.as_u16())))
+    Err(Failure::refused(format!("Kubernetes refuses {path}: {reason} (status {status})")))
 }

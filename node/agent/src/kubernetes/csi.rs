@@ -202,7 +202,9 @@ impl Provider {
         }
         let request = async {
             let (path, body) = parameters.token_request().map_err(Failure::refused)?;
-            let answer = Api::new(&self.kubernetes)?.send(reqwest::Method::POST, &path, Some(&body)).await?;
+            let answer = Api::new(&self.kubernetes)?
+                .send(conclave_cloud::http::Method::POST, &path, Some(&body))
+                .await?;
             let token = answer["status"]["token"].as_str().map(str::to_owned);
             token.ok_or_else(|| Failure::refused("Kubernetes has answered without a token"))
         };

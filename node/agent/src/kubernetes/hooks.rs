@@ -6,8 +6,8 @@ use aws_lc_rs::rand::{SecureRandom as _, SystemRandom};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Subcommand;
+use conclave_cloud::http::Method;
 use conclave_toolkit::failure::Failure;
-use reqwest::Method;
 use serde_json::json;
 
 use super::api::Api;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use conclave_cloud::http::Method;
 use conclave_toolkit::failure::Failure;
-use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use conclave_core::audit::Enabled;
-use conclave_drivers::outbound::{self, Trust};
 use conclave_proto::duration;
 use reqwest::Url;
 
@@ -147,7 +146,7 @@ fn within(folder: &Path, given: &str) -> String {
 }
 
 fn trusted(name: &str, pem: &str) -> Result<String, SettingsError> {
-    outbound::tls(Trust::Authorities(pem.as_bytes())).map_err(|error| fault(name, &error.to_string()))?;
+    conclave_tls::Roots::from_pem(pem.as_bytes()).map_err(|error| fault(name, &error.to_string()))?;
     Ok(pem.to_owned())
 }
 

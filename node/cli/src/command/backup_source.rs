@@ -2,16 +2,16 @@
 //!
 //! Credentials, region, endpoint and authorities are found as by AWS's own tools.
 
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use conclave_cloud::Variables;
 use conclave_cloud::aws::{self, Chain, Credentials, Options, REGION_DEFAULT};
-use conclave_cloud::{Variables, http};
-use conclave_proto::aws_signature::{self, Scope, Unsigned};
+use conclave_cloud::http::{Client, Request, Settings};
+use conclave_proto::aws_partition::PARTITIONS;
+use conclave_proto::aws_signature;
 use conclave_toolkit::failure::Failure;
 use percent_encoding::percent_decode_str;
-use reqwest::{Client, RequestBuilder, Response};
 use tempfile::NamedTempFile;
 use url::Url;
 
@@ -40,25 +40,31 @@ impl BackupFile {
         };
         let url = Url::parse(&url)
             .map_err(|error| Failure::usage(format!("the backup's URL is invalid: {error}")))?;
-        let client = client(&url, &variables).await?;
+        let tls = aws::tls(&variables).config(&url).await.map_err(failed)?;
+        let client = Client::new(tls, Settings::default()).map_err(failed)?;
+        let mut file = tempfile::Builder::new().prefix("downloaded-backup-").tempfile().map_err(|error| {
+            let folder = std::env::temp_dir();
+            Failure::local(format!("cannot download the backup to {} (TMPDIR): {error}", folder.display()))
+        })?;
         // A URL with a query is presigned.
         let may_sign = url.query().is_none();
         // Another URL may be anybody's, and gets a role's session token only if it asks for credentials.
         if !may_sign || !(text.starts_with("s3:") || variables.get("AWS_ACCESS_KEY_ID").is_some()) {
-            let response = client.get(url.clone()).send().await.map_err(unanswered)?;
-            if !may_sign || ![401, 403].contains(&response.status().as_u16()) {
-                return download(response).await.map(Self::Downloaded);
+            match client.download(&get(url.clone()), &mut file).await.map_err(failed)? {
+                200 => return Ok(Self::Downloaded(file)),
+                401 | 403 if may_sign => {}
+                status => return Err(refused(status)),
             }
         }
         let (request, missing) = match chain.credentials().await {
-            Ok(credentials) => (signed(&client, url, &credentials, &region().await), None),
+            Ok(credentials) => (signed(url, &credentials, &region().await), None),
             // The object may be public.
-            Err(error) => (client.get(url), Some(error.to_string())),
+            Err(error) => (get(url), Some(error.to_string())),
         };
-        let response = request.send().await.map_err(unanswered)?;
-        match missing.filter(|_| [401, 403].contains(&response.status().as_u16())) {
-            Some(missing) => Err(refused(&response).with_hint(&missing)),
-            None => download(response).await.map(Self::Downloaded),
+        match (client.download(&request, &mut file).await.map_err(failed)?, missing) {
+            (200, _) => Ok(Self::Downloaded(file)),
+            (status @ (401 | 403), Some(missing)) => Err(refused(status).with_hint(&missing)),
+            (status, _) => Err(refused(status)),
         }
     }
 
@@ -82,7 +88,7 @@ fn url_of(object: &str, region: &str, variables: &Variables) -> Result<String, F
     if let Some(endpoint) = aws::endpoint("S3", variables) {
         return Ok(format!("{}/{bucket}/{key}", endpoint.trim_end_matches('/')));
     }
-    let host = aws::host("s3", &aws_signature::encode(region));
+    let host = aws::host("s3", &aws_signature::encode(region), variables);
     // The wildcard of AWS's certificate stands for one label.
     Ok(if bucket.contains('.') {
         format!("https://{host}/{bucket}/{key}")
@@ -93,59 +99,34 @@ fn url_of(object: &str, region: &str, variables: &Variables) -> Result<String, F
 
 /// The region that one of AWS's hosts names.
 fn region_in(host: &str) -> Option<&str> {
-    let host = host.strip_suffix(".cn").unwrap_or(host).strip_suffix(".amazonaws.com")?;
+    let host =
+        PARTITIONS.iter().find_map(|partition| host.strip_suffix(partition.domain)?.strip_suffix('.'))?;
     host.rsplit_once('.').map(|(_, region)| region).filter(|region| *region != "s3")
 }
 
-async fn client(url: &Url, variables: &Variables) -> Result<Client, Failure> {
-    let builder =
-        aws::tls(variables).client_for(url).await.map_err(|error| Failure::local(error.to_string()))?;
-    let builder = builder.connect_timeout(SILENCE_MAX).read_timeout(SILENCE_MAX).no_proxy();
-    builder.build().map_err(|error| Failure::local(format!("cannot set up TLS: {error}")))
+fn get(url: Url) -> Request {
+    Request::get("the store", url).limit(SILENCE_MAX)
 }
 
-fn signed(client: &Client, mut url: Url, credentials: &Credentials, region: &str) -> RequestBuilder {
+fn signed(mut url: Url, credentials: &Credentials, region: &str) -> Request {
     let encoded = |segment| aws_signature::encode(&percent_decode_str(segment).decode_utf8_lossy());
     let path = url.path().split('/').map(encoded).collect::<Vec<_>>().join("/");
     url.set_path(&path);
     let region = region_in(url.host_str().unwrap_or_default()).unwrap_or(region);
-    let body_sha256 = &aws_signature::hash(b"");
-    let headers = &[("x-amz-content-sha256", body_sha256.as_str())];
-    let signed = credentials.sign(
-        Scope { service: "s3", region, host: http::authority(&url) },
-        Unsigned { method: "GET", path: &path, query: "", headers, body_sha256 },
-    );
-    signed.into_iter().fold(client.get(url), |request, (name, value)| request.header(name, value.as_str()))
+    credentials.signed("s3", region, get(url.clone()))
 }
 
-async fn download(mut response: Response) -> Result<NamedTempFile, Failure> {
-    let unwritable = |error: std::io::Error| {
-        let folder = std::env::temp_dir();
-        Failure::local(format!("cannot download the backup to {} (TMPDIR): {error}", folder.display()))
-    };
-    if response.status() != 200 {
-        return Err(refused(&response));
-    }
-    let mut file = tempfile::Builder::new().prefix("downloaded-backup-").tempfile().map_err(unwritable)?;
-    while let Some(chunk) = response.chunk().await.map_err(unanswered)? {
-        file.write_all(&chunk).map_err(unwritable)?;
-    }
-    Ok(file)
-}
-
-/// Without the URL, which may be a credential.
-fn unanswered(error: reqwest::Error) -> Failure {
-    let cause = http::reason(error);
+fn failed(error: conclave_cloud::Error) -> Failure {
+    let cause = error.to_string();
     let failure = Failure::local(format!("cannot download the backup: {cause}"));
-    if cause.contains("UnknownIssuer") {
+    if cause.contains(conclave_client::UNTRUSTED) {
         return failure
             .with_hint("Set AWS_CA_BUNDLE to a file with the certificate of the store's authority");
     }
     failure
 }
 
-fn refused(response: &Response) -> Failure {
-    let status = response.status().as_u16();
+fn refused(status: u16) -> Failure {
     let hint = match status {
         404 => "there is no such bucket or backup",
         301 | 307 | 400 => "set AWS_REGION to the region of the bucket",
@@ -174,6 +155,7 @@ mod tests {
     #[test]
     fn the_hosts_of_aws_name_their_region() {
         assert_eq!(region_in("b.s3.eu-west-1.amazonaws.com"), Some("eu-west-1"));
+        assert_eq!(region_in("s3.eusc-de-east-1.amazonaws.eu"), Some("eusc-de-east-1"));
         assert_eq!(region_in("s3.cn-north-1.amazonaws.com.cn"), Some("cn-north-1"));
         assert_eq!(["b.s3.amazonaws.com", "s3.amazonaws.com", "minio.example"].map(region_in), [None; 3]);
     }

@@ -7,17 +7,18 @@ mod sts;
 
 use std::path::PathBuf;
 
+use conclave_proto::aws_partition::{self, GLOBAL_STS_HOST};
 use conclave_proto::aws_signature::{self, Header, Key, Scope, Unsigned};
 use conclave_proto::secret::Secret;
 use jiff::Timestamp;
 
 use self::profile::Profiles;
-pub use self::sts::host as sts_host;
 use crate::cache::{Cache, Expiring};
 use crate::http::{self, Request, Tls};
 use crate::{Error, ErrorKind, Variables};
 
 pub const REGION_DEFAULT: &str = "us-east-1";
+const TOKEN_FILE: &str = "AWS_WEB_IDENTITY_TOKEN_FILE";
 
 /// An access key.
 #[derive(Clone)]
@@ -45,13 +46,17 @@ impl Credentials {
             .unwrap_or_default()
     }
 
-    /// Signs a POST.
+    /// Signs a request whose path and query are in AWS's canonical form.
     pub fn signed(&self, service: &str, region: &str, mut request: Request) -> Request {
+        let body_sha256 = &aws_signature::hash(&request.body);
+        if service == "s3" {
+            request = request.header("x-amz-content-sha256", body_sha256);
+        }
         let headers: Vec<_> =
             request.headers.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
-        let body_sha256 = &aws_signature::hash(request.body.as_bytes());
+        let (path, query) = (request.url.path(), request.url.query().unwrap_or_default());
         let unsigned =
-            Unsigned { method: "POST", path: request.url.path(), query: "", headers: &headers, body_sha256 };
+            Unsigned { method: request.method.as_str(), path, query, headers: &headers, body_sha256 };
         request.headers = self.sign(Scope { service, region, host: http::authority(&request.url) }, unsigned);
         request
     }
@@ -110,6 +115,8 @@ impl Chain {
         let role = sts::Role { arn, session_name: self.options.role_session_name.clone(), external_id: None };
         match &self.options.web_identity_token_file {
             Some(file) => self.sts().assume_with_web_identity(&role, "web_identity_token_file", file).await,
+            // Found as this role already. To assume itself, it would need a trust policy for that.
+            None if self.web_identity().is_some_and(|(own, _)| own.arn == role.arn) => self.find().await,
             None => self.sts().assume(&role, &self.find().await?.0).await,
         }
     }
@@ -119,20 +126,13 @@ impl Chain {
         if let Some(keys) = &self.options.keys {
             return Ok((keys.clone(), None));
         }
-        if self.options.profile.is_none() {
-            if let Some(keys) = of_variables(variables)? {
-                return Ok((keys, None));
-            }
-            let setting = "AWS_WEB_IDENTITY_TOKEN_FILE";
-            let file = self.options.web_identity_token_file.clone().or_else(|| variables.get(setting));
-            if let Some((arn, file)) = variables.get("AWS_ROLE_ARN").zip(file) {
-                let role = sts::Role {
-                    arn,
-                    session_name: variables.get("AWS_ROLE_SESSION_NAME"),
-                    external_id: None,
-                };
-                return self.sts().assume_with_web_identity(&role, setting, &file).await;
-            }
+        if self.options.profile.is_none()
+            && let Some(keys) = of_variables(variables)?
+        {
+            return Ok((keys, None));
+        }
+        if let Some((role, file)) = self.web_identity() {
+            return self.sts().assume_with_web_identity(&role, TOKEN_FILE, &file).await;
         }
         let profiles = Profiles::read(&self.options, variables).await?;
         if let Some(found) = profiles.credentials(&self.sts()).await? {
@@ -150,6 +150,20 @@ impl Chain {
             )),
             _ => error,
         })
+    }
+
+    /// The role and the token's file that the variables name, unless an earlier source is configured.
+    fn web_identity(&self) -> Option<(sts::Role, String)> {
+        let Self { options, variables, .. } = self;
+        if options.keys.is_some() || options.profile.is_some() || variables.get("AWS_ACCESS_KEY_ID").is_some()
+        {
+            return None;
+        }
+        let file = options.web_identity_token_file.clone().or_else(|| variables.get(TOKEN_FILE))?;
+        let arn = variables.get("AWS_ROLE_ARN")?;
+        let given = options.role_session_name.clone().filter(|_| options.role_arn.as_ref() == Some(&arn));
+        let session_name = given.or_else(|| variables.get("AWS_ROLE_SESSION_NAME"));
+        Some((sts::Role { arn, session_name, external_id: None }, file))
     }
 
     fn sts(&self) -> sts::Sts<'_> {
@@ -178,9 +192,20 @@ pub fn checked_region(region: Option<String>) -> Result<String, Error> {
         .ok_or_else(|| Error::invalid("region must be an AWS region, such as eu-central-1"))
 }
 
-/// The host of a service in a region.
-pub fn host(service: &str, region: &str) -> String {
-    format!("{service}.{region}.amazonaws.com{}", if region.starts_with("cn-") { ".cn" } else { "" })
+/// The host of a service in a region, as AWS's own libraries choose it.
+pub fn host(service: &str, region: &str, variables: &Variables) -> String {
+    if variables.is_true("AWS_USE_FIPS_ENDPOINT") {
+        aws_partition::fips_host(service, region)
+    } else if service == "sts" && variables.get("AWS_STS_REGIONAL_ENDPOINTS").as_deref() == Some("legacy") {
+        sts_host(region)
+    } else {
+        aws_partition::host(service, region)
+    }
+}
+
+/// The host of STS that Vault's logins are signed for: the global one for the default region.
+pub fn sts_host(region: &str) -> String {
+    if region == REGION_DEFAULT { GLOBAL_STS_HOST.to_owned() } else { aws_partition::host("sts", region) }
 }
 
 /// The URL that the variables give a service, whose name is in upper case.
@@ -200,6 +225,22 @@ mod tests {
 
     async fn key_id(options: Options, pairs: &[(&str, &str)]) -> Result<String, Error> {
         Ok(Chain::new(options, Variables::only(pairs)).credentials().await?.key_id)
+    }
+
+    #[test]
+    fn hosts_follow_the_partition_and_the_variables() {
+        let (none, fips) = (("", ""), ("AWS_USE_FIPS_ENDPOINT", "true"));
+        for (service, region, variable, expected) in [
+            ("sts", "us-east-1", none, "sts.us-east-1.amazonaws.com"),
+            ("sts", "us-east-1", ("AWS_STS_REGIONAL_ENDPOINTS", "legacy"), "sts.amazonaws.com"),
+            ("sts", "us-east-1", fips, "sts-fips.us-east-1.amazonaws.com"),
+            ("sts", "us-gov-east-1", fips, "sts.us-gov-east-1.amazonaws.com"),
+            ("kms", "us-gov-east-1", fips, "kms-fips.us-gov-east-1.amazonaws.com"),
+            ("iam", "us-west-2", fips, "iam-fips.amazonaws.com"),
+            ("kms", "eusc-de-east-1", none, "kms.eusc-de-east-1.amazonaws.eu"),
+        ] {
+            assert_eq!(host(service, region, &Variables::only(&[variable])), expected);
+        }
     }
 
     #[tokio::test]

@@ -2,7 +2,7 @@
 
 use url::Url;
 
-use super::{Credentials, REGION_DEFAULT, checked_region, region_of};
+use super::{Credentials, checked_region, region_of};
 use crate::cache::{Expiring, time};
 use crate::http::{Request, secure_url};
 use crate::{Error, Variables, read_file};
@@ -19,11 +19,6 @@ pub struct Sts<'a> {
     pub variables: &'a Variables,
     /// If the variables name none.
     pub region: Option<&'a str>,
-}
-
-/// The host of STS for a region: the global one for the default.
-pub fn host(region: &str) -> String {
-    if region == REGION_DEFAULT { "sts.amazonaws.com".to_owned() } else { super::host("sts", region) }
 }
 
 impl Sts<'_> {
@@ -63,7 +58,7 @@ impl Sts<'_> {
     fn endpoint(&self) -> Result<Url, Error> {
         let text = match super::endpoint("STS", self.variables) {
             Some(text) => text,
-            None => format!("https://{}/", host(&self.checked_region()?)),
+            None => format!("https://{}/", super::host("sts", &self.checked_region()?, self.variables)),
         };
         secure_url("AWS_ENDPOINT_URL_STS", &text)
     }
@@ -78,7 +73,7 @@ fn form(url: Url, action: &str, role: &Role, more: Option<(&str, &str)>) -> Requ
         ("RoleSessionName", session),
     ];
     fields.extend(more);
-    Request::form("AWS's STS", url, &fields)
+    Request::form("AWS's STS", url, &fields).idempotent()
 }
 
 #[cfg(test)]
@@ -88,7 +83,7 @@ mod tests {
     #[test]
     fn the_token_goes_to_the_regions_sts_and_never_in_clear_to_another_machine() {
         for (name, value, expected) in [
-            ("OTHER", "", Some("https://sts.amazonaws.com/")),
+            ("OTHER", "", Some("https://sts.us-east-1.amazonaws.com/")),
             ("AWS_REGION", "eu-central-1", Some("https://sts.eu-central-1.amazonaws.com/")),
             ("AWS_REGION", "cn-north-1", Some("https://sts.cn-north-1.amazonaws.com.cn/")),
             ("AWS_REGION", "other.example/", None),

@@ -52,6 +52,8 @@ pub enum Task {
     /// Fetches a document for this request only.
     Get,
     Post(Zeroizing<Vec<u8>>),
+    /// A POST that changes nothing, so that it can be repeated after a transient failure.
+    Query(Zeroizing<Vec<u8>>),
     /// Reads a file of the pod that the node runs in: no server is asked.
     PodFile(PodFile),
     /// Fetches the proof of an ACME challenge, from a host that a stranger has named.
@@ -166,7 +168,7 @@ impl ExternalRequest {
 
     /// It is sent for one request only: its answer may be that request's secret, and it may have an effect.
     pub fn is_private(&self) -> bool {
-        matches!(self.task, Task::Get | Task::Post(_))
+        matches!(self.task, Task::Get | Task::Post(_) | Task::Query(_))
     }
 
     /// Whether this is the requested answer, and not a server's error.

@@ -131,6 +131,8 @@ pub struct ChangeResult {
     pub result: Result<(), String>,
     /// The system has not answered: it may still be making the change.
     pub is_unanswered: bool,
+    /// The system has judged the change itself, and would refuse it again.
+    pub is_refused: bool,
     /// The system rejected the login.
     pub is_login_refused: bool,
     /// What a system that makes secrets itself has answered: one text for each statement that was carried out, also if a later one failed.
@@ -144,7 +146,14 @@ impl ChangeResult {
     }
 
     fn with_memo(memo: Zeroizing<Vec<u8>>, result: Result<(), String>) -> Self {
-        Self { memo, result, is_unanswered: false, is_login_refused: false, answers: Vec::new() }
+        Self {
+            memo,
+            result,
+            is_unanswered: false,
+            is_refused: false,
+            is_login_refused: false,
+            answers: Vec::new(),
+        }
     }
 
     /// The result of listing users: the memo holds them as a JSON array.

@@ -342,8 +342,7 @@ impl S3 {
             || Error::invalid("'aws_s3_endpoint' must be a host such as https://minio.example:9000");
         let mut endpoint = self.endpoint.trim_end_matches('/').to_owned();
         if endpoint.is_empty() {
-            let end = if self.region.starts_with("cn-") { ".cn" } else { "" };
-            endpoint = format!("s3.{}.amazonaws.com{end}", self.region);
+            endpoint = conclave_proto::aws_partition::host("s3", &self.region);
         }
         if !endpoint.contains("://") {
             endpoint = format!("{}://{endpoint}", if self.disable_tls { "http" } else { "https" });

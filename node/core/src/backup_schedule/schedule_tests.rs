@@ -87,6 +87,10 @@ fn a_bucket_is_where_its_store_has_it() {
         url(json!({ "aws_s3_region": "cn-north-1" })),
         "https://backups.s3.cn-north-1.amazonaws.com.cn/"
     );
+    assert_eq!(
+        url(json!({ "aws_s3_region": "eusc-de-east-1" })),
+        "https://backups.s3.eusc-de-east-1.amazonaws.eu/"
+    );
     assert_eq!(url(json!({ "aws_s3_bucket": "a.b" })), "https://s3.eu-central-1.amazonaws.com/a.b");
     assert_eq!(
         url(json!({ "aws_s3_force_path_style": true })),

@@ -17,20 +17,18 @@ use std::time::Duration;
 
 use conclave_cloud::Variables;
 use conclave_cloud::aws::{self, Chain, Credentials, Options};
-use conclave_cloud::http::authority;
+use conclave_cloud::http::{Client, DOCUMENT_BYTES_MAX, Method, RETRIES, Request, Settings, Url, authority};
 use conclave_kernel::external_change::ExternalSystem;
-use conclave_proto::aws_signature::{self, Scope, Unsigned};
+use conclave_proto::aws_partition::Partition;
+use conclave_proto::aws_signature;
 use futures::future::BoxFuture;
-use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
-use reqwest::{Method, Url};
 use serde_json::Value;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
 use self::xml::Leaves;
-use crate::executor::{CHANGE_MAX, ChangeError};
+use crate::executor::{ChangeError, send_before};
 use crate::login::LoginError;
-use crate::outbound::{ANSWER_BYTES_MAX, Outbound, OutboundError, Settings, Trust};
 use crate::session::Session;
 
 const GONE: &str = "NoSuchEntity";
@@ -41,9 +39,9 @@ const KEY_REFUSED: [&str; 2] = ["InvalidClientTokenId", "SignatureDoesNotMatch"]
 const PAUSE: Duration = Duration::from_millis(500);
 /// What is left of the time when waiting ends, so that the last answer is told and not a timeout.
 const TIME_KEPT: Duration = Duration::from_secs(3);
-const RETRIES_DEFAULT: u64 = 3;
-/// More than IAM lets a user or group have of anything, so that no list has pages.
-const ALL_ITEMS: (&str, &str) = ("MaxItems", "1000");
+/// The largest page of a list. IAM may end one sooner.
+const PAGE_SIZE: (&str, &str) = ("MaxItems", "1000");
+const PAGES_MAX: usize = 100;
 const MESSAGE_CHARS_MAX: usize = 500;
 
 /// Something that a user has: the action that lists it, its element there, and the action that removes it with its parameter.
@@ -70,13 +68,13 @@ const OTHER_CREDENTIALS: &[Possession] = &[
 ];
 
 pub struct Aws {
-    outbound: Outbound,
+    client: Client,
     chain: Chain,
     service: String,
     region: String,
     url: Url,
-    /// How often a request is repeated that AWS has throttled.
-    retries: u64,
+    /// How often a request is repeated after a transient failure.
+    retries: u32,
 }
 
 /// A request that failed.
@@ -93,14 +91,11 @@ impl<T: Into<String>> From<T> for Fault {
 }
 
 /// The endpoint of a service, and the region that requests to it are signed for.
-fn place(service: &str, region: String, given: Option<String>) -> (String, String) {
-    let global = |host: &str, region: &str| (format!("https://{host}"), region.to_owned());
+fn place(service: &str, region: String, given: Option<String>, variables: &Variables) -> (String, String) {
+    let usual = format!("https://{}", aws::host(service, &region, variables));
     match given {
-        Some(endpoint) => (endpoint, region),
-        None if service == "sts" => global(&aws::sts_host(&region), &region),
-        None if region.starts_with("cn-") => global("iam.cn-north-1.amazonaws.com.cn", "cn-north-1"),
-        None if region.starts_with("us-gov-") => global("iam.us-gov.amazonaws.com", "us-gov-west-1"),
-        None => global("iam.amazonaws.com", aws::REGION_DEFAULT),
+        None if service == "iam" => (usual, Partition::from_region(&region).iam_region.to_owned()),
+        _ => (given.unwrap_or(usual), region),
     }
 }
 
@@ -124,50 +119,41 @@ impl Aws {
         let (variables, service) = (Variables::of_process(), setting("service").unwrap_or_default());
         let region = aws::checked_region(setting("region").or_else(|| aws::region_of(&variables)));
         let given = setting("endpoint").or_else(|| aws::endpoint(&service.to_uppercase(), &variables));
-        let (endpoint, region) = place(&service, region.map_err(|error| error.to_string())?, given);
+        let (endpoint, region) = place(&service, region?, given, &variables);
         let url = Url::parse(&endpoint).map_err(|_| format!("the endpoint of {service} is not a URL"))?;
-        let trust = if url.scheme() == "https" { Trust::System } else { Trust::Nobody };
-        let outbound = Outbound::new(&Settings { trust, limit: CHANGE_MAX, redirects_max: 0 });
-        let outbound = outbound.map_err(|error| error.to_string())?;
+        let client = Client::trusting("", Settings::default())?;
         // Any answer will do. Without one, it is certain that nothing was changed.
-        let reached =
-            outbound.send(Method::HEAD, url.as_str(), HeaderMap::new(), Vec::new(), ANSWER_BYTES_MAX);
-        reached.await.map_err(|error| format!("{service} at {}: {error}", authority(&url)))?;
+        let reached = client.send(&Request::new("the server", Method::HEAD, url.clone())).await;
+        reached.map_err(|error| format!("{service} at {}: {error}", authority(&url)))?;
         let keys = (!system.username.is_empty())
             .then(|| Credentials::new(system.username.clone(), system.password.to_string(), None));
         let chain = Chain::new(Options { keys, ..Options::default() }, variables);
-        let retries = settings["max_retries"].as_u64().unwrap_or(RETRIES_DEFAULT);
-        Ok(Self { outbound, chain, service, region, url, retries })
+        let retries = settings["max_retries"]
+            .as_u64()
+            .map_or(RETRIES, |retries| retries.try_into().unwrap_or(u32::MAX));
+        Ok(Self { client, chain, service, region, url, retries })
     }
 
-    async fn post(&self, action: &str, form: &str) -> Result<Leaves, Fault> {
-        let credentials = self.chain.credentials().await.map_err(|error| error.to_string())?;
-        let scope = Scope { service: &self.service, region: &self.region, host: authority(&self.url) };
-        let unsigned = Unsigned {
-            method: "POST",
-            path: self.url.path(),
-            query: "",
-            headers: &[("content-type", "application/x-www-form-urlencoded")],
-            body_sha256: &aws_signature::hash(form.as_bytes()),
-        };
-        let mut headers = HeaderMap::new();
-        for (name, value) in credentials.sign(scope, unsigned) {
-            let header = HeaderName::try_from(name).ok().zip(HeaderValue::from_str(&value).ok());
-            let (name, mut value) = header.ok_or("the access key has characters that cannot be sent")?;
-            value.set_sensitive(true);
-            headers.insert(name, value);
-        }
-        let unanswered = |error: OutboundError| Fault {
+    /// `form` begins with the action.
+    async fn send(&self, form: &str, deadline: Instant) -> Result<Leaves, Fault> {
+        let action = form.split('&').next().unwrap_or_default().trim_start_matches("Action=");
+        let version = if self.service == "sts" { "2011-06-15" } else { "2010-05-08" };
+        // As AWS's own libraries write a space in a form.
+        let form = format!("{form}&Version={version}").replace("%20", "+");
+        let request =
+            Request::post("the server", self.url.clone(), "application/x-www-form-urlencoded", form)
+                .answer_bytes_max(DOCUMENT_BYTES_MAX)
+                .retries(self.retries);
+        // A second key would be nobody's. All else is refused or changes nothing the second time, or ends by itself.
+        let request = if action == "CreateAccessKey" { request } else { request.idempotent() };
+        let request = self.chain.credentials().await?.signed(&self.service, &self.region, request);
+        let answer = send_before(&self.client, request, deadline).await.map_err(|error| Fault {
             code: String::new(),
-            error: ChangeError::new(format!("{action}: {error}"), true),
-        };
-        let sending =
-            self.outbound.send(Method::POST, self.url.as_str(), headers, form.into(), ANSWER_BYTES_MAX);
-        let response = sending.await.map_err(unanswered)?;
-        let (status, is_success) = (response.status, response.is_success());
-        let body = Zeroizing::new(String::from_utf8(response.body).unwrap_or_default());
-        let leaves = xml::leaves(&body);
-        if is_success && body.contains(&format!("<{action}Response")) {
+            error: ChangeError { message: format!("{action}: {}", error.message), ..error },
+        })?;
+        let (status, body) = (answer.status, answer.plain().unwrap_or_default());
+        let leaves = xml::leaves(body);
+        if answer.is_success() && body.contains(&format!("<{action}Response")) {
             return Ok(leaves);
         }
         let first = |name| texts(&leaves, name).next().unwrap_or_default().chars().take(MESSAGE_CHARS_MAX);
@@ -179,36 +165,36 @@ impl Aws {
             _ if is_login_refused => format!("{action}: {code}: the access key or its secret is wrong"),
             _ => format!("{action}: {code}: {}", first("Message").collect::<String>()),
         };
-        let is_unanswered = is_success || status >= 500;
-        Err(Fault { code, error: ChangeError { message, is_unanswered, is_login_refused } })
+        let error = ChangeError::from_answer(message, &answer);
+        // A key may be too new to be known, and an answer without a code is a gateway's.
+        let is_refused = error.is_refused && !is_login_refused && !code.is_empty();
+        Err(Fault { code, error: ChangeError { is_refused, is_login_refused, ..error } })
     }
 
-    /// `form` begins with the action.
-    async fn send(&self, form: &str, deadline: Instant) -> Result<Leaves, Fault> {
-        let action = form.split('&').next().unwrap_or_default().trim_start_matches("Action=");
-        let version = if self.service == "sts" { "2011-06-15" } else { "2010-05-08" };
-        // As AWS's own libraries write a space in a form.
-        let form = format!("{form}&Version={version}").replace("%20", "+");
-        let mut retries = 0..self.retries;
-        loop {
-            if Instant::now() >= deadline {
-                return Err("there was no time left for it".into());
-            }
-            match self.post(action, &form).await {
-                Err(fault)
-                    if fault.code == "Throttling" && retries.next().is_some() && paused(deadline).await => {}
-                answered => return answered,
-            }
-        }
-    }
-
+    /// The answer to an action. That to a list has all its pages.
     async fn ask(
         &self,
         action: &str,
         parameters: &[(&str, &str)],
         deadline: Instant,
     ) -> Result<Leaves, Fault> {
-        self.send(&format!("Action={action}&{}", aws_signature::query(parameters)), deadline).await
+        let (mut all, mut marker) = (Leaves::new(), None::<String>);
+        for _ in 0..PAGES_MAX {
+            let mut parameters = parameters.to_vec();
+            parameters.extend(marker.as_deref().map(|marker| ("Marker", marker)));
+            let page = self
+                .send(&format!("Action={action}&{}", aws_signature::query(&parameters)), deadline)
+                .await?;
+            let is_truncated = texts(&page, "IsTruncated").any(|text| text == "true");
+            marker = texts(&page, "Marker").next().map(str::to_owned);
+            for (name, items) in page {
+                all.entry(name).or_default().extend(items);
+            }
+            if !is_truncated {
+                return Ok(all);
+            }
+        }
+        Err(format!("{action}: the list has no last page").into())
     }
 
     /// As [`Aws::ask`], with a key that may be too new to be known.
@@ -228,8 +214,8 @@ impl Aws {
 
     async fn group(&self, name: &str, deadline: Instant) -> Result<Leaves, Fault> {
         let group = ("GroupName", name);
-        let mut found = self.ask("ListAttachedGroupPolicies", &[group, ALL_ITEMS], deadline).await?;
-        let inline = self.ask("ListGroupPolicies", &[group, ALL_ITEMS], deadline).await?;
+        let mut found = self.ask("ListAttachedGroupPolicies", &[group, PAGE_SIZE], deadline).await?;
+        let inline = self.ask("ListGroupPolicies", &[group, PAGE_SIZE], deadline).await?;
         for policy in texts(&inline, "member") {
             let mut told = self.ask("GetGroupPolicy", &[group, ("PolicyName", policy)], deadline).await?;
             let document =
@@ -241,7 +227,7 @@ impl Aws {
 
     async fn remove(&self, user: &str, possession: &Possession, deadline: Instant) -> Result<(), Fault> {
         let (user, &(list, element, action, parameter)) = (("UserName", user), possession);
-        let listed = self.ask(list, &[user, ALL_ITEMS], deadline).await?;
+        let listed = self.ask(list, &[user, PAGE_SIZE], deadline).await?;
         for item in texts(&listed, element) {
             match self.ask(action, &[user, (parameter, item)], deadline).await {
                 Err(fault) if fault.code != GONE => return Err(fault),
@@ -263,19 +249,30 @@ impl Aws {
                 for possession in OTHER_CREDENTIALS {
                     let _tried = self.remove(name, possession, deadline).await;
                 }
-                self.ask("DeleteUser", &user, deadline).await?
+                self.ask("DeleteUser", &user, deadline).await?;
             }
-            deleted => deleted?,
-        };
-        loop {
-            match self.ask("ListAccessKeys", &user, deadline).await {
-                // A user who is gone has no path any more, so a policy that names the path no longer matches.
-                Err(fault) if [GONE, DENIED].contains(&fault.code.as_str()) => return Ok(()),
-                Err(fault) => return Err(fault),
-                Ok(_) if paused(deadline).await => {}
-                Ok(_) => return Err("the user was deleted, and IAM still shows them".into()),
+            // An earlier attempt may have deleted them: then the list that was just allowed is denied too.
+            Err(fault) if fault.error.is_unanswered => {
+                let listed = self.ask("ListAccessKeys", &user, deadline).await;
+                let is_gone = listed.is_err_and(|fault| [GONE, DENIED].contains(&fault.code.as_str()));
+                return if is_gone { Ok(()) } else { Err(fault) };
+            }
+            deleted => drop(deleted?),
+        }
+        // IAM has confirmed the deletion, and only an answer that shows the user says otherwise. A later attempt might
+        // not find out: a user who is gone has no path, so a policy that names the path denies all questions about them.
+        while self.ask("ListAccessKeys", &user, deadline - PAUSE).await.is_ok() {
+            if !paused(deadline).await {
+                return Err("the user was deleted, and IAM still shows them".into());
             }
         }
+        Ok(())
+    }
+
+    /// Whether IAM's list of all users can be read, and lacks this one.
+    async fn is_unlisted(&self, name: &str, deadline: Instant) -> bool {
+        let listed = self.ask("ListUsers", &[PAGE_SIZE], deadline).await;
+        listed.is_ok_and(|users| !texts(&users, "UserName").any(|user| user.eq_ignore_ascii_case(name)))
     }
 
     async fn delete_key(&self, id: &str, deadline: Instant) -> Result<(), Fault> {
@@ -283,7 +280,7 @@ impl Aws {
             Err(fault) if fault.code != GONE => return Err(fault),
             _ => {}
         }
-        while texts(&self.ask_patiently("ListAccessKeys", ALL_ITEMS, deadline).await?, "AccessKeyId")
+        while texts(&self.ask_patiently("ListAccessKeys", PAGE_SIZE, deadline).await?, "AccessKeyId")
             .any(|key| key == id)
         {
             if !paused(deadline).await {
@@ -298,10 +295,11 @@ impl Aws {
         match verb {
             "call" => self.send(rest, deadline).await,
             "group" => self.group(rest, deadline).await,
-            "try-key" => self.ask_patiently("ListAccessKeys", ALL_ITEMS, deadline).await,
+            "try-key" => self.ask_patiently("ListAccessKeys", PAGE_SIZE, deadline).await,
             "delete-key" => self.delete_key(rest, deadline).await.map(|()| Leaves::new()),
             "delete-user" | "delete-new-user" => match self.delete_user(rest, deadline).await {
-                Err(fault) if fault.code != GONE => Err(fault),
+                Err(fault) if fault.code == DENIED && !self.is_unlisted(rest, deadline).await => Err(fault),
+                Err(fault) if ![GONE, DENIED].contains(&fault.code.as_str()) => Err(fault),
                 Err(_) if verb == "delete-new-user" => {
                     Err("IAM does not show the user, who may be too new for that".into())
                 }
@@ -338,11 +336,12 @@ mod tests {
         for (service, region, given, endpoint, signed_for) in [
             ("iam", "eu-west-1", None, "https://iam.amazonaws.com", "us-east-1"),
             ("iam", "cn-northwest-1", None, "https://iam.cn-north-1.amazonaws.com.cn", "cn-north-1"),
+            ("iam", "eusc-de-east-1", None, "https://iam.eusc-de-east-1.amazonaws.eu", "eusc-de-east-1"),
             ("iam", "us-gov-east-1", None, "https://iam.us-gov.amazonaws.com", "us-gov-west-1"),
             ("iam", "eu-west-1", Some("https://iam.example"), "https://iam.example", "eu-west-1"),
             ("sts", "eu-west-1", None, "https://sts.eu-west-1.amazonaws.com", "eu-west-1"),
         ] {
-            let found = place(service, region.to_owned(), given.map(str::to_owned));
+            let found = place(service, region.to_owned(), given.map(str::to_owned), &Variables::only(&[]));
             assert_eq!(found, (endpoint.to_owned(), signed_for.to_owned()));
         }
     }

@@ -10,19 +10,19 @@ const PATIENCE: Duration = Duration::from_secs(3_600);
 /// More than any test takes: by so much tests move their clock on.
 const SLACK: Duration = Duration::from_secs(60);
 
-/// Answers each request with the next number, as long as `is_up`.
+/// Answers each request with the next number, and with `status`.
 struct Server {
     url: String,
     asked: Arc<AtomicUsize>,
-    is_up: Arc<std::sync::atomic::AtomicBool>,
+    status: Arc<AtomicUsize>,
 }
 
 fn server() -> Server {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}/keys", listener.local_addr().unwrap());
     let asked = Arc::new(AtomicUsize::new(0));
-    let is_up = Arc::new(std::sync::atomic::AtomicBool::new(true));
-    let (count, up) = (Arc::clone(&asked), Arc::clone(&is_up));
+    let status = Arc::new(AtomicUsize::new(200));
+    let (count, wanted) = (Arc::clone(&asked), Arc::clone(&status));
     std::thread::spawn(move || {
         for stream in listener.incoming() {
             let mut stream = stream.unwrap();
@@ -30,14 +30,14 @@ fn server() -> Server {
             let mut line = String::new();
             while reader.read_line(&mut line).is_ok_and(|read| read > 2) {}
             let number = count.fetch_add(1, Ordering::Relaxed) + 1;
-            let status = if up.load(Ordering::Relaxed) { "200 OK" } else { "503 No" };
+            let status = wanted.load(Ordering::Relaxed);
             let body = number.to_string();
             let head =
-                format!("HTTP/1.1 {status}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n", body.len());
+                format!("HTTP/1.1 {status} X\r\nContent-Length: {}\r\nConnection: close\r\n\r\n", body.len());
             drop(stream.write_all(format!("{head}{body}").as_bytes()));
         }
     });
-    Server { url, asked, is_up }
+    Server { url, asked, status }
 }
 
 async fn read(client: &ExternalClient, url: &str, anew: bool, now: Instant) -> String {
@@ -70,17 +70,38 @@ async fn a_document_is_read_once_for_all_who_need_it() {
 async fn a_document_outlives_its_server_for_a_while() {
     let (client, server, mut now) = (ExternalClient::default(), server(), Instant::now());
     assert_eq!(read(&client, &server.url, false, now).await, "200 1");
-    server.is_up.store(false, Ordering::Relaxed);
+    server.status.store(503, Ordering::Relaxed);
     now += FRESH + SLACK;
     for _ in 0..5 {
         assert_eq!(read(&client, &server.url, false, now).await, "200 1");
     }
     assert_eq!(server.asked.load(Ordering::Relaxed), 2, "it is not asked again at once");
     now += USABLE + SLACK;
-    assert_eq!(read(&client, &server.url, false, now).await, "503 3");
-    server.is_up.store(true, Ordering::Relaxed);
+    assert_eq!(read(&client, &server.url, false, now).await, "503 6", "without a copy it is retried");
+    server.status.store(200, Ordering::Relaxed);
     now += FAILED_PAUSE + SLACK;
-    assert_eq!(read(&client, &server.url, false, now).await, "200 4");
+    assert_eq!(read(&client, &server.url, false, now).await, "200 7");
+}
+
+#[tokio::test]
+async fn a_document_that_was_withdrawn_is_forgotten() {
+    let (client, server, mut now) = (ExternalClient::default(), server(), Instant::now());
+    for (status, expected) in [(200, "200 1"), (403, "200 1"), (404, "404 3"), (403, "403 4")] {
+        server.status.store(status, Ordering::Relaxed);
+        assert_eq!(read(&client, &server.url, false, now).await, expected);
+        now += FRESH + SLACK;
+    }
+}
+
+#[tokio::test]
+async fn a_post_is_repeated_only_if_it_changes_nothing() {
+    for (task, attempts) in [(Task::Post(Vec::new().into()), 1), (Task::Query(Vec::new().into()), 4)] {
+        let (client, server) = (ExternalClient::default(), server());
+        server.status.store(503, Ordering::Relaxed);
+        let external = ExternalRequest { task, ..ExternalRequest::document(&server.url, "", false) };
+        client.run(&external, Instant::now() + PATIENCE).await.unwrap();
+        assert_eq!(server.asked.load(Ordering::Relaxed), attempts);
+    }
 }
 
 #[tokio::test]
@@ -128,7 +149,7 @@ async fn a_server_that_says_nothing_costs_no_more_than_the_requests_time() {
     let client = ExternalClient::default();
     let outcome =
         client.run(&external, Instant::now() + TIME_LEFT + Duration::from_millis(200)).await.unwrap();
-    assert_eq!(outcome.as_ref().as_ref().err().unwrap(), "the server did not answer in time");
+    assert_eq!(outcome.as_ref().as_ref().err().unwrap(), "the server did not answer: it took too long");
 }
 
 /// A server that gives a document once and then says nothing any more.
@@ -152,7 +173,7 @@ fn falls_silent() -> Server {
             }
         }
     });
-    Server { url, asked, is_up: Arc::default() }
+    Server { url, asked, status: Arc::default() }
 }
 
 #[tokio::test]

@@ -164,7 +164,9 @@ impl Key {
         let slot = module.get_slots_with_token().map_err(failed)?.into_iter().find(is_wanted);
         let slot =
             slot.ok_or_else(|| KmsError::new("the HSM has no such token: check token_label and slot"))?;
-        let session = module.open_ro_session(slot).map_err(failed)?;
+        // Older libraries of CloudHSM have no read-only sessions.
+        let session =
+            module.open_ro_session(slot).or_else(|_| module.open_rw_session(slot)).map_err(failed)?;
         match session.login(UserType::User, Some(&AuthPin::from(pin.expose().as_str()))) {
             Ok(()) | Err(Error::Pkcs11(RvError::UserAlreadyLoggedIn, _)) => Ok(session),
             Err(Error::Pkcs11(RvError::PinIncorrect | RvError::PinInvalid | RvError::PinLenRange, _)) => {
@@ -212,13 +214,20 @@ impl Key {
         if cipher == Cipher::RsaOaep {
             return session.encrypt(&self.oaep(), key, plaintext).map_err(failed_oaep);
         }
-        let mut nonce = random::<NONCE_BYTES>()?;
-        let mut encrypted = session.encrypt(&gcm(&mut nonce)?, key, plaintext).map_err(failed)?;
-        // Some HSMs choose the nonce themselves: they overwrite ours, or append theirs.
-        if encrypted.len() == plaintext.len() + TAG_BYTES {
-            encrypted.extend(nonce);
-        }
-        Ok(encrypted)
+        let encrypt = |mut nonce: [u8; NONCE_BYTES]| -> Result<Vec<u8>, KmsError> {
+            let mut encrypted = session.encrypt(&gcm(&mut nonce)?, key, plaintext).map_err(failed)?;
+            // Some HSMs choose the nonce themselves: they overwrite ours, or append theirs.
+            if encrypted.len() == plaintext.len() + TAG_BYTES {
+                encrypted.extend(nonce);
+            }
+            Ok(encrypted)
+        };
+        // CloudHSM takes only zeros, which it overwrites. If an HSM keeps them, the result is dropped: a nonce that is
+        // used twice breaks GCM.
+        let zeros = [0; NONCE_BYTES];
+        encrypt(random::<NONCE_BYTES>()?).or_else(|refusal| {
+            encrypt(zeros).ok().filter(|encrypted| !encrypted.ends_with(&zeros)).ok_or(refusal)
+        })
     }
 
     fn decrypt(&self, session: &Session, encrypted: &[u8]) -> Result<Vec<u8>, KmsError> {

@@ -3,9 +3,8 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use conclave_drivers::trust::{self, Check};
-use conclave_kernel::external_change::TlsSettings;
 use conclave_proto::secret::Secret;
+use conclave_tls::{Identity, Roots, Verify};
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
 use url::Url;
@@ -89,34 +88,32 @@ impl Target {
             return Ok(None);
         }
         let Tls { authorities, server_name, certificate, key } = &self.tls;
-        if certificate.is_some() != key.is_some() {
-            return Err("leader_client_cert and leader_client_key must be given together".to_owned());
-        }
-        let own = Zeroizing::new(format!("{}\n{}", *read(certificate.as_ref())?, *read(key.as_ref())?));
-        let settings = TlsSettings {
-            authorities: read(authorities.as_ref())?.to_string(),
-            certificate: if key.is_some() { own } else { Zeroizing::default() },
-            ..TlsSettings::default()
+        let identity = match (certificate, key) {
+            (Some(certificate), Some(key)) => {
+                let identity = Identity::from_pem(read(certificate)?.as_bytes(), read(key)?.as_bytes());
+                Some(identity.map_err(|error| format!("leader_client_cert and leader_client_key: {error}"))?)
+            }
+            (None, None) => None,
+            _ => return Err("leader_client_cert and leader_client_key must be given together".to_owned()),
         };
-        if authorities.is_some() && settings.authorities.is_empty() {
-            return Err("leader_ca_cert is empty".to_owned());
-        }
-        let check = if authorities.is_some() || server_name.is_some() { Check::Name } else { Check::Nothing };
-        let config = trust::client_config(&settings, check).map_err(|error| {
-            let error = error.replace("tls_ca", "leader_ca_cert").replace("private_key", "leader_client_key");
-            error.replace("tls_certificate", "leader_client_cert")
-        })?;
+        let verify = match authorities {
+            Some(pem) => Verify::Full(
+                Roots::from_pem(read(pem)?.as_bytes()).map_err(|error| format!("leader_ca_cert: {error}"))?,
+            ),
+            None if server_name.is_some() => Verify::Full(Roots::system()),
+            None => Verify::Nothing,
+        };
+        let config = conclave_tls::client_config(verify, identity.as_ref());
         let name = server_name.as_deref().unwrap_or(self.host());
         let name = ServerName::try_from(name.to_owned());
         Ok(Some((config, name.map_err(|_| "the server's name is neither a DNS name nor an IP address")?)))
     }
 }
 
-fn read(pem: Option<&Pem>) -> Result<Zeroizing<String>, String> {
+fn read(pem: &Pem) -> Result<Zeroizing<String>, String> {
     Ok(Zeroizing::new(match pem {
-        None => String::new(),
-        Some(Pem::Text(text)) => text.expose().clone(),
-        Some(Pem::File(path)) => std::fs::read_to_string(path)
+        Pem::Text(text) => text.expose().clone(),
+        Pem::File(path) => std::fs::read_to_string(path)
             .map_err(|error| format!("{} cannot be read: {error}", path.display()))?,
     }))
 }

@@ -43,7 +43,7 @@ fn mistakes_are_refused_with_their_line() {
         ("retry_join {}".to_owned(), "line 1: retry_join: leader_api_addr: it is not set"),
         ("retry_join { leader_api_addr = \"https://u:hunter2@n1\" }".to_owned(), "must be the URL"),
         (join("auto_join = \"provider=aws\""), "line 3: retry_join: auto_join: nodes are not discovered"),
-        (join("leader_ca_cert = \"hunter2\""), "leader_ca_cert: the trusted"),
+        (join("leader_ca_cert = \"hunter2\""), "leader_ca_cert: it contains no"),
         (join("leader_ca_cert_file = \"/no/such\""), "/no/such cannot be read"),
         (join("leader_client_key = \"hunter2\""), "must be given together"),
         (

@@ -29,8 +29,10 @@ impl SecretsManager {
         let variables = Variables::of_process();
         let tls = options.tls().unwrap_or_else(|| aws::tls(&variables));
         let of_variables = aws::endpoint("SECRETS_MANAGER", &variables);
-        let chain =
-            Chain::new(aws::Options { region: options.region.clone(), ..Default::default() }, variables);
+        let chain = Chain::new(
+            aws::Options { region: options.region.clone(), ..Default::default() },
+            variables.clone(),
+        );
         // Without a default: another region would seem to have no secrets.
         let region = match options.region {
             Some(region) => region,
@@ -40,7 +42,7 @@ impl SecretsManager {
                 .ok_or_else(|| Failure::usage("the region is missing: set -region or AWS_REGION"))?,
         };
         let region = aws::checked_region(Some(region))?;
-        let usual = || format!("https://{}/", aws::host(SERVICE, &region));
+        let usual = || format!("https://{}/", aws::host(SERVICE, &region, &variables));
         let url = secure_url(&options.from.clone().or(of_variables).unwrap_or_else(usual))?;
         let is_source =
             |address: &&str| Url::parse(address).is_ok_and(|address| address.origin() == url.origin());

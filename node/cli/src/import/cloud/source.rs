@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use conclave_cloud::http::{self, Request, Tls};
+use conclave_cloud::http::{self, Backoff, Request, Tls};
 use conclave_toolkit::failure::Failure;
 use serde::Serialize;
 use serde_json::Value;
@@ -14,8 +14,9 @@ use crate::import::importer::ImportError;
 
 /// A page of a list, with all tags that its secrets can have.
 const ANSWER_BYTES_MAX: usize = 8 * 1024 * 1024;
-const ATTEMPTS: u32 = 6;
-/// It doubles with each attempt.
+/// Their pauses outlast a minute, by which Google counts its quota.
+const RETRIES: u32 = 8;
+const RETRIES_LIMIT: Duration = Duration::from_secs(300);
 const FIRST_PAUSE: Duration = Duration::from_millis(400);
 /// A list with more has a server that never ends it.
 const PAGES_MAX: usize = 100_000;
@@ -113,29 +114,27 @@ pub async fn ask(
     request: impl AsyncFn() -> Result<Request, conclave_cloud::Error>,
 ) -> Result<Value, ImportError> {
     let fatal = |message: String| ImportError::Fatal(Failure::refused(message));
-    let mut attempt = 0;
-    loop {
+    let mut backoff = Backoff::new(RETRIES, FIRST_PAUSE, RETRIES_LIMIT);
+    let answer = loop {
         let request = request().await.map_err(|error| ImportError::Fatal(error.into()))?;
-        let answer = request.answer_bytes_max(ANSWER_BYTES_MAX).send().await;
-        let answer = answer.map_err(|error| fatal(error.to_string()))?;
-        if answer.is_success() {
-            return answer.json().ok_or_else(|| fatal(format!("the answer of {server} is not JSON")));
+        let outcome = request.answer_bytes_max(ANSWER_BYTES_MAX).retries(0).send().await;
+        match backoff.pause_after(&outcome) {
+            Some(pause) => tokio::time::sleep(pause).await,
+            None => break outcome.map_err(|error| fatal(error.to_string()))?,
         }
-        // Only the code: a message may repeat a value.
-        let code =
-            http::code(answer.text(code_at).and_then(|code| code.rsplit('#').next().map(str::to_owned)));
-        let code = code.unwrap_or_else(|| "no reason".to_owned());
-        let message = format!("{server} answered {code} (status {})", answer.status);
-        attempt += 1;
-        match answer.status {
-            401 => return Err(fatal(format!("{message}: check the credentials"))),
-            400..500 if answer.status != 429 && code != "ThrottlingException" => {
-                return Err(ImportError::Item(message));
-            }
-            _ if attempt == ATTEMPTS || answer.status < 400 => return Err(fatal(message)),
-            _ => tokio::time::sleep(FIRST_PAUSE * (1 << (attempt - 1))).await,
-        }
+    };
+    if answer.is_success() {
+        return answer.json().ok_or_else(|| fatal(format!("the answer of {server} is not JSON")));
     }
+    // Only the code: a message may repeat a value.
+    let code = http::code(answer.text(code_at).and_then(|code| code.rsplit('#').next().map(str::to_owned)));
+    let code = code.unwrap_or_else(|| "no reason".to_owned());
+    let message = format!("{server} answered {code} (status {})", answer.status);
+    Err(match answer.status {
+        401 => fatal(format!("{message}: check the credentials")),
+        400..500 if !answer.is_transient() => ImportError::Item(message),
+        _ => fatal(message),
+    })
 }
 
 /// All items of a list. `page` gets the member `next` of the page before it.

@@ -104,5 +104,7 @@ pub fn give_up(
             secret::change_due(ctx, &mut txn, &mut found, now_ms)?;
         }
     }
-    Ok(PlanOutcome::Denied(txn, Error::Upstream(message)))
+    // Clients repeat a request after an upstream error, and each would create and delete another user.
+    let error = if changed.is_refused { Error::invalid(message) } else { Error::Upstream(message) };
+    Ok(PlanOutcome::Denied(txn, error))
 }

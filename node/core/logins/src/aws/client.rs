@@ -6,6 +6,7 @@ use std::fmt;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_call::{ExternalRequest, Task, is_secret};
 use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, Stored, fields, stored};
+use conclave_proto::aws_partition::{self, GLOBAL_STS_HOST, Partition};
 use conclave_proto::aws_signature::Key;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -18,8 +19,6 @@ use super::signed::Signed;
 const VERSION: u32 = 1;
 /// The header with the server that the request is meant for, which must be signed.
 pub const SERVER_ID: &str = "X-Vault-AWS-IAM-Server-ID";
-/// The global endpoint of STS, for the partition `aws`.
-const GLOBAL_HOST: &str = "sts.amazonaws.com";
 /// Longest value of a setting, in bytes.
 const TEXT_BYTES_MAX: usize = 1_024;
 /// Maximum number of additional headers.
@@ -201,14 +200,10 @@ impl ClientConfig {
     /// # Errors
     /// [`Error::Invalid`]: IAM cannot be reached for this partition.
     pub fn iam(&self, partition: &str) -> Result<Iam, Error> {
-        let (endpoint, region) = match partition {
-            "aws" => ("https://iam.amazonaws.com", "us-east-1"),
-            "aws-cn" => ("https://iam.cn-north-1.amazonaws.com.cn", "cn-north-1"),
-            "aws-eusc" => ("https://iam.eusc-de-east-1.amazonaws.eu", "eusc-de-east-1"),
-            "aws-us-gov" => ("https://iam.us-gov.amazonaws.com", "us-gov-west-1"),
-            _ => return Err(Error::invalid("users and roles of this partition cannot be looked up in IAM")),
-        };
-        let endpoint = if self.iam_endpoint.is_empty() { endpoint } else { &self.iam_endpoint };
+        let partition = Partition::from_name(partition)
+            .ok_or_else(|| Error::invalid("users and roles of this partition cannot be looked up in IAM"))?;
+        let (usual, region) = (format!("https://{}", partition.iam_host), partition.iam_region);
+        let endpoint = if self.iam_endpoint.is_empty() { &usual } else { &self.iam_endpoint };
         let url = endpoint_of("iam_endpoint", endpoint)?;
         Ok(Iam { host: authority(&url), url: url.into(), region })
     }
@@ -230,7 +225,7 @@ impl ClientConfig {
                 ));
             }
             match self.sts_endpoint.as_str() {
-                "" => format!("https://{GLOBAL_HOST}/"),
+                "" => format!("https://{GLOBAL_STS_HOST}/"),
                 endpoint => endpoint.to_owned(),
             }
         };
@@ -246,7 +241,7 @@ impl ClientConfig {
             url: url.into(),
             authorities: String::new(),
             headers: headers.into_iter().map(|(name, value)| (name, Zeroizing::new(value))).collect(),
-            task: Task::Post(Zeroizing::new(signed.body.into_bytes())),
+            task: Task::Query(Zeroizing::new(signed.body.into_bytes())),
         })
     }
 }
@@ -288,19 +283,14 @@ fn host_of_region(region: &str) -> Option<String> {
     if !is_number || !(2..=3).contains(&words.len()) || !words.iter().all(is_word) {
         return None;
     }
-    let domain = match words[0] {
-        "cn" => "amazonaws.com.cn",
-        "eusc" => "amazonaws.eu",
-        _ => "amazonaws.com",
-    };
-    Some(format!("sts.{region}.{domain}"))
+    Some(aws_partition::host("sts", region))
 }
 
 /// Whether this is a host name of AWS STS.
 fn is_sts(host: &str) -> bool {
     let rest = host.strip_prefix("sts.").or_else(|| host.strip_prefix("sts-fips."));
     let regional = rest.and_then(|rest| rest.split('.').next()).and_then(host_of_region);
-    host == GLOBAL_HOST || regional.is_some_and(|regional| regional.strip_prefix("sts.") == rest)
+    host == GLOBAL_STS_HOST || regional.is_some_and(|regional| regional.strip_prefix("sts.") == rest)
 }
 
 /// A header's name in Go's canonical form: each word is capitalized.

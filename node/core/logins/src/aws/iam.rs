@@ -108,6 +108,6 @@ fn question(principal: &Principal, config: &ClientConfig, now_ms: u64) -> Result
     let scope = Scope { service: SERVICE, region: place.region, host: &place.host };
     let headers = signature::headers(&config.key()?, scope, &form, now_ms);
     let headers = headers.ok_or_else(|| Error::invalid("a request cannot be signed for this time"))?;
-    let task = Task::Post(Zeroizing::new(form.into_bytes()));
+    let task = Task::Query(Zeroizing::new(form.into_bytes()));
     Ok(ExternalRequest { url: place.url, authorities: String::new(), headers, task })
 }

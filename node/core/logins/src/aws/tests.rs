@@ -344,7 +344,7 @@ fn by_default_a_role_is_bound_to_the_id_behind_a_name() {
     for arn in [WEB, WEB_FULL] {
         world.write("aws/role/web", json!({ "bound_iam_principal_arn": arn })).unwrap();
         let [external] = &world.asked[..] else { panic!("IAM is asked once") };
-        let Task::Post(form) = &external.task else { panic!("it is posted") };
+        let Task::Query(form) = &external.task else { panic!("it is posted") };
         assert_eq!(form.as_slice(), b"Action=GetRole&Version=2010-05-08&RoleName=web");
         assert!(external.headers.iter().all(|(_, value)| !value.contains(SECRET)));
         let shown = world.read("aws/role/web").unwrap();

@@ -3,7 +3,7 @@
 use conclave_access::login::{Accepted, AcceptedLogin, plan_login};
 use conclave_access::token::{LoginOrigin, Method};
 use conclave_kernel::external_call::Halt;
-use conclave_kernel::fields::unknown_warning;
+use conclave_kernel::fields::body_warnings;
 use conclave_kernel::{Context, Error, Mount, Request};
 use conclave_keys::jose::{Compact, audiences};
 use serde_json::{Value, json};
@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use super::caller::Caller;
 use super::config::{self, Config};
 use super::role::{JWT_LIFETIME_S_MAX, Role, RoleType};
+use super::schema::LOGIN;
 use crate::named;
 use crate::platform::{self, Attempt, CONFIG, Claims};
 
@@ -50,7 +51,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         bound_cidrs: &[],
         path: request.full_path,
         from: request.from,
-        warnings: unknown_warning(request.body.keys().map(String::as_str), &["role", "jwt"]),
+        warnings: body_warnings(request.body, &[LOGIN]),
     };
     let mut plan = plan_login(ctx, mount, accepted)?;
     plan.txn.require(named::key::<Config>(ctx, mount.uuid(), CONFIG), config_revision);
@@ -68,7 +69,8 @@ fn prove(
     let (role, token, library) = (&attempt.role.value, &attempt.token, platform::library(request));
     let unproven = Compact::parse(token).map_err(Error::invalid)?.unproven_claims();
     let issuer = unproven.get("iss").and_then(Value::as_str).unwrap_or_default();
-    let (claims, caller) = if issuer == GOOGLE || GOOGLE.strip_prefix("https://") == Some(issuer) {
+    let is_from_google = issuer == GOOGLE || GOOGLE.strip_prefix("https://") == Some(issuer);
+    let (claims, caller) = if is_from_google {
         let keys_url = format!("{}/oauth2/v3/certs", config.api());
         let claims = platform::verify(ctx, library, token, &keys_url, (GOOGLE, &[]))?;
         let caller = Caller::of_google(&claims)?;
@@ -82,7 +84,8 @@ fn prove(
         (platform::verify(ctx, library, token, &keys_url, ("", &[]))?, caller)
     };
     check_audience(&claims, &attempt.role_name)?;
-    let lifetime_s_max = if caller.instance.is_some() { JWT_LIFETIME_S_MAX } else { role.jwt_lifetime_s_max };
+    // Google's tokens last an hour, and no caller can ask for less.
+    let lifetime_s_max = if is_from_google { JWT_LIFETIME_S_MAX } else { role.jwt_lifetime_s_max };
     let left_s = claims.get("exp").and_then(Value::as_i64).unwrap_or(i64::MAX) - platform::now_s(ctx);
     if u64::try_from(left_s).is_ok_and(|left_s| left_s > lifetime_s_max + CLOCK_SKEW_S) {
         let message =

@@ -75,6 +75,8 @@ fn each_binding_is_checked_against_what_google_has_signed() {
         (json!({}), json!({ "exp": 1 }), "expired"),
         (json!({}), json!({ "email": "ann@example.com" }), "not that of a service account"),
         (any_of_shop.clone(), json!({}), ""),
+        // As in GKE and Cloud Run: for an hour, and of no instance.
+        (any_of_shop.clone(), json!({ "google": null }), ""),
         (any_of_shop.clone(), default_account, ""),
         (
             any_of_shop.clone(),

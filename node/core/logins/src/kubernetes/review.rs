@@ -24,7 +24,7 @@ pub fn question(config: &Config, access: &Access, token: &str, audiences: &[Stri
         url: format!("{}{PATH}", config.api_server()),
         authorities: access.authorities.clone(),
         headers: vec![header("content-type"), header("accept")],
-        task: Task::Post(Zeroizing::new(review.to_string().into_bytes())),
+        task: Task::Query(Zeroizing::new(review.to_string().into_bytes())),
     };
     external.with_bearer_token(if access.reviewer.is_empty() { token } else { &access.reviewer })
 }

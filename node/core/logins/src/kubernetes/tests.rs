@@ -59,7 +59,7 @@ fn an_account_logs_in_that_the_cluster_knows() {
     );
     assert_eq!(world.identify(answer.token()).unwrap().entry.display_name, "kubernetes-prod-app");
     let [external] = &world.asked[..] else { panic!("the cluster is asked once") };
-    let Task::Post(body) = &external.task else { panic!("a review is a POST") };
+    let Task::Query(body) = &external.task else { panic!("a review is a POST") };
     let body: Value = serde_json::from_slice(body).unwrap();
     assert_eq!(body["spec"]["audiences"], json!(["vault"]));
     let token = body["spec"]["token"].as_str().unwrap();

@@ -1,0 +1,225 @@
+//! Sends requests, over connections that are kept for the next one.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use conclave_runtime::dns;
+use conclave_tls::{Roots, Verify};
+use reqwest::dns::{Addrs, Name, Resolve, Resolving};
+use reqwest::redirect::{Attempt, Policy};
+use reqwest::{Proxy, Response};
+use rustls::ClientConfig;
+use tokio::time::{sleep, timeout};
+
+use super::answer::Answer;
+use super::proxy::Proxies;
+use super::request::{METADATA_CONNECT_LIMIT, Request};
+use super::retry::Backoff;
+use super::urls::authority;
+use crate::{Error, Transient};
+
+/// Firewalls such as AWS's WAF refuse requests without one.
+pub const USER_AGENT: &str = concat!("conclave/", env!("CARGO_PKG_VERSION"));
+const FIRST_PAUSE: Duration = Duration::from_millis(100);
+const REASON_CHARS_MAX: usize = 300;
+const TOO_LONG: &str = "it took too long";
+
+#[derive(Default)]
+pub struct Settings {
+    /// No proxy is used, whatever the variables say.
+    pub is_direct: bool,
+    /// Redirects that are followed, never from TLS to none. The request goes along, so 0 if it has a secret.
+    pub redirects_max: usize,
+    pub connect_limit: Option<Duration>,
+    /// Connected to in the place of the URL's host.
+    pub host: Option<String>,
+}
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub struct Client {
+    http: reqwest::Client,
+    proxies: Arc<Proxies>,
+}
+
+impl Client {
+    /// Trusts the authorities in `pem`, or the system's if it is empty.
+    pub fn trusting(pem: &str, settings: Settings) -> Result<Self, Error> {
+        let roots = if pem.is_empty() { Ok(Roots::system()) } else { Roots::from_pem(pem.as_bytes()) };
+        let roots =
+            roots.map_err(|error| Error::invalid(format!("the CA certificate is unusable: {error}")))?;
+        Self::new(conclave_tls::client_config(Verify::Full(roots), None), settings)
+    }
+
+    pub fn new(tls: ClientConfig, settings: Settings) -> Result<Self, Error> {
+        let proxies =
+            Arc::new(if settings.is_direct { Proxies::default() } else { Proxies::from_environment() });
+        let (for_connections, for_redirects) = (Arc::clone(&proxies), Arc::clone(&proxies));
+        let redirects_max = settings.redirects_max;
+        let follow = move |attempt: Attempt<'_>| {
+            let had_tls = attempt.previous().iter().any(|url| url.scheme() == "https");
+            let is_allowed = attempt.previous().len() <= redirects_max
+                && (!had_tls || attempt.url().scheme() == "https")
+                && for_redirects.select(attempt.url()).is_ok();
+            if is_allowed { attempt.follow() } else { attempt.stop() }
+        };
+        let mut builder = reqwest::Client::builder()
+            .use_preconfigured_tls(tls)
+            .user_agent(USER_AGENT)
+            .dns_resolver(Arc::new(Resolver(settings.host)))
+            .redirect(Policy::custom(follow))
+            .proxy(Proxy::custom(move |url| for_connections.select(url).ok().flatten()));
+        if let Some(limit) = settings.connect_limit {
+            builder = builder.connect_timeout(limit);
+        }
+        let http = builder.build().map_err(|error| Error::invalid(format!("cannot set up HTTP: {error}")))?;
+        Ok(Self { http, proxies })
+    }
+
+    /// Sends the request, and again after a transient failure if that is safe. An answer of any status is an answer.
+    pub async fn send(&self, request: &Request) -> Result<Answer, Error> {
+        let mut backoff = Backoff::new(request.retries, FIRST_PAUSE, request.limit);
+        backoff.is_idempotent = request.is_idempotent;
+        backoff.transient_statuses = request.transient_statuses;
+        loop {
+            // Boxed, so that the futures of all callers stay small.
+            let outcome = timeout(backoff.time_left(), Box::pin(self.attempt(request))).await;
+            let outcome = outcome.unwrap_or_else(|_| Err(self.timed_out(request)));
+            // Most machines have no metadata service, and the search for credentials must go on.
+            let is_absent = request.is_for_metadata
+                && outcome.as_ref().is_err_and(|error| error.transient == Some(Transient::NotConnected));
+            match backoff.pause_after(&outcome).filter(|_| !is_absent) {
+                Some(pause) => sleep(pause).await,
+                None => {
+                    return outcome
+                        .map(|answer| Answer { follows_unknown: backoff.is_outcome_unknown, ..answer });
+                }
+            }
+        }
+    }
+
+    /// Sends the request once, and writes the body of an answer with the status 200 to `file`. Returns the status.
+    /// The body may have any size, so the request's limit is one for each silence.
+    pub async fn download(&self, request: &Request, file: &mut (dyn io::Write + Send)) -> Result<u16, Error> {
+        let mut response =
+            timeout(request.limit, self.open(request)).await.map_err(|_| self.timed_out(request))??;
+        while response.status() == 200 {
+            let chunk =
+                timeout(request.limit, response.chunk()).await.map_err(|_| self.timed_out(request))?;
+            let Some(chunk) = chunk.map_err(|error| self.failure(request, error))? else { break };
+            file.write_all(&chunk)
+                .map_err(|error| Error::failed(format!("its file cannot be written: {error}")))?;
+        }
+        Ok(response.status().as_u16())
+    }
+
+    async fn open(&self, request: &Request) -> Result<Response, Error> {
+        self.proxies.select(&request.url)?;
+        let builder = self.http.request(request.method.clone(), request.url.clone());
+        let sending = builder.headers(request.header_map()?).body(request.body.clone()).send();
+        sending.await.map_err(|error| self.failure(request, error))
+    }
+
+    async fn attempt(&self, request: &Request) -> Result<Answer, Error> {
+        let mut response = self.open(request).await?;
+        let (server, bytes_max) = (request.server, request.answer_bytes_max);
+        let headers = std::mem::take(response.headers_mut());
+        let mut answer = Answer { server, headers, ..Answer::new(response.status().as_u16(), "") };
+        while let Some(chunk) = response.chunk().await.map_err(|error| self.failure(request, error))? {
+            if answer.body.len() + chunk.len() > bytes_max {
+                return Err(Error::failed(format!("{server} answered with more than {bytes_max} bytes")));
+            }
+            answer.body.extend_from_slice(&chunk);
+        }
+        Ok(answer)
+    }
+
+    fn timed_out(&self, request: &Request) -> Error {
+        self.unanswered(request, TOO_LONG, Some(Transient::UnknownOutcome))
+    }
+
+    fn failure(&self, request: &Request, error: reqwest::Error) -> Error {
+        let error = error.without_url();
+        if let Some(reason) = conclave_tls::explain(&error) {
+            return self.unanswered(request, &reason, None);
+        }
+        // The innermost error says what happened ("connection refused"); the outer ones only where.
+        let mut cause: &(dyn std::error::Error + 'static) = &error;
+        while let Some(source) = cause.source() {
+            cause = source;
+        }
+        let is_cut = cause
+            .downcast_ref::<io::Error>()
+            .is_some_and(|cause| cause.kind() == io::ErrorKind::UnexpectedEof);
+        let cause = cause.to_string();
+        let reason = match cause.as_str() {
+            _ if error.is_timeout() => TOO_LONG,
+            _ if is_cut && !error.is_connect() => {
+                "it closed the connection before its answer was complete; one without a Content-Length must end TLS properly"
+            }
+            // hyper keeps the type of these private.
+            "tunnel error: unsuccessful" => {
+                "the proxy refused to connect: allow the host there, or list it in NO_PROXY"
+            }
+            "tunnel error: proxy authorization required" => {
+                "the proxy needs a valid user and password in its URL"
+            }
+            other => other,
+        };
+        let transient = if error.is_connect() { Transient::NotConnected } else { Transient::UnknownOutcome };
+        self.unanswered(request, reason, (!error.is_builder()).then_some(transient))
+    }
+
+    fn unanswered(&self, request: &Request, reason: &str, transient: Option<Transient>) -> Error {
+        let origin = request.origin.as_ref().map(|origin| format!(" at {origin}")).unwrap_or_default();
+        let route =
+            if matches!(self.proxies.select(&request.url), Ok(Some(_))) { " through the proxy" } else { "" };
+        // The names in a stranger's certificate may be part of it.
+        let reason: String =
+            reason.chars().filter(|sign| !sign.is_control()).take(REASON_CHARS_MAX).collect();
+        Error {
+            transient,
+            ..Error::failed(format!("{}{origin} did not answer{route}: {reason}", request.server))
+        }
+    }
+}
+
+impl Request {
+    /// As [`Client::send`], for rare requests: each has a client of its own, so that it reads its certificates anew.
+    /// Only operators see these errors, so they name the server's address.
+    pub async fn send(mut self) -> Result<Answer, Error> {
+        self.origin = Some(self.url.origin().ascii_serialization());
+        let mut settings = Settings {
+            is_direct: self.is_for_metadata,
+            connect_limit: self.is_for_metadata.then_some(METADATA_CONNECT_LIMIT),
+            ..Settings::default()
+        };
+        if let Some(name) = self.tls.server_name.take().filter(|_| self.url.scheme() == "https") {
+            // The handshake takes its name from the URL, so the URL gets that name. A proxy would connect to it.
+            (settings.host, settings.is_direct) = (self.url.host_str().map(str::to_owned), true);
+            self.headers.push(("host".to_owned(), authority(&self.url).to_owned().into()));
+            if self.url.set_host(Some(&name)).is_err() || self.url.domain().is_none() {
+                return Err(Error::invalid(format!(
+                    "the TLS server name of {} is not a host name",
+                    self.server
+                )));
+            }
+        }
+        Client::new(self.tls.config(&self.url).await?, settings)?.send(&self).await
+    }
+}
+
+/// Falls back on a host's last known address while no name server answers. It holds [`Settings::host`].
+struct Resolver(Option<String>);
+
+impl Resolve for Resolver {
+    fn resolve(&self, name: Name) -> Resolving {
+        let host = dns::without_brackets(self.0.as_deref().unwrap_or(name.as_str())).to_owned();
+        Box::pin(async move {
+            let addresses = dns::OTHERS.addresses(&host).await?;
+            Ok(Box::new(addresses.into_iter().map(|address| SocketAddr::new(address, 0))) as Addrs)
+        })
+    }
+}

@@ -1,0 +1,154 @@
+//! A request, with its bounds and whether it may be repeated.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use reqwest::Method;
+use reqwest::header::{CONTENT_LENGTH, HeaderMap, HeaderName, HeaderValue};
+use serde_json::Value;
+use url::Url;
+use zeroize::Zeroizing;
+
+use super::tls::Tls;
+use crate::Error;
+
+/// How often a request is repeated, by default.
+pub const RETRIES: u32 = 3;
+/// A bound for answers that are larger than a token or a key.
+pub const DOCUMENT_BYTES_MAX: usize = 1024 * 1024;
+const ANSWER_BYTES_MAX: usize = 64 * 1024;
+const LIMIT: Duration = Duration::from_secs(8);
+/// Where no metadata service is, nothing answers.
+pub(super) const METADATA_CONNECT_LIMIT: Duration = Duration::from_secs(2);
+
+/// It has no `Debug`: headers and body are secret.
+#[derive(Clone)]
+#[must_use]
+pub struct Request {
+    /// The server, as errors name it.
+    pub(super) server: &'static str,
+    /// Its address, if errors may name that too.
+    pub(super) origin: Option<String>,
+    pub(crate) method: Method,
+    pub(crate) url: Url,
+    pub(crate) headers: Vec<(String, Zeroizing<String>)>,
+    pub(crate) body: Bytes,
+    pub(super) tls: Tls,
+    pub(super) is_for_metadata: bool,
+    pub(super) is_idempotent: bool,
+    /// Statuses by which this server, unlike others, says "not yet".
+    pub(crate) transient_statuses: &'static [u16],
+    pub(super) retries: u32,
+    pub(super) limit: Duration,
+    pub(super) answer_bytes_max: usize,
+}
+
+impl Request {
+    pub fn new(server: &'static str, method: Method, url: Url) -> Self {
+        Self {
+            server,
+            origin: None,
+            // Not PUT: an attempt that arrives late could bring back what was revoked since.
+            is_idempotent: method.is_safe() || method == Method::DELETE,
+            method,
+            url,
+            headers: Vec::new(),
+            body: Bytes::new(),
+            tls: Tls::default(),
+            is_for_metadata: false,
+            transient_statuses: &[],
+            retries: RETRIES,
+            limit: LIMIT,
+            answer_bytes_max: ANSWER_BYTES_MAX,
+        }
+    }
+
+    pub fn get(server: &'static str, url: Url) -> Self {
+        Self::new(server, Method::GET, url)
+    }
+
+    pub fn post(server: &'static str, url: Url, content_type: &str, body: String) -> Self {
+        Self::new(server, Method::POST, url).header("content-type", content_type).secret_body(body.into())
+    }
+
+    pub fn json(server: &'static str, url: Url, body: &Value) -> Self {
+        Self::post(server, url, "application/json", body.to_string())
+    }
+
+    pub fn form(server: &'static str, url: Url, fields: &[(&str, &str)]) -> Self {
+        let body = url::form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish();
+        Self::post(server, url, "application/x-www-form-urlencoded", body)
+    }
+
+    /// `name` is in lower case.
+    pub fn header(mut self, name: &str, value: &str) -> Self {
+        self.headers.push((name.to_owned(), value.to_owned().into()));
+        self
+    }
+
+    pub fn bearer(self, token: &str) -> Self {
+        self.header("authorization", &Zeroizing::new(format!("Bearer {token}")))
+    }
+
+    pub fn body(self, body: Vec<u8>) -> Self {
+        Self { body: body.into(), ..self }
+    }
+
+    /// A body that is wiped after the last attempt.
+    pub fn secret_body(self, body: Vec<u8>) -> Self {
+        Self { body: Bytes::from_owner(Zeroizing::new(body)), ..self }
+    }
+
+    /// For [`Request::send`]. A client that is kept has its own.
+    pub fn tls(self, tls: Tls) -> Self {
+        Self { tls, ..self }
+    }
+
+    /// It does no harm if it takes effect twice.
+    pub fn idempotent(self) -> Self {
+        Self { is_idempotent: true, ..self }
+    }
+
+    pub fn retries(self, retries: u32) -> Self {
+        Self { retries, ..self }
+    }
+
+    /// How long all attempts may take together, from the name's lookup to the answer's last byte.
+    pub fn limit(self, limit: Duration) -> Self {
+        Self { limit, ..self }
+    }
+
+    pub fn answer_bytes_max(self, answer_bytes_max: usize) -> Self {
+        Self { answer_bytes_max, ..self }
+    }
+
+    /// For a service of this machine's host, which no proxy reaches.
+    pub(crate) fn for_metadata(self) -> Self {
+        Self { is_for_metadata: true, ..self }
+    }
+
+    /// The PUT that opens a session with AWS's metadata service. Its answer is lost if it has too many hops to go.
+    pub(crate) fn for_metadata_session(self) -> Self {
+        Self { method: Method::PUT, limit: METADATA_CONNECT_LIMIT, ..self.for_metadata() }
+    }
+
+    pub(super) fn header_map(&self) -> Result<HeaderMap, Error> {
+        let mut headers = HeaderMap::new();
+        for (name, value) in &self.headers {
+            let header = HeaderName::try_from(name).ok().zip(HeaderValue::from_str(value).ok());
+            let (name, mut value) = header.ok_or_else(|| {
+                Error::failed(format!(
+                    "the header {name} for {} has characters that cannot be sent",
+                    self.server
+                ))
+            })?;
+            value.set_sensitive(true);
+            headers.append(name, value);
+        }
+        if self.body.is_empty() && [Method::POST, Method::PUT].contains(&self.method) {
+            // hyper sends no length then, and some servers, Google's among them, answer that with 411.
+            headers.insert(CONTENT_LENGTH, 0.into());
+        }
+        Ok(headers)
+    }
+}

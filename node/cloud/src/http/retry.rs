@@ -1,0 +1,100 @@
+//! The one rule for which failures are transient, and when a request is sent again.
+//!
+//! A request that may have taken effect is sent again only if it is idempotent.
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+use tokio::time::Instant;
+
+use super::answer::Answer;
+use crate::{Error, Transient};
+
+/// AWS throttles with the status 400 and one of these codes.
+const THROTTLING_CODES: [&str; 2] = ["Throttling", "ThrottlingException"];
+/// A wrong address is likelier than a restart, and should be reported soon.
+const RECONNECTS_MAX: u32 = 2;
+const PAUSE_MAX: Duration = Duration::from_secs(20);
+/// With less time than this, another attempt would only replace the server's reason by a timeout.
+const ATTEMPT_MIN: Duration = Duration::from_millis(500);
+
+impl Answer {
+    /// Whether the server is busy or failing, and has not judged the request.
+    pub fn is_transient(&self) -> bool {
+        self.transient().is_some()
+    }
+
+    pub(super) fn transient(&self) -> Option<Transient> {
+        let is_throttling = |code: String| code.split('#').any(|part| THROTTLING_CODES.contains(&part));
+        match self.status {
+            408 | 429 => Some(Transient::Throttled),
+            400 if self.text("/__type").or_else(|| self.element("Code")).is_some_and(is_throttling) => {
+                Some(Transient::Throttled)
+            }
+            500 | 502..=504 => Some(Transient::UnknownOutcome),
+            _ => None,
+        }
+    }
+
+    /// `Retry-After`, in seconds or as a date.
+    fn retry_after(&self) -> Option<Duration> {
+        let text = self.header("retry-after")?;
+        text.parse().ok().map(Duration::from_secs).or_else(|| {
+            let date = jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(text).ok()?;
+            Duration::try_from(date.duration_since(Timestamp::now())).ok()
+        })
+    }
+}
+
+/// The retries of one request. The client has its own; this is for callers that must sign each attempt anew.
+pub struct Backoff {
+    retries: u32,
+    reconnects: u32,
+    pause: Duration,
+    deadline: Instant,
+    pub(super) is_idempotent: bool,
+    pub(super) transient_statuses: &'static [u16],
+    /// An attempt that failed may have taken effect.
+    pub(super) is_outcome_unknown: bool,
+}
+
+impl Backoff {
+    /// For an idempotent request. The pause doubles with each retry, and none begins after `limit`.
+    pub fn new(retries: u32, pause: Duration, limit: Duration) -> Self {
+        Self {
+            retries,
+            reconnects: RECONNECTS_MAX,
+            pause,
+            deadline: Instant::now() + limit,
+            is_idempotent: true,
+            transient_statuses: &[],
+            is_outcome_unknown: false,
+        }
+    }
+
+    pub(super) fn time_left(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now())
+    }
+
+    /// How long to wait before the next attempt. `None`: this outcome is final.
+    pub fn pause_after(&mut self, outcome: &Result<Answer, Error>) -> Option<Duration> {
+        let transient = match outcome {
+            Ok(answer) if self.transient_statuses.contains(&answer.status) => Transient::Throttled,
+            Ok(answer) => answer.transient()?,
+            Err(error) => error.transient?,
+        };
+        match transient {
+            Transient::NotConnected => self.reconnects = self.reconnects.checked_sub(1)?,
+            Transient::Throttled => {}
+            Transient::UnknownOutcome if self.is_idempotent => self.is_outcome_unknown = true,
+            Transient::UnknownOutcome => return None,
+        }
+        self.retries = self.retries.checked_sub(1)?;
+        // Requests that were throttled together must not come back together.
+        let jitter = self.pause * (Timestamp::now().subsec_microsecond().unsigned_abs() % 50) / 100;
+        let asked = outcome.as_ref().ok().and_then(Answer::retry_after).unwrap_or_default();
+        let pause = asked.max(self.pause).saturating_add(jitter);
+        self.pause = PAUSE_MAX.min(self.pause * 2);
+        (pause.saturating_add(ATTEMPT_MIN) < self.time_left()).then_some(pause)
+    }
+}
