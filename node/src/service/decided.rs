@@ -2,16 +2,12 @@
 
 use std::time::Duration;
 
-use conclave_access::policy::api::Form;
-use conclave_access::rights::RightsRequest;
-use conclave_core::seal::ceremony;
 use conclave_kernel::effect::Effect;
 use conclave_kernel::{Plan, PlanOutcome, Reply};
 use conclave_proto::wire::WARNING_LOCK_OUT;
 
 use super::answer::Answer;
 use super::call::Call;
-use super::route::{Action, AuthMountRequest};
 use crate::envelope::Shape;
 use crate::failure::Failure;
 
@@ -84,34 +80,6 @@ impl Decided {
         match &self.refusal {
             Some(refusal) => Answer { stale_for, ..Answer::failure(refusal) },
             None => Answer::of(self.plan.reply, self.shape, stale_for),
-        }
-    }
-}
-
-impl Shape {
-    pub fn of(action: Action) -> Self {
-        match action {
-            Action::ListMounts
-            | Action::ReadMount
-            | Action::ReadMountTune
-            | Action::AuthMount(
-                AuthMountRequest::List | AuthMountRequest::Read | AuthMountRequest::ReadTune,
-            )
-            | Action::Remount
-            | Action::AuditHeader(_)
-            | Action::Cors(_)
-            | Action::KeyStatus
-            | Action::HaStatus
-            | Action::Ceremony(ceremony::Step::RekeyBackup, ceremony::Form::Vault)
-            | Action::Policy(_, Form::Policy)
-            | Action::Rights(
-                RightsRequest::Capabilities
-                | RightsRequest::CapabilitiesSelf
-                | RightsRequest::CapabilitiesAccessor,
-            ) => Self::Doubled,
-            Action::Oidc(request) if request.answers_bare() => Self::Bare,
-            Action::OpenApi | Action::PathHelp | Action::Ceremony(_, ceremony::Form::Vault) => Self::Bare,
-            _ => Self::Envelope,
         }
     }
 }

@@ -46,7 +46,7 @@ impl EffectRunner {
                 EffectResult::PasswordHash(self.hash(work.clone(), queues, caller()).await?)
             }
             &Effect::RsaKey { bits } => {
-                let generate = move || conclave_keys::rsa::generate_bits(bits, &mut rand::rng());
+                let generate = move || conclave_keys::rsa::generate(bits);
                 let turn = queues.enter(Resource::RsaKeys, &caller(), 1);
                 EffectResult::RsaKey(compute(turn, generate).await?)
             }

@@ -67,7 +67,7 @@ impl InFlight {
             let described = json!({
                 "start_time": time_text(began_ms),
                 "client_remote_address": running.client.map(|client| client.to_string()),
-                "request_path": format!("/v1/{}", running.route.template()),
+                "request_path": format!("/v1/{}", running.route.pattern),
                 "request_method": match running.operation {
                     Operation::Read => "GET",
                     Operation::Write => "POST",

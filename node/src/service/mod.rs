@@ -23,7 +23,6 @@ mod forward;
 mod idempotency;
 mod in_flight;
 mod local;
-mod metric_label;
 pub mod peer;
 pub mod plan;
 mod question;
@@ -54,10 +53,11 @@ use conclave_kernel::{Error, MountTable};
 use conclave_runtime::yielding::yield_now;
 pub use forward::{forwarded_call, to_wire};
 pub use idempotency::{REPLAYED, single_use_key};
-pub use route::{Action, Route, Scope, routes};
+pub use route::{Route, Scope, routes};
 pub use unread::Unread;
 
 use self::effects::EffectRunner;
+use self::route::{Handler, Special};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::fair::pause_if_throttled;
@@ -164,7 +164,7 @@ impl Service {
         let role_of = |cluster: &Cluster| quotas::role_of_login(cluster, call);
         let answer = match self.limit(&call.path, call.client, role_of) {
             Ok(allowance) => {
-                let is_metrics = lookup.as_ref().is_ok_and(|route| route.action == Action::Metrics);
+                let is_metrics = lookup.as_ref().is_ok_and(|route| route.is(Special::Metrics));
                 let answer = if is_metrics {
                     Box::pin(sys::metrics::answer(self, &lookup, call)).await
                 } else {
@@ -177,19 +177,18 @@ impl Service {
                 Box::pin(self.refuse_rate_limited(&RejectedRequest::from(&*call), &limited)).await
             }
         };
-        let action = lookup.as_ref().ok().map(|route| route.action);
-        let label = action.map_or(metrics::UNKNOWN_OPERATION, |action| {
-            metric_label::operation_label(action, call.operation)
-        });
+        let route = lookup.as_ref().ok().copied();
+        let label = route.map_or(metrics::UNKNOWN_OPERATION, |route| route.label.name(call.operation));
         metrics::request(label, answer.status, began.elapsed());
         if matches!(answer.status, 400 | 403)
-            && let Some(method) = self.login_method(action, call)
+            && let Some(method) = route.and_then(|route| self.login_method(route, call))
         {
             metrics::login_failed(method);
         }
         tracing::debug!(
             request_id = %call.request_id,
-            ?action,
+            route = route.map(|route| route.pattern),
+            label,
             operation = ?call.operation,
             status = answer.status,
             elapsed_us = began.elapsed().as_micros() as u64,
@@ -220,12 +219,11 @@ impl Service {
     }
 
     /// The method by which a request is to log a client in; `None`: it is no login.
-    fn login_method(&self, action: Option<Action>, call: &Call) -> Option<&'static str> {
-        match action? {
-            Action::MfaValidate => Some("mfa"),
-            Action::Auth => quotas::login_method(self.node.cluster()?.as_ref(), call).map(Method::name),
-            _ => None,
+    fn login_method(&self, route: &Route, call: &Call) -> Option<&'static str> {
+        if route.is_login_method() {
+            return quotas::login_method(self.node.cluster()?.as_ref(), call).map(Method::name);
         }
+        route.is(Special::CompletesLogin).then_some("mfa")
     }
 
     /// Calls `learn`, which stores another server's response. If the role of a login is known only from that
@@ -252,7 +250,7 @@ impl Service {
         };
         self.dispatch(route, call).await.unwrap_or_else(|failure| {
             if failure.is_fault() {
-                tracing::error!(request_id = %call.request_id, action = ?route.action, %failure, "a request failed");
+                tracing::error!(request_id = %call.request_id, route = route.pattern, %failure, "a request failed");
             }
             refusal(&failure)
         })
@@ -276,45 +274,39 @@ impl Service {
 
     async fn dispatch(self: &Arc<Self>, route: &'static Route, call: &Call) -> Result<Answer, Failure> {
         // Here and below, the rarer paths are boxed, so that the future of a plain read stays small.
-        if route.when_sealed {
-            return Box::pin(self.local(route, call)).await;
+        if let Handler::WhenSealed(handler) = route.handler {
+            return handler(self, call).await;
         }
         // Requests that have arrived together are all parsed first, and then all decided: the code of each step stays in the
         // processor's cache, which saves a tenth of their time.
         yield_now().await;
         let cluster = self.unsealed_cluster()?;
-        if route.scope != Scope::Replicated && !route.open && call.headers.wrap_ttl_s.is_some() {
+        if route.scope() != Scope::Replicated && !route.open && call.headers.wrap_ttl_s.is_some() {
             // The response does not come from the replicated state, so it cannot be wrapped there.
             return Err(plan::not_wrappable());
         }
-        if route.action == Action::Secrets(route::SecretsRequest::Report)
-            && self.is_allowed(&cluster, call).await
-        {
-            Box::pin(cluster.commit_last_reads(&self.node.config.data_dir)).await;
+        if let Some(middleware) = route.middleware {
+            return middleware(self, &cluster, route, call).await;
         }
         let endpoint = known_endpoint(&cluster, call);
-        match route.scope {
-            Scope::Node => Box::pin(self.local(route, call)).await,
-            _ if route.action == Action::Doctor => {
-                Box::pin(sys::doctor::answer(self, &cluster, route, call)).await
+        match route.handler {
+            Handler::Diagnostic(handler) => {
+                Box::pin(self.authorize_allowing_stale(call)).await?;
+                handler(self, call)
             }
-            Scope::Replicated
-                if endpoint.is_some_and(|endpoint| endpoint.at_leader)
-                    && cluster.leader() != Some(cluster.node_id) =>
+            Handler::Local(handler) => {
+                let cluster = Box::pin(self.authorized(call)).await?;
+                handler(self, &cluster, call, route.capture(&call.path).unwrap_or_default()).await
+            }
+            Handler::Leader(_) => Box::pin(self.write(&cluster, route, call, None)).await,
+            _ if endpoint.is_some_and(|endpoint| endpoint.at_leader)
+                && cluster.leader() != Some(cluster.node_id) =>
             {
                 Box::pin(self.forward_external_change(&cluster, route, call)).await
             }
-            Scope::Replicated if !call.changes() || endpoint.is_some_and(|endpoint| endpoint.only_reads) => {
+            _ if !call.changes() || endpoint.is_some_and(|endpoint| endpoint.only_reads) => {
                 self.read(&cluster, route, call).await
             }
-            _ if route.only_reads() && matches!(call.headers.consistency, Consistency::Stale { .. }) => {
-                Box::pin(self.read(&cluster, route, call)).await
-            }
-            _ if route.changes_members() => {
-                let changed = Box::pin(self.change_members(&cluster, route, call)).await;
-                changed.map_err(|failure| sys::membership::or_pending(&cluster, failure))
-            }
-            _ if route.revokes_by_prefix() => Box::pin(self.revoke_below(&cluster, route, call)).await,
             _ => Box::pin(self.write(&cluster, route, call, None)).await,
         }
     }

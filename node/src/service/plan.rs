@@ -3,7 +3,7 @@
 
 mod logins;
 mod probes;
-mod review;
+pub(super) mod review;
 mod secrets;
 mod statements;
 mod system;
@@ -15,28 +15,27 @@ use std::cell::{OnceCell, RefCell};
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
-use conclave_access::identity::oidc::OidcRequest;
 use conclave_access::policy::{Caller, Permit};
 use conclave_access::token::{self, Identified};
-use conclave_access::token_api::{self, TokenRequest};
-use conclave_access::wrapping::{self, WrappingRequest};
+use conclave_access::{token_api, wrapping};
 use conclave_core::audit::{self, DeviceTable};
 use conclave_core::cubbyhole;
-use conclave_core::seal::ceremony::{self, Step};
+use conclave_core::seal::ceremony;
 use conclave_faults::{Bug, planted};
 use conclave_kernel::paging::page_of;
 use conclave_kernel::{Context, Error, MountTable, Operation, PlanOutcome, Reply, View};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
 
+pub(super) use self::system::Permitted;
 pub use self::watching::{may_see, notification, watched_path};
-use super::access::{Target, kept, permit};
+use super::access::{Target, permit};
 use super::audited::{AuditCaller, AuditContext};
 use super::call::Call;
 use super::decided::{Decided, envelope};
 use super::idempotency::Name;
 use super::queueing;
-use super::route::{Action, Route};
+use super::route::{Handler, Route, Special};
 use super::sys;
 use crate::backup::slot::RestoreMarker;
 use crate::cluster::Cluster;
@@ -88,7 +87,7 @@ pub async fn decide(
 ) -> Result<Decided, Failure> {
     // Reading RocksDB never yields by itself: without this, busy readers starve the runtime's timers.
     tokio::task::consume_budget().await;
-    if call.changes() || route.action == Action::KeyStatus {
+    if call.changes() || route.is(Special::ShowsKeyring) {
         // That records decrypt does not show that the keyring is current, and a retired key must encrypt no
         // more.
         cluster.refresh_keys()?;
@@ -194,20 +193,24 @@ pub fn look_up_caller(cluster: &Cluster, call: &Call) -> Result<AuditContext, Fa
         let loaded_mounts = LoadedMounts::default();
         let seen = cluster.optimistic_now(|view, now_ms| {
             loaded_mounts.take();
+            let mounts = mounts(view, unsealed, &loaded_mounts).ok();
             let caller = match identify(view, unsealed, now_ms, call) {
                 Ok(caller) => {
-                    let target = Target::default();
+                    // The record names the caller also if the target cannot be read.
+                    let target = cluster
+                        .plan_on(view, now_ms, &unsealed.barrier, |ctx| {
+                            let found =
+                                Target::find(ctx, &caller, &OnceCell::new(), mounts.as_ref()?, call, false);
+                            found.ok().map(|(target, _)| target)
+                        })
+                        .unwrap_or_default();
                     let allowed = permit(&caller.identity, call, &target).is_ok();
                     Some(AuditCaller::of(&caller, call, allowed, &target))
                 }
                 Err(failure) if failure.is_denial() => None,
                 Err(failure) => return Err(failure),
             };
-            Ok(AuditContext {
-                caller,
-                mounts: mounts(view, unsealed, &loaded_mounts).ok(),
-                ..AuditContext::default()
-            })
+            Ok(AuditContext { caller, mounts, ..AuditContext::default() })
         });
         if let Some(table) = loaded_mounts.take() {
             unsealed.caches.mounts.store(Some(table));
@@ -288,11 +291,12 @@ fn identify_token(
     }
 }
 
-struct Decision<'a> {
-    cluster: &'a Cluster,
-    unsealed: &'a Unsealed,
-    route: &'static Route,
-    call: &'a Call,
+/// One attempt to decide a request.
+pub(super) struct Decision<'a> {
+    pub cluster: &'a Cluster,
+    pub unsealed: &'a Unsealed,
+    pub route: &'static Route,
+    pub call: &'a Call,
     loaded_mounts: &'a LoadedMounts,
     /// Made when it is first needed.
     caller: OnceCell<Caller>,
@@ -300,48 +304,31 @@ struct Decision<'a> {
 
 impl Decision<'_> {
     fn make(&self, ctx: &mut Context<'_>) -> Result<Decided, Failure> {
-        if self.route.action == Action::VisibleMounts && self.call.headers.token.is_none() {
+        if self.route.is(Special::ListsVisibleMounts) && self.call.headers.token.is_none() {
             let table = mounts(ctx.view, self.unsealed, self.loaded_mounts)?;
             self.trace(None, &table, &Target::default());
             return Ok(envelope(Reply::json(&sys::mounts::visible_to_all(&table)).into()));
         }
-        if let (Action::Ceremony(step, form), None) = (self.route.action, &self.call.headers.token) {
+        if let (Handler::Ceremony(step, form), None) = (self.route.handler, &self.call.headers.token) {
             return self.authorize_by_key_share(ctx, step, form);
         }
-        if self.route.action == Action::Wrapping(WrappingRequest::Lookup) {
-            // A caller without a token must not make anything in the state, such as a token for another wrapped answer.
-            if self.call.headers.wrap_ttl_s.is_some() {
-                return Err(not_wrappable());
-            }
-            self.trace_open(&mounts(ctx.view, self.unsealed, self.loaded_mounts)?);
-            return Ok(envelope(self.wrapping(ctx, WrappingRequest::Lookup)?));
+        if let Handler::Anonymous(handler) = self.route.handler {
+            return handler(ctx, self);
         }
-        if self.route.action == Action::MfaValidate {
-            return self.validate(ctx);
-        }
-        if let (Action::Oidc(request), true) = (self.route.action, self.route.open) {
-            return self.open_oidc(ctx, request);
-        }
-        if self.route.action == Action::Auth
+        if self.route.is_login_method()
             && let Some(decided) = self.login(ctx)?
         {
             return Ok(decided);
         }
         let load_mounts = |view| mounts(view, self.unsealed, self.loaded_mounts);
-        let table = (self.route.action == Action::Secret).then(|| load_mounts(ctx.view)).transpose()?;
+        let table = self.route.is_engine().then(|| load_mounts(ctx.view)).transpose()?;
         if let Some(table) = &table
             && let Some(decided) = self.open_endpoint(ctx, table)?
         {
             return Ok(decided);
         }
         let identified = match identify(ctx.view, self.unsealed, ctx.now_ms, self.call) {
-            // Most callers with no valid token here show a wrapping token that was used.
-            Err(Failure::TokenNotValid)
-                if matches!(
-                    self.route.action,
-                    Action::Wrapping(WrappingRequest::Unwrap | WrappingRequest::Rewrap)
-                ) =>
-            {
+            Err(Failure::TokenNotValid) if self.route.is(Special::SpendsWrappingToken) => {
                 self.trace_unauthenticated(&Failure::TokenNotValid);
                 return Err(wrapping::not_valid().into());
             }
@@ -378,42 +365,13 @@ impl Decision<'_> {
         caller: &Identified,
         table: &Arc<MountTable>,
     ) -> Result<Decided, Failure> {
-        let acl = caller.identity.acl();
-        match self.route.action {
-            // Clients send these before any other request, so they need no policy. The answer names only what
-            // the caller may see.
-            Action::VisibleMounts => {
-                self.trace(Some((caller, true)), table, &Target::default());
-                let visible = sys::mounts::visible(table, self.caller(ctx, caller, table)?);
-                return Ok(envelope(Reply::json(&visible).into()));
-            }
-            Action::VisibleMount => {
-                self.trace(Some((caller, true)), table, &Target::default());
-                let path = self.route.capture(&self.call.path).unwrap_or_default();
-                return Ok(envelope(
-                    sys::mounts::serving(table, self.caller(ctx, caller, table)?, path)?.into(),
-                ));
-            }
-            Action::PathHelp => {
-                self.trace(Some((caller, true)), table, &Target::default());
-                let path = self.route.capture(&self.call.path).unwrap_or_default();
-                let help = sys::path_help::answer(table, acl, path)?;
-                return Ok(Decided::new(help.into(), Shape::of(self.route.action)));
-            }
-            _ => {}
+        if let Handler::AnyToken(handler) = self.route.handler {
+            self.trace(Some((caller, true)), table, &Target::default());
+            let reply = handler(table, self.caller(ctx, caller, table)?, self.captured())?;
+            return Ok(Decided::new(reply.into(), self.route.shape));
         }
-        let endpoint = ENGINES.endpoint(table, self.call.operation, &self.call.path);
-        let (creates, secret) = (self.creates(ctx, caller, table)?, self.judged_target(ctx, caller, table)?);
-        let target = Target {
-            creates,
-            judged: secret
-                .as_ref()
-                .map(|secret| self.judged(ctx, (caller, table), secret, creates))
-                .transpose()?,
-            kept: kept(self.call.operation, &self.call.path, table),
-            root_protected: endpoint.is_some_and(|endpoint| endpoint.sudo.contains(&self.call.operation)),
-            has_raw_body: endpoint.is_some_and(|endpoint| endpoint.takes_raw_body),
-        };
+        let creates = self.creates(ctx, caller, table)?;
+        let (target, secret) = Target::find(ctx, caller, &self.caller, table, self.call, creates)?;
         let permit = permit(&caller.identity, self.call, &target);
         self.trace(Some((caller, permit.is_ok())), table, &target);
         let permit = permit?;
@@ -433,7 +391,7 @@ impl Decision<'_> {
 
     /// Calls `decide` with the fields of the request: those of the query for a read, and else those of the body. A change is
     /// decided at most once.
-    fn with_fields(
+    pub fn with_fields(
         &self,
         ctx: &mut Context<'_>,
         has_raw_body: bool,
@@ -456,7 +414,7 @@ impl Decision<'_> {
     ) -> Result<Decided, Failure> {
         let name = Name::of(ctx, self.call);
         if let Some(reply) = name.as_ref().map(|name| name.recall(ctx)).transpose()?.flatten() {
-            return Ok(Decided::new(reply.into(), Shape::of(self.route.action)));
+            return Ok(Decided::new(reply.into(), self.route.shape));
         }
         let mut decided = decide(ctx)?;
         let is_done = !decided.plan.txn.is_empty() && decided.answers() && !decided.has_more_steps();
@@ -464,32 +422,6 @@ impl Decision<'_> {
             name.remember(ctx, &mut decided.plan)?;
         }
         Ok(decided)
-    }
-
-    /// Decides for a caller that sends a key share instead of a token. A repeat proves itself by the same
-    /// share.
-    fn authorize_by_key_share(
-        &self,
-        ctx: &mut Context<'_>,
-        step: Step,
-        form: ceremony::Form,
-    ) -> Result<Decided, Failure> {
-        if !self.call.changes() {
-            return Err(Failure::NoToken);
-        }
-        match mounts(ctx.view, self.unsealed, self.loaded_mounts) {
-            Ok(table) => self.trace_open(&table),
-            // An operator without a token needs a new one to end a restore that was interrupted.
-            Err(Failure::Restoring) => {}
-            Err(failure) => return Err(failure),
-        }
-        let body = self.call.json()?;
-        self.once(ctx, |ctx| {
-            let plan = self.ceremony(ctx, step, form, ceremony::Caller::Keeper, body)?;
-            let mut decided = Decided::new(plan, Shape::of(self.route.action));
-            self.wrap(ctx, &mut decided)?;
-            Ok(decided)
-        })
     }
 
     /// Wraps the response, if the client asked for that.
@@ -503,26 +435,12 @@ impl Decision<'_> {
         Ok(wrapping::wrap(ctx, &mut decided.plan, ttl_s, &format!("{path}{slash}"))?)
     }
 
-    /// Decides the OIDC requests that need no token: they are public, or bring credentials of their own.
-    fn open_oidc(&self, ctx: &mut Context<'_>, request: OidcRequest) -> Result<Decided, Failure> {
-        if self.call.headers.wrap_ttl_s.is_some() {
-            return Err(not_wrappable());
-        }
-        self.trace_open(&mounts(ctx.view, self.unsealed, self.loaded_mounts)?);
-        let decide = |ctx: &mut Context<'_>, body: &Map<String, Value>| {
-            let plan = self.oidc(ctx, request, None, body)?;
-            Ok(Decided::new(plan, Shape::of(self.route.action)))
-        };
-        self.with_fields(ctx, false, decide)
-    }
-
     /// Whether policies must allow `create`, and the audit record says so.
     fn creates(&self, ctx: &Context<'_>, caller: &Identified, table: &MountTable) -> Result<bool, Failure> {
-        if self.route.action == Action::Token(TokenRequest::RoleWrite) {
-            let name = self.route.capture(&self.call.path).unwrap_or_default();
-            return Ok(!token::has_role(ctx, name)?);
+        if self.route.is(Special::WritesTokenRole) {
+            return Ok(!token::has_role(ctx, self.captured())?);
         }
-        if !matches!(self.route.action, Action::Secret | Action::Auth)
+        if !self.route.is_below_mount()
             || self.call.operation != Operation::Write
             || (caller.identity.is_root() && self.call.trace.is_none())
         {
@@ -546,12 +464,33 @@ impl Decision<'_> {
         table: &MountTable,
         body: &Map<String, Value>,
     ) -> Result<Decided, Failure> {
-        let mut outcome = match self.route.action {
-            Action::Secret => self.secret(ctx, permit, caller, table, body)?,
-            Action::Auth => self.below_auth(ctx, permit, caller, table, body)?,
-            Action::Token(request) => PlanOutcome::of(self.token(ctx, request, caller, table, body))?,
-            Action::Lease(request) => self.lease(ctx, request, permit, table, body)?,
-            _ => self.plan(ctx, permit, caller, table, body)?.into(),
+        let request = || Permitted {
+            decision: self,
+            call: self.call,
+            permit,
+            caller,
+            mounts: table,
+            captured: self.captured(),
+            fields: body,
+        };
+        let mut outcome = match self.route.handler {
+            Handler::Engine => self.secret(ctx, permit, caller, table, body)?,
+            Handler::LoginMethod => self.below_auth(ctx, permit, caller, table, body)?,
+            Handler::Reply(handler) => PlanOutcome::Ready(handler(ctx, &request())?.into()),
+            Handler::Plan(handler) => handler(ctx, &request())?.into(),
+            Handler::Decide(handler) => handler(ctx, &request())?,
+            Handler::Ceremony(step, form) => {
+                let may_sudo = caller.identity.acl().may_sudo(&self.call.path);
+                let caller = ceremony::Caller::Token { hash: caller.hash(), may_sudo };
+                self.ceremony(ctx, step, form, caller, body)?.into()
+            }
+            // These are answered earlier, unless a peer forwards what it should have answered itself.
+            Handler::AnyToken(_)
+            | Handler::Anonymous(_)
+            | Handler::WhenSealed(_)
+            | Handler::Diagnostic(_)
+            | Handler::Local(_)
+            | Handler::Leader(_) => return Err(Failure::Unsupported),
         };
         self.refuse_ignored_fields(table, body, &outcome)?;
         self.warn_of_lock_out(ctx, caller, table, &mut outcome)?;
@@ -566,11 +505,11 @@ impl Decision<'_> {
         permit: &Permit,
         outcome: PlanOutcome,
     ) -> Result<Decided, Failure> {
-        let mut decided = Decided::of(outcome, Shape::of(self.route.action));
+        let mut decided = Decided::of(outcome, self.route.shape);
         if !decided.answers() {
             return Ok(decided);
         }
-        let pages_itself = matches!(self.route.action, Action::Secret | Action::Auth | Action::Lease(_));
+        let pages_itself = self.route.is_below_mount() || self.route.is(Special::PagesItself);
         if matches!(self.call.operation, Operation::List | Operation::Scan) && !pages_itself {
             decided.plan.reply = page_of(decided.plan.reply, &self.call.query.paged(permit.page()))?;
         }

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::answer::Answer;
 use super::call::{Call, Consistency};
-use super::route::Route;
+use super::route::{Route, Special};
 use super::{Service, plan};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
@@ -33,13 +33,15 @@ impl Service {
             Consistency::Linearizable if planted::is(Bug::ReadWithoutBarrier) => {
                 (cluster.reader.applied_index(), None, None)
             }
-            Consistency::Linearizable if route.lists_members() => match self.try_read_index(cluster).await? {
-                Some(point) => (point.index, Some(point.time_ms), None),
-                None => {
-                    let age = age(cluster, self.node.config.stale_max)?;
-                    (cluster.reader.applied_index(), None, Some(age))
+            Consistency::Linearizable if route.is(Special::ListsMembers) => {
+                match self.try_read_index(cluster).await? {
+                    Some(point) => (point.index, Some(point.time_ms), None),
+                    None => {
+                        let age = age(cluster, self.node.config.stale_max)?;
+                        (cluster.reader.applied_index(), None, Some(age))
+                    }
                 }
-            },
+            }
             Consistency::Linearizable => {
                 let point = self.read_index(cluster).await?;
                 (point.index, Some(point.time_ms), None)

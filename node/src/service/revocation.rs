@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_core::lease::revoke::{Irrevocable, Progress, progress};
-use conclave_core::lease::{LeaseRequest, waits};
+use conclave_core::lease::waits;
 use conclave_kernel::Error;
 use conclave_runtime::blocking::run_blocking;
 use tokio::time::Instant;
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::Service;
 use super::answer::Answer;
 use super::call::Call;
-use super::route::{Action, Route};
+use super::route::Route;
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 
@@ -31,6 +31,7 @@ impl Service {
         cluster: &Arc<Cluster>,
         route: &'static Route,
         call: &Call,
+        is_forced: bool,
     ) -> Result<Answer, Failure> {
         let deadline = Instant::now() + WAIT;
         let answer = self.write(cluster, route, call, None).await?;
@@ -38,7 +39,6 @@ impl Service {
             return Ok(answer);
         }
         let prefix = route.capture(&call.path).unwrap_or_default();
-        let is_forced = route.action == Action::Lease(LeaseRequest::RevokeForce);
         while Instant::now() < deadline {
             let Some(unsealed) = cluster.seal.unsealed() else { break };
             let look = || cluster.view_now(|view, now_ms| progress(view, &unsealed.barrier, now_ms, prefix));

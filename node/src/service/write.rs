@@ -22,11 +22,10 @@ use super::answer::Answer;
 use super::call::Call;
 use super::decided::Decided;
 use super::forward::{ATTEMPT_ID_BYTES, Forwarded};
-use super::route::{Action, Route, Scope};
+use super::route::{Handler, Route, Scope};
 use super::{Service, plan, sys};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
-use crate::formation::patience;
 use crate::raft::proposer::ProposeError;
 use crate::raft::read_index::ReadIndexError;
 
@@ -76,9 +75,8 @@ impl Service {
     ) -> Result<Answer, Failure> {
         let waited = self.node.config.request_wait;
         let deadline = Instant::now() + waited;
-        if route.scope != Scope::Replicated {
-            let extra = if route.action == Action::AdmitNode { patience::ADMISSION } else { Duration::ZERO };
-            return self.decide_at_leader(cluster, route, call, deadline, extra).await;
+        if route.scope() != Scope::Replicated {
+            return self.decide_at_leader(cluster, route, call, deadline, Duration::ZERO).await;
         }
         if !cluster.knows_time() {
             // The node has just started. A transaction planned by its own clock would outlast a correction of
@@ -128,7 +126,8 @@ impl Service {
             sys::membership::CHANGE_WAIT
         };
         let deadline = Instant::now() + wait.max(self.node.config.request_wait);
-        self.decide_at_leader(cluster, route, call, deadline, Duration::ZERO).await
+        let changed = self.decide_at_leader(cluster, route, call, deadline, Duration::ZERO).await;
+        changed.map_err(|failure| sys::membership::or_pending(cluster, failure))
     }
 
     /// Takes a request that changes another system to the leader, with extra time for that system.
@@ -222,10 +221,16 @@ impl Service {
         if cluster.seal.is_sealed() {
             return Err(AttemptError::NotLeader);
         }
-        if route.scope == Scope::Leader {
-            return sys::act(self, cluster, route, call).await;
+        let Handler::Leader(act) = route.handler else {
+            return self.plan_and_commit(cluster, route, call, None, PLANS_MAX, deadline).await;
+        };
+        // No transaction's preconditions guard an act on the cluster, so the state is confirmed first.
+        let deadline = Instant::now() + self.node.config.request_wait;
+        read_barrier(cluster, deadline).await?;
+        if !route.open {
+            self.admit(cluster, call, deadline).await?;
         }
-        self.plan_and_commit(cluster, route, call, None, PLANS_MAX, deadline).await
+        act(&self.node, cluster, call, route.capture(&call.path).unwrap_or_default()).await
     }
 
     /// Checks the caller's token and policies for acts outside the state, and counts the use of a token that can be used

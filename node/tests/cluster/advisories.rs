@@ -9,7 +9,7 @@ use conclave_core::cubbyhole;
 use conclave_kernel::Operation;
 use conclave_kernel::backend::endpoint::example;
 use conclave_node::registry::{ENGINES, METHODS};
-use conclave_node::service::{Action, routes};
+use conclave_node::service::routes;
 use serde_json::{Value, json};
 
 use super::harness::{Cluster, eventually};
@@ -18,8 +18,7 @@ use super::harness::{Cluster, eventually};
 struct Way {
     method: &'static str,
     path: String,
-    /// The action in the route table; `None`: the path is below a mount.
-    action: Option<Action>,
+    takes_key_share: bool,
     open: bool,
     when_sealed: bool,
 }
@@ -40,22 +39,22 @@ fn method_of(operation: Operation) -> &'static str {
 fn ways() -> Vec<Way> {
     let mut ways = Vec::new();
     for route in routes() {
-        let path = example(&route.template());
+        let path = example(route.pattern);
         let way = |operation: &Operation| Way {
             method: method_of(*operation),
             path: path.clone(),
-            action: Some(route.action),
+            takes_key_share: route.takes_key_share(),
             open: route.open,
-            when_sealed: route.when_sealed,
+            when_sealed: route.works_when_sealed(),
         };
-        ways.extend(route.operations().iter().map(way));
+        ways.extend(route.operations.iter().map(way));
     }
     let logins = METHODS.iter().map(|method| (format!("auth/{}", method.kind().name()), method.endpoints()));
     let engines = ENGINES.iter().map(|engine| (engine.name().to_owned(), engine.endpoints()));
     let way = |operation: Operation, path: String, open| Way {
         method: method_of(operation),
         path,
-        action: None,
+        takes_key_share: false,
         open,
         when_sealed: false,
     };
@@ -107,18 +106,16 @@ async fn no_route_does_anything_for_a_client_without_the_right_to_it() {
     {
         cluster.call_as(0, &elsewhere, "POST", path, body).await.expect(204);
     }
-    for Way { method, path, action, .. } in ways().into_iter().filter(|way| !way.open) {
-        // These requests take a key share in place of a token, and the body has none.
-        let by_share = matches!(action, Some(Action::Ceremony(..)));
+    for Way { method, path, takes_key_share, .. } in ways().into_iter().filter(|way| !way.open) {
         // A wrapping token authorises itself, and a used one is refused like an unknown one.
         let by_itself = path.starts_with("sys/wrapping/");
         // A path's possible operations are no secret to a client with a token.
-        let is_help = action == Some(Action::PathHelp);
+        let is_help = path.starts_with("sys/internal/path-help/");
         for token in ["", "s.wrong", "b.wrong", &service, &batch, &elsewhere] {
             let headers = [("X-Vault-Token", token)];
             let answer = cluster.try_call(0, method, &path, json!({}), &headers).await.unwrap();
             let told = format!("{method} {path} with {token:?}: {} {}", answer.status, answer.text);
-            if by_itself || (by_share && token.is_empty()) {
+            if by_itself || (takes_key_share && token.is_empty()) {
                 assert!((400..=403).contains(&answer.status), "{told}");
             } else if is_help && [&service, &batch, &elsewhere].contains(&&token.to_owned()) {
                 assert_eq!(answer.status, 404, "{told}");
@@ -134,9 +131,7 @@ async fn no_route_does_anything_for_a_client_without_the_right_to_it() {
 #[tokio::test]
 async fn no_login_gives_anything_to_a_client_that_proves_nothing() {
     let cluster = cluster_with_all_mounts().await;
-    let is_login = |way: &Way| {
-        way.open && way.action.map_or(way.path.starts_with("auth/"), |action| action == Action::MfaValidate)
-    };
+    let is_login = |way: &Way| way.open && (way.path.starts_with("auth/") || way.path == "sys/mfa/validate");
     let logins: Vec<Way> = ways().into_iter().filter(is_login).collect();
     assert!(logins.len() > Method::ALL.len());
     for Way { method, path, .. } in logins {

@@ -18,7 +18,7 @@ use conclave_kernel::{Context, Error, Operation, Plan, PlanOutcome, Request, mou
 use conclave_node::failure::Failure;
 use conclave_node::http::parse_head;
 use conclave_node::registry::ENGINES;
-use conclave_node::service::{Action, Call, route};
+use conclave_node::service::{Call, route};
 use conclave_proto::log::Txn;
 use conclave_proto::wire::RECORD_BYTES_MAX;
 use http::{HeaderMap, Method, Uri};
@@ -202,26 +202,32 @@ impl Script {
         let captured = route.capture(&call.path).expect("the route was found by this path");
         let table = self.table();
         let permit = root(call.operation);
-        if matches!(route.action, Action::Secret) {
+        if route.is_engine() {
             let (mount, path) = table.resolve(&call.path).ok_or(Error::NotFound)?;
             let request = Request::new(call.operation, path, &call.query, body);
             return self.handle(&permit, mount, request);
         }
         let context = &mut self.context();
-        Ok(match route.action {
-            Action::ListMounts => mount::list(&table).into(),
-            Action::ReadMount => mount::read(&table, captured)?.into(),
-            Action::ReadMountTune => mount::read_tune(&table, captured)?.into(),
-            Action::RemountStatus => mount::remount_status(&table, captured)?.into(),
-            Action::VisibleMount => mount::ui_mount(&table, captured, |_| true).ok_or(Error::Denied)?.into(),
-            Action::EnableMount => {
+        Ok(match (call.operation, route.pattern) {
+            (Operation::Read, "sys/mounts") => mount::list(&table).into(),
+            (Operation::Read, "sys/mounts/{path}") => mount::read(&table, captured)?.into(),
+            (Operation::Read, "sys/mounts/{path}/tune") => mount::read_tune(&table, captured)?.into(),
+            (Operation::Read, "sys/remount/status/{id}") => mount::remount_status(&table, captured)?.into(),
+            (Operation::Read, "sys/internal/ui/mounts/{path}") => {
+                mount::ui_mount(&table, captured, |_| true).ok_or(Error::Denied)?.into()
+            }
+            (Operation::Write, "sys/mounts/{path}") => {
                 conclave_core::mount::enable(context, ENGINES, &permit, &table, captured, body)?
             }
-            Action::DisableMount => {
+            (Operation::Delete, "sys/mounts/{path}") => {
                 conclave_core::mount::disable(context, &permit, &table, captured, &Default::default())?
             }
-            Action::TuneMount => conclave_core::mount::tune(context, &permit, &table, captured, body)?,
-            Action::Remount => conclave_core::mount::remount(context, &permit, &table, body)?,
+            (Operation::Write, "sys/mounts/{path}/tune") => {
+                conclave_core::mount::tune(context, &permit, &table, captured, body)?
+            }
+            (Operation::Write, "sys/remount") => {
+                conclave_core::mount::remount(context, &permit, &table, body)?
+            }
             _ => return Err(Failure::Unsupported),
         })
     }
@@ -258,7 +264,7 @@ impl Script {
             Effect::RsaKey { bits } => {
                 // One key stands for all: finding primes would take most of the time.
                 static KEY: std::sync::LazyLock<RsaKey> = std::sync::LazyLock::new(|| {
-                    conclave_keys::rsa::generate_bits(2_048, &mut rand::rng()).expect("the size is valid")
+                    conclave_keys::rsa::generate(2_048).expect("the size is valid")
                 });
                 EffectResult::RsaKey(RsaKey { bits, secret: KEY.secret.clone(), public: KEY.public.clone() })
             }
@@ -359,15 +365,6 @@ pub(super) fn root(operation: Operation) -> Permit {
     let state = &*HOLDS_TOKEN;
     let identified = token::identify(state, &BARRIER, &TokenCaches::default(), state.now_ms, TOKEN, None);
     let identified = identified.expect("the token was just made");
-    let access = Access {
-        operation,
-        path: "v1/x",
-        kept: None,
-        creates: false,
-        root_protected: true,
-        parameters: &Map::new(),
-        wrap_ttl_s: None,
-        list_limit: None,
-    };
+    let access = Access::new(operation, "v1/x");
     authorize(&identified.identity, &access).expect("root may do everything")
 }

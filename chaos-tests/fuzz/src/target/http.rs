@@ -63,7 +63,7 @@ fn check_call(call: &Call) {
     // The leader must understand exactly what this node understood.
     let (same_route, same) = forwarded_call(to_wire(call, &Bytes::from_static(ATTEMPT)), &Arc::default())
         .unwrap_or_else(|failure| panic!("the leader refuses what a node took: {failure}"));
-    assert_eq!(same_route.action, route.action);
+    assert!(std::ptr::eq(same_route, route));
     assert_eq!((same.operation, &same.path), (call.operation, &call.path));
     assert_eq!(same.query.0, call.query.0);
     assert_eq!(same.headers.idempotency_key, call.headers.idempotency_key);

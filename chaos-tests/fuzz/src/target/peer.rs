@@ -84,7 +84,7 @@ pub fn forwarded(input: &[u8]) {
             panic!("it refuses its own: {failure}")
         }
     };
-    assert_eq!((same_route.action, same.operation), (route.action, call.operation));
+    assert_eq!((same_route.pattern, same.operation), (route.pattern, call.operation));
     assert_eq!((same.path, same.request_id), (call.path, call.request_id));
     assert_eq!(same.body.bytes(), call.body.bytes());
 }

@@ -47,7 +47,7 @@ impl Decision<'_> {
     }
 
     /// The rest of a login that waits for another factor.
-    pub(super) fn validate(&self, ctx: &mut Context<'_>) -> Result<Decided, Failure> {
+    pub fn validate(&self, ctx: &mut Context<'_>) -> Result<Decided, Failure> {
         let table = mounts(ctx.view, self.unsealed, self.loaded_mounts)?;
         self.trace_open(&table);
         let body = self.call.json()?;

@@ -4,97 +4,56 @@ use conclave_access::mfa;
 use conclave_access::policy::api::{self, Form};
 use conclave_access::policy::{Acl, Caller};
 use conclave_access::review::offboard::{Person, Step};
-use conclave_access::review::{Review, ReviewRequest, dry_run, reach, tokens, who};
-use conclave_access::token::Identified;
-use conclave_access::token_api::TokenRequest;
+use conclave_access::review::{Review, dry_run, reach, tokens, who};
 use conclave_kernel::sorted_page::SortedPage;
-use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply, fields};
+use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, fields};
 use conclave_kv::Location;
 use conclave_kv::search::Scope;
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
 
-use super::super::route::Action;
-use super::{Decision, probes};
+use super::{Permitted, probes};
 use crate::registry::{ENGINES, METHODS};
 
 const ONLY_LISTED: &str = "Only secrets that you may list are named";
 
-impl Decision<'_> {
-    pub(super) fn review(
-        &self,
-        ctx: &mut Context<'_>,
-        request: ReviewRequest,
-        caller: &Identified,
-        table: &MountTable,
-        body: &Map<String, Value>,
-    ) -> Result<Plan, Error> {
-        let review = Review { acl: caller.identity.acl(), mounts: table, methods: METHODS };
-        let captured = self.route.capture(&self.call.path).unwrap_or_default();
-        let rights = self.caller(ctx, caller, table)?;
-        match request {
-            ReviewRequest::Who => {
-                let mut reply = who::answer(ctx, review, &probes::of(ctx, captured, table, rights)?, body)?;
-                reply.warnings.extend(no_secret_warning(ctx, table, rights, captured)?);
-                Ok(reply.into())
-            }
-            ReviewRequest::Of => access_of(ctx, (review, rights), captured, body).map(Plan::from),
-            ReviewRequest::DryRun => {
-                let mut reply =
-                    dry_run::answer(ctx, review, captured, body, &|rule| ENGINES.rule_warnings(table, rule))?;
-                self.lint(ctx, (caller, table), api::written(Form::Policies, body), &mut reply)?;
-                Ok(reply.into())
-            }
-            ReviewRequest::SearchTokens => tokens::list(ctx, review, body).map(Plan::from),
-            ReviewRequest::RevokeTokens => {
-                self.refuse_unknown_fields(body)?;
-                tokens::plan_revoke(ctx, review, body)
-            }
-            ReviewRequest::Offboard => {
-                self.refuse_unknown_fields(body)?;
-                offboard(
-                    ctx,
-                    Review { mounts: &with_trashed_logins(table), ..review },
-                    (caller, rights),
-                    captured,
-                    body,
-                )
-            }
-        }
-    }
+pub fn who_reaches(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Reply, Error> {
+    let (rights, &Permitted { mounts, captured, fields, .. }) = (request.rights(ctx)?, request);
+    let mut reply = who::answer(ctx, review(request), &probes::of(ctx, captured, mounts, rights)?, fields)?;
+    reply.warnings.extend(no_secret_warning(ctx, mounts, rights, captured)?);
+    Ok(reply)
+}
 
-    /// A warning would come too late: without its `dry_run` or its `mount`, a request ends more than was meant.
-    fn refuse_unknown_fields(&self, body: &Map<String, Value>) -> Result<(), Error> {
-        if self.call.query.names().next().is_some() {
-            return Err(Error::invalid("this request takes its fields in the body, not in the query"));
-        }
-        let Some(known) = self.route.known_fields() else { return Ok(()) };
-        match body.keys().find(|name| !known.has(name)) {
-            None => Ok(()),
-            Some(name) => {
-                let known = known.names().collect::<Vec<_>>().join(", ");
-                Err(Error::invalid(format!("unknown field {name:?}: the fields are {known}")))
-            }
-        }
-    }
+pub fn try_policy(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Reply, Error> {
+    let &Permitted { mounts, captured, fields, .. } = request;
+    let mut reply =
+        dry_run::answer(ctx, review(request), captured, fields, &|rule| ENGINES.rule_warnings(mounts, rule))?;
+    request.lint(ctx, api::written(Form::Policies, fields), &mut reply)?;
+    Ok(reply)
+}
 
-    /// If the request deletes a user or a role: how many of its tokens stay valid.
-    pub(super) fn survivors_warning(
-        &self,
-        ctx: &Context<'_>,
-        table: &MountTable,
-    ) -> Result<Option<String>, Error> {
-        let path = self.call.path.trim_end_matches('/');
-        let deleted = match (self.route.action, self.call.operation) {
-            (Action::Token(TokenRequest::RoleDelete), _) => self.route.capture(path).map(|name| (None, name)),
-            (Action::Auth, Operation::Delete) => table.resolve(path).and_then(|(mount, rest)| {
-                let name = rest.strip_prefix(METHODS.of(mount)?.subject_folder())?.strip_prefix('/')?;
-                (!name.contains('/')).then_some((Some(mount), name))
-            }),
-            _ => None,
-        };
-        deleted.map_or(Ok(None), |(mount, name)| tokens::survivors_warning(ctx, mount, name))
+pub fn search_tokens(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Reply, Error> {
+    tokens::list(ctx, review(request), request.fields)
+}
+
+pub fn revoke_tokens(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
+    refuse_unknown_fields(request)?;
+    tokens::plan_revoke(ctx, review(request), request.fields)
+}
+
+fn review<'a>(request: &Permitted<'a>) -> Review<'a> {
+    Review { acl: request.caller.identity.acl(), mounts: request.mounts, methods: METHODS }
+}
+
+/// A warning would come too late: without its `dry_run` or its `mount`, a request ends more than was meant.
+fn refuse_unknown_fields(request: &Permitted<'_>) -> Result<(), Error> {
+    if request.call.query.names().next().is_some() {
+        return Err(Error::invalid("this request takes its fields in the body, not in the query"));
     }
+    let known = request.decision.route.body.fields();
+    let Some(name) = request.fields.keys().find(|name| !known.has(name)) else { return Ok(()) };
+    let known = known.names().collect::<Vec<_>>().join(", ");
+    Err(Error::invalid(format!("unknown field {name:?}: the fields are {known}")))
 }
 
 /// The answer for a folder, or for a misspelled name, must not be taken for that of the secrets that were meant.
@@ -125,13 +84,9 @@ fn add_page(data: &mut Value, name: &str, mut page: Value) {
         (page["paths"].take(), page["total"].take(), page["next"].take());
 }
 
-fn access_of(
-    ctx: &Context<'_>,
-    (review, caller): (Review<'_>, &Caller),
-    name: &str,
-    request: &Map<String, Value>,
-) -> Result<Reply, Error> {
-    let reach = reach::of(ctx, review, name)?;
+pub fn access_of(ctx: &mut Context<'_>, permitted: &Permitted<'_>) -> Result<Reply, Error> {
+    let (review, caller, request) = (review(permitted), permitted.rights(ctx)?, permitted.fields);
+    let reach = reach::of(ctx, review, permitted.captured)?;
     let mut data = json!({ "principals": reach.rows });
     let mut warnings = Vec::from_iter(reach.warning);
     if fields::boolean(request, "secrets")?.unwrap_or_default() {
@@ -157,13 +112,11 @@ fn with_trashed_logins(table: &MountTable) -> MountTable {
     all
 }
 
-fn offboard(
-    ctx: &mut Context<'_>,
-    review: Review<'_>,
-    (caller, rights): (&Identified, &Caller),
-    name: &str,
-    request: &Map<String, Value>,
-) -> Result<Plan, Error> {
+pub fn offboard(ctx: &mut Context<'_>, permitted: &Permitted<'_>) -> Result<Plan, Error> {
+    refuse_unknown_fields(permitted)?;
+    let &Permitted { caller, captured: name, fields: request, .. } = permitted;
+    let (rights, mounts) = (permitted.rights(ctx)?, with_trashed_logins(permitted.mounts));
+    let review = Review { mounts: &mounts, ..review(permitted) };
     let is_dry_run = fields::boolean(request, "dry_run")?.unwrap_or_default();
     // A request with a wrong `limit` or `after` must fail before its first step.
     SortedPage::of(request)?;

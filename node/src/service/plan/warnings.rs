@@ -1,20 +1,20 @@
 //! Adds the warnings that all requests to change something have in common.
 
-use conclave_access::policy::api::PolicyRequest;
 use conclave_access::policy::{Acl, Right};
-use conclave_access::review::{Review, lock_out};
+use conclave_access::review::{Review, lock_out, tokens};
 use conclave_access::token::Identified;
 use conclave_core::warnings;
 use conclave_faults::{Bug, planted};
 use conclave_kernel::backend::endpoint;
-use conclave_kernel::known_fields::{self, KnownFields};
-use conclave_kernel::{Context, MountTable, Operation, PlanOutcome, Reply};
+use conclave_kernel::backend::schema::Fields;
+use conclave_kernel::known_fields;
+use conclave_kernel::{Context, Error, MountTable, Operation, PlanOutcome, Reply};
 use conclave_proto::wire::{
     REFUSE_LOCK_OUT, REFUSE_UNKNOWN_FIELDS, WARNING_LOCK_OUT, WARNING_NOTHING_CHANGED,
 };
 use serde_json::{Map, Value};
 
-use super::super::route::Action;
+use super::super::route::Special;
 use super::Decision;
 use crate::failure::Failure;
 use crate::registry::{ENGINES, METHODS};
@@ -65,7 +65,7 @@ impl Decision<'_> {
         outcome: &mut PlanOutcome,
     ) -> Result<(), Failure> {
         let PlanOutcome::Ready(plan) = outcome else { return Ok(()) };
-        if self.route.action == Action::Secret || plan.txn.is_empty() {
+        if self.route.is_engine() || plan.txn.is_empty() {
             return Ok(());
         }
         let review = Review { acl: caller.identity.acl(), mounts: table, methods: METHODS };
@@ -84,7 +84,7 @@ impl Decision<'_> {
         }
         plan.reply.warnings.push(WARNING_LOCK_OUT.to_owned());
         // Only there must every client expect warnings. Elsewhere programs rely on the status 204.
-        if matches!(self.route.action, Action::Policy(PolicyRequest::Write, _)) {
+        if self.route.is(Special::WritesPolicy) {
             plan.reply.show_warnings();
         }
         Ok(())
@@ -114,11 +114,26 @@ impl Decision<'_> {
         }
     }
 
-    fn known_fields(&self, table: &MountTable) -> Option<KnownFields> {
-        if !matches!(self.route.action, Action::Secret | Action::Auth) {
+    /// If the request deletes a user or a role: how many of its tokens stay valid.
+    fn survivors_warning(&self, ctx: &Context<'_>, table: &MountTable) -> Result<Option<String>, Error> {
+        if self.route.is(Special::DeletesTokenRole) {
+            return tokens::survivors_warning(ctx, None, self.captured());
+        }
+        if !self.route.is_login_method() || self.call.operation != Operation::Delete {
+            return Ok(None);
+        }
+        let deleted = table.resolve(self.call.path.trim_end_matches('/')).and_then(|(mount, rest)| {
+            let name = rest.strip_prefix(METHODS.of(mount)?.subject_folder())?.strip_prefix('/')?;
+            (!name.contains('/')).then_some((mount, name))
+        });
+        deleted.map_or(Ok(None), |(mount, name)| tokens::survivors_warning(ctx, Some(mount), name))
+    }
+
+    fn known_fields(&self, table: &MountTable) -> Option<Fields> {
+        if !self.route.is_below_mount() {
             return self.route.known_fields();
         }
-        if conclave_kv::dialects::is_asked(&self.call.query) {
+        if self.call.cloud.is_some() {
             return None;
         }
         let (mount, rest) = table.resolve(&self.call.path)?;
@@ -126,6 +141,6 @@ impl Decision<'_> {
             Some(method) => method.endpoints(),
             None => ENGINES.of(mount).ok()?.endpoints(),
         };
-        endpoint::find(endpoints, rest)?.fields
+        endpoint::find(endpoints, rest)?.body.checked()
     }
 }

@@ -42,8 +42,11 @@ pub fn status(service: &Service) -> Answer {
 }
 
 pub async fn init(service: &Service, call: &Call) -> Result<Answer, Failure> {
-    let body = call.json()?;
     let node = service.node();
+    if let Some(reason) = node.rejoining() {
+        return Err(Failure::Rejoining(reason.to_string()));
+    }
+    let body = call.json()?;
     let automatic = node.config.seals.iter().any(|seal| !seal.is_disabled());
     let mut parameters = parameters(body, automatic)?;
     let peer_unseal = match body.get("peer_unseal") {

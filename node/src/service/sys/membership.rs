@@ -130,6 +130,7 @@ pub async fn leave(service: &Arc<Service>, call: &Call) -> Result<Answer, Failur
     let own = cluster.node(cluster.node_id).ok_or(Failure::Fenced)?;
     let mut request = Call {
         operation: conclave_kernel::operation::Operation::Write,
+        cloud: None,
         head: false,
         path: "sys/storage/raft/remove-peer".to_owned(),
         uri: "/v1/sys/storage/raft/remove-peer".to_owned(),

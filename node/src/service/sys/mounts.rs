@@ -1,13 +1,12 @@
 //! `sys/internal/ui/mounts`: the mounts as callers see them before they ask for a secret.
 
-use conclave_access::policy::{Access, Caller, Identity, Permit, authorize};
-use conclave_kernel::trash::Deletion;
+use conclave_access::policy::{Access, Caller, Identity, authorize};
 use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Reply, mount};
 use conclave_kv::statements::reaches;
 use serde_json::{Map, Value, json};
 
 use crate::failure::Failure;
-use crate::service::route::AuthMountRequest;
+use crate::service::plan::Permitted;
 
 /// The mounts that are listed for callers without a token, with few details.
 pub fn visible_to_all(table: &MountTable) -> Value {
@@ -40,14 +39,10 @@ pub fn serving(table: &MountTable, caller: &Caller, path: &str) -> Result<Reply,
 ///
 /// # Errors
 /// As the table's rules say.
-pub fn tune(
-    ctx: &mut Context<'_>,
-    (permit, identity): (&Permit, &Identity),
-    table: &MountTable,
-    path: &str,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
-    conclave_core::mount::tune(ctx, permit, table, path_to_tune(table, identity, path, body)?, body)
+pub(in crate::service) fn tune(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
+    let &Permitted { permit, caller, mounts, captured, fields, .. } = request;
+    let path = path_to_tune(mounts, &caller.identity, captured, fields)?;
+    conclave_core::mount::tune(ctx, permit, mounts, path, fields)
 }
 
 /// Terraform's provider tunes a `gcp` login mount at the path of its `config`. That needs the right at the mount's own path too.
@@ -59,41 +54,7 @@ fn path_to_tune<'p>(
 ) -> Result<&'p str, Error> {
     let is_gcp = |above: &&str| table.find(above).is_some_and(|mount| mount.engine_type() == "gcp");
     let Some(above) = path.strip_suffix("/config").filter(is_gcp) else { return Ok(path) };
-    let access = Access {
-        operation: Operation::Write,
-        path: &format!("sys/mounts/{above}/tune"),
-        kept: None,
-        creates: false,
-        root_protected: false,
-        parameters: body,
-        wrap_ttl_s: None,
-        list_limit: None,
-    };
+    let own_path = format!("sys/mounts/{above}/tune");
+    let access = Access { parameters: Some(body), ..Access::new(Operation::Write, &own_path) };
     authorize(identity, &access).map(|_| above)
-}
-
-/// Requests about auth mounts, which are in the same table as engines, below `auth/`.
-///
-/// # Errors
-/// As the table's rules say.
-pub fn auth(
-    ctx: &mut Context<'_>,
-    permit: &Permit,
-    table: &MountTable,
-    request: AuthMountRequest,
-    path: &str,
-    body: &Map<String, Value>,
-    deletion: impl FnOnce() -> Result<Deletion, Error>,
-) -> Result<Plan, Error> {
-    let full_path = format!("{}{path}", mount::AUTH_PREFIX);
-    match request {
-        AuthMountRequest::List => Ok(Reply::json(&mount::list_auth(table, |_| true)).into()),
-        AuthMountRequest::Read => mount::read_auth(table, path).map(Plan::from),
-        AuthMountRequest::ReadTune => mount::read_tune(table, &full_path).map(Plan::from),
-        AuthMountRequest::Enable => conclave_core::mount::enable_auth(ctx, permit, table, path, body),
-        AuthMountRequest::Disable => {
-            conclave_core::mount::disable_auth(ctx, permit, table, path, &deletion()?)
-        }
-        AuthMountRequest::Tune => conclave_core::mount::tune(ctx, permit, table, &full_path, body),
-    }
 }

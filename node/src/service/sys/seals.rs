@@ -27,7 +27,6 @@ use crate::service::Service;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
 use crate::service::question::Question;
-use crate::service::route::SealsRequest;
 
 /// How long a member waits for its KMS, which has ten seconds itself; and how long the members may take to answer.
 const PATIENCE: Duration = Duration::from_secs(11);
@@ -52,21 +51,29 @@ struct Proven {
 /// By the member's name. `Err`: why it gave no answer.
 type Answers = Vec<(String, Result<Proven, String>)>;
 
-pub async fn handle(
+#[derive(PartialEq, Eq)]
+pub enum Change {
+    Add,
+    Remove,
+}
+
+pub async fn read(service: &Arc<Service>, cluster: &Cluster) -> Result<Answer, Failure> {
+    let (config, _) = load(cluster)?;
+    Ok(Answer::of(list(service, cluster, &config).await, Shape::Envelope, None))
+}
+
+pub async fn change(
     service: &Arc<Service>,
     cluster: &Cluster,
-    request: SealsRequest,
     call: &Call,
+    change: Change,
 ) -> Result<Answer, Failure> {
     let (config, revision) = load(cluster)?;
-    if request == SealsRequest::List {
-        return Ok(Answer::of(list(service, cluster, &config).await, Shape::Envelope, None));
-    }
     let name = call.json()?.get("name").and_then(Value::as_str);
     let name = name.ok_or_else(|| Failure::invalid("'name' must be the name of a seal"))?;
     cluster.require_format(&service.node().config.data_dir, SINCE_FORMAT).await?;
     service.record_before_effect(call).await?;
-    let (future, warnings) = if request == SealsRequest::Add {
+    let (future, warnings) = if change == Change::Add {
         let slot = new_slot(cluster, &config, name).await?;
         with_proven_slot(service, cluster, &config, &slot).await?
     } else {

@@ -1,9 +1,7 @@
 //! `sys/trash` and `sys/protected`: one set of routes for mounts and for secrets.
 
-use conclave_access::policy::Caller;
 use conclave_core::mount::{protection, trash as mounts};
 use conclave_kernel::mount::record::TrashedMount;
-use conclave_kernel::plan::Requester;
 use conclave_kernel::sorted_page::SortedPage;
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, fields};
 use conclave_kv::trash::{self as secrets, Selection};
@@ -11,67 +9,60 @@ use conclave_kv::{Location, search};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
 
-use crate::service::route::TrashRequest;
+use crate::service::plan::Permitted;
 
-pub fn handle(
-    ctx: &mut Context<'_>,
-    request: TrashRequest,
-    (caller, requester): (&Caller, Requester<'_>),
-    table: &MountTable,
-    path: &str,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
-    let acl = caller.acl();
-    match request {
-        TrashRequest::List => {
-            let (mut page, prefix) = (SortedPage::of(body)?, fields::text(body, "path")?.unwrap_or_default());
-            let prefix = prefix.trim_start_matches('/');
-            mounts::list(acl, table, ctx.now_ms, prefix, &mut page);
-            secrets::list(ctx, caller, table, prefix, &mut page)?;
-            let mut data = page.into_json("entries");
-            data["retention"] = table.trash_retention_s.into();
-            Ok(Reply::json(&data).into())
-        }
-        TrashRequest::ReadConfig => Ok(mounts::read_config(table).into()),
-        TrashRequest::WriteConfig => mounts::plan_config(ctx, table, body),
-        TrashRequest::Restore => restore(ctx, (caller, requester), table, path, body),
-        TrashRequest::Purge => match &meant_mounts(ctx, table, path, body)?[..] {
-            [] => Selection::of(caller, location(table, path)?, body)?.plan_purge(ctx),
-            purged => {
-                let txn = mounts::plan_purge(ctx, acl, table, purged)?;
-                answer(
-                    txn,
-                    json!({ "mount": true, "mounts": purged.len(), "secrets": 0, "next": null }),
-                    body,
-                )
-            }
-        },
-        TrashRequest::ListProtected => {
-            let may_name = |mount: &Mount, below: &str| {
-                let folder = if mount.is_versioned() { "data/" } else { "" };
-                search::may_name(ctx, caller, table, &format!("{}{folder}{below}", mount.path()))
-            };
-            Ok(protection::list(acl, table, may_name).into())
-        }
-        TrashRequest::Protect | TrashRequest::Unprotect => {
-            let exists = |ctx: &Context<'_>| Location::find(table, path)?.has_secrets(ctx);
-            protection::plan_set(ctx, table, path, request == TrashRequest::Protect, exists)
-        }
-    }
+pub fn list(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
+    let (caller, table, body) = (request.rights(ctx)?, request.mounts, request.fields);
+    let (mut page, prefix) = (SortedPage::of(body)?, fields::text(body, "path")?.unwrap_or_default());
+    let prefix = prefix.trim_start_matches('/');
+    mounts::list(caller.acl(), table, ctx.now_ms, prefix, &mut page);
+    secrets::list(ctx, caller, table, prefix, &mut page)?;
+    let mut data = page.into_json("entries");
+    data["retention"] = table.trash_retention_s.into();
+    Ok(Reply::json(&data).into())
 }
 
-fn restore(
+pub fn purge(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
+    let (caller, table, path, body) =
+        (request.rights(ctx)?, request.mounts, request.captured, request.fields);
+    let purged = meant_mounts(ctx, table, path, body)?;
+    if purged.is_empty() {
+        return Selection::of(caller, location(table, path)?, body)?.plan_purge(ctx);
+    }
+    let txn = mounts::plan_purge(ctx, caller.acl(), table, &purged)?;
+    answer(txn, json!({ "mount": true, "mounts": purged.len(), "secrets": 0, "next": null }), body)
+}
+
+pub fn list_protected(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
+    let (caller, table) = (request.rights(ctx)?, request.mounts);
+    let may_name = |mount: &Mount, below: &str| {
+        let folder = if mount.is_versioned() { "data/" } else { "" };
+        search::may_name(ctx, caller, table, &format!("{}{folder}{below}", mount.path()))
+    };
+    Ok(protection::list(caller.acl(), table, may_name).into())
+}
+
+pub fn set_protected(
     ctx: &mut Context<'_>,
-    (caller, requester): (&Caller, Requester<'_>),
-    table: &MountTable,
-    path: &str,
-    body: &Map<String, Value>,
+    request: &Permitted<'_>,
+    is_protected: bool,
 ) -> Result<Plan, Error> {
+    let exists = |ctx: &Context<'_>| Location::find(request.mounts, request.captured)?.has_secrets(ctx);
+    protection::plan_set(ctx, request.mounts, request.captured, is_protected, exists)
+}
+
+pub fn restore(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
+    let (caller, table, path, body) =
+        (request.rights(ctx)?, request.mounts, request.captured, request.fields);
     let (acl, to) = (caller.acl(), fields::text(body, "to")?.filter(|to| !to.is_empty()));
     let found = meant_mounts(ctx, table, path, body)?;
     if found.is_empty() {
         let target = to.map(|to| Location::find(table, &to)).transpose()?;
-        return Selection::of(caller, location(table, path)?, body)?.plan_restore(ctx, requester, target);
+        return Selection::of(caller, location(table, path)?, body)?.plan_restore(
+            ctx,
+            request.author(),
+            target,
+        );
     }
     let newest = found.iter().rfind(|trashed| !trashed.is_incomplete).ok_or_else(|| {
         Error::invalid(format!(

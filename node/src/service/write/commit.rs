@@ -8,21 +8,15 @@
 
 use std::time::Duration;
 
-use crate::registry::ENGINES;
 use bytes::Bytes;
-use conclave_access::identity::oidc::{self, OidcRequest};
-use conclave_access::policy;
-use conclave_access::policy::api::PolicyRequest;
-use conclave_core::seal::ceremony;
-use conclave_core::{alert, cors, cubbyhole};
+use conclave_core::cubbyhole;
+use conclave_kernel::Operation;
 use conclave_kernel::effect::Effect;
 use conclave_kernel::effect::EffectResult;
 use conclave_kernel::external_change::CHANGE_MS_MAX;
-use conclave_kernel::{Operation, hold, trash};
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
 use conclave_proto::wire::{HEADER_WARNING, WARNING_LOCK_OUT};
-use serde_json::Map;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 
@@ -31,11 +25,12 @@ use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::fair::{Resource, Turn};
 use crate::raft::ProposeError;
+use crate::registry::ENGINES;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
 use crate::service::decided::Decided;
 use crate::service::queueing::caller_of;
-use crate::service::route::{Action, Route};
+use crate::service::route::{Route, Special};
 use crate::service::{Service, known_endpoint, known_mounts, plan};
 
 /// A decision that takes longer has computed something, such as a new key.
@@ -160,7 +155,7 @@ impl PendingWrite<'_> {
         // The warning about a deleted user or role counts their tokens.
         let counts_tokens = self.call.headers.all_warnings
             && self.call.operation == Operation::Delete
-            && matches!(self.route.action, Action::Auth | Action::Token(_));
+            && (self.route.is_login_method() || self.route.is(Special::DeletesTokenRole));
         self.route.depends_on_key_range()
             || counts_tokens
             || known_endpoint(self.cluster, self.call).is_some_and(|endpoint| endpoint.at_leader)
@@ -242,7 +237,7 @@ impl PendingWrite<'_> {
 
     /// Refuses records of a kind that some member does not know: it would misread or lose them.
     async fn check_format(&self) -> Result<(), Failure> {
-        let Some(since) = since_format(self.cluster, self.route, self.call)? else { return Ok(()) };
+        let Some(since) = self.route.format.required(self.cluster, self.call)? else { return Ok(()) };
         self.cluster.require_format(&self.service.node.config.data_dir, since).await
     }
 
@@ -335,7 +330,7 @@ impl PendingWrite<'_> {
 /// Names the record that a write changes, for which others wait; `None`: they only wait if there was a conflict.
 fn record_of(cluster: &Cluster, route: &Route, call: &Call) -> Option<String> {
     // All that a token keeps for itself is one record: that is waited for.
-    if route.action != Action::Secret || !call.changes() || cubbyhole::below(&call.path).is_some() {
+    if !route.is_engine() || !call.changes() || cubbyhole::below(&call.path).is_some() {
         return None;
     }
     if known_endpoint(cluster, call).is_some_and(|endpoint| endpoint.shares_no_record) {
@@ -345,39 +340,6 @@ fn record_of(cluster: &Cluster, route: &Route, call: &Call) -> Option<String> {
         known_mounts(cluster)
             .map_or_else(|| call.path.clone(), |mounts| ENGINES.record_of(&mounts, &call.path)),
     )
-}
-
-/// The storage format since which releases know the records that a request would make; `None`: all do.
-fn since_format(cluster: &Cluster, route: &Route, call: &Call) -> Result<Option<u32>, Failure> {
-    match route.action {
-        Action::EnableMount | Action::ImportMount => {
-            let named = call.json()?.get("type").and_then(|name| name.as_str()).unwrap_or_default();
-            Ok(ENGINES.of_type(named).ok().map(|engine| engine.since_format()))
-        }
-        Action::Oidc(OidcRequest::Named(..) | OidcRequest::ConfigWrite | OidcRequest::KeyRotate) => {
-            Ok(Some(oidc::SINCE_FORMAT))
-        }
-        Action::Oidc(OidcRequest::ClientImport) => Ok(Some(oidc::SINCE_FORMAT)),
-        Action::AuthMount(super::super::route::AuthMountRequest::Enable) => {
-            let named = call.json()?.get("type").and_then(|name| name.as_str()).unwrap_or_default();
-            Ok(conclave_access::token::Method::named(named).and_then(|method| method.since_format()))
-        }
-        Action::Auth => Ok(call.json().ok().and_then(conclave_logins::since_format)),
-        Action::Alert(_) => Ok(Some(alert::SINCE_FORMAT)),
-        Action::Hold(_) => Ok(Some(hold::SINCE_FORMAT)),
-        Action::Trash(_) | Action::Secrets(_) => Ok(Some(trash::SINCE_FORMAT)),
-        Action::CloudApi(_) => Ok(Some(conclave_core::cloud_api::api::SINCE_FORMAT)),
-        Action::Cors(_) => Ok(Some(cors::SINCE_FORMAT)),
-        Action::Ceremony(step, _) => Ok(ceremony::since_format(step, call.json()?)),
-        Action::Policy(PolicyRequest::Write, form) => Ok(policy::api::since_format(form, call.json()?)),
-        Action::Secret if call.changes() && conclave_kv::dialects::is_asked(&call.query) => {
-            Ok(Some(conclave_kv::cloud::SINCE_FORMAT))
-        }
-        Action::Secret => Ok(known_mounts(cluster).and_then(|mounts| {
-            ENGINES.since_format_of_write(&mounts, &call.path, call.json().unwrap_or(&Map::new()))
-        })),
-        _ => Ok(None),
-    }
 }
 
 /// The record, or the count of records, for whose sake a transaction was not applied.

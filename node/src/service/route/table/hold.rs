@@ -1,33 +1,45 @@
 //! The hold on due work.
 
-use conclave_core::hold::api::HoldRequest;
+use conclave_core::hold::api::{self, HoldRequest};
+use conclave_kernel::backend::schema::{Field, text, texts};
+use conclave_kernel::hold::SINCE_FORMAT;
 use conclave_kernel::operation::Operation::{Read, Write};
+use conclave_kernel::{Context, Error, Plan};
 
-use super::super::{Action, Route, Scope};
-use super::token;
+use super::super::Label::Sys;
+use super::super::row::Format::Since;
+use super::super::row::{Route, route};
+use crate::registry::ENGINES;
+use crate::service::plan::Permitted;
 
 pub(super) const ROUTES: &[Route] = &[
-    token(
-        Action::Hold(HoldRequest::Read),
-        &[Read],
-        "sys/hold",
-        Scope::Replicated,
-        "Read whether due work is held, and how much of it waits.",
-    ),
-    token(
-        Action::Hold(HoldRequest::Write),
+    route(Sys, &[Read], "sys/hold", "Read whether due work is held, and how much of it waits.")
+        .plan(Since(SINCE_FORMAT), |ctx, request| hold(ctx, request, HoldRequest::Read)),
+    route(
+        Sys,
         &[Write],
         "sys/hold",
-        Scope::Replicated,
         "Hold the scheduled rotations of mounts that another server still rotates.",
     )
-    .with_sudo(),
-    token(
-        Action::Hold(HoldRequest::Activate),
+    .plan(Since(SINCE_FORMAT), |ctx, request| hold(ctx, request, HoldRequest::Write))
+    .fields(&[HOLD])
+    .sudo(),
+    route(
+        Sys,
         &[Write],
         "sys/activate",
-        Scope::Replicated,
         "End the hold: from now on this cluster revokes, rotates and backs up when that is due.",
     )
-    .with_sudo(),
+    .plan(Since(SINCE_FORMAT), |ctx, request| hold(ctx, request, HoldRequest::Activate))
+    .no_fields()
+    .sudo(),
 ];
+
+const HOLD: &[Field] = &[
+    texts("mounts", "The mounts to hold, in addition to those that are held.").required(),
+    text("reason", "A note for the operator who finds the hold."),
+];
+
+fn hold(ctx: &mut Context<'_>, request: &Permitted<'_>, kind: HoldRequest) -> Result<Plan, Error> {
+    api::handle(ctx, ENGINES, kind, request.mounts, request.fields)
+}

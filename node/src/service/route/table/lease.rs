@@ -1,50 +1,102 @@
 //! Leases.
 
-use conclave_core::lease::LeaseRequest as L;
-use conclave_kernel::Operation;
+use conclave_core::lease::{self, LeaseRequest as L};
+use conclave_kernel::backend::schema::{Field, boolean, choice, duration, ignored, integer, text};
 use conclave_kernel::operation::Operation::{List, Read, Write};
+use conclave_kernel::{Context, PlanOutcome, Request};
 
-use super::super::{Action, Route, Scope};
-use super::token;
+use super::super::Label::Lease;
+use super::super::row::Format::Any;
+use super::super::row::{Route, Special, route};
+use crate::failure::Failure;
+use crate::service::plan::Permitted;
 
-const fn of(
-    request: L,
-    operations: &'static [Operation],
-    pattern: &'static str,
-    summary: &'static str,
-) -> Route {
-    token(Action::Lease(request), operations, pattern, Scope::Replicated, summary)
-}
+pub(super) const ROUTES: &[Route] = &[
+    route(Lease, &[Write], "sys/leases/lookup", "Look up a lease.")
+        .decide(Any, |ctx, request| lease(ctx, request, L::Lookup))
+        .unchecked_fields(&[LEASE_ID]),
+    route(Lease, &[List], "sys/leases/lookup", LIST)
+        .decide(Any, |ctx, request| lease(ctx, request, L::List))
+        .special(Special::PagesItself)
+        .sudo(),
+    route(Lease, &[List], "sys/leases/lookup/{path}", LIST)
+        .decide(Any, |ctx, request| lease(ctx, request, L::List))
+        .special(Special::PagesItself)
+        .sudo(),
+    route(Lease, &[Write], "sys/leases/renew", RENEW)
+        .decide(Any, |ctx, request| lease(ctx, request, L::Renew))
+        .fields(&[LEASE_ID, RENEWAL]),
+    route(Lease, &[Write], "sys/leases/renew/{path}", RENEW)
+        .decide(Any, |ctx, request| lease(ctx, request, L::Renew))
+        .fields(&[OTHER_LEASE_ID, RENEWAL]),
+    route(Lease, &[Write], "sys/leases/revoke", REVOKE)
+        .decide(Any, |ctx, request| lease(ctx, request, L::Revoke))
+        .unchecked_fields(&[LEASE_ID, SYNC]),
+    route(Lease, &[Write], "sys/leases/revoke/{path}", REVOKE)
+        .decide(Any, |ctx, request| lease(ctx, request, L::Revoke))
+        .unchecked_fields(&[OTHER_LEASE_ID, SYNC]),
+    route(Lease, &[Write], "sys/leases/revoke-prefix/{path}", "Revoke all leases below a path.")
+        .decide(Any, |ctx, request| lease(ctx, request, L::RevokePrefix))
+        .middleware(|service, cluster, route, call| {
+            Box::pin(service.revoke_below(cluster, route, call, false))
+        })
+        .special(Special::RevokesByPrefix)
+        .unchecked_fields(&[SYNC])
+        .sudo(),
+    route(
+        Lease,
+        &[Write],
+        "sys/leases/revoke-force/{path}",
+        "Revoke all leases below a path, and ignore errors.",
+    )
+    .decide(Any, |ctx, request| lease(ctx, request, L::RevokeForce))
+    .middleware(|service, cluster, route, call| Box::pin(service.revoke_below(cluster, route, call, true)))
+    .special(Special::RevokesByPrefix)
+    .unchecked_fields(&[SYNC])
+    .sudo(),
+    route(Lease, &[Read], "sys/leases/count", "Count the leases.")
+        .decide(Any, |ctx, request| lease(ctx, request, L::Count))
+        .parameters(&[COUNT]),
+    route(Lease, &[Read], "sys/leases", "List the leases that could not be revoked.")
+        .decide(Any, |ctx, request| lease(ctx, request, L::Irrevocable))
+        .parameters(&[IRREVOCABLE])
+        .sudo(),
+    route(
+        Lease,
+        &[Read],
+        "sys/failing",
+        "List the revocations and rotations that keep failing in other systems.",
+    )
+    .decide(Any, |ctx, request| lease(ctx, request, L::Failing))
+    .parameters(&[FAILING])
+    .sudo(),
+    route(Lease, &[Write], "sys/leases/tidy", "Remove what is left of expired and revoked tokens.")
+        .decide(Any, |ctx, request| lease(ctx, request, L::Tidy))
+        .no_fields(),
+];
 
 const LIST: &str = "List the leases and lease prefixes below a path.";
 const RENEW: &str = "Renew a lease.";
 const REVOKE: &str = "Revoke a lease.";
 
-pub(super) const ROUTES: &[Route] = &[
-    of(L::Lookup, &[Write], "sys/leases/lookup", "Look up a lease."),
-    of(L::List, &[List], "sys/leases/lookup", LIST).with_sudo(),
-    of(L::List, &[List], "sys/leases/lookup/*", LIST).with_sudo(),
-    of(L::Renew, &[Write], "sys/leases/renew", RENEW),
-    of(L::Renew, &[Write], "sys/leases/renew/*", RENEW),
-    of(L::Revoke, &[Write], "sys/leases/revoke", REVOKE),
-    of(L::Revoke, &[Write], "sys/leases/revoke/*", REVOKE),
-    of(L::RevokePrefix, &[Write], "sys/leases/revoke-prefix/*", "Revoke all leases below a path.")
-        .with_sudo(),
-    of(
-        L::RevokeForce,
-        &[Write],
-        "sys/leases/revoke-force/*",
-        "Revoke all leases below a path, and ignore errors.",
-    )
-    .with_sudo(),
-    of(L::Count, &[Read], "sys/leases/count", "Count the leases."),
-    of(L::Irrevocable, &[Read], "sys/leases", "List the leases that could not be revoked.").with_sudo(),
-    of(
-        L::Failing,
-        &[Read],
-        "sys/failing",
-        "List the revocations and rotations that keep failing in other systems.",
-    )
-    .with_sudo(),
-    of(L::Tidy, &[Write], "sys/leases/tidy", "Remove what is left of expired and revoked tokens."),
+const LEASE_ID: &[Field] = &[text("lease_id", "The ID of the lease.").required()];
+const OTHER_LEASE_ID: &[Field] = &[text("lease_id", "The ID of the lease. Default: the one in the path.")];
+const RENEWAL: &[Field] =
+    &[duration("increment", "The lifetime to ask for, from now on."), ignored("url_lease_id")];
+const SYNC: &[Field] =
+    &[boolean("sync", "Answer only when the secrets are gone in the other systems. Default: true.")];
+const COUNT: &[Field] = &[choice("type", "all irrevocable", "The leases to count.").required()];
+const IRREVOCABLE: &[Field] = &[
+    choice("type", "irrevocable", "The leases to list.").required(),
+    integer("limit", "List at most this many. Default: all."),
 ];
+const FAILING: &[Field] =
+    &[integer("limit", "List at most this many of each kind. Default and maximum: 1000.")];
+
+fn lease(ctx: &mut Context<'_>, permitted: &Permitted<'_>, kind: L) -> Result<PlanOutcome, Failure> {
+    let &Permitted { call, permit, mounts, captured, fields, .. } = permitted;
+    let query = call.query.paged(permit.page());
+    let results = call.results.lock().clone();
+    let request = Request { query: &query, ..call.to_request(captured, fields, &results) };
+    Ok(lease::handle(ctx, mounts, kind, &request)?)
+}

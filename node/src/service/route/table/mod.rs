@@ -4,6 +4,7 @@
 mod auth;
 mod backup;
 mod cloud_api;
+mod cluster;
 mod hold;
 mod identity;
 mod keys;
@@ -17,14 +18,16 @@ mod policy;
 mod review;
 mod secrets;
 
-use conclave_kernel::Operation;
+use conclave_kernel::backend::schema::{Field, integer, text};
 
-use super::{Action, Route, Scope, Sent};
+pub(super) use self::mounts::{ENGINE, LOGIN_METHOD};
+use super::Route;
 
 /// All routes of `sys`, `auth` and `identity`.
 pub fn routes() -> impl Iterator<Item = &'static Route> {
-    const TABLES: &[&[Route]] = &[
+    static TABLES: &[&[Route]] = &[
         node::ROUTES,
+        cluster::ROUTES,
         backup::ROUTES,
         cloud_api::ROUTES,
         hold::ROUTES,
@@ -43,67 +46,10 @@ pub fn routes() -> impl Iterator<Item = &'static Route> {
     TABLES.iter().copied().flatten()
 }
 
-const fn open(
-    action: Action,
-    operations: &'static [Operation],
-    pattern: &'static str,
-    scope: Scope,
-    summary: &'static str,
-) -> Route {
-    let when_sealed = matches!(scope, Scope::Node);
-    Route { open: true, when_sealed, ..token(action, operations, pattern, scope, summary) }
-}
-
-pub(super) const fn token(
-    action: Action,
-    operations: &'static [Operation],
-    pattern: &'static str,
-    scope: Scope,
-    summary: &'static str,
-) -> Route {
-    Route {
-        action,
-        operations,
-        pattern,
-        fixed_bytes: fixed_bytes(pattern),
-        open: false,
-        sudo: false,
-        sends: Sent::Fields,
-        lower_case: false,
-        when_sealed: false,
-        recorded: true,
-        scans: false,
-        scope,
-        summary,
-    }
-}
-
-const fn fixed_bytes(pattern: &str) -> usize {
-    let (pattern, mut at) = (pattern.as_bytes(), 0);
-    while at < pattern.len() && pattern[at] != b'*' && pattern[at] != b':' {
-        at += 1;
-    }
-    at
-}
-
-impl Route {
-    const fn with_sudo(self) -> Self {
-        Self { sudo: true, ..self }
-    }
-
-    const fn scanning(self) -> Self {
-        Self { scans: true, ..self }
-    }
-
-    const fn taking_upload(self) -> Self {
-        Self { sends: Sent::Upload, ..self }
-    }
-
-    const fn in_lower_case(self) -> Self {
-        Self { lower_case: true, ..self }
-    }
-
-    const fn unrecorded(self) -> Self {
-        Self { recorded: false, ..self }
-    }
-}
+/// Of answers that are made with a `SortedPage`.
+const SORTED_PAGE: &[Field] = &[
+    text("after", "For the next page: the value of `next` in the previous answer."),
+    integer("limit", "The rows of a page, at most 50000. Default: 1000."),
+];
+/// Of changes that are made in batches.
+const CURSOR: &[Field] = &[text("after", "For the next batch: the value of `next` in the previous answer.")];

@@ -1,67 +1,220 @@
-//! Mounts of secrets engines.
+//! Mounts of secrets engines and login methods, and the two routes that stand for all paths below them.
 
-use conclave_kernel::operation::Operation::{Delete, Read, Write};
+use conclave_access::token::Method;
+use conclave_core::mount as change;
+use conclave_kernel::backend::schema::{
+    Field, boolean, choice, duration, ignored, object, pairs, text, texts,
+};
+use conclave_kernel::mount;
+use conclave_kernel::operation::Operation::{Delete, List, Patch, Read, Scan, Write};
+use conclave_kernel::trash::{DELETION, Deletion};
+use conclave_kernel::{Error, Reply};
+use serde_json::{Map, Value};
 
-use super::super::{Action, Route, Scope};
-use super::{open, token};
+use super::super::Label::{Auth, Secret, Sys};
+use super::super::row::Format::{self, Any, ByRequest};
+use super::super::row::{Handler, Route, Special, route};
+use crate::cluster::Cluster;
+use crate::envelope::Shape;
+use crate::failure::Failure;
+use crate::registry::ENGINES;
+use crate::service::plan::Permitted;
+use crate::service::sys::mounts;
+use crate::service::{Call, known_mounts};
 
 pub(super) const ROUTES: &[Route] = &[
-    token(Action::ListMounts, &[Read], "sys/mounts", Scope::Replicated, "List all mounts."),
-    token(Action::ReadMountTune, &[Read], "sys/mounts/*/tune", Scope::Replicated, "Read a mount's settings."),
-    token(Action::TuneMount, &[Write], "sys/mounts/*/tune", Scope::Replicated, "Change a mount's settings."),
-    token(Action::ReadMount, &[Read], "sys/mounts/*", Scope::Replicated, "Read a mount."),
-    token(
-        Action::EnableMount,
+    route(Sys, &[Read], "sys/mounts", "List all mounts.")
+        .reply(|_, request| Ok(mount::list(request.mounts)))
+        .shape(Shape::Doubled),
+    route(Sys, &[Read], "sys/mounts/{path}/tune", "Read a mount's settings.")
+        .reply(|_, request| mount::read_tune(request.mounts, request.captured))
+        .shape(Shape::Doubled),
+    route(Sys, &[Write], "sys/mounts/{path}/tune", "Change a mount's settings.")
+        .plan(Any, mounts::tune)
+        .fields(&[TUNE]),
+    route(Sys, &[Read], "sys/mounts/{path}", "Read a mount.")
+        .reply(|_, request| mount::read(request.mounts, request.captured))
+        .shape(Shape::Doubled),
+    route(Sys, &[Write], "sys/mounts/{path}", "Enable a secrets engine at a path.")
+        .plan(NEW_MOUNT, |ctx, request| {
+            change::enable(ctx, ENGINES, request.permit, request.mounts, request.captured, request.fields)
+        })
+        .fields(&[MOUNT]),
+    route(
+        Sys,
         &[Write],
-        "sys/mounts/*",
-        Scope::Replicated,
-        "Enable a secrets engine at a path.",
-    ),
-    token(
-        Action::ImportMount,
-        &[Write],
-        "sys/import/mounts/*",
-        Scope::Replicated,
+        "sys/import/mounts/{path}",
         "Enable a secrets engine or a login method with a given accessor.",
     )
-    .with_sudo(),
-    token(
-        Action::ImportRoleId,
-        &[Write],
-        "sys/import/role-id/*",
-        Scope::Replicated,
-        "Set the ID of a role of an aws mount.",
-    )
-    .with_sudo(),
-    token(
-        Action::DisableMount,
+    .plan(NEW_MOUNT, |ctx, request| {
+        change::import(ctx, ENGINES, request.permit, request.mounts, request.captured, request.fields)
+    })
+    .unchecked_fields(&[ACCESSOR, MOUNT])
+    .sudo(),
+    route(Sys, &[Write], "sys/import/role-id/{path}", "Set the ID of a role of an aws mount.")
+        .plan(Any, |ctx, request| {
+            conclave_logins::import_role_id(ctx, request.mounts, request.captured, request.fields)
+        })
+        .unchecked_fields(&[ROLE_ID])
+        .sudo(),
+    route(
+        Sys,
         &[Delete],
-        "sys/mounts/*",
-        Scope::Replicated,
-        "Disable a mount and destroy its secrets.",
-    ),
-    token(
-        Action::RemountStatus,
-        &[Read],
-        "sys/remount/status/:id",
-        Scope::Replicated,
-        "Read the status of a remount.",
-    ),
-    token(Action::Remount, &[Write], "sys/remount", Scope::Replicated, "Move a mount to another path.")
-        .with_sudo(),
-    token(
-        Action::VisibleMount,
-        &[Read],
-        "sys/internal/ui/mounts/*",
-        Scope::Replicated,
-        "Look up the mount that serves a path.",
-    ),
-    // Without a token this lists the mounts that are visible to all, as clients expect: the handler decides.
-    open(
-        Action::VisibleMounts,
-        &[Read],
-        "sys/internal/ui/mounts",
-        Scope::Replicated,
-        "List the mounts that are visible to the caller.",
-    ),
+        "sys/mounts/{path}",
+        "Disable a mount. Its secrets go to the trash, if that is on.",
+    )
+    .plan(Any, |ctx, request| {
+        change::disable(ctx, request.permit, request.mounts, request.captured, &deletion(request)?)
+    })
+    .parameters(&[DELETION]),
+    route(Sys, &[Read], "sys/remount/status/{id}", "Read the status of a remount.")
+        .reply(|_, request| mount::remount_status(request.mounts, request.captured)),
+    route(Sys, &[Write], "sys/remount", "Move a mount to another path.")
+        .plan(Any, |ctx, request| change::remount(ctx, request.permit, request.mounts, request.fields))
+        .unchecked_fields(&[REMOUNT])
+        .shape(Shape::Doubled)
+        .sudo(),
+    route(Sys, &[Read], "sys/internal/ui/mounts/{path}", "Look up the mount that serves a path.")
+        .any_token(mounts::serving),
+    route(Sys, &[Read], "sys/internal/ui/mounts", "List the mounts that are visible to the caller.")
+        .any_token(|table, caller, _| Ok(Reply::json(&mounts::visible(table, caller))))
+        .special(Special::ListsVisibleMounts)
+        .open(),
+    route(Sys, &[Read], "sys/auth", "List all auth mounts.")
+        .reply(|_, request| Ok(Reply::json(&mount::list_auth(request.mounts, |_| true))))
+        .shape(Shape::Doubled),
+    route(Sys, &[Read], "sys/auth/{path}/tune", "Read an auth mount's settings.")
+        .reply(|_, request| mount::read_tune(request.mounts, &auth_path(request)))
+        .shape(Shape::Doubled)
+        .sudo(),
+    route(Sys, &[Write], "sys/auth/{path}/tune", "Change an auth mount's settings.")
+        .plan(Any, |ctx, request| {
+            change::tune(ctx, request.permit, request.mounts, &auth_path(request), request.fields)
+        })
+        .fields(&[TUNE])
+        .sudo(),
+    route(Sys, &[Read], "sys/auth/{path}", "Read an auth mount.")
+        .reply(|_, request| mount::read_auth(request.mounts, request.captured))
+        .shape(Shape::Doubled)
+        .sudo(),
+    route(Sys, &[Write], "sys/auth/{path}", "Enable a login method at a path.")
+        .plan(NEW_MOUNT, |ctx, request| {
+            change::enable_auth(ctx, request.permit, request.mounts, request.captured, request.fields)
+        })
+        .fields(&[MOUNT])
+        .sudo(),
+    route(
+        Sys,
+        &[Delete],
+        "sys/auth/{path}",
+        "Disable an auth mount and revoke all tokens that its logins issued.",
+    )
+    .plan(Any, |ctx, request| {
+        change::disable_auth(ctx, request.permit, request.mounts, request.captured, &deletion(request)?)
+    })
+    .parameters(&[DELETION])
+    .sudo(),
 ];
+
+pub static ENGINE: Route =
+    route(Secret, &[Read, Write, Patch, Delete, List, Scan], "{path}", "Below a mount.")
+        .handled(ByRequest(engine_format), Handler::Engine);
+
+pub static LOGIN_METHOD: Route =
+    route(Auth, &[Read, Write, Delete, List, Scan], "{path}", "Below an auth mount.").handled(
+        ByRequest(|_, call| Ok(call.json().ok().and_then(conclave_logins::since_format))),
+        Handler::LoginMethod,
+    );
+
+const NEW_MOUNT: Format = ByRequest(|_, call| new_mount_format(call));
+
+const MOUNT: &[Field] = &[
+    text("type", "The secrets engine or login method, such as `kv-v2` or `userpass`.").required(),
+    text("description", "What the mount is for."),
+    object("config", "Settings as `tune` takes them, such as `default_lease_ttl` and `max_lease_ttl`."),
+    pairs("options", "Options of the engine, such as `version` for `kv`."),
+    boolean("local", "Only stored and shown: there is no replication to other clusters."),
+    boolean("seal_wrap", "Only stored and shown."),
+    boolean("external_entropy_access", "Only stored and shown."),
+    ignored("path plugin_name plugin_version"),
+];
+const TUNE: &[Field] = &[
+    text("description", "What the mount is for."),
+    pairs("options", "Options of the engine, such as `version` for `kv`."),
+    duration("default_lease_ttl", "The lifetime of leases and tokens that get no other. 0: the server's."),
+    duration("max_lease_ttl", "The longest lifetime of leases and tokens. 0: the server's."),
+    choice("listing_visibility", "hidden unauth", "`unauth` lists the mount for clients without a token."),
+    choice(
+        "token_type",
+        "default-service default-batch service batch",
+        "The type of tokens that logins get.",
+    ),
+    object(
+        "user_lockout_config",
+        "`lockout_threshold`, `lockout_duration`, `lockout_counter_reset_duration` and `lockout_disable`.",
+    ),
+    texts("audit_non_hmac_request_keys", "Fields of requests that audit records show in clear."),
+    texts("audit_non_hmac_response_keys", "Fields of responses that audit records show in clear."),
+    texts("allowed_response_headers", "Only stored and shown."),
+    texts("passthrough_request_headers", "Only stored and shown."),
+    boolean("force_no_cache", "Only stored and shown."),
+    ignored("path allowed_managed_keys delegated_auth_accessors identity_token_key plugin_version"),
+    ignored("trim_request_trailing_slashes"),
+];
+const ACCESSOR: &[Field] =
+    &[text("accessor", "The accessor that the mount had on another server.").required()];
+const ROLE_ID: &[Field] = &[text("role_id", "The ID that the role had on another server.").required()];
+const REMOUNT: &[Field] = &[
+    text("from", "The mount's path. That of a login method begins with `auth/`.").required(),
+    text("to", "Its new path.").required(),
+];
+
+fn deletion(request: &Permitted<'_>) -> Result<Deletion, Error> {
+    Deletion::of(&request.call.query, request.author())
+}
+
+/// Auth mounts are in the same table as engines, below `auth/`.
+fn auth_path(request: &Permitted<'_>) -> String {
+    format!("{}{}", mount::AUTH_PREFIX, request.captured)
+}
+
+/// An engine and a login method can have the same name, so the path says which is meant.
+fn new_mount_format(call: &Call) -> Result<Option<u32>, Failure> {
+    let named = call.json()?.get("type").and_then(Value::as_str).unwrap_or_default();
+    if call.path.starts_with("sys/auth/") || call.path.starts_with("sys/import/mounts/auth/") {
+        return Ok(Method::named(named).and_then(|method| method.since_format()));
+    }
+    Ok(ENGINES.of_type(named).ok().map(|engine| engine.since_format()))
+}
+
+fn engine_format(cluster: &Cluster, call: &Call) -> Result<Option<u32>, Failure> {
+    if call.changes() && call.cloud.is_some() {
+        return Ok(Some(conclave_kv::cloud::SINCE_FORMAT));
+    }
+    Ok(known_mounts(cluster).and_then(|mounts| {
+        ENGINES.since_format_of_write(&mounts, &call.path, call.json().unwrap_or(&Map::new()))
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use conclave_kernel::Query;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_imported_mount_needs_the_format_of_an_enabled_one() {
+        for (path, named, format) in [
+            ("sys/auth/x", "gcp", Some(7)),
+            ("sys/import/mounts/auth/x", "gcp", Some(7)),
+            ("sys/import/mounts/auth/x", "userpass", None),
+            ("sys/mounts/x", "ssh", Some(7)),
+            ("sys/import/mounts/x", "ssh", Some(7)),
+        ] {
+            let mut call = Call::new(Write, path.to_owned(), Query::default(), String::new()).unwrap();
+            call.body = json!({ "type": named }).to_string().into();
+            assert_eq!(new_mount_format(&call).unwrap(), format, "{path} {named}");
+        }
+    }
+}

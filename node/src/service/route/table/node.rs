@@ -1,216 +1,141 @@
-//! A node, its cluster, and its backups.
+//! What a node says about itself, the API's description, and tools.
 
-use conclave_kernel::operation::Operation::{Delete, Read, Write};
-use conclave_keys::tools::ToolRequest;
+use conclave_kernel::backend::schema::{Field, boolean, choice, ignored, integer, secret, text, texts};
+use conclave_kernel::operation::Operation::{Read, Write};
+use conclave_kernel::{Context, Error, Plan};
+use conclave_keys::tools::{self, HASH_FIELDS, RANDOM_FIELDS, ToolRequest};
+use serde_json::json;
 
-use super::super::{Action, Route, Scope};
-use super::{open, token};
+use super::super::Label::{Status, Sys};
+use super::super::row::Format::Any;
+use super::super::row::{Route, Special, ready, route};
+use crate::envelope::Shape;
+use crate::service::Answer;
+use crate::service::plan::Permitted;
+use crate::service::sys::{
+    config_state, doctor, host, init, metrics, monitor, openapi, path_help, status, subscribe, unseal,
+};
 
 pub(super) const ROUTES: &[Route] = &[
-    open(Action::Health, &[Read], "sys/health", Scope::Node, "Report the node's health as a status code.")
+    route(Status, &[Read], "sys/health", "Report the node's health as a status code.")
+        .when_sealed(|service, call| ready(status::health(service, call)))
+        .parameters(&[HEALTH])
         .unrecorded(),
-    open(Action::Leader, &[Read], "sys/leader", Scope::Node, "Report the cluster's leader.").unrecorded(),
-    open(Action::SealStatus, &[Read], "sys/seal-status", Scope::Node, "Report whether the node is sealed.")
+    route(Status, &[Read], "sys/leader", "Report the cluster's leader.")
+        .when_sealed(|service, _| ready(status::leader(service)))
         .unrecorded(),
-    open(Action::Unseal, &[Write], "sys/unseal", Scope::Node, "Submit a key share to unseal this node."),
-    open(
-        Action::CheckShare,
-        &[Write],
-        "sys/check-share",
-        Scope::Node,
-        "Check that a key share is a current one, without using it.",
-    ),
-    open(
-        Action::InitStatus,
-        &[Read],
-        "sys/init",
-        Scope::Node,
-        "Report whether the node is initialized: it belongs to a cluster.",
-    )
-    .unrecorded(),
-    open(Action::Init, &[Write], "sys/init", Scope::Node, "Initialize a new cluster with this node."),
-    open(Action::JoinCluster, &[Write], "sys/storage/raft/join", Scope::Node, "Join this node to a cluster."),
-    open(
-        Action::AdmitNode,
-        &[Write],
-        "sys/cluster/join",
-        Scope::Leader,
-        "Admit a node that has a join token.",
-    ),
-    open(
-        Action::ClusterAddress,
-        &[Read],
-        "sys/cluster/address",
-        Scope::Node,
-        "Report the address at which other members reach this node.",
-    )
-    .unrecorded(),
-    open(
-        Action::Challenge,
-        &[Read],
-        "sys/cluster/handshake",
-        Scope::Node,
-        "Give another node a challenge, with which it proves the seal.",
-    )
-    .unrecorded(),
-    open(
-        Action::Handshake,
-        &[Write],
-        "sys/cluster/handshake",
-        Scope::Node,
-        "Tell a node that proves the seal whether this one is empty.",
-    )
-    .unrecorded(),
-    open(
-        Action::AdmitBySeal,
-        &[Write],
-        "sys/cluster/admit/:name",
-        Scope::Node,
-        "Admit a node that proves the seal or the key shares.",
-    ),
-    token(
-        Action::BarredNames,
-        &[Read],
-        "sys/cluster/barred",
-        Scope::Leader,
-        "List the names under which no node is admitted.",
-    )
-    .with_sudo(),
-    token(
-        Action::BarredNames,
-        &[Write, Delete],
-        "sys/cluster/barred/:name",
-        Scope::Leader,
-        "Bar a node's name from admission, or lift that.",
-    )
-    .with_sudo(),
-    token(Action::JoinToken, &[Write], "sys/cluster/join-token", Scope::Replicated, "Create a join token.")
-        .with_sudo(),
-    token(Action::Members, &[Read], "sys/cluster/members", Scope::Replicated, "List the cluster's nodes."),
-    token(Action::Leave, &[Write], "sys/cluster/leave", Scope::Node, "Remove this node from the cluster.")
-        .with_sudo(),
-    token(Action::Seal, &[Write], "sys/seal", Scope::Node, "Seal this node.").with_sudo(),
-    token(Action::StepDown, &[Write], "sys/step-down", Scope::Leader, "Transfer leadership to another node.")
-        .with_sudo(),
-    token(
-        Action::HaStatus,
-        &[Read],
-        "sys/ha-status",
-        Scope::Replicated,
-        "List the cluster's nodes in Vault's format.",
-    ),
-    token(
-        Action::RaftConfiguration,
-        &[Read],
-        "sys/storage/raft/configuration",
-        Scope::Replicated,
-        "Read the Raft configuration.",
-    ),
-    token(
-        Action::RemovePeer,
-        &[Write],
-        "sys/storage/raft/remove-peer",
-        Scope::Leader,
-        "Remove a node from the cluster permanently.",
-    )
-    .with_sudo(),
-    token(
-        Action::AutopilotState,
-        &[Read],
-        "sys/storage/raft/autopilot/state",
-        Scope::Leader,
-        "Report the health of all nodes.",
-    ),
-    token(
-        Action::AutopilotConfiguration,
-        &[Read],
-        "sys/storage/raft/autopilot/configuration",
-        Scope::Replicated,
-        "Report when a new node becomes a voter, and when a dead one is removed.",
-    ),
-    token(
-        Action::ConfigureAutopilot,
-        &[Write],
-        "sys/storage/raft/autopilot/configuration",
-        Scope::Replicated,
-        "Set when a new node becomes a voter, and when a dead one is removed.",
-    ),
-    token(Action::SaveSnapshot, &[Read], "sys/storage/raft/snapshot", Scope::Node, "Download a backup."),
-    token(Action::RestoreSnapshot, &[Write], "sys/storage/raft/snapshot", Scope::Node, "Restore a backup.")
-        .taking_upload(),
-    // Backups of another cluster are refused here too.
-    token(
-        Action::RestoreSnapshot,
-        &[Write],
-        "sys/storage/raft/snapshot-force",
-        Scope::Node,
-        "Restore a backup.",
-    )
-    .taking_upload(),
-    token(
-        Action::Subscribe,
-        &[Read],
-        "sys/events/subscribe/*",
-        Scope::Node,
-        "Stream events about changed secrets.",
-    ),
-    token(
-        Action::HostInfo,
-        &[Read],
-        "sys/host-info",
-        Scope::Node,
-        "Report the CPU, memory and disk of the node's host.",
-    ),
-    token(
-        Action::Doctor,
-        &[Read],
-        "sys/doctor",
-        Scope::Replicated,
-        "Find what would hurt, with the remedies.",
-    )
-    .with_sudo()
-    .scanning(),
-    token(Action::Monitor, &[Read], "sys/monitor", Scope::Node, "Stream the node's log.").with_sudo(),
-    token(
-        Action::ConfigState,
-        &[Read],
-        "sys/config/state/sanitized",
-        Scope::Node,
-        "Report the node's settings, without secrets.",
-    ),
-    token(Action::InFlight, &[Read], "sys/in-flight-req", Scope::Node, "List the node's running requests."),
-    token(
-        Action::ReplicationStatus,
-        &[Read],
-        "sys/replication/status",
-        Scope::Node,
-        "Report that there is no replication to other clusters.",
-    ),
-    token(Action::Metrics, &[Read], "sys/metrics", Scope::Node, "Report the node's metrics."),
-    token(
-        Action::OpenApi,
-        &[Read],
-        "sys/internal/specs/openapi",
-        Scope::Replicated,
-        "Return the OpenAPI description of this API.",
-    ),
+    route(Status, &[Read], "sys/seal-status", "Report whether the node is sealed.")
+        .when_sealed(|service, _| ready(Ok(status::seal_status(service))))
+        .unrecorded(),
+    route(Sys, &[Write], "sys/unseal", "Submit a key share to unseal this node.")
+        .when_sealed(|service, call| Box::pin(unseal::unseal(service, call)))
+        .unchecked_fields(&[UNSEAL]),
+    route(Sys, &[Write], "sys/check-share", "Check that a key share is a current one, without using it.")
+        .when_sealed(|service, call| Box::pin(unseal::check_share(service, call)))
+        .unchecked_fields(&[CHECK_SHARE]),
+    route(Sys, &[Read], "sys/init", "Report whether the node is initialized: it belongs to a cluster.")
+        .when_sealed(|service, _| ready(Ok(init::status(service))))
+        .unrecorded(),
+    route(Sys, &[Write], "sys/init", "Initialize a new cluster with this node.")
+        .when_sealed(|service, call| Box::pin(init::init(service, call)))
+        .unchecked_fields(&[INIT]),
+    route(Sys, &[Write], "sys/seal", "Seal this node.")
+        .local(|_, cluster, _, _| ready(unseal::seal(cluster)))
+        .no_fields()
+        .sudo(),
+    route(Sys, &[Read], "sys/events/subscribe/{path}", "Stream events about changed secrets.")
+        .local(|_, cluster, call, path| ready(subscribe::subscribe(cluster, call, path)))
+        .parameters(&[SUBSCRIBE])
+        .raw_answer(),
+    route(Sys, &[Read], "sys/host-info", "Report the CPU, memory and disk of the node's host.")
+        .local(|service, _, _, _| Box::pin(host::host_info(service))),
+    route(Sys, &[Read], "sys/doctor", "Find what would hurt, with the remedies.")
+        .reply(|ctx, request| doctor::of_state(ctx, request.decision.cluster, request.caller, request.mounts))
+        .middleware(|service, cluster, route, call| Box::pin(doctor::answer(service, cluster, route, call)))
+        .sudo()
+        .scanning(),
+    route(Sys, &[Read], "sys/monitor", "Stream the node's log.")
+        .diagnostic(monitor::stream)
+        .parameters(&[MONITOR])
+        .raw_answer()
+        .sudo(),
+    route(Sys, &[Read], "sys/config/state/sanitized", "Report the node's settings, without secrets.")
+        .diagnostic(|service, _| Ok(Answer::data(&config_state::sanitized(service.node()), Shape::Envelope))),
+    route(Sys, &[Read], "sys/in-flight-req", "List the node's running requests.")
+        .diagnostic(|service, _| Ok(Answer::bare(200, &service.in_flight.list()))),
+    route(Sys, &[Read], "sys/replication/status", "Report that there is no replication to other clusters.")
+        .diagnostic(|_, _| Ok(Answer::data(&json!({ "mode": "disabled" }), Shape::Envelope))),
+    route(Sys, &[Read], "sys/metrics", "Report the node's metrics.")
+        .diagnostic(metrics::all)
+        .special(Special::Metrics)
+        .parameters(&[METRICS])
+        .raw_answer(),
+    route(Sys, &[Read], "sys/internal/specs/openapi", "Return the OpenAPI description of this API.")
+        .reply(|_, request| openapi::answer(&request.call.query))
+        .parameters(&[openapi::PARAMETERS])
+        .shape(Shape::Bare),
     // The help that `?help=1` behind any path asks for.
-    token(
-        Action::PathHelp,
-        &[Read],
-        "sys/internal/path-help/*",
-        Scope::Replicated,
-        "Return the help for a path.",
-    ),
-    tool(ToolRequest::Random, "sys/tools/random", RANDOM),
-    tool(ToolRequest::Random, "sys/tools/random/*", RANDOM),
-    tool(ToolRequest::Hash, "sys/tools/hash", HASH),
-    tool(ToolRequest::Hash, "sys/tools/hash/*", HASH),
+    route(Sys, &[Read], "sys/internal/path-help/{path}", "Return the help for a path.")
+        .any_token(|table, caller, path| path_help::answer(table, caller.acl(), path))
+        .shape(Shape::Bare),
+    route(Sys, &[Write], "sys/tools/random", RANDOM)
+        .plan(Any, |ctx, request| tool(ctx, request, ToolRequest::Random))
+        .fields(&[RANDOM_FIELDS]),
+    route(Sys, &[Write], "sys/tools/random/{path}", RANDOM)
+        .plan(Any, |ctx, request| tool(ctx, request, ToolRequest::Random))
+        .fields(&[RANDOM_FIELDS])
+        .parameters(&[RANDOM_PATH]),
+    route(Sys, &[Write], "sys/tools/hash", HASH)
+        .plan(Any, |ctx, request| tool(ctx, request, ToolRequest::Hash))
+        .fields(&[HASH_FIELDS]),
+    route(Sys, &[Write], "sys/tools/hash/{path}", HASH)
+        .plan(Any, |ctx, request| tool(ctx, request, ToolRequest::Hash))
+        .fields(&[HASH_FIELDS])
+        .parameters(&[HASH_PATH]),
 ];
 
 const RANDOM: &str = "Generate random bytes.";
 const HASH: &str = "Hash the data in the request.";
 
-const fn tool(request: ToolRequest, pattern: &'static str, summary: &'static str) -> Route {
-    token(Action::Tool(request), &[Write], pattern, Scope::Replicated, summary)
+const HEALTH: &[Field] = &[
+    boolean("standbyok", "A follower that serves answers with the leader's status code."),
+    integer("activecode", "The status code of the leader. Default: 200."),
+    integer("standbycode", "The status code of a follower. Default: 429."),
+    integer("haunhealthycode", "The status code of an unsealed node that cannot serve. Default: 474."),
+    integer("sealedcode", "The status code of a sealed or starting node. Default: 503."),
+    integer("uninitcode", "The status code of a node without a cluster. Default: 501."),
+    integer("removedcode", "The status code of a node that was removed. Default: 530."),
+];
+const UNSEAL: &[Field] = &[
+    secret("key", "One key share. Needed unless `reset` is set."),
+    boolean("reset", "Forget the shares that this node has got so far."),
+    ignored("migrate"),
+];
+const CHECK_SHARE: &[Field] = &[secret("key", "The key share to check.").required()];
+const INIT: &[Field] = &[
+    integer("secret_shares", "The number of key shares to make."),
+    integer("secret_threshold", "How many shares unseal the cluster."),
+    texts("pgp_keys", "One public PGP key for each share, to encrypt it with."),
+    integer("recovery_shares", "With an automatic seal: the number of recovery keys to make."),
+    integer("recovery_threshold", "With an automatic seal: how many recovery keys are a quorum."),
+    texts("recovery_pgp_keys", "One public PGP key for each recovery key, to encrypt it with."),
+    text("root_token_pgp_key", "A public PGP key to encrypt the root token with."),
+    boolean("peer_unseal", "Unsealed members unseal those that restart. Default: true."),
+];
+const SUBSCRIBE: &[Field] = &[
+    text("path", "The event types, such as `kv*`. The query's `path` limits events to a secret or folder."),
+    text("since", "Resume after the event with this ID, or after this `X-Conclave-Index`."),
+];
+const MONITOR: &[Field] = &[
+    choice("log_level", "trace debug info warn error", "The least severe level to send. Default: `info`."),
+    choice("log_format", "standard json", "The format of the lines. Default: `standard`."),
+];
+const METRICS: &[Field] =
+    &[choice("format", "prometheus", "Answer in Prometheus's text format instead of JSON.")];
+const RANDOM_PATH: &[Field] =
+    &[text("path", "The number of bytes, a source (`platform`, `seal`, `all`), or SOURCE/BYTES.")];
+const HASH_PATH: &[Field] = &[text("path", "The algorithm, in place of the field.")];
+
+fn tool(ctx: &mut Context<'_>, request: &Permitted<'_>, kind: ToolRequest) -> Result<Plan, Error> {
+    tools::handle(ctx, kind, request.captured, request.fields)
 }

@@ -1,89 +1,145 @@
-//! Secrets across mounts, the trash, protection from deletion, and parts of backups.
+//! Secrets across mounts, the trash, and protection from deletion.
 
-use conclave_kernel::Operation;
+use std::sync::Arc;
+
+use conclave_core::mount::trash::{plan_config, read_config};
+use conclave_kernel::backend::schema::{Field, boolean, duration, integer, secret, text};
 use conclave_kernel::operation::Operation::{Delete, Read, Write};
+use conclave_kernel::trash::SINCE_FORMAT;
+use conclave_kernel::{Context, Error, Plan};
+use conclave_kv::search::Scope;
+use conclave_kv::{diff, transfer};
 
-use super::super::{Action, Route, Scope, SecretsRequest as S, TrashRequest as T};
-use super::token;
-
-const fn secrets(
-    request: S,
-    operations: &'static [Operation],
-    pattern: &'static str,
-    summary: &'static str,
-) -> Route {
-    token(Action::Secrets(request), operations, pattern, Scope::Replicated, summary).scanning()
-}
-
-const fn trash(
-    request: T,
-    operations: &'static [Operation],
-    pattern: &'static str,
-    summary: &'static str,
-) -> Route {
-    token(Action::Trash(request), operations, pattern, Scope::Replicated, summary)
-}
+use super::super::Label::Sys;
+use super::super::row::Format::Since;
+use super::super::row::{Answering, Route, route};
+use super::{CURSOR, SORTED_PAGE};
+use crate::cluster::Cluster;
+use crate::service::plan::Permitted;
+use crate::service::sys::trash;
+use crate::service::{Call, Service};
 
 pub(super) const ROUTES: &[Route] = &[
-    secrets(
-        S::Search,
+    route(Sys, &[Read], "sys/secrets/search", "Search secrets by names, field names and custom metadata.")
+        .plan(Since(SINCE_FORMAT), |ctx, request| {
+            Ok(scope(ctx, request)?.search(ctx, request.fields)?.into())
+        })
+        .parameters(&[SEARCH, FOLDER, SORTED_PAGE])
+        .scanning(),
+    route(Sys, &[Read], "sys/secrets/report", "List secrets with their age and their last read.")
+        .plan(Since(SINCE_FORMAT), |ctx, request| {
+            Ok(scope(ctx, request)?.report(ctx, request.fields)?.into())
+        })
+        .middleware(commit_last_reads)
+        .parameters(&[REPORT, FOLDER, SORTED_PAGE])
+        .scanning(),
+    route(Sys, &[Write], "sys/secrets/find-value", "Find the secrets and versions that hold a value.")
+        .plan(Since(SINCE_FORMAT), |ctx, request| {
+            Ok(scope(ctx, request)?.find_value(ctx, request.fields)?.into())
+        })
+        .fields(&[VALUE, FOLDER, SORTED_PAGE])
+        .sudo()
+        .scanning(),
+    route(
+        Sys,
         &[Read],
-        "sys/secrets/search",
-        "Search secrets by names, field names and custom metadata.",
-    ),
-    secrets(S::Report, &[Read], "sys/secrets/report", "List secrets with their age and their last read."),
-    secrets(
-        S::FindValue,
-        &[Write],
-        "sys/secrets/find-value",
-        "Find the secrets and versions that hold a value.",
-    )
-    .with_sudo(),
-    secrets(
-        S::Diff,
-        &[Read],
-        "sys/secrets/diff/*",
+        "sys/secrets/diff/{path}",
         "Compare two versions, secrets or folders, without values.",
-    ),
-    secrets(
-        S::Copy,
-        &[Write],
-        "sys/secrets/copy/*",
-        "Copy a secret or a folder, with versions and metadata.",
-    ),
-    secrets(
-        S::Move,
-        &[Write],
-        "sys/secrets/move/*",
-        "Move a secret or a folder, with versions and metadata.",
-    ),
-    trash(T::List, &[Read], "sys/trash", "List the mounts and secrets in the trash.").scanning(),
-    trash(T::ReadConfig, &[Read], "sys/trash/config", "Read how long the trash keeps what is deleted."),
-    trash(T::WriteConfig, &[Write], "sys/trash/config", "Set how long the trash keeps what is deleted.")
-        .with_sudo(),
-    trash(
-        T::Restore,
-        &[Write],
-        "sys/trash/restore/*",
-        "Restore a mount, a secret or a folder from the trash.",
     )
+    .plan(Since(SINCE_FORMAT), diff)
+    .parameters(&[DIFF, SORTED_PAGE])
     .scanning(),
-    trash(
-        T::Purge,
+    route(Sys, &[Write], "sys/secrets/copy/{path}", "Copy a secret or a folder, with versions and metadata.")
+        .plan(Since(SINCE_FORMAT), |ctx, request| transfer(ctx, request, false))
+        .fields(&[TRANSFER, SELECTION, CURSOR])
+        .scanning(),
+    route(Sys, &[Write], "sys/secrets/move/{path}", "Move a secret or a folder, with versions and metadata.")
+        .plan(Since(SINCE_FORMAT), |ctx, request| transfer(ctx, request, true))
+        .fields(&[TRANSFER, SELECTION, CURSOR])
+        .scanning(),
+    route(Sys, &[Read], "sys/trash", "List the mounts and secrets in the trash.")
+        .plan(Since(SINCE_FORMAT), trash::list)
+        .parameters(&[FOLDER, SORTED_PAGE])
+        .scanning(),
+    route(Sys, &[Read], "sys/trash/config", "Read how long the trash keeps what is deleted.")
+        .plan(Since(SINCE_FORMAT), |_, request| Ok(read_config(request.mounts).into())),
+    route(Sys, &[Write], "sys/trash/config", "Set how long the trash keeps what is deleted.")
+        .plan(Since(SINCE_FORMAT), |ctx, request| plan_config(ctx, request.mounts, request.fields))
+        .fields(&[RETENTION])
+        .sudo(),
+    route(Sys, &[Write], "sys/trash/restore/{path}", "Restore a mount, a secret or a folder from the trash.")
+        .plan(Since(SINCE_FORMAT), trash::restore)
+        .fields(&[RESTORE, ENTRY, SELECTION, CURSOR])
+        .scanning(),
+    route(
+        Sys,
         &[Write],
-        "sys/trash/purge/*",
+        "sys/trash/purge/{path}",
         "Delete a mount, a secret or a folder from the trash, for good.",
     )
+    .plan(Since(SINCE_FORMAT), trash::purge)
+    .fields(&[ENTRY, SELECTION, CURSOR])
     .scanning(),
-    trash(T::ListProtected, &[Read], "sys/protected", "List the paths that are protected from deletion."),
-    trash(T::Protect, &[Write], "sys/protected/*", "Protect a mount, a secret or a folder from deletion."),
-    trash(T::Unprotect, &[Delete], "sys/protected/*", "End the protection of a path.").with_sudo(),
-    token(
-        Action::RestorePart,
-        &[Write],
-        "sys/storage/raft/snapshot-part/*",
-        Scope::Node,
-        "Restore one mount, secret or folder from a backup of this cluster.",
-    )
-    .taking_upload(),
+    route(Sys, &[Read], "sys/protected", "List the paths that are protected from deletion.")
+        .plan(Since(SINCE_FORMAT), trash::list_protected),
+    route(Sys, &[Write], "sys/protected/{path}", "Protect a mount, a secret or a folder from deletion.")
+        .plan(Since(SINCE_FORMAT), |ctx, request| trash::set_protected(ctx, request, true))
+        .no_fields(),
+    route(Sys, &[Delete], "sys/protected/{path}", "End the protection of a path.")
+        .plan(Since(SINCE_FORMAT), |ctx, request| trash::set_protected(ctx, request, false))
+        .sudo(),
 ];
+
+const FOLDER: &[Field] = &[text("path", "Look only at this mount, folder or secret. Default: everywhere.")];
+const SEARCH: &[Field] = &[text("text", "The text to find, in upper or lower case.").required()];
+const REPORT: &[Field] = &[
+    duration("older_than", "Only secrets that were not written for this long."),
+    duration("unread_for", "Only secrets that were not read for this long."),
+];
+const VALUE: &[Field] = &[secret("value", "The value to find.").required()];
+const DIFF: &[Field] = &[
+    text("with", "Another secret or folder. Default: two versions of this secret are compared."),
+    integer("version", "The first version. Default: the one before the second, or with `with` the newest."),
+    integer("with_version", "The second version. Default: the newest."),
+    boolean("recursive", "Compare two folders."),
+];
+const TRANSFER: &[Field] = &[
+    text("to", "The new path, with its mount.").required(),
+    boolean("folder_only", "With `recursive`: leave out the secret that has the folder's own name."),
+];
+const SELECTION: &[Field] = &[
+    boolean("recursive", "Take all secrets below the path."),
+    boolean("dry_run", "Report what would be done, and change nothing."),
+];
+const ENTRY: &[Field] = &[text("id", "The entry's ID in the trash, if the path was deleted several times.")];
+const RESTORE: &[Field] = &[text("to", "Where to restore it. Default: at its old path.")];
+const RETENTION: &[Field] = &[duration("retention", "At most 366 days. 0 turns the trash off.").required()];
+
+fn scope<'a>(ctx: &Context<'_>, request: &'a Permitted<'_>) -> Result<Scope<'a>, Error> {
+    Scope::of(request.rights(ctx)?, request.mounts, request.fields)
+}
+
+fn diff(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
+    let caller = request.rights(ctx)?;
+    Ok(diff::handle(ctx, caller, request.mounts, request.captured, request.fields)?.into())
+}
+
+fn transfer(ctx: &mut Context<'_>, request: &Permitted<'_>, moves: bool) -> Result<Plan, Error> {
+    let caller = (request.rights(ctx)?, request.author());
+    transfer::handle(ctx, caller, request.mounts, request.captured, request.fields, moves)
+}
+
+/// Reads are noted in memory first, and a report must not call a secret unread for that.
+fn commit_last_reads<'a>(
+    service: &'a Arc<Service>,
+    cluster: &'a Arc<Cluster>,
+    route: &'static Route,
+    call: &'a Call,
+) -> Answering<'a> {
+    Box::pin(async move {
+        if service.is_allowed(cluster, call).await {
+            cluster.commit_last_reads(&service.node().config.data_dir).await;
+        }
+        service.read(cluster, route, call).await
+    })
+}

@@ -78,21 +78,6 @@ pub enum Verb {
     Delete,
 }
 
-impl OidcRequest {
-    /// Whether its answer is the data alone, as OpenID Connect has it.
-    pub fn answers_bare(self) -> bool {
-        !matches!(
-            self,
-            Self::Named(..)
-                | Self::ConfigRead
-                | Self::ConfigWrite
-                | Self::KeyRotate
-                | Self::ClientImport
-                | Self::Token
-        )
-    }
-}
-
 /// A request and its caller.
 #[derive(Clone, Copy)]
 pub struct OidcCall<'a> {

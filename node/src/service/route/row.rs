@@ -1,0 +1,303 @@
+//! One row of the route table, and how it is written:
+//!
+//! ```text
+//! route(label, operations, pattern, summary)    what a client asks for
+//!     .plan(format, handler)                    who decides it: without this step there is no `Route`
+//!     .fields(..).sudo()                        the rest, named as in the rows of engines
+//! ```
+//!
+//! A row differs from an engine's `Endpoint` in what its handler gets: it may need the node, which the rules do not know.
+
+use std::sync::Arc;
+
+use conclave_access::policy::Caller;
+use conclave_core::seal::ceremony::{self, Step};
+use conclave_kernel::backend::schema::{Body, Fields, Groups, PAGE};
+use conclave_kernel::{Context, Error, MountTable, Operation, Plan, PlanOutcome, Reply};
+use futures::future::BoxFuture;
+
+use super::Label;
+use crate::cluster::Cluster;
+use crate::envelope::Shape;
+use crate::failure::Failure;
+use crate::node::Node;
+use crate::service::decided::Decided;
+use crate::service::plan::{Decision, Permitted};
+use crate::service::write::AttemptError;
+use crate::service::{Answer, Call, Service};
+
+/// Some operations at one path.
+pub struct Route {
+    pub operations: &'static [Operation],
+    /// As an endpoint's, with one variable part at most.
+    pub pattern: &'static str,
+    /// One line for the API's description and for `?help=1`.
+    pub summary: &'static str,
+    pub body: Body,
+    /// Those that the pattern names are in the path, the others in the query.
+    pub parameters: Fields,
+    /// Of the replies that are decided from the state. The other handlers make whole answers.
+    pub shape: Shape,
+    /// For the API's description: a successful answer is not always one JSON document.
+    pub has_raw_answer: bool,
+    /// Needs no token. Else the [`Handler`] says what the caller needs.
+    pub open: bool,
+    /// Policies must grant `sudo` as well: where OpenBao requires it, and for all that adds or removes a node.
+    pub sudo: bool,
+    /// The variable part is a name that is kept in lower case, so policies are asked about that spelling too.
+    pub lower_case: bool,
+    /// Requests are written to the audit log. Polls of a node's state need no token and would only fill it.
+    pub recorded: bool,
+    /// Reads very many records: it is decided apart from the threads that answer, on a view that does not change.
+    pub scans: bool,
+    pub(in crate::service) label: Label,
+    pub(in crate::service) format: Format,
+    pub(in crate::service) handler: Handler,
+    /// Runs at the node that was asked, in place of the plain read or write, and calls one of them.
+    pub(in crate::service) middleware: Option<MiddlewareFn>,
+    pub(super) special: Option<Special>,
+}
+
+/// Who decides a request, and what has been checked by then. Unless a variant says otherwise: the token, and its policies.
+#[derive(Clone, Copy)]
+pub(in crate::service) enum Handler {
+    /// The mount's engine, by its own rows.
+    Engine,
+    /// The mount's login method, by its own rows. These also say what is a login, which needs no token.
+    LoginMethod,
+    /// Changes nothing.
+    Reply(PermittedFn<Reply, Error>),
+    Plan(PermittedFn<Plan, Error>),
+    /// May ask for effects, or fail for a reason of the server.
+    Decide(PermittedFn<PlanOutcome, Failure>),
+    /// A client without a token submits a key share instead.
+    Ceremony(Step, ceremony::Form),
+    /// Clients send these before any other request, so they need no policy. The answer names only what the caller may see.
+    AnyToken(AnyTokenFn),
+    /// Nothing is checked: the answer is public, or the request has credentials of its own.
+    Anonymous(AnonymousFn),
+    /// This node, also while it is sealed. So nothing is checked.
+    WhenSealed(WhenSealedFn),
+    /// This node. These are needed most when it has no leader: then it checks the token against its own state.
+    Diagnostic(fn(&Service, &Call) -> Result<Answer, Failure>),
+    /// This node. A handler that commits must require its storage format itself.
+    Local(LocalFn),
+    /// The leader, which acts on the cluster itself. Formats as for `Local`.
+    Leader(LeaderFn),
+}
+
+// A `&str` is the variable part of the path.
+pub(super) type Answering<'a, E = Failure> = BoxFuture<'a, Result<Answer, E>>;
+type PermittedFn<T, E> = fn(&mut Context<'_>, &Permitted<'_>) -> Result<T, E>;
+type AnyTokenFn = fn(&MountTable, &Caller, &str) -> Result<Reply, Failure>;
+type AnonymousFn = fn(&mut Context<'_>, &Decision<'_>) -> Result<Decided, Failure>;
+type WhenSealedFn = for<'a> fn(&'a Arc<Service>, &'a Call) -> Answering<'a>;
+type LocalFn = for<'a> fn(&'a Arc<Service>, &'a Arc<Cluster>, &'a Call, &'a str) -> Answering<'a>;
+type LeaderFn = for<'a> fn(&'a Node, &'a Arc<Cluster>, &'a Call, &'a str) -> Answering<'a, AttemptError>;
+type MiddlewareFn = for<'a> fn(&'a Arc<Service>, &'a Arc<Cluster>, &'static Route, &'a Call) -> Answering<'a>;
+
+/// The storage format that all members must read before a plan is committed: an earlier release would misread or lose its
+/// records. It has no default, because no test of a single release would notice a missing one.
+#[derive(Clone, Copy)]
+pub(in crate::service) enum Format {
+    /// All releases know the records.
+    Any,
+    Since(u32),
+    ByRequest(fn(&Cluster, &Call) -> Result<Option<u32>, Failure>),
+    OfCeremony(Step),
+}
+
+impl Format {
+    pub fn required(self, cluster: &Cluster, call: &Call) -> Result<Option<u32>, Failure> {
+        match self {
+            Self::Any => Ok(None),
+            Self::Since(format) => Ok(Some(format)),
+            Self::ByRequest(required) => required(cluster, call),
+            Self::OfCeremony(step) => Ok(ceremony::since_format(step, call.json()?)),
+        }
+    }
+}
+
+/// The routes that a step of the pipeline treats differently, before or after their handler.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::service) enum Special {
+    /// Partly answered without a token, and without audit records.
+    Metrics,
+    /// Operators need it when most nodes are lost: a disconnected node answers from its own state, marked as stale, even to
+    /// clients that have not asked for stale reads.
+    ListsMembers,
+    /// Without a token it lists the mounts that are visible to all.
+    ListsVisibleMounts,
+    /// It reports the keys in memory, so these are refreshed first.
+    ShowsKeyring,
+    /// The handler reads only the page that was asked for.
+    PagesItself,
+    /// Most callers without a valid token show a wrapping token that was used, and are told so.
+    SpendsWrappingToken,
+    /// A refusal counts as a failed login.
+    CompletesLogin,
+    /// Its clients expect warnings, so it has a body for them where others answer 204.
+    WritesPolicy,
+    /// A new role needs the capability `create`.
+    WritesTokenRole,
+    /// It warns of the role's tokens, which stay valid.
+    DeletesTokenRole,
+    /// Its plan depends on all leases below a path.
+    RevokesByPrefix,
+}
+
+/// A row that has no handler yet.
+pub(super) struct Unhandled {
+    label: Label,
+    operations: &'static [Operation],
+    pattern: &'static str,
+    summary: &'static str,
+}
+
+pub(super) const fn route(
+    label: Label,
+    operations: &'static [Operation],
+    pattern: &'static str,
+    summary: &'static str,
+) -> Unhandled {
+    Unhandled { label, operations, pattern, summary }
+}
+
+/// One method for each kind of [`Handler`].
+impl Unhandled {
+    pub const fn reply(self, handler: PermittedFn<Reply, Error>) -> Route {
+        self.handled(Format::Any, Handler::Reply(handler))
+    }
+
+    pub const fn plan(self, format: Format, handler: PermittedFn<Plan, Error>) -> Route {
+        self.handled(format, Handler::Plan(handler))
+    }
+
+    pub const fn decide(self, format: Format, handler: PermittedFn<PlanOutcome, Failure>) -> Route {
+        self.handled(format, Handler::Decide(handler))
+    }
+
+    pub const fn ceremony(self, step: Step, form: ceremony::Form) -> Route {
+        self.handled(Format::OfCeremony(step), Handler::Ceremony(step, form))
+    }
+
+    pub const fn any_token(self, handler: AnyTokenFn) -> Route {
+        self.handled(Format::Any, Handler::AnyToken(handler))
+    }
+
+    pub const fn anonymous(self, format: Format, handler: AnonymousFn) -> Route {
+        self.handled(format, Handler::Anonymous(handler)).open()
+    }
+
+    pub const fn when_sealed(self, handler: WhenSealedFn) -> Route {
+        self.handled(Format::Any, Handler::WhenSealed(handler)).open()
+    }
+
+    pub const fn diagnostic(self, handler: fn(&Service, &Call) -> Result<Answer, Failure>) -> Route {
+        self.handled(Format::Any, Handler::Diagnostic(handler))
+    }
+
+    pub const fn local(self, handler: LocalFn) -> Route {
+        self.handled(Format::Any, Handler::Local(handler))
+    }
+
+    pub const fn at_leader(self, handler: LeaderFn) -> Route {
+        self.handled(Format::Any, Handler::Leader(handler))
+    }
+
+    pub const fn handled(self, format: Format, handler: Handler) -> Route {
+        let Self { label, operations, pattern, summary } = self;
+        Route {
+            operations,
+            pattern,
+            summary,
+            body: Body::Undeclared,
+            // The pipeline cuts every list into pages.
+            parameters: if matches!(operations, [.., Operation::List]) {
+                Fields(&[PAGE])
+            } else {
+                Fields::NONE
+            },
+            shape: Shape::Envelope,
+            has_raw_answer: false,
+            open: false,
+            sudo: false,
+            lower_case: false,
+            recorded: true,
+            scans: false,
+            label,
+            format,
+            handler,
+            middleware: None,
+            special: None,
+        }
+    }
+}
+
+impl Route {
+    pub(super) const fn fields(self, groups: Groups) -> Self {
+        Self { body: Body::Checked(Fields(groups)), ..self }
+    }
+
+    pub(super) const fn unchecked_fields(self, groups: Groups) -> Self {
+        Self { body: Body::Unchecked(Fields(groups)), ..self }
+    }
+
+    pub(super) const fn no_fields(self) -> Self {
+        Self { body: Body::Empty, ..self }
+    }
+
+    pub(super) const fn any_fields(self) -> Self {
+        Self { body: Body::Any, ..self }
+    }
+
+    pub(super) const fn upload(self) -> Self {
+        Self { body: Body::Raw("application/octet-stream"), ..self }
+    }
+
+    pub(super) const fn parameters(self, groups: Groups) -> Self {
+        Self { parameters: Fields(groups), ..self }
+    }
+
+    pub(super) const fn shape(self, shape: Shape) -> Self {
+        Self { shape, ..self }
+    }
+
+    pub(super) const fn raw_answer(self) -> Self {
+        Self { has_raw_answer: true, ..self }
+    }
+
+    pub(super) const fn open(self) -> Self {
+        Self { open: true, ..self }
+    }
+
+    pub(super) const fn sudo(self) -> Self {
+        Self { sudo: true, ..self }
+    }
+
+    pub(super) const fn in_lower_case(self) -> Self {
+        Self { lower_case: true, ..self }
+    }
+
+    pub(super) const fn unrecorded(self) -> Self {
+        Self { recorded: false, ..self }
+    }
+
+    pub(super) const fn scanning(self) -> Self {
+        Self { scans: true, ..self }
+    }
+
+    pub(super) const fn middleware(self, middleware: MiddlewareFn) -> Self {
+        Self { middleware: Some(middleware), ..self }
+    }
+
+    pub(super) const fn special(self, special: Special) -> Self {
+        assert!(self.special.is_none(), "a second one would replace the first");
+        Self { special: Some(special), ..self }
+    }
+}
+
+/// For a handler that waits for nothing, in a place where others do.
+pub(super) fn ready<'a>(answer: Result<Answer, Failure>) -> Answering<'a> {
+    Box::pin(std::future::ready(answer))
+}

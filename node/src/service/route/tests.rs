@@ -1,0 +1,246 @@
+use std::collections::{BTreeMap, BTreeSet};
+
+use conclave_kernel::operation::Operation::{Delete, List, Patch, Read, Write};
+
+use super::*;
+use crate::metrics::{OPERATION_LABELS, UNKNOWN_OPERATION};
+
+fn pattern(operation: Operation, path: &str) -> Result<&'static str, u16> {
+    find(operation, path).map(|route| route.pattern).map_err(|failure| failure.status())
+}
+
+/// Each pattern with its operations.
+fn selected(is_selected: fn(&Route) -> bool) -> Vec<String> {
+    let mut lines = BTreeMap::new();
+    for route in routes().filter(|route| is_selected(route)) {
+        let line = lines.entry(route.pattern).or_insert_with(|| route.pattern.to_owned());
+        line.extend(route.operations.iter().map(|operation| format!(" {operation:?}")));
+    }
+    lines.into_values().collect()
+}
+
+#[test]
+fn each_path_finds_its_route() {
+    for (operation, path, expected, captured) in [
+        (Read, "sys/mounts", "sys/mounts", ""),
+        (Read, "sys/mounts/a/b", "sys/mounts/{path}", "a/b"),
+        (Read, "sys/mounts/a/b/tune", "sys/mounts/{path}/tune", "a/b"),
+        (Write, "sys/mounts/tune", "sys/mounts/{path}", "tune"),
+        (Delete, "sys/mounts/a/tune", "sys/mounts/{path}", "a/tune"),
+        (Read, "sys/internal/ui/mounts", "sys/internal/ui/mounts", ""),
+        (Read, "sys/internal/ui/mounts/secret/x", "sys/internal/ui/mounts/{path}", "secret/x"),
+        (Read, "sys/remount/status/1-2", "sys/remount/status/{id}", "1-2"),
+        (Read, "identity/entity/name/ä/{b}", "identity/entity/name/{path}", "ä/{b}"),
+        (Write, "auth/token/create/ci", "auth/token/create/{id}", "ci"),
+        (Read, "sys/auth/a/b/tune", "sys/auth/{path}/tune", "a/b"),
+        (List, "sys/leases/lookup/", "sys/leases/lookup", ""),
+        (Write, "sys/leases/revoke/a/b", "sys/leases/revoke/{path}", "a/b"),
+    ] {
+        let route = find(operation, path).unwrap();
+        assert_eq!((route.pattern, route.capture(path)), (expected, Some(captured)), "{path}");
+    }
+    assert!(find(Read, "secret/data/x").unwrap().is_engine());
+    assert!(find(List, "secret/metadata/").unwrap().is_engine());
+    assert!(find(Write, "auth/approle/login").unwrap().is_login_method());
+    assert!(find(List, "auth/tokens/users/").unwrap().is_login_method());
+    assert_eq!(pattern(Write, "sys/leases/lookup/a"), Err(405));
+    assert_eq!(pattern(Write, "sys/leases/revoke-prefix/"), Err(404));
+}
+
+#[test]
+fn what_is_not_in_the_table_does_not_exist() {
+    assert_eq!(pattern(Read, "sys/nothing"), Err(404));
+    assert_eq!(pattern(Read, "sys/raw/x"), Err(404));
+    // The old names of the paths below `sys/leases`, whose checks were forgotten elsewhere (CVE-2026-45808).
+    for path in [
+        "sys/renew",
+        "sys/renew/x",
+        "sys/revoke",
+        "sys/revoke/x",
+        "sys/revoke-prefix/x",
+        "sys/revoke-force/x",
+    ] {
+        assert_eq!(pattern(Write, path), Err(404), "{path}");
+    }
+    assert_eq!(pattern(Write, "auth/token/nothing"), Err(404));
+    assert_eq!(pattern(Write, "auth"), Err(404));
+    assert_eq!(pattern(Write, "auth/token"), Err(404));
+    assert_eq!(pattern(Patch, "auth/approle/login"), Err(405));
+    assert_eq!(pattern(Read, "identity"), Err(404));
+    assert_eq!(pattern(Read, "identity/oidc/nothing"), Err(404));
+    assert_eq!(pattern(Read, "identity/entity/id/a/b"), Err(404));
+    assert_eq!(pattern(Delete, "sys/health"), Err(405));
+    assert_eq!(pattern(Read, "sys/remount/status/1/2"), Err(404));
+}
+
+#[test]
+fn only_these_routes_need_no_token() {
+    let expected = [
+        "identity/oidc/.well-known/keys Read",
+        "identity/oidc/.well-known/openid-configuration Read",
+        "identity/oidc/provider/{path}/.well-known/keys Read",
+        "identity/oidc/provider/{path}/.well-known/openid-configuration Read",
+        "identity/oidc/provider/{path}/check Read",
+        "identity/oidc/provider/{path}/token Write",
+        "identity/oidc/provider/{path}/userinfo Read Write",
+        "sys/check-share Write",
+        "sys/cluster/address Read",
+        "sys/cluster/admit/{name} Write",
+        "sys/cluster/handshake Read Write",
+        "sys/cluster/join Write",
+        "sys/health Read",
+        "sys/init Read Write",
+        "sys/internal/ui/mounts Read",
+        "sys/leader Read",
+        "sys/mfa/validate Write",
+        "sys/recover-root/challenge Write",
+        "sys/recover-root/token Write",
+        "sys/seal-status Read",
+        "sys/storage/raft/join Write",
+        "sys/unseal Write",
+        "sys/wrapping/lookup Read Write",
+    ];
+    assert_eq!(selected(|route| route.open), expected);
+}
+
+#[test]
+fn only_these_routes_need_no_policy() {
+    let expected = [
+        "sys/internal/path-help/{path} Read",
+        "sys/internal/ui/mounts Read",
+        "sys/internal/ui/mounts/{path} Read",
+    ];
+    assert_eq!(selected(|route| matches!(route.handler, Handler::AnyToken(_))), expected);
+}
+
+#[test]
+fn only_these_routes_need_sudo() {
+    let expected = [
+        "auth/token/accessors List",
+        "auth/token/revoke-matching Write",
+        "auth/token/revoke-orphan Write",
+        "auth/token/search Read",
+        "identity/import/entity Write",
+        "identity/import/entity-alias Write",
+        "identity/import/group Write",
+        "identity/import/group-alias Write",
+        "identity/import/oidc-client/{name} Write",
+        "identity/offboard/{path} Write",
+        "sys/access-keys Write List",
+        "sys/activate Write",
+        "sys/alerts Read",
+        "sys/alerts/rules List",
+        "sys/alerts/rules/{name} Read Write Delete",
+        "sys/alerts/silences List",
+        "sys/alerts/silences/{name} Read Write Delete",
+        "sys/alerts/webhook Read Write Delete",
+        "sys/audit Read",
+        "sys/audit-anchors Read",
+        "sys/audit-query Write",
+        "sys/audit/{id} Write Delete",
+        "sys/auth/{path} Read Write Delete",
+        "sys/auth/{path}/tune Read Write",
+        "sys/cluster/barred Read",
+        "sys/cluster/barred/{name} Write Delete",
+        "sys/cluster/join-token Write",
+        "sys/cluster/leave Write",
+        "sys/config/auditing/request-headers Read",
+        "sys/config/auditing/request-headers/{name} Read Write Delete",
+        "sys/config/cloud-apis Write",
+        "sys/config/cors Read Write Delete",
+        "sys/doctor Read",
+        "sys/failing Read",
+        "sys/hold Write",
+        "sys/import/mounts/{path} Write",
+        "sys/import/role-id/{path} Write",
+        "sys/leases Read",
+        "sys/leases/lookup List",
+        "sys/leases/lookup/{path} List",
+        "sys/leases/revoke-force/{path} Write",
+        "sys/leases/revoke-prefix/{path} Write",
+        "sys/monitor Read",
+        "sys/protected/{path} Delete",
+        "sys/remount Write",
+        "sys/rotate Write",
+        "sys/rotate/keyring Write",
+        "sys/seal Write",
+        "sys/seals Read",
+        "sys/seals/add Write",
+        "sys/seals/remove Write",
+        "sys/secrets/find-value Write",
+        "sys/step-down Write",
+        "sys/storage/raft/remove-peer Write",
+        "sys/storage/raft/snapshot-auto/config List",
+        "sys/storage/raft/snapshot-auto/config/{name} Read Write Delete",
+        "sys/storage/raft/snapshot-auto/start/{name} Write",
+        "sys/trash/config Write",
+    ];
+    assert_eq!(selected(|route| route.sudo), expected);
+}
+
+#[test]
+fn a_sealed_node_answers_only_about_itself() {
+    let expected = [
+        "sys/check-share Write",
+        "sys/cluster/address Read",
+        "sys/cluster/admit/{name} Write",
+        "sys/cluster/handshake Read Write",
+        "sys/health Read",
+        "sys/init Read Write",
+        "sys/leader Read",
+        "sys/recover-root/challenge Write",
+        "sys/recover-root/token Write",
+        "sys/seal-status Read",
+        "sys/storage/raft/join Write",
+        "sys/unseal Write",
+    ];
+    assert_eq!(selected(Route::works_when_sealed), expected);
+}
+
+#[test]
+fn only_polls_of_a_nodes_state_leave_no_record() {
+    let expected = [
+        "sys/cluster/address Read",
+        "sys/cluster/handshake Read Write",
+        "sys/health Read",
+        "sys/init Read",
+        "sys/leader Read",
+        "sys/seal-status Read",
+    ];
+    assert_eq!(selected(|route| !route.recorded), expected);
+}
+
+#[test]
+fn only_a_backup_is_sent_without_the_bounds_of_other_bodies() {
+    let expected = [
+        "sys/storage/raft/snapshot Write",
+        "sys/storage/raft/snapshot-force Write",
+        "sys/storage/raft/snapshot-part/{path} Write",
+    ];
+    assert_eq!(selected(Route::takes_upload), expected);
+    let path = "sys/storage/raft/snapshot";
+    assert!(takes_upload(Write, path) && !takes_upload(Read, path) && !takes_upload(Write, "sys/seal"));
+}
+
+#[test]
+fn no_row_hides_another() {
+    for route in routes() {
+        for operation in route.operations {
+            let found = find(*operation, &endpoint::example(route.pattern)).unwrap();
+            assert!(std::ptr::eq(found, route), "{found:?} hides {route:?}");
+        }
+    }
+}
+
+#[test]
+fn the_labels_of_routes_are_those_that_are_counted() {
+    let all = routes().chain([&ENGINE, &LOGIN_METHOD]);
+    let labels = all.flat_map(|route| route.operations.iter().map(|operation| route.label.name(*operation)));
+    assert_eq!(labels.chain([UNKNOWN_OPERATION]).collect::<BTreeSet<_>>(), BTreeSet::from(OPERATION_LABELS));
+}
+
+#[test]
+fn changing_single_members_of_a_group_is_not_reported_as_ignored() {
+    let known = find(Write, "identity/group/name/team").unwrap().known_fields().unwrap();
+    assert!(known.has("add_member_entity_ids") && known.has("remove_member_entity_ids"));
+}
