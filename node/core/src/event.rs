@@ -56,17 +56,18 @@ impl Event {
         let Some(mount) = table.iter().find(|mount| mount.uuid() == uuid) else { return Ok(None) };
         if change.key.first() == Some(&(Kind::EngineMoment as u8)) {
             let Some(after) = after.as_ref().filter(|_| path == ANNOUNCEMENTS) else { return Ok(None) };
-            let told = serde_json::from_slice(&after.payload).map_err(|_| stored::unknown())?;
-            return Ok(Some(Self::new(mount, told, change.time_ms, cluster, id)));
+            let event = serde_json::from_slice(&after.payload).map_err(|_| stored::unknown())?;
+            return Ok(Some(Self::new(mount, event, change.time_ms, cluster, id)));
         }
         let kind = if change.key.first() == Some(&(Kind::KvV1 as u8)) { Kind::KvV1 } else { Kind::KvMeta };
         fn payload(opened: &Option<Opened>) -> Option<&[u8]> {
             opened.as_ref().map(|opened| opened.payload.as_slice())
         }
         let record = ChangedRecord { kind, path, before: payload(&before), after: payload(&after) };
-        let told = engines.of(mount)?.event_for_change(mount, &record)?;
+        let event = engines.of(mount)?.event_for_change(mount, &record)?;
         let metadata = after.or(before).filter(|_| kind == Kind::KvMeta).map(|opened| opened.payload);
-        Ok(told.map(|told| Self { metadata, ..Self::new(mount, told.into(), change.time_ms, cluster, id) }))
+        Ok(event
+            .map(|event| Self { metadata, ..Self::new(mount, event.into(), change.time_ms, cluster, id) }))
     }
 
     /// A new alert; `None`: only the count of an already reported alert has changed.
@@ -156,7 +157,7 @@ mod tests {
 
     /// The types and paths of the events that requests make, one line each.
     fn events_of(harness: &mut Harness, lines: &str) -> Vec<String> {
-        let mut told = Vec::new();
+        let mut events = Vec::new();
         for line in lines.lines().map(str::trim).filter(|line| !line.is_empty()) {
             let before = harness.fork();
             let changes = harness.send_returning_writes(line);
@@ -178,15 +179,15 @@ mod tests {
                 let metadata = &json["data"]["event"]["metadata"];
                 assert_eq!(metadata["data_path"], event.data_path);
                 let version = metadata["current_version"].as_str().unwrap_or("-");
-                told.push(format!("{} {} {version}", event.event_type, metadata["path"].as_str().unwrap()));
+                events.push(format!("{} {} {version}", event.event_type, metadata["path"].as_str().unwrap()));
             }
         }
-        told
+        events
     }
 
     #[test]
     fn each_request_that_changes_a_secret_has_the_event_that_vault_has_for_it() {
-        let told = events_of(
+        let events = events_of(
             &mut Harness::with_mounts(crate::tests::ENGINES),
             r#"
             POST v2/data/a/b {"data":{"canary":1}}
@@ -214,12 +215,12 @@ mod tests {
             "kv-v1/write v1/c -",
             "kv-v1/delete v1/c -",
         ];
-        assert_eq!(told, expected);
+        assert_eq!(events, expected);
     }
 
     #[test]
     fn a_patch_is_told_as_a_write_and_as_a_patch() {
-        let told = events_of(
+        let events = events_of(
             &mut Harness::with_mounts(crate::tests::ENGINES),
             r#"
             POST v2/data/a {"data":{"k":1}}
@@ -240,13 +241,13 @@ mod tests {
             "kv-v2/metadata-patch v2/metadata/a 3",
             "kv-v2/config-write v2/config -",
         ];
-        assert_eq!(told, expected);
+        assert_eq!(events, expected);
     }
 
     #[test]
     fn a_mount_that_begins_to_keep_versions_changes_nothing_for_watchers() {
         let mut harness = Harness::with_mounts(crate::tests::ENGINES);
-        let told = events_of(
+        let events = events_of(
             &mut harness,
             r#"
             POST v1/a {"k":1}
@@ -255,7 +256,7 @@ mod tests {
             POST v1/data/a {"data":{}}
             "#,
         );
-        assert_eq!(told[0], "kv-v1/write v1/a -");
-        assert_eq!(told.last().unwrap(), "kv-v2/data-write v1/data/a 2");
+        assert_eq!(events[0], "kv-v1/write v1/a -");
+        assert_eq!(events.last().unwrap(), "kv-v2/data-write v1/data/a 2");
     }
 }

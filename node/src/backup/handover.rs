@@ -132,7 +132,7 @@ pub fn next_step(ctx: &mut Context<'_>, root_key: &RootKey) -> Result<Option<Txn
     }
     // Short-lived records cannot be decrypted any more: they were encrypted with the previous keys.
     let mut cursor = ctx.view.cursor();
-    for kind in kinds(Backup::Passing) {
+    for kind in kinds(Backup::Transient) {
         let mut from = plain_key(kind);
         while txn.writes.len() < PIECE_DELETES {
             let found = cursor.seek(&from)?.filter(|(key, _)| key.first() == Some(&kind.byte()));

@@ -117,7 +117,7 @@ fn put(ctx: &mut Context<'_>, txn: &mut Txn, wrapped: Wrapped) -> Result<Reply, 
         Error::TooLarge(_) => Error::TooLarge("the response is too large to wrap".to_owned()),
         other => other,
     })?;
-    let mut told = json!({
+    let mut data = json!({
         "token": made.token.expose(),
         "accessor": made.accessor,
         "ttl": info.creation_ttl_s,
@@ -125,9 +125,9 @@ fn put(ctx: &mut Context<'_>, txn: &mut Txn, wrapped: Wrapped) -> Result<Reply, 
         "creation_path": info.creation_path,
     });
     if let Some(accessor) = info.wrapped_accessor {
-        told["wrapped_accessor"] = accessor.into();
+        data["wrapped_accessor"] = accessor.into();
     }
-    let text = serde_json::to_vec(&told).expect("text and numbers always become JSON");
+    let text = serde_json::to_vec(&data).expect("text and numbers always become JSON");
     Ok(Reply { wrap_info: Some(Zeroizing::new(text)), ..Reply::empty(200) })
 }
 

@@ -100,7 +100,7 @@ impl Alert {
     /// All fields but the accessor, which can revoke a token: for destinations with more readers than the
     /// alerts API.
     pub fn described(&self) -> Map<String, Value> {
-        let mut told = Map::new();
+        let mut data = Map::new();
         for (name, value) in [
             ("id", json!(self.id.to_string())),
             ("rule", json!(self.rule.name())),
@@ -114,9 +114,9 @@ impl Alert {
             ("first_time", json!(time_text(self.first_ms))),
             ("last_time", json!(time_text(self.last_ms))),
         ] {
-            told.insert(name.to_owned(), value);
+            data.insert(name.to_owned(), value);
         }
-        told
+        data
     }
 
     fn shown(&self) -> Value {

@@ -271,7 +271,7 @@ fn a_token_that_is_used_after_its_end_was_not_revoked() {
 #[test]
 fn watchers_are_told_once_of_an_alert_and_never_of_an_accessor() {
     let mut leader = Leader::new();
-    let told = |leader: &mut Leader, before: Option<&[u8]>, after: &[u8], key: &[u8]| {
+    let event_for = |leader: &mut Leader, before: Option<&[u8]>, after: &[u8], key: &[u8]| {
         let table = leader.harness.table();
         let change = SealedChange { key, before, after: Some(after), time_ms: 1 };
         Event::of(leader.harness.context().barrier, crate::tests::ENGINES, &table, &change, ("c", "1.0"))
@@ -289,7 +289,7 @@ fn watchers_are_told_once_of_an_alert_and_never_of_an_accessor() {
     let activity = Activity { accessor: "canary".to_owned(), is_root: true, ..reads("", []) };
     leader.observe(&Activity { requests: 1, ..activity.clone() });
     let (key, first) = sealed(&mut leader);
-    let event = told(&mut leader, None, &first, &key).unwrap();
+    let event = event_for(&mut leader, None, &first, &key).unwrap();
     assert_eq!((event.event_type.as_str(), event.data_path.as_str()), ("conclave/alert", "sys/alerts"));
     let json: Value = serde_json::from_slice(&event.text).unwrap();
     assert_eq!(json["data"]["event"]["metadata"]["rule"], "root-token");
@@ -298,7 +298,7 @@ fn watchers_are_told_once_of_an_alert_and_never_of_an_accessor() {
     leader.observe(&Activity { requests: 1, ..activity });
     let (_, second) = sealed(&mut leader);
     assert_ne!(first, second, "the new number is written");
-    assert!(told(&mut leader, Some(&first), &second, &key).is_none());
+    assert!(event_for(&mut leader, Some(&first), &second, &key).is_none());
 }
 
 #[test]

@@ -60,14 +60,14 @@ impl Callers {
             return Arc::new(CallerFields::of(salt, token, caller));
         }
         let place = Arc::as_ptr(caller.entry).addr();
-        let known = self.0.get(&place).filter(|told| {
-            Arc::ptr_eq(&told.entry, caller.entry)
-                && ResolvedEntity::is_same(told.resolved.as_ref(), caller.resolved)
+        let known = self.0.get(&place).filter(|fields| {
+            Arc::ptr_eq(&fields.entry, caller.entry)
+                && ResolvedEntity::is_same(fields.resolved.as_ref(), caller.resolved)
         });
         known.unwrap_or_else(|| {
-            let told = Arc::new(CallerFields::of(salt, token, caller));
-            self.0.insert(place, Arc::clone(&told));
-            told
+            let fields = Arc::new(CallerFields::of(salt, token, caller));
+            self.0.insert(place, Arc::clone(&fields));
+            fields
         })
     }
 }
@@ -187,20 +187,20 @@ mod tests {
     fn what_is_kept_of_a_caller_is_told_until_his_token_or_his_entity_changes() {
         let salt = Salt::new(b"k");
         let mut entry = Arc::new(TokenEntry::new("accessor".to_owned(), vec!["own".to_owned()], "p", 0));
-        let told = |entry: &Arc<TokenEntry>, resolved: Option<&Arc<ResolvedEntity>>| {
+        let fields = |entry: &Arc<TokenEntry>, resolved: Option<&Arc<ResolvedEntity>>| {
             let caller = Caller { entry, resolved, granted_by: None };
             let mut auth = Vec::new();
-            let told = salt.caller_fields("token", &caller);
-            told.write_auth(None, &mut auth);
-            (told, serde_json::from_slice::<Value>(&auth).unwrap()["policies"].clone())
+            let fields = salt.caller_fields("token", &caller);
+            fields.write_auth(None, &mut auth);
+            (fields, serde_json::from_slice::<Value>(&auth).unwrap()["policies"].clone())
         };
         let (first, second) = (resolved("a"), resolved("b"));
-        let (kept, policies) = told(&entry, Some(&first));
+        let (kept, policies) = fields(&entry, Some(&first));
         assert_eq!(policies, json!(["a", "own"]));
-        assert!(Arc::ptr_eq(&kept, &told(&entry, Some(&first)).0));
-        assert_eq!(told(&entry, Some(&second)).1, json!(["b", "own"]));
-        assert_eq!(told(&entry, None).1, json!(["own"]));
+        assert!(Arc::ptr_eq(&kept, &fields(&entry, Some(&first)).0));
+        assert_eq!(fields(&entry, Some(&second)).1, json!(["b", "own"]));
+        assert_eq!(fields(&entry, None).1, json!(["own"]));
         Arc::make_mut(&mut entry).policies = vec!["new".to_owned()];
-        assert_eq!(told(&entry, None).1, json!(["new"]));
+        assert_eq!(fields(&entry, None).1, json!(["new"]));
     }
 }

@@ -151,10 +151,10 @@ mod tests {
         );
         ask(&mut harness, HeaderRequest::Write, "X-Trace", json!({})).unwrap();
         ask(&mut harness, HeaderRequest::Write, "x-user", json!({ "hmac": "true" })).unwrap();
-        let told = json!({ "headers": { "x-trace": { "hmac": false }, "x-user": { "hmac": true } } });
-        assert_eq!(ask(&mut harness, HeaderRequest::List, "", Value::Null).unwrap(), told);
-        let told = ask(&mut harness, HeaderRequest::Read, "X-USER", Value::Null).unwrap();
-        assert_eq!(told, json!({ "X-USER": { "hmac": true } }));
+        let answer = json!({ "headers": { "x-trace": { "hmac": false }, "x-user": { "hmac": true } } });
+        assert_eq!(ask(&mut harness, HeaderRequest::List, "", Value::Null).unwrap(), answer);
+        let answer = ask(&mut harness, HeaderRequest::Read, "X-USER", Value::Null).unwrap();
+        assert_eq!(answer, json!({ "X-USER": { "hmac": true } }));
         ask(&mut harness, HeaderRequest::Delete, "X-trace", Value::Null).unwrap();
         ask(&mut harness, HeaderRequest::Delete, "x-trace", Value::Null).unwrap();
         assert!(ask(&mut harness, HeaderRequest::Read, "x-trace", Value::Null).is_err());

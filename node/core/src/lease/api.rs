@@ -179,8 +179,8 @@ fn revoke_secret(
     Ok(match result {
         Ok(()) => Plan { txn, reply: Reply::no_content() }.into(),
         Err(message) => {
-            let told = format!("failed to revoke the secret, which is tried again: {message}");
-            PlanOutcome::Denied(txn, Error::Upstream(told))
+            let text = format!("failed to revoke the secret, which is tried again: {message}");
+            PlanOutcome::Denied(txn, Error::Upstream(text))
         }
     })
 }

@@ -47,11 +47,11 @@ pub fn read(ctx: &Context<'_>, engines: Engines, table: &MountTable, query: &Que
         }
     }
     let count = |work| overview(ctx.view, ctx.barrier, work, ctx.now_ms).map(|seen| seen.count);
-    let told = json!({
+    let data = json!({
         "failing": Value::from(failing),
         "revocations": revocations,
         "rotations": count(Work::Rotation)?,
         "passwords": count(Work::Password)?,
     });
-    Ok(Reply::json(&told).into())
+    Ok(Reply::json(&data).into())
 }

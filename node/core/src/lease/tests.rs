@@ -89,9 +89,9 @@ fn a_login_is_a_lease_below_its_path_for_as_long_as_its_token_lasts() {
     assert_eq!(listed(&mut world, "auth/approle"), ["login/"]);
     assert_eq!(listed(&mut world, "auth/approle/login/"), [id.rsplit('/').next().unwrap()]);
     assert!(listed(&mut world, "auth/app").is_empty() && listed(&mut world, "auth/approle/logi").is_empty());
-    let told = lookup(&mut world, &id).unwrap();
-    assert_eq!((&told["path"], &told["ttl"]), (&json!("auth/approle/login"), &json!(3_600)));
-    assert_eq!((&told["renewable"], &told["last_renewal"]), (&json!(true), &Value::Null));
+    let answer = lookup(&mut world, &id).unwrap();
+    assert_eq!((&answer["path"], &answer["ttl"]), (&json!("auth/approle/login"), &json!(3_600)));
+    assert_eq!((&answer["renewable"], &answer["last_renewal"]), (&json!(true), &Value::Null));
     world.now_ms += 3_599_999;
     assert!(lookup(&mut world, &id).is_ok() && listed(&mut world, "auth").len() == 1);
     world.now_ms += 1;
@@ -117,9 +117,9 @@ fn a_token_that_is_renewed_takes_its_lease_along() {
     world.now_ms += HOUR_MS / 2;
     renew(&mut world, &token, 2 * HOUR_MS).unwrap();
     world.now_ms += 2 * HOUR_MS - 1;
-    let told = lookup(&mut world, &id).unwrap();
-    assert_eq!(told["ttl"], 0);
-    assert!(told["last_renewal"].is_string());
+    let answer = lookup(&mut world, &id).unwrap();
+    assert_eq!(answer["ttl"], 0);
+    assert!(answer["last_renewal"].is_string());
     assert_eq!(listed(&mut world, "auth/approle/login").len(), 1);
     assert_eq!(count(&mut world, "auth/approle"), 1);
 }
@@ -273,8 +273,8 @@ fn a_wrapped_answer_has_a_lease_where_it_was_asked_for() {
         .unwrap();
     let keys = listed(&mut world, "secret/metadata");
     assert_eq!(keys.len(), 1);
-    let told = lookup(&mut world, &format!("secret/metadata/{}", keys[0])).unwrap();
-    assert_eq!((&told["path"], &told["renewable"]), (&json!("secret/metadata"), &json!(false)));
+    let answer = lookup(&mut world, &format!("secret/metadata/{}", keys[0])).unwrap();
+    assert_eq!((&answer["path"], &answer["renewable"]), (&json!("secret/metadata"), &json!(false)));
 }
 
 #[test]

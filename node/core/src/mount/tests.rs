@@ -354,7 +354,7 @@ fn an_upgrading_mount_serves_all_secrets_as_if_it_were_done() {
     }
     harness.send(r#"POST sys/mounts/v1/tune {"options":{"version":"2"}}"#);
     let upgraded = harness.send("GET v1/metadata/read").data["created_time"].clone();
-    let told = |harness: &mut Harness| {
+    let read_back = |harness: &mut Harness| {
         let lines = [
             "GET v1/data/read",
             "GET v1/data/read?version=1",
@@ -390,9 +390,9 @@ fn an_upgrading_mount_serves_all_secrets_as_if_it_were_done() {
     ] {
         assert_eq!(harness.send(line).status, status, "{line}");
     }
-    let before = told(&mut harness);
+    let before = read_back(&mut harness);
     assert!(harness.housekeep() >= 2);
-    for (before, after) in before.into_iter().zip(told(&mut harness)) {
+    for (before, after) in before.into_iter().zip(read_back(&mut harness)) {
         assert_eq!(before, after);
     }
     assert_eq!(harness.send("GET v1/metadata/read").data["created_time"], upgraded);

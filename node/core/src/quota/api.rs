@@ -281,13 +281,13 @@ mod tests {
         assert_eq!(ask(&mut state, QuotaRequest::List, "", &Value::Null), Err(Error::NotFound));
         let body = json!({ "rate": 1.5, "path": "secret/", "interval": "2s", "block_interval": "10s" });
         ask(&mut state, QuotaRequest::Write, "b", &body).unwrap();
-        let told = json!({"block_interval":10,"inheritable":false,"interval":2,"name":"b","path":"secret/","rate":1.5,
+        let answer = json!({"block_interval":10,"inheritable":false,"interval":2,"name":"b","path":"secret/","rate":1.5,
             "role":"","type":"rate-limit"});
-        assert_eq!(ask(&mut state, QuotaRequest::Read, "b", &Value::Null).unwrap(), told);
+        assert_eq!(ask(&mut state, QuotaRequest::Read, "b", &Value::Null).unwrap(), answer);
         ask(&mut state, QuotaRequest::Write, "b", &json!({ "rate": "20" })).unwrap();
-        let told = ask(&mut state, QuotaRequest::Read, "b", &Value::Null).unwrap();
+        let answer = ask(&mut state, QuotaRequest::Read, "b", &Value::Null).unwrap();
         assert_eq!(
-            (&told["rate"], &told["interval"], &told["path"]),
+            (&answer["rate"], &answer["interval"], &answer["path"]),
             (&json!(20), &json!(2), &json!("secret/"))
         );
         assert_eq!(ask(&mut state, QuotaRequest::List, "", &Value::Null).unwrap(), json!({"keys": ["b"]}));
@@ -334,8 +334,8 @@ mod tests {
             let body = json!({ "rate": 1, "role": role, "path": "auth/approle" });
             ask(&mut state, QuotaRequest::Write, name, &body).unwrap();
         }
-        let told = ask(&mut state, QuotaRequest::Read, "a", &Value::Null).unwrap();
-        assert_eq!((&told["role"], &told["path"]), (&json!("x"), &json!("auth/approle/")));
+        let answer = ask(&mut state, QuotaRequest::Read, "a", &Value::Null).unwrap();
+        assert_eq!((&answer["role"], &answer["path"]), (&json!("x"), &json!("auth/approle/")));
         for twin in ["x", "X"] {
             let twin = json!({ "rate": 1, "role": twin, "path": "auth/approle" });
             let refused = ask(&mut state, QuotaRequest::Write, "d", &twin);
@@ -348,13 +348,13 @@ mod tests {
     #[test]
     fn what_is_spared_can_be_said() {
         let mut state = MemoryView::default();
-        let told = ask(&mut state, QuotaRequest::ReadConfig, "", &Value::Null).unwrap();
-        assert_eq!(told["rate_limit_exempt_paths"].as_array().unwrap().len(), 7);
+        let answer = ask(&mut state, QuotaRequest::ReadConfig, "", &Value::Null).unwrap();
+        assert_eq!(answer["rate_limit_exempt_paths"].as_array().unwrap().len(), 7);
         let body = json!({ "rate_limit_exempt_paths": "secret/data/x,sys/*", "enable_rate_limit_response_headers": true });
         ask(&mut state, QuotaRequest::WriteConfig, "", &body).unwrap();
-        let told = ask(&mut state, QuotaRequest::ReadConfig, "", &Value::Null).unwrap();
-        assert_eq!(told["rate_limit_exempt_paths"], json!(["secret/data/x", "sys/*"]));
-        assert_eq!(told["enable_rate_limit_response_headers"], json!(true));
-        assert_eq!(told["enable_rate_limit_audit_logging"], json!(false));
+        let answer = ask(&mut state, QuotaRequest::ReadConfig, "", &Value::Null).unwrap();
+        assert_eq!(answer["rate_limit_exempt_paths"], json!(["secret/data/x", "sys/*"]));
+        assert_eq!(answer["enable_rate_limit_response_headers"], json!(true));
+        assert_eq!(answer["enable_rate_limit_audit_logging"], json!(false));
     }
 }

@@ -143,10 +143,10 @@ fn a_rule_is_told_as_vault_tells_it() {
     let mut world = world();
     assert_eq!(ask(&mut world, LeaseQuotaRequest::List, "", Value::Null), Err(Error::NotFound));
     limit(&mut world, "q", json!({ "max_leases": "100" }));
-    let told = ask(&mut world, LeaseQuotaRequest::Read, "q", Value::Null).unwrap();
+    let answer = ask(&mut world, LeaseQuotaRequest::Read, "q", Value::Null).unwrap();
     let expected = json!({ "counter": 0, "inheritable": true, "max_leases": 100, "name": "q", "path": "", "role": "",
         "type": "lease-count" });
-    assert_eq!(told, expected);
+    assert_eq!(answer, expected);
     assert_eq!(ask(&mut world, LeaseQuotaRequest::List, "", Value::Null).unwrap(), json!({ "keys": ["q"] }));
     assert_eq!(ask(&mut world, LeaseQuotaRequest::Read, "none", Value::Null), Err(Error::NotFound));
 }
@@ -224,8 +224,8 @@ fn rules_go_with_their_mount() {
     limit(&mut world, "all", json!({ "path": "auth/approle/login", "max_leases": 2 }));
     log_in(&mut world, "a").unwrap();
     world.remount("auth/approle", "auth/machines").unwrap();
-    let told = ask(&mut world, LeaseQuotaRequest::Read, "of a", Value::Null).unwrap();
-    assert_eq!(told["path"], "auth/machines/");
+    let answer = ask(&mut world, LeaseQuotaRequest::Read, "of a", Value::Null).unwrap();
+    assert_eq!(answer["path"], "auth/machines/");
     let mut log_in = |role: &str| world.write("machines/login", json!({ "role_id": role })).map(drop);
     log_in("b").unwrap();
     log_in("b").unwrap();

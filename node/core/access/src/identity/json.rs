@@ -37,10 +37,10 @@ pub fn entity(resolved: &ResolvedEntity, mounts: &AuthMounts) -> Value {
 
 /// An alias below its entity.
 pub fn entity_alias(alias: &Alias, owner: &str, mounts: &AuthMounts) -> Value {
-    let mut told = group_alias(alias, owner, mounts);
-    told["custom_metadata"] = map_or_null(&alias.custom_metadata);
-    told["local"] = false.into();
-    told
+    let mut members = group_alias(alias, owner, mounts);
+    members["custom_metadata"] = map_or_null(&alias.custom_metadata);
+    members["local"] = false.into();
+    members
 }
 
 /// An alias below its group.
@@ -62,9 +62,9 @@ pub fn group_alias(alias: &Alias, owner: &str, mounts: &AuthMounts) -> Value {
 
 /// An alias by itself.
 pub fn lone_alias(alias: &Alias, owner: &str, mounts: &AuthMounts) -> Value {
-    let mut told = entity_alias(alias, owner, mounts);
-    told["namespace_id"] = NAMESPACE.into();
-    told
+    let mut members = entity_alias(alias, owner, mounts);
+    members["namespace_id"] = NAMESPACE.into();
+    members
 }
 
 /// An alias in a list of aliases.
@@ -84,25 +84,25 @@ pub fn listed_alias(alias: &Alias, owner: &str, mounts: &AuthMounts) -> Value {
 
 /// An entity in a list of entities.
 pub fn listed_entity(entity: &Entity, mounts: &AuthMounts) -> Value {
-    let mut told = Map::from_iter([("name".to_owned(), json!(entity.name))]);
+    let mut members = Map::from_iter([("name".to_owned(), json!(entity.name))]);
     if !entity.aliases.is_empty() {
         let aliases = entity.aliases.iter().map(|alias| alias_in_list(alias, mounts));
-        told.insert("aliases".to_owned(), aliases.collect());
+        members.insert("aliases".to_owned(), aliases.collect());
     }
-    told.into()
+    members.into()
 }
 
 /// A group in a list of groups.
 pub fn listed_group(group: &Group, members: usize, mounts: &AuthMounts) -> Value {
-    let mut told = json!({
+    let mut fields = json!({
         "name": group.name,
         "num_member_entities": members,
         "num_parent_groups": group.parent_group_ids.len(),
     });
     if let Some(alias) = &group.alias {
-        told["alias"] = alias_in_list(alias, mounts);
+        fields["alias"] = alias_in_list(alias, mounts);
     }
-    told
+    fields
 }
 
 fn alias_in_list(alias: &Alias, mounts: &AuthMounts) -> Value {

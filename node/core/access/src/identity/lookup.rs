@@ -75,8 +75,8 @@ pub fn find_entity(ctx: &Context<'_>, mounts: &AuthMounts, body: &Map<String, Va
         LookupKey::AliasId(id) => store::entity_by_alias_id(ctx, &id)?,
         LookupKey::Alias { accessor, name } => store::entity_by_alias(ctx, &accessor, &name)?,
     };
-    let told = found.map_or(Ok(None), |found| entity::describe(ctx, mounts, &found.value.id))?;
-    Ok(told.map_or_else(Reply::no_content, |told| Reply::json(&told)).into())
+    let described = found.map_or(Ok(None), |found| entity::describe(ctx, mounts, &found.value.id))?;
+    Ok(described.map_or_else(Reply::no_content, |described| Reply::json(&described)).into())
 }
 
 /// # Errors
@@ -88,6 +88,6 @@ pub fn find_group(ctx: &Context<'_>, mounts: &AuthMounts, body: &Map<String, Val
         LookupKey::AliasId(id) => store::group_by_alias_id(ctx, &id)?,
         LookupKey::Alias { accessor, name } => store::group_by_alias(ctx, &accessor, &name)?,
     };
-    let told = found.map(|found| group::describe(ctx, mounts, &found.value)).transpose()?;
-    Ok(told.map_or_else(Reply::no_content, |told| Reply::json(&told)).into())
+    let described = found.map(|found| group::describe(ctx, mounts, &found.value)).transpose()?;
+    Ok(described.map_or_else(Reply::no_content, |described| Reply::json(&described)).into())
 }

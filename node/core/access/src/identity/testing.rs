@@ -81,11 +81,11 @@ impl World {
     pub fn brings(&self, id: &str) -> Option<std::sync::Arc<ResolvedEntity>> {
         let cached = self.cache.resolve(&self.state, &self.barrier, id).unwrap();
         let anew = ResolvedEntity::load(&self.state, &self.barrier, id).unwrap();
-        let told = |resolved: &ResolvedEntity| {
+        let summary = |resolved: &ResolvedEntity| {
             (resolved.policies.clone(), resolved.subject.clone(), resolved.entity.disabled)
         };
         assert!(
-            cached.as_deref().map(told) == anew.as_ref().map(told),
+            cached.as_deref().map(summary) == anew.as_ref().map(summary),
             "what is kept is never older than the state"
         );
         cached

@@ -12,15 +12,18 @@ fn an_entity_is_found_by_its_id_and_by_every_spelling_of_its_name() {
     for (request, captured) in
         [(R::EntityReadById, id.as_str()), (R::EntityReadByName, "Alice"), (R::EntityReadByName, "aLICE")]
     {
-        let told = world.run(request, captured, json!({})).unwrap();
-        assert_eq!((&told["id"], &told["name"]), (&json!(id), &json!("Alice")));
-        assert_eq!((&told["policies"], &told["metadata"]), (&json!(["a", "b"]), &json!({ "team": "blue" })));
+        let answer = world.run(request, captured, json!({})).unwrap();
+        assert_eq!((&answer["id"], &answer["name"]), (&json!(id), &json!("Alice")));
+        assert_eq!(
+            (&answer["policies"], &answer["metadata"]),
+            (&json!(["a", "b"]), &json!({ "team": "blue" }))
+        );
     }
     // A second spelling changes the one that is there, and makes no other.
     world.run(R::EntityCreate, "", json!({ "name": "alice", "disabled": true })).unwrap();
-    let told = world.run(R::EntityReadById, &id, json!({})).unwrap();
+    let answer = world.run(R::EntityReadById, &id, json!({})).unwrap();
     assert_eq!(
-        (&told["name"], &told["disabled"], &told["policies"]),
+        (&answer["name"], &answer["disabled"], &answer["policies"]),
         (&json!("alice"), &json!(true), &json!(["a", "b"]))
     );
     let list = world.run(R::EntityListById, "", json!({})).unwrap();
@@ -145,8 +148,11 @@ fn a_name_at_a_mount_belongs_to_one_entity_and_an_entity_has_one_there() {
     assert_eq!(moved, json!({ "canonical_id": bob, "id": id }));
     assert_eq!(world.login(UP, "al", None).unwrap(), bob);
     assert_eq!(world.run(R::EntityReadById, &alice, json!({})).unwrap()["aliases"], json!([]));
-    let told = world.run(R::EntityAliasRead, &id, json!({})).unwrap();
-    assert_eq!((&told["mount_type"], &told["mount_path"]), (&json!("userpass"), &json!("auth/userpass/")));
+    let answer = world.run(R::EntityAliasRead, &id, json!({})).unwrap();
+    assert_eq!(
+        (&answer["mount_type"], &answer["mount_path"]),
+        (&json!("userpass"), &json!("auth/userpass/"))
+    );
     assert_eq!(
         world.refused(R::EntityAliasCreate, "", alias("x", "auth_none", &bob)),
         "invalid mount accessor"
@@ -160,8 +166,8 @@ fn a_name_at_a_mount_belongs_to_one_entity_and_an_entity_has_one_there() {
 fn aliases_of_one_name_at_two_mounts_stay_apart() {
     let mut world = World::new();
     let (one, other) = (world.login(UP, "alice", None).unwrap(), world.login(JWT, "alice", None).unwrap());
-    let told = world.run(R::EntityReadById, &one, json!({})).unwrap();
-    assert_eq!(told["aliases"][0]["mount_accessor"], json!(UP));
+    let answer = world.run(R::EntityReadById, &one, json!({})).unwrap();
+    assert_eq!(answer["aliases"][0]["mount_accessor"], json!(UP));
     let found = json!({ "alias_name": "Alice", "alias_mount_accessor": JWT });
     assert_eq!(world.run(R::EntityLookup, "", found).unwrap()["id"], json!(other));
 }
@@ -176,8 +182,8 @@ fn groups_give_their_policies_to_all_that_is_in_them() {
         json!({ "name": "all", "policies": "all", "metadata": { "floor": "3" }, "member_group_ids": [ops] });
     let all = world.make(R::GroupCreate, body);
     assert_eq!(world.policies(&alice), ["own", "all", "ops"]);
-    let told = world.run(R::EntityReadById, &alice, json!({})).unwrap();
-    assert_eq!((&told["direct_group_ids"], &told["inherited_group_ids"]), (&json!([ops]), &json!([all])));
+    let answer = world.run(R::EntityReadById, &alice, json!({})).unwrap();
+    assert_eq!((&answer["direct_group_ids"], &answer["inherited_group_ids"]), (&json!([ops]), &json!([all])));
     let subject = &world.brings(&alice).unwrap().subject;
     assert!(subject.groups.iter().any(|group| group.name == "all" && group.metadata["floor"] == "3"));
     world.run(R::GroupWriteById, &all, json!({ "policies": "others" })).unwrap();
@@ -266,19 +272,19 @@ fn an_external_group_has_those_of_whom_its_mount_says_so() {
     let alice = world.login(JWT, "alice", Some(&["admins", "unknown"])).unwrap();
     world.run(R::GroupWriteById, &inside, json!({ "member_entity_ids": [alice] })).unwrap();
     assert_eq!(world.policies(&alice), ["ext", "inside"]);
-    let told = world.run(R::GroupReadById, &group, json!({})).unwrap();
-    assert_eq!(told["member_entity_ids"], json!([alice]));
+    let answer = world.run(R::GroupReadById, &group, json!({})).unwrap();
+    assert_eq!(answer["member_entity_ids"], json!([alice]));
     let (_, txn) = world.plan_login(JWT, "alice", Some(&["admins"])).unwrap();
     assert!(txn.is_empty(), "told the same, nothing is written");
     world.login(JWT, "alice", None).unwrap();
     assert_eq!(world.policies(&alice), ["ext", "inside"], "who knows of no groups takes none away");
     let (_, early) = world.plan_login(JWT, "bob", Some(&["admins"])).unwrap();
-    let told = world.run(R::GroupReadById, &group, json!({})).unwrap();
+    let answer = world.run(R::GroupReadById, &group, json!({})).unwrap();
     let moved = json!({ "name": "others", "mount_accessor": JWT, "canonical_id": group });
-    world.run(R::GroupAliasWrite, told["alias"]["id"].as_str().unwrap(), moved).unwrap();
+    world.run(R::GroupAliasWrite, answer["alias"]["id"].as_str().unwrap(), moved).unwrap();
     assert!(world.state.apply(&early).is_err(), "it was decided when the group had another name there");
     let back = json!({ "name": "admins", "mount_accessor": JWT, "canonical_id": group });
-    world.run(R::GroupAliasWrite, told["alias"]["id"].as_str().unwrap(), back).unwrap();
+    world.run(R::GroupAliasWrite, answer["alias"]["id"].as_str().unwrap(), back).unwrap();
     world.login(JWT, "alice", Some(&[])).unwrap();
     assert_eq!(world.policies(&alice), ["inside"]);
     let refusal = world.refused(R::GroupWriteById, &group, json!({ "member_entity_ids": [alice] }));
@@ -307,8 +313,8 @@ fn a_merge_takes_over_names_and_groups_and_no_policies() {
     }
     assert_eq!(world.login(UP, "al", None).unwrap(), alice);
     assert_eq!(world.login(JWT, "ally", None).unwrap(), alice);
-    let told = world.run(R::EntityReadById, &alice, json!({})).unwrap();
-    assert_eq!(told["merged_entity_ids"], json!([second, third]));
+    let answer = world.run(R::EntityReadById, &alice, json!({})).unwrap();
+    assert_eq!(answer["merged_entity_ids"], json!([second, third]));
     world.run(R::EntityDeleteById, &alice, json!({})).unwrap();
     assert!([&alice, &second, &third].iter().all(|id| world.brings(id).is_none()));
     let left: Vec<_> = world.state.records().map(|(key, _)| key[0]).collect();
@@ -321,8 +327,8 @@ fn a_merge_asks_which_of_two_names_at_one_mount_stays() {
     let (one, other) = (world.login(UP, "one", None).unwrap(), world.login(UP, "other", None).unwrap());
     let mut body = json!({ "to_entity_id": one, "from_entity_ids": [other] });
     assert!(world.refused(R::EntityMerge, "", body.clone()).contains("conflicting_alias_ids_to_keep"));
-    let told = world.run(R::EntityReadById, &other, json!({})).unwrap();
-    body["conflicting_alias_ids_to_keep"] = json!([told["aliases"][0]["id"]]);
+    let answer = world.run(R::EntityReadById, &other, json!({})).unwrap();
+    body["conflicting_alias_ids_to_keep"] = json!([answer["aliases"][0]["id"]]);
     world.run(R::EntityMerge, "", body).unwrap();
     assert_eq!(world.login(UP, "other", None).unwrap(), one);
     assert_ne!(world.login(UP, "one", None).unwrap(), one);

@@ -32,7 +32,7 @@ struct PendingLogin {
 }
 
 fn key(barrier: &Barrier, id: &str) -> Vec<u8> {
-    barrier.key(Kind::LaidAsideLogin, [id])
+    barrier.key(Kind::PendingMfaLogin, [id])
 }
 
 /// Stores the login under `id`.

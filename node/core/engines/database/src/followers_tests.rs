@@ -29,14 +29,14 @@ fn following() -> (Harness, Fake) {
 
 /// The present version of a secret, and its username and password.
 fn secret(harness: &mut Harness, name: &str) -> (u64, Value, Value) {
-    let told = harness.send(&format!("GET v2/data/{name}")).data;
-    let data = &told["data"];
-    (told["metadata"]["version"].as_u64().unwrap(), data["username"].clone(), data["password"].clone())
+    let answer = harness.send(&format!("GET v2/data/{name}")).data;
+    let data = &answer["data"];
+    (answer["metadata"]["version"].as_u64().unwrap(), data["username"].clone(), data["password"].clone())
 }
 
 fn credentials(harness: &mut Harness) -> (Value, Value) {
-    let told = harness.send("GET db/static-creds/app-s").data;
-    (told["username"].clone(), told["password"].clone())
+    let answer = harness.send("GET db/static-creds/app-s").data;
+    (answer["username"].clone(), answer["password"].clone())
 }
 
 fn check(harness: &mut Harness, name: &str, version: u64) {
@@ -66,20 +66,23 @@ fn secrets_get_each_new_password_of_the_static_role_that_they_follow() {
     check(&mut harness, "shop", 3);
     rotate(&mut harness, &mut fake);
     check(&mut harness, "shop", 4);
-    let told = harness.send("GET v2/data/shop");
-    assert!(told.data_text.contains("\"port\":1.50") && told.data["data"]["url"] == "https://shop");
+    let reported = harness.send("GET v2/data/shop");
+    assert!(reported.data_text.contains("\"port\":1.50") && reported.data["data"]["url"] == "https://shop");
     let (username, password) = credentials(&mut harness);
-    let told = harness.send("GET v2/data/other/shop").data;
-    assert_eq!(told["data"], json!({"user": username, "pass": password}));
+    let reported = harness.send("GET v2/data/other/shop").data;
+    assert_eq!(reported["data"], json!({"user": username, "pass": password}));
 
-    let told = harness.send("GET v2/rotation/shop").data;
+    let reported = harness.send("GET v2/rotation/shop").data;
     assert_eq!(
-        (&told["rotator"], &told["mount"], &told["static_role"], &told["failure"]),
+        (&reported["rotator"], &reported["mount"], &reported["static_role"], &reported["failure"]),
         (&json!("database"), &json!("db/"), &json!("app-s"), &Value::Null)
     );
-    let versions = told["rotations"].as_array().unwrap().iter().map(|past| past["version"].as_u64().unwrap());
+    let versions =
+        reported["rotations"].as_array().unwrap().iter().map(|past| past["version"].as_u64().unwrap());
     assert_eq!(versions.collect::<Vec<_>>(), [2, 3, 4]);
-    assert!(told["next_rotation"].is_string() && !told.to_string().contains(password.as_str().unwrap()));
+    assert!(
+        reported["next_rotation"].is_string() && !reported.to_string().contains(password.as_str().unwrap())
+    );
     // Nothing is written without a change.
     assert_eq!(harness.send(FOLLOW).status, 204);
     harness.now_ms += 600_000;
@@ -102,15 +105,15 @@ fn a_change_that_cannot_be_written_is_written_as_soon_as_it_can() {
 
     assert_eq!(harness.send("DELETE v2/data/shop").status, 204);
     rotate(&mut harness, &mut fake);
-    let told = harness.send("GET v2/rotation/shop").data;
-    assert!(told["failure"].as_str().unwrap().contains("is deleted"), "{told}");
+    let answer = harness.send("GET v2/rotation/shop").data;
+    assert!(answer["failure"].as_str().unwrap().contains("is deleted"), "{answer}");
     for _ in 0..6 {
         harness.now_ms += 600_000;
         settle(&mut harness, &mut fake);
     }
     assert_eq!(crate::tests::failing(&mut harness, Work::Rotation).count, 1);
-    let told = crate::tests::failure_report(&mut harness, "");
-    assert_eq!(told["failing"][0]["path"], "v2/rotation/shop");
+    let answer = crate::tests::failure_report(&mut harness, "");
+    assert_eq!(answer["failing"][0]["path"], "v2/rotation/shop");
     assert_eq!(harness.send(r#"POST v2/data/shop {"data": {"a": 1}}"#).status, 200);
     harness.now_ms += 600_000;
     settle(&mut harness, &mut fake);
@@ -125,8 +128,8 @@ fn a_role_or_a_mount_that_is_gone_leaves_the_secret_as_it_is() {
     assert_eq!(harness.send("DELETE db/static-roles/app-s").status, 204);
     settle(&mut harness, &mut fake);
     assert_eq!(secret(&mut harness, "shop").0, 2);
-    let told = harness.send("GET v2/rotation/shop").data;
-    assert_eq!(told["failure"], "there is no static role app-s");
+    let answer = harness.send("GET v2/rotation/shop").data;
+    assert_eq!(answer["failure"], "there is no static role app-s");
     let role =
         r#"POST db/static-roles/app-s {"db_name": "main", "username": "red", "rotation_period": "1h"}"#;
     assert_eq!(send(&mut harness, &mut fake, role).status, 204);
@@ -139,8 +142,8 @@ fn a_role_or_a_mount_that_is_gone_leaves_the_secret_as_it_is() {
     rotate(&mut other, &mut fake);
     assert_eq!(harness.send("DELETE sys/mounts/db").status, 204);
     settle(&mut harness, &mut fake);
-    let told = harness.send("GET v2/rotation/shop").data;
-    assert!(told["failure"].as_str().unwrap().contains("disabled"), "{told}");
+    let answer = harness.send("GET v2/rotation/shop").data;
+    assert!(answer["failure"].as_str().unwrap().contains("disabled"), "{answer}");
     assert_eq!(secret(&mut harness, "shop").0, 3);
 }
 

@@ -30,9 +30,9 @@ fn codes_are_those_of_the_standard_however_the_secret_was_typed() {
     let url = "otpauth://totp/Shop:eve?secret=GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ&digits=8&period=30";
     assert_eq!(harness.send(&format!("POST t/keys/b {}", json!({ "url": url }))).status, 204);
     assert_eq!(code(&mut harness, "b"), "07081804");
-    let told = harness.send("GET t/keys/b").data;
+    let answer = harness.send("GET t/keys/b").data;
     assert_eq!(
-        (&told["issuer"], &told["account_name"], &told["digits"]),
+        (&answer["issuer"], &answer["account_name"], &answer["digits"]),
         (&"Shop".into(), &"eve".into(), &8.into())
     );
     assert!(!harness.send("GET t/keys/b").data_text.contains("GEZD"));

@@ -187,7 +187,7 @@ kinds! {
     /// An entity's recent wrong codes, below its method.
     TotpAttempts = 0x82,
     /// A login that waits for its second factor, under its id.
-    LaidAsideLogin = 0x83,
+    PendingMfaLogin = 0x83,
     /// A job to clear away the secrets of a deleted method.
     TotpClearing = 0x84,
     /// A role of a cert mount.
@@ -316,7 +316,7 @@ mod tests {
         (Kind::LoginMfa, 0x80),
         (Kind::TotpSecret, 0x81),
         (Kind::TotpAttempts, 0x82),
-        (Kind::LaidAsideLogin, 0x83),
+        (Kind::PendingMfaLogin, 0x83),
         (Kind::TotpClearing, 0x84),
         (Kind::CertRole, 0x85),
         (Kind::CertConfig, 0x86),

@@ -38,7 +38,7 @@ pub enum Backup {
     /// in a backup.
     Own,
     /// Marks of what was valid for one use or a short time, and stays used. Not in a backup.
-    Passing,
+    Transient,
 }
 
 impl Kind {
@@ -135,7 +135,7 @@ impl Kind {
             | Self::LoginMfa
             | Self::TotpSecret
             | Self::TotpAttempts
-            | Self::LaidAsideLogin
+            | Self::PendingMfaLogin
             | Self::TotpClearing
             | Self::IdentityTokens
             | Self::AuthorizationCode
@@ -232,9 +232,9 @@ impl Kind {
             | Self::TotpAttempts
             | Self::EngineMoment
             | Self::AuthorizationCode
-            | Self::LaidAsideLogin
+            | Self::PendingMfaLogin
             | Self::Alert
-            | Self::AlertUsual => Backup::Passing,
+            | Self::AlertUsual => Backup::Transient,
         }
     }
 }

@@ -43,8 +43,8 @@ fn a_mount_that_moves_keeps_its_users_and_ends_their_tokens() {
     let earlier = logins(&mut world, "");
     let accessor = world.table().find("auth/userpass").unwrap().accessor().to_owned();
     for method in ["userpass", "approle", "aws"] {
-        let told = world.remount(&format!("auth/{method}"), &format!("auth/new/{method}/")).unwrap();
-        assert!(told.warnings[0].contains("tokens"), "{:?}", told.warnings);
+        let answer = world.remount(&format!("auth/{method}"), &format!("auth/new/{method}/")).unwrap();
+        assert!(answer.warnings[0].contains("tokens"), "{:?}", answer.warnings);
     }
     assert!(earlier.iter().all(|token| !world.holds(token)));
     assert_eq!(world.read("userpass/users/bob").unwrap_err(), Error::NotFound);

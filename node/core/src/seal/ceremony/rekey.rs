@@ -340,7 +340,7 @@ fn status(rekey: Option<&Rekey>, form: Form, seal: &Seal) -> Reply {
             }),
         });
     };
-    let mut told = json!({
+    let mut progress = json!({
         "nonce": rekey.nonce,
         "started": true,
         "t": rekey.threshold,
@@ -351,16 +351,16 @@ fn status(rekey: Option<&Rekey>, form: Form, seal: &Seal) -> Reply {
         "verification_required": rekey.verify,
     });
     if form == Form::Vault || !rekey.holders.is_empty() {
-        told["pgp_fingerprints"] = rekey.fingerprints();
-        told["backup"] = rekey.backup.into();
+        progress["pgp_fingerprints"] = rekey.fingerprints();
+        progress["backup"] = rekey.backup.into();
     }
-    add_verification_nonce(&mut told, rekey, form);
-    Reply::json(&told)
+    add_verification_nonce(&mut progress, rekey, form);
+    Reply::json(&progress)
 }
 
 /// The answer with the new shares, which are returned only once.
 fn handed_out(rekey: &Rekey, handout: &Handout, form: Form) -> Reply {
-    let mut told = json!({
+    let mut progress = json!({
         "nonce": rekey.nonce,
         "complete": true,
         "keys": handout.hex,
@@ -369,8 +369,8 @@ fn handed_out(rekey: &Rekey, handout: &Handout, form: Form) -> Reply {
         "backup": rekey.backup,
         "verification_required": rekey.verify,
     });
-    add_verification_nonce(&mut told, rekey, form);
-    Reply::json(&told)
+    add_verification_nonce(&mut progress, rekey, form);
+    Reply::json(&progress)
 }
 
 fn add_verification_nonce(told: &mut Value, rekey: &Rekey, form: Form) {

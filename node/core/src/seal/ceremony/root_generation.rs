@@ -64,11 +64,11 @@ pub(super) fn handle(
     let current = load::<Generation>(ctx, seal)?;
     match (ceremony.step, ceremony.operation) {
         (Step::RootAttempt, Operation::Read) => {
-            let told = GenerationStatus {
+            let progress = GenerationStatus {
                 generation: current.map(|found| found.value),
                 ..GenerationStatus::default()
             };
-            Ok(told.reply(ceremony.form, seal).into())
+            Ok(progress.reply(ceremony.form, seal).into())
         }
         (Step::RootAttempt, Operation::Write) => begin(ctx, ceremony, seal, current.is_some(), body),
         (Step::RootAttempt, Operation::Delete) => cancel(ctx, ceremony, seal, current.as_ref()),
@@ -104,8 +104,9 @@ fn begin(
     let generation =
         Generation { nonce: new_nonce(ctx.rng), otp, recipient, begun_by: begun_by(&ceremony.caller), shown };
     let txn = plan_keep(ctx, seal, &generation, ctx.now_ms + CEREMONY_MS)?;
-    let told = GenerationStatus { generation: Some(generation), otp: made, ..GenerationStatus::default() };
-    Ok(Plan { txn, reply: warned(told.reply(ceremony.form, seal), ceremony.form, body, &ATTEMPT_FIELDS) })
+    let progress =
+        GenerationStatus { generation: Some(generation), otp: made, ..GenerationStatus::default() };
+    Ok(Plan { txn, reply: warned(progress.reply(ceremony.form, seal), ceremony.form, body, &ATTEMPT_FIELDS) })
 }
 
 pub(super) fn has_short_password(body: &Map<String, Value>) -> bool {
@@ -135,7 +136,7 @@ fn update(
             generation.nonce
         )));
     }
-    let mut told = GenerationStatus { is_update: true, ..GenerationStatus::default() };
+    let mut progress = GenerationStatus { is_update: true, ..GenerationStatus::default() };
     let txn = if generation.shown.take(&seal.config, &share, REPEATED)? {
         let length = generation.otp.len();
         let short = SHORT_PASSWORDS.contains(&length).then(|| {
@@ -146,7 +147,7 @@ fn update(
         let mut txn = plan_end::<Generation>(ctx, seal)?;
         txn.preconditions.extend(made.preconditions);
         txn.writes.extend(made.writes);
-        told.encoded_token = Some(match &generation.recipient {
+        progress.encoded_token = Some(match &generation.recipient {
             Some(recipient) => STANDARD.encode(recipient.encrypt(root_token.expose().as_bytes(), ctx.rng)?),
             None => encode(&root_token, &generation.otp),
         });
@@ -154,8 +155,8 @@ fn update(
     } else {
         plan_keep(ctx, seal, &generation, current.expires_at_ms)?
     };
-    told.generation = Some(generation);
-    Ok(Plan { txn, reply: warned(told.reply(ceremony.form, seal), ceremony.form, body, &UPDATE_FIELDS) })
+    progress.generation = Some(generation);
+    Ok(Plan { txn, reply: warned(progress.reply(ceremony.form, seal), ceremony.form, body, &UPDATE_FIELDS) })
 }
 
 /// As `bao operator generate-root -decode` reads it.
@@ -185,13 +186,13 @@ impl GenerationStatus {
         let otp = self.otp.as_deref().unwrap_or_default();
         let recipient = self.generation.as_ref().and_then(|generation| generation.recipient.as_ref());
         let fingerprint = recipient.map_or("", |recipient| recipient.fingerprint.as_str());
-        let mut told = json!({
+        let mut answer = json!({
             "started": nonce.is_some(),
             "progress": progress,
             "required": seal.config.threshold(),
             "complete": self.encoded_token.is_some(),
         });
-        let fields = told.as_object_mut().expect("made as an object");
+        let fields = answer.as_object_mut().expect("made as an object");
         let mut add = |name: &str, value: Value| fields.insert(name.to_owned(), value);
         match form {
             Form::Vault => {
@@ -215,6 +216,6 @@ impl GenerationStatus {
                 }
             }
         }
-        Reply::json(&told)
+        Reply::json(&answer)
     }
 }

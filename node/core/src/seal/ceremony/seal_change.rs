@@ -102,11 +102,11 @@ pub fn plan_seal_change(
     if seal.config.shares() > 0 {
         return begin(ctx, &seal, action, Some(name.to_owned()), future, None);
     }
-    let mut told = opened_by(future);
-    told["complete"] = true.into();
-    told["action"] = json!(action);
-    told["name"] = name.into();
-    Ok(Plan { txn: future.txn(revision), reply: Reply::json(&told) })
+    let mut data = opened_by(future);
+    data["complete"] = true.into();
+    data["action"] = json!(action);
+    data["name"] = name.into();
+    Ok(Plan { txn: future.txn(revision), reply: Reply::json(&data) })
 }
 
 fn begin_for_key_file(
@@ -192,27 +192,27 @@ fn update(
         None => config.clear_slot(change.name()),
     }
     txn.put(plain_key(Kind::SealConfig), config.to_bytes());
-    let mut told = opened_by(&config);
+    let mut data = opened_by(&config);
     if let Some(name) = change.name {
-        told["action"] = json!(change.action);
-        told["name"] = name.into();
+        data["action"] = json!(change.action);
+        data["name"] = name.into();
     }
-    told["nonce"] = change.nonce.into();
-    told["complete"] = true.into();
-    Ok(Plan { txn, reply: Reply::json(&told) })
+    data["nonce"] = change.nonce.into();
+    data["complete"] = true.into();
+    Ok(Plan { txn, reply: Reply::json(&data) })
 }
 
 fn status(change: Option<&Change>, config: &SealConfig) -> Reply {
-    let mut told = opened_by(config);
-    told["nonce"] = change.map_or("", |change| &change.nonce).into();
-    told["started"] = change.is_some().into();
-    told["action"] = change.map_or(json!(""), |change| json!(change.action));
+    let mut data = opened_by(config);
+    data["nonce"] = change.map_or("", |change| &change.nonce).into();
+    data["started"] = change.is_some().into();
+    data["action"] = change.map_or(json!(""), |change| json!(change.action));
     if let Some(name) = change.and_then(|change| change.name.as_deref()) {
-        told["name"] = name.into();
+        data["name"] = name.into();
     }
-    told["progress"] = change.map_or(0, |change| change.shown.count()).into();
-    told["required"] = config.threshold().into();
-    Reply::json(&told)
+    data["progress"] = change.map_or(0, |change| change.shown.count()).into();
+    data["required"] = config.threshold().into();
+    Reply::json(&data)
 }
 
 /// The answer with the unseal methods of a cluster.

@@ -245,8 +245,8 @@ fn who_lost_every_token_shows_a_share_instead() {
     let begun = ask(&mut world, Operation::Write, ATTEMPT, key).unwrap();
     for index in [0, 1] {
         let body = json!({"key": world.share(index), "nonce": begun["nonce"]});
-        let told = ask(&mut world, Operation::Write, Step::RootUpdate, body).unwrap();
-        assert_eq!(told["complete"], index == 1);
+        let answer = ask(&mut world, Operation::Write, Step::RootUpdate, body).unwrap();
+        assert_eq!(answer["complete"], index == 1);
     }
 }
 
@@ -415,9 +415,9 @@ fn openbao_has_the_same_in_its_own_words() {
     let begun = world.write(ATTEMPT, json!({"otp": "x".repeat(TOKEN_CHARACTERS)})).unwrap();
     assert_eq!((&begun["otp"], &begun["pgp_fingerprint"]), (&json!(""), &json!("")), "who sent it knows it");
     assert_eq!(refusal(world.write(Step::RootUpdate, json!({"key": "x"}))), "nonce is required");
-    let told =
+    let answer =
         world.write(Step::RootUpdate, json!({"key": world.share(0), "nonce": begun["nonce"]})).unwrap();
-    assert_eq!((&told["encoded_token"], told.get("otp")), (&json!(""), None));
+    assert_eq!((&answer["encoded_token"], answer.get("otp")), (&json!(""), None));
 }
 
 /// Gives all shares but the last of a quorum of three, and then that.
@@ -425,9 +425,9 @@ fn change_static_key(world: &mut World, action: &str) -> Result<Value, Error> {
     let begun = world.write(Step::SealChangeInit, json!({ "action": action }))?;
     assert_eq!((&begun["started"], &begun["required"]), (&json!(true), &json!(3)));
     for index in [0, 4] {
-        let told = world
+        let answer = world
             .write(Step::SealChangeUpdate, json!({"key": world.share(index), "nonce": begun["nonce"]}))?;
-        assert!(told["complete"].is_null());
+        assert!(answer["complete"].is_null());
     }
     world.write(Step::SealChangeUpdate, json!({"key": world.share(1), "nonce": begun["nonce"]}))
 }
@@ -445,9 +445,9 @@ fn a_static_key_is_added_beside_the_shares_and_taken_away_again() {
     assert!(refusal(refused).contains("no static key"));
     let key = static_key(3);
     world.static_key = Some(key.clone());
-    let told = change_static_key(&mut world, "add").unwrap();
-    let expected = json!({"complete": true, "nonce": told["nonce"], "static_key": true, "key_shares": 5, "key_threshold": 3});
-    assert_eq!(told, expected);
+    let answer = change_static_key(&mut world, "add").unwrap();
+    let expected = json!({"complete": true, "nonce": answer["nonce"], "static_key": true, "key_shares": 5, "key_threshold": 3});
+    assert_eq!(answer, expected);
     assert_eq!(config(&world).unseal_with(&key).unwrap().expose(), world.made.root_key.expose());
     assert!(world.opens(&world.old_shares()), "the shares stay valid");
     assert!(refusal(change_static_key(&mut world, "add")).contains("already"));
@@ -455,8 +455,8 @@ fn a_static_key_is_added_beside_the_shares_and_taken_away_again() {
     world.static_key = Some(static_key(4));
     change_static_key(&mut world, "add").unwrap();
     assert!(config(&world).unseal_with(&key).is_err() && config(&world).unseal_with(&static_key(4)).is_ok());
-    let told = change_static_key(&mut world, "remove").unwrap();
-    assert_eq!(told["static_key"], false);
+    let answer = change_static_key(&mut world, "remove").unwrap();
+    assert_eq!(answer["static_key"], false);
     assert_eq!(config(&world).seal_type(), "shamir");
     assert!(world.opens(&world.old_shares()));
 }
@@ -524,8 +524,8 @@ fn a_static_key_is_not_lost_to_new_shares_that_wait_to_be_shown() {
     // Once that is over, the same share ends it.
     world.ask_as(owner(), Operation::Delete, INIT, json!({})).unwrap();
     let nonce = world.read(Step::SealChangeInit).unwrap()["nonce"].clone();
-    let told = world.write(Step::SealChangeUpdate, json!({"key": world.share(1), "nonce": nonce})).unwrap();
-    assert_eq!(told["complete"], true);
+    let answer = world.write(Step::SealChangeUpdate, json!({"key": world.share(1), "nonce": nonce})).unwrap();
+    assert_eq!(answer["complete"], true);
 }
 
 /// Shows the first two shares; the last answer.

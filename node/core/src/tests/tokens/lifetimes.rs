@@ -68,8 +68,8 @@ fn roles_give_no_longer_tokens_than_their_mount() {
     assert_eq!(made["auth"]["lease_duration"], 1_000 * 3_600);
     for (hours, warnings) in [("900h", 0), ("1100h", 1)] {
         let role = json!({ "token_explicit_max_ttl": hours });
-        let told = world.ask_as("root", TokenRequest::RoleWrite, "long", role).unwrap();
-        assert_eq!(told["warnings"].as_array().unwrap().len(), warnings, "{hours}");
+        let answer = world.ask_as("root", TokenRequest::RoleWrite, "long", role).unwrap();
+        assert_eq!(answer["warnings"].as_array().unwrap().len(), warnings, "{hours}");
     }
 }
 
@@ -114,9 +114,9 @@ fn the_mount_of_tokens_keeps_its_settings_and_stays_what_it_is() {
         "audit_non_hmac_request_keys": ["policies"],
     });
     world.tune(settings).unwrap();
-    let told = shown(&world);
-    assert_eq!((&told["default_lease_ttl"], &told["max_lease_ttl"]), (&json!(3_600), &json!(2_764_800)));
-    assert_eq!((&told["description"], &told["options"]), (&json!("d"), &json!({ "a": "b" })));
+    let answer = shown(&world);
+    assert_eq!((&answer["default_lease_ttl"], &answer["max_lease_ttl"]), (&json!(3_600), &json!(2_764_800)));
+    assert_eq!((&answer["description"], &answer["options"]), (&json!("d"), &json!({ "a": "b" })));
     let after = mount::list_auth(&world.table(), |_| true)["token/"].clone();
     for member in ["accessor", "uuid", "type"] {
         assert_eq!(before[member], after[member], "{member}");
@@ -134,5 +134,5 @@ fn the_mount_of_tokens_keeps_its_settings_and_stays_what_it_is() {
         let refusal = world.tune(refused.clone()).unwrap_err();
         assert!(matches!(&refusal, Error::Invalid(why) if !why.contains("canary")), "{refused}: {refusal}");
     }
-    assert_eq!(shown(&world), told, "a refusal changes nothing");
+    assert_eq!(shown(&world), answer, "a refusal changes nothing");
 }

@@ -90,7 +90,7 @@ fn a_role_changes_by_what_is_said_and_is_listed_until_it_is_deleted() {
     world.role("ci", body);
     world.role("ci", json!({ "orphan": true, "token_num_uses": 3 }));
     world.role("Old.1", json!({ "period": 60, "explicit_max_ttl": "1h", "bound_cidrs": "10.0.0.0/8" }));
-    let told = world.ask(TokenRequest::RoleRead, "ci", json!({})).unwrap()["data"].clone();
+    let answer = world.ask(TokenRequest::RoleRead, "ci", json!({})).unwrap()["data"].clone();
     for (field, expected) in [
         ("allowed_policies", json!(["a", "b"])),
         ("token_period", json!(1_800)),
@@ -101,14 +101,14 @@ fn a_role_changes_by_what_is_said_and_is_listed_until_it_is_deleted() {
         ("token_type", json!("default-service")),
         ("allowed_entity_aliases", Value::Null),
     ] {
-        assert_eq!(told[field], expected, "{field}");
+        assert_eq!(answer[field], expected, "{field}");
     }
-    let told = world.ask(TokenRequest::RoleRead, "Old.1", json!({})).unwrap()["data"].clone();
+    let answer = world.ask(TokenRequest::RoleRead, "Old.1", json!({})).unwrap()["data"].clone();
     assert_eq!(
-        (&told["period"], &told["token_period"], &told["explicit_max_ttl"]),
+        (&answer["period"], &answer["token_period"], &answer["explicit_max_ttl"]),
         (&json!(60), &json!(60), &json!(3_600))
     );
-    assert_eq!(told["bound_cidrs"], told["token_bound_cidrs"]);
+    assert_eq!(answer["bound_cidrs"], answer["token_bound_cidrs"]);
     let keys = world.ask(TokenRequest::RoleList, "", json!({})).unwrap()["data"]["keys"].clone();
     assert_eq!(keys, json!(["Old.1", "ci"]));
     world.ask(TokenRequest::RoleDelete, "ci", json!({})).unwrap();
@@ -205,12 +205,12 @@ fn of_two_limits_the_tighter_holds() {
     world.role("ci", limits);
     let body =
         json!({ "policies": "p", "explicit_max_ttl": "2h", "num_uses": 9, "ttl": "10m", "no_parent": false });
-    let told = world.ask(TokenRequest::CreateByRole, "ci", body).unwrap();
+    let answer = world.ask(TokenRequest::CreateByRole, "ci", body).unwrap();
     assert_eq!(
-        told["warnings"][0],
+        answer["warnings"][0],
         "Explicit max TTL specified both during creation call and in role; using the lesser value of 3600 seconds"
     );
-    let auth = &told["auth"];
+    let auth = &answer["auth"];
     let token = auth["client_token"].as_str().unwrap();
     let found = world.identify_from(token, Some("10.1.2.3".parse().unwrap())).unwrap();
     assert!(world.identify_from(token, Some("11.1.2.3".parse().unwrap())).is_err());

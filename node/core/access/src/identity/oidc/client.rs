@@ -102,11 +102,11 @@ pub fn listed(info: Map<String, Value>) -> Result<Plan, Error> {
 pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     let client = loaded.table.clients.get(asked.captured).ok_or(Error::NotFound)?;
-    let mut told = client.show();
+    let mut data = client.show();
     if !client.is_public {
-        told["client_secret"] = client.secret.as_str().into();
+        data["client_secret"] = client.secret.as_str().into();
     }
-    Ok(Reply::json(&told).into())
+    Ok(Reply::json(&data).into())
 }
 
 pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {

@@ -82,10 +82,10 @@ impl Refusal {
     }
 
     fn reply(&self, status: u16, state: Option<&str>) -> Plan {
-        let mut told = self.members();
+        let mut data = self.members();
         if let Some(state) = state {
-            told["state"] = state.into();
+            data["state"] = state.into();
         }
-        Reply { status, ..Reply::json(&told) }.into()
+        Reply { status, ..Reply::json(&data) }.into()
     }
 }

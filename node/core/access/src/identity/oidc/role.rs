@@ -32,9 +32,9 @@ pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
 pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     let role = loaded.table.roles.get(asked.captured).ok_or(Error::NotFound)?;
-    let told =
+    let data =
         json!({ "key": role.key, "template": role.template, "ttl": role.ttl_s, "client_id": role.client_id });
-    Ok(Reply::json(&told).into())
+    Ok(Reply::json(&data).into())
 }
 
 /// Creates a role, or updates the fields that are in the body.

@@ -59,10 +59,10 @@ pub fn user_info(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Er
     }
     let scopes: Vec<String> =
         token.scopes.into_iter().filter(|scope| provider.scopes_supported.contains(scope)).collect();
-    let mut told = json!({ "sub": who.entity.id });
+    let mut data = json!({ "sub": who.entity.id });
     match scope::claims_of(table, &scopes, &who.subject, ctx.agreed_ms / MS_PER_S) {
-        Ok(found) => claims::merge(&mut told, found),
+        Ok(found) => claims::merge(&mut data, found),
         Err(refusal) => return Ok(refusal.answer()),
     }
-    Ok(Reply::json(&told).into())
+    Ok(Reply::json(&data).into())
 }

@@ -59,7 +59,7 @@ impl Rotation {
         Ok(())
     }
 
-    /// Takes in that the function has returned. An error message: the secret does not show what it has to have done.
+    /// Records that the function has returned. An error message: the secret does not show what it has to have done.
     pub(super) fn complete_call(
         &mut self,
         ctx: &Context<'_>,

@@ -299,7 +299,7 @@ impl Rotation {
         self.plan_next(ctx);
     }
 
-    /// Takes in that a step is done.
+    /// Records that a step is done.
     fn complete(
         &mut self,
         ctx: &mut Context<'_>,
@@ -362,7 +362,7 @@ impl Rotation {
         Ok(())
     }
 
-    /// Takes in that a step cannot be done.
+    /// Records that a step cannot be done.
     fn refuse(&mut self, now_ms: u64, step: Step, reason: String) {
         let version = self.run.as_ref().map(|run| run.version);
         match step {

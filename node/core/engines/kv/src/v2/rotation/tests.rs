@@ -59,13 +59,13 @@ impl Service {
         if let Some(Fault::Status(status, body)) = fault {
             return answer(status, body);
         }
-        let mut told = String::new();
+        let mut reported = String::new();
         match step.as_str() {
             "createSecret" => {
                 let next = format!("key-{}", self.made.len() + 1);
                 let key = self.made.entry(token).or_insert(next);
                 self.keys.insert(key.clone());
-                told = json!({ "data": { "key": key } }).to_string();
+                reported = json!({ "data": { "key": key } }).to_string();
             }
             "setSecret" | "testSecret" | "finishSecret" => {
                 assert!(self.keys.contains(&text(&asked["Pending"]["key"])), "{asked}");
@@ -78,7 +78,7 @@ impl Service {
         if matches!(fault, Some(Fault::Silence)) {
             return Err("it took too long".to_owned());
         }
-        answer(200, &told)
+        answer(200, &reported)
     }
 }
 
@@ -141,9 +141,13 @@ fn a_value_is_replaced_on_time_and_the_earlier_one_holds_for_a_while() {
     settle(&mut harness, &mut service);
     assert_eq!(service.steps.last().unwrap(), "revokeSecret");
     assert_eq!((service.keys.len(), service.tokens.len()), (1, 1));
-    let told = status(&mut harness);
-    assert_eq!((&told["step"], &told["rotations"][0]["version"]), (&Value::Null, &json!(2)), "{told}");
-    assert!(!told.to_string().contains("whsec_"), "the key is shown once");
+    let reported = status(&mut harness);
+    assert_eq!(
+        (&reported["step"], &reported["rotations"][0]["version"]),
+        (&Value::Null, &json!(2)),
+        "{reported}"
+    );
+    assert!(!reported.to_string().contains("whsec_"), "the key is shown once");
 
     assert_eq!(rotate(&mut harness).status, 204);
     assert_eq!(status(&mut harness)["step"], "createSecret");
@@ -261,20 +265,20 @@ fn a_step_that_fails_is_asked_for_again_and_one_that_is_refused_begins_anew() {
         {
             service.fault = Some((step, fault));
             settle(&mut harness, &mut service);
-            let told = status(&mut harness);
-            assert!(told["step"] == step && told["failure"].is_string(), "{told}");
+            let reported = status(&mut harness);
+            assert!(reported["step"] == step && reported["failure"].is_string(), "{reported}");
             harness.now_ms += 600_000;
         }
         assert_eq!((key(&mut harness).as_str(), service.tokens.len()), ("key-0", 1), "{step}");
         service.fault = Some((step, Fault::Status(422, r#"{"error": "not with key-0 nor key-1"}"#)));
         settle(&mut harness, &mut service);
-        let told = status(&mut harness);
-        let reason = told["rotations"][0]["error"].as_str().unwrap();
+        let reported = status(&mut harness);
+        let reason = reported["rotations"][0]["error"].as_str().unwrap();
         assert!(
             reason.contains("status 422: not with [secret] nor ") && !reason.contains("key-0"),
             "{reason}"
         );
-        assert!(told["step"].is_null() && told["failures"] == 5, "{told}");
+        assert!(reported["step"].is_null() && reported["failures"] == 5, "{reported}");
         assert!(service.keys.contains("key-0") && key(&mut harness) == "key-0");
         assert_eq!(service.keys.len(), if step == "createSecret" { 2 } else { 1 }, "a new value is revoked");
         service.fault = None;
@@ -291,14 +295,14 @@ fn a_value_that_is_in_use_stays_whatever_the_webhook_says_then() {
     service.fault = Some(("finishSecret", Fault::Status(400, "no")));
     assert_eq!(rotate(&mut harness).status, 204);
     settle(&mut harness, &mut service);
-    let told = status(&mut harness);
-    assert_eq!((key(&mut harness).as_str(), &told["rotations"][0]["version"]), ("key-1", &json!(2)));
+    let reported = status(&mut harness);
+    assert_eq!((key(&mut harness).as_str(), &reported["rotations"][0]["version"]), ("key-1", &json!(2)));
     service.fault = Some(("revokeSecret", Fault::Status(404, "no")));
     harness.now_ms += 600_000;
     settle(&mut harness, &mut service);
-    let told = status(&mut harness);
-    assert!(told["rotations"][1]["error"].as_str().unwrap().contains("revokeSecret"), "{told}");
-    assert!(told["previous_ends"].is_null() && service.keys.len() == 2);
+    let reported = status(&mut harness);
+    assert!(reported["rotations"][1]["error"].as_str().unwrap().contains("revokeSecret"), "{reported}");
+    assert!(reported["previous_ends"].is_null() && service.keys.len() == 2);
 }
 
 #[test]
@@ -321,9 +325,9 @@ fn whoever_writes_a_secret_during_its_rotation_wins() {
             service.answer(&ask.request).unwrap();
             harness.now_ms += REPEAT_MS;
             settle(&mut harness, &mut service);
-            let told = status(&mut harness);
-            assert!(told["rotations"][0]["error"].as_str().unwrap().contains("meanwhile"), "{told}");
-            assert!(told["step"].is_null() && told["failure"].is_null(), "{told}");
+            let reported = status(&mut harness);
+            assert!(reported["rotations"][0]["error"].as_str().unwrap().contains("meanwhile"), "{reported}");
+            assert!(reported["step"].is_null() && reported["failure"].is_null(), "{reported}");
             assert_eq!(service.keys.len(), 1, "a value that is not taken into use is revoked");
             let found = harness.send("GET v2/data/app/key").data["data"]["key"].clone();
             assert_eq!(found, if change.starts_with("POST") { json!("mine") } else { Value::Null });
@@ -428,8 +432,8 @@ fn a_secret_is_rotated_up_to_its_bound_whatever_is_in_it() {
         assert_eq!(harness.send(&format!("POST v2/data/app/key {secret}")).status, 200);
         assert_eq!(rotate(&mut harness).status, 204);
         harness.settle(|_| panic!("nothing else is changed"), |_| answer(200, ""));
-        let told = status(&mut harness);
-        assert_eq!(told["failure"].is_null(), is_rotated, "{told}");
+        let reported = status(&mut harness);
+        assert_eq!(reported["failure"].is_null(), is_rotated, "{reported}");
         assert_eq!(harness.send("POST v2/confirm-rotation/app/key {}").status, 204);
         harness.settle(|_| panic!("nothing else is changed"), |_| answer(200, ""));
     }
