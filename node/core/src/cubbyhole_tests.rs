@@ -8,7 +8,7 @@ use conclave_kernel::crypto::testing::seeded;
 use conclave_kernel::testing::{START_MS as NOW_MS, barrier};
 use conclave_kernel::view::testing::MemoryView;
 use conclave_kernel::{Barrier, MountTable, Query};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::*;
 use crate::testing::logins::renew;
@@ -76,8 +76,7 @@ impl World {
     ) -> Result<Plan, Error> {
         let owner = self.identify(token);
         let full = format!("{CUBBYHOLE_PATH}{path}");
-        let nothing = Map::new();
-        let access = Access { operation, parameters: &nothing, ..Access::reading(&full) };
+        let access = Access::new(operation, &full);
         let permit = authorize(&self.identify("root").identity, &access).unwrap();
         let body = body.as_object().cloned().unwrap_or_default();
         let query = Query::default();

@@ -112,6 +112,7 @@ pub async fn perform(
     request: Translated,
 ) -> Result<Reply, Refused> {
     let mut call = exchange.call(request.operation, format!("{mount}{}", request.path), request.query)?;
+    call.set_cloud(request.cloud);
     call.headers.token = Some(token);
     answer(exchange, &mut call, request.body).await
 }

@@ -8,6 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use conclave_core::audit;
 use conclave_kernel::backend::mfa_codes::Codes;
+use conclave_kernel::cloud_apis::Api;
 use conclave_kernel::{Operation, Query};
 use conclave_proto::secret::Secret;
 use conclave_proto::wire;
@@ -102,7 +103,14 @@ pub fn parse_head(
     request_id: String,
 ) -> Result<Call, Failure> {
     let path = canonical_path(uri.path())?;
-    let query = parse_query(uri.query().unwrap_or_default())?;
+    let mut query = parse_query(uri.query().unwrap_or_default())?;
+    let cloud = Call::take_cloud(&mut query)?;
+    // Only `conclave import` has no other way. To ignore the rest would not do: the leader reads them from the forwarded URI.
+    if let Some(cloud) = cloud.filter(|cloud| cloud.api != Api::Import) {
+        return Err(Failure::invalid(format!(
+            "{cloud} is not served at Vault's API: remove the parameter action, or use that cloud's client"
+        )));
+    }
     let (operation, path) = match query.first("help") {
         // Whatever the method is: a client that asks for help on a request must not make that request.
         Some(help) if !help.is_empty() => (Operation::Read, format!("{PATH_HELP}{path}")),
@@ -113,6 +121,7 @@ pub fn parse_head(
     };
     Ok(Call {
         operation,
+        cloud,
         head: method == Method::HEAD,
         path,
         uri: uri.path_and_query().map_or_else(|| uri.path(), PathAndQuery::as_str).to_owned(),

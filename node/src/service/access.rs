@@ -1,43 +1,87 @@
 //! Checks a request against policies, and returns the permit.
 
 use std::borrow::Cow;
+use std::cell::OnceCell;
 use std::sync::Arc;
 
-use conclave_access::policy::iam::{Origin, Question};
-use conclave_access::policy::{
-    Access, Caller, Identity, Permit, Ruling, authorize, authorize_with_statements,
-};
+use conclave_access::policy::explain::CONDITIONS_UNKNOWN;
+use conclave_access::policy::iam::Origin;
+use conclave_access::policy::{Access, Caller, Identity, NO_PARAMETERS, Permit, Scope};
 use conclave_access::rights;
 use conclave_access::token::{self, Identified, TokenKind};
 use conclave_kernel::plan::Requester;
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation};
-use conclave_kv::statements;
+use conclave_kv::statements::{self, Lookup};
 use serde_json::{Map, Value};
 
 use super::call::Call;
-use super::route::{self, Action, Route, Sent};
+use super::route::{self, Route};
 use crate::failure::Failure;
 use crate::registry::ENGINES;
 
-/// The state's data on the target of a request.
+/// The state's data on the target of a request. The default is for the built-in paths, such as `sys/`.
 #[derive(Default)]
 pub struct Target {
     /// It would create a record that is not there yet.
     pub creates: bool,
-    /// [`Access::kept`].
-    pub kept: Option<String>,
+    /// [`Access::canonical_path`].
+    pub canonical_path: Option<String>,
     /// Policies must grant `sudo`, which the route does not say.
     pub root_protected: bool,
     /// The body has no fields for policies to judge.
     pub has_raw_body: bool,
-    /// `None`: no statement in IAM's language has a say.
-    pub judged: Option<Box<Judged>>,
+    pub scope: Scope,
+    /// With their names, which are looked up only if statements have a say.
+    pub caller: Option<Caller>,
 }
 
-/// A request as statements in IAM's language see it.
-pub struct Judged {
-    pub caller: Caller,
-    pub question: Question,
+impl Target {
+    /// Also returns the secret if statements have a say, since a change must then guard its records. `cached` keeps the caller for the
+    /// rest of the decision.
+    pub fn find<'t>(
+        ctx: &Context<'_>,
+        by: &Identified,
+        cached: &OnceCell<Caller>,
+        table: &'t MountTable,
+        call: &'t Call,
+        creates: bool,
+    ) -> Result<(Self, Option<Box<statements::Target<'t>>>), Error> {
+        let endpoint = ENGINES.endpoint(table, call.operation, &call.path);
+        let target = Self {
+            creates,
+            canonical_path: canonical_path(call.operation, &call.path, table),
+            root_protected: endpoint.is_some_and(|endpoint| endpoint.sudo.contains(&call.operation)),
+            has_raw_body: endpoint.is_some_and(|endpoint| endpoint.takes_raw_body()),
+            ..Self::default()
+        };
+        let secret = match Lookup::new(ctx, table, Some(by.identity.acl()), call.operation, &call.path)? {
+            Lookup::Settled(scope) => return Ok((Self { scope, ..target }, None)),
+            Lookup::Secret(secret) => secret,
+        };
+        // A body that is no JSON is refused later, if the caller may learn that.
+        let fields = match call.changes() {
+            true => call.json().ok().map(Cow::Borrowed),
+            false => Some(Cow::Owned(call.query.fields())),
+        };
+        let access = Access { parameters: fields.as_deref(), ..target.access(call) };
+        let scope = secret.question(ctx, &access, call.cloud)?.into();
+        let caller = caller_of(ctx, by, table, call.origin())?;
+        Ok((Self { scope, caller: Some(cached.get_or_init(|| caller).clone()), ..target }, Some(secret)))
+    }
+
+    /// Before its parameters are known.
+    fn access<'c>(&'c self, call: &'c Call) -> Access<'c> {
+        Access {
+            operation: call.operation,
+            path: &call.path,
+            canonical_path: self.canonical_path.as_deref(),
+            creates: self.creates,
+            root_protected: self.root_protected,
+            parameters: None,
+            wrap_ttl_s: call.headers.wrap_ttl_s,
+            list_limit: call.query.first("limit"),
+        }
+    }
 }
 
 /// The caller with all that statements can ask about them.
@@ -48,24 +92,24 @@ pub fn caller_of(
     origin: Origin,
 ) -> Result<Caller, Error> {
     if by.identity.is_root() {
-        return Ok(by.identity.plain_caller());
+        return Ok(by.identity.plain_caller().clone());
     }
     token::caller_of(ctx, mounts, (&by.entry, by.resolved.as_deref()), by.identity.shared_acl(), origin)
 }
 
-/// A path with its names as they are kept, if it is not spelled so.
-pub fn kept(operation: Operation, path: &str, mounts: &MountTable) -> Option<String> {
+/// A path with its names as they are stored, if it is not spelled so.
+fn canonical_path(operation: Operation, path: &str, mounts: &MountTable) -> Option<String> {
     if path.bytes().all(|byte| byte.is_ascii() && !byte.is_ascii_uppercase()) {
         return None;
     }
     let path = path.trim_end_matches('/');
     let names = match route::find(operation, path).ok()? {
-        route if route.action == Action::Auth => mounts.resolve(path)?.1,
+        route if route.is_login_method() => mounts.resolve(path)?.1,
         route if route.lower_case => route.capture(path)?,
         _ => return None,
     };
     let prefix = path.strip_suffix(names)?;
-    Some(format!("{prefix}{}", names.to_lowercase())).filter(|kept| kept != path)
+    Some(format!("{prefix}{}", names.to_lowercase())).filter(|stored| stored != path)
 }
 
 /// The properties of a path on which rights depend beside the rules, as far as the caller may know them.
@@ -82,7 +126,7 @@ pub fn place_of(
     let route = route::find(operation, path).ok();
     rights::PathProperties {
         root_protected: route.is_some_and(|route| route.sudo) || ENGINES.needs_sudo(mounts, operation, path),
-        kept: kept(operation, path, mounts),
+        canonical_path: canonical_path(operation, path, mounts),
         distinguishes_create: route.is_some_and(Route::distinguishes_create),
         api_path,
     }
@@ -96,74 +140,45 @@ pub fn place_of(
 pub fn permit(identity: &Identity, call: &Call, target: &Target) -> Result<Permit, Failure> {
     // For a path without a route only the policy rules count: there is nothing to do at it.
     let route = route::find(call.operation, &call.path).ok();
-    let nothing = Map::new();
     let root_protected = target.root_protected || route.is_some_and(|route| route.sudo);
-    let access = Access { root_protected, ..access(call, target, &nothing) };
-    let judged = target.judged.as_deref().map(|judged| (&judged.caller, &judged.question));
-    match judged.map(|(caller, question)| caller.ruling(&access, question)) {
-        None | Some(Ruling::Silent) => identity.screen(&access).map_err(|error| refused(call, error))?,
-        Some(Ruling::Denied) => return Err(refused(call, Error::Denied)),
-        Some(Ruling::Allowed) => {}
+    let access = Access { root_protected, ..target.access(call) };
+    let caller = target.caller.as_ref().unwrap_or(identity.plain_caller());
+    let refused = || Failure::NotAllowed { operation: call.operation, path: call.path.clone() };
+    let verdict = caller.decide(&access, &target.scope);
+    if !verdict.is_possible() {
+        return Err(refused());
     }
-    let has_fields = !target.has_raw_body && route.is_none_or(|route| route.sends == Sent::Fields);
-    let parameters = match (call.changes(), has_fields) {
-        (true, true) => Cow::Borrowed(call.json()?),
-        (true, false) => Cow::Borrowed(&nothing),
-        (false, _) => Cow::Owned(query(call)),
+    let has_fields = !target.has_raw_body && route.is_none_or(|route| !route.takes_upload());
+    let body = if call.changes() && has_fields { call.json()? } else { &*NO_PARAMETERS };
+    // Few rules have conditions, so most requests end here.
+    if !verdict.fails_by_conditions() {
+        return identity.permit(&verdict).map_err(|_| refused());
+    }
+    let fields = if call.changes() { Cow::Borrowed(body) } else { Cow::Owned(query(call)) };
+    let parameters = match call.cloud {
+        None => Some(&*fields),
+        Some(cloud) => statements::vault_parameters(cloud, call.operation, &fields),
     };
-    let access = Access { parameters: &parameters, ..access };
-    let permit = match judged {
-        None => authorize(identity, &access),
-        Some(judged) => authorize_with_statements(identity, &access, judged),
-    };
-    permit.map_err(|error| refused(call, error))
+    identity.permit(&caller.decide(&Access { parameters, ..access }, &target.scope)).map_err(|_| {
+        match call.cloud {
+            None => refused(),
+            Some(_) => Error::refused(format!("permission denied: {CONDITIONS_UNKNOWN}")).into(),
+        }
+    })
 }
 
 /// Checks that `identity` may read another path as well, whose content a request hands on.
-pub fn permit_read(identity: &Identity, path: String) -> Result<(), Failure> {
-    let access = Access {
-        operation: Operation::Read,
-        path: &path,
-        kept: None,
-        creates: false,
-        root_protected: false,
-        parameters: &Map::new(),
-        wrap_ttl_s: None,
-        list_limit: None,
-    };
-    match authorize(identity, &access) {
-        Ok(_) => Ok(()),
-        Err(Error::Denied) => Err(Failure::NotAllowed { operation: Operation::Read, path }),
-        Err(error) => Err(error.into()),
-    }
-}
-
-fn refused(call: &Call, error: Error) -> Failure {
-    match error {
-        Error::Denied => Failure::NotAllowed { operation: call.operation, path: call.path.clone() },
-        error => error.into(),
+pub fn permit_read(identity: &Identity, path: &str, scope: &Scope) -> Result<(), Failure> {
+    match identity.plain_caller().decide(&Access::new(Operation::Read, path), scope).is_allowed() {
+        true => Ok(()),
+        false => Err(Failure::NotAllowed { operation: Operation::Read, path: path.to_owned() }),
     }
 }
 
 /// The policies by which `call` is allowed, if it is.
 pub fn granting(identity: &Identity, call: &Call, target: &Target) -> Vec<Arc<str>> {
-    match &target.judged {
-        None => identity.acl().granting(&access(call, target, &Map::new())),
-        Some(judged) => judged.caller.granting(&access(call, target, &Map::new()), &judged.question),
-    }
-}
-
-fn access<'c>(call: &'c Call, target: &'c Target, parameters: &'c Map<String, Value>) -> Access<'c> {
-    Access {
-        operation: call.operation,
-        path: &call.path,
-        kept: target.kept.as_deref(),
-        creates: target.creates,
-        root_protected: false,
-        parameters,
-        wrap_ttl_s: call.headers.wrap_ttl_s,
-        list_limit: call.query.first("limit"),
-    }
+    let caller = target.caller.as_ref().unwrap_or(identity.plain_caller());
+    caller.decide(&target.access(call), &target.scope).granting()
 }
 
 /// The query's parameters; of one that is given twice the first, as engines take it.

@@ -25,7 +25,7 @@ use self::response::Response;
 use super::access::{Target, granting};
 use super::answer::Answer;
 use super::call::Call;
-use super::route::{Action, Route, Scope};
+use super::route::{Route, Scope};
 use super::{Service, plan};
 use crate::audit::{Devices, Records, Salts};
 use crate::failure::Failure;
@@ -116,7 +116,7 @@ impl Service {
             devices,
             arrived_ns: wall_clock_ns(),
             open: lookup.as_ref().is_ok_and(|route| route.open),
-            below_auth: lookup.as_ref().is_ok_and(|route| route.action == Action::Auth),
+            below_auth: lookup.as_ref().is_ok_and(|route| route.is_login_method()),
             seen: Mutex::default(),
             records: OnceLock::new(),
         })
@@ -141,7 +141,7 @@ impl Service {
 
     /// Answers a request, and leaves its records if there is an audit log.
     pub(super) async fn recorded(self: &Arc<Self>, lookup: &RouteLookup, call: &Call) -> Answer {
-        let acts = lookup.as_ref().is_ok_and(|route| route.scope != Scope::Replicated);
+        let acts = lookup.as_ref().is_ok_and(|route| route.scope() != Scope::Replicated);
         let mut watched =
             call.trace.as_ref().map(|trace| AuditGuard { service: self, call, trace, is_answered: false });
         if acts && let Err(failure) = Box::pin(self.record_before_act(call)).await {
@@ -316,6 +316,7 @@ impl Trace {
                 operation => audit::operation_name(operation),
             },
             path: &call.path,
+            cloud: call.cloud,
             client: call.client,
             token: call.headers.token.as_ref().map(|token| token.expose().as_str()),
             mount: seen.mount_point(call),

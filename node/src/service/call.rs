@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use conclave_access::policy::iam::Origin;
 use conclave_kernel::backend::mfa_codes::Codes;
+use conclave_kernel::cloud_apis::CloudOperation;
 use conclave_kernel::effect::EffectResults;
 use conclave_kernel::{Operation, Query, Request};
 use conclave_proto::path::SecretPath;
@@ -22,9 +23,14 @@ use crate::failure::Failure;
 use crate::registry::ENGINES;
 use crate::request_syntax;
 
+/// The parameter of [`Call::uri`] that names a cloud's operation.
+const ACTION: &str = "action";
+
 /// One request, whichever wire API it came by.
 pub struct Call {
     pub operation: Operation,
+    /// `None`: it is a request of Vault's API. See [`Call::set_cloud`].
+    pub cloud: Option<CloudOperation>,
     /// HEAD: the answer goes without its body.
     pub head: bool,
     /// Decoded and canonical, without `/v1/`; a list may end in one slash.
@@ -94,6 +100,7 @@ impl Call {
         let path = request_syntax::target(operation, path)?;
         Ok(Self {
             operation,
+            cloud: None,
             head: false,
             uri: request_syntax::uri(&path, &query),
             path,
@@ -109,6 +116,24 @@ impl Call {
             results: Mutex::default(),
             trace: None,
         })
+    }
+
+    /// Makes a new call a cloud's operation. Between nodes that is the first parameter of the URI, byte for byte as in earlier
+    /// releases: their leaders must understand it, and a repeated write must have the same URI at every node.
+    pub fn set_cloud(&mut self, cloud: CloudOperation) {
+        let start = self.uri.find('?').map_or(0, |mark| mark + 1);
+        let separator = if self.query.0.is_empty() { "" } else { "&" };
+        self.uri.insert_str(start, &[ACTION, "=", cloud.api.prefix(), "%3A", cloud.name, separator].concat());
+        self.cloud = Some(cloud);
+    }
+
+    /// The inverse of [`Call::set_cloud`]: takes the operation out of a URI's query.
+    pub fn take_cloud(query: &mut Query) -> Result<Option<CloudOperation>, Failure> {
+        let cloud = query.first(ACTION).map(conclave_kv::dialects::parse).transpose()?.flatten();
+        if cloud.is_some() {
+            query.0.retain(|(name, _)| name != ACTION);
+        }
+        Ok(cloud)
     }
 
     /// The request as a backend sees it, at `path` below its mount.

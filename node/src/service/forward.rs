@@ -1,4 +1,4 @@
-//! Carries a write to the leader over the cluster's own mTLS, and takes in the requests that other nodes forward.
+//! Carries a write to the leader over the cluster's own mTLS, and receives the requests that other nodes forward.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -59,7 +59,7 @@ impl Service {
         let answer = tokio::select! {
             answer = cluster.peers.forward(leader, request, deadline, &cluster.deadlines) => answer,
             // An act on the cluster may be what has replaced the leader, and must not be repeated for that.
-            () = cluster.deadlines.replaced_and_stuck(leader), if route.scope == route::Scope::Replicated => return Forwarded::Unknown,
+            () = cluster.deadlines.replaced_and_stuck(leader), if route.scope() == route::Scope::Replicated => return Forwarded::Unknown,
         };
         match answer {
             Ok(response) => Forwarded::Answered(Box::new(from_wire(response))),
@@ -99,7 +99,7 @@ pub fn forwarded_call(
     budget: &Arc<Budget>,
 ) -> Result<(&'static route::Route, Call), Failure> {
     let (raw_path, raw_query) = request.uri.split_once('?').unwrap_or((&request.uri, ""));
-    let query = parse_query(raw_query)?;
+    let mut query = parse_query(raw_query)?;
     let operation = request_syntax::operation(&request.method)?;
     let path = target(operation, canonical_path(raw_path)?)?;
     let route = route::find(operation, &path)?;
@@ -141,6 +141,7 @@ pub fn forwarded_call(
     }
     let call = Call {
         operation,
+        cloud: Call::take_cloud(&mut query)?,
         head: false,
         path,
         query,
@@ -270,6 +271,9 @@ fn from_wire(response: ForwardResponse) -> Answer {
 
 #[cfg(test)]
 mod tests {
+    use conclave_kernel::Operation;
+    use conclave_kernel::cloud_apis::{Api, CloudOperation};
+
     use super::*;
 
     fn request() -> ForwardRequest {
@@ -301,9 +305,23 @@ mod tests {
     #[test]
     fn a_forwarded_request_is_read_as_it_was_sent() {
         let (route, call) = read(request()).unwrap();
-        assert_eq!((route.action, call.path.as_str()), (route::Action::Secret, "secret/data/a b"));
+        assert_eq!((route.is_engine(), call.path.as_str()), (true, "secret/data/a b"));
         assert_eq!((call.headers.idempotency_key.as_deref(), call.headers.wrap_ttl_s), (Some("k"), Some(60)));
         assert!(to_wire(&call, &request().attempt_id) == request());
+    }
+
+    #[test]
+    fn a_clouds_operation_travels_as_in_earlier_releases() {
+        let cloud = CloudOperation { api: Api::Google, name: "DestroySecretVersion" };
+        for (query, end) in [("", ""), ("version=1", "&version=1")] {
+            let (path, query) = ("kv/destroy/a".to_owned(), parse_query(query).unwrap());
+            let mut call = Call::new(Operation::Write, path, query, "r-1".to_owned()).unwrap();
+            call.set_cloud(cloud);
+            let sent = to_wire(&call, &request().attempt_id);
+            assert_eq!(sent.uri, format!("/v1/kv/destroy/a?action=gcp%3ADestroySecretVersion{end}"));
+            let (_, received) = read(sent).unwrap();
+            assert_eq!((received.cloud, &received.query.0), (Some(cloud), &call.query.0));
+        }
     }
 
     #[test]
@@ -327,6 +345,7 @@ mod tests {
         for bad in [
             ForwardRequest { uri: "/v1/a//b".to_owned(), ..request() },
             ForwardRequest { uri: "/v1/secret/data/".to_owned(), ..request() },
+            ForwardRequest { uri: "/v1/kv/data/a?action=gcp%3ANewer".to_owned(), ..request() },
             ForwardRequest { method: "TRACE".to_owned(), ..request() },
             ForwardRequest { request_id: "a\",\"data\":\"b".to_owned(), ..request() },
             ForwardRequest { attempt_id: Bytes::new(), ..request() },

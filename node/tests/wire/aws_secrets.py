@@ -265,17 +265,6 @@ def no_more_than_vaults_rights() -> None:
     refused(DENIED, writer.get_secret_value, "conditions", SecretId="own/narrow", VersionStage="AWSPREVIOUS")
     refused(DENIED, writer.delete_secret, SecretId=aws.describe_secret(SecretId="db")["ARN"], ForceDeleteWithoutRecovery=True)
 
-    # Vault's clients can name an action too.
-    as_vault = request(LEADER, "POST", "/v1/auth/token/create", {"policies": ["writer"]}).json["auth"]["client_token"]
-    for method, path, action, body, expected in [
-        ("GET", "secret/metadata/own/theirs", "GetSecretValue", None, 405), ("POST", "secret/metadata/own/theirs", "DeleteSecret", {}, 405),
-        ("POST", "secret/metadata/own/once", "UpdateSecret", {"SecretString": "y", "ClientRequestToken": token(2)}, 403),
-        ("POST", "secret/data/own/new", "PutSecretValue", {"SecretString": "without a token"}, 400),
-        ("POST", "cubbyhole/data/a", "PutSecretValue", {"SecretString": "y"}, 404),
-    ]:
-        answer = request(FOLLOWERS[0], method, f"/v1/{path}?action=secretsmanager:{action}", body, token=as_vault)
-        equal(answer.status, expected, f"{action} at {path}: {answer.body!r}")
-
 
 def passwords_and_other_accounts() -> None:
     equal(len(aws.get_random_password()["RandomPassword"]), 32, "the default length")

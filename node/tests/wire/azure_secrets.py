@@ -105,10 +105,8 @@ def rights() -> None:
     azure_refuses(403, "Forbidden", editor.update_secret_properties, "more-0", content_type="a/c", enabled=False)
     found = writer.get_secret("more-0")
     equal((found.value, found.properties.content_type), ("next", "a/b"), "what was refused has changed nothing")
-    # Vault's clients can name an action too: it must do no more than their request's path allows.
     switch = token_with("switch", {f"{MOUNT}/delete/*": "update"})
-    answer = request(FOLLOWER, "POST", f"/v1/{MOUNT}/delete/more-0?action=azure:UpdateSecret", {"tags": {"a": "b"}}, token=switch)
-    equal(answer.status, 403, "tags by the right to delete")
+    azure_refuses(403, "Forbidden", azure(switch).update_secret_properties, "more-0", enabled=False, tags={"a": "b"})
     equal(azure(switch).update_secret_properties("more-0", enabled=False).enabled, False, "disabled by the right to delete")
 
     for body in ['{"value": ["canary"]}', '{"value": "canary"', "{}", '{"value": "canary", "attributes": {"exp": "canary"}}']:

@@ -218,10 +218,6 @@ def without_an_sdk(mount: str) -> None:
             error = raised(grpc.RpcError, channel.unary_unary(SERVICE + method), message, metadata=[("authorization", f"Bearer {TOKEN}")])
             equal(error.code().name, code, method)
 
-    # Vault's clients can name an action too: it must be the one of their request's path.
-    for method, path in [("GET", "metadata/db?action=gcp:AccessSecretVersion"), ("POST", "delete/db?action=gcp:DestroySecretVersion&version=1")]:
-        check(request(FOLLOWER, method, f"/v1/{mount}/{path}").status in (400, 405), path)
-
     vault("POST", "sys/mounts/projects", {"type": "kv"})
     vault("POST", name, {"a": "b"})
     equal(request(FOLLOWER, "GET", f"/v1/{name}").json["data"], {"a": "b"}, "a mount named projects")

@@ -5,6 +5,7 @@ import ssl
 import tempfile
 import urllib.request
 import uuid
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -63,8 +64,8 @@ class Caller:
     def is_refused(self, method: str, path: str, body: object = None) -> None:
         equal(self.status(method, path, body), 403, f"{method} {path}")
 
-    def explain(self, path: str, operation: str = "read") -> Any:
-        return self.data("POST", "sys/policies/explain", {"path": path, "operation": operation})
+    def explain(self, path: str, operation: str = "read", **parameters: object) -> Any:
+        return self.data("POST", "sys/policies/explain", {"path": path, "operation": operation, "parameters": parameters})
 
 
 def put(name: str, **tags: str) -> None:
@@ -92,12 +93,123 @@ def a_callers_policy_allows_at_every_api() -> None:
     caller.aws.create_secret(Name="made", SecretString="1", Description="part of the action")
     caller.data("POST", "secret/data/made", {"data": {"value": "2"}})
     caller.is_refused("DELETE", "secret/metadata/made")
-    # An action in the query cannot make a request look like another.
-    check(caller.status("GET", "secret/metadata/allowed-a?action=secretsmanager:GetSecretValue") in (403, 405), "a borrowed action")
     editor = Caller(document(statement("Allow", "*"), statement("Deny", "PutSecretValue")))
     editor.aws.update_secret(SecretId="made", Description="no value")
-    for folder in ("data", "metadata"):
-        editor.is_refused("POST", f"secret/{folder}/made?action=secretsmanager:UpdateSecret", {"SecretString": "3"})
+    refused(DENIED, editor.aws.update_secret, SecretId="made", SecretString="3")
+
+
+def vaults_api_serves_no_clouds_operation() -> None:
+    put("native")
+    for method, action in [("GET", "secretsmanager:GetSecretValue"), ("GET", "gcp%3AAccessSecretVersion"), ("POST", "azure:SetSecret")]:
+        answer = request(FOLLOWERS[0], method, f"/v1/secret/data/native?action={action}", {"value": "x"} if method == "POST" else None)
+        check(answer.status == 400 and b"remove the parameter action" in answer.body, f"{action}: {answer.status} {answer.body!r}")
+    equal(api("GET", "secret/data/native?action=other")["data"], {"value": "value of native"}, "another parameter of that name")
+
+
+def is_served(caller: Caller, method: str, path: str, body: object = None) -> bool:
+    """A request to Vault's, Google's or Azure's API."""
+    headers = {"Authorization": f"Bearer {caller.token}"}
+    answer = request(FOLLOWERS[0], method, path, body, token=None, headers=headers)
+    check(answer.status in (200, 204, 403), f"{method} {path}: {answer.status} {answer.body!r}")
+    return bool(answer.status != 403)
+
+
+def aws_serves(call: Callable[..., object], **members: object) -> bool:
+    try:
+        call(**members)
+    except ROOT.exceptions.ClientError as error:
+        equal(error.response["Error"]["Code"], DENIED, str(error))
+        return False
+    return True
+
+
+def read_verdicts(caller: Caller, first_id: str | None) -> dict[str, bool]:
+    """Of the current version, or with its ID of the first."""
+    version, members = ({"version": "1"}, {"VersionId": first_id}) if first_id else ({}, {})
+    return {
+        "Vault": is_served(caller, "GET", "/v1/secret/data/crossed" + ("?version=1" if first_id else "")),
+        "AWS": aws_serves(caller.aws.get_secret_value, SecretId="crossed", **members),
+        "Google": is_served(caller, "GET", f"/v1/projects/secret/secrets/crossed/versions/{1 if first_id else 'latest'}:access"),
+        "Azure": is_served(caller, "GET", f"/secrets/crossed/{(first_id or '').replace('-', '')}?api-version=7.4"),
+        "explain": caller.explain("secret/crossed", "read", **version)["allowed"],
+        "explain of the action": caller.explain("secret/crossed", "secretsmanager:GetSecretValue", **members)["allowed"],
+    }
+
+
+def a_read_gets_one_verdict() -> None:
+    put("crossed", team="blue")
+    first_id = ROOT.get_secret_value(SecretId="crossed", VersionStage="AWSPREVIOUS")["VersionId"]
+
+    def when(effect: str, key: str, value: str) -> str:
+        return document(statement(effect, "GetSecretValue", Condition={"StringEquals": {f"secretsmanager:{key}": value}}))
+
+    def rule_with(condition: str, capability: str = "read") -> str:
+        return f'path "secret/data/crossed" {{ capabilities = ["{capability}"]\n {condition} }}'
+
+    read, allow = rules("read", "secret/data/*"), document(statement("Allow", "GetSecretValue"))
+    wrapped, no_version = 'min_wrapping_ttl = "1s"', 'denied_parameters = { "version" = [] }'
+    # The caller's policies, the effect of the secret's; whether the current and the first version are read, and what `access who` says.
+    rows: list[tuple[list[str], str | None, bool, bool, str]] = [
+        ([], None, False, False, "no"),
+        ([read], None, True, True, "yes"),
+        ([allow], None, True, True, "yes"),
+        ([allow, rules("deny", "secret/data/crossed")], None, False, False, "no"),
+        ([read, when("Deny", "ResourceTag/team", "blue")], None, False, False, "no"),
+        ([rule_with(wrapped)], None, False, False, "conditions"),
+        ([rule_with(wrapped), allow], None, False, False, "conditions"),
+        ([rule_with(wrapped, "update"), allow], None, False, False, "conditions"),
+        ([rule_with(no_version)], None, True, False, "conditions"),
+        ([rule_with(no_version), allow], None, True, False, "conditions"),
+        ([when("Allow", "VersionStage", "AWSCURRENT")], None, True, False, "conditions"),
+        ([when("Allow", "VersionId", first_id)], None, False, True, "conditions"),
+        ([read, when("Deny", "VersionStage", "AWSPENDING")], None, True, True, "conditions"),
+        ([allow, when("Deny", "VersionStage", "AWSPREVIOUS")], None, True, False, "conditions"),
+        ([], "Allow", True, True, "yes"),
+        ([rule_with(wrapped)], "Allow", False, False, "conditions"),
+        ([read], "Deny", False, False, "no"),
+    ]
+    for policies, effect, current, first, reviewed in rows:
+        caller, what = Caller(ROUTES, *policies), f"{policies}, and {effect} by the secret"
+        if effect:
+            ROOT.put_resource_policy(SecretId="crossed", ResourcePolicy=document(statement(effect, "GetSecretValue", Principal={"AWS": caller.arn})))
+        for version, expected in [(None, current), (first_id, first)]:
+            verdicts = read_verdicts(caller, version)
+            equal(verdicts, dict.fromkeys(verdicts, expected), f"version {version} with {what}")
+        readers = {row["name"]: "conditions" if row["conditions"] else "yes"
+                   for row in api("GET", "sys/access/who/secret/crossed")["principals"] if "read" in row["may"]}
+        equal(readers.get(caller.name, "no"), reviewed, f"access who with {what}")
+        equal(is_served(caller, "GET", "/v1/sys/secrets/diff/secret/crossed"), reviewed == "yes", f"a route that meets no conditions, with {what}")
+        answer = request(FOLLOWERS[0], "GET", "/v1/secret/data/crossed", token=caller.token, headers={"X-Vault-Wrap-TTL": "60"})
+        capabilities = caller.data("POST", "sys/capabilities-self", {"path": "secret/data/crossed"})["capabilities"]
+        is_readable = current or wrapped in "".join(policies)
+        equal((answer.status == 200, "read" in capabilities), (is_readable, is_readable), f"a wrapped read and the capabilities with {what}")
+
+
+def a_creation_gets_one_verdict() -> None:
+    create, rule = document(statement("Allow", "CreateSecret")), rules("create", "secret/*")
+    tag = document(statement("Allow", "TagResource"))
+    # The caller's policies; whether a secret is created without tags, and with them.
+    for policies, plain, tagged in [
+        ([rule], True, True),
+        ([create], True, False),
+        ([create, tag], True, True),
+        ([rule, document(statement("Deny", "TagResource"))], True, False),
+        ([rule, document(statement("Deny", "CreateSecret"))], False, False),
+        ([create, tag, 'path "secret/*" { capabilities = ["create"]\n required_parameters = ["options"] }'], False, False),
+    ]:
+        caller = Caller(*policies)
+        for tags, expected in [({}, plain), ({"a": "b"}, tagged)]:
+            name, members = f"{caller.name}-{len(tags)}", {"Tags": [{"Key": "a", "Value": "b"}]} if tags else {}
+            path, body = (f"secret/metadata/{name}", {"custom_metadata": tags}) if tags else (f"secret/data/{name}", {"data": {"a": "1"}})
+            verdicts = {
+                "explain": caller.explain(path, "create", **body)["allowed"],
+                "explain of the action": caller.explain(f"secret/{name}", "secretsmanager:CreateSecret", **members)["allowed"],
+                "Vault": is_served(caller, "POST", f"/v1/{path}", body),
+                "AWS": aws_serves(caller.aws.create_secret, Name=f"{name}-aws", SecretString="1", **members),
+                "Google": is_served(caller, "POST", f"/v1/projects/secret/secrets?secretId={name}-google", {"labels": tags}),
+                "Azure": is_served(caller, "PUT", f"/secrets/{name}-azure?api-version=7.4", {"value": "1", "tags": tags}),
+            }
+            equal(verdicts, dict.fromkeys(verdicts, expected), f"the tags {tags} with {policies}")
 
 
 def statements_reach_only_secrets_in_regions() -> None:
@@ -234,7 +346,12 @@ def a_secret_has_a_policy() -> None:
     owner = Caller(rules("update sudo", "secret/metadata/shared"))
     owner.aws.put_resource_policy(SecretId="shared", ResourcePolicy=allowing, BlockPublicPolicy=True)
     equal(editor.aws.get_resource_policy(SecretId="shared")["ResourcePolicy"], allowing, "the text")
-    equal(api("GET", "secret/metadata/shared?action=secretsmanager:ListResourcePolicies"), {"ResourcePolicies": [{"PolicyName": "default"}]}, "the list")
+    # boto3 lacks this action.
+    raw, bodies = client(), []
+    raw.meta.events.register("before-call", lambda params, **_: params["headers"].update({"X-Amz-Target": "secretsmanager.ListResourcePolicies"}))
+    raw.meta.events.register("after-call", lambda http_response, **_: bodies.append(json.loads(http_response.content)))
+    raw.get_resource_policy(SecretId="shared")
+    equal(bodies, [{"ResourcePolicies": [{"PolicyName": "default"}]}], "the list")
     equal(reader.aws.get_secret_value(SecretId="shared")["SecretString"], "value of shared", "AWS")
     equal(conclave("kv", "get", "-field=value", "secret/shared", VAULT_TOKEN=reader.token).strip(), "value of shared", "kv get")
     refused(DENIED, reader.aws.describe_secret, SecretId="shared")
@@ -280,28 +397,28 @@ def a_secrets_denial_holds_at_its_replicas() -> None:
         caller.is_refused("GET", f"{mount}/data/replicated")
 
 
-def mistakes_are_told() -> None:
+def mistakes_are_explained() -> None:
     put("MySecret")
     put("db-backup")
     missing = document(statement("Allow", "GetSecretValue", f"{ARN}MySecret"))
     for text, words in [(missing, "suffix"), (document(statement("Deny", "*", f"{ARN}db-backup")), "suffix"),
                         (document(statement("Allow", "*", ARN.replace("us-east-1", "eu-west-3") + "*")), "the regions are us-east-1")]:
-        warnings = request(LEADER, "PUT", "/v1/sys/policies/acl/iam-told", {"policy": text}).json["warnings"]
+        warnings = request(LEADER, "PUT", "/v1/sys/policies/acl/iam-linted", {"policy": text}).json["warnings"]
         check(words in warnings[0], f"{text}: {warnings}")
     with tempfile.TemporaryDirectory() as folder:
         file = Path(folder, "policy.json")
         file.write_text(document(statement("Allow", "GetSecretValue", f"{ARN}MySecret-??????")))
-        conclave("policy", "write", "iam-told", str(file))
-        equal(api("GET", "sys/policies/acl/iam-told")["policy"], file.read_text(), "the text")
-    answer = request(LEADER, "PUT", "/v1/sys/policies/acl/iam-told", {"policy": document({"Effect": "Allow", "Action": "s3:GetObject", "Resource": "*"})})
+        conclave("policy", "write", "iam-linted", str(file))
+        equal(api("GET", "sys/policies/acl/iam-linted")["policy"], file.read_text(), "the text")
+    answer = request(LEADER, "PUT", "/v1/sys/policies/acl/iam-linted", {"policy": document({"Effect": "Allow", "Action": "s3:GetObject", "Resource": "*"})})
     check(answer.status == 400 and "s3:GetObject" in answer.json["errors"][0], f"{answer.body!r}")
     caller = Caller(missing, document(statement("Allow", "*", f"{ARN}db-*"), statement("Deny", "Tag*", f"{ARN}db-*", Sid="NoTags")))
     refused(DENIED, caller.aws.get_secret_value, SecretId="MySecret")
     check("the suffix is missing" in conclave("policy", "explain", "secret/MySecret", VAULT_TOKEN=caller.token, code=2), "explain")
-    told = caller.explain("secret/db-backup")
-    equal((told["allowed"], told["actions"], told["statements"][0]["statement"]), (True, ["secretsmanager:GetSecretValue"], 1), "allowed")
-    told = caller.explain("secret/db-backup", "secretsmanager:TagResource")
-    equal((told["allowed"], told["statements"][0]["comment"]), (False, "NoTags"), "denied")
+    explanation = caller.explain("secret/db-backup")
+    equal((explanation["allowed"], explanation["actions"], explanation["statements"][0]["statement"]), (True, ["secretsmanager:GetSecretValue"], 1), "allowed")
+    explanation = caller.explain("secret/db-backup", "secretsmanager:TagResource")
+    equal((explanation["allowed"], explanation["statements"][0]["comment"]), (False, "NoTags"), "denied")
     row = next(row for row in api("GET", "sys/access/who/secret/db-backup")["principals"] if row["name"] == caller.name)
     check(row["denied"] and "read" in row["may"] and "write-metadata" not in row["may"], f"access who: {row}")
     reach = api("GET", f"sys/access/of/{caller.name}?secrets=true")
@@ -314,9 +431,12 @@ def mistakes_are_told() -> None:
 api("POST", "auth/token/roles/iam", {"allowed_entity_aliases": ["iam-*"]})
 a_callers_policy_allows_at_every_api()
 statements_reach_only_secrets_in_regions()
-mistakes_are_told()
+mistakes_are_explained()
 conditions_hold_at_vaults_api_too()
 a_denial_holds_everywhere()
 a_secret_has_a_policy()
 a_secrets_denial_follows_it_and_a_roles_children()
 a_secrets_denial_holds_at_its_replicas()
+vaults_api_serves_no_clouds_operation()
+a_read_gets_one_verdict()
+a_creation_gets_one_verdict()

@@ -6,7 +6,7 @@ use std::sync::{Arc, LazyLock};
 use conclave_access::policy::lint::lint;
 use conclave_access::policy::password::{PASSWORD_CHARACTERS_MAX, PASSWORD_CHARACTERS_MIN, PasswordPolicy};
 use conclave_access::policy::template::{Alias, Entity, Group};
-use conclave_access::policy::{Access, Acl, Named, Policy, Rule, Subject};
+use conclave_access::policy::{Access, Acl, Caller, Named, Policy, Rule, Scope, Subject};
 use conclave_kernel::Operation;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
@@ -53,7 +53,8 @@ pub fn rules(input: &[u8]) {
         assert!(!acl.is_root(), "a text makes a root");
         acl.resultant();
         let own = policy.rules.iter().take(RULES_ASKED_MAX).map(|rule| rule.path.text());
-        own.chain(PATHS).for_each(|path| ask(&acl, path));
+        let caller = Caller::from(acl);
+        own.chain(PATHS).for_each(|path| ask(&caller, path));
     }
 }
 
@@ -62,10 +63,9 @@ fn without_lines(policy: &Policy) -> Vec<Rule> {
 }
 
 /// All ways to ask for an access decision must agree.
-fn ask(acl: &Acl, path: &str) {
+fn ask(caller: &Caller, path: &str) {
     let parameters = json!({"x": "1", "foo": [true]});
-    let parameters = parameters.as_object().expect("it is one");
-    let told = acl.capabilities(path);
+    let (capabilities, scope) = (caller.acl().capabilities(path), Scope::from_resource_policy(""));
     for operation in [
         Operation::Read,
         Operation::Write,
@@ -75,21 +75,24 @@ fn ask(acl: &Acl, path: &str) {
         Operation::Scan,
     ] {
         let access = Access {
-            operation,
-            path,
-            kept: None,
-            creates: false,
-            root_protected: false,
-            parameters,
+            parameters: parameters.as_object(),
             wrap_ttl_s: Some(60),
             list_limit: Some("2"),
+            ..Access::new(operation, path)
         };
-        let allowed = acl.decide(&access).is_ok();
-        assert!(!allowed || acl.screen(&access).is_ok(), "allowed, but screened out");
-        assert_eq!(acl.explain(&access).allowed, allowed);
+        let allowed = caller.decide(&access, &scope).is_allowed();
+        let early = caller.decide(&Access { parameters: None, ..access }, &scope);
+        assert!(
+            if allowed { early.is_possible() } else { !early.is_allowed() },
+            "the parameters overturn a verdict"
+        );
+        assert_eq!(caller.explain(&access, &scope).allowed, allowed);
         let is_list = matches!(operation, Operation::List | Operation::Scan);
         if allowed && is_list == path.ends_with('/') && !path.starts_with('/') {
-            assert!(told.contains(&access.needed().name()), "allowed, but not among the capabilities");
+            assert!(
+                capabilities.contains(&access.needed().name()),
+                "allowed, but not among the capabilities"
+            );
         }
     }
 }

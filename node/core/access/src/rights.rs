@@ -5,8 +5,8 @@ use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Reply, fields
 use serde_json::{Map, Value, json};
 
 use crate::identity::ResolvedEntity;
-use crate::policy::iam::{Action, Origin, Question};
-use crate::policy::{Access, Caller, Explanation};
+use crate::policy::iam::{Action, Origin};
+use crate::policy::{Access, Caller, Explanation, NO_PARAMETERS, Scope};
 use crate::token;
 
 /// Paths of one request at most.
@@ -28,26 +28,33 @@ pub struct PathProperties {
     /// The API path that the given one stands for, if they differ.
     pub api_path: Option<String>,
     pub root_protected: bool,
-    /// As [`Access::kept`].
-    pub kept: Option<String>,
+    /// As [`Access::canonical_path`].
+    pub canonical_path: Option<String>,
     /// A write needs `create` if nothing is stored there yet.
     pub distinguishes_create: bool,
 }
 
-/// Returns an access as a question to a caller's statements, as Vault's request or as the named action of AWS; `None`:
-/// statements have no say.
-pub type Questioner<'a> = &'a dyn Fn(&Caller, &Access<'_>, Option<Action>) -> Result<Option<Question>, Error>;
+/// Returns the scope of an access for a caller, as Vault's request or as the named action of AWS.
+pub type ScopeResolver<'a> = &'a dyn Fn(&Caller, &Access<'_>, Option<Action>) -> Result<Scope, Error>;
 
-/// Returns the operation and the API path of an action of AWS on a secret.
-pub type ActionResolver<'a> = &'a dyn Fn(Action, &str) -> Result<(Operation, String), Error>;
+/// Translates an action of AWS on a secret, with the members of its request.
+pub type ActionResolver<'a> = &'a dyn Fn(Action, &str, &Map<String, Value>) -> Result<Equivalent, Error>;
+
+/// The request of Vault's API that an action of AWS stands for.
+pub struct Equivalent {
+    pub operation: Operation,
+    pub path: String,
+    /// As [`Access::parameters`].
+    pub parameters: Option<&'static Map<String, Value>>,
+}
 
 /// What the server knows about paths.
 #[derive(Clone, Copy)]
 pub struct Paths<'a> {
     pub mounts: &'a MountTable,
     pub place_of: &'a dyn Fn(Operation, &str) -> PathProperties,
-    pub of_action: ActionResolver<'a>,
-    pub question_of: Questioner<'a>,
+    pub equivalent: ActionResolver<'a>,
+    pub scope: ScopeResolver<'a>,
 }
 
 /// Handles a request. The caller must already be permitted to make it.
@@ -102,15 +109,15 @@ fn capabilities(caller: &Caller, body: &Map<String, Value>, known: Paths<'_>) ->
     if paths.len() > PATHS_MAX {
         return Err(Error::invalid(format!("a request can name at most {PATHS_MAX} paths")));
     }
-    let mut told = Map::new();
+    let mut data = Map::new();
     for path in &paths {
-        let granted = caller.capabilities(path, |access| (known.question_of)(caller, access, None))?;
+        let granted = caller.capabilities(path, |access| (known.scope)(caller, access, None))?;
         if paths.len() == 1 {
-            told.insert("capabilities".to_owned(), json!(granted));
+            data.insert("capabilities".to_owned(), json!(granted));
         }
-        told.insert(path.clone(), json!(granted));
+        data.insert(path.clone(), json!(granted));
     }
-    Ok(Reply::json(&told).into())
+    Ok(Reply::json(&data).into())
 }
 
 /// Explains why a request would be allowed or denied: for the caller's token, or, for callers with
@@ -127,8 +134,9 @@ fn explain(
         return Err(Error::invalid("path must be supplied"));
     }
     let asked = fields::text(body, "operation")?.unwrap_or_default();
+    let parameters = fields::object(body, "parameters")?.unwrap_or(&NO_PARAMETERS);
     let action = Action::find(&asked);
-    let of_action = action.map(|action| (paths.of_action)(action, path)).transpose()?;
+    let equivalent = action.map(|action| (paths.equivalent)(action, path, parameters)).transpose()?;
     let operation = match asked.as_str() {
         "" | "read" => Operation::Read,
         "create" | "update" | "write" => Operation::Write,
@@ -136,45 +144,47 @@ fn explain(
         "delete" => Operation::Delete,
         "list" => Operation::List,
         "scan" => Operation::Scan,
-        _ => of_action.as_ref().map(|(operation, _)| *operation).ok_or_else(|| {
+        _ => equivalent.as_ref().map(|request| request.operation).ok_or_else(|| {
             Error::invalid(
                 "operation must be one of create, read, update, write (create and update), patch, delete, \
                  list and scan, or an action such as secretsmanager:GetSecretValue",
             )
         })?,
     };
-    let nothing = Map::new();
-    let PathProperties { api_path, root_protected, kept, distinguishes_create } =
+    let PathProperties { api_path, root_protected, canonical_path, distinguishes_create } =
         (paths.place_of)(operation, path);
-    let api_path = of_action.map(|(_, path)| path).or(api_path);
+    let api_path = equivalent.as_ref().map(|request| request.path.clone()).or(api_path);
     let access = Access {
         operation,
         path: api_path.as_deref().unwrap_or(path),
-        kept: kept.as_deref(),
+        canonical_path: canonical_path.as_deref(),
         creates: asked == "create" || action == Some(Action::CreateSecret),
         root_protected,
-        parameters: fields::object(body, "parameters")?.unwrap_or(&nothing),
+        parameters: Some(parameters),
         wrap_ttl_s: fields::duration_s(body, "wrap_ttl")?
             .and_then(|seconds| u64::try_from(seconds).ok())
-            .filter(|seconds| *seconds > 0),
-        list_limit: None,
+            .filter(|seconds| *seconds > 0 && action.is_none()),
+        list_limit: parameters.get("limit").and_then(Value::as_str),
     };
-    let told = |caller: &Caller| {
-        let explain = |access| {
-            Ok::<_, Error>(caller.explain(&access, (paths.question_of)(caller, &access, action)?.as_ref()))
+    let explain_for = |caller: &Caller| {
+        let explain = |access: Access<'_>| {
+            // Statements judge the members of AWS's request, and rules the parameters of Vault's.
+            let scope = (paths.scope)(caller, &access, action)?;
+            let parameters = equivalent.as_ref().map_or(access.parameters, |request| request.parameters);
+            Ok::<_, Error>(caller.explain(&Access { parameters, ..access }, &scope))
         };
-        let told = explain(access)?;
+        let first = explain(access)?;
         // The answer must not reveal whether the path exists, so both create and update must be
         // allowed.
-        let further = told.allowed && asked == "write" && distinguishes_create;
-        if further { explain(Access { creates: true, ..access }) } else { Ok(told) }
+        let further = first.allowed && asked == "write" && distinguishes_create;
+        if further { explain(Access { creates: true, ..access }) } else { Ok(first) }
     };
     let explanation = match fields::text(body, "accessor")?.filter(|accessor| !accessor.is_empty()) {
-        None => told(caller)?,
+        None => explain_for(caller)?,
         Some(_) if !caller.acl().may_sudo("sys/policies/explain") => return Err(Error::Denied),
         Some(accessor) => {
             let found = token::find_by_accessor(ctx.view, ctx.barrier, &accessor, ctx.now_ms)?;
-            told(&holder(ctx, paths, &found.ok_or_else(|| Error::invalid("invalid accessor"))?)?)?
+            explain_for(&holder(ctx, paths, &found.ok_or_else(|| Error::invalid("invalid accessor"))?)?)?
         }
     };
     Ok(Reply::json(&Explanation { path: api_path, ..explanation }).into())

@@ -83,10 +83,10 @@ fn an_answer_is_handed_over_once_and_as_it_was() {
         lease: lease.clone(),
         ..Reply::json(&serde_json::from_str::<Value>(r#"{"n":1.50}"#).unwrap())
     };
-    let told = world.wrapped(reply);
-    assert_eq!((&told["ttl"], &told["creation_path"]), (&json!(60), &json!("secret/data/x")));
-    assert_eq!(told["creation_time"], time_text(NOW_MS));
-    let token = told["token"].as_str().unwrap();
+    let reported = world.wrapped(reply);
+    assert_eq!((&reported["ttl"], &reported["creation_path"]), (&json!(60), &json!("secret/data/x")));
+    assert_eq!(reported["creation_time"], time_text(NOW_MS));
+    let token = reported["token"].as_str().unwrap();
     let records = world.state.len();
     let answer = world.ask(WrappingRequest::Unwrap, token).unwrap();
     assert_eq!(data(&answer).to_string(), r#"{"n":1.50}"#);
@@ -111,9 +111,9 @@ fn of_two_who_unwrap_at_once_one_gets_it() {
 fn a_wrapped_token_is_known_by_its_accessor() {
     let mut world = World::new();
     let auth = br#"{"client_token":"s.x","accessor":"abc"}"#.to_vec();
-    let told = world.wrapped(Reply { auth: Some(Zeroizing::new(auth)), ..Reply::empty(200) });
-    assert_eq!(told["wrapped_accessor"], "abc");
-    let answer = world.ask(WrappingRequest::Unwrap, told["token"].as_str().unwrap()).unwrap();
+    let reported = world.wrapped(Reply { auth: Some(Zeroizing::new(auth)), ..Reply::empty(200) });
+    assert_eq!(reported["wrapped_accessor"], "abc");
+    let answer = world.ask(WrappingRequest::Unwrap, reported["token"].as_str().unwrap()).unwrap();
     let auth: Value = serde_json::from_slice(answer.reply.auth.as_ref().unwrap()).unwrap();
     assert_eq!((auth["client_token"].as_str(), answer.reply.data), (Some("s.x"), None));
 }
@@ -136,9 +136,9 @@ fn looking_at_it_uses_nothing_up() {
     let mut world = World::new();
     let token = world.token();
     for _ in 0..3 {
-        let told = data(&world.ask(WrappingRequest::Lookup, &token).unwrap());
-        assert_eq!(told["creation_path"], "secret/data/x");
-        assert_eq!(told["creation_ttl"], 60);
+        let answer = data(&world.ask(WrappingRequest::Lookup, &token).unwrap());
+        assert_eq!(answer["creation_path"], "secret/data/x");
+        assert_eq!(answer["creation_ttl"], 60);
     }
     world.ask(WrappingRequest::Unwrap, &token).unwrap();
 }
@@ -148,11 +148,11 @@ fn wrapped_anew_it_is_under_another_token_for_as_long() {
     let mut world = World::new();
     let token = world.token();
     world.now_ms += 59_000;
-    let told = info(&world.ask(WrappingRequest::Rewrap, &token).unwrap());
-    assert_eq!((&told["ttl"], &told["creation_path"]), (&json!(60), &json!("secret/data/x")));
+    let reported = info(&world.ask(WrappingRequest::Rewrap, &token).unwrap());
+    assert_eq!((&reported["ttl"], &reported["creation_path"]), (&json!(60), &json!("secret/data/x")));
     is_not_valid(world.ask(WrappingRequest::Unwrap, &token));
     world.now_ms += 59_000;
-    let answer = world.ask(WrappingRequest::Unwrap, told["token"].as_str().unwrap()).unwrap();
+    let answer = world.ask(WrappingRequest::Unwrap, reported["token"].as_str().unwrap()).unwrap();
     assert_eq!(data(&answer), json!({"n": 1.50}));
 }
 
@@ -176,11 +176,7 @@ fn a_wrapping_token_may_hand_over_and_nothing_else_and_only_once() {
     let token = world.token();
     let caches = TokenCaches::default();
     let identified = token::identify(&world.state, &world.barrier, &caches, NOW_MS, &token, None).unwrap();
-    let nothing = Map::new();
-    let may = |operation, path| {
-        let access = Access { operation, parameters: &nothing, ..Access::reading(path) };
-        authorize(&identified.identity, &access).is_ok()
-    };
+    let may = |operation, path| authorize(&identified.identity, &Access::new(operation, path)).is_ok();
     use conclave_kernel::operation::Operation::{Read, Write};
     assert!(may(Write, "sys/wrapping/unwrap") && may(Read, "cubbyhole/response"));
     assert!(!may(Write, "sys/wrapping/rewrap") && !may(Read, "auth/token/lookup-self"));

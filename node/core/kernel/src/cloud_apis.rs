@@ -1,6 +1,7 @@
-//! The settings of the clouds' APIs: the account that ARNs name, and the KV mount that each region stands for.
+//! The clouds' APIs: their operations, the account that ARNs name, and the KV mount that each region stands for.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::{Arc, LazyLock};
 
 use serde::{Deserialize, Serialize};
@@ -11,6 +12,40 @@ use crate::stored::{self, Stored};
 use crate::view::View;
 
 const DEFAULT_MOUNT: &str = "secret/";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Api {
+    Aws,
+    Google,
+    Azure,
+    /// That of `conclave import`, which brings secrets with the clouds' labels and version IDs.
+    Import,
+}
+
+impl Api {
+    /// Stands before an operation's name in audit records and between nodes.
+    pub fn prefix(self) -> &'static str {
+        match self {
+            Self::Aws => "secretsmanager",
+            Self::Google => "gcp",
+            Self::Azure => "azure",
+            Self::Import => "import",
+        }
+    }
+}
+
+/// What a client of a cloud's API has asked for, such as `secretsmanager:GetSecretValue`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CloudOperation {
+    pub api: Api,
+    pub name: &'static str,
+}
+
+impl fmt::Display for CloudOperation {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{}:{}", self.api.prefix(), self.name)
+    }
+}
 
 /// Paths of mounts end in a slash, as `Mount::path` has them. No two regions have the same mount, so a secret has one ARN.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

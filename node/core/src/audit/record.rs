@@ -10,6 +10,7 @@ use std::ops::Range;
 
 use conclave_access::identity::TOKEN_MOUNT_PATH;
 use conclave_kernel::Operation;
+use conclave_kernel::cloud_apis::CloudOperation;
 use conclave_kernel::mount::RUNNING_VERSION;
 
 use super::caller::{Caller, CallerFields};
@@ -61,6 +62,7 @@ pub struct AuditedRequest<'a> {
     pub id: &'a str,
     pub operation: &'static str,
     pub path: &'a str,
+    pub cloud: Option<CloudOperation>,
     pub client: Option<SocketAddr>,
     pub token: Option<&'a str>,
     pub caller: Option<Caller<'a>>,
@@ -101,7 +103,7 @@ pub struct AuditedResponse<'a> {
 pub struct Record {
     /// The members for the caller, from `request_at` on those for the request, and from `mount_at`
     /// on those for the mount.
-    told: Memory,
+    shared: Memory,
     request_at: usize,
     mount_at: usize,
     /// The kind of texts in the answer's data.
@@ -134,20 +136,20 @@ impl AuditedRequest<'_> {
         let mut out = Memory::default();
         out.extend_from_slice(AUTH);
         match &caller {
-            Some((told, granted_by)) => told.write_auth(*granted_by, &mut out),
+            Some((fields, granted_by)) => fields.write_auth(*granted_by, &mut out),
             None => out.extend_from_slice(if self.proves_identity_in_body { ANYBODY } else { NOBODY }),
         }
         let request_at = out.len();
         out.extend_from_slice(b",\"request\":");
-        let told = caller.as_ref().map(|(told, _)| &**told);
-        let mount_names = object(&mut out, |out| self.write_request(salt, told, out));
+        let fields = caller.as_ref().map(|(fields, _)| &**fields);
+        let mount_names = object(&mut out, |out| self.write_request(salt, fields, out));
         let mount_at = out.len();
         if let Some(at) = &self.mount {
             out.extend_from_within(mount_names);
             at.write_kind("mount_running_plugin_version", &mut out);
         }
         let answers = if self.path.starts_with(TOKEN_MOUNT_PATH) { Texts::OfTokens } else { Texts::Secrets };
-        Record { told: out, request_at, mount_at, answers }
+        Record { shared: out, request_at, mount_at, answers }
     }
 
     /// Returns where the members are that name the mount.
@@ -175,8 +177,8 @@ impl AuditedRequest<'_> {
         }
         raw("namespace", b"{\"id\":\"root\"}", out);
         member("path", self.path, out);
-        if let Some(action) = self.cloud_action() {
-            member("action", action, out);
+        if let Some(operation) = self.cloud {
+            member("action", &format_args!("{operation}"), out);
         }
         if let Some(salt) = salt {
             self.write_data(salt, out);
@@ -193,15 +195,6 @@ impl AuditedRequest<'_> {
         mount_names
     }
 
-    /// The operation of a cloud's API that the request stands for. Other texts in this parameter may be secret.
-    fn cloud_action(&self) -> Option<&str> {
-        const NAME_BYTES_MAX: usize = 64;
-        let (_, action) = self.query.iter().find(|(name, _)| name == "action")?;
-        let (api, name) = action.split_once(':')?;
-        let is_name = name.len() <= NAME_BYTES_MAX && name.bytes().all(|byte| byte.is_ascii_alphabetic());
-        (matches!(api, "secretsmanager" | "gcp" | "azure") && is_name).then_some(action)
-    }
-
     /// The body, or the query of a request that has none.
     fn write_data(&self, salt: &Salt, out: &mut Vec<u8>) {
         const NOTHING: [&[u8]; 3] = [b"", b"null", b"{}"];
@@ -210,10 +203,8 @@ impl AuditedRequest<'_> {
             data(salt, Texts::Secrets, body, plain, out);
             return;
         }
-        let action = self.cloud_action();
-        let is_said =
-            |name: &str, value| matches!(name, "list" | "scan") || name == "action" && Some(value) == action;
-        let mut shown = self.query.iter().filter(|(name, value)| !is_said(name, value.as_str())).peekable();
+        let mut shown =
+            self.query.iter().filter(|(name, _)| !matches!(name.as_str(), "list" | "scan")).peekable();
         if shown.peek().is_none() {
             return;
         }
@@ -265,7 +256,7 @@ impl Record {
                 out.extend_from_slice(AUTH);
                 granted.write(salt, TokenPosition::Answer, out);
             }
-            out.extend_from_slice(&self.told[self.mount_at..]);
+            out.extend_from_slice(&self.shared[self.mount_at..]);
             if let Some(salt) = salt {
                 answered.write_contents(salt, self.answers, plain_keys, out);
             }
@@ -287,7 +278,7 @@ impl Record {
         word("type", kind, out);
         out.extend_from_slice(holder.unwrap_or_default());
         let from = holder.map_or(0, |_| self.request_at);
-        out.extend_from_slice(&self.told[from..self.mount_at]);
+        out.extend_from_slice(&self.shared[from..self.mount_at]);
     }
 }
 

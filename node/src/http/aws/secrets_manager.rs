@@ -94,6 +94,7 @@ impl<'a> Signed<'a> {
         }
         let mut call =
             self.caller.call(self.exchange, target.operation, [mount, &target.path].concat(), query)?;
+        call.set_cloud(target.cloud);
         if call.changes() {
             call.body = Body::received(self.body.bytes().clone(), service.body_budget())?;
         }

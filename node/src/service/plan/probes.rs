@@ -6,7 +6,7 @@ use conclave_access::review::who::Probe;
 use conclave_kernel::operation::Operation::{self, Delete, List, Patch, Read, Write};
 use conclave_kernel::{Context, Error, MountTable};
 use conclave_kv::Location;
-use conclave_kv::statements::{Dialect, Target};
+use conclave_kv::statements::Lookup;
 
 use super::super::access::place_of;
 use super::super::route;
@@ -60,29 +60,31 @@ pub(super) fn of(
         let path = format!("{mount}{folder}{rest}");
         let place = place_of(operation, &path, table, caller);
         let is_possible = (place.distinguishes_create || !creates) && is_served(operation, &path, table);
-        let right = Right { operation, path, kept: place.kept, creates, needs_sudo: place.root_protected };
-        (is_possible, Probe { verb, right, question: None })
+        let right = Right {
+            operation,
+            path,
+            canonical_path: place.canonical_path,
+            creates,
+            needs_sudo: place.root_protected,
+        };
+        (is_possible, (verb, right, None))
     };
     let mut probes: Vec<_> = ways.iter().map(probe).collect();
     // Where nothing is served yet, the rules alone count.
     if probes.iter().any(|(is_possible, _)| *is_possible) {
         probes.retain(|(is_possible, _)| *is_possible);
     }
-    let mut probes: Vec<_> = probes.into_iter().map(|(_, probe)| (Dialect::Vault, probe)).collect();
+    let mut probes: Vec<_> = probes.into_iter().map(|(_, probe)| probe).collect();
     if !mount.is_empty() {
         // Who may write the secret's policy can give themselves all other rights.
         let right = Right::new(Write, format!("{mount}metadata/{rest}"));
-        probes.push((
-            Dialect::Aws(Action::PutResourcePolicy),
-            Probe { verb: "write-policy", right, question: None },
-        ));
+        probes.push(("write-policy", right, Some(Action::PutResourcePolicy.operation())));
     }
-    for (dialect, Probe { right, question, .. }) in &mut probes {
-        let target = Target::find(ctx, table, (right.operation, &right.path), true)?;
-        let ask = |target: Target<'_>| target.question(ctx, (right.operation, right.creates), *dialect, None);
-        *question = target.map(ask).transpose()?;
-    }
-    Ok(probes.into_iter().map(|(_, probe)| probe).collect())
+    let scoped = probes.into_iter().map(|(verb, right, cloud)| {
+        let lookup = Lookup::new(ctx, table, None, right.operation, &right.path)?;
+        Ok(Probe { verb, scope: lookup.into_scope(ctx, &right.access(), cloud)?, right })
+    });
+    scoped.collect()
 }
 
 fn is_served(operation: Operation, path: &str, table: &MountTable) -> bool {

@@ -1,10 +1,9 @@
-//! Requests to secrets engines, and about the leases of what they have made.
+//! Requests to secrets engines.
 
 use std::sync::Arc;
 
-use conclave_access::policy::Permit;
+use conclave_access::policy::{Permit, Scope};
 use conclave_access::token::Identified;
-use conclave_core::lease::{self, LeaseRequest};
 use conclave_core::{cubbyhole, dispatch};
 use conclave_kernel::backend::Endpoint;
 use conclave_kernel::{Context, Error, MountTable, Operation, PlanOutcome, Request};
@@ -28,8 +27,7 @@ impl Decision<'_> {
         body: &Map<String, Value>,
     ) -> Result<PlanOutcome, Failure> {
         let query = self.call.query.paged(permit.page());
-        let is_cloud = dialects::is_asked(&query);
-        if let Some(path) = cubbyhole::below(&self.call.path).filter(|_| !is_cloud) {
+        if let Some(path) = cubbyhole::below(&self.call.path).filter(|_| self.call.cloud.is_none()) {
             let request = Request::new(self.call.operation, path, &query, body);
             return Ok(cubbyhole::handle(ctx, permit, caller, &request)?.into());
         }
@@ -45,11 +43,12 @@ impl Decision<'_> {
         if self.call.operation == Operation::Write
             && let Some(source) = engine.source_of(rest, body)?
         {
-            permit_read(&caller.identity, source)?;
+            permit_read(&caller.identity, &source, &Scope::from_mounts(table, &source))?;
         }
         if let Some(what) = engine.sudo_reason(rest, body) {
             let creates = engine.creates(ctx, mount, rest)?;
-            let target = Target { creates, root_protected: true, ..Target::default() };
+            let scope = Scope::from_mounts(table, &self.call.path);
+            let target = Target { creates, scope, root_protected: true, ..Target::default() };
             access::permit(&caller.identity, self.call, &target)
                 .map_err(|_| Error::refused(format!("permission denied: {what} needs sudo")))?;
         }
@@ -57,9 +56,9 @@ impl Decision<'_> {
         let endpoint = ENGINES.endpoint(table, self.call.operation, &self.call.path);
         self.with_request(endpoint, rest, body, |request| {
             let request = Request { query: &query, requester: requester(caller, &hash), ..request };
-            let outcome = if is_cloud {
-                let rights = self.caller_at(ctx, caller, (table, mount))?;
-                dialects::handle(ctx, (permit, &rights), table, &self.unsealed.caches.listings, &request)?
+            let outcome = if let Some(cloud) = self.call.cloud {
+                let rights = self.caller_at(ctx, caller, table, mount)?;
+                dialects::handle(ctx, cloud, permit, rights, table, &self.unsealed.caches.listings, &request)?
                     .into()
             } else if matches!(self.call.operation, Operation::List | Operation::Scan)
                 && mount.is_kv()
@@ -69,7 +68,7 @@ impl Decision<'_> {
                 let list = |ctx: &mut Context<'_>, request: &Request<'_>| {
                     dispatch::permitted(ctx, permit, mount, request)
                 };
-                statements::list(ctx, (permit, rights), mount, &request, list)?
+                statements::list(ctx, permit, rights, mount, &request, list)?
             } else {
                 dispatch::permitted(ctx, permit, mount, &request)?
             };
@@ -108,7 +107,7 @@ impl Decision<'_> {
                 .with_request(Some(endpoint), rest, body, |request| dispatch::open(ctx, mount, &request))?;
             Ok(Decided::of(outcome, Shape::Envelope))
         };
-        self.with_fields(ctx, endpoint.takes_raw_body, decide).map(Some)
+        self.with_fields(ctx, endpoint.takes_raw_body(), decide).map(Some)
     }
 
     /// Calls `plan` with the request, which has the headers and the raw body if the endpoint asks for them.
@@ -122,22 +121,7 @@ impl Decision<'_> {
         let results = self.call.results.lock().clone();
         let headers = self.call.sent_headers(endpoint.map_or(&[], |endpoint| endpoint.headers));
         let raw_body: &[u8] =
-            if endpoint.is_some_and(|endpoint| endpoint.takes_raw_body) { &self.call.body } else { &[] };
+            if endpoint.is_some_and(|endpoint| endpoint.takes_raw_body()) { &self.call.body } else { &[] };
         plan(Request { headers: &headers, raw_body, ..self.call.to_request(path, body, &results) })
-    }
-
-    pub(super) fn lease(
-        &self,
-        ctx: &mut Context<'_>,
-        action: LeaseRequest,
-        permit: &Permit,
-        table: &MountTable,
-        body: &Map<String, Value>,
-    ) -> Result<PlanOutcome, Failure> {
-        let captured = self.route.capture(&self.call.path).unwrap_or_default();
-        let query = self.call.query.paged(permit.page());
-        let results = self.call.results.lock().clone();
-        let request = Request { query: &query, ..self.call.to_request(captured, body, &results) };
-        Ok(lease::handle(ctx, table, action, &request)?)
     }
 }

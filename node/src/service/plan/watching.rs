@@ -1,5 +1,6 @@
 //! Turns changes into events, and checks who may see them, on this node's current state.
 
+use conclave_access::policy::Scope;
 use conclave_core::event::{Event, SealedChange};
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::{MountTable, Operation, View};
@@ -46,7 +47,7 @@ pub fn may_see(cluster: &Cluster, subscriber: &Subscriber, event: Option<&Event>
         cluster.optimistic_now(|view, now_ms| {
             let token = subscriber.token.expose();
             let caller = identify_token(view, unsealed, now_ms, token, subscriber.origin.address)?;
-            permit_read(&caller.identity, subscriber.path.clone())?;
+            permit_read(&caller.identity, &subscriber.path, &Scope::default())?;
             let acl = caller.identity.acl();
             let Some(event) = event else { return Ok(true) };
             if acl.is_root() || !(acl.has_statements() || event.has_resource_policies) {
@@ -55,8 +56,8 @@ pub fn may_see(cluster: &Cluster, subscriber: &Subscriber, event: Option<&Event>
             let table = mounts(view, unsealed, &LoadedMounts::default())?;
             Ok(cluster.plan_on(view, now_ms, &unsealed.barrier, |ctx| {
                 let caller = caller_of(ctx, &caller, &table, subscriber.origin)?;
-                let (about, metadata) = ((&*event.data_path, &*event.event_type), event.metadata.as_deref());
-                statements::may_subscribe(ctx, &table, &caller, about, metadata.map(Vec::as_slice))
+                let metadata = event.metadata.as_deref().map(Vec::as_slice);
+                statements::may_subscribe(ctx, &table, &caller, &event.data_path, &event.event_type, metadata)
             })?)
         })
     })

@@ -66,13 +66,13 @@ fn perform(
     body: &Map<String, Value>,
 ) -> Result<Value, Error> {
     script.state.now_ms += 1;
-    let aws::Target { operation, path, query, .. } = aws::target(action, body)?;
+    let aws::Target { cloud, operation, path, query, .. } = aws::target(action, body)?;
     let (path, table) = (format!("secret/{path}"), script.table());
     let fields = if operation.changes() { body.clone() } else { query.fields() };
     let request = Request { engines: ENGINES, ..Request::new(operation, &path, &query, &fields) };
     let caller = Caller::from(Acl::root());
     let Plan { txn, reply } =
-        dialects::handle(&mut script.context(), (&root(operation), &caller), &table, indexes, &request)?;
+        dialects::handle(&mut script.context(), cloud, &root(operation), &caller, &table, indexes, &request)?;
     assert!(operation.changes() || txn.is_empty(), "a read plans a change");
     script.check_and_commit(txn);
     Ok(serde_json::from_slice(&reply.data.expect("every operation has an answer")).expect("it is JSON"))

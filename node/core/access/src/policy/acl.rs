@@ -12,9 +12,9 @@ use std::sync::Arc;
 
 use conclave_kernel::{Error, Operation};
 
+use super::access::Access;
 use super::capability::Capabilities;
 use super::constraint::Constraints;
-use super::decide::Access;
 use super::iam::Attached;
 use super::name::ROOT;
 use super::parse::{Policy, Rule};
@@ -158,8 +158,8 @@ impl Acl {
     /// sent in, it is the more specific of the rules for both spellings, so that no spelling
     /// bypasses a rule.
     pub fn deciding(&self, access: &Access<'_>) -> Option<&Grant> {
-        let kept = access.kept.and_then(|path| self.find(path, access.operation));
-        foremost(kept, self.find(access.path, access.operation))
+        let canonical = access.canonical_path.and_then(|path| self.find(path, access.operation));
+        foremost(canonical, self.find(access.path, access.operation))
     }
 
     /// The rule that decides about `path`. Lists go by the path with a slash at its end, and then
@@ -227,10 +227,10 @@ impl Acl {
 }
 
 /// The more specific one of the rules for two spellings of a path.
-fn foremost<'a>(kept: Option<&'a Grant>, sent: Option<&'a Grant>) -> Option<&'a Grant> {
-    match (kept, sent) {
-        (Some(kept), Some(sent)) if sent.outranks(kept) => Some(sent),
-        (kept, sent) => kept.or(sent),
+fn foremost<'a>(canonical: Option<&'a Grant>, sent: Option<&'a Grant>) -> Option<&'a Grant> {
+    match (canonical, sent) {
+        (Some(canonical), Some(sent)) if sent.outranks(canonical) => Some(sent),
+        (canonical, sent) => canonical.or(sent),
     }
 }
 
@@ -285,8 +285,8 @@ impl Compiler {
             return;
         };
         // A rule that denies a name denies it in every spelling.
-        if let Some(kept) = pattern.as_kept().filter(|_| rule.capabilities.denies()) {
-            self.unite(kept, rule, source.clone());
+        if let Some(canonical) = pattern.canonical().filter(|_| rule.capabilities.denies()) {
+            self.unite(canonical, rule, source.clone());
         }
         self.unite(pattern, rule, source);
     }

@@ -156,8 +156,10 @@ fn a_list_is_denied_by_a_rule_for_the_path_without_its_slash() {
 #[test]
 fn no_spelling_of_a_name_leads_past_a_rule() {
     let all = "path \"p/*\" { capabilities = [\"update\"] }";
-    let allowed = |texts: &[&str], path, kept| {
-        acl(texts).decide(&Access { kept: Some(kept), ..access(Operation::Write, path) }).is_ok()
+    let allowed = |texts: &[&str], path, canonical| {
+        acl(texts)
+            .decide(&Access { canonical_path: Some(canonical), ..access(Operation::Write, path) })
+            .is_ok()
     };
     for but in ["p/admin", "p/adm*", "p/+"] {
         let but = format!("path {but:?} {{ capabilities = [\"deny\"] }}");
@@ -210,8 +212,8 @@ fn deny_wins_over_all_that_others_grant_for_its_pattern() {
         let acl = acl(&texts);
         assert_eq!(acl.capabilities("a/x"), ["deny"]);
         let denial = acl.decide(&access(Operation::Read, "a/x")).unwrap_err();
-        assert_eq!(denial.reason, crate::policy::Reason::Denied);
-        assert_eq!(denial.grant.unwrap().sources.len(), 3);
+        assert_eq!(denial, crate::policy::Reason::Denied);
+        assert_eq!(acl.find("a/x", Operation::Read).unwrap().sources.len(), 3);
     }
     // A rule that is more specific still decides, in either direction.
     let but = "path \"a/b\" { capabilities = [\"read\"] }";

@@ -2,6 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+pub use conclave_hcl::policy::with_line_ends;
 use conclave_kernel::backend::PathRule;
 use conclave_kernel::{Context, Error, Plan, Reply, fields};
 use serde_json::{Map, Value, json};
@@ -50,14 +51,14 @@ pub fn handle(
         }
         PolicyRequest::Read => {
             let named = name::normalised(named).map_err(|_| Error::NotFound)?;
-            let told = store::details(ctx.view, ctx.barrier, ctx.now_ms, &named)?.ok_or(Error::NotFound)?;
+            let stored = store::details(ctx.view, ctx.barrier, ctx.now_ms, &named)?.ok_or(Error::NotFound)?;
             let mut data =
-                json!({ "name": named, "version": told.version, "cas_required": told.cas_required });
-            data[form.text_field()] = told.text.into();
+                json!({ "name": named, "version": stored.version, "cas_required": stored.cas_required });
+            data[form.text_field()] = stored.text.into();
             for leave in LEAVES {
                 data[leave] = false.into();
             }
-            for (field, time) in [("modified", told.modified), ("expiration", told.expiration)] {
+            for (field, time) in [("modified", stored.modified), ("expiration", stored.expiration)] {
                 if let Some(time) = time {
                     data[field] = time.into();
                 }
@@ -121,10 +122,4 @@ pub(crate) fn text_in(form: Form, body: &Map<String, Value>) -> Result<(String, 
 pub(super) fn decoded(text: String) -> String {
     let decoded = BASE64.decode(text.trim()).ok().and_then(|bytes| String::from_utf8(bytes).ok());
     with_line_ends(decoded.unwrap_or(text))
-}
-
-/// If lines end with a carriage return alone, as on old Macs, a comment in the first one would
-/// extend to the end of the text.
-pub fn with_line_ends(text: String) -> String {
-    if text.contains('\n') { text } else { text.replace('\r', "\n") }
 }

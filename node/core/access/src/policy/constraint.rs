@@ -11,7 +11,7 @@ use conclave_kernel::fields::{self, other_name};
 use conclave_kernel::query::LIMIT;
 use serde_json::{Map, Value};
 
-use super::decide::{Access, Reason};
+use super::access::{Access, Reason};
 
 /// Matches every parameter that is not listed by name.
 const ANY: &str = "*";
@@ -147,15 +147,19 @@ impl Constraints {
         }
     }
 
-    /// Everything but the page.
-    pub fn check<'a>(&'a self, access: &Access<'a>) -> Result<(), Reason<'a>> {
-        self.check_wrapping(access.wrap_ttl_s)?;
-        match access.operation {
-            Operation::Read | Operation::Write | Operation::Patch => {
-                self.check_parameters(access.parameters, Reading::at(access.path))
+    /// Returns the page size of a list, which replaces that of the request.
+    pub fn check<'a>(&'a self, access: &Access<'a>) -> Result<Option<u64>, Reason<'a>> {
+        let checked = self.check_wrapping(access.wrap_ttl_s).and_then(|()| {
+            match (access.operation, access.parameters) {
+                (Operation::Delete, _) => Ok(None),
+                (Operation::List | Operation::Scan, _) => self.page(access.list_limit),
+                (_, Some(given)) => self.check_parameters(given, Reading::at(access.path)).map(|()| None),
+                (_, None) if self.restricts() => Err(Reason::ConditionsUnknown),
+                (_, None) => Ok(None),
             }
-            Operation::Delete | Operation::List | Operation::Scan => Ok(()),
-        }
+        });
+        // Another request for the same right may be wrapped, or ask for a page.
+        checked.map_err(|reason| if access.parameters.is_some() { reason } else { Reason::ConditionsUnknown })
     }
 
     pub fn is_empty(&self) -> bool {

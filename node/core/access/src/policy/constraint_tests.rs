@@ -1,7 +1,7 @@
 //! Parameters, wrapping and pages, decided one by one and after merging.
 
+use crate::policy::Access;
 use crate::policy::Acl;
-use crate::policy::decide::Access;
 use crate::policy::testing::{access, acl};
 use serde_json::json;
 
@@ -9,7 +9,7 @@ use super::*;
 
 fn writes(acl: &Acl, body: Value) -> bool {
     let body = body.as_object().unwrap().clone();
-    acl.decide(&Access { parameters: &body, ..access(Operation::Write, "a") }).is_ok()
+    acl.decide(&Access { parameters: Some(&body), ..access(Operation::Write, "a") }).is_ok()
 }
 
 fn rule(settings: &str) -> String {
@@ -109,7 +109,7 @@ fn no_way_of_writing_a_value_leads_past_a_rule() {
     let writes = |path: &str, settings: &str, body: Value| {
         let acl = acl(&[&format!("path {path:?} {{ capabilities = [\"update\"] {settings} }}")]);
         let body = body.as_object().unwrap().clone();
-        acl.decide(&Access { parameters: &body, ..access(Operation::Write, path) }).is_ok()
+        acl.decide(&Access { parameters: Some(&body), ..access(Operation::Write, path) }).is_ok()
     };
     let allowed = r#"allowed_parameters = { "token_policies" = ["app-*", "ops, sre"] "*" = [] }"#;
     for (body, expected) in [
@@ -197,7 +197,7 @@ fn parameters_of_several_policies_unite() {
 fn reads_are_held_to_their_query_and_deletes_and_lists_are_not() {
     let acl = acl(&[r#"path "a" { capabilities = ["read", "delete", "list"] required_parameters = ["x"] }"#]);
     let query = json!({"x": "1"}).as_object().unwrap().clone();
-    assert!(acl.decide(&Access { parameters: &query, ..access(Operation::Read, "a") }).is_ok());
+    assert!(acl.decide(&Access { parameters: Some(&query), ..access(Operation::Read, "a") }).is_ok());
     assert!(acl.decide(&access(Operation::Read, "a")).is_err());
     assert!(acl.decide(&access(Operation::Delete, "a")).is_ok());
     assert!(acl.decide(&access(Operation::List, "a/")).is_ok());
@@ -209,7 +209,7 @@ fn answers_are_wrapped_within_bounds() {
         let texts: Vec<String> = settings.iter().map(|settings| rule(settings)).collect();
         let acl = acl(&texts.iter().map(String::as_str).collect::<Vec<_>>());
         acl.decide(&Access { wrap_ttl_s: ttl, ..access(Operation::Read, "a") })
-            .map_err(|denial| format!("{:?}", denial.reason))
+            .map_err(|reason| format!("{reason:?}"))
     };
     let both = ["min_wrapping_ttl = 60 max_wrapping_ttl = \"2m\""];
     for (ttl, expected) in [
@@ -234,9 +234,7 @@ fn pages_are_no_longer_than_allowed() {
     let page = |settings: &[&str], limit: Option<&str>| {
         let texts: Vec<String> = settings.iter().map(|settings| rule(settings)).collect();
         let acl = acl(&texts.iter().map(String::as_str).collect::<Vec<_>>());
-        acl.decide(&Access { list_limit: limit, ..access(Operation::List, "a/") })
-            .map(|allowed| allowed.page)
-            .map_err(drop)
+        acl.decide(&Access { list_limit: limit, ..access(Operation::List, "a/") }).map_err(drop)
     };
     let ten: &[&str] = &["pagination_limit = 10"];
     for (limit, expected) in [

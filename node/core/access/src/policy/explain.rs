@@ -6,12 +6,18 @@
 use conclave_kernel::Operation;
 use serde::Serialize;
 
+use super::access::{Access, Reason};
 use super::acl::{Acl, Grant, Source};
+use super::caller::Caller;
 use super::capability::Capability;
-use super::decide::{Access, Reason};
-use super::iam::{Cited, Effect, RESOURCE_POLICY};
+use super::iam::{self, Actions, Cited, Effect, Question, RESOURCE_POLICY, Truth};
 use super::print::quoted;
+use super::scope::Scope;
+use super::verdict::Verdict;
 
+/// Why a cloud's operation is refused under a rule with conditions.
+pub const CONDITIONS_UNKNOWN: &str =
+    "the policy for this path has conditions on parameters or wrapping, which only Vault's API can meet";
 /// Further rules that are shown besides the one that decided.
 const FURTHER_RULES_MAX: usize = 20;
 
@@ -94,7 +100,7 @@ impl From<&Source> for ExplainedRule {
 }
 
 impl From<&Cited<'_>> for ExplainedRule {
-    /// To read a secret's policy takes a right of its own, so of its statements only number and effect are told.
+    /// To read a secret's policy takes a right of its own, so of its statements only number and effect are shown.
     fn from(&Cited { policy, statement, .. }: &Cited<'_>) -> Self {
         let mut capabilities =
             Vec::from_iter((statement.effect == Effect::Deny).then_some(Capability::Deny.name()));
@@ -110,37 +116,77 @@ impl From<&Cited<'_>> for ExplainedRule {
     }
 }
 
-impl Acl {
-    /// Explains the decision about `access`.
-    pub fn explain(&self, access: &Access<'_>) -> Explanation {
-        let mut needed = vec![access.needed().name()];
-        if access.root_protected {
-            needed.push(Capability::Sudo.name());
+impl Caller {
+    /// Puts the decision about `access` into words.
+    pub fn explain(&self, access: &Access<'_>, scope: &Scope) -> Explanation {
+        let (acl, verdict) = (self.acl(), self.decide(access, scope));
+        let access = &Access { root_protected: verdict.needs_sudo, ..*access };
+        let mut needed = vec![verdict.needed.name()];
+        needed.extend(verdict.needs_sudo.then_some(Capability::Sudo.name()));
+        let allows = |cited: &Cited<'_>| cited.statement.effect == Effect::Allow;
+        let mut cited = verdict.statements.cited.clone();
+        if !verdict.is_by_rule() && !cited.iter().any(allows) {
+            // The secret's policy would tell a stranger that the secret exists.
+            cited.retain(|cited| cited.policy.is_some());
         }
-        let decision = self.decide(access);
-        let deciding = match &decision {
-            Ok(_) => self.deciding(access),
-            Err(denial) => denial.grant,
-        };
-        let (reason, would_allow) = match &decision {
-            Ok(_) if self.is_root() => ("the policy root allows everything".to_owned(), None),
-            Ok(_) => ("the most specific rule for this path grants it".to_owned(), None),
-            Err(denial) => (message(&denial.reason), remedy(access, &denial.reason, denial.grant, &needed)),
-        };
+        let shows_denial = verdict.is_denied() && (verdict.is_by_rule() || !cited.iter().all(allows));
+        let has_statements = acl.has_statements() || !cited.is_empty();
+        let question = scope.question().filter(|question| has_statements && question.needs != Actions::NONE);
+        cited.retain(|cited| allows(cited) != shows_denial);
+        let is_up_to_rules = !verdict.is_allowed() && !shows_denial;
+        let missing = verdict.rule.err().filter(|_| is_up_to_rules && !verdict.fails_by_conditions());
         Explanation {
             path: None,
-            actions: Vec::new(),
-            statements: Vec::new(),
-            allowed: decision.is_ok(),
-            reason,
-            decided_by: deciding.map(ExplainedGrant::from),
-            would_allow,
-            outranked: if decision.is_err() { self.outranked(access, deciding) } else { Vec::new() },
-            without_value: self.void().iter().take(FURTHER_RULES_MAX).map(ExplainedRule::from).collect(),
+            allowed: verdict.is_allowed(),
+            actions: question.map(|question| question.needs.names()).unwrap_or_default(),
+            statements: cited.iter().map(ExplainedRule::from).collect(),
+            reason: match (shows_denial, verdict.statements.denied) {
+                (true, Truth::Yes) => {
+                    "a statement denies it, which takes precedence over all grants".to_owned()
+                }
+                (true, _) => {
+                    "a statement that denies depends on facts that are not known of this request".to_owned()
+                }
+                (false, _) => self.reason(&verdict, question),
+            },
+            decided_by: verdict.grant.map(ExplainedGrant::from),
+            would_allow: missing.and_then(|reason| remedy(access, &reason, verdict.grant, &needed)),
+            outranked: if is_up_to_rules { acl.outranked(access, verdict.grant) } else { Vec::new() },
+            without_value: acl.void().iter().take(FURTHER_RULES_MAX).map(ExplainedRule::from).collect(),
             needed,
         }
     }
 
+    /// The reason where no statement denies.
+    fn reason(&self, verdict: &Verdict<'_>, question: Option<&Question>) -> String {
+        let hint = |effect| iam::suffix_hint(self.acl().attached(), self.asker()?, question?, effect);
+        if let (Err(unmet), true) = (verdict.conditions, verdict.fails_by_conditions()) {
+            return message(&unmet);
+        }
+        let granted = match (verdict.rule, verdict.statements.allowed, verdict.obstacle) {
+            _ if self.is_root() => "the policy root allows everything",
+            (Ok(()), ..) => "the most specific rule for this path grants it",
+            (_, Truth::Yes, None) => "a statement allows it",
+            (_, Truth::Yes | Truth::Maybe, Some(obstacle)) => return obstacle.to_owned(),
+            (_, Truth::Maybe, None) => {
+                return "a statement that allows depends on facts that are not known of this request"
+                    .to_owned();
+            }
+            (Err(reason), Truth::No, _) => {
+                let statements = match question.map(|question| question.resource.region.as_str()) {
+                    Some("") => ", and statements allow nothing in a mount without a region",
+                    Some(_) => ", and no statement allows it",
+                    None => "",
+                };
+                return hint(Effect::Allow).unwrap_or_else(|| message(&reason) + statements);
+            }
+        };
+        hint(Effect::Deny)
+            .map_or_else(|| granted.to_owned(), |hint| format!("{granted}. A denial has no effect: {hint}"))
+    }
+}
+
+impl Acl {
     fn outranked(&self, access: &Access<'_>, deciding: Option<&Grant>) -> Vec<ExplainedGrant> {
         let grants = |grant: &&Grant| {
             let has = |capability| grant.capabilities.has(capability);
@@ -162,6 +208,7 @@ fn message(reason: &Reason<'_>) -> String {
         Reason::Lacks(capability) => {
             format!("the most specific rule for this path does not grant {}", capability.name())
         }
+        Reason::ConditionsUnknown => CONDITIONS_UNKNOWN.to_owned(),
         Reason::MustBeWrapped => "the response must be wrapped: send the header X-Vault-Wrap-TTL".to_owned(),
         Reason::WrapTooLong { max_s } => format!("the wrapping TTL must be at most {max_s} seconds"),
         Reason::WrapTooShort { min_s } => format!("the wrapping TTL must be at least {min_s} seconds"),
@@ -223,13 +270,19 @@ mod tests {
     use super::super::{Named, Subject};
     use super::*;
 
+    impl Acl {
+        fn explain(self, access: &Access<'_>) -> Explanation {
+            Caller::from(self).explain(access, &Scope::from_resource_policy(""))
+        }
+    }
+
     const READER: &str = "# Team blue\npath \"secret/data/*\" {\n  capabilities = [\"read\"]\n  comment = \"TRACKER-1\"\n}\npath \"secret/data/app/*\" { capabilities = [\"list\"] }";
 
     #[test]
     fn the_rule_that_decided_is_named_with_its_policy_and_line() {
-        let told = acl(&["", READER]).explain(&access(Operation::Read, "secret/data/x"));
+        let explanation = acl(&["", READER]).explain(&access(Operation::Read, "secret/data/x"));
         assert_eq!(
-            serde_json::to_value(&told).unwrap(),
+            serde_json::to_value(&explanation).unwrap(),
             json!({
                 "allowed": true,
                 "needed": ["read"],
@@ -242,12 +295,12 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_that_is_less_specific_is_told_when_it_would_have_granted() {
-        let told = acl(&[READER]).explain(&access(Operation::Read, "secret/data/app/x"));
-        assert!(!told.allowed && told.reason.contains("does not grant read"));
-        assert_eq!(told.decided_by.unwrap().path, "secret/data/app/*");
-        assert_eq!(told.outranked.len(), 1);
-        assert_eq!(told.outranked[0].path, "secret/data/*");
+    fn a_rule_that_is_less_specific_is_named_when_it_would_have_granted() {
+        let explanation = acl(&[READER]).explain(&access(Operation::Read, "secret/data/app/x"));
+        assert!(!explanation.allowed && explanation.reason.contains("does not grant read"));
+        assert_eq!(explanation.decided_by.unwrap().path, "secret/data/app/*");
+        assert_eq!(explanation.outranked.len(), 1);
+        assert_eq!(explanation.outranked[0].path, "secret/data/*");
     }
 
     /// The proposed rule must work.
@@ -261,9 +314,9 @@ mod tests {
             (Operation::Write, "sys/remount", true),
         ] {
             let access = Access { root_protected, ..access(operation, path) };
-            let told = acl(&[READER]).explain(&access);
-            assert!(!told.allowed, "{path}");
-            let proposed = told.would_allow.unwrap();
+            let explanation = acl(&[READER]).explain(&access);
+            assert!(!explanation.allowed, "{path}");
+            let proposed = explanation.would_allow.unwrap();
             assert!(acl(&[READER, &proposed]).explain(&access).allowed, "{path}: {proposed}");
         }
     }
@@ -271,28 +324,30 @@ mod tests {
     #[test]
     fn no_rule_is_proposed_where_none_can_help() {
         let denied = acl(&["path \"a/*\" { policy = \"deny\" }", "path \"a/*\" { policy = \"sudo\" }"]);
-        let told = denied.explain(&access(Operation::Read, "a/b"));
-        assert!(told.would_allow.is_none() && told.reason.contains("denies"));
-        assert_eq!(told.decided_by.unwrap().rules.len(), 2);
+        let explanation = denied.explain(&access(Operation::Read, "a/b"));
+        assert!(explanation.would_allow.is_none() && explanation.reason.contains("denies"));
+        assert_eq!(explanation.decided_by.unwrap().rules.len(), 2);
         let star = acl(&[]).explain(&access(Operation::Read, "a/*"));
         assert!(star.would_allow.is_none());
         let bounded = acl(&["path \"a\" { policy = \"write\" required_parameters = [\"x\"] }"]);
-        let told = bounded.explain(&access(Operation::Write, "a"));
-        assert!(told.would_allow.is_none() && told.reason.contains("\"x\" is required"));
+        let explanation = bounded.explain(&access(Operation::Write, "a"));
+        assert!(explanation.would_allow.is_none() && explanation.reason.contains("\"x\" is required"));
     }
 
     #[test]
-    fn rules_without_a_value_are_told() {
+    fn rules_without_a_value_are_named() {
         let policy = policy("path \"a/{{identity.entity.name}}\" { policy = \"read\" }");
         let named = Named { name: "own".into(), policy: Arc::new(policy), expires_ms: None };
         let acl = Acl::compile(&[named], &Subject::default(), 0).unwrap();
-        let told = acl.explain(&access(Operation::Read, "a/alice"));
-        assert_eq!(told.without_value[0].path, "a/{{identity.entity.name}}");
+        let explanation = acl.explain(&access(Operation::Read, "a/alice"));
+        assert_eq!(explanation.without_value[0].path, "a/{{identity.entity.name}}");
     }
 
     #[test]
     fn root_needs_no_rule() {
-        let told = Acl::root().explain(&access(Operation::Delete, "x"));
-        assert!(told.allowed && told.decided_by.is_none() && told.reason.contains("root"));
+        let explanation = Acl::root().explain(&access(Operation::Delete, "x"));
+        assert!(
+            explanation.allowed && explanation.decided_by.is_none() && explanation.reason.contains("root")
+        );
     }
 }

@@ -228,12 +228,12 @@ mod tests {
     #[test]
     fn what_an_engine_warns_of_is_told_with_its_place() {
         let text = r#"path "a" { capabilities = ["list"] required_parameters = ["x"] }"#;
-        let told = lint(
+        let warnings = lint(
             &policy(text),
             &|rule| vec![format!("{} {} {:?}", rule.path, rule.only_lists, rule.parameters)],
             NOW_MS,
         );
-        assert_eq!(told, [r#"line 1: a true ["x"]"#]);
+        assert_eq!(warnings, [r#"line 1: a true ["x"]"#]);
     }
 
     #[test]

@@ -6,22 +6,22 @@
 //! policy:
 //!
 //! text -> [`Policy::parse`] -> (with the caller's other policies and identity) [`Acl::compile`] ->
-//! [`authorize`].
+//! (with the [`Scope`] of the path) [`Caller::decide`] -> [`Identity::permit`].
 //!
 //! A policy is stored as its text. What is parsed depends on the text alone and may be kept by the
 //! record's revision; what is compiled depends on all policies of a caller and on the caller's
 //! entity and groups, and may be kept as long as none of these records changed, until
 //! [`Acl::expires_ms`].
 //!
-//! Policies in IAM's language ([`iam`]) are only about key-value secrets. There, [`Caller`] decides in place of the ACL alone.
+//! Policies in IAM's language ([`iam`]) are only about key-value secrets. A [`Verdict`] joins both languages.
 
+mod access;
 pub mod acl;
 pub mod api;
 pub mod builtin;
 mod caller;
 pub mod capability;
 mod constraint;
-mod decide;
 mod document;
 pub mod explain;
 mod format;
@@ -39,6 +39,7 @@ mod property_tests;
 mod reference;
 mod report;
 mod right;
+mod scope;
 pub mod store;
 pub mod template;
 pub mod terms;
@@ -46,66 +47,73 @@ pub mod terms;
 pub mod testing;
 #[cfg(test)]
 mod tests;
+mod verdict;
 
 use std::sync::{Arc, LazyLock};
 
+pub use access::{Access, NO_PARAMETERS, Reason};
 pub use acl::{Acl, CALLER_RULES_MAX, Grant, Named, Source};
-pub use caller::{Caller, Ruling};
+pub use caller::Caller;
 pub use capability::{Capabilities, Capability};
 use conclave_kernel::{Error, Operation};
-pub use decide::{Access, Allowed, Denial, Reason};
 pub use document::{DOCUMENT_BYTES_MAX, DocumentError};
 pub use explain::Explanation;
 pub use format::format;
 pub use parse::{Policy, RULES_MAX, Rule};
 pub use pattern::{Pattern, Segment};
 pub use right::Right;
+pub use scope::Scope;
 pub use template::Subject;
+pub use verdict::Verdict;
 
 /// A caller whose credential was checked against the current view.
 #[derive(Debug, Clone)]
 pub struct Identity {
-    acl: Arc<Acl>,
+    caller: Caller,
 }
 
 impl Identity {
     /// The holder of a root token, proven by [`crate::token`].
     pub(crate) fn root() -> Self {
         static ROOT: LazyLock<Arc<Acl>> = LazyLock::new(|| Arc::new(Acl::root()));
-        Self { acl: ROOT.clone() }
+        Self::holding(ROOT.clone())
     }
 
     /// The holder of a token with these policies. Only code that has checked the token may say so,
     /// hence not for outsiders.
     pub(crate) fn holding(acl: Arc<Acl>) -> Self {
-        Self { acl }
+        Self { caller: Caller::of_acl(acl) }
     }
 
     pub fn is_root(&self) -> bool {
-        self.acl.is_root()
+        self.caller.is_root()
     }
 
     /// The rights of the caller: for answers about rights, which allow nothing.
     pub fn acl(&self) -> &Acl {
-        &self.acl
+        &self.caller.acl
     }
 
     pub fn shared_acl(&self) -> Arc<Acl> {
-        Arc::clone(&self.acl)
+        Arc::clone(&self.caller.acl)
     }
 
     /// The caller, for a request about which no statement has a say.
-    pub fn plain_caller(&self) -> Caller {
-        Caller::of_acl(self.shared_acl())
+    pub fn plain_caller(&self) -> &Caller {
+        &self.caller
     }
 
-    /// Decides what can be decided before the body is read: that of an unauthorized request is not
-    /// worth reading. It permits nothing yet.
-    ///
     /// # Errors
-    /// [`Error::Denied`]: [`authorize`] would deny it whatever the parameters are.
-    pub fn screen(&self, access: &Access<'_>) -> Result<(), Error> {
-        self.acl.screen(access).map(drop).map_err(|_| Error::Denied)
+    /// [`Error::Denied`], without a reason: the verdict does not allow the request, or is about another caller.
+    pub fn permit(&self, verdict: &Verdict<'_>) -> Result<Permit, Error> {
+        match verdict.conditions {
+            Ok(page) if verdict.is_allowed() && std::ptr::eq(verdict.acl, self.acl()) => Ok(Permit {
+                operation: verdict.operation,
+                page,
+                by_statements: verdict.by_statements() == iam::Truth::Yes,
+            }),
+            _ => Err(Error::Denied),
+        }
     }
 }
 
@@ -134,39 +142,10 @@ impl Permit {
     }
 }
 
-/// Decides whether `identity` may do what `access` says. Root may do everything.
-///
-/// # Errors
-/// [`Error::Denied`], without a reason: for callers who may know it there is [`Acl::decide`].
-pub fn authorize(identity: &Identity, access: &Access<'_>) -> Result<Permit, Error> {
-    match identity.acl.decide(access) {
-        Ok(Allowed { page }) => Ok(Permit { operation: access.operation, page, by_statements: false }),
-        Err(_) => Err(Error::Denied),
-    }
-}
-
-/// As [`authorize`], for a request about which statements have a say. `caller` is that of `identity`.
+/// Permits a request to a built-in path, such as `sys/`. Others need their [`Scope`], so here only root may make them.
 ///
 /// # Errors
 /// [`Error::Denied`].
-pub fn authorize_with_statements(
-    identity: &Identity,
-    access: &Access<'_>,
-    (caller, question): (&Caller, &iam::Question),
-) -> Result<Permit, Error> {
-    let by_acl = || {
-        authorize(
-            identity,
-            &Access { root_protected: access.root_protected || question.needs_sudo, ..*access },
-        )
-    };
-    match caller.ruling(access, question) {
-        _ if !std::ptr::eq(caller.acl(), identity.acl()) => Err(Error::Denied),
-        Ruling::Denied => Err(Error::Denied),
-        Ruling::Silent => by_acl(),
-        Ruling::Allowed => {
-            let page = by_acl().ok().and_then(|permit| permit.page);
-            Ok(Permit { operation: access.operation, page, by_statements: true })
-        }
-    }
+pub fn authorize(identity: &Identity, access: &Access<'_>) -> Result<Permit, Error> {
+    identity.permit(&identity.caller.decide(access, &Scope::default()))
 }

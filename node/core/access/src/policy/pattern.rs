@@ -207,12 +207,12 @@ impl Pattern {
         self.segments.len() > names.len()
     }
 
-    /// The same with its names as they are kept, if it does not have them so: where it leads they
-    /// have no case, or are told with a slash.
-    pub fn as_kept(&self) -> Option<Self> {
+    /// The same with its names as they are stored, if it does not have them so: where it leads they
+    /// have no case, or are listed with a slash.
+    pub fn canonical(&self) -> Option<Self> {
         if self.is_exact() && is_named_with_slash(&self.stem()) {
-            let mut kept = self.clone();
-            return kept.segments.pop_if(|last| last.is_empty()).map(|_| kept);
+            let mut canonical = self.clone();
+            return canonical.segments.pop_if(|last| last.is_empty()).map(|_| canonical);
         }
         let literal = |at: usize| match self.segments.get(at) {
             Some(Segment::Literal(text)) => &**text,
@@ -227,13 +227,13 @@ impl Pattern {
             ("sys", "policies", "acl") => 3,
             _ => return None,
         };
-        let mut kept = self.clone();
-        for segment in kept.segments.iter_mut().skip(first_name) {
+        let mut canonical = self.clone();
+        for segment in canonical.segments.iter_mut().skip(first_name) {
             if let Segment::Literal(text) = segment {
                 *text = text.to_lowercase().into();
             }
         }
-        Some(kept).filter(|kept| kept != self)
+        Some(canonical).filter(|canonical| canonical != self)
     }
 
     /// Whether it matches one path only.

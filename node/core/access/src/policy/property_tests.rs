@@ -103,8 +103,8 @@ proptest! {
         let other = Acl::compile(&reversed, &Subject::default(), 0).unwrap();
         for path in &paths {
             for operation in OPERATIONS {
-                let told = |acl: &Acl| acl.find(path, operation).map(|grant| (grant.pattern.clone(), grant.capabilities));
-                prop_assert_eq!(told(&one), told(&other));
+                let deciding = |acl: &Acl| acl.find(path, operation).map(|grant| (grant.pattern.clone(), grant.capabilities));
+                prop_assert_eq!(deciding(&one), deciding(&other));
                 prop_assert_eq!(one.decide(&access(operation, path)).is_ok(), other.decide(&access(operation, path)).is_ok());
             }
         }

@@ -19,6 +19,16 @@ impl Acl {
         self.is_root() || self.grants().iter().any(reaches)
     }
 
+    /// Whether the caller may receive events of this type about the secret at `path`: a caller who may read it may, and a rule can
+    /// grant that alone, as in Vault.
+    pub fn may_subscribe(&self, path: &str, event_type: &str) -> bool {
+        let Some(grant) = self.find(path, Operation::Read) else { return self.is_root() };
+        let has = |capability| grant.capabilities.has(capability);
+        let is_granted = |pattern: &TypePattern| pattern.matches(event_type);
+        let subscribes = has(Capability::List) && has(Capability::Subscribe);
+        has(Capability::Read) || (subscribes && grant.constraints.event_types.iter().any(is_granted))
+    }
+
     /// Whether `sudo` is granted at `path`.
     pub fn may_sudo(&self, path: &str) -> bool {
         let granted = || self.find(path, Operation::Write).map(|grant| grant.capabilities.effective());
@@ -60,22 +70,22 @@ fn granted(grant: &Grant) -> Vec<&'static str> {
 }
 
 fn rule(grant: &Grant) -> Value {
-    let mut told = Map::from_iter([("capabilities".to_owned(), json!(granted(grant)))]);
+    let mut members = Map::from_iter([("capabilities".to_owned(), json!(granted(grant)))]);
     let constraints = &grant.constraints;
-    let mut tell = |name: &str, value: Option<Value>| {
+    let mut add = |name: &str, value: Option<Value>| {
         if let Some(value) = value {
-            told.insert(name.to_owned(), value);
+            members.insert(name.to_owned(), value);
         }
     };
-    tell("min_wrapping_ttl", constraints.wrap.min_s.map(Value::from));
-    tell("max_wrapping_ttl", constraints.wrap.max_s.map(Value::from));
-    tell("allowed_parameters", parameters(constraints.allowed.as_ref()));
-    tell("denied_parameters", parameters(constraints.denied.as_ref()));
-    tell("required_parameters", (!constraints.required.is_empty()).then(|| json!(constraints.required)));
-    tell("pagination_limit", constraints.list_limit.map(Value::from));
+    add("min_wrapping_ttl", constraints.wrap.min_s.map(Value::from));
+    add("max_wrapping_ttl", constraints.wrap.max_s.map(Value::from));
+    add("allowed_parameters", parameters(constraints.allowed.as_ref()));
+    add("denied_parameters", parameters(constraints.denied.as_ref()));
+    add("required_parameters", (!constraints.required.is_empty()).then(|| json!(constraints.required)));
+    add("pagination_limit", constraints.list_limit.map(Value::from));
     let event_types: Vec<_> = constraints.event_types.iter().map(TypePattern::text).collect();
-    tell("subscribe_event_types", (!event_types.is_empty()).then(|| json!(event_types)));
-    told.into()
+    add("subscribe_event_types", (!event_types.is_empty()).then(|| json!(event_types)));
+    members.into()
 }
 
 fn parameters(parameters: Option<&Parameters>) -> Option<Value> {

@@ -1,27 +1,26 @@
 //! Checks rights at other paths than that of the request: for routes that act on many paths, or name them.
 
 use conclave_kernel::{Error, Operation};
-use serde_json::Map;
 
-use super::acl::{Acl, Grant};
-use super::capability::Capability;
-use super::decide::Access;
-use super::iam::Question;
+use super::access::Access;
+use super::acl::Acl;
+use super::scope::{NO_SECRET, Scope};
+use super::verdict::{self, Verdict};
 
 /// One operation at one path of the API.
 #[derive(Clone)]
 pub struct Right {
     pub operation: Operation,
     pub path: String,
-    /// As [`Access::kept`].
-    pub kept: Option<String>,
+    /// As [`Access::canonical_path`].
+    pub canonical_path: Option<String>,
     pub creates: bool,
     pub needs_sudo: bool,
 }
 
 impl Right {
     pub fn new(operation: Operation, path: impl Into<String>) -> Self {
-        Self { operation, path: path.into(), kept: None, creates: false, needs_sudo: false }
+        Self { operation, path: path.into(), canonical_path: None, creates: false, needs_sudo: false }
     }
 
     pub fn create(path: impl Into<String>) -> Self {
@@ -33,53 +32,61 @@ impl Right {
         Self { needs_sudo, ..self }
     }
 
-    /// As the ACL must grant it.
-    pub(crate) fn for_acl(&self, question: &Question) -> Self {
-        self.clone().with_sudo(self.needs_sudo || question.needs_sudo)
-    }
-
-    pub(super) fn with_access<T>(&self, decide: impl FnOnce(&Access<'_>) -> T) -> T {
-        decide(&Access {
-            operation: self.operation,
-            path: &self.path,
-            kept: self.kept.as_deref(),
+    /// Any request that uses the right. Conditions are about the request to this path, so another route cannot meet them.
+    pub fn access(&self) -> Access<'_> {
+        Access {
+            canonical_path: self.canonical_path.as_deref(),
             creates: self.creates,
             root_protected: self.needs_sudo,
-            parameters: &Map::new(),
-            wrap_ttl_s: None,
-            list_limit: None,
-        })
-    }
-}
-
-impl Acl {
-    /// Whether some request can use the right, and the rule that decides it.
-    pub fn judge(&self, right: &Right) -> (bool, Option<&Grant>) {
-        match right.with_access(|access| self.screen(access)) {
-            Ok(grant) => (true, grant),
-            Err(denial) => (false, denial.grant),
+            parameters: None,
+            ..Access::new(self.operation, &self.path)
         }
     }
 
-    /// Whether the right is granted without conditions. Those are about the request to that path, so another route cannot meet them.
+    pub(super) fn require(&self, verdict: &Verdict<'_>, scope: &Scope) -> Result<(), Error> {
+        if verdict.is_allowed() {
+            return Ok(());
+        }
+        let (capability, path) = (verdict.needed.name(), &self.path);
+        let sudo = if verdict.needs_sudo { " and sudo" } else { "" };
+        let needs = match scope.question() {
+            _ if verdict.fails_by_conditions() => {
+                format!("{capability}{sudo} on {path}, without conditions on parameters or wrapping")
+            }
+            // Only a caller who could look the secret up learns that a statement is about it.
+            Some(question) if verdict.is_by_rule() => {
+                format!("{} on {path}, and a statement denies that", question.needs.names().join(", "))
+            }
+            _ => format!("{capability}{sudo} on {path}"),
+        };
+        Err(Error::refused(format!("permission denied: this needs {needs}")))
+    }
+}
+
+/// By the rules alone: for what is no key-value secret, or as a demand on top of a decision. None of these leads to a permit.
+impl Acl {
+    fn by_rules<'a>(&'a self, right: &'a Right) -> Verdict<'a> {
+        verdict::decide(self, None, &right.access(), &NO_SECRET)
+    }
+
+    /// Whether some request can use the right.
+    pub fn could(&self, right: &Right) -> bool {
+        self.by_rules(right).is_possible()
+    }
+
+    /// Whether the right is granted without conditions.
     pub fn holds(&self, right: &Right) -> bool {
-        let (is_granted, grant) = self.judge(right);
-        is_granted && !grant.is_some_and(|grant| grant.constraints.restricts())
+        self.by_rules(right).is_allowed()
     }
 
     /// As [`Acl::holds`], with a refusal that names the right.
     pub fn require(&self, right: &Right) -> Result<(), Error> {
-        if self.holds(right) {
-            return Ok(());
-        }
-        let capability = Capability::needed(right.operation, right.creates).name();
-        let sudo = if right.needs_sudo { " and sudo" } else { "" };
-        let conditions =
-            if self.judge(right).0 { ", without conditions on parameters or wrapping" } else { "" };
-        Err(Error::refused(format!(
-            "permission denied: this needs {capability}{sudo} on {}{conditions}",
-            right.path
-        )))
+        right.require(&self.by_rules(right), &NO_SECRET)
+    }
+
+    /// Whether a rule denies the right or sets conditions for it, so that no statement can include it in an action.
+    pub fn restricts(&self, right: &Right) -> bool {
+        self.denies(&right.path, right.operation) || self.by_rules(right).conditions.is_err()
     }
 
     /// Whether lists would show the caller the names in `folder`, and the way to it: down from `top`, or from a folder that a rule
@@ -87,7 +94,9 @@ impl Acl {
     pub fn may_browse(&self, top: &str, folder: &str) -> bool {
         let mut folder = folder;
         loop {
-            match self.judge(&Right::new(Operation::List, folder)) {
+            let right = Right::new(Operation::List, folder);
+            let verdict = self.by_rules(&right);
+            match (verdict.is_possible(), verdict.grant) {
                 (false, _) => return false,
                 (true, None) => return true,
                 (true, Some(grant)) => {

@@ -61,7 +61,7 @@ pub fn epoch_key() -> Vec<u8> {
 
 /// A policy's text; nothing if there is none. `root` has none.
 pub fn text(view: &dyn View, barrier: &Barrier, now_ms: u64, name: &str) -> Result<Option<String>, Error> {
-    Ok(details(view, barrier, now_ms, name)?.map(|told| told.text))
+    Ok(details(view, barrier, now_ms, name)?.map(|details| details.text))
 }
 
 /// A policy, and how often and when it was written.

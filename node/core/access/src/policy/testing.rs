@@ -1,16 +1,15 @@
 //! Policies and requests for tests.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 use conclave_kernel::Operation;
-use serde_json::{Map, Value};
 
+use super::access::{Access, Reason};
 use super::acl::{Acl, Named};
-use super::decide::Access;
 use super::parse::Policy;
+use super::scope::NO_SECRET;
 use super::template::Subject;
-
-pub static NO_PARAMETERS: LazyLock<Map<String, Value>> = LazyLock::new(Map::new);
+use super::verdict;
 
 /// Spellings that were taken for `root` somewhere, or could be: CVE-2025-5999 and CVE-2025-64761.
 pub const SPELLINGS_OF_ROOT: [&str; 13] = [
@@ -31,15 +30,16 @@ pub const SPELLINGS_OF_ROOT: [&str; 13] = [
 
 /// A request without parameters, for a route that needs no `sudo`.
 pub fn access(operation: Operation, path: &str) -> Access<'_> {
-    Access {
-        operation,
-        path,
-        kept: None,
-        creates: false,
-        root_protected: false,
-        parameters: &NO_PARAMETERS,
-        wrap_ttl_s: None,
-        list_limit: None,
+    Access::new(operation, path)
+}
+
+impl Acl {
+    /// The verdict at a path that is no secret: the page size, or why the request is refused.
+    pub fn decide<'a>(&'a self, access: &Access<'a>) -> Result<Option<u64>, Reason<'a>> {
+        let verdict = verdict::decide(self, None, access, &NO_SECRET);
+        let result = verdict.rule.and(verdict.conditions);
+        assert_eq!(result.is_ok(), verdict.is_allowed());
+        result
     }
 }
 

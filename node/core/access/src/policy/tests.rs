@@ -26,8 +26,7 @@ fn root_may_do_everything_and_the_permit_names_it() {
 fn who_has_no_policy_may_do_nothing() {
     let nobody = Identity::holding(Arc::new(acl(&[])));
     for operation in OPERATIONS {
-        assert_eq!(authorize(&nobody, &access(operation, "secret/x")).unwrap_err(), Error::Denied);
-        assert_eq!(nobody.screen(&access(operation, "secret/x")), Err(Error::Denied));
+        assert_eq!(authorize(&nobody, &access(operation, "sys/x")).unwrap_err(), Error::Denied);
     }
 }
 
@@ -37,27 +36,51 @@ fn each_operation_needs_its_own_capability() {
     for (operation, name) in OPERATIONS.into_iter().zip(needed) {
         let others: Vec<&str> = needed.into_iter().filter(|other| *other != name).collect();
         let only =
-            Identity::holding(Arc::new(acl(&[&format!("path \"a/*\" {{ capabilities = [{name:?}] }}")])));
+            Identity::holding(Arc::new(acl(&[&format!("path \"sys/*\" {{ capabilities = [{name:?}] }}")])));
         let all_but =
-            Identity::holding(Arc::new(acl(&[&format!("path \"a/*\" {{ capabilities = {others:?} }}")])));
-        assert_eq!(authorize(&only, &access(operation, "a/b")).unwrap().operation(), operation);
-        assert!(authorize(&all_but, &access(operation, "a/b")).is_err(), "{name}");
+            Identity::holding(Arc::new(acl(&[&format!("path \"sys/*\" {{ capabilities = {others:?} }}")])));
+        assert_eq!(authorize(&only, &access(operation, "sys/b")).unwrap().operation(), operation);
+        assert!(authorize(&all_but, &access(operation, "sys/b")).is_err(), "{name}");
     }
 }
 
 #[test]
-fn a_screen_lets_through_what_only_the_parameters_can_decide() {
-    let text = "path \"a\" { capabilities = [\"update\"] required_parameters = [\"x\"] }";
+fn unknown_parameters_meet_no_condition() {
+    let text = "path \"sys/a\" { capabilities = [\"update\"] denied_parameters = { x = [] } }";
     let holder = Identity::holding(Arc::new(acl(&[text])));
-    let write = access(Operation::Write, "a");
-    assert_eq!(holder.screen(&write), Ok(()));
-    assert_eq!(authorize(&holder, &write).unwrap_err(), Error::Denied);
+    let write = access(Operation::Write, "sys/a");
+    assert!(authorize(&holder, &write).is_ok());
+    let unknown = Access { parameters: None, ..write };
+    assert!(holder.plain_caller().decide(&unknown, &Scope::default()).is_possible());
+    assert_eq!(authorize(&holder, &unknown).unwrap_err(), Error::Denied);
+}
+
+#[test]
+fn a_secret_that_was_not_looked_up_is_refused() {
+    let rule = "path \"kv/*\" { capabilities = [\"read\"] }";
+    let statement =
+        r#"{"Version": "2012-10-17", "Statement": {"Effect": "Deny", "Action": "*", "Resource": "*"}}"#;
+    let allows = |texts: &[&str], scope: Scope| {
+        Caller::from(acl(texts)).decide(&access(Operation::Read, "kv/data/a"), &scope).is_possible()
+    };
+    assert!(allows(&[rule], Scope::from_resource_policy("")));
+    assert!(!allows(&[rule], Scope::default()), "the secret may have a policy");
+    assert!(!allows(&[rule], Scope::from_resource_policy(statement)));
+    assert!(!allows(&[rule, statement], Scope::from_resource_policy("")));
+    assert!(!allows(&[rule], iam::Question::default().into()), "the caller's names are not known");
+}
+
+#[test]
+fn a_verdict_about_another_caller_is_no_permit() {
+    let (root, nobody, scope) = (Identity::root(), Identity::holding(Arc::new(acl(&[]))), Scope::default());
+    let verdict = root.plain_caller().decide(&access(Operation::Read, "sys/x"), &scope);
+    assert!(root.permit(&verdict).is_ok() && nobody.permit(&verdict).is_err());
 }
 
 #[test]
 fn the_permit_of_a_list_carries_the_size_of_its_page() {
     let holder = Identity::holding(Arc::new(acl(&[
-        "path \"a/*\" { capabilities = [\"list\"] pagination_limit = 5 }",
+        "path \"sys/*\" { capabilities = [\"list\"] pagination_limit = 5 }",
     ])));
-    assert_eq!(authorize(&holder, &access(Operation::List, "a/b/")).unwrap().page(), Some(5));
+    assert_eq!(authorize(&holder, &access(Operation::List, "sys/b/")).unwrap().page(), Some(5));
 }

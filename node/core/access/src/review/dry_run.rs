@@ -131,10 +131,10 @@ fn changes_of_statements(before: &Acl, after: &Acl, policy_name: &str) -> Vec<Va
     let (name, mut rows) = (Arc::from(policy_name), Vec::new());
     for (ones, others, is_added) in [(&old, &new, false), (&new, &old, true)] {
         for statement in ones.iter().filter(|one| !others.iter().any(|other| other.is_like(one))) {
-            let told = ExplainedRule::from(&Cited { policy: Some(&name), statement, applies: Truth::Maybe });
+            let rule = ExplainedRule::from(&Cited { policy: Some(&name), statement, applies: Truth::Maybe });
             let mut change = Change { conditions_change: statement.has_conditions(), ..Change::default() };
-            *(if is_added { &mut change.gains } else { &mut change.loses }) = told.capabilities;
-            rows.extend(change.into_row(told.path, Vec::new()));
+            *(if is_added { &mut change.gains } else { &mut change.loses }) = rule.capabilities;
+            rows.extend(change.into_row(rule.path, Vec::new()));
         }
     }
     rows

@@ -121,7 +121,7 @@ fn revoked_tokens(txn: &Txn) -> Keys {
 /// Whether the holder of these policies may rewrite one of them, or write policies of any name.
 fn administers<'p>(acl: &Acl, policies: impl Iterator<Item = &'p str>) -> bool {
     let paths = |name| [format!("sys/policies/acl/{name}"), format!("sys/policy/{name}")];
-    policies.chain(["_"]).flat_map(paths).any(|path| acl.judge(&Right::new(Operation::Write, path)).0)
+    policies.chain(["_"]).flat_map(paths).any(|path| acl.could(&Right::new(Operation::Write, path)))
 }
 
 /// The token of a login is not renewed once its user or role has changed.

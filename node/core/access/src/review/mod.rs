@@ -1,6 +1,6 @@
 //! Access reviews: who may reach a path, what somebody may reach, which tokens they have, and how they leave.
 //!
-//! Answers come from the same [`Acl`] that decides requests. They name users, roles, entities, groups and tokens only where the caller
+//! Answers come from the same function that decides requests. They name users, roles, entities, groups and tokens only where the caller
 //! may list these, and rules only of policies that the caller may read.
 
 pub mod dry_run;
@@ -23,17 +23,6 @@ use crate::policy::iam::Cited;
 use crate::policy::{Acl, Grant, Right, Source};
 
 const GROUPS: &str = "identity/group/name/";
-
-/// The requests of reviews.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum ReviewRequest {
-    Who,
-    Of,
-    DryRun,
-    SearchTokens,
-    RevokeTokens,
-    Offboard,
-}
 
 /// The caller's rights, and where users and roles are.
 #[derive(Clone, Copy)]
@@ -64,11 +53,11 @@ impl<'a> Review<'a> {
     }
 
     fn may_list(&self, folder: &str) -> bool {
-        self.acl.judge(&Right::new(Operation::List, folder)).0
+        self.acl.could(&Right::new(Operation::List, folder))
     }
 
     fn may_list_tokens(&self) -> bool {
-        self.acl.judge(&Right::new(Operation::List, "auth/token/accessors/").with_sudo(true)).0
+        self.acl.could(&Right::new(Operation::List, "auth/token/accessors/").with_sudo(true))
     }
 
     /// A rule, or only the name of its policy if the caller may not read that.

@@ -8,15 +8,14 @@ use serde_json::{Map, Value};
 use super::Review;
 use super::policy_set::{Memo, PolicySet};
 use super::principal::PrincipalKind;
-use crate::policy::iam::{Question, Truth};
-use crate::policy::{Caller, Capability, Policy, Right, Source};
+use crate::policy::iam::{Effect, Truth};
+use crate::policy::{Caller, Capability, Policy, Right, Scope, Source};
 
 /// A way to do something to a path, and the word for that. Several ways may have one word.
 pub struct Probe {
     pub verb: &'static str,
     pub right: Right,
-    /// The same for statements in IAM's language; `None`: it is about no secret.
-    pub question: Option<Question>,
+    pub scope: Scope,
 }
 
 pub fn answer(
@@ -32,7 +31,7 @@ pub fn answer(
     let has_statements = policies.has_statements()
         || probes
             .iter()
-            .filter_map(|probe| probe.question.as_ref())
+            .filter_map(|probe| probe.scope.question())
             .any(|asked| asked.resource.policy.is_some());
     let mut verdicts = Memo::new();
     let hidden = review.each_principal(ctx, &PrincipalKind::ALL, &mut |principal| {
@@ -41,7 +40,7 @@ pub fn answer(
         }
         let judge = || {
             let caller = policies.caller(&principal, (review.mounts, &settings), ctx.now_ms);
-            verdict(review, &caller, probes, principal.stands_for_many())
+            row(review, &caller, probes, principal.stands_for_many())
         };
         let mut fingerprint = policies.fingerprint(&principal);
         if has_statements {
@@ -70,7 +69,7 @@ fn may_matter(policy: &Policy, paths: &[String]) -> bool {
 }
 
 /// The members of a row; `None`: no rule grants or denies anything at the path.
-fn verdict(
+fn row(
     review: Review<'_>,
     caller: &Caller,
     probes: &[Probe],
@@ -79,30 +78,31 @@ fn verdict(
     let (mut may, mut may_if_template_fits, mut sources) = (Vec::new(), Vec::new(), Vec::new());
     let (mut is_denied, mut has_conditions) = (false, false);
     let (acl, mut statements) = (caller.acl(), Vec::new());
-    for Probe { verb, right, question } in probes {
-        let said =
-            question.as_ref().map(|question| caller.judge_statements(right, question)).unwrap_or_default();
-        let (is_granted, grant) = match question {
-            Some(question) => acl.judge(&right.for_acl(question)),
-            None => acl.judge(right),
-        };
-        let is_allowed = is_granted || said.allowed != Truth::No;
-        // A denial for everybody would otherwise list everybody, also those who never had the right.
-        for cited in said.statements.iter().filter(|cited| is_allowed || cited.is_own_denial()) {
-            push_new(&mut statements, review.statement(cited));
+    for Probe { verb, right, scope } in probes {
+        let verdict = caller.decide(&right.access(), scope);
+        let (is_granted, grant) = (verdict.is_by_rule(), verdict.grant);
+        for cited in &verdict.statements.cited {
+            let has_effect = cited.statement.effect == Effect::Deny || verdict.obstacle.is_none();
+            // A denial for everybody would otherwise list everybody, also those who never had the right.
+            if has_effect && (verdict.granted() != Truth::No || cited.is_own_denial()) {
+                push_new(&mut statements, review.statement(cited));
+            }
         }
-        if said.denied == Truth::Yes {
+        if verdict.statements.denied == Truth::Yes {
             is_denied = true;
             continue;
         }
         let denies = grant.is_some_and(|grant| grant.capabilities.denies());
-        if is_allowed {
+        if verdict.is_possible() {
             push_new(&mut may, *verb);
-            let is_plain = is_granted && !grant.is_some_and(|grant| grant.constraints.restricts());
-            has_conditions |= said.denied == Truth::Maybe || !(is_plain || said.allowed == Truth::Yes);
+            has_conditions |= !verdict.is_allowed();
         }
         is_denied |= denies;
-        for source in grant.filter(|_| is_granted || denies).iter().flat_map(|grant| &grant.sources) {
+        for source in grant
+            .filter(|_| is_granted || denies || verdict.fails_by_conditions())
+            .iter()
+            .flat_map(|grant| &grant.sources)
+        {
             push_new(&mut sources, source);
         }
         if stands_for_many && !is_granted {

@@ -1,33 +1,38 @@
-//! Gives a request that names a cloud's operation to the handler in that API's table.
+//! Gives a cloud's operation to the handler in that API's table.
 
 use conclave_access::policy::{Caller, Permit};
-use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Query};
+use conclave_kernel::cloud_apis::{Api, CloudOperation};
+use conclave_kernel::{Context, Error, MountTable, Plan};
 
-use crate::cloud::{ACTION, Action, Indexes, Request};
+use crate::cloud::{Action, Indexes, Request};
 
-/// The prefixes of the actions, with their tables.
-const DIALECTS: &[(&str, &[Action])] = &[
-    (crate::aws::PREFIX, crate::aws::ACTIONS),
-    (crate::cloud::import::PREFIX, crate::cloud::import::ACTIONS),
-    (crate::azure::PREFIX, crate::azure::ACTIONS),
-    (crate::gcp::PREFIX, crate::gcp::ACTIONS),
-];
-
-/// The table of the API that a query names, and the name of the action.
-fn asked(query: &Query) -> Option<(&'static [Action], &str)> {
-    let action = query.first(ACTION)?;
-    DIALECTS.iter().find_map(|(prefix, table)| Some((*table, action.strip_prefix(prefix)?)))
+fn actions(api: Api) -> &'static [Action] {
+    match api {
+        Api::Aws => crate::aws::ACTIONS,
+        Api::Google => crate::gcp::ACTIONS,
+        Api::Azure => crate::azure::ACTIONS,
+        Api::Import => crate::cloud::import::ACTIONS,
+    }
 }
 
-/// Whether a request is for [`handle`]. No engine may get it: it would take the cloud's JSON for its own.
-pub fn is_asked(query: &Query) -> bool {
-    asked(query).is_some()
+/// Reads an operation as it is displayed. `None`: the text does not begin with the prefix of an API.
+///
+/// # Errors
+/// That API has no such operation. No engine may get the request then: it would take the cloud's JSON for its own.
+pub fn parse(text: &str) -> Result<Option<CloudOperation>, Error> {
+    let (prefix, name) = text.split_once(':').unwrap_or_default();
+    let api = [Api::Aws, Api::Google, Api::Azure, Api::Import].into_iter().find(|api| api.prefix() == prefix);
+    let Some(api) = api else { return Ok(None) };
+    let row = actions(api).iter().find(|row| row.name == name).ok_or(Error::Unsupported)?;
+    Ok(Some(CloudOperation { api, name: row.name }))
 }
 
-/// Plans a cloud's operation that policies have allowed. Any client of Vault's API can send one, so nothing of it is trusted.
+/// Plans a cloud's operation that policies have allowed.
 pub fn handle(
     ctx: &mut Context<'_>,
-    (permit, caller): (&Permit, &Caller),
+    cloud: CloudOperation,
+    permit: &Permit,
+    caller: &Caller,
     table: &MountTable,
     indexes: &Indexes,
     inner: &conclave_kernel::Request<'_>,
@@ -42,26 +47,19 @@ pub fn handle(
         )
     })?;
     let (folder, name) = rest.split_once('/').unwrap_or((rest, ""));
-    let (actions, asked) = asked(inner.query).ok_or(Error::Unsupported)?;
-    let action = actions
+    // Members of earlier releases forward any operation that a client names, with any path.
+    let action = actions(cloud.api)
         .iter()
-        .find(|row| row.name == asked && row.operation == inner.operation && row.folder == folder)
+        .find(|row| row.name == cloud.name && row.operation == inner.operation && row.folder == folder)
         .ok_or(Error::Unsupported)?;
-    // Conditions name Vault's parameters, so a request with other names for the same things would slip past them.
-    let rule = matches!(inner.operation, Operation::Read | Operation::Write)
-        .then(|| caller.acl().find(inner.full_path, inner.operation));
-    if rule.flatten().is_some_and(|rule| rule.constraints.restricts()) {
-        return Err(Error::refused(
-            "permission denied: the policy for this path has conditions on parameters or wrapping, which only \
-             Vault's API can meet",
-        ));
-    }
-    let is_aws = inner.query.first(ACTION).is_some_and(|name| name.starts_with(crate::aws::PREFIX));
     let is_judged = inner.operation.changes() && caller.is_judged(mount.record.has_resource_policies);
     let stored = match crate::path_to_change(name) {
         Ok(path) if is_judged => crate::v2::whole::meta(ctx, mount, &path)?,
         _ => None,
     };
-    let is_by_statements = is_aws && permit.is_by_statements();
-    (action.handler)(ctx, &Request { mount, action, name, inner, caller, is_by_statements, stored, indexes })
+    let is_by_statements = cloud.api == Api::Aws && permit.is_by_statements();
+    (action.handler)(
+        ctx,
+        &Request { mount, api: cloud.api, action, name, inner, caller, is_by_statements, stored, indexes },
+    )
 }

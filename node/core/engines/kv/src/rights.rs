@@ -5,8 +5,8 @@
 pub(crate) mod actions;
 pub(crate) mod resource;
 
-use conclave_access::policy::iam::{Action, Actions, Question};
-use conclave_access::policy::{Caller, Right};
+use conclave_access::policy::iam::{Action, Actions, Question, Truth};
+use conclave_access::policy::{Access, Caller, Right, Scope};
 use conclave_kernel::cloud_apis::CloudApis;
 use conclave_kernel::{Error, Mount, Operation};
 use conclave_proto::path::SecretPath;
@@ -42,37 +42,36 @@ impl<'a> Place<'a> {
 
     fn asked(self, operation: Operation, folder: &'a str) -> Asked<'a> {
         let folder = self.mount.is_versioned().then_some(folder);
-        Asked { operation, creates: false, folder, name: self.path.as_str(), action: None, fields: None }
+        Asked { operation, creates: false, folder, name: self.path.as_str(), cloud: None, fields: None }
     }
 
-    /// `None`: statements have no say.
-    fn question(self, caller: &Caller, asked: &Asked<'_>) -> Option<Question> {
-        caller.is_judged(resource::has_policy(self.meta)).then(|| match caller.settings() {
-            Some(settings) => resource::question(settings, self.mount, asked, self.meta),
-            // Such a caller is denied every question.
-            None => Question::default(),
-        })
+    /// Calls `question` only if statements have a say.
+    fn scope_with(self, caller: &Caller, question: impl FnOnce(&CloudApis) -> Question) -> Scope {
+        let settings = caller.settings().filter(|_| caller.is_judged(resource::has_policy(self.meta)));
+        settings.map_or_else(|| resource::brief_scope(self.meta), |settings| question(settings).into())
+    }
+
+    fn scope(self, caller: &Caller, right: &Right, folder: &'a str) -> Scope {
+        let asked = Asked { creates: right.creates, ..self.asked(right.operation, folder) };
+        self.scope_with(caller, |settings| resource::question(settings, self.mount, &asked, self.meta))
     }
 
     pub(crate) fn holds(self, caller: &Caller, right: &Right, folder: &'a str) -> bool {
-        let asked = Asked { creates: right.creates, ..self.asked(right.operation, folder) };
-        caller.holds(right, self.question(caller, &asked).as_ref())
+        caller.decide(&right.access(), &self.scope(caller, right, folder)).is_allowed()
     }
 
     pub(crate) fn require(self, caller: &Caller, right: &Right, folder: &'a str) -> Result<(), Error> {
-        let asked = Asked { creates: right.creates, ..self.asked(right.operation, folder) };
-        caller.require(right, self.question(caller, &asked).as_ref())
+        caller.require(right, &self.scope(caller, right, folder))
     }
 
     /// Whether a statement denies one of the actions for this secret.
     pub(crate) fn is_denied(self, caller: &Caller, actions: &[Action]) -> bool {
-        self.question(caller, &self.asked(Operation::Read, "metadata")).is_some_and(|question| {
-            caller.is_denied(&Question {
-                needs: Actions::NONE,
-                denied_with: Actions::of(actions),
-                ..question
-            })
-        })
+        let scope = self.scope_with(caller, |settings| Question {
+            needs: Actions::NONE,
+            denied_with: Actions::of(actions),
+            ..resource::question(settings, self.mount, &self.asked(Operation::Read, "metadata"), self.meta)
+        });
+        caller.decide(&Access::new(Operation::Read, self.mount.path()), &scope).is_denied()
     }
 }
 
@@ -102,16 +101,19 @@ pub(crate) fn may_name<'a>(caller: &Caller, place: impl Into<Place<'a>>) -> bool
     let listed = |length: usize| api_path(mount, "metadata", &path[..length]);
     let folders = || std::iter::once(0).chain(path.match_indices('/').map(|(slash, _)| slash + 1));
     let may_browse = || acl.may_browse(&listed(0), &listed(folders().last().unwrap_or_default()));
-    let Some(listing) = place.question(caller, &place.asked(Operation::List, "metadata")) else {
+    if !caller.is_judged(resource::has_policy(place.meta)) {
         return may_browse();
-    };
+    }
+    let list = Right::new(Operation::List, listed(0));
+    let scope = place.scope(caller, &list, "metadata");
+    let listing = caller.decide(&list.access(), &scope);
     let is_denied_by_rule = || {
         folders().any(|length| acl.denies(&listed(length), Operation::List))
             || acl.denies(&listed(path.len()), Operation::Read)
     };
-    !caller.is_denied(&listing)
+    !listing.is_denied()
         && !place.is_denied(caller, &[Action::ListSecrets])
-        && (may_browse() || (caller.is_allowed(&listing) && !is_denied_by_rule()))
+        && (may_browse() || (listing.by_statements() == Truth::Yes && !is_denied_by_rule()))
 }
 
 pub(crate) fn may_read<'a>(caller: &Caller, place: impl Into<Place<'a>>, folder: &'a str) -> bool {
@@ -122,8 +124,8 @@ pub(crate) fn may_read<'a>(caller: &Caller, place: impl Into<Place<'a>>, folder:
 /// Whether some request reads the data, also if it has to meet conditions.
 pub(crate) fn could_read(caller: &Caller, secret: &Secret<'_>) -> bool {
     let place = Place::from(secret);
-    let question = place.question(caller, &place.asked(Operation::Read, "data"));
-    caller.could(&place.right(Operation::Read, "data"), question.as_ref())
+    let read = place.right(Operation::Read, "data");
+    caller.decide(&read.access(), &place.scope(caller, &read, "data")).is_possible()
 }
 
 pub(crate) fn require_read(caller: &Caller, place: Place<'_>) -> Result<(), Error> {
@@ -155,12 +157,13 @@ pub(crate) fn require_copy(
     }
     // Its policy goes with it, and could let the caller read what others write there later.
     if resource::has_policy(source.meta) {
-        let asked =
-            Asked { action: Some(Action::PutResourcePolicy), ..target.asked(Operation::Write, "metadata") };
-        match target.question(caller, &asked) {
-            None => caller.acl().require(&create("metadata").with_sudo(true))?,
-            question => caller.require(&create("metadata"), question.as_ref())?,
-        }
+        let asked = Asked {
+            cloud: Some(Action::PutResourcePolicy.operation()),
+            ..target.asked(Operation::Write, "metadata")
+        };
+        let scope = target.scope_with(caller, |settings| resource::question(settings, mount, &asked, None));
+        // With statements the question demands `sudo`, of rules alone.
+        caller.require(&create("metadata").with_sudo(!caller.is_judged(false)), &scope)?;
     }
     // Else the caller could undelete the copy, and read what they may not read at the source.
     if secret.stored_versions().iter().any(|number| !secret.is_readable(*number, now_ms)) {
@@ -177,5 +180,6 @@ pub(crate) fn require_rotator(caller: &Caller, mount: &Mount, function: &str) ->
             Some(format!("arn:aws:lambda:{}:{}:function:{function}", resource.region, resource.account));
         Question { needs: Actions::of(&[Action::InvokeFunction]), resource, ..Question::default() }
     });
-    caller.require(&Right::new(Operation::Read, api_path(mount, "rotators", function)), question.as_ref())
+    let scope = question.map_or_else(|| resource::brief_scope(None), Scope::from);
+    caller.require(&Right::new(Operation::Read, api_path(mount, "rotators", function)), &scope)
 }

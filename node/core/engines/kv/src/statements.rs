@@ -4,8 +4,9 @@
 //! Nothing here reads a record unless the caller has such a policy, or the mount has had a secret with one.
 
 use conclave_access::policy::iam::{Action, Actions, Document, Question};
-use conclave_access::policy::{Access, Caller, Permit, Right};
-use conclave_kernel::cloud_apis::CloudApis;
+use conclave_access::policy::{Access, Acl, Caller, Permit, Right, Scope};
+use conclave_access::rights::Equivalent;
+use conclave_kernel::cloud_apis::{CloudApis, CloudOperation};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::paging::Page;
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation, PlanOutcome, Query, Reply, Request};
@@ -15,11 +16,12 @@ use serde_json::{Map, Value};
 
 use crate::records::Address;
 use crate::rights::actions::Asked;
+pub use crate::rights::actions::vault_parameters;
 pub use crate::rights::reaches;
 use crate::rights::{self, Place, resource};
 use crate::store::{Location, Secret};
 use crate::v2::{Meta, whole};
-use crate::{aws, cloud, dialects, nothing_listed};
+use crate::{aws, nothing_listed};
 
 /// Names that are fetched at a time at least, to fill a page of a list.
 const FETCHED_MIN: usize = 256;
@@ -32,71 +34,77 @@ pub struct Target<'a> {
     meta: Option<Meta>,
 }
 
-/// How a request is put.
-#[derive(Clone, Copy)]
-pub enum Dialect {
-    Vault,
-    Aws(Action),
-    /// As Vault's, with fields that say nothing here.
-    Other,
+/// What a decision needs to know about a path.
+pub enum Lookup<'a> {
+    /// No statement has a say.
+    Settled(Scope),
+    Secret(Box<Target<'a>>),
 }
 
-impl Dialect {
-    pub fn of(query: &Query) -> Self {
-        match query.first(cloud::ACTION).filter(|_| dialects::is_asked(query)) {
-            None => Self::Vault,
-            Some(name) => Action::find(name).map_or(Self::Other, Self::Aws),
+impl<'a> Lookup<'a> {
+    /// Reads no more than the holder of `acl` needs; `None`: all that any caller needs.
+    pub fn new(
+        ctx: &Context<'_>,
+        table: &'a MountTable,
+        acl: Option<&Acl>,
+        operation: Operation,
+        path: &'a str,
+    ) -> Result<Self, Error> {
+        let suffices = |scope: &Scope| acl.is_some_and(|acl| scope.suffices(acl, path));
+        if suffices(&Scope::default()) {
+            return Ok(Self::Settled(Scope::default()));
+        }
+        let scope = Scope::from_mounts(table, path);
+        let found = if suffices(&scope) { None } else { table.resolve(path) };
+        let Some((mount, rest)) = found.filter(|(mount, _)| mount.is_kv()) else {
+            return Ok(Self::Settled(scope));
+        };
+        let (folder, name) = split(mount, rest);
+        let mut target = Target { mount, folder, name: name.trim_end_matches('/'), meta: None };
+        if let Some(path) = target.path().filter(|_| target.asked(operation).is_about_one_secret()) {
+            target.meta = whole::meta(ctx, mount, &path)?;
+        }
+        let scope = resource::brief_scope(target.meta.as_ref());
+        Ok(if suffices(&scope) { Self::Settled(scope) } else { Self::Secret(Box::new(target)) })
+    }
+
+    /// As [`Target::question`].
+    pub fn into_scope(
+        self,
+        ctx: &Context<'_>,
+        access: &Access<'_>,
+        cloud: Option<CloudOperation>,
+    ) -> Result<Scope, Error> {
+        match self {
+            Self::Settled(scope) => Ok(scope),
+            Self::Secret(target) => target.question(ctx, access, cloud).map(Scope::from),
         }
     }
 }
 
 impl<'a> Target<'a> {
-    /// `has_statements`: the caller has policies in IAM's language. `None`: the ACL alone decides.
-    pub fn find(
-        ctx: &Context<'_>,
-        table: &'a MountTable,
-        (operation, path): (Operation, &'a str),
-        has_statements: bool,
-    ) -> Result<Option<Self>, Error> {
-        let Some((mount, rest)) = table.resolve(path) else { return Ok(None) };
-        if !(has_statements || mount.record.has_resource_policies) || !mount.is_kv() {
-            return Ok(None);
-        }
-        let (folder, name) = split(mount, rest);
-        let mut target = Self { mount, folder, name: name.trim_end_matches('/'), meta: None };
-        let asked = target.asked(operation);
-        if !asked.is_for_statements() {
-            return Ok(None);
-        }
-        if let Some(path) = target.path().filter(|_| asked.is_about_one_secret()) {
-            target.meta = whole::meta(ctx, mount, &path)?;
-        }
-        Ok((has_statements || resource::has_policy(target.meta.as_ref())).then_some(target))
-    }
-
     /// Of a secret with versions.
     fn path(&self) -> Option<SecretPath> {
         self.folder.and_then(|_| SecretPath::parse(self.name).ok())
     }
 
     fn asked(&self, operation: Operation) -> Asked<'a> {
-        Asked { operation, creates: false, folder: self.folder, name: self.name, action: None, fields: None }
+        Asked { operation, creates: false, folder: self.folder, name: self.name, cloud: None, fields: None }
     }
 
-    /// `fields` are those of the body or the query; `None`: they may be any.
+    /// For a cloud's operation, the parameters of `access` are the fields of that API.
     pub fn question(
         &self,
         ctx: &Context<'_>,
-        (operation, creates): (Operation, bool),
-        dialect: Dialect,
-        fields: Option<&Map<String, Value>>,
+        access: &Access<'_>,
+        cloud: Option<CloudOperation>,
     ) -> Result<Question, Error> {
-        let (action, fields) = match dialect {
-            Dialect::Vault => (None, fields),
-            Dialect::Aws(action) => (Some(action), fields),
-            Dialect::Other => (None, None),
+        let asked = Asked {
+            creates: access.creates,
+            cloud,
+            fields: access.parameters,
+            ..self.asked(access.operation)
         };
-        let asked = Asked { creates, action, fields, ..self.asked(operation) };
         let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
         Ok(resource::question(&settings, self.mount, &asked, self.meta.as_ref()))
     }
@@ -122,34 +130,39 @@ fn split<'p>(mount: &Mount, rest: &'p str) -> (Option<&'p str>, &'p str) {
     }
 }
 
-/// The question about an access that is only asked about, as by `sys/policies/explain`.
-pub fn question_of(
+/// The scope of an access that is only asked about, as by `sys/policies/explain`.
+pub fn scope(
     ctx: &Context<'_>,
     table: &MountTable,
     caller: &Caller,
-    (access, action): (&Access<'_>, Option<Action>),
-) -> Result<Option<Question>, Error> {
-    if caller.is_root() {
-        return Ok(None);
-    }
-    let has_statements = caller.acl().has_statements() || action.is_some();
-    let target = Target::find(ctx, table, (access.operation, access.path), has_statements)?;
+    access: &Access<'_>,
+    action: Option<Action>,
+) -> Result<Scope, Error> {
+    // Only its question says that an action needs `sudo`.
+    let acl = action.is_none().then(|| caller.acl());
     // A read without parameters is a request; a write without them is only a hint at one.
-    let fields = Some(access.parameters)
+    let parameters = access
+        .parameters
         .filter(|fields| !fields.is_empty() || action.is_some() || !access.operation.changes());
-    let dialect = action.map_or(Dialect::Vault, Dialect::Aws);
-    target.map(|target| target.question(ctx, (access.operation, access.creates), dialect, fields)).transpose()
+    let lookup = Lookup::new(ctx, table, acl, access.operation, access.path)?;
+    lookup.into_scope(ctx, &Access { parameters, ..*access }, action.map(Action::operation))
 }
 
-/// The operation and the API path of an action on a secret, which is named as `kv get` takes it.
-pub fn of_action(table: &MountTable, action: Action, typed: &str) -> Result<(Operation, String), Error> {
+/// Vault's request for an action on a secret, which is named as `kv get` takes it.
+pub fn equivalent(
+    table: &MountTable,
+    action: Action,
+    typed: &str,
+    members: &Map<String, Value>,
+) -> Result<Equivalent, Error> {
     let Location { mount, path } = Location::find(table, typed)?;
-    let row = aws::ACTIONS.iter().find(|row| action.name().strip_prefix(aws::PREFIX) == Some(row.name));
+    let row = aws::ACTIONS.iter().find(|row| row.name == action.operation().name);
     let row = row.ok_or_else(|| Error::invalid(format!("{} is no request of its own", action.name())))?;
-    Ok((
-        row.operation,
-        format!("{}{}/{}", mount.path(), row.folder, path.as_ref().map_or("", SecretPath::as_str)),
-    ))
+    Ok(Equivalent {
+        operation: row.operation,
+        path: format!("{}{}/{}", mount.path(), row.folder, path.as_ref().map_or("", SecretPath::as_str)),
+        parameters: vault_parameters(action.operation(), row.operation, members),
+    })
 }
 
 /// Warnings about a caller's policy.
@@ -173,11 +186,12 @@ pub fn may_subscribe(
     ctx: &Context<'_>,
     table: &MountTable,
     caller: &Caller,
-    (data_path, event_type): (&str, &str),
+    data_path: &str,
+    event_type: &str,
     metadata: Option<&[u8]>,
 ) -> Result<bool, Error> {
     let by_rule = caller.acl().may_subscribe(data_path, event_type);
-    let Some(mut target) = Target::find(ctx, table, (Operation::Read, data_path), true)? else {
+    let Lookup::Secret(mut target) = Lookup::new(ctx, table, None, Operation::Read, data_path)? else {
         return Ok(by_rule);
     };
     if target.meta.is_none() && target.path().is_some() {
@@ -185,17 +199,21 @@ pub fn may_subscribe(
         let Some(metadata) = metadata else { return Ok(false) };
         target.meta = Some(Meta::from_payload(metadata)?);
     }
-    let question = target.question(ctx, (Operation::Read, false), Dialect::Vault, Some(&Map::new()))?;
-    let is_described =
-        || !caller.is_denied(&Question { needs: Actions::of(&[Action::DescribeSecret]), ..question.clone() });
-    Ok(caller.holds(&Right::new(Operation::Read, data_path), Some(&question))
-        || (by_rule && !caller.is_denied(&question) && is_described()))
+    let read = Access::new(Operation::Read, data_path);
+    let question = target.question(ctx, &read, None)?;
+    let describe =
+        Scope::from(Question { needs: Actions::of(&[Action::DescribeSecret]), ..question.clone() });
+    let scope = Scope::from(question);
+    let verdict = caller.decide(&read, &scope);
+    Ok(verdict.is_allowed()
+        || (by_rule && !verdict.is_denied() && !caller.decide(&read, &describe).is_denied()))
 }
 
 /// Answers a list of Vault's API without the secrets that are hidden from the caller. `list` is the engine.
 pub fn list(
     ctx: &mut Context<'_>,
-    (permit, caller): (&Permit, &Caller),
+    permit: &Permit,
+    caller: &Caller,
     mount: &Mount,
     request: &Request<'_>,
     list: impl Fn(&mut Context<'_>, &Request<'_>) -> Result<PlanOutcome, Error>,
@@ -206,7 +224,7 @@ pub fn list(
     }
     let location = Location { mount, path: crate::prefix_to_list(prefix)? };
     let is_by_rule =
-        !permit.is_by_statements() || caller.acl().judge(&Right::new(request.operation, request.full_path)).0;
+        !permit.is_by_statements() || caller.acl().could(&Right::new(request.operation, request.full_path));
     let hiding: &[Action] = match folder {
         Some("detailed-metadata") => &[Action::ListSecrets, Action::DescribeSecret],
         _ => &[Action::ListSecrets],

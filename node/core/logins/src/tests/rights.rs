@@ -1,9 +1,9 @@
 //! The rights of login tokens, and which callers may ask for them: all about themselves, and with
 //! `sudo` about others.
 
-use conclave_access::policy::store as policies;
 use conclave_access::policy::terms::Terms;
 use conclave_access::policy::testing::access;
+use conclave_access::policy::{Scope, store as policies};
 use conclave_access::rights::{PathProperties, Paths, RightsRequest, handle};
 use conclave_access::token::Identified;
 use conclave_kernel::crypto::Kind;
@@ -39,10 +39,10 @@ fn explained(
     let paths = Paths {
         mounts,
         place_of,
-        of_action: &|_, _| Err(Error::Unsupported),
-        question_of: &|_, _, _| Ok(None),
+        equivalent: &|_, _, _| Err(Error::Unsupported),
+        scope: &|_, access, _| Ok(Scope::from_mounts(mounts, access.path)),
     };
-    handle(ctx, RightsRequest::Explain, &caller.identity.plain_caller(), body, paths)
+    handle(ctx, RightsRequest::Explain, caller.identity.plain_caller(), body, paths)
 }
 
 fn explain(world: &mut World, token: &str, body: Value) -> Result<Value, Error> {
@@ -71,8 +71,9 @@ fn another_tokens_rights_are_explained_only_to_who_has_sudo_for_that() {
         assert_eq!(explain(&mut world, &bob, asked).unwrap_err(), Error::Denied, "{accessor}");
     }
     for (accessor, allowed) in [(of_ann, true), (of_bob, false)] {
-        let told = explain(&mut world, &auditor, json!({ "path": path, "accessor": accessor })).unwrap();
-        assert_eq!(told["allowed"], allowed, "as it is for the other, not for who asks");
+        let explanation =
+            explain(&mut world, &auditor, json!({ "path": path, "accessor": accessor })).unwrap();
+        assert_eq!(explanation["allowed"], allowed, "as it is for the other, not for who asks");
     }
     let none = json!({ "path": path, "accessor": "none" });
     assert_eq!(explain(&mut world, &auditor, none).unwrap_err(), Error::invalid("invalid accessor"));
@@ -99,9 +100,13 @@ fn rights_are_explained_at_the_path_that_is_meant() {
     for (operation, allowed, needed) in
         [("read", true, "read"), ("update", true, "update"), ("write", false, "create")]
     {
-        let told = ask(operation);
-        assert_eq!((&told["allowed"], &told["needed"]), (&json!(allowed), &json!([needed])), "{operation}");
-        assert_eq!(told["path"], "secret/data/x");
+        let explanation = ask(operation);
+        assert_eq!(
+            (&explanation["allowed"], &explanation["needed"]),
+            (&json!(allowed), &json!([needed])),
+            "{operation}"
+        );
+        assert_eq!(explanation["path"], "secret/data/x");
     }
 }
 

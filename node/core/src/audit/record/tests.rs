@@ -24,6 +24,7 @@ fn asked<'a>(
     AuditedRequest {
         id: "r-1",
         operation: operation_name(Operation::Write),
+        cloud: None,
         path: "secret/data/\"quoted\"",
         client: Some("[::ffff:10.1.2.3]:4000".parse().unwrap()),
         token: Some(CANARY),

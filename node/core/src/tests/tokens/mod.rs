@@ -7,7 +7,7 @@ mod roles;
 use std::net::IpAddr;
 
 use conclave_access::policy::terms::Terms;
-use conclave_access::policy::{Access, authorize, store as policies};
+use conclave_access::policy::{Access, store as policies};
 use conclave_access::token::*;
 use conclave_access::token_api::TokenRequest;
 use conclave_kernel::crypto::Kind;
@@ -113,7 +113,7 @@ impl World {
 
     fn may_read(&self, token: &str, path: &str) -> bool {
         let identified = self.identify(token).unwrap();
-        authorize(&identified.identity, &Access::reading(path)).is_ok()
+        identified.identity.acl().decide(&Access::new(conclave_kernel::Operation::Read, path)).is_ok()
     }
 }
 

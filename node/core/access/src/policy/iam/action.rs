@@ -1,5 +1,7 @@
 //! The actions that statements can name, and sets of them.
 
+use conclave_kernel::cloud_apis::{Api, CloudOperation};
+
 macro_rules! actions {
     ($($service:literal: $($name:ident)+;)+) => {
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,6 +29,18 @@ impl Action {
     /// The action with exactly this name, such as `secretsmanager:GetSecretValue`.
     pub fn find(name: &str) -> Option<Self> {
         NAMED.iter().find(|(_, known)| *known == name).map(|(action, _)| *action)
+    }
+
+    /// `None`: the operation is not one of AWS.
+    pub fn from_operation(operation: CloudOperation) -> Option<Self> {
+        NAMED.iter().map(|(action, _)| *action).find(|action| action.operation() == operation)
+    }
+
+    pub fn operation(self) -> CloudOperation {
+        CloudOperation {
+            api: Api::Aws,
+            name: self.name().strip_prefix("secretsmanager:").unwrap_or_default(),
+        }
     }
 
     pub fn name(self) -> &'static str {

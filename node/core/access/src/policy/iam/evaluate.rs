@@ -34,13 +34,13 @@ impl Cited<'_> {
 }
 
 #[derive(Debug, Default)]
-pub struct Verdict<'a> {
+pub struct Evaluation<'a> {
     pub allowed: Truth,
     pub denied: Truth,
-    pub statements: Vec<Cited<'a>>,
+    pub cited: Vec<Cited<'a>>,
 }
 
-pub fn evaluate<'a>(policies: &'a [Attached], asker: Asker<'_>, question: &'a Question) -> Verdict<'a> {
+pub fn evaluate<'a>(policies: &'a [Attached], asker: Asker<'_>, question: &'a Question) -> Evaluation<'a> {
     let own = policies.iter().map(|attached| (Some(&attached.name), &*attached.document));
     let mut statements = Vec::new();
     for (policy, document) in own.chain(question.resource.policy.iter().map(|document| (None, document))) {
@@ -57,10 +57,10 @@ pub fn evaluate<'a>(policies: &'a [Attached], asker: Asker<'_>, question: &'a Qu
         Truth::any(statements.iter().filter(fits).map(|cited| cited.applies))
     };
     let allowed = question.needs.iter().map(|action| strongest(Effect::Allow, Actions::of(&[action]))).min();
-    Verdict {
+    Evaluation {
         allowed: allowed.unwrap_or(Truth::No),
         denied: strongest(Effect::Deny, Actions::ALL),
-        statements,
+        cited: statements,
     }
 }
 

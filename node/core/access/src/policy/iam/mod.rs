@@ -1,7 +1,7 @@
 //! Policies in the language of AWS's IAM, for callers and for secrets. `node/docs/guides/iam-policies.md` has the rules.
 //!
-//! text -> [`Document::parse`] -> (with a [`Question`] and the caller's [`Profile`]) a [`Verdict`], which
-//! [`Caller`](super::Caller) joins with that of the ACL.
+//! text -> [`Document::parse`] -> (with a [`Question`] and the caller's [`Profile`]) an [`Evaluation`], which
+//! is one part of a [`Verdict`](super::Verdict).
 //!
 //! A request at another API than AWS's lacks some of the facts that a statement can ask for. So a statement
 //! applies, does not apply, or may apply: the last is enough for a `Deny`, and not for an `Allow`.
@@ -21,9 +21,9 @@ mod truth;
 
 pub use self::action::{Action, Actions};
 pub use self::document::{Attachment, Document, Effect, Statement};
-pub use self::evaluate::{Attached, Cited, RESOURCE_POLICY, Verdict, evaluate};
+pub use self::evaluate::{Attached, Cited, Evaluation, RESOURCE_POLICY, evaluate};
 pub use self::key::Parameter;
 pub use self::lint::{Finding, suffix_hint};
 pub use self::principal::{Origin, Profile};
-pub use self::question::{Facts, Question, Resource};
+pub use self::question::{Asker, Facts, Question, Resource};
 pub use self::truth::Truth;

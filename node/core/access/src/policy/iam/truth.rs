@@ -19,7 +19,7 @@ impl Truth {
     }
 
     #[must_use]
-    pub(super) fn negated_if(self, negates: bool) -> Self {
+    pub(crate) fn negated_if(self, negates: bool) -> Self {
         match (self, negates) {
             (Self::No, true) => Self::Yes,
             (Self::Yes, true) => Self::No,

@@ -26,8 +26,6 @@ pub use self::target::{Target, target};
 use crate::cloud::{Action, Request, Secret};
 pub use crate::v2::details::{name_of, path_of};
 
-pub const PREFIX: &str = "secretsmanager:";
-
 /// Of two rows for one operation, the first is for a request with a value.
 pub const ACTIONS: &[Action] = &[
     Action::new("GetSecretValue", Read, "data", values::get),

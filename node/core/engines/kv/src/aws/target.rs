@@ -1,11 +1,12 @@
 //! Says which request to the engine an operation of AWS is, from its name and its JSON.
 
+use conclave_kernel::cloud_apis::{Api, CloudOperation};
 use conclave_kernel::{Error, Operation, Query};
 use conclave_proto::path::SecretPath;
 use serde_json::{Map, Value};
 
-use super::{ACTIONS, Input, PREFIX, arn, errors, filters, path_of};
-use crate::cloud::{ACTION, Action};
+use super::{ACTIONS, Input, arn, errors, filters, path_of};
+use crate::cloud::Action;
 
 /// The query parameter with the ARN that the client has given: only the secret that has it is meant.
 pub(super) const ARN: &str = "arn";
@@ -18,6 +19,7 @@ const MEMBERS_MAX: usize = 32;
 
 /// A request to the engine. That of a change has the client's JSON as its body.
 pub struct Target {
+    pub cloud: CloudOperation,
     pub operation: Operation,
     /// Below the mount.
     pub path: String,
@@ -33,11 +35,12 @@ pub struct Target {
 pub fn target(action: &str, body: &Map<String, Value>) -> Result<Target, Error> {
     let input = Input::of_members(body);
     let row = row(action, input)?;
-    let mut query = vec![(ACTION.to_owned(), [PREFIX, action].concat())];
+    let mut query = Vec::new();
     if !row.operation.changes() {
         query.extend(as_parameters(body)?);
     }
     let at = |path: String, query| Target {
+        cloud: CloudOperation { api: Api::Aws, name: row.name },
         operation: row.operation,
         path,
         query: Query(query),
@@ -139,10 +142,7 @@ mod tests {
         let body =
             json!({ "action": "gcp:X", "limit": 9, "MaxResults": 5, "NextToken": null, "SortBy": "name" });
         let query = target("ListSecrets", body.as_object().unwrap()).unwrap().query.fields();
-        assert_eq!(
-            Value::from(query),
-            json!({ "action": "secretsmanager:ListSecrets", "MaxResults": "5", "SortBy": "name" })
-        );
+        assert_eq!(Value::from(query), json!({ "MaxResults": "5", "SortBy": "name" }));
     }
 
     #[test]

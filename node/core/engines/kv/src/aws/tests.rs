@@ -63,7 +63,15 @@ impl Cluster {
                 engines: crate::ENGINES,
                 ..Request::new(target.operation, &path, &target.query, &fields)
             };
-            let plan = dialects::handle(ctx, (&permit(target.operation), &root()), table, &indexes, &request);
+            let plan = dialects::handle(
+                ctx,
+                target.cloud,
+                &permit(target.operation),
+                &root(),
+                table,
+                &indexes,
+                &request,
+            );
             reads = view.gets.get() + view.seeks.get();
             plan
         });
@@ -228,4 +236,19 @@ fn paging_reads_each_secret_a_few_times_however_much_is_written_meanwhile() {
     cluster.reads = 0;
     cluster.aws("GetSecretValue", json!({ "SecretId": "0/0" }));
     assert_eq!(cluster.reads, 3, "the metadata, the version, and the settings for its ARN");
+}
+
+/// A member of an earlier release forwards whatever a client of Vault's API has put together.
+#[test]
+fn an_operation_is_served_only_at_its_own_folder() {
+    let mut cluster = Cluster::new("kv-v2");
+    cluster.aws("CreateSecret", json!({ "Name": "a", "SecretString": "1" }));
+    let target = super::target("GetSecretValue", &object(json!({ "SecretId": "a" }))).unwrap();
+    let (table, permit, fields) = (cluster.harness.table(), permit(target.operation), Map::new());
+    for (path, expected) in [("secret/data/a", None), ("secret/metadata/a", Some(Error::Unsupported))] {
+        let request = Request::new(target.operation, path, &target.query, &fields);
+        let ctx = &mut cluster.harness.context();
+        let plan = dialects::handle(ctx, target.cloud, &permit, &root(), &table, &cluster.indexes, &request);
+        assert_eq!(plan.err(), expected, "{path}");
+    }
 }

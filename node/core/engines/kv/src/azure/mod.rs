@@ -14,8 +14,6 @@ use conclave_kernel::Operation::{Delete, List, Read, Write};
 
 use crate::cloud::Action;
 
-pub const PREFIX: &str = "azure:";
-
 pub const ACTIONS: &[Action] = &[
     Action::new("DeleteSecret", Delete, "metadata", deleted::delete),
     Action::new("GetDeletedSecret", Read, "metadata", deleted::get),

@@ -7,7 +7,7 @@ use conclave_proto::log::Txn;
 use super::bundle::{Bundle, Properties, SETTING};
 use super::errors::{bad_parameter, deleted_but_recoverable, disabled, not_found};
 use super::parameters::{Parameters, TAGS_MAX, Tags, VERSION, check_name};
-use crate::cloud::{NewVersion, Request, Secret, State, Value, Version, reply};
+use crate::cloud::{NewVersion, Request, Secret, State, Value, Version, VersionName, reply};
 
 /// Key Vault has only texts. Bytes that another API has written are returned in base64, with this content type.
 const BINARY: &str = "application/octet-stream; encoding=base64";
@@ -126,7 +126,7 @@ pub(super) fn existing<'r>(ctx: &Context<'_>, request: &Request<'r>) -> Result<S
 /// Key Vault knows no destroyed versions.
 fn asked<'s>(ctx: &Context<'_>, request: &Request<'_>, secret: &'s Secret<'_>) -> Result<Version<'s>, Error> {
     let id = request.inner.query.first(VERSION);
-    let version = id.map_or_else(|| secret.current(ctx), |id| secret.version_by_hex_id(ctx, id));
+    let version = secret.named(ctx, id.map_or(VersionName::Current, VersionName::HexId));
     version.filter(|version| version.state != State::Destroyed).ok_or_else(|| match id {
         Some(id) => not_found(&format!("{}/{id}", request.name)),
         None => not_found(request.name),

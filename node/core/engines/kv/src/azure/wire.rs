@@ -1,10 +1,11 @@
 //! Parses Key Vault's requests.
 
+use conclave_kernel::cloud_apis::Api;
 use conclave_kernel::{Error, Query};
 
+use super::ACTIONS;
 use super::errors::{bad_parameter, not_implemented};
 use super::parameters::{API_VERSION, MAX_RESULTS, Parameters, SKIP_TOKEN, VAULT, VERSION, check_name};
-use super::{ACTIONS, PREFIX};
 use crate::cloud::Translated;
 
 const PARAMETER_BYTES_MAX: usize = 512;
@@ -60,7 +61,7 @@ pub fn request(
     }
     let row =
         ACTIONS.iter().find(|row| row.name == action && row.folder == folder).ok_or(Error::Unsupported)?;
-    let mut request = Translated::new(PREFIX, row, name.map_or("", |name| name))
+    let mut request = Translated::new(Api::Azure, row, name.map_or("", |name| name))
         .with(VAULT, vault)
         .with(VERSION, version.map_or("", |version| version));
     if action.ends_with('s') {

@@ -18,7 +18,6 @@ use super::{Action, CURRENT, NewVersion, PREVIOUS, Request, Secret, State, Value
 use crate::v2::details::SUFFIX_CHARS;
 use crate::v2::{Author, Meta, VERSIONS_MAX};
 
-pub const PREFIX: &str = "import:";
 pub const ACTIONS: &[Action] = &[Action::new("Secret", Operation::Write, "import", write)];
 
 const SETTING: &str = "import";

@@ -1,6 +1,6 @@
 //! The model of secrets that the APIs of AWS, Google and Azure share with Vault's.
 //!
-//! A cloud's operation is an ordinary request to a path of KV v2, with its name in the query parameter `action`. So it has the
+//! A cloud's operation is an ordinary request to a path of KV v2, which also has a `CloudOperation`. So it has the
 //! rights, audit records, limits and events of that request. Each API has a table of [`Action`]s (`crate::dialects`), whose
 //! handlers load a `Secret`, change it and save it.
 
@@ -16,13 +16,13 @@ mod versions;
 pub use self::listing::Indexes;
 pub(crate) use self::listing::{Listed, Listing, Order};
 pub use self::refusal::Refusal;
-pub use self::request::{ACTION, Action};
+pub use self::request::Action;
 pub(crate) use self::request::{Request, reply};
 pub(crate) use self::secret::Secret;
 pub use self::translated::Translated;
 pub(crate) use self::value::Value;
 pub(crate) use self::versions::{NewVersion, State, Version};
-pub(crate) use crate::v2::details::{CURRENT, PREVIOUS};
+pub(crate) use crate::v2::details::{CURRENT, PREVIOUS, VersionName};
 
 /// The first storage format whose releases keep what the clouds' APIs write.
 pub const SINCE_FORMAT: u32 = 7;

@@ -2,6 +2,7 @@
 
 use conclave_access::policy::iam::Action as AwsAction;
 use conclave_access::policy::{Caller, Right};
+use conclave_kernel::cloud_apis::Api;
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::{Context, Error, Mount, Operation, Plan};
 use conclave_proto::log::Txn;
@@ -11,9 +12,6 @@ use serde::Serialize;
 use super::{Indexes, Secret};
 use crate::rights::Place;
 use crate::v2::{Author, Meta};
-
-/// The query parameter that names a cloud's operation.
-pub const ACTION: &str = "action";
 
 type Handler = fn(&mut Context<'_>, &Request<'_>) -> Result<Plan, Error>;
 
@@ -42,6 +40,7 @@ impl Action {
 /// A request that policies have allowed.
 pub(crate) struct Request<'a> {
     pub(crate) mount: &'a Mount,
+    pub(crate) api: Api,
     pub(crate) action: &'static Action,
     /// What follows the folder: a secret's path, a prefix to list, or nothing.
     pub(crate) name: &'a str,
@@ -108,9 +107,9 @@ impl<'a> Request<'a> {
         folder: &str,
     ) -> Result<(), Error> {
         let right = self.right(secret, operation, folder);
-        match self.inner.query.first(ACTION).and_then(AwsAction::find) {
-            Some(_) => self.require_part(&right),
-            None => self.place(secret).require(self.caller, &right, folder),
+        match self.api {
+            Api::Aws => self.require_part(&right),
+            _ => self.place(secret).require(self.caller, &right, folder),
         }
     }
 
@@ -130,7 +129,7 @@ impl<'a> Request<'a> {
     }
 
     fn is_part(&self, right: &Right) -> bool {
-        self.is_by_statements && !self.caller.acl().denies(&right.path, right.operation)
+        self.is_by_statements && !self.caller.acl().restricts(right)
     }
 }
 

@@ -1,10 +1,12 @@
 //! A request of Google's or Azure's API as the request to KV v2 that stands for it.
 
+use conclave_kernel::cloud_apis::{Api, CloudOperation};
 use conclave_kernel::{Operation, Query};
 
-use super::{ACTION, Action};
+use super::Action;
 
 pub struct Translated {
+    pub cloud: CloudOperation,
     pub operation: Operation,
     /// Below the mount, such as `data/shop-db`.
     pub path: String,
@@ -14,12 +16,12 @@ pub struct Translated {
 }
 
 impl Translated {
-    /// `prefix` is that of the row's table.
-    pub(crate) fn new(prefix: &str, row: &Action, secret: &str) -> Self {
+    pub(crate) fn new(api: Api, row: &Action, secret: &str) -> Self {
         Self {
+            cloud: CloudOperation { api, name: row.name },
             operation: row.operation,
             path: format!("{}/{secret}", row.folder),
-            query: Query(vec![(ACTION.to_owned(), format!("{prefix}{}", row.name))]),
+            query: Query::default(),
             body: Vec::new(),
         }
     }

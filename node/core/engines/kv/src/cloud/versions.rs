@@ -10,11 +10,10 @@ use super::secret::{set_setting, setting};
 use super::{Secret, Value};
 use crate::records::{self, Address};
 use crate::v2::Author;
-use crate::v2::details::{CURRENT, Form, PREVIOUS, VersionDetails, derived_id};
+use crate::v2::details::{CURRENT, Form, PREVIOUS, VersionDetails, VersionName, derived_id, hex_id};
 
 /// Labels of a secret besides [`CURRENT`] and [`PREVIOUS`]: as many as Google has aliases.
 const LABELS_MAX: usize = 50;
-const HEX_ID_CHARS: usize = 32;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum State {
@@ -46,10 +45,7 @@ impl<'s> Version<'s> {
 
     /// As Azure names it: 32 hexadecimal digits.
     pub(crate) fn hex_id(&self) -> String {
-        let is_hex =
-            |id: &String| id.len() == HEX_ID_CHARS && id.bytes().all(|byte| byte.is_ascii_hexdigit());
-        let given = self.given_id().map(|id| id.replace('-', "").to_ascii_lowercase()).filter(is_hex);
-        given.unwrap_or_else(|| derived_id(self.created_ms, self.number).replace('-', ""))
+        hex_id(self.given_id(), self.created_ms, self.number)
     }
 
     /// As [`Secret::setting`]. It goes when the version does.
@@ -100,9 +96,8 @@ impl Secret<'_> {
         self.version(ctx, self.meta.number_of_id(&self.details, id)?)
     }
 
-    /// By [`Version::hex_id`].
-    pub(crate) fn version_by_hex_id(&self, ctx: &Context<'_>, id: &str) -> Option<Version<'_>> {
-        self.versions(ctx).rev().find(|version| version.hex_id().eq_ignore_ascii_case(id))
+    pub(crate) fn named(&self, ctx: &Context<'_>, name: VersionName<'_>) -> Option<Version<'_>> {
+        self.version(ctx, self.meta.resolve(&self.details, name)?)
     }
 
     /// The version with a label, which may be [`CURRENT`] or [`PREVIOUS`].

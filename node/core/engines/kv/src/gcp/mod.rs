@@ -20,8 +20,6 @@ pub use self::status::Code;
 pub use self::versions::try_filter;
 use crate::cloud::Action;
 
-pub const PREFIX: &str = "gcp:";
-
 pub const ACTIONS: &[Action] = &[
     Action::new("AccessSecretVersion", Read, "data", versions::access),
     Action::new("AddSecretVersion", Write, "data", versions::add),

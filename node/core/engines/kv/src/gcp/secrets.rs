@@ -30,7 +30,7 @@ const FIELDS: Fields = &["name", "labels."];
 #[serde(default)]
 struct Settings {
     annotations: BTreeMap<String, String>,
-    /// Of a replication that the user manages. They are told back and have no effect: every node has every secret.
+    /// Of a replication that the user manages. They are returned and have no effect: every node has every secret.
     locations: Vec<String>,
 }
 

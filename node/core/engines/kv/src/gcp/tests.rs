@@ -9,7 +9,8 @@ use crate::cloud::Refusal;
 fn shown(asked: Result<Asked, Error>) -> String {
     match asked {
         Ok(Asked { project, request }) => {
-            let query: Vec<_> = request.query.0.into_iter().map(|(_, value)| value).collect();
+            let mut query = vec![request.cloud.to_string()];
+            query.extend(request.query.0.into_iter().map(|(_, value)| value));
             format!("{project}/{} {}", request.path, query.join(" "))
         }
         Err(error) => Refusal::parse(&error.to_string()).unwrap().code,

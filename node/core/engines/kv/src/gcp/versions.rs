@@ -13,7 +13,7 @@ use super::names::{FILTER, LATEST, PAGE_TOKEN, VERSION};
 use super::proto_json::{Timestamp, state};
 use super::secrets::{self, SETTING, bad_token, body, existing, parameter};
 use super::status::{Code, check_etag, invalid};
-use crate::cloud::{NewVersion, Request, Secret, State, Value, Version, reply};
+use crate::cloud::{NewVersion, Request, Secret, State, Value, Version, VersionName, reply};
 
 const PAYLOAD_BYTES_MAX: usize = 65_536;
 const FIELDS: Fields = &["name", "state"];
@@ -162,14 +162,11 @@ fn saved(
 /// By its number, as `latest`, or by an alias or a staging label.
 fn asked<'s>(ctx: &Context<'_>, request: &Request<'_>, secret: &'s Secret<'_>) -> Result<Version<'s>, Error> {
     let (asked, name) = (parameter(request, VERSION), || secrets::name(request, request.name));
-    if asked == LATEST {
-        let none = || Code::NOT_FOUND.error(format!("Secret [{}] not found or has no versions.", name()));
-        return secret.current(ctx).ok_or_else(none);
-    }
-    let found =
-        asked.parse().map_or_else(|_| secret.labelled(ctx, asked), |number| secret.version(ctx, number));
-    found.ok_or_else(|| {
-        Code::NOT_FOUND.error(format!("Secret Version [{}/versions/{asked}] not found.", name()))
+    secret.named(ctx, VersionName::from_google(asked)).ok_or_else(|| {
+        Code::NOT_FOUND.error(match asked {
+            LATEST => format!("Secret [{}] not found or has no versions.", name()),
+            _ => format!("Secret Version [{}/versions/{asked}] not found.", name()),
+        })
     })
 }
 

@@ -1,11 +1,13 @@
 //! Parses the requests of REST and of gRPC, and encodes the answers of gRPC.
 
+use conclave_kernel::cloud_apis::Api;
 use conclave_kernel::{Error, Query};
 use conclave_proto::path::decode_percent;
 use prost::Message;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::ACTIONS;
 use super::messages::{
     AccessSecretVersionResponse, AddSecretVersionRequest, CreateSecretRequest, FieldMask, ListRequest,
     ListSecretVersionsResponse, ListSecretsResponse, NamedRequest, Secret, SecretVersion,
@@ -15,7 +17,6 @@ use super::names::{
     FILTER, LOCATION, Level, Name, PAGE_SIZE, PAGE_TOKEN, UPDATE_MASK, VERSION, check_secret_id,
 };
 use super::status::{Code, invalid, malformed_json};
-use super::{ACTIONS, PREFIX};
 use crate::cloud::Translated;
 
 /// The path of a gRPC request is this and the method.
@@ -156,8 +157,9 @@ fn message<M: Message + Default>(frame: &[u8]) -> Result<M, Error> {
 /// The body is written anew from what was understood.
 fn asked(action: &str, name: &Name<'_>, body: &impl Serialize) -> Result<Asked, Error> {
     let row = ACTIONS.iter().find(|row| row.name == action).ok_or_else(not_served)?;
-    let mut request =
-        Translated::new(PREFIX, row, name.secret).with(LOCATION, name.location).with(VERSION, name.version);
+    let mut request = Translated::new(Api::Google, row, name.secret)
+        .with(LOCATION, name.location)
+        .with(VERSION, name.version);
     if row.operation.changes() {
         request.body = serde_json::to_vec(body).map_err(malformed_json)?;
     }

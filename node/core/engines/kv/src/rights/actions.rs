@@ -2,13 +2,15 @@
 //!
 //! Requests at Vault's, Google's and Azure's APIs are judged by their operation and folder, so that a denial holds at all of them.
 
+use conclave_access::policy::NO_PARAMETERS;
 use conclave_access::policy::iam::{Action as A, Actions, Facts, Parameter as P, Question};
+use conclave_kernel::cloud_apis::{Api, CloudOperation};
 use conclave_kernel::fields;
 use conclave_kernel::operation::Operation::{self, Delete, List, Patch, Read, Scan, Write};
 use serde_json::{Map, Value};
 
 use crate::v2::Meta;
-use crate::v2::details::{CURRENT, Details, name_of};
+use crate::v2::details::{CURRENT, Details, VersionName, name_of};
 
 /// The folders of KV v2 that are about no secret.
 const NO_SECRET: [&str; 2] = ["config", "rotators"];
@@ -22,25 +24,26 @@ pub(crate) struct Asked<'a> {
     /// Of KV v2; `None`: the mount has no versions.
     pub(crate) folder: Option<&'a str>,
     pub(crate) name: &'a str,
-    /// `None`: it is judged as Vault's request.
-    pub(crate) action: Option<A>,
-    /// Vault's parameters, or AWS's members; `None`: they may be any.
+    /// `None`: it is Vault's request.
+    pub(crate) cloud: Option<CloudOperation>,
+    /// In the terms of its API; `None`: they may be any.
     pub(crate) fields: Option<&'a Map<String, Value>>,
 }
 
 impl Asked<'_> {
     /// Whether statements can have a say.
-    pub(crate) fn is_for_statements(&self) -> bool {
+    fn is_for_statements(&self) -> bool {
         self.folder.is_none_or(|folder| !NO_SECRET.contains(&folder))
     }
 
     pub(crate) fn is_about_one_secret(&self) -> bool {
-        !self.name.is_empty() && !matches!(self.operation, List | Scan)
+        self.is_for_statements() && !self.name.is_empty() && !matches!(self.operation, List | Scan)
     }
 
     /// The question without its resource.
     pub(super) fn question(&self, secret: Option<(&Meta, &Details)>) -> Question {
-        let mut question = match self.action {
+        let mut question = match self.cloud.and_then(A::from_operation) {
+            _ if !self.is_for_statements() => Question::default(),
             Some(action) => self.of_aws(action),
             None => self.of_vault(),
         };
@@ -96,11 +99,19 @@ impl Asked<'_> {
 
     fn of_metadata(&self) -> Question {
         const TAGS: &str = "custom_metadata";
+        let parameters = self.fields.filter(|_| self.cloud.is_none());
         let has = |is_meant: &dyn Fn(&str) -> bool| {
-            self.fields.is_none_or(|fields| fields.keys().any(|name| is_meant(name)))
+            parameters.is_none_or(|fields| fields.keys().any(|name| is_meant(name)))
         };
-        let (has_tags, mut question) = (has(&|name| name == TAGS), Question::default());
-        question.needs = match (self.creates, has_tags) {
+        let has_tags = match (self.cloud, self.fields) {
+            (Some(CloudOperation { api: Api::Google, name: "CreateSecret" }), Some(secret)) => secret
+                .get("labels")
+                .is_some_and(|labels| labels.as_object().is_none_or(|labels| !labels.is_empty())),
+            _ => has(&|name| name == TAGS),
+        };
+        // Google's `CreateSecret` changes no secret that exists, and its caller is to learn that it does.
+        let creates = self.creates || self.cloud.is_some_and(|cloud| cloud.name == "CreateSecret");
+        let needs = match (creates, has_tags) {
             (true, true) => Actions::of(&[A::CreateSecret, A::TagResource]),
             (true, false) => Actions::of(&[A::CreateSecret]),
             (false, true) if has(&|name| name != TAGS && name != "metadata_cas") => {
@@ -109,12 +120,13 @@ impl Asked<'_> {
             (false, true) => TAGGING,
             (false, false) => Actions::of(&[A::UpdateSecret]),
         };
+        let mut question = Question { needs, ..Question::default() };
         if has_tags {
             question.facts.has_unknown_tags = true;
             question.facts.set(P::TagKeys, None);
         }
-        question.denied_with = match self.fields {
-            _ if self.creates => Actions::NONE,
+        question.denied_with = match parameters {
+            _ if creates => Actions::NONE,
             Some(_) if has(&|name| matches!(name, "max_versions" | "delete_version_after")) => {
                 question.facts.set(P::ForceDeleteWithoutRecovery, None);
                 question.facts.set(P::RecoveryWindowInDays, None);
@@ -176,26 +188,46 @@ impl Asked<'_> {
             facts.set(P::VersionId, stages.as_ref().map(|_| Vec::new()));
             return facts.set(P::VersionStage, stages);
         };
-        let number =
-            match (self.action, fields.get("VersionId"), fields.get("VersionStage"), fields.get("version")) {
-                (Some(_), Some(id), ..) => id.as_str().and_then(|id| meta.number_of_id(details, id)),
-                (Some(_), None, Some(label), _) => {
-                    label.as_str().and_then(|label| meta.number_of_label(details, label))
-                }
-                (None, _, _, Some(number)) => fields::integer_of(number).map(|number| {
-                    u64::try_from(number).ok().filter(|number| *number > 0).unwrap_or(meta.current())
-                }),
-                _ => Some(meta.current()),
-            };
+        let name = version_name(self.cloud, fields);
+        let number = name.and_then(|name| meta.resolve(details, name));
         let labels_of = |number| {
             let labels = meta.stages(details).filter(|(_, labelled)| *labelled == number);
             labels.map(|(label, _)| label.to_owned()).collect()
         };
         let asked =
-            || Some(vec![fields.get("VersionStage")?.as_str()?.to_owned()]).filter(|_| self.action.is_some());
+            || if let Some(VersionName::Label(label)) = name { Some(vec![label.to_owned()]) } else { None };
         facts.set(P::VersionId, number.map(|number| Vec::from_iter(meta.id_of(details, number))));
         facts.set(P::VersionStage, number.map(labels_of).or_else(asked));
     }
+}
+
+/// The parameters of Vault's request that does the same as a cloud's operation, for the conditions of rules. Only a plain read has an
+/// exact twin. Others say the same things by other names, and would slip past the conditions.
+pub fn vault_parameters(
+    cloud: CloudOperation,
+    operation: Operation,
+    fields: &Map<String, Value>,
+) -> Option<&'static Map<String, Value>> {
+    (operation == Read && version_name(Some(cloud), fields) == Some(VersionName::Current))
+        .then(|| &*NO_PARAMETERS)
+}
+
+/// `None`: the fields are malformed.
+fn version_name(cloud: Option<CloudOperation>, fields: &Map<String, Value>) -> Option<VersionName<'_>> {
+    Some(match (cloud.map(|cloud| cloud.api), fields.get("version")) {
+        (Some(Api::Aws), _) => match (fields.get("VersionId"), fields.get("VersionStage")) {
+            (Some(id), _) => VersionName::Id(id.as_str()?),
+            (None, Some(label)) if label != CURRENT => VersionName::Label(label.as_str()?),
+            (None, _) => VersionName::Current,
+        },
+        (_, None) => VersionName::Current,
+        (Some(Api::Google), Some(name)) => VersionName::from_google(name.as_str()?),
+        (Some(Api::Azure), Some(id)) => VersionName::HexId(id.as_str()?),
+        (None | Some(Api::Import), Some(number)) => match u64::try_from(fields::integer_of(number)?) {
+            Ok(number @ 1..) => VersionName::Number(number),
+            _ => VersionName::Current,
+        },
+    })
 }
 
 /// The members of an action that are condition keys with one value.

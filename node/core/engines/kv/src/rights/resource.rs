@@ -1,5 +1,6 @@
 //! A secret as the resource of statements in IAM's language: its ARN, its tags and its own policy.
 
+use conclave_access::policy::Scope;
 use conclave_access::policy::iam::{Attachment, Document, Question, Resource};
 use conclave_kernel::cloud_apis::CloudApis;
 use conclave_kernel::{Mount, Operation};
@@ -13,6 +14,11 @@ const NO_SUFFIX: &str = "??????";
 
 pub(crate) fn has_policy(meta: Option<&Meta>) -> bool {
     meta.is_some_and(|meta| !meta.resource_policy.is_empty())
+}
+
+/// Suffices if neither the secret nor the caller has statements, and costs nothing.
+pub(crate) fn brief_scope(meta: Option<&Meta>) -> Scope {
+    Scope::from_resource_policy(meta.map_or("", |meta| &meta.resource_policy))
 }
 
 /// The resource of an action in this mount that is about no secret.

@@ -79,6 +79,24 @@ pub(crate) struct KeptVersion {
     pub(crate) deletion_ms: Option<u64>,
 }
 
+/// How a request names a version. Statements and handlers resolve it alike, so that the version that is judged is the one that is read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum VersionName<'a> {
+    Current,
+    Number(u64),
+    Label(&'a str),
+    /// AWS's.
+    Id(&'a str),
+    /// Azure's.
+    HexId(&'a str),
+}
+
+impl<'a> VersionName<'a> {
+    pub(crate) fn from_google(name: &'a str) -> Self {
+        if name == "latest" { Self::Current } else { name.parse().map_or(Self::Label(name), Self::Number) }
+    }
+}
+
 impl Details {
     /// Call it when a version stops being current: a rotation must not take that for one to complete. Returns whether it has changed.
     pub(crate) fn retire(&mut self, number: u64) -> bool {
@@ -108,6 +126,21 @@ impl Meta {
         all.filter(|(_, number)| self.own_version(*number).is_some())
     }
 
+    /// The secret need not have a version with this number.
+    pub(crate) fn resolve(&self, details: &Details, name: VersionName<'_>) -> Option<u64> {
+        match name {
+            VersionName::Current => Some(self.current()),
+            VersionName::Number(number) => Some(number),
+            VersionName::Label(label) => self.number_of_label(details, label),
+            VersionName::Id(id) => self.number_of_id(details, id),
+            VersionName::HexId(id) => self.numbers().rev().find(|&number| {
+                let given = details.versions.get(&number).map(|version| version.id.as_str());
+                self.own_version(number)
+                    .is_some_and(|version| hex_id(given, version.created_ms, number).eq_ignore_ascii_case(id))
+            }),
+        }
+    }
+
     pub(crate) fn number_of_label(&self, details: &Details, label: &str) -> Option<u64> {
         self.stages(details).find(|(known, _)| *known == label).map(|(_, number)| number)
     }
@@ -129,6 +162,14 @@ impl Meta {
 /// A UUID of version 8. The time tells it from the version with this number of an earlier secret at the same path.
 pub(crate) fn derived_id(created_ms: u64, number: u64) -> String {
     format!("{:08x}-{:04x}-8000-8000-{number:012x}", created_ms >> 16, created_ms & 0xffff)
+}
+
+/// A version's ID as Azure names it. `given` is the one that its writer has chosen.
+pub(crate) fn hex_id(given: Option<&str>, created_ms: u64, number: u64) -> String {
+    const DIGITS: usize = 32;
+    let is_hex = |id: &String| id.len() == DIGITS && id.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let given = given.map(|id| id.replace('-', "").to_ascii_lowercase()).filter(is_hex);
+    given.unwrap_or_else(|| derived_id(created_ms, number).replace('-', ""))
 }
 
 /// AWS's name of the secret at a path.

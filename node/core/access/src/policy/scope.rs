@@ -1,0 +1,68 @@
+//! What a path is to statements in IAM's language. Every decision needs it.
+//!
+//! A scope states facts about the path, and never that statements may be skipped: the decision concludes that by itself, and refuses
+//! if the facts do not suffice for its caller. So code that forgets to look a secret up cannot miss a `Deny`.
+
+use conclave_kernel::MountTable;
+
+use super::acl::Acl;
+use super::iam::Question;
+
+/// No engine can be mounted below these.
+const BUILT_IN: [&str; 4] = ["sys", "auth", "identity", "cubbyhole"];
+
+/// By default nothing was looked up, which suffices only for root and for the built-in paths, such as `sys/`.
+#[derive(Default)]
+pub struct Scope(Knowledge);
+
+#[derive(Default)]
+enum Knowledge {
+    #[default]
+    Nothing,
+    /// The path is in no key-value mount.
+    NoSecret,
+    NoResourcePolicy,
+    Question(Box<Question>),
+}
+
+/// For questions about the rules alone.
+pub(super) static NO_SECRET: Scope = Scope(Knowledge::NoSecret);
+
+impl Scope {
+    /// As much as the mount table says, which is enough for most requests.
+    pub fn from_mounts(table: &MountTable, path: &str) -> Self {
+        Self(match table.resolve(path).filter(|(mount, _)| mount.is_kv()) {
+            None => Knowledge::NoSecret,
+            Some((mount, _)) if mount.record.has_resource_policies => Knowledge::Nothing,
+            Some(_) => Knowledge::NoResourcePolicy,
+        })
+    }
+
+    /// For a secret with this policy as it is stored; empty: it has none.
+    pub fn from_resource_policy(text: &str) -> Self {
+        Self(if text.is_empty() { Knowledge::NoResourcePolicy } else { Knowledge::Nothing })
+    }
+
+    /// Whether a decision about `path` for the holder of `acl` needs no further facts.
+    pub fn suffices(&self, acl: &Acl, path: &str) -> bool {
+        acl.is_root()
+            || match self.0 {
+                Knowledge::Nothing => path.split('/').next().is_some_and(|first| BUILT_IN.contains(&first)),
+                Knowledge::NoResourcePolicy => !acl.has_statements(),
+                Knowledge::NoSecret | Knowledge::Question(_) => true,
+            }
+    }
+
+    pub(crate) fn question(&self) -> Option<&Question> {
+        match &self.0 {
+            Knowledge::Question(question) => Some(question),
+            _ => None,
+        }
+    }
+}
+
+impl From<Question> for Scope {
+    fn from(question: Question) -> Self {
+        Self(Knowledge::Question(Box::new(question)))
+    }
+}

@@ -1,0 +1,154 @@
+//! The one decision about an access, for requests at every API and for all answers about rights.
+//!
+//! ```text
+//! allowed = no statement denies  and  (the deciding rule grants  or  statements allow)  and  that rule's conditions are met
+//! ```
+//!
+//! Each part can depend on something that is not known of the request, so the result has three values. A request needs `Yes`; a
+//! review also counts `Maybe`. Unless statements have a say, a decision is one lookup of the path, and builds no text.
+
+use std::sync::Arc;
+
+use conclave_kernel::Operation;
+
+use super::access::{Access, Reason};
+use super::acl::{Acl, Grant};
+use super::capability::Capability;
+use super::iam::{self, Asker, Effect, Evaluation, Question, RESOURCE_POLICY, Truth};
+use super::name;
+use super::scope::Scope;
+
+/// A decision with its reasons. Only the caller or an administrator may see these.
+pub struct Verdict<'a> {
+    pub(super) acl: &'a Acl,
+    pub(super) operation: Operation,
+    pub(super) needed: Capability,
+    pub(super) needs_sudo: bool,
+    /// The deciding rule; `None`: no rule matches.
+    pub(crate) grant: Option<&'a Grant>,
+    /// Whether it has the capabilities.
+    pub(super) rule: Result<(), Reason<'a>>,
+    /// Whether its conditions are met, with the page size that they set.
+    pub(super) conditions: Result<Option<u64>, Reason<'a>>,
+    pub(crate) statements: Evaluation<'a>,
+    /// Why statements cannot allow the access, even if they match.
+    pub(crate) obstacle: Option<&'static str>,
+}
+
+/// `asker` is `None` if the caller's names were not looked up: then whatever statements would have to decide is denied.
+pub(super) fn decide<'a>(
+    acl: &'a Acl,
+    asker: Option<Asker<'_>>,
+    access: &Access<'a>,
+    scope: &'a Scope,
+) -> Verdict<'a> {
+    let question = scope.question();
+    let statements = match (question, asker) {
+        _ if acl.is_root() => Evaluation::default(),
+        (None, _) if scope.suffices(acl, access.path) => Evaluation::default(),
+        (Some(question), Some(asker)) if !question.resource.is_unreadable => {
+            iam::evaluate(acl.attached(), asker, question)
+        }
+        _ => Evaluation { denied: Truth::Yes, ..Evaluation::default() },
+    };
+    let needed = access.needed();
+    let needs_sudo = access.root_protected || question.is_some_and(|question| question.needs_sudo);
+    let grant = if acl.is_root() { None } else { acl.deciding(access) };
+    let rule = match grant.map(|grant| grant.capabilities) {
+        None if acl.is_root() => Ok(()),
+        None => Err(Reason::NoRule),
+        Some(granted) if granted.denies() => Err(Reason::Denied),
+        Some(granted) if !granted.has(needed) => Err(Reason::Lacks(needed)),
+        Some(granted) if needs_sudo && !granted.has(Capability::Sudo) => Err(Reason::Lacks(Capability::Sudo)),
+        Some(_) => Ok(()),
+    };
+    // They also bind what only a statement allows, as they bind what another rule for the same path grants.
+    let conditions = grant.map_or(Ok(None), |grant| grant.constraints.check(access));
+    let obstacle = question.and_then(|question| obstacle(acl, access, question));
+    Verdict {
+        acl,
+        operation: access.operation,
+        needed,
+        needs_sudo,
+        grant,
+        rule,
+        conditions,
+        statements,
+        obstacle,
+    }
+}
+
+fn obstacle(acl: &Acl, access: &Access<'_>, question: &Question) -> Option<&'static str> {
+    let mut paths = std::iter::once(access.path).chain(question.related_paths.iter().map(String::as_str));
+    if access.root_protected {
+        Some("this needs sudo, which only a rule for the path can grant")
+    } else if paths.any(|path| acl.denies(path, access.operation)) {
+        Some("a rule denies this secret, which takes precedence over all statements")
+    } else {
+        None
+    }
+}
+
+impl Verdict<'_> {
+    pub fn allowed(&self) -> Truth {
+        let conditions = match self.conditions {
+            Ok(_) => Truth::Yes,
+            Err(Reason::ConditionsUnknown) => Truth::Maybe,
+            Err(_) => Truth::No,
+        };
+        self.statements.denied.negated_if(true).min(self.granted()).min(conditions)
+    }
+
+    /// Whatever the request's unknown parts are.
+    pub fn is_allowed(&self) -> bool {
+        self.allowed() == Truth::Yes
+    }
+
+    /// Whether some request is allowed.
+    pub fn is_possible(&self) -> bool {
+        self.allowed() != Truth::No
+    }
+
+    /// Whether a statement denies it, or may.
+    pub fn is_denied(&self) -> bool {
+        self.statements.denied != Truth::No
+    }
+
+    /// Whether nothing but the rule's conditions is in the way.
+    pub fn fails_by_conditions(&self) -> bool {
+        self.conditions.is_err() && self.granted() == Truth::Yes && !self.is_denied()
+    }
+
+    /// Before denials of statements and conditions, as the next two.
+    pub(crate) fn granted(&self) -> Truth {
+        self.by_statements().max(self.is_by_rule().into())
+    }
+
+    pub fn is_by_rule(&self) -> bool {
+        self.rule.is_ok()
+    }
+
+    pub fn by_statements(&self) -> Truth {
+        if self.obstacle.is_some() { Truth::No } else { self.statements.allowed }
+    }
+
+    /// The policies that grant the access, by name.
+    pub fn granting(&self) -> Vec<Arc<str>> {
+        if self.acl.is_root() {
+            return vec![name::ROOT.into()];
+        }
+        let sources = self.grant.map_or(&[][..], |grant| &grant.sources);
+        let granting = sources.iter().filter(|source| source.capabilities.has(self.needed));
+        let mut policies: Vec<_> = granting.map(|source| Arc::clone(&source.policy)).collect();
+        if self.by_statements() == Truth::Yes {
+            let cited = self.statements.cited.iter();
+            let cited =
+                cited.filter(|cited| cited.applies == Truth::Yes && cited.statement.effect == Effect::Allow);
+            policies
+                .extend(cited.map(|cited| cited.policy.map_or_else(|| RESOURCE_POLICY.into(), Arc::clone)));
+        }
+        policies.sort_unstable();
+        policies.dedup();
+        policies
+    }
+}
