@@ -254,6 +254,18 @@ async function explorer(): Promise<void> {
   await follow(page, "auth/{mount}/role/{name}");
   await see(page, /^approle, [^:]+: [^:]+$/);
   assert.equal(await field(page, "mount").inputValue(), "approle");
+  await press(page, "POST");
+  await see(page, "How many logins a secret ID is good for.");
+  assert.equal(await page.getByText("bound_audiences").count(), 0, "a field of another method at the same path");
+  await press(page, "Add secret_id_num_uses");
+  await press(page, "Add token_policies");
+  await fill(page, { name: "by-form", "Value of secret_id_num_uses": "3", "Value of token_policies": '["default"]' });
+  await press(page, "Send");
+  await see(page, /The answer has the status 20[04]/);
+  await inspect(page, "api-fields");
+  await press(page, "GET");
+  await press(page, "Send");
+  await see(page, /"secret_id_num_uses": 3,.*"token_policies": \[\s*"default"/s);
   await fill(page, { "Find an endpoint": "kv-v2 data" });
   await follow(page, "{mount}/data/{path}");
   await see(page, /^kv-v2: /);

@@ -1,7 +1,8 @@
 //! Warns of policies that a request names and that do not exist.
 
 use conclave_access::policy::{name, store};
-use conclave_kernel::known_fields::{KnownFields, nearest};
+use conclave_kernel::backend::schema::Fields;
+use conclave_kernel::known_fields::nearest;
 use conclave_kernel::{Context, Error, Reply, fields};
 use serde_json::{Map, Value};
 
@@ -19,7 +20,7 @@ pub fn of_policies(
     ctx: &Context<'_>,
     reply: &mut Reply,
     body: &Map<String, Value>,
-    known: KnownFields,
+    known: Fields,
     may_list: bool,
 ) -> Result<(), Error> {
     let mut missing = Vec::new();
@@ -61,9 +62,9 @@ mod tests {
     use super::*;
     use crate::testing::engines::Harness;
 
-    fn role() -> KnownFields {
+    fn role() -> Fields {
         let approle = conclave_logins::METHODS.iter().next().unwrap();
-        endpoint::find(approle.endpoints(), "role/web").unwrap().fields.unwrap()
+        endpoint::find(approle.endpoints(), "role/web").unwrap().body.fields()
     }
 
     fn answered(body: &Value) -> (u16, Vec<String>) {

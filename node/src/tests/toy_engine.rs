@@ -3,6 +3,7 @@
 //! It stores a certificate in DER, serves it to all, and fetches a challenge from another server.
 
 use conclave_kernel::backend::endpoint::{on, with_effects};
+use conclave_kernel::backend::schema::text;
 use conclave_kernel::backend::{Endpoint, Engine};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_call::{ExternalRequest, Halt};
@@ -16,16 +17,16 @@ const DER: &str = "application/pkix-cert";
 
 const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new("import", "Store a certificate.", &[on(Write, import)])
-        .raw_body()
+        .raw_body(DER)
         .headers(&["x-label"])
         .at_leader(),
-    Endpoint::new("ca", "Read the certificate.", &[on(Read, read)]).open(),
+    Endpoint::new("ca", "Read the certificate.", &[on(Read, read)]).open().raw_answer(),
     Endpoint::new(
         "challenge",
         "Fetch a challenge.",
         &[with_effects(Write, |_, _, request| PlanOutcome::of(challenge(request)))],
     )
-    .fields(&["url"]),
+    .fields(&[&[text("url", "Where to fetch it from.").required()]]),
 ];
 
 impl Engine for Toy {

@@ -8,14 +8,17 @@ import difflib
 import json
 import os
 import re
+import ssl
 import subprocess
 import sys
 import tempfile
+import urllib.request
 from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Any
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 UPDATE = "CONCLAVE=target/debug/conclave python3 node/tests/manual/reference.py --write"
@@ -23,16 +26,27 @@ GENERATED = "<!-- Generated from the program by node/tests/manual/reference.py. 
 # Sections of `--help` that all commands have.
 GLOBAL_SECTIONS = ("Connection", "Output")
 METHODS = ("get", "post", "patch", "delete")
+# The introduction describes them.
+LIST_PARAMETERS = ("list", "scan", "after", "limit")
 
 API_INTRODUCTION = """\
 All paths are below `/v1/`. `{mount}` is the path at which an engine or a login method is enabled.
 
 - A request needs a token in `X-Vault-Token`, unless it is marked *no token*.
 - PUT is the same as POST. To list, send LIST, or GET with `?list=true`.
-- Fields and answers are Vault's, with some [differences](../start/coming-from-vault.md). The [guides](../README.md#guides) show them in use.
+- Most lists take `after`, the last name of the page before, and `limit`.
+- A duration is a number of seconds, or text such as `1h30m`. A time is RFC 3339. Most lists of strings may be one string with commas.
+- A field that names no default is empty, 0 or false. Vault's fields that set nothing here are left out: see the [differences](../start/coming-from-vault.md).
 - [Headers, warnings and stale reads](requests.md) are the same for all paths.
 
-`conclave path-help PATH` describes one path. `sys/internal/specs/openapi` returns this list as OpenAPI."""
+`conclave path-help PATH` describes one path. The [guides](../README.md#guides) show requests with their answers.
+
+## OpenAPI
+
+`sys/internal/specs/openapi` returns this page as OpenAPI 3.0. Where engines share a path, its body is any of theirs.
+To generate a client, add `?generic_mount_paths=true`: then each engine and login method has paths of its own, such as
+`/{pki_mount_path}/issue/{role}`. Requests are typed. Of answers only the envelope is, so `data` is a plain object.
+The tests generate a client with `openapi-python-client`."""
 
 COMMANDS_INTRODUCTION = """\
 Flags take one dash or two: `-format=json` is `--format json`. Every command takes `--help`.
@@ -58,12 +72,12 @@ class Help:
     notes: str = ""
 
 
-def conclave(*arguments: str, code: int = 0, **variables: str) -> str:
+def conclave(*arguments: str, code: int = 0) -> str:
     """Runs the program without the caller's variables, whose values `--help` would show."""
     done = subprocess.run(
         ["conclave", *arguments],
         executable=os.environ["CONCLAVE"],
-        env={"PATH": os.environ["PATH"], "AWS_EC2_METADATA_DISABLED": "true", **variables},
+        env={"PATH": os.environ["PATH"], "AWS_EC2_METADATA_DISABLED": "true"},
         capture_output=True,
         text=True,
         timeout=120,
@@ -115,37 +129,68 @@ def page(title: str, *blocks: str) -> str:
     return "\n\n".join([f"# {title}", GENERATED, *blocks]) + "\n"
 
 
-def summaries(path: str, summary: str) -> list[tuple[str, str]]:
-    """The sections in which an operation is listed, each with its summary there.
+def openapi(cluster_json: Path) -> dict[str, Any]:
+    """Not by the command line, which would sort the fields."""
+    cluster = json.loads(cluster_json.read_text(encoding="utf-8"))
+    url = f"{cluster['nodes'][0]['api_addr']}/v1/sys/internal/specs/openapi?generic_mount_paths=true"
+    tls = urllib.request.HTTPSHandler(context=ssl.create_default_context(cafile=cluster["ca_cert"]))
+    request = urllib.request.Request(url, headers={"X-Vault-Token": cluster["root_token"]})
+    with urllib.request.build_opener(urllib.request.ProxyHandler({}), tls).open(request, timeout=120) as answer:
+        return json.load(answer)
 
-    OpenAPI has one entry for a path that several engines or login methods share. Its summary is `NAME: Text. NAME: Text.`
-    """
-    if "{mount}" not in path:
-        prefix = "auth/token" if path.startswith("auth/") else path.split("/")[0]
-        return [(f"Paths below {prefix}/", summary)]
-    kind = "Login method" if path.startswith("auth/") else "Secrets engine"
-    before, *parts = re.split(r"(?:^|(?<=\.) )([a-z][a-z0-9-]*): ", summary)
-    if before:
-        sys.exit(f"the summary of {path} names no engine or login method: {summary}")
-    return [(f"{kind} {name}", text) for name, text in zip(parts[::2], parts[1::2], strict=True)]
+
+def section_title(path: str, operation: dict[str, Any]) -> str:
+    is_login = path.startswith("auth/")
+    if types := operation.get("x-conclave-mount-types"):
+        return f"{'Login method' if is_login else 'Secrets engine'} {types[0]}"
+    return f"Paths below {'auth/token' if is_login else path.partition('/')[0]}/"
+
+
+def field_row(label: str, schema: dict[str, Any], is_required: bool) -> list[str]:
+    kind = ", ".join(f"`{value}`" for value in schema.get("enum", [])) or schema["x-conclave-type"]
+    return [label, kind, "*Required.* " * is_required + prose(schema["description"])]
+
+
+def field_rows(item: dict[str, Any], schemas: dict[str, Any]) -> Iterator[list[str]]:
+    """Of all methods at one path."""
+    yield from (field_row(f"`{{{part['name']}}}`", part["schema"], False) for part in item["parameters"] if "description" in part)
+    for method in filter(item.__contains__, METHODS):
+        parameters = {one["name"]: one for one in item[method]["parameters"]}
+        for name, one in parameters.items():
+            if "list" not in parameters or name not in LIST_PARAMETERS:
+                yield field_row(f"{method.upper()} `?{name}`", one["schema"], one["required"])
+    for media_type, content in item.get("post", {}).get("requestBody", {}).get("content", {}).items():
+        if "$ref" in content["schema"]:
+            body = schemas[content["schema"]["$ref"].rpartition("/")[2]]
+            yield from (field_row(f"`{name}`", one, name in body.get("required", [])) for name, one in body.get("properties", {}).items())
+        elif "jose" not in media_type:
+            yield ["the whole body", "bytes", f"`{media_type}`"]
 
 
 def api_page(cluster_json: Path) -> str:
-    cluster = json.loads(cluster_json.read_text(encoding="utf-8"))
-    variables = {"VAULT_ADDR": cluster["nodes"][0]["api_addr"], "VAULT_TOKEN": cluster["root_token"], "VAULT_CACERT": cluster["ca_cert"] or ""}
-    document = json.loads(conclave("read", "-format=json", "sys/internal/specs/openapi", **variables))
-    # By section, then by path and summary: the methods.
-    sections: dict[str, dict[tuple[str, str], list[str]]] = defaultdict(lambda: defaultdict(list))
-    for path, item in sorted(document["paths"].items()):
-        for method in filter(item.__contains__, METHODS):
-            opened = [one for summary in item[method].get("x-conclave-without-token", []) for one in summaries(path[1:], summary)]
-            for section, text in summaries(path[1:], item[method]["summary"]):
-                mark = " *No token.*" if (section, text) in opened else ""
-                sections[section][path[1:], prose(text) + mark].append(method.upper())
-    blocks = [API_INTRODUCTION]
-    for section, rows in sorted(sections.items()):
-        cells = [[f"`{path}`", ", ".join(methods), text] for (path, text), methods in rows.items()]
-        blocks += [f"## {section}", table(["path", "methods", "purpose"], cells)]
+    document = openapi(cluster_json)
+    # By section: the methods of each path and summary, and the paths that have each table of fields.
+    purposes: dict[str, dict[tuple[str, str], list[str]]] = defaultdict(lambda: defaultdict(list))
+    fields: dict[str, dict[str, list[str]]] = defaultdict(lambda: defaultdict(list))
+    for template, item in sorted(document["paths"].items()):
+        path = re.sub(r"\w+_mount_path", "mount", template[1:])
+        methods = [method for method in METHODS if method in item]
+        section = section_title(path, item[methods[0]])
+        for method in methods:
+            marks = " *No token.*" * (not item[method]["security"]) + " *Needs sudo.*" * ("x-vault-sudo" in item[method])
+            purposes[section][path, prose(item[method]["summary"]) + marks].append(method.upper())
+        if rows := list(field_rows(item, document["components"]["schemas"])):
+            fields[section][table(["field", "type", "meaning"], rows)].append(f"`{path}`")
+    links = {section: f"[{section}](#{section.lower().replace(' ', '-').replace('/', '')})" for section in sorted(purposes)}
+    blocks = [" · ".join(links.values()), API_INTRODUCTION]
+    # A method can have two names.
+    first_with: dict[str, str] = {}
+    for section in links:
+        cells = [[f"`{path}`", ", ".join(methods), text] for (path, text), methods in purposes[section].items()]
+        tables = [f"### {', '.join(paths)}\n\n{text}" for text, paths in fields[section].items()]
+        text = "\n\n".join([table(["path", "methods", "purpose"], cells), *tables])
+        first = first_with.setdefault(text, section)
+        blocks += [f"## {section}", text if first == section else f"The same as {links[first]}."]
     return page("HTTP API", *blocks)
 
 

@@ -6,10 +6,32 @@ import { shellWord } from "../lib/format.ts";
 import { plain } from "../lib/json.ts";
 import { me, type Mount } from "../lib/session.ts";
 
-type Operation = { summary?: string; parameters?: { name: string }[]; security?: unknown[] };
-type Description = { paths: Record<string, Partial<Record<"get" | "post" | "patch" | "delete", Operation>>> };
-/** `mounts` are the paths that `{mount}` can stand for. `isNamed`: a rule of the caller's policies may be about it. */
-export type Endpoint = { path: string; methods: Map<string, string>; mounts: string[]; isNamed: boolean };
+/** Where engines share a path, this says whose a body or a parameter is. */
+type Owned = { "x-conclave-mount-types"?: string[] };
+type Schema = { type?: string; description?: string; enum?: string[]; "x-conclave-type"?: string };
+type Parameter = Owned & { name: string; required?: boolean; schema: Schema };
+type Reference = { $ref?: string; anyOf?: Reference[] };
+type Operation = { summary?: string; parameters?: Parameter[]; requestBody?: { content: Record<string, { schema: Reference }> } };
+type Description = {
+  paths: Record<string, Partial<Record<"get" | "post" | "patch" | "delete", Operation>> & { parameters: Parameter[] }>;
+  /** A node of an earlier release has no schemas. */
+  components: { schemas?: Record<string, Owned & { properties?: Record<string, Schema>; required?: string[] }> };
+};
+/** A field of a body, or a parameter of a query. `mounts`: those that have it; none for the server's own paths. */
+export type Input = { name: string; schema: Schema; isRequired: boolean; mounts: string[] | undefined };
+export type Endpoint = {
+  path: string;
+  /** The summary of each. */
+  methods: Map<string, string>;
+  /** By method. */
+  inputs: Map<string, Input[]>;
+  /** The parts of the path in braces. */
+  parts: Parameter[];
+  /** The paths that `{mount}` can stand for. */
+  mounts: string[];
+  /** A rule of the caller's policies may be about it. */
+  isNamed: boolean;
+};
 export type Request = { method: string; path: string; fields: Fields };
 
 const COMMANDS: Record<string, string> = { GET: "read", LIST: "list", POST: "write", PATCH: "patch", DELETE: "delete" };
@@ -20,11 +42,10 @@ export const queryOf = ({ method, fields }: Request): Record<string, string> => 
   ...(!hasBody(method) && Object.fromEntries([...fields].map(([name, value]) => [name, plain(value, 0)]))),
 });
 
-/** The summary of an engine's endpoint begins with the types that have it. */
-function mountsFor(path: string, summaries: string): string[] {
+function mountsFor(path: string, types: string[]): string[] {
   const typeOf = ({ type, options }: Mount) => (type === "kv" || type === "generic" ? `kv-v${options?.version === "2" ? 2 : 1}` : type);
   const mounts = path.startsWith("auth/") ? me().logins : me().engines;
-  return mounts.filter((mount) => summaries.match(/[\w-]+(?=[:,] )/g)?.includes(typeOf(mount))).map((mount) => mount.path.slice(0, -1));
+  return mounts.filter((mount) => types.includes(typeOf(mount))).map((mount) => mount.path.slice(0, -1));
 }
 
 /** Names the types that say the same of an endpoint together. */
@@ -47,19 +68,38 @@ function isNamed(path: string): boolean {
   );
 }
 
+function inputsFor(path: string, { parameters = [], requestBody }: Operation, { components }: Description): Input[] {
+  const mounts = ({ "x-conclave-mount-types": types }: Owned) => types && mountsFor(path, types);
+  if (!requestBody)
+    return parameters
+      .filter(({ name }) => name !== "list")
+      .map((one) => ({ name: one.name, schema: one.schema, isRequired: !!one.required, mounts: mounts(one) }));
+  const references = Object.values(requestBody.content).flatMap(({ schema }) => schema.anyOf ?? schema);
+  return references.flatMap(({ $ref = "" }) => {
+    const body = components.schemas?.[$ref.replace(/.*\//, "")] ?? {};
+    const [owners, fields] = [mounts(body), Object.entries(body.properties ?? {})];
+    return fields.map(([name, schema]) => ({ name, schema, isRequired: !!body.required?.includes(name), mounts: owners }));
+  });
+}
+
 export async function loadEndpoints(): Promise<Endpoint[]> {
   const description: Description = await (await send("GET", "sys/internal/specs/openapi")).json();
   return Object.entries(description.paths).map(([template, operations]) => {
     const path = template.slice(1);
-    const methods = new Map<string, string>();
+    const [methods, inputs] = [new Map<string, string>(), new Map<string, Input[]>()];
     for (const method of ["get", "post", "patch", "delete"] as const) {
       const operation = operations[method];
-      if (operation?.parameters?.some(({ name }) => name === "list")) methods.set("LIST", summaryOf(operation));
-      if (operation) methods.set(method.toUpperCase(), summaryOf(operation));
+      if (!operation) continue;
+      const list = operation.parameters?.find(({ name }) => name === "list");
+      for (const name of [...(list ? ["LIST"] : []), ...(list?.required ? [] : [method.toUpperCase()])]) {
+        methods.set(name, summaryOf(operation));
+        inputs.set(name, inputsFor(path, operation, description));
+      }
     }
-    const mounts = path.includes("{mount}") ? mountsFor(path, [...methods.values()].join(" ")) : [];
+    // In all releases, the summary of an engine's endpoint begins with the types that have it.
+    const mounts = path.includes("{mount}") ? mountsFor(path, [...methods.values()].join(" ").match(/[\w-]+(?=[:,] )/g) ?? []) : [];
     const paths = path.includes("{mount}") ? mounts.map((mount) => path.replace("{mount}", () => mount)) : [path];
-    return { path, methods, mounts, isNamed: paths.some(isNamed) };
+    return { path, methods, inputs, parts: operations.parameters, mounts, isNamed: paths.some(isNamed) };
   });
 }
 

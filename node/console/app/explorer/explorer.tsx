@@ -14,6 +14,7 @@ import { Await, Button, Card, Check, Choice, Copyable, Empty, Failure, Filter, N
 import { confirmThen } from "../ui/dialog.tsx";
 import { Page } from "../ui/page.tsx";
 import { asCommand, asCurl, type Endpoint, hasBody, loadEndpoints, queryOf, type Request } from "./endpoints.ts";
+import { Help, KnownFields } from "./known.tsx";
 
 type Result = { status: number; text: string };
 
@@ -43,7 +44,8 @@ function RequestForm({ endpoint }: { endpoint: Endpoint }) {
   const [program, setProgram] = useState<"conclave" | "curl">("conclave");
   const [result, setResult] = useState<Result | null>(null);
   const action = useAction();
-  const names = [...endpoint.path.matchAll(/\{(\w+)\}/g)].map(([, name = ""]) => name);
+  const names = endpoint.parts.map(({ name }) => name);
+  const inputs = (endpoint.inputs.get(method) ?? []).filter(({ mounts }) => mounts?.includes(parts.mount ?? "") ?? true);
   const request = (): Request => ({
     method,
     path: endpoint.path.replace(/\{(\w+)\}/g, (_, name: string) => parts[name] ?? ""),
@@ -79,22 +81,25 @@ function RequestForm({ endpoint }: { endpoint: Endpoint }) {
               the editor in <a href={link("secrets")}>Secrets</a>.
             </Notice>
           )}
-          {names.map((name) => (
-            <label key={name} class="named">
-              <span>{name}</span>
-              <input
-                {...PRIVATE}
-                list={name}
-                value={parts[name] ?? ""}
-                onInput={(event) => setParts({ ...parts, [name]: event.currentTarget.value })}
-              />
-            </label>
+          {endpoint.parts.map(({ name, schema }) => (
+            <div key={name}>
+              <label class="named">
+                <span>{name}</span>
+                <input
+                  {...PRIVATE}
+                  list={name}
+                  value={parts[name] ?? ""}
+                  onInput={(event) => setParts({ ...parts, [name]: event.currentTarget.value })}
+                />
+              </label>
+              {schema.description && <Help schema={schema} />}
+              <datalist id={name}>
+                {(name === "mount" ? endpoint.mounts : schema.enum)?.map((value) => (
+                  <option key={value}>{value}</option>
+                ))}
+              </datalist>
+            </div>
           ))}
-          <datalist id="mount">
-            {endpoint.mounts.map((mount) => (
-              <option key={mount}>{mount}</option>
-            ))}
-          </datalist>
         </div>
         <div class="toolbar">
           <h3>{hasBody(method) ? "Fields" : "Parameters"}</h3>
@@ -106,6 +111,7 @@ function RequestForm({ endpoint }: { endpoint: Endpoint }) {
           />
         </div>
         <DraftInput isOpen draft={draft} change={setDraft} />
+        <KnownFields inputs={inputs} draft={draft} change={setDraft} />
       </Card>
       <Failure error={action.error} />
       <div class="actions">

@@ -64,20 +64,6 @@ impl ConfiguredTokenKind {
 }
 
 impl TokenParams {
-    /// The names of the settings in requests.
-    pub const FIELDS: [&str; 10] = [
-        "token_bound_cidrs",
-        "token_explicit_max_ttl",
-        "token_max_ttl",
-        "token_no_default_policy",
-        "token_num_uses",
-        "token_period",
-        "token_policies",
-        "token_strictly_bind_ip",
-        "token_ttl",
-        "token_type",
-    ];
-
     /// Sets the fields that `body` has.
     pub fn apply(&mut self, body: &Map<String, Value>) -> Result<(), Error> {
         if let Some(cidrs) = fields::texts(body, "token_bound_cidrs")? {

@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use crate::error::Error;
-pub use crate::known_fields::unknown_warning;
+pub use crate::known_fields::{body_warnings, query_warnings, unknown_warning};
 use crate::query::Query;
 
 /// Networks of one field at most.

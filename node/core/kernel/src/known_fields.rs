@@ -3,7 +3,9 @@
 
 use serde_json::{Map, Value};
 
+use crate::backend::schema::{Fields, Groups};
 use crate::plan::Reply;
+use crate::query::Query;
 
 /// How Vault's warning about unknown fields begins.
 pub const IGNORED: &str = "Endpoint ignored these unrecognized parameters";
@@ -14,23 +16,9 @@ const COMPARED_MAX: usize = 16;
 /// In a name of this many bytes or fewer, two wrong letters make another word.
 const SHORT_NAME_BYTES: usize = 5;
 
-/// The fields of one path: groups of names, with spaces between the names.
-#[derive(Debug, Clone, Copy)]
-pub struct KnownFields(pub &'static [&'static str]);
-
-impl KnownFields {
-    pub fn names(self) -> impl Iterator<Item = &'static str> {
-        self.0.iter().flat_map(|group| group.split(' '))
-    }
-
-    pub fn has(self, name: &str) -> bool {
-        self.names().any(|known| known == name)
-    }
-}
-
 /// Warns of the fields of `body` that are not known, unless the handler has. An answer without content stays so, as Vault's does,
 /// unless a field is a misspelling of a known one: programs expect its status, and some send fields that no server knows.
-pub fn warn_of_unknown(reply: &mut Reply, body: &Map<String, Value>, known: KnownFields) {
+pub fn warn_of_unknown(reply: &mut Reply, body: &Map<String, Value>, known: Fields) {
     if !body.keys().all(|name| known.has(name))
         && !reply.warnings.iter().any(|text| text.starts_with(IGNORED))
     {
@@ -46,6 +34,25 @@ pub fn warn_of_others(reply: &mut Reply, body: &Map<String, Value>, known: &[&st
     if has_misspelling {
         reply.show_warnings();
     }
+}
+
+/// The warnings about the unknown fields of a body, for a handler that gives them itself.
+pub fn body_warnings(body: &Map<String, Value>, known: Groups) -> Vec<String> {
+    warnings(&mut body.keys().map(String::as_str), Fields(known))
+}
+
+/// As [`body_warnings`].
+pub fn query_warnings(query: &Query, known: Groups) -> Vec<String> {
+    warnings(&mut query.names(), Fields(known))
+}
+
+fn warnings(names: &mut dyn Iterator<Item = &str>, known: Fields) -> Vec<String> {
+    let mut unknown = names.filter(|name| !known.has(name)).peekable();
+    // Each read and write of a secret comes here, so the usual case allocates nothing.
+    if unknown.peek().is_none() {
+        return Vec::new();
+    }
+    unknown_warning(unknown, &known.names().collect::<Vec<_>>())
 }
 
 /// Vault's warning about the names that are not known, sorted, and after it one for each that is a misspelling.

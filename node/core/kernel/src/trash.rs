@@ -1,7 +1,9 @@
 //! What mounts and secrets have in common when they are deleted: they move to the trash, if the cluster has one.
 
+use crate::backend::schema::{Field, boolean};
 use crate::error::Error;
 use crate::fields;
+use crate::operation::Operation;
 use crate::plan::Requester;
 use crate::query::Query;
 use crate::time::time_text;
@@ -12,6 +14,8 @@ pub const SINCE_FORMAT: u32 = 7;
 pub const RETENTION_DEFAULT_S: u64 = 7 * 86_400;
 /// The query parameter by which a deletion skips the trash.
 pub const PURGE: &str = "purge";
+pub const DELETION: &[Field] =
+    &[boolean(PURGE, "Delete for good, without the trash.").only_for(Operation::Delete)];
 
 /// How something is deleted, and by whom.
 #[derive(Default)]

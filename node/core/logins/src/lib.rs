@@ -11,6 +11,7 @@ mod named;
 mod outcome;
 mod platform;
 mod role_id;
+mod schema;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]

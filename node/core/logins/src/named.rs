@@ -125,10 +125,6 @@ pub(crate) fn each<T: Named>(
     Ok(())
 }
 
-/// The fields of all users and roles that say what their tokens are like.
-pub const TOKEN_FIELDS: &str = "token_bound_cidrs token_explicit_max_ttl token_max_ttl token_no_default_policy token_num_uses \
-    token_period token_policies token_strictly_bind_ip token_ttl token_type policies alias_metadata";
-
 /// The user or role that a request's path names, as it is stored.
 pub fn in_path(request: &Request<'_>) -> Result<String, Error> {
     subject(request.param("name"))

@@ -16,10 +16,10 @@ const ALL: [Operation; 6] = [Read, Write, Patch, Delete, List, Scan];
 fn no_row_is_hidden_by_an_earlier_one_and_fields_belong_to_writes() {
     let methods = METHODS.iter().map(|method| (method.kind().name(), method.endpoints()));
     for (name, table) in methods.chain(ENGINES.iter().map(|engine| (engine.name(), engine.endpoints()))) {
-        for Endpoint { pattern, fields, .. } in table {
+        for Endpoint { pattern, body, .. } in table {
             let row = endpoint::find(table, &example(pattern)).unwrap();
             assert_eq!(row.pattern, *pattern, "{name}");
-            if let Some(known) = fields {
+            if let Some(known) = body.checked() {
                 assert!(row.supports(Write) && known.names().all(fields::is_name), "{name}: {pattern}");
             }
         }

@@ -1,52 +1,67 @@
-//! The API's description, made from the route table and from those of engines and login methods, so that it lists the
-//! existing paths and no others.
+//! The API's description in OpenAPI 3.0, made from the rows of all tables, so that it has the existing paths and no others.
 //!
-//! OpenAPI takes two paths for one if only the names of their variable parts differ. So a path that methods
-//! have in common, such as `auth/MOUNT/login`, is one path here, whose summary covers them all.
+//! OpenAPI takes two paths for one if only the names of their variable parts differ. So a path that engines have in common, such
+//! as `MOUNT/roles/NAME`, is one path here, whose body is any of theirs. Generators make better clients from a path for each
+//! engine, and put up with it: that is the form with `generic_mount_paths`, as in Vault.
 
-use std::sync::LazyLock;
+use std::collections::BTreeMap;
+use std::sync::OnceLock;
 
-use conclave_core::cubbyhole;
-use conclave_kernel::Operation;
+use conclave_kernel::Operation::{Delete, List, Patch, Read, Scan, Write};
+use conclave_kernel::backend::schema::{Body, Field, Type, boolean};
+use conclave_kernel::query::Query;
+use conclave_kernel::{Error, Operation, Reply, fields};
+use serde::{Serialize, Serializer};
 use serde_json::{Map, Value, json};
 
+use super::catalog::{self, Row};
 use crate::registry::{ENGINES, METHODS};
-use crate::service::route::routes;
 use crate::version::VERSION;
 
+pub const PARAMETERS: &[Field] =
+    &[boolean(BY_TYPE, "Give each engine and login method paths of its own, for generators.")];
+const BY_TYPE: &str = "generic_mount_paths";
 /// How the token is sent, as operations name it.
 const TOKEN: &str = "token";
-/// The summaries of an operation that need no token.
-const WITHOUT_TOKEN: &str = "x-conclave-without-token";
+/// The engines or login methods that an operation, a parameter or a body belongs to.
+const MOUNT_TYPES: &str = "x-conclave-mount-types";
+const JSON: &str = "application/json";
+const HTTP_METHODS: [(&str, &[Operation]); 4] =
+    [("get", &[Read, List, Scan]), ("post", &[Write]), ("patch", &[Patch]), ("delete", &[Delete])];
 
-/// OpenAPI 3.0 of all paths, which are the same as long as the program runs.
-pub static DOCUMENT: LazyLock<Value> = LazyLock::new(document);
+pub fn answer(query: &Query) -> Result<Reply, Error> {
+    // They never change, and take far less memory as text than as a tree.
+    static TEXTS: [OnceLock<Vec<u8>>; 2] = [OnceLock::new(), OnceLock::new()];
+    let by_type = fields::boolean(&query.fields(), BY_TYPE)?.unwrap_or(false);
+    let text = TEXTS[usize::from(by_type)].get_or_init(|| {
+        serde_json::to_vec(&InOrder("", &document(by_type))).expect("the names of properties are texts")
+    });
+    Ok(Reply { data: Some(text.clone().into()), ..Reply::empty(200) })
+}
 
-fn document() -> Value {
-    let mut paths = Map::new();
-    for route in routes() {
-        describe(&mut paths, &route.template(), route.operations(), route.summary, route.open);
-    }
-    describe(&mut paths, cubbyhole::PATTERN, cubbyhole::OPERATIONS, cubbyhole::SUMMARY, false);
+fn rows() -> Vec<Row> {
+    let mut rows = catalog::server_rows();
     for engine in ENGINES.iter() {
-        for row in engine.endpoints() {
-            let summary = format!("{}: {}", engine.name(), row.summary);
-            describe(
-                &mut paths,
-                &format!("{{mount}}/{}", row.pattern),
-                &row.operations().collect::<Vec<_>>(),
-                &summary,
-                row.open,
-            );
-        }
+        rows.extend(catalog::mount_rows(engine.name(), "{mount}/", engine.endpoints()));
     }
     for method in METHODS.iter() {
-        for row in method.endpoints() {
-            let summary = format!("{}: {}", method.kind().name(), row.summary);
-            let path = format!("auth/{{mount}}/{}", row.pattern);
-            describe(&mut paths, &path, &row.operations().collect::<Vec<_>>(), &summary, row.open);
-        }
+        rows.extend(catalog::mount_rows(method.kind().name(), "auth/{mount}/", method.endpoints()));
     }
+    rows
+}
+
+fn document(by_type: bool) -> Value {
+    let rows = rows();
+    let mut by_path = BTreeMap::<_, Vec<&Row>>::new();
+    for row in &rows {
+        let shape: Vec<&str> =
+            row.pattern.split('/').map(|part| if part.starts_with('{') { "{}" } else { part }).collect();
+        by_path.entry((by_type.then_some(row.mount_type), shape)).or_default().push(row);
+    }
+    let mut builder = Builder { by_type, paths: Map::new(), schemas: answer_schemas() };
+    by_path.values().for_each(|rows| builder.add_path(rows));
+    let content = |schema| json!({ JSON: { "schema": reference("schemas", schema) } });
+    let bytes = json!({ "application/octet-stream": { "schema": bytes_schema() } });
     json!({
         "openapi": "3.0.2",
         "info": {
@@ -58,68 +73,247 @@ fn document() -> Value {
         "servers": [{ "url": "/v1" }],
         "components": {
             "securitySchemes": { TOKEN: { "type": "apiKey", "in": "header", "name": "X-Vault-Token" } },
+            "schemas": builder.schemas,
+            "responses": {
+                "Answer": { "description": "Done.", "content": content("Answer") },
+                "Bytes": { "description": "Done. `Content-Type` names the format.", "content": bytes },
+                "Failure": { "description": "As a rule: refused or failed.", "content": content("Failure") },
+            },
         },
-        "paths": paths,
+        "paths": builder.paths,
     })
 }
 
-/// Adds the operations at `path` to those that were described before.
-fn describe(paths: &mut Map<String, Value>, path: &str, operations: &[Operation], summary: &str, open: bool) {
-    let path = format!("/{path}");
-    let path = paths.keys().find(|known| is_same(known, &path)).cloned().unwrap_or(path);
-    let tag = tag(&path[1..]);
-    let item = paths.entry(&*path).or_insert_with(|| json!({ "parameters": variables(&path) }));
-    for operation in operations {
-        let (method, asked_by) = match operation {
-            Operation::Read => ("get", None),
-            Operation::List => ("get", Some("list")),
-            Operation::Scan => ("get", Some("scan")),
-            Operation::Write => ("post", None),
-            Operation::Patch => ("patch", None),
-            Operation::Delete => ("delete", None),
+struct Builder {
+    by_type: bool,
+    paths: Map<String, Value>,
+    schemas: Map<String, Value>,
+}
+
+impl Builder {
+    /// The first row names the variable parts.
+    fn add_path(&mut self, rows: &[&Row]) {
+        let first = rows[0];
+        let mount = match self.by_type {
+            true => format!("{}_mount_path", first.mount_type.replace('-', "_")),
+            false => "mount".to_owned(),
         };
-        if item[method].is_null() {
-            item[method] = json!({
-                "summary": summary,
-                "tags": [tag],
-                "security": if open { json!([]) } else { json!([{ TOKEN: [] }]) },
-                "responses": { "200": { "description": "OK" } },
-            });
+        // What one engine says of a part need not hold for the others.
+        let is_shared = rows.iter().any(|row| row.mount_type != first.mount_type);
+        let variables = first.variables().map(|name| {
+            let mut described = rows.iter().flat_map(|row| row.parameters.described());
+            let schema = match described.find(|field| !is_shared && field.name == name) {
+                Some(field) => field_schema(field),
+                None => json!({ "type": "string" }),
+            };
+            parameter(if name == "mount" { &mount } else { name }, "path", true, schema)
+        });
+        let mut item = json!({ "parameters": variables.collect::<Value>() });
+        for (method, operations) in HTTP_METHODS {
+            let rows: Vec<&Row> = rows.iter().copied().filter(|row| row.supports_any(operations)).collect();
+            if !rows.is_empty() {
+                item[method] = self.operation(&rows, operations);
+            }
         }
-        let described = &mut item[method];
-        let earlier = described["summary"].as_str().unwrap_or_default();
-        if !earlier.contains(summary) {
-            described["summary"] = format!("{earlier} {summary}").into();
+        self.paths.insert(format!("/{}", first.pattern.replace("{mount}", &format!("{{{mount}}}"))), item);
+    }
+
+    fn operation(&mut self, rows: &[&Row], operations: &[Operation]) -> Value {
+        let summary = |row: &&Row| match self.by_type || row.mount_type.is_empty() {
+            true => row.summary.to_owned(),
+            false => format!("{}: {}", row.mount_type, row.summary),
+        };
+        let mut summaries: Vec<String> = rows.iter().map(summary).collect();
+        summaries.dedup();
+        let open: Vec<String> = rows.iter().filter(|row| row.open).map(summary).collect();
+        let security = match open.len() {
+            0 => json!([{ TOKEN: [] }]),
+            count if count == rows.len() => json!([]),
+            _ => json!([{ TOKEN: [] }, {}]),
+        };
+        let verb = match operations[0] {
+            Write => "write",
+            Patch => "patch",
+            Delete => "delete",
+            _ if rows.iter().any(|row| row.supports_any(&[Read])) => "read",
+            _ => "list",
+        };
+        let mount = if self.by_type { rows[0].mount_type } else { "mount" };
+        let answer = if rows.iter().any(|row| row.has_raw_answer) { "Bytes" } else { "Answer" };
+        let mut described = json!({
+            "operationId": format!("{verb}{}", camel_case(rows[0], mount)),
+            "summary": summaries.join(" "),
+            "tags": [tag(&rows[0].pattern)],
+            "security": security,
+            "parameters": query_parameters(rows, operations),
+            "responses": {
+                "200": reference("responses", answer),
+                "204": { "description": "Done, with nothing to return." },
+                "default": reference("responses", "Failure"),
+            },
+        });
+        set_mount_types(&mut described, rows);
+        if !open.is_empty() {
+            described["x-conclave-without-token"] = open.into();
         }
-        // Engines share paths, and need not agree on this.
-        if open {
-            let earlier =
-                described[WITHOUT_TOKEN].as_array().into_iter().flatten().filter(|one| *one != summary);
-            described[WITHOUT_TOKEN] = earlier.cloned().chain([json!(summary)]).collect();
+        if rows.iter().all(|row| row.sudo.iter().any(|operation| operations.contains(operation))) {
+            described["x-vault-sudo"] = true.into();
         }
-        if open != (described["security"] == json!([])) {
-            described["security"] = json!([{ TOKEN: [] }, {}]);
+        let body = match operations {
+            [Write] => self.request_body(rows, JSON),
+            [Patch] => self.request_body(rows, "application/merge-patch+json"),
+            _ => None,
+        };
+        if let Some(body) = body {
+            described["requestBody"] = body;
         }
-        if let Some(name) = asked_by {
-            ask_by_query(described, name);
+        described
+    }
+
+    fn request_body(&mut self, rows: &[&Row], json_type: &str) -> Option<Value> {
+        let (mut content, mut choices, mut is_required) = (Map::new(), Vec::new(), true);
+        for row in rows {
+            let fields = row.body.fields();
+            let required: Vec<&str> =
+                fields.described().filter(|field| field.is_required).map(|field| field.name).collect();
+            is_required &= !required.is_empty() || matches!(row.body, Body::Raw(_));
+            let mut schema = match row.body {
+                Body::Raw(media_type) => {
+                    content.insert(media_type.to_owned(), json!({ "schema": bytes_schema() }));
+                    continue;
+                }
+                Body::Any => json!({ "type": "object", "additionalProperties": true }),
+                _ if fields.described().next().is_none() => continue,
+                _ => {
+                    let properties: Value =
+                        fields.described().map(|field| json!([field.name, field_schema(field)])).collect();
+                    json!({ "type": "object", "properties": properties })
+                }
+            };
+            // OpenAPI 3.0 forbids an empty list.
+            if !required.is_empty() {
+                schema["required"] = required.into();
+            }
+            set_mount_types(&mut schema, &[row]);
+            let name = format!("{}Request", camel_case(row, row.mount_type));
+            choices.push(reference("schemas", &name));
+            self.schemas.insert(name, schema);
         }
+        if !choices.is_empty() {
+            let schema = if choices.len() == 1 { choices.remove(0) } else { json!({ "anyOf": choices }) };
+            content.insert(json_type.to_owned(), json!({ "schema": schema }));
+        }
+        (!content.is_empty()).then(|| json!({ "required": is_required, "content": content }))
     }
 }
 
-/// Whether two paths differ in the names of their variable parts at most.
-fn is_same(one: &str, other: &str) -> bool {
-    let parts = |path| str::split(path, '/').map(|part| if part.starts_with('{') { "{" } else { part });
-    parts(one).eq(parts(other))
+fn query_parameters(rows: &[&Row], operations: &[Operation]) -> Vec<Value> {
+    let mut parameters = Vec::new();
+    // OpenAPI has no method LIST, so a GET that lists says so in its query.
+    for (operation, other, field) in [
+        (List, Scan, boolean("list", "List the names at this path.")),
+        (Scan, List, boolean("scan", "List all names below this path.")),
+    ] {
+        if operations.contains(&operation) && rows.iter().any(|row| row.supports_any(&[operation])) {
+            let is_required = !rows.iter().any(|row| row.supports_any(&[Read, other]));
+            let mut schema = field_schema(&field);
+            if is_required {
+                schema["default"] = true.into();
+            }
+            parameters.push(parameter(field.name, "query", is_required, schema));
+        }
+    }
+    for field in rows.iter().flat_map(|row| row.query(operations)) {
+        if parameters.iter().any(|known| known["name"] == field.name) {
+            continue;
+        }
+        let has_it = |row: &&Row| row.query(operations).iter().any(|own| own.name == field.name);
+        let readers: Vec<&Row> = rows.iter().copied().filter(has_it).collect();
+        let is_required = field.is_required && readers.len() == rows.len();
+        let mut described = parameter(field.name, "query", is_required, field_schema(field));
+        set_mount_types(&mut described, &readers);
+        parameters.push(described);
+    }
+    parameters
 }
 
-/// A GET that lists says so in its query.
-fn ask_by_query(described: &mut Value, name: &str) {
-    let parameter = json!({ "name": name, "in": "query", "schema": { "type": "boolean" } });
-    match described["parameters"].as_array_mut() {
-        Some(parameters) if parameters.contains(&parameter) => {}
-        Some(parameters) => parameters.push(parameter),
-        None => described["parameters"] = json!([parameter]),
+fn parameter(name: &str, place: &str, is_required: bool, schema: Value) -> Value {
+    let mut parameter = json!({ "name": name, "in": place, "required": is_required });
+    // Viewers look for it here, and generators in the schema.
+    if let Some(help) = schema.get("description") {
+        parameter["description"] = help.clone();
     }
+    parameter["schema"] = schema;
+    parameter
+}
+
+/// It has no `default`: generated clients would send that, and so reset what an update should leave alone.
+fn field_schema(field: &Field) -> Value {
+    let plain = |name: &str| json!({ "type": name });
+    let formatted = |name: &str, format: &str| json!({ "type": name, "format": format });
+    let list = |items: Value| json!({ "type": "array", "items": items });
+    let map = |values: Value| json!({ "type": "object", "additionalProperties": values });
+    let mut schema = match field.kind {
+        Type::Text | Type::Ignored => plain("string"),
+        Type::Secret => formatted("string", "password"),
+        Type::Choice(values) => json!({ "type": "string", "enum": values.split(' ').collect::<Value>() }),
+        Type::Integer => formatted("integer", "int64"),
+        Type::Number => plain("number"),
+        Type::Boolean => plain("boolean"),
+        // The format `duration` would mean ISO 8601.
+        Type::Duration => json!({ "type": "string", "format": "go-duration", "example": "1h30m" }),
+        Type::Time => formatted("string", "date-time"),
+        Type::Texts => list(plain("string")),
+        Type::Integers => list(formatted("integer", "int64")),
+        Type::Pairs => map(plain("string")),
+        Type::Object => map(true.into()),
+        Type::Objects => list(map(true.into())),
+    };
+    schema["description"] = field.help.into();
+    schema["x-conclave-type"] = field.kind.name().into();
+    schema
+}
+
+/// No member is required, and others may come: some of the server's own answers have no envelope.
+fn answer_schemas() -> Map<String, Value> {
+    let object = json!({ "type": "object", "additionalProperties": true, "nullable": true });
+    let texts = json!({ "type": "array", "items": { "type": "string" }, "nullable": true });
+    let envelope = json!({
+        "data": object, "auth": object, "wrap_info": object, "warnings": texts,
+        "request_id": { "type": "string" },
+        "lease_id": { "type": "string" },
+        "lease_duration": { "type": "integer", "format": "int64" },
+        "renewable": { "type": "boolean" },
+    });
+    Map::from_iter([("Answer", envelope), ("Failure", json!({ "errors": texts }))].map(
+        |(name, properties)| {
+            (
+                name.to_owned(),
+                json!({ "type": "object", "properties": properties, "additionalProperties": true }),
+            )
+        },
+    ))
+}
+
+fn bytes_schema() -> Value {
+    json!({ "type": "string", "format": "binary" })
+}
+
+fn reference(section: &str, name: &str) -> Value {
+    json!({ "$ref": format!("#/components/{section}/{name}") })
+}
+
+fn set_mount_types(described: &mut Value, rows: &[&Row]) {
+    if !rows[0].mount_type.is_empty() {
+        described[MOUNT_TYPES] = rows.iter().map(|row| row.mount_type).collect();
+    }
+}
+
+/// `PkiIssueByRole` for `{mount}/issue/{role}`.
+fn camel_case(row: &Row, mount: &str) -> String {
+    let pattern = row.pattern.replace("{mount}", mount).replace('{', "by-");
+    let words = pattern.split(|sign: char| !sign.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
+    words.map(|word| word[..1].to_ascii_uppercase() + &word[1..]).collect()
 }
 
 fn tag(path: &str) -> &'static str {
@@ -131,134 +325,24 @@ fn tag(path: &str) -> &'static str {
     }
 }
 
-fn variables(path: &str) -> Vec<Value> {
-    path.split('/')
-        .filter_map(|segment| segment.strip_prefix('{')?.strip_suffix('}'))
-        .map(|name| json!({ "name": name, "in": "path", "required": true, "schema": { "type": "string" } }))
-        .collect()
+/// A value with its name. `Value` sorts the members of objects, but fields are meant to be read in the order of their row. So
+/// `properties` may be a list of pairs, which becomes an object here.
+struct InOrder<'a>(&'a str, &'a Value);
+
+impl Serialize for InOrder<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match (self.0, self.1) {
+            ("properties", Value::Array(pairs)) => {
+                serializer.collect_map(pairs.iter().map(|pair| (&pair[0], &pair[1])))
+            }
+            (_, Value::Object(members)) => {
+                serializer.collect_map(members.iter().map(|(name, value)| (name, InOrder(name, value))))
+            }
+            (_, other) => other.serialize(serializer),
+        }
+    }
 }
 
 #[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use super::*;
-
-    #[test]
-    fn every_path_is_described_with_its_variable_parts() {
-        let document = document();
-        for (path, method, names, is_open) in [
-            ("/sys/health", "get", "", true),
-            ("/sys/mounts/{path}/tune", "post", "path", false),
-            ("/sys/remount/status/{id}", "get", "id", false),
-            ("/sys/quotas/rate-limit/{name}", "delete", "name", false),
-            ("/sys/config/auditing/request-headers/{name}", "post", "name", false),
-            ("/auth/token/create/{id}", "post", "id", false),
-            ("/auth/{mount}/login", "post", "mount", true),
-            ("/auth/{mount}/login/{name}", "post", "mount name", true),
-            ("/auth/{mount}/config/client", "delete", "mount", false),
-            ("/{mount}/data/{path}", "patch", "mount path", false),
-            ("/cubbyhole/{path}", "get", "path", false),
-        ] {
-            let item = &document["paths"][path];
-            let earlier: Vec<&str> = item["parameters"]
-                .as_array()
-                .unwrap()
-                .iter()
-                .map(|earlier| earlier["name"].as_str().unwrap())
-                .collect();
-            assert_eq!(earlier.join(" "), names, "{path}");
-            assert_eq!(item[method]["security"] == json!([]), is_open, "{method} {path}");
-        }
-        let login = document["paths"]["/auth/{mount}/login"]["post"]["summary"].as_str().unwrap();
-        assert!(
-            ["approle: ", "aws: ", "cert: ", "jwt: ", "kubernetes: "].iter().all(|name| login.contains(name))
-        );
-    }
-
-    /// The fields that OpenAPI 3.0 demands of a document beside the types of its members.
-    #[test]
-    fn the_document_is_one_that_programs_can_read() {
-        let document = document();
-        let schemes = document["components"]["securitySchemes"].as_object().unwrap();
-        let mut shapes = BTreeSet::new();
-        for (path, item) in document["paths"].as_object().unwrap() {
-            assert!(path.starts_with('/') && !path.contains([':', '*']), "{path}");
-            let is_variable = |part: &&str| part.starts_with('{');
-            let shape: Vec<&str> =
-                path.split('/').map(|part| if is_variable(&part) { "{}" } else { part }).collect();
-            assert!(shapes.insert(shape.join("/")), "{path} is another's under other names");
-            let mut earlier: Vec<&str> = Vec::new();
-            for parameter in item["parameters"].as_array().unwrap() {
-                assert_eq!(
-                    (&parameter["in"], &parameter["required"]),
-                    (&json!("path"), &json!(true)),
-                    "{path}"
-                );
-                earlier.push(parameter["name"].as_str().unwrap());
-            }
-            let needed: Vec<String> = path.split('/').filter(is_variable).map(str::to_owned).collect();
-            assert_eq!(
-                earlier.iter().map(|name| format!("{{{name}}}")).collect::<Vec<_>>(),
-                needed,
-                "{path}"
-            );
-            assert_eq!(
-                earlier.iter().collect::<BTreeSet<_>>().len(),
-                earlier.len(),
-                "{path} names one part twice"
-            );
-            let methods: Vec<_> =
-                item.as_object().unwrap().iter().filter(|(name, _)| *name != "parameters").collect();
-            assert!(!methods.is_empty(), "{path}");
-            for (method, described) in methods {
-                assert!(["get", "post", "patch", "delete"].contains(&method.as_str()), "{method} {path}");
-                assert!(
-                    described["summary"].as_str().is_some_and(|summary| summary.len() > 3),
-                    "{method} {path}"
-                );
-                assert!(described["responses"]["200"]["description"].is_string(), "{method} {path}");
-                for scheme in described["security"].as_array().unwrap() {
-                    assert!(
-                        scheme.as_object().unwrap().keys().all(|name| schemes.contains_key(name)),
-                        "{path}"
-                    );
-                }
-            }
-        }
-    }
-
-    /// Where one answer is for all and another is not, the description could say only one of the two.
-    #[test]
-    fn what_is_told_as_one_needs_a_token_or_not() {
-        let document = document();
-        let is_open = |path: &str, method: &str| document["paths"][path][method]["security"] == json!([]);
-        for route in routes() {
-            for (operation, method) in [
-                (Operation::Read, "get"),
-                (Operation::List, "get"),
-                (Operation::Write, "post"),
-                (Operation::Delete, "delete"),
-            ] {
-                if route.operations().contains(&operation) {
-                    assert_eq!(
-                        is_open(&format!("/{}", route.template()), method),
-                        route.open,
-                        "{method} {}",
-                        route.template()
-                    );
-                }
-            }
-        }
-        for method in METHODS.iter() {
-            for row in method.endpoints().iter().filter(|row| row.supports(Operation::Write)) {
-                assert_eq!(
-                    is_open(&format!("/auth/{{mount}}/{}", row.pattern), "post"),
-                    row.open,
-                    "{}",
-                    row.pattern
-                );
-            }
-        }
-    }
-}
+#[path = "openapi_tests.rs"]
+mod tests;

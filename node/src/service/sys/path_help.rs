@@ -4,20 +4,13 @@ use std::fmt::Write as _;
 
 use conclave_access::policy::Acl;
 use conclave_core::audit::operation_name;
-use conclave_core::cubbyhole;
-use conclave_kernel::backend::Endpoint;
+use conclave_kernel::backend::schema::{Body, Field, Type};
 use conclave_kernel::{Mount, MountTable, Operation, Reply};
 use serde_json::json;
 
+use super::catalog::{Row, mount_rows, server_rows};
 use crate::failure::Failure;
 use crate::registry::{ENGINES, METHODS};
-use crate::service::route::routes;
-
-struct Row {
-    template: String,
-    operations: Vec<Operation>,
-    summary: &'static str,
-}
 
 /// How a path that is asked about stands to a template.
 #[derive(PartialEq, Eq)]
@@ -38,7 +31,7 @@ pub fn answer(table: &MountTable, acl: &Acl, path: &str) -> Result<Reply, Failur
             describe(&rows, path)
                 .map(|text| format!("{} is a mount of the type {name}.\n{text}", mount.path()))
         }
-        None => describe(&fixed(), path),
+        None => describe(&server_rows(), path),
     };
     let text = description.ok_or_else(|| Failure::NoRoute { path: path.to_owned() })?;
     Ok(Reply::json(&json!({ "help": text, "see_also": null })))
@@ -46,15 +39,51 @@ pub fn answer(table: &MountTable, acl: &Acl, path: &str) -> Result<Reply, Failur
 
 fn describe(rows: &[Row], path: &str) -> Option<String> {
     let fits: Vec<(Fit, &Row)> =
-        rows.iter().filter_map(|row| Some((fit(&row.template, path)?, row))).collect();
+        rows.iter().filter_map(|row| Some((fit(&row.pattern, path)?, row))).collect();
     let is_exact = fits.iter().any(|(fit, _)| *fit == Fit::Is);
     let mut text = String::new();
     for (_, row) in fits.iter().filter(|(fit, _)| !is_exact || *fit == Fit::Is) {
-        let operations: Vec<&str> = row.operations.iter().copied().map(operation_name).collect();
+        let name = |operation: &Operation| {
+            format!(
+                "{}{}",
+                operation_name(*operation),
+                if row.sudo.contains(operation) { " (sudo)" } else { "" }
+            )
+        };
+        let operations: Vec<String> = row.operations.iter().map(name).collect();
         let _written =
-            write!(text, "\n{}\n    {}\n    {}\n", row.template, operations.join(", "), row.summary);
+            write!(text, "\n{}\n    {}\n    {}\n", row.pattern, operations.join(", "), row.summary);
+        // With all their fields, the paths of a mount would fill many screens.
+        if is_exact {
+            describe_input(&mut text, row);
+        }
     }
     Some(text).filter(|text| !text.is_empty())
+}
+
+fn describe_input(text: &mut String, row: &Row) {
+    let (in_path, in_query): (Vec<&Field>, _) =
+        row.parameters.described().partition(|field| row.is_in_path(field));
+    let in_body = row.body.fields().described().collect();
+    for (title, fields) in [("In the path", in_path), ("In the query", in_query), ("Fields", in_body)] {
+        if !fields.is_empty() {
+            let _written = writeln!(text, "\n    {title}:");
+        }
+        for field in fields {
+            let kind = match field.kind {
+                Type::Choice(values) => values.replace(' ', " | "),
+                kind => kind.name().to_owned(),
+            };
+            let required = if field.is_required { ", required" } else { "" };
+            let _written =
+                writeln!(text, "      {} ({kind}{required})\n          {}", field.name, field.help);
+        }
+    }
+    let _written = match row.body {
+        Body::Any => writeln!(text, "\n    A write takes any fields."),
+        Body::Raw(media_type) if row.writes() => writeln!(text, "\n    The body of a write is {media_type}."),
+        _ => Ok(()),
+    };
 }
 
 /// The type of a mount, and all paths below it.
@@ -66,32 +95,7 @@ fn below(mount: &Mount) -> Result<(&'static str, Vec<Row>), Failure> {
             (engine.name(), engine.endpoints())
         }
     };
-    Ok((name, endpoints.iter().map(|row| Row::of(mount.path(), row)).collect()))
-}
-
-/// The paths that are below no mount.
-fn fixed() -> Vec<Row> {
-    let routes = routes().map(|route| Row {
-        template: route.template(),
-        operations: route.operations().to_vec(),
-        summary: route.summary,
-    });
-    let cubbyhole = Row {
-        template: cubbyhole::PATTERN.to_owned(),
-        operations: cubbyhole::OPERATIONS.to_vec(),
-        summary: cubbyhole::SUMMARY,
-    };
-    routes.chain([cubbyhole]).collect()
-}
-
-impl Row {
-    fn of(mount_path: &str, endpoint: &Endpoint) -> Self {
-        Self {
-            template: format!("{mount_path}{}", endpoint.pattern),
-            operations: endpoint.operations().collect(),
-            summary: endpoint.summary,
-        }
-    }
+    Ok((name, mount_rows(name, mount.path(), endpoints)))
 }
 
 fn fit(template: &str, path: &str) -> Option<Fit> {
@@ -113,12 +117,23 @@ mod tests {
 
     #[test]
     fn a_path_is_told_of_itself_or_of_what_lies_below() {
-        let description = |path: &str| describe(&fixed(), path);
+        let description = |path: &str| describe(&server_rows(), path);
         let own = description("auth/token/lookup-self").unwrap();
         assert_eq!(own, "\nauth/token/lookup-self\n    read, update\n    Look up the caller's own token.\n");
         assert!(description("sys/mounts/a/b/tune").unwrap().contains("sys/mounts/{path}/tune"));
         assert!(description("sys/").unwrap().contains("\nsys/seal-status\n"));
         assert!(description("cubbyhole/a/b").unwrap().contains("cubbyhole/{path}"));
         assert_eq!((description("nothing/here"), description("sys/nothing")), (None, None));
+    }
+
+    #[test]
+    fn fields_are_described_for_one_path_and_not_for_a_whole_mount() {
+        let pki = ENGINES.iter().find(|engine| engine.name() == "pki").unwrap();
+        let rows = mount_rows("pki", "ca/", pki.endpoints());
+        let own = describe(&rows, "ca/sign/web").unwrap();
+        assert!(own.contains("csr (string, required)\n          The certificate signing request"), "{own}");
+        assert!(own.contains("format (pem | der | pem_bundle)") && !own.contains("issuer_ref"), "{own}");
+        assert!(describe(&rows, "ca/expiring").unwrap().contains("In the query:\n      within (duration)"));
+        assert!(!describe(&rows, "ca/").unwrap().contains("Fields:"));
     }
 }

@@ -13,12 +13,14 @@ mod lifetime;
 mod role;
 mod root;
 mod rotation;
+mod schema;
 mod statement;
 #[cfg(test)]
 mod tests;
 
 use conclave_credentials::{connection, named};
 use conclave_kernel::backend::endpoint::{Handler, on, with_effects};
+use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::backend::{Endpoint, Engine, Leases, Schedule};
 use conclave_kernel::external_change::ExternalChange;
 use conclave_kernel::lease::secret::SecretLease;
@@ -36,7 +38,6 @@ const USERS: &str = "users";
 
 const CREATE: &[Handler] =
     &[with_effects(Read, credentials::create), with_effects(Write, credentials::create)];
-const CREATE_FIELDS: &[&str] = &["name mfa_code role_arn role_session_name ttl"];
 
 const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
@@ -47,11 +48,7 @@ const ENDPOINTS: &[Endpoint] = &[
             on(Write, |ctx, mount, request| root::write(ctx, mount, request.body)),
         ],
     )
-    .fields(&[
-        "access_key secret_key region iam_endpoint sts_endpoint sts_region max_retries username_template",
-        root::UNSUPPORTED,
-        "disable_automated_rotation",
-    ]),
+    .fields(&[schema::ROOT]),
     Endpoint::new(
         "config/rotate-root",
         "Replace the configured access key by one that only the cluster knows.",
@@ -67,30 +64,34 @@ const ENDPOINTS: &[Endpoint] = &[
             on(Write, |ctx, mount, request| lifetime::write(ctx, mount, request.body)),
         ],
     )
-    .fields(&["lease lease_max"]),
+    .fields(&[schema::LEASE]),
     Endpoint::new(
         "roles",
         "List the roles.",
         &[on(List, |ctx, mount, request| named::list(ctx, mount, role::AREA, request.query))],
-    ),
+    )
+    .parameters(&[PAGE]),
     Endpoint::new(
         "roles/{name}",
         "Manage a role: the kind of its credentials, and what they may do.",
         &[
             on(Read, |ctx, mount, request| role::read(ctx, mount, request.param("name"))),
             on(Write, |ctx, mount, request| role::write(ctx, mount, request.param("name"), request.body)),
-            on(Delete, |ctx, mount, request| Ok(named::delete(ctx, mount, role::AREA, request.param("name")))),
+            on(Delete, |ctx, mount, request| {
+                Ok(named::delete(ctx, mount, role::AREA, request.param("name")))
+            }),
         ],
     )
-    .fields(&["name credential_type default_sts_ttl external_id iam_groups iam_tags max_sts_ttl mfa_serial_number \
-               permissions_boundary_arn policy_arns policy_document role_arns session_tags user_path arn policy"]),
+    .fields(&[schema::ROLE]),
     Endpoint::new("creds/{name}", "Create credentials of AWS with a lease.", CREATE)
-        .fields(CREATE_FIELDS)
+        .fields(&[schema::SESSION])
+        .parameters(&[schema::SESSION])
         .at_leader()
         .shares_no_record()
         .returns_secret(),
     Endpoint::new("sts/{name}", "The same as creds.", CREATE)
-        .fields(CREATE_FIELDS)
+        .fields(&[schema::SESSION])
+        .parameters(&[schema::SESSION])
         .at_leader()
         .shares_no_record()
         .returns_secret(),

@@ -8,4 +8,5 @@ pub mod followers;
 pub mod named;
 pub mod password;
 pub mod schedule;
+pub mod schema;
 pub mod username;

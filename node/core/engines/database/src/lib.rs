@@ -23,13 +23,16 @@ mod own_names;
 mod reconcile;
 mod role;
 mod root_rotation;
+mod schema;
 mod statement;
 mod static_role;
 #[cfg(test)]
 mod tests;
 
 use conclave_credentials::named::record_key;
+use conclave_credentials::schema::{REPORT, ROTATION};
 use conclave_kernel::backend::endpoint::{self, on, with_effects};
+use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::backend::{
     Endpoint, Engine, Engines, Leases, NextRotation, Schedule, StaticCredentials,
 };
@@ -48,15 +51,14 @@ pub struct Database;
 
 /// Its name, as leases keep it.
 const NAME: &str = "database";
-const SCHEDULE_FIELDS: &str =
-    "rotation_period rotation_schedule rotation_window rotation_policy disable_automated_rotation";
 
 const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "config",
         "List the configured databases.",
         &[on(List, |ctx, mount, request| connection::list(ctx, mount, request.query))],
-    ),
+    )
+    .parameters(&[PAGE]),
     Endpoint::new(
         "config/{name}",
         "Configure a database, and verify its credentials.",
@@ -67,7 +69,8 @@ const ENDPOINTS: &[Endpoint] = &[
             }),
             on(Delete, |ctx, mount, request| connection::delete(ctx, mount, request.param("name"))),
         ],
-    ),
+    )
+    .unchecked_fields(&[schema::CONNECTION]),
     Endpoint::new(
         "reset/{name}",
         "Close all connections to a database.",
@@ -75,6 +78,7 @@ const ENDPOINTS: &[Endpoint] = &[
             connection::reset(ctx, mount, request.param("name"), request)
         })],
     )
+    .no_fields()
     .at_leader(),
     Endpoint::new(
         "rotate-root/{name}",
@@ -83,6 +87,7 @@ const ENDPOINTS: &[Endpoint] = &[
             root_rotation::rotate(ctx, mount, request.param("name"), request.changed())
         })],
     )
+    .no_fields()
     .at_leader(),
     // Needs sudo because it reveals all users of a database, and drops some.
     Endpoint::new(
@@ -92,14 +97,15 @@ const ENDPOINTS: &[Endpoint] = &[
             reconcile::reconcile(ctx, mount, request.param("name"), request)
         })],
     )
-    .fields(&["revoke"])
+    .fields(&[schema::RECONCILE])
     .at_leader()
     .sudo(&[Write]),
     Endpoint::new(
         "roles",
         "List the roles.",
         &[on(List, |ctx, mount, request| role::list(ctx, mount, request.query))],
-    ),
+    )
+    .parameters(&[PAGE]),
     Endpoint::new(
         "roles/{name}",
         "Manage a role: how its users are created and revoked.",
@@ -109,8 +115,7 @@ const ENDPOINTS: &[Endpoint] = &[
             on(Delete, |ctx, mount, request| role::delete(ctx, mount, request.param("name"))),
         ],
     )
-    .fields(&["name db_name creation_statements revocation_statements rollback_statements \
-         renew_statements default_ttl max_ttl credential_type credential_config"]),
+    .fields(&[schema::ROLE]),
     Endpoint::new(
         "creds/{name}",
         "Create a database user with a lease.",
@@ -124,7 +129,8 @@ const ENDPOINTS: &[Endpoint] = &[
         "static-roles",
         "List the static roles.",
         &[on(List, |ctx, mount, request| static_role::list(ctx, mount, request.query))],
-    ),
+    )
+    .parameters(&[PAGE]),
     Endpoint::new(
         "static-roles/{name}",
         "Manage a static role: an existing user whose password is replaced on schedule.",
@@ -136,12 +142,7 @@ const ENDPOINTS: &[Endpoint] = &[
             on(Delete, |ctx, mount, request| static_role::delete(ctx, mount, request.param("name"))),
         ],
     )
-    .fields(&[
-        SCHEDULE_FIELDS,
-        "name db_name username password self_managed_password skip_import_rotation \
-         rotation_statements credential_type credential_config alternate_username grace_period \
-         confirmed_by_consumers verify_password verification_period",
-    ]),
+    .fields(&[schema::STATIC_ROLE, ROTATION]),
     Endpoint::new(
         "static-creds/{name}",
         "Read the current password of a static role.",
@@ -155,18 +156,20 @@ const ENDPOINTS: &[Endpoint] = &[
             rotation::rotate(ctx, mount, request.param("name"), request.changed())
         })],
     )
+    .no_fields()
     .at_leader(),
     Endpoint::new(
         "confirm-rotation/{name}",
         "End the earlier of two credentials: all consumers have the new ones.",
         &[on(Write, |ctx, mount, request| rotation::confirm(ctx, mount, request.param("name")))],
-    ),
+    )
+    .no_fields(),
     Endpoint::new(
         "consumers/{name}",
         "Tell which version of a static role's password a consumer has.",
         &[on(Write, |ctx, mount, request| rotation::report(ctx, mount, request.param("name"), request))],
     )
-    .fields(&["consumer version"]),
+    .fields(&[REPORT]),
 ];
 
 impl Engine for Database {

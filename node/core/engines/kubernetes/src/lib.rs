@@ -12,11 +12,13 @@ mod credentials;
 mod manifest;
 mod objects;
 mod role;
+mod schema;
 #[cfg(test)]
 mod tests;
 
 use conclave_credentials::{connection, named};
 use conclave_kernel::backend::endpoint::{on, with_effects};
+use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::backend::{Endpoint, Engine, Leases};
 use conclave_kernel::external_change::ExternalChange;
 use conclave_kernel::lease::secret::SecretLease;
@@ -42,12 +44,13 @@ const ENDPOINTS: &[Endpoint] = &[
             on(Delete, |ctx, mount, _| config::delete(ctx, mount)),
         ],
     )
-    .fields(&["disable_local_ca_jwt kubernetes_ca_cert kubernetes_host service_account_jwt"]),
+    .fields(&[schema::CONFIG]),
     Endpoint::new(
         "roles",
         "List the roles.",
         &[on(List, |ctx, mount, request| named::list(ctx, mount, role::AREA, request.query))],
-    ),
+    )
+    .parameters(&[PAGE]),
     Endpoint::new(
         "roles/{name}",
         "Manage a role: whose tokens are made, and in which namespaces.",
@@ -59,17 +62,13 @@ const ENDPOINTS: &[Endpoint] = &[
             }),
         ],
     )
-    .fields(&[
-        "name allowed_kubernetes_namespace_selector allowed_kubernetes_namespaces extra_annotations \
-               extra_labels generated_role_rules kubernetes_role_name kubernetes_role_type name_template \
-               service_account_name token_default_audiences token_default_ttl token_max_ttl",
-    ]),
+    .fields(&[schema::ROLE]),
     Endpoint::new(
         "creds/{name}",
         "Create a token of a service account with a lease.",
         &[with_effects(Write, credentials::create)],
     )
-    .fields(&["name audiences cluster_role_binding kubernetes_namespace ttl"])
+    .fields(&[schema::CREDENTIALS])
     .at_leader()
     .shares_no_record(),
 ];

@@ -6,12 +6,14 @@
 
 use conclave_kernel::backend::Endpoint;
 use conclave_kernel::backend::endpoint::on;
+use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::listing::{Listing, keys_reply};
 use conclave_kernel::operation::Operation::{Delete, List, Read, Scan, Write};
 use conclave_kernel::paging::Page;
 use conclave_kernel::plan::ReplyLease;
+use conclave_kernel::trash::DELETION;
 use conclave_kernel::{Context, Error, Mount, Operation, Plan, Reply, Request, fields};
 use conclave_proto::duration;
 use conclave_proto::log::Txn;
@@ -40,6 +42,8 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[Endpoint::new(
         on(Scan, |ctx, mount, request| list(ctx, mount, request)),
     ],
 )
+.any_fields()
+.parameters(&[PAGE, DELETION])
 .returns_secret()];
 
 /// A secret as it is stored.

@@ -14,10 +14,12 @@ mod credentials;
 mod lifetime;
 mod management;
 mod role;
+mod schema;
 #[cfg(test)]
 mod tests;
 
 use conclave_kernel::backend::endpoint::{on, with_effects};
+use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::backend::{Endpoint, Engine, Leases};
 use conclave_kernel::external_change::ExternalChange;
 use conclave_kernel::lease::secret::SecretLease;
@@ -39,7 +41,7 @@ const ENDPOINTS: &[Endpoint] = &[
         "Configure the broker, and verify its credentials.",
         &[with_effects(Write, connection::write)],
     )
-    .fields(&["connection_uri username password password_policy username_template verify_connection tls_ca"]),
+    .fields(&[schema::CONNECTION]),
     Endpoint::new(
         "config/lease",
         "Configure how long users last.",
@@ -48,12 +50,13 @@ const ENDPOINTS: &[Endpoint] = &[
             on(Write, |ctx, mount, request| lifetime::write(ctx, mount, request.body)),
         ],
     )
-    .fields(&["ttl max_ttl"]),
+    .fields(&[schema::LEASE]),
     Endpoint::new(
         "roles",
         "List the roles.",
         &[on(List, |ctx, mount, request| role::list(ctx, mount, request.query))],
-    ),
+    )
+    .parameters(&[PAGE]),
     Endpoint::new(
         "roles/{name}",
         "Manage a role: what its users may do.",
@@ -63,7 +66,7 @@ const ENDPOINTS: &[Endpoint] = &[
             on(Delete, |ctx, mount, request| role::delete(ctx, mount, request.param("name"))),
         ],
     )
-    .fields(&["name tags vhosts vhost_topics"]),
+    .fields(&[schema::ROLE]),
     Endpoint::new(
         "creds/{name}",
         "Create a user of the broker with a lease.",

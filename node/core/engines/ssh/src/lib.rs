@@ -21,6 +21,7 @@ mod otp;
 mod records;
 mod revocation;
 mod role;
+mod schema;
 #[cfg(test)]
 mod tests;
 

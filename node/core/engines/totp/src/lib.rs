@@ -7,10 +7,12 @@
 
 mod code;
 mod key;
+mod schema;
 #[cfg(test)]
 mod tests;
 
 use conclave_kernel::backend::endpoint::on;
+use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::backend::{Endpoint, Engine};
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 
@@ -21,7 +23,8 @@ const ENDPOINTS: &[Endpoint] = &[
         "keys",
         "List keys.",
         &[on(List, |ctx, mount, request| key::list(ctx, mount, request.query))],
-    ),
+    )
+    .parameters(&[PAGE]),
     Endpoint::new(
         "keys/{name}",
         "Create, import, read or delete a key.",
@@ -31,8 +34,7 @@ const ENDPOINTS: &[Endpoint] = &[
             on(Delete, |ctx, mount, request| key::delete(ctx, mount, request.param("name"))),
         ],
     )
-    .fields(&["name account_name algorithm digits exported generate issuer key key_size period qr_size \
-         skew url"]),
+    .fields(&[schema::KEY]),
     Endpoint::new(
         "code/{name}",
         "Generate the current code (read), or validate a code (write).",
@@ -40,7 +42,8 @@ const ENDPOINTS: &[Endpoint] = &[
             on(Read, |ctx, mount, request| code::make(ctx, mount, request.param("name"))),
             on(Write, |ctx, mount, request| code::check(ctx, mount, request.param("name"), request.body)),
         ],
-    ),
+    )
+    .unchecked_fields(&[schema::CODE]),
 ];
 
 impl Engine for Totp {

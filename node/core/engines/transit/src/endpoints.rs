@@ -2,18 +2,12 @@
 
 use conclave_kernel::backend::Endpoint;
 use conclave_kernel::backend::endpoint::on;
+use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::{Context, Error, Mount, Plan, Request};
 use conclave_keys::tools::{self, HASH_FIELDS, RANDOM_FIELDS, ToolRequest};
 
-use crate::{backup, certificate, config, encryption, export, import, manage, signing};
-
-const CIPHER: &str = "name context batch_input nonce key_version";
-const PADDED: &str = "associated_data padding_scheme partial_failure_response_code";
-const SIGNED: &str = "input batch_input name key_version algorithm urlalgorithm";
-const SIGNATURE: &str =
-    "context hash_algorithm marshaling_algorithm prehashed salt_length signature_algorithm signature_context";
-const KEY: &str = "name allow_plaintext_backup auto_rotate_period exportable";
+use crate::{backup, certificate, config, encryption, export, import, manage, schema, signing};
 
 pub const ENDPOINTS: &[Endpoint] = &[
     // An encryption creates the key if there is none, and is then a real write.
@@ -24,7 +18,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
             encryption::encrypt(ctx, mount, request.param("name"), request.body)
         })],
     )
-    .fields(&["plaintext", CIPHER, PADDED, "type convergent_encryption iv"])
+    .fields(schema::ENCRYPT)
     .only_reads(),
     Endpoint::new(
         "decrypt/{name}",
@@ -33,29 +27,32 @@ pub const ENDPOINTS: &[Endpoint] = &[
             encryption::decrypt(ctx, mount, request.param("name"), request.body)
         })],
     )
-    .fields(&["ciphertext", CIPHER, PADDED])
+    .fields(schema::DECRYPT)
     .only_reads(),
-    Endpoint::new("sign/{name}", "Sign data.", &[on(Write, sign)]).fields(&[SIGNED, SIGNATURE]).only_reads(),
+    Endpoint::new("sign/{name}", "Sign data.", &[on(Write, sign)]).fields(schema::SIGN).only_reads(),
     Endpoint::new("sign/{name}/{hash}", "Sign data with the given hash algorithm.", &[on(Write, sign)])
-        .fields(&[SIGNED, SIGNATURE])
+        .fields(schema::SIGN)
+        .parameters(&[schema::HASH_IN_PATH])
         .only_reads(),
     Endpoint::new("verify/{name}", "Verify a signature or an HMAC.", &[on(Write, verify)])
-        .fields(&["signature hmac", SIGNED, SIGNATURE, "cmac mac_length"])
+        .fields(schema::VERIFY)
         .only_reads(),
     Endpoint::new(
         "verify/{name}/{hash}",
         "Verify a signature or an HMAC with the given hash algorithm.",
         &[on(Write, verify)],
     )
-    .fields(&["signature hmac", SIGNED, SIGNATURE, "cmac mac_length"])
+    .fields(schema::VERIFY)
+    .parameters(&[schema::HASH_IN_PATH])
     .only_reads(),
-    Endpoint::new("hmac/{name}", "Generate an HMAC.", &[on(Write, hmac)]).fields(&[SIGNED]).only_reads(),
+    Endpoint::new("hmac/{name}", "Generate an HMAC.", &[on(Write, hmac)]).fields(schema::HMAC).only_reads(),
     Endpoint::new(
         "hmac/{name}/{hash}",
         "Generate an HMAC with the given hash algorithm.",
         &[on(Write, hmac)],
     )
-    .fields(&[SIGNED])
+    .fields(schema::HMAC)
+    .parameters(&[schema::HASH_IN_PATH])
     .only_reads(),
     Endpoint::new(
         "rewrap/{name}",
@@ -64,7 +61,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
             encryption::rewrap(ctx, mount, request.param("name"), request.body)
         })],
     )
-    .fields(&["ciphertext", CIPHER, PADDED, "decrypt_padding_scheme encrypt_padding_scheme"])
+    .fields(schema::REWRAP)
     .only_reads(),
     Endpoint::new(
         "datakey/{form}/{name}",
@@ -73,11 +70,13 @@ pub const ENDPOINTS: &[Endpoint] = &[
             encryption::data_key(ctx, mount, request.param("form"), request.param("name"), request.body)
         })],
     )
-    .fields(&["bits plaintext", CIPHER, PADDED])
+    .fields(schema::DATA_KEY)
+    .parameters(&[schema::FORM_IN_PATH])
     .only_reads(),
     Endpoint::new("hash", "Hash data.", &[on(Write, hash)]).fields(&[HASH_FIELDS]).only_reads(),
     Endpoint::new("hash/{hash}", "Hash data with the given algorithm.", &[on(Write, hash)])
         .fields(&[HASH_FIELDS])
+        .parameters(&[schema::HASH_IN_PATH])
         .only_reads(),
     Endpoint::new("random", "Generate random bytes.", &[on(Write, random)])
         .fields(&[RANDOM_FIELDS])
@@ -88,12 +87,14 @@ pub const ENDPOINTS: &[Endpoint] = &[
         &[on(Write, random)],
     )
     .fields(&[RANDOM_FIELDS])
+    .parameters(&[schema::RANDOM_IN_PATH])
     .only_reads(),
     Endpoint::new(
         "keys",
         "List keys.",
         &[on(List, |ctx, mount, request| manage::list(ctx, mount, request.query))],
-    ),
+    )
+    .parameters(&[PAGE]),
     Endpoint::new(
         "keys/{name}",
         "Create, read or delete a key.",
@@ -103,11 +104,8 @@ pub const ENDPOINTS: &[Endpoint] = &[
             on(Delete, |ctx, mount, request| manage::delete(ctx, mount, request.param("name"))),
         ],
     )
-    .fields(&[
-        KEY,
-        "type context convergent_encryption derived key_size external_key_ref hybrid_key_type_ec \
-         hybrid_key_type_pqc managed_key_id managed_key_name parameter_set",
-    ]),
+    .fields(&[schema::NEW_KEY, schema::GENERATION, schema::KEY])
+    .parameters(&[schema::CONTEXT]),
     Endpoint::new(
         "keys/{name}/config",
         "Configure a key.",
@@ -115,28 +113,25 @@ pub const ENDPOINTS: &[Endpoint] = &[
             manage::configure(ctx, mount, request.param("name"), request.body)
         })],
     )
-    .fields(&[KEY, "deletion_allowed min_decryption_version min_encryption_version"]),
+    .fields(&[schema::KEY_CONFIG, schema::KEY]),
     Endpoint::new(
         "keys/{name}/rotate",
         "Rotate a key: add a new version, which is used from now on.",
         &[on(Write, |ctx, mount, request| manage::rotate(ctx, mount, request.param("name")))],
-    ),
+    )
+    .no_fields(),
     Endpoint::new(
         "keys/{name}/trim",
         "Permanently delete old versions of a key.",
         &[on(Write, |ctx, mount, request| manage::trim(ctx, mount, request.param("name"), request.body))],
     )
-    .fields(&["name min_available_version"]),
+    .fields(&[schema::TRIM]),
     Endpoint::new(
         "keys/{name}/import",
         "Import a wrapped key.",
         &[on(Write, |ctx, mount, request| import::import(ctx, mount, request.param("name"), request.body))],
     )
-    .fields(&[
-        KEY,
-        "type allow_rotation ciphertext context convergent_encryption derived hash_function \
-         public_key",
-    ]),
+    .fields(&[schema::MATERIAL, schema::NEW_KEY, schema::IMPORT, schema::KEY]),
     Endpoint::new(
         "keys/{name}/import_version",
         "Import another version of an imported key.",
@@ -144,7 +139,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
             import::import_version(ctx, mount, request.param("name"), request.body)
         })],
     )
-    .fields(&["name ciphertext hash_function public_key version"]),
+    .fields(&[schema::MATERIAL, schema::IMPORT_VERSION]),
     Endpoint::new(
         "keys/{name}/soft-delete",
         "Soft-delete a key. It can be restored.",
@@ -158,7 +153,8 @@ pub const ENDPOINTS: &[Endpoint] = &[
         &[on(Write, |ctx, mount, request| {
             manage::set_soft_deleted(ctx, mount, request.param("name"), false)
         })],
-    ),
+    )
+    .no_fields(),
     Endpoint::new(
         "keys/{name}/csr",
         "Create a certificate signing request (CSR) for a key.",
@@ -166,14 +162,14 @@ pub const ENDPOINTS: &[Endpoint] = &[
             certificate::request(ctx, mount, request.param("name"), request.body)
         })],
     )
-    .fields(&["name csr version"])
+    .fields(&[schema::CSR, schema::CERTIFIED_VERSION])
     .only_reads(),
     Endpoint::new(
         "keys/{name}/set-certificate",
         "Store the certificate chain of a key.",
         &[on(Write, |ctx, mount, request| certificate::set(ctx, mount, request.param("name"), request.body))],
     )
-    .fields(&["name certificate_chain version"]),
+    .fields(&[schema::CHAIN, schema::CERTIFIED_VERSION]),
     Endpoint::new(
         "wrapping_key",
         "Read the public key that wraps keys for import.",
@@ -187,7 +183,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
             on(Write, |ctx, mount, request| config::write(ctx, mount, request.body)),
         ],
     )
-    .fields(&["disable_upsert"]),
+    .fields(&[schema::CONFIG]),
     Endpoint::new(
         "cache-config",
         "Read or store Vault's size of the key cache. It has no effect.",
@@ -196,49 +192,55 @@ pub const ENDPOINTS: &[Endpoint] = &[
             on(Write, |ctx, mount, request| config::write_cache(ctx, mount, request.body)),
         ],
     )
-    .fields(&["size"]),
+    .fields(&[schema::CACHE]),
     Endpoint::new("export/{kind}/{name}", "Export all versions of a key.", &[on(Read, export_plain)])
+        .parameters(&[schema::EXPORT])
         .returns_secret(),
     Endpoint::new(
         "export/{kind}/{name}/{version}",
         "Export one version of a key.",
         &[on(Read, export_plain)],
     )
+    .parameters(&[schema::EXPORT, schema::VERSION_IN_PATH])
     .returns_secret(),
     Endpoint::new(
         "byok-export/{destination}/{name}",
         "Export a key, wrapped by another key.",
         &[on(Read, export_wrapped)],
-    ),
+    )
+    .parameters(&[schema::WRAPPED_EXPORT]),
     Endpoint::new(
         "byok-export/{destination}/{name}/{version}",
         "Export one version of a key, wrapped by another key.",
         &[on(Read, export_wrapped)],
-    ),
+    )
+    .parameters(&[schema::WRAPPED_EXPORT, schema::VERSION_IN_PATH]),
     Endpoint::new(
         "backup/{name}",
         "Back up a key with all of its versions.",
         &[on(Read, |ctx, mount, request| backup::backup(ctx, mount, request.param("name"), request.query))],
-    ),
+    )
+    .parameters(&[schema::BACKUP]),
     Endpoint::new(
         "restore",
         "Restore a key from a backup.",
         &[on(Write, |ctx, mount, request| backup::restore(ctx, mount, "", request.body))],
     )
-    .fields(&["name backup force"]),
+    .fields(&[schema::RESTORE]),
     Endpoint::new(
         "restore/{name}",
         "Restore a key from a backup under another name.",
         &[on(Write, |ctx, mount, request| backup::restore(ctx, mount, request.param("name"), request.body))],
     )
-    .fields(&["name backup force"]),
+    .fields(&[schema::RESTORE]),
     Endpoint::new(
         "derive-key/{name}",
         "Derive a shared key with a peer (ECDH).",
         &[on(Write, |ctx, mount, request| {
             import::derive_key(ctx, mount, request.param("name"), request.body)
         })],
-    ),
+    )
+    .unchecked_fields(&[schema::DERIVATION]),
 ];
 
 fn sign(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {

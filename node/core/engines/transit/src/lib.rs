@@ -24,6 +24,7 @@ mod import;
 mod key;
 mod manage;
 mod schedule;
+mod schema;
 mod signing;
 #[cfg(test)]
 mod tests;

@@ -2,9 +2,9 @@
 //! unknown fields all come from the rows.
 
 use super::Request;
+use super::schema::{Body, Fields, Groups};
 use crate::context::Context;
 use crate::error::Error;
-use crate::known_fields::KnownFields;
 use crate::mount::Mount;
 use crate::operation::Operation;
 use crate::plan::{Plan, PlanOutcome};
@@ -37,12 +37,13 @@ pub struct Endpoint {
     /// One line for the API's description.
     pub summary: &'static str,
     handlers: &'static [Handler],
-    /// What writes may have. `None`: any field, as a KV v1 secret does, or the handler checks them.
-    pub fields: Option<KnownFields>,
+    pub body: Body,
+    /// Those that the pattern names are in the path. The others are the query of GET, or of all operations if there is no GET.
+    pub parameters: Fields,
     /// The request headers that the handlers read, in lower case.
     pub headers: &'static [&'static str],
-    /// The body is not parsed as JSON.
-    pub takes_raw_body: bool,
+    /// The answer is not JSON, which generated clients must know.
+    pub has_raw_answer: bool,
     /// Needs no token.
     pub open: bool,
     /// The operations for which policies must grant `sudo` as well.
@@ -63,9 +64,10 @@ impl Endpoint {
             pattern,
             summary,
             handlers,
-            fields: None,
+            body: Body::Undeclared,
+            parameters: Fields::NONE,
             headers: &[],
-            takes_raw_body: false,
+            has_raw_answer: false,
             open: false,
             sudo: &[],
             only_reads: false,
@@ -75,17 +77,36 @@ impl Endpoint {
         }
     }
 
-    /// Groups of names, with spaces between the names.
-    pub const fn fields(self, groups: &'static [&'static str]) -> Self {
-        Self { fields: Some(KnownFields(groups)), ..self }
+    pub const fn fields(self, groups: Groups) -> Self {
+        Self { body: Body::Checked(Fields(groups)), ..self }
+    }
+
+    pub const fn unchecked_fields(self, groups: Groups) -> Self {
+        Self { body: Body::Unchecked(Fields(groups)), ..self }
+    }
+
+    pub const fn no_fields(self) -> Self {
+        Self { body: Body::Empty, ..self }
+    }
+
+    pub const fn any_fields(self) -> Self {
+        Self { body: Body::Any, ..self }
+    }
+
+    pub const fn parameters(self, groups: Groups) -> Self {
+        Self { parameters: Fields(groups), ..self }
     }
 
     pub const fn headers(self, headers: &'static [&'static str]) -> Self {
         Self { headers, ..self }
     }
 
-    pub const fn raw_body(self) -> Self {
-        Self { takes_raw_body: true, ..self }
+    pub const fn raw_body(self, media_type: &'static str) -> Self {
+        Self { body: Body::Raw(media_type), ..self }
+    }
+
+    pub const fn raw_answer(self) -> Self {
+        Self { has_raw_answer: true, ..self }
     }
 
     pub const fn open(self) -> Self {
@@ -112,6 +133,10 @@ impl Endpoint {
         Self { returns_secret: true, ..self }
     }
 
+    pub fn takes_raw_body(&self) -> bool {
+        matches!(self.body, Body::Raw(_))
+    }
+
     pub fn operations(&self) -> impl Iterator<Item = Operation> + Clone {
         self.handlers.iter().map(|handler| handler.0)
     }
@@ -126,20 +151,31 @@ impl Endpoint {
             return false;
         }
         // Rate limits and audit records know an open path by one spelling.
-        if self.open && path.ends_with('/') {
-            return false;
+        !(self.open && path.ends_with('/')) && capture(self.pattern, path).is_some()
+    }
+}
+
+/// Matches `path` against a pattern, and returns what its last variable part stands for: empty if it has none. `{path}` stands for any
+/// number of segments, and only fixed ones may follow it. Another name in braces stands for one segment.
+pub fn capture<'p>(mut pattern: &str, path: &'p str) -> Option<&'p str> {
+    let (mut path, mut captured) = (path.trim_end_matches('/'), "");
+    loop {
+        // Patterns are ASCII, so this splits no character of the path.
+        let same =
+            pattern.bytes().zip(path.bytes()).take_while(|(own, sent)| own == sent && *own != b'{').count();
+        (pattern, path) = (&pattern[same..], &path[same..]);
+        if !pattern.starts_with('{') {
+            return match (pattern, path) {
+                ("", "") => Some(captured),
+                ("/{path}", "") => Some(""),
+                _ => None,
+            };
         }
-        let mut segments = path.trim_end_matches('/').split('/');
-        for part in self.pattern.split('/') {
-            if part == "{path}" {
-                return true;
-            }
-            let fits = |segment: &str| segment == part || (part.starts_with('{') && !segment.is_empty());
-            if !segments.next().is_some_and(fits) {
-                return false;
-            }
+        if let Some(after) = pattern.strip_prefix("{path}") {
+            return path.strip_suffix(after);
         }
-        segments.next().is_none()
+        (captured, path) = path.split_at(path.find('/').unwrap_or(path.len()));
+        pattern = pattern.split_once('}').filter(|_| !captured.is_empty())?.1;
     }
 }
 
@@ -199,6 +235,11 @@ mod tests {
             ("metadata/{path}", "metadata", true),
             ("metadata/{path}", "metadata/a/b", true),
             ("metadata/{path}", "data/a", false),
+            ("metadata/{path}", "metadatas", false),
+            ("mounts/{path}/tune", "mounts/a/b/tune", true),
+            ("mounts/{path}/tune", "mounts/tune", false),
+            ("keys/{name}/trim", "keys//trim", false),
+            ("keys/{name}/trim", "keys/{é/trim", true),
             ("{path}", "", true),
         ] {
             assert_eq!(Endpoint::new(pattern, "", &[]).matches(path), expected, "{pattern} {path}");

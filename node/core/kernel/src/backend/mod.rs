@@ -15,6 +15,7 @@ mod engine;
 pub mod mfa_codes;
 mod registry;
 mod request;
+pub mod schema;
 
 pub use self::endpoint::Endpoint;
 pub use self::engine::{Engine, Leases, NextRotation, PathRule, Schedule, StaticCredentials};

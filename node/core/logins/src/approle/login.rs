@@ -6,17 +6,15 @@ use std::collections::BTreeMap;
 use conclave_access::login::{Accepted, AcceptedLogin, plan_login};
 use conclave_access::params::is_within;
 use conclave_access::token::{LoginOrigin, Method};
-use conclave_kernel::fields::{self, unknown_warning};
+use conclave_kernel::fields::{self, body_warnings};
 use conclave_kernel::{Context, Error, Mount, Request, stored};
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use super::role::{self, ById};
+use super::schema::LOGIN;
 use super::secret_id;
 use crate::named;
-
-/// Fields of a login.
-const FIELDS: [&str; 2] = ["role_id", "secret_id"];
 
 /// Plans the login.
 ///
@@ -70,7 +68,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         bound_cidrs: entry.map(|entry| entry.token_bound_cidrs.as_slice()).unwrap_or_default(),
         path: request.full_path,
         from: request.from,
-        warnings: unknown_warning(request.body.keys().map(String::as_str), &FIELDS),
+        warnings: body_warnings(request.body, &[LOGIN]),
     };
     let mut plan = plan_login(ctx, mount, accepted)?;
     plan.txn.require(id_key, by_id.revision);

@@ -4,6 +4,7 @@ pub mod clear;
 mod login;
 mod role;
 mod role_field;
+mod schema;
 mod secret_id;
 mod secret_id_api;
 #[cfg(test)]
@@ -13,12 +14,14 @@ use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubj
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
 use conclave_kernel::backend::Endpoint;
 use conclave_kernel::backend::endpoint::{on, with_effects};
+use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::{Context, Error, Mount, Reply, Request};
 
 use self::role::Role;
-use crate::named::{self, TOKEN_FIELDS};
+use crate::named;
 use crate::outcome::LoginOutcome;
+use crate::schema::{OLD_PERIOD, TOKEN};
 
 pub struct AppRole;
 
@@ -33,12 +36,14 @@ const ENDPOINTS: &[Endpoint] = &[
             LoginOutcome::Accepted(login::login(ctx, mount, request)?).complete(ctx, mount, request)
         })],
     )
+    .unchecked_fields(&[schema::LOGIN])
     .open(),
     Endpoint::new(
         "role",
         "List roles.",
         &[on(List, |ctx, mount, request| named::list::<Role>(ctx, mount, request.query))],
-    ),
+    )
+    .parameters(&[PAGE]),
     Endpoint::new(
         "role/{name}",
         "Create, read, update or delete a role.",
@@ -50,54 +55,61 @@ const ENDPOINTS: &[Endpoint] = &[
             on(Delete, |ctx, mount, request| role::delete(ctx, mount, &named::in_path(request)?)),
         ],
     )
-    .fields(&[
-        TOKEN_FIELDS,
-        "role_name role_id period bind_secret_id bound_cidr_list local_secret_ids \
-         secret_id_bound_cidrs secret_id_num_uses secret_id_ttl",
-    ]),
+    .fields(&[schema::ROLE, TOKEN, OLD_PERIOD]),
     Endpoint::new(
         "role/{name}/secret-id",
         "Create a secret ID, or list the accessors of all.",
         &[on(Write, secret_id_api::create), on(List, secret_id_api::list)],
-    ),
+    )
+    .unchecked_fields(&[schema::NEW_SECRET_ID])
+    .parameters(&[PAGE]),
     Endpoint::new(
         "role/{name}/custom-secret-id",
         "Register a secret ID that the operator chooses.",
         &[on(Write, secret_id_api::register)],
-    ),
+    )
+    .unchecked_fields(&[schema::SECRET_ID, schema::NEW_SECRET_ID]),
     Endpoint::new(
         "role/{name}/{field}",
         "Read, change or reset one setting of a role.",
         &[on(Read, role_field::handle), on(Write, role_field::handle), on(Delete, role_field::handle)],
     )
-    .fields(&[role_field::FIELDS]),
+    .fields(&[schema::ROLE, schema::SETTING, OLD_PERIOD])
+    .parameters(&[schema::SETTING_IN_PATH]),
     Endpoint::new(
         "role/{name}/secret-id/lookup",
         "Look up a secret ID.",
         &[on(Write, secret_id_api::look_up)],
-    ),
+    )
+    .unchecked_fields(&[schema::SECRET_ID]),
     Endpoint::new(
         "role/{name}/secret-id/destroy",
         "Destroy a secret ID.",
         &[on(Write, secret_id_api::destroy_by_id), on(Delete, secret_id_api::destroy_by_id)],
-    ),
+    )
+    .unchecked_fields(&[schema::SECRET_ID])
+    .parameters(&[schema::SECRET_ID_IN_QUERY]),
     Endpoint::new(
         "role/{name}/secret-id-accessor/lookup",
         "Look up a secret ID by its accessor.",
         &[on(Write, secret_id_api::look_up_accessor)],
-    ),
+    )
+    .unchecked_fields(&[schema::ACCESSOR]),
     Endpoint::new(
         "role/{name}/secret-id-accessor/destroy",
         "Destroy a secret ID by its accessor.",
         &[on(Write, secret_id_api::destroy_by_accessor), on(Delete, secret_id_api::destroy_by_accessor)],
-    ),
+    )
+    .unchecked_fields(&[schema::ACCESSOR])
+    .parameters(&[schema::ACCESSOR_IN_QUERY]),
     Endpoint::new(
         "tidy/secret-id",
         "Accepted for compatibility; has no effect: secret IDs are deleted when they expire.",
         &[on(Write, |_, _, _| {
             Ok(Reply { warnings: vec![TIDY_WARNING.to_owned()], ..Reply::empty(202) }.into())
         })],
-    ),
+    )
+    .no_fields(),
 ];
 
 impl LoginMethod for AppRole {

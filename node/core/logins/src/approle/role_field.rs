@@ -7,10 +7,6 @@ use serde_json::{Map, Value};
 use super::role::{self, Role, cidr_value};
 use crate::named;
 
-/// The fields of all settings.
-pub const FIELDS: &str = "role_name bind_secret_id bound_cidr_list period token_period policies token_policies role_id \
-    secret_id_bound_cidrs secret_id_num_uses secret_id_ttl token_bound_cidrs token_max_ttl token_num_uses token_ttl";
-
 /// A setting with a path of its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RoleField {

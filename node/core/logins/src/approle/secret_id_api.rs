@@ -10,6 +10,7 @@ use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
 use super::role::{self, Role, cidr_blocks};
+use super::schema::NEW_SECRET_ID;
 use super::secret_id::{self, SecretId, SecretIdEntry};
 use crate::named;
 
@@ -20,8 +21,6 @@ const METADATA_ENTRIES_MAX: usize = 64;
 const METADATA_BYTES_MAX: usize = 16 * 1024;
 /// The error for an accessor that the role has no secret ID for.
 const NO_ACCESSOR: &str = "failed to find accessor entry for secret_id_accessor";
-/// Fields of a request that creates a secret ID.
-const FIELDS: [&str; 6] = ["secret_id", "metadata", "cidr_list", "token_bound_cidrs", "num_uses", "ttl"];
 
 pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let name = &named::in_path(request)?;
@@ -153,7 +152,7 @@ fn make(
         "secret_id_num_uses": uses,
         "secret_id_ttl": ttl_s,
     });
-    let warnings = fields::unknown_warning(body.keys().map(String::as_str), &FIELDS);
+    let warnings = fields::body_warnings(body, &[NEW_SECRET_ID]);
     Ok(Plan { txn, reply: Reply { warnings, ..Reply::json(&made) } })
 }
 

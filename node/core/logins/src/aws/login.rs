@@ -5,7 +5,7 @@ use conclave_access::login::{Accepted, AcceptedLogin, plan_login};
 use conclave_access::method;
 use conclave_access::token::{LoginOrigin, Method};
 use conclave_kernel::external_call::Halt;
-use conclave_kernel::fields::{self, unknown_warning};
+use conclave_kernel::fields::{self, body_warnings};
 use conclave_kernel::{Context, Error, Mount, Request};
 use serde_json::{Map, Value};
 
@@ -15,6 +15,7 @@ use super::client::{self, ClientConfig};
 use super::iam::Entry;
 use super::identity_config::{self, IamAlias};
 use super::role::{self, IAM};
+use super::schema::LOGIN;
 use super::signed::Signed;
 use super::sts::CallerIdentity;
 use crate::named;
@@ -75,7 +76,6 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         Some(session) => format!("{}/{session}", principal.name),
         None => principal.name.clone(),
     };
-    let known: Vec<&str> = SIGNED.into_iter().chain(["role"]).collect();
     let accepted = Accepted {
         origin: LoginOrigin {
             method: Method::Aws,
@@ -93,7 +93,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         bound_cidrs: &[],
         path: request.full_path,
         from: request.from,
-        warnings: unknown_warning(request.body.keys().map(String::as_str), &known),
+        warnings: body_warnings(request.body, &[LOGIN]),
     };
     let mut plan = plan_login(ctx, mount, accepted)?;
     plan.txn.require(named::key::<role::Role>(ctx, mount.uuid(), &name), found.revision);

@@ -18,6 +18,7 @@ mod identity_config;
 mod login;
 mod refusal;
 mod role;
+mod schema;
 mod signed;
 mod sts;
 #[cfg(test)]
@@ -30,19 +31,19 @@ use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubj
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
 use conclave_kernel::backend::Endpoint;
 use conclave_kernel::backend::endpoint::{on, with_effects};
+use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request};
 
 use self::bound::Holder;
 pub use self::role::Role;
-use crate::named::{self, TOKEN_FIELDS};
+use crate::named;
 use crate::outcome::LoginOutcome;
+use crate::schema::{OLD_PERIOD, OLD_TTLS, TOKEN};
 
 pub struct Aws;
 
 const CLIENT_PATH: &str = "config/client";
-const SCHEDULE: &str =
-    "rotation_period rotation_schedule rotation_window rotation_policy disable_automated_rotation";
 
 const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
@@ -52,6 +53,7 @@ const ENDPOINTS: &[Endpoint] = &[
             LoginOutcome::of(login::login(ctx, mount, request))?.complete(ctx, mount, request)
         })],
     )
+    .unchecked_fields(&[schema::LOGIN])
     .open(),
     Endpoint::new(
         CLIENT_PATH,
@@ -62,12 +64,7 @@ const ENDPOINTS: &[Endpoint] = &[
             on(Delete, |ctx, mount, _| client::delete(ctx, mount)),
         ],
     )
-    .fields(&[
-        SCHEDULE,
-        "access_key secret_key allowed_sts_header_values endpoint iam_endpoint \
-         iam_server_id_header_value identity_token_audience identity_token_ttl max_retries \
-         role_arn sts_endpoint sts_region use_sts_region_from_client",
-    ]),
+    .fields(&[schema::CLIENT]),
     Endpoint::new(
         "config/identity",
         "Read or change which property of a principal identifies its entity.",
@@ -76,17 +73,19 @@ const ENDPOINTS: &[Endpoint] = &[
             on(Write, |ctx, mount, request| identity_config::write(ctx, mount, request.body)),
         ],
     )
-    .fields(&["ec2_alias ec2_metadata iam_alias iam_metadata"]),
+    .fields(&[schema::IDENTITY]),
     Endpoint::new(
         "role",
         "List roles.",
         &[on(List, |ctx, mount, request| named::list::<Role>(ctx, mount, request.query))],
-    ),
+    )
+    .parameters(&[PAGE]),
     Endpoint::new(
         "roles",
         "List roles.",
         &[on(List, |ctx, mount, request| named::list::<Role>(ctx, mount, request.query))],
-    ),
+    )
+    .parameters(&[PAGE]),
     Endpoint::new(
         "role/{name}",
         "Create, read, update or delete a role.",
@@ -98,13 +97,7 @@ const ENDPOINTS: &[Endpoint] = &[
             on(Delete, |ctx, mount, request| named::delete::<Role>(ctx, mount, &named::in_path(request)?)),
         ],
     )
-    .fields(&[
-        TOKEN_FIELDS,
-        "role ttl max_ttl period auth_type allow_instance_migration bound_account_id bound_ami_id \
-         bound_ec2_instance_id bound_iam_instance_profile_arn bound_iam_principal_arn \
-         bound_iam_role_arn bound_region bound_subnet_id bound_vpc_id disallow_reauthentication \
-         inferred_aws_region inferred_entity_type resolve_aws_unique_ids role_tag",
-    ]),
+    .fields(&[schema::ROLE, TOKEN, OLD_TTLS, OLD_PERIOD]),
 ];
 
 impl LoginMethod for Aws {

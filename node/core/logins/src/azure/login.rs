@@ -3,19 +3,16 @@
 use conclave_access::login::{Accepted, AcceptedLogin, plan_login};
 use conclave_access::token::{LoginOrigin, Method};
 use conclave_kernel::external_call::Halt;
-use conclave_kernel::fields::unknown_warning;
+use conclave_kernel::fields::body_warnings;
 use conclave_kernel::{Context, Error, Mount, Request};
 use serde_json::{Value, json};
 
 use super::caller::Caller;
 use super::config::Config;
 use super::role::Role;
+use super::schema::LOGIN;
 use crate::named;
 use crate::platform::{self, Attempt, CONFIG, Claims};
-
-/// Vault's clients send where they run. Only the token's own claims count here.
-const FIELDS: [&str; 7] =
-    ["role", "jwt", "subscription_id", "resource_group_name", "vm_name", "vmss_name", "resource_id"];
 
 pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<AcceptedLogin, Halt> {
     let Attempt { role_name, role, token } = Attempt::<Role>::of(ctx, mount, request, |role| &role.params)?;
@@ -48,7 +45,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         bound_cidrs: &[],
         path: request.full_path,
         from: request.from,
-        warnings: unknown_warning(request.body.keys().map(String::as_str), &FIELDS),
+        warnings: body_warnings(request.body, &[LOGIN]),
     };
     let mut plan = plan_login(ctx, mount, accepted)?;
     plan.txn.require(named::key::<Config>(ctx, mount.uuid(), CONFIG), config.revision);

@@ -5,6 +5,7 @@ mod caller;
 mod config;
 mod login;
 mod role;
+mod schema;
 #[cfg(test)]
 pub mod tests;
 
@@ -12,14 +13,16 @@ use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubj
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
 use conclave_kernel::backend::Endpoint;
 use conclave_kernel::backend::endpoint::{on, with_effects};
+use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::{Context, Error, Mount, Request};
 
 use self::config::Config;
 use self::role::Role;
-use crate::named::{self, TOKEN_FIELDS};
+use crate::named;
 use crate::outcome::LoginOutcome;
 use crate::platform::CONFIG;
+use crate::schema::{OLD_CIDRS, OLD_PERIOD, OLD_TTLS, OLD_USES, TOKEN};
 
 pub struct Azure;
 
@@ -31,6 +34,7 @@ const ENDPOINTS: &[Endpoint] = &[
             LoginOutcome::of(login::login(ctx, mount, request))?.complete(ctx, mount, request)
         })],
     )
+    .unchecked_fields(&[schema::LOGIN])
     .open(),
     Endpoint::new(
         "config",
@@ -41,12 +45,13 @@ const ENDPOINTS: &[Endpoint] = &[
             on(Delete, |ctx, mount, _| named::delete::<Config>(ctx, mount, CONFIG)),
         ],
     )
-    .fields(&["tenant_id resource environment authority_host client_id client_secret"]),
+    .fields(&[schema::CONFIG]),
     Endpoint::new(
         "role",
         "List roles.",
         &[on(List, |ctx, mount, request| named::list::<Role>(ctx, mount, request.query))],
-    ),
+    )
+    .parameters(&[PAGE]),
     Endpoint::new(
         "role/{name}",
         "Create, read, update or delete a role.",
@@ -56,11 +61,7 @@ const ENDPOINTS: &[Endpoint] = &[
             on(Delete, |ctx, mount, request| named::delete::<Role>(ctx, mount, &named::in_path(request)?)),
         ],
     )
-    .fields(&[
-        TOKEN_FIELDS,
-        "name ttl max_ttl period num_uses bound_cidrs bound_group_ids bound_locations bound_resource_groups \
-         bound_scale_sets bound_service_principal_ids bound_subscription_ids",
-    ]),
+    .fields(&[schema::ROLE, TOKEN, OLD_TTLS, OLD_PERIOD, OLD_CIDRS, OLD_USES]),
 ];
 
 impl LoginMethod for Azure {

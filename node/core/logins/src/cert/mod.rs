@@ -10,6 +10,7 @@ mod ocsp;
 mod parsed;
 mod renewal;
 mod role;
+mod schema;
 #[cfg(test)]
 mod tests;
 mod trial;
@@ -21,14 +22,16 @@ use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubj
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
 use conclave_kernel::backend::Endpoint;
 use conclave_kernel::backend::endpoint::{on, with_effects};
+use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::external_call::{ExternalResponses, Halt};
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::{Context, Error, Mount, Request};
 use conclave_proto::log::Precondition;
 
 use self::role::Role;
-use crate::named::{self, TOKEN_FIELDS};
+use crate::named;
 use crate::outcome::LoginOutcome;
+use crate::schema::{OLD_CIDRS, OLD_PERIOD, OLD_TTLS, TOKEN};
 
 pub struct Cert;
 
@@ -40,6 +43,7 @@ const ENDPOINTS: &[Endpoint] = &[
             LoginOutcome::of(login::login(ctx, mount, request))?.complete(ctx, mount, request)
         })],
     )
+    .unchecked_fields(&[schema::LOGIN])
     .open(),
     Endpoint::new(
         "config",
@@ -49,13 +53,13 @@ const ENDPOINTS: &[Endpoint] = &[
             on(Write, |ctx, mount, request| config::write(ctx, mount, request.body)),
         ],
     )
-    .fields(&["disable_binding enable_identity_alias_metadata enable_metadata_on_failures \
-         ocsp_cache_size role_cache_size"]),
+    .fields(&[schema::CONFIG]),
     Endpoint::new(
         "certs",
         "List roles.",
         &[on(List, |ctx, mount, request| named::list::<Role>(ctx, mount, request.query))],
-    ),
+    )
+    .parameters(&[PAGE]),
     Endpoint::new(
         "certs/{name}",
         "Create, read, update or delete a role.",
@@ -65,25 +69,19 @@ const ENDPOINTS: &[Endpoint] = &[
             on(Delete, |ctx, mount, request| named::delete::<Role>(ctx, mount, &named::in_path(request)?)),
         ],
     )
-    .fields(&[
-        TOKEN_FIELDS,
-        "name ttl max_ttl lease period bound_cidrs certificate display_name allowed_common_names \
-         allowed_dns_sans allowed_email_sans allowed_metadata_extensions allowed_names \
-         allowed_organizational_units allowed_organizations allowed_uri_sans required_extensions \
-         ocsp_ca_certificates ocsp_enabled ocsp_fail_open ocsp_max_retries ocsp_query_all_servers \
-         ocsp_servers_override ocsp_this_update_max_age",
-    ]),
+    .fields(&[schema::ROLE, TOKEN, OLD_TTLS, OLD_PERIOD, OLD_CIDRS]),
     Endpoint::new(
         "crls",
         "List certificate revocation lists (CRLs).",
         &[on(List, |ctx, mount, request| crl::list(ctx, mount, request.query))],
-    ),
+    )
+    .parameters(&[PAGE]),
     Endpoint::new(
         "crls/{name}",
         "Create, read, replace or delete a CRL.",
         &[on(Read, crl::handle), on(Write, crl::handle), on(Delete, crl::handle)],
     )
-    .fields(&["name crl url"]),
+    .fields(&[schema::CRL]),
 ];
 
 impl LoginMethod for Cert {

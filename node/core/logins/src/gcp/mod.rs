@@ -5,6 +5,7 @@ mod caller;
 mod config;
 mod login;
 mod role;
+mod schema;
 #[cfg(test)]
 pub mod tests;
 
@@ -12,12 +13,14 @@ use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubj
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
 use conclave_kernel::backend::Endpoint;
 use conclave_kernel::backend::endpoint::{on, with_effects};
+use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::{Context, Error, Mount, Request, stored};
 
 pub use self::role::Role;
-use crate::named::{self, TOKEN_FIELDS};
+use crate::named;
 use crate::outcome::LoginOutcome;
+use crate::schema::{OLD_CIDRS, OLD_PERIOD, OLD_TTLS, OLD_USES, TOKEN};
 
 pub struct Gcp;
 
@@ -29,6 +32,7 @@ const ENDPOINTS: &[Endpoint] = &[
             LoginOutcome::of(login::login(ctx, mount, request))?.complete(ctx, mount, request)
         })],
     )
+    .unchecked_fields(&[schema::LOGIN])
     .open(),
     Endpoint::new(
         "config",
@@ -38,17 +42,19 @@ const ENDPOINTS: &[Endpoint] = &[
             on(Write, |ctx, mount, request| config::write(ctx, mount, request.body)),
         ],
     )
-    .fields(&["credentials custom_endpoint gce_alias gce_metadata iam_alias iam_metadata"]),
+    .fields(&[schema::CONFIG]),
     Endpoint::new(
         "role",
         "List roles.",
         &[on(List, |ctx, mount, request| named::list::<Role>(ctx, mount, request.query))],
-    ),
+    )
+    .parameters(&[PAGE]),
     Endpoint::new(
         "roles",
         "List roles.",
         &[on(List, |ctx, mount, request| named::list::<Role>(ctx, mount, request.query))],
-    ),
+    )
+    .parameters(&[PAGE]),
     Endpoint::new(
         "role/{name}",
         "Create, read, update or delete a role.",
@@ -58,12 +64,7 @@ const ENDPOINTS: &[Endpoint] = &[
             on(Delete, |ctx, mount, request| named::delete::<Role>(ctx, mount, &named::in_path(request)?)),
         ],
     )
-    .fields(&[
-        TOKEN_FIELDS,
-        "name type ttl max_ttl period num_uses bound_cidrs add_group_aliases allow_gce_inference max_jwt_exp \
-         bound_instance_groups bound_labels bound_projects bound_regions bound_service_accounts bound_zones \
-         bound_instance_group bound_region bound_zone project_id service_accounts",
-    ]),
+    .fields(&[schema::ROLE, TOKEN, OLD_TTLS, OLD_PERIOD, OLD_CIDRS, OLD_USES]),
     Endpoint::new(
         "role/{name}/service-accounts",
         "Add service accounts to a role, or remove them.",
@@ -71,7 +72,7 @@ const ENDPOINTS: &[Endpoint] = &[
             role::edit_accounts(ctx, mount, &named::in_path(request)?, request.body)
         })],
     )
-    .fields(&["name add remove"]),
+    .fields(&[schema::ACCOUNTS]),
 ];
 
 impl LoginMethod for Gcp {

@@ -28,24 +28,6 @@ const FORM_POST_SINCE_FORMAT: u32 = 7;
 
 /// Unsupported fields, which must be empty.
 const EMPTY_ONLY: [&str; 2] = ["provider_config", "override_allowed_server_names"];
-const FIELDS: [&str; 16] = [
-    "oidc_discovery_url",
-    "oidc_discovery_ca_pem",
-    "oidc_client_id",
-    "oidc_client_secret",
-    "oidc_response_mode",
-    "oidc_response_types",
-    "jwks_url",
-    "jwks_ca_pem",
-    "default_role",
-    "jwt_validation_pubkeys",
-    "jwt_supported_algs",
-    "bound_issuer",
-    "provider_config",
-    "override_allowed_server_names",
-    "namespace_in_state",
-    "skip_jwks_validation",
-];
 
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Config {
@@ -148,9 +130,6 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     let key = key(ctx.barrier, mount.uuid());
     txn.require(key.clone(), found.map_or(0, |found| found.revision));
     stored::put(ctx, &mut txn, &key, mount.uuid(), &config, 0)?;
-    if !warnings.is_empty() {
-        warnings.extend(fields::unknown_warning(request.body.keys().map(String::as_str), &FIELDS));
-    }
     let status = if warnings.is_empty() { 204 } else { 200 };
     Ok(Plan { txn, reply: Reply { warnings, ..Reply::empty(status) } })
 }

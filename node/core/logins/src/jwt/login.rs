@@ -6,7 +6,7 @@ use conclave_access::params::is_within;
 use conclave_access::token::Method;
 use conclave_faults::{Bug, planted};
 use conclave_kernel::external_call::{ExternalResponses, Halt};
-use conclave_kernel::fields::{self, unknown_warning};
+use conclave_kernel::fields::{self, body_warnings};
 use conclave_kernel::{Context, Error, Mount, Request, Stored};
 use conclave_keys::jose::document::FetchError;
 use conclave_keys::jose::{Expected, Unverified, Verified, audiences, verify_by};
@@ -14,10 +14,10 @@ use serde_json::Value;
 
 use super::config::{self, Config, Signer};
 use super::role::{self, Role, RoleType};
+use super::schema::LOGIN;
 use super::{identity, provider};
 use crate::named;
 
-const FIELDS: [&str; 2] = ["role", "jwt"];
 const MS_PER_S: u64 = 1_000;
 /// Begins the error message for a token that is refused.
 const INVALID: &str = "error validating token: ";
@@ -60,7 +60,7 @@ pub fn login(
     }
     let claims = Value::Object(claims);
     let known = identity::known(&role.value, &name, &claims).map_err(Error::Invalid)?;
-    let warnings = unknown_warning(request.body.keys().map(String::as_str), &FIELDS);
+    let warnings = body_warnings(request.body, &[LOGIN]);
     let mut plan = identity::plan(ctx, mount, method, request, (&name, &role.value), known, warnings)?;
     if !planted::is(Bug::SignerUnguarded) {
         plan.txn.require(config::key(ctx.barrier, mount.uuid()), config.revision);

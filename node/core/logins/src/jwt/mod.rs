@@ -9,6 +9,7 @@ mod login;
 mod oidc;
 mod provider;
 mod role;
+mod schema;
 #[cfg(test)]
 mod tests;
 
@@ -16,13 +17,15 @@ use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubj
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
 use conclave_kernel::backend::Endpoint;
 use conclave_kernel::backend::endpoint::{on, with_effects};
+use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request};
 
 pub use self::config::since_format;
 use self::role::Role;
-use crate::named::{self, TOKEN_FIELDS};
+use crate::named;
 use crate::outcome::LoginOutcome;
+use crate::schema::{OLD_CIDRS, OLD_PERIOD, OLD_TTLS, OLD_USES, TOKEN};
 
 /// With the name that it is mounted by.
 pub struct Jwt(pub Method);
@@ -37,12 +40,14 @@ const ENDPOINTS: &[Endpoint] = &[
             LoginOutcome::of(login::login(ctx, mount, kind(mount)?, request))?.complete(ctx, mount, request)
         })],
     )
+    .unchecked_fields(&[schema::LOGIN])
     .open(),
     Endpoint::new(
         "oidc/auth_url",
         "Return the URL for a login at the OpenID Connect provider.",
         &[with_effects(Write, |ctx, mount, request| PlanOutcome::of(oidc::auth_url(ctx, mount, request)))],
     )
+    .unchecked_fields(&[schema::AUTH_URL])
     .open(),
     Endpoint::new(
         CALLBACK,
@@ -54,6 +59,8 @@ const ENDPOINTS: &[Endpoint] = &[
             on(Write, |ctx, mount, request| oidc::posted(ctx, mount, request)),
         ],
     )
+    .unchecked_fields(&[schema::CALLBACK])
+    .parameters(&[schema::CALLBACK, schema::NONCE])
     .open(),
     Endpoint::new(
         "config",
@@ -63,16 +70,13 @@ const ENDPOINTS: &[Endpoint] = &[
             with_effects(Write, |ctx, mount, request| PlanOutcome::of(config::write(ctx, mount, request))),
         ],
     )
-    .fields(&["bound_issuer default_role jwks_ca_pem jwks_pairs jwks_url jwt_supported_algs \
-         jwt_validation_pubkeys namespace_in_state oidc_client_id oidc_client_secret \
-         oidc_discovery_ca_pem oidc_discovery_url oidc_response_mode oidc_response_types \
-         override_allowed_server_names provider_config skip_jwks_validation \
-         unsupported_critical_cert_extensions"]),
+    .fields(&[schema::CONFIG]),
     Endpoint::new(
         "role",
         "List roles.",
         &[on(List, |ctx, mount, request| named::list::<Role>(ctx, mount, request.query))],
-    ),
+    )
+    .parameters(&[PAGE]),
     Endpoint::new(
         "role/{name}",
         "Create, read, update or delete a role.",
@@ -82,14 +86,7 @@ const ENDPOINTS: &[Endpoint] = &[
             on(Delete, |ctx, mount, request| named::delete::<Role>(ctx, mount, &named::in_path(request)?)),
         ],
     )
-    .fields(&[
-        TOKEN_FIELDS,
-        "name ttl max_ttl period num_uses bound_cidrs allowed_redirect_uris bound_audiences \
-         bound_claims bound_claims_type bound_subject callback_mode claim_mappings \
-         clock_skew_leeway expiration_leeway groups_claim max_age not_before_leeway \
-         oidc_disable_confirmation oidc_scopes poll_interval role_type \
-         token_policies_template_claims user_claim user_claim_json_pointer verbose_oidc_logging",
-    ]),
+    .fields(&[schema::ROLE, TOKEN, OLD_TTLS, OLD_PERIOD, OLD_CIDRS, OLD_USES]),
 ];
 
 fn kind(mount: &Mount) -> Result<Method, Error> {

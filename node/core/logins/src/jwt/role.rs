@@ -93,33 +93,9 @@ pub fn write(
         let message = "token max ttl is greater than the system or backend mount's maximum TTL value; \
                        issued tokens' max TTL value will be truncated";
         warnings.push(message.to_owned());
-        warnings.extend(fields::unknown_warning(body.keys().map(String::as_str), &known_fields()));
     }
     let status = if warnings.is_empty() { 204 } else { 200 };
     Ok(Plan { txn, reply: Reply { warnings, ..Reply::empty(status) } })
-}
-
-fn known_fields() -> Vec<&'static str> {
-    let own = [
-        "role_type",
-        "expiration_leeway",
-        "not_before_leeway",
-        "clock_skew_leeway",
-        "bound_audiences",
-        "bound_subject",
-        "bound_claims_type",
-        "bound_claims",
-        "claim_mappings",
-        "user_claim",
-        "user_claim_json_pointer",
-        "groups_claim",
-        "oidc_scopes",
-        "allowed_redirect_uris",
-        "max_age",
-        "verbose_oidc_logging",
-    ];
-    let fixed = FIXED.iter().map(|(name, _)| *name);
-    own.into_iter().chain(fixed).chain(TokenParams::FIELDS).chain(OldNames::ALL).collect()
 }
 
 impl Role {

@@ -7,7 +7,7 @@ use conclave_access::method;
 use conclave_access::params::is_within;
 use conclave_access::token::{LoginOrigin, Method};
 use conclave_kernel::external_call::{ExternalResponses, Halt};
-use conclave_kernel::fields::{self, glob, unknown_warning};
+use conclave_kernel::fields::{self, body_warnings, glob};
 use conclave_kernel::{Context, Error, Mount, Request};
 use conclave_keys::jose::{Algorithm, Compact, Expected, Leeways, Verified, verify_by};
 use serde_json::{Map, Value};
@@ -19,13 +19,19 @@ use super::config::{self, Config};
 use super::keys::keys;
 use super::review;
 use super::role::{self, AliasSource, Role};
+use super::schema::LOGIN;
 use crate::named;
 
-const FIELDS: [&str; 2] = ["role", "jwt"];
 const MS_PER_S: u64 = 1_000;
 /// The signature algorithms of Kubernetes clusters.
-const ALGORITHMS: [Algorithm; 5] =
-    [Algorithm::Rs256, Algorithm::Rs384, Algorithm::Rs512, Algorithm::Es256, Algorithm::Es384];
+const ALGORITHMS: [Algorithm; 6] = [
+    Algorithm::Rs256,
+    Algorithm::Rs384,
+    Algorithm::Rs512,
+    Algorithm::Es256,
+    Algorithm::Es384,
+    Algorithm::Es512,
+];
 
 /// Plans the login. The cluster is asked only when the role exists and allows the caller's address.
 ///
@@ -171,7 +177,7 @@ fn accept(
         bound_cidrs: &[],
         path: request.full_path,
         from: request.from,
-        warnings: unknown_warning(request.body.keys().map(String::as_str), &FIELDS),
+        warnings: body_warnings(request.body, &[LOGIN]),
     };
     plan_login(ctx, mount, accepted)
 }

@@ -8,6 +8,7 @@ mod keys;
 mod login;
 mod review;
 mod role;
+mod schema;
 #[cfg(test)]
 mod tests;
 
@@ -15,12 +16,14 @@ use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubj
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
 use conclave_kernel::backend::Endpoint;
 use conclave_kernel::backend::endpoint::{on, with_effects};
+use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request};
 
 use self::role::Role;
-use crate::named::{self, TOKEN_FIELDS};
+use crate::named;
 use crate::outcome::LoginOutcome;
+use crate::schema::{OLD_CIDRS, OLD_PERIOD, OLD_TTLS, OLD_USES, TOKEN};
 
 pub struct Kubernetes;
 
@@ -32,6 +35,7 @@ const ENDPOINTS: &[Endpoint] = &[
             LoginOutcome::of(login::login(ctx, mount, request))?.complete(ctx, mount, request)
         })],
     )
+    .unchecked_fields(&[schema::LOGIN])
     .open(),
     Endpoint::new(
         "config",
@@ -41,14 +45,13 @@ const ENDPOINTS: &[Endpoint] = &[
             with_effects(Write, |ctx, mount, request| PlanOutcome::of(config::write(ctx, mount, request))),
         ],
     )
-    .fields(&["disable_iss_validation disable_local_ca_jwt disable_token_review issuer jwks_url \
-         kubernetes_ca_cert kubernetes_host pem_keys token_reviewer_jwt \
-         use_annotations_as_alias_metadata"]),
+    .fields(&[schema::CONFIG]),
     Endpoint::new(
         "role",
         "List roles.",
         &[on(List, |ctx, mount, request| named::list::<Role>(ctx, mount, request.query))],
-    ),
+    )
+    .parameters(&[PAGE]),
     Endpoint::new(
         "role/{name}",
         "Create, read, update or delete a role.",
@@ -58,12 +61,7 @@ const ENDPOINTS: &[Endpoint] = &[
             on(Delete, |ctx, mount, request| named::delete::<Role>(ctx, mount, &named::in_path(request)?)),
         ],
     )
-    .fields(&[
-        TOKEN_FIELDS,
-        "name ttl max_ttl period num_uses bound_cidrs alias_name_source audience \
-         bound_service_account_names bound_service_account_namespace_selector \
-         bound_service_account_namespaces",
-    ]),
+    .fields(&[schema::ROLE, TOKEN, OLD_TTLS, OLD_PERIOD, OLD_CIDRS, OLD_USES]),
 ];
 
 impl LoginMethod for Kubernetes {

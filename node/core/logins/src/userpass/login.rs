@@ -5,17 +5,15 @@ use std::collections::BTreeMap;
 use conclave_access::login::{Accepted, plan_login};
 use conclave_access::method;
 use conclave_access::token::{LoginOrigin, Method};
-use conclave_kernel::fields::{self, unknown_warning};
+use conclave_kernel::fields::{self, body_warnings};
 use conclave_kernel::password_hash::{PasswordDone, PasswordWork};
 use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request};
 use zeroize::Zeroizing;
 
+use super::schema::LOGIN;
 use super::{failures, user};
 use crate::named;
 use crate::outcome::LoginOutcome;
-
-/// Fields of a login. `username` is part of the path; clients may send it in the body too.
-const FIELDS: [&str; 2] = ["username", "password"];
 
 /// Plans the login. The first decision asks for the password to be checked; for a locked-out name
 /// no password is hashed.
@@ -65,7 +63,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         bound_cidrs: &[],
         path: &path,
         from: request.from,
-        warnings: unknown_warning(request.body.keys().map(String::as_str), &FIELDS),
+        warnings: body_warnings(request.body, &[LOGIN]),
     };
     let mut plan = plan_login(ctx, mount, accepted)?;
     plan.txn.require(named::key::<user::User>(ctx, mount.uuid(), &name), user.revision);

@@ -3,6 +3,7 @@
 mod failures;
 pub mod locked;
 mod login;
+mod schema;
 #[cfg(test)]
 mod tests;
 mod user;
@@ -12,11 +13,13 @@ use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubj
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
 use conclave_kernel::backend::Endpoint;
 use conclave_kernel::backend::endpoint::{on, with_effects};
+use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::{Context, Error, Mount};
 
 use self::user::User;
-use crate::named::{self, TOKEN_FIELDS};
+use crate::named;
+use crate::schema::{OLD_CIDRS, OLD_TTLS, TOKEN};
 
 pub struct Userpass;
 
@@ -28,18 +31,20 @@ const ENDPOINTS: &[Endpoint] = &[
             login::login(ctx, mount, request)?.complete(ctx, mount, request)
         })],
     )
+    .unchecked_fields(&[schema::LOGIN])
     .open(),
     Endpoint::new(
         "change-password",
         "Change the caller's own password, given the current one.",
         &[with_effects(Write, user::change_own_password)],
     )
-    .fields(&["current_password password"]),
+    .fields(&[schema::CHANGE]),
     Endpoint::new(
         "users",
         "List users.",
         &[on(List, |ctx, mount, request| named::list::<User>(ctx, mount, request.query))],
-    ),
+    )
+    .parameters(&[PAGE]),
     Endpoint::new(
         "users/{name}",
         "Create, read, update or delete a user.",
@@ -51,7 +56,7 @@ const ENDPOINTS: &[Endpoint] = &[
             on(Delete, |ctx, mount, request| user::delete(ctx, mount, &named::in_path(request)?)),
         ],
     )
-    .fields(&[TOKEN_FIELDS, "username password password_hash ttl max_ttl bound_cidrs"]),
+    .fields(&[schema::PASSWORD, TOKEN, OLD_TTLS, OLD_CIDRS]),
     Endpoint::new(
         "users/{name}/password",
         "Change a user's password.",
@@ -59,7 +64,7 @@ const ENDPOINTS: &[Endpoint] = &[
             user::write_password(ctx, mount, &named::in_path(request)?, request)
         })],
     )
-    .fields(&["username password password_hash"]),
+    .fields(&[schema::PASSWORD]),
     Endpoint::new(
         "users/{name}/policies",
         "Change a user's policies.",
@@ -67,7 +72,7 @@ const ENDPOINTS: &[Endpoint] = &[
             user::write_policies(ctx, mount, &named::in_path(request)?, request)
         })],
     )
-    .fields(&["username policies token_policies"]),
+    .fields(&[schema::POLICIES]),
 ];
 
 impl LoginMethod for Userpass {

@@ -5,10 +5,8 @@ use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Query, Reply, fie
 use conclave_proto::duration;
 use serde_json::{Map, Value, json};
 
+use super::schema::SETTINGS;
 use super::{Meta, event, metadata_fields};
-
-const KNOWN_PARAMETERS: [&str; 4] =
-    ["cas_required", "delete_version_after", "max_versions", "metadata_cas_required"];
 
 pub(super) fn read(mount: &Mount, query: &Query) -> Reply {
     let config = mount.kv_config();
@@ -18,7 +16,7 @@ pub(super) fn read(mount: &Mount, query: &Query) -> Reply {
         "max_versions": config.max_versions,
         "metadata_cas_required": config.metadata_cas_required,
     });
-    let warnings = fields::unknown_warning(query.names(), &KNOWN_PARAMETERS);
+    let warnings = fields::query_warnings(query, &[SETTINGS]);
     Reply { warnings, ..JsonText::of(&json).reply(200) }
 }
 

@@ -7,12 +7,10 @@ use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use super::meta::{Meta, VersionJson};
+use super::schema::DATA;
 use super::{Author, Slot};
 use crate::records;
 
-/// The parameters that all methods of `data/` know: Vault describes the fields of a path once for
-/// all of them.
-pub(super) const KNOWN_PARAMETERS: [&str; 4] = ["data", "options", "path", "version"];
 /// Approximate size of a read's answer without the secret, in bytes: custom metadata has no fixed
 /// size.
 const READ_FRAME_BYTES: usize = 256;
@@ -37,7 +35,7 @@ pub(super) fn read(
     text.push_json(&VersionJson { meta, version });
     text.push(b"}");
     let mut reply = text.reply(if readable { 200 } else { 404 });
-    reply.warnings = fields::unknown_warning(request.query.names(), &KNOWN_PARAMETERS);
+    reply.warnings = fields::query_warnings(request.query, &[DATA]);
     Ok(reply.into())
 }
 
@@ -108,7 +106,7 @@ pub(super) fn cas_is_required(mount: &Mount, meta: Option<&Meta>) -> bool {
 }
 
 pub(super) fn body_warnings(request: &Request<'_>) -> Vec<String> {
-    fields::unknown_warning(request.body.keys().map(String::as_str), &KNOWN_PARAMETERS)
+    fields::body_warnings(request.body, &[DATA])
 }
 
 /// Adds `json_text` as the next version and drops the oldest beyond the limit.

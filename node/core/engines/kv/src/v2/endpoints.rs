@@ -1,13 +1,16 @@
 //! The endpoints of KV v2.
 
+use conclave_credentials::schema::{REPORT, ROTATION};
 use conclave_kernel::backend::Endpoint;
 use conclave_kernel::backend::endpoint::on;
+use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::operation::Operation::{Delete, List, Patch, Read, Scan, Write};
+use conclave_kernel::trash::DELETION;
 use conclave_kernel::{Error, Operation, Request};
 use conclave_proto::path::SecretPath;
 
 use super::rotation::rotators;
-use super::{config, data, import, metadata, patch, rotation, subkeys, versions};
+use super::{config, data, import, metadata, patch, rotation, schema, subkeys, versions};
 
 /// The folders between a mount's path and a secret's.
 pub const VERSIONED_FOLDERS: [&str; 14] = [
@@ -28,7 +31,6 @@ pub const VERSIONED_FOLDERS: [&str; 14] = [
 ];
 
 const ROOT_WARNING: &str = "Non-listing operations on the root of a K/V v2 mount are not supported.";
-const SETTINGS: &str = "cas_required delete_version_after max_versions metadata_cas_required";
 
 pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
@@ -41,6 +43,8 @@ pub const ENDPOINTS: &[Endpoint] = &[
             on(Delete, |ctx, mount, request| versions::delete_current(ctx, mount, &to_change(request)?)),
         ],
     )
+    .unchecked_fields(&[schema::DATA])
+    .parameters(&[schema::VERSION])
     .returns_secret(),
     Endpoint::new(
         "metadata/{path}",
@@ -54,7 +58,8 @@ pub const ENDPOINTS: &[Endpoint] = &[
             on(Scan, |ctx, mount, request| metadata::list(ctx, mount, request.param("path"), request, false)),
         ],
     )
-    .fields(&[SETTINGS, "path custom_metadata metadata_cas"]),
+    .fields(&[schema::METADATA, schema::SETTINGS])
+    .parameters(&[schema::LIST, DELETION, PAGE]),
     Endpoint::new(
         "config",
         "Read or change the settings of the mount.",
@@ -63,34 +68,39 @@ pub const ENDPOINTS: &[Endpoint] = &[
             on(Write, |ctx, mount, request| config::write(ctx, mount, request.body)),
         ],
     )
-    .fields(&[SETTINGS]),
+    .fields(&[schema::SETTINGS]),
     Endpoint::new(
         "delete/{path}",
         "Delete versions of a secret. They can be undeleted.",
         &[on(Write, |ctx, mount, request| versions::delete(ctx, mount, &to_change(request)?, request))],
-    ),
+    )
+    .unchecked_fields(&[schema::VERSIONS]),
     Endpoint::new(
         "undelete/{path}",
         "Undelete versions of a secret.",
         &[on(Write, |ctx, mount, request| versions::undelete(ctx, mount, &to_change(request)?, request))],
-    ),
+    )
+    .unchecked_fields(&[schema::VERSIONS]),
     Endpoint::new(
         "destroy/{path}",
         "Permanently destroy versions of a secret.",
         &[on(Write, |ctx, mount, request| versions::destroy(ctx, mount, &to_change(request)?, request))],
-    ),
+    )
+    .unchecked_fields(&[schema::VERSIONS]),
     // Needs sudo because it replaces a secret with all of its versions, whatever rules say of its data.
     Endpoint::new(
         "import/{path}",
         "Import a secret with its versions from another server.",
         &[on(Write, |ctx, mount, request| import::write(ctx, mount, &to_change(request)?, request))],
     )
+    .unchecked_fields(&[schema::IMPORT])
     .sudo(&[Write]),
     Endpoint::new(
         "subkeys/{path}",
         "Read the keys of a secret without their values.",
         &[on(Read, |ctx, mount, request| subkeys::read(ctx, mount, &to_read(request)?, request))],
-    ),
+    )
+    .parameters(&[schema::VERSION, schema::SUBKEYS]),
     Endpoint::new(
         "detailed-metadata/{path}",
         "List secrets with their metadata.",
@@ -98,7 +108,8 @@ pub const ENDPOINTS: &[Endpoint] = &[
             on(List, |ctx, mount, request| metadata::list(ctx, mount, request.param("path"), request, true)),
             on(Scan, |ctx, mount, request| metadata::list(ctx, mount, request.param("path"), request, true)),
         ],
-    ),
+    )
+    .parameters(&[schema::LIST, PAGE]),
     // Needs sudo because it has the secret's values sent to a URL.
     Endpoint::new(
         "rotation/{path}",
@@ -111,12 +122,15 @@ pub const ENDPOINTS: &[Endpoint] = &[
             on(List, |ctx, mount, request| rotation::list(ctx, mount, request.param("path"), request)),
         ],
     )
+    .unchecked_fields(&[schema::ROTATOR, schema::WEBHOOK, schema::NEW_VALUE, ROTATION, schema::FOLLOWING])
+    .parameters(&[PAGE])
     .sudo(&[Write]),
     Endpoint::new(
         "rotators",
         "List the registered rotators.",
         &[on(List, |ctx, mount, request| rotators::list(ctx, mount, request))],
-    ),
+    )
+    .parameters(&[PAGE]),
     // Needs sudo because secrets that name it have their values sent to its URL.
     Endpoint::new(
         "rotators/{name}",
@@ -127,24 +141,26 @@ pub const ENDPOINTS: &[Endpoint] = &[
             on(Delete, |ctx, mount, request| rotators::delete(ctx, mount, request.param("name"))),
         ],
     )
-    .fields(&["type url ca_cert secret_key"])
+    .fields(&[schema::ROTATOR_TYPE, schema::WEBHOOK])
     .sudo(&[Write, Delete]),
     Endpoint::new(
         "rotate/{path}",
         "Begin the rotation of a secret now.",
         &[on(Write, |ctx, mount, request| rotation::rotate(ctx, mount, &to_change(request)?))],
-    ),
+    )
+    .no_fields(),
     Endpoint::new(
         "confirm-rotation/{path}",
         "End the earlier value of a secret: all consumers have the new one.",
         &[on(Write, |ctx, mount, request| rotation::confirm(ctx, mount, &to_change(request)?))],
-    ),
+    )
+    .no_fields(),
     Endpoint::new(
         "consumers/{path}",
         "Tell which version of a rotated secret a consumer has.",
         &[on(Write, |ctx, mount, request| rotation::report(ctx, mount, &to_change(request)?, request))],
     )
-    .fields(&["consumer version"]),
+    .fields(&[REPORT]),
 ];
 
 fn to_read(request: &Request<'_>) -> Result<SecretPath, Error> {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::listing::{Listing, Names, keys_reply};
@@ -13,7 +14,8 @@ use conclave_proto::path::SecretPath;
 use serde::ser::{SerializeMap, Serializer};
 
 use super::meta::{Meta, MetaJson};
-use super::metadata_fields::{Changes, KNOWN_PARAMETERS};
+use super::metadata_fields::Changes;
+use super::schema::{LIST, METADATA, SETTINGS};
 use super::{Slot, event, whole};
 use crate::{nothing_listed, prefix_to_list, trashed};
 
@@ -29,7 +31,7 @@ pub(super) fn read(
     let slot = Slot::load(context, mount, path)?;
     let meta = slot.meta.as_ref().ok_or(Error::NotFound)?;
     let mut reply = JsonText::of(&MetaJson(meta)).reply(200);
-    reply.warnings = fields::unknown_warning(request.query.names(), &KNOWN_PARAMETERS);
+    reply.warnings = fields::query_warnings(request.query, &[METADATA, SETTINGS]);
     Ok(reply.into())
 }
 
@@ -178,8 +180,7 @@ pub(super) fn list(
         return nothing_listed(scan);
     }
     let mut reply = if details { detailed_reply(&names)? } else { keys_reply(&names) };
-    let known = [&KNOWN_PARAMETERS[..], &Page::PARAMETERS, &[EXCLUDE_DELETED]].concat();
-    reply.warnings = fields::unknown_warning(request.query.names(), &known);
+    reply.warnings = fields::query_warnings(request.query, &[PAGE, LIST, METADATA, SETTINGS]);
     Ok(reply.into())
 }
 

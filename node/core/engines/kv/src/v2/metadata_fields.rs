@@ -15,16 +15,6 @@ const CUSTOM_METADATA_KEY_BYTES_MAX: usize = 128;
 /// Longest value in custom metadata, in bytes.
 const CUSTOM_METADATA_VALUE_BYTES_MAX: usize = 512;
 
-pub(super) const KNOWN_PARAMETERS: [&str; 7] = [
-    "cas_required",
-    "custom_metadata",
-    "delete_version_after",
-    "max_versions",
-    "metadata_cas",
-    "metadata_cas_required",
-    "path",
-];
-
 /// The requested changes. `None`: the setting stays.
 pub(super) struct Changes {
     pub(super) metadata_cas: Option<i64>,

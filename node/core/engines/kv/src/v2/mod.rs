@@ -25,6 +25,7 @@ pub(crate) mod replicas;
 pub(crate) mod resource_policy;
 pub(crate) mod rotation;
 pub(crate) mod rule_warnings;
+mod schema;
 mod subkeys;
 mod versions;
 pub(crate) mod whole;

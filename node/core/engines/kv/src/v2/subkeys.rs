@@ -6,10 +6,9 @@ use conclave_proto::path::SecretPath;
 use serde_json::{Map, Value};
 
 use super::meta::VersionJson;
+use super::schema::{SUBKEYS, VERSION};
 use super::{Slot, data};
 use crate::wiped::WipedValue;
-
-const KNOWN_PARAMETERS: [&str; 3] = ["depth", "path", "version"];
 
 pub(super) fn read(
     context: &Context<'_>,
@@ -39,7 +38,7 @@ pub(super) fn read(
     text.push_json(&names);
     text.push(b"}");
     let mut reply = text.reply(if readable { 200 } else { 404 });
-    reply.warnings = fields::unknown_warning(request.query.names(), &KNOWN_PARAMETERS);
+    reply.warnings = fields::query_warnings(request.query, &[VERSION, SUBKEYS]);
     Ok(reply.into())
 }
 

@@ -3,15 +3,16 @@
 
 use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::endpoint::{Endpoint, Handler, on};
+use conclave_kernel::backend::schema::PAGE;
 
 use super::exchange::{self, HEADERS, serve};
-use super::{accounts, admin, certificates, orders};
+use super::{accounts, admin, certificates, orders, schema};
 
 /// Its caller has no token. It is decided behind a read barrier, since the step before it may have been taken at another node.
 const fn open(pattern: &'static str, summary: &'static str, handlers: &'static [Handler]) -> Endpoint {
     Endpoint::new(pattern, summary, handlers)
         .open()
-        .raw_body()
+        .raw_body("application/jose+json")
         .headers(HEADERS)
         .only_reads()
         .shares_no_record()
@@ -31,7 +32,7 @@ macro_rules! directory {
     ($prefix:literal) => {
         &[
             row!($prefix "directory", Read Write, exchange::directory, "ACME: the URLs of the server."),
-            row!($prefix "new-nonce", Read Write, exchange::new_nonce, "ACME: get a nonce."),
+            row!($prefix "new-nonce", Read Write, exchange::new_nonce, "ACME: get a nonce.").raw_answer(),
             row!($prefix "new-account", Write, accounts::create, "ACME: create or find an account."),
             row!($prefix "account/{kid}", Write, accounts::update, "ACME: read, change or deactivate an account."),
             row!($prefix "key-change", Write, accounts::change_key, "ACME: change the key of an account."),
@@ -39,16 +40,17 @@ macro_rules! directory {
             row!($prefix "orders", Write, orders::list, "ACME: list the orders of an account."),
             row!($prefix "order/{order_id}", Write, orders::read, "ACME: read an order."),
             row!($prefix "order/{order_id}/finalize", Write, certificates::finalize, "ACME: send the CSR of an order."),
-            row!($prefix "order/{order_id}/cert", Write, certificates::download, "ACME: download a certificate."),
+            row!($prefix "order/{order_id}/cert", Write, certificates::download, "ACME: download a certificate.").raw_answer(),
             row!($prefix "authorization/{auth_id}", Write, orders::authorization, "ACME: read or deactivate an authorization."),
             row!($prefix "challenge/{auth_id}/{challenge_type}", Write, orders::challenge, "ACME: read or answer a challenge."),
-            row!($prefix "revoke-cert", Write, certificates::revoke, "ACME: revoke a certificate."),
+            row!($prefix "revoke-cert", Write, certificates::revoke, "ACME: revoke a certificate.").raw_answer(),
             row!($prefix "renewal-info/{cert_id}", Read, certificates::renewal_info, "ACME: when to renew a certificate."),
             Endpoint::new(
                 concat!($prefix, "acme/new-eab"),
                 "Generate a key with which one ACME account is created in this directory.",
                 &[on(Write, admin::create_binding)],
             )
+            .no_fields()
             .shares_no_record(),
         ]
     };
@@ -61,17 +63,26 @@ pub const TABLES: [&[Endpoint]; 5] = [
             "The settings of the ACME server.",
             &[on(Read, admin::read_settings), on(Write, admin::write_settings)],
         )
-        .fields(&["enabled allowed_issuers allowed_roles allow_role_ext_key_usage default_directory_policy \
-                   dns_resolver eab_policy max_ttl challenge_permitted_ip_ranges challenge_excluded_ip_ranges"]),
-        Endpoint::new("eab", "List the unused keys for ACME accounts.", &[on(List, admin::list_bindings)]),
-        Endpoint::new("eab/{key_id}", "Delete an unused key for an ACME account.", &[on(Delete, admin::delete_binding)]),
-        Endpoint::new("acme/mgmt/account/keyid", "List the ACME accounts.", &[on(List, admin::list_accounts)]),
+        .fields(&[schema::SETTINGS]),
+        Endpoint::new("eab", "List the unused keys for ACME accounts.", &[on(List, admin::list_bindings)])
+            .parameters(&[PAGE]),
+        Endpoint::new(
+            "eab/{key_id}",
+            "Delete an unused key for an ACME account.",
+            &[on(Delete, admin::delete_binding)],
+        ),
+        Endpoint::new(
+            "acme/mgmt/account/keyid",
+            "List the ACME accounts.",
+            &[on(List, admin::list_accounts)],
+        )
+        .parameters(&[PAGE]),
         Endpoint::new(
             "acme/mgmt/account/keyid/{keyid}",
             "Read an ACME account with its orders, or revoke it.",
             &[on(Read, admin::account), on(Write, admin::account)],
         )
-        .fields(&["status"]),
+        .fields(&[schema::ACCOUNT]),
     ],
     directory!(""),
     directory!("roles/{role}/"),

@@ -31,6 +31,7 @@ mod model;
 mod nonce;
 mod orders;
 mod problem;
+mod schema;
 mod settings;
 mod store;
 pub mod validation;

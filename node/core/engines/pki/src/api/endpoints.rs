@@ -2,56 +2,11 @@
 
 use conclave_kernel::Operation::{Delete, List, Patch, Read, Write};
 use conclave_kernel::backend::endpoint::{Endpoint, Handler, on, with_effects};
+use conclave_kernel::backend::schema::PAGE;
 
-use super::{authorities, certificates, config, crls, expiring, import, issue, issuers, keys, revoke, roles};
-use crate::x509::constraints;
-
-const NAMES: &str = "common_name alt_names ip_sans uri_sans other_sans serial_number exclude_cn_from_sans format \
-    private_key_format";
-const TIMES: &str = "ttl not_before not_after";
-const LEAF: &str = "user_ids remove_roots_from_chain issuer_ref";
-const KEY_TYPE: &str = "key_type key_bits";
-const SUBJECT: &str =
-    "country province locality street_address postal_code organization ou not_before_duration";
-const USAGE: &str = "key_usage ext_key_usage ext_key_usage_oids signature_bits use_pss";
-const ROLE: &str = "name backend issuer_ref ttl max_ttl not_before not_before_bound not_after not_after_bound \
-    allow_any_name allow_localhost allowed_domains allowed_domains_template allow_bare_domains \
-    allow_subdomains allow_glob_domains allow_globs_in_identity_templates allow_wildcard_certificates \
-    allow_token_displayname enforce_hostnames allow_ip_sans allowed_ip_sans_cidr allowed_uri_sans \
-    allowed_uri_sans_template allowed_other_sans allowed_serial_numbers allowed_user_ids cn_validations \
-    require_cn use_csr_common_name use_csr_sans server_flag client_flag code_signing_flag \
-    email_protection_flag policy_identifiers basic_constraints_valid_for_non_ca generate_lease no_store \
-    serial_number_source";
-const URLS: &str = "issuing_certificates crl_distribution_points delta_crl_distribution_points ocsp_servers";
-const ISSUER: &str = "issuer_name manual_chain leaf_not_after_behavior usage revocation_signature_algorithm \
-    enable_aia_url_templating disable_name_constraint_checks auto_renew";
-const CRL: &str = "expiry disable ocsp_disable ocsp_expiry auto_rebuild auto_rebuild_grace_period enable_delta \
-    delta_rebuild_interval allow_expired_cert_revocation";
-const FOREIGN_CRL: &str = "crl_number delta_crl_base_number next_update format";
-const TIDY: &str = "safety_buffer revoked_safety_buffer issuer_safety_buffer acme_account_safety_buffer page_size \
-    pause_duration tidy_cert_store tidy_revoked_certs tidy_revocation_list tidy_expired_issuers \
-    tidy_invalid_certs tidy_revoked_cert_issuer_associations tidy_move_legacy_ca_bundle tidy_acme";
-const AUTO_TIDY: &str = "enabled interval_duration maintain_stored_certificate_counts \
-    publish_stored_certificate_count_metrics";
-const VERBATIM: &[&str] = &[NAMES, TIMES, LEAF, USAGE, "csr role basic_constraints_valid_for_non_ca"];
-const ROOT: &[&str] = &[
-    NAMES,
-    TIMES,
-    SUBJECT,
-    USAGE,
-    KEY_TYPE,
-    constraints::FIELDS,
-    "issuer_name key_name key_ref max_path_length",
-];
-const REQUEST: &[&str] = &[NAMES, TIMES, SUBJECT, USAGE, KEY_TYPE, "key_name key_ref add_basic_constraints"];
-const INTERMEDIATE: &[&str] = &[
-    NAMES,
-    TIMES,
-    SUBJECT,
-    USAGE,
-    constraints::FIELDS,
-    "csr issuer_ref issuer_name max_path_length skid use_csr_values enforce_leaf_not_after_behavior auto_renew",
-];
+use super::{
+    authorities, certificates, config, crls, expiring, import, issue, issuers, keys, revoke, roles, schema,
+};
 
 /// With `no_store` it writes nothing. Else its plan is committed as it is, so a certificate is signed only once.
 const fn issuing(pattern: &'static str, summary: &'static str, handlers: &'static [Handler]) -> Endpoint {
@@ -74,80 +29,82 @@ pub const ENDPOINTS: &[Endpoint] = &[
         "Issue a certificate and its key, by the issuer of the role.",
         &[with_effects(Write, issue::issue)],
     )
-    .fields(&[NAMES, TIMES, LEAF, KEY_TYPE]),
+    .fields(schema::ISSUE),
     issuing("sign/{role}", "Sign a CSR, by the issuer of the role.", &[on(Write, issue::sign)])
-        .fields(&[NAMES, TIMES, LEAF, "csr"]),
+        .fields(schema::SIGN),
     issuing(
         "sign-verbatim",
         "Sign a CSR with all its names and extensions.",
         &[on(Write, issue::sign_verbatim)],
     )
-    .fields(VERBATIM),
+    .fields(schema::SIGN_VERBATIM),
     issuing(
         "sign-verbatim/{role}",
         "Sign a CSR as it is, with the lifetime of a role.",
         &[on(Write, issue::sign_verbatim)],
     )
-    .fields(VERBATIM),
+    .fields(schema::SIGN_VERBATIM),
     issuing(
         "issuer/{issuer_ref}/issue/{role}",
         "Issue a certificate and its key, by this issuer.",
         &[with_effects(Write, issue::issue)],
     )
-    .fields(&[NAMES, TIMES, LEAF, KEY_TYPE]),
+    .fields(schema::ISSUE),
     issuing("issuer/{issuer_ref}/sign/{role}", "Sign a CSR, by this issuer.", &[on(Write, issue::sign)])
-        .fields(&[NAMES, TIMES, LEAF, "csr"]),
+        .fields(schema::SIGN),
     issuing(
         "issuer/{issuer_ref}/sign-verbatim",
         "Sign a CSR with all its names and extensions.",
         &[on(Write, issue::sign_verbatim)],
     )
-    .fields(VERBATIM),
+    .fields(schema::SIGN_VERBATIM),
     issuing(
         "issuer/{issuer_ref}/sign-verbatim/{role}",
         "Sign a CSR as it is, with the lifetime of a role.",
         &[on(Write, issue::sign_verbatim)],
     )
-    .fields(VERBATIM),
+    .fields(schema::SIGN_VERBATIM),
     Endpoint::new("ocsp", "Ask for the status of a certificate.", &[on(Write, revoke::ocsp_by_post)])
         .open()
-        .raw_body()
+        .raw_answer()
+        .raw_body("application/ocsp-request")
         .only_reads(),
     Endpoint::new("ocsp/{path}", "The same, with the request in base64.", &[on(Read, revoke::ocsp_by_get)])
-        .open(),
+        .open()
+        .raw_answer(),
     Endpoint::new("revoke", "Revoke a certificate.", &[on(Write, revoke::revoke)])
-        .fields(&["serial_number certificate"])
+        .fields(&[schema::REVOCATION])
         .shares_no_record(),
     Endpoint::new(
         "revoke-with-key",
         "Revoke a certificate, with its private key as the proof.",
         &[on(Write, revoke::revoke)],
     )
-    .fields(&["serial_number certificate private_key"])
+    .fields(&[schema::REVOCATION, schema::PRIVATE_KEY])
     .shares_no_record(),
-    authority("ca", "The default issuer, in DER."),
-    authority("ca/pem", "The default issuer, in PEM."),
+    authority("ca", "The default issuer, in DER.").raw_answer(),
+    authority("ca/pem", "The default issuer, in PEM.").raw_answer(),
     authority("cert/ca", "The default issuer, in JSON."),
-    authority("cert/ca/raw", "The default issuer, in DER."),
-    authority("cert/ca/raw/pem", "The default issuer, in PEM."),
-    authority("ca_chain", "The chain of the default issuer, in PEM."),
+    authority("cert/ca/raw", "The default issuer, in DER.").raw_answer(),
+    authority("cert/ca/raw/pem", "The default issuer, in PEM.").raw_answer(),
+    authority("ca_chain", "The chain of the default issuer, in PEM.").raw_answer(),
     authority("cert/ca_chain", "The chain of the default issuer, in JSON."),
-    crl("crl", "The CRL of the default issuer, in DER."),
-    crl("crl/pem", "The CRL of the default issuer, in PEM."),
-    crl("crl/delta", "The delta CRL of the default issuer, in DER."),
-    crl("crl/delta/pem", "The delta CRL of the default issuer, in PEM."),
+    crl("crl", "The CRL of the default issuer, in DER.").raw_answer(),
+    crl("crl/pem", "The CRL of the default issuer, in PEM.").raw_answer(),
+    crl("crl/delta", "The delta CRL of the default issuer, in DER.").raw_answer(),
+    crl("crl/delta/pem", "The delta CRL of the default issuer, in PEM.").raw_answer(),
     crl("cert/crl", "The CRL of the default issuer, in JSON."),
-    crl("cert/crl/raw", "The CRL of the default issuer, in DER."),
-    crl("cert/crl/raw/pem", "The CRL of the default issuer, in PEM."),
+    crl("cert/crl/raw", "The CRL of the default issuer, in DER.").raw_answer(),
+    crl("cert/crl/raw/pem", "The CRL of the default issuer, in PEM.").raw_answer(),
     crl("cert/delta-crl", "The delta CRL of the default issuer, in JSON."),
-    crl("cert/delta-crl/raw", "The delta CRL of the default issuer, in DER."),
-    crl("cert/delta-crl/raw/pem", "The delta CRL of the default issuer, in PEM."),
+    crl("cert/delta-crl/raw", "The delta CRL of the default issuer, in DER.").raw_answer(),
+    crl("cert/delta-crl/raw/pem", "The delta CRL of the default issuer, in PEM.").raw_answer(),
     crl("issuer/{issuer_ref}/crl", "The CRL of an issuer, in JSON."),
-    crl("issuer/{issuer_ref}/crl/der", "The CRL of an issuer, in DER."),
-    crl("issuer/{issuer_ref}/crl/pem", "The CRL of an issuer, in PEM."),
+    crl("issuer/{issuer_ref}/crl/der", "The CRL of an issuer, in DER.").raw_answer(),
+    crl("issuer/{issuer_ref}/crl/pem", "The CRL of an issuer, in PEM.").raw_answer(),
     crl("issuer/{issuer_ref}/crl/delta", "The delta CRL of an issuer, in JSON."),
-    crl("issuer/{issuer_ref}/crl/delta/der", "The delta CRL of an issuer, in DER."),
-    crl("issuer/{issuer_ref}/crl/delta/pem", "The delta CRL of an issuer, in PEM."),
+    crl("issuer/{issuer_ref}/crl/delta/der", "The delta CRL of an issuer, in DER.").raw_answer(),
+    crl("issuer/{issuer_ref}/crl/delta/pem", "The delta CRL of an issuer, in PEM.").raw_answer(),
     Endpoint::new("crl/rotate", "Sign all CRLs again.", &[on(Read, crls::rotate)]),
     Endpoint::new("crl/rotate-delta", "Sign all delta CRLs again.", &[on(Read, crls::rotate)]),
     Endpoint::new(
@@ -155,105 +112,121 @@ pub const ENDPOINTS: &[Endpoint] = &[
         "A certificate, with the time of its revocation.",
         &[on(Read, certificates::read)],
     )
+    .parameters(&[schema::SERIAL_IN_PATH])
     .open(),
-    Endpoint::new("cert/{serial}/raw", "A certificate, in DER.", &[on(Read, certificates::read)]).open(),
-    Endpoint::new("cert/{serial}/raw/pem", "A certificate, in PEM.", &[on(Read, certificates::read)]).open(),
-    Endpoint::new("certs", "List the stored certificates.", &[on(List, certificates::list)]),
-    Endpoint::new("certs/revoked", "List the revoked certificates.", &[on(List, certificates::list)]),
+    Endpoint::new("cert/{serial}/raw", "A certificate, in DER.", &[on(Read, certificates::read)])
+        .parameters(&[schema::SERIAL_IN_PATH])
+        .open()
+        .raw_answer(),
+    Endpoint::new("cert/{serial}/raw/pem", "A certificate, in PEM.", &[on(Read, certificates::read)])
+        .parameters(&[schema::SERIAL_IN_PATH])
+        .open()
+        .raw_answer(),
+    Endpoint::new("certs", "List the stored certificates.", &[on(List, certificates::list)])
+        .parameters(&[PAGE]),
+    Endpoint::new("certs/revoked", "List the revoked certificates.", &[on(List, certificates::list)])
+        .parameters(&[PAGE]),
     Endpoint::new(
         "certs/detailed",
         "List the stored certificates with their names.",
         &[on(List, certificates::list_detailed)],
-    ),
+    )
+    .parameters(&[PAGE]),
     Endpoint::new(
         "expiring",
         "The certificates and issuers that end soon, and the roles that fail then.",
         &[on(Read, expiring::read)],
-    ),
-    Endpoint::new("roles", "List the roles.", &[on(List, roles::list)]),
+    )
+    .parameters(&[schema::EXPIRING]),
+    Endpoint::new("roles", "List the roles.", &[on(List, roles::list)]).parameters(&[PAGE]),
     Endpoint::new(
         "roles/{name}",
         "Read, write or delete a role.",
         &[on(Read, roles::read), on(Write, roles::write), on(Patch, roles::write), on(Delete, roles::delete)],
     )
-    .fields(&[ROLE, SUBJECT, USAGE, KEY_TYPE]),
+    .fields(&[schema::ROLE, schema::BACKDATING, schema::SUBJECT, schema::USAGE]),
     Endpoint::new(
         "root/generate/{exported}",
         "Generate a root.",
         &[with_effects(Write, authorities::generate_root)],
     )
-    .fields(ROOT),
+    .fields(schema::ROOT)
+    .parameters(&[schema::SOURCE_IN_PATH]),
     Endpoint::new(
         "root/rotate/{exported}",
         "Generate a root with the name next.",
         &[with_effects(Write, authorities::generate_root)],
     )
-    .fields(ROOT),
+    .fields(schema::ROOT)
+    .parameters(&[schema::SOURCE_IN_PATH]),
     Endpoint::new(
         "issuers/generate/root/{exported}",
         "Generate a root.",
         &[with_effects(Write, authorities::generate_root)],
     )
-    .fields(ROOT),
+    .fields(schema::ROOT)
+    .parameters(&[schema::SOURCE_IN_PATH]),
     Endpoint::new(
         "intermediate/generate/{exported}",
         "Generate the CSR of an intermediate.",
         &[with_effects(Write, authorities::generate_intermediate)],
     )
-    .fields(REQUEST),
+    .fields(schema::NEW_CSR)
+    .parameters(&[schema::SOURCE_IN_PATH]),
     Endpoint::new(
         "issuers/generate/intermediate/{exported}",
         "Generate the CSR of an intermediate.",
         &[with_effects(Write, authorities::generate_intermediate)],
     )
-    .fields(REQUEST),
+    .fields(schema::NEW_CSR)
+    .parameters(&[schema::SOURCE_IN_PATH]),
     Endpoint::new(
         "intermediate/cross-sign",
         "Generate a CSR for a key that exists.",
         &[with_effects(Write, authorities::generate_intermediate)],
     )
-    .fields(REQUEST),
+    .fields(schema::NEW_CSR),
     Endpoint::new(
         "root/sign-intermediate",
         "Sign the CSR of an intermediate.",
         &[on(Write, authorities::sign_intermediate)],
     )
-    .fields(INTERMEDIATE),
+    .fields(schema::SIGN_INTERMEDIATE),
     Endpoint::new(
         "root/sign-self-issued",
         "Cross-sign another root.",
         &[on(Write, authorities::sign_self_issued)],
     )
-    .fields(&["certificate issuer_ref require_matching_certificate_algorithms"])
+    .fields(&[schema::SELF_ISSUED, schema::SIGNER])
     .sudo(&[Write]),
     Endpoint::new(
         "issuer/{issuer_ref}/sign-intermediate",
         "Sign the CSR of an intermediate.",
         &[on(Write, authorities::sign_intermediate)],
     )
-    .fields(INTERMEDIATE),
+    .fields(schema::SIGN_INTERMEDIATE),
     Endpoint::new(
         "issuer/{issuer_ref}/sign-self-issued",
         "Cross-sign another root.",
         &[on(Write, authorities::sign_self_issued)],
     )
-    .fields(&["certificate issuer_ref require_matching_certificate_algorithms"]),
+    .fields(&[schema::SELF_ISSUED, schema::SIGNER]),
     Endpoint::new("root", "Delete all issuers and keys.", &[on(Delete, issuers::delete_all)]).sudo(&[Delete]),
     Endpoint::new("root/replace", "Make the issuer next the default.", &[on(Write, config::write)])
-        .fields(&["default"]),
+        .fields(&[schema::REPLACEMENT]),
     Endpoint::new(
         "intermediate/set-signed",
         "Import the certificate of an intermediate, and its chain.",
         &[on(Write, import::import)],
     )
-    .fields(&["certificate pem_bundle"]),
+    .fields(&[schema::IMPORT]),
     Endpoint::new("issuers/import/cert", "Import issuers.", &[on(Write, import::import)])
-        .fields(&["certificate pem_bundle issuer_id"]),
+        .fields(&[schema::IMPORT, schema::ISSUER_ID]),
     Endpoint::new("issuers/import/bundle", "Import issuers and keys.", &[on(Write, import::import)])
-        .fields(&["certificate pem_bundle"]),
+        .fields(&[schema::IMPORT]),
     Endpoint::new("config/ca", "Import issuers and keys.", &[on(Write, import::import)])
-        .fields(&["certificate pem_bundle"]),
-    Endpoint::new("issuers", "List the issuers.", &[on(List, issuers::list)]).open(),
+        .fields(&[schema::IMPORT]),
+    Endpoint::new("issuers", "List the issuers.", &[on(List, issuers::list)]).parameters(&[PAGE]).open(),
     Endpoint::new(
         "issuer/{issuer_ref}",
         "Read, change or delete an issuer.",
@@ -264,7 +237,8 @@ pub const ENDPOINTS: &[Endpoint] = &[
             on(Delete, issuers::delete),
         ],
     )
-    .fields(&[ISSUER, URLS]),
+    .fields(&[schema::ISSUER_NAME, schema::ISSUER, schema::URLS])
+    .parameters(&[schema::ISSUER_IN_PATH]),
     Endpoint::new(
         "issuer/{issuer_ref}/json",
         "The certificate of an issuer, in JSON.",
@@ -276,73 +250,78 @@ pub const ENDPOINTS: &[Endpoint] = &[
         "The certificate of an issuer, in DER.",
         &[on(Read, issuers::read_public)],
     )
-    .open(),
+    .open()
+    .raw_answer(),
     Endpoint::new(
         "issuer/{issuer_ref}/pem",
         "The certificate of an issuer, in PEM.",
         &[on(Read, issuers::read_public)],
     )
-    .open(),
-    Endpoint::new("issuer/{issuer_ref}/revoke", "Revoke an issuer.", &[on(Write, issuers::revoke)]),
+    .open()
+    .raw_answer(),
+    Endpoint::new("issuer/{issuer_ref}/revoke", "Revoke an issuer.", &[on(Write, issuers::revoke)])
+        .no_fields(),
     Endpoint::new(
         "issuer/{issuer_ref}/resign-crls",
         "Join CRLs of the issuer into one.",
         &[on(Write, crls::resign)],
     )
-    .fields(&[FOREIGN_CRL, "crls"])
+    .fields(&[schema::CRLS, schema::CRL_HEADER])
     .only_reads(),
     Endpoint::new(
         "issuer/{issuer_ref}/sign-revocation-list",
         "Sign a CRL with the given entries.",
         &[on(Write, crls::sign_list)],
     )
-    .fields(&[FOREIGN_CRL, "revoked_certs extensions"])
+    .fields(&[schema::CRL_ENTRIES, schema::CRL_HEADER])
     .only_reads(),
-    Endpoint::new("keys", "List the keys.", &[on(List, keys::list)]),
+    Endpoint::new("keys", "List the keys.", &[on(List, keys::list)]).parameters(&[PAGE]),
     Endpoint::new("keys/generate/{exported}", "Generate a key.", &[with_effects(Write, keys::generate)])
-        .fields(&[KEY_TYPE, "key_name private_key_format"]),
+        .fields(&[schema::NEW_KEY, schema::KEY_NAME, schema::FORMAT, schema::KEY_FORMAT])
+        .parameters(&[schema::EXPORT_IN_PATH]),
     Endpoint::new("keys/import", "Import a key.", &[on(Write, keys::import)])
-        .fields(&["key_name pem_bundle"]),
+        .fields(&[schema::KEY_IMPORT, schema::KEY_NAME]),
     Endpoint::new(
         "key/{key_ref}",
         "Read, rename or delete a key.",
         &[on(Read, keys::read), on(Write, keys::rename), on(Delete, keys::delete)],
     )
-    .fields(&["key_name"]),
+    .fields(&[schema::KEY_NAME])
+    .parameters(&[schema::KEY_IN_PATH]),
     Endpoint::new(
         "config/urls",
         "The URLs that certificates have.",
         &[on(Read, config::read), on(Write, config::write)],
     )
-    .fields(&[URLS, "enable_templating"]),
+    .fields(&[schema::URLS, schema::TEMPLATING]),
     Endpoint::new(
         "config/cluster",
         "The addresses of the mount.",
         &[on(Read, config::read), on(Write, config::write)],
     )
-    .fields(&["path aia_path"]),
+    .fields(&[schema::CLUSTER]),
     Endpoint::new(
         "config/crl",
         "The settings of CRLs and OCSP.",
         &[on(Read, config::read), on(Write, config::write)],
     )
-    .fields(&[CRL]),
+    .fields(&[schema::CRL_CONFIG]),
     Endpoint::new(
         "config/auto-tidy",
         "How long expired records are kept.",
         &[on(Read, config::read), on(Write, config::write)],
     )
-    .fields(&[TIDY, AUTO_TIDY]),
+    .fields(&[schema::AUTO_TIDY, schema::TIDY]),
     Endpoint::new(
         "config/issuers",
         "The default issuer.",
         &[on(Read, config::read), on(Write, config::write)],
     )
-    .fields(&["default default_follows_latest_issuer"]),
+    .fields(&[schema::DEFAULT, schema::FOLLOWS_LATEST]),
     Endpoint::new("config/keys", "The default key.", &[on(Read, config::read), on(Write, config::write)])
-        .fields(&["default"]),
+        .fields(&[schema::DEFAULT]),
     Endpoint::new("tidy", "Delete expired issuers. All else expires by itself.", &[on(Write, config::tidy)])
-        .fields(&[TIDY]),
-    Endpoint::new("tidy-cancel", "Has no effect.", &[on(Write, config::cancel_tidy)]),
+        .fields(&[schema::TIDY]),
+    Endpoint::new("tidy-cancel", "Has no effect.", &[on(Write, config::cancel_tidy)]).no_fields(),
     Endpoint::new("tidy-status", "Says that tidying has finished.", &[on(Read, config::tidy_status)]),
 ];

@@ -14,3 +14,4 @@ mod output;
 mod request;
 mod revoke;
 mod roles;
+mod schema;

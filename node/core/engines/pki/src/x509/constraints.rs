@@ -7,9 +7,6 @@ use super::der::{self, Element, SEQUENCE, constructed, list, sequence, tlv};
 use super::extension::{Extension, NAME_CONSTRAINTS};
 use super::name::{self, DNS, EMAIL, GeneralName, IP, URI, is_below};
 
-pub const FIELDS: &str = "permitted_dns_domains excluded_dns_domains permitted_ip_ranges excluded_ip_ranges \
-                          permitted_email_addresses excluded_email_addresses permitted_uri_domains excluded_uri_domains";
-
 pub fn of_request(body: &Map<String, Value>) -> Result<Option<Extension>, Error> {
     let mut halves = Vec::new();
     for (half, number) in [("permitted", 0), ("excluded", 1)] {

@@ -16,12 +16,11 @@ use serde_json::{Map, Value, json};
 
 use super::steps::Target;
 use super::{Rotation, item, load, name_of, put, webhook};
+use crate::v2::schema::{FOLLOWING, ROTATOR};
 use crate::wiped::WipedValue;
 
 /// The rotator's name.
 const DATABASE: &str = "database";
-const KNOWN_PARAMETERS: [&str; 6] =
-    ["mount", "password_field", "path", "rotator", "static_role", "username_field"];
 const USERNAME_FIELD: &str = "username";
 const PASSWORD_FIELD: &str = "password";
 
@@ -126,7 +125,7 @@ pub fn write(
     rotation.bind(ctx, request.engines, &mut txn, &Target::new(mount, &name), asked)?;
     put(ctx, &mut txn, mount.uuid(), &name, Stored { revision, expires_at_ms: 0, value: rotation })?;
     let mut reply = Reply::no_content();
-    reply.warnings = fields::unknown_warning(request.body.keys().map(String::as_str), &KNOWN_PARAMETERS);
+    reply.warnings = fields::body_warnings(request.body, &[ROTATOR, FOLLOWING]);
     if !reply.warnings.is_empty() {
         reply.status = 200;
     }

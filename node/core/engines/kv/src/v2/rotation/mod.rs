@@ -28,6 +28,7 @@ mod webhook;
 
 use conclave_credentials::consumers::Consumers;
 use conclave_credentials::named;
+use conclave_credentials::schema::ROTATION;
 use conclave_kernel::backend::{Engine as _, Engines};
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::crypto::Kind;
@@ -47,10 +48,11 @@ pub(crate) use self::carried::carry_over;
 pub(super) use self::consumers::report;
 use self::following::Source;
 pub(crate) use self::following::{FollowRequest, source_path};
-use self::settings::{KNOWN_PARAMETERS, Settings};
+use self::settings::Settings;
 pub(crate) use self::steps::{answered, fall_due};
 use self::webhook::Step;
 use super::Slot;
+use super::schema::{NEW_VALUE, ROTATOR, WEBHOOK};
 use crate::{V2, nothing_listed, prefix_to_list};
 
 pub(crate) const AREA: &str = "rotation";
@@ -406,7 +408,7 @@ pub(super) fn write(
         Some(key) => Reply::json(&json!({ "secret_key": key.as_str() })),
         None => Reply::no_content(),
     };
-    reply.warnings = fields::unknown_warning(request.body.keys().map(String::as_str), &KNOWN_PARAMETERS);
+    reply.warnings = fields::body_warnings(request.body, &[ROTATOR, WEBHOOK, NEW_VALUE, ROTATION]);
     if !reply.warnings.is_empty() {
         reply.status = 200;
     }

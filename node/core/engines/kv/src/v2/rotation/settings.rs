@@ -8,20 +8,6 @@ use zeroize::Zeroizing;
 
 use super::rotators::{Named, Type};
 
-pub const KNOWN_PARAMETERS: [&str; 12] = [
-    "ca_cert",
-    "confirmed_by_consumers",
-    "field",
-    "grace_period",
-    "password_policy",
-    "path",
-    "rotation_period",
-    "rotation_schedule",
-    "rotation_window",
-    "rotator",
-    "secret_key",
-    "url",
-];
 const ADDRESS: [&str; 3] = ["url", "ca_cert", "secret_key"];
 const WEBHOOK: &str = "webhook";
 /// The field that gets a new value, unless the webhook makes it.

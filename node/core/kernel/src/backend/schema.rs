@@ -1,0 +1,198 @@
+//! What a request may have: the name, type and help of each field.
+//!
+//! OpenAPI, `path-help`, the reference, the console's form and the warnings about unknown fields are made from these
+//! descriptions. They validate nothing: handlers read values with [`crate::fields`], which takes more spellings than a type
+//! here names, as Vault does.
+
+use crate::operation::Operation;
+
+/// The query of a list that has pages.
+pub const PAGE: &[Field] = &[
+    text("after", "List only the names that sort after this one."),
+    integer("limit", "List at most this many names. Default: all."),
+];
+
+/// The body of a write.
+#[derive(Debug, Clone, Copy)]
+pub enum Body {
+    /// Right only for a row without writes. Tests of the tables find the others.
+    Undeclared,
+    /// The handler reads no field.
+    Empty,
+    /// The server warns of any other field, or refuses it if the client asks for that.
+    Checked(Fields),
+    /// Other fields are left to the handler, which may check, keep or skip them.
+    Unchecked(Fields),
+    /// The client chooses the names, as in a KV v1 secret.
+    Any,
+    /// Bytes of this media type, which are not parsed as JSON.
+    Raw(&'static str),
+}
+
+impl Body {
+    pub fn fields(self) -> Fields {
+        match self {
+            Self::Checked(fields) | Self::Unchecked(fields) => fields,
+            Self::Undeclared | Self::Empty | Self::Any | Self::Raw(_) => Fields::NONE,
+        }
+    }
+
+    /// The fields to compare a request with, if that is the server's job.
+    pub fn checked(self) -> Option<Fields> {
+        if let Self::Checked(fields) = self { Some(fields) } else { None }
+    }
+}
+
+/// Fields in groups, so that rows can share them.
+#[derive(Debug, Clone, Copy)]
+pub struct Fields(pub Groups);
+
+pub type Groups = &'static [&'static [Field]];
+
+impl Fields {
+    pub const NONE: Self = Self(&[]);
+
+    /// All but the [`ignored`] ones.
+    pub fn described(self) -> impl Iterator<Item = &'static Field> {
+        self.0.iter().copied().flatten().filter(|field| field.kind != Type::Ignored)
+    }
+
+    pub fn names(self) -> impl Iterator<Item = &'static str> {
+        self.0.iter().copied().flatten().flat_map(|field| field.name.split(' '))
+    }
+
+    pub fn has(self, name: &str) -> bool {
+        // Every write asks this, mostly of described fields, whose names need no splitting.
+        self.described().any(|field| field.name == name) || self.names().any(|known| known == name)
+    }
+}
+
+/// A member of a body, or a parameter in a query or a path.
+#[derive(Debug, Clone, Copy)]
+pub struct Field {
+    pub name: &'static str,
+    pub kind: Type,
+    /// One line that ends in a full stop. It names the default, unless that is empty, 0 or false.
+    pub help: &'static str,
+    pub is_required: bool,
+    /// Of a query parameter that one operation of its row reads.
+    pub operation: Option<Operation>,
+}
+
+impl Field {
+    const fn new(name: &'static str, kind: Type, help: &'static str) -> Self {
+        Self { name, kind, help, is_required: false, operation: None }
+    }
+
+    /// Only if no request succeeds without it, not even an update: generated clients will not send one.
+    pub const fn required(self) -> Self {
+        Self { is_required: true, ..self }
+    }
+
+    pub const fn only_for(self, operation: Operation) -> Self {
+        Self { operation: Some(operation), ..self }
+    }
+}
+
+/// The functions of the same names say what each is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Type {
+    Text,
+    Secret,
+    Choice(&'static str),
+    Integer,
+    Number,
+    Boolean,
+    Duration,
+    Time,
+    Texts,
+    Integers,
+    Pairs,
+    Object,
+    Objects,
+    Ignored,
+}
+
+impl Type {
+    /// For people.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Text | Self::Secret | Self::Choice(_) => "string",
+            Self::Integer => "integer",
+            Self::Number => "number",
+            Self::Boolean => "boolean",
+            Self::Duration => "duration",
+            Self::Time => "time",
+            Self::Texts => "list of strings",
+            Self::Integers => "list of integers",
+            Self::Pairs => "map of strings",
+            Self::Object => "object",
+            Self::Objects => "list of objects",
+            Self::Ignored => "ignored",
+        }
+    }
+}
+
+pub const fn text(name: &'static str, help: &'static str) -> Field {
+    Field::new(name, Type::Text, help)
+}
+
+/// Text that a form should hide.
+pub const fn secret(name: &'static str, help: &'static str) -> Field {
+    Field::new(name, Type::Secret, help)
+}
+
+/// One of `values`, which have spaces between them.
+pub const fn choice(name: &'static str, values: &'static str, help: &'static str) -> Field {
+    Field::new(name, Type::Choice(values), help)
+}
+
+pub const fn integer(name: &'static str, help: &'static str) -> Field {
+    Field::new(name, Type::Integer, help)
+}
+
+/// It may have a fraction.
+pub const fn number(name: &'static str, help: &'static str) -> Field {
+    Field::new(name, Type::Number, help)
+}
+
+pub const fn boolean(name: &'static str, help: &'static str) -> Field {
+    Field::new(name, Type::Boolean, help)
+}
+
+/// Seconds, or text such as `1h30m`.
+pub const fn duration(name: &'static str, help: &'static str) -> Field {
+    Field::new(name, Type::Duration, help)
+}
+
+/// A moment, by RFC 3339.
+pub const fn time(name: &'static str, help: &'static str) -> Field {
+    Field::new(name, Type::Time, help)
+}
+
+pub const fn texts(name: &'static str, help: &'static str) -> Field {
+    Field::new(name, Type::Texts, help)
+}
+
+pub const fn integers(name: &'static str, help: &'static str) -> Field {
+    Field::new(name, Type::Integers, help)
+}
+
+/// An object whose values are strings.
+pub const fn pairs(name: &'static str, help: &'static str) -> Field {
+    Field::new(name, Type::Pairs, help)
+}
+
+pub const fn object(name: &'static str, help: &'static str) -> Field {
+    Field::new(name, Type::Object, help)
+}
+
+pub const fn objects(name: &'static str, help: &'static str) -> Field {
+    Field::new(name, Type::Objects, help)
+}
+
+/// Names, with spaces between them, that Vault's or OpenBao's clients send and that set nothing here: copies of the path's
+/// parameters, and settings of missing features, which a handler may refuse to turn on. They get no warning, and no description.
+pub const fn ignored(names: &'static str) -> Field {
+    Field::new(names, Type::Ignored, "")
+}

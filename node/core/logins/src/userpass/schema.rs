@@ -1,0 +1,22 @@
+//! The fields and parameters of the method's requests.
+
+use conclave_kernel::backend::schema::{Field, ignored, secret, texts};
+
+pub const LOGIN: &[Field] = &[secret("password", "The user's password.").required(), ignored("username")];
+
+pub const CHANGE: &[Field] = &[
+    secret("current_password", "The password so far.").required(),
+    secret("password", "The new password.").required(),
+];
+
+pub const PASSWORD: &[Field] = &[
+    secret("password", "The new password."),
+    secret("password_hash", "A bcrypt hash, in place of `password`."),
+    ignored("username"),
+];
+
+pub const POLICIES: &[Field] = &[
+    texts("token_policies", "Policies of the user's tokens."),
+    texts("policies", "Older name of `token_policies`."),
+    ignored("username"),
+];

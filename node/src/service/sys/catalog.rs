@@ -1,0 +1,95 @@
+//! The rows of all tables in one form, for those who describe the API: OpenAPI and `path-help`.
+
+use conclave_core::cubbyhole;
+use conclave_kernel::Operation;
+use conclave_kernel::Operation::{List, Patch, Read, Scan, Write};
+use conclave_kernel::backend::Endpoint;
+use conclave_kernel::backend::schema::{Body, Field, Fields, PAGE};
+
+use crate::service::route::routes;
+
+/// Some operations at one path.
+pub struct Row {
+    /// The engine or login method; empty for the server's own paths.
+    pub mount_type: &'static str,
+    /// With the mount.
+    pub pattern: String,
+    pub operations: Vec<Operation>,
+    pub summary: &'static str,
+    pub body: Body,
+    pub parameters: Fields,
+    pub open: bool,
+    pub sudo: &'static [Operation],
+    pub has_raw_answer: bool,
+}
+
+/// The paths that are below no mount.
+pub fn server_rows() -> Vec<Row> {
+    let routes = routes().map(|route| Row {
+        mount_type: "",
+        pattern: route.pattern.to_owned(),
+        operations: route.operations.to_vec(),
+        summary: route.summary,
+        body: route.body,
+        parameters: route.parameters,
+        open: route.open,
+        sudo: if route.sudo { route.operations } else { &[] },
+        has_raw_answer: route.has_raw_answer,
+    });
+    let cubbyhole = Row {
+        mount_type: "",
+        pattern: cubbyhole::PATTERN.to_owned(),
+        operations: cubbyhole::OPERATIONS.to_vec(),
+        summary: cubbyhole::SUMMARY,
+        body: Body::Any,
+        parameters: Fields(&[PAGE]),
+        open: false,
+        sudo: &[],
+        has_raw_answer: false,
+    };
+    routes.chain([cubbyhole]).collect()
+}
+
+/// `mount_path` ends in a slash.
+pub fn mount_rows(mount_type: &'static str, mount_path: &str, endpoints: &[Endpoint]) -> Vec<Row> {
+    let row = |endpoint: &Endpoint| Row {
+        mount_type,
+        pattern: format!("{mount_path}{}", endpoint.pattern),
+        operations: endpoint.operations().collect(),
+        summary: endpoint.summary,
+        body: endpoint.body,
+        parameters: endpoint.parameters,
+        open: endpoint.open,
+        sudo: endpoint.sudo,
+        has_raw_answer: endpoint.has_raw_answer,
+    };
+    endpoints.iter().map(row).collect()
+}
+
+impl Row {
+    pub fn writes(&self) -> bool {
+        self.supports_any(&[Write, Patch])
+    }
+
+    pub fn supports_any(&self, operations: &[Operation]) -> bool {
+        self.operations.iter().any(|operation| operations.contains(operation))
+    }
+
+    /// The names in braces.
+    pub fn variables(&self) -> impl Iterator<Item = &str> {
+        self.pattern.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'))
+    }
+
+    pub fn is_in_path(&self, field: &Field) -> bool {
+        self.variables().any(|name| name == field.name)
+    }
+
+    /// The query parameters that any of `operations` reads.
+    pub fn query(&self, operations: &[Operation]) -> Vec<&'static Field> {
+        const GET: [Operation; 3] = [Read, List, Scan];
+        let is_default =
+            !self.supports_any(&GET) || operations.iter().any(|operation| GET.contains(operation));
+        let is_read = |field: &Field| field.operation.map_or(is_default, |only| operations.contains(&only));
+        self.parameters.described().filter(|field| !self.is_in_path(field) && is_read(field)).collect()
+    }
+}

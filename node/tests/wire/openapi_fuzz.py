@@ -1,0 +1,154 @@
+"""Schemathesis makes requests from the description, valid ones and others. None gets the status 500, or ends without an answer.
+
+Usage: openapi_fuzz.py [EXAMPLES [PATTERN]]     so many of each kind, for each operation whose method and path match
+
+The node connects to addresses that it is sent. So all runs in a network namespace that has only loopback, with an empty /run.
+"""
+
+import fcntl
+import os
+import re
+import socket
+import struct
+import subprocess
+import sys
+from collections import Counter
+from typing import Any
+
+import hypothesis
+import requests
+import schemathesis
+from hypothesis import strategies
+from openapi_node import NOWHERE, Node, running
+
+INSIDE = "--inside"
+LEFT_OUT = {
+    # They end the node's service, or the token.
+    "POST /sys/seal",
+    "POST /sys/cluster/leave",
+    "POST /auth/token/revoke-self",
+    # Their answers have no end.
+    "GET /sys/monitor",
+    "GET /sys/events/subscribe/{path}",
+    # They name files and Unix sockets, which a network namespace does not hide.
+    "POST /sys/audit/{id}",
+    "POST /sys/storage/raft/snapshot-auto/config/{name}",
+}
+# Fields that replace the generated ones.
+FIXED = {
+    # It could name a Unix socket too.
+    "POST /{database_mount_path}/config/{name}": {"connection_url": f"postgresql://{NOWHERE}/x", "host": None, "connection_details": None},
+    # A quota for all paths would refuse the requests that follow.
+    "POST /sys/quotas/rate-limit/{name}": {"path": "secret/"},
+    "POST /sys/quotas/lease-count/{name}": {"path": "secret/"},
+}
+# Generated names find nothing. So most requests are about these records, which all have one name.
+NAME = "x"
+RECORDS: dict[str, dict[str, Any]] = {
+    "kv_v1/x": {"a": "b"},
+    "kv_v2/data/x": {"data": {"a": "b"}},
+    "transit/keys/x": {"type": "rsa-2048", "exportable": True, "allow_plaintext_backup": True},
+    "totp/keys/x": {"generate": True, "issuer": NAME, "account_name": NAME},
+    "pki/root/generate/internal": {"common_name": NAME, "issuer_name": NAME, "key_name": NAME, "key_type": "ec"},
+    "pki/roles/x": {"allow_any_name": True, "enforce_hostnames": False, "require_cn": False, "key_type": "ec", "ttl": "1h"},
+    "pki/config/cluster": {"path": f"http://{NOWHERE}/v1/pki"},
+    "pki/config/acme": {"enabled": True},
+    "ssh/config/ca": {"key_type": "ed25519", "issuer_name": NAME},
+    "ssh/roles/x": {"key_type": "ca", "allow_user_certificates": True, "allowed_users": "*", "default_user": NAME},
+    "database/roles/x": {"db_name": NAME},
+    "aws/roles/x": {"credential_type": "session_token"},
+    "kubernetes/roles/x": {"allowed_kubernetes_namespaces": "*", "service_account_name": NAME},
+    "auth/approle/role/x": {},
+    "auth/userpass/users/x": {"password": NAME},
+    "auth/gcp/role/x": {"type": "iam", "bound_service_accounts": "x@example.com"},
+    "auth/azure/role/x": {"bound_group_ids": NAME},
+    "auth/kubernetes/role/x": {"bound_service_account_names": NAME, "bound_service_account_namespaces": NAME},
+    "auth/oidc/role/x": {"user_claim": "sub", "allowed_redirect_uris": f"http://{NOWHERE}/"},
+    "auth/token/roles/x": {},
+    "identity/entity/name/x": {},
+    "identity/group/name/x": {},
+}
+for kind in ("aws/config/root", "auth/aws/config/client"):
+    FIXED[f"POST /{kind.replace('aws', '{aws_mount_path}')}"] = dict.fromkeys(["iam_endpoint", "sts_endpoint"], f"http://{NOWHERE}")
+
+
+def isolate() -> None:
+    """Starts this script again in namespaces of its own, and returns only there."""
+    if INSIDE not in sys.argv:
+        # The sockets of the machine's name services are in /run.
+        unshare = ["unshare", "--map-root-user", "--net", "--mount", "sh", "-c", 'mount -t tmpfs none /run && exec "$@"', "sh"]
+        if subprocess.run([*unshare, "true"], check=False).returncode != 0:
+            print("SKIPPED: schemathesis needs namespaces of its own, which this machine does not allow")
+            sys.exit()
+        os.execvp(unshare[0], [*unshare, sys.executable, *sys.argv, INSIDE])
+    sys.argv.remove(INSIDE)
+    assert [name for _, name in socket.if_nameindex()] == ["lo"], "there is more than loopback"
+    set_flags, up = 0x8914, 1
+    with socket.socket() as handle:
+        fcntl.ioctl(handle, set_flags, struct.pack("16sH22x", b"lo", up))
+
+
+def prepare(node: Node, document: dict[str, Any]) -> None:
+    """Mounts each engine and login method under the name of its type, and puts that into the paths."""
+    for is_login, name in sorted(set(re.findall(r"/(auth/)?\{(\w+)_mount_path", " ".join(document["paths"])))):
+        settings = {"type": "kv", "options": {"version": name[-1]}} if name.startswith("kv_") else {"type": name}
+        node.ask(f"sys/{'auth' if is_login else 'mounts'}/{name}", settings)
+    for path, body in RECORDS.items():
+        node.ask(path, body)
+
+
+def fuzz(node: Node, operation: Any, examples: int, statuses: Counter[int]) -> list[str]:
+    faults = []
+    has_choices = {part.name for part in operation.path_parameters if "enum" in part.definition["schema"]}
+
+    def send(case: Any, has_own_names: bool) -> None:
+        for name in case.path_parameters or {}:
+            if name.endswith("_mount_path"):
+                case.path_parameters[name] = name.removesuffix("_mount_path")
+            elif not has_own_names and name not in has_choices:
+                case.path_parameters[name] = NAME
+        if operation.label in FIXED and isinstance(case.body, dict):
+            case.body = {name: value for name, value in (case.body | FIXED[operation.label]).items() if value is not None}
+        sent = case.as_transport_kwargs(base_url=node.url, headers={"X-Vault-Token": node.token})
+        try:
+            answer = requests.request(**sent, timeout=120, allow_redirects=False)
+        except (requests.ConnectionError, requests.Timeout) as error:
+            faults.append(f"{sent}: {error}")
+            return
+        statuses[answer.status_code] += 1
+        if answer.status_code == 500:
+            faults.append(f"{sent}: {answer.text}")
+
+    for mode in schemathesis.GenerationMode:
+        test = hypothesis.given(operation.as_strategy(generation_mode=mode), strategies.sampled_from([False, False, True]))(send)
+        checks, phases = list(hypothesis.HealthCheck), [hypothesis.Phase.generate]
+        hypothesis.settings(max_examples=examples, derandomize=True, deadline=None, phases=phases, suppress_health_check=checks)(test)()
+    return faults
+
+
+def main() -> None:
+    isolate()
+    examples, pattern = int((sys.argv[1:] or [5])[0]), "".join(sys.argv[2:])
+    durations = strategies.sampled_from(["0", "1s", "1h30m", "-1", "876000h", "2562047h", str(2**63 - 1)])
+    schemathesis.openapi.format("go-duration", durations)
+    faults, statuses = [], Counter[int]()
+    with running() as node:
+        # Hypothesis keeps files in the working directory.
+        os.chdir(node.folder)
+        document = node.description(by_type=True)
+        prepare(node, document)
+        operations = {found.ok().label: found.ok() for found in schemathesis.openapi.from_dict(document).get_all_operations()}
+        assert LEFT_OUT | FIXED.keys() <= operations.keys(), "an operation that needs care has another path now"
+        chosen = [label for label in operations if label not in LEFT_OUT and re.search(pattern, label)]
+        # What takes records away, or changes the rules for others, comes late.
+        for label in sorted(chosen, key=lambda label: (label.startswith("DELETE"), " /sys/" in label, "config" in label, label)):
+            faults += fuzz(node, operations[label], examples, statuses)[:1]
+            # Else all further requests would pass by being refused.
+            node.ask("auth/token/lookup-self")
+    print(f"{len(chosen)} operations, {statuses.total()} requests, by status: {sorted(statuses.items())}")
+    assert not faults, "\n".join(faults)
+    assert statuses[200] + statuses[204] > statuses.total() / 10, "too few requests have reached a handler"
+
+
+if __name__ == "__main__":
+    main()
