@@ -1,4 +1,4 @@
-//! The one binary: `conclave server` is this crate, every other program is `conclave-cli`.
+//! The full program: `conclave server` is this crate, every other program is `conclave-cli`.
 
 use std::process::ExitCode;
 
@@ -12,15 +12,17 @@ use std::process::ExitCode;
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> ExitCode {
-    let local = conclave_cli::Local {
-        version: conclave_node::version::VERSION,
-        api_version: conclave_node::version::API_VERSION,
-        server: conclave_node::server::main,
+    let server = conclave_cli::Server {
+        main: conclave_node::server::main,
         recover: conclave_node::recover::run,
         recover_root: conclave_node::recover_root::run,
         audit_search: conclave_node::audit::search::run,
         audit_verify: conclave_node::audit::verify::run,
         backup_verify: conclave_node::backup::run,
+    };
+    let local = conclave_cli::Local {
+        version: conclave_node::version::VERSION,
+        server: Some(server),
         policy_format: |text| conclave_access::policy::format(text).map_err(|error| error.to_string()),
     };
     conclave_cli::run(std::env::args_os(), &local)

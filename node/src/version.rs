@@ -1,9 +1,7 @@
 //! The program's version.
 
 use conclave_faults::{failpoint, planted};
-
-/// The version of the OpenBao whose API this one is.
-pub const API_VERSION: &str = "2.7.2";
+pub use conclave_proto::wire::API_VERSION;
 
 /// The version. Builds for tests or trials have a suffix that says so.
 pub const VERSION: &str = match (planted::BUILT_IN, failpoint::BUILT_IN) {

@@ -1,5 +1,8 @@
 //! Header names and limits that clients and servers share.
 
+/// The version of the OpenBao whose API this one is.
+pub const API_VERSION: &str = "2.7.2";
+
 /// Token of the caller, as Vault's clients send it.
 pub const HEADER_TOKEN: &str = "x-vault-token";
 /// Requests a wrapped response with this lifetime, as a duration.

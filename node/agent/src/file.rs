@@ -5,7 +5,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Gid, Uid, fchown, makedev};
+use rustix::fs::{Gid, Uid, fchown};
 use tempfile::NamedTempFile;
 use tokio::net::UnixListener;
 
@@ -49,8 +49,10 @@ pub fn folder_of(path: &Path) -> &Path {
 
 /// Whether this is `/dev/null`, the usual destination of a template that only calls `writeToFile`.
 pub fn is_null(path: &Path) -> bool {
-    let found = path.symlink_metadata();
-    found.is_ok_and(|found| found.file_type().is_char_device() && found.rdev() == makedev(1, 3))
+    // Its device number differs between systems.
+    let is_its_number = |number| std::fs::metadata("/dev/null").is_ok_and(|null| null.rdev() == number);
+    path.symlink_metadata()
+        .is_ok_and(|found| found.file_type().is_char_device() && is_its_number(found.rdev()))
 }
 
 /// Listens on a Unix socket. A stale socket at the path is replaced; any other file is not.
@@ -137,7 +139,7 @@ fn id_of(name: &str, list: &str) -> io::Result<u32> {
         let mut fields = line.split(':');
         (fields.next() == Some(name)).then(|| fields.nth(1)?.parse().ok()).flatten()
     });
-    number.ok_or_else(|| io::Error::other(format!("{list} has no {name:?}")))
+    number.ok_or_else(|| io::Error::other(format!("{list} has no {name:?}: give its number instead")))
 }
 
 #[cfg(test)]

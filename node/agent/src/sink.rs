@@ -5,6 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use aws_lc_rs::agreement::{EphemeralPrivateKey, UnparsedPublicKey, X25519, agree_ephemeral};
+use aws_lc_rs::error::Unspecified;
 use aws_lc_rs::hkdf::{HKDF_SHA256, Salt};
 use aws_lc_rs::rand::SystemRandom;
 use base64::Engine as _;
@@ -152,7 +153,7 @@ fn encrypt(recipient: &Recipient, text: &str) -> Result<String, String> {
     let private = EphemeralPrivateKey::generate(&X25519, &random).map_err(broken)?;
     let ours = private.compute_public_key().map_err(broken)?.as_ref().to_vec();
     let mut key = [0; KEY_BYTES];
-    agree_ephemeral(private, &UnparsedPublicKey::new(&X25519, &theirs), |shared| {
+    agree_ephemeral(private, UnparsedPublicKey::new(&X25519, &theirs), Unspecified, |shared| {
         if recipient.derives_key {
             // Both sides must derive the same key, so the public keys are used in sorted order.
             let (first, second) = if ours < theirs { (&ours, &theirs) } else { (&theirs, &ours) };
@@ -164,7 +165,6 @@ fn encrypt(recipient: &Recipient, text: &str) -> Result<String, String> {
             Ok(())
         }
     })
-    .and_then(|derived| derived)
     .map_err(|_| format!("{path} has a curve25519_public_key that is none"))?;
     let key = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, &key).map_err(broken)?);
     let nonce: [u8; NONCE_LEN] = rand::random();
@@ -197,12 +197,12 @@ mod tests {
         let envelope: Value = serde_json::from_str(&encrypt(&recipient, "s.canary").unwrap()).unwrap();
         let part = |name: &str| STANDARD.decode(envelope[name].as_str().unwrap()).unwrap();
         let sender = UnparsedPublicKey::new(&X25519, part("curve25519_public_key"));
-        let opened = agree_ephemeral(private, &sender, |shared| {
+        let opened = agree_ephemeral(private, sender, Unspecified, |shared| {
             let key = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, shared).unwrap());
             let nonce = Nonce::try_assume_unique_for_key(&part("nonce")).unwrap();
             let mut payload = part("encrypted_payload");
             String::from_utf8(key.open_in_place(nonce, Aad::from("app"), &mut payload).unwrap().to_vec())
-                .unwrap()
+                .map_err(|_| Unspecified)
         });
         assert_eq!(opened.unwrap(), "s.canary");
     }

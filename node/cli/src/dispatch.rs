@@ -1,9 +1,9 @@
 //! Hands a parsed command line to the code of its command.
 
-use clap::CommandFactory as _;
+use conclave_proto::wire::API_VERSION;
 use conclave_toolkit::failure::Failure;
 
-use crate::arguments::{Arguments, Command};
+use crate::arguments::Command;
 use crate::command::{access, access_key, debug, identity, logout, monitor};
 use crate::command::{
     audit, auth, cluster, doctor, kv, lease, logical, login, operator, policy, print, protect, secrets,
@@ -13,7 +13,7 @@ use crate::command::{pki, ssh};
 use crate::local::Local;
 use crate::output::Report;
 use crate::session::Session;
-use crate::{dev, import};
+use crate::{dev, help, import};
 
 pub async fn run(command: Command, session: &Session, local: &Local) -> Result<Report, Failure> {
     if session.wraps() && !can_be_wrapped(&command) {
@@ -21,7 +21,11 @@ pub async fn run(command: Command, session: &Session, local: &Local) -> Result<R
     }
     match command {
         Command::Server { .. } => Err(Failure::usage("flags of the server must follow the word \"server\"")),
-        Command::Dev(dev) => dev::run(dev, session.format).await,
+        Command::Dev(dev) => {
+            // It starts this program again as its nodes.
+            local.require_server()?;
+            dev::run(dev, session.format).await
+        }
         Command::Kv(kv) => kv::run(kv, session).await,
         Command::Trash(args) => trash::run(args, &session.client()?).await,
         Command::Protect(args) => protect::protect(args, &session.client()?).await,
@@ -39,7 +43,7 @@ pub async fn run(command: Command, session: &Session, local: &Local) -> Result<R
         Command::Lease(lease) => lease::run(lease, &session.client()?).await,
         Command::Policy(policy) => policy::run(policy, session, local.policy_format).await,
         Command::Operator(operator) => operator::run(operator, session, local).await,
-        Command::Print(print) => print::run(&print, Arguments::command),
+        Command::Print(print) => print::run(&print, help::command),
         Command::Unwrap(args) => logical::unwrap(args, session).await,
         Command::Patch(patch) => logical::patch(patch, &session.client()?).await,
         Command::Version => Ok(Report::text(version(local))),
@@ -86,7 +90,7 @@ pub fn has_fields(command: &Command) -> bool {
 
 /// Under another name it begins as that program's line does, with the version of the API: scripts read the second word.
 fn version(local: &Local) -> String {
-    let (own, api) = (local.version, local.api_version);
+    let (own, api) = (local.version, API_VERSION);
     match crate::called_as() {
         None => format!("Conclave v{own}\n"),
         Some("bao") => format!("OpenBao v{api} (Conclave v{own})\n"),

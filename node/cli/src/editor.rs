@@ -29,14 +29,8 @@ impl Editor {
     /// From now on no signal ends the process, since that would leave the file. So all other waiting belongs into [`Editor::unless_interrupted`].
     pub fn new() -> Result<Self, Failure> {
         let variable = |name: &str| std::env::var(name).ok().filter(|text| !text.trim().is_empty());
-        let folders = variable("XDG_RUNTIME_DIR").map(PathBuf::from).into_iter();
         let memory =
-            folders.chain(["/dev/shm".into(), std::env::temp_dir()]).find(|folder| is_in_memory(folder));
-        let memory = memory.ok_or_else(|| {
-            Failure::local(
-                "no folder in memory was found for the editor's file: set XDG_RUNTIME_DIR to one on a tmpfs",
-            )
-        })?;
+            folder_in_memory(variable("XDG_RUNTIME_DIR").map(PathBuf::from)).map_err(Failure::local)?;
         let catch =
             |kind| signal(kind).map_err(|error| Failure::local(format!("cannot catch signals: {error}")));
         Ok(Self {
@@ -97,6 +91,20 @@ async fn any([first, second]: &mut [Signal; 2]) {
         _ = first.recv() => {}
         _ = second.recv() => {}
     }
+}
+
+fn folder_in_memory(chosen: Option<PathBuf>) -> Result<PathBuf, &'static str> {
+    // macOS mounts no tmpfs, and a RAM disk looks like any other disk. So the user's word counts.
+    if cfg!(target_os = "macos") {
+        return chosen.ok_or(
+            "macOS has no folder in memory for the editor's file: set XDG_RUNTIME_DIR to a RAM disk, or to $TMPDIR \
+             if the secret may touch this disk",
+        );
+    }
+    let mut folders = chosen.into_iter().chain(["/dev/shm".into(), std::env::temp_dir()]);
+    folders
+        .find(|folder| is_in_memory(folder))
+        .ok_or("no folder in memory was found for the editor's file: set XDG_RUNTIME_DIR to one on a tmpfs")
 }
 
 fn is_in_memory(folder: &Path) -> bool {

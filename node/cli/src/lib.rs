@@ -14,6 +14,7 @@ mod command;
 mod dev;
 mod dispatch;
 mod editor;
+mod help;
 mod import;
 mod input;
 mod local;
@@ -29,12 +30,12 @@ use std::ffi::OsString;
 use std::io::Write as _;
 use std::process::ExitCode;
 
-use clap::{CommandFactory as _, FromArgMatches as _};
+use clap::FromArgMatches as _;
 use conclave_toolkit::failure::{self, Failure};
 pub use conclave_toolkit::{service_manager, yaml};
 
 use self::arguments::{Arguments, Command};
-pub use self::local::{Local, OwnNode};
+pub use self::local::{Local, OwnNode, Server};
 use self::output::{Format, Report};
 use self::session::Session;
 pub use self::token_file::store as store_token;
@@ -56,15 +57,17 @@ pub fn run(args: impl IntoIterator<Item = OsString>, local: &Local) -> ExitCode 
     }
     // Before clap parses them: the server parses its own flags.
     if args.get(1).is_some_and(|word| word == "server") {
-        return (local.server)(args.into_iter().skip(2).collect());
+        return run_server(args.into_iter().skip(2).collect(), local);
     }
-    let parsed = Arguments::command()
+    let first_word = args.get(1).cloned();
+    let parsed = help::command()
         .version(local.version)
         .try_get_matches_from(arguments::with_two_dashes(args))
         .and_then(|matches| Arguments::from_arg_matches(&matches));
     let arguments = match parsed {
         Ok(arguments) => arguments,
-        Err(error) => {
+        Err(mut error) => {
+            help::suggest_command(&mut error, first_word.as_deref());
             // If printing fails, there is no other way to report it.
             let _ = error.print();
             return ExitCode::from(if error.use_stderr() { failure::CODE_LOCAL } else { 0 });
@@ -72,7 +75,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>, local: &Local) -> ExitCode 
     };
     let Arguments { global, command } = arguments;
     if let Command::Server { args } = command {
-        return (local.server)(args);
+        return run_server(args, local);
     }
     let outcome = Session::new(global, dispatch::can_be_wrapped(&command)).and_then(|session| {
         if session.format == Format::Env && !dispatch::has_fields(&command) {
@@ -88,13 +91,16 @@ pub fn run(args: impl IntoIterator<Item = OsString>, local: &Local) -> ExitCode 
         print(&report, &session)?;
         Ok(report.code())
     });
-    match outcome {
-        Ok(code) => ExitCode::from(code),
-        Err(failure) => {
-            eprintln!("{}", terminal::printable_lines(&failure.to_string()));
-            ExitCode::from(failure.code())
-        }
-    }
+    outcome.map_or_else(fail, ExitCode::from)
+}
+
+fn run_server(args: Vec<OsString>, local: &Local) -> ExitCode {
+    local.require_server().map_or_else(fail, |server| (server.main)(args))
+}
+
+fn fail(failure: Failure) -> ExitCode {
+    eprintln!("{}", terminal::printable_lines(&failure.to_string()));
+    ExitCode::from(failure.code())
 }
 
 fn evaluate(command: Command, session: &Session, local: &Local) -> Result<Report, Failure> {

@@ -4,16 +4,32 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use conclave_toolkit::failure::Failure;
 use serde_json::Value;
 
-/// The parts of the binary that are not a client: its version, and the commands that work on local files.
+const NO_SERVER: &str = "This is the client-only program, and the command needs the full one, which runs on Linux.
+  Install the package or archive named conclave instead of conclave-client, use the container image, or run `make build`.";
+
+/// What differs between the full program and the client-only one.
 pub struct Local {
     /// The version of the binary.
     pub version: &'static str,
-    /// The version of the OpenBao whose API the server has.
-    pub api_version: &'static str,
+    /// `None` in the client-only program.
+    pub server: Option<Server>,
+    /// `conclave policy fmt`: formats the text of a policy. `Err` says why it is invalid.
+    pub policy_format: PolicyFormat,
+}
+
+impl Local {
+    pub(crate) fn require_server(&self) -> Result<&Server, Failure> {
+        self.server.as_ref().ok_or_else(|| Failure::local(NO_SERVER))
+    }
+}
+
+/// The server, and the commands that work on its files.
+pub struct Server {
     /// `conclave server ...`: receives the arguments after the word `server`, unparsed.
-    pub server: fn(Vec<OsString>) -> ExitCode,
+    pub main: fn(Vec<OsString>) -> ExitCode,
     /// `conclave operator recover`: reports the effect of recovering the member in this data directory, and
     /// applies it if the flag is true. `Err` is an error message.
     pub recover: Recover,
@@ -27,8 +43,6 @@ pub struct Local {
     /// `conclave operator snapshot verify`: reports the contents of the backup at this path, and opens it with
     /// the seals of a server's configuration, if one is given. `Err` says why it is invalid or incomplete.
     pub backup_verify: BackupVerify,
-    /// `conclave policy fmt`: formats the text of a policy. `Err` says why it is invalid.
-    pub policy_format: PolicyFormat,
 }
 
 /// A node that runs on this machine.

@@ -41,15 +41,17 @@ fn run_at(address: &str, line: &str) -> Outcome {
     let mut session = Session::new(arguments.global, false).unwrap();
     // Not what the environment of the tests says.
     session.format = format.unwrap_or(session.format);
-    let local = crate::Local {
-        api_version: "2.0.0",
-        version: "0",
-        server: |_| std::process::ExitCode::FAILURE,
+    let server = crate::Server {
+        main: |_| std::process::ExitCode::FAILURE,
         recover: |_, _| Err("not asked for".to_owned()),
         recover_root: |_| Err("not asked for".to_owned()),
         audit_search: |_, _| Err("not asked for".to_owned()),
         audit_verify: |_, _, _| Err("not asked for".to_owned()),
         backup_verify: |path, _| Err(format!("{}: the file is empty", path.display())),
+    };
+    let local = crate::Local {
+        version: "0",
+        server: Some(server),
         policy_format: |text| Ok(format!("formatted {text}")),
     };
     let printed = crate::evaluate(arguments.command, &session, &local)
@@ -166,8 +168,33 @@ fn a_secret_as_json_is_the_servers_answer() {
 }
 
 #[test]
+fn a_folder_is_named_as_one_if_the_caller_may_list_it() {
+    let get = |status, body| {
+        let list = ("GET secret/metadata/a?list=true", status, body);
+        run("kv get secret/a", &[MOUNT_OF_A, ("GET secret/data/a", 404, NOTHING), list])
+    };
+    let missing = "No value found at secret/data/a";
+    let text = format!("{missing}\n  It is a folder. To see what is in it: conclave kv list secret/a");
+    assert_eq!(get(200, r#"{"request_id":"r","data":{"keys":["b"]}}"#), Outcome { code: 2, text });
+    for status in [403, 404] {
+        assert_eq!(get(status, NOTHING), Outcome { code: 2, text: missing.to_owned() });
+    }
+}
+
+#[test]
+fn a_detailed_list_has_a_column_for_each_detail() {
+    let body =
+        r#"{"request_id":"r","data":{"keys":["a","b"],"key_info":{"a":{"name":"x"},"b":{"on":true}}}}"#;
+    let list = |flags: &str| run(&format!("list {flags} p"), &[("GET p?list=true", 200, body)]).text;
+    let table = "Keys    name    on\n----    ----    --\na       x       n/a\nb       n/a     true\n";
+    assert_eq!(list("-detailed"), table);
+    assert!(list("-detailed -format=json").contains("key_info"));
+    assert_eq!(list(""), "Keys\n----\na\nb\n");
+}
+
+#[test]
 fn a_missing_secret_is_an_error_and_a_deleted_one_still_has_metadata() {
-    let missing = run("kv get secret/a", &[MOUNT_OF_A, ("GET secret/data/a", 404, NOTHING)]);
+    let missing = run("kv get -field=b secret/a", &[MOUNT_OF_A, ("GET secret/data/a", 404, NOTHING)]);
     assert_eq!(missing, Outcome { code: 2, text: "No value found at secret/data/a".to_owned() });
     let deleted = run("kv get secret/a", &[MOUNT_OF_A, ("GET secret/data/a", 404, DELETED)]);
     assert_eq!(deleted.code, 0);

@@ -10,10 +10,9 @@ pub const CODE_LOCAL: u8 = 1;
 pub const CODE_REFUSED: u8 = 2;
 
 /// The TLS error for a certificate whose authority is not trusted.
-pub const UNKNOWN_AUTHORITY: &str = "UnknownIssuer";
-const TRUST_HINT: &str = "The node's certificate is signed by an authority that is not trusted here. Set VAULT_CACERT or \
-    -ca-cert to that authority's certificate: tls/ca.pem in a node's data directory, or, if the node has a \
-    tls_cert_file, the certificate of the CA that issued it.";
+pub const UNKNOWN_AUTHORITY: &str = conclave_client::UNTRUSTED;
+const TRUST_HINT: &str = "Set VAULT_CACERT or -ca-cert to that authority's certificate: tls/ca.pem in a node's data \
+    directory, or, if the node has a tls_cert_file, the certificate of the CA that issued it.";
 
 #[derive(Debug)]
 pub struct Failure {

@@ -14,10 +14,11 @@
 //! Policies are stored as text and parsed again by every node, so a text must never change its meaning in that dialect.
 
 pub mod config;
+mod format;
 mod lexer;
 mod parser;
 pub mod policy;
 mod tree;
 
-pub use self::lexer::{Lexer, Token};
+pub use self::format::format as format_policy;
 pub use self::tree::{Entry, Error, Node};

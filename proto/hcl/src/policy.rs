@@ -23,8 +23,13 @@ pub fn as_json(text: &str) -> Option<&str> {
     Some(text.trim_start_matches('\u{feff}')).filter(|text| text.trim_start().starts_with('{'))
 }
 
+/// Gives line feeds to a text whose lines end with carriage returns alone. Otherwise its first comment would hide all rules.
+pub fn with_line_ends(text: String) -> String {
+    if text.contains('\n') { text } else { text.replace('\r', "\n") }
+}
+
 /// The tokens of a policy in HCL, for a formatter.
-pub fn lexer(text: &str) -> Lexer<'_> {
+pub(crate) fn lexer(text: &str) -> Lexer<'_> {
     Lexer::new(text, Dialect::Policy)
 }
 

@@ -4,6 +4,7 @@
 //! Ctrl-C and Ctrl-Z. In that case they stay in this process's group, and are found through their parents.
 
 use std::io;
+use std::os::unix::process::CommandExt as _;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, WaitOptions, getpgrp, kill_process, kill_process_group, waitpid};
@@ -12,6 +13,8 @@ use tokio::process::{Child, Command};
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// A process that is blocked on a broken disk does not even end on SIGKILL.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
+/// macOS has no `/proc`, and its system calls for the same cannot be made without `unsafe`. There, `ps` is asked.
+const HAS_PROC: bool = cfg!(target_os = "linux");
 
 pub struct Group {
     leader: Pid,
@@ -78,7 +81,7 @@ impl Group {
             all.retain(|process| process.group == self.leader.as_raw_pid());
         } else {
             let was_seen = |process: &Process| {
-                self.seen.iter().any(|seen| (seen.id, seen.started) == (process.id, process.started))
+                self.seen.iter().any(|seen| seen.id == process.id && seen.started == process.started)
             };
             let (mut found, mut others): (Vec<_>, Vec<_>) = all.into_iter().partition(was_seen);
             // A process that has left the group is a daemon, and is meant to keep running.
@@ -106,12 +109,15 @@ struct Process {
     parent: i32,
     group: i32,
     /// The start time, which distinguishes it from a later process with the same ID.
-    started: u64,
+    started: String,
     is_running: bool,
 }
 
 impl Process {
     fn all() -> Vec<Self> {
+        if !HAS_PROC {
+            return Self::from_ps(&["-A"]);
+        }
         let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
         entries
             .filter_map(|entry| Self::read(Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?))
@@ -120,6 +126,9 @@ impl Process {
 
     /// The fields are those of `proc_pid_stat(5)`, from the third on.
     fn read(id: Pid) -> Option<Self> {
+        if !HAS_PROC {
+            return Self::from_ps(&["-p", &id.as_raw_pid().to_string()]).pop();
+        }
         let line = std::fs::read(format!("/proc/{}/stat", id.as_raw_pid())).ok()?;
         let line = String::from_utf8_lossy(&line);
         let fields: Vec<&str> = line.rsplit_once(')')?.1.split_whitespace().take(20).collect();
@@ -128,10 +137,30 @@ impl Process {
             id,
             parent: parent.parse().ok()?,
             group: group.parse().ok()?,
-            started: started.parse().ok()?,
+            started: started.to_owned(),
             // Its ports are free only once its last thread has ended.
             is_running: !matches!(state, "Z" | "X") || !matches!(threads, "0" | "1"),
         })
+    }
+
+    fn from_ps(selection: &[&str]) -> Vec<Self> {
+        let columns =
+            ["pid=", "ppid=", "pgid=", "state=", "lstart="].into_iter().flat_map(|name| ["-o", name]);
+        let mut ps = std::process::Command::new("/bin/ps");
+        // In a group of its own, so that Ctrl-C cannot cut the list short. In UTC, since a laptop's time zone changes.
+        ps.args(selection).args(columns).env_clear().env("TZ", "UTC").process_group(0);
+        let table = ps.output().map(|output| output.stdout).unwrap_or_default();
+        let parse = |line: &str| {
+            let mut fields = line.split_whitespace();
+            Some(Self {
+                id: Pid::from_raw(fields.next()?.parse().ok()?)?,
+                parent: fields.next()?.parse().ok()?,
+                group: fields.next()?.parse().ok()?,
+                is_running: !fields.next()?.starts_with('Z'),
+                started: fields.collect(),
+            })
+        };
+        String::from_utf8_lossy(&table).lines().filter_map(parse).collect()
     }
 }
 
@@ -142,6 +171,17 @@ mod tests {
     use tokio::io::{AsyncBufReadExt as _, BufReader};
 
     use super::*;
+
+    #[test]
+    fn ps_describes_this_process() {
+        let own = rustix::process::getpid();
+        let expected = Process::read(own).unwrap();
+        for selection in [&["-A"][..], &["-p", &own.as_raw_pid().to_string()]] {
+            let found = Process::from_ps(selection).into_iter().find(|process| process.id == own).unwrap();
+            assert_eq!((found.parent, found.group), (expected.parent, expected.group));
+            assert!(found.is_running && found.started.contains(':'));
+        }
+    }
 
     #[tokio::test]
     async fn what_a_command_has_started_ends_with_it() {

@@ -15,8 +15,6 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use rustls_pki_types::pem::PemObject as _;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::signal::unix::{SignalKind, signal};
@@ -103,14 +101,14 @@ fn reloaded(certificate: PathBuf, key: PathBuf) -> Result<watch::Receiver<TlsAcc
 }
 
 fn acceptor(certificate: &Path, key: &Path) -> Result<TlsAcceptor, Failure> {
-    let fault =
-        |file: &Path, error: &dyn std::fmt::Display| Failure::local(format!("{}: {error}", file.display()));
-    let chain = CertificateDer::pem_file_iter(certificate).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-    let chain = chain.map_err(|error| fault(certificate, &error))?;
-    let key = PrivateKeyDer::from_pem_file(key).map_err(|error| fault(key, &error))?;
-    conclave_tls::install();
-    let config = rustls::ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key);
-    Ok(TlsAcceptor::from(Arc::new(config.map_err(|error| fault(certificate, &error))?)))
+    let identity =
+        conclave_tls::Identity::read(certificate, key).map_err(|error| Failure::local(error.to_string()))?;
+    let config = rustls::ServerConfig::builder_with_provider(conclave_tls::provider().into())
+        .with_safe_default_protocol_versions()
+        .map_err(|error| Failure::local(error.to_string()))?
+        .with_no_client_auth()
+        .with_cert_resolver(identity.resolver());
+    Ok(TlsAcceptor::from(Arc::new(config)))
 }
 
 /// Serves connections, each request by `answer`.

@@ -88,8 +88,8 @@ pub async fn run(audit: Audit, session: &Session, local: &Local) -> Result<Repor
             ))
         }
         Audit::Alerts => super::alerts::run(&session.client()?).await,
-        Audit::Query(query) => super::audit_query::run(query, session, local.audit_search).await,
-        Audit::Verify(args) => check(args, local.audit_verify).await,
+        Audit::Query(query) => super::audit_query::run(query, session, local).await,
+        Audit::Verify(args) => check(args, local.require_server()?.audit_verify).await,
     }
 }
 

@@ -7,7 +7,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::{Map, Value, json};
 
 use super::pages::items;
-use crate::local::AuditSearch;
+use crate::local::Local;
 use crate::output::{Report, table};
 use crate::session::Session;
 use crate::terminal::{Progress, printable};
@@ -51,7 +51,7 @@ pub struct Query {
     limit: usize,
 }
 
-pub async fn run(query: Query, session: &Session, search: AuditSearch) -> Result<Report, Failure> {
+pub async fn run(query: Query, session: &Session, local: &Local) -> Result<Report, Failure> {
     let since = query.since.as_deref().map(|text| since(text, Timestamp::now())).transpose()?;
     let request = json!({
         "paths": [query.path], "by": query.by, "operation": query.operation, "since": since.map(|time| time.to_string()),
@@ -62,6 +62,7 @@ pub async fn run(query: Query, session: &Session, search: AuditSearch) -> Result
     if query.files.is_empty() {
         return of_cluster(&ask(&session.client()?, &request).await?);
     }
+    let search = local.require_server()?.audit_search;
     let data = tokio::task::spawn_blocking(move || search(&query.files, &request)).await;
     let data = data.map_err(|error| Failure::local(format!("the search stopped early: {error}")))?;
     Ok(of_files(&data.map_err(Failure::local)?, query.by.is_some()))

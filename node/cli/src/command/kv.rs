@@ -159,7 +159,7 @@ pub struct Rollback {
 pub async fn run(kv: Kv, session: &Session) -> Result<Report, Failure> {
     let client = &session.client()?;
     match kv {
-        Kv::Get(args) => get(args, session.shows_tables_to_a_person(), client).await,
+        Kv::Get(args) => get(args, session, client).await,
         Kv::Put(args) => put(args, client).await,
         Kv::Patch(args) => kv_patch::run(args, client).await,
         Kv::Delete(args) => delete(args, client).await,
@@ -212,8 +212,8 @@ impl SecretPath {
     }
 }
 
-/// `with_author` costs a second request, which scripts are spared: their tokens may have a limit of uses.
-async fn get(args: Get, with_author: bool, client: &Client) -> Result<Report, Failure> {
+/// Naming the author or a folder costs a second request, which scripts are spared: their tokens may have a limit of uses.
+async fn get(args: Get, session: &Session, client: &Client) -> Result<Report, Failure> {
     let location = args.target.find_key(client).await?;
     let path = location.path(Kind::Data);
     let mut request = Request::get(&path);
@@ -225,8 +225,7 @@ async fn get(args: Get, with_author: bool, client: &Client) -> Result<Report, Fa
         return Ok(report);
     }
     match (location.version(), answer) {
-        (Version::One, answer) => {
-            let mut answer = answer.map_err(|error| Failure::at(&path, error))?;
+        (Version::One, Ok(mut answer)) => {
             decrypt(client, location.key(), &mut answer, "/data").await?;
             let shown = table::titled("Data", object(answer.data()));
             Ok(Report::answer(&answer, shown).with_secret(object(answer.data())))
@@ -235,14 +234,28 @@ async fn get(args: Get, with_author: bool, client: &Client) -> Result<Report, Fa
             decrypt(client, location.key(), &mut answer, "/data/data").await?;
             let version = answer.data()["metadata"]["version"].to_string();
             let metadata = Request::get(location.path(Kind::Metadata));
+            let with_author = session.shows_tables_to_a_person();
             let metadata = if with_author { client.send(metadata).await.ok() } else { None };
             Ok(secret(&path, &answer, metadata.and_then(|found| author(&found.data()["versions"][version]))))
         }
         // The response for a deleted version is a 404 with the version's metadata.
-        (Version::Two, Err(error)) => match error.refusal().map(|refusal| refusal.answer()) {
+        (_, Err(error)) => match error.refusal().map(|refusal| refusal.answer()) {
             Some(answer) if answer.data()["metadata"].is_object() => Ok(secret(&path, answer, None)),
+            _ if error.status() == Some(404) && session.shows_tables() && args.version.is_none() => {
+                Err(with_folder_hint(Failure::at(&path, error), &location, client).await)
+            }
             _ => Err(Failure::at(&path, error)),
         },
+    }
+}
+
+async fn with_folder_hint(failure: Failure, location: &Location, client: &Client) -> Failure {
+    match client.send(Request::list(location.path(Kind::Metadata))).await {
+        Ok(listed) if !listed.keys().is_empty() => {
+            let folder = terminal::quoted(&location.shown());
+            failure.with_hint(&format!("It is a folder. To see what is in it: conclave kv list {folder}"))
+        }
+        _ => failure,
     }
 }
 

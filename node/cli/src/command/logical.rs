@@ -65,6 +65,9 @@ pub struct List {
     /// Maximum number of names
     #[arg(long, value_name = "NUMBER")]
     limit: Option<u64>,
+    /// Also show what the server says about each name, where it does
+    #[arg(long)]
+    detailed: bool,
 }
 
 pub async fn read(args: Read, client: &Client) -> Result<Report, Failure> {
@@ -127,7 +130,10 @@ pub async fn list(args: List, client: &Client) -> Result<Report, Failure> {
         request = request.query("limit", limit.to_string());
     }
     let answer = client.send(request).await.map_err(|error| Failure::of_list(path, error))?;
-    Ok(wrapped(&answer).unwrap_or_else(|| Report::names(&answer)))
+    Ok(wrapped(&answer).unwrap_or_else(|| match args.detailed {
+        true => Report::answer(&answer, table::details(&answer.keys(), object(&answer.data()["key_info"]))),
+        false => Report::names(&answer),
+    }))
 }
 
 pub async fn path_help(args: Path, client: &Client) -> Result<Report, Failure> {

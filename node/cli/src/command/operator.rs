@@ -140,10 +140,12 @@ pub async fn run(operator: Operator, session: &Session, local: &Local) -> Result
             let (table, status) = key_status(&client()?).await?;
             Ok(Report::new(table, &status))
         }
-        Operator::Snapshot(snapshot) => snapshot::run(snapshot, session, local.backup_verify).await,
-        Operator::Raft(raft) => raft::run(raft, session, local.backup_verify).await,
-        Operator::RecoverRoot(args) => recover_root::run(args, session, local.recover_root).await,
-        Operator::Recover(args) => recover::run(args, local.recover).await,
+        Operator::Snapshot(snapshot) => snapshot::run(snapshot, session, local).await,
+        Operator::Raft(raft) => raft::run(raft, session, local).await,
+        Operator::RecoverRoot(args) => {
+            recover_root::run(args, session, local.require_server()?.recover_root).await
+        }
+        Operator::Recover(args) => recover::run(args, local.require_server()?.recover).await,
     }
 }
 

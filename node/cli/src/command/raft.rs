@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::autopilot::{self, Autopilot};
 use super::raft_join;
 use super::snapshot::{self, Snapshot};
-use crate::local::BackupVerify;
+use crate::local::Local;
 use crate::output::{Report, table};
 use crate::session::Session;
 
@@ -40,7 +40,7 @@ pub struct RemovePeer {
     server_id: String,
 }
 
-pub async fn run(raft: Raft, session: &Session, verify: BackupVerify) -> Result<Report, Failure> {
+pub async fn run(raft: Raft, session: &Session, local: &Local) -> Result<Report, Failure> {
     match raft {
         Raft::Join(args) => raft_join::join(args, &session.client_of_new_node()?).await,
         Raft::Bar(args) => raft_join::bar(&args, &session.client()?).await,
@@ -65,7 +65,7 @@ pub async fn run(raft: Raft, session: &Session, verify: BackupVerify) -> Result<
             ))
         }
         Raft::Autopilot(command) => autopilot::run(command, &session.client()?).await,
-        Raft::Snapshot(snapshot) => snapshot::run(snapshot, session, verify).await,
+        Raft::Snapshot(snapshot) => snapshot::run(snapshot, session, local).await,
     }
 }
 

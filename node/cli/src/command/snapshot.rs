@@ -14,7 +14,7 @@ use super::backup_now::{self, Backup};
 use super::backup_source::BackupFile;
 use super::pages::{cell, count, counted};
 use super::trimmed;
-use crate::local::BackupVerify;
+use crate::local::Local;
 use crate::output::{Report, table};
 use crate::session::Session;
 use crate::terminal::{self, Progress};
@@ -72,11 +72,12 @@ pub struct Restore {
     file: PathBuf,
 }
 
-pub async fn run(snapshot: Snapshot, session: &Session, verify: BackupVerify) -> Result<Report, Failure> {
+pub async fn run(snapshot: Snapshot, session: &Session, local: &Local) -> Result<Report, Failure> {
     match snapshot {
         Snapshot::Save { file } => save(&file, &session.client()?).await,
         Snapshot::Backup(args) => backup_now::run(args, &session.client()?).await,
         Snapshot::Verify { config, file } => {
+            let verify = local.require_server()?.backup_verify;
             let file = BackupFile::of(&file).await?;
             let done = tokio::task::spawn_blocking(move || verify(file.path(), config.as_deref())).await;
             let report =

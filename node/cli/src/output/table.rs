@@ -1,5 +1,8 @@
 //! Tables and headings.
 
+use std::collections::BTreeSet;
+use std::iter::once;
+
 use serde_json::{Map, Value};
 
 use super::value::cell;
@@ -10,10 +13,13 @@ const GAP: usize = 4;
 
 /// Columns under underlined headings.
 pub fn columns<const N: usize>(headings: [&str; N], rows: &[[String; N]]) -> String {
-    let underline = headings.map(|heading| "-".repeat(heading.len()));
-    let headings = headings.map(str::to_owned);
-    let all = [&headings, &underline].into_iter().chain(rows);
-    let mut widths = [0; N];
+    aligned(&headings.map(str::to_owned), &rows.iter().map(|row| &row[..]).collect::<Vec<_>>())
+}
+
+fn aligned(headings: &[String], rows: &[&[String]]) -> String {
+    let underline: Vec<_> = headings.iter().map(|heading| "-".repeat(heading.chars().count())).collect();
+    let all = [headings, &underline[..]].into_iter().chain(rows.iter().copied());
+    let mut widths = vec![0; headings.len()];
     for row in all.clone() {
         for (width, cell) in widths.iter_mut().zip(row) {
             *width = (*width).max(cell.chars().count());
@@ -21,9 +27,9 @@ pub fn columns<const N: usize>(headings: [&str; N], rows: &[[String; N]]) -> Str
     }
     let mut text = String::new();
     for row in all {
-        for (index, (cell, width)) in row.iter().zip(widths).enumerate() {
+        for (index, (cell, width)) in row.iter().zip(&widths).enumerate() {
             text.push_str(cell);
-            if index + 1 < N {
+            if index + 1 < widths.len() {
                 text.push_str(&" ".repeat(width - cell.chars().count() + GAP));
             }
         }
@@ -42,6 +48,22 @@ pub fn map(map: &Map<String, Value>) -> String {
 pub fn names<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
     let rows: Vec<_> = names.into_iter().map(|name| [printable(name)]).collect();
     columns(["Keys"], &rows)
+}
+
+/// Names, with a column for each field that a list's `key_info` has for any of them.
+pub fn details(names: &[&str], key_info: &Map<String, Value>) -> String {
+    let fields: BTreeSet<&str> =
+        key_info.values().filter_map(Value::as_object).flat_map(Map::keys).map(String::as_str).collect();
+    let row = |name: &str| -> Vec<String> {
+        let cells = fields.iter().map(|field| match key_info.get(name).and_then(|info| info.get(*field)) {
+            Some(value) => printable(&cell(field, value)),
+            None => "n/a".to_owned(),
+        });
+        once(printable(name)).chain(cells).collect()
+    };
+    let rows: Vec<_> = names.iter().copied().map(row).collect();
+    let headings: Vec<_> = once("Keys").chain(fields.iter().copied()).map(printable).collect();
+    aligned(&headings, &rows.iter().map(Vec::as_slice).collect::<Vec<_>>())
 }
 
 /// A map under a heading as wide as it is.

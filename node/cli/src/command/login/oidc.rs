@@ -31,7 +31,7 @@ const LOGIN_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 /// Variables that are set where a browser can be opened.
 const DISPLAY_VARIABLES: [&str; 3] = ["DISPLAY", "WAYLAND_DISPLAY", "BROWSER"];
 /// Opens a URL in the user's default browser.
-const OPENER: &str = "xdg-open";
+const OPENER: &str = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };
 
 pub async fn login(mount: &str, mut options: Options, client: &Client) -> Result<Answer, Failure> {
     options.only("oidc", &OPTIONS)?;
@@ -60,9 +60,10 @@ pub async fn login(mount: &str, mut options: Options, client: &Client) -> Result
     eprintln!(
         "Complete the login via your OIDC provider. Open the following link in your browser:\n\n    {url}\n"
     );
-    if opens
-        && DISPLAY_VARIABLES.iter().any(|name| std::env::var_os(name).is_some_and(|value| !value.is_empty()))
-    {
+    let is_set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+    // macOS has a display without any variable, but not for somebody who has come by SSH.
+    let is_at_mac = cfg!(target_os = "macos") && !is_set("SSH_CONNECTION");
+    if opens && (is_at_mac || DISPLAY_VARIABLES.into_iter().any(is_set)) {
         open(&url);
     }
     eprintln!("Waiting for OIDC authentication to complete...");

@@ -1,0 +1,196 @@
+//! What `--help` and usage errors add to clap's own texts: examples, and pointers from the words that people try.
+
+use std::ffi::OsStr;
+
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::{Command, CommandFactory as _};
+
+use crate::arguments::Arguments;
+
+/// Each is shown by the command that its first words name.
+const EXAMPLES: &str = "\
+dev
+dev -detach -dir=cluster
+dev -stop=cluster
+kv get secret/shop/db
+kv get -field=password -version=1 secret/shop/db
+kv put secret/shop/db user=shop password=-
+kv put secret/shop/tls key=@key.pem
+kv patch secret/shop/db port=5432
+kv edit secret/shop/db
+kv delete secret/shop/db
+kv undelete -versions=2 secret/shop/db
+kv destroy -versions=1,2 secret/shop/db
+kv list secret/shop
+kv scan secret/
+kv rollback -version=1 secret/shop/db
+kv cp -recursive secret/shop secret/shop-staging
+kv mv secret/shop/tls secret/shop/certificate
+kv diff -versions=1,2 secret/shop/db
+kv diff secret/shop-staging/ secret/shop/
+kv search smtp
+kv report -older-than=90d secret/shop
+kv metadata get secret/shop/db
+kv metadata put -max-versions=20 -custom-metadata=owner=ann secret/shop/db
+kv metadata delete secret/shop/db
+trash list secret/shop
+trash restore secret/shop/db
+protect secret/shop
+unprotect secret/shop
+import .env secret/shop/env
+import vault -from=https://old.example:8200 -from-token-file=old-token -dry-run
+secrets list -detailed
+secrets enable -path=team kv-v2
+secrets enable transit
+secrets tune -max-lease-ttl=24h team
+secrets disable team
+pki init example.com
+pki expiring -within=720h
+ssh -role=admin deploy@web1.example.com uptime
+auth list -detailed
+auth enable approle
+auth enable -path=people userpass
+auth disable people
+auth totp ann
+login -method=userpass username=ann
+login -method=oidc
+token create -policy=shop -ttl=1h
+token list -user=ann
+token lookup
+token renew -increment=8h
+token capabilities secret/data/shop/db
+token revoke -accessor ACCESSOR
+lease lookup database/creds/shop/ID
+lease renew -increment=1h database/creds/shop/ID
+lease revoke -prefix database/creds/shop
+policy write shop shop.hcl
+policy write -dry-run shop shop.hcl
+policy read shop
+policy fmt shop.hcl
+policy explain -operation=update secret/data/shop/db
+access who secret/shop/db
+access of -secrets ann
+access-key create -policy=shop -ttl=720h
+identity offboard -dry-run ann
+operator init -key-shares=5 -key-threshold=3
+operator unseal -address=https://n1.example:8200
+operator snapshot save backup.snap
+operator snapshot verify backup.snap
+operator snapshot restore -only=secret/shop -to=secret/shop-then backup.snap
+audit enable file file_path=audit.log
+audit query -since=24h secret/shop/db
+status -address=https://n2.example:8200
+join-token -ttl=10m
+join -address=https://n4.example:8200 -addr=https://n1.example:8200 -token=TOKEN
+write auth/approle/role/shop token_policies=shop token_ttl=20m
+write -f auth/approle/role/shop/secret-id
+read -field=role_id auth/approle/role/shop/role-id
+list auth/approle/role
+list -detailed identity/entity/id
+patch pki/roles/default ttl=24h
+delete auth/approle/role/shop
+agent -config=agent.hcl
+run -path=secret/shop/db -- ./shop
+watch secret/shop
+path-help auth/approle/role/shop
+unwrap WRAPPING_TOKEN";
+
+/// Words that other tools have, and the command for them here. The names of our own subcommands need no row.
+const SYNONYMS: [(&str, &str); 11] = [
+    ("backup", "operator snapshot save"),
+    ("exec", "run"),
+    ("health", "status"),
+    ("history", "kv metadata get"),
+    ("logs", "monitor"),
+    ("ls", "kv list"),
+    ("nodes", "members"),
+    ("rm", "kv delete"),
+    ("set", "kv put"),
+    ("undo", "trash restore"),
+    ("whoami", "token lookup"),
+];
+
+/// The whole command line, with its examples.
+pub fn command() -> Command {
+    with_examples(Arguments::command(), &EXAMPLES.lines().collect::<Vec<_>>(), 0)
+}
+
+/// The first `depth` words of all `examples` name `command`.
+fn with_examples(command: Command, examples: &[&str], depth: usize) -> Command {
+    if examples.is_empty() {
+        return command;
+    }
+    let (below, own): (Vec<&str>, Vec<&str>) = examples.iter().partition(|example| {
+        example.split(' ').nth(depth).is_some_and(|word| command.find_subcommand(word).is_some())
+    });
+    let command = command.mut_subcommands(|subcommand| {
+        let mut examples = below.clone();
+        examples.retain(|example| example.split(' ').nth(depth) == Some(subcommand.get_name()));
+        with_examples(subcommand, &examples, depth + 1)
+    });
+    if own.is_empty() {
+        return command;
+    }
+    let notes = command.get_after_help().map(|notes| format!("{notes}\n\n")).unwrap_or_default();
+    command.after_help(format!("{notes}Examples:\n  conclave {}", own.join("\n  conclave ")))
+}
+
+/// If the first word is no command, names those that it may mean. Clap only knows similar spellings.
+pub fn suggest_command(error: &mut clap::Error, first_word: Option<&OsStr>) {
+    let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand) else { return };
+    if error.kind() != ErrorKind::InvalidSubcommand || first_word != Some(OsStr::new(word)) {
+        return;
+    }
+    let commands = match SYNONYMS.iter().find(|(synonym, _)| synonym == word) {
+        Some((_, command)) => vec![format!("conclave {command}")],
+        None => commands_named(&Arguments::command(), word),
+    };
+    if !commands.is_empty() {
+        let tips = commands.iter().map(|command| format!("try '{command}'").into()).collect();
+        error.remove(ContextKind::SuggestedSubcommand);
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(tips));
+    }
+}
+
+/// Whole command lines that end in `word`. Those nearer to `parent` hide the ones below them.
+fn commands_named(parent: &Command, word: &str) -> Vec<String> {
+    let below = match parent.find_subcommand(word) {
+        Some(command) => vec![command.get_name().to_owned()],
+        None => parent.get_subcommands().flat_map(|command| commands_named(command, word)).collect(),
+    };
+    below.iter().map(|line| format!("{} {line}", parent.get_name())).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::arguments::with_two_dashes;
+
+    fn parse(line: &str) -> Result<clap::ArgMatches, clap::Error> {
+        let words = format!("conclave {line}").split(' ').map(Into::into).collect();
+        command().try_get_matches_from(with_two_dashes(words))
+    }
+
+    #[test]
+    fn every_example_parses_and_is_in_the_help_of_its_command() {
+        for example in EXAMPLES.lines() {
+            let matches = parse(example).unwrap_or_else(|error| panic!("{example}: {error}"));
+            let path = std::iter::successors(matches.subcommand(), |(_, below)| below.subcommand());
+            let path: Vec<_> = path.map(|(name, _)| name).collect();
+            let help = parse(&format!("{} --help", path.join(" "))).unwrap_err().to_string();
+            assert!(help.contains(&format!("\n  conclave {example}\n")), "{example}: {help}");
+        }
+        assert!(parse("login --help").unwrap_err().to_string().contains("Methods and their data"));
+    }
+
+    #[test]
+    fn every_synonym_names_a_command() {
+        for (_, line) in SYNONYMS {
+            assert_eq!(
+                parse(&format!("{line} --help")).unwrap_err().kind(),
+                ErrorKind::DisplayHelp,
+                "{line}"
+            );
+        }
+    }
+}

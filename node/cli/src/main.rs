@@ -1,0 +1,13 @@
+//! The client-only program (`make client`): the command line, the agent and `run`, without the server and RocksDB.
+
+use std::process::ExitCode;
+
+fn main() -> ExitCode {
+    let local = conclave_cli::Local {
+        version: concat!(env!("CARGO_PKG_VERSION"), "+client"),
+        server: None,
+        // Checks the syntax alone: the code that knows the rules would bring the server's cryptography along.
+        policy_format: |text| conclave_hcl::format_policy(text).map_err(|error| error.to_string()),
+    };
+    conclave_cli::run(std::env::args_os(), &local)
+}

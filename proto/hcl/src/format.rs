@@ -1,0 +1,298 @@
+//! Formats a policy: one item per line, two spaces per level, and comments in their places. For policies that
+//! are kept in files (`conclave policy fmt`).
+
+use crate::policy::{as_json, lexer, parse, with_line_ends};
+use crate::tree::{Error, Node};
+
+const INDENT: &str = "  ";
+
+/// Formats a policy in HCL. Its meaning does not change.
+///
+/// # Errors
+/// The syntax is wrong, or the text is in JSON. Its rules are not checked.
+pub fn format(text: &str) -> Result<String, Error> {
+    let text = &*with_line_ends(text.to_owned());
+    let tree = Node::Map(parse(text)?);
+    if as_json(text).is_some() {
+        return Err(Error::whole("policies in JSON are not formatted: use a JSON formatter"));
+    }
+    let pieces = pieces(text)?;
+    let spread = spread(&pieces);
+    let mut writer = Writer { open: vec![Frame::new(false, true)], ..Writer::default() };
+    for (piece, spread) in pieces.iter().zip(spread) {
+        writer.take(piece, spread);
+    }
+    let mut formatted = writer.text;
+    if !formatted.is_empty() {
+        formatted.push('\n');
+    }
+    // The result will replace the author's text, so it is checked.
+    match parse(&formatted).map(Node::Map) {
+        Ok(again) if is_same(&tree, &again) => Ok(formatted),
+        _ => Err(Error::whole("this policy cannot be formatted without changing its meaning")),
+    }
+}
+
+/// Equality, whatever the line numbers are.
+fn is_same(one: &Node, other: &Node) -> bool {
+    match (one, other) {
+        (Node::List(a), Node::List(b)) => a.len() == b.len() && a.iter().zip(b).all(|(a, b)| is_same(a, b)),
+        (Node::Map(a), Node::Map(b)) => {
+            a.len() == b.len() && a.iter().zip(b).all(|(a, b)| a.name == b.name && is_same(&a.node, &b.node))
+        }
+        _ => one == other,
+    }
+}
+
+/// A token, or a comment.
+struct Piece<'a> {
+    text: &'a str,
+    is_comment: bool,
+    /// Line breaks between it and what stands before it.
+    breaks: usize,
+}
+
+fn pieces(text: &str) -> Result<Vec<Piece<'_>>, Error> {
+    let mut pieces = Vec::new();
+    let mut tokens = lexer(text);
+    loop {
+        let token = tokens.next_token()?;
+        let breaks = comments(tokens.skipped, &mut pieces);
+        let Some(token) = token else { return Ok(pieces) };
+        pieces.push(Piece { text: token.text, is_comment: false, breaks });
+    }
+}
+
+/// Adds the comments of what stands between two tokens; returns the line breaks behind the last one.
+fn comments<'a>(mut blank: &'a str, pieces: &mut Vec<Piece<'a>>) -> usize {
+    let mut breaks = 0;
+    loop {
+        let rest = blank.trim_start_matches([' ', '\t', '\r', '\n', '\u{feff}']);
+        breaks += blank[..blank.len() - rest.len()].matches('\n').count();
+        if rest.is_empty() {
+            return breaks;
+        }
+        let end = match rest.strip_prefix("/*") {
+            Some(_) => rest.find("*/").map_or(rest.len(), |end| end + "*/".len()),
+            None => rest.find('\n').unwrap_or(rest.len()),
+        };
+        let (comment, after) = rest.split_at(end);
+        pieces.push(Piece { text: comment.trim_end(), is_comment: true, breaks });
+        (breaks, blank) = (0, after);
+    }
+}
+
+/// For each piece that opens a list, whether its items get a line each: if they had, or if one
+/// needs more than one.
+fn spread(pieces: &[Piece<'_>]) -> Vec<bool> {
+    let mut spread = vec![false; pieces.len()];
+    let mut open: Vec<usize> = Vec::new();
+    for (at, piece) in pieces.iter().enumerate() {
+        if piece.breaks > 0 || piece.is_comment || piece.text == "{" {
+            for list in &open {
+                spread[*list] = true;
+            }
+        }
+        match piece.text {
+            "[" => open.push(at),
+            "]" => {
+                open.pop();
+            }
+            _ => {}
+        }
+    }
+    spread
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Awaiting {
+    Item,
+    /// After a name: labels, `=` or a block.
+    Further,
+    Value,
+}
+
+/// A map, or a list; the first one is the document.
+struct Frame {
+    is_list: bool,
+    /// An item a line.
+    is_spread: bool,
+    is_filled: bool,
+    expects: Awaiting,
+}
+
+impl Frame {
+    fn new(is_list: bool, is_spread: bool) -> Self {
+        Self { is_list, is_spread, is_filled: false, expects: Awaiting::Item }
+    }
+}
+
+#[derive(Default)]
+struct Writer {
+    text: String,
+    open: Vec<Frame>,
+    /// A comment goes to the end of its line: nothing can follow it there.
+    is_ended: bool,
+    /// A rule has ended: a blank line sets the next apart.
+    sets_apart: bool,
+}
+
+impl Writer {
+    fn take(&mut self, piece: &Piece<'_>, spread: bool) {
+        match piece.text {
+            text if piece.is_comment => self.comment(text, piece.breaks),
+            "," => {}
+            "=" | ":" => {
+                self.gap();
+                self.text.push('=');
+                self.top().expects = Awaiting::Value;
+            }
+            "}" | "]" => self.close(piece.text),
+            "{" | "[" => {
+                self.begin(piece.breaks);
+                self.text.push_str(piece.text);
+                self.top().expects = Awaiting::Item;
+                let is_list = piece.text == "[";
+                self.open.push(Frame::new(is_list, spread || !is_list));
+            }
+            text => {
+                self.begin(piece.breaks);
+                self.text.push_str(text);
+                let top = self.top();
+                top.expects = if top.expects == Awaiting::Value { Awaiting::Item } else { Awaiting::Further };
+                self.end_element();
+            }
+        }
+    }
+
+    fn comment(&mut self, text: &str, breaks: usize) {
+        if breaks > 0 || self.text.is_empty() {
+            self.line(breaks);
+        } else {
+            self.gap();
+        }
+        self.text.push_str(text);
+        self.is_ended = !text.starts_with("/*");
+        self.top().is_filled = true;
+    }
+
+    /// Goes to where the next name, label, value or element stands.
+    fn begin(&mut self, breaks: usize) {
+        let top = self.top();
+        match (top.is_list, top.is_spread, top.expects) {
+            (true, true, _) | (false, _, Awaiting::Item) => self.line(breaks),
+            (true, false, _) if top.is_filled => self.text.push_str(", "),
+            (true, false, _) => {}
+            (false, ..) => self.gap(),
+        }
+        self.top().is_filled = true;
+    }
+
+    fn close(&mut self, sign: &str) {
+        let Some(closed) = self.open.pop() else { return };
+        if closed.is_filled && closed.is_spread {
+            self.sets_apart = false;
+            self.line(0);
+        }
+        self.text.push_str(sign);
+        self.sets_apart = self.open.len() == 1 && !closed.is_list;
+        self.end_element();
+    }
+
+    fn end_element(&mut self) {
+        let top = self.top();
+        if top.is_list && top.is_spread {
+            self.text.push(',');
+        }
+    }
+
+    /// Begins a line, after a blank one if there was one or a rule has ended.
+    fn line(&mut self, breaks: usize) {
+        let is_blank = (breaks > 1 || self.sets_apart) && self.top().is_filled;
+        if !self.text.is_empty() {
+            self.text.push_str(if is_blank { "\n\n" } else { "\n" });
+        }
+        self.indent();
+        self.sets_apart = false;
+    }
+
+    fn gap(&mut self) {
+        if self.is_ended {
+            self.text.push('\n');
+            self.indent();
+        } else {
+            self.text.push(' ');
+        }
+    }
+
+    fn indent(&mut self) {
+        self.text.push_str(&INDENT.repeat(self.open.len() - 1));
+        self.is_ended = false;
+    }
+
+    fn top(&mut self) -> &mut Frame {
+        self.open.last_mut().expect("the document is never closed")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Formatted text must not change when it is formatted again.
+    #[track_caller]
+    fn check(text: &str, expected: &str) {
+        let formatted = format(text).unwrap();
+        assert_eq!(formatted, expected, "from {text}");
+        assert_eq!(format(&formatted).unwrap(), expected, "once more");
+    }
+
+    #[test]
+    fn each_item_gets_a_line_and_each_rule_is_set_apart() {
+        check(
+            "path \"a\"{capabilities=[\"read\",\"list\"] min_wrapping_ttl:5}path   \"b\" { }\r\n",
+            "path \"a\" {\n  capabilities = [\"read\", \"list\"]\n  min_wrapping_ttl = 5\n}\n\npath \"b\" \
+             {}\n",
+        );
+        check(
+            "path \"a\" { allowed_parameters = { \"x\" = [], \"y\" = [1, true] } policy = \"read\" }",
+            "path \"a\" {\n  allowed_parameters = {\n    \"x\" = []\n    \"y\" = [1, true]\n  }\n  policy = \
+             \"read\"\n}\n",
+        );
+        check("", "");
+    }
+
+    #[test]
+    fn a_list_that_had_a_line_for_each_item_keeps_them() {
+        check(
+            "path \"a\" { capabilities = [ \"read\"\n , \"list\" ] }",
+            "path \"a\" {\n  capabilities = [\n    \"read\",\n    \"list\",\n  ]\n}\n",
+        );
+    }
+
+    #[test]
+    fn a_comment_ends_with_its_line_as_old_macs_ended_it() {
+        let formatted = format("# Team\rpath \"a\" { capabilities = [\"read\"] }\r").unwrap();
+        assert_eq!(formatted, format("# Team\npath \"a\" { capabilities = [\"read\"] }\n").unwrap());
+        assert!(formatted.lines().count() > 1, "{formatted}");
+    }
+
+    #[test]
+    fn comments_stay_where_they_were() {
+        check(
+            "# Team blue\n\n\n\n  // what it reads\npath \"a\" { # all\n\n  # TRACKER-1\n capabilities = \
+             [\"read\", # first\n\"list\"] /* both */ }# end\npath \"b\" { policy = # why\n\"read\" }\n/* \
+             last\n  one */",
+            "# Team blue\n\n// what it reads\npath \"a\" { # all\n\n  # TRACKER-1\n  capabilities = [\n    \
+             \"read\", # first\n    \"list\",\n  ] /* both */\n} # end\n\npath \"b\" {\n  policy = # why\n  \
+             \"read\"\n}\n\n/* last\n  one */\n",
+        );
+    }
+
+    #[test]
+    fn wrong_syntax_and_json_are_refused() {
+        assert_eq!(format("\npath \"a\" { foo = }").unwrap_err().line, Some(2));
+        let json = format("{\"path\": {\"a\": {\"policy\": \"read\"}}}").unwrap_err();
+        assert!(json.to_string().contains("JSON"), "{json}");
+    }
+}
