@@ -1,5 +1,5 @@
 # The one door to Conclave's build. `make` alone lists what there is.
-# CARGO_TARGET_DIR is respected; every target that compiles runs `setup` first, which is quick once it is done.
+# CARGO_TARGET_DIR is respected; every target that compiles the server runs `setup` first, which is quick once it is done.
 
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
 CONCLAVE   := $(TARGET_DIR)/release/conclave
@@ -22,8 +22,12 @@ NODES ?=
 SEEDS ?= 1000
 # The earlier release that is upgraded: any commit of this history. CONCLAVE_FROM names its program, if you have that.
 FROM ?= 107a14b3
+# What `make cross` checks.
+PLATFORMS ?= macos arm64
+# The client needs no setup, so the ccache of .cargo/config.toml may be missing.
+PLAIN_CC = $(if $(shell command -v ccache),,CC="$(CC)" CXX="$(CXX)")
 
-.PHONY: help setup build-tools try build optimised package image demo quick verify test test-all fix bench fuzz chaos chaos-mutants chaos-crashes sim upgrade record audit
+.PHONY: help setup build-tools try client build optimised package image dist dist-client release-client cross demo quick verify test test-all fix bench fuzz chaos chaos-mutants chaos-crashes sim upgrade record audit
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):[^#]*## /\1\t/p' $(MAKEFILE_LIST) | awk -F '\t' '{ printf "  make %-13s %s\n", $$1, $$2 }'
@@ -34,14 +38,17 @@ setup: ## install what the build and `make test` need, if it is missing
 build-tools:
 	@deploy/setup "$(VENV)" build
 
-try: ## the shortest way to a program, not optimised and only to try it: target/try/conclave
-	@deploy/setup "$(VENV)" try
-	ROCKSDB_LIB_DIR="$(CURDIR)/target/rocksdb-try" cargo build --locked --profile try --no-default-features -p conclave-node --bin conclave
+try: build-tools ## the shortest way to a program, not optimised and only to try it: target/try/conclave
+	cargo build --locked --profile try --no-default-features -p conclave-node --bin conclave
+
+client: ## the command line and the agent without the server, not optimised: target/client/conclave
+	$(PLAIN_CC) cargo build --locked --profile client -p conclave-cli --bin conclave-client
+	@install "$(TARGET_DIR)/client/conclave-client" "$(TARGET_DIR)/client/conclave"
 
 build: build-tools ## build the program: target/release/conclave
 	cargo build --locked --release -p conclave-node --bin conclave
 
-optimised: build-tools ## build it as packages have it, a fifth faster, in half an hour: target/optimised/conclave
+optimised: build-tools ## build it as packages have it, a fifth faster, by two builds: target/optimised/conclave
 	@deploy/optimised "$(OPTIMISED)"
 
 package: optimised ## a Debian package and a plain archive: target/package
@@ -50,6 +57,22 @@ package: optimised ## a Debian package and a plain archive: target/package
 image: $(if $(PROGRAM),,build) ## a container image, without an engine: target/conclave-image.tar; PROGRAM names another build
 	@deploy/setup "$(VENV)" image
 	@deploy/image/build "$(or $(PROGRAM),$(CONCLAVE))" "$(TARGET_DIR)/conclave-image.tar"
+
+release-client:
+	$(PLAIN_CC) cargo build --locked --release -p conclave-cli --bin conclave-client
+
+# PROGRAM and CLIENT name programs that are built already.
+dist: $(if $(PROGRAM),,optimised) $(if $(CLIENT),,release-client) ## archives, package, image and chart, with checksums and components: target/dist
+	@deploy/setup "$(VENV)" image
+	@rm -rf "$(TARGET_DIR)/dist"
+	@deploy/dist "$(TARGET_DIR)/dist" "$(or $(CLIENT),$(CONCLAVE)-client)" "$(or $(PROGRAM),$(OPTIMISED)/conclave)"
+
+dist-client: $(if $(CLIENT),,release-client) ## the same for the client alone, as on macOS
+	@rm -rf "$(TARGET_DIR)/dist"
+	@deploy/dist "$(TARGET_DIR)/dist" "$(or $(CLIENT),$(CONCLAVE)-client)"
+
+cross: build-tools ## compile the client for macOS, and run the server for arm64 under qemu; PLATFORMS selects
+	@for platform in $(PLATFORMS); do deploy/cross $$platform "$(TARGET_DIR)/cross" || exit; done
 
 # It uses the release build if there is one, and does not wait for one otherwise.
 demo: $(if $(wildcard $(CONCLAVE)),build,try) ## three nodes, a killed leader, nothing lost: a minute's tour
@@ -63,10 +86,10 @@ quick: build-tools ## the unit tests of the crates P, or of those that have chan
 verify: ## format, lints and house rules; changes nothing
 	@deploy/test $@ "$(VENV)" --features conclave-node/planted-bugs,conclave-node/fail-points
 
-test: ## verify, and the tests; those that cannot run here are counted, and fail with CI=true
+test: ## the tests, without the lints; those that cannot run here are counted, and fail with CI=true
 	@deploy/test $@ "$(VENV)" --features conclave-node/planted-bugs,conclave-node/fail-points
 
-test-all: ## test, and what is slow: the package, Kubernetes, a browser, more databases, rustdoc
+test-all: ## verify, test, and what is slow: the package, Kubernetes, a browser, more databases, rustdoc
 	@deploy/test $@ "$(VENV)" --features conclave-node/planted-bugs,conclave-node/fail-points
 
 fix: setup ## format and apply the lints' own suggestions
@@ -75,9 +98,9 @@ fix: setup ## format and apply the lints' own suggestions
 	cargo fmt --all
 	deploy/console format
 
-bench: setup optimised ## measure Conclave beside OpenBao and the machine's ceilings: one table
+bench: setup $(if $(PROGRAM),,build) ## measure Conclave beside OpenBao; PROGRAM names another build
 	cargo build --locked --release -p conclave-bench
-	@$(TARGET_DIR)/release/conclave-bench --conclave "$(OPTIMISED)/conclave" --venv "$(VENV)" $(BENCH_ARGS)
+	@$(TARGET_DIR)/release/conclave-bench --conclave "$(or $(PROGRAM),$(CONCLAVE))" --venv "$(VENV)" $(BENCH_ARGS)
 
 fuzz: setup ## FUZZ_SECONDS (30) of libFuzzer on every parser that strangers or peers reach
 	@chaos-tests/fuzz/run "$(TARGET_DIR)/fuzz" $(FUZZ_SECONDS) $(FUZZ_TARGETS)

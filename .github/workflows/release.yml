@@ -1,0 +1,66 @@
+name: Release
+
+on:
+  push:
+    tags: ["v*"]
+
+permissions:
+  contents: read
+
+jobs:
+  linux:
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 180
+    # The image is made of this system's packages, and the programs need its C library or a later one.
+    container: rust:1.95-bookworm
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: rustup component add rustfmt clippy
+      - run: make dist
+      - run: deploy/smoke-test target/optimised/conclave
+      - uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.runner }}
+          path: target/dist
+
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: rustup default 1.95
+      - run: make dist-client
+      - uses: actions/upload-artifact@v4
+        with:
+          name: macos
+          path: target/dist
+
+  draft:
+    needs: [linux, macos]
+    runs-on: ubuntu-24.04
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          path: platforms
+      - name: Join the platforms' files under one list of checksums
+        run: |
+          for platform in platforms/*; do
+            (cd "$platform" && sha256sum --check SHA256SUMS)
+            cp "$platform"/conclave* .
+          done
+          sha256sum conclave* > SHA256SUMS
+      - name: Check that the tag names this version
+        run: test -f "conclave-${GITHUB_REF_NAME#v}.tgz"
+      - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes "See CHANGELOG.md." conclave* SHA256SUMS
+        env:
+          GH_TOKEN: ${{ github.token }}
+          GH_REPO: ${{ github.repository }}
