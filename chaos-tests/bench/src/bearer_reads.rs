@@ -39,7 +39,7 @@ impl BearerReads {
         let made = api.put("auth/token/create", &json!({ "policies": [POLICY] })).await?.json()?;
         let token = made["auth"]["client_token"].as_str().context("no token in the answer")?.to_owned();
 
-        let key = rsa::generate_bits(2_048, &mut rand::rng())?;
+        let key = rsa::generate(2_048)?;
         let public_key = pem::write("PUBLIC KEY", &key.public);
         let made =
             api.put("sys/access-keys", &json!({ "policies": [POLICY], "public_key": public_key })).await?;
@@ -49,7 +49,7 @@ impl BearerReads {
         let claims = json!({ "iss": name, "sub": name, "aud": audience, "iat": now_s, "exp": now_s + 3_600 });
         let signed = [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
         let pair = RsaKeyPair::from_pkcs8(&key.secret).map_err(|error| anyhow!("{error}"))?;
-        let mut signature = vec![0; pair.public().modulus_len()];
+        let mut signature = vec![0; pair.public_modulus_len()];
         pair.sign(&RSA_PKCS1_SHA256, &SystemRandom::new(), signed.as_bytes(), &mut signature)
             .map_err(|_| anyhow!("cannot sign the JWT"))?;
         Ok(Self { token, jwt: format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature)) })

@@ -43,7 +43,11 @@ impl Api {
 
     /// For an address that may begin with `https`.
     pub fn trusting(address: &str, token: &str, authorities: RootCertStore) -> Self {
-        let tls = ClientConfig::builder().with_root_certificates(authorities).with_no_client_auth();
+        let tls = ClientConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into())
+            .with_safe_default_protocol_versions()
+            .expect("the provider has these versions")
+            .with_root_certificates(authorities)
+            .with_no_client_auth();
         let connector =
             HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().build();
         let client = Client::builder(TokioExecutor::new()).build(connector);

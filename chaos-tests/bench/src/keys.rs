@@ -120,22 +120,6 @@ impl Row {
         format!("{} {verb}{settings}", self.key)
     }
 
-    /// Why this may be slower than in OpenBao; `None`: it should not be.
-    fn handicap(&self) -> Option<&'static str> {
-        match self.operation {
-            Operation::Decrypt | Operation::Rewrap if RSA.contains(&self.key) => Some(
-                "neither ring nor graviola decrypts with RSA: portable Rust does, with blinding, which Go leaves out",
-            ),
-            Operation::Sign(Signature::Default) if RSA.contains(&self.key) => Some(
-                "only portable Rust signs with the longest salt, Vault's default; salt_length=hash runs in assembler",
-            ),
-            _ if ["ecdsa-p521", "ES512"].contains(&self.key) => {
-                Some("neither ring nor graviola has P-521: portable Rust computes it")
-            }
-            _ => None,
-        }
-    }
-
     /// Makes the key, and what the request needs of it. Checks the answer once, since wrk sees only its status.
     async fn prepare(&self, root: &Api, application: &Api) -> anyhow::Result<Request> {
         let key = self.key;
@@ -248,7 +232,7 @@ pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Resu
         }
         let measured = outcome.with_context(|| title.clone())?;
         say(format_args!("{title}: {:.1}x", measured.ratio(0, 1)));
-        report.key(arguments.first_connections(), &title, &measured, row.handicap());
+        report.key(arguments.first_connections(), &title, &measured);
     }
     drop(systems);
     clusters.into_iter().for_each(Cluster::stop);

@@ -50,14 +50,10 @@ impl Report {
         Ok(Self { preamble, began: Ticks::now(), rows: Vec::new(), tables: String::new() })
     }
 
-    /// One operation with one type of key. If it is slower than OpenBao's, the row says why.
-    pub fn key(&mut self, connections: u32, title: &str, measured: &Measured, handicap: Option<&str>) {
-        let why = if measured.ratio(0, 1) < 1.0 {
-            handicap.unwrap_or("**SLOWER, for no known reason**")
-        } else {
-            NONE
-        };
-        self.rate(&format!("{connections} connections, {AS_DEPLOYED}: {title}, /s"), measured, why);
+    /// One operation with one type of key. If it is slower than OpenBao's, the row says so.
+    pub fn key(&mut self, connections: u32, title: &str, measured: &Measured) {
+        let note = if measured.ratio(0, 1) < 1.0 { "**SLOWER**" } else { NONE };
+        self.rate(&format!("{connections} connections, {AS_DEPLOYED}: {title}, /s"), measured, note);
     }
 
     pub fn failover(&mut self, ours: &Failover, theirs: &Failover) {
@@ -198,13 +194,13 @@ mod tests {
     }
 
     #[test]
-    fn an_operation_that_is_slower_says_why_or_that_nobody_knows() {
+    fn an_operation_that_is_slower_is_marked() {
         let mut report = empty();
-        for (ours, handicap) in [(2.0, Some("portable")), (0.5, Some("portable")), (0.5, None)] {
-            report.key(32, "rsa-2048 sign", &measured(ours, 1.0, 0), handicap);
+        for ours in [2.0, 0.5] {
+            report.key(32, "rsa-2048 sign", &measured(ours, 1.0, 0));
         }
         let notes: Vec<&str> = report.rows.iter().map(|row| row[4].as_str()).collect();
-        assert_eq!(notes, ["", "portable", "**SLOWER, for no known reason**"]);
+        assert_eq!(notes, ["", "**SLOWER**"]);
     }
 
     #[test]

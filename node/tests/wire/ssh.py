@@ -25,7 +25,8 @@ from wire import (
 
 UNPACKED = Path(sys.prefix, "../databases/ssh").resolve()
 HOST = "127.0.0.1"
-KINDS: tuple[Data, ...] = ({"key_type": "ec", "key_bits": 384}, {"key_type": "rsa", "key_bits": 2048}, {"key_type": "ed25519"})
+KINDS: tuple[Data, ...] = (*({"key_type": "ec", "key_bits": bits} for bits in (256, 384, 521)),
+                           {"key_type": "rsa", "key_bits": 2048}, {"key_type": "ed25519"})
 # As root, sshd needs a user and a folder of the system. So it runs as another user, who may read all files.
 UID, GID = (os.getuid(), os.getgid()) if os.getuid() else (65534, 65534)
 AS_USER = "" if os.getuid() else f"setpriv --reuid={UID} --regid={GID} --clear-groups --inh-caps=+dac_override --ambient-caps=+dac_override"

@@ -48,7 +48,6 @@ impl ScramPassword {
     /// The whole hash. Takes up to a few milliseconds of computing, as the processor has instructions for SHA-256 or not.
     pub fn hash(&self) -> Zeroizing<String> {
         let mut salted = Zeroizing::new([0; KEY_BYTES]);
-        // This implementation takes three quarters of the time of ring's.
         pbkdf2::<Hmac<Sha256>>(self.password.as_bytes(), &self.salt, ITERATIONS, &mut *salted)
             .expect("a key of any length is valid");
         let stored = Sha256::digest(hmac(&*salted).chain_update(b"Client Key").finalize().into_bytes());

@@ -14,7 +14,7 @@ const XNONCE_BYTES: usize = 24;
 
 /// A key that is ready for use.
 pub enum Cipher {
-    Ring(Box<LessSafeKey>),
+    AwsLc(Box<LessSafeKey>),
     XChaCha20(Box<XChaCha20Poly1305>),
 }
 
@@ -33,12 +33,12 @@ impl Cipher {
             }
         };
         let key = UnboundKey::new(algorithm, key).map_err(|_| malformed())?;
-        Ok(Self::Ring(Box::new(LessSafeKey::new(key))))
+        Ok(Self::AwsLc(Box::new(LessSafeKey::new(key))))
     }
 
     pub fn nonce_bytes(&self) -> usize {
         match self {
-            Self::Ring(_) => NONCE_LEN,
+            Self::AwsLc(_) => NONCE_LEN,
             Self::XChaCha20(_) => XNONCE_BYTES,
         }
     }
@@ -51,7 +51,7 @@ impl Cipher {
     pub fn seal(&self, nonce: &[u8], associated: &[u8], text: &[u8]) -> Result<Vec<u8>, Error> {
         let too_large = || Error::TooLarge("the plaintext is too long for one encryption".to_owned());
         match self {
-            Self::Ring(key) => {
+            Self::AwsLc(key) => {
                 let mut sealed = Vec::with_capacity(nonce.len() + text.len() + key.algorithm().tag_len());
                 sealed.extend_from_slice(nonce);
                 sealed.extend_from_slice(text);
@@ -73,7 +73,7 @@ impl Cipher {
     pub fn open(&self, associated: &[u8], sealed: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
         let (nonce, rest) = sealed.split_at_checked(self.nonce_bytes())?;
         match self {
-            Self::Ring(key) => {
+            Self::AwsLc(key) => {
                 let nonce = Nonce::try_assume_unique_for_key(nonce).ok()?;
                 let mut text = Zeroizing::new(rest.to_vec());
                 let length = key.open_in_place(nonce, Aad::from(associated), &mut text).ok()?.len();

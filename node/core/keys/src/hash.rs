@@ -1,11 +1,10 @@
 //! The hashes that signatures, HMACs and the key wrapping of imports are made with.
 
+use aws_lc_rs::{digest, hmac as mac};
 use conclave_kernel::{Error, fields};
 use hmac::{KeyInit as _, Mac as _, SimpleHmac};
 use serde_json::{Map, Value};
-use sha1::Sha1;
-use sha2::{Digest, Sha224, Sha256, Sha384, Sha512};
-use sha3::{Sha3_224, Sha3_256, Sha3_384, Sha3_512};
+use sha3::{Digest as _, Sha3_224, Sha3_256, Sha3_384, Sha3_512};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HashAlgorithm {
@@ -35,7 +34,7 @@ const NAMES: [(&str, HashAlgorithm); 10] = [
     ("sha3-512", HashAlgorithm::Sha3_512),
 ];
 
-/// Runs an expression with the type `$digest` of a hash algorithm.
+/// Runs an expression with RustCrypto's type `$digest` of a hash algorithm.
 macro_rules! with_digest {
     ($algorithm:expr, $digest:ident => $run:expr, none => $none:expr) => {
         match $algorithm {
@@ -93,21 +92,43 @@ impl HashAlgorithm {
         if named.is_empty() {
             return Ok(Self::Sha2_256);
         }
-        let found = NAMES.iter().find(|(name, _)| *name == named);
-        found.map(|(_, algorithm)| *algorithm).ok_or_else(|| {
+        Self::named(&named).ok_or_else(|| {
             let names: Vec<&str> = NAMES.iter().map(|(name, _)| *name).collect();
             Error::invalid(format!("invalid hash algorithm: there are {}", names.join(", ")))
         })
     }
 
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        NAMES.iter().find(|(known, _)| *known == name).map(|(_, algorithm)| *algorithm)
+    }
+
+    pub(crate) fn aws_lc(self) -> Option<&'static digest::Algorithm> {
+        match self {
+            Self::None | Self::Sha3_224 => None,
+            Self::Sha1 => Some(&digest::SHA1_FOR_LEGACY_USE_ONLY),
+            Self::Sha2_224 => Some(&digest::SHA224),
+            Self::Sha2_256 => Some(&digest::SHA256),
+            Self::Sha2_384 => Some(&digest::SHA384),
+            Self::Sha2_512 => Some(&digest::SHA512),
+            Self::Sha3_256 => Some(&digest::SHA3_256),
+            Self::Sha3_384 => Some(&digest::SHA3_384),
+            Self::Sha3_512 => Some(&digest::SHA3_512),
+        }
+    }
+
     pub fn digest(self, input: &[u8]) -> Vec<u8> {
-        with_digest!(self, D => D::digest(input).to_vec(), none => input.to_vec())
+        match self.aws_lc() {
+            Some(algorithm) => digest::digest(algorithm, input).as_ref().to_vec(),
+            None if self == Self::Sha3_224 => Sha3_224::digest(input).to_vec(),
+            None => input.to_vec(),
+        }
     }
 
     /// # Errors
     /// [`Error::Invalid`]: the algorithm is `none`.
     pub fn hmac(self, key: &[u8], input: &[u8]) -> Result<Vec<u8>, Error> {
-        macro_rules! mac {
+        let aws_lc = |algorithm| Ok(mac::sign(&mac::Key::new(algorithm, key), input).as_ref().to_vec());
+        macro_rules! sha3 {
             ($digest:ty) => {{
                 let mut mac =
                     SimpleHmac::<$digest>::new_from_slice(key).expect("an HMAC takes keys of any length");
@@ -117,15 +138,15 @@ impl HashAlgorithm {
         }
         match self {
             Self::None => Err(Error::invalid("an HMAC needs a hash algorithm")),
-            Self::Sha1 => mac!(Sha1),
-            Self::Sha2_224 => mac!(Sha224),
-            Self::Sha2_256 => mac!(Sha256),
-            Self::Sha2_384 => mac!(Sha384),
-            Self::Sha2_512 => mac!(Sha512),
-            Self::Sha3_224 => mac!(Sha3_224),
-            Self::Sha3_256 => mac!(Sha3_256),
-            Self::Sha3_384 => mac!(Sha3_384),
-            Self::Sha3_512 => mac!(Sha3_512),
+            Self::Sha1 => aws_lc(mac::HMAC_SHA1_FOR_LEGACY_USE_ONLY),
+            Self::Sha2_224 => aws_lc(mac::HMAC_SHA224),
+            Self::Sha2_256 => aws_lc(mac::HMAC_SHA256),
+            Self::Sha2_384 => aws_lc(mac::HMAC_SHA384),
+            Self::Sha2_512 => aws_lc(mac::HMAC_SHA512),
+            Self::Sha3_224 => sha3!(Sha3_224),
+            Self::Sha3_256 => sha3!(Sha3_256),
+            Self::Sha3_384 => sha3!(Sha3_384),
+            Self::Sha3_512 => sha3!(Sha3_512),
         }
     }
 }

@@ -21,6 +21,11 @@ pub mod x509;
 
 use conclave_kernel::Error;
 
+/// AWS-LC takes numbers only in their shortest form, and some programs pad them.
+fn without_leading_zeros(number: &[u8]) -> &[u8] {
+    &number[number.iter().take_while(|byte| **byte == 0).count()..]
+}
+
 fn malformed() -> Error {
     Error::Corrupt("a key is malformed".to_owned())
 }

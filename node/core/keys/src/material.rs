@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use conclave_kernel::effect::{Effect, EffectResults};
+use conclave_kernel::effect::{Effect, EffectResults, RsaKey};
 use conclave_kernel::{Context, Error};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
@@ -48,13 +48,13 @@ impl Material {
             }
             Family::Ec => {
                 ctx.view.spend(key_type.steps())?;
-                let secret = ec::generate(key_type, ctx.rng);
-                Self::of_secret(key_type, secret)
+                let (secret, public) = ec::generate(key_type, ctx.rng);
+                Ok(Self::Pair { secret, public: public.into() })
             }
             Family::Rsa => {
                 // Finding primes takes a hundred times as long as using them.
                 ctx.view.spend(key_type.steps() * 100)?;
-                let (secret, public) = rsa::generate(key_type, ctx.rng)?;
+                let RsaKey { secret, public, .. } = rsa::generate(key_type.key_bytes() * 8)?;
                 Ok(Self::Pair { secret, public: public.into() })
             }
         }
@@ -74,6 +74,11 @@ impl Material {
             }
             _ => Err(Effect::RsaKey { bits }),
         })
+    }
+
+    /// A key that only verifies or encrypts.
+    pub fn of_public(public: &[u8]) -> Self {
+        Self::Pair { secret: Zeroizing::default(), public: public.to_vec().into() }
     }
 
     /// With the public key that belongs to a secret one.

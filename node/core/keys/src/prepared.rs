@@ -1,7 +1,6 @@
 //! A key that is parsed once, for many operations. `signature.rs` signs and verifies with it.
 
 use conclave_kernel::Error;
-use zeroize::Zeroizing;
 
 use crate::aead::Cipher;
 use crate::ed25519::KeyPair;
@@ -16,14 +15,14 @@ pub enum PreparedKey {
     Ed25519(Option<Box<KeyPair>>, Vec<u8>),
     Ec(Box<ec::Key>),
     /// `None`: only the public key is known.
-    Rsa(Option<Box<rsa::Secret>>, Box<::rsa::PublicKey>),
+    Rsa(Option<Box<rsa::Secret>>, Box<rsa::Public>),
     Hmac,
 }
 
 impl PreparedKey {
     /// A key that only verifies, from a public key as [`Material`] has it.
     pub fn of_public(key_type: KeyType, public: &[u8]) -> Result<Self, Error> {
-        Self::of(key_type, &Material::Pair { secret: Zeroizing::default(), public: public.to_vec().into() })
+        Self::of(key_type, &Material::of_public(public))
     }
 
     pub fn of(key_type: KeyType, material: &Material) -> Result<Self, Error> {
@@ -34,12 +33,12 @@ impl PreparedKey {
                     material.has_secret().then(|| KeyPair::from_seed(material.secret())).transpose()?;
                 Self::Ed25519(pair.map(Box::new), material.public().to_vec())
             }
-            Family::Ec => Self::Ec(Box::new(ec::Key::new(key_type, material.secret(), material.public()))),
+            Family::Ec => Self::Ec(Box::new(ec::Key::new(key_type, material.secret(), material.public())?)),
             Family::Hmac => Self::Hmac,
             Family::Rsa => {
                 let secret =
                     material.has_secret().then(|| rsa::Secret::new(material.secret())).transpose()?;
-                Self::Rsa(secret.map(Box::new), Box::new(rsa::public(material.public())?))
+                Self::Rsa(secret.map(Box::new), Box::new(rsa::Public::new(material.public())?))
             }
         })
     }

@@ -1,14 +1,15 @@
-//! Signing and verifying with a key of any type, by the fastest library that can do what is asked.
+//! Signing and verifying with a key of any type. AWS-LC computes with users' keys, and RustCrypto where aws-lc-rs has no way to:
 //!
-//! | key | in assembler | in portable Rust |
-//! |---|---|---|
-//! | Ed25519 | everything | |
-//! | P-256, P-384 (graviola, on x86-64) | messages with SHA-256, -384 or -512 | other hashes, prehashed input |
-//! | P-521 | | everything |
-//! | RSA (ring) | messages with these three hashes, by PKCS#1 v1.5 or by PSS with a salt as long as the hash | other salts and hashes, prehashed input |
+//! | key | left to RustCrypto |
+//! |---|---|
+//! | RSA, signatures | with SHA-1, SHA3-224 or no hash; finding the length of an unusual salt |
+//! | RSA, encryption | OAEP with SHA-224; decrypting PKCS#1 v1.5 with implicit rejection |
+//! | RSA, keys | below 2,048 bits; converting between formats |
+//! | P-521 | prehashed input of more than 64 bytes |
+//! | symmetric | XChaCha20, HMAC with SHA-3, OpenPGP's key wrap (which may be AES-192) |
 //!
-//! **An exception to core's purity.** Graviola and ring accept no random source: ECDSA's nonce and the salt of PSS come from the
-//! system, not from `Context::rng`. So a seeded run does not repeat these signatures. No decision depends on their bytes, and
+//! **An exception to core's purity.** AWS-LC accepts no random source: ECDSA's nonces, and RSA's primes, salts and padding, come
+//! from the system, not from `Context::rng`. So a seeded run does not repeat them. No decision depends on their bytes, and
 //! replicas never make them, so all that is applied stays a function of the log.
 
 use aws_lc_rs::signature::{ED25519, UnparsedPublicKey};
@@ -26,7 +27,7 @@ impl PreparedKey {
     /// [`Error::Invalid`]: there is no private key, or the scheme does not fit the key or the input.
     pub fn sign(&self, scheme: Scheme, input: &[u8], rng: &mut dyn CryptoRng) -> Result<Vec<u8>, Error> {
         match self {
-            Self::Ed25519(Some(pair), _) => Ok(pair.sign(input).to_vec()),
+            Self::Ed25519(Some(pair), _) => Ok(pair.sign(input)),
             Self::Ec(key) if key.has_secret() => key.sign(scheme, input, rng),
             Self::Rsa(Some(secret), _) => rsa::sign(secret, scheme, input, rng),
             _ => Err(Error::invalid("requested version for signing does not contain a private part")),
@@ -42,7 +43,7 @@ impl PreparedKey {
             Self::Ed25519(_, public) => {
                 Ok(Some(UnparsedPublicKey::new(&ED25519, public).verify(input, signature).is_ok()))
             }
-            Self::Ec(key) => key.verify(scheme, input, signature),
+            Self::Ec(key) => Ok(key.verify(scheme, input, signature)),
             Self::Rsa(_, public) => rsa::verify(public, scheme, input, signature).map(Some),
             Self::Aead(_) | Self::Hmac => {
                 Err(Error::invalid("this type of key does not support verification"))
@@ -55,83 +56,68 @@ impl PreparedKey {
 mod tests {
     use conclave_kernel::crypto::testing::seeded;
 
-    use super::super::ec;
-    use super::super::hash::HashAlgorithm;
-    use super::super::key_type::KeyType;
-    use super::super::material::Material;
-    use super::super::scheme::{Marshaling, Padding, Salt};
     use super::*;
+    use crate::ec;
+    use crate::hash::HashAlgorithm;
+    use crate::key_type::KeyType;
+    use crate::material::Material;
+    use crate::scheme::Marshaling;
 
-    const HASHES: [HashAlgorithm; 5] = [
-        HashAlgorithm::Sha1,
-        HashAlgorithm::Sha2_256,
-        HashAlgorithm::Sha2_384,
-        HashAlgorithm::Sha2_512,
-        HashAlgorithm::Sha3_256,
-    ];
+    fn prehashed(marshaling: Marshaling) -> Scheme {
+        Scheme { prehashed: true, ..Scheme::of_message(HashAlgorithm::Sha2_256, marshaling) }
+    }
 
-    /// A prehashed input goes to the portable library, a message to the tuned one: each must accept what the other made.
-    fn check_both_ways(signer: &PreparedKey, verifier: &PreparedKey, plain: Scheme) {
-        let mut rng = seeded(1);
-        let prehashed = Scheme { prehashed: true, ..plain };
-        let [signed, other] = [&b"signed"[..], b"other"].map(|text| [text.to_vec(), plain.hash.digest(text)]);
-        for (scheme, input) in [plain, prehashed].into_iter().zip(&signed) {
-            let signature = signer.sign(scheme, input, &mut rng).unwrap();
-            for (at, scheme) in [plain, prehashed].into_iter().enumerate() {
-                let verdict = |input: &[u8]| verifier.verify(scheme, input, &signature).unwrap();
-                assert_eq!(
-                    [verdict(&signed[at]), verdict(&other[at])],
-                    [Some(true), Some(false)],
-                    "{scheme:?}"
-                );
+    /// Each line has a type of key, a length, and OpenSSL's signature of so many bytes 0xff, 0xfe, ... as a hash. The private
+    /// keys are bytes of 0x01.
+    #[test]
+    fn each_curve_reads_a_hash_of_any_length_as_openssl_does() {
+        for line in include_str!("vectors/ecdsa.txt").lines() {
+            let [name, length, theirs] = line.split(' ').collect::<Vec<_>>()[..] else { panic!("3 columns") };
+            let key_type = KeyType::named(name).unwrap();
+            let material = Material::of_secret(key_type, vec![1; ec::scalar_bytes(key_type)].into()).unwrap();
+            let key = PreparedKey::of(key_type, &material).unwrap();
+            let hash: Vec<u8> = (0..=u8::MAX).rev().take(length.parse().unwrap()).collect();
+            let other = [&[0], &hash[1..]].concat();
+            let ours =
+                |marshaling| (marshaling, key.sign(prehashed(marshaling), &hash, &mut seeded(1)).unwrap());
+            for (marshaling, signature) in [
+                (Marshaling::Asn1, hex::decode(theirs).unwrap()),
+                ours(Marshaling::Asn1),
+                ours(Marshaling::Jws),
+            ] {
+                let verdict = |hash: &[u8], signature: &[u8]| {
+                    key.verify(prehashed(marshaling), hash, signature).unwrap()
+                };
+                assert_eq!(verdict(&hash, &signature), Some(true), "{name} {length}");
+                assert_eq!(verdict(&other, &signature), Some(false), "{name} {length}");
+                assert_eq!(verdict(&hash, &[&signature[..], &[0]].concat()), None, "{name} {length}");
             }
         }
     }
 
     #[test]
-    fn the_libraries_for_curves_accept_each_others_signatures() {
-        for key_type in [KeyType::EcdsaP256, KeyType::EcdsaP384] {
-            let material = Material::of_secret(key_type, ec::generate(key_type, &mut seeded(2))).unwrap();
-            let ready = PreparedKey::of(key_type, &material).unwrap();
-            let public = PreparedKey::of_public(key_type, material.public()).unwrap();
-            #[cfg(target_arch = "x86_64")]
-            if super::super::ed25519::runs_graviola() {
-                let tuned = ec::tuned::Key::new(key_type, material.secret(), material.public()).unwrap();
-                assert!(
-                    tuned.sign(Scheme::of_message(HashAlgorithm::Sha2_256, Marshaling::Jws), b"").is_some()
-                );
-            }
-            for hash in HASHES {
-                for marshaling in [Marshaling::Asn1, Marshaling::Jws] {
-                    check_both_ways(&ready, &public, Scheme::of_message(hash, marshaling));
+    fn a_key_comes_back_from_its_encodings_only_on_its_own_curve() {
+        let curves = [KeyType::EcdsaP256, KeyType::EcdsaP384, KeyType::EcdsaP521];
+        for key_type in curves {
+            let (secret, mut public) = ec::generate(key_type, &mut seeded(2));
+            for read_as in curves {
+                let is_own = read_as == key_type;
+                for sec1 in [false, true] {
+                    let der = ec::secret_der(key_type, &secret, sec1).unwrap();
+                    assert_eq!(ec::secret_in(read_as, &der), is_own.then(|| secret.clone()));
                 }
+                let der = ec::public_der(key_type, &public).unwrap();
+                assert_eq!(ec::public_in(read_as, &der), is_own.then(|| public.clone()));
             }
-            let scheme = Scheme::of_message(HashAlgorithm::Sha2_256, Marshaling::Asn1);
-            assert_eq!(ready.verify(scheme, b"signed", b"no signature").unwrap(), None);
-            assert!(public.sign(scheme, b"signed", &mut seeded(3)).is_err());
-        }
-    }
-
-    #[test]
-    fn the_libraries_for_rsa_accept_each_others_signatures() {
-        let (secret, _) = rsa::generate(KeyType::Rsa2048, &mut seeded(2)).unwrap();
-        let ready =
-            PreparedKey::of(KeyType::Rsa2048, &Material::of_secret(KeyType::Rsa2048, secret).unwrap())
-                .unwrap();
-        assert!(matches!(&ready, PreparedKey::Rsa(Some(secret), _) if secret.is_tuned()));
-        for hash in HASHES {
-            for padding in [Padding::Pkcs1v15, Padding::Pss(Salt::AsHash), Padding::Pss(Salt::Auto)] {
-                let scheme = Scheme { padding, ..Scheme::of_message(hash, Marshaling::Asn1) };
-                check_both_ways(&ready, &ready, scheme);
+            for out_of_range in [0, 0xff] {
+                assert!(ec::public(key_type, &vec![out_of_range; secret.len()]).is_err());
             }
+            let verifier = PreparedKey::of_public(key_type, &public).unwrap();
+            assert!(verifier.sign(prehashed(Marshaling::Jws), &[1; 32], &mut seeded(3)).is_err());
+            assert_eq!(ec::public_in(key_type, &public), None);
+            public[9] ^= 1;
+            assert!(PreparedKey::of_public(key_type, &public).is_err());
+            assert!(ec::agree(key_type, &secret, &public).is_none());
         }
-        // Verifiers elsewhere may insist on the longest salt, which is what Vault signs with.
-        let with = |salt| Scheme {
-            padding: Padding::Pss(salt),
-            ..Scheme::of_message(HashAlgorithm::Sha2_256, Marshaling::Asn1)
-        };
-        let signature = ready.sign(with(Salt::Auto), b"signed", &mut seeded(3)).unwrap();
-        assert_eq!(ready.verify(with(Salt::Bytes(222)), b"signed", &signature).unwrap(), Some(true));
-        assert_eq!(ready.verify(with(Salt::AsHash), b"signed", &signature).unwrap(), Some(false));
     }
 }

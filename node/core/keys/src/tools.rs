@@ -3,16 +3,18 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use conclave_kernel::backend::schema::{Field, choice, ignored, integer, text};
 use conclave_kernel::{Context, Error, Plan, Reply, fields};
 use serde_json::{Map, Value, json};
-use sha2::{Digest, Sha224, Sha256, Sha384, Sha512};
-use sha3::{Sha3_224, Sha3_256, Sha3_384, Sha3_512};
+
+use crate::hash::HashAlgorithm;
 
 /// There must be fewer random bytes than this.
 const RANDOM_BYTES_END: i64 = 128 * 1024;
 const RANDOM_BYTES_DEFAULT: i64 = 32;
 const SOURCES: [&str; 3] = ["platform", "seal", "all"];
 const ONE_SOURCE: &str = "no seal/entropy augmentation available, using platform entropy source";
+const ALGORITHMS: &str = "sha2-224 sha2-256 sha2-384 sha2-512 sha3-224 sha3-256 sha3-384 sha3-512";
 const ALGORITHM_DEFAULT: &str = "sha2-256";
 
 /// The requests to `sys/tools`.
@@ -76,23 +78,10 @@ fn hash(captured: &str, body: &Map<String, Value>) -> Result<Plan, Error> {
         .decode(input)
         .map_err(|error| Error::invalid(format!("unable to decode input as base64: {}", place(&error))))?;
     let format = Format::of(body, Format::Hex)?;
-    let sum = match algorithm {
-        "sha2-224" => Sha224::digest(&input).to_vec(),
-        "sha2-256" => Sha256::digest(&input).to_vec(),
-        "sha2-384" => Sha384::digest(&input).to_vec(),
-        "sha2-512" => Sha512::digest(&input).to_vec(),
-        "sha3-224" => Sha3_224::digest(&input).to_vec(),
-        "sha3-256" => Sha3_256::digest(&input).to_vec(),
-        "sha3-384" => Sha3_384::digest(&input).to_vec(),
-        "sha3-512" => Sha3_512::digest(&input).to_vec(),
-        _ => {
-            return Err(Error::invalid(
-                "unsupported algorithm: there are sha2-224, sha2-256, sha2-384, sha2-512 and the same of \
-                 sha3",
-            ));
-        }
-    };
-    Ok(Reply::json(&json!({ "sum": format.print(&sum) })).into())
+    let hash = ALGORITHMS.split(' ').find(|name| *name == algorithm).and_then(HashAlgorithm::named).ok_or_else(|| {
+Error::invalid("unsupported algorithm: there are sha2-224, sha2-256, sha2-384, sha2-512 and the same of sha3")
+})?;
+    Ok(Reply::json(&json!({ "sum": format.print(&hash.digest(&input)) })).into())
 }
 
 /// Where a text stops being base64; the message does not repeat the text.
@@ -132,9 +121,18 @@ impl Format {
     }
 }
 
-/// The fields of the two requests, as Vault and OpenBao know them.
-pub const HASH_FIELDS: &str = "input algorithm format urlalgorithm";
-pub const RANDOM_FIELDS: &str = "bytes format source drbg urlbytes";
+pub const HASH_FIELDS: &[Field] = &[
+    text("input", "The data, in base64."),
+    choice("algorithm", ALGORITHMS, "The hash, unless the path names one. Default: `sha2-256`."),
+    choice("format", "hex base64", "Encoding of the result. Default: `hex`."),
+    ignored("urlalgorithm"),
+];
+
+pub const RANDOM_FIELDS: &[Field] = &[
+    integer("bytes", "How many, unless the path says it; less than 131072. Default: 32."),
+    choice("format", "hex base64", "Encoding of the result. Default: `base64`."),
+    ignored("source drbg urlbytes"),
+];
 
 #[cfg(test)]
 mod tests {

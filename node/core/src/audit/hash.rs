@@ -23,7 +23,6 @@ pub(super) type Stated = [u8; PREFIX.len() + 2 * 32 + 1];
 
 /// The key of one device's hashes.
 pub struct Salt {
-    /// Not ring's, which takes longer for short texts.
     key: Hmac<Sha256>,
     /// The hash of the empty string, which is common: each version of a secret has one for a timestamp that
     /// is not set.

@@ -1,4 +1,4 @@
-//! Private keys, between the engine's form and OpenSSH's. `ssh-key` has the formats; the faster libraries of `conclave-keys` sign.
+//! Private keys, between the engine's form and OpenSSH's. `ssh-key` has the formats; `conclave-keys` signs and verifies.
 
 use std::cell::RefCell;
 use std::sync::{Arc, OnceLock};
@@ -11,10 +11,10 @@ use conclave_keys::key_type::{Family, KeyType};
 use conclave_keys::material::Material;
 use conclave_keys::prepared::PreparedKey;
 use conclave_keys::scheme::{Marshaling, Scheme};
-use conclave_keys::{pem, rsa};
+use conclave_keys::{ec, pem, rsa};
 use serde::{Deserialize, Serialize};
 use ssh_key::certificate::Builder;
-use ssh_key::private::{EcdsaKeypair, Ed25519Keypair, KeypairData, RsaKeypair};
+use ssh_key::private::{EcdsaKeypair, Ed25519Keypair, Ed25519PrivateKey, KeypairData, RsaKeypair};
 use ssh_key::public::{EcdsaPublicKey, KeyData};
 use ssh_key::{Algorithm, Certificate, HashAlg, LineEnding, PublicKey, Signature};
 use zeroize::Zeroizing;
@@ -47,6 +47,13 @@ fn mpint(digits: &[u8]) -> Vec<u8> {
     string(
         &[if digits.first().is_some_and(|first| *first >= 0x80) { &[0][..] } else { &[] }, digits].concat(),
     )
+}
+
+/// The digits of the `mpint` that `bytes` begin with, and the rest.
+fn split_mpint(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (length, rest) = bytes.split_first_chunk()?;
+    let (digits, rest) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;
+    Some((digits.strip_prefix(&[0]).unwrap_or(digits), rest))
 }
 
 /// Calls `then` with a new key of the type that the request names. For RSA, it first asks the server to generate one.
@@ -159,7 +166,11 @@ impl PrivateKey {
             KeyData::Rsa(_) => {
                 KeypairData::Rsa(RsaKeypair::try_from(rsa::private(secret)?).map_err(|_| stored::unknown())?)
             }
-            _ => KeypairData::Ed25519(Ed25519Keypair::from_seed(&sized(secret)?)),
+            KeyData::Ed25519(public) => KeypairData::Ed25519(Ed25519Keypair {
+                public,
+                private: Ed25519PrivateKey::from_bytes(&sized(secret)?),
+            }),
+            _ => return Err(stored::unknown()),
         };
         ssh_key::PrivateKey::new(pair, "")
             .and_then(|key| key.to_openssh(LineEnding::LF))
@@ -182,16 +193,9 @@ impl PrivateKey {
             }
         };
         let (public, family) = (self.public()?.key_data().clone(), self.key_type.family());
-        let algorithm =
-            if family == Family::Rsa { Algorithm::Rsa { hash: Some(rsa_hash) } } else { public.algorithm() };
-        let hash = match self.key_type {
-            KeyType::EcdsaP384 => HashAlgorithm::Sha2_384,
-            KeyType::EcdsaP521 => HashAlgorithm::Sha2_512,
-            _ if family == Family::Rsa && rsa_hash == HashAlg::Sha512 => HashAlgorithm::Sha2_512,
-            _ => HashAlgorithm::Sha2_256,
-        };
+        let (algorithm, scheme) = self.algorithm(&public, rsa_hash);
         let sign = |message: &[u8]| {
-            let bytes = prepared.sign(Scheme::of_message(hash, Marshaling::Jws), message, ctx.rng).ok()?;
+            let bytes = prepared.sign(scheme, message, ctx.rng).ok()?;
             let bytes = if family == Family::Ec {
                 bytes.chunks(bytes.len() / 2).flat_map(mpint).collect()
             } else {
@@ -202,6 +206,45 @@ impl PrivateKey {
         content
             .sign(&Signer { public, sign: RefCell::new(sign) })
             .map_err(|_| Error::Corrupt("an issuer's key does not sign".to_owned()))
+    }
+
+    pub fn has_signed(&self, certificate: &Certificate) -> bool {
+        self.public().is_ok_and(|key| key.key_data() == certificate.signature_key())
+            && self.verify(certificate) == Some(true)
+    }
+
+    fn verify(&self, certificate: &Certificate) -> Option<bool> {
+        let signature = certificate.signature();
+        let algorithms =
+            [HashAlg::Sha256, HashAlg::Sha512].map(|hash| self.algorithm(certificate.signature_key(), hash));
+        let (_, scheme) =
+            algorithms.into_iter().find(|(algorithm, _)| *algorithm == signature.algorithm())?;
+        // The signature is the last field, and covers all others.
+        let whole = certificate.to_bytes().ok()?;
+        let signed = whole.strip_suffix(&string(&Vec::try_from(signature.clone()).ok()?)[..])?;
+        let bytes = if self.key_type.family() == Family::Ec {
+            let (r, rest) = split_mpint(signature.as_bytes())?;
+            ec::fixed_signature(self.key_type, r, split_mpint(rest)?.0)?
+        } else {
+            signature.as_bytes().to_vec()
+        };
+        PreparedKey::of_public(self.key_type, self.material.public())
+            .ok()?
+            .verify(scheme, signed, &bytes)
+            .ok()?
+    }
+
+    /// SSH's name for this key's signatures, and how they are made (RFC 5656 and 8332).
+    fn algorithm(&self, public: &KeyData, rsa_hash: HashAlg) -> (Algorithm, Scheme) {
+        let is_rsa = self.key_type.family() == Family::Rsa;
+        let hash = match self.key_type {
+            KeyType::EcdsaP384 => HashAlgorithm::Sha2_384,
+            KeyType::EcdsaP521 => HashAlgorithm::Sha2_512,
+            _ if is_rsa && rsa_hash == HashAlg::Sha512 => HashAlgorithm::Sha2_512,
+            _ => HashAlgorithm::Sha2_256,
+        };
+        let algorithm = if is_rsa { Algorithm::Rsa { hash: Some(rsa_hash) } } else { public.algorithm() };
+        (algorithm, Scheme::of_message(hash, Marshaling::Jws))
     }
 }
 

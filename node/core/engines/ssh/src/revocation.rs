@@ -162,11 +162,8 @@ fn presented(ctx: &Context<'_>, mount: &Mount, text: &str) -> Result<Issued, Err
         .filter(|text| text.len() <= SIGNED_BYTES_MAX)
         .and_then(|text| Certificate::from_openssh(text).ok());
     let certificate = certificate.filter(|certificate| certificate.serial() != 0).ok_or_else(refuse)?;
-    let is_signer = |issuer: &issuer::Issuer| {
-        issuer.key.public().is_ok_and(|key| key.key_data() == certificate.signature_key())
-    };
     ctx.view.spend(1_000)?;
-    if !issuer::load(ctx, mount)?.0.all.iter().any(is_signer) || certificate.verify_signature().is_err() {
+    if !issuer::load(ctx, mount)?.0.all.iter().any(|issuer| issuer.key.has_signed(&certificate)) {
         return Err(refuse());
     }
     Issued::of(&certificate, "", "")

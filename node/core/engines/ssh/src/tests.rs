@@ -7,7 +7,7 @@ use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::plan::Requester;
 use conclave_proto::log::Txn;
 use serde_json::{Value, json};
-use ssh_key::{Certificate, HashAlg, PrivateKey, PublicKey};
+use ssh_key::{Certificate, PrivateKey, PublicKey};
 
 use crate::Ssh;
 
@@ -74,10 +74,19 @@ fn each_type_of_key_signs_and_comes_back_from_its_export() {
         );
         let signed = post(&mut harness, "sign/r", json!({"public_key": public, "valid_principals": "b, a"}));
         let certificate = Certificate::from_openssh(signed["signed_key"].as_str().unwrap().trim()).unwrap();
-        let trusted = PublicKey::from_openssh(issuer["public_key"].as_str().unwrap().trim())
-            .unwrap()
-            .fingerprint(HashAlg::Sha256);
-        certificate.validate_at(harness.now_ms / 1_000, &[trusted]).unwrap();
+        let trusted = PublicKey::from_openssh(issuer["public_key"].as_str().unwrap().trim()).unwrap();
+        assert_eq!(certificate.signature_key(), trusted.key_data());
+        assert!((certificate.valid_after()..certificate.valid_before()).contains(&(harness.now_ms / 1_000)));
+        // A revocation checks the signature. The byte that is changed is one of the nonce.
+        let mut changed = certificate.to_bytes().unwrap();
+        changed[50] ^= 1;
+        for (presented, is_taken) in
+            [(&Certificate::from_bytes(&changed).unwrap(), false), (&certificate, true)]
+        {
+            let answer =
+                send(&mut harness, "", "revoke", json!({"signed_key": presented.to_openssh().unwrap()}));
+            assert_eq!(answer.status < 300, is_taken, "{key_type} {bits}: {}", answer.error);
+        }
         assert_eq!(
             (certificate.valid_principals(), certificate.valid_before() - certificate.valid_after()),
             (&["a", "b"].map(String::from)[..], 3_630)

@@ -326,11 +326,7 @@ fn bytes_of(value: &Value, length: usize) -> Option<Zeroizing<Vec<u8>>> {
 }
 
 fn read_ec(key_type: KeyType, entry: &Value) -> Option<Material> {
-    let length = match key_type {
-        KeyType::EcdsaP384 => 48,
-        KeyType::EcdsaP521 => 66,
-        _ => 32,
-    };
+    let length = ec::scalar_bytes(key_type);
     if !entry["ec_d"].is_null() {
         return Material::of_secret(key_type, bytes_of(&entry["ec_d"], length)?).ok();
     }
@@ -338,7 +334,7 @@ fn read_ec(key_type: KeyType, entry: &Value) -> Option<Material> {
     let public = [&[0x04][..], &x, &y].concat();
     // Checks that the point is on the curve.
     ec::public_der(key_type, &public).ok()?;
-    Some(Material::Pair { secret: Zeroizing::default(), public: public.into() })
+    Some(Material::of_public(&public))
 }
 
 fn read_rsa(key_type: KeyType, entry: &Value) -> Option<Material> {
@@ -352,7 +348,7 @@ fn read_rsa(key_type: KeyType, entry: &Value) -> Option<Material> {
         let public = ::rsa::PublicKey::new(number(&public["N"])?, number(&public["E"])?).ok()?;
         let der = rsa::public_der(&public).ok()?;
         rsa::public_in(key_type, &der)?;
-        return Some(Material::Pair { secret: Zeroizing::default(), public: der.into() });
+        return Some(Material::of_public(&der));
     }
     let primes = secret["Primes"].as_array()?.iter().map(number).collect::<Option<Vec<_>>>()?;
     let key = ::rsa::PrivateKey::from_primes(primes, number(&secret["E"])?).ok()?;

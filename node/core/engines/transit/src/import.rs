@@ -3,8 +3,7 @@
 
 use std::sync::Arc;
 
-use aes_gcm::aes::Aes256;
-use aes_kw::{AesKwp, KeyInit as _};
+use aws_lc_rs::key_wrap::{AES_256, AesKek, KeyWrapPadded as _};
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, fields};
 use conclave_keys::hash::HashAlgorithm;
 use conclave_keys::key_type::{Family, KeyType};
@@ -21,7 +20,6 @@ use crate::{manage, text};
 /// No key of a client can have this name.
 const WRAPPING_KEY: &str = "/wrapping";
 const WRAPPED_KEY_BYTES: usize = 512;
-const AES_KEY_BYTES: usize = 32;
 
 /// `wrapping_key`: the public key that wraps keys for import. It is generated at the first request.
 pub fn read_wrapping_key(ctx: &mut Context<'_>, mount: &Mount) -> Result<Plan, Error> {
@@ -58,16 +56,16 @@ pub fn hash_function(name: &str) -> Result<HashAlgorithm, Error> {
 /// [`Error::Invalid`]: it cannot be wrapped by this one.
 pub fn wrap(
     ctx: &mut Context<'_>,
-    wrapping: &::rsa::PublicKey,
+    wrapping: &rsa::Public,
     hash: HashAlgorithm,
     secret: &[u8],
 ) -> Result<Vec<u8>, Error> {
     let refused = || Error::invalid("the destination key is too short to wrap with this hash");
     let once = key::random(ctx);
-    let mut wrapped = rsa::wrap_key(wrapping, hash, &once, ctx.rng).ok_or_else(refused)?;
+    let mut wrapped = rsa::encrypt_oaep(wrapping, hash, &once, ctx.rng).ok_or_else(refused)?;
     let mut room = vec![0; secret.len().div_ceil(8) * 8 + 8];
-    let cipher = AesKwp::<Aes256>::new_from_slice(&once).map_err(|_| refused())?;
-    wrapped.extend_from_slice(cipher.wrap_key(secret, &mut room).map_err(|_| refused())?);
+    let cipher = AesKek::new(&AES_256, &once).map_err(|_| refused())?;
+    wrapped.extend_from_slice(cipher.wrap_with_padding(secret, &mut room).map_err(|_| refused())?);
     Ok(wrapped)
 }
 
@@ -90,10 +88,10 @@ fn unwrap(
         return Err(refused());
     };
     ctx.view.spend(loaded.key.key_type.steps())?;
-    let once = rsa::unwrap_key(secret, hash, once, ctx.rng).filter(|key| key.len() == AES_KEY_BYTES);
-    let cipher = AesKwp::<Aes256>::new_from_slice(&once.ok_or_else(refused)?).map_err(|_| refused())?;
+    let once = rsa::decrypt_oaep(secret, hash, once, ctx.rng);
+    let cipher = AesKek::new(&AES_256, &once.ok_or_else(refused)?).map_err(|_| refused())?;
     let mut room = Zeroizing::new(vec![0; rest.len()]);
-    let length = cipher.unwrap_key(rest, &mut room).map_err(|_| refused())?.len();
+    let length = cipher.unwrap_with_padding(rest, &mut room).map_err(|_| refused())?.len();
     room.truncate(length);
     Ok(room)
 }
@@ -265,8 +263,18 @@ pub fn derive_key(
     let version_asked =
         crate::encryption::usable_version(&base.key, text::version(body, "base_key_version")?)?;
     let material = &base.key.version(version_asked)?.material;
-    ctx.view.spend(base.key.key_type.steps())?;
-    let common = ec::agree(base.key.key_type, material.secret(), &named("peer_public_key")?)?;
+    if !material.has_secret() {
+        return Err(Error::invalid("this version of the base key has no private key"));
+    }
+    let curve = base.key.key_type;
+    ctx.view.spend(curve.steps())?;
+    let peer = pem::public_key(named("peer_public_key")?.trim()).and_then(|der| ec::public_in(curve, &der));
+    let common = peer.and_then(|peer| ec::agree(curve, material.secret(), &peer)).ok_or_else(|| {
+        Error::invalid(format!(
+            "peer_public_key must be a public key (PEM) on the curve of the base key, {}",
+            curve.name()
+        ))
+    })?;
     let mut secret = Zeroizing::new(vec![0; key_type.key_bytes()]);
     let expanded = hkdf::Hkdf::<sha2::Sha256>::new(None, &common).expand(&[], &mut secret);
     expanded.map_err(|_| Error::Corrupt("a transit key cannot be used for derivation".to_owned()))?;

@@ -112,7 +112,7 @@ fn sign_one(
     let signature = if loaded.key.derived {
         let pair = derived_pair(loaded, version, item)?;
         public_key = Some(text::encode(&pair.public_key()).to_string());
-        pair.sign(input).to_vec()
+        pair.sign(input)
     } else {
         loaded.ready(version)?.sign(scheme, input, ctx.rng)?
     };

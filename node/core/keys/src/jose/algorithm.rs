@@ -1,31 +1,29 @@
-//! The supported signature algorithms. All are asymmetric, so the cluster never has a signing key.
+//! The signature algorithms of JWS (RFC 7518 and 8037), for logins, identity tokens and ACME. All are asymmetric.
 
 use serde::{Deserialize, Serialize};
 
+use crate::hash::HashAlgorithm::{self, Sha2_256, Sha2_384, Sha2_512};
+use crate::key_type::KeyType::{self, EcdsaP256, EcdsaP384, EcdsaP521, Ed25519, Rsa2048};
+use crate::scheme::{Marshaling, Padding, Salt, Scheme};
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
 pub enum Algorithm {
-    #[serde(rename = "RS256")]
     Rs256,
-    #[serde(rename = "RS384")]
     Rs384,
-    #[serde(rename = "RS512")]
     Rs512,
-    #[serde(rename = "PS256")]
     Ps256,
-    #[serde(rename = "PS384")]
     Ps384,
-    #[serde(rename = "PS512")]
     Ps512,
-    #[serde(rename = "ES256")]
     Es256,
-    #[serde(rename = "ES384")]
     Es384,
+    Es512,
     #[serde(rename = "EdDSA")]
     EdDsa,
 }
 
 impl Algorithm {
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Rs256,
         Self::Rs384,
         Self::Rs512,
@@ -34,26 +32,47 @@ impl Algorithm {
         Self::Ps512,
         Self::Es256,
         Self::Es384,
+        Self::Es512,
         Self::EdDsa,
     ];
 
-    /// The name in RFC 7518 and RFC 8037.
-    pub fn name(self) -> &'static str {
+    fn row(self) -> (&'static str, KeyType, HashAlgorithm) {
         match self {
-            Self::Rs256 => "RS256",
-            Self::Rs384 => "RS384",
-            Self::Rs512 => "RS512",
-            Self::Ps256 => "PS256",
-            Self::Ps384 => "PS384",
-            Self::Ps512 => "PS512",
-            Self::Es256 => "ES256",
-            Self::Es384 => "ES384",
-            Self::EdDsa => "EdDSA",
+            Self::Rs256 => ("RS256", Rsa2048, Sha2_256),
+            Self::Rs384 => ("RS384", Rsa2048, Sha2_384),
+            Self::Rs512 => ("RS512", Rsa2048, Sha2_512),
+            Self::Ps256 => ("PS256", Rsa2048, Sha2_256),
+            Self::Ps384 => ("PS384", Rsa2048, Sha2_384),
+            Self::Ps512 => ("PS512", Rsa2048, Sha2_512),
+            Self::Es256 => ("ES256", EcdsaP256, Sha2_256),
+            Self::Es384 => ("ES384", EcdsaP384, Sha2_384),
+            Self::Es512 => ("ES512", EcdsaP521, Sha2_512),
+            Self::EdDsa => ("EdDSA", Ed25519, Sha2_512),
         }
     }
 
     /// Names are case-sensitive; `none`, in whatever case, is not an algorithm.
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|algorithm| algorithm.name() == name)
+    }
+
+    pub fn name(self) -> &'static str {
+        self.row().0
+    }
+
+    /// The only type of key that it is for; of RSA, the smallest.
+    pub fn key_type(self) -> KeyType {
+        self.row().1
+    }
+
+    /// Also the hash of OpenID Connect's `at_hash` and `c_hash`.
+    pub fn hash(self) -> HashAlgorithm {
+        self.row().2
+    }
+
+    pub fn scheme(self) -> Scheme {
+        let is_pss = matches!(self, Self::Ps256 | Self::Ps384 | Self::Ps512);
+        let padding = if is_pss { Padding::Pss(Salt::AsHash) } else { Padding::Pkcs1v15 };
+        Scheme { padding, ..Scheme::of_message(self.hash(), Marshaling::Jws) }
     }
 }

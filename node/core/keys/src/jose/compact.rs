@@ -31,6 +31,11 @@ impl<'t> Compact<'t> {
         if token.len() > TOKEN_BYTES_MAX {
             return Err("the token is too long");
         }
+        Self::parse_unbounded(token)
+    }
+
+    /// For the cluster's own identity tokens, whose templates can make them as long as a request.
+    pub fn parse_unbounded(token: &'t str) -> Result<Self, &'static str> {
         let mut parts = token.split('.');
         let (Some(header), Some(payload), Some(signature), None) =
             (parts.next(), parts.next(), parts.next(), parts.next())

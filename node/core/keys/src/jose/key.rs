@@ -1,69 +1,43 @@
-//! Public keys. The type of the key decides which algorithms it can verify: if the token decided,
-//! an RSA key could be used as an HMAC secret.
+//! Public keys, as JWKs (RFC 7517) and as X.509 has them. The type of the key decides which algorithms it can verify: if the
+//! token decided, an RSA key could be used as an HMAC secret.
 
-use aws_lc_rs::signature::{
-    self as ring_signature, EcdsaVerificationAlgorithm, RsaParameters, UnparsedPublicKey,
-};
+use aws_lc_rs::encoding::AsDer as _;
+use aws_lc_rs::rsa::{PublicKey as RsaPublicKey, PublicKeyComponents};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use conclave_kernel::Error;
 use rustls_pki_types::pem::{PemObject as _, SectionKind};
+use serde_json::{Value, json};
 use x509_parser::prelude::{FromDer as _, SubjectPublicKeyInfo, X509Certificate};
 use x509_parser::public_key::PublicKey;
 
-use super::algorithm::Algorithm as A;
+use super::algorithm::Algorithm;
+use crate::hash::HashAlgorithm;
+use crate::key_type::{Family, KeyType};
+use crate::material::Material;
+use crate::prepared::PreparedKey;
+use crate::{ec, ed25519, malformed, without_leading_zeros};
 
-/// Size of an RSA key's modulus, in bits: shorter ones can be broken, longer ones cost too much.
-const RSA_BITS_MIN: usize = 2_048;
-const RSA_BITS_MAX: usize = 8_192;
-/// Longest public exponent, in bytes.
+/// Longest public exponent of RSA, in bytes: a longer one makes each verification costly.
 const EXPONENT_BYTES_MAX: usize = 4;
-const ED25519_BYTES: usize = 32;
-/// Length of an uncompressed point: one byte for the format, and two coordinates.
-const P256_POINT_BYTES: usize = 1 + 2 * 32;
-const P384_POINT_BYTES: usize = 1 + 2 * 48;
-pub const UNCOMPRESSED: u8 = 4;
-
-const OID_P256: &str = "1.2.840.10045.3.1.7";
-const OID_P384: &str = "1.3.132.0.34";
+/// The first byte of a point that has both coordinates.
+const UNCOMPRESSED: u8 = 4;
+const CURVES: [KeyType; 3] = [KeyType::EcdsaP256, KeyType::EcdsaP384, KeyType::EcdsaP521];
 const OID_ED25519: &str = "1.3.101.112";
+const NO_KEY: &str = "data does not contain any valid public keys";
 
 /// A public key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Key {
-    Rsa {
-        modulus: Vec<u8>,
-        exponent: Vec<u8>,
-    },
-    /// Uncompressed points.
-    P256(Vec<u8>),
-    P384(Vec<u8>),
-    Ed25519(Vec<u8>),
+pub struct Key {
+    /// RSA keys of other sizes have the type that is nearest in cost.
+    key_type: KeyType,
+    public: Vec<u8>,
 }
 
 impl Key {
-    /// # Errors
-    /// An error message: the key is too short or too long.
-    pub fn rsa(modulus: &[u8], exponent: &[u8]) -> Result<Self, &'static str> {
-        let (modulus, exponent) = (without_zeros(modulus), without_zeros(exponent));
-        let bits = modulus.first().map_or(0, |first| modulus.len() * 8 - first.leading_zeros() as usize);
-        if !(RSA_BITS_MIN..=RSA_BITS_MAX).contains(&bits) {
-            return Err("an RSA key must have 2048 to 8192 bits");
-        }
-        if exponent.is_empty() || exponent.len() > EXPONENT_BYTES_MAX {
-            return Err("the exponent of an RSA key is too large");
-        }
-        Ok(Self::Rsa { modulus: modulus.to_vec(), exponent: exponent.to_vec() })
-    }
-
-    /// An ECDSA key from an uncompressed point.
-    pub fn point(bytes: &[u8]) -> Option<Self> {
-        match (bytes.first(), bytes.len()) {
-            (Some(&UNCOMPRESSED), P256_POINT_BYTES) => Some(Self::P256(bytes.to_vec())),
-            (Some(&UNCOMPRESSED), P384_POINT_BYTES) => Some(Self::P384(bytes.to_vec())),
-            _ => None,
-        }
-    }
-
-    pub fn ed25519(bytes: &[u8]) -> Option<Self> {
-        (bytes.len() == ED25519_BYTES).then(|| Self::Ed25519(bytes.to_vec()))
+    /// One of the cluster's own keys, as [`Material`] has it.
+    pub fn new(key_type: KeyType, public: &[u8]) -> Self {
+        Self { key_type, public: public.to_vec() }
     }
 
     /// Reads the first PEM section of `text`: a public key or a certificate.
@@ -71,73 +45,111 @@ impl Key {
     /// # Errors
     /// An error message: there is no key of a supported type.
     pub fn of_pem(text: &str) -> Result<Self, &'static str> {
-        const NONE: &str = "data does not contain any valid public keys";
-        let mut sections = <(SectionKind, Vec<u8>)>::pem_slice_iter(text.as_bytes());
-        let (kind, der) = sections.next().and_then(Result::ok).ok_or(NONE)?;
-        match kind {
-            SectionKind::PublicKey => {
-                let (rest, info) = SubjectPublicKeyInfo::from_der(&der).map_err(|_| NONE)?;
-                if rest.is_empty() { Self::of_info(&info) } else { Err(NONE) }
+        match <(SectionKind, Vec<u8>)>::pem_slice_iter(text.as_bytes()).next() {
+            Some(Ok((SectionKind::PublicKey, der))) => Self::from_der(&der),
+            Some(Ok((SectionKind::Certificate, der))) => {
+                let (_, certificate) = X509Certificate::from_der(&der).map_err(|_| NO_KEY)?;
+                Self::from_der(certificate.public_key().raw)
             }
-            SectionKind::Certificate => {
-                let (_, certificate) = X509Certificate::from_der(&der).map_err(|_| NONE)?;
-                Self::of_info(certificate.public_key())
-            }
-            _ => Err(NONE),
+            _ => Err(NO_KEY),
         }
     }
 
-    fn of_info(info: &SubjectPublicKeyInfo<'_>) -> Result<Self, &'static str> {
-        const NOT_SUPPORTED: &str = "a key must be RSA, ECDSA on P-256 or P-384, or Ed25519";
-        if info.algorithm.algorithm.to_id_string() == OID_ED25519 {
-            return Self::ed25519(&info.subject_public_key.data).ok_or(NOT_SUPPORTED);
-        }
-        match info.parsed() {
-            Ok(PublicKey::RSA(key)) => Self::rsa(key.modulus, key.exponent),
-            Ok(PublicKey::EC(point)) => {
-                let curve = info.algorithm.parameters.as_ref().and_then(|named| named.as_oid().ok());
-                let curve = curve.map(|curve| curve.to_id_string());
-                match (Self::point(point.data()), curve.as_deref()) {
-                    (Some(key @ Self::P256(_)), Some(OID_P256)) => Ok(key),
-                    (Some(key @ Self::P384(_)), Some(OID_P384)) => Ok(key),
-                    _ => Err(NOT_SUPPORTED),
-                }
+    /// As [`Key::of_pem`], from a `SubjectPublicKeyInfo`.
+    pub fn from_der(der: &[u8]) -> Result<Self, &'static str> {
+        let Ok(([], info)) = SubjectPublicKeyInfo::from_der(der) else { return Err(NO_KEY) };
+        let key = match info.parsed() {
+            Ok(PublicKey::RSA(key)) => return Self::rsa(key.modulus, key.exponent),
+            _ if info.algorithm.algorithm.to_id_string() == OID_ED25519 => {
+                Self::ed25519(&info.subject_public_key.data)
             }
-            _ => Err(NOT_SUPPORTED),
+            _ => CURVES
+                .into_iter()
+                .find_map(|key_type| Some(Self { key_type, public: ec::public_in(key_type, der)? })),
+        };
+        key.ok_or("a key must be RSA, ECDSA on P-256, P-384 or P-521, or Ed25519")
+    }
+
+    /// `None`: it is malformed, weak, or of a type that is not supported.
+    pub fn from_jwk(jwk: &Value) -> Option<Self> {
+        let number = |name: &str| URL_SAFE_NO_PAD.decode(jwk[name].as_str()?).ok();
+        match (jwk["kty"].as_str()?, jwk["crv"].as_str()) {
+            ("RSA", _) => Self::rsa(&number("n")?, &number("e")?).ok(),
+            ("EC", curve) => {
+                let key_type = CURVES.into_iter().find(|key_type| key_type.curve() == curve)?;
+                let coordinate =
+                    |name| number(name).filter(|bytes| bytes.len() == ec::scalar_bytes(key_type));
+                Some(Self {
+                    key_type,
+                    public: [vec![UNCOMPRESSED], coordinate("x")?, coordinate("y")?].concat(),
+                })
+            }
+            ("OKP", Some("Ed25519")) => Self::ed25519(&number("x")?),
+            _ => None,
         }
+    }
+
+    fn rsa(modulus: &[u8], exponent: &[u8]) -> Result<Self, &'static str> {
+        let [n, e] = [modulus, exponent].map(without_leading_zeros);
+        let key_type = match n.first().map_or(0, |first| n.len() * 8 - first.leading_zeros() as usize) {
+            2_048 => KeyType::Rsa2048,
+            2_049..=8_192 => KeyType::Rsa4096,
+            // Shorter keys can be broken, and longer ones cost too much.
+            _ => return Err("an RSA key must have 2048 to 8192 bits"),
+        };
+        if e.len() > EXPONENT_BYTES_MAX {
+            return Err("the exponent of an RSA key is too large");
+        }
+        Ok(Self::new(key_type, PublicKeyComponents { n, e }.as_der().map_err(|_| NO_KEY)?.as_ref()))
+    }
+
+    pub(super) fn ed25519(bytes: &[u8]) -> Option<Self> {
+        (bytes.len() == ed25519::PUBLIC_KEY_BYTES).then(|| Self::new(KeyType::Ed25519, bytes))
+    }
+
+    pub fn key_type(&self) -> KeyType {
+        self.key_type
+    }
+
+    /// `SubjectPublicKeyInfo`.
+    pub fn to_der(&self) -> Result<Vec<u8>, Error> {
+        Material::of_public(&self.public).public_der(self.key_type)
+    }
+
+    /// Only the required members, in alphabetical order, which [`Key::thumbprint`] relies on.
+    pub fn to_jwk(&self) -> Result<Value, Error> {
+        let text = |bytes: &[u8]| URL_SAFE_NO_PAD.encode(bytes);
+        Ok(match self.key_type.family() {
+            Family::Ed25519 => json!({ "crv": "Ed25519", "kty": "OKP", "x": text(&self.public) }),
+            Family::Ec => {
+                let coordinates = self.public.get(1..).ok_or_else(malformed)?;
+                let (x, y) = coordinates.split_at(coordinates.len() / 2);
+                json!({ "crv": self.key_type.curve(), "kty": "EC", "x": text(x), "y": text(y) })
+            }
+            _ => {
+                let key = RsaPublicKey::from_der(&self.public).map_err(|_| malformed())?;
+                let PublicKeyComponents { n, e } = PublicKeyComponents::<Vec<u8>>::from(&key);
+                json!({ "e": text(&e), "kty": "RSA", "n": text(&n) })
+            }
+        })
+    }
+
+    /// RFC 7638. It is made from the numbers, so that a key has only one however it was spelled.
+    pub fn thumbprint(&self) -> Result<String, Error> {
+        Ok(URL_SAFE_NO_PAD.encode(HashAlgorithm::Sha2_256.digest(self.to_jwk()?.to_string().as_bytes())))
+    }
+
+    /// Whether the algorithm is for this type of key.
+    pub fn supports(&self, algorithm: Algorithm) -> bool {
+        let required = algorithm.key_type();
+        (required.family(), required.curve()) == (self.key_type.family(), self.key_type.curve())
     }
 
     /// Whether `signature` is a valid signature of `message` by this key. It never is if
     /// `algorithm` is for another type of key.
-    pub fn verifies(&self, algorithm: A, message: &[u8], signature: &[u8]) -> bool {
-        let rsa = |parameters: &'static RsaParameters| match self {
-            Self::Rsa { modulus, exponent } => {
-                let key = ring_signature::RsaPublicKeyComponents { n: modulus, e: exponent };
-                key.verify(parameters, message, signature).is_ok()
-            }
-            _ => false,
-        };
-        let ecdsa = |point: &[u8], parameters: &'static EcdsaVerificationAlgorithm| {
-            UnparsedPublicKey::new(parameters, point).verify(message, signature).is_ok()
-        };
-        match (algorithm, self) {
-            (A::Rs256, _) => rsa(&ring_signature::RSA_PKCS1_2048_8192_SHA256),
-            (A::Rs384, _) => rsa(&ring_signature::RSA_PKCS1_2048_8192_SHA384),
-            (A::Rs512, _) => rsa(&ring_signature::RSA_PKCS1_2048_8192_SHA512),
-            (A::Ps256, _) => rsa(&ring_signature::RSA_PSS_2048_8192_SHA256),
-            (A::Ps384, _) => rsa(&ring_signature::RSA_PSS_2048_8192_SHA384),
-            (A::Ps512, _) => rsa(&ring_signature::RSA_PSS_2048_8192_SHA512),
-            (A::Es256, Self::P256(point)) => ecdsa(point, &ring_signature::ECDSA_P256_SHA256_FIXED),
-            (A::Es384, Self::P384(point)) => ecdsa(point, &ring_signature::ECDSA_P384_SHA384_FIXED),
-            (A::EdDsa, Self::Ed25519(key)) => {
-                UnparsedPublicKey::new(&ring_signature::ED25519, key).verify(message, signature).is_ok()
-            }
-            (A::Es256 | A::Es384 | A::EdDsa, _) => false,
-        }
+    pub fn verifies(&self, algorithm: Algorithm, message: &[u8], signature: &[u8]) -> bool {
+        self.supports(algorithm)
+            && PreparedKey::of_public(self.key_type, &self.public)
+                .is_ok_and(|key| key.verify(algorithm.scheme(), message, signature) == Ok(Some(true)))
     }
-}
-
-fn without_zeros(number: &[u8]) -> &[u8] {
-    let zeros = number.iter().take_while(|byte| **byte == 0).count();
-    &number[zeros..]
 }

@@ -1,14 +1,12 @@
 //! Verifies tokens with the keys of one issuer: configured keys, or a published JSON Web Key Set
 //! (RFC 7517).
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use conclave_kernel::strict_json as json;
 use serde_json::{Map, Value};
 
 use super::algorithm::Algorithm;
 use super::compact::Compact;
-use super::key::{Key, UNCOMPRESSED};
+use super::key::Key;
 
 /// Maximum number of keys in a set: each one that could match is tried.
 pub const KEYS_MAX: usize = 64;
@@ -73,7 +71,7 @@ impl KeySet {
         if listed.len() > KEYS_MAX {
             return Err("the set has too many keys");
         }
-        let keys = listed.iter().filter_map(Value::as_object).filter_map(Named::published).collect();
+        let keys = listed.iter().filter_map(Named::published).collect();
         Ok(Self { keys, has_ids: true })
     }
 
@@ -95,9 +93,7 @@ impl KeySet {
 }
 
 impl Named {
-    fn published(jwk: &Map<String, Value>) -> Option<Self> {
-        let text = |name: &str| jwk.get(name).and_then(Value::as_str);
-        let number = |name: &str| URL_SAFE_NO_PAD.decode(text(name)?).ok();
+    fn published(jwk: &Value) -> Option<Self> {
         let is_for_signatures = jwk.get("use").is_none_or(|purpose| purpose == "sig")
             && jwk.get("key_ops").is_none_or(|named| {
                 named.as_array().is_some_and(|named| named.iter().any(|operation| operation == "verify"))
@@ -105,20 +101,10 @@ impl Named {
         if !is_for_signatures {
             return None;
         }
-        let key = match (text("kty")?, text("crv")) {
-            ("RSA", _) => Key::rsa(&number("n")?, &number("e")?).ok()?,
-            ("EC", Some(curve)) => {
-                let key = Key::point(&[&[UNCOMPRESSED][..], &number("x")?[..], &number("y")?[..]].concat())?;
-                let is_named = matches!((&key, curve), (Key::P256(_), "P-256") | (Key::P384(_), "P-384"));
-                is_named.then_some(key)?
-            }
-            ("OKP", Some("Ed25519")) => Key::ed25519(&number("x")?)?,
-            _ => return None,
-        };
         let algorithm = match jwk.get("alg") {
             None => None,
             Some(named) => Some(Algorithm::named(named.as_str()?)?),
         };
-        Some(Self { id: text("kid").map(str::to_owned), algorithm, key })
+        Some(Self { id: jwk["kid"].as_str().map(str::to_owned), algorithm, key: Key::from_jwk(jwk)? })
     }
 }

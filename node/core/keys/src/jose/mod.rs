@@ -1,4 +1,4 @@
-//! Verifies JSON Web Tokens (JWS, RFC 7515) of other issuers, for all login methods.
+//! Verifies JSON Web Signatures (RFC 7515): for all login methods, identity tokens and ACME.
 //!
 //! ```text
 //! compact (parts, header) -> keys (by ID, algorithm) -> key (signature) -> claims (issuer, audience, times)

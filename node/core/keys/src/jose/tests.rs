@@ -72,6 +72,25 @@ fn tokens_of_the_standards_are_verified() {
     assert!(ed.unwrap().verifies(Algorithm::EdDsa, signed, &hex::decode(signature).unwrap()));
 }
 
+#[test]
+fn a_key_is_the_same_in_every_form() {
+    for signer in Signer::all() {
+        let key = Key::from_jwk(&signer.jwk("k")).unwrap();
+        assert_eq!(Key::of_pem(&signer.pem()).unwrap(), key);
+        assert_eq!(Key::from_der(&key.to_der().unwrap()).unwrap(), key);
+        assert_eq!(Key::from_jwk(&key.to_jwk().unwrap()).unwrap(), key);
+        let supported = Algorithm::ALL.into_iter().filter(|algorithm| key.supports(*algorithm));
+        // Records have these names too.
+        assert_eq!(json!(supported.collect::<Vec<_>>()), json!(signer.algorithms()));
+    }
+    // RFC 8037, A.3.
+    let jwk = json!({ "kty": "OKP", "crv": "Ed25519", "x": "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo" });
+    assert_eq!(
+        Key::from_jwk(&jwk).unwrap().thumbprint().unwrap(),
+        "kPrK_qmxVWaYVA9wwBF6Iuo3vVzz7TxHCTwXBygrS4k"
+    );
+}
+
 /// CVE-2015-9235 and many like it: the public key must not be enough to sign a token.
 #[test]
 fn no_token_chooses_by_what_it_is_verified() {
@@ -79,7 +98,7 @@ fn no_token_chooses_by_what_it_is_verified() {
     let claims = encode(r#"{"sub":"eve"}"#);
     for keys in [given(&[&rsa, &p256]), published(&[rsa.jwk("a"), p256.jwk("b")])] {
         for none in
-            ["none", "None", "NONE", "nOnE", "", "HS256", "rs256", "RS256 ", "ES512", "ES256K", "RSA-OAEP"]
+            ["none", "None", "NONE", "nOnE", "", "HS256", "rs256", "RS256 ", "ES521", "ES256K", "RSA-OAEP"]
         {
             let head = encode(json!({ "alg": none }).to_string());
             for signature in ["", "AA"] {
@@ -101,7 +120,9 @@ fn no_token_chooses_by_what_it_is_verified() {
             }
         }
         // A signature of the one kind under the name of another, and none at all.
-        for (signer, alg) in [(&rsa, "ES256"), (&rsa, "EdDSA"), (&p256, "RS256"), (&p256, "ES384")] {
+        for (signer, alg) in
+            [(&rsa, "ES256"), (&rsa, "EdDSA"), (&p256, "RS256"), (&p256, "ES384"), (&p256, "ES512")]
+        {
             assert_eq!(
                 refusal(&keys, &signer.sign(&json!({ "alg": alg }), "{}")),
                 Unverified::Signature,

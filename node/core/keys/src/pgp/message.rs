@@ -1,17 +1,18 @@
 //! An encrypted message in the form that every OpenPGP program reads: a session key for one recipient (version 3), and data
 //! with a modification detection code (version 1), under AES-256 (RFC 9580, sections 5.1, 5.13 and 11.5).
 
-use aes_gcm::aes::cipher::{BlockCipherEncrypt as _, KeyInit as _};
-use aes_gcm::aes::{Aes128, Aes192, Aes256, Block};
-use aes_kw::AesKw;
+use aes_gcm::aes::{Aes128, Aes192, Aes256};
+use aes_kw::{AesKw, KeyInit as _};
+use aws_lc_rs::agreement::{PrivateKey, X25519};
+use aws_lc_rs::cipher::{self, EncryptingKey, EncryptionContext, UnboundCipherKey};
 use rand::CryptoRng;
 use zeroize::Zeroizing;
 
 use super::packet::{self, write_integer};
 use super::public_key::{Algorithm, ECDH, Ecdh, NATIVE_POINT, Point, PublicKey, RSA};
+use crate::ec;
 use crate::hash::HashAlgorithm;
 use crate::rsa::{self, EncryptionPadding};
-use crate::{ec, pem};
 
 // Types of packets.
 const SESSION_KEY: u8 = 1;
@@ -50,16 +51,13 @@ fn wrap(ecdh: &Ecdh<'_>, fingerprint: &[u8], session_key: &[u8], rng: &mut dyn C
         Point::Curve25519(point) => {
             let mut secret = Zeroizing::new([0; 32]);
             rng.fill_bytes(&mut *secret);
-            let public = x25519_dalek::x25519(*secret, x25519_dalek::X25519_BASEPOINT_BYTES);
-            (
-                [&[NATIVE_POINT][..], &public].concat(),
-                Zeroizing::new(x25519_dalek::x25519(*secret, point).to_vec()),
-            )
+            let secret = PrivateKey::from_private_key(&X25519, &*secret).ok()?;
+            let public = secret.compute_public_key().ok()?;
+            ([&[NATIVE_POINT][..], public.as_ref()].concat(), ec::shared_secret(&secret, &point)?)
         }
         Point::Nist(key_type, point) => {
-            let secret = ec::generate(key_type, rng);
-            let peer = pem::write("PUBLIC KEY", &ec::public_der(key_type, point).ok()?);
-            (ec::public(key_type, &secret).ok()?, ec::agree(key_type, &secret, &peer).ok()?)
+            let (secret, public) = ec::generate(key_type, rng);
+            (public, ec::agree(key_type, &secret, point)?)
         }
     };
     let curve_id = [&[u8::try_from(ecdh.curve_id.len()).ok()?][..], ecdh.curve_id].concat();
@@ -94,14 +92,7 @@ fn protect(session_key: &[u8; 32], text: &[u8], rng: &mut dyn CryptoRng) -> Opti
     let hashed =
         Zeroizing::new([&random[..], &random[BLOCK_BYTES - 2..], &literal, &DETECTION_HEADER].concat());
     let mut data = [&hashed[..], &HashAlgorithm::Sha1.digest(&hashed)].concat();
-    // Cipher feedback, from a block of zeros.
-    let (cipher, mut feedback) = (Aes256::new(session_key.into()), Block::default());
-    for block in data.chunks_mut(BLOCK_BYTES) {
-        cipher.encrypt_block(&mut feedback);
-        for (byte, stream) in block.iter_mut().zip(feedback.iter_mut()) {
-            *byte ^= *stream;
-            *stream = *byte;
-        }
-    }
+    let key = EncryptingKey::cfb128(UnboundCipherKey::new(&cipher::AES_256, session_key).ok()?).ok()?;
+    key.less_safe_encrypt(&mut data, EncryptionContext::Iv128([0; BLOCK_BYTES].into())).ok()?;
     Some(data)
 }

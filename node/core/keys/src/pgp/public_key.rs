@@ -1,14 +1,15 @@
 //! One key or subkey of version 4 (RFC 9580, section 5.5).
 
-use ::rsa::BoxedUint;
-use ::rsa::traits::PublicKeyParts as _;
+use aws_lc_rs::agreement::{PrivateKey, X25519};
+use aws_lc_rs::encoding::AsDer as _;
+use aws_lc_rs::rsa::PublicKeyComponents;
 
 use super::packet::{Reader, padded};
-use crate::ec;
 use crate::hash::HashAlgorithm;
 use crate::key_type::KeyType;
 use crate::prepared::PreparedKey;
 use crate::scheme::{Marshaling, Scheme};
+use crate::{ec, rsa, without_leading_zeros};
 
 pub const VERSION: u8 = 4;
 pub const RSA: u8 = 1;
@@ -35,7 +36,7 @@ pub struct PublicKey<'a> {
 }
 
 pub enum Algorithm<'a> {
-    Rsa(::rsa::PublicKey),
+    Rsa(rsa::Public),
     /// ECDSA or Ed25519, with the length of each half of a signature.
     Signing(PreparedKey, usize),
     Ecdh(Ecdh<'a>),
@@ -91,9 +92,8 @@ impl<'a> PublicKey<'a> {
         let mut integers = Reader(integers);
         let mut next = |bytes| padded(integers.integer()?, bytes);
         match &self.algorithm {
-            Algorithm::Rsa(key) => next(key.size()).is_some_and(|signature| {
-                matches!(crate::rsa::verify(key, scheme, digest, &signature), Ok(true))
-            }),
+            Algorithm::Rsa(key) => next(key.modulus_bytes())
+                .is_some_and(|signature| matches!(rsa::verify(key, scheme, digest, &signature), Ok(true))),
             Algorithm::Signing(key, half) => next(*half)
                 .zip(next(*half))
                 .is_some_and(|(r, s)| matches!(key.verify(scheme, digest, &[r, s].concat()), Ok(Some(true)))),
@@ -105,10 +105,10 @@ impl<'a> PublicKey<'a> {
 impl<'a> Algorithm<'a> {
     fn read(number: u8, reader: &mut Reader<'a>) -> Option<Self> {
         if number == RSA {
-            let mut integer =
-                || reader.integer().filter(|bytes| !bytes.is_empty()).map(BoxedUint::from_be_slice_vartime);
-            let key = ::rsa::PublicKey::new(integer()?, integer()?).ok()?;
-            return (key.size() >= RSA_BYTES_MIN).then_some(Self::Rsa(key));
+            let [n, e] = [reader.integer()?, reader.integer()?].map(without_leading_zeros);
+            let der = PublicKeyComponents { n, e }.as_der().ok()?;
+            let key = rsa::Public::new(der.as_ref()).ok()?;
+            return (key.modulus_bytes() >= RSA_BYTES_MIN).then_some(Self::Rsa(key));
         }
         let (curve_id, point) = (reader.counted(1)?, reader.integer()?);
         let native = || <[u8; 32]>::try_from(point.strip_prefix(&[NATIVE_POINT])?).ok();
@@ -122,8 +122,9 @@ impl<'a> Algorithm<'a> {
             }
             (ECDSA, _) => Some(Self::Signing(PreparedKey::of_public(nist()?, point).ok()?, point.len() / 2)),
             (ECDH, CURVE25519) => {
-                // A point of small order gives everybody the same secret.
-                let point = native().filter(|point| x25519_dalek::x25519([1; 32], *point) != [0; 32])?;
+                // A point of small order gives everybody the same secret; AWS-LC refuses to agree on that.
+                let any_key = PrivateKey::from_private_key(&X25519, &[1; 32]).ok()?;
+                let point = native().filter(|point| ec::shared_secret(&any_key, point).is_some())?;
                 Ecdh::read(curve_id, Point::Curve25519(point), reader).map(Self::Ecdh)
             }
             (ECDH, _) => Ecdh::read(curve_id, Point::Nist(nist()?, point), reader).map(Self::Ecdh),

@@ -3,10 +3,8 @@
 pub mod barcode;
 pub mod otpauth;
 
-use hmac::{Hmac, KeyInit, Mac};
+use aws_lc_rs::hmac;
 use serde::{Deserialize, Serialize};
-use sha1::Sha1;
-use sha2::{Sha256, Sha512};
 use subtle::{Choice, ConditionallySelectable as _, ConstantTimeEq as _};
 
 const MS_PER_S: u64 = 1_000;
@@ -96,20 +94,14 @@ impl Scheme {
     }
 
     fn code(&self, secret: &[u8], step: u64) -> u32 {
-        let counter = step.to_be_bytes();
-        let truncated = match self.algorithm {
-            Algorithm::Sha1 => truncate(&mac::<Hmac<Sha1>>(secret, counter)),
-            Algorithm::Sha256 => truncate(&mac::<Hmac<Sha256>>(secret, counter)),
-            Algorithm::Sha512 => truncate(&mac::<Hmac<Sha512>>(secret, counter)),
+        let algorithm = match self.algorithm {
+            Algorithm::Sha1 => hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY,
+            Algorithm::Sha256 => hmac::HMAC_SHA256,
+            Algorithm::Sha512 => hmac::HMAC_SHA512,
         };
-        truncated % 10_u32.pow(self.digits)
+        let mac = hmac::sign(&hmac::Key::new(algorithm, secret), &step.to_be_bytes());
+        truncate(mac.as_ref()) % 10_u32.pow(self.digits)
     }
-}
-
-fn mac<M: Mac + KeyInit>(secret: &[u8], counter: [u8; 8]) -> Vec<u8> {
-    let mut mac = <M as KeyInit>::new_from_slice(secret).expect("HMAC takes keys of any length");
-    mac.update(&counter);
-    mac.finalize().into_bytes().to_vec()
 }
 
 /// RFC 4226, 5.3: four bytes from where the last half byte says, without the sign.

@@ -156,7 +156,7 @@ fn only_what_the_mount_allows_is_signed_by() {
     world.write("jwt/config", settings).unwrap();
     let token = signer.token("k", &claims(&world, json!({})));
     assert!(message(login(&mut world, &token)).contains("unexpected algorithm"));
-    for bad in ["none", "HS256", "ES512", "RS256,none"] {
+    for bad in ["none", "HS256", "ES256K", "RS256,none"] {
         let settings = json!({ "jwt_validation_pubkeys": signer.pem(), "jwt_supported_algs": bad });
         assert!(
             message(world.write("jwt/config", settings)).starts_with("invalid jwt_supported_algs"),

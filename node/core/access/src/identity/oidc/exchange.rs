@@ -5,12 +5,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use conclave_kernel::crypto::{Carried, Kind};
 use conclave_kernel::{Context, Error, Plan, Reply, fields, stored};
+use conclave_keys::jose::Algorithm;
 use conclave_proto::log::Txn;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 
-use super::algorithm::SigningAlgorithm;
 use super::assignment::is_assigned;
 use super::authorize::{Challenge, Grant, carried, open};
 use super::client::Client;
@@ -233,7 +233,7 @@ fn check_verifier(challenge: Option<&Challenge>, is_public: bool, verifier: &str
 }
 
 /// The hash that ties a code or an access token to an ID token (OpenID Connect Core, 3.1.3.6).
-fn half_hash(algorithm: SigningAlgorithm, text: &str) -> String {
+fn half_hash(algorithm: Algorithm, text: &str) -> String {
     let hash = algorithm.hash().digest(text.as_bytes());
     BASE64.encode(&hash[..hash.len() / 2])
 }

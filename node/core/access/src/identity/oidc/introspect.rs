@@ -1,9 +1,8 @@
 //! Token introspection: whether an identity token was issued by this cluster and is still valid.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-use conclave_kernel::{Context, Error, Plan, Reply, fields, strict_json};
-use serde_json::{Map, Value, json};
+use conclave_kernel::{Context, Error, Plan, Reply, fields};
+use conclave_keys::jose::Compact;
+use serde_json::{Value, json};
 
 use super::table::{Loaded, Table};
 use super::{OidcCall, settings};
@@ -29,12 +28,13 @@ fn verdict(
     client_id: &str,
 ) -> Result<Result<(), &'static str>, Error> {
     let loaded = Loaded::load(ctx)?;
-    let Some((header, claims, signed, signature)) = parts(token) else {
+    let Ok(token) = Compact::parse_unbounded(token) else {
         return Ok(Err("error parsing token: it is no signed token"));
     };
-    if !is_signed(ctx, &loaded.table, &header, signed, &signature)? {
+    if !is_signed(ctx, &loaded.table, &token)? {
         return Ok(Err("unable to validate the token signature"));
     }
+    let claims = token.unproven_claims();
     let text = |name: &str| claims.get(name).and_then(Value::as_str).unwrap_or_default();
     if text("iss") != settings::issuer(&loaded.table.issuer, asked.address) {
         return Ok(Err("error validating claims: invalid issuer claim (iss)"));
@@ -52,27 +52,12 @@ fn verdict(
     })
 }
 
-type Parts<'t> = (Map<String, Value>, Map<String, Value>, &'t str, Vec<u8>);
-
-/// Header, claims, what the signature is over, and the signature.
-fn parts(token: &str) -> Option<Parts<'_>> {
-    let (signed, signature) = token.rsplit_once('.')?;
-    let (header, claims) = signed.split_once('.')?;
-    let object = |part: &str| strict_json::object(&BASE64.decode(part).ok()?);
-    Some((object(header)?, object(claims)?, signed, BASE64.decode(signature).ok()?))
-}
-
 /// Whether one of the cluster's keys has signed the token, with the key's own algorithm.
-fn is_signed(
-    ctx: &Context<'_>,
-    table: &Table,
-    header: &Map<String, Value>,
-    signed: &str,
-    signature: &[u8],
-) -> Result<bool, Error> {
-    let text = |name: &str| header.get(name).and_then(Value::as_str).unwrap_or_default();
-    let public = table.keys.values().flat_map(|key| key.public(ctx.now_ms)).find(|key| key.id == text("kid"));
-    let Some(key) = public.filter(|key| key.algorithm.name() == text("alg")) else { return Ok(false) };
-    ctx.view.spend(key.algorithm.key_type().public_steps())?;
-    key.verifies(signed.as_bytes(), signature)
+fn is_signed(ctx: &Context<'_>, table: &Table, token: &Compact<'_>) -> Result<bool, Error> {
+    let mut published = table.keys.values().flat_map(|key| key.public(ctx.now_ms));
+    let signer =
+        published.find(|key| token.key_id.as_ref() == Some(&key.id) && key.algorithm == token.algorithm);
+    let Some(signer) = signer else { return Ok(false) };
+    ctx.view.spend(signer.algorithm.key_type().public_steps())?;
+    Ok(signer.key().verifies(signer.algorithm, token.signed, &token.signature))
 }

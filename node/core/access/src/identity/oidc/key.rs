@@ -4,13 +4,13 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use conclave_kernel::{Context, Error, Plan, Reply, fields, stored};
+use conclave_keys::jose::Algorithm;
 use conclave_keys::material::Material;
-use conclave_keys::scheme::{Marshaling, Scheme};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::algorithm::SigningAlgorithm;
+use super::algorithm;
 use super::public_key::PublicKey;
 use super::table::{DEFAULT, Loaded, Table};
 use super::{OidcCall, check_name, names, seconds};
@@ -31,7 +31,7 @@ pub fn allows(allowed_client_ids: &[String], client_id: &str) -> bool {
 
 #[derive(Clone, Serialize, Deserialize)]
 pub struct NamedKey {
-    pub algorithm: SigningAlgorithm,
+    pub algorithm: Algorithm,
     pub rotation_period_s: u64,
     /// How long a key pair still verifies after its rotation.
     pub verification_ttl_s: u64,
@@ -61,7 +61,7 @@ impl NamedKey {
     /// The built-in key.
     pub fn built_in() -> Self {
         Self {
-            algorithm: SigningAlgorithm::Rs256,
+            algorithm: Algorithm::Rs256,
             rotation_period_s: DAY_S,
             verification_ttl_s: DAY_S,
             allowed_client_ids: vec![ANY.to_owned()],
@@ -133,8 +133,7 @@ impl NamedKey {
         ctx.view.spend(key_type.steps())?;
         let header = json!({ "alg": algorithm.name(), "kid": key.id }).to_string();
         let signed = format!("{}.{}", BASE64.encode(header), BASE64.encode(claims.to_string()));
-        let scheme = Scheme::of_message(algorithm.hash(), Marshaling::Jws);
-        let signature = loaded.ready(self, key)?.sign(scheme, signed.as_bytes(), ctx.rng)?;
+        let signature = loaded.ready(self, key)?.sign(algorithm.scheme(), signed.as_bytes(), ctx.rng)?;
         Ok(format!("{signed}.{}", BASE64.encode(signature)))
     }
 
@@ -189,7 +188,7 @@ pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
         key.allowed_client_ids = ids;
     }
     if let Some(named) = fields::text(body, "algorithm")?.filter(|named| !named.is_empty()) {
-        let algorithm = SigningAlgorithm::named(&named)?;
+        let algorithm = algorithm::parse(&named)?;
         if algorithm != key.algorithm && key.signing.is_some() {
             // Tokens that it has signed stay valid.
             let old = [key.signing.take(), key.next.take()];

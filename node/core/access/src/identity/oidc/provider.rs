@@ -4,7 +4,7 @@ use conclave_kernel::{Context, Error, Plan, Reply, fields};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::algorithm::SigningAlgorithm;
+use super::algorithm;
 use super::assignment::unique;
 use super::client::listed;
 use super::key::{ANY, allows};
@@ -129,7 +129,7 @@ pub fn discovery(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
         "userinfo_endpoint": format!("{issuer}/userinfo"),
         "request_parameter_supported": false,
         "request_uri_parameter_supported": false,
-        "id_token_signing_alg_values_supported": SigningAlgorithm::ALL.map(SigningAlgorithm::name),
+        "id_token_signing_alg_values_supported": algorithm::names(),
         "response_types_supported": ["code"],
         "scopes_supported": scopes,
         "claims_supported": [],

@@ -5,7 +5,7 @@ use serde_json::json;
 use url::Url;
 
 use super::OidcCall;
-use super::algorithm::SigningAlgorithm;
+use super::algorithm;
 use super::table::Loaded;
 
 /// Below an issuer's address.
@@ -81,7 +81,7 @@ pub fn discovery(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
         "jwks_uri": format!("{issuer}/.well-known/keys"),
         "response_types_supported": ["id_token"],
         "subject_types_supported": ["public"],
-        "id_token_signing_alg_values_supported": SigningAlgorithm::ALL.map(SigningAlgorithm::name),
+        "id_token_signing_alg_values_supported": algorithm::names(),
     });
     Ok(Reply::json(&told).into())
 }

@@ -124,9 +124,7 @@ fn a_token_of_any_algorithm_says_who_somebody_is_and_is_verified_by_what_is_publ
         assert!(expected.iter().all(|(name, value)| told[*name] == *value) && told["a"] == 1, "{told}");
         let published = test.done(R::Keys, "", json!({}));
         let keys = KeySet::published(published.to_string().as_bytes()).unwrap();
-        if algorithm != "ES512" {
-            assert!(keys.verify(token.as_str().unwrap()).is_ok(), "{algorithm}");
-        }
+        assert!(keys.verify(token.as_str().unwrap()).is_ok(), "{algorithm}");
         assert_eq!(test.done(R::Introspect, "", json!({ "token": token })), json!({ "active": true }));
         let other = json!({ "token": token, "client_id": "other" });
         assert_eq!(test.done(R::Introspect, "", other)["active"], false);

@@ -4,30 +4,16 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use conclave_kernel::{Context, stored, strict_json};
 use conclave_keys::hash::HashAlgorithm::{self, Sha2_256, Sha2_384, Sha2_512};
-use conclave_keys::key_type::{Family, KeyType};
-use conclave_keys::scheme::{Marshaling, Padding, Salt, Scheme};
+use conclave_keys::jose::{Algorithm, Key};
 use serde_json::{Map, Value};
 use subtle::ConstantTimeEq as _;
 
 use super::jwk::Jwk;
 use super::problem::{BAD_SIGNATURE_ALGORITHM, MALFORMED, Refusal};
-use crate::x509::signature::{BYTES_PER_STEP, PublicKey};
+use crate::x509::signature::BYTES_PER_STEP;
 
 /// Enough for a CSR or a certificate with the most and the longest names, in base64 twice.
 pub const BYTES_MAX: usize = 64 * 1024;
-/// Each with the only type of key that it is for; for RSA, any size.
-const ALGORITHMS: [(&str, KeyType, HashAlgorithm); 10] = [
-    ("RS256", KeyType::Rsa2048, Sha2_256),
-    ("RS384", KeyType::Rsa2048, Sha2_384),
-    ("RS512", KeyType::Rsa2048, Sha2_512),
-    ("PS256", KeyType::Rsa2048, Sha2_256),
-    ("PS384", KeyType::Rsa2048, Sha2_384),
-    ("PS512", KeyType::Rsa2048, Sha2_512),
-    ("ES256", KeyType::EcdsaP256, Sha2_256),
-    ("ES384", KeyType::EcdsaP384, Sha2_384),
-    ("ES512", KeyType::EcdsaP521, Sha2_512),
-    ("EdDSA", KeyType::Ed25519, HashAlgorithm::None),
-];
 const MACS: [(&str, HashAlgorithm); 3] = [("HS256", Sha2_256), ("HS384", Sha2_384), ("HS512", Sha2_512)];
 
 pub enum Signer {
@@ -117,19 +103,17 @@ impl Jws {
     }
 
     pub fn verify(&self, ctx: &Context<'_>, jwk: &Jwk) -> Result<(), Refusal> {
-        let key = PublicKey::parse(&jwk.der).ok_or_else(stored::unknown)?;
-        let own_type = if key.family() == Family::Rsa { KeyType::Rsa2048 } else { key.key_type };
-        let Some((name, _, hash)) =
-            ALGORITHMS.into_iter().find(|row| row.0 == self.algorithm && row.1 == own_type)
+        let key = Key::from_der(&jwk.der).map_err(|_| stored::unknown())?;
+        let Some(algorithm) = Algorithm::named(&self.algorithm).filter(|algorithm| key.supports(*algorithm))
         else {
             let mut document =
                 BAD_SIGNATURE_ALGORITHM.document("alg is not supported, or is for another type of key");
-            document["algorithms"] = ALGORITHMS.iter().map(|row| row.0).collect();
+            document["algorithms"] = Algorithm::ALL.into_iter().map(Algorithm::name).collect();
             return Err(BAD_SIGNATURE_ALGORITHM.refuse_with(&document));
         };
-        let padding = if name.starts_with("PS") { Padding::Pss(Salt::AsHash) } else { Padding::Pkcs1v15 };
-        let scheme = Scheme { padding, ..Scheme::of_message(hash, Marshaling::Jws) };
-        match key.verifies(ctx, scheme, self.signed.as_bytes(), &self.signature)? {
+        let steps = key.key_type().public_steps() + self.signed.len() / BYTES_PER_STEP;
+        ctx.view.spend(steps).map_err(conclave_kernel::Error::from)?;
+        match key.verifies(algorithm, self.signed.as_bytes(), &self.signature) {
             true => Ok(()),
             false => Err(MALFORMED.because("the signature is not valid")),
         }

@@ -213,7 +213,7 @@ impl PublicKey {
         Sha1.digest(&self.bytes)
     }
 
-    pub fn verifies(
+    fn verifies(
         &self,
         ctx: &Context<'_>,
         scheme: Scheme,
