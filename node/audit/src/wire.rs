@@ -12,8 +12,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use conclave_drivers::outbound::{self, Trust};
 use conclave_runtime::dns;
+use conclave_tls::{Verify, client_config, explain};
 use rustls::{ClientConnection, StreamOwned};
 use rustls_pki_types::ServerName;
 
@@ -327,13 +327,15 @@ fn connect(endpoint: &Endpoint, limit: Duration) -> io::Result<Wire> {
             let host = authority.rsplit_once(':').map_or(authority.as_str(), |(host, _)| host);
             let name = ServerName::try_from(dns::without_brackets(host).to_owned());
             let name = name.map_err(io::Error::other)?;
-            let pem = authorities.read()?;
-            let config = outbound::tls(pem.as_deref().map_or(Trust::System, Trust::Authorities))?;
+            let config = client_config(Verify::Full(authorities.roots()?), None);
             let session = ClientConnection::new(Arc::new(config), name).map_err(io::Error::other)?;
             let mut stream = StreamOwned::new(session, stream);
             // Complete the handshake first, so that nothing is sent to an untrusted peer.
             while stream.conn.is_handshaking() {
-                stream.conn.complete_io(&mut stream.sock)?;
+                stream
+                    .conn
+                    .complete_io(&mut stream.sock)
+                    .map_err(|error| explain(&error).map_or(error, io::Error::other))?;
             }
             Wire::Stream(Stream::Tls(Box::new(stream)))
         }

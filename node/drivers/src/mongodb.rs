@@ -1,12 +1,17 @@
 //! A session with a MongoDB server or replica set.
+//!
+//! Its library finds the members and connects to them itself, and takes no verifier. So webpki's rules hold here unchanged.
 
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use conclave_kernel::external_change::{
     ExternalSystem, ExternalUser, NewPassword, RevokedUser, TlsSettings, USERS_MAX,
 };
+use conclave_tls::UNTRUSTED;
 use futures::future::BoxFuture;
 use mongodb::Client;
 use mongodb::bson::{Bson, Document, doc};
@@ -21,7 +26,6 @@ use crate::executor::ChangeError;
 use crate::login::{Login, LoginError, Verdict};
 use crate::session::Session;
 use crate::tls_files;
-use crate::trust::system_authorities;
 
 /// How long a server is looked for.
 const SELECTION: Duration = Duration::from_secs(5);
@@ -233,16 +237,34 @@ fn set_tls(options: &mut ClientOptions, settings: &TlsSettings) -> Result<Vec<Ow
     };
     // With certificates among the settings, nothing in the URL turns their check off.
     let mut tls = if has_own { TlsOptions::default() } else { named };
-    tls.ca_file_path =
-        file(if settings.authorities.is_empty() { system_authorities() } else { &settings.authorities })?;
+    tls.ca_file_path = file(&authorities(&settings)?)?;
     tls.cert_key_file_path = file(&settings.certificate)?;
     options.tls = Some(Tls::Enabled(tls));
     Ok(files)
 }
 
+/// As PEM. Without the system's, the driver would know only a list of its own.
+fn authorities(settings: &TlsSettings) -> Result<String, String> {
+    let roots = crate::trust::roots(settings)?;
+    let block =
+        |der| format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", STANDARD.encode(der));
+    Ok(roots.certificates().unwrap_or_default().iter().map(block).collect())
+}
+
 /// Without the whole answer in hexadecimal digits, which the driver adds.
 fn describe(error: &Error) -> String {
-    error.kind.to_string()
+    // The driver keeps only the text of each member's error.
+    const SENTENCES: [(&str, &str); 5] = [
+        ("UnknownIssuer", UNTRUSTED),
+        ("BadSignature", UNTRUSTED),
+        ("Other(OtherError(CaUsedAsEndEntity))", "MongoDB's driver needs one with CA:false"),
+        ("Other(OtherError(UnsupportedCertVersion))", "MongoDB's driver needs one of version 3"),
+        (
+            "Other(OtherError(UnsupportedCriticalExtension))",
+            "MongoDB's driver does not know a critical extension",
+        ),
+    ];
+    SENTENCES.iter().fold(error.kind.to_string(), |text, (name, sentence)| text.replace(name, sentence))
 }
 
 fn failed(error: &Error) -> ChangeError {

@@ -1,6 +1,7 @@
 //! A session with a MySQL or MariaDB server.
 
 mod accounts;
+mod tunnel;
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use conclave_kernel::external_change::{
 };
 use futures::future::BoxFuture;
 use mysql_async::prelude::Queryable as _;
-use mysql_async::{ClientIdentity, Conn, DriverError, Error, OptsBuilder, ServerError, SslOpts};
+use mysql_async::{Conn, DriverError, Error, OptsBuilder, ServerError};
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
@@ -17,7 +18,7 @@ use crate::executor::ChangeError;
 use crate::login::{Login, LoginError, Verdict, log_in_at_first_host};
 use crate::server_clock::ServerClock;
 use crate::session::Session;
-use crate::trust::system_authorities;
+use crate::trust::{Check, client_config, explain};
 
 const PORT: u16 = 3_306;
 /// Codes of logins that are refused: for the password, the host, a password that has expired, or an account that is locked.
@@ -102,7 +103,14 @@ impl MySql {
             .prefer_socket(false)
             .max_allowed_packet(Some(PACKET_BYTES_MAX));
         let may_be_plain = dsn.tls == "preferred" && !has_own_tls(&system.tls);
-        let connected = match Conn::new(options.clone().ssl_opts(tls(&system.tls, dsn.tls))).await {
+        let connected = match tls_check(&system.tls, dsn.tls) {
+            Some(check) => {
+                let name = if system.tls.server_name.is_empty() { host } else { &system.tls.server_name };
+                tunnel::connect(options.clone(), (host, port), name, client_config(&system.tls, check)?).await
+            }
+            None => Conn::new(options.clone()).await,
+        };
+        let connected = match connected {
             Err(Error::Driver(DriverError::NoClientSslFlagFromServer)) if may_be_plain => {
                 Conn::new(options).await
             }
@@ -164,7 +172,7 @@ fn login_error(error: &Error) -> LoginError {
         Error::Server(error) if AT_LIMIT.contains(&error.code) => Verdict::Accepted,
         _ => Verdict::Unknown,
     };
-    LoginError { message: error.to_string(), verdict }
+    LoginError { message: explain(error).unwrap_or_else(|| error.to_string()), verdict }
 }
 
 fn has_own_tls(settings: &TlsSettings) -> bool {
@@ -172,26 +180,13 @@ fn has_own_tls(settings: &TlsSettings) -> bool {
 }
 
 /// `None`: the connection is not encrypted.
-fn tls(settings: &TlsSettings, mode: &str) -> Option<SslOpts> {
-    let checks = match mode {
-        "" | "false" if !has_own_tls(settings) => return None,
-        "skip-verify" | "preferred" => false,
-        _ => !settings.skips_verification,
-    };
-    let has_authorities = !settings.authorities.is_empty();
-    let authorities =
-        if has_authorities || !checks { settings.authorities.as_str() } else { system_authorities() };
-    let mut options = SslOpts::default()
-        .with_root_certs(vec![authorities.as_bytes().to_vec().into()])
-        .with_disable_built_in_roots(has_authorities)
-        .with_danger_tls_hostname_override(
-            Some(settings.server_name.clone()).filter(|name| !name.is_empty()),
-        );
-    if !settings.certificate.is_empty() {
-        let pem = settings.certificate.as_bytes().to_vec();
-        options = options.with_client_identity(Some(ClientIdentity::new(pem.clone().into(), pem.into())));
+fn tls_check(settings: &TlsSettings, mode: &str) -> Option<Check> {
+    match mode {
+        "" | "false" if !has_own_tls(settings) => None,
+        "skip-verify" | "preferred" => Some(Check::Nothing),
+        _ if settings.skips_verification => Some(Check::Nothing),
+        _ => Some(Check::Name),
     }
-    Some(options.with_danger_accept_invalid_certs(!checks).with_danger_skip_domain_validation(!checks))
 }
 
 impl Session for MySql {

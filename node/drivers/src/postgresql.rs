@@ -24,7 +24,7 @@ use crate::executor::ChangeError;
 use crate::login::{Login, LoginError, Verdict, log_in_at_first_host};
 use crate::server_clock::ServerClock;
 use crate::session::Session;
-use crate::trust::client_config;
+use crate::trust::{client_config, explain};
 
 const PORT: u16 = 5_432;
 /// Pause before a transaction is repeated, in milliseconds: by chance, so that those that were in each other's way are not again.
@@ -262,6 +262,9 @@ fn describe(error: &Error) -> String {
     if let Some(error) = error.as_db_error() {
         let detail = error.detail().map(|detail| format!(" ({detail})")).unwrap_or_default();
         return format!("{}: {}{detail}", error.severity(), error.message());
+    }
+    if let Some(message) = explain(error) {
+        return message;
     }
     let mut text = error.to_string();
     let mut cause = std::error::Error::source(error);

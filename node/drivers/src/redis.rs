@@ -3,13 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_kernel::external_change::{
-    ExternalSystem, ExternalUser, NewPassword, RevokedUser, TlsSettings, USERS_MAX,
-};
+use conclave_kernel::external_change::{ExternalSystem, ExternalUser, NewPassword, RevokedUser, USERS_MAX};
 use futures::future::BoxFuture;
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Cmd, ErrorKind, RedisConnectionInfo, RedisError, Value};
-use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
@@ -21,7 +18,7 @@ use crate::bounded::{Allowance, Bounded};
 use crate::executor::ChangeError;
 use crate::login::{LoginError, Verdict};
 use crate::session::Session;
-use crate::trust::{Check, client_config};
+use crate::trust::{Check, client_config, explain};
 
 /// How long one answer may take. The library's own limit is too short for a server that writes its users to a disk.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
@@ -45,8 +42,10 @@ impl Redis {
         let (stream, allowance) = connected.map_err(|error| error.to_string())?;
         let (connection, driver) = if system.tls.is_on {
             let name = ServerName::try_from(host.to_owned()).map_err(|error| error.to_string())?;
-            let connector = TlsConnector::from(Arc::new(tls(&system.tls)?));
-            let stream = connector.connect(name, stream).await.map_err(|error| error.to_string())?;
+            let check = if system.tls.skips_verification { Check::Nothing } else { Check::Name };
+            let connector = TlsConnector::from(Arc::new(client_config(&system.tls, check)?));
+            let stream = connector.connect(name, stream).await;
+            let stream = stream.map_err(|error| explain(&error).unwrap_or_else(|| error.to_string()))?;
             log_in(system, password, stream).await?
         } else {
             log_in(system, password, stream).await?
@@ -109,16 +108,6 @@ fn failed(error: &RedisError) -> ChangeError {
     ChangeError::new(error, error.code().is_none())
 }
 
-fn tls(settings: &TlsSettings) -> Result<ClientConfig, String> {
-    if settings.skips_verification {
-        return client_config(
-            &TlsSettings { authorities: String::new(), ..settings.clone() },
-            Check::Nothing,
-        );
-    }
-    client_config(settings, Check::Name)
-}
-
 async fn log_in(
     system: &ExternalSystem,
     password: Option<&str>,
@@ -133,7 +122,7 @@ async fn log_in(
     let config = AsyncConnectionConfig::new().set_response_timeout(Some(ANSWER_MAX));
     let opened = MultiplexedConnection::new_with_config(&login, stream, config).await;
     let (connection, driver) = opened.map_err(|error| LoginError {
-        message: error.to_string(),
+        message: explain(&error).unwrap_or_else(|| error.to_string()),
         verdict: if error.kind() == ErrorKind::AuthenticationFailed {
             Verdict::Refused
         } else {

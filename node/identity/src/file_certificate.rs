@@ -10,13 +10,9 @@ use conclave_kernel::time::time_text;
 use conclave_runtime::clock::wall_clock_ms;
 use parking_lot::Mutex;
 use rustls::ServerConfig;
-use rustls::client::verify_server_name;
-use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
+use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use rustls_pki_types::pem::PemObject as _;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-
-use super::any_client::AnyClient;
+use rustls_pki_types::ServerName;
 
 /// How often the files are looked at, at most.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -59,11 +55,10 @@ impl FileCertificate {
 
     pub fn server_config(self: Arc<Self>) -> Result<Arc<ServerConfig>, String> {
         let provider = Arc::new(conclave_tls::provider());
-        let clients = AnyClient::new(&provider);
         let mut config = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])
             .map_err(|error| error.to_string())?
-            .with_client_cert_verifier(clients)
+            .with_client_cert_verifier(conclave_tls::client_verifier(None))
             .with_cert_resolver(self);
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         Ok(Arc::new(config))
@@ -88,9 +83,12 @@ impl FileCertificate {
     /// Whether clients accept the certificate for this host name or address.
     pub fn covers(&self, host: &str) -> bool {
         let certified = self.current();
-        let parsed = certified.cert.first().and_then(|leaf| ParsedCertificate::try_from(leaf).ok());
         let name = ServerName::try_from(host).ok();
-        parsed.zip(name).is_some_and(|(parsed, name)| verify_server_name(&parsed, &name).is_ok())
+        certified
+            .cert
+            .first()
+            .zip(name)
+            .is_some_and(|(leaf, name)| conclave_tls::verify_name(leaf, &name).is_ok())
     }
 
     fn validity_ms(&self) -> Option<Range<u64>> {
@@ -177,29 +175,16 @@ fn changed_at(path: &Path) -> Option<SystemTime> {
 }
 
 fn read(certificate: &Path, key: &Path) -> Result<Arc<CertifiedKey>, String> {
-    let chain = CertificateDer::pem_file_iter(certificate)
-        .and_then(Iterator::collect::<Result<Vec<_>, _>>)
-        .map_err(|error| format!("{}: {error}", certificate.display()))?;
-    if chain.is_empty() {
-        return Err(format!("{}: there is no certificate in it", certificate.display()));
-    }
-    let private = PrivateKeyDer::from_pem_file(key).map_err(|error| format!("{}: {error}", key.display()))?;
-    let provider = conclave_tls::provider();
-    CertifiedKey::from_der(chain, private, &provider).map(Arc::new).map_err(|error| match error {
-        rustls::Error::InconsistentKeys(_) => {
-            format!(
-                "the key in {} does not belong to the certificate in {}",
-                key.display(),
-                certificate.display()
-            )
-        }
-        other => format!("{}: {other}", key.display()),
-    })
+    let identity = conclave_tls::Identity::read(certificate, key).map_err(|error| error.to_string())?;
+    Ok(identity.certified_key())
 }
 
 #[cfg(test)]
 mod tests {
     use std::fs;
+
+    use rustls_pki_types::CertificateDer;
+    use rustls_pki_types::pem::PemObject as _;
 
     use super::*;
 

@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use conclave_drivers::outbound::{self, Trust};
+use conclave_tls::{Roots, client_verifier};
 use rustls::ServerConfig;
+use rustls::server::NoClientAuth;
 use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{NoClientAuth, WebPkiClientVerifier};
 use rustls::version::{TLS12, TLS13};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,20 +55,15 @@ impl Handshake {
 
     /// It reads the file of the authorities.
     pub fn verifier(&self) -> Result<Arc<dyn ClientCertVerifier>, String> {
-        let provider = conclave_tls::provider();
-        let ca_file = match &self.clients {
-            ClientCertificates::Optional => return Ok(super::any_client::AnyClient::new(&provider)),
+        let roots = match &self.clients {
+            ClientCertificates::Optional => return Ok(client_verifier(None)),
             ClientCertificates::NotAsked => return Ok(Arc::new(NoClientAuth)),
-            ClientCertificates::Required { ca_file } => ca_file.as_ref(),
+            ClientCertificates::Required { ca_file: Some(file) } => Roots::read(file),
+            // Without any, nobody could get in.
+            ClientCertificates::Required { ca_file: None } => {
+                Roots::system().certificates().map(|_| Roots::system())
+            }
         };
-        let named = |error: String| match ca_file {
-            Some(file) => format!("{}: {error}", file.display()),
-            None => error,
-        };
-        let pem = ca_file.map(std::fs::read).transpose().map_err(|error| named(error.to_string()))?;
-        let roots = outbound::roots(pem.as_deref().map_or(Trust::System, Trust::Authorities));
-        let roots = roots.map_err(|error| named(error.to_string()))?;
-        let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.into()).build();
-        verifier.map_err(|error| named(error.to_string()))
+        Ok(client_verifier(Some(roots.map_err(|error| error.to_string())?)))
     }
 }

@@ -1,6 +1,5 @@
 //! The identity of a node: the cluster's certificate authority, this node's key and certificate, and the TLS built on them.
 //!
-//! - [`any_client`]: the certificates that clients of the API port show;
 //! - [`ca`]: makes the cluster's authority and issues node certificates;
 //! - [`FileCertificate`]: the operator's own certificate for the API;
 //! - [`peer`]: the name a certificate gives its holder: one cluster, one node;
@@ -10,7 +9,6 @@
 //! A certificate identifies the caller, and never says what it may do: membership decides that (I10), in
 //! `raft::server`. Private keys leave this module only into rustls and into files with mode 0600.
 
-pub mod any_client;
 pub mod ca;
 mod file_certificate;
 mod handshake;

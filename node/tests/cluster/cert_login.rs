@@ -175,9 +175,14 @@ async fn a_certificate_without_its_key_ends_the_handshake() {
         let mut roots = rustls::RootCertStore::empty();
         let ca = std::fs::read(cluster.ca_cert()).expect("the authority's certificate");
         roots.add(CertificateDer::from_pem_slice(&ca).expect("a certificate")).expect("an authority");
-        let config = rustls::ClientConfig::builder().with_root_certificates(roots).with_client_cert_resolver(
-            Arc::new(SingleCertAndKey::from(CertifiedKey::new(vec![stolen.clone()], key))),
-        );
+        let config = rustls::ClientConfig::builder_with_provider(conclave_tls::provider().into())
+            .with_safe_default_protocol_versions()
+            .expect("it has both")
+            .with_root_certificates(roots)
+            .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(CertifiedKey::new(
+                vec![stolen.clone()],
+                key,
+            ))));
         let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
         let name = "localhost".try_into().expect("a name");
         let mut answer = Vec::new();

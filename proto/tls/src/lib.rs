@@ -1,16 +1,39 @@
-//! The cryptography of all TLS connections: aws-lc-rs's, with the post-quantum key exchange X25519MLKEM768 in the first place.
+//! TLS for every part of Conclave: one cryptography provider, one verifier, and one wording of errors.
 //!
-//! Traffic that is recorded today must stay secret when X25519 alone can be broken. Peers without the group still connect,
-//! and without a further round trip if they know X25519.
+//! - [`Roots`] and [`Identity`]: the certificates that are trusted, and the one that is presented;
+//! - [`client_config`] and [`client_verifier`]: how servers and clients are verified in a handshake;
+//! - [`find_issuer`]: the path validation below both, without clock or IO, which logins use too;
+//! - [`explain`]: a failed handshake as an error message.
+//!
+//! Members of a cluster have stricter rules for each other, in `conclave-node-identity`.
 
-use rustls::crypto::{CryptoProvider, aws_lc_rs};
+mod certificate;
+mod chain;
+mod explain;
+mod pem;
+mod verifier;
+
+use rustls::crypto::CryptoProvider;
+use rustls::crypto::aws_lc_rs::{default_provider, kx_group};
+
+pub use chain::{Usage, find_issuer, is_signed_by, verify_name};
+pub use explain::{UNTRUSTED, explain, is_untrusted};
+pub use pem::{Error, Identity, Roots, certificates};
+pub use verifier::{Verify, client_config, client_verifier};
 
 /// The provider for a TLS configuration.
 pub fn provider() -> CryptoProvider {
-    aws_lc_rs::default_provider()
+    // Traffic that is recorded today must stay secret when X25519 alone can be broken. For peers without the
+    // post-quantum group, the cheapest comes first.
+    let kx_groups =
+        vec![kx_group::X25519MLKEM768, kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
+    CryptoProvider { kx_groups, ..default_provider() }
 }
 
-/// Makes [`provider`] the default of this process, which HTTP clients use. A provider that was installed before stays.
+/// Makes [`provider`] the default of this process, for libraries that take no configuration. One that was installed before stays.
 pub fn install() {
     let _installed_before = provider().install_default();
 }
+
+#[cfg(test)]
+mod tests;

@@ -113,9 +113,9 @@ fn escaped(text: &str) -> String {
 
 fn tls_mode(mode: &str, is_direct: bool) -> Result<(SslMode, Check), String> {
     Ok(match mode {
-        "disable" => (SslMode::Disable, Check::Nothing),
-        "" | "allow" | "prefer" if !is_direct => (SslMode::Prefer, Check::Nothing),
-        "" | "allow" | "prefer" | "require" => (SslMode::Require, Check::Nothing),
+        "disable" => (SslMode::Disable, Check::IfConfigured),
+        "" | "allow" | "prefer" if !is_direct => (SslMode::Prefer, Check::IfConfigured),
+        "" | "allow" | "prefer" | "require" => (SslMode::Require, Check::IfConfigured),
         "verify-ca" => (SslMode::Require, Check::Authority),
         "verify-full" => (SslMode::Require, Check::Name),
         _ => {
@@ -160,12 +160,12 @@ mod tests {
             (
                 "postgresql://u:sslmode=p@h/d?sslmode=disable&sslrootcert=none",
                 SslMode::Disable,
-                Check::Nothing,
+                Check::IfConfigured,
             ),
             ("postgresql://u@h?sslrootcert=system", SslMode::Require, Check::Name),
-            ("postgresql://u@h?sslnegotiation=direct", SslMode::Require, Check::Nothing),
+            ("postgresql://u@h?sslnegotiation=direct", SslMode::Require, Check::IfConfigured),
             ("host=h sslmode='verify-ca' user=u", SslMode::Require, Check::Authority),
-            ("host=h user=u", SslMode::Prefer, Check::Nothing),
+            ("host=h user=u", SslMode::Prefer, Check::IfConfigured),
         ] {
             let found = of(url).unwrap();
             assert_eq!(

@@ -6,17 +6,15 @@ use conclave_access::login::{Accepted, AcceptedLogin, plan_login};
 use conclave_access::method;
 use conclave_access::token::{LoginOrigin, Method};
 use conclave_kernel::external_call::Halt;
-use conclave_kernel::fields::{self, unknown_warning};
+use conclave_kernel::fields::{self, body_warnings};
 use conclave_kernel::{Context, Error, Mount, Request};
 
 use super::parsed::Certificate;
 use super::role::{self, Role};
+use super::schema::LOGIN;
 use super::trust::PeerChain;
 use super::{config, trial};
 use crate::named;
-
-/// Fields of a login.
-const FIELDS: [&str; 1] = ["name"];
 
 /// Plans the login.
 ///
@@ -35,7 +33,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     if leaf.common_name.is_empty() {
         return Err(Error::invalid("missing name in alias: the certificate has no common name").into());
     }
-    let mut warnings = unknown_warning(request.body.keys().map(String::as_str), &FIELDS);
+    let mut warnings = body_warnings(request.body, &[LOGIN]);
     warnings.extend(taken.warning());
     let accepted = Accepted {
         origin: LoginOrigin {

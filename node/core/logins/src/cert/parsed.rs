@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use rustls_pki_types::CertificateDer;
-use rustls_pki_types::pem::PemObject as _;
 use sha2::{Digest as _, Sha256};
+use x509_parser::asn1_rs::Tag;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::oid_registry::OID_PKIX_ACCESS_DESCRIPTOR_OCSP;
+use x509_parser::x509::AttributeTypeAndValue;
 
 /// Maximum number of names of one type in a certificate.
 const NAMES_MAX: usize = 1_000;
@@ -57,14 +57,14 @@ impl Certificate {
         }
         let mut common_names = parsed.subject().iter_common_name();
         let common_name = match common_names.next() {
-            Some(name) => name.as_str().ok()?.to_owned(),
+            Some(name) => attribute_text(name)?,
             None => String::new(),
         };
         if common_names.next().is_some() {
             return None;
         }
         let units = parsed.subject().iter_organizational_unit();
-        let units: Option<Vec<String>> = units.map(|unit| Some(unit.as_str().ok()?.to_owned())).collect();
+        let units: Option<Vec<String>> = units.map(attribute_text).collect();
         let usage = parsed.extended_key_usage().ok()?;
         let mut certificate = Self {
             der: der.to_vec(),
@@ -147,9 +147,22 @@ impl Certificate {
 
 /// All certificates of a PEM text; `None`: one of them cannot be read.
 pub fn all_of_pem(text: &str) -> Option<Vec<Certificate>> {
-    let ders: Vec<CertificateDer<'_>> =
-        CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<_, _>>().ok()?;
+    let ders = conclave_tls::certificates(text.as_bytes()).ok()?;
     ders.iter().map(|der| Certificate::parse(der)).collect()
+}
+
+/// A part of a name. Older authorities use the first two types for all that a PrintableString cannot hold, such as `_`.
+fn attribute_text(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
+    let bytes = attribute.as_slice();
+    match attribute.attr_value().tag() {
+        // OpenSSL and Go take it for Latin-1.
+        Tag::T61String => Some(bytes.iter().copied().map(char::from).collect()),
+        Tag::BmpString => {
+            let (units, []) = bytes.as_chunks::<2>() else { return None };
+            units.iter().map(|unit| char::from_u32(u16::from_be_bytes(*unit).into())).collect()
+        }
+        _ => attribute.as_str().ok().map(str::to_owned),
+    }
 }
 
 /// The value of an extension, if it is a string.

@@ -233,7 +233,11 @@ pub fn write(
     }
     role.check()?;
     let txn = named::put(ctx, mount, name, revision, &role)?;
-    let warnings = role.warnings(mount);
+    let mut warnings = role.warnings(mount);
+    // Vault's restriction. A role that was brought over must not get wider unnoticed.
+    if matches!(fields::texts(body, "allowed_organizations"), Ok(Some(given)) if !given.is_empty()) {
+        warnings.push("allowed_organizations is not checked: restrict the role by other fields".to_owned());
+    }
     let status = if warnings.is_empty() { 204 } else { 200 };
     Ok(Plan { txn, reply: Reply { warnings, ..Reply::empty(status) } })
 }

@@ -5,9 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use conclave_access::token::matches_glob;
 use conclave_kernel::Error;
-use rustls_pki_types::{CertificateDer, TrustAnchor, UnixTime};
+use conclave_tls::{Usage, find_issuer};
+use rustls_pki_types::{CertificateDer, UnixTime};
 use subtle::ConstantTimeEq as _;
-use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 
 use super::crl::Revoked;
 use super::parsed::Certificate;
@@ -55,24 +55,12 @@ impl PeerChain {
         fn der(certificate: &Certificate) -> CertificateDer<'_> {
             CertificateDer::from(certificate.der.as_slice())
         }
-        let trusted = |one: &&Certificate| one.is_ca && one.is_valid_at(self.now_ms) && !revoked.has(one);
-        let ders: Vec<_> = authorities.iter().filter(trusted).map(der).collect();
-        let anchors: Vec<TrustAnchor<'_>> =
-            ders.iter().filter_map(|der| anchor_from_trusted_cert(der).ok()).collect();
-        let between: Vec<_> = self.others.iter().filter(|one| !revoked.has(one)).map(der).collect();
-        let leaf = der(&self.leaf);
-        let leaf = EndEntityCert::try_from(&leaf).ok()?;
+        let trusted = |one: &&Certificate| one.is_ca && !revoked.has(one);
+        let trusted: Vec<_> = authorities.iter().filter(trusted).map(der).collect();
+        let intermediates: Vec<_> = self.others.iter().filter(|one| !revoked.has(one)).map(der).collect();
         let now = UnixTime::since_unix_epoch(Duration::from_millis(self.now_ms));
-        let usage = KeyUsage::client_auth();
-        let path = leaf
-            .verify_for_usage(webpki::ALL_VERIFICATION_ALGS, &anchors, &between, now, usage, None, None)
-            .ok()?;
-        if let Some(issuer) = path.intermediate_certificates().next() {
-            return Some(issuer.der().into_owned());
-        }
-        let is_anchor =
-            |der: &&CertificateDer<'_>| anchor_from_trusted_cert(der).is_ok_and(|one| one == *path.anchor());
-        ders.iter().find(is_anchor).map(|der| der.clone().into_owned())
+        let issuer = find_issuer(&self.leaf.der, &intermediates, &trusted, Usage::Client, now).ok()?;
+        Some(issuer.to_vec().into())
     }
 
     /// Whether the client's certificate is identical to this one, and not another one with the same

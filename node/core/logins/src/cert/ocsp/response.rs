@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
+use conclave_tls::{Usage, find_issuer, is_signed_by};
 use rustls_pki_types::{CertificateDer, UnixTime};
-use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 use x509_parser::asn1_rs::{Any, BitString, Enumerated, FromDer, GeneralizedTime, Oid, Tag, oid};
 use x509_parser::extensions::X509Extension;
 use x509_parser::oid_registry::OID_HASH_SHA1;
@@ -15,9 +15,6 @@ use crate::cert::parsed::Certificate;
 
 /// `id-pkix-ocsp-basic`.
 const BASIC: Oid<'static> = oid!(1.3.6.1.5.5.7.48.1.1);
-/// `id-kp-OCSPSigning`: the extended key usage that the certificate of an authorized responder must
-/// have.
-const OCSP_SIGNING: KeyUsage = KeyUsage::required(&oid!(raw 1.3.6.1.5.5.7.3.9));
 /// The response status `successful`.
 const SUCCESSFUL: u32 = 0;
 /// Maximum number of certificates in a response that are tried.
@@ -176,24 +173,16 @@ impl<'a> Signed<'a> {
     }
 
     fn is_by(&self, signer: &CertificateDer<'_>) -> bool {
-        let Ok(signer) = EndEntityCert::try_from(signer) else { return false };
-        let mut algorithms = webpki::ALL_VERIFICATION_ALGS.iter();
         self.signature.unused_bits == 0
-            && algorithms.any(|algorithm| {
-                algorithm.signature_alg_id().as_ref() == self.algorithm
-                    && signer.verify_signature(*algorithm, self.data, self.signature.as_ref()).is_ok()
-            })
+            && is_signed_by(signer, self.algorithm, self.data, self.signature.as_ref())
     }
 }
 
 impl Signers<'_> {
     /// Whether the issuer has signed this certificate to authorize an OCSP responder.
     fn have_authorized(&self, delegate: &CertificateDer<'_>) -> bool {
-        let Ok(delegate) = EndEntityCert::try_from(delegate) else { return false };
-        let Ok(issuer) = anchor_from_trusted_cert(self.issuer) else { return false };
         let now = UnixTime::since_unix_epoch(Duration::from_millis(self.now_ms));
-        let algorithms = webpki::ALL_VERIFICATION_ALGS;
-        delegate.verify_for_usage(algorithms, &[issuer], &[], now, OCSP_SIGNING, None, None).is_ok()
+        find_issuer(delegate, &[], std::slice::from_ref(self.issuer), Usage::OcspSigning, now).is_ok()
     }
 }
 

@@ -1,0 +1,133 @@
+//! Says in plain words why TLS failed. The libraries print the names of their variants, and lists of bytes.
+
+use std::error::Error;
+use std::io;
+
+use rustls::pki_types::UnixTime;
+use rustls::{AlertDescription as Alert, CertificateError, InvalidMessage};
+
+/// The explanation for an unknown authority. Commands look for it in messages, and add which setting names the authority.
+pub const UNTRUSTED: &str = "its certificate is signed by an authority that is not trusted here";
+const MALFORMED: &str = "its certificate, or one of its chain, is malformed";
+const NAMES_SHOWN_MAX: usize = 5;
+
+/// What is wrong with the peer, if TLS is the cause of `error`.
+pub fn explain(error: &(dyn Error + 'static)) -> Option<String> {
+    use rustls::Error as Tls;
+    let sentence = match tls_cause(error)? {
+        Tls::InvalidCertificate(error) => return Some(explain_certificate(error)),
+        Tls::General(sentence) => sentence.as_str(),
+        Tls::NoCertificatesPresented => "it presented no certificate",
+        Tls::InvalidMessage(InvalidMessage::InvalidContentType | InvalidMessage::UnknownProtocolVersion) => {
+            "it does not speak TLS: check the scheme and the port of its address"
+        }
+        Tls::AlertReceived(Alert::CertificateRequired) => "it requires a client certificate",
+        Tls::AlertReceived(Alert::UnknownCA) => {
+            "it does not trust the authority of the certificate that it was shown"
+        }
+        Tls::AlertReceived(Alert::CertificateExpired) => {
+            "it was shown a certificate that has expired or is not valid yet"
+        }
+        Tls::AlertReceived(
+            Alert::BadCertificate
+            | Alert::UnsupportedCertificate
+            | Alert::CertificateRevoked
+            | Alert::CertificateUnknown
+            | Alert::AccessDenied
+            | Alert::DecryptError,
+        ) => "it refused the certificate that it was shown, or requires one",
+        Tls::AlertReceived(Alert::UnrecognisedName) => "it has no certificate for this host name",
+        Tls::AlertReceived(Alert::HandshakeFailure) => {
+            "it ended the TLS handshake: it requires a client certificate, or has no cipher or curve in common with this side"
+        }
+        Tls::AlertReceived(Alert::ProtocolVersion | Alert::InsufficientSecurity)
+        | Tls::PeerIncompatible(_) => {
+            "it has no TLS version, cipher or curve in common with this side: enable TLS 1.3 there"
+        }
+        Tls::AlertReceived(alert) => {
+            return Some(format!("it ended TLS with alert {}: see its log", u8::from(*alert)));
+        }
+        other => return Some(format!("it does not follow the TLS protocol ({other})")),
+    };
+    Some(sentence.to_owned())
+}
+
+/// Whether the cause of `error` is a certificate of an unknown authority.
+pub fn is_untrusted(error: &(dyn Error + 'static)) -> bool {
+    explain(error).is_some_and(|sentence| sentence.starts_with(UNTRUSTED))
+}
+
+fn tls_cause<'e>(mut error: &'e (dyn Error + 'static)) -> Option<&'e rustls::Error> {
+    while !error.is::<rustls::Error>() {
+        // The `source` of an IO error skips the error that it wraps.
+        error = match error.downcast_ref::<io::Error>() {
+            Some(wrapper) => wrapper.get_ref()?,
+            None => error.source()?,
+        };
+    }
+    error.downcast_ref()
+}
+
+fn explain_certificate(error: &CertificateError) -> String {
+    match error {
+        CertificateError::UnknownIssuer => UNTRUSTED.to_owned(),
+        CertificateError::ExpiredContext { not_after, .. } => {
+            format!("its certificate, or one of its chain, expired at {}", date(*not_after))
+        }
+        CertificateError::NotValidYetContext { not_before, .. } => {
+            format!("its certificate, or one of its chain, is not valid before {}: check the clocks", date(*not_before))
+        }
+        CertificateError::NotValidForNameContext { expected, presented } => wrong_name(&expected.to_str(), presented),
+        CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
+            "its certificate has the wrong extended key usage: servers need serverAuth, and clients clientAuth".to_owned()
+        }
+        CertificateError::BadSignature | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+            "its signature cannot be verified: the key is not that of the certificate, or is RSA below 2048 bits".to_owned()
+        }
+        CertificateError::BadEncoding => MALFORMED.to_owned(),
+        CertificateError::Other(other) => {
+            other.0.downcast_ref().map_or_else(|| other.0.to_string(), |error| explain_path(error).to_owned())
+        }
+        _ => "its certificate is not accepted here".to_owned(),
+    }
+}
+
+fn explain_path(error: &webpki::Error) -> &'static str {
+    use webpki::Error as Pki;
+    match error {
+        Pki::UnsupportedSignatureAlgorithmContext(_) => {
+            "its certificate is signed with an algorithm that is not accepted, such as SHA-1: issue it again with SHA-256"
+        }
+        Pki::UnsupportedCriticalExtension => {
+            "its certificate, or one of its chain, has an unknown critical extension"
+        }
+        Pki::EndEntityUsedAsCa => "its certificate is signed by one that is not an authority",
+        Pki::NameConstraintViolation => "its certificate has a name that its authority may not certify",
+        Pki::PathLenConstraintViolated | Pki::MaximumPathDepthExceeded => {
+            "its chain has more intermediates than are allowed"
+        }
+        Pki::InvalidCertValidity => "its certificate expires before it begins",
+        Pki::CertDistrusted => UNTRUSTED,
+        _ => MALFORMED,
+    }
+}
+
+/// `presented` has webpki's form, such as `DnsName("example.com")`.
+fn wrong_name(expected: &str, presented: &[String]) -> String {
+    let hosts =
+        presented.iter().filter_map(|name| name.strip_prefix("DnsName(").or(name.strip_prefix("IpAddress(")));
+    let mut hosts: Vec<_> =
+        hosts.map(|name| name.trim_matches(['"', ')']).escape_debug().to_string()).collect();
+    if hosts.is_empty() {
+        return format!(
+            "its certificate is not valid for {expected}: it names no host in subjectAltName, and the common name does not count"
+        );
+    }
+    let more = if hosts.len() > NAMES_SHOWN_MAX { " and others" } else { "" };
+    hosts.truncate(NAMES_SHOWN_MAX);
+    format!("its certificate is not valid for {expected}, but for {}{more}", hosts.join(", "))
+}
+
+fn date(time: UnixTime) -> jiff::Timestamp {
+    jiff::Timestamp::from_second(time.as_secs().cast_signed()).unwrap_or(jiff::Timestamp::MAX)
+}

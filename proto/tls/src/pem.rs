@@ -1,0 +1,168 @@
+//! Certificates and private keys from PEM texts and files. No error quotes their contents.
+
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+use std::{fmt, fs, io};
+
+use rustls::crypto::aws_lc_rs::sign::any_supported_type;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::{CertifiedKey, SigningKey, SingleCertAndKey};
+use zeroize::Zeroizing;
+
+use crate::certificate::Certificate;
+
+const NO_CERTIFICATE: &str = "it contains no certificate in PEM format";
+
+/// Why a setting of TLS cannot be used.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Error(pub(crate) String);
+
+impl Error {
+    fn in_file(self, path: &Path) -> Self {
+        Self(format!("{}: {self}", path.display()))
+    }
+
+    fn unreadable(path: &Path, error: &io::Error) -> Self {
+        Self(format!("it cannot be read: {error}")).in_file(path)
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for Error {}
+
+/// Trusted certificates: of authorities, or of single peers. The default has none.
+#[derive(Debug, Clone, Default)]
+pub struct Roots {
+    listed: Arc<[CertificateDer<'static>]>,
+    is_system: bool,
+}
+
+impl Roots {
+    /// Those of the operating system. There are hundreds, so they are read when a handshake first needs them.
+    pub fn system() -> Self {
+        Self { is_system: true, ..Self::default() }
+    }
+
+    /// # Errors
+    /// There is no certificate, or a damaged one.
+    pub fn from_pem(pem: &[u8]) -> Result<Self, Error> {
+        Ok(Self { listed: non_empty(certificates(pem)?)?.into(), is_system: false })
+    }
+
+    /// Reads a file, or all files of a directory.
+    ///
+    /// # Errors
+    /// As [`Roots::from_pem`], or a file cannot be read.
+    pub fn read(path: &Path) -> Result<Self, Error> {
+        let mut files = vec![path.to_owned()];
+        if path.is_dir() {
+            let entries = fs::read_dir(path).map_err(|error| Error::unreadable(path, &error))?;
+            files = entries.flatten().map(|entry| entry.path()).filter(|file| file.is_file()).collect();
+        }
+        let mut all = Vec::new();
+        for file in files {
+            all.extend(certificates(&read(&file)?).map_err(|error| error.in_file(&file))?);
+        }
+        Ok(Self { listed: non_empty(all).map_err(|error| error.in_file(path))?.into(), is_system: false })
+    }
+
+    /// # Errors
+    /// They are the system's, and it has none.
+    pub fn certificates(&self) -> Result<&[CertificateDer<'static>], Error> {
+        static SYSTEM: OnceLock<Vec<CertificateDer<'static>>> = OnceLock::new();
+        if !self.is_system {
+            return Ok(&self.listed);
+        }
+        if let Some(system) = SYSTEM.get() {
+            return Ok(system);
+        }
+        // A failure is not remembered, so that installing them needs no restart.
+        let system = non_empty(rustls_native_certs::load_native_certs().certs)
+            .map_err(|_| Error("this system has no trusted certificate authorities".to_owned()))?;
+        Ok(SYSTEM.get_or_init(|| system))
+    }
+}
+
+/// A certificate, followed by its chain, and its private key.
+#[derive(Debug, Clone)]
+pub struct Identity(Arc<CertifiedKey>);
+
+impl Identity {
+    /// Both may be the same text.
+    ///
+    /// # Errors
+    /// The certificate or the key is missing or unusable, or they are no pair.
+    pub fn from_pem(chain: &[u8], key: &[u8]) -> Result<Self, Error> {
+        Self::pair(non_empty(certificates(chain)?)?, private_key(key)?)
+            .ok_or_else(|| Error("the private key does not belong to the certificate".to_owned()))
+    }
+
+    /// # Errors
+    /// As [`Identity::from_pem`], or a file cannot be read.
+    pub fn read(chain_file: &Path, key_file: &Path) -> Result<Self, Error> {
+        let chain = certificates(&read(chain_file)?)
+            .and_then(non_empty)
+            .map_err(|error| error.in_file(chain_file))?;
+        let key = private_key(&read(key_file)?).map_err(|error| error.in_file(key_file))?;
+        let (chain_file, key_file) = (chain_file.display(), key_file.display());
+        Self::pair(chain, key).ok_or_else(|| {
+            Error(format!("the key in {key_file} does not belong to the certificate in {chain_file}"))
+        })
+    }
+
+    pub fn certified_key(&self) -> Arc<CertifiedKey> {
+        Arc::clone(&self.0)
+    }
+
+    /// For a server or a client that always presents this certificate.
+    pub fn resolver(&self) -> Arc<SingleCertAndKey> {
+        Arc::new(self.certified_key().into())
+    }
+
+    /// rustls's own comparison refuses every certificate that webpki does not read.
+    fn pair(chain: Vec<CertificateDer<'static>>, key: Arc<dyn SigningKey>) -> Option<Self> {
+        let is_pair = key.public_key()?.as_ref() == Certificate::parse(chain.first()?).ok()?.public_key;
+        is_pair.then(|| Self(Arc::new(CertifiedKey::new(chain, key))))
+    }
+}
+
+/// All certificates in a PEM text, which may have other blocks too.
+///
+/// # Errors
+/// One of them is damaged.
+pub fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> {
+    let pem = without_boms(pem);
+    let all = CertificateDer::pem_slice_iter(&pem)
+        .map(|der| der.ok().filter(|der| Certificate::parse(der).is_ok()));
+    all.collect::<Option<_>>()
+        .ok_or_else(|| Error("it is not valid PEM, or a certificate in it is damaged".to_owned()))
+}
+
+fn non_empty(all: Vec<CertificateDer<'static>>) -> Result<Vec<CertificateDer<'static>>, Error> {
+    if all.is_empty() { Err(Error(NO_CERTIFICATE.to_owned())) } else { Ok(all) }
+}
+
+fn private_key(pem: &[u8]) -> Result<Arc<dyn SigningKey>, Error> {
+    let key = PrivateKeyDer::from_pem_slice(&without_boms(pem))
+        .map_err(|_| Error("it contains no private key in PEM format without a passphrase".to_owned()))?;
+    any_supported_type(&Zeroizing::new(key)).map_err(|_| {
+        Error("the private key must be RSA of 2048 to 8192 bits, P-256, P-384, P-521 or Ed25519".to_owned())
+    })
+}
+
+/// A byte order mark hides the block that follows it, also amid files that were joined. PEM itself is ASCII.
+fn without_boms(pem: &[u8]) -> Zeroizing<Vec<u8>> {
+    let mut pem = Zeroizing::new(pem.to_vec());
+    pem.retain(u8::is_ascii);
+    pem
+}
+
+fn read(path: &Path) -> Result<Zeroizing<Vec<u8>>, Error> {
+    fs::read(path).map(Zeroizing::new).map_err(|error| Error::unreadable(path, &error))
+}
