@@ -105,11 +105,7 @@ impl Session {
 
     /// Whether the output is a table at a terminal, which no script parses.
     pub fn shows_tables_to_a_person(&self) -> bool {
-        self.shows_tables() && std::io::stdout().is_terminal()
-    }
-
-    pub fn shows_tables(&self) -> bool {
-        self.format == Format::Table && self.field.is_none()
+        self.format == Format::Table && self.field.is_none() && std::io::stdout().is_terminal()
     }
 
     pub fn has_address_flag(&self) -> bool {

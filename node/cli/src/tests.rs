@@ -171,7 +171,7 @@ fn a_secret_as_json_is_the_servers_answer() {
 fn a_folder_is_named_as_one_if_the_caller_may_list_it() {
     let get = |status, body| {
         let list = ("GET secret/metadata/a?list=true", status, body);
-        run("kv get secret/a", &[MOUNT_OF_A, ("GET secret/data/a", 404, NOTHING), list])
+        run("kv get secret/a/", &[MOUNT_OF_A, ("GET secret/data/a", 404, NOTHING), list])
     };
     let missing = "No value found at secret/data/a";
     let text = format!("{missing}\n  It is a folder. To see what is in it: conclave kv list secret/a");

@@ -159,7 +159,7 @@ pub struct Rollback {
 pub async fn run(kv: Kv, session: &Session) -> Result<Report, Failure> {
     let client = &session.client()?;
     match kv {
-        Kv::Get(args) => get(args, session, client).await,
+        Kv::Get(args) => get(args, session.shows_tables_to_a_person(), client).await,
         Kv::Put(args) => put(args, client).await,
         Kv::Patch(args) => kv_patch::run(args, client).await,
         Kv::Delete(args) => delete(args, client).await,
@@ -213,7 +213,7 @@ impl SecretPath {
 }
 
 /// Naming the author or a folder costs a second request, which scripts are spared: their tokens may have a limit of uses.
-async fn get(args: Get, session: &Session, client: &Client) -> Result<Report, Failure> {
+async fn get(args: Get, for_person: bool, client: &Client) -> Result<Report, Failure> {
     let location = args.target.find_key(client).await?;
     let path = location.path(Kind::Data);
     let mut request = Request::get(&path);
@@ -224,6 +224,7 @@ async fn get(args: Get, session: &Session, client: &Client) -> Result<Report, Fa
     if let Some(report) = answer.as_ref().ok().and_then(logical::wrapped) {
         return Ok(report);
     }
+    let may_list = for_person || args.target.names_a_folder();
     match (location.version(), answer) {
         (Version::One, Ok(mut answer)) => {
             decrypt(client, location.key(), &mut answer, "/data").await?;
@@ -234,14 +235,13 @@ async fn get(args: Get, session: &Session, client: &Client) -> Result<Report, Fa
             decrypt(client, location.key(), &mut answer, "/data/data").await?;
             let version = answer.data()["metadata"]["version"].to_string();
             let metadata = Request::get(location.path(Kind::Metadata));
-            let with_author = session.shows_tables_to_a_person();
-            let metadata = if with_author { client.send(metadata).await.ok() } else { None };
+            let metadata = if for_person { client.send(metadata).await.ok() } else { None };
             Ok(secret(&path, &answer, metadata.and_then(|found| author(&found.data()["versions"][version]))))
         }
         // The response for a deleted version is a 404 with the version's metadata.
         (_, Err(error)) => match error.refusal().map(|refusal| refusal.answer()) {
             Some(answer) if answer.data()["metadata"].is_object() => Ok(secret(&path, answer, None)),
-            _ if error.status() == Some(404) && session.shows_tables() && args.version.is_none() => {
+            _ if error.status() == Some(404) && args.version.is_none() && may_list => {
                 Err(with_folder_hint(Failure::at(&path, error), &location, client).await)
             }
             _ => Err(Failure::at(&path, error)),
