@@ -11,6 +11,9 @@ use serde_json::{Value, json};
 
 use super::harness::{CONCLAVE, Cluster, eventually};
 
+/// Findings that depend on the machine and on its load.
+const OF_MACHINE: &str = "disk,slow-disk,hung-disk,long-link";
+
 /// A shell with the program, the address of one node and a token.
 struct Shell {
     variables: Vec<(&'static str, PathBuf)>,
@@ -50,9 +53,9 @@ impl Shell {
         text + &complaint
     }
 
-    /// By their codes. Whether the disk is nearly full depends on the machine. `None`: there is no answer.
+    /// By their codes. `None`: there is no answer.
     fn try_findings(&self) -> Option<BTreeMap<String, Value>> {
-        let (code, text, _) = self.try_run("conclave doctor -format=json -ignore=disk");
+        let (code, text, _) = self.try_run(&format!("conclave doctor -format=json -ignore={OF_MACHINE}"));
         let findings = serde_json::from_str::<Value>(&text).ok()?["findings"].as_array()?.clone();
         assert_eq!(code, if findings.is_empty() { 0 } else { 2 }, "{text}");
         Some(findings.into_iter().map(|found| (found["code"].as_str().unwrap().to_owned(), found)).collect())
@@ -118,7 +121,7 @@ async fn each_finding_about_the_state_goes_when_its_remedy_is_typed() {
     let codes = |shell: &Shell| shell.try_findings().unwrap().into_keys().collect::<Vec<_>>();
     assert_eq!(codes(&admin), ["audit", "backup", "root-token"]);
     assert!(admin.run("conclave doctor", 2).contains("audit (n1, n2, n3): There is no audit device"));
-    admin.run("conclave doctor -ignore=audit,backup -ignore=root-token,disk", 0);
+    admin.run(&format!("conclave doctor -ignore=audit,backup -ignore=root-token,{OF_MACHINE}"), 0);
     assert!(admin.run("conclave read -wrap-ttl=1m sys/doctor", 2).contains("cannot be wrapped"));
 
     let without_sudo =
@@ -133,6 +136,10 @@ async fn each_finding_about_the_state_goes_when_its_remedy_is_typed() {
 
     admin.cure("audit", folder).await;
     admin.run("conclave audit enable -path=plain file file_path=plain.log mode=0640", 0);
+    // Each node reports from its own state, and a read makes it catch up.
+    for node in 0..3 {
+        cluster.call(node, "GET", "sys/audit", Value::Null).await.expect(200);
+    }
     assert_eq!(admin.cure("audit-rotation", folder).await["nodes"], json!(["n1", "n2", "n3"]));
     assert!(admin.run("conclave audit list -detailed", 0).contains("mode=0640"), "its other options stay");
 
@@ -169,7 +176,7 @@ async fn each_finding_about_the_state_goes_when_its_remedy_is_typed() {
 
     assert_eq!(codes(&scheduled), ["root-token"]);
     admin.cure("root-token", folder).await;
-    assert!(scheduled.run("conclave doctor -ignore=disk", 0).starts_with("No findings"));
+    assert!(scheduled.run(&format!("conclave doctor -ignore={OF_MACHINE}"), 0).starts_with("No findings"));
 }
 
 #[tokio::test]

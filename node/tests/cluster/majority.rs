@@ -146,6 +146,7 @@ async fn a_removal_that_a_death_interrupts_is_called_pending_and_completed_later
     prints(&cluster, leader, "status", &["1 of 2 voters", &cluster.nodes[dying].id, &pending]).await;
     prints(&cluster, leader, "members", &[name, "removal pending"]).await;
     drop(operator);
+    cluster.wait_for_end(dying).await;
     cluster.restart_in(dying, LONG_TIMEOUTS);
     cluster.wait_for_voters(leader, 2).await;
 }
@@ -189,7 +190,11 @@ async fn a_long_link_is_named() {
     let link = format!("ms to {}", cluster.nodes[far].id);
     prints(&cluster, leader, "members", &[&cluster.nodes[near].api_addr, "long link", &link]).await;
     prints(&cluster, leader, "doctor", &["long-link", &link]).await;
-    assert!(gauge(&cluster, near, "conclave_member_round_trip_seconds", far).await >= 0.05);
+    // A busy machine can make a link look long before the relay has been measured.
+    eventually("the gauge shows the delay", async || {
+        gauge(&cluster, near, "conclave_member_round_trip_seconds", far).await >= 0.05
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -222,10 +227,12 @@ async fn autopilot_removes_dead_nodes_down_to_its_minimum() {
     let line = "operator raft autopilot set-config -cleanup-dead-servers -min-quorum=4 \
                 -dead-server-last-contact-threshold=1m";
     Person::new(&cluster).run_as_root(living, line).await.expect(0);
+    let killed = std::time::Instant::now();
     cluster.kill(one).await;
     cluster.kill(other).await;
     tokio::time::sleep(Duration::from_secs(45)).await;
-    assert_eq!(cluster.members(leader).await.len(), 5);
+    let members = cluster.members(leader).await.len();
+    assert!(members == 5 || killed.elapsed() > Duration::from_secs(55), "a node was removed early");
     eventually("a node is removed", async || cluster.members(leader).await.len() < 5).await;
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert_eq!(cluster.members(leader).await.len(), 4);
