@@ -136,10 +136,6 @@ async fn each_finding_about_the_state_goes_when_its_remedy_is_typed() {
 
     admin.cure("audit", folder).await;
     admin.run("conclave audit enable -path=plain file file_path=plain.log mode=0640", 0);
-    // Each node reports from its own state, and a read makes it catch up.
-    for node in 0..3 {
-        cluster.call(node, "GET", "sys/audit", Value::Null).await.expect(200);
-    }
     assert_eq!(admin.cure("audit-rotation", folder).await["nodes"], json!(["n1", "n2", "n3"]));
     assert!(admin.run("conclave audit list -detailed", 0).contains("mode=0640"), "its other options stay");
 
