@@ -101,6 +101,7 @@ def rows() -> list[tuple[str, str, list[Holder], Holder]]:
         ("root with another key", UNTRUSTED, [leaf(Holder("root", None, CA))], root),
         ("self-signed with another key", UNTRUSTED, [leaf(None, CA)], leaf(None, CA)),
         ("signed by a trusted server", UNTRUSTED, *below(Holder("server", None, NO_CA))),
+        ("signed by a trusted server without constraints", UNTRUSTED, *below(Holder("server", None, elsewhere))),
         ("signed by a version 1 leaf", "is not an authority", *through(Holder("client", root).outdated(version="v1"))),
         ("outside the name constraints", "may not certify", *through(Holder("intermediate", root, CA, POLICIES, one_network))),
         ("unknown critical extension", "unknown critical", [leaf(root, x509.UnrecognizedExtension(PRIVATE_OID, b"\x05\x00"))], root),

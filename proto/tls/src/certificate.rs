@@ -100,7 +100,7 @@ impl<'a> Certificate<'a> {
         match self.extension(BASIC_CONSTRAINTS) {
             Some(value) => value.last(SEQUENCE).is_some_and(|parts| parts.0.starts_with(&[BOOLEAN, 1, 0xff])),
             // Old roots have no extensions.
-            None => self.issuer == self.subject,
+            None => self.extensions.is_empty() && self.issuer == self.subject,
         }
     }
 

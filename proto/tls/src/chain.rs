@@ -165,6 +165,7 @@ impl SignatureVerificationAlgorithm for OverOriginal<'_> {
         tbs: &[u8],
         signature: &[u8],
     ) -> Result<(), InvalidSignature> {
+        // The leaf comes first, so no twin among the intermediates stands in for it: logins read what normalizing drops.
         let certificate = self.chain.iter().find(|one| one.tbs == tbs).ok_or(InvalidSignature)?;
         self.inner.verify_signature(public_key, certificate.original_tbs, signature)
     }

@@ -66,7 +66,9 @@ fn a_change_of_any_byte_is_refused_also_where_normalizing_drops_it() {
     let intermediate = issue("intermediate", &root);
     let chain = [issue("host", &intermediate).der().to_vec(), intermediate.der().to_vec()];
     let issuer = |[leaf, intermediate]: [Vec<u8>; 2]| {
-        let (intermediates, trusted) = ([CertificateDer::from(intermediate)], [root.der().clone()]);
+        // The genuine leaf comes along, and must not cover for an altered one.
+        let intermediates = [intermediate, chain[0].clone()].map(CertificateDer::from);
+        let trusted = [root.der().clone()];
         find_issuer(&leaf, &intermediates, &trusted, Usage::Server, UnixTime::now()).map(<[u8]>::to_vec).ok()
     };
     assert_eq!(issuer(chain.clone()).as_ref(), Some(&chain[1]));
