@@ -154,6 +154,7 @@ fn explain(
     let PathProperties { api_path, root_protected, canonical_path, distinguishes_create } =
         (paths.place_of)(operation, path);
     let api_path = equivalent.as_ref().map(|request| request.path.clone()).or(api_path);
+    let limit = fields::text(parameters, "limit").unwrap_or_default();
     let access = Access {
         operation,
         path: api_path.as_deref().unwrap_or(path),
@@ -164,7 +165,7 @@ fn explain(
         wrap_ttl_s: fields::duration_s(body, "wrap_ttl")?
             .and_then(|seconds| u64::try_from(seconds).ok())
             .filter(|seconds| *seconds > 0 && action.is_none()),
-        list_limit: parameters.get("limit").and_then(Value::as_str),
+        list_limit: limit.as_deref(),
     };
     let explain_for = |caller: &Caller| {
         let explain = |access: Access<'_>| {
