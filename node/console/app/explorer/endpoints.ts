@@ -8,7 +8,7 @@ import { me, type Mount } from "../lib/session.ts";
 
 /** Where engines share a path, this says whose a body or a parameter is. */
 type Owned = { "x-conclave-mount-types"?: string[] };
-type Schema = { type?: string; description?: string; enum?: string[]; "x-conclave-type"?: string };
+type Schema = { type?: string; format?: string; description?: string; enum?: string[]; "x-conclave-type"?: string };
 type Parameter = Owned & { name: string; required?: boolean; schema: Schema };
 type Reference = { $ref?: string; anyOf?: Reference[] };
 type Operation = { summary?: string; parameters?: Parameter[]; requestBody?: { content: Record<string, { schema: Reference }> } };

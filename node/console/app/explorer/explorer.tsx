@@ -46,6 +46,7 @@ function RequestForm({ endpoint }: { endpoint: Endpoint }) {
   const action = useAction();
   const names = endpoint.parts.map(({ name }) => name);
   const inputs = (endpoint.inputs.get(method) ?? []).filter(({ mounts }) => mounts?.includes(parts.mount ?? "") ?? true);
+  const hasSecret = inputs.some(({ schema }) => schema.format === "password");
   const request = (): Request => ({
     method,
     path: endpoint.path.replace(/\{(\w+)\}/g, (_, name: string) => parts[name] ?? ""),
@@ -110,7 +111,7 @@ function RequestForm({ endpoint }: { endpoint: Endpoint }) {
             onChange={(mode) => action.run(() => setDraft(draftOf(fieldsOf(draft), mode)))}
           />
         </div>
-        <DraftInput isOpen draft={draft} change={setDraft} />
+        <DraftInput key={hasSecret} isOpen={!hasSecret} draft={draft} change={setDraft} />
         <KnownFields inputs={inputs} draft={draft} change={setDraft} />
       </Card>
       <Failure error={action.error} />

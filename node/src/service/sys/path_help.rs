@@ -40,9 +40,13 @@ pub fn answer(table: &MountTable, acl: &Acl, path: &str) -> Result<Reply, Failur
 fn describe(rows: &[Row], path: &str) -> Option<String> {
     let fits: Vec<(Fit, &Row)> =
         rows.iter().filter_map(|row| Some((fit(&row.pattern, path)?, row))).collect();
-    let is_exact = fits.iter().any(|(fit, _)| *fit == Fit::Is);
+    // As in routing, `cert/ca` is not one of `cert/{serial}`.
+    let fixed_parts = |row: &Row| row.pattern.split('/').count() - row.variables().count();
+    let best = fits.iter().filter(|(fit, _)| *fit == Fit::Is).map(|(_, row)| fixed_parts(row)).max();
+    let is_exact = best.is_some();
+    let is_shown = |fit: &Fit, row: &Row| !is_exact || (*fit == Fit::Is && best == Some(fixed_parts(row)));
     let mut text = String::new();
-    for (_, row) in fits.iter().filter(|(fit, _)| !is_exact || *fit == Fit::Is) {
+    for (_, row) in fits.iter().filter(|(fit, row)| is_shown(fit, row)) {
         let name = |operation: &Operation| {
             format!(
                 "{}{}",
@@ -103,7 +107,11 @@ fn fit(template: &str, path: &str) -> Option<Fit> {
     for part in template.split('/') {
         match asked.next() {
             None => return Some(Fit::Begins),
-            Some(_) if part == "{path}" => return Some(Fit::Is),
+            Some(_) if part == "{path}" => {
+                let suffix = template.rsplit("{path}").next().unwrap_or_default();
+                let is_whole = path.trim_end_matches('/').ends_with(suffix);
+                return Some(if is_whole { Fit::Is } else { Fit::Begins });
+            }
             Some(segment) if part.starts_with('{') || part == segment => {}
             Some(_) => return None,
         }
@@ -121,6 +129,8 @@ mod tests {
         let own = description("auth/token/lookup-self").unwrap();
         assert_eq!(own, "\nauth/token/lookup-self\n    read, update\n    Look up the caller's own token.\n");
         assert!(description("sys/mounts/a/b/tune").unwrap().contains("sys/mounts/{path}/tune"));
+        assert!(!description("sys/mounts/a/tune").unwrap().contains("sys/mounts/{path}\n"));
+        assert!(!description("sys/mounts/a").unwrap().contains("sys/mounts/{path}/tune"));
         assert!(description("sys/").unwrap().contains("\nsys/seal-status\n"));
         assert!(description("cubbyhole/a/b").unwrap().contains("cubbyhole/{path}"));
         assert_eq!((description("nothing/here"), description("sys/nothing")), (None, None));
