@@ -84,7 +84,11 @@ export async function endJourney(hasFailed: boolean): Promise<void> {
 
 type Scope = Page | Locator;
 export const button = (scope: Scope, name: string | RegExp): Locator => scope.getByRole("button", { name, exact: true });
-export const press = (scope: Scope, name: string | RegExp): Promise<void> => button(scope, name).click();
+/** A button ignores clicks until its last work has ended, which may be after the result shows. */
+export const press = (scope: Scope, name: string | RegExp): Promise<void> =>
+  button(scope, name)
+    .and(("page" in scope ? scope.page() : scope).locator(":not([aria-busy=true])"))
+    .click();
 export const follow = (scope: Scope, name: string | RegExp): Promise<void> =>
   scope.getByRole("link", { name, exact: true }).first().click();
 export const field = (scope: Scope, label: string): Locator => scope.getByLabel(label, { exact: true });

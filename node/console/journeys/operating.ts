@@ -153,7 +153,7 @@ async function certificates(): Promise<void> {
   await press(page, "Get a certificate from pki/");
   await submit(page, "Issue", { Name: "shop.example.com", "Other names": "www.example.com" });
   await press(page, "Copy as PEM");
-  const { serialNumber, subjectAltName } = new X509Certificate(await clipboard(page));
+  const { serialNumber, subjectAltName } = await eventually(async () => new X509Certificate(await clipboard(page)));
   assert.equal(subjectAltName, "DNS:shop.example.com, DNS:www.example.com");
   await inspect(page, "new-certificate");
   await submit(page, "Done");
@@ -319,8 +319,11 @@ async function withoutMajority(): Promise<void> {
 }
 
 async function outages(): Promise<void> {
+  // Two nodes have just been stopped. One of them is enough for the console to go on, but this needs both.
+  for (const { api_addr } of cluster.nodes)
+    await eventually(async () => assert((await fetch(`${api_addr}/v1/sys/mounts`, { headers: { "X-Vault-Token": ROOT } })).ok));
   await put("work/outage", { a: "0" });
-  const first = await leader();
+  const first = await eventually(leader);
   const [own, third] = cluster.nodes.filter((node) => node !== first);
   assert(own && third);
   await serveFrom(own);
