@@ -30,7 +30,7 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
     ("conclave-access", &[BASE, "conclave-hcl", "conclave-kernel", "conclave-keys"], &[]),
     // It knows no engine and no login method. Their tests use its cluster in memory.
     ("conclave-core", &[BASE, FLOORS], &[LEAVES]),
-    ("conclave-logins", &[BASE, FLOORS], &["conclave-core"]),
+    ("conclave-logins", &[BASE, FLOORS, "conclave-tls"], &["conclave-core"]),
     ("conclave-credentials", &[BASE, FLOORS], &[]),
     ("conclave-kv", ENGINE, &["conclave-core"]),
     ("conclave-transit", ENGINE, &["conclave-core"]),
@@ -41,20 +41,34 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
     ("conclave-kubernetes", ENGINE, &["conclave-core"]),
     ("conclave-pki", ENGINE, &["conclave-core"]),
     ("conclave-ssh", ENGINE, &["conclave-core"]),
-    ("conclave-cloud", &["conclave-proto"], &[]),
+    ("conclave-cloud", &["conclave-proto conclave-runtime"], &[]),
     ("conclave-kms", &["conclave-cloud", "conclave-proto"], &[]),
     ("conclave-toolkit", &["conclave-client", "conclave-cloud", "conclave-proto"], &[]),
-    ("conclave-agent", &["conclave-toolkit", "conclave-client", "conclave-proto", "conclave-hcl"], &[]),
+    (
+        "conclave-agent",
+        &[
+            "conclave-toolkit",
+            "conclave-client",
+            "conclave-proto",
+            "conclave-hcl conclave-cloud conclave-runtime",
+        ],
+        &[],
+    ),
     (
         "conclave-cli",
-        &["conclave-agent", "conclave-toolkit", "conclave-client conclave-cloud", "conclave-proto"],
+        &[
+            "conclave-agent",
+            "conclave-toolkit",
+            "conclave-client conclave-cloud conclave-hcl",
+            "conclave-proto",
+        ],
         &[],
     ),
     ("conclave-console", &[], &[]),
     ("conclave-runtime", &["conclave-faults"], &[]),
     ("conclave-drivers", &[BASE, "conclave-kernel", "conclave-cloud", "conclave-runtime"], &[]),
-    ("conclave-node-audit", &[BASE, FLOORS, "conclave-core conclave-drivers conclave-runtime"], &[]),
-    ("conclave-node-identity", &[BASE, "conclave-kernel conclave-drivers conclave-runtime"], &[]),
+    ("conclave-node-audit", &[BASE, FLOORS, "conclave-core conclave-cloud conclave-runtime"], &[]),
+    ("conclave-node-identity", &[BASE, "conclave-kernel conclave-runtime"], &[]),
     ("conclave-node-raft", &[BASE, "conclave-node-identity conclave-runtime conclave-storage"], &[]),
     // The one binary dispatches to the programs, so node names the CLI; only its tests speak as a client.
     (

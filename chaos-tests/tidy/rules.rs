@@ -115,7 +115,8 @@ pub fn secrets_in_text(text: &str) -> Vec<String> {
         }
         let code = line.trim_start();
         let indent = &line[..line.len() - code.len()];
-        let opens = TRACING.iter().any(|name| code.starts_with(name) || code.contains(&format!("::{name}")));
+        let opens = code.contains('!')
+            && TRACING.iter().any(|name| code.starts_with(name) || code.contains(&format!("::{name}")));
         if opens || tracing_depth.is_some() {
             if code.contains(":?}") {
                 findings.push(format!("line {number}: `{{:?}}` in a log line: name fields, ids and sizes"));
@@ -124,7 +125,7 @@ pub fn secrets_in_text(text: &str) -> Vec<String> {
                 findings.push(format!("line {number}: `?{name}` in a log line"));
             }
         }
-        for name in SECRET_BEARING {
+        for name in if code.contains("?}") { SECRET_BEARING } else { &[] } {
             if code.contains(&format!("{{{name}:?}}")) || code.contains(&format!("{{{name}:#?}}")) {
                 findings.push(format!("line {number}: `{{{name}:?}}` prints what may be secret"));
             }

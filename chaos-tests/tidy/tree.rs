@@ -12,6 +12,7 @@ const TOP_LEVEL: &[&str] = &[
     ".config",
     ".deny.toml",
     ".git",
+    ".github",
     ".gitignore",
     ".rustfmt.toml",
     "CHANGELOG.md",

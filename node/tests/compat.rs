@@ -10,6 +10,14 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+/// For tests of answers. With the default heartbeats, an idle cluster of a debug build takes a sixth of a core, and a busy machine
+/// causes elections.
+const SLOW_HEARTBEATS: &[(&str, &str)] = &[
+    ("CONCLAVE_HEARTBEAT_MS", "400"),
+    ("CONCLAVE_ELECTION_TIMEOUT_MIN_MS", "1500"),
+    ("CONCLAVE_ELECTION_TIMEOUT_MAX_MS", "2000"),
+];
+
 #[test]
 fn bao_and_hvac_keep_secrets_and_manage_mounts_at_every_node() {
     run(&["bao_kv.py", "bao_sys.py", "hvac_kv.py"]);
@@ -209,7 +217,7 @@ fn people_log_in_through_conclave_by_a_client_library_and_by_its_own_logins() {
 /// It kills a node.
 #[test]
 fn watchers_miss_nothing_and_see_nothing_that_they_may_not() {
-    run(&["watching.py"]);
+    run_with_faults(&["watching.py"]);
 }
 
 #[test]
@@ -220,25 +228,25 @@ fn the_agent_replaces_passwords_and_certificates_in_time() {
 /// It kills all nodes.
 #[test]
 fn any_client_reads_through_the_agent_also_without_any_node() {
-    run(&["proxying.py"]);
+    run_with_faults(&["proxying.py"]);
 }
 
 /// It kills all nodes.
 #[test]
 fn commands_run_with_secrets_as_variables_also_without_any_node() {
-    run(&["running.py"]);
+    run_with_faults(&["running.py"]);
 }
 
 /// The documentation's webhook is one of those that it calls. It kills the leader.
 #[test]
 fn secrets_are_rotated_through_webhooks_without_a_failed_request() {
-    run(&["rotation.py"]);
+    run_with_faults(&["rotation.py"]);
 }
 
 /// Against moto, which creates AWS keys and checks signatures.
 #[test]
 fn users_and_sessions_of_aws_live_as_long_as_their_leases() {
-    run(&["aws_engine.py"]);
+    run_with_faults(&["aws_engine.py"]);
 }
 
 #[test]
@@ -253,7 +261,7 @@ fn the_agent_takes_what_the_injector_of_kubernetes_generates() {
 
 #[test]
 fn the_agent_and_run_come_back_from_revocations_restores_and_outages() {
-    run(&["recovering.py"]);
+    run_with_faults(&["recovering.py"]);
 }
 
 #[test]
@@ -289,23 +297,45 @@ fn the_image_the_chart_and_the_compose_file_are_well_formed() {
 /// It stops a node.
 #[test]
 fn operators_look_into_a_cluster_with_bao_as_with_conclave() {
-    run(&["operator_commands.py"]);
+    run_with_faults(&["operator_commands.py"]);
 }
 
 /// It adds a node.
 #[test]
 fn clients_nodes_and_other_servers_agree_on_a_post_quantum_key_exchange() {
-    run(&["key_exchange.py"]);
+    run_with_faults(&["key_exchange.py"]);
 }
 
 #[test]
 fn nodes_keep_the_labels_of_their_pods_current() {
-    run(&["pod_labels.py"]);
+    run_with_faults(&["pod_labels.py"]);
+}
+
+#[test]
+fn requests_to_other_servers_use_the_proxy_and_outlast_transient_errors() {
+    run_alone("egress.py");
+}
+
+#[test]
+fn each_kind_of_certificate_is_accepted_or_refused_at_every_place_as_by_openbao() {
+    run_alone("trust.py");
 }
 
 /// Only `make test-all` runs these, and installs what they need (`.config/nextest.toml`).
 mod extended {
-    use super::run;
+    use super::{run, run_alone_with, run_with_faults};
+
+    const OPENAPI_PYTHON: &str = "../databases/openapi-venv/bin/python";
+
+    #[test]
+    fn a_client_that_is_generated_from_the_description_works() {
+        run_alone_with(OPENAPI_PYTHON, "openapi_client.py");
+    }
+
+    #[test]
+    fn schemathesis_finds_no_internal_error() {
+        run_alone_with(OPENAPI_PYTHON, "openapi_fuzz.py");
+    }
 
     #[test]
     fn token_roles_batch_tokens_and_identity_are_those_of_openbao_but_for_the_listed_differences() {
@@ -419,7 +449,7 @@ mod extended {
     /// It kills all nodes.
     #[test]
     fn pods_of_a_real_kubernetes_get_secrets_also_without_any_node() {
-        run(&["in_kubernetes.py"]);
+        run_with_faults(&["in_kubernetes.py"]);
     }
 
     #[test]
@@ -445,18 +475,18 @@ mod extended {
     /// It kills the leader.
     #[test]
     fn the_aws_engine_is_that_of_vault_and_leaves_nothing_behind_when_its_leader_dies() {
-        run(&["same_aws_engine.py", "aws_engine.py losses"]);
+        run_with_faults(&["same_aws_engine.py", "aws_engine.py losses"]);
     }
 
     /// It kills the leader.
     #[test]
     fn service_accounts_of_a_real_kubernetes_live_as_long_as_their_leases() {
-        run(&["kubernetes_engine.py"]);
+        run_with_faults(&["kubernetes_engine.py"]);
     }
 
     #[test]
     fn a_real_kubernetes_takes_the_labels_of_pods() {
-        run(&["pod_labels.py real"]);
+        run_with_faults(&["pod_labels.py real"]);
     }
 
     #[test]
@@ -488,9 +518,19 @@ fn the_commands_of_the_tutorial_and_the_guides_work_as_shown() {
 /// Runs the scripts one after another on one new cluster. Words after a script's name are its arguments.
 #[track_caller]
 fn run(scripts: &[&str]) {
-    let cluster = DevCluster::start();
+    run_all(&DevCluster::start(SLOW_HEARTBEATS), scripts);
+}
+
+/// For scripts that stop or add nodes: with the timeouts that users have.
+#[track_caller]
+fn run_with_faults(scripts: &[&str]) {
+    run_all(&DevCluster::start(&[]), scripts);
+}
+
+#[track_caller]
+fn run_all(cluster: &DevCluster, scripts: &[&str]) {
     for script in scripts {
-        run_on(&cluster, script);
+        run_on(cluster, script);
     }
 }
 
@@ -524,8 +564,14 @@ fn run_on(cluster: &DevCluster, script: &str) {
 /// Runs a script that needs no cluster, and passes on what it says: its skips, and the times that it has taken.
 #[track_caller]
 fn run_alone(script: &str) {
+    run_alone_with("bin/python", script);
+}
+
+/// `python` is relative to the usual virtual environment.
+#[track_caller]
+fn run_alone_with(python: &str, script: &str) {
     let venv = venv();
-    let status = Command::new(venv.join("bin/python"))
+    let status = Command::new(venv.join(python))
         .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/wire"))
         .args(script.split(' '))
         .env("BAO", venv.join("bin/bao"))
@@ -554,11 +600,12 @@ struct DevCluster {
 }
 
 impl DevCluster {
-    fn start() -> Self {
+    fn start(environment: &[(&str, &str)]) -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let output = conclave()
             .args(["dev", "--nodes", "3", "--base-port", "0", "--detach", "--json", "--dir"])
             .arg(folder.path().join("cluster"))
+            .envs(environment.iter().copied())
             .output()
             .expect("the program runs");
         assert!(output.status.success(), "conclave dev: {}", String::from_utf8_lossy(&output.stderr));
