@@ -43,8 +43,7 @@ use crate::identity::{ClusterId, IdentityError, LiveTls, certificate_der};
 use crate::raft::follower_lease::decision_time_ms;
 use crate::raft::{
     Deadlines, Environment, Fence, Member, Membership, PeerBook, PeerError, Peers, ProposeError, Proposer,
-    RaftError, RaftNode, RaftNodeConfig, RaftOptions, ReadIndexError, ReadIndexService, Role, WallClock,
-    system_clock,
+    RaftError, RaftNode, RaftNodeConfig, ReadIndexError, ReadIndexService, Role, WallClock, system_clock,
 };
 use crate::seal::{SealState, Unsealed};
 use crate::version::VERSION;

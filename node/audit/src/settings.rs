@@ -7,11 +7,12 @@ pub mod options;
 mod rotation;
 mod syslog;
 
+use std::io;
 use std::net::Ipv6Addr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use std::{fs, io};
 
+use conclave_tls::Roots;
 use serde::Deserialize;
 
 pub use self::filter::Filter;
@@ -48,7 +49,7 @@ const SCHEMES: [&str; 4] = ["unix", "udp", "tcp", "tls"];
 
 #[derive(Debug, thiserror::Error)]
 #[error("audit: {0}")]
-pub struct SettingsError(String);
+pub struct SettingsError(pub String);
 
 /// The folder of all audit logs, and the devices.
 #[derive(Debug, Clone, Default)]
@@ -153,13 +154,15 @@ pub enum Authorities {
 }
 
 impl Authorities {
-    /// As PEM; `None`: those of the system.
-    pub fn read(&self) -> io::Result<Option<Vec<u8>>> {
-        match self {
-            Self::File(path) => fs::read(path).map(Some),
-            Self::Text(text) => Ok(Some(text.clone().into_bytes())),
-            Self::System => Ok(None),
-        }
+    /// A file is read anew each time.
+    pub fn roots(&self) -> io::Result<Roots> {
+        let roots = match self {
+            Self::File(path) => Roots::read(path),
+            Self::Text(text) => Roots::from_pem(text.as_bytes()),
+            // Read now, so that a check of the configuration finds a system that has none.
+            Self::System => Roots::system().certificates().map(|_| Roots::system()),
+        };
+        roots.map_err(io::Error::other)
     }
 }
 

@@ -57,7 +57,7 @@ pub use handler::ClusterHandler;
 pub use leader_lease::LeaderLease;
 pub use membership::{Member, Membership, MembershipError, Role};
 pub use node::{RaftNode, RaftNodeConfig, StartError as RaftError};
-pub use options::RaftOptions;
+pub use options::{RaftOptions, ReadProof};
 pub use peer_book::PeerBook;
 pub use peers::{PeerError, Peers};
 pub use proposer::{ProposeError, Proposer};

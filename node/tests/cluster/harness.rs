@@ -219,7 +219,11 @@ impl Cluster {
         let mut roots = rustls::RootCertStore::empty();
         let pem = std::fs::read(self.ca_cert()).expect("the authority's certificate");
         roots.add(CertificateDer::from_pem_slice(&pem).expect("a certificate")).expect("an authority");
-        let config = rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+        let config = rustls::ClientConfig::builder_with_provider(conclave_tls::provider().into())
+            .with_safe_default_protocol_versions()
+            .expect("ciphers")
+            .with_root_certificates(roots)
+            .with_no_client_auth();
         let name = "localhost".try_into().expect("a name");
         let connector = tokio_rustls::TlsConnector::from(std::sync::Arc::new(config));
         connector.connect(name, self.open_tcp(node).await).await.expect("TLS")
