@@ -49,6 +49,7 @@ const DOUBLE: &[&str] = &[
     "shlex",
     "syn",
     "synstructure",
+    "untrusted",
 ];
 
 #[test]
@@ -93,7 +94,7 @@ fn ci_runs_the_one_door_and_nothing_else() {
                 && !line.starts_with("cd ")
         })
         .collect();
-    assert_eq!(commands, ["exec make test"]);
+    assert_eq!(commands, ["exec make verify test"]);
 }
 
 #[test]

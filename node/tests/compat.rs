@@ -131,8 +131,8 @@ fn workloads_log_in_with_identities_of_google_and_azure() {
 }
 
 #[test]
-fn seals_in_an_hsm_and_in_stand_ins_of_google_and_azure_unseal_only_with_the_right_key() {
-    run(&["cloud_seals.py"]);
+fn seals_in_an_hsm_and_in_clouds_need_the_right_key_and_requests_use_the_proxy() {
+    run(&["cloud_seals.py", "egress.py"]);
 }
 
 /// Against moto, which creates AWS keys and checks signatures.
@@ -309,11 +309,6 @@ fn clients_nodes_and_other_servers_agree_on_a_post_quantum_key_exchange() {
 #[test]
 fn nodes_keep_the_labels_of_their_pods_current() {
     run_with_faults(&["pod_labels.py"]);
-}
-
-#[test]
-fn requests_to_other_servers_use_the_proxy_and_outlast_transient_errors() {
-    run_alone("egress.py");
 }
 
 #[test]
