@@ -512,7 +512,9 @@ impl conclave_node::raft::Transport for Transport {
         }
         .boxed()
     }
+}
 
+impl conclave_node::raft::ServerTransport for Transport {
     fn serve(&self, services: Services) {
         let up = Up { services, runtime: Handle::current() };
         self.net.0.lock().up.insert(self.node_id, up);

@@ -13,7 +13,6 @@ mod file;
 mod headers;
 mod heads;
 mod http;
-mod idle;
 mod lines;
 mod queue;
 mod records;
@@ -44,8 +43,8 @@ use conclave_runtime::clock::wall_clock_ns;
 use device::Device;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-pub use idle::before_sleep;
 use parking_lot::Mutex;
+pub use queue::idle::before_sleep;
 pub use records::Records;
 use tokio::sync::oneshot;
 

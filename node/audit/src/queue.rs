@@ -4,6 +4,8 @@
 //! Else it dozes: it looks by itself after [`DOZE`], even if no thread woke it, so that a record waits no longer than that for
 //! being seen. Records that are written in place ([`super::writer`]) wake it only if it sleeps: it looks after [`WATCH`].
 
+pub mod idle;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,7 +14,6 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot};
 
-use super::idle;
 use super::records::{Records, each_record};
 
 /// Requests that wait for one device at most.

@@ -3,18 +3,41 @@
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use conclave_node_identity::Link;
 use futures::future::{BoxFuture, Either, FutureExt as _, MapErr, TryFutureExt as _};
 use http::{Request, Response};
 use tonic::body::Body;
 use tonic::transport::Channel;
 use tower_service::Service;
 
-use super::clock::WallClock;
-use super::dial::Purpose;
-use super::follower_lease::Thresholds;
-use super::server::Services;
-
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
+
+/// The purpose of a channel. Each has a connection of its own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Purpose {
+    /// Log entries.
+    Replication,
+    /// Also the other small messages that must not wait: votes, handovers and pings.
+    Heartbeat,
+    Snapshot,
+    /// The read index.
+    ReadIndex,
+    /// This node's proposals to the leader.
+    Proposals,
+    /// Forwarded requests and the other calls between nodes.
+    Calls,
+}
+
+impl Purpose {
+    pub(super) fn link(self) -> Link {
+        match self {
+            Self::Replication | Self::Heartbeat | Self::Snapshot | Self::ReadIndex | Self::Proposals => {
+                Link::Raft
+            }
+            Self::Calls => Link::Calls,
+        }
+    }
+}
 
 /// Brings gRPC calls from one node to another. Node ids take the place of addresses and certificates.
 pub trait Transport: Send + Sync {
@@ -26,20 +49,6 @@ pub trait Transport: Send + Sync {
         purpose: Purpose,
         request: Request<Body>,
     ) -> BoxFuture<'static, Result<Response<Body>, BoxError>>;
-
-    /// From now on calls to this node are answered by `services`.
-    fn serve(&self, services: Services);
-}
-
-/// A simulated node's network and clock. Such a node runs entirely on the runtime that it is started on.
-#[derive(Clone)]
-pub struct Environment {
-    pub transport: Arc<dyn Transport>,
-    pub clock: WallClock,
-    /// Entries kept behind a snapshot: few, where logs are short and a node that was away is to need one.
-    pub entries_kept: u64,
-    /// Low, where clients are few and leases are to be granted all the same.
-    pub follower_leases: Thresholds,
 }
 
 /// Carries the calls for one purpose to one node. Cheap to clone.

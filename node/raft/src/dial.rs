@@ -21,6 +21,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tonic::transport::Endpoint;
 
+pub use super::channel::Purpose;
 use super::channel::{PeerChannel, Transport};
 use super::roster::Roster;
 use conclave_node_identity::{Link, LiveTls};
@@ -46,33 +47,6 @@ pub type Socket = BufReader<TcpStream>;
 
 pub(super) fn buffered(stream: TcpStream) -> Socket {
     BufReader::with_capacity(READ_BYTES, stream)
-}
-
-/// The purpose of a channel. Each has a connection of its own.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Purpose {
-    /// Log entries.
-    Replication,
-    /// Also the other small messages that must not wait: votes, handovers and pings.
-    Heartbeat,
-    Snapshot,
-    /// The read index.
-    ReadIndex,
-    /// This node's proposals to the leader.
-    Proposals,
-    /// Forwarded requests and the other calls between nodes.
-    Calls,
-}
-
-impl Purpose {
-    fn link(self) -> Link {
-        match self {
-            Self::Replication | Self::Heartbeat | Self::Snapshot | Self::ReadIndex | Self::Proposals => {
-                Link::Raft
-            }
-            Self::Calls => Link::Calls,
-        }
-    }
 }
 
 /// No connection could be made: nothing was sent.

@@ -15,10 +15,12 @@
 pub mod agreement;
 pub mod channel;
 pub mod clock;
+mod clock_check;
 pub mod deadlines;
 mod dependencies;
 pub mod dial;
 mod election;
+mod environment;
 pub mod fence;
 pub mod follower_lease;
 pub mod handler;
@@ -46,12 +48,12 @@ mod service;
 pub mod silence;
 mod successor;
 mod transfer;
-pub mod whereabouts;
 pub mod wire;
 
-pub use channel::{Environment, Transport};
+pub use channel::Transport;
 pub use clock::{ClusterClock, WallClock, system_clock};
 pub use deadlines::Deadlines;
+pub use environment::{Environment, ServerTransport};
 pub use fence::Fence;
 pub use handler::ClusterHandler;
 pub use leader_lease::LeaderLease;

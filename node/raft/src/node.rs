@@ -16,13 +16,13 @@ use tokio::runtime::Handle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::agreement;
-use super::channel::Environment;
 use super::clock::{ClusterClock, WallClock, boot_clock, runtime_clock};
+use super::clock_check;
 use super::deadlines::Deadlines;
 use super::dependencies::Dependencies;
 use super::dial::Dialer;
 use super::election::Election;
+use super::environment::Environment;
 use super::fence::{Fence, FenceError};
 use super::follower_lease::Grants;
 use super::handler::ClusterHandler;
@@ -244,7 +244,12 @@ impl RaftNode {
         self.spawn(follow_membership(dependencies.clone(), self.dialer.clone(), self.book.clone()));
         self.spawn(pulse(self.read_index.clone()));
         self.spawn(inquire(dependencies.clone()));
-        self.spawn(agreement::run(self.node_id, self.roster.clone(), self.peers.clone(), self.clock.clone()));
+        self.spawn(clock_check::run(
+            self.node_id,
+            self.roster.clone(),
+            self.peers.clone(),
+            self.clock.clone(),
+        ));
         self.spawn(log_bound::run(self.raft.clone(), self.reader.clone(), options.log_bytes_kept));
     }
 

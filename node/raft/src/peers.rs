@@ -28,8 +28,7 @@ use super::dial::{Dialer, Purpose};
 use super::fence::Fence;
 use super::network::{describe, is_dial_error};
 use super::refusal;
-use super::server::CALL_MESSAGE_BYTES_MAX;
-use super::service::membership_of;
+use super::wire::{CALL_MESSAGE_BYTES_MAX, membership_of};
 
 /// A call to another node failed.
 #[derive(Debug, Clone, thiserror::Error)]

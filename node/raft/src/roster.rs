@@ -12,6 +12,8 @@
 //! A node that was away may not know the present leader at all. It then asks the members it does know
 //! ([`Roster::vouch`]); it never lets anybody in merely because the authority signed the certificate.
 
+mod whereabouts;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -22,9 +24,9 @@ use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::RwLock;
 use tokio::sync::{Notify, watch};
 
+use self::whereabouts::ReportedAddresses;
 use super::ServerMetricsWatch;
 use super::peer_health::PeerHealth;
-use super::whereabouts::ReportedAddresses;
 
 /// Whether a node may call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,7 +47,7 @@ pub struct Roster {
     vouched: RwLock<Option<StoredMembership>>,
     /// Addresses that Raft named before this node's own membership did.
     hints: RwLock<BTreeMap<u64, Node>>,
-    pub(super) whereabouts: ReportedAddresses,
+    whereabouts: ReportedAddresses,
     pub health: Arc<PeerHealth>,
     stranger: Notify,
     changes: watch::Sender<()>,

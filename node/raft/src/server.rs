@@ -28,7 +28,8 @@ use tower::Service as _;
 use super::dial::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES, Socket, buffered};
 use super::handshakes::{Handshake, Handshakes};
 use super::network::APPEND_MESSAGE_BYTES_MAX;
-use super::service::PeerService;
+use super::service::{Caller, PeerService};
+use super::wire::CALL_MESSAGE_BYTES_MAX;
 use conclave_node_identity::{Link, LiveTls, PeerIdentity};
 
 /// Open connections of nodes of this cluster at most. A member uses five.
@@ -38,8 +39,6 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// First and longest pause after `accept` failed.
 const ACCEPT_PAUSE_MIN: Duration = Duration::from_millis(10);
 const ACCEPT_PAUSE_MAX: Duration = Duration::from_secs(1);
-/// Largest message of a call that is not Raft's, in bytes: a forwarded request with a full body and its headers.
-pub const CALL_MESSAGE_BYTES_MAX: usize = conclave_proto::wire::BODY_BYTES_MAX + 1024 * 1024;
 /// Each frame is a write of its own, and an entry is often longer than the default of 16 KiB.
 const FRAME_BYTES_MAX: u32 = 256 * 1024;
 /// Calls at a time on one connection.
@@ -49,13 +48,6 @@ const STREAMS_PER_CONNECTION_MAX: u32 = 1024;
 const RESET_STREAMS_MAX: usize = 1024;
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The node at the other end of a connection, by its certificate. In the extensions of every request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Caller {
-    pub node_id: u64,
-    pub address: SocketAddr,
-}
 
 /// Serves the cluster port until `stop`. Call it on Raft's runtime; `calls` serves all that is not Raft.
 pub async fn serve(

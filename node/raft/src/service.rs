@@ -4,6 +4,7 @@
 //! another node is refused. Streams are checked at each message, so that a node that is removed is cut off in the
 //! middle of a stream it opened before.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use conclave_proto::log;
@@ -18,14 +19,14 @@ use conclave_proto::peer::{
     TransferLeaderRequest, TransferLeaderResponse, UnsealRequest, UnsealResponse, UpdateAddressRequest,
     UpdateAddressResponse, VoteRequest, VoteResponse,
 };
-use conclave_storage::convert::{stored_membership_from_proto, stored_membership_to_proto, vote_to_proto};
-use conclave_storage::types::{AppendEntriesRequest, StoredMembership};
+use conclave_storage::convert::{stored_membership_to_proto, vote_to_proto};
+use conclave_storage::types::AppendEntriesRequest;
 use conclave_storage::{Raft, SnapshotInbox};
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use parking_lot::Mutex;
 use prost::Message as _;
-use tonic::metadata::{BinaryMetadataValue, MetadataMap};
+use tonic::metadata::BinaryMetadataValue;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::clock::ClusterClock;
@@ -34,13 +35,17 @@ use super::handler::ClusterHandler;
 use super::peer_book::PeerBook;
 use super::rollback_check::StartupGate;
 use super::roster::{Access, Roster};
-use super::server::Caller;
 use super::{refusal, rollback_check, transfer, wire};
 
-/// Carries the membership that the answering node knows to be committed, for a caller that was away.
-const MEMBERSHIP_KEY: &str = "conclave-membership-bin";
 /// Elections that may have been held while a node was away: at one each 100 ms it would have been for 13 years.
 const TERMS_AHEAD_MAX: u64 = 1 << 32;
+
+/// The node at the other end of a connection, by its certificate. In the extensions of every request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Caller {
+    pub node_id: u64,
+    pub address: SocketAddr,
+}
 
 /// Both services of one node.
 #[derive(Clone)]
@@ -54,12 +59,6 @@ pub struct PeerService {
     pub startup_gate: StartupGate,
     pub clock: Arc<ClusterClock>,
     pub handler: Arc<dyn ClusterHandler>,
-}
-
-/// The membership in an answer's metadata, if there is one that can be read.
-pub fn membership_of(metadata: &MetadataMap) -> Option<StoredMembership> {
-    let bytes = metadata.get_bin(MEMBERSHIP_KEY)?.to_bytes().ok()?;
-    stored_membership_from_proto(log::StoredMembership::decode(bytes).ok()?).ok()
 }
 
 impl PeerService {
@@ -274,7 +273,9 @@ impl Cluster for PeerService {
         let peer = self.member(&request)?;
         let mut response = Response::new(self.handler.status(peer, request.into_inner()).await?);
         let membership = stored_membership_to_proto(&self.roster.committed()).encode_to_vec();
-        response.metadata_mut().insert_bin(MEMBERSHIP_KEY, BinaryMetadataValue::from_bytes(&membership));
+        response
+            .metadata_mut()
+            .insert_bin(wire::MEMBERSHIP_KEY, BinaryMetadataValue::from_bytes(&membership));
         Ok(response)
     }
 

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use conclave_proto::peer::{KnownAddress, KnownAddresses};
 use parking_lot::RwLock;
 
-use super::roster::{Access, Roster};
+use super::{Access, Roster};
 
 /// Longest address that is kept, in bytes.
 const ADDRESS_BYTES_MAX: usize = 512;

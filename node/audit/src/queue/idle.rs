@@ -2,12 +2,12 @@
 //!
 //! To wake a thread for every record costs more than to make and write it. A runtime's thread goes to sleep when all that it
 //! works for waits, mostly for records to be taken: so it wakes the devices once, for all of them. That saves work and is not
-//! relied on: a device that nobody wakes looks by itself soon ([`super::queue`]).
+//! relied on: a device that nobody wakes looks by itself soon ([`super`]).
 
 use std::cell::RefCell;
 use std::sync::Arc;
 
-use super::queue::Queue;
+use super::Queue;
 
 thread_local! {
     /// Where this thread has left records since it last slept. `None`: its runtime has never called [`before_sleep`] on it.

@@ -1,0 +1,25 @@
+//! What a simulation gives a node in the place of sockets and the system's clock.
+
+use std::sync::Arc;
+
+use super::channel::Transport;
+use super::clock::WallClock;
+use super::follower_lease::Thresholds;
+use super::server::Services;
+
+/// A simulated node's network and clock. Such a node runs entirely on the runtime that it is started on.
+#[derive(Clone)]
+pub struct Environment {
+    pub transport: Arc<dyn ServerTransport>,
+    pub clock: WallClock,
+    /// Entries kept behind a snapshot: few, where logs are short and a node that was away is to need one.
+    pub entries_kept: u64,
+    /// Low, where clients are few and leases are to be granted all the same.
+    pub follower_leases: Thresholds,
+}
+
+/// A transport that also brings the calls of other nodes to this one.
+pub trait ServerTransport: Transport {
+    /// From now on calls to this node are answered by `services`.
+    fn serve(&self, services: Services);
+}
