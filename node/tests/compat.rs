@@ -312,19 +312,24 @@ fn nodes_keep_the_labels_of_their_pods_current() {
 }
 
 #[test]
-fn each_kind_of_certificate_is_accepted_or_refused_at_every_place_as_by_openbao() {
-    run_alone("trust.py");
+fn each_kind_of_certificate_is_accepted_or_refused_at_every_place() {
+    run_alone("trust.py CONCLAVE");
 }
 
 /// Only `make test-all` runs these, and installs what they need (`.config/nextest.toml`).
 mod extended {
-    use super::{run, run_alone_with, run_with_faults};
+    use super::{run, run_alone, run_alone_with, run_with_faults};
 
     const OPENAPI_PYTHON: &str = "../databases/openapi-venv/bin/python";
 
     #[test]
     fn a_client_that_is_generated_from_the_description_works() {
         run_alone_with(OPENAPI_PYTHON, "openapi_client.py");
+    }
+
+    #[test]
+    fn openbao_accepts_and_refuses_the_same_certificates() {
+        run_alone("trust.py BAO");
     }
 
     #[test]

@@ -1,9 +1,10 @@
 //! Finds unused local TCP ports for servers that are started shortly afterwards.
 
 use std::io;
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::ops::Range;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Mutex, PoisonError};
 
 /// Above the well-known ports, and below the ephemeral ports of Linux (`net.ipv4.ip_local_port_range`
 /// begins at 32768): no outgoing connection takes a port before the server opens it, or while the server
@@ -14,10 +15,11 @@ const STRIDE: u32 = 12;
 
 /// Returns `count` different ports that are unused now.
 ///
-/// Concurrent programs start at different ports, which depend on their process IDs, and a program gets no port twice
-/// before it has had all of them: there is a delay between finding a free port and opening it.
+/// There is a delay between finding a free port and opening it. So this process holds the UDP port of the same number
+/// as a lock until it ends. Concurrent programs start at different ports, which depend on their process IDs.
 pub fn unused(count: usize) -> io::Result<Vec<u16>> {
     static NEXT_OFFSET: AtomicU32 = AtomicU32::new(0);
+    static LOCKS: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
     let size = u32::from(RANGE.end - RANGE.start);
     let first = std::process::id().wrapping_mul(STRIDE);
     let mut ports = Vec::with_capacity(count);
@@ -28,8 +30,12 @@ pub fn unused(count: usize) -> io::Result<Vec<u16>> {
         }
         let offset = first.wrapping_add(NEXT_OFFSET.fetch_add(1, Ordering::Relaxed)) % size;
         let port = RANGE.start + u16::try_from(offset).expect("smaller than a port");
-        match TcpListener::bind((Ipv4Addr::LOCALHOST, port)) {
-            Ok(_freed) => ports.push(port),
+        let address = (Ipv4Addr::LOCALHOST, port);
+        match UdpSocket::bind(address).and_then(|lock| TcpListener::bind(address).map(|_freed| lock)) {
+            Ok(lock) => {
+                LOCKS.lock().unwrap_or_else(PoisonError::into_inner).push(lock);
+                ports.push(port);
+            }
             Err(error) => refused = error,
         }
     }
@@ -47,5 +53,6 @@ mod tests {
         let ports = [unused(6).unwrap(), unused(6).unwrap()].concat();
         assert_eq!(ports.iter().collect::<BTreeSet<_>>().len(), 12);
         assert!(ports.iter().all(|port| RANGE.contains(port)));
+        assert!(ports.iter().all(|port| UdpSocket::bind((Ipv4Addr::LOCALHOST, *port)).is_err()));
     }
 }

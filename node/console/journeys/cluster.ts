@@ -2,9 +2,11 @@
 
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
+import { randomInt } from "node:crypto";
+import { createSocket } from "node:dgram";
 import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
-import { type AddressInfo, createServer } from "node:net";
+import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -24,13 +26,23 @@ let portsGiven = 0;
 process.on("exit", () => endings.toReversed().forEach((end) => end()));
 for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, () => process.exit(1));
 
+/** By the range and the lock of `free_port` in tests/wire/basics.py, so that no other test gets it. */
 export async function freePort(): Promise<number> {
   if (options.basePort) return options.basePort + 30 + portsGiven++;
-  const server = createServer().listen(0, "127.0.0.1");
-  await once(server, "listening");
-  const { port } = server.address() as AddressInfo;
-  await once(server.close(), "close");
-  return port;
+  for (let attempt = 0; attempt < 1000; attempt++) {
+    const port = 61_000 + 2 * randomInt(2268);
+    const lock = createSocket("udp4").unref();
+    try {
+      await new Promise<void>((bound, failed) => lock.once("error", failed).bind(port, "127.0.0.1", bound));
+      const trial = createServer().listen(port, "127.0.0.1");
+      await once(trial, "listening");
+      await once(trial.close(), "close");
+      return port;
+    } catch {
+      lock.close();
+    }
+  }
+  throw new Error("no port is free");
 }
 
 export async function originOf(address: string): Promise<string> {

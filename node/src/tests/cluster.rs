@@ -1,6 +1,6 @@
 //! Two nodes in this process, with real storage and Raft, and Vault's API on loopback.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ pub struct TestCluster {
 }
 
 fn free_address() -> SocketAddr {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap()
+    SocketAddr::from(([127, 0, 0, 1], conclave_cli::ports::unused(1).unwrap()[0]))
 }
 
 impl TestNode {

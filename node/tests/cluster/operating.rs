@@ -9,7 +9,7 @@ use std::process::{Child, Command, Stdio};
 use reqwest::{Certificate, Client};
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::harness::{CONCLAVE, PATIENCE};
+use super::harness::{CONCLAVE, PATIENCE, free_port};
 
 struct Server(Child);
 
@@ -46,8 +46,7 @@ async fn a_service_manager_is_notified_and_a_reload_loads_new_certificates_at_on
         String::from_utf8_lossy(&message[..length]).into_owned()
     };
     let old = replace_certificate(&path("api.pem"), &path("api.key"));
-    let port =
-        std::net::TcpListener::bind("127.0.0.1:0").and_then(|port| port.local_addr()).expect("a port").port();
+    let port = free_port();
     let health = format!("https://localhost:{port}/v1/sys/health");
     let mut server = Command::new(CONCLAVE);
     server

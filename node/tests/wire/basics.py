@@ -1,11 +1,15 @@
 """Checks, waiting and ports: what scripts need that have no cluster, too."""
 
 import atexit
+import random
 import socket
 import sys
 import time
 
 TIMEOUT_S = 30
+# Above the ports that Linux gives to connections and for port 0, which are above those of `conclave dev`. Only every other one, since a
+# server takes the next for its cluster.
+PORTS = range(61_000, 65_535, 2)
 
 
 def check(holds, message):
@@ -25,16 +29,18 @@ def eventually(ask, message, timeout_s=TIMEOUT_S):
         time.sleep(0.2)
 
 
-def free_port():
-    with socket.socket() as listener:
-        listener.bind(("127.0.0.1", 0))
-        return listener.getsockname()[1]
-
-
-def reserved_port() -> int:
-    """One that the system gives to no other socket while the script runs. Its server must set SO_REUSEADDR."""
-    holder = socket.socket()
-    holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-    holder.bind(("127.0.0.1", 0))
-    atexit.register(holder.close)
-    return int(holder.getsockname()[1])
+def free_port() -> int:
+    """One that no other test gets while this script runs: the UDP port of the same number is held as a lock."""
+    for port in random.SystemRandom().sample(PORTS, len(PORTS)):
+        lock = socket.socket(type=socket.SOCK_DGRAM)
+        try:
+            # The lock comes first: a trial of the TCP port could be in the way of its owner's server.
+            lock.bind(("127.0.0.1", port))
+            with socket.socket() as trial:
+                trial.bind(("127.0.0.1", port))
+        except OSError:
+            lock.close()
+        else:
+            atexit.register(lock.close)
+            return port
+    sys.exit("FAILED: no port is free")

@@ -13,7 +13,7 @@ import urllib.error
 import urllib.parse
 import urllib.request
 
-from basics import TIMEOUT_S, check, reserved_port
+from basics import TIMEOUT_S, check, free_port
 from databases import ROOT, Server, program
 
 # Ends with the script, however that ends.
@@ -39,11 +39,11 @@ class RabbitMq(Server):
     def __init__(self, release=None):
         check(RELEASES, "RabbitMQ is not there: run `make setup`")
         self.plugins, self.program = release or RELEASES[0]
-        self.tls_port, self.register_port, self.node_port = reserved_port(), reserved_port(), reserved_port()
+        self.tls_port, self.register_port, self.node_port = free_port(), free_port(), free_port()
         super().__init__()
 
     def prepare(self):
-        settings = {"listeners.tcp.1": f"127.0.0.1:{reserved_port()}", "management.tcp.ip": "127.0.0.1", "management.tcp.port": self.port,
+        settings = {"listeners.tcp.1": f"127.0.0.1:{free_port()}", "management.tcp.ip": "127.0.0.1", "management.tcp.port": self.port,
                     "management.ssl.ip": "127.0.0.1", "management.ssl.port": self.tls_port, "management.ssl.certfile": self.certificate,
                     "management.ssl.keyfile": self.certificate, "default_user": ROOT[0], "default_pass": ROOT[1], "log.console": "true", "log.file": "false"}
         with open(os.path.join(self.folder, "rabbitmq.conf"), "w", encoding="utf-8") as file:

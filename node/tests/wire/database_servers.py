@@ -7,7 +7,7 @@ import signal
 import subprocess
 
 import pymongo
-from basics import TIMEOUT_S, eventually, reserved_port
+from basics import TIMEOUT_S, eventually, free_port
 from databases import ROOT, MariaDb, MongoDb, program
 
 # These two take long to start on a machine that is busy.
@@ -44,7 +44,7 @@ class ReplicaSet(MongoDb):
 
     def prepare(self) -> None:
         super().prepare()
-        self.second_port = reserved_port()
+        self.second_port = free_port()
         self.key = os.path.join(self.folder, "shared-key")
         self.call("sh", "-c", "mkdir second && umask 077 && openssl rand -base64 30 >shared-key")
         with open(os.path.join(self.folder, "second-log"), "ab") as log:

@@ -21,7 +21,7 @@ import pymongo
 import pymysql
 import redis
 
-from basics import TIMEOUT_S, check, eventually, reserved_port
+from basics import TIMEOUT_S, check, eventually, free_port
 
 # Where `make setup` unpacks those that are not installed, and has those from conda-forge.
 _UNPACKED = os.path.join(sys.prefix, "..", "databases")
@@ -54,7 +54,7 @@ class Server:
         if self.disk_mb:
             subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={self.disk_mb}m", "tmpfs", self.folder], check=True)
             atexit.register(subprocess.run, ["umount", self.folder], check=False)
-        self.port = reserved_port()
+        self.port = free_port()
         # Some refuse to run as root.
         self.user = "nobody" if os.geteuid() == 0 else None
         if self.user:
@@ -323,7 +323,7 @@ class Redis(Server):
     create_half = '["~*", "+nobody"]'
 
     def prepare(self):
-        self.tls_port = reserved_port()
+        self.tls_port = free_port()
         with open(os.path.join(self.folder, "users"), "w", encoding="utf-8") as file:
             file.write(f"user default off\nuser {ROOT[0]} on >{ROOT[1]} ~* &* +@all\n")
         shutil.chown(os.path.join(self.folder, "users"), self.user or os.geteuid())

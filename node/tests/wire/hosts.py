@@ -14,7 +14,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from basics import TIMEOUT_S, check, reserved_port
+from basics import TIMEOUT_S, check, free_port
 
 CONCLAVE = os.environ["CONCLAVE"]
 PATIENCE_S = 60
@@ -41,7 +41,7 @@ def new_folder() -> Path:
 class Host:
     def __init__(self, folder: Path, name: str, scheme: str) -> None:
         self.name, self.scheme = name, scheme
-        self.port, self.cluster_port = reserved_port(), reserved_port()
+        self.port, self.cluster_port = free_port(), free_port()
         self.url = f"{scheme}://127.0.0.1:{self.port}"
         cluster = f"127.0.0.1:{self.cluster_port}"
         self.addresses = ["--api-listen", f"127.0.0.1:{self.port}", "--api-addr", self.url, "--cluster-listen", cluster, "--cluster-addr", cluster]

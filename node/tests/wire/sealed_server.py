@@ -10,8 +10,9 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from basics import free_port
 from cloud_services import CANARY
-from wire import Answer, check, equal, eventually, free_port, request
+from wire import Answer, check, equal, eventually, request
 
 CONCLAVE = os.environ["CONCLAVE"]
 CLOSED = "127.0.0.1:1"

@@ -1,4 +1,4 @@
-"""Each kind of certificate at each place that verifies one, in Conclave and in OpenBao: `trust.py [PLACE]...`.
+"""Each kind of certificate at each place that verifies one, in Conclave or in OpenBao: `trust.py CONCLAVE|BAO [PLACE]...`.
 
 Both must accept and refuse the same, and Conclave must say why. database_kinds.py has TLS with real databases.
 """
@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
-from basics import check, reserved_port
+from basics import check, free_port
 from trust_kinds import WRONG_NAME, Kind, kinds
 from trust_servers import LIMIT_S, Probe, Product, ask, listener, wait_for
 
@@ -36,7 +36,7 @@ def agent(product: Product, kind: Kind, probe: Probe) -> Visit:
 
 
 def seal(product: Product, kind: Kind, probe: Probe) -> Visit:
-    port = reserved_port()
+    port = free_port()
     transit = {"address": f"https://{probe.address}", "tls_ca_cert": str(kind.trusted), "token": "token", "key_name": "key",
                "mount_path": "transit", "disable_renewal": "true"}
     with product.server(port, seal={"transit": transit}):
@@ -46,7 +46,7 @@ def seal(product: Product, kind: Kind, probe: Probe) -> Visit:
 
 def join(product: Product, kind: Kind, probe: Probe) -> Visit:
     leader = {"leader_api_addr": f"https://{probe.address}", "leader_ca_cert_file": str(kind.trusted)}
-    with product.server(reserved_port(), storage={"raft": {"path": "data", "node_id": "n2", "retry_join": [leader]}}) as log:
+    with product.server(free_port(), storage={"raft": {"path": "data", "node_id": "n2", "retry_join": [leader]}}) as log:
         yield log
 
 
@@ -130,9 +130,9 @@ def difference(is_accepted: bool, fault: str, message: str) -> str:
 
 def listening(product: Product, kind: Kind) -> str:
     """A listener presents any certificate, and lets in the clients that `tls_client_ca_file` vouches for."""
-    open_port, port = reserved_port(), reserved_port()
+    open_port, port = free_port(), free_port()
     demands = listener(port, product.own, tls_require_and_verify_client_cert=True, tls_client_ca_file=str(kind.trusted))
-    with product.server(reserved_port(), listener(open_port, kind), demands) as log:
+    with product.server(free_port(), listener(open_port, kind), demands) as log:
         if ask(open_port, "sys/seal-status", kind=kind)[0] != 200 or ask(port, "sys/seal-status")[0]:
             return f"a listener is closed to all, or open to all: {log()[-300:]}"
         status, message = ask(port, "sys/seal-status", kind=kind)
@@ -176,7 +176,7 @@ def findings(product: Product, rows: list[Kind]) -> Iterator[str]:
         product.initialize(log)
         for path in ("auth/jwt", "auth/cert", "mounts/database"):
             product.write(f"sys/{path}", type=path.split("/")[1])
-        for name in sys.argv[1:] or PLACES:
+        for name in sys.argv[2:] or PLACES:
             for kind, wrong in zip(rows, pool.map(PLACES[name], [product] * len(rows), rows), strict=True):
                 if wrong:
                     yield f"{product.name} at {name}, {kind.name}: {wrong}"
@@ -185,7 +185,7 @@ def findings(product: Product, rows: list[Kind]) -> Iterator[str]:
 def main() -> None:
     with tempfile.TemporaryDirectory() as folder:
         rows = kinds(Path(folder))
-        wrong = [finding for name in ("CONCLAVE", "BAO") for finding in findings(Product(name, rows[0]), rows)]
+        wrong = list(findings(Product(sys.argv[1], rows[0]), rows))
     check(not wrong, "\n".join(wrong))
 
 

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-from basics import check, reserved_port
+from basics import check, free_port
 from trust_kinds import Kind
 
 LIMIT_S = 120
@@ -110,7 +110,7 @@ def wait_for(holds: Callable[[], object], log: Callable[[], str]) -> None:
 
 def listener(port: int, kind: Kind, **settings: object) -> dict[str, Any]:
     files = {"tls_cert_file": str(kind.chain), "tls_key_file": str(kind.key)}
-    return {"tcp": {"address": f"127.0.0.1:{port}", "cluster_address": f"127.0.0.1:{reserved_port()}", **files, **settings}}
+    return {"tcp": {"address": f"127.0.0.1:{port}", "cluster_address": f"127.0.0.1:{free_port()}", **files, **settings}}
 
 
 class Product:
@@ -118,7 +118,7 @@ class Product:
 
     def __init__(self, name: str, own: Kind) -> None:
         self.name, self.own, self.is_ours = name, own, name == "CONCLAVE"
-        self.port, self.token = reserved_port(), ""
+        self.port, self.token = free_port(), ""
 
     @contextlib.contextmanager
     def running(self, *arguments: str, config: object = None) -> Iterator[tuple[subprocess.Popen[bytes], Callable[[], str]]]:
