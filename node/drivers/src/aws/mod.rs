@@ -140,12 +140,13 @@ impl Aws {
         let version = if self.service == "sts" { "2011-06-15" } else { "2010-05-08" };
         // As AWS's own libraries write a space in a form.
         let form = format!("{form}&Version={version}").replace("%20", "+");
+        // A second key would be nobody's, and an MFA code is spent. Nothing else gives access by arriving twice or late.
+        let is_once_only = action == "CreateAccessKey" || form.contains("&TokenCode=");
         let request =
             Request::post("the server", self.url.clone(), "application/x-www-form-urlencoded", form)
                 .answer_bytes_max(DOCUMENT_BYTES_MAX)
                 .retries(self.retries);
-        // A second key would be nobody's. All else is refused or changes nothing the second time, or ends by itself.
-        let request = if action == "CreateAccessKey" { request } else { request.idempotent() };
+        let request = if is_once_only { request } else { request.idempotent() };
         let request = self.chain.credentials().await?.signed(&self.service, &self.region, request);
         let answer = send_before(&self.client, request, deadline).await.map_err(|error| Fault {
             code: String::new(),
