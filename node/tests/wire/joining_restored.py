@@ -60,8 +60,10 @@ def joins_after(way: str, old_seal: str, seal: str) -> None:
         member.start()
     needs_shares = seal == SHARES or seal != old_seal
     if needs_shares:
+        # A node that has not sealed itself yet would ignore the share.
+        member.until(lambda: way == "in place" or member.status().get("sealed"), "it does not ask for the backup's key shares")
         unseal(member, share)
-    member.serves()
+    member.until(lambda: member.ask("GET", "kv/kept", token=token)[0] == 200, "it does not serve the restored state")
 
     hosts = [member]
 

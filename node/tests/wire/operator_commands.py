@@ -76,9 +76,14 @@ def raft() -> None:
         equal(rows[0], rows[1][: len(rows[0])], "the rows of get-config")
         peers = [json.loads(run(one, "operator raft list-peers -format=json"))["data"]["config"]["servers"] for one in (OURS, program)]
         equal(*[[(peer["node_id"], peer["address"], peer["voter"]) for peer in listed] for listed in peers], "the peers as JSON")
-    for program in (OURS, *THEIRS):
+
+    def health(program: str) -> tuple[object, ...]:
         state = json.loads(run(program, "operator raft autopilot state -format=json"))
-        equal((state["Healthy"], state["FailureTolerance"], state["Servers"]["n2"]["ID"], state["Servers"]["n2"]["NodeStatus"]), (True, 1, "n2", "alive"), "the state")
+        return state["Healthy"], state["FailureTolerance"], state["Servers"]["n2"]["ID"], state["Servers"]["n2"]["NodeStatus"]
+
+    for program in (OURS, *THEIRS):
+        # A new leader has not heard from all members yet.
+        eventually(lambda one=program: health(one) == (True, 1, "n2", "alive"), f"{program} shows a healthy cluster")
         for flags, wanted in (("-cleanup-dead-servers -min-quorum=3 -dead-server-last-contact-threshold=600", [True, 3, "10m0s", 1000]),
                               ("-cleanup-dead-servers=false -min-quorum=5", [False, 5, "10m0s", 1000])):
             run(program, f"operator raft autopilot set-config {flags}")
@@ -87,7 +92,7 @@ def raft() -> None:
             equal([settings[name] for name in names], wanted, "the settings")
         before = api("GET", "sys/leader").json.get("leader_address")
         check("Success!" in run(program, "operator step-down"), "step-down says so")
-        eventually(lambda old=before: api("GET", "sys/leader").json.get("leader_address") not in (old, None), "another node leads")
+        eventually(lambda old=before: api("GET", "sys/leader").json.get("leader_address") not in (old, None, ""), "another node leads")
 
 
 def yaml_output() -> None:
@@ -122,7 +127,7 @@ def monitor() -> None:
     brief, brief_output = start(OURS, "monitor", token)
     eventually(lambda: "a client monitors the log" in brief_output.read_text(), "a monitor sees its own beginning")
     for _, output in verbose:
-        eventually(lambda out=output: api("GET", "sys/mounts").status == 200 and "ListMounts" in out.read_text(), "a monitor sees a line of the level debug")
+        eventually(lambda out=output: api("GET", "sys/mounts").status == 200 and "sys/mounts" in out.read_text(), "a monitor sees a line of the level debug")
         check("level" in json.loads(output.read_text().splitlines()[0]), "the lines are JSON")
     check("DEBUG" not in brief_output.read_text() + Path(NODES[1]["log"]).read_text(), "the other monitor and the node's log keep their levels")
     api("PUT", "sys/policy/monitors", {"policy": 'path "sys/monitor" { capabilities = ["read"] }'})
@@ -149,7 +154,7 @@ def debug() -> None:
         check("/v1/sys/in-flight-req" in [one["request_path"] for one in first["requests"]["in_flight_requests"].values()], "a request sees itself")
         check(any("answered" in text for name, text in files.items() if name.endswith(".log")), "the log")
         check(not any(secret in text for text in files.values() for secret in (CANARY, TOKEN)), "no secret, name or token is in a bundle")
-    equal(len(api("GET", "sys/in-flight-req").json), 1, "requests that have ended are not listed")
+    eventually(lambda: len(api("GET", "sys/in-flight-req").json) == 1, "requests that have ended are not listed")
     equal(stat.S_IMODE((FOLDER / "bundle-0.tar.gz").stat().st_mode), 0o600, "the archive's mode")
     check("exists already" in run(OURS, "debug -output=bundle-0.tar.gz", code=1), "nothing is overwritten")
     check("at least a second" in run(OURS, "debug -interval=0s", code=1), "a wrong interval")

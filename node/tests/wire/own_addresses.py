@@ -30,7 +30,9 @@ n2.start()
 n3.start("--cluster-addr", nowhere)
 n1.until(lambda: n1.status().get("initialized") or f"cannot reach {nowhere}" in str(n1.status()), "it does not name the silent port")
 check(not n1.status()["initialized"], "a cluster was founded beside a silent port")
-check("Initialized" in n2.run(CONCLAVE, "status", code=2), "an empty node's certificate has its listed name")
+# n1 may have spoken before n2 has started and found its entry.
+n2.until(n2.status, "it does not start")
+n2.until(lambda: "Initialized" in n2.run(CONCLAVE, "status", code=2), "an empty node's certificate has its listed name")
 n3.stop()
 explicit = f"127.0.0.1:{n3.cluster_port}"
 n3.start("--cluster-addr", explicit)
@@ -53,5 +55,6 @@ for host in hosts:
 n1.serves()
 n1.until(lambda: addresses()[::2] == as_listed("127.0.8")[::2], "the members do not follow the list")
 n3.until(lambda: "renewed this node's certificate" in n3.log.read_text(), "its certificate is not renewed")
+n3.serves()
 n3.run(CONCLAVE, "status")
 check(not (n2.data / "listed-as").exists(), "an earlier member has taken its entry")

@@ -72,8 +72,8 @@ def misspelled() -> None:
     host.config.write_text(static_seal(1) + FIRST_LOGIN.replace("token_policies", "token_policy"))
     host.start()
     host.until(lambda: host.health() == 200 or "unknown fields: [token_policy]" in host.log.read_text(), "the log does not name the field")
-    equal(host.health(), 474, "the health of a cluster with a misspelled request")
     host.says("access.admin fails")
+    equal(host.health(), 474, "the health of a cluster with a misspelled request")
     host.stop()
     host.config.write_text(static_seal(1) + FIRST_LOGIN.replace('token_policies = "admin"', 'token_policies = "admin,admni"'))
     host.start()
@@ -84,7 +84,7 @@ def misspelled() -> None:
     host.config.write_text(static_seal(1) + FIRST_LOGIN.replace('token_policies = "admin"', 'token_policies = "default"'))
     host.start()
     host.serves()
-    check(WARNING in host.log.read_text(), "a cluster that begins without an administrator says so")
+    host.until(lambda: WARNING in host.log.read_text(), "a cluster that begins without an administrator says so")
 
 
 def warned() -> None:
@@ -183,7 +183,9 @@ def proof_by_data(host: Host, path: str, nonce: str) -> dict[str, str]:
 def recovered() -> None:
     n1, n2 = founded(2, "https")
     folder = n1.data.parent
-    n1.insist("DELETE", "sys/auth/userpass", token=n1.log_in())
+    token = n1.log_in()
+    n1.has_voters(2, token)
+    n1.insist("DELETE", "sys/auth/userpass", token=token)
     Recorder.node = n2
     relay = http.server.HTTPServer(("127.0.0.1", 0), Recorder)
     threading.Thread(target=relay.serve_forever, daemon=True).start()
@@ -224,7 +226,7 @@ def recovered() -> None:
     n1.run(CONCLAVE, "operator", "snapshot", "save", backup, token=root)
     (copy,) = founded(1, "https")
     copy.run(CONCLAVE, "operator", "snapshot", "restore", "-force", backup, token=copy.log_in())
-    copy.serves()
+    copy.until(lambda: copy.ask("GET", "auth/token/lookup-self", token=root)[0] == 200, "it does not serve the restored state")
     whole = shutil.copy(copy.config, folder / "whole.hcl")
     with open(whole, "a", encoding="utf-8") as file:
         file.write(f'storage "raft" {{ path = "{copy.data}" }}\nlistener "tcp" {{ address = "0.0.0.0:{copy.port}" }}\n')
