@@ -1,6 +1,6 @@
 //! Folders side by side, such as staging and production, with what is missing or differs.
 
-import { useEffect, useState } from "preact/hooks";
+import { useLayoutEffect, useState } from "preact/hooks";
 import type { Fields } from "../lib/fields.ts";
 import { counted } from "../lib/format.ts";
 import { findPlace, listIfPossible, namedByRules, parentOf, placeOf, readSecret, secretLink, stores } from "../lib/kv.ts";
@@ -67,9 +67,11 @@ function Rows({ row, folders, mayFill }: { row: Compared; folders: string[]; may
   const paths = folders.map((folder) => folder + row.name);
   // Shown values are hidden once they are known to be old.
   const written = JSON.stringify(row.reports.map((report) => [report?.version, report?.written_time]));
-  useEffect(() => {
+  useLayoutEffect(() => {
     setValues(null);
-    return changed.subscribe((path) => path && paths.includes(path) && setValues(null));
+    // Where a report tells it too, the later of the two would hide the new values that were just asked for.
+    const unreported = paths.filter((_, at) => !row.reports[at]?.version);
+    return changed.subscribe((path) => path && unreported.includes(path) && setValues(null));
   }, [written]);
   const source = paths[row.cells.findIndex((cell) => cell !== "missing")] ?? "";
   const fieldsAt = async (path: string, at: number) => (row.cells[at] === "missing" ? null : (await readSecret(placeOf(path))).fields);
