@@ -126,7 +126,7 @@ fn vaults_variables_win_over_its_files_and_not_over_ours() {
     let config =
         with_files(&[STORAGE, more], &["-dev-root-token-id=", "-dev-listen-address=:1"], &variables).unwrap();
     assert_eq!((config.data_dir.as_path(), config.node_name.as_str()), (Path::new("/v"), "pod-0"));
-    assert_eq!((config.api_addr.as_str(), config.api_listen.port()), ("http://203.0.113.7:8200", 8200));
+    assert_eq!((config.api_addr.as_str(), config.api_listen.port()), ("http://11.0.0.1:8200", 8200));
     assert_eq!(config.cluster_addr, "pod-0.internal:8201");
     assert_eq!((config.log_level.as_str(), config.log_format), ("debug", LogFormat::Json));
     assert_eq!(config.service_registration.unwrap().namespace.as_deref(), Some("shop"));
