@@ -1,4 +1,5 @@
 """Schemathesis makes requests from the description, valid ones and others. None gets the status 500, or ends without an answer.
+Nor is a field that is described reported as unknown.
 
 Usage: openapi_fuzz.py [EXAMPLES [PATTERN]]     so many of each kind, for each operation whose method and path match
 
@@ -20,6 +21,7 @@ import requests
 import schemathesis
 from hypothesis import strategies
 from openapi_node import NOWHERE, Node, running
+from schemathesis import GenerationMode
 
 INSIDE = "--inside"
 LEFT_OUT = {
@@ -34,10 +36,14 @@ LEFT_OUT = {
     "POST /sys/audit/{id}",
     "POST /sys/storage/raft/snapshot-auto/config/{name}",
 }
+AWS = dict.fromkeys(["iam_endpoint", "sts_endpoint"], f"http://{NOWHERE}")
 # Fields that replace the generated ones.
 FIXED = {
     # It could name a Unix socket too.
     "POST /{database_mount_path}/config/{name}": {"connection_url": f"postgresql://{NOWHERE}/x", "host": None, "connection_details": None},
+    # Empty ones would mean AWS itself.
+    "POST /{aws_mount_path}/config/root": AWS,
+    "POST /auth/{aws_mount_path}/config/client": AWS,
     # A quota for all paths would refuse the requests that follow.
     "POST /sys/quotas/rate-limit/{name}": {"path": "secret/"},
     "POST /sys/quotas/lease-count/{name}": {"path": "secret/"},
@@ -49,7 +55,7 @@ RECORDS: dict[str, dict[str, Any]] = {
     "kv_v2/data/x": {"data": {"a": "b"}},
     "transit/keys/x": {"type": "rsa-2048", "exportable": True, "allow_plaintext_backup": True},
     "totp/keys/x": {"generate": True, "issuer": NAME, "account_name": NAME},
-    "pki/root/generate/internal": {"common_name": NAME, "issuer_name": NAME, "key_name": NAME, "key_type": "ec"},
+    "pki/root/generate/exported": {"common_name": NAME, "issuer_name": NAME, "key_name": NAME, "key_type": "ec"},
     "pki/roles/x": {"allow_any_name": True, "enforce_hostnames": False, "require_cn": False, "key_type": "ec", "ttl": "1h"},
     "pki/config/cluster": {"path": f"http://{NOWHERE}/v1/pki"},
     "pki/config/acme": {"enabled": True},
@@ -58,6 +64,8 @@ RECORDS: dict[str, dict[str, Any]] = {
     "database/roles/x": {"db_name": NAME},
     "aws/roles/x": {"credential_type": "session_token"},
     "kubernetes/roles/x": {"allowed_kubernetes_namespaces": "*", "service_account_name": NAME},
+    "auth/aws/config/client": AWS,
+    "auth/gcp/config": {"custom_endpoint": {"api": f"http://{NOWHERE}"}},
     "auth/approle/role/x": {},
     "auth/userpass/users/x": {"password": NAME},
     "auth/gcp/role/x": {"type": "iam", "bound_service_accounts": "x@example.com"},
@@ -68,8 +76,18 @@ RECORDS: dict[str, dict[str, Any]] = {
     "identity/entity/name/x": {},
     "identity/group/name/x": {},
 }
-for kind in ("aws/config/root", "auth/aws/config/client"):
-    FIXED[f"POST /{kind.replace('aws', '{aws_mount_path}')}"] = dict.fromkeys(["iam_endpoint", "sts_endpoint"], f"http://{NOWHERE}")
+# One bad field hides all others, so few generated bodies get far. Each field is also sent with each extreme of its type, in a
+# body that is otherwise that of the record, or has these values.
+USUAL = {"common_name": NAME, "key_type": "ed25519", "plaintext": "eA==", "input": "eA==", "policy": "#"}
+EXTREMES: dict[str, list[Any]] = {
+    "integer": [-(2**63), 2**32 - 1, 2**63 - 1],
+    "number": [1e-300, 1e300],
+    "duration": ["-1", "2562047h", str(2**63 - 1)],
+    "time": ["1970-01-01T00:00:00Z", "9999-12-31T23:59:59Z"],
+    "string": ["", "x" + "é" * 300],
+    "boolean": [True],
+    "list of strings": [["", "é"]],
+}
 
 
 def isolate() -> None:
@@ -89,7 +107,7 @@ def isolate() -> None:
 
 
 def prepare(node: Node, document: dict[str, Any]) -> None:
-    """Mounts each engine and login method under the name of its type, and puts that into the paths."""
+    """Mounts each engine and login method under the name of its type."""
     for is_login, name in sorted(set(re.findall(r"/(auth/)?\{(\w+)_mount_path", " ".join(document["paths"])))):
         settings = {"type": "kv", "options": {"version": name[-1]}} if name.startswith("kv_") else {"type": name}
         node.ask(f"sys/{'auth' if is_login else 'mounts'}/{name}", settings)
@@ -97,52 +115,67 @@ def prepare(node: Node, document: dict[str, Any]) -> None:
         node.ask(path, body)
 
 
-def fuzz(node: Node, operation: Any, examples: int, statuses: Counter[int]) -> list[str]:
+def fuzz(node: Node, operation: Any, fields: dict[str, Any], examples: int, statuses: Counter[int]) -> list[str]:
     faults = []
-    has_choices = {part.name for part in operation.path_parameters if "enum" in part.definition["schema"]}
+    mount = {part.name: part.name.removesuffix("_mount_path") for part in operation.path_parameters if part.name.endswith("_mount_path")}
+    names = {part.name: part.definition["schema"].get("enum", [NAME])[0] for part in operation.path_parameters} | mount
 
     def send(case: Any, has_own_names: bool) -> None:
-        for name in case.path_parameters or {}:
-            if name.endswith("_mount_path"):
-                case.path_parameters[name] = name.removesuffix("_mount_path")
-            elif not has_own_names and name not in has_choices:
-                case.path_parameters[name] = NAME
+        case.path_parameters = (case.path_parameters or {}) | (mount if has_own_names else names)
         if operation.label in FIXED and isinstance(case.body, dict):
             case.body = {name: value for name, value in (case.body | FIXED[operation.label]).items() if value is not None}
         sent = case.as_transport_kwargs(base_url=node.url, headers={"X-Vault-Token": node.token})
         try:
             answer = requests.request(**sent, timeout=120, allow_redirects=False)
         except (requests.ConnectionError, requests.Timeout) as error:
-            faults.append(f"{sent}: {error}")
+            faults.append(f"{operation.label}: {error}: {sent}")
             return
         statuses[answer.status_code] += 1
-        if answer.status_code == 500:
-            faults.append(f"{sent}: {answer.text}")
+        unknown = re.search(r"unrecognized parameters: \[(.*?)\]", answer.text)
+        # At these paths, it depends on the request which fields count.
+        is_disowned = unknown and fields.keys() & unknown[1].split() and not operation.path.endswith(("{field}", "/rotation/{path}"))
+        if answer.status_code == 500 or is_disowned:
+            faults.append(f"{operation.label}: {answer.text.strip()}: {sent}")
 
-    for mode in schemathesis.GenerationMode:
+    usual = {name: USUAL[name] for name in USUAL if name in fields} | RECORDS.get(operation.path[1:].format(**names), {})
+    for name, field in fields.items():
+        for value in field.get("enum") or EXTREMES.get(field["x-conclave-type"], []):
+            send(operation.Case(body=usual | {name: value}, media_type="application/json"), has_own_names=False)
+    # Where all is text or bytes, no request is invalid.
+    has_types = any(body.definition["schema"].get("format") != "binary" for body in operation.body)
+    has_types |= any(one.definition["schema"]["type"] != "string" for one in operation.query)
+    for mode in GenerationMode if has_types else [GenerationMode.POSITIVE]:
         test = hypothesis.given(operation.as_strategy(generation_mode=mode), strategies.sampled_from([False, False, True]))(send)
         checks, phases = list(hypothesis.HealthCheck), [hypothesis.Phase.generate]
         hypothesis.settings(max_examples=examples, derandomize=True, deadline=None, phases=phases, suppress_health_check=checks)(test)()
     return faults
 
 
+def posted_fields(document: dict[str, Any], label: str) -> dict[str, Any]:
+    method, path = label.split()
+    body = document["paths"][path][method.lower()].get("requestBody", {}).get("content", {}).get("application/json")
+    return document["components"]["schemas"][body["schema"]["$ref"].rpartition("/")[2]].get("properties", {}) if body else {}
+
+
 def main() -> None:
     isolate()
     examples, pattern = int((sys.argv[1:] or [5])[0]), "".join(sys.argv[2:])
-    durations = strategies.sampled_from(["0", "1s", "1h30m", "-1", "876000h", "2562047h", str(2**63 - 1)])
-    schemathesis.openapi.format("go-duration", durations)
+    schemathesis.openapi.format("go-duration", strategies.sampled_from(["0", "1s", "1h30m", *EXTREMES["duration"]]))
+    schemathesis.serializer.alias(["application/ocsp-request", "application/jose+json"], "application/octet-stream")
     faults, statuses = [], Counter[int]()
     with running() as node:
         # Hypothesis keeps files in the working directory.
         os.chdir(node.folder)
         document = node.description(by_type=True)
         prepare(node, document)
-        operations = {found.ok().label: found.ok() for found in schemathesis.openapi.from_dict(document).get_all_operations()}
+        schema = schemathesis.openapi.from_dict(document)
+        schema.config.generation.update(with_security_parameters=False)
+        operations = {found.ok().label: found.ok() for found in schema.get_all_operations()}
         assert LEFT_OUT | FIXED.keys() <= operations.keys(), "an operation that needs care has another path now"
         chosen = [label for label in operations if label not in LEFT_OUT and re.search(pattern, label)]
         # What takes records away, or changes the rules for others, comes late.
         for label in sorted(chosen, key=lambda label: (label.startswith("DELETE"), " /sys/" in label, "config" in label, label)):
-            faults += fuzz(node, operations[label], examples, statuses)[:1]
+            faults += fuzz(node, operations[label], posted_fields(document, label), examples, statuses)[:3]
             # Else all further requests would pass by being refused.
             node.ask("auth/token/lookup-self")
     print(f"{len(chosen)} operations, {statuses.total()} requests, by status: {sorted(statuses.items())}")
