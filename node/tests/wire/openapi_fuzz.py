@@ -1,5 +1,5 @@
-"""Schemathesis makes requests from the description, valid ones and others. None gets the status 500, or ends without an answer.
-Nor is a field that is described reported as unknown.
+"""Schemathesis makes requests from the description, valid ones and others. Each gets an answer, none with the
+status 500 but for `AS_IN_VAULT`, and no field that is described is reported as unknown.
 
 Usage: openapi_fuzz.py [EXAMPLES [PATTERN]]     so many of each kind, for each operation whose method and path match
 
@@ -36,6 +36,8 @@ LEFT_OUT = {
     "POST /sys/audit/{id}",
     "POST /sys/storage/raft/snapshot-auto/config/{name}",
 }
+# Vault answers a reference to nothing with 500, and its clients depend on that (`Error::Unresolved`).
+AS_IN_VAULT = re.compile(r"unable to find PKI (issuer|key) for reference|no default (issuer|key) currently configured")
 AWS = dict.fromkeys(["iam_endpoint", "sts_endpoint"], f"http://{NOWHERE}")
 # Fields that replace the generated ones.
 FIXED = {
@@ -55,11 +57,11 @@ RECORDS: dict[str, dict[str, Any]] = {
     "kv_v2/data/x": {"data": {"a": "b"}},
     "transit/keys/x": {"type": "rsa-2048", "exportable": True, "allow_plaintext_backup": True},
     "totp/keys/x": {"generate": True, "issuer": NAME, "account_name": NAME},
-    "pki/root/generate/exported": {"common_name": NAME, "issuer_name": NAME, "key_name": NAME, "key_type": "ec"},
+    "pki/root/generate/exported": {"common_name": NAME, "key_type": "ec"},
     "pki/roles/x": {"allow_any_name": True, "enforce_hostnames": False, "require_cn": False, "key_type": "ec", "ttl": "1h"},
     "pki/config/cluster": {"path": f"http://{NOWHERE}/v1/pki"},
     "pki/config/acme": {"enabled": True},
-    "ssh/config/ca": {"key_type": "ed25519", "issuer_name": NAME},
+    "ssh/config/ca": {"key_type": "ed25519"},
     "ssh/roles/x": {"key_type": "ca", "allow_user_certificates": True, "allowed_users": "*", "default_user": NAME},
     "database/roles/x": {"db_name": NAME},
     "aws/roles/x": {"credential_type": "session_token"},
@@ -113,29 +115,33 @@ def prepare(node: Node, document: dict[str, Any]) -> None:
         node.ask(f"sys/{'auth' if is_login else 'mounts'}/{name}", settings)
     for path, body in RECORDS.items():
         node.ask(path, body)
+    USUAL["csr"] = node.ask("pki/intermediate/generate/internal", {"common_name": NAME, "key_type": "ec"})["data"]["csr"]
 
 
 def fuzz(node: Node, operation: Any, fields: dict[str, Any], examples: int, statuses: Counter[int]) -> list[str]:
     faults = []
     mount = {part.name: part.name.removesuffix("_mount_path") for part in operation.path_parameters if part.name.endswith("_mount_path")}
     names = {part.name: part.definition["schema"].get("enum", [NAME])[0] for part in operation.path_parameters} | mount
+    # Requests rename issuers and keys.
+    names |= {name: "default" for name in names if name.endswith("_ref")}
 
     def send(case: Any, has_own_names: bool) -> None:
         case.path_parameters = (case.path_parameters or {}) | (mount if has_own_names else names)
         if operation.label in FIXED and isinstance(case.body, dict):
             case.body = {name: value for name, value in (case.body | FIXED[operation.label]).items() if value is not None}
         sent = case.as_transport_kwargs(base_url=node.url, headers={"X-Vault-Token": node.token})
+        shown = f"{case.method} {sent['url']} {case.query!a} {case.body!a}"
         try:
             answer = requests.request(**sent, timeout=120, allow_redirects=False)
         except (requests.ConnectionError, requests.Timeout) as error:
-            faults.append(f"{operation.label}: {error}: {sent}")
+            faults.append(f"{error}: {shown}")
             return
         statuses[answer.status_code] += 1
         unknown = re.search(r"unrecognized parameters: \[(.*?)\]", answer.text)
         # At these paths, it depends on the request which fields count.
         is_disowned = unknown and fields.keys() & unknown[1].split() and not operation.path.endswith(("{field}", "/rotation/{path}"))
-        if answer.status_code == 500 or is_disowned:
-            faults.append(f"{operation.label}: {answer.text.strip()}: {sent}")
+        if (answer.status_code == 500 and not AS_IN_VAULT.search(answer.text)) or is_disowned:
+            faults.append(f"{answer.text.strip()}: {shown}")
 
     usual = {name: USUAL[name] for name in USUAL if name in fields} | RECORDS.get(operation.path[1:].format(**names), {})
     for name, field in fields.items():
@@ -174,7 +180,8 @@ def main() -> None:
         assert LEFT_OUT | FIXED.keys() <= operations.keys(), "an operation that needs care has another path now"
         chosen = [label for label in operations if label not in LEFT_OUT and re.search(pattern, label)]
         # What takes records away, or changes the rules for others, comes late.
-        for label in sorted(chosen, key=lambda label: (label.startswith("DELETE"), " /sys/" in label, "config" in label, label)):
+        late = ["^DELETE", " /sys/", "/revoke$", "config", r"(/roles?/\{\w+|_ref)\}$"]
+        for label in sorted(chosen, key=lambda label: ([bool(re.search(sign, label)) for sign in late], label)):
             faults += fuzz(node, operations[label], posted_fields(document, label), examples, statuses)[:3]
             # Else all further requests would pass by being refused.
             node.ask("auth/token/lookup-self")
