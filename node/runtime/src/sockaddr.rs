@@ -40,7 +40,7 @@ impl Interface {
 }
 
 /// Those of this machine. The default route is known only on Linux.
-pub fn interfaces() -> Vec<Interface> {
+pub fn interfaces() -> std::io::Result<Vec<Interface>> {
     let routes = std::fs::read_to_string("/proc/net/route").unwrap_or_default();
     let has_default_route =
         |name: &str| routes.lines().any(|route| route.split_whitespace().take(2).eq([name, "00000000"]));
@@ -54,7 +54,7 @@ pub fn interfaces() -> Vec<Interface> {
         has_default_route: has_default_route(&found.name),
         name: found.name,
     };
-    if_addrs::get_if_addrs().unwrap_or_default().into_iter().map(interface).collect()
+    Ok(if_addrs::get_if_addrs()?.into_iter().map(interface).collect())
 }
 
 /// Those of a made-up machine, for judging a configuration that is meant for another.

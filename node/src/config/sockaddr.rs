@@ -22,7 +22,8 @@ impl Default for Network {
 
 impl Network {
     pub const REAL: Self = Self {
-        interfaces,
+        // A template that yields no address is refused.
+        interfaces: || interfaces().unwrap_or_default(),
         // As in Go, a name stands for its first address of IPv4, if it has one.
         resolve: |name| name.to_socket_addrs().ok()?.min_by_key(SocketAddr::is_ipv6),
         has_ipv6: || Path::new("/proc/net/if_inet6").exists(),
