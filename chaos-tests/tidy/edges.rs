@@ -137,7 +137,7 @@ const DOORS: &[(&str, &[&str])] = &[
     ("mongodb", &["conclave-drivers"]),
     ("mysql_async", &["conclave-drivers"]),
     ("redis", &["conclave-drivers"]),
-    ("openraft", &["conclave-storage", "conclave-node", "conclave-node-raft", "conclave-bench"]),
+    ("openraft", &["conclave-storage", "conclave-node-raft", "conclave-bench"]),
 ];
 
 /// Libraries that no crate may use, and what to use instead.

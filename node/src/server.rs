@@ -130,7 +130,7 @@ async fn serve(config: Config, dev: Option<&Dev>) -> Result<(), StartError> {
     let (stop_signal, hangup) = (wait_for_signal(), listen_for(SignalKind::hangup()));
     // Vault writes a profile of itself on these.
     let _ignored = [SignalKind::user_defined1(), SignalKind::user_defined2()].map(listen_for);
-    // One provider for every TLS user in the process, the HTTP client included.
+    // For any library that takes the default provider of the process.
     conclave_tls::install();
     let recorded = metrics::install()?;
     tokio::spawn(metrics::keep_up(recorded.clone()));

@@ -454,22 +454,22 @@ mod extended {
 
     #[test]
     fn the_charts_pods_form_a_cluster_and_serve_through_upgrades_and_scaling() {
-        super::run_alone("in_pods.py serving");
+        run_alone("in_pods.py serving");
     }
 
     #[test]
     fn the_charts_pods_lose_volumes_and_their_network_and_never_found_a_second_cluster() {
-        super::run_alone("in_pods.py losses");
+        run_alone("in_pods.py losses");
     }
 
     #[test]
     fn the_image_starts_as_that_of_vault_and_runs_the_compose_example() {
-        super::run_alone("in_pods.py image compose");
+        run_alone("in_pods.py image compose");
     }
 
     #[test]
     fn lego_and_caddy_get_and_renew_certificates_through_a_balancer_while_the_leader_is_killed() {
-        super::run_alone("acme_clients.py");
+        run_alone("acme_clients.py");
     }
 
     /// It kills the leader.

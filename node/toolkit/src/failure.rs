@@ -2,15 +2,13 @@
 
 use std::fmt;
 
-use conclave_client::{Error, Refusal};
+use conclave_client::{Error, Refusal, UNTRUSTED};
 
 /// A usage error or a local error. These are Vault's codes, and scripts rely on them.
 pub const CODE_LOCAL: u8 = 1;
 /// The server refused the request or did not respond.
 pub const CODE_REFUSED: u8 = 2;
 
-/// The TLS error for a certificate whose authority is not trusted.
-pub const UNKNOWN_AUTHORITY: &str = conclave_client::UNTRUSTED;
 const TRUST_HINT: &str = "Set VAULT_CACERT or -ca-cert to that authority's certificate: tls/ca.pem in a node's data \
     directory, or, if the node has a tls_cert_file, the certificate of the CA that issued it.";
 
@@ -139,7 +137,7 @@ impl From<Error> for Failure {
             let failure = Self { cause, ..Self::refused(format!("Error: {error}")) };
             return match error {
                 Error::Configuration(_) => failure.into_local(),
-                _ if failure.message.contains(UNKNOWN_AUTHORITY) => failure.with_hint(TRUST_HINT),
+                _ if failure.message.contains(UNTRUSTED) => failure.with_hint(TRUST_HINT),
                 _ => failure,
             };
         };

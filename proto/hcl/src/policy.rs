@@ -19,7 +19,7 @@ pub fn parse(text: &str) -> Result<Vec<Entry>, Error> {
 }
 
 /// The text without its byte order mark, if it is in JSON.
-pub fn as_json(text: &str) -> Option<&str> {
+pub(crate) fn as_json(text: &str) -> Option<&str> {
     Some(text.trim_start_matches('\u{feff}')).filter(|text| text.trim_start().starts_with('{'))
 }
 

@@ -52,11 +52,6 @@ pub fn explain(error: &(dyn Error + 'static)) -> Option<String> {
     Some(sentence.to_owned())
 }
 
-/// Whether the cause of `error` is a certificate of an unknown authority.
-pub fn is_untrusted(error: &(dyn Error + 'static)) -> bool {
-    explain(error).is_some_and(|sentence| sentence.starts_with(UNTRUSTED))
-}
-
 fn tls_cause<'e>(mut error: &'e (dyn Error + 'static)) -> Option<&'e rustls::Error> {
     while !error.is::<rustls::Error>() {
         // The `source` of an IO error skips the error that it wraps.

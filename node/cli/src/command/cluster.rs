@@ -1,8 +1,8 @@
 //! `conclave members`, `join-token`, `join` and `leave`: manages the members of the cluster.
 
 use clap::Args;
-use conclave_client::{Client, Method, Request};
-use conclave_toolkit::failure::{Failure, UNKNOWN_AUTHORITY};
+use conclave_client::{Client, Method, Request, UNTRUSTED};
+use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
 use super::pages::items;
@@ -100,7 +100,7 @@ pub async fn join(args: Join, client: &Client) -> Result<Report, Failure> {
     let answer = send_to_node(client, Method::Put, "sys/storage/raft/join", body).await;
     let answer = answer.map_err(|failure| {
         let reason = failure.to_string();
-        if !reason.contains(UNKNOWN_AUTHORITY) {
+        if !reason.contains(UNTRUSTED) {
             return failure;
         }
         let reason = reason.lines().next().unwrap_or_default();

@@ -78,9 +78,12 @@ fn hash(captured: &str, body: &Map<String, Value>) -> Result<Plan, Error> {
         .decode(input)
         .map_err(|error| Error::invalid(format!("unable to decode input as base64: {}", place(&error))))?;
     let format = Format::of(body, Format::Hex)?;
-    let hash = ALGORITHMS.split(' ').find(|name| *name == algorithm).and_then(HashAlgorithm::named).ok_or_else(|| {
-Error::invalid("unsupported algorithm: there are sha2-224, sha2-256, sha2-384, sha2-512 and the same of sha3")
-})?;
+    let hash = ALGORITHMS.split(' ').find(|name| *name == algorithm).and_then(HashAlgorithm::named);
+    let hash = hash.ok_or_else(|| {
+        Error::invalid(
+            "unsupported algorithm: there are sha2-224, sha2-256, sha2-384, sha2-512 and the same of sha3",
+        )
+    })?;
     Ok(Reply::json(&json!({ "sum": format.print(&hash.digest(&input)) })).into())
 }
 

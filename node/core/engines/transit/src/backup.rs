@@ -299,7 +299,7 @@ fn read_entry(key: &Key, entry: &Value) -> Result<Version, Error> {
         }
         Family::Ed25519 => match bytes("key")?.get(..32) {
             Some(seed) => Material::of_secret(key_type, Zeroizing::new(seed.to_vec()))?,
-            None => Material::Pair { secret: Zeroizing::default(), public: bytes("public_key")? },
+            None => Material::of_public(&bytes("public_key")?),
         },
         Family::Ec => read_ec(key_type, entry).ok_or_else(refused)?,
         Family::Rsa => read_rsa(key_type, entry).ok_or_else(refused)?,

@@ -140,15 +140,14 @@ fn of_public(key: &Key, der: &[u8]) -> Result<Material, Error> {
     }
     let public = match key_type.family() {
         Family::Ed25519 => {
-            let header = Material::Pair { secret: Zeroizing::default(), public: vec![0; 32].into() }
-                .public_der(key_type)?;
+            let header = Material::of_public(&[0; 32]).public_der(key_type)?;
             let bytes = der.strip_prefix(&header[..header.len() - 32]).filter(|bytes| bytes.len() == 32);
             bytes.ok_or_else(refused)?.to_vec()
         }
         Family::Ec => ec::public_in(key_type, der).ok_or_else(refused)?,
         _ => rsa::public_der(&rsa::public_in(key_type, der).ok_or_else(refused)?)?,
     };
-    Ok(Material::Pair { secret: Zeroizing::default(), public: public.into() })
+    Ok(Material::of_public(&public))
 }
 
 fn version(ctx: &mut Context<'_>, key: &Key, material: Material) -> Version {
