@@ -20,6 +20,11 @@ pub(crate) trait Named: Serialize + DeserializeOwned + Clone + Send + Sync + 'st
 
     /// The version of the form that this record was stored in.
     fn version(&self) -> u32;
+
+    /// Whether this release knows that form.
+    fn has_known_version(&self) -> bool {
+        self.version() == Self::VERSION
+    }
 }
 
 /// The prefix of the keys of all such records of a mount.
@@ -44,7 +49,7 @@ pub(crate) fn load<T: Named>(
 ) -> Result<Option<Stored<T>>, Error> {
     let key = key::<T>(ctx, mount_uuid, name);
     match stored::load_cached::<T>(ctx.view, ctx.barrier, &key, ctx.now_ms)? {
-        Some(found) if found.value.version() != T::VERSION => Err(stored::unknown()),
+        Some(found) if !found.value.has_known_version() => Err(stored::unknown()),
         found => Ok(found),
     }
 }
@@ -114,8 +119,7 @@ pub(crate) fn each<T: Named>(
 ) -> Result<(), Error> {
     scan(ctx.view, &prefix::<T>(ctx, mount.uuid()), None, |key, record| {
         let opened = ctx.barrier.open(key, &record.sealed)?;
-        let value =
-            serde_json::from_slice(&opened.payload).ok().filter(|value: &T| value.version() == T::VERSION);
+        let value = serde_json::from_slice::<T>(&opened.payload).ok().filter(T::has_known_version);
         visit(
             opened.path.rsplit('/').next().unwrap_or_default().to_owned(),
             value.ok_or_else(stored::unknown)?,

@@ -24,6 +24,8 @@ pub struct Certificate {
     pub der: Vec<u8>,
     pub common_name: String,
     pub units: Vec<String>,
+    /// Without those that are not text, which match no pattern.
+    pub organizations: Vec<String>,
     pub dns_names: Vec<String>,
     pub emails: Vec<String>,
     pub uris: Vec<String>,
@@ -70,6 +72,7 @@ impl Certificate {
             der: der.to_vec(),
             common_name,
             units: units?,
+            organizations: parsed.subject().iter_organization().filter_map(attribute_text).collect(),
             dns_names: Vec::new(),
             emails: Vec::new(),
             uris: Vec::new(),

@@ -18,16 +18,19 @@ const CERTIFICATES_MAX: usize = 16;
 const ENTRIES_MAX: usize = 256;
 const ENTRY_BYTES_MAX: usize = 1_024;
 /// Fields that hold lists of texts, in the order of [`Role::lists`].
-const LISTS: [&str; 8] = [
+const LISTS: [&str; 9] = [
     "allowed_names",
     "allowed_common_names",
     "allowed_dns_sans",
     "allowed_email_sans",
     "allowed_uri_sans",
     "allowed_organizational_units",
+    "allowed_organizations",
     "required_extensions",
     "allowed_metadata_extensions",
 ];
+/// The version of a role that has `organizations`. Releases up to 0.3.0 refuse it, where they would ignore the field.
+const VERSION_WITH_ORGANIZATIONS: u32 = 2;
 /// Deprecated field names.
 const OLD_NAMES: [&str; 5] = ["policies", "ttl", "max_ttl", "period", "bound_cidrs"];
 
@@ -50,6 +53,8 @@ pub struct Role {
     pub uris: Vec<String>,
     #[serde(default)]
     pub units: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub organizations: Vec<String>,
     /// `OID:pattern`.
     #[serde(default)]
     pub required_extensions: Vec<String>,
@@ -71,6 +76,10 @@ impl Named for Role {
     fn version(&self) -> u32 {
         self.version
     }
+
+    fn has_known_version(&self) -> bool {
+        [Self::VERSION, VERSION_WITH_ORGANIZATIONS].contains(&self.version)
+    }
 }
 
 impl Role {
@@ -86,6 +95,7 @@ impl Role {
             emails: Vec::new(),
             uris: Vec::new(),
             units: Vec::new(),
+            organizations: Vec::new(),
             required_extensions: Vec::new(),
             metadata_extensions: Vec::new(),
             ocsp: ocsp::Settings::default(),
@@ -95,7 +105,7 @@ impl Role {
     }
 
     /// In the order of [`LISTS`].
-    fn lists(&mut self) -> [&mut Vec<String>; 8] {
+    fn lists(&mut self) -> [&mut Vec<String>; 9] {
         [
             &mut self.allowed_names,
             &mut self.common_names,
@@ -103,6 +113,7 @@ impl Role {
             &mut self.emails,
             &mut self.uris,
             &mut self.units,
+            &mut self.organizations,
             &mut self.required_extensions,
             &mut self.metadata_extensions,
         ]
@@ -115,6 +126,10 @@ impl Role {
         shown.insert("display_name".to_owned(), self.display_name.as_str().into());
         for (name, list) in LISTS.into_iter().zip(self.lists()) {
             shown.insert(name.to_owned(), if list.is_empty() { Value::Null } else { json!(list) });
+        }
+        if self.organizations.is_empty() {
+            // A role that does not use it reads the same at every release.
+            shown.retain(|name, _| name != "allowed_organizations");
         }
         self.ocsp.show(&mut shown);
         self.old_names.show(&mut shown);
@@ -141,6 +156,7 @@ impl Role {
             }
             *list = given;
         }
+        self.version = if self.organizations.is_empty() { Self::VERSION } else { VERSION_WITH_ORGANIZATIONS };
         if !self.required_extensions.iter().all(|required| required.contains(':')) {
             return Err(Error::invalid(
                 "each entry of required_extensions must be an OID, a colon and a pattern",
@@ -233,11 +249,28 @@ pub fn write(
     }
     role.check()?;
     let txn = named::put(ctx, mount, name, revision, &role)?;
-    let mut warnings = role.warnings(mount);
-    // Vault's restriction. A role that was brought over must not get wider unnoticed.
-    if matches!(fields::texts(body, "allowed_organizations"), Ok(Some(given)) if !given.is_empty()) {
-        warnings.push("allowed_organizations is not checked: restrict the role by other fields".to_owned());
-    }
+    let warnings = role.warnings(mount);
     let status = if warnings.is_empty() { 204 } else { 200 };
     Ok(Plan { txn, reply: Reply { warnings, ..Reply::empty(status) } })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn earlier_releases_read_a_role_only_while_it_has_no_organizations() {
+        let mut role = Role::new("web");
+        for (given, version, kept) in [("corp", 2, Some(json!(["corp"]))), ("", 1, None)] {
+            role.apply(json!({ "allowed_organizations": given }).as_object().unwrap()).unwrap();
+            role.apply(&Map::new()).unwrap();
+            let stored = serde_json::to_value(&role).unwrap();
+            assert_eq!((&stored["version"], stored.get("organizations")), (&json!(version), kept.as_ref()));
+            let opened: Role = serde_json::from_value(stored).unwrap();
+            assert!(opened.has_known_version());
+            assert_eq!(opened.show().get("allowed_organizations"), kept.as_ref());
+        }
+        role.version = 3;
+        assert!(!role.has_known_version());
+    }
 }

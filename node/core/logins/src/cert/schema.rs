@@ -26,7 +26,7 @@ pub const ROLE: &[Field] = &[
     boolean("ocsp_fail_open", "Accept the certificate if no responder gives a valid answer."),
     boolean("ocsp_query_all_servers", "All responders must confirm it, not only the first."),
     integer("lease", "Older name of `token_ttl`, in seconds."),
-    texts("allowed_organizations", "Not checked: it restricts nothing."),
+    texts("allowed_organizations", "An organization must match one of these globs."),
     ignored("name ocsp_max_retries ocsp_this_update_max_age"),
 ];
 

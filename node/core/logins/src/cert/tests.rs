@@ -279,6 +279,21 @@ fn a_role_says_what_must_stand_in_a_certificate() {
 }
 
 #[test]
+fn a_role_with_organizations_accepts_only_their_certificates() {
+    let (mut world, root) = (World::new(), Authority::new("root"));
+    world.role("web", json!({ "certificate": root.pem(), "allowed_organizations": "x,corp*" }));
+    for (attribute, value, expected) in [
+        (DnType::OrganizationName, "corporation", Ok("web".to_owned())),
+        (DnType::OrganizationName, "other", refused(UNSUITABLE)),
+        (DnType::OrganizationalUnitName, "corp", refused(UNSUITABLE)),
+    ] {
+        let mut params = client("alice");
+        params.distinguished_name.push(attribute, value);
+        assert_eq!(world.show(&[root.issue(&params)]), expected, "{value}");
+    }
+}
+
+#[test]
 fn a_certificate_that_can_be_read_in_two_ways_is_not_taken() {
     let (mut world, root) = (World::new(), Authority::new("root"));
     world.role("web", json!({ "certificate": root.pem() }));

@@ -80,6 +80,7 @@ impl PeerChain {
             && allows(&role.emails, leaf.emails.iter())
             && allows(&role.uris, leaf.uris.iter())
             && allows(&role.units, leaf.units.iter())
+            && allows(&role.organizations, leaf.organizations.iter())
             && role.required_extensions.iter().all(|required| {
                 let (oid, pattern) = required.split_once(':').unwrap_or((required, ""));
                 leaf.extensions.get(oid).is_some_and(|text| matches_glob(pattern, text))
