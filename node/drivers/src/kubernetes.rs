@@ -60,7 +60,7 @@ impl Kubernetes {
         let client = Client::trusting(if has_tls { &authorities } else { "" }, Settings::default());
         let client = client.map_err(|error| format!("kubernetes_ca_cert: {error}"))?;
         // Any answer will do. Without one, it is certain that nothing was changed.
-        client.send(&Request::get("the server", parse_url(&format!("{url}/version"))?)).await?;
+        client.send(&Request::get("the server", parse_url(&format!("{url}/version"))?).probe()).await?;
         Ok(Self { client, url, token })
     }
 

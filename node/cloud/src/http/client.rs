@@ -90,7 +90,8 @@ impl Client {
             // Most machines have no metadata service, and the search for credentials must go on.
             let is_absent = request.is_for_metadata
                 && outcome.as_ref().is_err_and(|error| error.transient == Some(Transient::NotConnected));
-            match backoff.pause_after(&outcome).filter(|_| !is_absent) {
+            let is_final = is_absent || (request.is_probe && outcome.is_ok());
+            match backoff.pause_after(&outcome).filter(|_| !is_final) {
                 Some(pause) => sleep(pause).await,
                 None => {
                     return outcome

@@ -36,6 +36,7 @@ pub struct Request {
     pub(super) tls: Tls,
     pub(super) is_for_metadata: bool,
     pub(super) is_idempotent: bool,
+    pub(super) is_probe: bool,
     /// Statuses by which this server, unlike others, says "not yet".
     pub(crate) transient_statuses: &'static [u16],
     pub(super) retries: u32,
@@ -56,6 +57,7 @@ impl Request {
             body: Bytes::new(),
             tls: Tls::default(),
             is_for_metadata: false,
+            is_probe: false,
             transient_statuses: &[],
             retries: RETRIES,
             limit: LIMIT,
@@ -107,6 +109,11 @@ impl Request {
     /// It does no harm if it takes effect twice.
     pub fn idempotent(self) -> Self {
         Self { is_idempotent: true, ..self }
+    }
+
+    /// It only asks whether the server is there: it is not repeated after an answer, whatever the status.
+    pub fn probe(self) -> Self {
+        Self { is_probe: true, ..self }
     }
 
     pub fn retries(self, retries: u32) -> Self {

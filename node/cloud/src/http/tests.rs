@@ -53,6 +53,17 @@ async fn an_answer_of_any_status_is_an_answer() {
 }
 
 #[tokio::test]
+async fn a_probe_is_repeated_only_until_it_gets_an_answer() {
+    let attempts = AtomicUsize::new(0);
+    let url = server(move |_| match attempts.fetch_add(1, Ordering::Relaxed) {
+        0 => String::new(),
+        1 => answer("503 No", "", ""),
+        _ => answer("200 OK", "", ""),
+    });
+    assert_eq!(request(Method::GET, &url).probe().send().await.unwrap().status, 503);
+}
+
+#[tokio::test]
 async fn an_answer_is_not_read_beyond_its_bound() {
     let url = server(|_| answer("200 OK", "", &"x".repeat(1_000)));
     let ask = |bytes_max| request(Method::GET, &url).answer_bytes_max(bytes_max).send();

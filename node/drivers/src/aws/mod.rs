@@ -123,7 +123,7 @@ impl Aws {
         let url = Url::parse(&endpoint).map_err(|_| format!("the endpoint of {service} is not a URL"))?;
         let client = Client::trusting("", Settings::default())?;
         // Any answer will do. Without one, it is certain that nothing was changed.
-        let reached = client.send(&Request::new("the server", Method::HEAD, url.clone())).await;
+        let reached = client.send(&Request::new("the server", Method::HEAD, url.clone()).probe()).await;
         reached.map_err(|error| format!("{service} at {}: {error}", authority(&url)))?;
         let keys = (!system.username.is_empty())
             .then(|| Credentials::new(system.username.clone(), system.password.to_string(), None));
