@@ -1,6 +1,8 @@
 //! Verifies tokens with the keys of one issuer: configured keys, or a published JSON Web Key Set
 //! (RFC 7517).
 
+use std::borrow::Cow;
+
 use conclave_kernel::strict_json as json;
 use serde_json::{Map, Value};
 
@@ -50,13 +52,31 @@ struct Named {
     id: Option<String>,
     /// The only algorithm that the key may be used with; `None`: any that fits its type.
     algorithm: Option<Algorithm>,
-    key: Key,
+    key: Source,
+}
+
+enum Source {
+    Given(Key),
+    /// Converted only when a token refers to it, since each login parses the whole set.
+    Jwk(Value),
+}
+
+impl Source {
+    fn usable(&self) -> Option<Cow<'_, Key>> {
+        match self {
+            Self::Given(key) => Some(Cow::Borrowed(key)),
+            Self::Jwk(jwk) => Key::from_jwk(jwk).map(Cow::Owned),
+        }
+    }
 }
 
 impl KeySet {
     /// A set of configured keys.
     pub fn given(keys: Vec<Key>) -> Self {
-        let keys = keys.into_iter().map(|key| Named { id: None, algorithm: None, key }).collect();
+        let keys = keys
+            .into_iter()
+            .map(|key| Named { id: None, algorithm: None, key: Source::Given(key) })
+            .collect();
         Self { keys, has_ids: false }
     }
 
@@ -66,12 +86,14 @@ impl KeySet {
     /// # Errors
     /// An error message: it is not a valid key set.
     pub fn published(bytes: &[u8]) -> Result<Self, &'static str> {
-        let set = json::object(bytes).ok_or("the set of keys is malformed")?;
-        let Some(Value::Array(listed)) = set.get("keys") else { return Err("the set of keys is malformed") };
+        let mut set = json::object(bytes).ok_or("the set of keys is malformed")?;
+        let Some(Value::Array(listed)) = set.remove("keys") else {
+            return Err("the set of keys is malformed");
+        };
         if listed.len() > KEYS_MAX {
             return Err("the set has too many keys");
         }
-        let keys = listed.iter().filter_map(Named::published).collect();
+        let keys = listed.into_iter().filter_map(Named::published).collect();
         Ok(Self { keys, has_ids: true })
     }
 
@@ -82,6 +104,7 @@ impl KeySet {
         let is_meant = |key: &&Named| by_id.is_none() || key.id == by_id;
         let mut is_known = false;
         for Named { algorithm, key, .. } in self.keys.iter().filter(is_meant) {
+            let Some(key) = key.usable() else { continue };
             is_known = true;
             let fits = algorithm.is_none_or(|algorithm| algorithm == compact.algorithm);
             if fits && key.verifies(compact.algorithm, compact.signed, &compact.signature) {
@@ -93,7 +116,7 @@ impl KeySet {
 }
 
 impl Named {
-    fn published(jwk: &Value) -> Option<Self> {
+    fn published(jwk: Value) -> Option<Self> {
         let is_for_signatures = jwk.get("use").is_none_or(|purpose| purpose == "sig")
             && jwk.get("key_ops").is_none_or(|named| {
                 named.as_array().is_some_and(|named| named.iter().any(|operation| operation == "verify"))
@@ -105,6 +128,6 @@ impl Named {
             None => None,
             Some(named) => Some(Algorithm::named(named.as_str()?)?),
         };
-        Some(Self { id: jwk["kid"].as_str().map(str::to_owned), algorithm, key: Key::from_jwk(jwk)? })
+        Some(Self { id: jwk["kid"].as_str().map(str::to_owned), algorithm, key: Source::Jwk(jwk) })
     }
 }
