@@ -13,9 +13,6 @@ use serde_json::Value;
 use crate::config::{ApiTls, Config};
 use crate::identity::{CaFingerprint, IdentityError, tls};
 
-/// TLS's `no_application_protocol`, by which the cluster port says that it does not speak HTTP.
-const OTHER_PROTOCOL: &str = "alert 120";
-
 /// A member gave no answer that can be used.
 #[derive(Debug, thiserror::Error)]
 pub enum MemberApiError {
@@ -49,7 +46,7 @@ pub async fn ask(
     }
     let unreachable = |error: conclave_cloud::Error| {
         let cause = error.to_string();
-        MemberApiError::Unreachable(match cause.contains(OTHER_PROTOCOL) {
+        MemberApiError::Unreachable(match cause.contains(conclave_tls::OTHER_PROTOCOL) {
             true => "that is the cluster port: use the API port, such as https://node1:8200".to_owned(),
             false => cause,
         })

@@ -8,6 +8,8 @@ use rustls::{AlertDescription as Alert, CertificateError, InvalidMessage};
 
 /// The explanation for an unknown authority. Commands look for it in messages, and add which setting names the authority.
 pub const UNTRUSTED: &str = "its certificate is signed by an authority that is not trusted here";
+/// The explanation for a peer that accepts none of the offered protocols. A join recognizes the cluster port by it.
+pub const OTHER_PROTOCOL: &str = "it speaks another protocol over TLS: check the port of its address";
 const MALFORMED: &str = "its certificate, or one of its chain, is malformed";
 const NAMES_SHOWN_MAX: usize = 5;
 
@@ -36,6 +38,7 @@ pub fn explain(error: &(dyn Error + 'static)) -> Option<String> {
             | Alert::AccessDenied
             | Alert::DecryptError,
         ) => "it refused the certificate that it was shown, or requires one",
+        Tls::AlertReceived(Alert::NoApplicationProtocol) => OTHER_PROTOCOL,
         Tls::AlertReceived(Alert::UnrecognisedName) => "it has no certificate for this host name",
         Tls::AlertReceived(Alert::HandshakeFailure) => {
             "it ended the TLS handshake: it requires a client certificate, or has no cipher or curve in common with this side"

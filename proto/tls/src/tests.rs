@@ -149,3 +149,9 @@ fn pem_may_have_byte_order_marks_and_its_faults_are_named() {
         assert!(read(pem).unwrap_err().contains(fault), "{fault}");
     }
 }
+
+#[test]
+fn a_peer_of_another_protocol_is_explained() {
+    let error = rustls::Error::AlertReceived(rustls::AlertDescription::NoApplicationProtocol);
+    assert_eq!(explain(&error).as_deref(), Some(OTHER_PROTOCOL));
+}
