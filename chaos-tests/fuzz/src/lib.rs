@@ -66,6 +66,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "totp", run: engine::secrets },
     Target { name: "transit", run: engine::secrets },
     Target { name: "transit_backup", run: engine::transit_backup },
+    Target { name: "x509_chain", run: target::x509::chain },
 ];
 
 impl Target {
