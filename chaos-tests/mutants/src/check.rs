@@ -208,6 +208,9 @@ impl Harness {
                     .contains(&conclave_faults::Checker::Availability)
                     .then_some("--only-availability"),
             );
+            command.args(
+                row.caught_by.contains(&conclave_faults::Checker::OneCluster).then_some("--only-first-start"),
+            );
         }
         let end = run(command, &folder.join("output.txt"), SIM_MAX)?;
         anyhow::ensure!(end != End::Overdue, "the simulation did not end within {SIM_MAX:?}");
