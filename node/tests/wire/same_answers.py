@@ -282,14 +282,7 @@ def leader():
 
 def send(address, token, step):
     method, path, *rest = step
-    answer = request(address, method, path, rest[0] if rest else None, token, rest[1] if len(rest) > 1 else None)
-    # A mount that OpenBao has just made may not answer yet: it says so, and every client asks again.
-    for _ in range(50):
-        if answer.status != 400 or b"Upgrading from non-versioned" not in answer.body:
-            break
-        time.sleep(0.1)
-        answer = request(address, method, path, rest[0] if rest else None, token, rest[1] if len(rest) > 1 else None)
-    return answer
+    return request(address, method, path, rest[0] if rest else None, token, rest[1] if len(rest) > 1 else None)
 
 
 def compare(who, step, theirs, ours):

@@ -10,6 +10,7 @@ import shutil
 import ssl
 import subprocess
 import tempfile
+import time
 import urllib.error
 import urllib.request
 
@@ -84,6 +85,16 @@ def request(address, method, path, body=None, token=TOKEN, headers=None):
     for name, value in (headers or {}).items():
         call.add_header(name, value)
     tls = ssl.create_default_context(cafile=CA_CERT) if CA_CERT and address.startswith("https") else None
+    deadline = time.monotonic() + TIMEOUT_S
+    while True:
+        answer = _send(call, tls)
+        # OpenBao and Vault prepare a new KV v2 mount in the background, and refuse its requests until then. Conclave never says this.
+        if answer.status != 400 or b"from non-versioned to versioned data" not in answer.body or time.monotonic() > deadline:
+            return answer
+        time.sleep(0.05)
+
+
+def _send(call, tls):
     try:
         with urllib.request.urlopen(call, timeout=TIMEOUT_S, context=tls) as answer:
             return Answer(answer.status, answer.headers, answer.read())
