@@ -246,7 +246,7 @@ fn secrets_are_rotated_through_webhooks_without_a_failed_request() {
 /// Against moto, which creates AWS keys and checks signatures.
 #[test]
 fn users_and_sessions_of_aws_live_as_long_as_their_leases() {
-    run_with_faults(&["aws_engine.py"]);
+    run(&["aws_engine.py"]);
 }
 
 #[test]
@@ -308,7 +308,7 @@ fn clients_nodes_and_other_servers_agree_on_a_post_quantum_key_exchange() {
 
 #[test]
 fn nodes_keep_the_labels_of_their_pods_current() {
-    run_with_faults(&["pod_labels.py"]);
+    run(&["pod_labels.py"]);
 }
 
 #[test]

@@ -110,10 +110,13 @@ def limited_by_role(node, ann, session):
     login = fields(signed(ann))
     del login["role"]
     equal(request(url, "POST", rule, {"path": "auth/aws", "role": "ann", "rate": 2, "interval": "1h"}).status, 204, "the rule")
+    # A node takes its limits from its own state, ten times a second. A read brings that state up to date.
+    equal(request(url, "GET", rule).status, 200, "the rule at this node")
     time.sleep(0.2)
     equal([request(url, "POST", "/v1/auth/aws/login", login, token=None).status for _ in range(3)], [200, 200, 429], "logins of one role")
     log_in(node, session)
     equal(request(url, "DELETE", rule).status, 204, "the rule is gone")
+    request(url, "GET", rule)
     time.sleep(0.2)
     equal(request(url, "POST", "/v1/auth/aws/login", login, token=None).status, 200, "no limit")
 

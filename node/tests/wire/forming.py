@@ -111,7 +111,8 @@ def grows_and_heals() -> None:
     n2.start()
     n1.says("prove that they are empty", n3.url)
     n2.says("the first listed node")
-    check(n3.url in n1.run(CONCLAVE, "status", code=2) and n3.url in n1.log.read_text(), "status and log name the missing node")
+    check(n3.url in n1.run(CONCLAVE, "status", code=2), "the status names the missing node")
+    n1.until(lambda: n3.url in n1.log.read_text(), "the log does not name the missing node")
     n3.start()
     token = is_set_up(hosts[:3])
 
@@ -156,7 +157,7 @@ def refuses_and_waits() -> None:
     for host in hosts[:3]:
         host.start()
     token = is_set_up(hosts[:3])
-    check("kv/data/first" in "".join(path.read_text() for path in n1.data.rglob("first.log")), "the requests are audited")
+    check("kv/data/first" in "".join(path.read_text() for host in hosts[:3] for path in host.data.rglob("first.log")), "the requests are audited")
     check(all("an alert was raised" not in host.log.read_text() for host in hosts[:3]), "an alert about the root token")
     unlisted.start()
     unlisted.says("does not answer at any address in this member's retry_join")
@@ -223,7 +224,7 @@ def resumes() -> None:
         host.says("the request access.admin cannot be made")
         equal(host.health(), 474, "the health of a cluster that is not set up")
     equal(len(set(re.findall(r"cluster_id=(\w+)", "".join(host.log.read_text() for host in hosts)))), 1, "the ids that were voted for")
-    check(any(str(password) in host.log.read_text() for host in hosts), "the log names the missing file")
+    n1.until(lambda: any(str(password) in host.log.read_text() for host in hosts), "no log names the missing file")
     n1.until(lambda: n1.ask("GET", "sys/leader")[1].get("is_self") is not None, "it has no leader")
     n1.stop()
     password.write_text(PASSWORD)

@@ -27,7 +27,7 @@ initialize "access" {{
 }}
 """
 # Nodes that are no members yet have self-signed certificates.
-_ANY_CERTIFICATE = ssl.create_default_context()
+_ANY_CERTIFICATE = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 _ANY_CERTIFICATE.check_hostname = False
 _ANY_CERTIFICATE.verify_mode = ssl.CERT_NONE
 

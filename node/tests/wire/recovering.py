@@ -272,12 +272,16 @@ def main() -> None:
 
     with_certificates()
     after_revocations(watching, polling, database)
+    lost = {file: polling.read(file) for file in ("sink", "user", "short")}
     after_a_restore(watching, backup, database)
     by_file.until(lambda: by_file.health()["login"] == "refused", "a token that has expired counts as valid")
     (by_file.folder / "token").write_text(token)
     by_file.has("sink", token)
     refused.until(lambda: refused.health()["login"] == "refused", "a login that is refused counts as valid")
 
+    # Without a watch, it takes its token for valid until its next check, and the cluster drops its users in the background.
+    for file, before in lost.items():
+        polling.other(file, before)
     polling.until(lambda: polling.health()["login"] == "valid" and works(database, polling.read("short")), "no user after a restore")
     short, served = polling.read("short"), polling.ask("/v1/database/creds/short").json["data"]
     time.sleep(max(7.0, began + OFFLINE_MAX_S + 1 - time.monotonic()))

@@ -67,6 +67,13 @@ class Copy:
         return next((line.split()[-1] for line in lines if line.startswith(f"{sample} ")), None)
 
 
+def in_production(method: str, path: str, **body: object) -> Any:
+    """For what must happen within `SOON_S`: on a busy machine, each start of `bao` can take a second."""
+    answer = request(NODES[1]["api_addr"], method, f"/v1/{path}", body or None)
+    check(answer.status < 300, f"{method} {path}: {answer.status} {answer.body!r}")
+    return answer.json
+
+
 def login_of(answer: Any) -> tuple[str, str]:
     return answer["data"]["username"], answer["data"]["password"]
 
@@ -88,13 +95,13 @@ def main() -> None:
 
 
 def rehearse(database: PostgreSql, copy: Copy) -> None:
-    bao_write(NODES[0], "database/static-roles/shop", {"db_name": "main", "username": "shop", "rotation_period": SOON_S})
-    leased, lasting = (bao_json(NODES[0], "read", "database/creds/app") for _ in range(2))
-    bao(NODES[1], "lease", "renew", "-increment=1h", lasting["lease_id"])
+    in_production("POST", "database/static-roles/shop", db_name="main", username="shop", rotation_period=SOON_S)
+    leased, lasting = (in_production("GET", "database/creds/app") for _ in range(2))
+    in_production("POST", "sys/leases/renew", lease_id=lasting["lease_id"], increment=3600)
     backup = os.path.join(copy.folder, "backup.snap")
     conclave("operator", "snapshot", "save", backup)
-    bao(NODES[1], "lease", "renew", "-increment=1h", leased["lease_id"])
-    bao_write(NODES[1], "database/static-roles/shop", {"rotation_period": "1h"})
+    in_production("POST", "sys/leases/renew", lease_id=leased["lease_id"], increment=3600)
+    in_production("POST", "database/static-roles/shop", rotation_period="1h")
     bao(NODES[1], "write", "-f", "database/rotate-role/shop")
     in_use = [login_of(leased), login_of(bao_json(NODES[2], "read", "database/static-creds/shop"))]
 

@@ -31,6 +31,8 @@ node.start()
 node.serves()
 admin = node.log_in()
 ending = {name for name, (_, ends) in TOKENS.items() if ends}
+# The node asks about its tokens in the background.
+node.until(lambda: all(f"token of the seal {name} may end" in node.log.read_text() for name in ending), "the log lacks a warning")
 for place, text in {
     "seals list": node.run(CONCLAVE, "operator", "seals", "list", token=admin),
     "doctor": node.run(CONCLAVE, "doctor", token=admin, code=2),

@@ -207,7 +207,8 @@ def refused_and_lied_to(nodes: list[Node], kms: Transit, keys: list[str]) -> Non
     serving(nodes)
     cold_start(nodes, kms.block("bao"))
     first.waits_for("permission denied")
-    check("permission denied" in first.command("status", code=2) and "permission denied" in first.log(), "status and log say why")
+    check("permission denied" in first.command("status", code=2), "the status says why")
+    eventually(lambda: "permission denied" in first.log(), "the log says why")
     kms.issue_token()
     serving(nodes)
     first.operator("seals", "list")
@@ -227,7 +228,7 @@ def second_seal(nodes: list[Node], server: Process, one: str, both: str, keys: l
     for node, seals in ((first, both), (second, both), (third, one)):
         node.start(seals)
         node.wait()
-        check("unsealed by a peer" in node.log(), f"{node.name} was not unsealed by a peer")
+        eventually(lambda node=node: "unsealed by a peer" in node.log(), f"{node.name} was not unsealed by a peer")
     first.refuses("does not work at n3", "seals", "add", "other")
     first.refuses("no seal of that name", "seals", "add", "missing")
     third.start(both)
