@@ -104,7 +104,7 @@ async fn no_two_devices_write_to_one_file() {
 async fn a_required_device_that_takes_nothing_is_not_enabled() {
     let folder = tempfile::tempdir().unwrap();
     let audit_log = audit_log(folder.path());
-    let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let (_port, closed) = crate::tests::reserved_port();
     let mut device = enabled("far", "socket", ("address", &format!("tcp:{closed}")));
     let error =
         audit_log.prepare(device.clone(), DeviceTable::default(), PROBE.to_vec().into()).await.unwrap_err();

@@ -7,7 +7,7 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 use std::time::Duration;
 
-use super::tests::{PATIENCE, open, record_one, whole};
+use super::tests::{PATIENCE, open, record_one, reserved_port, whole};
 use super::*;
 use crate::settings::{DeviceHeaders, Endpoint, Target};
 
@@ -80,10 +80,8 @@ async fn an_http_collector_that_closes_idle_connections_gets_each_record_once() 
 async fn an_http_collector_that_is_away_or_busy_for_a_while_misses_nothing() {
     drop(rustls::crypto::aws_lc_rs::default_provider().install_default());
     let folder = tempfile::tempdir().unwrap();
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap();
+    let (_port, address) = reserved_port();
     let audit_log = open(folder.path(), device(true, http(address)));
-    drop(listener);
     let collector = thread::spawn(move || {
         thread::sleep(2 * MOMENT);
         let listener = TcpListener::bind(address).unwrap();
@@ -149,9 +147,7 @@ async fn what_was_written_to_a_collector_that_died_is_sent_again_though_nothing_
 #[tokio::test]
 async fn a_device_that_nobody_waits_for_gets_what_happened_while_it_was_away() {
     let folder = tempfile::tempdir().unwrap();
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap();
-    drop(listener);
+    let (_port, address) = reserved_port();
     let target = Target::Socket { endpoint: Endpoint::Tcp(address.to_string()) };
     let mut settings = device(false, target);
     settings[0].limit = Duration::from_millis(10);
@@ -160,8 +156,15 @@ async fn a_device_that_nobody_waits_for_gets_what_happened_while_it_was_away() {
         record_one(&audit_log, number).await.unwrap();
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    let (end, told) = line_collector(TcpListener::bind(address).unwrap());
-    tokio::time::sleep(2 * Duration::from_secs(1)).await;
-    end.send(()).unwrap();
-    assert_eq!(kept(folder.path(), &told.recv_timeout(PATIENCE).unwrap()), (0..10).collect::<Vec<_>>());
+    let listener = tokio::net::TcpListener::bind(address).await.unwrap();
+    let mut lines: Vec<String> = Vec::new();
+    // With so short a limit, the device may give up a connection before it has sent anything.
+    while lines.is_empty() {
+        let (stream, _) = tokio::time::timeout(PATIENCE, listener.accept()).await.unwrap().unwrap();
+        let stream = stream.into_std().unwrap();
+        stream.set_nonblocking(false).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        lines.extend(BufReader::new(stream).lines().take(10).map(|line| line.expect("a line in time")));
+    }
+    assert_eq!(kept(folder.path(), &lines), (0..10).collect::<Vec<_>>());
 }

@@ -1,6 +1,6 @@
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{TcpListener, TcpStream, UdpSocket};
+use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use conclave_core::audit::Head;
 use serde_json::Value;
+use tokio::net::TcpSocket;
 
 use super::*;
 use crate::settings::{DeviceHeaders, Endpoint, FILE_MODE, SyslogSender, Target};
@@ -55,6 +56,15 @@ fn socket_device(name: &str, required: bool, limit: Duration, endpoint: Endpoint
 
 fn syslog(endpoint: Endpoint) -> Target {
     Target::Syslog { endpoint, sender: SyslogSender::default(), message_max_bytes: 8_192 }
+}
+
+/// A port that is given to no other process while the socket lives. It refuses connections unless the test listens there.
+pub(super) fn reserved_port() -> (TcpSocket, SocketAddr) {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let address = socket.local_addr().unwrap();
+    (socket, address)
 }
 
 pub(super) fn open(folder: &Path, devices: Vec<DeviceSettings>) -> Arc<AuditLog> {

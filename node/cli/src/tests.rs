@@ -221,9 +221,10 @@ fn a_refusal_has_the_servers_message() {
 
 #[test]
 fn a_server_that_cannot_be_reached_is_exit_code_2() {
-    let free = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = format!("http://{}", free.local_addr().unwrap());
-    drop(free);
+    // Bound, so that no other test gets the port, but not listening.
+    let closed = tokio::net::TcpSocket::new_v4().unwrap();
+    closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let address = format!("http://{}", closed.local_addr().unwrap());
     let outcome = run_at(&address, "--timeout 1 status");
     assert_eq!(outcome.code, 1);
     assert!(outcome.text.contains("no node could be reached"), "{}", outcome.text);

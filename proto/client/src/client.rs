@@ -296,7 +296,7 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
-    use crate::testing::{Reply, Server};
+    use crate::testing::{Reply, Server, closed_port, drive_clock};
 
     const PATH: &str = "secret/data/canary-path";
 
@@ -359,11 +359,10 @@ mod tests {
         assert_eq!(server.seen().len(), 2);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn the_next_node_is_used_when_one_is_down_and_then_stays_preferred() {
-        let down = Server::start([]).await;
-        let address = down.address();
-        down.stop().await;
+        drive_clock();
+        let (_port, address) = closed_port();
         let up = Server::start([Reply::json(200, "{}"), Reply::json(200, "{}")]).await;
         let client = Client::builder().address(address).address(up.address()).build().unwrap();
         client.send(write().once()).await.unwrap();
@@ -372,8 +371,9 @@ mod tests {
         assert_eq!(client.preferred.load(Ordering::Relaxed), 1);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_sealed_node_sends_the_client_to_the_next_and_is_not_asked_again() {
+        drive_clock();
         let sealed = Server::start([Reply::json(503, r#"{"errors":["Vault is sealed"]}"#)]).await;
         let busy = Server::start([Reply::json(503, "").retry_after(0), Reply::json(204, "")]).await;
         client(&[&sealed, &busy]).send(write()).await.unwrap();
@@ -381,8 +381,9 @@ mod tests {
         assert_eq!(busy.seen().len(), 2);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_refusal_has_the_servers_error_messages_and_is_final() {
+        drive_clock();
         let first = Server::start([Reply::json(403, r#"{"errors":["permission denied"]}"#)]).await;
         let second = Server::start([]).await;
         let error = client(&[&first, &second]).send(write()).await.unwrap_err();
@@ -400,8 +401,9 @@ mod tests {
         assert_eq!(other.seen().len(), 0);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn repeats_are_bounded_in_number_and_in_time() {
+        drive_clock();
         let busy = || Reply::json(503, "").retry_after(0);
         let server = Server::start((0..9).map(|_| busy())).await;
         let client = Client::builder().address(server.address()).rounds_max(3).build().unwrap();
@@ -416,8 +418,9 @@ mod tests {
         assert!(start.elapsed() < Duration::from_secs(1));
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_node_that_hangs_is_given_up_in_time() {
+        drive_clock();
         let server = Server::start([Reply::Hang]).await;
         let client =
             Client::builder().address(server.address()).timeout(Duration::from_millis(200)).build().unwrap();
@@ -435,9 +438,7 @@ mod tests {
 
     #[tokio::test]
     async fn no_error_shows_path_or_token() {
-        let gone = Server::start([]).await;
-        let address = gone.address();
-        gone.stop().await;
+        let (_port, address) = closed_port();
         let server =
             Server::start([Reply::Drop, Reply::json(500, "<html>"), Reply::json(200, "<html>")]).await;
         let gone = Client::builder().address(address).token("canary-token").rounds_max(1).build().unwrap();

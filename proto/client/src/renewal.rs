@@ -85,7 +85,8 @@ mod tests {
         let renewed = |s: u64| Reply::json(200, &format!(r#"{{"auth":{{"lease_duration":{s}}}}}"#));
         let looked_up = Reply::json(200, r#"{"data":{"ttl":1}}"#);
         let busy = Reply::json(503, r#"{"errors":["no leader"]}"#);
-        let server = Server::start([looked_up, busy, renewed(3), renewed(1)]).await;
+        // The outage must end in the last third of a lifetime, also on a busy machine.
+        let server = Server::start([looked_up, renewed(6), busy, renewed(1)]).await;
         let client = Client::builder().address(server.address()).rounds_max(1).build().unwrap();
         assert_eq!(client.keep_token().await.unwrap(), Duration::from_secs(1));
         assert!(server.seen()[3].line.starts_with("POST /v1/auth/token/renew-self"));

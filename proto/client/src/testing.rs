@@ -4,8 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinHandle;
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 /// How long a test's server waits for the rest of a request.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
@@ -64,7 +63,6 @@ impl Seen {
 pub struct Server {
     address: String,
     seen: Arc<Mutex<Vec<Seen>>>,
-    task: JoinHandle<()>,
 }
 
 impl Server {
@@ -76,7 +74,7 @@ impl Server {
         let seen = Arc::new(Mutex::new(Vec::new()));
         let mut replies: std::collections::VecDeque<_> = replies.into_iter().collect();
         let memory = Arc::clone(&seen);
-        let task = tokio::spawn(async move {
+        tokio::spawn(async move {
             let mut hanging = Vec::new();
             while let Ok((mut stream, _)) = listener.accept().await {
                 let Some(request) = read_request(&mut stream).await else { continue };
@@ -97,7 +95,7 @@ impl Server {
                 }
             }
         });
-        Self { address, seen, task }
+        Self { address, seen }
     }
 
     pub fn address(&self) -> String {
@@ -107,12 +105,25 @@ impl Server {
     pub fn seen(&self) -> Vec<Seen> {
         self.seen.lock().unwrap().clone()
     }
+}
 
-    /// Frees the port.
-    pub async fn stop(self) {
-        self.task.abort();
-        let _ = self.task.await;
-    }
+/// An address that refuses connections, and that no other test gets while the socket lives.
+pub fn closed_port() -> (TcpSocket, String) {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let address = format!("http://{}", socket.local_addr().unwrap());
+    (socket, address)
+}
+
+/// Moves a paused clock on in small steps, between which sockets are served. Time in which the test has no processor
+/// does not count.
+pub fn drive_clock() {
+    tokio::spawn(async {
+        loop {
+            std::thread::sleep(Duration::from_millis(1));
+            tokio::time::advance(Duration::from_millis(2)).await;
+        }
+    });
 }
 
 async fn read_request(stream: &mut TcpStream) -> Option<Seen> {

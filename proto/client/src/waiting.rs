@@ -105,7 +105,7 @@ mod tests {
     use super::*;
     use crate::client::Client;
     use crate::request::Request;
-    use crate::testing::{Reply, Server};
+    use crate::testing::{Reply, Server, drive_clock};
 
     /// The messages to the listener while a request waits for a node with this response to health queries.
     async fn reports(health: Reply) -> Vec<String> {
@@ -127,16 +127,18 @@ mod tests {
         reported.lock().unwrap().iter().map(|what| what.replace(&address, "n1")).collect()
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_request_that_waits_says_within_two_seconds_what_for() {
+        drive_clock();
         let cut_off = r#"{"serving":false,"reasons":[{"code":"no_majority","message":"no majority"},{"message":"disk full"}]}"#;
         assert_eq!(reports(Reply::json(474, cut_off)).await, ["n1: no majority, disk full"]);
         assert_eq!(reports(Reply::json(503, r#"{"sealed":true}"#)).await, ["n1: it is sealed"]);
         assert_eq!(reports(Reply::Hang).await, ["n1: the response took too long"]);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_slow_request_to_healthy_nodes_is_not_reported() {
+        drive_clock();
         assert_eq!(reports(Reply::json(429, r#"{"serving":true}"#)).await, Vec::<String>::new());
         assert_eq!(reports(Reply::json(200, "{}")).await, Vec::<String>::new());
     }

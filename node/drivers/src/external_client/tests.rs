@@ -324,7 +324,7 @@ async fn many_who_come_at_once_wait_for_their_turn() {
     assert_eq!(server.asked.load(Ordering::Relaxed), 10 * AT_ONCE_OF_ONE_MAX);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn those_who_wait_are_bounded_in_number_and_in_time() {
     let concurrency = ConcurrencyLimit::default();
     let _hanging: Vec<_> = (0..AT_ONCE_OF_ONE_MAX).map(|_| concurrency.take("https://a").unwrap()).collect();

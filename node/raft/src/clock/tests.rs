@@ -88,16 +88,28 @@ fn a_follower_that_only_looks_still_follows_the_leader_later() {
 
 #[test]
 fn time_runs_on_however_often_it_is_asked_and_never_backwards() {
-    let clock = ClusterClock::new(Arc::new(|| NOON_MS), boot_clock());
-    let began = std::time::Instant::now();
-    while began.elapsed() < Duration::from_millis(30) {
-        clock.lead_ms(0);
+    let steady_us = Arc::new(AtomicU64::new(0));
+    let read_us = steady_us.clone();
+    let clock = ClusterClock::new(
+        Arc::new(|| NOON_MS),
+        Arc::new(move || Duration::from_micros(read_us.load(Ordering::Relaxed))),
+    );
+    for passed_us in (0..=30_000).step_by(300) {
+        steady_us.store(passed_us, Ordering::Relaxed);
+        assert_eq!(clock.lead_ms(0), NOON_MS + passed_us / 1_000);
     }
-    assert!(clock.lead_ms(0) >= NOON_MS + 25);
     let world = World::at(NOON_MS - HOUR_MS);
     assert_eq!(world.clock.lead_ms(NOON_MS), NOON_MS);
     world.clock.observe(NOON_MS - HOUR_MS);
     assert_eq!(world.clock.lead_ms(0), NOON_MS);
+}
+
+#[test]
+fn the_boot_clock_runs() {
+    let (clock, pause) = (boot_clock(), Duration::from_millis(30));
+    let began = clock();
+    std::thread::sleep(pause);
+    assert!(clock() >= began + pause);
 }
 
 #[test]

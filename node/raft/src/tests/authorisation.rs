@@ -160,7 +160,7 @@ async fn a_caller_refuses_a_node_that_is_not_the_one_it_means() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_call_that_found_nobody_was_not_sent() {
     let cluster = Cluster::start(1).await;
-    let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let (_port, free) = reserved_port();
     let roster = Roster::new();
     roster.hint(7, &Node { cluster_addr: free.to_string(), ..Node::default() });
     let tls = LiveTls::new(cluster.identity(9)).unwrap();
@@ -189,11 +189,13 @@ async fn a_call_whose_answer_never_came_is_unknown() {
         peers.forward(2, endless.clone(), Instant::now() + Duration::from_millis(200), &deadlines).await;
     assert!(matches!(late, Err(PeerError::Unknown(_))), "{late:?}");
 
-    let asked =
-        tokio::spawn(async move { peers.forward(2, endless, Instant::now() + PATIENCE, &deadlines).await });
-    tokio::time::sleep(Duration::from_millis(200)).await;
-    cluster.kill(2).await;
-    let lost = asked.await.unwrap();
+    let asked = peers.forward(2, endless, Instant::now() + PATIENCE, &deadlines);
+    let kill = async {
+        // Calls share a connection: once a later one is answered, the endless one has been sent.
+        peers.forward(2, ForwardRequest::default(), Instant::now() + PATIENCE, &deadlines).await.unwrap();
+        cluster.kill(2).await;
+    };
+    let (lost, ()) = tokio::join!(asked, kill);
     assert!(matches!(lost, Err(PeerError::Unknown(_))), "{lost:?}");
 }
 

@@ -177,9 +177,7 @@ async fn without_a_quorum_nothing_is_read_or_acknowledged() {
     let mut cluster = Cluster::start(3).await;
     cluster.put("key", "v").await;
     let leader = cluster.leader().await.node_id();
-    for node_id in [1, 2, 3].into_iter().filter(|node_id| *node_id != leader) {
-        cluster.kill(node_id).await;
-    }
+    cluster.leave_alone(leader).await;
     let node = cluster.node(leader);
     let mut txn = Txn::default();
     txn.put("key", "unacknowledged");
@@ -247,9 +245,7 @@ async fn a_leader_reads_by_its_lease_as_long_as_a_quorum_answers() {
     for node in cluster.running().filter(|node| node.node_id() != leader_id) {
         assert!(node.lease.proven_for().is_none(), "a follower has a lease");
     }
-    for node_id in [1, 2, 3].into_iter().filter(|node_id| *node_id != leader_id) {
-        cluster.kill(node_id).await;
-    }
+    cluster.leave_alone(leader_id).await;
     let length = Duration::from_millis(options().election_timeout_min_ms);
     tokio::time::sleep(length).await;
     assert!(lease.proven_for().is_none(), "the lease outlived the quorum");
@@ -269,7 +265,8 @@ async fn a_leader_that_began_to_hand_over_has_no_lease_any_more_in_its_term() {
     leader.membership.trigger_transfer(successor).await.unwrap();
     let until = Instant::now() + Duration::from_secs(1);
     while Instant::now() < until && leader.metrics().current_term == term {
-        assert!(leader.lease.proven_for().is_none(), "a lease after handing over");
+        let has_lease = leader.lease.proven_for().is_some();
+        assert!(!has_lease || leader.metrics().current_term > term, "a lease after handing over");
         tokio::time::sleep(PAUSE).await;
     }
     // Reads go on, by asking a quorum or the next leader.
@@ -356,11 +353,14 @@ async fn the_log_is_kept_short_by_its_bytes_but_for_a_member_that_is_away() {
     let options = RaftOptions { log_bytes_kept: KEPT_BYTES, ..options() };
     let mut cluster = Cluster::start_with(3, options).await;
     let value = "v".repeat(10_000);
+    let mut last = 0;
     for number in 0..100 {
-        cluster.put(&format!("k{number}"), &value).await;
+        last = cluster.put(&format!("k{number}"), &value).await;
     }
     for node_id in [1, 2, 3] {
         let node = cluster.node(node_id);
+        eventually("it has all entries", || node.metrics().last_log_index.filter(|index| *index >= last))
+            .await;
         eventually("a long log is purged", || {
             Some(node.reader().log_size().bytes()).filter(|bytes| *bytes < 2 * KEPT_BYTES)
         })
@@ -427,6 +427,8 @@ async fn a_leader_that_has_heard_of_no_other_since_its_start_goes_on_from_its_vo
     let before = first.read_index.catch_up(Instant::now() + PATIENCE).await.unwrap();
     // It has heard the time, as every member has that serves.
     cluster.node(2).read_index.catch_up(Instant::now() + PATIENCE).await.unwrap();
+    // With a shorter log than the second, the third could not be elected.
+    cluster.node(3).read_index.catch_up(Instant::now() + PATIENCE).await.unwrap();
     cluster.kill(3).await;
     cluster.kill(1).await;
     cluster.options = set;

@@ -69,9 +69,7 @@ async fn a_leader_answers_a_candidate_only_when_its_leases_have_ended() {
 async fn a_follower_without_a_leader_stops_reading() {
     let mut cluster = Cluster::start(3).await;
     let follower = leased(&cluster).await.node_id();
-    for node_id in [1, 2, 3].into_iter().filter(|node_id| *node_id != follower) {
-        cluster.kill(node_id).await;
-    }
+    cluster.leave_alone(follower).await;
     tokio::time::sleep(Duration::from_millis(options().election_timeout_min_ms)).await;
     let read = cluster.node(follower).read_index.catch_up(Instant::now() + 10 * PAUSE).await;
     assert!(read.is_err(), "{read:?}");

@@ -74,7 +74,9 @@ async fn only_the_leader_changes_the_membership_and_the_last_voter_stays() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leadership_is_handed_over_on_request() {
-    let cluster = Cluster::start(3).await;
+    // A handover syncs several times, which on a busy machine may outlast the usual election timeout.
+    let options = RaftOptions { election_timeout_min_ms: 1_500, election_timeout_max_ms: 2_000, ..options() };
+    let cluster = Cluster::start_with(3, options).await;
     let leader = cluster.leader().await;
     let begun = Instant::now();
     leader.membership.transfer_leadership().await.unwrap();

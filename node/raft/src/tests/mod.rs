@@ -22,6 +22,7 @@ use conclave_proto::txn::Outcome;
 use conclave_storage::types::{Entry, EntryPayload, LogId, Node};
 use conclave_storage::{Opened, Options, StorageError, Store};
 use openraft::storage::{IOFlushed, RaftLogStorage as _};
+use tokio::net::TcpSocket;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 use tonic::Status;
@@ -53,6 +54,8 @@ struct Cluster {
     ca: ClusterCa,
     options: RaftOptions,
     members: Vec<TestMember>,
+    /// Keeps the ports of killed nodes for them.
+    ports: Vec<TcpSocket>,
 }
 
 /// A place for a node: its directory, its address and its identity outlive the node.
@@ -73,7 +76,7 @@ impl Cluster {
 
     async fn start_with(count: u64, options: RaftOptions) -> Self {
         let ca = ClusterCa::generate(ClusterId::random(), SystemTime::now()).unwrap();
-        let mut cluster = Self { ca, options, members: Vec::new() };
+        let mut cluster = Self { ca, options, members: Vec::new(), ports: Vec::new() };
         cluster.boot(1).await;
         let first = cluster.node(1);
         first.membership.initialize(cluster.info(1)).await.unwrap();
@@ -115,12 +118,18 @@ impl Cluster {
     /// Makes a place for a node and starts it.
     async fn boot(&mut self, node_id: u64) {
         let tls = LiveTls::new(self.identity(node_id)).unwrap();
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let listener = self.listen();
         let address = listener.local_addr().unwrap();
         let dir = tempfile::tempdir().unwrap();
         self.members.push(TestMember { node_id, dir, address, tls, wall: system_clock(), running: None });
         self.run(node_id, listener).await;
         self.node(node_id).take_part();
+    }
+
+    fn listen(&mut self) -> TcpListener {
+        let (port, address) = reserved_port();
+        self.ports.push(port);
+        TcpListener::bind(address).unwrap()
     }
 
     fn identity(&self, node_id: u64) -> Identity {
@@ -153,7 +162,7 @@ impl Cluster {
 
     /// Starts a killed node again at another address.
     async fn restart_elsewhere(&mut self, node_id: u64) {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let listener = self.listen();
         self.member_mut(node_id).address = listener.local_addr().unwrap();
         self.run(node_id, listener).await;
         self.node(node_id).take_part();
@@ -175,6 +184,18 @@ impl Cluster {
         let node = self.member_mut(node_id).running.take().expect("a node that runs");
         let node = Arc::into_inner(node).expect("no other handle to the node");
         drop(node);
+    }
+
+    /// Kills all other nodes, and waits for the end of their threads, which may answer until then.
+    async fn leave_alone(&mut self, survivor: u64) {
+        let others: Vec<u64> = self.running().map(RaftNode::node_id).filter(|id| *id != survivor).collect();
+        for node_id in &others {
+            self.kill(*node_id).await;
+        }
+        for node_id in others {
+            let lock = std::fs::File::open(self.member(node_id).dir.path().join("LOCK")).unwrap();
+            eventually("the data directory is free", || lock.try_lock().ok()).await;
+        }
     }
 
     /// Puts an entry behind the last one of a node that is down, of the same term.
@@ -307,6 +328,15 @@ impl RaftNode {
         let record = self.reader().view(|view| view.get(key.as_bytes())).unwrap()?;
         Some(String::from_utf8(record.sealed.to_vec()).unwrap())
     }
+}
+
+/// A port that is given to no other process while the socket lives. It refuses connections unless the test listens there.
+fn reserved_port() -> (TcpSocket, SocketAddr) {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let address = socket.local_addr().unwrap();
+    (socket, address)
 }
 
 /// Waits until `found` gives something.

@@ -1,15 +1,28 @@
 //! Names and addresses that answer late, wrongly or not at all; the servers are this machine's own.
 
 use std::future::{pending, ready};
+use std::sync::Barrier;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::mpsc::{SyncSender, sync_channel};
 
 use tokio::io::AsyncReadExt as _;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::Notify;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, advance};
 
 use super::*;
 
 const LIMIT: Duration = Duration::from_secs(1);
+/// For what must happen, on a busy machine.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+/// Until the result is dropped, a paused clock does not jump ahead while the test waits for a socket or a thread.
+fn hold_clock() -> SyncSender<()> {
+    let (hold, released) = sync_channel(1);
+    spawn_blocking(move || released.recv_timeout(PATIENCE));
+    hold
+}
 
 fn ip(last: u8) -> IpAddr {
     IpAddr::from([127, 0, 0, last])
@@ -33,15 +46,23 @@ async fn greeting(mut stream: TcpStream) -> io::Result<u8> {
     stream.read_u8().await
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_name_may_take_longer_than_a_connection() {
+    let _held = hold_clock();
     let port = server(1, 0).await;
-    let slow = Names::new(|_| {
-        std::thread::sleep(Duration::from_millis(400));
+    let answer = Arc::new(Barrier::new(2));
+    let awaited = Arc::clone(&answer);
+    let slow = Names::new(move |_| {
+        awaited.wait();
         Ok(vec![ip(1)])
     });
-    let limit = Duration::from_millis(200);
-    assert_eq!(slow.connect(&format!("a:{port}"), limit, greeting).await.unwrap(), 1);
+    let authority = format!("a:{port}");
+    let time_passes = async {
+        advance(2 * LIMIT).await;
+        answer.wait();
+    };
+    let (greeted, ()) = tokio::join!(slow.connect(&authority, LIMIT, greeting), time_passes);
+    assert_eq!(greeted.unwrap(), 1);
 }
 
 #[tokio::test]
@@ -71,7 +92,11 @@ async fn who_was_reached_is_reached_again_without_any_name_server() {
             assert_eq!(names.connect(&authority, LIMIT, greeting).await.unwrap(), 2);
             assert!(began.elapsed() < LIMIT, "{:?}", began.elapsed());
         }
-        assert!(asked.load(Ordering::Relaxed) > 1, "a server that moved would never be found");
+        let began = Instant::now();
+        while asked.load(Ordering::Relaxed) < 2 {
+            assert!(began.elapsed() < PATIENCE, "a server that moved would never be found");
+            sleep(Duration::from_millis(10)).await;
+        }
         // The same after a restart.
         let restarted = Names::new(|_| Err(io::Error::other("no name server")));
         assert!(restarted.connect(&authority, LIMIT, greeting).await.is_err());
@@ -80,23 +105,37 @@ async fn who_was_reached_is_reached_again_without_any_name_server() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_silent_address_costs_a_moment_once() {
+    let _held = hold_clock();
     // The kernel takes its connections, and no process ever answers.
     let silent = TcpListener::bind((ip(3), 0)).await.unwrap();
     let port = server(4, silent.local_addr().unwrap().port()).await;
     let names = Names::new(|_| Ok(vec![ip(3), ip(4)]));
     let authority = format!("a:{port}");
     let began = Instant::now();
-    assert_eq!(names.connect(&authority, LIMIT, greeting).await.unwrap(), 4);
-    assert!((ATTEMPT_DELAY..LIMIT).contains(&began.elapsed()), "{:?}", began.elapsed());
+    let connects = async {
+        assert_eq!(names.connect(&authority, LIMIT, greeting).await.unwrap(), 4);
+        assert!((ATTEMPT_DELAY..LIMIT).contains(&began.elapsed()), "{:?}", began.elapsed());
+    };
+    let time_passes = async {
+        let unanswered = silent.accept().await.unwrap();
+        for _ in 0..10 {
+            // Time for an attempt that began too early to succeed.
+            spawn_blocking(|| std::thread::sleep(ATTEMPT_DELAY / 10)).await.unwrap();
+            advance(ATTEMPT_DELAY / 10).await;
+        }
+        unanswered
+    };
+    let ((), _unanswered) = tokio::join!(connects, time_passes);
     let began = Instant::now();
     assert_eq!(names.connect(&authority, LIMIT, greeting).await.unwrap(), 4);
     assert!(began.elapsed() < ATTEMPT_DELAY, "what worked was not tried first: {:?}", began.elapsed());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_address_that_refuses_or_is_somebody_else_costs_nothing() {
+    let _held = hold_clock();
     let port = server(5, 0).await;
     server(6, port).await;
     let names = Names::new(|_| Ok(vec![ip(7), ip(5), ip(6)]));
@@ -194,7 +233,9 @@ async fn a_server_that_has_ended_is_known_to_be_gone_without_any_name_server() {
     let running = format!("a:{port}");
     names.connect(&running, LIMIT, greeting).await.unwrap();
     assert!(!names.is_refused(&running, LIMIT).await);
-    let closed = TcpListener::bind((ip(3), 0)).await.unwrap().local_addr().unwrap().port();
+    let not_listening = TcpSocket::new_v4().unwrap();
+    not_listening.bind((ip(3), 0).into()).unwrap();
+    let closed = not_listening.local_addr().unwrap().port();
     assert!(names.is_refused(&format!("a:{closed}"), LIMIT).await);
     assert!(names.is_refused(&format!("127.0.0.3:{closed}"), LIMIT).await);
     assert!(!names.is_refused(&format!("never-reached:{closed}"), LIMIT).await);

@@ -73,7 +73,7 @@ async fn half_a_head_is_not_waited_for_on_a_new_connection_nor_on_a_used_one() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_idle_http1_connection_stays_for_longer_than_a_head_may_take() {
     let bounds = Bounds { head: Duration::from_millis(50), idle: Duration::from_millis(700), ..endless() };
     let (mut client, _stop, served) = serve(bounds, Duration::ZERO);
@@ -184,7 +184,7 @@ async fn a_client_that_ignores_that_it_is_sent_away_is_cut_off() {
     assert!(matches!(end_of(served).await, Err(Ended::Idle)));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_request_that_takes_long_is_not_idleness() {
     let bounds = Bounds { idle: Duration::from_millis(20), ..endless() };
     let (client, _stop, served) = serve(bounds, Duration::from_millis(300));
@@ -194,7 +194,7 @@ async fn a_request_that_takes_long_is_not_idleness() {
     drop(served);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_request_under_way_is_finished_when_the_node_stops() {
     let (client, stop, served) = serve(endless(), Duration::from_millis(200));
     let mut sender = http2_client(client).await;
