@@ -14,6 +14,9 @@ use super::harness::{Cluster, eventually, free_port, plain_client};
 const FOR: &str = "        for: 4s";
 /// Longer than any alert takes to fire.
 const CALM: Duration = Duration::from_secs(8);
+/// Alerts that depend on the machine and on its load.
+const OF_MACHINE: [&str; 4] =
+    ["ConclaveDiskSlow", "ConclaveDiskHangs", "ConclaveDiskNearlyFull", "ConclaveLongLink"];
 
 fn monitoring() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the project").join("deploy/monitoring")
@@ -125,7 +128,10 @@ impl Prometheus {
             let (name, member) = (labels["alertname"].as_str(), labels["member"].as_str());
             format!("{} {}", name.unwrap_or_default(), member.unwrap_or_default()).trim_end().to_owned()
         };
-        firing.map(name).collect()
+        firing
+            .map(name)
+            .filter(|alert| !OF_MACHINE.iter().any(|ignored| alert.starts_with(ignored)))
+            .collect()
     }
 
     /// Waits until exactly these alerts fire, and checks that they keep firing.

@@ -47,8 +47,14 @@ async fn backups_go_on_while_nodes_come_and_go_and_their_age_outlasts_them_all()
         async move || names(&folder).iter().filter(|name| !name.starts_with('.')).count() >= count
     };
     eventually("three backups", made(3)).await;
+    // A file appears before its backup has ended, and the claim of a node that dies then lasts for a minute.
+    let mut told = Value::Null;
+    eventually("no backup is being made", async || {
+        told = status(&cluster, 2, STATUS).await;
+        told["snapshot_node"] == ""
+    })
+    .await;
     // One backup each: if two nodes made the same one, the second would find its name taken.
-    let told = status(&cluster, 2, STATUS).await;
     assert_eq!(
         (&told["consecutive_errors"], &told["last_snapshot_error"]),
         (&json!(0), &json!("")),

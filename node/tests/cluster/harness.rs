@@ -281,6 +281,21 @@ impl Cluster {
 
     pub fn signal(&self, node: usize, signal: Signal) {
         kill_process(self.pid(node), signal).expect("the process is there");
+        // The other threads work on until the one that takes SIGSTOP gets a processor.
+        let began = Instant::now();
+        while signal == Signal::STOP && !self.is_paused(node) {
+            assert!(began.elapsed() < PATIENCE, "{} does not pause", self.nodes[node].id);
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    }
+
+    fn is_paused(&self, node: usize) -> bool {
+        let Ok(threads) = std::fs::read_dir(format!("/proc/{}/task", self.nodes[node].pid)) else {
+            return true;
+        };
+        threads
+            .filter_map(|thread| std::fs::read_to_string(thread.ok()?.path().join("status")).ok())
+            .all(|status| status.contains("State:\tT"))
     }
 
     /// SIGKILL: the process ends in the middle of any operation.

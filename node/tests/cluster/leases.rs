@@ -168,12 +168,17 @@ async fn a_lease_quota_is_exact_whichever_nodes_are_asked() {
 
 #[tokio::test]
 async fn an_expired_lease_makes_room_without_any_write() {
-    let cluster = with_role(3, "2s").await;
+    let cluster = with_role(3, "1h").await;
     cluster.call(1, "POST", "sys/quotas/lease-count/q", json!({ "max_leases": 2 })).await.expect(204);
-    for node in 0..2 {
-        log_in(&cluster, node, "ci").await.unwrap();
-    }
+    let tokens = [log_in(&cluster, 0, "ci").await.unwrap(), log_in(&cluster, 1, "ci").await.unwrap()];
     assert_eq!(log_in(&cluster, 2, "ci").await, Err(429));
+    // They get a short life only now, so that none ends before the refusal.
+    for token in tokens {
+        cluster
+            .call(0, "POST", "auth/token/renew", json!({ "token": token, "increment": "2s" }))
+            .await
+            .expect(200);
+    }
     eventually("they have expired", async || count(&cluster, 2).await == 0).await;
     assert!(log_in(&cluster, 2, "ci").await.is_ok());
 }

@@ -130,7 +130,8 @@ async fn a_hung_disk_is_named_and_its_node_does_not_count_as_living() {
 async fn a_removal_that_a_death_interrupts_is_called_pending_and_completed_later() {
     let (mut cluster, [leader, removed, dying]) = start().await;
     let points = with_fail_points(&mut cluster, dying).await;
-    std::fs::write(&points, "log-sync=sleep(2000)").unwrap();
+    // The guard waits for the first sync. The kill cuts a later one short, and the list of members may take a second of that.
+    std::fs::write(&points, "log-sync=1*sleep(2000)->sleep(3500)").unwrap();
     tokio::time::sleep(Duration::from_secs(1)).await;
     let kill = async {
         eventually("the removal has begun", async || {

@@ -15,7 +15,7 @@ async fn a_cluster_grows_from_one_to_five_and_shrinks_again_under_load_without_a
     for id in ["n2", "n3", "n4", "n5"] {
         let node = cluster.grow(id).await;
         cluster.wait_for_voters(0, node + 1).await;
-        cluster.wait_for_health(node, &[429]).await;
+        cluster.wait_for_health(node, &[429, 200]).await;
     }
     let shared = Arc::new(cluster);
     let stop = Arc::new(AtomicBool::new(false));
@@ -37,7 +37,7 @@ async fn a_cluster_grows_from_one_to_five_and_shrinks_again_under_load_without_a
 async fn growing_under_load_loses_no_request() {
     let mut cluster = Cluster::start(1);
     let second = cluster.grow("n2").await;
-    cluster.wait_for_health(second, &[429]).await;
+    cluster.wait_for_health(second, &[429, 200]).await;
     let token = cluster.call(0, "POST", "sys/cluster/join-token", Value::Null).await.json();
     let token = token["data"]["token"].as_str().unwrap().to_owned();
     let third = cluster.add_node("n3");

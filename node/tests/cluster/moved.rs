@@ -187,7 +187,8 @@ async fn the_commands_of_the_page_bring_a_moved_cluster_back() {
             // An operator does not type the moment the servers are started.
             eventually(&line, async || {
                 let mut typed = command.stdin(Stdio::piped()).spawn().unwrap();
-                typed.stdin.take().unwrap().write_all(format!("{key}\n").as_bytes()).unwrap();
+                // A command that reads no key may have ended already.
+                drop(typed.stdin.take().unwrap().write_all(format!("{key}\n").as_bytes()));
                 typed.wait().unwrap().success()
             })
             .await;

@@ -29,6 +29,8 @@ async fn the_one_member_that_is_left_goes_on_with_everything_it_has_and_others_j
     for key in ["a", "b", "c"] {
         cluster.put(1, key, key).await.expect(200);
     }
+    // The other two are a majority without the node that will be left.
+    assert_eq!(cluster.get(0, "c").await.as_deref(), Some("c"));
     let dirs: Vec<_> = cluster.nodes.iter().map(|node| node.data_dir.clone()).collect();
     refused(&recover(&dirs[0], &["--apply"]), "in use");
     cluster.stop(0).await;

@@ -164,6 +164,8 @@ async fn a_sealed_node_unseals_with_the_new_shares_and_not_with_the_old_ones() {
     }
     cluster.wait_for_health(sealed, &[200, 429]).await;
 
+    // After a read, the node that will get the shares has the new seal too.
+    cluster.call(0, "GET", "sys/mounts", Value::Null).await.expect(200);
     // All at once, as after a power cut.
     for node in 0..3 {
         cluster.kill(node).await;

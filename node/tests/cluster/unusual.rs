@@ -7,7 +7,7 @@ use std::time::Duration;
 use conclave_storage::format;
 use serde_json::{Value, json};
 
-use super::harness::{Cluster, eventually};
+use super::harness::{Cluster, LONG_TIMEOUTS, eventually};
 
 const POLICY: &str = r#"path "secret/data/*" { capabilities = ["read"] }"#;
 /// Alerts are about what is recorded.
@@ -47,7 +47,11 @@ async fn log_in(cluster: &Cluster, name: &str) -> String {
 }
 
 async fn start() -> Cluster {
-    let cluster = Cluster::start_with(3, &AUDIT);
+    start_with(&[]).await
+}
+
+async fn start_with(environment: &[(&str, &str)]) -> Cluster {
+    let cluster = Cluster::start_with(3, &[AUDIT.as_slice(), environment].concat());
     write(&cluster, "sys/policies/acl/reader", json!({ "policy": POLICY })).await;
     write(&cluster, "sys/auth/userpass", json!({ "type": "userpass" })).await;
     for name in ["a", "b", "c"] {
@@ -92,7 +96,8 @@ async fn a_first_read_is_one_for_the_cluster_and_not_for_each_node_or_after_a_re
 
 #[tokio::test]
 async fn refusals_at_several_nodes_add_up_and_a_revoked_token_is_noticed_at_any() {
-    let cluster = start().await;
+    // Counts below a threshold are in the leader's memory, and an election would lose them.
+    let cluster = start_with(LONG_TIMEOUTS).await;
     let token = log_in(&cluster, "bob").await;
     for number in 0..9 {
         cluster.call_as(number % 3, &token, "GET", "sys/mounts", Value::Null).await.expect(403);
