@@ -123,7 +123,7 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
             "conclave-storage",
             FLOORS,
             LEAVES,
-            "conclave-core conclave-drivers",
+            "conclave-core conclave-drivers conclave-tls",
             "conclave-node",
         ],
         &[],
