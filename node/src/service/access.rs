@@ -10,14 +10,15 @@ use conclave_access::policy::{Access, Caller, Identity, NO_PARAMETERS, Permit, S
 use conclave_access::rights;
 use conclave_access::token::{self, Identified, TokenKind};
 use conclave_kernel::plan::Requester;
-use conclave_kernel::{Context, Error, Mount, MountTable, Operation};
+use conclave_kernel::view::{Cursor, Record, ViewError};
+use conclave_kernel::{Context, Error, Mount, MountTable, Operation, View};
 use conclave_kv::statements::{self, Lookup};
 use serde_json::{Map, Value};
 
 use super::call::Call;
 use super::route::{self, Route};
 use crate::failure::Failure;
-use crate::registry::ENGINES;
+use crate::registry::{ENGINES, METHODS};
 
 /// The state's data on the target of a request. The default is for the built-in paths, such as `sys/`.
 #[derive(Default)]
@@ -114,6 +115,7 @@ fn canonical_path(operation: Operation, path: &str, mounts: &MountTable) -> Opti
 
 /// The properties of a path on which rights depend beside the rules, as far as the caller may know them.
 pub fn place_of(
+    ctx: &Context<'_>,
     operation: Operation,
     path: &str,
     mounts: &MountTable,
@@ -124,11 +126,62 @@ pub fn place_of(
     let api_path = api_path.map(|(_, api_path)| api_path);
     let path = api_path.as_deref().unwrap_or(path);
     let route = route::find(operation, path).ok();
+    let mount = mounts.resolve(path);
+    // The answer must not tell a mount that is hidden from the caller from a path without one.
+    let is_hidden = mount.is_some_and(|(mount, _)| !is_known(mount));
+    let is_login =
+        mount.is_some_and(|(mount, rest)| METHODS.of(mount).is_some_and(|method| method.is_login(rest)));
     rights::PathProperties {
+        is_open: is_login
+            || route.is_some_and(|route| route.open)
+            || ENGINES.endpoint(mounts, operation, path).is_some_and(|endpoint| endpoint.open),
         root_protected: route.is_some_and(|route| route.sudo) || ENGINES.needs_sudo(mounts, operation, path),
         canonical_path: canonical_path(operation, path, mounts),
-        distinguishes_create: route.is_some_and(Route::distinguishes_create),
+        distinguishes_create: route.is_some_and(Route::distinguishes_create)
+            && (is_hidden || !only_updates(ctx, mounts, path)),
         api_path,
+    }
+}
+
+/// Whether `path` is below a mount and no write to it needs `create`, as at `pki/issue/ROLE`. The mount is asked about an empty
+/// state, so the answer does not reveal what is stored.
+pub fn only_updates(ctx: &Context<'_>, mounts: &MountTable, path: &str) -> bool {
+    // A folder stands for the names in it.
+    let Some((mount, rest)) =
+        mounts.resolve(path).filter(|(_, rest)| !rest.is_empty() && !rest.ends_with('/'))
+    else {
+        return false;
+    };
+    let mut rng = rand::rng();
+    let empty = Context {
+        view: &EmptyView,
+        barrier: ctx.barrier,
+        now_ms: ctx.now_ms,
+        agreed_ms: ctx.agreed_ms,
+        rng: &mut rng,
+    };
+    let creates = match METHODS.of(mount) {
+        Some(method) => method.creates(&empty, mount, rest),
+        None => ENGINES.of(mount).and_then(|engine| engine.creates(&empty, mount, rest)),
+    };
+    matches!(creates, Ok(false))
+}
+
+struct EmptyView;
+
+impl View for EmptyView {
+    fn get(&self, _key: &[u8]) -> Result<Option<Record>, ViewError> {
+        Ok(None)
+    }
+
+    fn cursor(&self) -> Box<dyn Cursor + '_> {
+        Box::new(Self)
+    }
+}
+
+impl Cursor for EmptyView {
+    fn seek(&mut self, _from: &[u8]) -> Result<Option<(Vec<u8>, Record)>, ViewError> {
+        Ok(None)
     }
 }
 

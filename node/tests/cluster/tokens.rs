@@ -51,6 +51,45 @@ async fn a_token_works_at_every_node_as_far_as_its_policies_go() {
     assert!(why["data"]["would_allow"].as_str().unwrap().contains("secret/data/other"));
 }
 
+#[tokio::test]
+async fn explanations_agree_with_requests_that_need_only_update_or_no_token() {
+    let cluster = Cluster::start(1);
+    for (path, kind) in [("mounts/transit", "transit"), ("mounts/pki", "pki"), ("auth/approle", "approle")] {
+        cluster.call(0, "POST", &format!("sys/{path}"), json!({ "type": kind })).await.expect(204);
+    }
+    let policy = r#"path "transit/*" { capabilities = ["update"] }
+        path "auth/approle/role/*" { capabilities = ["update"] }
+        path "transit/keys/other" { capabilities = ["create"] }
+        path "auth/token/create" { capabilities = ["create"] }"#;
+    write_policy(&cluster, 0, "app", policy).await;
+    let (token, _) = make(&cluster, 0, &cluster.root_token, json!({ "policies": ["app"] })).await;
+    let explain = async |operation: &str, path: &str| {
+        let asked = json!({ "path": path, "operation": operation });
+        cluster.call_as(0, &token, "POST", "sys/policies/explain", asked).await.expect(200).json()
+    };
+    for (operation, method, path, allowed) in [
+        ("write", "POST", "transit/keys/own", true),
+        ("write", "POST", "transit/encrypt/new", false),
+        ("write", "POST", "auth/approle/role/new", false),
+        ("write", "POST", "auth/approle/role/new/secret-id", true),
+        ("create", "POST", "transit/keys/other", false),
+        ("create", "POST", "auth/token/create", false),
+        ("write", "POST", "auth/approle/login", true),
+        ("read", "GET", "pki/ca/pem", true),
+        ("read", "GET", "sys/health", true),
+    ] {
+        assert_eq!(explain(operation, path).await["data"]["allowed"], allowed, "{path}");
+        let answer = cluster.call_as(0, &token, method, path, json!({})).await;
+        assert_eq!(answer.status != 403, allowed, "{path}: {}", answer.text);
+    }
+    // A mount that the token cannot reach looks like none.
+    for path in ["pki/issue/web", "nothing/issue/web"] {
+        assert_eq!(explain("create", path).await["data"]["needed"], json!(["create"]), "{path}");
+    }
+    let who = cluster.call(0, "GET", "sys/access/who/transit/keys/other", Value::Null).await.expect(200);
+    assert!(!who.text.contains(r#""create""#), "{}", who.text);
+}
+
 /// Every token has `default`, and with it `sys/policies/explain`: that must explain the token's own
 /// rights only.
 #[tokio::test]

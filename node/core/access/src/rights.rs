@@ -32,6 +32,8 @@ pub struct PathProperties {
     pub canonical_path: Option<String>,
     /// A write needs `create` if nothing is stored there yet.
     pub distinguishes_create: bool,
+    /// It needs no token, so policies have no say.
+    pub is_open: bool,
 }
 
 /// Returns the scope of an access for a caller, as Vault's request or as the named action of AWS.
@@ -151,7 +153,7 @@ fn explain(
             )
         })?,
     };
-    let PathProperties { api_path, root_protected, canonical_path, distinguishes_create } =
+    let PathProperties { api_path, root_protected, canonical_path, distinguishes_create, is_open } =
         (paths.place_of)(operation, path);
     let api_path = equivalent.as_ref().map(|request| request.path.clone()).or(api_path);
     let limit = fields::text(parameters, "limit").unwrap_or_default();
@@ -159,7 +161,7 @@ fn explain(
         operation,
         path: api_path.as_deref().unwrap_or(path),
         canonical_path: canonical_path.as_deref(),
-        creates: asked == "create" || action == Some(Action::CreateSecret),
+        creates: (asked == "create" && distinguishes_create) || action == Some(Action::CreateSecret),
         root_protected,
         parameters: Some(parameters),
         wrap_ttl_s: fields::duration_s(body, "wrap_ttl")?
@@ -168,6 +170,9 @@ fn explain(
         list_limit: limit.as_deref(),
     };
     let explain_for = |caller: &Caller| {
+        if is_open && action.is_none() {
+            return Ok(Explanation::open_path());
+        }
         let explain = |access: Access<'_>| {
             // Statements judge the members of AWS's request, and rules the parameters of Vault's.
             let scope = (paths.scope)(caller, &access, action)?;

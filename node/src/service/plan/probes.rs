@@ -8,7 +8,7 @@ use conclave_kernel::{Context, Error, MountTable};
 use conclave_kv::Location;
 use conclave_kv::statements::Lookup;
 
-use super::super::access::place_of;
+use super::super::access::{only_updates, place_of};
 use super::super::route;
 use crate::registry::ENGINES;
 
@@ -58,8 +58,10 @@ pub(super) fn of(
     };
     let probe = |&(verb, folder, operation, creates): &Way| {
         let path = format!("{mount}{folder}{rest}");
-        let place = place_of(operation, &path, table, caller);
-        let is_possible = (place.distinguishes_create || !creates) && is_served(operation, &path, table);
+        let place = place_of(ctx, operation, &path, table, caller);
+        // Unlike `explain`, a review also covers the mounts that its caller cannot reach.
+        let can_create = place.distinguishes_create && !only_updates(ctx, table, &path);
+        let is_possible = (can_create || !creates) && is_served(operation, &path, table);
         let right = Right {
             operation,
             path,

@@ -53,7 +53,7 @@ impl Decision<'_> {
         let caller = self.caller(ctx, by, table)?;
         let paths = Paths {
             mounts: table,
-            place_of: &|operation, path| place_of(operation, path, table, caller),
+            place_of: &|operation, path| place_of(ctx, operation, path, table, caller),
             equivalent: &|action, path, members| statements::equivalent(table, action, path, members),
             scope: &|caller, access, action| statements::scope(ctx, table, caller, access, action),
         };

@@ -22,7 +22,7 @@ pub const CONDITIONS_UNKNOWN: &str =
 const FURTHER_RULES_MAX: usize = 20;
 
 /// The answer to "why?".
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 pub struct Explanation {
     /// The path that was checked, if it differs from the requested one: rules must name this one.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -50,6 +50,13 @@ pub struct Explanation {
     /// Rules without effect for this caller, because a template in their path has no valid value.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub without_value: Vec<ExplainedRule>,
+}
+
+impl Explanation {
+    pub(crate) fn open_path() -> Self {
+        let reason = "this path needs no token, so policies do not apply".to_owned();
+        Self { allowed: true, reason, ..Self::default() }
+    }
 }
 
 /// All rules for one pattern.
