@@ -19,6 +19,7 @@ def help_at_paths(node):
     told = bao(node, "path-help", "secret/data/a")
     check("secret/data/{path}" in told and "secret/config" not in told, "bao path-help of a secret's path describes only that path")
     check("secret/config" in bao(node, "path-help", "secret/"), "and of all below a mount")
+    check("secret/data/{path}" in bao(node, "path-help", "secret/shop/db"), "also for a path that the mount lacks")
     check("sys/seal-status" in bao(node, "path-help", "sys"), "and of the server's own")
 
 

@@ -20,7 +20,7 @@ enum Fit {
     Begins,
 }
 
-/// The operations at `path`, and else those below it.
+/// The operations at `path`, else those below it, and else those of its mount.
 ///
 /// # Errors
 /// [`Failure::NoRoute`]: there is nothing, or nothing that the caller may know of.
@@ -28,7 +28,9 @@ pub fn answer(table: &MountTable, acl: &Acl, path: &str) -> Result<Reply, Failur
     let description = match table.resolve(path).filter(|(mount, _)| acl.reaches_below(mount.path())) {
         Some((mount, _)) => {
             let (name, rows) = below(mount)?;
+            // People ask about `secret/a`, as `kv get` takes it: show them the paths that exist.
             describe(&rows, path)
+                .or_else(|| describe(&rows, mount.path()))
                 .map(|text| format!("{} is a mount of the type {name}.\n{text}", mount.path()))
         }
         None => describe(&server_rows(), path),
