@@ -39,6 +39,9 @@ def colleague():
     conclave(*login, BAO_TOKEN="")
     told = json.loads(conclave("auth", "totp", "-format=json", "ann"))
     check("cannot prompt" in conclave(*login, node=1, code=1, BAO_TOKEN=""), "a code is asked for")
+    for words, remedy in [(login[:-1], "password=- to read it"), (["login"], "- to read the token")]:
+        advice = conclave(*words, code=1, BAO_TOKEN="").partition(": give ")[2]
+        check(advice.startswith(remedy), f"without a terminal, the advice fits what is missing: {advice}")
     conclave(*login, f"-mfa={told['method_id']}:{code_of(told['url'])}", node=1, BAO_TOKEN="")
     check("already" in conclave("auth", "totp", "ann", code=2), "there is one factor")
     conclave("auth", "totp", "-remove", "ann")

@@ -14,7 +14,9 @@ pub fn report(folder: &Path, file: &ClusterFile, format: Format) -> Report {
 }
 
 fn summary(folder: &Path, file: &ClusterFile) -> String {
-    let mut text = format!("A cluster of {} nodes is running in {}:\n\n", file.nodes.len(), folder.display());
+    let noun = if file.nodes.len() == 1 { "node" } else { "nodes" };
+    let mut text =
+        format!("A cluster of {} {noun} is running in {}:\n\n", file.nodes.len(), folder.display());
     for node in &file.nodes {
         let pid = node.pid.map_or_else(|| "-".to_owned(), |pid| pid.to_string());
         text.push_str(&format!("  {}  {}  pid {pid}  log {}\n", node.id, node.api_addr, node.log.display()));
@@ -77,7 +79,7 @@ mod tests {
             aws: Some(AwsKey { id: "AKIA1".into(), secret: "secret".into(), region: "us-east-1".into() }),
         };
         let expect = "\
-A cluster of 1 nodes is running in /a b:
+A cluster of 1 node is running in /a b:
 
   n1  https://127.0.0.1:8200  pid 7  log /a b/n1.log
 

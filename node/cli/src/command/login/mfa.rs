@@ -13,7 +13,7 @@ pub async fn complete(client: &Client, answer: Answer, passcode: Option<String>)
     for (method, name) in methods {
         let code = match &passcode {
             Some(code) => code.trim().to_owned(),
-            None => read_hidden(&format!("Passcode of {name} (will be hidden): "))?,
+            None => read_hidden(&format!("Passcode of {name} (will be hidden): "), "give passcode=CODE")?,
         };
         payload.insert(method, json!([code]));
     }

@@ -112,7 +112,7 @@ pub async fn run(login: Login, session: &Session) -> Result<Report, Failure> {
 /// Verifies a token by looking it up.
 async fn by_token(login: &Login, session: &Session) -> Result<(Secret<String>, Report), Failure> {
     let token = match login.data.as_slice() {
-        [] => read_hidden("Token (will be hidden): ")?,
+        [] => read_hidden("Token (will be hidden): ", "give - to read the token from standard input")?,
         [token] if token == "-" => input::line(std::io::stdin().lock())?,
         [token] => token.strip_prefix("token=").unwrap_or(token).to_owned(),
         _ => return Err(Failure::usage("the method token takes a single token")),
@@ -219,10 +219,7 @@ fn by_azure(mut options: Options) -> Result<platform_login::Azure, Failure> {
     Ok(platform_login::Azure { role, resource, client_id, object_id, from_environment: true })
 }
 
-fn read_hidden(prompt: &str) -> Result<String, Failure> {
-    rpassword::prompt_password(prompt).map_err(|error| {
-        Failure::usage(format!(
-            "cannot prompt on this terminal: {error}: give password= or passcode= as arguments"
-        ))
-    })
+fn read_hidden(prompt: &str, remedy: &str) -> Result<String, Failure> {
+    rpassword::prompt_password(prompt)
+        .map_err(|error| Failure::usage(format!("cannot prompt on this terminal: {error}: {remedy}")))
 }

@@ -48,9 +48,7 @@ impl Options {
     /// Prompts for a value that was not given.
     pub fn or_prompt(&mut self, name: &str, prompt: &str) -> Result<(), Failure> {
         if !self.has(name) {
-            let value = read_hidden(prompt).map_err(|failure| {
-                Failure::usage(format!("{failure}: give {name}=- to read it from standard input"))
-            })?;
+            let value = read_hidden(prompt, &format!("give {name}=- to read it from standard input"))?;
             self.0.insert(name.to_owned(), value.into());
         }
         Ok(())
