@@ -3,8 +3,6 @@
 
 use conclave_kernel::Error;
 use conclave_kernel::external_call::{ExternalRequest, ExternalResponses, Halt, PodFile, holds_authorities};
-use rustls_pki_types::CertificateDer;
-use rustls_pki_types::pem::PemObject as _;
 use zeroize::Zeroizing;
 
 use super::config::Config;
@@ -65,8 +63,9 @@ fn read(responses: &ExternalResponses, file: PodFile) -> Result<Result<Zeroizing
     }))
 }
 
-/// Whether each certificate of `some` is one of `all`.
+/// Whether each certificate of `some` is one of `all`. They are read as the connection reads them: another parser could
+/// miss one that is then trusted.
 fn is_among(some: &str, all: &str) -> bool {
-    let all: Vec<_> = CertificateDer::pem_slice_iter(all.as_bytes()).filter_map(Result::ok).collect();
-    CertificateDer::pem_slice_iter(some.as_bytes()).all(|one| one.is_ok_and(|one| all.contains(&one)))
+    let [some, all] = [some, all].map(|pem| conclave_tls::certificates(pem.as_bytes()).unwrap_or_default());
+    !some.is_empty() && some.iter().all(|one| all.contains(one))
 }

@@ -192,6 +192,8 @@ fn what_the_settings_do_not_say_is_taken_from_the_pod() {
         // The pod's token is only for the pod's own cluster.
         (json!({ "kubernetes_ca_cert": other }), other.as_str(), None),
         (json!({ "kubernetes_ca_cert": format!("{CERTIFICATE}{other}") }), "", None),
+        (json!({ "kubernetes_ca_cert": format!("{CERTIFICATE}\u{a0}{other}") }), "", None),
+        (json!({ "kubernetes_ca_cert": format!("{}{other}", CERTIFICATE.trim()) }), "", None),
         (json!({ "kubernetes_ca_cert": CERTIFICATE, "disable_local_ca_jwt": true }), CERTIFICATE, None),
     ] {
         let mut body = json!({ "kubernetes_host": host });
