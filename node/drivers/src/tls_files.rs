@@ -9,8 +9,7 @@ use std::path::Path;
 
 use conclave_kernel::external_change::TlsSettings;
 use conclave_runtime::blocking::run_blocking;
-use rustls_pki_types::pem::PemObject as _;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use conclave_tls::Roots;
 use zeroize::Zeroizing;
 
 /// Bundles of all public authorities have a quarter of it.
@@ -25,7 +24,7 @@ pub fn completed(
     authorities: Option<&Path>,
     own: &[&Path],
 ) -> Result<TlsSettings, String> {
-    let has_certificate = |pem: &&Zeroizing<String>| CertificateDer::from_pem_slice(pem.as_bytes()).is_ok();
+    let has_certificate = |pem: &&Zeroizing<String>| Roots::from_pem(pem.as_bytes()).is_ok();
     let wrong = |what: &str, setting: &str| {
         format!(
             "connection_url names no file with {what} as PEM that the leader can read: put it on every node, or give its content as \
@@ -40,10 +39,8 @@ pub fn completed(
     }
     if !own.is_empty() && settings.certificate.is_empty() {
         let pem = read(own);
-        let pem = pem
-            .as_ref()
-            .filter(has_certificate)
-            .filter(|pem| PrivateKeyDer::from_pem_slice(pem.as_bytes()).is_ok());
+        let pem =
+            pem.as_ref().filter(has_certificate).filter(|pem| conclave_tls::has_private_key(pem.as_bytes()));
         settings.certificate = pem.ok_or_else(|| wrong("a certificate and its key", "a setting"))?.clone();
     }
     Ok(settings)
@@ -58,10 +55,13 @@ fn read(paths: &[&Path]) -> Option<Zeroizing<String>> {
             fs::metadata(path)
                 .ok()
                 .filter(|file| file.is_file() && (1..=FILE_BYTES_MAX).contains(&file.len()))?;
-            File::open(path).ok()?.take(FILE_BYTES_MAX).read_to_string(&mut text).ok()?;
+            let mut bytes = Zeroizing::new(Vec::new());
+            File::open(path).ok()?.take(FILE_BYTES_MAX).read_to_end(&mut bytes).ok()?;
+            // PEM is ASCII, whatever the encoding of the file.
+            text.extend(bytes.iter().copied().filter(|byte| byte.is_ascii() && *byte != 0).map(char::from));
             text.push('\n');
         }
-        Some(Zeroizing::new(text.replace('\u{feff}', "")))
+        Some(text)
     })
 }
 
@@ -82,6 +82,8 @@ mod tests {
             completed(&TlsSettings::default(), Some(&path(name)), &[]).map(|read| read.authorities)
         };
         assert!(read("good").unwrap().contains("BEGIN CERTIFICATE"));
+        fs::write(path("latin"), [b"# M\xfcller\n".as_slice(), made.cert.pem().as_bytes()].concat()).unwrap();
+        assert!(read("latin").unwrap().contains("BEGIN CERTIFICATE"));
         for name in ["text", "large", "."] {
             assert_eq!(read(name).unwrap_err(), read("none").unwrap_err(), "{name}");
         }

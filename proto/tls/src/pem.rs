@@ -137,11 +137,16 @@ impl Identity {
 /// # Errors
 /// One of them is damaged.
 pub fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> {
-    let pem = without_boms(pem);
+    let pem = blocks(pem, b" CERTIFICATE-----");
     let all = CertificateDer::pem_slice_iter(&pem)
         .map(|der| der.ok().filter(|der| Certificate::parse(der).is_ok()));
     all.collect::<Option<_>>()
         .ok_or_else(|| Error("it is not valid PEM, or a certificate in it is damaged".to_owned()))
+}
+
+/// Whether a PEM text has a private key that TLS can use.
+pub fn has_private_key(pem: &[u8]) -> bool {
+    private_key(pem).is_ok()
 }
 
 fn non_empty(all: Vec<CertificateDer<'static>>) -> Result<Vec<CertificateDer<'static>>, Error> {
@@ -149,18 +154,39 @@ fn non_empty(all: Vec<CertificateDer<'static>>) -> Result<Vec<CertificateDer<'st
 }
 
 fn private_key(pem: &[u8]) -> Result<Arc<dyn SigningKey>, Error> {
-    let key = PrivateKeyDer::from_pem_slice(&without_boms(pem))
+    let key = PrivateKeyDer::from_pem_slice(&blocks(pem, b" PRIVATE KEY-----"))
         .map_err(|_| Error("it contains no private key in PEM format without a passphrase".to_owned()))?;
     any_supported_type(&Zeroizing::new(key)).map_err(|_| {
         Error("the private key must be RSA of 2048 to 8192 bits, P-256, P-384, P-521 or Ed25519".to_owned())
     })
 }
 
-/// A byte order mark hides the block that follows it, also amid files that were joined. PEM itself is ASCII.
-fn without_boms(pem: &[u8]) -> Zeroizing<Vec<u8>> {
+/// The blocks whose first line ends with `suffix`, in the form that the parser needs. It would silently skip a block that does
+/// not begin its line, and fail at the headers of an encrypted key when only certificates are wanted.
+fn blocks(pem: &[u8], suffix: &[u8]) -> Zeroizing<Vec<u8>> {
+    const BEGIN: &[u8] = b"-----BEGIN ";
+    // PEM is ASCII, so this drops byte order marks and decodes UTF-16.
     let mut pem = Zeroizing::new(pem.to_vec());
-    pem.retain(u8::is_ascii);
-    pem
+    pem.retain(|byte| byte.is_ascii() && *byte != 0);
+    let lines = pem.split(|byte| matches!(byte, b'\r' | b'\n')).map(<[u8]>::trim_ascii).flat_map(|line| {
+        // Files without a final newline were joined.
+        let joint = line.windows(BEGIN.len()).position(|part| part == BEGIN);
+        let (first, second) = line.split_at(joint.filter(|_| line.starts_with(b"-----END ")).unwrap_or(0));
+        [first, second]
+    });
+    // Growing would leave copies of a key behind.
+    let mut wanted = Zeroizing::new(Vec::with_capacity(pem.len() * 2));
+    let mut is_wanted = false;
+    for line in lines.filter(|line| !line.is_empty()) {
+        if line.starts_with(BEGIN) {
+            is_wanted = line.ends_with(suffix);
+        }
+        if is_wanted {
+            wanted.extend_from_slice(line);
+            wanted.push(b'\n');
+        }
+    }
+    wanted
 }
 
 fn read(path: &Path) -> Result<Zeroizing<Vec<u8>>, Error> {

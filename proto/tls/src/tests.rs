@@ -151,6 +151,23 @@ fn pem_may_have_byte_order_marks_and_its_faults_are_named() {
 }
 
 #[test]
+fn bundles_are_read_as_people_save_them() {
+    let holder = self_signed(params("host"));
+    let (one, key) = (holder.pem(), holder.key().serialize_pem());
+    let bundle = format!("{one}{one}{key}");
+    let encrypted = key.replacen('\n', "\nProc-Type: 4,ENCRYPTED\n\n", 1);
+    for (form, pem) in [
+        ("joined", [one.trim(), one.trim(), key.trim()].concat().into_bytes()),
+        ("indented", bundle.replace('\n', "\r\n  ").into_bytes()),
+        ("UTF-16", format!("\u{feff}{bundle}").encode_utf16().flat_map(u16::to_le_bytes).collect()),
+        ("encrypted key", format!("{bundle}{encrypted}").into_bytes()),
+        ("commented out", format!("# {}\n{bundle}", one.replace('\n', "\n# ")).into_bytes()),
+    ] {
+        assert_eq!(Identity::from_pem(&pem, &pem).expect(form).certified_key().cert.len(), 2, "{form}");
+    }
+}
+
+#[test]
 fn a_peer_of_another_protocol_is_explained() {
     let error = rustls::Error::AlertReceived(rustls::AlertDescription::NoApplicationProtocol);
     assert_eq!(explain(&error).as_deref(), Some(OTHER_PROTOCOL));

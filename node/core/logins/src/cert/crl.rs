@@ -121,9 +121,9 @@ fn parse(body: &Map<String, Value>) -> Result<Crl, Error> {
         return Err(Error::invalid("one of 'crl' or 'url' must be provided"));
     };
     let failed = || Error::invalid("failed to parse CRL: it must be a single CRL in PEM format");
-    let mut found = CertificateRevocationListDer::pem_slice_iter(text.as_bytes());
-    let der = found.next().and_then(Result::ok).ok_or_else(failed)?;
-    if found.next().is_some() {
+    let der = CertificateRevocationListDer::from_pem_slice(text.as_bytes()).map_err(|_| failed())?;
+    // The parser would skip a list that does not begin its line, and its certificates would stay valid.
+    if text.matches("-----BEGIN X509 CRL").count() > 1 {
         return Err(failed());
     }
     let (rest, parsed) = x509_parser::parse_x509_crl(&der).map_err(|_| failed())?;

@@ -339,6 +339,8 @@ fn what_was_revoked_leads_nowhere_and_only_that() {
     let direct = root.issue(&client("alice"));
     let through = [middle.issue(&client("bob")), middle.der()];
     let of_other = other.issue(&client("carol"));
+    let joined = json!({ "crl": root.crl(&[8]).trim().to_owned() + &root.crl(&[7]) });
+    assert!(world.write("cert/crls/two", joined).unwrap_err().to_string().contains("a single CRL"));
     let crl = json!({ "crl": root.crl(&[7]) });
     // A login that was planned before the certificate was revoked is not committed afterwards.
     world.certificates = Some(vec![direct.clone()]);
