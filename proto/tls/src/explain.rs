@@ -94,7 +94,8 @@ fn explain_path(error: &webpki::Error) -> &'static str {
     use webpki::Error as Pki;
     match error {
         Pki::UnsupportedSignatureAlgorithmContext(_) => {
-            "its certificate is signed with an algorithm that is not accepted, such as SHA-1: issue it again with SHA-256"
+            "its certificate is signed with an algorithm that is not accepted, such as SHA-1, or RSA-PSS with a salt that is not \
+             as long as the hash: issue it again with SHA-256"
         }
         Pki::UnsupportedCriticalExtension => {
             "its certificate, or one of its chain, has an unknown critical extension"

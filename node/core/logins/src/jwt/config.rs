@@ -249,7 +249,12 @@ impl Signer {
                 }
                 None => discovered,
             };
-            if !is_url(&url) || !holds_authorities(&discovered_ca) {
+            if !holds_authorities(&discovered_ca) {
+                return Err(Error::invalid(
+                    "error checking oidc discovery URL: oidc_discovery_ca_pem must be certificates in PEM",
+                ));
+            }
+            if !is_url(&url) {
                 return Err(Error::invalid("error checking oidc discovery URL"));
             }
             return Ok(Self::Discovered { url, ca_pem: discovered_ca });

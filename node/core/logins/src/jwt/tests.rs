@@ -511,6 +511,10 @@ fn settings_are_shown_without_the_secret_and_with_whether_they_work() {
             "'oidc_discovery_url' must be set for OIDC",
         ),
         (json!({ "jwks_url": "https://s", "jwks_ca_pem": "x" }), "error checking jwks_ca_pem"),
+        (
+            json!({ "oidc_discovery_url": "https://s", "oidc_discovery_ca_pem": "x" }),
+            "error checking oidc discovery URL: oidc_discovery_ca_pem",
+        ),
         (json!({ "jwks_url": "file:///etc/passwd" }), "error checking jwks URL"),
         (json!({ "jwt_validation_pubkeys": key, "oidc_response_mode": "fragment" }), "invalid response_mode"),
         (
