@@ -5,12 +5,11 @@ use aws_lc_rs::signature::{RSA_PKCS1_SHA256, RSA_PSS_SHA256, RsaKeyPair};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use rustls_pki_types::PrivateKeyDer;
-use rustls_pki_types::pem::PemObject as _;
 use serde_json::Value;
 
 /// Signs by the header's `alg`, which is PS256 or RS256. `None`: `pem` has no RSA key.
 pub fn sign(pem: &str, header: &Value, claims: &Value) -> Option<String> {
-    let key = match PrivateKeyDer::from_pem_slice(pem.as_bytes()).ok()? {
+    let key = match &*conclave_tls::private_key_der(pem.as_bytes())? {
         PrivateKeyDer::Pkcs8(der) => RsaKeyPair::from_pkcs8(der.secret_pkcs8_der()).ok()?,
         other => RsaKeyPair::from_der(other.secret_der()).ok()?,
     };

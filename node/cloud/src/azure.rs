@@ -4,8 +4,6 @@ use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use conclave_proto::secret::Secret;
-use rustls_pki_types::CertificateDer;
-use rustls_pki_types::pem::PemObject as _;
 use serde_json::json;
 use url::Url;
 
@@ -130,8 +128,8 @@ impl Chain {
             .await
             .map_err(|error| Error::failed(format!("{error}. It {form}")))?;
         let unusable = || Error::invalid(format!("{CERTIFICATE_FILE} {form}"));
-        let certificate = CertificateDer::from_pem_slice(pem.expose().as_bytes()).map_err(|_| unusable())?;
-        let thumbprint = URL_SAFE_NO_PAD.encode(digest(&SHA256, &certificate));
+        let chain = conclave_tls::certificates(pem.expose().as_bytes()).map_err(|_| unusable())?;
+        let thumbprint = URL_SAFE_NO_PAD.encode(digest(&SHA256, chain.first().ok_or_else(unusable)?));
         let header = json!({ "alg": "PS256", "typ": "JWT", "x5t#S256": thumbprint });
         let ((client, url), now) = (self.application()?, now_s());
         let claims = json!({

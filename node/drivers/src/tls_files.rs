@@ -39,8 +39,10 @@ pub fn completed(
     }
     if !own.is_empty() && settings.certificate.is_empty() {
         let pem = read(own);
-        let pem =
-            pem.as_ref().filter(has_certificate).filter(|pem| conclave_tls::has_private_key(pem.as_bytes()));
+        let pem = pem
+            .as_ref()
+            .filter(has_certificate)
+            .filter(|pem| conclave_tls::private_key_der(pem.as_bytes()).is_some());
         settings.certificate = pem.ok_or_else(|| wrong("a certificate and its key", "a setting"))?.clone();
     }
     Ok(settings)

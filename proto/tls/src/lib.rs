@@ -18,7 +18,7 @@ use rustls::crypto::aws_lc_rs::{default_provider, kx_group};
 
 pub use chain::{Usage, find_issuer, is_signed_by, verify_name};
 pub use explain::{OTHER_PROTOCOL, UNTRUSTED, explain};
-pub use pem::{Error, Identity, Roots, certificates, has_private_key};
+pub use pem::{Error, Identity, Roots, certificates, private_key_der};
 pub use verifier::{Verify, client_config, client_verifier};
 
 /// The provider for a TLS configuration.

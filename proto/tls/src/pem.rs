@@ -144,9 +144,9 @@ pub fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> {
         .ok_or_else(|| Error("it is not valid PEM, or a certificate in it is damaged".to_owned()))
 }
 
-/// Whether a PEM text has a private key that TLS can use.
-pub fn has_private_key(pem: &[u8]) -> bool {
-    private_key(pem).is_ok()
+/// The first private key in a PEM text, unless it has a passphrase.
+pub fn private_key_der(pem: &[u8]) -> Option<Zeroizing<PrivateKeyDer<'static>>> {
+    PrivateKeyDer::from_pem_slice(&blocks(pem, b" PRIVATE KEY-----")).ok().map(Zeroizing::new)
 }
 
 fn non_empty(all: Vec<CertificateDer<'static>>) -> Result<Vec<CertificateDer<'static>>, Error> {
@@ -154,9 +154,9 @@ fn non_empty(all: Vec<CertificateDer<'static>>) -> Result<Vec<CertificateDer<'st
 }
 
 fn private_key(pem: &[u8]) -> Result<Arc<dyn SigningKey>, Error> {
-    let key = PrivateKeyDer::from_pem_slice(&blocks(pem, b" PRIVATE KEY-----"))
-        .map_err(|_| Error("it contains no private key in PEM format without a passphrase".to_owned()))?;
-    any_supported_type(&Zeroizing::new(key)).map_err(|_| {
+    let key = private_key_der(pem)
+        .ok_or_else(|| Error("it contains no private key in PEM format without a passphrase".to_owned()))?;
+    any_supported_type(&key).map_err(|_| {
         Error("the private key must be RSA of 2048 to 8192 bits, P-256, P-384, P-521 or Ed25519".to_owned())
     })
 }
