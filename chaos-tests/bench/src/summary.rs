@@ -13,12 +13,13 @@ use crate::throughput::{Figure, System, Target, against, figure, measure_figures
 /// Each with new clusters.
 const RUNS: usize = 3;
 
-pub const FIGURES: [Figure; 9] = [
+pub const FIGURES: [Figure; 10] = [
     figure(Work::Read, Target::Leader),
     figure(Work::Read, Target::Follower(0)),
     figure(Work::Mixed, Target::Leader),
     figure(Work::Mixed, Target::Follower(0)),
     figure(Work::Write, Target::Leader),
+    figure(Work::Write, Target::Follower(0)),
     figure(Work::Login, Target::Leader),
     figure(Work::Encrypt, Target::Leader),
     figure(Work::Sign("ecdsa-p256"), Target::Leader),
