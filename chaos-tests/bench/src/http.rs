@@ -109,7 +109,7 @@ impl Api {
         self.accepted(Method::PUT, path, Some(body)).await
     }
 
-    async fn accepted(&self, method: Method, path: &str, body: Option<&Value>) -> anyhow::Result<Answer> {
+    pub async fn accepted(&self, method: Method, path: &str, body: Option<&Value>) -> anyhow::Result<Answer> {
         let answer = self.call(method.clone(), path, body).await?;
         anyhow::ensure!(answer.status.is_success(), "{method} {path}: {} {}", answer.status, answer.text());
         Ok(answer)

@@ -179,8 +179,9 @@ mod tests {
 
     #[test]
     fn the_summary_has_the_worst_run_and_the_best_and_the_failures_of_all() {
-        let run = |ours, theirs, failed| Run {
+        let run = |ours: f64, theirs, failed| Run {
             figures: summary::FIGURES.iter().map(|_| measured(ours, theirs, failed)).collect(),
+            synced: summary::FIGURES.iter().map(|_| measured(ours / 2.0, theirs, 0)).collect(),
             agent: measured(ours, theirs, 0),
         };
         let mut report = empty();
@@ -191,6 +192,8 @@ mod tests {
         );
         assert_eq!(report.rows[0][1], "800 to 1,200, **2 FAILED**");
         assert_eq!(report.rows[0][3], "**6.0x** to **9.0x**");
+        assert!(report.rows[1][0].contains("audit synced"));
+        assert_eq!(report.rows[1][1], "400 to 600");
     }
 
     #[test]

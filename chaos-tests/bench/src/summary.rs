@@ -29,6 +29,8 @@ pub const FIGURES: [Figure; 10] = [
 pub struct Run {
     /// In the order of [`FIGURES`].
     pub figures: Vec<Measured>,
+    /// The same while Conclave syncs its audit log. OpenBao never does.
+    pub synced: Vec<Measured>,
     pub agent: Measured,
 }
 
@@ -55,9 +57,11 @@ async fn run(arguments: &Arguments) -> anyhow::Result<Run> {
     let systems =
         [System::of(&ours, &FIGURES).await?, System::of(&theirs, &FIGURES).await?.always_at_leader()];
     let figures = measure_figures(&systems, &FIGURES, connections, turns, cores).await?;
+    ours.sync_audit_log().await?;
+    let synced = measure_figures(&systems, &FIGURES, connections, turns, cores).await?;
     let agent = Proxies::start(arguments, &ours, &theirs).await?.measure(connections, turns, cores).await?;
     [ours, theirs].into_iter().for_each(Cluster::stop);
-    Ok(Run { figures, agent })
+    Ok(Run { figures, synced, agent })
 }
 
 /// Each figure from its worst run to its best.
@@ -74,7 +78,9 @@ pub fn add_rows(report: &mut Report, connections: u32, runs: &[Run]) {
         report.row([&figure, &ours, &theirs, &format!("{} to {}", times(least), times(most)), NONE]);
     };
     for (index, Figure { work, at }) in FIGURES.iter().enumerate() {
-        range(&format!("{work} {at}{}", against(*at)), runs.iter().map(|run| &run.figures[index]).collect());
+        let title = format!("{work} {at}{}", against(*at));
+        range(&title, runs.iter().map(|run| &run.figures[index]).collect());
+        range(&format!("{title}, audit synced"), runs.iter().map(|run| &run.synced[index]).collect());
     }
     range(AGENT, runs.iter().map(|run| &run.agent).collect());
 }

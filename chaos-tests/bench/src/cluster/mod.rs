@@ -140,6 +140,14 @@ impl Cluster {
         Ok(cluster)
     }
 
+    /// Replaces Conclave's audit device by one with the default settings, which syncs each record before its request goes on.
+    pub async fn sync_audit_log(&self) -> anyhow::Result<()> {
+        let device = json!({"type": "file", "options": {"file_path": "synced.log"}});
+        self.api(0).put("sys/audit/synced", &device).await?;
+        self.api(0).accepted(http::Method::DELETE, "sys/audit/bench", None).await?;
+        Ok(())
+    }
+
     /// OpenBao with integrated storage and its default settings.
     async fn start_openbao(program: &Path, audit: Audit, tls: Tls, site: &mut Site) -> anyhow::Result<Self> {
         say("starting three OpenBao nodes");
