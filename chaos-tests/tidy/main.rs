@@ -32,7 +32,16 @@ fn files() -> Vec<PathBuf> {
         for entry in std::fs::read_dir(&folder).expect("the project's folders can be read") {
             let path = entry.expect("the project's folders can be read").path();
             let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-            if matches!(name.as_str(), ".git" | "target" | "__pycache__" | "dev-cluster" | "node_modules") {
+            let generated = [
+                ".git",
+                "target",
+                "__pycache__",
+                ".ruff_cache",
+                ".mypy_cache",
+                "dev-cluster",
+                "node_modules",
+            ];
+            if generated.contains(&name.as_str()) {
                 continue;
             }
             if path.is_dir() {
