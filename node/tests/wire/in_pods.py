@@ -52,7 +52,9 @@ def first_secret(release: Release) -> None:
     has_its_secret(release)
     print(f"from `helm install` to the first secret: {time.monotonic() - began:.1f} s")
     release.until_whole(3)
-    run("bash", "-euo", "pipefail", "-c", "\n".join(line for line in notes.splitlines() if line.startswith("  kubectl")))
+    commands = [line for line in notes.splitlines() if line.startswith("  kubectl")]
+    [recovery] = [line for line in commands if "recover-root" in line]
+    run("bash", "-euo", "pipefail", "-c", "\n".join(line for line in commands if line != recovery))
     equal(release.ask("GET", "secret/data/hello")["data"]["data"], {"to": "world"}, "what the commands of the notes write")
     key = release.find("secret/conclave-seal")["data"]["key"]
     any_token = re.compile(rf"\b{release.token.partition('.')[0]}\.[\w-]{{20,}}")
@@ -61,6 +63,7 @@ def first_secret(release: Release) -> None:
         check(len(text) > 100 and key not in text and not any_token.search(text), f"no key and no token in: {text}")
     for accessor in release.ask("LIST", "auth/token/accessors")["data"]["keys"]:
         check("root" not in release.ask("POST", "auth/token/lookup-accessor", {"accessor": accessor})["data"]["policies"], "no root token is left")
+    check(bool(any_token.search(run("bash", "-c", recovery))), "the notes' command for a locked-out owner prints a token")
     stranger = {"role": "admin", "jwt": release.kubectl("create", "token", "default", "--audience=conclave").strip()}
     equal(release.request("POST", "auth/kubernetes/login", stranger)[0], 403, "another service account as the administrator")
     until(lambda: any(".snap" in release.output(pod, "ls", "/conclave/data/backups") for pod in SERVERS), "a backup is made")
