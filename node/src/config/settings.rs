@@ -202,7 +202,7 @@ pub(super) struct Settings {
     #[arg(long, env = "CONCLAVE_AUDIT_DIR")]
     pub audit_dir: Option<PathBuf>,
     /// Audit log file name (in --audit-dir). Requests fail if it cannot be written. Configure other audit
-    /// devices in the configuration file, as [[audit]].
+    /// devices in the configuration file, as `[[audit]]`.
     #[arg(long, env = "CONCLAVE_AUDIT_FILE")]
     pub audit_file: Option<String>,
     #[arg(skip)]

@@ -40,7 +40,7 @@ pub struct Route {
     pub shape: Shape,
     /// For the API's description: a successful answer is not always one JSON document.
     pub has_raw_answer: bool,
-    /// Needs no token. Else the [`Handler`] says what the caller needs.
+    /// Needs no token. Else the `Handler` says what the caller needs.
     pub open: bool,
     /// Policies must grant `sudo` as well: where OpenBao requires it, and for all that adds or removes a node.
     pub sudo: bool,
