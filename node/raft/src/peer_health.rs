@@ -1,4 +1,4 @@
-//! What this node has measured of the links to the other members, and what they report of themselves ([`super::ping`]).
+//! What this node has measured of the links to the other members, and what they report of themselves (`ping.rs`).
 //!
 //! Timeouts and the choice of a leader follow from it. Nothing's safety does.
 

@@ -3,7 +3,7 @@
 //! - [`Roots`] and [`Identity`]: the certificates that are trusted, and the one that is presented;
 //! - [`client_config`] and [`client_verifier`]: how servers and clients are verified in a handshake;
 //! - [`find_issuer`]: the path validation below both, without clock or IO, which logins use too;
-//! - [`explain`]: a failed handshake as an error message.
+//! - [`explain()`]: a failed handshake as an error message.
 //!
 //! Members of a cluster have stricter rules for each other, in `conclave-node-identity`.
 
