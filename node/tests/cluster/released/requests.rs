@@ -25,8 +25,8 @@ use super::super::harness::{Answer, Cluster};
 
 /// The server's warning about an unknown field.
 const IGNORED: &str = "Endpoint ignored these unrecognized parameters";
-/// A name with a digit that is as long as this is random: another run has another.
-const CHANCE_BYTES: usize = 14;
+/// No random ID is shorter.
+const RANDOM_ID_BYTES_MIN: usize = 14;
 
 /// What was kept of answers, by name.
 pub type Notes = BTreeMap<String, Value>;
@@ -143,13 +143,17 @@ impl ResponseShape {
     }
 }
 
+/// Whether another run has another name for this member. An ID in a list may lack a digit: one access key's in 28 does.
+fn is_random_id(parent: &str, member: &str) -> bool {
+    member.len() >= RANDOM_ID_BYTES_MIN
+        && (parent.ends_with("key_info") || member.contains(|sign: char| sign.is_ascii_digit()))
+}
+
 fn gather(name: &str, value: &Value, fields: &mut BTreeSet<String>) {
     let kind = match value {
         Value::Object(members) => {
             for (member, value) in members {
-                let by_chance =
-                    member.len() >= CHANCE_BYTES && member.contains(|sign: char| sign.is_ascii_digit());
-                let member = if by_chance { "*" } else { member };
+                let member = if is_random_id(name, member) { "*" } else { member };
                 let between = if name.is_empty() { "" } else { "." };
                 gather(&format!("{name}{between}{member}"), value, fields);
             }
