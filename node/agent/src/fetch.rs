@@ -79,6 +79,12 @@ impl Fetched {
                 });
                 Answer { kind: cache::Kind::Issued, revocable, ..answer }
             }
+            // A CRL is read without a right, so a policy may only show the events below `cert/`.
+            Query::Read { .. } if self.response["data"]["crl"].is_string() => {
+                let path = &self.secret_path.path;
+                let of_mount = path.rsplit_once("/issuer/").map(|(mount, _)| format!("{mount}/cert/crls"));
+                Answer { paths: std::iter::once(path.clone()).chain(of_mount).collect(), ..answer }
+            }
             Query::Read { .. } | Query::Certificate { .. } => answer,
         }
     }
@@ -205,8 +211,7 @@ async fn certificate(
 ) -> Result<Answer, Fault> {
     let secret_path = SecretPath { path: cache::Query::path(query), key: String::new() };
     let good_for = |certificate: &Certificate| certificate.good_for(refresh.threshold, Timestamp::now());
-    let stored =
-        file.and_then(|file| Certificate::stored(file, fields.get("common_name").map(String::as_str)));
+    let stored = file.and_then(|file| Certificate::stored(file, fields));
     let stored = stored.filter(|stored| good_for(stored) >= Some(REFRESH_MIN));
     let status_path = |certificate: &Certificate| cache::status_path(&secret_path.path, &certificate.serial);
     let is_revoked = match stored.as_ref().and_then(status_path).zip(stored.as_ref()) {

@@ -7,6 +7,8 @@
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, IsTerminal as _, Read};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use conclave_toolkit::failure::Failure;
 use serde_json::{Map, Value};
 
@@ -90,9 +92,15 @@ fn prompt_for(key: &str) -> Result<String, Failure> {
 }
 
 /// A value from standard input, or at a terminal from a prompt that hides it.
+/// Bytes that are no text come in base64, as Vault's API has them.
 pub fn hidden_value() -> Result<String, Failure> {
     let stdin = std::io::stdin();
-    let text = if stdin.is_terminal() { prompt_for("value")? } else { read(stdin, "standard input")? };
+    let text = if stdin.is_terminal() {
+        prompt_for("value")?
+    } else {
+        String::from_utf8(read_bytes(stdin, "standard input")?)
+            .unwrap_or_else(|error| STANDARD.encode(error.as_bytes()))
+    };
     match without_bom(&text).trim() {
         "" => Err(Failure::usage("the value is empty: give it on standard input")),
         value => Ok(value.to_owned()),
@@ -141,7 +149,7 @@ pub fn read_file(path: &str) -> Result<String, Failure> {
     read(file, &format!("the file {path}"))
 }
 
-fn read(source: impl Read, name: &str) -> Result<String, Failure> {
+fn read_bytes(source: impl Read, name: &str) -> Result<Vec<u8>, Failure> {
     let mut bytes = Vec::new();
     source
         .take(INPUT_BYTES_MAX + 1)
@@ -150,8 +158,12 @@ fn read(source: impl Read, name: &str) -> Result<String, Failure> {
     if bytes.len() as u64 > INPUT_BYTES_MAX {
         return Err(Failure::usage(format!("{name} is larger than {INPUT_BYTES_MAX} bytes")));
     }
+    Ok(bytes)
+}
+
+fn read(source: impl Read, name: &str) -> Result<String, Failure> {
     // JSON cannot contain other bytes, and replacing them would store a different value.
-    String::from_utf8(bytes).map_err(|_| {
+    String::from_utf8(read_bytes(source, name)?).map_err(|_| {
         Failure::usage(format!("{name} is not UTF-8 text: encode it first, for example with base64"))
     })
 }

@@ -304,7 +304,7 @@ fn a_patch_falls_back_to_reading_and_writing_where_patching_is_not_allowed() {
     // First of all it is read: what its client has encrypted must not be patched.
     let read = ("GET secret/data/a", 200, SECRET);
     assert_eq!(run(line, &[MOUNT_OF_A, read, (patch, 200, WRITTEN)]).code, 0);
-    let put = r#"PUT secret/data/a {"data":{"b":"c","x":"y"},"options":{"cas":1}}"#;
+    let put = r#"PUT secret/data/a {"data":{"b":"c","x":"y"},"options":{"cas":1,"from_version":1}}"#;
     let script = [MOUNT_OF_A, read, (patch, 405, NOTHING), read, (put, 200, WRITTEN)];
     assert_eq!(run(line, &script).code, 0);
     let only =
@@ -327,7 +327,7 @@ fn a_patch_falls_back_to_reading_and_writing_where_patching_is_not_allowed() {
 #[test]
 fn a_rollback_writes_the_old_data_under_check_and_set() {
     let newest = r#"{"request_id":"r","data":{"data":null,"metadata":{"version":5}}}"#;
-    let put = r#"PUT secret/data/a {"data":{"b":"c","n":1.50},"options":{"cas":5}}"#;
+    let put = r#"PUT secret/data/a {"data":{"b":"c","n":1.50},"options":{"cas":5,"from_version":1}}"#;
     let script = [
         MOUNT_OF_A,
         // Deleted, and still the newest.

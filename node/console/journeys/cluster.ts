@@ -84,6 +84,13 @@ export const put = (name: string, data: object) => api("POST", `secret/data/${na
 export const stored = async (name: string) => (await api<{ data: Record<string, unknown> }>("GET", `secret/data/${name}`)).data.data;
 export const statusOf = async (path: string, token = ROOT) => (await request("GET", path, undefined, token)).status;
 
+/** `rules` has the capabilities for each path, with spaces between them. */
+export async function tokenWith(name: string, rules: Record<string, string>, more = {}): Promise<string> {
+  const path = Object.fromEntries(Object.entries(rules).map(([one, granted]) => [one, { capabilities: granted.split(" ") }]));
+  await api("POST", `sys/policies/acl/${name}`, { policy: JSON.stringify({ path }) });
+  return (await api("POST", "auth/token/create", { policies: [name], ...more })).auth.client_token;
+}
+
 export async function leader(): Promise<Node> {
   const { members } = (await api<{ members: { id: string; role: string }[] }>("GET", "sys/cluster/members")).data;
   const found = cluster.nodes.find(({ id }) => members.some((member) => member.id === id && member.role === "leader"));

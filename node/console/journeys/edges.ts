@@ -3,14 +3,7 @@
 import assert from "node:assert/strict";
 import type { Page } from "playwright-core";
 import { button, clipboard, field, fill, follow, type Journey, press, save, see, submit, turnTo, visit } from "./browser.ts";
-import { api, eventually, put, ROOT, statusOf, stored } from "./cluster.ts";
-
-/** `rules` has the capabilities for each path, with spaces between them. */
-async function tokenWith(name: string, rules: Record<string, string>, more = {}): Promise<string> {
-  const path = Object.fromEntries(Object.entries(rules).map(([one, granted]) => [one, { capabilities: granted.split(" ") }]));
-  await api("POST", `sys/policies/acl/${name}`, { policy: JSON.stringify({ path }) });
-  return (await api("POST", "auth/token/create", { policies: [name], ...more })).auth.client_token;
-}
+import { api, eventually, put, ROOT, statusOf, stored, tokenWith } from "./cluster.ts";
 
 async function choose(page: Page, item: string): Promise<void> {
   await press(page, "More actions");

@@ -1,7 +1,8 @@
 //! What needs no browser: the forms of a secret as text, and merging.
 
 import assert from "node:assert/strict";
-import { type Fields, fromEnv, fromFile, fromJson, merge, notesOn, toEnv, toJson } from "../app/lib/fields.ts";
+import { parseEnv } from "node:util";
+import { envWarnings, type Fields, fromEnv, fromFile, fromJson, merge, notesOn, toEnv, toJson } from "../app/lib/fields.ts";
 import type { Journey } from "./browser.ts";
 
 const SIGNS = ["a", " ", "\n", "\r", "\t", '"', "'", "`", "\\", "$", "#", "=", "n", "1", "é", "\u2028", "😀"];
@@ -35,6 +36,15 @@ async function files(): Promise<void> {
   assert.equal(fromJson('{"a": {"a": "}"}, "b": [{"a": "a"}, {"a": "\\"a\\":"}]}').size, 2);
 }
 
+async function loaders(): Promise<void> {
+  const portable = fields({ A: "it's", B: '{\n  "key": "a\\nb"\n}', C: "$5 #1", D: "it's\ntwo" });
+  const read = new Map([...portable, ["E", "it's$5"]]);
+  assert.deepEqual({ ...parseEnv(toEnv(read)) }, Object.fromEntries(read));
+  assert.deepEqual(envWarnings(portable), []);
+  assert.match(envWarnings(fields({ A: "it's$5", B: "a", C: `'"`, D: "a\r", E: "a\\\\b" })).join(), /read A, C, D, E\./);
+  assert.equal(toEnv(fields({ A: "'$(id)" })), 'A="\'\\$(id)"\n', "a shell would run it");
+}
+
 async function types(): Promise<void> {
   const edited = fromEnv("n=6\nb=false\nt=7\nm=many", fromJson('{"n": 5, "b": true, "t": "5", "m": 1}'));
   assert.deepEqual(edited, fromJson('{"n": 6, "b": false, "t": "7", "m": "many"}'));
@@ -54,6 +64,7 @@ async function merging(): Promise<void> {
 export const TEXTS: Journey[] = [
   ["any value comes back from .env and JSON as it was", forms],
   ["files are read as people save them, or refused with the cause", files],
+  [".env is written as loaders read it, or with a warning", loaders],
   ["an edit keeps the type of a value, or says what else it changes", types],
   ["a merge keeps both edits, and names what both have changed", merging],
 ];

@@ -104,8 +104,7 @@ def outlasts_mounts() -> None:
     api("POST", "secret/data/shop/db", {"data": {"password": "missed"}})
     equal(statuses(HOME.describe_secret(SecretId="shop/db")), {EU: "Failed", ASIA: "InSync"}, "without the mount")
     conclave("trash", "restore", "eu/")
-    equal(statuses(HOME.describe_secret(SecretId="shop/db"))[EU], "Failed", "a replica that has missed a write")
-    equal(statuses(HOME.replicate_secret_to_regions(SecretId="shop/db", AddReplicaRegions=[{"Region": EU}]))[EU], "InSync", "after another request")
+    equal(statuses(HOME.describe_secret(SecretId="shop/db"))[EU], "InSync", "a replica that was in the trash")
     expect_same("shop/db", "the mount is back")
 
     IN_ASIA.stop_replication_to_replica(SecretId="shop/db")

@@ -135,6 +135,7 @@ def answers_that_end(narrow, revoked):
     """What is changed, deleted or refused while nodes respond is not served as it was, once they do not."""
     for name in ("shop", "fresh", "deleted", "changed"):
         equal(password(read(name)), "first", f"read {name}")
+        equal(aws(f"/v1/{name}").status, 200, f"read {name} as from AWS's agent")
     for token in (narrow, revoked):
         equal(password(read("shop", token)), "first", "another token")
     equal(read("changed", narrow).status, 403, "the cluster decides")
@@ -177,6 +178,8 @@ def without_the_cluster(client, narrow, revoked):
     for name, token in (("deleted", None), ("fresh", None), ("never-read", None), ("changed", narrow), ("shop", revoked), ("shop", "s.unknown")):
         check(read(name, token).status >= 400, f"{name} is served in an outage")
     equal(aws("/secretsmanager/get?secretId=shop").json["SecretString"], '{"password":"first"}', "programs of AWS read on")
+    equal(aws("/v1/changed").json["SecretString"], '{"password":"second"}', "they get the newest version")
+    equal(aws("/v1/deleted").json["__type"], "ServiceUnavailable", "and none that is deleted")
     equal(request(PROXY, "GET", "/agent/v1/health", token=None).status, 503, "the agent's health")
 
 

@@ -1,4 +1,5 @@
-//! The interface of AWS's agent for Secrets Manager: `GET /secretsmanager/get?secretId=...`.
+//! The interface of AWS's agent for Secrets Manager: `GET /secretsmanager/get?secretId=...`. The answer is that of the server's
+//! `GetSecretValue`, through the cache as any other read.
 //!
 //! To prevent request forgery by a web page or a server that fetches URLs, each request needs the token from a file,
 //! and must not have passed a proxy.
@@ -9,19 +10,23 @@ use conclave_client::Secret;
 use conclave_toolkit::failure::Failure;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
-use hyper::header::HeaderValue;
+use hyper::header::{AGE, HeaderName, HeaderValue, RETRY_AFTER, WARNING};
 use hyper::{Request, Response, StatusCode};
-use jiff::Timestamp;
+use percent_encoding::utf8_percent_encode;
 use serde_json::{Value, json};
 
 use super::listener::{BoundSocket, Serving, serve};
-use super::{Identity, Payload, Proxy, Query, json_answer};
+use super::query::AWS_VALUE;
+use super::{HEADER_CACHE, HEADER_STALE, Identity, Payload, Proxy, Query, json_answer};
 use crate::config::Aws;
 
 const HEADERS: [&str; 2] = ["x-aws-parameters-secrets-token", "x-vault-token"];
 const HEADER_FORWARDED: &str = "x-forwarded-for";
-/// AWS's version ids are UUIDs. Ours end with the number of the version.
-const VERSION_PREFIX: &str = "00000000-0000-4000-8000-";
+/// Longest name, ARN or label, in bytes: AWS's limit. Several of them, percent-encoded, fit into a URI.
+const PARAMETER_BYTES_MAX: usize = 2_048;
+/// The characters that are percent-encoded in a path or a parameter.
+const ENCODED: &percent_encoding::AsciiSet =
+    &percent_encoding::NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 pub async fn open(settings: Aws, proxy: Arc<Proxy>) -> Result<Serving, Failure> {
     let path = settings.token_file.display();
@@ -73,91 +78,94 @@ async fn answer(
             "secretId is missing: GET /secretsmanager/get?secretId=NAME",
         );
     };
-    let name = name.strip_prefix(&arn(settings, "")).unwrap_or(&name);
+    if query.values().chain([&name]).any(|given| given.len() > PARAMETER_BYTES_MAX) {
+        return refused(StatusCode::BAD_REQUEST, "A parameter is too long");
+    }
+    // Earlier releases have given out such ARNs, and a mount without a region has no others.
+    let name = name
+        .strip_prefix(&format!("arn:aws:secretsmanager:conclave:{}:secret:", settings.mount))
+        .unwrap_or(&name);
     let wants_newest = match query.get("refreshNow").map(|text| text.to_ascii_lowercase()).as_deref() {
         None | Some("false" | "0") => false,
         Some("true" | "1") => true,
         Some(_) => return refused(StatusCode::BAD_REQUEST, "refreshNow must be true or false"),
     };
-    let (version, stage) =
-        (query.get("versionId"), query.get("versionStage").map_or("AWSCURRENT", String::as_str));
-    let number = match version {
-        None => None,
-        Some(id) => match id.strip_prefix(VERSION_PREFIX).and_then(|number| number.parse::<u64>().ok()) {
-            Some(number) => Some(number),
-            None => return not_found(),
-        },
-    };
-    let read = async |number: Option<u64>| secret(settings, proxy, name, number, wants_newest).await;
-    let current = match read(number).await {
-        Ok(found) => found,
-        Err(response) => return response,
-    };
-    let found = match stage {
-        "AWSCURRENT" => current,
-        "AWSPREVIOUS" if version.is_none() => {
-            match read(Some(version_of(&current).saturating_sub(1).max(1))).await {
-                Ok(found) if version_of(&current) > 1 => found,
-                Ok(_) => return not_found(),
-                Err(response) => return response,
-            }
+    let version: String = [("versionId", "VersionId"), ("versionStage", "VersionStage")]
+        .into_iter()
+        .filter_map(|(own, aws)| Some(format!("&{aws}={}", encoded(query.get(own)?))))
+        .collect();
+    let mount = encoded(&settings.mount);
+    let asked = Query::get(format!("{AWS_VALUE}?mount={mount}&SecretId={}{version}", encoded(name)));
+    let mut response = proxy.decide(&Identity::Agent, Some(&asked), asked.request(), wants_newest).await;
+    if response.status() == StatusCode::NOT_FOUND || response.status().is_server_error() {
+        let asked = Query::get(earlier_target(&mount, name) + &version);
+        let is_cached = proxy.caches.as_ref().is_some_and(|caches| caches.own.last(&asked).is_some());
+        if is_cached || response.status() == StatusCode::NOT_FOUND {
+            response = proxy.decide(&Identity::Agent, Some(&asked), asked.request(), wants_newest).await;
         }
-        _ => return not_found(),
-    };
-    json_answer(StatusCode::OK, &as_secret(settings, name, stage, &found))
-}
-
-fn not_found() -> Response<Payload> {
-    let reason = json!({ "__type": "ResourceNotFoundException", "message": "Secrets Manager can't find the specified secret." });
-    json_answer(StatusCode::BAD_REQUEST, &reason)
-}
-
-/// The `data` of a secret, through the cache as any other read.
-async fn secret(
-    settings: &Aws,
-    proxy: &Proxy,
-    name: &str,
-    version: Option<u64>,
-    wants_newest: bool,
-) -> Result<Value, Response<Payload>> {
-    let name = percent_encoding::utf8_percent_encode(name, PATH).to_string();
-    let version = version.map(|number| format!("?version={number}")).unwrap_or_default();
-    let query = Query::read(&format!("{}/data/{name}{version}", settings.mount));
-    let response = proxy.decide(&Identity::Agent, Some(&query), query.request(), wants_newest).await;
-    match response.status() {
-        StatusCode::OK => {}
-        StatusCode::NOT_FOUND => return Err(not_found()),
-        _ => return Err(response),
     }
-    let body = response.into_body().collect().await.map(|body| body.to_bytes()).unwrap_or_default();
-    serde_json::from_slice::<Value>(&body).map(|mut body| body["data"].take()).map_err(|_| not_found())
+    unwrapped(response).await
 }
 
-/// The characters that are percent-encoded in a path.
-const PATH: &percent_encoding::AsciiSet =
-    &percent_encoding::NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b'~');
-
-fn version_of(secret: &Value) -> u64 {
-    secret["metadata"]["version"].as_u64().unwrap_or(1)
+fn encoded(text: &str) -> String {
+    utf8_percent_encode(text, ENCODED).to_string()
 }
 
-fn arn(settings: &Aws, name: &str) -> String {
-    format!("arn:aws:secretsmanager:conclave:{}:secret:{name}", settings.mount)
+/// Where nodes of the previous release, which lack [`AWS_VALUE`], answer `GetSecretValue`.
+fn earlier_target(mount: &str, id: &str) -> String {
+    let in_arn = id.split_once(":secret:").and_then(|(_, end)| end.rsplit_once('-'));
+    let (name, arn) = in_arn.map_or((id, String::new()), |(name, _)| (name, format!("&arn={}", encoded(id))));
+    let first = if name.starts_with('/') { "~" } else { "" };
+    format!("/v1/{mount}/data/{first}{}?action=secretsmanager%3AGetSecretValue{arn}", encoded(name))
 }
 
-/// The time format of AWS's agent: Unix seconds with a fraction, as a string.
-fn unix_time(time: &str) -> Option<String> {
-    let time: Timestamp = time.parse().ok()?;
-    Some(format!("{}.{:03}", time.as_second(), time.subsec_millisecond()))
+/// Takes AWS's JSON out of the server's envelope.
+async fn unwrapped(response: Response<Payload>) -> Response<Payload> {
+    let (head, body) = response.into_parts();
+    let body = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
+    let mut envelope = Value::Object(serde_json::from_slice(&body).unwrap_or_default());
+    let mut data = envelope["data"].take();
+    let mut status = envelope["status"]
+        .as_u64()
+        .and_then(|status| StatusCode::from_u16(status.try_into().ok()?).ok())
+        .unwrap_or(head.status);
+    if status == StatusCode::OK && data["VersionId"].is_string() {
+        // AWS's agent has it as a text.
+        data["CreatedDate"] = data["CreatedDate"].as_f64().map(|seconds| format!("{seconds:.3}")).into();
+    } else {
+        if !data["__type"].is_string() {
+            status = if status == StatusCode::OK { StatusCode::BAD_GATEWAY } else { status };
+            data = own_error(
+                status,
+                envelope["errors"][0]
+                    .as_str()
+                    .unwrap_or("the server does not answer GetSecretValue: upgrade it"),
+            );
+        }
+        // AWS's API spells it with a capital, and its agent without.
+        data["message"] = data["Message"].clone();
+    }
+    let mut response = json_answer(status, &data);
+    for name in [
+        AGE,
+        WARNING,
+        RETRY_AFTER,
+        HeaderName::from_static(HEADER_CACHE),
+        HeaderName::from_static(HEADER_STALE),
+    ] {
+        response.headers_mut().extend(head.headers.get(&name).map(|value| (name.clone(), value.clone())));
+    }
+    response
 }
 
-fn as_secret(settings: &Aws, name: &str, stage: &str, secret: &Value) -> Value {
-    json!({
-        "ARN": arn(settings, name),
-        "Name": name,
-        "VersionId": format!("{VERSION_PREFIX}{:012}", version_of(secret)),
-        "SecretString": secret["data"].to_string(),
-        "VersionStages": [stage],
-        "CreatedDate": secret["metadata"]["created_time"].as_str().and_then(unix_time),
-    })
+/// For a failure of the agent itself, and for the refusals of the previous release: `CODE (400): MESSAGE`.
+fn own_error(status: StatusCode, text: &str) -> Value {
+    let code = match status.as_u16() {
+        403 => "AccessDeniedException",
+        429 => "ThrottlingException",
+        ..500 => "InvalidRequestException",
+        _ => "ServiceUnavailable",
+    };
+    let (code, message) = text.split_once(" (400): ").unwrap_or((code, text));
+    json!({ "__type": code, "Message": message })
 }

@@ -12,12 +12,14 @@ use hyper::{Response, StatusCode};
 use percent_encoding::percent_decode_str;
 
 use super::secret_header;
-use crate::cache::{self, Answer, Caller, Cause, Fault, Query as _, Refresh};
+use crate::cache::{self, Answer, Caller, Cause, Fault, Kind, Query as _, Refresh};
 
 /// Larger answers are forwarded, but not cached.
 pub const ANSWER_BYTES_MAX: usize = 1024 * 1024;
 /// How long the rest of an answer may take once it has begun.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+/// Where nodes answer `GetSecretValue` for a token.
+pub const AWS_VALUE: &str = "/secretsmanager/get";
 const HEADER_NAMESPACE: &str = "x-vault-namespace";
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,9 +46,9 @@ impl Query {
         (is_read && !is_special && is_cacheable_path(&query.path())).then_some(query)
     }
 
-    /// A plain read of this path.
-    pub fn read(path: &str) -> Self {
-        Self { is_list: false, target: format!("/v1/{path}"), namespace: None }
+    /// A plain read. `target`: the path and the query, percent-encoded.
+    pub fn get(target: String) -> Self {
+        Self { is_list: false, target, namespace: None }
     }
 
     /// The request, without a token.
@@ -60,8 +62,15 @@ impl Query {
     }
 
     pub fn answer(&self, body: Bytes, refresh: Refresh) -> Answer {
-        let response = serde_json::from_slice(&body).unwrap_or_default();
-        Answer::new(&self.path(), body, &response, SystemTime::now(), refresh)
+        let response: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
+        // Only the server knows which secret a name or an ARN of AWS's stands for.
+        let named = response["path"].as_str().filter(|_| self.target.starts_with(AWS_VALUE));
+        let answer = Answer::new(named.unwrap_or(&self.path()), body, &response, SystemTime::now(), refresh);
+        if named.is_some() {
+            Answer { kind: Kind::Watched, refresh_after: refresh.interval, ..answer }
+        } else {
+            answer
+        }
     }
 }
 

@@ -334,6 +334,11 @@ pub fn versioned_body(data: Map<String, Value>, cas: Option<u64>) -> Value {
     json!({"data": data, "options": options})
 }
 
+/// The same, for fields that were made from those of a version: the new one keeps its form for the clouds' clients.
+pub fn derived_body(data: Map<String, Value>, cas: u64, from_version: u64) -> Value {
+    json!({ "data": data, "options": { "cas": cas, "from_version": from_version } })
+}
+
 /// Shows the version that a write to a versioned mount created.
 pub fn written(path: &str, answer: &Answer) -> Report {
     let metadata = table::titled("Metadata", object(answer.data()));
@@ -416,7 +421,8 @@ async fn rollback(args: Rollback, client: &Client) -> Result<Report, Failure> {
         _ => Failure::at(&path, error),
     })?;
     let data = object(&old.data()["data"]).clone();
-    let answer = client.send(Request::put(&path, versioned_body(data, Some(newest)))).await?;
+    let from_version = if args.version == 0 { newest } else { args.version };
+    let answer = client.send(Request::put(&path, derived_body(data, newest, from_version))).await?;
     Ok(Report::answer(&answer, table::map(object(answer.data()))))
 }
 

@@ -80,6 +80,13 @@ async fn add_values(difference: &mut Value, client: &Client) -> Result<(), Failu
 fn render(difference: &Value) -> String {
     let (old, new) = (&difference["from"], &difference["to"]);
     let mut text = format!("--- {}\n+++ {}\n", heading(old), heading(new));
+    if let [was, is] = items(&difference["forms"]) {
+        text.push_str(&format!(
+            "The fields are the same, but the clouds' clients get {} instead of {}\n",
+            cell(is),
+            cell(was)
+        ));
+    }
     let mut lines = Vec::new();
     for (list, sign) in [("removed", '-'), ("added", '+'), ("changed", '~')] {
         lines.extend(items(&difference[list]).iter().filter_map(|name| Some((name.as_str()?, sign))));

@@ -6,7 +6,7 @@ use conclave_toolkit::mount::{Kind, Location, Version};
 use serde_json::{Map, Value};
 
 use super::change;
-use super::kv::{SecretPath, object, versioned_body, written};
+use super::kv::{SecretPath, derived_body, object, versioned_body, written};
 use crate::editor::Editor;
 use crate::output::Report;
 use crate::{input, terminal};
@@ -74,9 +74,19 @@ async fn save(
             _ => return Ok(change::written(&client.send(Request::put(&path, data.into())).await?, &path)),
         },
         Version::Two => {
-            match client.send(Request::put(&path, versioned_body(data, Some(stored.version)))).await {
+            let body = match stored.fields.is_empty() {
+                true => versioned_body(data, Some(stored.version)),
+                false => derived_body(data, stored.version, stored.version),
+            };
+            match client.send(Request::put(&path, body)).await {
                 Ok(answer) => return Ok(written(&path, &answer)),
-                Err(error) if error.to_string().contains("check-and-set") => read(location, client).await?,
+                Err(error)
+                    if ["check-and-set", "from_version"]
+                        .iter()
+                        .any(|cause| error.to_string().contains(cause)) =>
+                {
+                    read(location, client).await?
+                }
                 Err(error) => return Err(error.into()),
             }
         }

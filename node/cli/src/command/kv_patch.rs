@@ -6,7 +6,7 @@ use conclave_toolkit::failure::Failure;
 use conclave_toolkit::mount::Kind;
 use serde_json::{Map, Value};
 
-use super::kv::{SecretPath, object, versioned_body, written};
+use super::kv::{SecretPath, derived_body, object, versioned_body, written};
 use crate::input;
 use crate::output::Report;
 
@@ -76,7 +76,7 @@ async fn read_and_write(
     })?;
     let merged = merge(object(&answer.data()["data"]).clone(), changes);
     let answer =
-        client.send(Request::put(path, versioned_body(merged, Some(cas.unwrap_or(version))))).await?;
+        client.send(Request::put(path, derived_body(merged, cas.unwrap_or(version), version))).await?;
     Ok(written(path, &answer))
 }
 

@@ -106,17 +106,35 @@ pub async fn find_value(args: FindValue, client: &Client) -> Result<Report, Fail
     }
     let fields = json!({ "value": input::hidden_value()?, "path": args.path });
     let mut found = Pages::ask(client, (Method::Post, "sys/secrets/find-value"), fields, "versions").await?;
-    let cells = |row: &Value| ["path", "version", "fields", "state"].map(|name| cell(&row[name]));
+    let cells = |row: &Value| {
+        let [path, version, fields, state] =
+            ["path", "version", "fields", "state"].map(|name| cell(&row[name]));
+        [
+            path,
+            version,
+            if row["type"].is_null() { fields } else { format!("({})", cell(&row["type"])) },
+            state,
+        ]
+    };
     let mut shown = found.table(
         ["Path", "Version", "Fields", "State"],
         cells,
         "No secret that you may list holds this value",
     );
     found.data["readers"] = json!([]);
-    if found.rows().is_empty() {
+    let (credentials, readable): (Vec<Value>, Vec<Value>) =
+        found.rows().iter().cloned().partition(|row| row["id"].is_string());
+    for credential in credentials {
+        let id = crate::terminal::quoted(credential["id"].as_str().unwrap_or_default());
+        shown.push_str(&format!(
+            "\nIt is a credential. To see whose it is, and to end it: conclave leaked {}\n",
+            printable(&id)
+        ));
+    }
+    if readable.is_empty() {
         return Ok(found.report(shown));
     }
-    match audit_query::ask(client, &readers_request(found.rows())).await {
+    match audit_query::ask(client, &readers_request(&readable)).await {
         Ok(mut reads) => {
             let (coverage, warnings) = audit_query::coverage(&reads);
             found.warnings.extend(warnings);

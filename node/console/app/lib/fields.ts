@@ -14,6 +14,8 @@ const ENV_SKIPPED = /(?:\s+|#[^\n]*)*/y;
 // As `conclave import` reads it. A backtick that is not closed is part of the value: a password may begin with one.
 const ENV_ENTRY =
   /(?:export[ \t]+)?([^\s=#"']+)[ \t]*=(?:[ \t]*(?:"((?:[^"\\]|\\[^])*)"|('[^']*'|`[^`]*`))[ \t]*(?:#[^\n]*)?|(?![ \t]*["'])([^\n]*))(?=\n|$)/y;
+const SPACE_AT_AN_END = /^[^\S\r\n]|[^\S\r\n]$/;
+const INVISIBLE = /[\u00a0\u00ad\u200b\u200e\u200f\u2060\ufeff]/;
 const ESCAPES: Record<string, string> = { n: "\n", r: "\r", t: "\t", '"': '"', "\\": "\\", $: "$", "`": "`" };
 
 export function fromJson(text: string): Fields {
@@ -57,19 +59,46 @@ function withTypeOf(known: Json | undefined, text: string): Json {
   }
 }
 
+/** A value as `.env` has it, and whether shells and the common loaders all read that alike. */
+function envValue(text: string): { written: string; isPortable: boolean } {
+  if (/^[\w@%+=:,./-]*$/.test(text)) return { written: text, isPortable: true };
+  // python-dotenv reads two backslashes as one, and expands ${…}, even here.
+  if (!/['\r]/.test(text)) return { written: `'${text}'`, isPortable: !/\\(\\|$)|\$\{/.test(text) };
+  // Loaders keep the backslash before a $, so it is written only where a shell might run a command.
+  const escaped = text.replace(/["\\`]|\$(?=[({[])/g, "\\$&").replaceAll("\r", "\\r");
+  return { written: `"${escaped}"`, isPortable: !/["\\$`\r]/.test(text) };
+}
+
 export function toEnv(fields: Fields): string {
   const lines = [...fields].map(([name, value]) => {
     if (!ENV_NAME.test(name)) throw new Error(`A .env file cannot have the name “${name}”.`);
-    const text = plain(value, 0);
-    if (/^[\w@%+=:,./-]*$/.test(text)) return `${name}=${text}\n`;
-    if (!/['\r\n]/.test(text)) return `${name}='${text}'\n`;
-    const escaped = text
-      .replace(/["\\$`]/g, "\\$&")
-      .replaceAll("\n", "\\n")
-      .replaceAll("\r", "\\r");
-    return `${name}="${escaped}"\n`;
+    return `${name}=${envValue(plain(value, 0)).written}\n`;
   });
   return lines.join("");
+}
+
+export function envWarnings(fields: Fields): string[] {
+  const names = [...fields]
+    .filter(([name, value]) => !/^[\w.-]+$/.test(name) || !envValue(plain(value, 0)).isPortable)
+    .map(([name]) => name);
+  return names.length > 0
+    ? [`Shells and .env loaders disagree on how to read ${names.join(", ")}. Check what yours gets, or copy as JSON.`]
+    : [];
+}
+
+/** The fields of a text that is pasted in place of a name; `null`: it is a name. */
+export function fromPasted(text: string): Fields | null {
+  if (/^\s*\{\s*"/.test(text)) return fromJson(text);
+  return /[=\r\n]/.test(text.trim()) ? fromEnv(text) : null;
+}
+
+export async function fromFiles(files: File[]): Promise<Fields> {
+  const fields: Fields = new Map();
+  for (const [name, value] of (await Promise.all(files.map(fromFile))).flatMap((one) => Array.from(one))) {
+    if (fields.has(name)) throw new Error(`Two of these files set ${name}. Import them one by one.`);
+    fields.set(name, value);
+  }
+  return fields;
 }
 
 /** JSON and `.env` files give their fields. Any other text, such as a key, is one field with the file's name. */
@@ -101,11 +130,16 @@ export function changes(before: Fields, after: Fields): Change[] {
 }
 
 /** What a person should know of a change whose values are hidden, or look the same. */
-export function notesOn({ before, after }: Change): string[] {
+export function notesOn({ name, before, after }: Change): string[] {
   if (after === undefined) return [];
   const notes = [];
   if (before !== undefined && typeOf(before) !== typeOf(after)) notes.push(`Was ${typeOf(before)}, and is now ${typeOf(after)}.`);
+  if (SPACE_AT_AN_END.test(name)) notes.push("Its name begins or ends with a space.");
+  if (before === undefined && name.includes("=")) notes.push("Its name has a “=”. Names are never hidden.");
+  if (INVISIBLE.test(name + plain(after))) notes.push("Has an invisible character.");
   if (typeof after !== "string") return notes;
+  if (SPACE_AT_AN_END.test(after)) notes.push("Its value begins or ends with a space.");
+  if (after.includes("•••")) notes.push("Has bullets, as the copy of a hidden value would.");
   if (after.includes("\n")) notes.push("Has line breaks.");
   // Browsers drop them from any text area that is typed in.
   if (typeof before === "string" && before.includes("\r") && !after.includes("\r")) {

@@ -1,6 +1,6 @@
 //! Secrets in both versions of the key-value engine, by the paths that people use: `secret/shop/db`, without `data/`.
 
-import { call, hasStatus, list, read, unless, write } from "./api.ts";
+import { call, hasStatus, list, read, unless } from "./api.ts";
 import type { Fields } from "./fields.ts";
 import type { JsonObject } from "./json.ts";
 import { ifAllowed } from "./rights.ts";
@@ -9,9 +9,26 @@ import { me, type Mount } from "./session.ts";
 
 /** A secret, or a folder if `path` ends in a slash. `api` gives its path at one of the engine's endpoints. */
 export type Place = { path: string; mount: string; name: string; isVersioned: boolean; api: (endpoint: string) => string };
-export type Version = { created_time: string; deletion_time: string; destroyed: boolean; created_by?: { actor: string } };
+export type Version = {
+  created_time: string;
+  deletion_time: string;
+  destroyed: boolean;
+  created_by?: { actor: string };
+  /** What the clouds' clients get, if one of their APIs has written it. */
+  form?: "text" | "json" | "binary";
+  encoding?: "base64";
+  content_type?: string;
+  stages?: string[];
+};
 export type Metadata = {
   current_version: number;
+  current_metadata_version: number;
+  /** When a cloud's API has scheduled its deletion. */
+  deleted_time?: string;
+  removal_time?: string;
+  /** Paths by their regions. */
+  replicas?: Record<string, string | null>;
+  replica_of?: Record<string, string | null>;
   updated_time: string;
   max_versions: number;
   custom_metadata: Record<string, string> | null;
@@ -19,6 +36,8 @@ export type Metadata = {
 };
 /** `version` is for check-and-set: 0 if the secret is new, and missing if it is not known. */
 export type Snapshot = { fields: Fields; version: number | undefined };
+/** `version` is the new one, if the engine has versions. */
+export type Written = { version: number | undefined; warnings: string[] };
 
 const FIRST_PAGE = 1000;
 const LATER_PAGES = 50_000;
@@ -58,11 +77,22 @@ export async function readNewest(place: Place): Promise<Snapshot> {
   return { fields: new Map(Object.entries(data?.data ?? {})), version: data?.metadata.version ?? 0 };
 }
 
-/** Returns the new version, if the engine has versions. */
-export async function writeSecret(place: Place, fields: Fields, cas: number | undefined): Promise<number | undefined> {
+/** `from` is the version that the fields were made from: the new one keeps its form for the clouds' clients. */
+export async function writeSecret(place: Place, fields: Fields, cas: number | undefined, from: number | undefined): Promise<Written> {
   const data = Object.fromEntries(fields);
-  if (!place.isVersioned) return void (await write(place.path, data));
-  return (await write<{ version: number }>(place.api("data"), { data, options: { cas } })).version;
+  const body = place.isVersioned ? { data, options: { cas, from_version: from } } : data;
+  const answer = await call<{ version: number } | undefined>("POST", place.api("data"), { body });
+  return { version: answer.data?.version, warnings: answer.warnings ?? [] };
+}
+
+/** What the clouds' clients would get instead, if these fields do not fit the form of the version that they were made from. */
+export function changeOfForm(from: Version | undefined, before: Fields, after: Fields): string | null {
+  const [was, is] = [before, after].map((fields) => (fields.size === 1 ? fields.get("value") : undefined));
+  if (!from?.form || from.form === "json" || typeof was !== "string") return null;
+  const instead = `instead of ${from.form === "binary" ? "binary data" : "a plain text"}`;
+  if (typeof is !== "string") return `a JSON object ${instead}. To keep the form, have only the field “value”, as a text.`;
+  const isBase64 = is.length % 4 === 0 && /^[A-Za-z0-9+/]*([AEIMQUYcgkosw048]=|[AQgw]==)?$/.test(is);
+  return from.encoding && !isBase64 ? `a plain text ${instead}, since the value is not in Base64.` : null;
 }
 
 export const isConflict = (error: unknown): boolean => hasStatus(error, 400) && String(error).includes("did not match the current version");

@@ -1,6 +1,7 @@
 //! What can be done with a secret or a folder as a whole: move, copy, delete, label and share.
 
 import { call, read, remove, write, writeAll } from "../lib/api.ts";
+import { assign, merge } from "../lib/fields.ts";
 import { counted, duration } from "../lib/format.ts";
 import { listFolder, type Metadata, nameOf, parentOf, type Place, placeOf, readSecret, secretLink } from "../lib/kv.ts";
 import { go } from "../lib/router.ts";
@@ -89,8 +90,26 @@ function labelsOf(text: string, old: [string, string][]): Map<string, string> {
   return labels;
 }
 
+/** Puts my changes of `base` on top of the labels as they are now. A patch would do that too, but needs another capability. */
+async function saveLabels(place: Place, base: Map<string, string>, mine: Map<string, string>): Promise<void> {
+  const now = await read<Metadata>(place.api("metadata"));
+  const theirs = new Map(Object.entries(now.custom_metadata ?? {}));
+  const { merged, conflicts } = merge(base, mine, theirs);
+  if (conflicts.length > 0) {
+    const lines = conflicts.map((name) => (theirs.has(name) ? `set ${name}=${theirs.get(name)}` : `removed ${name}`));
+    for (const name of conflicts) assign(base, name, theirs.get(name));
+    throw new Error(`Somebody else has ${lines.join(" and ")} meanwhile. Save again to replace that.`);
+  }
+  const body = { custom_metadata: Object.fromEntries(merged), metadata_cas: now.current_metadata_version };
+  await write(place.api("metadata"), body).catch((error: unknown) => {
+    if (!String(error).includes("does not match the current version")) throw error;
+    return saveLabels(place, base, mine);
+  });
+}
+
 export function editLabels(place: Place, metadata: Metadata): void {
   const old = Object.entries(metadata.custom_metadata ?? {});
+  const base = new Map(old);
   prompt("Labels", {
     inputs: {
       labels: {
@@ -103,7 +122,7 @@ export function editLabels(place: Place, metadata: Metadata): void {
     },
     verb: "Save",
     submit: async ({ labels }) => {
-      await write(place.api("metadata"), { custom_metadata: Object.fromEntries(labelsOf(labels, old)) });
+      await saveLabels(place, base, labelsOf(labels, old));
       return "Saved the labels";
     },
   });

@@ -4,7 +4,19 @@ import { useState } from "preact/hooks";
 import { type Change, notesOn } from "../lib/fields.ts";
 import { counted } from "../lib/format.ts";
 import { type Json, plain, stringify } from "../lib/json.ts";
-import { Badge, Check, Masked } from "../ui/basics.tsx";
+import { Badge, Check, Masked, tell, Warnings } from "../ui/basics.tsx";
+import { Outcome, show } from "../ui/dialog.tsx";
+
+/** Tells what was done. Warnings stay until they are closed. */
+export function report(done: string, warnings: string[]): void {
+  if (warnings.length === 0) return tell(done);
+  show(
+    done,
+    <Outcome>
+      <Warnings texts={warnings} />
+    </Outcome>,
+  );
+}
 
 export function Value({ of, isShown }: { of: Json; isShown: boolean }) {
   if (!isShown) return <Masked />;

@@ -12,9 +12,16 @@ import { prompt } from "../ui/dialog.tsx";
 import { Page } from "../ui/page.tsx";
 import { transferTo } from "./actions.tsx";
 import { Value } from "./changes.tsx";
-import { type Compared, compareFolders, type Standing } from "./matrix.ts";
+import { type Compared, compareFolders, isReadable, type Standing } from "./matrix.ts";
 
-const TONES: Record<Standing, Tone> = { present: "plain", same: "good", differs: "warn", missing: "bad" };
+const TONES: Record<Standing, Tone> = {
+  present: "plain",
+  same: "good",
+  differs: "warn",
+  missing: "bad",
+  "no access": "plain",
+  "not compared": "plain",
+};
 const FOLDERS_MAX = 4;
 const STEP = 200;
 
@@ -73,8 +80,8 @@ function Rows({ row, folders, mayFill }: { row: Compared; folders: string[]; may
     const unreported = paths.filter((_, at) => !row.reports[at]?.version);
     return changed.subscribe((path) => path && unreported.includes(path) && setValues(null));
   }, [written]);
-  const source = paths[row.cells.findIndex((cell) => cell !== "missing")] ?? "";
-  const fieldsAt = async (path: string, at: number) => (row.cells[at] === "missing" ? null : (await readSecret(placeOf(path))).fields);
+  const source = paths[row.cells.findIndex(isReadable)] ?? "";
+  const fieldsAt = async (path: string, at: number) => (isReadable(row.cells[at]) ? (await readSecret(placeOf(path))).fields : null);
   const toggle = async () => setValues(values ? null : await Promise.all(paths.map(fieldsAt)));
   const fill = (to: string) =>
     prompt("Copy the missing secret", {
@@ -102,14 +109,14 @@ function Rows({ row, folders, mayFill }: { row: Compared; folders: string[]; may
           const badge = <Badge tone={TONES[standing]}>{cell}</Badge>;
           return (
             <td key={path}>
-              {cell === "missing" ? (
+              {cell === "missing" || cell === "no access" ? (
                 badge
               ) : (
                 <a href={secretLink(path)} aria-label={`${cell}: ${path}`}>
                   {badge}
                 </a>
               )}
-              {cell === "missing" && mayFill[at] && (
+              {cell === "missing" && mayFill[at] && source && (
                 <Button kind="quiet" icon="plus" label={`Copy to ${path}`} onClick={() => fill(path)} />
               )}
             </td>
@@ -141,13 +148,15 @@ function Matrix({ folders, rows }: { folders: string[]; rows: Compared[] }) {
   const targets = folders.map((folder) => `${placeOf(folder).api("data")}*`);
   const may = useRights(...targets);
   const having = (standing: Standing) => rows.filter((row) => row.cells.includes(standing)).length;
-  const shown = rows.filter((row) => !hidesSame || row.cells.includes("missing") || row.cells.includes("differs"));
+  const shown = rows.filter((row) => !hidesSame || row.cells.slice(1).some((cell) => cell !== "same"));
+  const open = rows.filter((row) => row.cells.includes("no access") || row.cells.includes("not compared")).length;
   if (rows.length === 0) return <Empty icon="folder" title="These folders have no secrets that you may compare" />;
   return (
     <>
       <div class="toolbar">
         <output>
           {counted(rows.length, "secret")}: {having("missing")} missing somewhere, {having("differs")} different from {folders[0]}
+          {open > 0 && `, ${open} not compared everywhere`}
         </output>
         <Check checked={hidesSame} onChange={setHidesSame}>
           Only differences

@@ -26,6 +26,10 @@ export function fieldsOf({ mode, rows, text, typed }: Draft): Fields {
   for (const row of rows.filter((one) => one.name || one.text)) {
     if (!row.name && !typed.has("")) throw new Error("A field has a value, but no name.");
     if (fields.has(row.name)) throw new Error(`Two fields are named ${row.name}.`);
+    // Some ways to copy, such as the middle button, take what a hidden value looks like, and tell no script.
+    if (/^•+$/.test(row.text.trim()) && row.text !== typed.get(row.name)) {
+      throw new Error(`The value of ${row.name} is only bullets. Show the values and copy it again, or edit as JSON if you mean them.`);
+    }
     try {
       fields.set(row.name, row.isJson ? parse(row.text) : row.text);
     } catch {

@@ -1,33 +1,38 @@
-//! Importing a file, which is dropped anywhere on the page or chosen by a button.
+//! Importing files, which are dropped anywhere on the page or chosen by a button.
 
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
-import { type Fields, fromFile } from "../lib/fields.ts";
+import { type Fields, fromFiles } from "../lib/fields.ts";
 import { Button, complain } from "../ui/basics.tsx";
 
 /** What a folder hands to the editor of a new secret. In memory, since values go into no address. */
 export const handed: { name: string; fields: Fields | null } = { name: "", fields: null };
 
-export function Import({ take }: { take: (fields: Fields, fileName: string) => void }) {
+export function Import({ take }: { take: (fields: Fields, fileNames: string[]) => void }) {
   const [isOver, setOver] = useState(false);
   const chooser = useRef<HTMLInputElement>(null);
-  const open = (file: File | undefined) =>
-    file &&
-    fromFile(file)
-      .then((fields) => take(fields, file.name))
+  const open = (files: File[]) =>
+    files.length > 0 &&
+    fromFiles(files)
+      .then((fields) =>
+        take(
+          fields,
+          files.map((file) => file.name),
+        ),
+      )
       .catch(complain);
   useLayoutEffect(() => {
     const follow = (event: DragEvent) => {
       if (!event.dataTransfer?.types.includes("Files")) return;
       event.preventDefault();
       setOver(event.type === "dragover" || (event.type === "dragleave" && event.relatedTarget !== null));
-      if (event.type === "drop") void open(event.dataTransfer.files[0]);
+      if (event.type === "drop") void open([...event.dataTransfer.files]);
     };
     const types = ["dragover", "dragleave", "drop"] as const;
     for (const type of types) addEventListener(type, follow);
     return () => types.forEach((type) => removeEventListener(type, follow));
   });
   const choose = ({ currentTarget }: { currentTarget: HTMLInputElement }) => {
-    void open(currentTarget.files?.[0]);
+    void open([...(currentTarget.files ?? [])]);
     currentTarget.value = "";
   };
   return (
@@ -35,7 +40,7 @@ export function Import({ take }: { take: (fields: Fields, fileName: string) => v
       <Button icon="file" onClick={() => chooser.current?.click()}>
         Import
       </Button>
-      <input ref={chooser} type="file" hidden onChange={choose} />
+      <input ref={chooser} type="file" multiple hidden onChange={choose} />
       {isOver && <div class="drop">Drop a .env or JSON file. You see its fields before anything is saved.</div>}
     </>
   );

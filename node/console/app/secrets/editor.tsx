@@ -2,20 +2,41 @@
 
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { read, unless } from "../lib/api.ts";
-import { changes, type Fields, randomPassword } from "../lib/fields.ts";
+import { changes, type Fields, fromPasted, randomPassword } from "../lib/fields.ts";
 import { counted } from "../lib/format.ts";
-import { isListed, type Metadata, type Place, placeOf, readNewest, secretLink, type Snapshot } from "../lib/kv.ts";
+import { isListed, type Metadata, type Place, placeOf, readNewest, secretLink, type Snapshot, type Written } from "../lib/kv.ts";
 import { useAction, useLoad } from "../lib/load.ts";
+import { readIfAllowed } from "../lib/rights.ts";
 import { go, useUnsaved } from "../lib/router.ts";
-import { Await, Button, Card, Check, Choice, Failure, Notice, PRIVATE, tell } from "../ui/basics.tsx";
+import { Await, Button, Card, Check, Choice, complain, Failure, Notice, PRIVATE, tell } from "../ui/basics.tsx";
+import { report } from "./changes.tsx";
 import { type Draft, draftOf, fieldsOf, type Mode, MODES, newRow, type Row } from "./draft.ts";
 import { handed, Import } from "./drop.tsx";
 import { type Edit, Review, taken } from "./review.tsx";
 
-type RowProps = { row: Row; number: number; isShown: boolean; change: (row: Row | null) => void };
+type RowProps = { row: Row; number: number; isShown: boolean; change: (row: Row | null) => void; paste: (fields: Fields) => void };
 
-function FieldRow({ row, number, isShown, change }: RowProps) {
+function FieldRow({ row, number, isShown, change, paste }: RowProps) {
   const label = row.name || `field ${number}`;
+  // Names are never hidden, so NAME=value must not become one.
+  const pasteName = (event: ClipboardEvent) => {
+    try {
+      const fields = fromPasted(event.clipboardData?.getData("text/plain") ?? "");
+      if (!fields) return;
+      paste(fields);
+    } catch {
+      complain(new Error("This is neither a name, nor lines of NAME=value, nor a JSON object. Paste a value into its own box."));
+    }
+    event.preventDefault();
+  };
+  // The browser would copy the bullets that it shows.
+  const copyValue = (event: ClipboardEvent & { currentTarget: HTMLTextAreaElement }) => {
+    const { value, selectionStart, selectionEnd } = event.currentTarget;
+    if (isShown || selectionStart === selectionEnd) return;
+    event.preventDefault();
+    event.clipboardData?.setData("text/plain", value.slice(selectionStart, selectionEnd));
+    if (event.type === "cut") document.execCommand("delete");
+  };
   return (
     <div class="field-row">
       <input
@@ -23,6 +44,7 @@ function FieldRow({ row, number, isShown, change }: RowProps) {
         aria-label={`Name of field ${number}`}
         placeholder="Name"
         value={row.name}
+        onPaste={pasteName}
         onInput={(event) => change({ ...row, name: event.currentTarget.value })}
       />
       <textarea
@@ -32,6 +54,9 @@ function FieldRow({ row, number, isShown, change }: RowProps) {
         aria-label={`Value of ${label}`}
         placeholder="Value"
         value={row.text}
+        onCopy={copyValue}
+        onCut={copyValue}
+        onDragStart={(event) => isShown || event.preventDefault()}
         onInput={(event) => change({ ...row, text: event.currentTarget.value })}
       />
       <div class="actions">
@@ -80,6 +105,10 @@ export function DraftInput({ draft, change, isOpen = false }: { draft: Draft; ch
   }
   const replace = (old: Row) => (row: Row | null) =>
     change({ ...draft, rows: draft.rows.flatMap((one) => (one === old ? (row ?? []) : one)) });
+  const paste = (fields: Fields) => {
+    const others = draft.rows.filter((row) => (row.name || row.text) && !fields.has(row.name));
+    change({ ...draft, rows: [...others, ...draftOf(fields, "Fields").rows] });
+  };
   const add = () => {
     isAdded.current = true;
     change({ ...draft, rows: [...draft.rows, newRow()] });
@@ -88,7 +117,7 @@ export function DraftInput({ draft, change, isOpen = false }: { draft: Draft; ch
     <>
       <div ref={list} class="field-rows">
         {draft.rows.map((row, at) => (
-          <FieldRow key={row.id} row={row} number={at + 1} isShown={isShown} change={replace(row)} />
+          <FieldRow key={row.id} row={row} number={at + 1} isShown={isShown} change={replace(row)} paste={paste} />
         ))}
       </div>
       <div class="toolbar below">
@@ -133,7 +162,8 @@ export function Editor({ place, start, isBlind = false, newest }: Props) {
       // Without the right to read, check-and-set guards a secret that exists. Version 1 has none, but a listing may tell.
       const exists = isNew && (there ? there.fields.size > 0 : !target.isVersioned && (await isListed(target)));
       if (exists) throw taken(target);
-      setEdit({ place: target, base: there ?? start, mine, isBlind: isBlind || exists === null });
+      const metadata = isNew || !place.isVersioned ? null : await readIfAllowed<Metadata>(place.api("metadata"));
+      setEdit({ place: target, versions: metadata?.versions ?? {}, base: there ?? start, mine, isBlind: isBlind || exists === null });
     });
   const closeReview = (rebased: Edit | null) => {
     setEdit(null);
@@ -141,13 +171,13 @@ export function Editor({ place, start, isBlind = false, newest }: Props) {
     setBase(rebased.base);
     setDraft(draftOf(rebased.mine, "Fields"));
   };
-  const saved = (version: number | undefined) => {
-    tell(version ? `Saved as version ${version}` : "Saved");
+  const saved = ({ version, warnings }: Written) => {
     go(secretLink(edit?.place.path ?? place.path), true);
+    report(version ? `Saved as version ${version}` : "Saved", warnings);
   };
-  const take = (fields: Fields, fileName: string) => {
+  const take = (fields: Fields, fileNames: string[]) => {
     change(draftOf(new Map([...fieldsOf(draft), ...fields]), draft.mode));
-    tell(`Took ${counted(fields.size, "field")} from ${fileName}`);
+    tell(`Took ${counted(fields.size, "field")} from ${fileNames.join(", ")}`);
   };
   const switchTo = (mode: Mode) => action.run(() => setDraft(draftOf(fieldsOf(draft), mode)));
   return (

@@ -124,7 +124,7 @@ export function Folder({ place }: { place: Place }) {
     may(data, "create") ||
     me().rules.some(({ path, capabilities }) => parentOf(path) === place.api("data") && capabilities.includes("create"));
   const add = link(`new/${place.path}`);
-  const take = (fields: Fields, fileName: string) => {
+  const take = (fields: Fields, [fileName = ""]: string[]) => {
     Object.assign(handed, { fields, name: fileName.replace(/^\.?env\.|\.[^.]*$/g, "") });
     go(add);
   };

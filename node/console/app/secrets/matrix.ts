@@ -1,58 +1,81 @@
 //! The comparison of folders as a table. The server compares each with the first, and sends no values.
+//!
+//! A cell says “same” or “missing” only if an answer proves that.
 
 import { ask } from "../lib/api.ts";
+import { parentOf, placeOf } from "../lib/kv.ts";
+import { rightsOn } from "../lib/rights.ts";
 
-export type Standing = "present" | "same" | "differs" | "missing";
+export type Standing = "present" | "same" | "differs" | "missing" | "no access" | "not compared";
 /** Each list has one entry for each folder. `fields` are only those that are not the same everywhere. */
 export type Compared = { name: string; cells: Standing[]; fields: { name: string; cells: Standing[] }[]; reports: (Report | undefined)[] };
 type Report = { path: string; deleted: boolean; version: number | null; written_time: string | null };
 type Side = { path: string } | null;
-type Difference = { from: Side; to: Side; added: string[]; removed: string[]; changed: string[] };
+/** One secret in the first folder and in a later one. With `no_access` it has no fields. */
+type Pair = {
+  name?: string;
+  from: Side;
+  to: Side;
+  same?: boolean;
+  no_access?: [boolean, boolean];
+  added?: string[];
+  removed?: string[];
+  changed?: string[];
+};
 
-/** `differences` has what sets each later folder apart from the first, if anything does. */
-function row(name: string, differences: (Difference | undefined)[], reports: Compared["reports"]): Compared {
-  const isInFirst = differences.every((one) => !one || one.from);
-  const cells = differences.map((one): Standing => {
-    if (!one) return isInFirst ? "same" : "missing";
-    return !one.to ? "missing" : isInFirst ? "differs" : "present";
-  });
-  const inBoth = differences.filter((one) => one?.to && (one.from || differences.filter((other) => other?.to).length > 1));
-  const names = new Set(inBoth.flatMap((one) => (one ? [...one.added, ...one.removed, ...one.changed] : [])));
-  const fields = [...names].toSorted().map((field) => {
-    const isNew = differences.some((one) => one?.added.includes(field));
-    const later = differences.map((one): Standing => {
-      if (isNew) return one?.added.includes(field) ? "present" : "missing";
-      return one?.removed.includes(field) ? "missing" : one?.changed.includes(field) ? "differs" : "same";
-    });
-    return { name: field, cells: [isNew ? "missing" : "present", ...later] satisfies Standing[] };
-  });
-  return { name, cells: [isInFirst ? "present" : "missing", ...cells], fields, reports };
+export const isReadable = (cell: Standing | undefined): boolean => cell === "present" || cell === "same" || cell === "differs";
+
+function standing(pair: Pair, side: 0 | 1): Standing {
+  if (pair.no_access?.[side]) return "no access";
+  if (!(side === 0 ? pair.from : pair.to)) return "missing";
+  return side === 0 || !pair.from ? "present" : pair.same ? "same" : "differs";
 }
 
-export async function compareFolders([first = "", ...later]: string[]): Promise<{ rows: Compared[]; warnings: string[] }> {
+function fieldsOf(pairs: (Pair | undefined)[], cells: Standing[]): Compared["fields"] {
+  const compared = cells.filter(isReadable).length > 1 ? pairs.filter((pair) => pair?.to) : [];
+  const names = new Set(compared.flatMap((pair) => [pair?.added, pair?.removed, pair?.changed].flatMap((list) => list ?? [])));
+  return [...names].toSorted().map((name) => {
+    const isNew = pairs.some((pair) => pair?.added?.includes(name));
+    const ofField = (cell: Standing, at: number): Standing => {
+      const pair = pairs[at - 1];
+      if (!isReadable(cell)) return cell;
+      if (isNew) return pair?.added?.includes(name) ? "present" : "missing";
+      if (!pair) return "present";
+      return pair.removed?.includes(name) ? "missing" : pair.changed?.includes(name) ? "differs" : "same";
+    };
+    return { name, cells: cells.map(ofField) };
+  });
+}
+
+/** Of a secret that a whole answer does not have: it is not there, or hidden. */
+async function absent(path: string): Promise<Standing> {
+  const [data, folder] = [placeOf(path).api("data"), placeOf(parentOf(path)).api("metadata")];
+  const may = await rightsOn([data, folder]);
+  return may(data, "read") && may(folder, "list") ? "missing" : "no access";
+}
+
+export async function compareFolders(folders: string[]): Promise<{ rows: Compared[]; warnings: string[] }> {
+  const [first = "", ...later] = folders;
   const differ = (folder: string) =>
-    ask<Difference>(`sys/secrets/diff/${first.slice(0, -1)}`, "differences", { with: folder, recursive: true });
+    ask<Pair>(`sys/secrets/diff/${first.slice(0, -1)}`, "differences", { with: folder, recursive: true, all: true });
   const report = (path: string) => ask<Report>("sys/secrets/report", "secrets", { path });
-  const [listed, others, answers] = await Promise.all([report(first), Promise.all(later.map(report)), Promise.all(later.map(differ))]);
-  const reports = new Map([listed, ...others].flatMap(({ rows }) => rows.map((one) => [one.path, one])));
+  const [listed, answers] = await Promise.all([Promise.all(folders.map(report)), Promise.all(later.map(differ))]);
+  const reports = new Map(listed.flatMap(({ rows }) => rows.map((one) => [one.path, one])));
+  // A node of an earlier release sends only differences, without names.
   const byName = answers.map(
-    ({ rows }, at) => new Map(rows.map((one) => [one.from?.path.slice(first.length) ?? one.to?.path.slice(later[at]?.length) ?? "", one])),
+    ({ rows }, at) =>
+      new Map(rows.map((one) => [one.name ?? one.from?.path.slice(first.length) ?? one.to?.path.slice(later[at]?.length) ?? "", one])),
   );
-  const warnings = [...new Set([listed, ...answers].flatMap((answer) => answer.warnings))];
-  // A secret without a difference is the same only if nothing was left out of the answers.
-  const isComplete = answers.every((answer) => answer.warnings.length === 0);
-  const inFirst = listed.rows
-    .filter((one) => isComplete && !one.deleted && one.path.startsWith(first))
-    .map((one) => one.path.slice(first.length));
-  const names = new Set([...inFirst, ...byName.flatMap((differences) => [...differences.keys()])]);
-  return {
-    rows: [...names].toSorted().map((name) =>
-      row(
-        name,
-        byName.map((differences) => differences.get(name)),
-        [first, ...later].map((folder) => reports.get(folder + name)),
-      ),
-    ),
-    warnings,
+  const row = async (name: string): Promise<Compared> => {
+    const pairs = byName.map((found) => found.get(name));
+    const cell = async (folder: string, at: number) => {
+      const pair = at === 0 ? pairs.find(Boolean) : pairs[at - 1];
+      if (pair) return standing(pair, at === 0 ? 0 : 1);
+      return answers[at - 1]?.warnings.length || reports.get(folder + name)?.deleted === false ? "not compared" : absent(folder + name);
+    };
+    const cells = await Promise.all(folders.map(cell));
+    return { name, cells, fields: fieldsOf(pairs, cells), reports: folders.map((folder) => reports.get(folder + name)) };
   };
+  const names = new Set(byName.flatMap((found) => [...found.keys()]));
+  return { rows: await Promise.all([...names].toSorted().map(row)), warnings: [...new Set(answers.flatMap((answer) => answer.warnings))] };
 }

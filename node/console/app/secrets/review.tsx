@@ -3,30 +3,30 @@
 import { useState } from "preact/hooks";
 import { unless } from "../lib/api.ts";
 import { assign, changes, type Fields, merge } from "../lib/fields.ts";
-import { isConflict, type Place, readNewest, type Snapshot, writeSecret } from "../lib/kv.ts";
+import { changeOfForm, isConflict, type Metadata, type Place, readNewest, type Snapshot, writeSecret, type Written } from "../lib/kv.ts";
 import { Button, Check, Masked, Notice } from "../ui/basics.tsx";
 import { Dialog } from "../ui/dialog.tsx";
 import { Form } from "../ui/form.tsx";
 import { Changes, Value } from "./changes.tsx";
 
 /** `isBlind`: the caller may not read the secret, so `base` has no fields. */
-export type Edit = { place: Place; base: Snapshot; mine: Fields; isBlind: boolean };
-type Props = { edit: Edit; onSaved: (version: number | undefined) => void; onClose: (rebased: Edit | null) => void };
+export type Edit = { place: Place; base: Snapshot; mine: Fields; isBlind: boolean; versions: Metadata["versions"] };
+type Props = { edit: Edit; onSaved: (written: Written) => void; onClose: (rebased: Edit | null) => void };
 type Side = "mine" | "theirs";
 
 export const taken = ({ path }: Place): Error => new Error(`${path} exists already. Choose another name, or edit that secret.`);
 
 /** Returns the version that has the edit, or what another writer has made of the secret. */
-async function attempt({ place, base, mine, isBlind }: Edit): Promise<{ version: number | undefined } | { theirs: Snapshot }> {
+async function attempt({ place, base, mine, isBlind }: Edit): Promise<Written | { theirs: Snapshot }> {
   const look = async () => (isBlind ? null : readNewest(place).catch(unless(null, 403)));
   // If the secret is as it should be, an earlier attempt has arrived, and only its answer was lost.
   const outcome = (theirs: Snapshot) =>
-    theirs.fields.size > 0 && changes(theirs.fields, mine).length === 0 ? { version: theirs.version } : { theirs };
+    theirs.fields.size > 0 && changes(theirs.fields, mine).length === 0 ? { version: theirs.version, warnings: [] } : { theirs };
   // KV version 1 has no check-and-set. That of version 2 misses a deleted version, and a secret made anew up to the same number.
   const before = base.version === 0 ? null : await look();
   if (before && changes(base.fields, before.fields).length > 0) return outcome(before);
   try {
-    return { version: await writeSecret(place, mine, base.version) };
+    return await writeSecret(place, mine, base.version, base.fields.size > 0 ? base.version : undefined);
   } catch (error) {
     if (String(error).includes("check-and-set parameter required")) {
       const text = `A write here must name the version that it replaces. Ask for read on ${place.api("metadata")}, which shows no values.`;
@@ -85,9 +85,10 @@ export function Review({ edit: first, onSaved, onClose }: Props) {
   const [chosen, setChosen] = useState(new Map<string, Side>());
   const mine = new Map(edit.mine);
   for (const [name, side] of chosen) if (side === "theirs") assign(mine, name, edit.base.fields.get(name));
+  const newForm = changeOfForm(edit.versions[edit.base.version ?? 0], edit.base.fields, mine);
   const submit = async () => {
     const outcome = await attempt({ ...edit, mine });
-    if ("version" in outcome) return onSaved(outcome.version);
+    if ("version" in outcome) return onSaved(newForm ? { ...outcome, warnings: [] } : outcome);
     // A merge with a secret that is gone would leave only the changed fields.
     const result = outcome.theirs.fields.size > 0 ? merge(edit.base.fields, mine, outcome.theirs.fields) : { merged: mine, conflicts: [] };
     setChosen(new Map());
@@ -113,6 +114,7 @@ export function Review({ edit: first, onSaved, onClose }: Props) {
             changes are now on top of theirs. Check them, and save again.
           </Notice>
         )}
+        {newForm && <Notice tone="warn">This changes the form of the value: clients of AWS, Google and Azure will get {newForm}</Notice>}
         {conflicts.length > 0 && (
           <Conflicts edit={edit} names={conflicts} chosen={chosen} choose={(name, side) => setChosen(new Map(chosen).set(name, side))} />
         )}

@@ -19,7 +19,7 @@ import { EditExisting } from "./editor.tsx";
 import { headOf } from "./folder.tsx";
 import { SecretRotation } from "./rotation.tsx";
 import { Values } from "./values.tsx";
-import { isReadable, rollBack, undelete, Versions } from "./versions.tsx";
+import { formOf, isPending, isReadable, rollBack, undelete, Versions } from "./versions.tsx";
 
 type Report = {
   path: string;
@@ -45,11 +45,21 @@ async function learn(place: Place): Promise<Known> {
       : null,
   ]);
   const report = reports?.rows.find((row) => row.path === place.path);
-  return { may, metadata: metadata ?? undefined, report, exists: metadata !== null && (!!(metadata ?? report) || (await isListed(place))) };
+  // Only its primary changes a replica.
+  const offered: Rights = (path, ...anyOf) => may(path, ...anyOf) && (!metadata?.replica_of || anyOf.includes("read"));
+  return {
+    may: offered,
+    metadata: metadata ?? undefined,
+    report,
+    exists: metadata !== null && (!!(metadata ?? report) || (await isListed(place))),
+  };
 }
 
 /** A secret that has only metadata has the version 0. */
 const newestOf = ({ metadata, report }: Known) => (metadata?.current_version ?? report?.version) || undefined;
+
+const endsOf = (paths: Record<string, string | null>) =>
+  Object.entries(paths).map(([region, path]) => `${path ?? "a mount that is gone"} in ${region}`);
 
 function Missing({ place, may }: { place: Place; may: Rights }) {
   const create = () => {
@@ -101,6 +111,9 @@ function About({ place, known: { metadata, report, may }, version }: { place: Pl
             "Last read",
             lastRead && isRecent(lastRead) ? "in this hour" : <Time key="read" at={lastRead} otherwise="none noted" />,
           ],
+          written?.form && ["Form", formOf(written).join(", ")],
+          written?.stages && ["Staging labels", <Badges key="stages" names={written.stages} />],
+          metadata?.replicas && ["Replicas", <Badges key="replicas" names={endsOf(metadata.replicas)} />],
           labels.length > 0 && ["Labels", <Badges key="labels" names={labels} />],
           may(place.api("data"), "read") && [
             "In a terminal",
@@ -127,10 +140,23 @@ function Overview({ place, known, asked }: { place: Place; known: Known; asked: 
   );
   return (
     <>
+      {metadata?.removal_time && (
+        <Notice tone="warn">
+          This secret {metadata.deleted_time ? "is scheduled for deletion" : "expires"}: all its versions are erased on{" "}
+          {metadata.removal_time.slice(0, 10)} (<Time at={metadata.removal_time} />
+          ).
+        </Notice>
+      )}
+      {metadata?.replica_of && <Notice>This is a replica of {endsOf(metadata.replica_of)}. Make changes there.</Notice>}
+      {state && version && newest && version > newest && (
+        <Notice tone="warn">
+          This is version {version}, which is not in use. Readers get version {newest}.
+        </Notice>
+      )}
       {version && newest && version < newest && (
         <Notice tone="warn">
           This is version {version}. The newest is <a href={secretLink(place.path)}>version {newest}</a>.{" "}
-          {!isGone && mayRead && may(place.api("data"), "update") && (
+          {!isGone && !isPending(state) && mayRead && may(place.api("data"), "update") && (
             <Button onClick={() => rollBack(place, version)}>Roll back to this</Button>
           )}
         </Notice>

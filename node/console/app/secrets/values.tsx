@@ -3,16 +3,16 @@
 import type { VNode } from "preact";
 import { useState } from "preact/hooks";
 import { hasStatus, read, unless } from "../lib/api.ts";
-import { type Fields, toEnv, toJson } from "../lib/fields.ts";
+import { envWarnings, type Fields, toEnv, toJson } from "../lib/fields.ts";
 import { counted } from "../lib/format.ts";
 import { plain } from "../lib/json.ts";
 import { type Place, readSecret } from "../lib/kv.ts";
 import { useLoad } from "../lib/load.ts";
 import { me } from "../lib/session.ts";
 import { copy } from "../lib/transfer.ts";
-import { Await, Button, Card, CopyButton, Empty, Menu, tell } from "../ui/basics.tsx";
+import { Await, Button, Card, CopyButton, Empty, Menu } from "../ui/basics.tsx";
 import { share } from "./actions.tsx";
-import { Value } from "./changes.tsx";
+import { report, Value } from "./changes.tsx";
 
 /** `missing` is shown if a read finds no secret. It is given only where nothing has told yet that there is one. */
 type Props = { place: Place; version: number | undefined; mayRead: boolean; mayName: boolean; missing: VNode | null };
@@ -46,9 +46,13 @@ export function Values({ place, version, mayRead, mayName, missing }: Props) {
     const value = shown.has(name) ? undefined : await valueOf(name);
     setShown((old) => new Map(value === undefined ? [...old].filter(([one]) => one !== name) : [...old, [name, value]]));
   };
-  const copyAs = (form: string, write: (fields: Fields) => string) => ({
+  const copyAs = (form: string, write: (fields: Fields) => string, warn?: typeof envWarnings) => ({
     name: `Copy as ${form}`,
-    run: () => copy(fetched().then(write)).then(() => tell(`Copied as ${form}`)),
+    run: async () => {
+      const fields = fetched();
+      await copy(fields.then(write));
+      report(`Copied as ${form}`, warn?.(await fields) ?? []);
+    },
   });
   if (missing && (isAbsent || hasStatus(listed.error, 404))) return missing;
   const names = listed.data ?? seen;
@@ -62,7 +66,7 @@ export function Values({ place, version, mayRead, mayName, missing }: Props) {
           Share
         </Button>
       )}
-      <Menu label="Copy all fields" items={[copyAs(".env", toEnv), copyAs("JSON", toJson)]} />
+      <Menu label="Copy all fields" items={[copyAs(".env", toEnv, envWarnings), copyAs("JSON", toJson)]} />
     </>
   );
   const closed = mayRead ? (

@@ -14,7 +14,7 @@ import {
   writeSecret,
 } from "../lib/kv.ts";
 import type { Rights } from "../lib/rights.ts";
-import { Badge, Button, Card, Menu, Time } from "../ui/basics.tsx";
+import { Badge, Badges, Button, Card, Menu, Time } from "../ui/basics.tsx";
 import { confirmThen, DialogForm, show, succeed } from "../ui/dialog.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
 import { Changes } from "./changes.tsx";
@@ -22,6 +22,15 @@ import { Changes } from "./changes.tsx";
 type Numbered = Version & { number: number };
 
 export const isReadable = (version: Version): boolean => !version.destroyed && !isDeleted(version);
+
+/** A rotation has not taken it into use, so its value may work nowhere yet. */
+export const isPending = (version: Version | undefined): boolean => !!version?.stages?.includes("AWSPENDING");
+
+/** What the clouds' clients get. */
+export function formOf({ form, encoding, content_type }: Version): string[] {
+  const names = { text: "plain text", json: "JSON", binary: encoding ? "binary, shown in Base64" : "binary" };
+  return [form ? names[form] : "", content_type ?? ""].filter(Boolean);
+}
 
 export async function undelete(place: Place, number: number): Promise<void> {
   await write(place.api("undelete"), { versions: [number] });
@@ -42,14 +51,14 @@ async function compare(place: Place, older: number, newer: number): Promise<void
 export async function rollBack(place: Place, number: number): Promise<void> {
   const [old, newest] = await Promise.all([readSecret(place, number), readNewest(place)]);
   const submit = async () => {
-    const version = await writeSecret(place, old.fields, newest.version).catch((error: unknown) => {
+    const { version } = await writeSecret(place, old.fields, newest.version, number).catch((error: unknown) => {
       throw isConflict(error) ? new Error("There is a newer version by now. Close this, and look at it first.") : error;
     });
     return `Version ${version} has the fields of version ${number}`;
   };
   const form = (
     <DialogForm verb="Roll back" submit={submit}>
-      <p>This writes its fields as a new version. The history stays.</p>
+      <p>This writes its exact value as a new version. The history stays.</p>
       <Changes changes={changes(newest.fields, old.fields)} />
     </DialogForm>
   );
@@ -84,7 +93,7 @@ export function Versions({ place, metadata, may }: { place: Place; metadata: Met
       };
     return (
       <>
-        {isOpen && number !== metadata.current_version && may(place.api("data"), "update") && (
+        {isOpen && number !== metadata.current_version && !isPending(version) && may(place.api("data"), "update") && (
           <Button label={`Roll back to version ${number}`} onClick={() => rollBack(place, number)}>
             Roll back
           </Button>
@@ -118,6 +127,7 @@ export function Versions({ place, metadata, may }: { place: Place; metadata: Met
             (version) => (
               <>
                 <a href={secretLink(place.path, { version: version.number })}>Version {version.number}</a> {state(version)}
+                {(version.stages || version.form) && <Badges names={[...(version.stages ?? []), ...formOf(version)]} />}
               </>
             ),
           ],

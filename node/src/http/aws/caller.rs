@@ -9,6 +9,7 @@ use conclave_core::cloud_api::session::Session;
 use conclave_core::cloud_api::signature::{Authorization, Headers};
 use conclave_kernel::cloud_apis::CloudApis;
 use conclave_kernel::{Context, Error, Operation, Query};
+use conclave_proto::secret::Secret;
 use hyper::http::request::Parts;
 
 use super::error::{Api, AwsError, Reason};
@@ -31,6 +32,8 @@ pub struct Caller {
 enum Signer {
     Key(Arc<AccessKey>),
     Session(Session),
+    /// The agent signs nothing: it reads with its token.
+    Agent(Secret<String>),
 }
 
 /// A caller in the terms of `GetCallerIdentity`.
@@ -62,6 +65,12 @@ impl Headers for Sent<'_> {
 }
 
 impl Caller {
+    /// It must make no change, since it has no signature that could stop a replay.
+    pub fn from_token(exchange: &Exchange, token: &str) -> Result<Self, Failure> {
+        let signer = Signer::Agent(token.to_owned().into());
+        Ok(Self { signer, signature: [0; 32], region: String::new(), settings: exchange.settings()? })
+    }
+
     pub async fn verify(exchange: &Exchange, api: Api, body: &[u8]) -> Result<Self, AwsError> {
         let missing = || AwsError::new(Reason::NotSigned, "Missing Authentication Token");
         let authorization = Authorization::parse(exchange.header("authorization").ok_or_else(missing)?)?;
@@ -91,6 +100,7 @@ impl Caller {
         let signer = signer.ok_or_else(AwsError::unknown_key)?;
         let secret = match &signer {
             Signer::Session(session) => &session.secret,
+            Signer::Agent(_) => return Err(AwsError::unknown_key()),
             Signer::Key(key) => match &key.credential {
                 Credential::Secret(secret) => secret,
                 Credential::PublicKey(_) => return Err(AwsError::unknown_key()),
@@ -119,6 +129,7 @@ impl Caller {
         match &self.signer {
             Signer::Key(key) => &key.token,
             Signer::Session(session) => &session.token,
+            Signer::Agent(token) => token.expose(),
         }
     }
 
@@ -143,6 +154,7 @@ impl Caller {
         let account = &self.settings.aws_account_id;
         let key = match &self.signer {
             Signer::Session(session) => return Ok(Some(Principal::of_session(session, account))),
+            Signer::Agent(_) => return Ok(None),
             Signer::Key(key) => key,
         };
         let Some(found) = token::find_token(ctx.view, ctx.barrier, &key.token, ctx.now_ms)? else {

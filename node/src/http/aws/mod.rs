@@ -1,5 +1,6 @@
 //! AWS's APIs, at `POST /`: Secrets Manager, which names its action in the header `X-Amz-Target`, and STS, which sends a form.
 
+mod agent;
 mod batch;
 mod caller;
 mod error;
@@ -25,6 +26,9 @@ const REPLAY_PAUSE: Duration = Duration::from_secs(1);
 pub fn is_requested<B>(request: &Request<B>) -> bool {
     let begins =
         |name, with: &[u8]| request.headers().get(name).is_some_and(|sent| sent.as_bytes().starts_with(with));
+    if agent::is_requested(request.method(), request.uri()) {
+        return true;
+    }
     request.uri().path() == "/"
         && request.method() == Method::POST
         && (request.headers().contains_key(secrets_manager::TARGET)
@@ -35,6 +39,9 @@ pub fn is_requested<B>(request: &Request<B>) -> bool {
 pub fn answer(mut exchange: Exchange) -> Responding {
     Box::pin(async move {
         let (api, answered) = match exchange.head.headers.contains_key(secrets_manager::TARGET) {
+            _ if agent::is_requested(&exchange.head.method, &exchange.head.uri) => {
+                (Api::SecretsManager, Box::pin(agent::answer(&exchange)).await)
+            }
             true => (Api::SecretsManager, secrets_manager_answer(&mut exchange).await),
             false => (Api::Sts, Box::pin(sts::answer(&mut exchange)).await),
         };
@@ -66,9 +73,10 @@ async fn refuse(exchange: &Exchange, api: Api, mut error: AwsError) -> Response<
         tokio::time::sleep(REPLAY_PAUSE).await;
     }
     let (status, code) = error.status_and_code(api);
-    let body = match api {
-        Api::SecretsManager => secrets_manager::render_error(code, &error.message),
-        Api::Sts => sts::render_error(status, code, &error.message, &exchange.request_id),
+    let (status, body) = match api {
+        _ if agent::is_requested(&exchange.head.method, &exchange.head.uri) => agent::render_error(&error),
+        Api::SecretsManager => (status, secrets_manager::render_error(code, &error.message)),
+        Api::Sts => (status, sts::render_error(status, code, &error.message, &exchange.request_id)),
     };
     let mut response = respond(exchange, api, status, body);
     if let Some(pause) = error.retry_after {

@@ -1,5 +1,6 @@
 //! Turns an action of Secrets Manager into a call on the secret's path, in the mount of its region.
 
+use conclave_kernel::{Context, Error, MountTable};
 use conclave_kv::aws::{self, Target};
 use serde_json::{Map, Value, json};
 
@@ -15,13 +16,17 @@ pub const CONTENT_TYPE: &str = "application/x-amz-json-1.1";
 pub const BODY_BYTES_MAX: usize = 1024 * 1024;
 const NOT_FOUND: &str = "ResourceNotFoundException";
 
-/// A request whose signature is right.
+/// A request whose signature is right, or that of an agent.
 pub struct Signed<'a> {
     exchange: &'a Exchange,
     body: &'a Body,
     caller: Caller,
     /// Its reads are parts of a `BatchGetSecretValue`, which policies may deny apart from them.
     pub is_batch: bool,
+    /// For secrets that are named without an ARN. `None`: that of the caller's region.
+    pub own_mount: Option<String>,
+    /// That of the last call that has succeeded.
+    pub path: String,
 }
 
 pub fn fields(body: &Body) -> Result<&Map<String, Value>, AwsError> {
@@ -36,6 +41,10 @@ pub fn render_error(code: &str, message: &str) -> Vec<u8> {
 }
 
 impl<'a> Signed<'a> {
+    pub fn new(exchange: &'a Exchange, body: &'a Body, caller: Caller) -> Self {
+        Self { exchange, body, caller, is_batch: false, own_mount: None, path: String::new() }
+    }
+
     /// Also returns the name of the action.
     pub async fn verify(exchange: &'a Exchange, body: &'a Body) -> Result<(Self, &'a str), AwsError> {
         let action = exchange.header(TARGET).and_then(|target| target.strip_prefix("secretsmanager."));
@@ -46,29 +55,71 @@ impl<'a> Signed<'a> {
             )
         })?;
         let caller = Caller::verify(exchange, Api::SecretsManager, body).await?;
-        Ok((Self { exchange, body, caller, is_batch: false }, action))
+        Ok((Self::new(exchange, body, caller), action))
     }
 
     /// Returns AWS's JSON. The fields of a change are those of the request's body.
     pub async fn perform(&mut self, action: &str, fields: &Map<String, Value>) -> Result<Vec<u8>, AwsError> {
-        let mut target = aws::target(action, fields)?;
+        let target = aws::target(action, fields)?;
+        let outcome = match &target.fallback {
+            None => self.call_at_mount(&target).await,
+            Some(fallback) => Box::pin(self.call_either(&target, fallback)).await,
+        };
+        outcome.map_err(|error| self.explained(error, action, fields))
+    }
+
+    /// An ARN may lack its suffix, and then the end of its name looks like one. Only the secret that is meant is asked for, so that
+    /// no refusal of another is recorded. A denial is always that of the first reading: it must not tell which secrets exist.
+    async fn call_either(&mut self, target: &Target, fallback: &Target) -> Result<Vec<u8>, AwsError> {
         let is_elsewhere = |error: &AwsError| error.reason == Reason::Denied || error.has_code(NOT_FOUND);
-        let (fallback, mut outcome) = (target.fallback.take(), self.call_at_mount(&target).await);
-        // An ARN may lack its suffix, and then the end of its name looks like one.
-        if let Some(fallback) = fallback.filter(|_| outcome.as_ref().is_err_and(is_elsewhere)) {
-            let second = Box::pin(self.call_at_mount(&fallback)).await;
+        // This node may lag before a call, and does not after one.
+        let means_fallback = |this: &Self| this.look_up(target, Target::means_fallback);
+        if means_fallback(self)? {
+            return match self.call_at_mount(fallback).await {
+                Err(error)
+                    if error.reason == Reason::Denied || (is_elsewhere(&error) && !means_fallback(self)?) =>
+                {
+                    self.call_at_mount(target).await
+                }
+                outcome => outcome,
+            };
+        }
+        let outcome = self.call_at_mount(target).await;
+        // A forced deletion succeeds once both readings have found nothing.
+        if outcome.as_ref().is_err_and(is_elsewhere)
+            && (target.cloud.name == "DeleteSecret" || means_fallback(self)?)
+        {
+            let second = self.call_at_mount(fallback).await;
             if !second.as_ref().is_err_and(is_elsewhere) {
-                outcome = second;
+                return second;
             }
         }
-        outcome.map_err(|error| self.explained(error, action, fields))
+        outcome
+    }
+
+    /// Asks this node's state about a target, with the mount table of the last decision.
+    pub fn look_up<T>(
+        &self,
+        target: &Target,
+        ask: fn(&Target, &Context<'_>, &MountTable, &str) -> Result<T, Error>,
+    ) -> Result<T, Failure> {
+        let cluster = self.exchange.service.unsealed_cluster()?;
+        let cached =
+            cluster.seal.borrow_unsealed().as_ref().and_then(|unsealed| unsealed.caches.mounts.load_full());
+        self.exchange.read_state(|ctx| match &cached {
+            Some(table) => ask(target, ctx, table, self.mount(target)),
+            None => ask(target, ctx, &MountTable::load(ctx.view, ctx.barrier)?, self.mount(target)),
+        })
     }
 
     fn mount(&self, target: &Target) -> &str {
         let settings = &self.caller.settings;
-        settings
-            .mount_of(target.region.as_deref().unwrap_or(&self.caller.region))
-            .unwrap_or(&settings.aws_mount)
+        match (&target.region, &self.own_mount) {
+            (None, Some(own)) => own,
+            (region, _) => settings
+                .mount_of(region.as_ref().unwrap_or(&self.caller.region))
+                .unwrap_or(&settings.aws_mount),
+        }
     }
 
     /// A region may have been given another mount a moment ago, at another node. A change waits to know that; a read has its
@@ -87,7 +138,7 @@ impl<'a> Signed<'a> {
         Box::pin(self.call(target)).await
     }
 
-    async fn call(&self, target: &Target) -> Result<Vec<u8>, AwsError> {
+    async fn call(&mut self, target: &Target) -> Result<Vec<u8>, AwsError> {
         let (service, mount, mut query) = (&self.exchange.service, self.mount(target), target.query.clone());
         if self.is_batch {
             query.0.push(("batch".to_owned(), "true".to_owned()));
@@ -108,6 +159,7 @@ impl<'a> Signed<'a> {
             };
             AwsError::from(failure).recorded()
         })?;
+        self.path = std::mem::take(&mut call.path);
         Ok(reply.data.as_deref_mut().map_or_else(|| b"{}".to_vec(), std::mem::take))
     }
 

@@ -7,7 +7,7 @@ use conclave_access::token::Identified;
 use conclave_core::{cubbyhole, dispatch};
 use conclave_kernel::backend::Endpoint;
 use conclave_kernel::{Context, Error, MountTable, Operation, PlanOutcome, Request};
-use conclave_kv::{dialects, statements};
+use conclave_kv::{dialects, rollback, statements};
 use serde_json::{Map, Value};
 
 use super::super::access::{self, Target, permit_read, requester};
@@ -69,6 +69,10 @@ impl Decision<'_> {
                     dispatch::permitted(ctx, permit, mount, request)
                 };
                 statements::list(ctx, permit, rights, mount, &request, list)?
+            } else if let Some(plan) =
+                rollback::plan(ctx, permit, mount, &request, &|ctx| self.caller(ctx, caller, table))?
+            {
+                plan.into()
             } else {
                 dispatch::permitted(ctx, permit, mount, &request)?
             };

@@ -28,7 +28,13 @@ pub fn handle(
     let mut warnings = Vec::new();
     if fields::boolean(request, "recursive")?.unwrap_or(false) {
         let right = right.ok_or_else(|| Error::invalid("name a second folder to compare with"))?;
-        warnings.extend(folders(ctx, caller, [&left, &right], &mut page)?);
+        warnings.extend(folders(
+            ctx,
+            caller,
+            [&left, &right],
+            fields::boolean(request, "all")? == Some(true),
+            &mut page,
+        )?);
     } else {
         secrets(ctx, caller, (&left, right.as_ref()), request, &mut page)?;
     }
@@ -63,7 +69,7 @@ fn secrets(
             return Err(Error::invalid(message));
         }
     }
-    compare(ctx, caller, "", [Some((&old, old_number)), Some((&new, new_number))], page)
+    compare(ctx, caller, "", [Some((&old, old_number)), Some((&new, new_number))], false, page)
 }
 
 fn find<'m>(ctx: &Context<'_>, caller: &Caller, location: &Location<'m>) -> Result<Secret<'m>, Error> {
@@ -75,11 +81,12 @@ fn find<'m>(ctx: &Context<'_>, caller: &Caller, location: &Location<'m>) -> Resu
     })
 }
 
-/// Returns a warning if some secrets could not be compared.
+/// Returns a warning if some secrets are left out. `shows_all`: none is, and those that are the same have rows too.
 fn folders(
     ctx: &Context<'_>,
     caller: &Caller,
     locations: [&Location<'_>; 2],
+    shows_all: bool,
     page: &mut SortedPage,
 ) -> Result<Option<String>, Error> {
     let mut unreadable = 0_u64;
@@ -95,19 +102,26 @@ fn folders(
             let twin = Secret::find(ctx, other.mount, other_path.clone())?;
             let may_read_twin =
                 rights::may_read(caller, Place::of(other.mount, &other_path, twin.as_ref()), "data");
-            let twin = twin.filter(|twin| rights::may_name(caller, twin));
             // Those that both have were compared in the first round.
-            if side == 1 && twin.is_some() {
+            if side == 1 && twin.as_ref().is_some_and(|twin| rights::may_name(caller, twin)) {
                 return Ok(ControlFlow::Continue(()));
             }
-            if !rights::may_read(caller, &secret, "data") || !may_read_twin {
-                unreadable += 1;
-                return Ok(ControlFlow::Continue(()));
-            }
+            let mut are_hidden = [!rights::may_read(caller, &secret, "data"), !may_read_twin];
             let mut sides =
                 [Some(&secret), twin.as_ref()].map(|one| Some((one?, one?.readable_version(ctx.now_ms)?)));
             sides.swap(0, side);
-            compare(ctx, caller, name, sides, page)?;
+            are_hidden.swap(0, side);
+            if !are_hidden.contains(&true) {
+                compare(ctx, caller, name, sides, shows_all, page)?;
+            } else if shows_all {
+                let [from, to] = [0, 1].map(|at| describe(caller, sides[at].filter(|_| !are_hidden[at])));
+                page.add(
+                    format!("/{name}"),
+                    || json!({ "name": name, "from": from, "to": to, "no_access": are_hidden }),
+                );
+            } else {
+                unreadable += 1;
+            }
             Ok(ControlFlow::Continue(()))
         })?;
         if is_empty {
@@ -126,13 +140,17 @@ fn compare(
     caller: &Caller,
     name: &str,
     sides: [Side<'_, '_>; 2],
+    shows_all: bool,
     page: &mut SortedPage,
 ) -> Result<(), Error> {
-    let parse = |side: Side<'_, '_>| match side {
-        Some((secret, number)) => WipedValue::parse(&secret.read(ctx, number)?),
-        None => Ok(WipedValue(Value::Null)),
+    let read = |side: Side<'_, '_>| {
+        side.map(|(secret, number)| secret.value(ctx, &secret.details()?, number)).transpose()
     };
-    let (old, new) = (parse(sides[0])?, parse(sides[1])?);
+    let values = [read(sides[0])?, read(sides[1])?];
+    let parse = |at: usize| {
+        values[at].as_ref().map_or(Ok(WipedValue(Value::Null)), |value| WipedValue::parse(&value.json))
+    };
+    let (old, new) = (parse(0)?, parse(1)?);
     let names: BTreeSet<&String> =
         [&old, &new].into_iter().filter_map(|side| side.0.as_object()).flat_map(Map::keys).collect();
     let (mut added, mut removed, mut changed) = (Vec::new(), Vec::new(), Vec::new());
@@ -144,23 +162,36 @@ fn compare(
             _ => {}
         }
     }
-    if added.is_empty()
-        && removed.is_empty()
-        && changed.is_empty()
-        && sides[0].is_some() == sides[1].is_some()
-    {
+    let has_same_fields = added.is_empty() && removed.is_empty() && changed.is_empty();
+    // The clouds' clients can get a text at one side and bytes at the other, from the same fields.
+    let forms = values[0].as_ref().zip(values[1].as_ref()).map(|(old, new)| [old.shape(), new.shape()]);
+    let forms = forms.filter(|[old, new]| has_same_fields && old != new);
+    let is_same = has_same_fields && forms.is_none() && sides[0].is_some() == sides[1].is_some();
+    if is_same && !(shows_all && sides[0].is_some()) {
         return Ok(());
     }
-    let [from, to] = sides.map(|side| {
-        let (secret, number) = side?;
-        let meta = secret.meta.as_ref();
-        let author = meta.filter(|_| rights::may_read(caller, secret, "metadata")).and_then(|meta| meta.author(number));
-        Some(json!({ "path": secret.shown(), "version": meta.map(|_| number), "written_by": author.map(|author| author.actor) }))
-    });
     // The first page begins after the empty key.
-    page.add(
-        format!("/{name}"),
-        || json!({ "from": from, "to": to, "added": added, "removed": removed, "changed": changed }),
-    );
+    page.add(format!("/{name}"), || {
+        let [from, to] = sides.map(|side| describe(caller, side));
+        let mut row =
+            json!({ "from": from, "to": to, "added": added, "removed": removed, "changed": changed });
+        if forms.is_some() {
+            row["forms"] = json!(forms);
+        }
+        if shows_all {
+            (row["name"], row["same"]) = (name.into(), is_same.into());
+        }
+        row
+    });
     Ok(())
+}
+
+fn describe(caller: &Caller, side: Side<'_, '_>) -> Option<Value> {
+    let (secret, number) = side?;
+    let meta = secret.meta.as_ref();
+    let author =
+        meta.filter(|_| rights::may_read(caller, secret, "metadata")).and_then(|meta| meta.author(number));
+    Some(
+        json!({ "path": secret.shown(), "version": meta.map(|_| number), "written_by": author.map(|author| author.actor) }),
+    )
 }

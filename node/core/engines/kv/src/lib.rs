@@ -10,9 +10,12 @@ pub mod gcp;
 pub mod last_read;
 #[cfg(test)]
 mod listing_tests;
+mod record_types;
 mod records;
 mod rights;
+pub mod rollback;
 pub mod search;
+mod stale_replicas;
 pub mod statements;
 mod store;
 pub mod transfer;
@@ -28,15 +31,16 @@ mod wiped;
 
 use std::collections::BTreeMap;
 
-use conclave_kernel::backend::{Endpoint, Engine, Engines, PathRule, Schedule, endpoint};
+use conclave_kernel::backend::{Endpoint, Engine, Engines, PathRule, RecordType, Schedule, endpoint};
+use conclave_kernel::credential::CredentialType;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::due::{Entry, Step};
 use conclave_kernel::event::{ChangeEvent, ChangedRecord};
 use conclave_kernel::external_call::{ExternalRequest, ExternalResult};
 use conclave_kernel::external_change::ChangeResult;
+use conclave_kernel::finding::Finding;
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::mount::{GENERIC_TYPE, KV_TYPE};
-use conclave_kernel::restore::PreRestoreState;
 use conclave_kernel::{
     Context, Error, Mount, MountTable, Operation, Plan, PlanOutcome, Reply, Request, webhook,
 };
@@ -44,9 +48,11 @@ use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use serde_json::{Map, Value};
 
+pub use self::stale_replicas::catch_up_replicas;
 pub use self::store::Location;
 pub use self::upgrade::BATCH_RECORDS_MAX;
 pub use self::v2::{CUSTOM_METADATA_KEYS_MAX, VERSIONS_DEFAULT, VERSIONS_MAX};
+pub use self::wiped::WipedValue;
 use crate::records::Address;
 
 /// The option of a mount that says its version.
@@ -73,6 +79,14 @@ impl Engine for V1 {
 
     fn endpoints(&self) -> &'static [Endpoint] {
         v1::ENDPOINTS
+    }
+
+    fn record_types(&self) -> &'static [RecordType] {
+        record_types::V1
+    }
+
+    fn credential_types(&self) -> &'static [CredentialType] {
+        &[]
     }
 
     fn types(&self) -> Vec<&'static str> {
@@ -130,6 +144,18 @@ impl Engine for V2 {
 
     fn endpoints(&self) -> &'static [Endpoint] {
         v2::ENDPOINTS
+    }
+
+    fn record_types(&self) -> &'static [RecordType] {
+        record_types::V2
+    }
+
+    fn credential_types(&self) -> &'static [CredentialType] {
+        &[]
+    }
+
+    fn findings(&self, ctx: &Context<'_>, table: &MountTable, mount: &Mount) -> Result<Vec<Finding>, Error> {
+        stale_replicas::findings(ctx, table, mount)
     }
 
     fn configure(&self, _: &str, options: &mut BTreeMap<String, String>) -> Result<&'static str, Error> {
@@ -252,17 +278,6 @@ impl Schedule for V2 {
 
     fn rotation_path(&self, ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<String, Error> {
         v2::rotation::path_of(ctx, mount, name)
-    }
-
-    fn carry_over(
-        &self,
-        ctx: &mut Context<'_>,
-        txn: &mut Txn,
-        earlier: PreRestoreState<'_>,
-        mount_uuid: &str,
-        name: &str,
-    ) -> Result<(), Error> {
-        v2::rotation::carry_over(ctx, txn, earlier, mount_uuid, name)
     }
 }
 

@@ -4,7 +4,7 @@
 //! moment its uuid is no longer in the mount table.
 
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::{Barrier, Context, Error, Mount};
+use conclave_kernel::{Barrier, Context, Error, Mount, MountTable};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use zeroize::Zeroizing;
@@ -42,6 +42,12 @@ impl Address {
     }
 }
 
+/// The inverse of [`Address::of`]: the secret's path in that which its record is sealed with.
+pub(crate) fn secret_path(sealed_path: &str) -> Result<SecretPath, Error> {
+    let path = sealed_path.split_once('/').and_then(|(_, path)| SecretPath::parse(path).ok());
+    path.ok_or_else(conclave_kernel::stored::unknown)
+}
+
 pub(crate) fn read(context: &Context<'_>, key: &[u8]) -> Result<Option<Stored>, Error> {
     let Some(record) = context.view.get(key)? else { return Ok(None) };
     let opened = context.barrier.open(key, &record.sealed)?;
@@ -64,6 +70,14 @@ pub(crate) fn put(
 /// A transaction that fails if the mount is disabled, moved or set differently in between (I7).
 pub(crate) fn txn_guarded_by(context: &Context<'_>, mount: &Mount) -> Txn {
     let mut txn = Txn::default();
-    txn.require(conclave_kernel::mount::MountTable::record_key(context.barrier), mount.table_revision());
+    txn.require(MountTable::record_key(context.barrier), mount.table_revision());
     txn
+}
+
+/// A mount that has all its records, also one in the trash.
+pub(crate) fn find_mount(table: &MountTable, uuid: &str) -> Option<Mount> {
+    let trashed =
+        || table.trashed.iter().find(|trashed| trashed.record.uuid == uuid && !trashed.is_incomplete);
+    let live = table.iter().find(|mount| mount.uuid() == uuid).cloned();
+    live.or_else(|| trashed().map(|trashed| table.mount_of(trashed.record.clone())))
 }

@@ -3,8 +3,11 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use conclave_access::policy::Caller;
 use conclave_access::policy::iam::Action;
+use conclave_kernel::json_text::JsonText;
 use conclave_kernel::sorted_page::{ROWS_MAX, SortedPage};
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Mount, MountTable, Reply, fields};
@@ -15,7 +18,7 @@ use zeroize::Zeroizing;
 use crate::last_read::{self, HOUR_MS};
 use crate::rights::Place;
 use crate::store::{Location, Secret};
-use crate::v2::Meta;
+use crate::v2::{Meta, value};
 use crate::wiped::WipedValue;
 use crate::{rights, trashed};
 
@@ -137,7 +140,13 @@ impl<'a> Scope<'a> {
             {
                 return Ok(());
             }
-            let read_ms = last_read::of(ctx, secret.mount, &secret.path)?;
+            let mut read_ms = last_read::of(ctx, secret.mount, &secret.path)?;
+            // A primary is in use as long as one of its replicas is.
+            if secret.meta.as_ref().is_some_and(|meta| !meta.replicas.is_empty()) {
+                for mount in secret.other_regions(ctx, self.table)? {
+                    read_ms = read_ms.max(last_read::of(ctx, &mount, &secret.path)?);
+                }
+            }
             // People delete what this lists, so every doubt counts as a read: the rest of its hour, and all before reads were noted.
             let may_be_read_ms = read_ms.map_or(noted_since_ms, |hour_ms| hour_ms + HOUR_MS);
             let created_ms = secret.meta.as_ref().map_or(0, Meta::first_written_ms);
@@ -205,15 +214,20 @@ impl<'a> Scope<'a> {
         Ok(moved)
     }
 
-    /// `sys/secrets/find-value`: the versions that hold a value, also deleted ones and those in the trash.
-    pub fn find_value(&self, ctx: &Context<'_>, request: &Map<String, Value>) -> Result<Reply, Error> {
-        let given = Zeroizing::new(fields::text(request, "value")?.unwrap_or_default());
-        let wanted = given.trim();
-        if wanted.is_empty() {
-            return Err(Error::invalid("missing value"));
-        }
-        let (mut page, mac) = (SortedPage::of(request)?, ctx.barrier.token_mac(wanted.as_bytes()));
-        let mut look = |secret: &Secret<'_>, number: u64, text: &[u8], trash_id: Option<&str>| {
+    /// Adds the versions that hold a value, also deleted ones and those in the trash.
+    pub fn find_value(&self, ctx: &Context<'_>, wanted: &str, page: &mut SortedPage) -> Result<(), Error> {
+        let mac_of = |bytes: &[u8]| ctx.barrier.token_mac(bytes);
+        let printed = |fields: &WipedValue| mac_of(&JsonText::of(&fields.0).into_bytes());
+        // A cloud's client gets the whole value, so it may leak as JSON in any layout, or in base64.
+        let as_object = WipedValue::parse(wanted.as_bytes())
+            .ok()
+            .filter(|parsed| parsed.0.is_object())
+            .map(|parsed| printed(&parsed));
+        let unwrapped = Zeroizing::new(wanted.replace(['\r', '\n'], ""));
+        let as_base64 =
+            STANDARD.decode(&*unwrapped).ok().map(|bytes| mac_of(Zeroizing::new(bytes).trim_ascii()));
+        let mac = mac_of(wanted.as_bytes());
+        let mut look = |secret: &Secret<'_>, number: u64, value: value::Value, trash_id: Option<&str>| {
             // Even the search for a whole value confirms a guess.
             if Place::from(secret).is_denied(self.caller, &[Action::GetSecretValue]) {
                 return Ok(());
@@ -223,12 +237,22 @@ impl<'a> Scope<'a> {
             let finds_parts = wanted.len() >= PART_BYTES_MIN && self.may_read(secret, &["data"]);
             let holds = |found: &str| match finds_parts {
                 true => found.contains(wanted),
-                false => ctx.barrier.token_mac(found.trim().as_bytes()) == mac,
+                false => mac_of(found.trim().as_bytes()) == mac,
             };
-            let parsed = WipedValue::parse(text)?;
+            let (parsed, bytes) = (WipedValue::parse(&value.json)?, value.bytes()?);
+            let is_whole = as_object.is_some_and(|mac| mac == printed(&parsed))
+                || as_base64.is_some_and(|mac| mac == mac_of(bytes.trim_ascii()))
+                || match str::from_utf8(&bytes) {
+                    // A piece of the JSON text, and not just the name of a field.
+                    Ok(text) => wanted.contains('"') && holds(text),
+                    Err(_) => bytes.utf8_chunks().any(|chunk| finds_parts && holds(chunk.valid())),
+                };
             let fields =
                 parsed.0.as_object().into_iter().flatten().filter(|(_, field)| has_text(field, &holds));
-            let names: Vec<&String> = fields.map(|(name, _)| name).collect();
+            let mut names: Vec<&String> = fields.map(|(name, _)| name).collect();
+            if names.is_empty() && is_whole {
+                names.extend(parsed.0.as_object().into_iter().flat_map(Map::keys));
+            }
             if !names.is_empty() {
                 let state = match (trash_id, is_readable) {
                     (Some(_), _) => "in the trash",
@@ -254,8 +278,10 @@ impl<'a> Scope<'a> {
             self.locations().into_iter().map(|location| (location, None)).chain(of_trash)
         {
             self.each_at(ctx, &location, |secret| {
-                let mut versions = secret.stored_versions().into_iter();
-                versions.try_for_each(|number| look(&secret, number, &secret.read(ctx, number)?, trash_id))
+                let (mut versions, details) = (secret.stored_versions().into_iter(), secret.details()?);
+                versions.try_for_each(|number| {
+                    look(&secret, number, secret.value(ctx, &details, number)?, trash_id)
+                })
             })?;
             trashed::each(ctx, (location.mount, location.path.as_ref()), None, |path, entries| {
                 for entry in &entries {
@@ -263,19 +289,25 @@ impl<'a> Scope<'a> {
                     if !rights::may_name(self.caller, &secret) {
                         continue;
                     }
-                    for (number, text) in &entry.value.load(ctx, location.mount)?.versions {
-                        look(&secret, *number, text, Some(&entry.value.id))?;
+                    let details = secret.details()?;
+                    for (number, text) in entry.value.load(ctx, location.mount)?.versions {
+                        look(
+                            &secret,
+                            number,
+                            value::Value::from_stored(text, details.versions.get(&number)),
+                            Some(&entry.value.id),
+                        )?;
                     }
                 }
                 Ok(ControlFlow::Continue(()))
             })?;
         }
-        Ok(Reply::json(&page.into_json("versions")))
+        Ok(())
     }
 }
 
-/// As deep as a request's body may be.
-fn has_text(value: &Value, holds: &dyn Fn(&str) -> bool) -> bool {
+/// Whether any text or number in it is the wanted one. As deep as a request's body may be.
+pub fn has_text(value: &Value, holds: &dyn Fn(&str) -> bool) -> bool {
     match value {
         Value::String(text) => holds(text),
         Value::Number(number) => holds(number.as_str()),

@@ -4,13 +4,15 @@ use std::ops::ControlFlow;
 
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::scan::scan;
-use conclave_kernel::{Context, Error, Mount, MountTable, stored};
+use conclave_kernel::{Context, Error, Mount, MountTable};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use zeroize::Zeroizing;
 
 use crate::records::{self, Address};
-use crate::v2::{Author, Meta};
+use crate::v2::details::Details;
+use crate::v2::value::Value;
+use crate::v2::{Author, Meta, replicas};
 use crate::whole::WholeSecret;
 use crate::{trashed, v1, v2};
 
@@ -55,6 +57,22 @@ impl<'a> Location<'a> {
         self.each(ctx, None, moved).map(drop)
     }
 
+    /// Calls `visit` with the path of each replicated secret at and below it, and each other path at which that can be read.
+    pub fn each_replica(
+        &self,
+        ctx: &Context<'_>,
+        table: &MountTable,
+        mut visit: impl FnMut(&str, &str),
+    ) -> Result<(), Error> {
+        let replicated = |secret: Secret<'_>| {
+            for mount in secret.other_regions(ctx, table)? {
+                visit(&secret.shown(), &[mount.path(), secret.path.as_str()].concat());
+            }
+            Ok(ControlFlow::Continue(()))
+        };
+        self.each(ctx, None, replicated).map(drop)
+    }
+
     /// The rest of a path at or below this one, without a leading slash.
     pub(crate) fn relative<'p>(&self, path: &'p SecretPath) -> Option<&'p str> {
         let Some(own) = &self.path else { return Some(path.as_str()) };
@@ -89,12 +107,11 @@ impl<'a> Location<'a> {
             let from = from.filter(|from| **from > *prefix);
             let stopped = scan(ctx.view, &prefix, from, |key, record| {
                 let opened = ctx.barrier.open(key, &record.sealed)?;
-                let path = opened.path.split_once('/').and_then(|(_, path)| SecretPath::parse(path).ok());
                 let meta = match kind {
                     Kind::KvMeta => Some(Meta::from_payload(&opened.payload)?),
                     _ => mount.is_versioned().then(|| Meta::of_one(mount.upgraded_ms())),
                 };
-                visit(Secret { mount, path: path.ok_or_else(stored::unknown)?, meta })
+                visit(Secret { mount, path: records::secret_path(&opened.path)?, meta })
             })?;
             if stopped.is_some() {
                 return Ok(stopped);
@@ -153,6 +170,22 @@ impl<'a> Secret<'a> {
         self.meta.as_ref().map_or(&[], |meta| &meta.former_paths)
     }
 
+    /// The mounts of its replicas; for a replica, those of its primary and the other replicas.
+    pub(crate) fn other_regions(&self, ctx: &Context<'_>, table: &MountTable) -> Result<Vec<Mount>, Error> {
+        let Some(meta) = &self.meta else { return Ok(Vec::new()) };
+        let primary = replicas::primary(ctx, table, (self.mount, &self.path), meta)?;
+        let (home, meta) = primary.as_ref().map_or((self.mount, meta), |(home, meta)| (home, meta));
+        let mut mounts = Vec::from_iter(primary.is_some().then(|| home.clone()));
+        for link in meta.replicas.iter().filter(|link| link.mount_uuid != self.mount.uuid()) {
+            if let Some(mount) = link.mount(table)
+                && v2::whole::meta(ctx, &mount, &self.path)?.is_some_and(|replica| link.joins(home, &replica))
+            {
+                mounts.push(mount);
+            }
+        }
+        Ok(mounts)
+    }
+
     /// Notes in `whole`, which is this secret's content, that it leaves this path.
     pub(crate) fn note_move(&self, whole: &mut WholeSecret) {
         let (Some(mut meta), shown) = (self.meta.clone(), self.shown()) else { return };
@@ -174,6 +207,15 @@ impl<'a> Secret<'a> {
 
     pub(crate) fn is_readable(&self, number: u64, now_ms: u64) -> bool {
         self.meta.as_ref().map_or(number == Meta::FIRST, |meta| meta.is_readable(number, now_ms))
+    }
+
+    pub(crate) fn details(&self) -> Result<Details, Error> {
+        self.meta.as_ref().map_or_else(|| Ok(Details::default()), Meta::details)
+    }
+
+    /// One of its stored versions. `details` are its own.
+    pub(crate) fn value(&self, ctx: &Context<'_>, details: &Details, number: u64) -> Result<Value, Error> {
+        Ok(Value::from_stored(self.read(ctx, number)?, details.versions.get(&number)))
     }
 
     /// The JSON text of one of its stored versions.

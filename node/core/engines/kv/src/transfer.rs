@@ -25,6 +25,8 @@ use crate::{last_read, rights};
 /// A batch ends with so many secrets, or with the one that brings it to so many bytes.
 const BATCH_SECRETS: usize = 256;
 const BATCH_BYTES: usize = 1024 * 1024;
+/// Secrets that a survey warns of.
+const WARNINGS_MAX: usize = 20;
 /// Targets that a survey names.
 const NAMED_MAX: usize = 1_000;
 
@@ -55,10 +57,13 @@ pub struct Survey {
     pub total: u64,
     /// Their versions that are not destroyed.
     pub versions: u64,
-    /// Secrets that the target has already, with the same versions.
+    /// Secrets that the target has already, with the same versions, labels and settings.
     pub unchanged: u64,
     /// The first of the secrets to write, by their new paths.
     pub paths: Vec<String>,
+    /// What the target does not get.
+    #[serde(skip)]
+    pub warnings: Vec<String>,
 }
 
 pub struct Batch {
@@ -94,12 +99,12 @@ pub fn handle(
     let shown_target = target.shown();
     let transfer = Transfer { caller, requester, source, backup: None, target, selection, moves };
     let from = fields::cursor(request)?;
-    let mut data = match from {
-        None => json!(transfer.survey(ctx)?),
-        Some(_) => json!({}),
-    };
+    let survey = from.is_none().then(|| transfer.survey(ctx)).transpose()?;
+    let mut data = survey.as_ref().map_or_else(|| json!({}), |survey| json!(survey));
     data["to"] = shown_target.into();
-    let warnings = Vec::from_iter(transfer.warning());
+    let warnings = Vec::from_iter(
+        transfer.warning().into_iter().chain(survey.into_iter().flat_map(|survey| survey.warnings)),
+    );
     if flag("dry_run")? {
         return Ok(Reply { warnings, ..Reply::json(&data) }.into());
     }
@@ -127,6 +132,9 @@ impl<'a> Transfer<'a> {
                     survey.unchanged += 1;
                     continue;
                 };
+                if survey.warnings.len() < WARNINGS_MAX {
+                    survey.warnings.extend(self.at_source(ctx, |ctx| self.loss(ctx, secret))?);
+                }
                 survey.total += 1;
                 survey.versions += secret.stored_versions().len() as u64;
                 if survey.paths.len() < NAMED_MAX {
@@ -187,6 +195,26 @@ impl<'a> Transfer<'a> {
         (target.is_versioned() && after_s > 0).then(|| {
             format!("{} deletes versions after {}: these as well", target.path(), duration::format_s(after_s))
         })
+    }
+
+    /// What a secret's readers would miss at the target.
+    fn loss(&self, ctx: &Context<'_>, secret: &Secret<'_>) -> Result<Option<String>, Error> {
+        let Some(meta) = secret.meta.as_ref().filter(|meta| meta.is_used_by_clouds()) else {
+            return Ok(None);
+        };
+        let (shown, target) = (secret.shown(), self.target.mount);
+        if let Some(number) = meta.readable_version(ctx.now_ms).filter(|_| !target.is_versioned())
+            && !secret.value(ctx, &meta.details()?, number)?.is_derivable()
+        {
+            return Ok(Some(format!(
+                "{shown} has a form or content type for the clouds' clients, and {} keeps only its fields",
+                target.path()
+            )));
+        }
+        let was_replicated = self.backup.is_some() && !meta.replicas.is_empty();
+        Ok(was_replicated.then(|| {
+            format!("{shown} comes back without its replicas: ReplicateSecretToRegions makes them again")
+        }))
     }
 
     fn at_source<T>(&self, ctx: &mut Context<'_>, read: impl FnOnce(&Context<'_>) -> T) -> T {
@@ -279,14 +307,15 @@ impl<'a> Transfer<'a> {
             self.check_move(ctx, secret, &path)?;
         }
         let Some(existing) = Secret::find(ctx, mount, path.clone())? else { return Ok(Some(path)) };
-        if !self.moves
-            && rights::may_read(self.caller, &existing, "data")
-            && self.is_same(ctx, secret, &existing)?
-        {
-            return Ok(None);
+        let mut differences = String::new();
+        if !self.moves && rights::may_read(self.caller, &existing, "data") {
+            match &self.differences(ctx, secret, &existing)?[..] {
+                [] => return Ok(None),
+                found => differences = format!(". It differs in its {}", found.join(", ")),
+            }
         }
         Err(Error::invalid(format!(
-            "{} exists already, and nothing is overwritten: delete it first, or choose another target",
+            "{} exists already, and nothing is overwritten: delete it first, or choose another target{differences}",
             existing.shown()
         )))
     }
@@ -317,30 +346,67 @@ impl<'a> Transfer<'a> {
                 self.target.mount.path()
             )));
         }
-        Ok(())
+        self.loss(ctx, secret)?
+            .map_or(Ok(()), |loss| Err(Error::invalid(format!("{loss}: copy it, and then delete it"))))
     }
 
-    /// Whether both have the same data, in as many versions as both mounts keep.
-    fn is_same(
+    /// What the target has otherwise, as far as both mounts keep it.
+    fn differences(
         &self,
         ctx: &mut Context<'_>,
         source: &Secret<'_>,
         target: &Secret<'_>,
-    ) -> Result<bool, Error> {
-        let now_ms = ctx.now_ms;
-        let compared = |secret: &Secret<'_>| match source.meta.is_some() && target.meta.is_some() {
-            true => secret.stored_versions(),
-            false => Vec::from_iter(secret.readable_version(now_ms)),
+    ) -> Result<Vec<&'static str>, Error> {
+        let (now_ms, metas) = (ctx.now_ms, source.meta.as_ref().zip(target.meta.as_ref()));
+        let compared = |secret: &Secret<'_>| match metas {
+            Some(_) => secret.stored_versions(),
+            None => Vec::from_iter(secret.readable_version(now_ms)),
         };
         let (ours, theirs) = (compared(source), compared(target));
-        for (our, their) in ours.iter().zip(&theirs) {
-            if source.is_readable(*our, now_ms) != target.is_readable(*their, now_ms)
-                || self.at_source(ctx, |ctx| source.read(ctx, *our))? != target.read(ctx, *their)?
-            {
-                return Ok(false);
+        let (our_details, their_details) = (source.details()?, target.details()?);
+        if ours.len() != theirs.len() || (metas.is_some() && ours != theirs) {
+            return Ok(vec!["versions"]);
+        }
+        for (&our, &their) in ours.iter().zip(&theirs) {
+            let value = self.at_source(ctx, |ctx| source.value(ctx, &our_details, our))?;
+            let other = target.value(ctx, &their_details, their)?;
+            let is_same =
+                if target.meta.is_some() { value.is_same(&other) } else { value.json == other.json };
+            if !is_same || source.is_readable(our, now_ms) != target.is_readable(their, now_ms) {
+                return Ok(vec!["versions"]);
             }
         }
-        Ok(ours.len() == theirs.len())
+        let Some((our, their)) = metas else { return Ok(Vec::new()) };
+        let settings = |meta: &Meta| {
+            (meta.max_versions, meta.cas_required, meta.metadata_cas_required, meta.delete_version_after_s)
+        };
+        // A time that has passed is put off when the secret comes back.
+        let is_other_time = |our_ms: u64, their_ms: u64| {
+            our_ms != their_ms && !((1..=now_ms).contains(&our_ms) && their_ms != 0)
+        };
+        let has_other_ids = our.arn_suffix(&our_details) != their.arn_suffix(&their_details)
+            || ours
+                .iter()
+                .any(|&number| our.id_of(&our_details, number) != their.id_of(&their_details, number));
+        let aspects = [
+            ("current version", our.current() != their.current()),
+            ("staging labels", our.stages(&our_details).ne(their.stages(&their_details))),
+            ("tags (custom metadata)", our.custom_metadata != their.custom_metadata),
+            (
+                "resource policy",
+                our.resource_policy != their.resource_policy
+                    || our.principal_bindings != their.principal_bindings,
+            ),
+            ("description", our_details.description != their_details.description),
+            ("settings", settings(our) != settings(their) || our_details.settings != their_details.settings),
+            (
+                "time of removal",
+                is_other_time(our.expires_ms, their.expires_ms)
+                    || is_other_time(our.purge_ms, their.purge_ms),
+            ),
+            ("ARN or version IDs", self.backup.is_some() && our.is_used_by_clouds() && has_other_ids),
+        ];
+        Ok(aspects.into_iter().filter(|(_, differs)| *differs).map(|(name, _)| name).collect())
     }
 
     fn nothing_there(&self) -> Error {

@@ -113,7 +113,11 @@ impl Cluster {
             let reply = match question {
                 "search" => scope.search(ctx, &request),
                 "report" => scope.report(ctx, &request),
-                _ => scope.find_value(ctx, &request),
+                _ => {
+                    let mut page = conclave_kernel::sorted_page::SortedPage::of(&request)?;
+                    scope.find_value(ctx, request["value"].as_str().unwrap().trim(), &mut page)?;
+                    Ok(conclave_kernel::Reply::json(&page.into_json("versions")))
+                }
             };
             reply.map(Plan::from)
         });

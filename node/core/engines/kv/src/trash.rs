@@ -1,24 +1,31 @@
 //! Lists, restores and purges the secrets in the trash.
+//!
+//! Those that a cloud's API has scheduled for deletion count too. They stay at their paths, and have the ID [`SCHEDULED`].
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use conclave_access::policy::Caller;
 use conclave_kernel::plan::Requester;
 use conclave_kernel::sorted_page::SortedPage;
 use conclave_kernel::time::time_text;
-use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, Stored, fields};
+use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply, Stored, fields};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use serde_json::{Map, Value, json};
 
+use crate::cloud;
 use crate::rights::{self, Place};
 use crate::store::{Location, Secret};
 use crate::trashed::{self, Entry};
-use crate::v2::Author;
+use crate::v2::{Author, removal};
 
 /// A batch ends with so many paths, or with the one that brings it to so many bytes.
 const BATCH_PATHS: usize = 256;
 const BATCH_BYTES: usize = 1024 * 1024;
+const SCHEDULED: &str = "scheduled";
+/// A cursor behind all keys: only secrets that are scheduled for deletion are left.
+const BEHIND_ALL: [u8; 2] = [u8::MAX; 2];
 
 type Selected = Vec<(SecretPath, Vec<Stored<Entry>>)>;
 
@@ -54,7 +61,36 @@ pub fn list(
             Ok(ControlFlow::Continue(()))
         })?;
     }
-    Ok(())
+    removal::each(ctx, &mut |uuid, path| {
+        let Some(mount) = table.iter().find(|mount| mount.uuid() == uuid && may_match(mount.path())) else {
+            return Ok(());
+        };
+        let found = scheduled(ctx, mount, path)?
+            .filter(|secret| secret.shown().starts_with(prefix) && rights::may_name(caller, secret));
+        if let Some(secret @ Secret { meta: Some(meta), .. }) = &found {
+            page.add(format!("{} {:020} {SCHEDULED}", secret.shown(), meta.deleted_ms), || {
+                json!({
+                    "path": secret.shown(),
+                    "type": "secret",
+                    "id": SCHEDULED,
+                    "versions": meta.stored_versions().count(),
+                    "deleted_by": meta.deleted_by,
+                    "deleted_time": time_text(meta.deleted_ms),
+                    "purge_time": meta.removal_ms().map(time_text),
+                })
+            });
+        }
+        Ok(())
+    })
+}
+
+fn scheduled<'m>(ctx: &Context<'_>, mount: &'m Mount, path: SecretPath) -> Result<Option<Secret<'m>>, Error> {
+    Ok(Secret::find(ctx, mount, path)?
+        .filter(|secret| secret.meta.as_ref().is_some_and(|meta| meta.deleted_ms != 0)))
+}
+
+fn require_undelete(caller: &Caller, place: Place<'_>) -> Result<(), Error> {
+    place.require(caller, &place.right(Operation::Write, "undelete"), "undelete")
 }
 
 /// Those of the entries of a path that an answer may name. Each has the tags and the policy that its secret had.
@@ -107,7 +143,13 @@ impl<'a> Selection<'a> {
         target: Option<Location<'_>>,
     ) -> Result<Plan, Error> {
         let target = target.unwrap_or_else(|| self.source.clone());
-        let (selected, mut next) = self.select(ctx, BATCH_PATHS, rights::require_read)?;
+        let is_in_place = target.mount.uuid() == self.source.mount.uuid() && target.path == self.source.path;
+        let scheduled = if is_in_place { self.scheduled(ctx, require_undelete)? } else { BTreeSet::new() };
+        let (selected, mut next) = match self.is_recursive || scheduled.is_empty() {
+            true => self.select(ctx, BATCH_PATHS, rights::require_read)?,
+            false => Default::default(),
+        };
+        self.check_found(ctx, selected.len() + scheduled.len())?;
         let mut txn = target.mount.guarded_txn(ctx);
         let (mut restored, mut in_use, mut bytes) = (0_u64, 0_u64, 0);
         for (done, (path, entries)) in selected.iter().enumerate() {
@@ -149,18 +191,97 @@ impl<'a> Selection<'a> {
                 }
             }
         }
+        if next.is_none() {
+            for (done, path) in scheduled.into_iter().enumerate() {
+                // A dry run changes nothing, so it would find the same again.
+                if !self.is_dry_run {
+                    if done == BATCH_PATHS || (done > 0 && txn.size_bytes() >= BATCH_BYTES) {
+                        next = Some(BEHIND_ALL.to_vec());
+                        break;
+                    }
+                    let mut secret = cloud::Secret::load(ctx, target.mount, path)?.ok_or(Error::NotFound)?;
+                    secret.cancel_deletion();
+                    txn.append(secret.save(ctx)?);
+                }
+                restored += 1;
+            }
+        }
         Ok(self.answer(txn, json!({ "secrets": restored, "in_use": in_use }), next))
     }
 
-    /// Purges all entries of each path.
-    pub fn plan_purge(&self, ctx: &Context<'_>) -> Result<Plan, Error> {
+    /// Purges all entries of each path. A scheduled deletion promises its owner time to recover, so it must be named alone.
+    pub fn plan_purge(&self, ctx: &mut Context<'_>) -> Result<Plan, Error> {
         let (selected, next) = self.select(ctx, BATCH_PATHS, rights::require_delete)?;
         let mut txn = Txn::default();
         for (path, entries) in &selected {
             entries.iter().for_each(|entry| trashed::remove(ctx, &mut txn, self.source.mount, path, entry));
         }
-        let purged: usize = selected.iter().map(|(_, entries)| entries.len()).sum();
-        Ok(self.answer(txn, json!({ "secrets": purged }), next))
+        let mut purged: usize = selected.iter().map(|(_, entries)| entries.len()).sum();
+        let mut scheduled =
+            if self.from.is_none() { self.scheduled(ctx, rights::require_delete)? } else { BTreeSet::new() };
+        self.check_found(ctx, purged + scheduled.len())?;
+        if purged == 0
+            && !self.is_recursive
+            && let Some(path) = scheduled.pop_first()
+        {
+            purged += usize::from(crate::v2::whole::remove(ctx, &mut txn, self.source.mount, &path)?);
+        }
+        let mut plan = self.answer(txn, json!({ "secrets": purged }), next);
+        plan.reply.warnings.extend((!scheduled.is_empty()).then(|| {
+            format!("Secrets that a cloud's API has scheduled for deletion stay until each is purged by its path: {}", scheduled.len())
+        }));
+        Ok(plan)
+    }
+
+    /// The selected secrets that are scheduled for deletion, and for which the caller has a right. More than a batch, if there are.
+    fn scheduled(
+        &self,
+        ctx: &Context<'_>,
+        require: fn(&Caller, Place<'_>) -> Result<(), Error>,
+    ) -> Result<BTreeSet<SecretPath>, Error> {
+        let (mount, mut paths) = (self.source.mount, BTreeSet::new());
+        let mut add = |uuid: &str, path: SecretPath| {
+            if uuid == mount.uuid()
+                && self.source.relative(&path).is_some()
+                && (self.is_dry_run || paths.len() <= BATCH_PATHS)
+                && let Some(secret) = scheduled(ctx, mount, path)?
+                && (!self.is_recursive || rights::may_name(self.caller, &secret))
+                && require(self.caller, (&secret).into()).is_ok()
+            {
+                paths.insert(secret.path);
+            }
+            Ok(())
+        };
+        match &self.source.path {
+            _ if self.id.as_ref().is_some_and(|id| id != SCHEDULED) => {}
+            _ if self.is_recursive => removal::each(ctx, &mut add)?,
+            Some(path) => add(mount.uuid(), path.clone())?,
+            None => {}
+        }
+        Ok(paths)
+    }
+
+    /// Refuses a request whose first batch has nothing to do.
+    fn check_found(&self, ctx: &Context<'_>, count: usize) -> Result<(), Error> {
+        if count > 0 || self.from.is_some() {
+            return Ok(());
+        }
+        let (shown, path) = (self.source.shown(), self.source.path.clone());
+        let found = path.map(|path| Secret::find(ctx, self.source.mount, path)).transpose()?.flatten();
+        let meta = found
+            .filter(|secret| rights::may_read(self.caller, secret, "data"))
+            .and_then(|secret| secret.meta);
+        let current = meta.and_then(|meta| meta.version(meta.current()));
+        if let Some(version) = current.filter(|version| !version.destroyed && version.is_deleted(ctx.now_ms))
+        {
+            return Err(Error::invalid(format!(
+                "{shown} is deleted, but still at its path. To bring it back there: conclave kv undelete -versions={} {}",
+                version.number,
+                conclave_kernel::shell::quoted(&shown)
+            )));
+        }
+        let hint = if self.is_recursive { "" } else { ". For a folder, use -recursive" };
+        Err(Error::invalid(format!("the trash has nothing at {shown}: see 'conclave trash list'{hint}")))
     }
 
     fn answer(&self, txn: Txn, mut data: Value, next: Option<Vec<u8>>) -> Plan {
@@ -201,13 +322,6 @@ impl<'a> Selection<'a> {
             }
             Some(path) => drop(add(path.clone(), trashed::at(ctx, mount, path)?)?),
             None => {}
-        }
-        if selected.is_empty() && self.from.is_none() {
-            let (shown, hint) =
-                (self.source.shown(), if self.is_recursive { "" } else { ". For a folder, use -recursive" });
-            return Err(Error::invalid(format!(
-                "the trash has nothing at {shown}: see 'conclave trash list'{hint}"
-            )));
         }
         Ok((selected, next))
     }

@@ -11,6 +11,7 @@ use std::ops::ControlFlow;
 
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::crypto::{Kind, after_prefix, parent_key};
+use conclave_kernel::restore::kept_state_warning;
 use conclave_kernel::scan::scan;
 use conclave_kernel::trash::{Deletion, undo_hint};
 use conclave_kernel::{Context, Error, Mount, Reply, Request, Stored, stored};
@@ -44,7 +45,7 @@ pub(crate) fn keep(
 ) -> Result<Reply, Error> {
     let deletion = Deletion::of(request.query, request.requester)?;
     let Some(purge_ms) = deletion.purge_ms(mount.trash_retention_s, ctx.now_ms) else {
-        return Ok(Reply::no_content());
+        return Ok(Reply { warnings: Vec::from_iter(kept_state_warning(ctx)?), ..Reply::no_content() });
     };
     let (secret, id) = (load(ctx)?, new_uuid(ctx));
     let mut records = Vec::new();
@@ -146,6 +147,24 @@ pub(crate) fn remove(
     txn.require(key.clone(), entry.revision);
     txn.delete(key);
     records.iter().for_each(|number| txn.delete(version_key(ctx, mount, id, *number)));
+}
+
+/// Takes versions out of an entry. `metadata` must have them as destroyed.
+pub(crate) fn drop_versions(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    (mount, path): (&Mount, &SecretPath),
+    Stored { value: mut entry, expires_at_ms, .. }: Stored<Entry>,
+    numbers: &[u64],
+    metadata: &[u8],
+) -> Result<(), Error> {
+    entry.records.retain(|number| !numbers.contains(number));
+    numbers.iter().for_each(|number| txn.delete(version_key(ctx, mount, &entry.id, *number)));
+    let key = version_key(ctx, mount, &entry.id, METADATA);
+    let sealed = ctx.barrier.seal(&key, "", metadata, ctx.rng)?;
+    txn.put_until(key, sealed, expires_at_ms);
+    let key = entry_key(ctx, mount, path, &entry.id);
+    stored::put(ctx, txn, &key, path.as_str(), &entry, expires_at_ms)
 }
 
 fn entry_key(ctx: &Context<'_>, mount: &Mount, path: &SecretPath, id: &str) -> Vec<u8> {

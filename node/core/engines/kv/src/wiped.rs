@@ -5,10 +5,10 @@ use serde_json::Value;
 use zeroize::Zeroize as _;
 
 /// A parsed secret: its texts are wiped when it is dropped.
-pub(crate) struct WipedValue(pub(crate) Value);
+pub struct WipedValue(pub Value);
 
 impl WipedValue {
-    pub(crate) fn parse(json_text: &[u8]) -> Result<Self, Error> {
+    pub fn parse(json_text: &[u8]) -> Result<Self, Error> {
         serde_json::from_slice(json_text)
             .map(Self)
             .map_err(|_| Error::Corrupt("a version's record is not JSON".to_owned()))

@@ -25,6 +25,18 @@ impl Arns {
         })
     }
 
+    /// The agent also reads mounts that have no region. Their ARNs are for the agent alone.
+    pub(super) fn for_reader(ctx: &Context<'_>, secret: &Secret<'_>) -> Result<String, Error> {
+        match Self::of(ctx, secret.mount) {
+            Err(Error::Invalid(_)) => {
+                let (mount, name) =
+                    (secret.mount.path().trim_end_matches('/'), name_of(secret.path.as_str()));
+                Ok(format!("arn:aws:secretsmanager:conclave:{mount}:secret:{name}"))
+            }
+            arns => Ok(arns?.arn(secret)),
+        }
+    }
+
     pub(crate) fn arn(&self, secret: &Secret<'_>) -> String {
         [&self.prefix, name_of(secret.path.as_str()), "-", &secret.arn_suffix()].concat()
     }

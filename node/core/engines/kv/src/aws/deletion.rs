@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::target::{ARN, HAS_FALLBACK};
 use super::{Arns, Input, arn, errors, existing, find, live, name_of, named, seconds};
-use crate::cloud::{Request, Secret, reply};
+use crate::cloud::{Request, Secret, State, reply};
 
 /// The longest is the default.
 const WINDOW_DAYS: RangeInclusive<i64> = 7..=30;
@@ -34,7 +34,7 @@ pub(super) fn delete(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
             )
         })?;
     let (mut secret, purge_ms) = (live(ctx, request)?, ctx.now_ms + days.unsigned_abs() * DAY_MS);
-    secret.plan_deletion(ctx.now_ms, purge_ms)?;
+    secret.plan_deletion(ctx.now_ms, purge_ms, request.author())?;
     let mut json = named(ctx, &secret)?;
     json["DeletionDate"] = seconds(purge_ms).into();
     Ok(reply(secret.save(ctx)?, &json))
@@ -69,6 +69,17 @@ fn has_other_reading(ctx: &Context<'_>, request: &Request<'_>) -> Result<bool, E
 
 pub(super) fn restore(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
     let mut secret = existing(ctx, request)?;
-    secret.cancel_deletion();
+    // Each call undoes one deletion: a version that was disabled before the secret was deleted stays so.
+    match secret.current(ctx).map(|current| (current.number, current.state)) {
+        _ if secret.deletion().is_some() => secret.cancel_deletion(),
+        Some((number, State::Disabled)) => secret.set_state(ctx, number, State::Enabled)?,
+        Some((_, State::Destroyed)) => {
+            return Err(errors::invalid_request(
+                "The current version of the secret is destroyed, and can't be restored. Write a new one with \
+                 PutSecretValue, or move AWSCURRENT with UpdateSecretVersionStage.",
+            ));
+        }
+        Some((_, State::Enabled)) | None => {}
+    }
     Ok(reply(secret.save(ctx)?, &named(ctx, &secret)?))
 }

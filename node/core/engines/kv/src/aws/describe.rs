@@ -50,7 +50,6 @@ fn described(
 ) -> Result<Map<String, Value>, Error> {
     let text = |text: String| (!text.is_empty()).then_some(Value::String(text));
     let time = |time_ms: Option<u64>| time_ms.map(|time_ms| seconds(time_ms).into());
-    let tags = secret.tags().iter().map(|(key, value)| json!({ "Key": key, "Value": value }));
     let mut versions = Map::new();
     for (_, number) in secret.stages() {
         if let Some(version) = secret.version(ctx, number).filter(|version| version.state == State::Enabled) {
@@ -65,11 +64,16 @@ fn described(
         ("CreatedDate", time(Some(secret.created_ms()))),
         ("LastChangedDate", time(Some(secret.updated_ms()))),
         ("LastAccessedDate", time(secret.last_read_ms(ctx)?.map(|hour_ms| hour_ms / DAY_MS * DAY_MS))),
-        ("DeletedDate", time(secret.deletion().map(|deletion| deletion.deleted_ms))),
-        ("Tags", (!secret.tags().is_empty()).then(|| tags.collect())),
+        ("DeletedDate", time(secret.deleted_ms(ctx))),
+        ("Tags", tags(secret)),
         (stages_key, (!versions.is_empty()).then(|| versions.into())),
     ];
     Ok(members.into_iter().filter_map(|(name, value)| value.map(|value| (name.to_owned(), value))).collect())
+}
+
+fn tags(secret: &Secret<'_>) -> Option<Value> {
+    let tags = secret.tags().iter().map(|(key, value)| json!({ "Key": key, "Value": value }));
+    (!secret.tags().is_empty()).then(|| tags.collect())
 }
 
 #[derive(Serialize)]
@@ -88,30 +92,38 @@ pub(super) fn list(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan,
         ("last-changed-date", Order::Changed),
         ("name", Order::Name),
     ];
+    let filters = Filters::of(input)?;
+    // Members of earlier releases forward any operation that a client names, with any path.
+    let is_judged =
+        |folders: &Vec<String>| folders[0].trim_end_matches('/') == request.name.trim_end_matches('/');
+    let folders = Some(filters.folders()).filter(is_judged).unwrap_or_else(|| vec![request.name.to_owned()]);
     let listing = Listing {
+        folders: &folders,
         order: input.choice("SortBy", &orders)?.unwrap_or(Order::Created),
         descending: input.choice("SortOrder", &[("asc", false), ("desc", true)])?.unwrap_or(false),
         size: input.count("MaxResults", PAGE_MAX)?.unwrap_or(PAGE_MAX.into()),
         token: input.text("NextToken", NEXT_TOKEN_CHARS)?,
         bad_token: errors::bad_next_token,
     };
-    let (filters, includes_deleted) =
-        (Filters::of(input)?, input.flag("IncludePlannedDeletion")?.unwrap_or(false));
+    let includes_deleted = input.flag("IncludePlannedDeletion")?.unwrap_or(false);
     let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
     let region = settings.region_of(request.mount.path()).unwrap_or_default();
     let is_wanted = |listed: &Listed<'_>| {
-        (includes_deleted || listed.secret.deletion().is_none()) && filters.admit(listed, region)
+        // Clients get each secret that is listed, and fail as a whole if one has lost its value.
+        let is_live = listed.secret.deletion().is_none()
+            && listed.secret.current(ctx).is_none_or(|current| current.state == State::Enabled);
+        (includes_deleted || is_live) && filters.admit(listed, region)
     };
     let arns = Arns::of(ctx, request.mount)?;
     let (page, next_token) =
         listing.page(ctx, request, |path| filters.admit_name(name_of(path)), is_wanted)?;
     let has_rotations = crate::v2::rotation::is_used(ctx, request.mount)?;
     let mut secret_list = Vec::with_capacity(page.len());
-    for Listed { secret, is_described } in &page {
+    for Listed { secret, is_described, shows_tags } in &page {
         let mut json = if *is_described {
             described(ctx, (secret, region), "SecretVersionsToStages")?
         } else {
-            Map::new()
+            Map::from_iter(tags(secret).filter(|_| *shows_tags).map(|tags| ("Tags".to_owned(), tags)))
         };
         if *is_described && has_rotations {
             rotation::describe(ctx, request, secret, (&mut json, "SecretVersionsToStages"))?;

@@ -1,5 +1,7 @@
 //! The filters of `ListSecrets`. A secret must pass all of them, and each by one of its values.
 
+use std::collections::BTreeSet;
+
 use conclave_kernel::Error;
 use conclave_proto::path::SecretPath;
 
@@ -80,12 +82,25 @@ impl Filters {
         self.by_name().all(|filter| filter.admits(|prefix| name.starts_with(prefix)))
     }
 
-    /// To a caller who may not read its metadata, a secret has none.
+    /// The folders that all admitted secrets are in, each with its slash; at least one. So callers who may list only these can, and
+    /// others are not read.
+    pub(super) fn folders(&self) -> Vec<String> {
+        let folder = |prefix: &String| {
+            let path = path_of(prefix);
+            let (folder, _) = path.rsplit_once('/').filter(|_| !prefix.starts_with('!'))?;
+            SecretPath::parse(folder).is_ok().then(|| format!("{folder}/"))
+        };
+        let of_filter = |filter: &Filter| filter.values.iter().map(folder).collect::<Option<BTreeSet<_>>>();
+        let fewest = self.by_name().filter_map(of_filter).min_by_key(BTreeSet::len);
+        fewest.map_or_else(|| vec![String::new()], Vec::from_iter)
+    }
+
+    /// What the caller may not read of a secret, it does not have.
     pub(super) fn admit(&self, listed: &Listed<'_>, region: &str) -> bool {
         let (name, secret) =
             (name_of(listed.secret.path.as_str()), listed.is_described.then_some(&listed.secret));
         let description = secret.map_or("", |secret| secret.description());
-        let tags = || secret.into_iter().flat_map(|secret| secret.tags());
+        let tags = || listed.secret.tags().iter().filter(|_| listed.shows_tags);
         self.0.iter().all(|filter| {
             filter.admits(|wanted| match filter.key {
                 Attribute::Name => name.starts_with(wanted),
@@ -104,18 +119,6 @@ impl Filters {
             })
         })
     }
-}
-
-/// The folder that all secrets are in which the filters admit, with its slash. So callers who may list only that can, and
-/// others are not read.
-pub(super) fn folder(input: Input<'_>) -> Result<String, Error> {
-    let folder = |filter: &Filter| {
-        let [prefix] = &filter.values[..] else { return None };
-        let path = path_of(prefix);
-        let (folder, _) = path.rsplit_once('/').filter(|_| !prefix.starts_with('!'))?;
-        SecretPath::parse(folder).is_ok().then(|| format!("{folder}/"))
-    };
-    Ok(Filters::of(input)?.by_name().find_map(folder).unwrap_or_default())
 }
 
 /// Whether each word of `wanted` begins a word in one of the texts, in upper or lower case.

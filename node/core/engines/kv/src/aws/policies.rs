@@ -50,6 +50,12 @@ pub(super) fn put(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, 
             Finding::Public(_) | Finding::IdleAllow(_) => {}
         }
     }
+    conclave_access::principals::bind(
+        ctx,
+        &secret.meta.resource_policy,
+        &document,
+        &mut secret.meta.principal_bindings,
+    )?;
     text.clone_into(&mut secret.meta.resource_policy);
     Ok(reply(secret.save(ctx)?, &answer(ctx, &secret, name)?))
 }
@@ -58,6 +64,7 @@ pub(super) fn delete(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
     let name = policy_name(Input::of(request)?)?;
     let mut secret = to_change(ctx, request)?;
     secret.meta.resource_policy.clear();
+    secret.meta.principal_bindings.clear();
     Ok(reply(secret.save(ctx)?, &answer(ctx, &secret, name)?))
 }
 

@@ -149,7 +149,7 @@ pub(super) fn remove(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
         let link = secret.meta.replicas.remove(place.ok_or_else(|| {
             errors::invalid_parameter(format_args!("The secret is not replicated to the region {region}."))
         })?);
-        let Some(mount) = link.mount(&table) else { continue };
+        let Some(mount) = &link.mount(&table) else { continue };
         if let Some(replica) = Secret::load(ctx, mount, secret.path.clone())?
             .filter(|other| link.joins(request.mount, &other.meta))
         {
@@ -172,8 +172,8 @@ pub(super) fn stop(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan,
         )
     })?;
     let (table, mut txn) = (MountTable::load(ctx.view, ctx.barrier)?, secret.save(ctx)?);
-    let primary =
-        link.mount(&table).map(|mount| Secret::load(ctx, mount, secret.path.clone())).transpose()?;
+    let mount = link.mount(&table);
+    let primary = mount.as_ref().map(|mount| Secret::load(ctx, mount, secret.path.clone())).transpose()?;
     if let Some(mut primary) = primary.flatten() {
         primary
             .meta
@@ -197,10 +197,7 @@ fn statuses(ctx: &Context<'_>, secret: &Secret<'_>, written: &[String]) -> Resul
         };
         let (status, message) = match status {
             Status::InSync => ("InSync", "Replication succeeded"),
-            Status::Behind => (
-                "Failed",
-                "The replica has missed a change while its mount was disabled: replicate to the region again.",
-            ),
+            Status::Behind => ("Failed", "The replica has missed a change: replicate to the region again."),
             Status::NoMount => {
                 ("Failed", "The mount of the region is disabled: restore it, or remove the region.")
             }

@@ -1,12 +1,12 @@
 //! Says which request to the engine an operation of AWS is, from its name and its JSON.
 
 use conclave_kernel::cloud_apis::{Api, CloudOperation};
-use conclave_kernel::{Error, Operation, Query};
+use conclave_kernel::{Context, Error, MountTable, Operation, Query};
 use conclave_proto::path::SecretPath;
 use serde_json::{Map, Value};
 
 use super::{ACTIONS, Input, arn, errors, filters, path_of};
-use crate::cloud::Action;
+use crate::cloud::{Action, Secret};
 
 /// The query parameter with the ARN that the client has given: only the secret that has it is meant.
 pub(super) const ARN: &str = "arn";
@@ -26,9 +26,43 @@ pub struct Target {
     pub query: Query,
     /// That of the ARN, if the secret is named by one.
     pub region: Option<String>,
-    /// `...:secret:db-secret` is the ARN of `db`, or that of `db-secret` without its suffix. This is the second reading, for when
-    /// the first is not found or not allowed.
+    /// `...:secret:db-secret` is the ARN of `db`, or that of `db-secret` without its suffix. This is the second reading.
     pub fallback: Option<Box<Target>>,
+}
+
+impl Target {
+    fn secret<'t>(
+        &self,
+        ctx: &Context<'_>,
+        table: &'t MountTable,
+        mount: &str,
+    ) -> Result<Option<Secret<'t>>, Error> {
+        let path = self.path.split_once('/').and_then(|(_, path)| SecretPath::parse(path).ok());
+        table.find(mount).zip(path).map_or(Ok(None), |(mount, path)| Secret::load(ctx, mount, path))
+    }
+
+    /// Whether only the second reading of the ARN finds a secret. No caller may learn this by itself.
+    pub fn means_fallback(&self, ctx: &Context<'_>, table: &MountTable, mount: &str) -> Result<bool, Error> {
+        let (Some(fallback), Some(given)) = (&self.fallback, self.query.first(ARN)) else { return Ok(false) };
+        Ok(fallback.secret(ctx, table, mount)?.is_some()
+            && self.secret(ctx, table, mount)?.is_none_or(|secret| !given.ends_with(&secret.arn_suffix())))
+    }
+
+    /// The ID of a version that agents of earlier releases have named by its number. Programs may have pinned that name.
+    pub fn renamed_version(
+        &self,
+        ctx: &Context<'_>,
+        table: &MountTable,
+        mount: &str,
+    ) -> Result<Option<String>, Error> {
+        let given = self.query.first("VersionId").unwrap_or_default();
+        let Some(Ok(number)) = given.strip_prefix("00000000-0000-4000-8000-").map(str::parse) else {
+            return Ok(None);
+        };
+        let secret =
+            self.secret(ctx, table, mount)?.filter(|secret| secret.version_by_id(ctx, given).is_none());
+        Ok(secret.and_then(|secret| secret.version(ctx, number).map(|version| version.id())))
+    }
 }
 
 /// `action` is without its prefix.
@@ -50,7 +84,7 @@ pub fn target(action: &str, body: &Map<String, Value>) -> Result<Target, Error> 
     let in_folder = |path: &str| [row.folder, "/", path].concat();
     match action {
         "CreateSecret" => return Ok(at(in_folder(new_path(input)?.as_str()), query)),
-        "ListSecrets" => return Ok(at(in_folder(&filters::folder(input)?), query)),
+        "ListSecrets" => return Ok(at(in_folder(&filters::Filters::of(input)?.folders()[0]), query)),
         "GetRandomPassword" => return Ok(at(row.folder.to_owned(), query)),
         "ValidateResourcePolicy" if !input.has(SECRET_ID) => return Ok(at(row.folder.to_owned(), query)),
         _ => {}

@@ -1,5 +1,7 @@
 //! What clients cannot wait for or see: the end of a planned deletion, the records that stay, and the cost of operations.
 
+mod one_store;
+
 use conclave_access::policy::testing::permit;
 use conclave_access::policy::{Acl, Caller};
 use conclave_core::mount::{protection, trash as mount_trash};

@@ -10,7 +10,9 @@ use zeroize::Zeroizing;
 
 use super::input::{self, ID_CHARS, LABEL_CHARS};
 use super::{Arns, Input, errors, live, name_of, named, seconds, stages, tags};
-use crate::cloud::{CURRENT, NewVersion, Request, Secret, State, Value, Version, reply};
+use crate::cloud::{
+    CURRENT, NewVersion, Request, Secret, State, Value, Version, reply, to_base64, with_version,
+};
 
 const VALUE_BYTES_MAX: usize = 65_536;
 /// Approximate size of the answer to a read without its value, in bytes.
@@ -42,18 +44,19 @@ pub(super) fn get(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, 
     let secret = live(ctx, request)?;
     let version = requested(ctx, &secret, id, label)?;
     let value = secret.value(ctx, &version)?;
-    let secret_string = value.text().filter(|_| !value.is_binary);
-    let mut json = JsonText::with_capacity(value.bytes.len() / 3 * 4 + READ_FRAME_BYTES);
+    let bytes = value.bytes()?;
+    let secret_string = str::from_utf8(&bytes).ok().filter(|_| !value.is_binary);
+    let mut json = JsonText::with_capacity(bytes.len() / 3 * 4 + READ_FRAME_BYTES);
     json.push_json(&SecretValue {
-        arn: Arns::of(ctx, secret.mount)?.arn(&secret),
+        arn: Arns::for_reader(ctx, &secret)?,
         name: name_of(secret.path.as_str()),
         version_id: version.id(),
         secret_string,
-        secret_binary: secret_string.is_none().then(|| value.base64()),
+        secret_binary: secret_string.is_none().then(|| to_base64(&bytes)),
         version_stages: stages::of(&secret, version.number),
         created_date: seconds(version.created_ms),
     });
-    Ok(json.reply(200).into())
+    Ok(with_version(json.reply(200).into(), Some(version.number)))
 }
 
 fn requested<'s>(
@@ -91,14 +94,16 @@ impl<'a> Given<'a> {
     fn of(input: Input<'a>) -> Result<Option<Self>, Error> {
         let id = input.text("ClientRequestToken", ID_CHARS)?;
         let any = 0..=usize::MAX;
-        let (name, value) = match (input.text("SecretString", any.clone())?, input.text("SecretBinary", any)?)
-        {
+        let (name, bytes, is_binary) = match (
+            input.text("SecretString", any.clone())?,
+            input.text("SecretBinary", any)?,
+        ) {
             (None, None) => return Ok(None),
-            (Some(text), None) => ("SecretString", Value::of(text)),
+            (Some(text), None) => ("SecretString", Zeroizing::new(text.as_bytes().to_vec()), false),
             (None, Some(base64)) => {
                 let bytes =
                     STANDARD.decode(base64).map_err(|_| input::wrong_type("SecretBinary", "in base64"))?;
-                ("SecretBinary", Value { bytes: bytes.into(), is_binary: true })
+                ("SecretBinary", Zeroizing::new(bytes), true)
             }
             (Some(_), Some(_)) => {
                 return Err(errors::invalid_parameter(
@@ -106,13 +111,13 @@ impl<'a> Given<'a> {
                 ));
             }
         };
-        input::check_range(name, "length", value.bytes.len(), &(1..=VALUE_BYTES_MAX))?;
+        input::check_range(name, "length", bytes.len(), &(1..=VALUE_BYTES_MAX))?;
         let id = id.ok_or_else(|| {
             errors::invalid_request(
                 "You must provide a ClientRequestToken value. We recommend a UUID-type value.",
             )
         })?;
-        Ok(Some(Self { value, id }))
+        Ok(Some(Self { value: Value::from_bytes(&bytes, is_binary), id }))
     }
 
     /// Whether this request has made `version` before.
@@ -129,9 +134,10 @@ impl<'a> Given<'a> {
         if version.state != State::Enabled || !(is_own || request.may(secret, Operation::Read, "data")) {
             return Ok(false);
         }
-        let (stored, mac) =
-            (secret.value(ctx, version)?, |value: &Value| ctx.barrier.token_mac(&value.bytes));
-        Ok(stored.is_binary == self.value.is_binary && mac(&stored) == mac(&self.value))
+        let (stored, mac) = (secret.value(ctx, version)?, |value: &Value| {
+            value.bytes().map(|bytes| ctx.barrier.token_mac(&bytes))
+        });
+        Ok(stored.is_binary == self.value.is_binary && mac(&stored)? == mac(&self.value)?)
     }
 
     /// Adds its version with these labels, unless it is there. Returns its number.
@@ -180,12 +186,10 @@ pub(super) fn create(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
     if !secret.tags().is_empty() {
         request.require(&secret, Operation::Write, "metadata")?;
     }
-    if let Some(given) = &given {
-        given.add(ctx, request, &mut secret, &[])?;
-    }
+    let number = given.as_ref().map(|given| given.add(ctx, request, &mut secret, &[])).transpose()?;
     let mut json = written(ctx, &secret, given.as_ref())?;
     let txn = super::replication::save_with_replicas(ctx, request, &mut secret, &mut json)?;
-    Ok(reply(txn, &json))
+    Ok(with_version(reply(txn, &json), number))
 }
 
 /// Refuses to create a secret that exists, unless this very request has made it.
@@ -207,7 +211,10 @@ fn check_repeat(
         return Ok(());
     }
     let name = name_of(secret.path.as_str());
-    Err(errors::exists(format_args!("The operation failed because the secret {name} already exists.")))
+    let hint = secret
+        .deleted_ms(ctx)
+        .map_or("", |_| " Its current version is deleted: use RestoreSecret or PutSecretValue.");
+    Err(errors::exists(format_args!("The operation failed because the secret {name} already exists.{hint}")))
 }
 
 pub(super) fn put(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
@@ -219,7 +226,7 @@ pub(super) fn put(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, 
     let number = given.add(ctx, request, &mut secret, &labels)?;
     let mut json = written(ctx, &secret, Some(&given))?;
     json["VersionStages"] = stages::of(&secret, number).into();
-    Ok(reply(secret.save(ctx)?, &json))
+    Ok(with_version(reply(secret.save(ctx)?, &json), Some(number)))
 }
 
 pub(super) fn update(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
@@ -232,10 +239,8 @@ pub(super) fn update(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
     {
         request.require(&secret, Operation::Write, folder)?;
     }
-    if let Some(given) = &given {
-        given.add(ctx, request, &mut secret, &[])?;
-    }
-    Ok(reply(secret.save(ctx)?, &written(ctx, &secret, given.as_ref())?))
+    let number = given.as_ref().map(|given| given.add(ctx, request, &mut secret, &[])).transpose()?;
+    Ok(with_version(reply(secret.save(ctx)?, &written(ctx, &secret, given.as_ref())?), number))
 }
 
 /// Returns whether the request has any.

@@ -1,30 +1,13 @@
 //! A version of a secret as Key Vault's answers show it.
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use super::parameters::{Tags, VAULT};
 use crate::cloud::{Request, Secret, State, Version};
+pub(super) use crate::v2::value::{PROPERTIES as SETTING, Properties};
 
-/// The name of a version's [`Properties`].
-pub(super) const SETTING: &str = "azure";
 /// How long a deleted secret can be recovered: Key Vault's default.
 pub(super) const RECOVERABLE_DAYS: u64 = 90;
-
-/// What Key Vault keeps of a version besides its value and state.
-#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Properties {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub content_type: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub nbf: Option<i64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub exp: Option<i64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub updated_ms: Option<u64>,
-    /// Of a version that is not the current one. That one, and any without its own, has the tags of the secret.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub tags: Option<Tags>,
-}
 
 /// Also an item of a list, and a deleted secret. Times are Unix seconds.
 #[derive(Default, Serialize)]
@@ -99,8 +82,8 @@ impl Bundle<'_> {
     }
 
     /// A list of secrets names them without their versions.
-    pub fn of_secret(request: &Request<'_>, secret: &Secret<'_>, current: &Version<'_>) -> Self {
-        Self { id: Self::brief(request, secret, None).id, ..Self::of(request, secret, current) }
+    pub fn without_version(self, request: &Request<'_>, secret: &Secret<'_>) -> Self {
+        Self { id: Self::brief(request, secret, None).id, ..self }
     }
 }
 

@@ -12,7 +12,7 @@ const DAY_MS: u64 = 24 * 3_600_000;
 
 pub(super) fn delete(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
     let mut secret = existing(ctx, request)?;
-    secret.plan_deletion(ctx.now_ms, ctx.now_ms + RECOVERABLE_DAYS * DAY_MS)?;
+    secret.plan_deletion(ctx.now_ms, ctx.now_ms + RECOVERABLE_DAYS * DAY_MS, request.author())?;
     let txn = secret.save(ctx)?;
     answer(ctx, request, &secret, txn)
 }

@@ -35,11 +35,25 @@ fn list(ctx: &Context<'_>, request: &Request<'_>, are_deleted: bool) -> Result<P
         Some(_) => are_deleted,
         None => !are_deleted && secret.current(ctx).is_some_and(|current| current.state != State::Destroyed),
     };
-    let listing = Listing { order: Order::Name, descending: false, size, token, bad_token };
+    let listing = Listing {
+        folders: &[request.name.to_owned()],
+        order: Order::Name,
+        descending: false,
+        size,
+        token,
+        bad_token,
+    };
     let (listed, token) = listing.page(ctx, request, is_name, is_wanted)?;
-    let item = |Listed { secret, is_described }: &Listed<'_>| match secret.current(ctx) {
-        Some(current) if *is_described => Bundle::of_secret(request, secret, &current),
-        _ => Bundle::brief(request, secret, None),
+    let item = |Listed { secret, is_described, shows_tags }: &Listed<'_>| {
+        let bundle = match secret.current(ctx) {
+            // A read of the value returns all of this.
+            Some(current) if *is_described || (*shows_tags && secret.deleted_ms(ctx).is_none()) => {
+                Bundle::of(request, secret, &current)
+            }
+            // Clients skip an item that does not say that it is enabled.
+            current => Bundle::brief(request, secret, current.as_ref()),
+        };
+        bundle.without_version(request, secret)
     };
     let path = if are_deleted { "deletedsecrets" } else { "secrets" };
     Ok(page(request, path, size, listed.iter().map(item).collect(), token))

@@ -7,7 +7,9 @@ use conclave_proto::log::Txn;
 use super::bundle::{Bundle, Properties, SETTING};
 use super::errors::{bad_parameter, deleted_but_recoverable, disabled, not_found};
 use super::parameters::{Parameters, TAGS_MAX, Tags, VERSION, check_name};
-use crate::cloud::{NewVersion, Request, Secret, State, Value, Version, VersionName, reply};
+use crate::cloud::{
+    NewVersion, Request, Secret, State, Value, Version, VersionName, reply, to_base64, with_version,
+};
 
 /// Key Vault has only texts. Bytes that another API has written are returned in base64, with this content type.
 const BINARY: &str = "application/octet-stream; encoding=base64";
@@ -19,14 +21,15 @@ pub(super) fn get(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, 
     if version.state != State::Enabled {
         return Err(disabled());
     }
-    let (value, bundle) = (secret.value(ctx, &version)?, Bundle::of(request, &secret, &version));
-    if let Some(text) = value.text() {
-        return Ok(reply(Txn::default(), &with_value(bundle, text)));
-    }
-    let encoded = value.base64();
-    let mut bundle = with_value(bundle, &encoded);
-    bundle.content_type = Some(BINARY.to_owned());
-    Ok(reply(Txn::default(), &bundle))
+    let (bytes, mut bundle) = (secret.value(ctx, &version)?.bytes()?, Bundle::of(request, &secret, &version));
+    let plan = match str::from_utf8(&bytes) {
+        Ok(text) => reply(Txn::default(), &with_value(bundle, text)),
+        Err(_) => {
+            bundle.content_type = Some(BINARY.to_owned());
+            reply(Txn::default(), &with_value(bundle, &to_base64(&bytes)))
+        }
+    };
+    Ok(with_version(plan, Some(version.number)))
 }
 
 pub(super) fn set(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
@@ -52,7 +55,7 @@ pub(super) fn set(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, 
         }
     }
     let number = secret.add_version(&NewVersion {
-        value: &Value::of(text.as_bytes()),
+        value: &Value::from_bytes(text.as_bytes(), false),
         id: None,
         becomes_current: true,
         created_ms: ctx.now_ms,
@@ -73,7 +76,7 @@ pub(super) fn set(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, 
     }
     let txn = secret.save(ctx)?;
     let version = secret.version(ctx, number).ok_or(Error::NotFound)?;
-    Ok(reply(txn, &with_value(Bundle::of(request, &secret, &version), text)))
+    Ok(with_version(reply(txn, &with_value(Bundle::of(request, &secret, &version), text)), Some(number)))
 }
 
 pub(super) fn update(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {

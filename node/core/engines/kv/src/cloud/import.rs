@@ -106,6 +106,7 @@ fn keep_own_settings(before: &Meta, meta: &mut Meta) {
     (meta.max_versions, meta.delete_version_after_s) = (before.max_versions, before.delete_version_after_s);
     (meta.metadata_version, meta.expires_ms) = (before.metadata_version, before.expires_ms);
     meta.resource_policy.clone_from(&before.resource_policy);
+    meta.principal_bindings.clone_from(&before.principal_bindings);
     meta.former_paths.clone_from(&before.former_paths);
 }
 
@@ -198,16 +199,16 @@ impl GivenVersion {
     /// Adds it with the number `wanted`, or with the next if that is higher. Numbers in between are destroyed versions.
     fn add(&self, ctx: &Context<'_>, secret: &mut Secret<'_>, wanted: u64) -> Result<u64, Error> {
         let value = match (&self.text, &self.base64) {
-            (Some(text), _) => Some(Value::of(text.as_str())),
+            (Some(text), _) => Some(Value::from_bytes(text.as_bytes(), false)),
             (None, Some(base64)) => {
                 let bytes = STANDARD
                     .decode(base64)
                     .map_err(|_| Error::invalid("a version's value is not in base64"))?;
-                Some(Value { bytes: bytes.into(), is_binary: self.is_binary })
+                Some(Value::from_bytes(&Zeroizing::new(bytes), self.is_binary))
             }
             (None, None) => None,
         };
-        let (none, created_ms) = (Value::of(""), self.created_ms);
+        let (none, created_ms) = (Value::from_bytes(b"", false), self.created_ms);
         loop {
             if secret.added.len() >= usize::try_from(VERSIONS_MAX).unwrap_or(usize::MAX) {
                 return Err(Error::invalid(format!("a secret has at most {VERSIONS_MAX} versions")));

@@ -11,7 +11,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use conclave_kernel::listing::LIST_RECORDS_MAX;
 use conclave_kernel::paging::Page;
-use conclave_kernel::{Context, Error};
+use conclave_kernel::{Context, Error, Operation};
 use conclave_proto::path::SecretPath;
 use serde::{Deserialize, Serialize};
 
@@ -38,6 +38,8 @@ pub(crate) enum Order {
 }
 
 pub(crate) struct Listing<'a> {
+    /// Those to look in, of which policies have judged the first.
+    pub(crate) folders: &'a [String],
     pub(crate) order: Order,
     pub(crate) descending: bool,
     /// Secrets in a page at most. Policies may allow fewer.
@@ -50,8 +52,10 @@ pub(crate) struct Listing<'a> {
 
 pub(crate) struct Listed<'a> {
     pub(crate) secret: Secret<'a>,
-    /// The caller may read its metadata. Else nothing but its name may be shown, or filtered by.
+    /// The caller may read its metadata.
     pub(crate) is_described: bool,
+    /// The caller may read its metadata or its value, which comes with the tags. Else only its name may be shown, or filtered by.
+    pub(crate) shows_tags: bool,
 }
 
 /// Where a listing goes on.
@@ -63,10 +67,12 @@ struct Token {
     after: (u64, String),
 }
 
-/// The secrets below one folder in one order.
+/// The mount's uuid, the folders, and the order.
+type IndexKey = (String, Vec<String>, Order);
+
+/// The secrets below some folders in one order.
 struct Index {
-    /// The mount's uuid, the folder, and the order.
-    of: (String, String, Order),
+    of: IndexKey,
     built_ms: u64,
     bytes: usize,
     /// The time that is sorted by, and the path.
@@ -78,7 +84,7 @@ struct Index {
 pub struct Indexes(Mutex<Vec<(u64, Arc<Index>)>>);
 
 impl Indexes {
-    fn find(&self, of: &(String, String, Order), began_ms: u64) -> Option<Arc<Index>> {
+    fn find(&self, of: &IndexKey, began_ms: u64) -> Option<Arc<Index>> {
         let kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         kept.iter()
             .map(|(_, index)| index)
@@ -102,9 +108,18 @@ impl Indexes {
 }
 
 impl Index {
-    fn build(ctx: &Context<'_>, request: &Request<'_>, of: (String, String, Order)) -> Result<Self, Error> {
-        let folder = Location { mount: request.mount, path: prefix_to_list(request.name)? };
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+    fn build(ctx: &Context<'_>, request: &Request<'_>, of: IndexKey) -> Result<Self, Error> {
+        let mut index = Self { of, built_ms: ctx.now_ms, bytes: 0, entries: Vec::new() };
+        for folder in index.of.1.clone() {
+            index.add(ctx, &Location { mount: request.mount, path: prefix_to_list(&folder)? })?;
+        }
+        index.entries.sort_unstable();
+        index.entries.dedup();
+        Ok(index)
+    }
+
+    fn add(&mut self, ctx: &Context<'_>, folder: &Location<'_>) -> Result<(), Error> {
+        let Self { of, entries, bytes, .. } = self;
         let stopped = folder.each(ctx, None, |secret| {
             let Some(meta) = secret.meta.filter(|_| folder.path.as_ref() != Some(&secret.path)) else {
                 return Ok(ControlFlow::Continue(()));
@@ -113,11 +128,11 @@ impl Index {
                 Order::Name => 0,
                 Order::Created => meta.created_ms,
                 Order::Changed => meta.updated_ms,
-                Order::Accessed => last_read::of(ctx, request.mount, &secret.path)?.unwrap_or_default(),
+                Order::Accessed => last_read::of(ctx, folder.mount, &secret.path)?.unwrap_or_default(),
             };
-            bytes += ENTRY_BYTES + secret.path.as_str().len();
+            *bytes += ENTRY_BYTES + secret.path.as_str().len();
             entries.push((time_ms, secret.path));
-            let is_full = entries.len() > LIST_RECORDS_MAX || bytes > NAMES_BYTES_MAX;
+            let is_full = entries.len() > LIST_RECORDS_MAX || *bytes > NAMES_BYTES_MAX;
             Ok(if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
         })?;
         if stopped.is_some() {
@@ -125,13 +140,12 @@ impl Index {
                 "there are too many secrets to list at once: list their folders one by one".to_owned(),
             ));
         }
-        entries.sort_unstable();
-        Ok(Self { of, built_ms: ctx.now_ms, bytes, entries })
+        Ok(())
     }
 }
 
 impl Listing<'_> {
-    /// One page of the secrets below the request's folder that the caller may list, also of those whose deletion is planned,
+    /// One page of the secrets below the folders that the caller may list, also of those whose deletion is planned,
     /// and the token for the next. `has_name` filters by path, before a secret is read.
     pub(crate) fn page<'r>(
         &self,
@@ -143,7 +157,8 @@ impl Listing<'_> {
         let token = self.token.map(|text| self.parse(text).ok_or_else(self.bad_token)).transpose()?;
         let size =
             Page::of(request.inner.query)?.limit.map_or(self.size, |limit| limit.min(self.size)).max(1);
-        let of = (request.mount.uuid().to_owned(), request.name.to_owned(), self.order);
+        self.require_folders(request)?;
+        let of = (request.mount.uuid().to_owned(), self.folders.to_vec(), self.order);
         let index = match token.as_ref().and_then(|token| request.indexes.find(&of, token.began_ms)) {
             Some(index) => index,
             None => Arc::new(Index::build(ctx, request, of)?),
@@ -164,7 +179,9 @@ impl Listing<'_> {
             ) {
                 continue;
             }
-            let listed = Listed { is_described: request.may_describe(&secret), secret };
+            let is_described = request.may_describe(&secret);
+            let shows_tags = is_described || request.may(&secret, Operation::Read, "data");
+            let listed = Listed { secret, is_described, shows_tags };
             if !is_wanted(&listed) {
                 continue;
             }
@@ -181,6 +198,23 @@ impl Listing<'_> {
         let next = Token { order: self.order, descending: self.descending, began_ms, after };
         request.indexes.keep(index, ctx.now_ms);
         Ok((page, serde_json::to_vec(&next).ok().map(|json| URL_SAFE_NO_PAD.encode(json))))
+    }
+
+    /// A folder that is left out in silence would look empty. Only who may list the whole mount expects some to be hidden.
+    fn require_folders(&self, request: &Request<'_>) -> Result<(), Error> {
+        let may_list = |folder: &str| {
+            let any = crate::path_to_change(&format!("{folder}-"))?;
+            Ok::<_, Error>(rights::may_name(request.caller, rights::Place::of(request.mount, &any, None)))
+        };
+        for folder in self.folders.iter().skip(1) {
+            if !may_list(folder)? && !may_list("")? {
+                let mount = request.mount.path();
+                return Err(Error::refused(format!(
+                    "permission denied: this needs list on {mount}metadata/{folder}"
+                )));
+            }
+        }
+        Ok(())
     }
 
     fn parse(&self, text: &str) -> Option<Token> {

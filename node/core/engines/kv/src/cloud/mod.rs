@@ -10,19 +10,18 @@ mod refusal;
 mod request;
 mod secret;
 mod translated;
-mod value;
 mod versions;
 
 pub use self::listing::Indexes;
 pub(crate) use self::listing::{Listed, Listing, Order};
 pub use self::refusal::Refusal;
 pub use self::request::Action;
-pub(crate) use self::request::{Request, reply};
+pub(crate) use self::request::{Request, reply, with_version};
 pub(crate) use self::secret::Secret;
 pub use self::translated::Translated;
-pub(crate) use self::value::Value;
 pub(crate) use self::versions::{NewVersion, State, Version};
 pub(crate) use crate::v2::details::{CURRENT, PREVIOUS, VersionName};
+pub(crate) use crate::v2::value::{Value, to_base64};
 
 /// The first storage format whose releases keep what the clouds' APIs write.
 pub const SINCE_FORMAT: u32 = 7;

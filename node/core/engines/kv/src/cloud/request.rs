@@ -2,7 +2,7 @@
 
 use conclave_access::policy::iam::Action as AwsAction;
 use conclave_access::policy::{Caller, Right};
-use conclave_kernel::cloud_apis::Api;
+use conclave_kernel::cloud_apis::{Api, VERSION_HEADER};
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::{Context, Error, Mount, Operation, Plan};
 use conclave_proto::log::Txn;
@@ -136,4 +136,10 @@ impl<'a> Request<'a> {
 /// The plan that answers with a cloud's JSON once `txn` is committed. That of a read is empty.
 pub(crate) fn reply(txn: Txn, json: &impl Serialize) -> Plan {
     Plan { txn, reply: JsonText::of(json).reply(200) }
+}
+
+/// Tells the audit log which version was read or written: no cloud's JSON has its number in clear.
+pub(crate) fn with_version(mut plan: Plan, number: Option<u64>) -> Plan {
+    plan.reply.headers.extend(number.map(|number| (VERSION_HEADER.to_owned(), number.to_string())));
+    plan
 }

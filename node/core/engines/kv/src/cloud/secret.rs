@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use zeroize::Zeroizing;
 
 use crate::v2::details::{Details, fnv};
-use crate::v2::{CUSTOM_METADATA_KEYS_MAX, Meta, Slot, removal, whole};
+use crate::v2::{Author, CUSTOM_METADATA_KEYS_MAX, Meta, Slot, destroyed, removal, whole};
 use crate::{last_read, records, trashed};
 
 /// Versions kept of a secret that a cloud's API has created, unless it or its mount is configured otherwise: as many as AWS keeps.
@@ -120,8 +120,9 @@ impl<'a> Secret<'a> {
         (deleted_ms != 0).then_some(Deletion { deleted_ms, purge_ms })
     }
 
-    pub(crate) fn plan_deletion(&mut self, now_ms: u64, purge_ms: u64) -> Result<(), Error> {
+    pub(crate) fn plan_deletion(&mut self, now_ms: u64, purge_ms: u64, by: Author) -> Result<(), Error> {
         self.check_deletable()?;
+        self.meta.deleted_by = by.actor;
         (self.meta.deleted_ms, self.meta.purge_ms) = (now_ms, purge_ms);
         Ok(())
     }
@@ -179,6 +180,9 @@ impl<'a> Secret<'a> {
         for number in before.into_iter().flat_map(Meta::stored_versions).filter(|number| !is_stored(*number))
         {
             slot.delete_version(ctx, &mut txn, number);
+        }
+        if let Some(before) = before {
+            destroyed::note(ctx, &mut txn, &slot, before, &self.meta)?;
         }
         for (number, json) in self.added.iter().filter(|(number, _)| is_stored(*number)) {
             records::put(ctx, &mut txn, &slot.version_address(ctx, *number), json)

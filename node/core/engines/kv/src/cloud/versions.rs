@@ -10,7 +10,7 @@ use super::secret::{set_setting, setting};
 use super::{Secret, Value};
 use crate::records::{self, Address};
 use crate::v2::Author;
-use crate::v2::details::{CURRENT, Form, PREVIOUS, VersionDetails, VersionName, derived_id, hex_id};
+use crate::v2::details::{CURRENT, PREVIOUS, VersionDetails, VersionName, derived_id, hex_id};
 
 /// Labels of a secret besides [`CURRENT`] and [`PREVIOUS`]: as many as Google has aliases.
 const LABELS_MAX: usize = 50;
@@ -91,6 +91,13 @@ impl Secret<'_> {
         self.version(ctx, self.meta.current())
     }
 
+    /// When AWS's clients, which know no states of versions, must take it to have been deleted, if they can restore it.
+    pub(crate) fn deleted_ms(&self, ctx: &Context<'_>) -> Option<u64> {
+        let disabled = || self.current(ctx).filter(|current| current.state == State::Disabled);
+        let planned_ms = self.deletion().map(|deletion| deletion.deleted_ms);
+        planned_ms.or_else(|| self.meta.own_version(disabled()?.number)?.deletion_ms)
+    }
+
     /// By [`Version::id`].
     pub(crate) fn version_by_id(&self, ctx: &Context<'_>, id: &str) -> Option<Version<'_>> {
         self.version(ctx, self.meta.number_of_id(&self.details, id)?)
@@ -156,11 +163,8 @@ impl Secret<'_> {
         } else {
             self.details.retire(current);
         }
-        let (form, json) = new.value.encode();
-        let (id, is_binary) = (new.id.unwrap_or_default().to_owned(), new.value.is_binary);
-        let details = VersionDetails { id, form: form.into(), is_binary, settings: BTreeMap::new() };
-        self.details.versions.insert(number, details);
-        self.added.push((number, json));
+        self.details.versions.insert(number, new.value.details(new.id.unwrap_or_default()));
+        self.added.push((number, new.value.json.clone()));
         number
     }
 
@@ -208,8 +212,6 @@ impl Secret<'_> {
             None => crate::store::Secret { mount: self.mount, path: self.path.clone(), meta: None }
                 .read(ctx, version.number)?,
         };
-        let (form, is_binary) =
-            version.details.map_or((Form::Derived, false), |details| (details.form(), details.is_binary));
-        Value::decode(form, is_binary, json)
+        Ok(Value::from_stored(json, version.details))
     }
 }

@@ -81,6 +81,7 @@ pub(super) fn delete(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
 pub(super) fn list(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
     let filter = filter(request, FIELDS)?;
     let listing = Listing {
+        folders: &[request.name.to_owned()],
         order: Order::Name,
         descending: false,
         size: page_size(request)?,
@@ -89,7 +90,14 @@ pub(super) fn list(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan,
     };
     let is_wanted = |listed: &Listed<'_>| listed.secret.deletion().is_none() && filter.matches(listed);
     let (page, token) = listing.page(ctx, request, is_id, is_wanted)?;
-    let secrets = page.iter().map(|listed| described(request, &listed.secret, listed.is_described)).collect();
+    let item = |Listed { secret, is_described, shows_tags }: &Listed<'_>| {
+        let mut item = described(request, secret, *is_described);
+        if *shows_tags && !is_described {
+            item.labels.clone_from(secret.tags());
+        }
+        item
+    };
+    let secrets = page.iter().map(item).collect();
     // The number of all is known only if they are on one page.
     let is_whole = listing.token.is_none() && token.is_none();
     let total_size = if is_whole { i32::try_from(page.len()).unwrap_or_default() } else { 0 };
@@ -100,7 +108,7 @@ pub(super) fn list(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan,
 impl Filtered for Listed<'_> {
     fn text(&self, field: &str) -> Option<&str> {
         match field.strip_prefix("labels.") {
-            Some(key) => self.secret.tags().get(key).filter(|_| self.is_described).map(String::as_str),
+            Some(key) => self.secret.tags().get(key).filter(|_| self.shows_tags).map(String::as_str),
             None => Some(self.secret.path.as_str()),
         }
     }

@@ -13,7 +13,7 @@ use super::names::{FILTER, LATEST, PAGE_TOKEN, VERSION};
 use super::proto_json::{Timestamp, state};
 use super::secrets::{self, SETTING, bad_token, body, existing, parameter};
 use super::status::{Code, check_etag, invalid};
-use crate::cloud::{NewVersion, Request, Secret, State, Value, Version, VersionName, reply};
+use crate::cloud::{NewVersion, Request, Secret, State, Value, Version, VersionName, reply, with_version};
 
 const PAYLOAD_BYTES_MAX: usize = 65_536;
 const FIELDS: Fields = &["name", "state"];
@@ -33,11 +33,11 @@ pub(super) fn access(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
     if version.state != State::Enabled {
         return Err(in_wrong_state(request, &version));
     }
-    let data = std::mem::take(&mut *secret.value(ctx, &version)?.bytes);
+    let data = std::mem::take(&mut *secret.value(ctx, &version)?.bytes()?);
     let payload = SecretPayload { data_crc32c: Some(checksum(&data)), data };
     let response =
         AccessSecretVersionResponse { name: name(request, version.number), payload: Some(payload) };
-    Ok(reply(Txn::default(), &response))
+    Ok(with_version(reply(Txn::default(), &response), Some(version.number)))
 }
 
 pub(super) fn add(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
@@ -50,7 +50,7 @@ pub(super) fn add(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, 
     }
     let mut secret = existing(ctx, request)?;
     let number = secret.add_version(&NewVersion {
-        value: &Value::of(payload.data.as_slice()),
+        value: &Value::from_bytes(&payload.data, false),
         id: None,
         becomes_current: true,
         created_ms: ctx.now_ms,
@@ -156,7 +156,7 @@ fn saved(
     let version = described(request, &secret.version(ctx, number).ok_or(Error::NotFound)?);
     let is_described = request.may(&secret, Operation::Read, "metadata");
     let replication_status = secrets::replication(request, &secret).filter(|_| is_described);
-    Ok(reply(txn, &SecretVersion { replication_status, ..version }))
+    Ok(with_version(reply(txn, &SecretVersion { replication_status, ..version }), Some(number)))
 }
 
 /// By its number, as `latest`, or by an alias or a staging label.

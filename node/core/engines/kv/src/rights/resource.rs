@@ -44,6 +44,7 @@ pub(crate) fn question(
         let Resource { region, account, .. } = &resource;
         resource.arn = Some(format!("arn:aws:secretsmanager:{region}:{account}:secret:{name}-{suffix}"));
         resource.tags = meta.map(|meta| meta.custom_metadata.clone()).unwrap_or_default();
+        resource.bindings = meta.map(|meta| meta.principal_bindings.clone()).unwrap_or_default();
         let text = meta.filter(|_| has_policy(meta)).map(|meta| &meta.resource_policy);
         resource.policy = text.and_then(|text| Document::parse(text, Attachment::Secret).ok());
         resource.is_unreadable =

@@ -3,11 +3,13 @@
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::{Context, Error, Mount, Plan, Request, fields};
 use conclave_proto::path::SecretPath;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value as Json};
 use zeroize::Zeroizing;
 
+use super::details::VersionDetails;
 use super::meta::{Meta, VersionJson};
 use super::schema::DATA;
+use super::value::Value;
 use super::{Author, Slot};
 use crate::records;
 
@@ -51,7 +53,7 @@ pub(super) fn requested_version(meta: &Meta, asked: Option<u64>) -> Result<super
 }
 
 /// The JSON text of a version that exists according to the metadata.
-pub(super) fn read_version(
+pub(crate) fn read_version(
     context: &Context<'_>,
     slot: &Slot<'_>,
     number: u64,
@@ -64,35 +66,78 @@ pub(super) fn read_version(
         .ok_or_else(|| Error::Corrupt("a version that the metadata lists has no record".to_owned()))
 }
 
+pub(crate) fn read_value(context: &Context<'_>, slot: &Slot<'_>, number: u64) -> Result<Value, Error> {
+    let details = slot.meta.as_ref().ok_or(Error::NotFound)?.details()?;
+    Ok(Value::from_stored(read_version(context, slot, number)?.payload, details.versions.get(&number)))
+}
+
 pub(super) fn write(
     context: &mut Context<'_>,
     mount: &Mount,
     path: &SecretPath,
     request: &Request<'_>,
 ) -> Result<Plan, Error> {
-    let data = data_of(request.body)?;
-    let cas = cas_of(request.body)?;
     let slot = Slot::load(context, mount, path)?;
-    slot.meta.as_ref().map_or(Ok(()), Meta::check_not_deleted)?;
-    let current_version = slot.meta.as_ref().map_or(0, Meta::current);
-    Meta::check_cas(current_version, cas_is_required(mount, slot.meta.as_ref()), cas)?;
-    let mut plan =
-        put_version(context, slot, &JsonText::of(data).into_bytes(), &Author::of(request.requester))?;
+    write_from(context, slot, request, from_version(request.body)?)
+}
+
+/// `base`: the version that the client has read to make these fields. Without one they are a new value, whatever came before.
+pub(crate) fn write_from(
+    context: &mut Context<'_>,
+    slot: Slot<'_>,
+    request: &Request<'_>,
+    base: Option<u64>,
+) -> Result<Plan, Error> {
+    let json = JsonText::of(data_of(request.body)?).into_bytes();
+    let (cas, meta) = (cas_of(request.body)?, slot.meta.as_ref());
+    meta.map_or(Ok(()), Meta::check_not_deleted)?;
+    Meta::check_cas(meta.map_or(0, Meta::current), cas_is_required(slot.mount, meta), cas)?;
+    if let Some(number) =
+        base.filter(|number| !meta.is_some_and(|meta| meta.is_readable(*number, context.now_ms)))
+    {
+        return Err(Error::invalid(format!(
+            "from_version: version {number} is deleted or destroyed, or never existed"
+        )));
+    }
+    let earlier = meta
+        .filter(|meta| meta.is_used_by_clouds())
+        .and_then(|meta| base.or(meta.readable_version(context.now_ms)));
+    let earlier = earlier.map(|number| read_value(context, &slot, number)).transpose()?;
+    let value = match &earlier {
+        Some(earlier) if base.is_some() => earlier.with_fields(json),
+        _ => Value::from_fields(json),
+    };
+    let (mut plan, _) = next_version(context, slot, &value, None, &Author::of(request.requester))?;
     plan.reply.warnings = body_warnings(request);
+    plan.reply.warnings.extend(earlier.and_then(|earlier| form_warning(&earlier, &value)));
     Ok(plan)
 }
 
+pub(super) fn form_warning(earlier: &Value, next: &Value) -> Option<String> {
+    let change = earlier.change_of_form(next)?;
+    Some(format!(
+        "The form of the value has changed: clients of AWS, Google and Azure now get {change}. 'conclave kv \
+         rollback' brings an earlier version back as it was"
+    ))
+}
+
+pub(crate) fn from_version(body: &Map<String, Json>) -> Result<Option<u64>, Error> {
+    const NAME: &str = "from_version";
+    let Some(options) = fields::object(body, "options")? else { return Ok(None) };
+    fields::integer(options, NAME)?.map(|given| fields::not_negative(NAME, given)).transpose()
+}
+
 /// The field `data`: an object, or `null`, which is kept as it is.
-pub(super) fn data_of(body: &Map<String, Value>) -> Result<&Value, Error> {
+pub(crate) fn data_of(body: &Map<String, Json>) -> Result<&Json, Error> {
     match body.get("data") {
         None => Err(Error::invalid("no data provided")),
-        Some(data @ (Value::Object(_) | Value::Null)) => Ok(data),
+        Some(data @ (Json::Object(_) | Json::Null)) => Ok(data),
         Some(_) => Err(Error::invalid("error converting input for field \"data\": expected an object")),
     }
 }
 
 /// The version that the caller believes to be the current one.
-pub(super) fn cas_of(body: &Map<String, Value>) -> Result<Option<i64>, Error> {
+pub(crate) fn cas_of(body: &Map<String, Json>) -> Result<Option<i64>, Error> {
     let Some(cas) = fields::object(body, "options")?.and_then(|options| options.get("cas")) else {
         return Ok(None);
     };
@@ -109,38 +154,31 @@ pub(super) fn body_warnings(request: &Request<'_>) -> Vec<String> {
     fields::body_warnings(request.body, &[DATA])
 }
 
-/// Adds `json_text` as the next version and drops the oldest beyond the limit.
-pub(super) fn put_version(
-    context: &mut Context<'_>,
-    slot: Slot<'_>,
-    json_text: &[u8],
-    author: &Author,
-) -> Result<Plan, Error> {
-    next_version(context, slot, json_text, author).map(|(plan, _)| plan)
-}
-
-/// As [`put_version`], with the secret's new metadata.
+/// Adds the next version, under `id` unless one has that, and drops the oldest beyond the limit. Also returns the new metadata.
 pub(super) fn next_version(
     context: &mut Context<'_>,
     mut slot: Slot<'_>,
-    json_text: &[u8],
+    value: &Value,
+    id: Option<&str>,
     author: &Author,
 ) -> Result<(Plan, Meta), Error> {
     let mut meta = slot.meta.take().unwrap_or_else(|| Meta::new(context.now_ms));
     let config = slot.mount.kv_config();
     let deletion_ms = meta.deletion_of_version_made(context.now_ms, config);
-    if let Ok(mut details) = meta.details()
-        && details.retire(meta.current())
-    {
-        meta.set_details(&details);
+    let mut details = meta.details()?;
+    details.retire(meta.current());
+    let own = value.details(id.filter(|id| meta.number_of_id(&details, id).is_none()).unwrap_or_default());
+    if own != VersionDetails::default() {
+        details.versions.insert(meta.current_version + 1, own);
     }
+    meta.set_details(&details);
     let number = meta.push_version(context.now_ms, deletion_ms);
     let dropped = meta.prune(meta.versions_to_keep(config));
     meta.set_author(number, author);
 
     let mut txn = slot.txn(context)?;
     let address = slot.version_address(context, number);
-    records::put(context, &mut txn, &address, json_text).map_err(crate::of_secret)?;
+    records::put(context, &mut txn, &address, &value.json).map_err(crate::of_secret)?;
     slot.put_meta(context, &mut txn, &meta)?;
     for version in dropped {
         slot.delete_version(context, &mut txn, version);

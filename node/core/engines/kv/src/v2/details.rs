@@ -98,9 +98,11 @@ impl<'a> VersionName<'a> {
 }
 
 impl Details {
-    /// Call it when a version stops being current: a rotation must not take that for one to complete. Returns whether it has changed.
-    pub(crate) fn retire(&mut self, number: u64) -> bool {
-        self.labels.get(PENDING) == Some(&number) && self.labels.remove(PENDING).is_some()
+    /// Call it when a version stops being current: a rotation must not take that for one to complete.
+    pub(crate) fn retire(&mut self, number: u64) {
+        if self.labels.get(PENDING) == Some(&number) {
+            self.labels.remove(PENDING);
+        }
     }
 }
 

@@ -18,8 +18,9 @@ use zeroize::Zeroizing;
 
 use super::VERSIONS_DEFAULT;
 use super::authors::{Author, Authors};
-use super::details::{Details, KeptVersion};
+use super::details::{Details, Form, KeptVersion};
 use super::replicas::Link;
+use super::value::Shape;
 
 #[derive(Clone, PartialEq, Message)]
 #[prost(skip_debug)]
@@ -90,6 +91,12 @@ pub(crate) struct Meta {
     /// Stands for [`VERSIONS_DEFAULT`], unless it is 0.
     #[prost(uint32, tag = "24")]
     pub(crate) versions_default: u32,
+    /// Whom the names in the resource policy stood for when it was written. Since format 8.
+    #[prost(btree_map = "string, uint32", tag = "25")]
+    pub(crate) principal_bindings: BTreeMap<String, u32>,
+    /// Who has planned its deletion last. Earlier releases drop the field.
+    #[prost(string, tag = "26")]
+    pub(crate) deleted_by: String,
     /// It is a replica, which only this secret changes.
     #[prost(message, optional, boxed, tag = "30")]
     pub(crate) primary: Option<Box<Link>>,
@@ -203,6 +210,11 @@ impl Meta {
 
     pub(crate) fn set_details(&mut self, details: &Details) {
         self.details = details.encode_to_vec();
+    }
+
+    /// Whether a cloud's API has created or changed it. Only then does the form of its values matter to anybody.
+    pub(crate) fn is_used_by_clouds(&self) -> bool {
+        !self.details.is_empty() || self.versions_default != 0 || !self.replicas.is_empty()
     }
 
     /// When it is removed for good, if that is planned.
@@ -420,6 +432,9 @@ impl Serialize for MetaJson<'_> {
         if let Some(removal_ms) = meta.removal_ms() {
             json.serialize_field("removal_time", &time_text(removal_ms))?;
         }
+        if meta.deleted_ms != 0 {
+            json.serialize_field("deleted_time", &time_text(meta.deleted_ms))?;
+        }
         json.serialize_field("metadata_cas_required", &meta.metadata_cas_required)?;
         json.serialize_field("oldest_version", &meta.oldest_version)?;
         json.serialize_field("updated_time", &time_text(meta.updated_ms))?;
@@ -433,16 +448,21 @@ struct VersionsJson<'a>(&'a Meta);
 impl Serialize for VersionsJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut json = serializer.serialize_map(None)?;
-        let authors = self.0.authors();
+        let (meta, authors) = (self.0, self.0.authors());
+        let details = meta.details().ok().filter(|_| meta.is_used_by_clouds());
         for version in self.0.versions() {
-            let state = VersionStateJson(version, authors.of(version.number));
+            let state = VersionStateJson(
+                version,
+                authors.of(version.number),
+                details.as_ref().map(|details| (meta, details)),
+            );
             json.serialize_entry(&version.number.to_string(), &state)?;
         }
         json.end()
     }
 }
 
-struct VersionStateJson<'a>(Version, Option<&'a Author>);
+struct VersionStateJson<'a>(Version, Option<&'a Author>, Option<(&'a Meta, &'a Details)>);
 
 impl Serialize for VersionStateJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -453,6 +473,25 @@ impl Serialize for VersionStateJson<'_> {
         json.serialize_field("created_time", &time_text(self.0.created_ms))?;
         json.serialize_field("deletion_time", &self.0.deletion_text())?;
         json.serialize_field("destroyed", &self.0.destroyed)?;
+        let Some((meta, details)) = self.2 else { return json.end() };
+        let stages: Vec<_> = meta
+            .stages(details)
+            .filter(|(_, number)| *number == self.0.number)
+            .map(|(label, _)| label)
+            .collect();
+        if !stages.is_empty() {
+            json.serialize_field("stages", &stages)?;
+        }
+        let Some(own) = details.versions.get(&self.0.number) else { return json.end() };
+        if let Some(shape) = Shape::from_form(own.form(), own.is_binary) {
+            json.serialize_field("form", &shape)?;
+        }
+        if own.form() == Form::Base64 {
+            json.serialize_field("encoding", "base64")?;
+        }
+        if let Some(content_type) = own.properties().content_type {
+            json.serialize_field("content_type", &content_type)?;
+        }
         json.end()
     }
 }

@@ -8,19 +8,31 @@ use conclave_kernel::json_text::JsonText;
 use conclave_kernel::listing::{Listing, Names, keys_reply};
 use conclave_kernel::mount::KvConfig;
 use conclave_kernel::paging::Page;
-use conclave_kernel::{Context, Error, Mount, Operation, Plan, Reply, Request, fields};
+use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply, Request, fields};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use serde::ser::{SerializeMap, Serializer};
 
 use super::meta::{Meta, MetaJson};
 use super::metadata_fields::Changes;
+use super::replicas::Link;
 use super::schema::{LIST, METADATA, SETTINGS};
 use super::{Slot, event, whole};
 use crate::{nothing_listed, prefix_to_list, trashed};
 
 /// Leaves out the secrets whose newest version cannot be read.
 const EXCLUDE_DELETED: &str = "exclude_deleted";
+
+/// The other ends of a replication are paths by their regions; `null`: the mount is gone.
+#[derive(serde::Serialize)]
+struct WithReplicas<'a> {
+    #[serde(flatten)]
+    meta: MetaJson<'a>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    replicas: BTreeMap<String, Option<String>>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    replica_of: BTreeMap<String, Option<String>>,
+}
 
 pub(super) fn read(
     context: &Context<'_>,
@@ -30,7 +42,16 @@ pub(super) fn read(
 ) -> Result<Plan, Error> {
     let slot = Slot::load(context, mount, path)?;
     let meta = slot.meta.as_ref().ok_or(Error::NotFound)?;
-    let mut reply = JsonText::of(&MetaJson(meta)).reply(200);
+    let (mut replicas, mut replica_of) = Default::default();
+    if meta.links().next().is_some() {
+        let table = MountTable::load(context.view, context.barrier)?;
+        let end = |link: &Link| {
+            (link.region.clone(), link.mount(&table).map(|mount| [mount.path(), path.as_str()].concat()))
+        };
+        replicas = meta.replicas.iter().map(end).collect();
+        replica_of = meta.primary.as_deref().map(end).into_iter().collect();
+    }
+    let mut reply = JsonText::of(&WithReplicas { meta: MetaJson(meta), replicas, replica_of }).reply(200);
     reply.warnings = fields::query_warnings(request.query, &[METADATA, SETTINGS]);
     Ok(reply.into())
 }

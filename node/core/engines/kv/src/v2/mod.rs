@@ -11,7 +11,8 @@
 
 mod authors;
 mod config;
-mod data;
+pub(crate) mod data;
+pub(crate) mod destroyed;
 pub(crate) mod details;
 mod endpoints;
 pub(crate) mod event;
@@ -27,6 +28,7 @@ pub(crate) mod rotation;
 pub(crate) mod rule_warnings;
 mod schema;
 mod subkeys;
+pub(crate) mod value;
 mod versions;
 pub(crate) mod whole;
 

@@ -25,18 +25,17 @@ pub(super) fn patch(
     if !current.is_readable(context.now_ms) {
         return Ok(JsonText::of(&VersionJson { meta, version: current }).reply(404).into());
     }
-    let stored = data::read_version(context, &slot, current.number)?;
-    let mut merged = WipedValue::parse(&stored.payload)?;
+    let earlier = data::read_value(context, &slot, current.number)?;
+    let mut merged = WipedValue::parse(&earlier.json)?;
     merge(&mut merged.0, patch);
-    let (mut plan, meta) = data::next_version(
-        context,
-        slot,
-        &JsonText::of(&merged.0).into_bytes(),
-        &super::Author::of(request.requester),
-    )?;
+    let value = earlier.with_fields(JsonText::of(&merged.0).into_bytes());
+    let warning = meta.is_used_by_clouds().then(|| data::form_warning(&earlier, &value)).flatten();
+    let (mut plan, meta) =
+        data::next_version(context, slot, &value, None, &super::Author::of(request.requester))?;
     let versions = (meta.current_version, meta.oldest_version);
     event::announce_patch(context, &mut plan.txn, mount, ("data", path), versions)?;
     plan.reply.warnings = data::body_warnings(request);
+    plan.reply.warnings.extend(warning);
     Ok(plan)
 }
 

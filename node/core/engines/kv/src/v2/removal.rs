@@ -1,7 +1,11 @@
 //! Removes a secret at the time that its metadata names: the end of a planned deletion, or its expiry.
 
+use std::ops::ControlFlow;
+
 use conclave_kernel::backend::Engine as _;
+use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::due::{self, Entry, Item, Step};
+use conclave_kernel::scan::scan;
 use conclave_kernel::{Context, Error, Mount, MountTable};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
@@ -22,6 +26,22 @@ pub(crate) fn is_about(name: &str) -> bool {
 fn item(mount: &Mount, path: &SecretPath) -> Item {
     let (engine, mount_uuid) = (V2.name().to_owned(), mount.uuid().to_owned());
     Item::Record { engine, mount_uuid, name: format!("{PREFIX}{}", path.as_str()) }
+}
+
+/// Visits the uuid of the mount and the path of each secret that has a time of removal. The index is shorter than all metadata.
+pub(crate) fn each(
+    ctx: &Context<'_>,
+    visit: &mut dyn FnMut(&str, SecretPath) -> Result<(), Error>,
+) -> Result<(), Error> {
+    scan(ctx.view, &plain_key(Kind::Due), None, |key, record| {
+        if let Item::Record { mount_uuid, name, .. } = due::item(ctx.barrier, key, record)?
+            && let Some(Ok(path)) = name.strip_prefix(PREFIX).map(SecretPath::parse)
+        {
+            visit(&mount_uuid, path)?;
+        }
+        Ok(ControlFlow::Continue(()))
+    })
+    .map(drop)
 }
 
 /// Moves a secret's entry in the index from one time to another; `None`: it has none.

@@ -1,15 +1,18 @@
 //! Replicas of a secret in other mounts, at the same path. The transaction that changes the primary changes them too, whichever
 //! API has asked for it, and nothing else can.
 //!
-//! Both ends have the link in their metadata. Where they do not agree, or a mount is disabled, nothing is written.
+//! Both ends have the link in their metadata. Where they do not agree, nothing is written. A replica stays current while its mount is in
+//! the trash, so that what is destroyed meanwhile does not come back with it.
 
 use std::collections::BTreeMap;
 
+use conclave_kernel::mount::KvConfig;
 use conclave_kernel::{Context, Error, Mount, MountTable};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use prost::Message;
 
+use super::meta::Version;
 use super::{Meta, Slot, data};
 use crate::records;
 
@@ -34,7 +37,7 @@ pub(crate) struct Link {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Status {
     InSync,
-    /// It has missed a change while its mount was disabled.
+    /// It differs from the primary: an earlier release did not write to the trash, or one end is from a backup.
     Behind,
     NoMount,
     /// The mount has another secret at the path, or none.
@@ -42,8 +45,9 @@ pub(crate) enum Status {
 }
 
 impl Link {
-    pub(crate) fn mount<'t>(&self, table: &'t MountTable) -> Option<&'t Mount> {
-        table.iter().find(|mount| mount.uuid() == self.mount_uuid)
+    /// Also one in the trash.
+    pub(crate) fn mount(&self, table: &MountTable) -> Option<Mount> {
+        records::find_mount(table, &self.mount_uuid)
     }
 
     /// Whether a secret is the replica of this link, whose primary is in `mount`: a restored copy of that mount has the link too.
@@ -60,7 +64,9 @@ impl Link {
         table: &MountTable,
         (own, path, primary): (&Mount, &SecretPath, &Meta),
     ) -> Result<Status, Error> {
-        let Some(mount) = self.mount(table) else { return Ok(Status::NoMount) };
+        let Some(mount) = &self.mount(table).filter(|mount| !table.is_trashed(mount.uuid())) else {
+            return Ok(Status::NoMount);
+        };
         Ok(match Slot::load(ctx, mount, path)?.meta.filter(|replica| self.joins(own, replica)) {
             Some(replica) if replica == as_replica(primary, replica.primary.clone()) => Status::InSync,
             Some(_) => Status::Behind,
@@ -69,13 +75,34 @@ impl Link {
     }
 }
 
-fn as_replica(meta: &Meta, primary: Option<Box<Link>>) -> Meta {
+pub(crate) fn as_replica(meta: &Meta, primary: Option<Box<Link>>) -> Meta {
     let mut replica = meta.clone();
     (replica.primary, replica.replicas) = (primary, Vec::new());
     replica
 }
 
 impl Meta {
+    /// To its primary, or to its replicas.
+    pub(crate) fn links(&self) -> impl Iterator<Item = &Link> {
+        self.primary.as_deref().into_iter().chain(&self.replicas)
+    }
+
+    /// Whether a change from `before` does what protection refuses. Pruning does not.
+    fn loses_values(&self, before: &Self, config: &KvConfig, now_ms: u64) -> bool {
+        let is_lost = |was: Version| match self.version(was.number) {
+            Some(is) => {
+                is.created_ms != was.created_ms
+                    || (is.destroyed && !was.destroyed)
+                    || (was.is_readable(now_ms) && !is.is_readable(now_ms))
+            }
+            None => was.number > self.current_version,
+        };
+        before.versions().any(is_lost)
+            || (before.readable_version(now_ms).is_some() && self.readable_version(now_ms).is_none())
+            || self.created_ms != before.created_ms
+            || self.keeps_less(config, (before, config))
+    }
+
     /// For both ends of a replication. `own` is the region of this secret.
     pub(crate) fn primary_region<'a>(&'a self, own: &'a str) -> Option<&'a str> {
         let of_replica = self.primary.as_ref().map(|primary| primary.region.as_str());
@@ -122,13 +149,35 @@ pub(super) fn mirror(
     }
     let table = MountTable::load(ctx.view, ctx.barrier)?;
     for link in &meta.replicas {
-        let Some(mount) = link.mount(&table) else { continue };
+        let Some(mount) = &link.mount(&table) else { continue };
         let replica = Slot::load(ctx, mount, slot.path)?;
         if let Some(before) = replica.meta.as_ref().filter(|before| link.joins(slot.mount, before)) {
+            if let Err(protected) = mount.check_deletable(slot.path.as_str())
+                && let Some(stored) = Slot::load(ctx, slot.mount, slot.path)?.meta
+                && meta.loses_values(&stored, slot.mount.kv_config(), ctx.now_ms)
+            {
+                return Err(Error::invalid(format!(
+                    "this would reach the replica in {}, and {protected}",
+                    link.region
+                )));
+            }
             copy(ctx, txn, slot, (&replica, Some(before)), &as_replica(meta, before.primary.clone()))?;
         }
     }
     Ok(())
+}
+
+/// The primary of a replica, if that still knows it.
+pub(crate) fn primary(
+    ctx: &Context<'_>,
+    table: &MountTable,
+    (mount, path): (&Mount, &SecretPath),
+    replica: &Meta,
+) -> Result<Option<(Mount, Meta)>, Error> {
+    let Some(home) = replica.primary.as_ref().and_then(|link| link.mount(table)) else { return Ok(None) };
+    let leads_here = |link: &Link| link.mount_uuid == mount.uuid() && link.joins(&home, replica);
+    let meta = Slot::load(ctx, &home, path)?.meta.filter(|meta| meta.replicas.iter().any(leads_here));
+    Ok(meta.map(|meta| (home, meta)))
 }
 
 /// Writes a whole replica. `txn` must have the primary's new versions, and the removal of any other secret at the replica's path.
@@ -149,7 +198,7 @@ pub(crate) fn create(
 }
 
 /// Changes a replica from `before` to `meta`.
-fn copy(
+pub(crate) fn copy(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
     slot: &Slot<'_>,

@@ -12,13 +12,15 @@ pub(crate) fn note(ctx: &mut Context<'_>, txn: &mut Txn, mount: &Mount, meta: &M
         return Ok(());
     }
     let (mut table, key) = (MountTable::load(ctx.view, ctx.barrier)?, MountTable::record_key(ctx.barrier));
-    table.change(mount.uuid(), |mount| mount.record.has_resource_policies = true)?;
-    // A transaction can write to the mounts of several regions. Then each of its notes must have all of them.
+    // A transaction can write to the mounts of several regions, also in the trash. Then each of its notes must have all of them.
     let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
-    let has_region = |mount: &Mount| mount.is_versioned() && settings.region_of(mount.path()).is_some();
-    if has_region(mount) {
-        let regional = table.mounts.values_mut().filter(|other| has_region(other));
-        regional.for_each(|other| other.record.has_resource_policies = true);
+    let has_region = |path: &str| settings.region_of(path).is_some();
+    let is_regional = has_region(mount.path()) || meta.links().next().is_some();
+    let live = table.mounts.values_mut().filter(|other| other.is_versioned()).map(|other| &mut other.record);
+    for record in live.chain(table.trashed.iter_mut().map(|trashed| &mut trashed.record)) {
+        record.has_resource_policies |= record.uuid == mount.uuid()
+            || (is_regional && has_region(&record.path))
+            || meta.links().any(|link| link.mount_uuid == record.uuid);
     }
     txn.writes.retain(|write| write.key != key);
     txn.append(table.into_txn(ctx)?);

@@ -6,7 +6,10 @@ use conclave_kernel::backend::schema::{
 
 pub const DATA: &[Field] = &[
     object("data", "The secret's fields. A patch merges them in, and `null` removes one.").required(),
-    object("options", "With `cas`: write only if that is the current version; 0 for a new secret."),
+    object(
+        "options",
+        "With `cas`: write only if that is the current version; 0 for a new secret. With `from_version`: keep the form of that version for the clouds' clients.",
+    ),
     ignored("path version"),
 ];
 

@@ -181,8 +181,8 @@ fn deleted_and_destroyed_versions_are_404_with_a_body() {
     assert_eq!(version_of(&mut harness, "GET v2/data/foo?version=1"), (404, 1, true, true));
     assert_eq!(version_of(&mut harness, "GET v2/data/foo?version=2"), (200, 2, false, false));
     assert_eq!(version_of(&mut harness, "GET v2/data/foo"), (404, 3, false, true));
-    // The table, the metadata and the one version that is left.
-    assert_eq!(harness.view.len(), 3);
+    // The table, the metadata, the one version that is left, and the tombstone of the others.
+    assert_eq!(harness.view.len(), 4);
     // A destroyed current version still counts for check-and-set.
     assert_eq!(harness.send(r#"POST v2/data/foo {"data":{},"options":{"cas":0}}"#).status, 400);
     assert_eq!(harness.send(r#"POST v2/data/foo {"data":{},"options":{"cas":3}}"#).data["version"], 4);

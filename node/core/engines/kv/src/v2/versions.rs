@@ -1,11 +1,12 @@
 //! Deletes and undeletes versions, and destroys their data permanently.
 
+use conclave_kernel::restore::kept_state_warning;
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, fields};
 use conclave_proto::path::SecretPath;
 use serde_json::Value;
 
 use super::meta::Meta;
-use super::{Slot, VERSIONS_MAX, removal};
+use super::{Slot, VERSIONS_MAX, destroyed, removal};
 
 /// `DELETE data/`: soft deletion of the current version.
 pub(super) fn delete_current(
@@ -70,7 +71,11 @@ pub(super) fn destroy(
     let numbers = versions_named(request, "no version number provided")?;
     let slot = Slot::load(context, mount, path)?;
     mount.check_deletable(path.as_str())?;
-    change_each(context, slot, &numbers, Meta::destroy)
+    let mut plan = change_each(context, slot, &numbers, Meta::destroy)?;
+    if !plan.txn.is_empty() {
+        plan.reply.warnings.extend(kept_state_warning(context)?);
+    }
+    Ok(plan)
 }
 
 /// Applies `change` to each version, and stores the metadata if any has changed. Deletes the data of newly
@@ -95,6 +100,7 @@ fn change_each(
     let mut txn = slot.txn(context)?;
     removal::reschedule(context, &mut txn, (slot.mount, slot.path), before.removal_ms(), meta.removal_ms())?;
     slot.put_meta(context, &mut txn, &meta)?;
+    destroyed::note(context, &mut txn, &slot, &before, &meta)?;
     for (was, is) in before.versions().zip(meta.versions()) {
         if is.destroyed && !was.destroyed {
             slot.delete_version(context, &mut txn, is.number);

@@ -1,77 +1,90 @@
-//! After a restored backup: services have the values that were made since then, and not those of the backup.
+//! At the restore of a backup: services have the values that were made since then, and not those of the backup.
 
-use conclave_kernel::restore::PreRestoreState;
+use conclave_kernel::restore::{Difference, Outcome};
 use conclave_kernel::{Context, Error, MountTable, Stored};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
-use zeroize::Zeroizing;
 
-use super::{AREA, Rotation, load, put, record_key};
-use crate::v2::{Slot, data};
+use super::steps::Target;
+use super::{Rotation, put};
+use crate::records;
+use crate::v2::{Author, Slot, data, whole};
 
-/// Takes over how far a rotation was, and the value that the last one has made, as a new version of the secret.
-pub fn carry_over(
-    ctx: &mut Context<'_>,
-    txn: &mut Txn,
-    earlier: PreRestoreState<'_>,
-    mount_uuid: &str,
-    name: &str,
-) -> Result<(), Error> {
-    let found = load(ctx, mount_uuid, name)?;
-    let (revision, restored) = found.map_or((0, None), |found| (found.revision, Some(found.value)));
-    if revision >= earlier.restored_at {
+/// Keeps how far a rotation is, and the value that the last one has made, as a new version of the secret.
+pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
+    let (restored, present) =
+        (difference.load_restored::<Rotation>(ctx)?, difference.load_present::<Rotation>(ctx)?);
+    let (Some(Stored { value: mut rotation, .. }), Some(mount), true) =
+        (present, difference.mount, difference.is_present_newer)
+    else {
+        return Ok(());
+    };
+    let restored = restored.map(|found| found.value);
+    // The static role that a secret follows is merged, and has it fall due.
+    if rotation.follows.is_some() || restored.as_ref().is_some_and(|restored| restored.follows.is_some()) {
         return Ok(());
     }
-    let before = earlier.load::<Rotation>(ctx.barrier, &record_key(ctx.barrier, mount_uuid, name))?;
-    // The static role that a secret follows is carried over, and has it fall due.
-    let follows =
-        |rotation: &Option<Rotation>| rotation.as_ref().is_some_and(|rotation| rotation.follows.is_some());
-    if follows(&before) || follows(&restored) {
-        return Ok(());
-    }
-    let table = MountTable::load(ctx.view, ctx.barrier)?;
-    let mount = table.iter().find(|mount| mount.uuid() == mount_uuid);
-    let (Some(mut before), Some(mount)) = (before, mount) else { return Ok(()) };
-    if let Some(path) = name.strip_prefix(AREA).and_then(|path| SecretPath::parse(path.get(1..)?).ok()) {
-        let slot = Slot::load(ctx, mount, &path)?;
-        let Some(meta) = slot.meta.as_ref().filter(|meta| meta.primary.is_none()) else { return Ok(()) };
-        let (mut version, newest) = (meta.current(), meta.current_version);
-        if before.completed != restored.as_ref().and_then(|restored| restored.completed.clone())
-            && let Some(value) = completed_value(ctx, earlier, mount_uuid, &path, &before)?
-        {
-            txn.append(data::put_version(ctx, slot, &value, &crate::v2::Author::rotation())?.txn);
-            version = newest + 1;
+    let sealed_path = difference.path(ctx)?;
+    let place = Target::new(mount, sealed_path.split_once('/').unwrap_or_default().1);
+    if let Some(path) = &place.path {
+        let known = restored.as_ref().and_then(|restored| restored.completed.clone());
+        let is_new = |(token, _): &&mut (String, u64)| known.as_ref().is_none_or(|(known, _)| known != token);
+        let mut current = place.meta(ctx)?.filter(|meta| meta.primary.is_none()).map(|meta| meta.current());
+        match rotation.completed.as_mut().filter(is_new) {
+            None => rotation.completed = known,
+            Some((_, number)) => match keep_value(ctx, difference, (&place, path), *number) {
+                Ok((own, kept)) => {
+                    txn.append(own);
+                    // Versions are counted from the backup's.
+                    (current, *number) = (Some(kept), kept);
+                    difference.count(Outcome::Kept, "rotated values of secrets", 1);
+                }
+                Err(error @ (Error::Corrupt(_) | Error::View(_))) => return Err(error),
+                Err(_) => difference.warnings.push(format!(
+                    "{}{} was rotated since the backup, and that value cannot be kept: rotate it again",
+                    mount.path(),
+                    path.as_str()
+                )),
+            },
         }
-        // Versions are counted from the backup's.
-        if let Some((_, completed)) = &mut before.completed {
-            *completed = version;
-        }
-        if let Some(run) = &mut before.run {
-            run.version = version;
+        let Some(current) = current else { return Ok(()) };
+        if let Some(run) = &mut rotation.run {
+            run.version = current;
         }
     }
-    if let Some(restored) = restored {
-        before.due_ms = restored.due_ms;
-    }
-    put(ctx, txn, mount_uuid, name, Stored { revision, expires_at_ms: 0, value: before })
+    rotation.due_ms = restored.as_ref().map_or(rotation.due_ms, |restored| restored.due_ms);
+    // Only its being 0 counts: a merge has no preconditions.
+    let revision = u64::from(restored.is_some());
+    put(ctx, txn, mount.uuid(), place.name, Stored { revision, expires_at_ms: 0, value: rotation })
 }
 
-/// The value that the last completed rotation has made; `None`: it was not kept so long.
-fn completed_value(
+/// Gives the restored state a version of the present one, or the whole secret if it has none. Also returns the current version then.
+fn keep_value(
     ctx: &mut Context<'_>,
-    earlier: PreRestoreState<'_>,
-    mount_uuid: &str,
-    path: &SecretPath,
-    before: &Rotation,
-) -> Result<Option<Zeroizing<Vec<u8>>>, Error> {
-    let Some((_, version)) = before.completed else { return Ok(None) };
-    let table = MountTable::load(earlier.view, ctx.barrier)?;
-    let Some(mount) = table.iter().find(|mount| mount.uuid() == mount_uuid) else { return Ok(None) };
-    let ctx = Context { view: earlier.view, rng: &mut *ctx.rng, ..*ctx };
-    let slot = Slot::load(&ctx, mount, path)?;
-    let version = slot.meta.as_ref().and_then(|meta| meta.version(version));
-    match version.filter(|version| version.is_readable(ctx.now_ms)) {
-        Some(version) => Ok(Some(data::read_version(&ctx, &slot, version.number)?.payload)),
-        None => Ok(None),
+    difference: &Difference<'_>,
+    (place, path): (&Target<'_>, &SecretPath),
+    number: u64,
+) -> Result<(Txn, u64), Error> {
+    let table = MountTable::load(ctx.view, ctx.barrier)?;
+    let mount = records::find_mount(&table, place.mount.uuid())
+        .filter(|mount| mount.is_versioned())
+        .ok_or(Error::NotFound)?;
+    let (is_restored, mut txn) = (place.meta(ctx)?.is_some(), Txn::default());
+    let present = Context { view: difference.present_view, rng: &mut *ctx.rng, ..*ctx };
+    let slot = Slot::load(&present, &mount, path)?;
+    let meta =
+        slot.meta.as_ref().filter(|meta| meta.is_readable(number, present.now_ms)).ok_or(Error::NotFound)?;
+    if is_restored {
+        let (value, id) = (
+            data::read_value(&present, &slot, number)?,
+            meta.details()?.versions.remove(&number).map(|version| version.id),
+        );
+        let kept = place.put_version(ctx, &mut txn, &value, id)?;
+        return Ok((txn, kept));
     }
+    // Its policy would need a note in the mount table, which no merge may write.
+    let can_be_kept = meta.resource_policy.is_empty() || mount.record.has_resource_policies;
+    let secret = whole::export(&present, &mount, path)?.filter(|_| can_be_kept).ok_or(Error::NotFound)?;
+    whole::create(ctx, &mut txn, (&mount, path), &secret, &Author::rotation())?;
+    Ok((txn, meta.current()))
 }

@@ -3,10 +3,11 @@
 //! The static role is what rotates them. The transaction that takes new ones into use has the secrets fall due that follow the role
 //! (`conclave_credentials::followers`); then the leader writes the next version of each.
 
-use conclave_credentials::followers;
 use conclave_credentials::schedule::Schedule;
+use conclave_credentials::{followers, named};
 use conclave_kernel::backend::{Engines, NextRotation, StaticCredentials};
 use conclave_kernel::due::{self, Entry};
+use conclave_kernel::reference::Reference;
 use conclave_kernel::time::agreed_time_text;
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, Request, Stored, fields};
 use conclave_proto::log::Txn;
@@ -21,6 +22,8 @@ use crate::wiped::WipedValue;
 
 /// The rotator's name.
 const DATABASE: &str = "database";
+/// The area of their records in a database mount.
+const STATIC_ROLES: &str = "static-roles";
 const USERNAME_FIELD: &str = "username";
 const PASSWORD_FIELD: &str = "password";
 
@@ -154,6 +157,13 @@ pub fn fall_due(
 }
 
 impl Source {
+    pub fn reference(&self, ctx: &Context<'_>, table: &MountTable) -> Result<Reference, Error> {
+        let Ok(mount) = self.mount(table) else { return Ok(Reference::Mount(self.mount_uuid.clone())) };
+        let key = named::record_key(ctx.barrier, mount.uuid(), STATIC_ROLES, &self.static_role);
+        let path = format!("{}static-roles/{}", mount.path(), self.static_role);
+        Ok(Reference::object("static role", path, ctx.view.stamp(&key)?.is_some()))
+    }
+
     fn mount<'t>(&self, table: &'t MountTable) -> Result<&'t Mount, Error> {
         table.iter().find(|mount| mount.uuid() == self.mount_uuid).ok_or_else(|| {
             Error::invalid(
@@ -266,12 +276,14 @@ impl Rotation {
             source.username_field.as_str(): credentials.username,
             source.password_field.as_str(): credentials.password.as_str(),
         }));
-        source.given_ms = credentials.made_ms;
-        if holds(&WipedValue::parse(&present.text)?.0, &given.0) {
+        if holds(&WipedValue::parse(&present.value.json)?.0, &given.0) {
+            source.given_ms = credentials.made_ms;
             return Ok(());
         }
-        let fields = webhook::merged(&present.text, &given.0).map_err(Error::Invalid)?;
-        let version = place.put_version(ctx, txn, &fields, self.take_token())?;
+        let fields = webhook::merged(&present.value.json, &given.0).map_err(Error::Invalid)?;
+        let value = present.next(&fields, self.aws.is_some()).map_err(Error::Invalid)?;
+        source.given_ms = credentials.made_ms;
+        let version = place.put_version(ctx, txn, &value, self.take_token())?;
         self.note(ctx.now_ms, Some(version), None);
         Ok(())
     }

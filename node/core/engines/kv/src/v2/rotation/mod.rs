@@ -28,6 +28,7 @@ mod webhook;
 
 use conclave_credentials::consumers::Consumers;
 use conclave_credentials::named;
+use conclave_credentials::records::needs_password_policy;
 use conclave_credentials::schema::ROTATION;
 use conclave_kernel::backend::{Engine as _, Engines};
 use conclave_kernel::context::new_uuid;
@@ -36,15 +37,18 @@ use conclave_kernel::due::{self, Item};
 use conclave_kernel::failing::{self, Failure, Work};
 use conclave_kernel::listing::{Listing, keys_reply};
 use conclave_kernel::paging::Page;
+use conclave_kernel::reference::Reference;
 use conclave_kernel::time::agreed_time_text;
-use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, Request, Stored, fields, stored};
+use conclave_kernel::{
+    Barrier, Context, Error, Mount, MountTable, Plan, Reply, Request, Stored, fields, object, stored,
+};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
-pub(crate) use self::carried::carry_over;
+pub(crate) use self::carried::merge;
 pub(super) use self::consumers::report;
 use self::following::Source;
 pub(crate) use self::following::{FollowRequest, source_path};
@@ -56,7 +60,7 @@ use super::schema::{NEW_VALUE, ROTATOR, WEBHOOK};
 use crate::{V2, nothing_listed, prefix_to_list};
 
 pub(crate) const AREA: &str = "rotation";
-const ENDED: &str = "ended";
+pub(crate) const ENDED: &str = "ended";
 /// How many past rotations are kept.
 const HISTORY: usize = 10;
 /// How long a record is left alone at most that nothing is planned for: then its entry in the index is checked.
@@ -299,6 +303,26 @@ fn delete_record(ctx: &Context<'_>, txn: &mut Txn, mount_uuid: &str, name: &str,
     if let Some(failure) = &found.value.failure {
         failing::unlist(ctx.barrier, txn, Work::Rotation, &format!("{mount_uuid}/{name}"), failure);
     }
+}
+
+/// What a rotation needs to go on.
+pub(crate) fn references(
+    ctx: &Context<'_>,
+    table: &MountTable,
+    source: &object::Source<'_>,
+) -> Result<Vec<(String, Reference)>, Error> {
+    let Some(mount) = table.iter().find(|mount| mount.uuid() == source.mount_uuid) else {
+        return Ok(Vec::new());
+    };
+    let Rotation { settings, follows, .. } = source.parse()?;
+    let mut needed = Vec::from_iter(follows.map(|role| role.reference(ctx, table)).transpose()?);
+    if let Some(named) = &settings.named {
+        let path = format!("{}{}/{}", mount.path(), rotators::AREA, named.name);
+        needed.push(Reference::object("rotator", path, named.address(ctx, mount)?.is_some()));
+    }
+    let path = [mount.path(), source.sealed_path.split_once('/').unwrap_or_default().1].concat();
+    let policy = needs_password_policy(ctx, path.clone(), &settings.password_policy)?;
+    Ok(needed.into_iter().map(|reference| (path.clone(), reference)).chain(policy).collect())
 }
 
 /// Whether the due work of a rotation was asked for. A secret that follows a static role only copies what that has.

@@ -5,13 +5,17 @@
 //! ```
 
 use conclave_credentials::named;
+use conclave_kernel::object::{Object, ObjectType};
+use conclave_kernel::restore::{Difference, Outcome};
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, Stored, fields, stored};
+use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::settings::Address;
 
 pub(crate) const AREA: &str = "rotators";
+const OTHER_TYPE: &str = "the type of a rotator cannot be changed: register one with another name";
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -26,6 +30,53 @@ pub enum Type {
 struct Rotator {
     kind: Type,
     address: Address,
+}
+
+impl Rotator {
+    fn shown(&self) -> Value {
+        let mut data = Map::from_iter([("type".to_owned(), json!(self.kind))]);
+        self.address.describe(&mut data);
+        data.into()
+    }
+}
+
+pub(crate) const OBJECT: ObjectType = ObjectType {
+    patterns: &["rotators/{name}"],
+    read: |_, source| {
+        let mut rotator: Rotator = source.parse()?;
+        let object = Object::new("rotator", format!("{AREA}/{}", source.name()), &rotator, rotator.shown());
+        rotator.address.secret_key = Default::default();
+        Ok(vec![object.with_password(&rotator)])
+    },
+    put_back: |ctx, earlier| {
+        let mut rotator: Rotator = earlier.parse()?;
+        if let Some(present) = earlier.present::<Rotator>(ctx)? {
+            if present.kind != rotator.kind {
+                return Err(Error::invalid(OTHER_TYPE));
+            }
+            rotator.address.secret_key = present.address.secret_key;
+        }
+        earlier.put(ctx, &rotator)
+    },
+};
+
+/// A key that was replaced since the backup stays so: the receiver has the new one.
+pub(crate) fn merge(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    difference: &mut Difference<'_>,
+) -> Result<(), Error> {
+    let both = difference.load_restored::<Rotator>(ctx)?.zip(difference.load_present::<Rotator>(ctx)?);
+    match both.map(|(restored, present)| (restored.value, present.value.address)) {
+        Some((mut rotator, present))
+            if difference.is_present_newer && rotator.address.secret_key != present.secret_key =>
+        {
+            rotator.address.secret_key = present.secret_key;
+            difference.count(Outcome::Kept, "keys of rotators", 1);
+            difference.put(ctx, txn, &rotator)
+        }
+        _ => Ok(()),
+    }
 }
 
 /// A rotator, as the rotation of a secret names it.
@@ -65,10 +116,7 @@ pub(crate) fn list(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> R
 }
 
 pub(crate) fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
-    let Rotator { kind, address } = load(ctx, mount, name)?.ok_or(Error::NotFound)?.value;
-    let mut data = Map::from_iter([("type".to_owned(), json!(kind))]);
-    address.describe(&mut data);
-    Ok(Reply::json(&Value::Object(data)).into())
+    Ok(Reply::json(&load(ctx, mount, name)?.ok_or(Error::NotFound)?.value.shown()).into())
 }
 
 pub(crate) fn write(
@@ -86,9 +134,7 @@ pub(crate) fn write(
         _ => return Err(Error::invalid("type must be webhook or function")),
     };
     if found.as_ref().is_some_and(|found| found.value.kind != kind) {
-        return Err(Error::invalid(
-            "the type of a rotator cannot be changed: register one with another name",
-        ));
+        return Err(Error::invalid(OTHER_TYPE));
     }
     let (revision, mut address) =
         found.map(|found| (found.revision, found.value.address)).unwrap_or_default();

@@ -16,6 +16,7 @@ use zeroize::Zeroizing;
 use super::settings::Settings;
 use super::webhook::{self, Message, Step, Verdict};
 use super::{AREA, Fields, Retiring, Rotation, Run, delete_record, following, load, put};
+use crate::v2::value::Value;
 use crate::v2::{Author, Meta, Slot, data};
 
 /// When a step is retried if its response was never recorded, in milliseconds: longer than a request can take.
@@ -38,7 +39,22 @@ pub struct Target<'a> {
 /// The present version of a secret.
 pub struct CurrentVersion {
     pub version: u64,
-    pub text: Zeroizing<Vec<u8>>,
+    pub value: Value,
+    is_used_by_clouds: bool,
+}
+
+impl CurrentVersion {
+    /// The value that has these fields. Nobody watches a rotation, so it must not change the form that the clouds' clients rely on.
+    pub fn next(&self, fields: &[u8], is_by_aws: bool) -> Result<Value, String> {
+        let next = self.value.rotated(fields.to_vec().into());
+        match self.value.change_of_form(&next).filter(|_| is_by_aws || self.is_used_by_clouds) {
+            None => Ok(next),
+            Some(change) => Err(format!(
+                "the secret's readers would get {change}: write the secret as a JSON object first, or have a webhook \
+                 answer createSecret with only the field \"value\", binary data in base64"
+            )),
+        }
+    }
 }
 
 impl<'a> Target<'a> {
@@ -57,18 +73,11 @@ impl<'a> Target<'a> {
         &self,
         ctx: &mut Context<'_>,
         txn: &mut Txn,
-        fields: &[u8],
+        value: &Value,
         id: Option<String>,
     ) -> Result<u64, Error> {
-        let mut slot = Slot::load(ctx, self.mount, self.path.as_ref().ok_or(Error::NotFound)?)?;
-        if let (Some(meta), Some(id)) = (&mut slot.meta, id) {
-            let mut details = meta.details()?;
-            if meta.number_of_id(&details, &id).is_none() {
-                details.versions.entry(meta.current_version + 1).or_default().id = id;
-                meta.set_details(&details);
-            }
-        }
-        let (plan, meta) = data::next_version(ctx, slot, fields, &Author::rotation())?;
+        let slot = Slot::load(ctx, self.mount, self.path.as_ref().ok_or(Error::NotFound)?)?;
+        let (plan, meta) = data::next_version(ctx, slot, value, id.as_deref(), &Author::rotation())?;
         txn.append(plan.txn);
         Ok(meta.current())
     }
@@ -81,8 +90,9 @@ impl<'a> Target<'a> {
         let Some(version) = version.filter(|version| version.is_readable(ctx.now_ms)) else {
             return Ok(None);
         };
-        let text = data::read_version(ctx, &slot, version.number)?.payload;
-        Ok(Some(CurrentVersion { version: version.number, text }))
+        let is_used_by_clouds = slot.meta.as_ref().is_some_and(Meta::is_used_by_clouds);
+        let value = data::read_value(ctx, &slot, version.number)?;
+        Ok(Some(CurrentVersion { version: version.number, value, is_used_by_clouds }))
     }
 }
 
@@ -178,7 +188,7 @@ fn go_on(
 /// The request of the present step; `None`: there is nothing to do.
 fn message<'r>(rotation: &'r Rotation, present: Option<&CurrentVersion>) -> Option<Message<'r>> {
     let bytes = |fields: &str| Zeroizing::new(fields.as_bytes().to_vec());
-    let present = present.map_or_else(|| bytes("null"), |present| present.text.clone());
+    let present = present.map_or_else(|| bytes("null"), |present| present.value.json.clone());
     let Some(run) = &rotation.run else {
         let Retiring { token, secret_id, fields, .. } = rotation.retiring.as_ref()?;
         let values = vec![("Current", present), ("Previous", bytes(fields))];
@@ -268,7 +278,9 @@ impl Rotation {
 
     fn begin(&mut self, ctx: &mut Context<'_>, place: &Target<'_>, present: Option<&CurrentVersion>) {
         let usable = match (present, &place.path) {
-            (Some(present), Some(path)) if present.text.len() <= FIELDS_BYTES_MAX => Ok((present, path)),
+            (Some(present), Some(path)) if present.value.json.len() <= FIELDS_BYTES_MAX => {
+                Ok((present, path))
+            }
             (Some(_), _) => Err(format!("the secret has more than {FIELDS_BYTES_MAX} bytes")),
             (None, _) => Err("the secret's current version is deleted: write a new one".to_owned()),
         };
@@ -309,11 +321,22 @@ impl Rotation {
         step: Step,
         answer: &[u8],
     ) -> Result<(), Error> {
+        let is_by_aws = self.aws.is_some();
         match (step, self.run.as_mut()) {
-            (Step::Create, Some(run)) => match new_fields(ctx, &self.settings, present.as_ref(), answer) {
-                Ok(fields) => (run.pending, run.step) = (Some(fields), Step::Set),
-                Err(reason) => self.refuse(ctx.now_ms, step, reason),
-            },
+            (Step::Create, Some(run)) => {
+                match new_fields(ctx, &self.settings, present.as_ref(), answer, is_by_aws) {
+                    Ok(fields) => {
+                        let refusal =
+                            present.and_then(|present| present.next(fields.as_bytes(), is_by_aws).err());
+                        // The webhook has made it, so it is revoked if it cannot be used.
+                        (run.pending, run.step) = (Some(fields), Step::Set);
+                        if let Some(reason) = refusal.filter(|_| !run.is_cancelled) {
+                            self.refuse(ctx.now_ms, step, reason);
+                        }
+                    }
+                    Err(reason) => self.refuse(ctx.now_ms, step, reason),
+                }
+            }
             (Step::Set, Some(run)) => run.step = Step::Test,
             (Step::Test, Some(_)) => self.publish(ctx, txn, place, present)?,
             (Step::Finish, Some(run)) => {
@@ -347,12 +370,13 @@ impl Rotation {
             return Ok(());
         };
         let id = self.aws.as_ref().map(|_| run.token.clone());
-        (run.version, run.step) = (place.put_version(ctx, txn, pending.as_bytes(), id)?, Step::Finish);
+        let value = present.value.rotated(pending.as_bytes().to_vec().into());
+        (run.version, run.step) = (place.put_version(ctx, txn, &value, id)?, Step::Finish);
         self.completed = Some((run.token.clone(), run.version));
         self.retiring = Some(Retiring {
             token: run.token.clone(),
             secret_id: run.secret_id.clone(),
-            fields: text_of(present.text)?,
+            fields: text_of(present.value.json)?,
             ends_ms: match self.settings.grace_period_s {
                 0 => u64::MAX,
                 grace_s => ctx.now_ms.saturating_add(grace_s.saturating_mul(1_000)),
@@ -405,14 +429,21 @@ fn new_fields(
     settings: &Settings,
     present: Option<&CurrentVersion>,
     answer: &[u8],
+    is_by_aws: bool,
 ) -> Result<Fields, String> {
-    let current = present.map_or(b"null".as_slice(), |present| &present.text);
+    let current = present.map_or(b"null".as_slice(), |present| &present.value.json);
     let fields = match webhook::new_fields(current, answer)? {
         Some(fields) => fields,
         None => {
             let made =
                 password::generate(ctx, &settings.password_policy).map_err(|error| error.to_string())?;
-            webhook::with_field(current, &settings.field, &made)?
+            let is_text = present.is_some_and(|present| {
+                present.value.is_one_text() && (is_by_aws || present.is_used_by_clouds)
+            });
+            let fields =
+                webhook::with_field(current, if is_text { "value" } else { &settings.field }, &made)?;
+            present.map(|present| present.next(&fields, is_by_aws)).transpose()?;
+            fields
         }
     };
     if fields.len() > FIELDS_BYTES_MAX {

@@ -385,7 +385,9 @@ fn a_restore_keeps_the_value_that_the_service_has() {
     service.fault = Some(("testSecret", Fault::Silence));
     settle(&mut before, &mut service);
     assert_eq!(key(&mut restored), "key-0");
-    restored.carry_over(&before);
+    // The second time as if the rotation had gone on during the restore.
+    restored.merge(&before);
+    restored.merge(&before);
     assert_eq!(key(&mut restored), "key-2");
     service.fault = None;
     restored.now_ms = before.now_ms + 600_000;

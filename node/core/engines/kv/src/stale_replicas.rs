@@ -1,0 +1,81 @@
+//! Replicas that differ from their primaries: they catch up before their mount comes back, and `doctor` names any others.
+
+use std::ops::ControlFlow;
+
+use conclave_kernel::cloud_apis::CloudApis;
+use conclave_kernel::finding::Finding;
+use conclave_kernel::mount::record::MountRecord;
+use conclave_kernel::{Context, Error, Mount, MountTable};
+use conclave_proto::log::Txn;
+
+use crate::store::{Location, Secret};
+use crate::transfer::Batch;
+use crate::v2::{Meta, Slot, replicas};
+
+/// Of one mount.
+const FINDINGS_MAX: usize = 100;
+
+/// Visits each stale replica with its primary; `None`: it has lost that. As [`Location::each`] otherwise.
+fn each<'m>(
+    ctx: &Context<'_>,
+    table: &MountTable,
+    mount: &'m Mount,
+    from: Option<&[u8]>,
+    visit: &mut dyn FnMut(Secret<'m>, Option<(Mount, Meta)>) -> ControlFlow<()>,
+) -> Result<Option<Vec<u8>>, Error> {
+    // Where regions were never configured, nothing was replicated.
+    if !mount.is_versioned() || ctx.view.stamp(&CloudApis::record_key())?.is_none() {
+        return Ok(None);
+    }
+    Location { mount, path: None }.each(ctx, from, |secret| {
+        let Some(meta) = secret.meta.as_ref().filter(|meta| meta.primary.is_some()) else {
+            return Ok(ControlFlow::Continue(()));
+        };
+        let primary = replicas::primary(ctx, table, (mount, &secret.path), meta)?;
+        let is_current = primary
+            .as_ref()
+            .is_some_and(|(_, primary)| *meta == replicas::as_replica(primary, meta.primary.clone()));
+        Ok(if is_current { ControlFlow::Continue(()) } else { visit(secret, primary) })
+    })
+}
+
+/// Brings the next stale replica in a mount of the trash up to date. One alone may fill a transaction.
+pub fn catch_up_replicas(
+    ctx: &mut Context<'_>,
+    table: &MountTable,
+    record: &MountRecord,
+    from: Option<&[u8]>,
+) -> Result<Batch, Error> {
+    let (mount, mut found) = (table.mount_of(record.clone()), None);
+    let next = each(ctx, table, &mount, from, &mut |secret, primary| {
+        found = primary.map(|primary| (secret.path, primary));
+        if found.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    })?;
+    let Some((path, (home, meta))) = found else {
+        return Ok(Batch { txn: Txn::default(), written: 0, next: None });
+    };
+    let (primary, replica) = (Slot::load(ctx, &home, &path)?, Slot::load(ctx, &mount, &path)?);
+    let (mut txn, before) = (mount.guarded_txn(ctx), replica.meta.as_ref());
+    txn.append(primary.guard());
+    let meta = replicas::as_replica(&meta, before.and_then(|before| before.primary.clone()));
+    replicas::copy(ctx, &mut txn, &primary, (&replica, before), &meta)?;
+    Ok(Batch { txn, written: 1, next })
+}
+
+pub(crate) fn findings(ctx: &Context<'_>, table: &MountTable, mount: &Mount) -> Result<Vec<Finding>, Error> {
+    let mut findings = Vec::new();
+    each(ctx, table, mount, None, &mut |secret, primary| {
+        let (problem, remedy) = match primary {
+            Some(_) => ("differs from its primary", "Call ReplicateSecretToRegions for its region again"),
+            None => (
+                "has lost its primary, and gets no new values",
+                "Promote it with StopReplicationToReplica. Then it can be changed or deleted",
+            ),
+        };
+        let finding =
+            Finding::new("stale-replica", format!("The replica {} {problem}", secret.shown()), remedy);
+        findings.push(finding.about(format!("{}metadata/{}", mount.path(), secret.path.as_str())));
+        if findings.len() < FINDINGS_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    })?;
+    Ok(findings)
+}

@@ -1,0 +1,148 @@
+//! Keeps destroyed versions from coming back with a restored backup.
+//!
+//! ```text
+//! EngineRecord [mount, "destroyed", id]  a tombstone: which versions one request has destroyed
+//! ```
+//!
+//! The secret's metadata says so too, but only until the version is pruned, or the secret is moved or deleted.
+
+use conclave_credentials::named;
+use conclave_kernel::context::new_uuid;
+use conclave_kernel::restore::{Difference, Outcome};
+use conclave_kernel::{Context, Error, Mount, MountTable, format, stored};
+use conclave_proto::log::Txn;
+use conclave_proto::path::SecretPath;
+use serde::{Deserialize, Serialize};
+
+use super::{Meta, Slot};
+use crate::{records, trashed};
+
+pub(crate) const AREA: &str = "destroyed";
+/// How long a tombstone is kept: longer than a year of backups.
+const KEPT_MS: u64 = 400 * 86_400_000;
+
+#[derive(Serialize, Deserialize)]
+struct Tombstone {
+    path: String,
+    /// With their mounts: a backup may have the secret at one of these.
+    former_paths: Vec<String>,
+    /// Each number with the time of creation, which tells it from that of another secret at the path.
+    versions: Vec<(u64, u64)>,
+}
+
+/// Adds the tombstone of the versions that a change destroys.
+pub(crate) fn note(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    slot: &Slot<'_>,
+    before: &Meta,
+    after: &Meta,
+) -> Result<(), Error> {
+    let mut tombstone = Tombstone::new(slot.path, after);
+    tombstone.versions.retain(|version| is_stored(before, *version));
+    if tombstone.versions.is_empty() || ctx.view.format() < format::HISTORY {
+        return Ok(());
+    }
+    let (id, expires_ms) = (new_uuid(ctx), ctx.now_ms + KEPT_MS);
+    let key = named::record_key(ctx.barrier, slot.mount.uuid(), AREA, &id);
+    stored::put(ctx, txn, &key, &id, &tombstone, expires_ms)
+}
+
+fn is_stored(meta: &Meta, (number, created_ms): (u64, u64)) -> bool {
+    meta.own_version(number).is_some_and(|version| !version.destroyed && version.created_ms == created_ms)
+}
+
+pub(crate) fn merge_tombstone(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    difference: &mut Difference<'_>,
+) -> Result<(), Error> {
+    let Some(found) = difference.load_present::<Tombstone>(ctx)? else { return Ok(()) };
+    difference.take_present(txn);
+    found.value.apply(ctx, txn, difference)
+}
+
+/// The secret goes back, without what is destroyed. Earlier releases have left no tombstones.
+pub(crate) fn merge_metadata(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    difference: &mut Difference<'_>,
+) -> Result<(), Error> {
+    let Some(present) = difference.present else { return Ok(()) };
+    let opened = ctx.barrier.open(difference.key, &present.sealed)?;
+    let path = records::secret_path(&opened.path)?;
+    Tombstone::new(&path, &Meta::from_payload(&opened.payload)?).apply(ctx, txn, difference)
+}
+
+impl Tombstone {
+    fn new(path: &SecretPath, meta: &Meta) -> Self {
+        let destroyed = meta.versions().filter(|version| version.destroyed);
+        let versions = destroyed.map(|version| (version.number, version.created_ms)).collect();
+        Self { path: path.as_str().to_owned(), former_paths: meta.former_paths.clone(), versions }
+    }
+
+    /// Destroys the versions wherever the restored state has the secret: also at former paths, in replicas and in the trash.
+    fn apply(
+        &self,
+        ctx: &mut Context<'_>,
+        txn: &mut Txn,
+        difference: &mut Difference<'_>,
+    ) -> Result<(), Error> {
+        let Some(own) = difference.mount.filter(|_| !self.versions.is_empty()) else { return Ok(()) };
+        let table = MountTable::load(ctx.view, ctx.barrier)?;
+        let former = self.former_paths.iter().filter_map(|former| table.resolve(former));
+        let mut open: Vec<(Mount, &str)> = former.map(|(mount, path)| (mount.clone(), path)).collect();
+        open.push((own.clone(), &self.path));
+        let (mut seen, mut count) = (std::collections::BTreeSet::new(), 0);
+        while let Some((mount, name)) = open.pop() {
+            let (true, Ok(path)) = (seen.insert((mount.uuid().to_owned(), name)), SecretPath::parse(name))
+            else {
+                continue;
+            };
+            let mut slot = Slot::load(ctx, &mount, &path)?;
+            if let Some(mut meta) = slot.meta.take() {
+                // A copy that still has the version at this path keeps it.
+                let present = Context { view: difference.present_view, rng: &mut *ctx.rng, ..*ctx };
+                let copy = Slot::load(&present, &mount, &path)?.meta.filter(|copy| copy.primary.is_none());
+                let numbers = self.destroy(&mut meta, copy.as_ref());
+                if !numbers.is_empty() {
+                    let mut own = slot.txn(ctx)?;
+                    numbers.iter().for_each(|number| slot.delete_version(ctx, &mut own, *number));
+                    records::put(ctx, &mut own, &slot.address, &meta.to_payload())?;
+                    txn.append(own);
+                    count += numbers.len();
+                    open.extend(
+                        meta.replicas.iter().filter_map(|link| link.mount(&table)).map(|mount| (mount, name)),
+                    );
+                }
+            }
+            for entry in trashed::at(ctx, &mount, &path)? {
+                let Some(payload) = entry.value.metadata(ctx, &mount)? else { continue };
+                let mut meta = Meta::from_payload(&payload)?;
+                let numbers = self.destroy(&mut meta, None);
+                if !numbers.is_empty() {
+                    trashed::drop_versions(ctx, txn, (&mount, &path), entry, &numbers, &meta.to_payload())?;
+                    count += numbers.len();
+                }
+            }
+        }
+        if count > 0 {
+            difference.count(Outcome::StaysEnded, "destroyed versions of secrets", count as u64);
+        }
+        Ok(())
+    }
+
+    /// Returns the numbers of those that had data.
+    fn destroy(&self, meta: &mut Meta, spared: Option<&Meta>) -> Vec<u64> {
+        let numbers: Vec<u64> = self
+            .versions
+            .iter()
+            .filter(|version| {
+                is_stored(meta, **version) && !spared.is_some_and(|copy| is_stored(copy, **version))
+            })
+            .map(|(number, _)| *number)
+            .collect();
+        numbers.iter().for_each(|number| meta.destroy(*number));
+        numbers
+    }
+}

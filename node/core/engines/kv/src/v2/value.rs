@@ -1,0 +1,259 @@
+//! The value of a version, for every reader and writer: the clouds see one text or some bytes, and Vault sees fields.
+//!
+//! A text that is a JSON object is stored as it is, and so is both. Any other is the field `value`, as bytes that are no text are
+//! in base64.
+
+use std::collections::BTreeMap;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use conclave_kernel::json_text::JsonText;
+use conclave_kernel::{Error, strict_json};
+use serde::{Deserialize, Serialize};
+use zeroize::Zeroizing;
+
+use super::details::{Form, VersionDetails};
+use crate::wiped::WipedValue;
+
+/// The JSON parser takes an object with such a name for something else.
+const RESERVED_NAME_PREFIX: &str = "$serde_json::private::";
+
+/// The name of [`Properties`] among a version's settings.
+pub(crate) const PROPERTIES: &str = "azure";
+
+#[derive(Clone)]
+pub(crate) struct Value {
+    /// The version's record, and the fields that Vault's API returns.
+    pub(crate) json: Zeroizing<Vec<u8>>,
+    form: Form,
+    /// AWS's `SecretBinary`: its API returns bytes for it even if they are a text.
+    pub(crate) is_binary: bool,
+    /// Those that describe the value, and not the version.
+    properties: Properties,
+}
+
+/// What Key Vault keeps of a version besides its value and state.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Properties {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub content_type: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub nbf: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub exp: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub updated_ms: Option<u64>,
+    /// Of a version that is not the current one. That one, and any without its own, has the tags of the secret.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tags: Option<BTreeMap<String, String>>,
+}
+
+/// What a cloud's client must expect. A program that is written for one fails with another.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Shape {
+    Text,
+    Json,
+    Binary,
+}
+
+impl Shape {
+    fn noun(self) -> &'static str {
+        match self {
+            Self::Text => "a plain text",
+            Self::Json => "a JSON object",
+            Self::Binary => "binary data",
+        }
+    }
+
+    /// `None`: it depends on the fields.
+    pub(crate) fn from_form(form: Form, is_binary: bool) -> Option<Self> {
+        match (form, is_binary) {
+            (Form::Base64, _) | (_, true) => Some(Self::Binary),
+            (Form::Text, _) => Some(Self::Text),
+            (Form::Fields, _) => Some(Self::Json),
+            (Form::Derived, _) => None,
+        }
+    }
+}
+
+impl VersionDetails {
+    pub(crate) fn properties(&self) -> Properties {
+        self.settings.get(PROPERTIES).and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Lone<T> {
+    value: T,
+}
+
+impl Value {
+    /// As Vault's API writes it.
+    pub(crate) fn from_fields(json: Zeroizing<Vec<u8>>) -> Self {
+        Self { json, form: Form::Derived, is_binary: false, properties: Properties::default() }
+    }
+
+    /// As a cloud's API writes it. Unless `is_binary`, bytes count as a text if they are UTF-8.
+    pub(crate) fn from_bytes(bytes: &[u8], is_binary: bool) -> Self {
+        let lone = |value: &str| JsonText::of(&Lone { value }).into_bytes();
+        let (form, json) = match str::from_utf8(bytes) {
+            Ok(_) if is_object(bytes) => (Form::Fields, Zeroizing::new(bytes.to_vec())),
+            Ok(text) => (Form::Text, lone(text)),
+            Err(_) => (Form::Base64, lone(&to_base64(bytes))),
+        };
+        Self { form, is_binary, ..Self::from_fields(json) }
+    }
+
+    pub(crate) fn from_stored(json: Zeroizing<Vec<u8>>, details: Option<&VersionDetails>) -> Self {
+        let Some(details) = details else { return Self::from_fields(json) };
+        let properties = Properties { updated_ms: None, tags: None, ..details.properties() };
+        Self { json, form: details.form(), is_binary: details.is_binary, properties }
+    }
+
+    /// What must be stored beside its JSON text.
+    pub(crate) fn details(&self, id: &str) -> VersionDetails {
+        let properties = (self.properties != Properties::default())
+            .then(|| (PROPERTIES.to_owned(), serde_json::json!(self.properties).to_string()));
+        let settings = BTreeMap::from_iter(properties);
+        VersionDetails { id: id.to_owned(), form: self.form.into(), is_binary: self.is_binary, settings }
+    }
+
+    /// What the clouds' APIs return.
+    pub(crate) fn bytes(&self) -> Result<Zeroizing<Vec<u8>>, Error> {
+        let bytes = match self.form {
+            Form::Fields => Some(self.json.clone()),
+            Form::Derived => self.lone().or_else(|| Some(self.json.clone())),
+            Form::Text => self.lone(),
+            Form::Base64 => self.lone().and_then(|text| STANDARD.decode(&text).ok()).map(Zeroizing::new),
+        };
+        bytes.ok_or_else(|| Error::Corrupt("a version's record contradicts its metadata".to_owned()))
+    }
+
+    fn lone(&self) -> Option<Zeroizing<Vec<u8>>> {
+        let parsed =
+            self.json.starts_with(b"{\"value\":\"").then(|| serde_json::from_slice(&self.json).ok())??;
+        let Lone::<Zeroizing<String>> { mut value } = parsed;
+        Some(Zeroizing::new(std::mem::take(&mut *value).into_bytes()))
+    }
+
+    pub(crate) fn shape(&self) -> Shape {
+        Shape::from_form(self.form, self.is_binary)
+            .unwrap_or_else(|| if self.lone().is_some() { Shape::Text } else { Shape::Json })
+    }
+
+    /// Whether the field `value` is all of it, as it is.
+    pub(crate) fn is_one_text(&self) -> bool {
+        matches!(self.form, Form::Derived | Form::Text) && self.lone().is_some()
+    }
+
+    /// Whether its JSON text says all, so that a mount without versions can keep it.
+    pub(crate) fn is_derivable(&self) -> bool {
+        self.is_same(&Self::from_fields(self.json.clone()))
+    }
+
+    /// Whether no reader can tell them apart.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        self.json == other.json
+            && self.shape() == other.shape()
+            && self.properties == other.properties
+            && self.bytes().ok() == other.bytes().ok()
+    }
+
+    /// Whether Vault's API shows these fields for it. `json` must be as `serde_json` prints it.
+    pub(crate) fn has_fields(&self, json: &[u8]) -> bool {
+        *self.json == json
+            || (self.form == Form::Fields
+                && WipedValue::parse(&self.json).is_ok_and(|own| *JsonText::of(&own.0).into_bytes() == json))
+    }
+
+    /// This value with other fields. It keeps its exact bytes if they are the same, and its form and properties if they fit.
+    pub(crate) fn with_fields(&self, json: Zeroizing<Vec<u8>>) -> Self {
+        if self.has_fields(&json) {
+            return self.clone();
+        }
+        let mut edited = Self { json, properties: self.properties.clone(), ..*self };
+        let Ok(bytes) = edited.bytes() else { return Self::from_fields(edited.json) };
+        edited.is_binary |= self.form == Form::Base64 && str::from_utf8(&bytes).is_ok();
+        edited
+    }
+
+    /// As [`Value::with_fields`], for a new credential: the times of validity were those of the old one.
+    pub(crate) fn rotated(&self, json: Zeroizing<Vec<u8>>) -> Self {
+        let mut next = self.with_fields(json);
+        (next.properties.nbf, next.properties.exp) = (None, None);
+        next
+    }
+
+    /// Says what a cloud's client gets instead, if that has another shape.
+    pub(crate) fn change_of_form(&self, next: &Self) -> Option<String> {
+        let (was, is) = (self.shape(), next.shape());
+        (was != is).then(|| format!("{} instead of {}", is.noun(), was.noun()))
+    }
+}
+
+pub(crate) fn to_base64(bytes: &[u8]) -> Zeroizing<String> {
+    Zeroizing::new(STANDARD.encode(bytes))
+}
+
+/// Whether every parser reads the text as one and the same object.
+fn is_object(text: &[u8]) -> bool {
+    text.trim_ascii_start().starts_with(b"{")
+        && strict_json::object(text).is_some_and(|fields| !has_reserved_name(&WipedValue(fields.into()).0))
+}
+
+fn has_reserved_name(value: &serde_json::Value) -> bool {
+    match value {
+        serde_json::Value::Array(items) => items.iter().any(has_reserved_name),
+        serde_json::Value::Object(members) => members
+            .iter()
+            .any(|(name, member)| name.starts_with(RESERVED_NAME_PREFIX) || has_reserved_name(member)),
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn stored(bytes: &[u8]) -> String {
+        let value = Value::from_bytes(bytes, false);
+        let (details, json) = (value.details(""), value.json);
+        assert_eq!(*Value::from_stored(json.clone(), Some(&details)).bytes().unwrap(), bytes);
+        assert!(serde_json::from_slice::<serde_json::Value>(&json).unwrap().is_object());
+        String::from_utf8(json.to_vec()).unwrap()
+    }
+
+    #[test]
+    fn only_an_object_that_is_not_ambiguous_becomes_fields() {
+        for object in [" {\"b\": 1.50,\n \"a\": \"\\u00e9\"}\n", "{}", r#"{"value":"x"}"#] {
+            assert_eq!(stored(object.as_bytes()), object);
+        }
+        for other in
+            ["x", "", "[1]", "null", r#"{"a":1,"a":2}"#, "{} {}", r#"{"$serde_json::private::Number":"1"}"#]
+        {
+            assert_eq!(stored(other.as_bytes()), serde_json::json!({ "value": other }).to_string());
+        }
+        assert_eq!(stored(b"\xff\x00"), r#"{"value":"/wA="}"#);
+    }
+
+    #[test]
+    fn of_vaults_fields_a_lone_value_is_the_text() {
+        let read = |json: &str| Value::from_fields(json.as_bytes().to_vec().into()).bytes().unwrap().to_vec();
+        assert_eq!(read(r#"{"value":"a\"b"}"#), b"a\"b");
+        for json in [r#"{"value":1}"#, r#"{"value":"a","x":"b"}"#, r#"{"a":"b"}"#] {
+            assert_eq!(read(json), json.as_bytes());
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn all_bytes_come_back_exactly(bytes: Vec<u8>, text in r#"[{}\[\]",:0-9a \\u-]{0,12}"#) {
+            stored(&bytes);
+            stored(text.as_bytes());
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! `sys/secrets/find-value`: where a value is. It may be in a secret, be a password that the cluster keeps, or be a credential.
+
+use std::ops::ControlFlow;
+
+use conclave_access::policy::{Acl, Right};
+use conclave_core::credentials::Credentials;
+use conclave_kernel::object::{Object, Secrets, Source};
+use conclave_kernel::scan::scan;
+use conclave_kernel::sorted_page::SortedPage;
+use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply, fields};
+use conclave_kv::WipedValue;
+use conclave_kv::search::{Scope, has_text};
+use serde_json::json;
+use zeroize::Zeroizing;
+
+use crate::registry::{ENGINES, METHODS, RECORD_TYPES};
+use crate::service::plan::Permitted;
+
+pub fn find(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
+    let (caller, table, body) = (request.rights(ctx)?, request.mounts, request.fields);
+    let given = Zeroizing::new(fields::text(body, "value")?.unwrap_or_default());
+    let (wanted, mut page) = (given.trim(), SortedPage::of(body)?);
+    if wanted.is_empty() {
+        return Err(Error::invalid("missing value"));
+    }
+    Scope::of(caller, table, body)?.find_value(ctx, wanted, &mut page)?;
+    if fields::text(body, "path")?.is_none_or(|path| path.is_empty()) {
+        add_passwords(ctx, caller.acl(), table, wanted, &mut page)?;
+        add_credentials(ctx, caller.acl(), table, wanted, &mut page)?;
+    }
+    Ok(Reply::json(&page.into_json("versions")).into())
+}
+
+/// Those of static roles, connections, clients and all other objects that declare one.
+fn add_passwords(
+    ctx: &Context<'_>,
+    acl: &Acl,
+    table: &MountTable,
+    wanted: &str,
+    page: &mut SortedPage,
+) -> Result<(), Error> {
+    // A comparison that ends early would let a caller guess a password piece by piece.
+    let mac = ctx.barrier.token_mac(wanted.as_bytes());
+    let holds = |text: &str| {
+        let in_url =
+            text.rsplit_once('@').and_then(|(user, _)| user.rsplit_once(':')).map(|(_, password)| password);
+        in_url.into_iter().chain([text.trim()]).any(|part| ctx.barrier.token_mac(part.as_bytes()) == mac)
+    };
+    let trashed: Vec<Mount> = table
+        .trashed
+        .iter()
+        .filter(|trashed| !trashed.is_incomplete)
+        .map(|trashed| table.mount_of(trashed.record.clone()))
+        .collect();
+    for range in RECORD_TYPES.index(ctx.barrier, table.iter().chain(&trashed)).ranges {
+        let Some(object_type) = range.row.object() else { continue };
+        let (mount_uuid, mount_path) = range.mount.map_or(("", ""), |mount| (mount.uuid(), mount.path()));
+        scan(ctx.view, &range.prefix, None, |key, record| {
+            let opened = ctx.barrier.open(key, &record.sealed)?;
+            let source = Source {
+                mount_uuid,
+                sealed_path: &opened.path,
+                payload: &opened.payload,
+                expires_at_ms: record.expires_at_ms,
+            };
+            for Object { noun, path, whole, secrets, .. } in (object_type.read)(ctx, &source)? {
+                let (Secrets::Password { settings }, path) = (secrets, format!("{mount_path}{path}")) else {
+                    continue;
+                };
+                // Readers get the password of a static role at another path, and the audit log knows them by that.
+                let read_at = path.replacen("/static-roles/", "/static-creds/", 1);
+                if has_text(&WipedValue::parse(&whole)?.0, &holds)
+                    && !has_text(&WipedValue::parse(&settings)?.0, &holds)
+                    && (may_name(acl, &path) || may_name(acl, &read_at))
+                {
+                    let state = if table.is_trashed(mount_uuid) { "in the trash" } else { "in use" };
+                    page.add(format!("{read_at} {mount_uuid}"), || {
+                        json!({ "path": read_at, "version": null, "fields": [], "state": state, "type": noun })
+                    });
+                }
+            }
+            Ok(ControlFlow::Continue(()))
+        })?;
+    }
+    Ok(())
+}
+
+fn may_name(acl: &Acl, path: &str) -> bool {
+    let folder = path.trim_end_matches(|sign| sign != '/');
+    acl.could(&Right::new(Operation::List, folder)) || acl.could(&Right::new(Operation::Read, path))
+}
+
+/// Only their types and IDs: whose they are is for those who may investigate a leak.
+fn add_credentials(
+    ctx: &Context<'_>,
+    acl: &Acl,
+    mounts: &MountTable,
+    wanted: &str,
+    page: &mut SortedPage,
+) -> Result<(), Error> {
+    for found in (Credentials { engines: ENGINES, methods: METHODS, mounts }).find(ctx, wanted)? {
+        let (name, id, mount) = (found.kind.name, &found.credential.id, found.mount.path());
+        let path = match name {
+            "access-key" => format!("sys/access-keys/{id}"),
+            "lease" => id.clone(),
+            _ => mount.to_owned(),
+        };
+        // IDs and user names find credentials too, and are no secrets.
+        let is_secret = !id.eq_ignore_ascii_case(wanted) && !found.credential.description.contains(wanted);
+        if is_secret && mounts.resolve(&path).is_none_or(|(mount, _)| acl.reaches_below(mount.path())) {
+            let state = if found.credential.is_revoked { "revoked" } else { "in use" };
+            page.add(format!("{path} {id}"), || {
+                json!({ "path": path, "version": null, "fields": [], "state": state, "type": name, "id": id })
+            });
+        }
+    }
+    Ok(())
+}
