@@ -5,16 +5,18 @@ import { endJourney, type Journey, startBrowser, stopBrowser } from "./browser.t
 import { startCluster } from "./cluster.ts";
 import { EDGES } from "./edges.ts";
 import { ENTRY } from "./entry.ts";
+import { HISTORY } from "./history.ts";
 import { measure } from "./measure.ts";
 import { OPERATING } from "./operating.ts";
 import { options } from "./options.ts";
 import { SECRETS } from "./secrets.ts";
 import { seed } from "./seed.ts";
 import { TEXTS } from "./texts.ts";
+import { VALUES } from "./values.ts";
 
 const all: Journey[] = options.measure
   ? [["measurements", measure]]
-  : [...TEXTS, ...ENTRY, ...SECRETS, ...BAD_INPUT, ...EDGES, ...OPERATING];
+  : [...TEXTS, ...ENTRY, ...SECRETS, ...BAD_INPUT, ...EDGES, ...VALUES, ...HISTORY, ...OPERATING];
 const journeys = all.filter(([name]) => new RegExp(options.only).test(name));
 if (journeys.length === 0) throw new Error(`No journey has ${options.only} in its name.`);
 

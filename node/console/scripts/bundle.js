@@ -6,7 +6,7 @@ import { gunzipSync, gzipSync } from "node:zlib";
 import { build, transform } from "esbuild";
 
 const BYTES_MAX = 150_000;
-const STYLES = ["base", "layout", "parts", "views"];
+const STYLES = ["base", "layout", "parts", "views", "history"];
 
 /** @param {string} path */
 const inConsole = (path) => fileURLToPath(new URL(`../${path}`, import.meta.url));

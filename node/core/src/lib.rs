@@ -4,21 +4,26 @@
 pub mod alert;
 pub mod audit;
 pub mod backup_schedule;
-pub mod carry_over;
 pub mod cloud_api;
 pub mod cors;
+pub mod credentials;
 pub mod cubbyhole;
 pub mod dispatch;
 pub mod doctor;
 pub mod due;
 pub mod event;
 pub mod hold;
+pub mod leak;
 pub mod lease;
 pub mod mount;
+pub mod offboard;
 pub mod quota;
+pub mod record_types;
+pub mod restore;
 pub mod seal;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(test)]
 mod tests;
+pub mod undo;
 pub mod warnings;

@@ -1,7 +1,9 @@
 //! Deciding a request on one view: the caller's identity, their permissions, and the effect of the request.
 //! Everything here is synchronous and reads nothing but the view; a plan names the records it was decided from (I7).
 
+pub(super) mod access_review;
 mod logins;
+mod objects;
 mod probes;
 pub(super) mod review;
 mod secrets;
@@ -112,6 +114,7 @@ pub async fn decide(
                     excess.get_or_init(|| found);
                 }
                 let mut decided = decided?;
+                unsealed.guard(view, &mut decided.plan.txn)?;
                 decided.plan.txn = map_to_slot(view, decided.plan.txn)?;
                 Ok(decided)
             };
@@ -268,7 +271,7 @@ fn with_fresh_keys<T>(
 /// Whether there are newer keys than these; another request may have taken them over already.
 fn has_newer_keys(cluster: &Cluster, used: &Arc<Unsealed>) -> Result<bool, Failure> {
     let refreshed = cluster.refresh_keys()?;
-    Ok(refreshed || cluster.seal.unsealed().is_some_and(|current| !Arc::ptr_eq(&current, used)))
+    Ok(refreshed || cluster.seal.unsealed().is_none_or(|current| !Arc::ptr_eq(&current, used)))
 }
 
 fn identify(view: &dyn View, unsealed: &Unsealed, now_ms: u64, call: &Call) -> Result<Identified, Failure> {
@@ -347,7 +350,7 @@ impl Decision<'_> {
             return Ok(decided);
         }
         if decided.refusal.is_none() {
-            self.wrap(ctx, &mut decided)?;
+            self.wrap(ctx, &mut decided, Some(&identified))?;
         }
         if decided.has_more_steps() {
             // A request uses its token once, however many steps it has: only the last is charged.
@@ -425,14 +428,19 @@ impl Decision<'_> {
     }
 
     /// Wraps the response, if the client asked for that.
-    fn wrap(&self, ctx: &mut Context<'_>, decided: &mut Decided) -> Result<(), Failure> {
+    fn wrap(
+        &self,
+        ctx: &mut Context<'_>,
+        decided: &mut Decided,
+        caller: Option<&Identified>,
+    ) -> Result<(), Failure> {
         let Some(ttl_s) = self.call.headers.wrap_ttl_s else { return Ok(()) };
         if decided.shape == Shape::Bare || decided.plan.reply.raw.is_some() {
             return Err(not_wrappable());
         }
         let path = self.call.path.trim_end_matches('/');
         let slash = if matches!(self.call.operation, Operation::List | Operation::Scan) { "/" } else { "" };
-        Ok(wrapping::wrap(ctx, &mut decided.plan, ttl_s, &format!("{path}{slash}"))?)
+        Ok(wrapping::wrap(ctx, &mut decided.plan, caller, ttl_s, &format!("{path}{slash}"))?)
     }
 
     /// Whether policies must allow `create`, and the audit record says so.
@@ -493,9 +501,11 @@ impl Decision<'_> {
             | Handler::Leader(_) => return Err(Failure::Unsupported),
         };
         self.refuse_ignored_fields(table, body, &outcome)?;
+        self.track_objects(ctx, caller, table, &mut outcome)?;
         self.warn_of_lock_out(ctx, caller, table, &mut outcome)?;
+        self.follow_names(ctx, caller, table, &mut outcome)?;
         self.warn(ctx, caller.identity.acl(), table, body, &mut outcome)?;
-        self.completed(ctx, permit, outcome)
+        self.completed(ctx, permit, caller, outcome)
     }
 
     /// The common end of all decisions that are made within policies.
@@ -503,6 +513,7 @@ impl Decision<'_> {
         &self,
         ctx: &mut Context<'_>,
         permit: &Permit,
+        caller: &Identified,
         outcome: PlanOutcome,
     ) -> Result<Decided, Failure> {
         let mut decided = Decided::of(outcome, self.route.shape);
@@ -513,7 +524,7 @@ impl Decision<'_> {
         if matches!(self.call.operation, Operation::List | Operation::Scan) && !pages_itself {
             decided.plan.reply = page_of(decided.plan.reply, &self.call.query.paged(permit.page()))?;
         }
-        self.wrap(ctx, &mut decided)?;
+        self.wrap(ctx, &mut decided, Some(caller))?;
         Ok(decided)
     }
 }

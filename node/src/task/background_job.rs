@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use crate::backup::slot::RestoreMarker;
 use crate::cluster::Cluster;
 use crate::metrics;
-use crate::registry::ENGINES;
+use crate::registry::{ENGINES, METHODS};
 use crate::seal::Unsealed;
 
 /// Pause after a failure. It doubles with each one in a row, up to the longest.
@@ -98,6 +98,9 @@ fn piece(ctx: &mut Context<'_>, next: Next) -> Result<Option<Txn>, Error> {
 /// Deletes the records that disabled mounts left behind and rewrites upgraded ones.
 fn next_of_mounts(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
     let table = MountTable::load(ctx.view, ctx.barrier)?;
+    if let Some(txn) = conclave_core::mount::purged::next_batch(ctx, ENGINES, METHODS, &table)? {
+        return Ok(Some(txn));
+    }
     let mut batch = conclave_core::mount::housekeeping::next_batch(ctx, ENGINES, &table)?;
     if let Some(txn) = &mut batch {
         txn.require(MountTable::record_key(ctx.barrier), table.revision());

@@ -52,8 +52,10 @@ async fn engines_and_login_methods_come_back_from_the_trash_and_from_a_backup() 
 
     let refused = restore(&cluster, node, "transit?to=copy", &file).await.expect(400);
     assert!(refused.errors().contains("still mounted"), "{}", refused.text);
-    let refused = restore(&cluster, node, "transit/keys/k", &file).await.expect(400);
-    assert!(refused.errors().contains("only as a whole"), "{}", refused.text);
+    assert_eq!(
+        restore(&cluster, node, "transit/keys/k", &file).await.expect(200).json()["data"]["unchanged"],
+        1
+    );
 
     for from_backup in [false, true] {
         let token = post(&cluster, node, "auth/approle/login", login.clone()).await;

@@ -1,5 +1,7 @@
 //! The commands that undo mistakes and handle secrets: the program itself, at a follower of real nodes.
 
+mod objects;
+
 use std::process::Stdio;
 
 use serde_json::{Value, json};
@@ -350,7 +352,7 @@ async fn a_part_of_a_backup_overwrites_nothing() {
         .run(&format!("conclave operator snapshot save {}", foreign.display()))
         .await;
     for (arguments, code, text) in [
-        ("-dry-run own.snap", 1, "--only"),
+        ("-dry-run own.snap", 0, "Would restore the snapshot"),
         ("-only= own.snap", 1, "the path is empty"),
         ("-only=secret/f/a cut.snap", 2, "status 400"),
         ("-only=secret/f/a foreign.snap", 2, "keys do not open it"),

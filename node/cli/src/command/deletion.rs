@@ -25,7 +25,7 @@ pub struct Deletion {
 
 impl Deletion {
     pub fn request(&self, path: impl Into<String>) -> Request {
-        if self.purge { Request::delete(path).query("purge", "true") } else { Request::delete(path) }
+        request(&path.into(), self.purge)
     }
 
     /// Asks whether to do `what`, and says whether the trash will keep it.
@@ -84,6 +84,10 @@ impl Deletion {
         let contents = contents.unwrap_or_else(|| "everything in it".to_owned());
         self.confirm(&format!("Disable {path}/ with {contents}{revoked}"), client).await
     }
+}
+
+pub fn request(path: &str, purge: bool) -> Request {
+    if purge { Request::delete(path).query("purge", "true") } else { Request::delete(path) }
 }
 
 /// How many names a list has, if the caller may know.

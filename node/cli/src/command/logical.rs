@@ -39,6 +39,9 @@ pub struct Write {
 pub struct Delete {
     /// A path of the API, such as sys/mounts
     path: String,
+    /// Skip the trash: the deletion cannot be undone
+    #[arg(long)]
+    purge: bool,
     #[command(flatten)]
     guard: Guard,
 }
@@ -109,7 +112,7 @@ async fn send(
 
 pub async fn delete(args: Delete, client: &Client) -> Result<Report, Failure> {
     let path = trimmed(&args.path);
-    let answer = args.guard.send(client, Request::delete(path)).await?;
+    let answer = args.guard.send(client, super::deletion::request(path, args.purge)).await?;
     if !change::changed_nothing(&answer) {
         return Ok(change::done(&answer, &format!("Success! Data deleted (if it existed) at: {path}")));
     }

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::explain::{self, Explain};
 use super::lock_out::Guard;
-use super::{access, change, trimmed};
+use super::{access, change, deletion, history, trimmed};
 use crate::local::PolicyFormat;
 use crate::output::Report;
 use crate::session::Session;
@@ -26,6 +26,28 @@ pub enum Policy {
     Read {
         /// The policy's name
         name: String,
+        /// An earlier version, as "policy history" lists it [default: the newest]
+        #[arg(long, value_name = "N")]
+        version: Option<u64>,
+    },
+    /// List the versions of a policy, with their authors
+    History {
+        /// The policy's name
+        name: String,
+    },
+    /// Show what changed between two versions of a policy
+    Diff {
+        /// The policy's name
+        name: String,
+        #[command(flatten)]
+        versions: history::Diff,
+    },
+    /// Write an earlier version of a policy again
+    Rollback {
+        /// The policy's name
+        name: String,
+        #[command(flatten)]
+        rollback: history::Rollback,
     },
     /// Write a policy from a file, or from standard input (-)
     Write {
@@ -43,6 +65,9 @@ pub enum Policy {
     Delete {
         /// The policy's name
         name: String,
+        /// Skip the trash: the deletion cannot be undone
+        #[arg(long)]
+        purge: bool,
         #[command(flatten)]
         guard: Guard,
     },
@@ -67,10 +92,23 @@ pub async fn run(policy: Policy, session: &Session, format: PolicyFormat) -> Res
                 keys.iter().filter_map(|key| key.as_str()).map(|key| format!("{key}\n")).collect();
             Ok(Report::new(names, &json!(keys)))
         }
-        Policy::Read { name } => {
+        Policy::History { name } => history::list(&path(&name), &client()?).await,
+        Policy::Diff { name, versions } => versions.run(&path(&name), &client()?).await,
+        Policy::Rollback { name, rollback } => rollback.run(&path(&name), &client()?).await,
+        Policy::Read { name, version } => {
             let name = trimmed(&name).to_owned();
-            let answer = client()?.send(Request::get(format!("sys/policies/acl/{name}"))).await;
-            let answer = answer.map_err(|error| Failure::at(&name, error))?;
+            let (request, shown) = match version {
+                Some(version) => (
+                    Request::get(path(&name)).query("version", version.to_string()),
+                    format!("{name}, version {version}"),
+                ),
+                None => (Request::get(path(&name)), name),
+            };
+            let answer = client()?.send(request).await.map_err(|error| Failure::at(&shown, error))?;
+            // Vault and earlier releases ignore the parameter.
+            if version.is_some_and(|version| version > 0 && answer.data()["version"] != version) {
+                return Err(Failure::refused("this server keeps no earlier versions of policies"));
+            }
             let text = answer.data()["policy"].as_str().unwrap_or_default();
             let text = format!("{}\n", text.trim_end_matches('\n'));
             Ok(Report::new(text, &json!({ "policy": answer.data()["policy"] })))
@@ -81,20 +119,24 @@ pub async fn run(policy: Policy, session: &Session, format: PolicyFormat) -> Res
         Policy::Write { name, file, dry_run: false, guard } => {
             let name = trimmed(&name).to_owned();
             let body = json!({ "policy": text_in(&file)? });
-            let request = Request::put(format!("sys/policies/acl/{name}"), body);
+            let request = Request::put(path(&name), body);
             let answer = match file.as_str() {
                 "-" => guard.send_piped(&client()?, request).await?,
                 _ => guard.send(&client()?, request).await?,
             };
             Ok(change::done(&answer, &format!("Success! Uploaded policy: {name}")))
         }
-        Policy::Delete { name, guard } => {
+        Policy::Delete { name, purge, guard } => {
             let name = trimmed(&name).to_owned();
-            let answer = guard.send(&client()?, Request::delete(format!("sys/policies/acl/{name}"))).await?;
+            let answer = guard.send(&client()?, deletion::request(&path(&name), purge)).await?;
             let nothing = format!("Nothing was deleted: there is no policy {name}");
             Ok(change::report(&answer, &format!("Success! Deleted policy: {name}"), &nothing))
         }
     }
+}
+
+fn path(name: &str) -> String {
+    format!("sys/policies/acl/{}", trimmed(name))
 }
 
 fn formatted(file: &str, format: PolicyFormat) -> Result<Report, Failure> {

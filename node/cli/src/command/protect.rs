@@ -1,4 +1,4 @@
-//! `conclave protect` and `unprotect`: guard mounts, folders and secrets against deletion.
+//! `conclave protect` and `unprotect`: guard mounts, folders, secrets and objects against deletion.
 
 use clap::Args;
 use conclave_client::{Client, Request};
@@ -14,8 +14,8 @@ const API: &str = "sys/protected";
 
 #[derive(Args)]
 pub struct Protect {
-    /// A mount, which then cannot be disabled; or a folder or secret, which cannot be deleted or moved
-    /// [default: list what is protected]
+    /// A mount, which then cannot be disabled or lose a key; a folder or secret, which cannot be deleted or moved; or the
+    /// API path of a policy, role, group, connection or key [default: list what is protected]
     path: Option<String>,
 }
 

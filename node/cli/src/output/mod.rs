@@ -1,6 +1,7 @@
 //! Prints results. The tables have Vault's layout, so that scripts and users can rely on it.
 
 mod envelope;
+pub mod line_diff;
 mod report;
 pub mod table;
 pub mod value;

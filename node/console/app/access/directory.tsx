@@ -1,5 +1,6 @@
 //! The lists of people, roles and groups. Each name leads to what it reaches.
 
+import { HistoryButton } from "../history/history.tsx";
 import { read, unless } from "../lib/api.ts";
 import { items } from "../lib/format.ts";
 import { POLLED, useLoad, useRights } from "../lib/load.ts";
@@ -134,6 +135,7 @@ export function Roles() {
               ["Name", (row) => <ReachLink name={row.name} />],
               ["Login method", (row) => row.at],
               ["Policies", (row) => <OwnPolicies path={row.path} />],
+              [ACTIONS, (row) => <HistoryButton path={row.path} name={row.name} />],
             ]}
           />
         )}
@@ -161,6 +163,7 @@ export function Groups() {
               ["Name", ([, group]) => <ReachLink name={group.name} />],
               ["Members", ([, group]) => group.num_member_entities],
               ["Policies", ([id]) => <OwnPolicies path={`identity/group/id/${id}`} />],
+              [ACTIONS, ([id, { name }]) => <HistoryButton path={`identity/group/id/${id}`} name={name} />],
             ]}
           />
         )}

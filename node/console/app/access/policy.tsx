@@ -1,6 +1,7 @@
 //! The policies, and their editor. While one is typed, the server checks it, and tells who would gain or lose by it.
 
 import { useState } from "preact/hooks";
+import { HistoryButton } from "../history/history.tsx";
 import { call, hasStatus, list, read, remove, unless } from "../lib/api.ts";
 import { counted, messageOf } from "../lib/format.ts";
 import { placeOf, stores } from "../lib/kv.ts";
@@ -184,7 +185,7 @@ function Editor({ name, first }: { name: string; first: Stored }) {
   const discard = () =>
     confirmThen(
       `Delete the policy ${name}`,
-      "All who have it lose its rights at once. This cannot be undone.",
+      "All who have it lose its rights at once. If the cluster has a trash, it can be restored from there.",
       "Delete",
       () => remove(path).then(() => go(link("access/policies"))),
       `Deleted ${name}`,
@@ -247,6 +248,7 @@ export function Policy({ name }: { name: string }) {
   return (
     <Page
       title={name}
+      actions={<HistoryButton path={`sys/policies/acl/${name}`} name={name} />}
       above={[
         { name: "Access", href: link("access") },
         { name: "Policies", href: link("access/policies") },

@@ -4,8 +4,9 @@ import { call, read, write } from "../lib/api.ts";
 import { duration } from "../lib/format.ts";
 import { type JsonObject, plain } from "../lib/json.ts";
 import { POLLED, useLoad, useRights } from "../lib/load.ts";
-import { readIfAllowed } from "../lib/rights.ts";
-import type { Mount } from "../lib/session.ts";
+import { listIfAllowed, readIfAllowed } from "../lib/rights.ts";
+import { go, link } from "../lib/router.ts";
+import { me, type Mount } from "../lib/session.ts";
 import { type Rotation, RotationState } from "../secrets/rotation.tsx";
 import { Await, Badge, Button, Card, Copyable, Empty, Facts, Menu, Notice, Time } from "../ui/basics.tsx";
 import { confirmThen, Outcome, show } from "../ui/dialog.tsx";
@@ -57,7 +58,8 @@ function State({ role: { mount, name, isStatic } }: { role: Role }) {
 function Actions({ role: { mount, name, isStatic } }: { role: Role }) {
   const at = (endpoint: string) => `${mount}${endpoint}/${name}`;
   const credentials = at(isStatic ? "static-creds" : "creds");
-  const may = useRights(credentials, at("rotate-role"), at("static-roles"));
+  const own = at(isStatic ? "static-roles" : "roles");
+  const may = useRights(`sys/history/versions/${own}`, credentials, at("rotate-role"), at("static-roles"));
   const showRotation = async () => {
     const rotation = await read<Rotation & { version?: number }>(at("static-roles"));
     show(
@@ -83,13 +85,22 @@ function Actions({ role: { mount, name, isStatic } }: { role: Role }) {
         items={[
           isStatic && may(at("static-roles"), "read") && { name: "Rotation and consumers", run: showRotation },
           isStatic && may(at("rotate-role"), "update") && { name: "Rotate now…", run: rotate },
+          may(`sys/history/versions/${own}`, "read") && { name: "History", run: () => go(link(`history/${own}`)) },
         ]}
       />
     </>
   );
 }
 
-function Roles({ mount: { path: mount, type } }: { mount: Mount }) {
+function Connections({ mount: { path, type } }: { mount: Mount }) {
+  const load = async () => (type === "database" ? listIfAllowed(`${path}config`) : ["connection"]);
+  const names = useLoad(path, load, POLLED).data ?? [];
+  const items = names.map((name) => ({ name: `History of config/${name}`, run: () => go(link(`history/${path}config/${name}`)) }));
+  return <Menu label={`Connections of ${path}`} items={items} />;
+}
+
+function Roles({ mount: engine }: { mount: Mount }) {
+  const { path: mount, type } = engine;
   const load = async (): Promise<Role[]> => {
     const [dynamic, rotated] = await Promise.all([
       namesIn(mount, "roles", "creds"),
@@ -98,7 +109,7 @@ function Roles({ mount: { path: mount, type } }: { mount: Mount }) {
     return [...dynamic.map((name) => ({ mount, name, isStatic: false })), ...rotated.map((name) => ({ mount, name, isStatic: true }))];
   };
   return (
-    <Card title={mount}>
+    <Card title={mount} actions={me().may(`sys/history/versions/${mount}config/*`, "read") && <Connections mount={engine} />}>
       <Await of={useLoad(mount, load, POLLED)}>
         {(roles) => (
           <Table

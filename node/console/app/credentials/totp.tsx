@@ -39,7 +39,7 @@ function Actions({ mount, name }: { mount: string; name: string }) {
   const discard = () =>
     confirmThen(
       `Delete ${name}`,
-      "Its codes can no longer be made. This cannot be undone.",
+      "Its codes can no longer be made. If the cluster has a trash, it can be restored from there.",
       "Delete",
       () => remove(key),
       `Deleted ${name}`,

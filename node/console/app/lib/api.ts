@@ -86,7 +86,7 @@ export async function send(method: string, path: string, options: Options = {}):
     ...(isStale && { "X-Conclave-Consistency": "stale" }),
     ...options.headers,
   };
-  const body = options.body === undefined ? null : stringify(options.body);
+  const body = options.body === undefined ? null : options.body instanceof Blob ? options.body : stringify(options.body);
   const signal = options.signal === undefined ? AbortSignal.timeout(TIMEOUT_MS) : options.signal;
   const url = `/v1/${encodePath(path)}${queryText(options.query)}`;
   const request = { method, headers, signal, cache: "no-store", redirect: "error", ...(body && { body }) } as const;

@@ -1,21 +1,45 @@
-//! Deleted secrets and disabled mounts, until their time in the trash ends.
+//! Disabled mounts, and deleted secrets, keys and configuration, until their time in the trash ends.
 
+import { askForPart, outcomeOf, PART } from "../history/part.tsx";
 import { call, write } from "../lib/api.ts";
 import { counted, duration } from "../lib/format.ts";
-import { useLoad, useRights } from "../lib/load.ts";
-import { refreshSession } from "../lib/session.ts";
+import { POLLED, useLoad, useRights } from "../lib/load.ts";
+import { go, link } from "../lib/router.ts";
+import { me, refreshSession } from "../lib/session.ts";
 import { Await, Button, Card, Empty, Menu, Time, Warnings } from "../ui/basics.tsx";
 import { confirmThen, prompt } from "../ui/dialog.tsx";
+import type { Input } from "../ui/form.tsx";
 import { Page } from "../ui/page.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
 import { destination } from "./actions.tsx";
 
-type Entry = { id: string; path: string; type: string; versions?: number; deleted_by: string; deleted_time: string; purge_time: string };
+type Entry = {
+  id: string;
+  path: string;
+  type: string;
+  versions?: number;
+  deleted_by: string;
+  deleted_time: string;
+  purge_time: string;
+  /** These are of policies, roles, keys and the like. */
+  object?: boolean;
+  key?: boolean;
+  overwritten?: boolean;
+  name?: string | null;
+};
 type Contents = { entries: Entry[]; total: number; retention: number };
 
-function Actions({ entry: { id, path } }: { entry: Entry }) {
+const FORCE: Input = {
+  label: "If another key is there now",
+  options: [
+    ["false", "Change nothing"],
+    ["true", "Replace it"],
+  ],
+};
+
+function Actions({ entry: { id, path, object, key } }: { entry: Entry }) {
   const [restore = "", purge = ""] = ["restore", "purge"].map((verb) => `sys/trash/${verb}/${path.replace(/\/$/, "")}`);
-  const may = useRights(restore, purge);
+  const may = useRights(restore, purge, `sys/history/versions/${path}`);
   const askWhere = () =>
     prompt(`Restore ${path}`, {
       inputs: { to: { label: "To", value: path, hint: "Nothing is overwritten. If the path is in use again, give another." } },
@@ -27,30 +51,59 @@ function Actions({ entry: { id, path } }: { entry: Entry }) {
         return `Restored ${to}`;
       },
     });
+  const submit = async ({ force }: { force?: string }) => {
+    const { warnings } = await call("POST", restore, { body: { id, force: force === "true" } });
+    await refreshSession();
+    return outcomeOf(`Restored ${path}`, warnings);
+  };
+  const askForObject = () =>
+    prompt<"force">(`Restore ${path}`, {
+      text: "It comes back at its own path.",
+      ...(key && { inputs: { force: FORCE } }),
+      verb: "Restore",
+      submit,
+    });
   const askToPurge = () =>
-    confirmThen(
-      `Purge ${path}`,
-      "It is erased for good. Only backups still have it.",
-      "Purge",
-      () => write(purge, { id }),
-      `Purged ${path}`,
+    confirmThen(`Purge ${path}`, "It is erased for good. Only backups still have it.", "Purge", async () =>
+      outcomeOf(`Purged ${path}`, (await call("POST", purge, { body: { id } })).warnings),
     );
   return (
     <>
       {may(restore, "update") && (
-        <Button label={`Restore ${path}`} onClick={askWhere}>
+        <Button label={`Restore ${path}`} onClick={object ? askForObject : askWhere}>
           Restore
         </Button>
       )}
-      <Menu label={`More for ${path}`} items={[may(purge, "update") && { name: "Purge…", isDanger: true, run: askToPurge }]} />
+      <Menu
+        label={`More for ${path}`}
+        items={[
+          object && !key && may(`sys/history/versions/${path}`, "read") && { name: "History", run: () => go(link(`history/${path}`)) },
+          may(purge, "update") && { name: "Purge…", isDanger: true, run: askToPurge },
+        ]}
+      />
     </>
   );
 }
 
+function described({ type, name, versions, overwritten }: Entry): string {
+  return [name ? `${type} ${name}` : type, versions && counted(versions, "version"), overwritten && "overwritten"]
+    .filter(Boolean)
+    .join(", ");
+}
+
 export function Trash() {
-  const loaded = useLoad("trash", () => call<Contents>("GET", "sys/trash", { query: { limit: 5000 } }), { watch: "" });
+  const loaded = useLoad("trash", () => call<Contents>("GET", "sys/trash", { query: { limit: 5000 } }), { ...POLLED, watch: "" });
   return (
-    <Page title="Trash">
+    <Page
+      title="Trash"
+      actions={
+        me().may(`${PART}/*`, "update") && (
+          <Button icon="file" onClick={askForPart}>
+            From a backup
+          </Button>
+        )
+      }
+    >
       <Await of={loaded}>
         {({ data: { entries, total, retention }, warnings }) => (
           <>
@@ -60,8 +113,8 @@ export function Trash() {
             <Card>
               <Table
                 rows={entries}
-                keyOf={(entry) => entry.id}
-                textOf={(entry) => entry.path}
+                keyOf={(entry) => entry.path + entry.id}
+                textOf={(entry) => `${entry.path} ${described(entry)}`}
                 empty={
                   <Empty icon="trash" title="The trash is empty">
                     {retention > 0 ? `What is deleted waits here for ${duration(retention)}.` : "It is turned off, so deletions are final."}
@@ -69,12 +122,12 @@ export function Trash() {
                 }
                 columns={[
                   ["Path", (entry) => <code>{entry.path}</code>],
-                  ["What", (entry) => entry.type + (entry.versions ? `, ${counted(entry.versions, "version")}` : "")],
+                  ["What", described],
                   [
                     "Deleted",
                     (entry) => (
                       <>
-                        <Time at={entry.deleted_time} /> by {entry.deleted_by}
+                        <Time at={entry.deleted_time} /> {entry.deleted_by && `by ${entry.deleted_by}`}
                       </>
                     ),
                   ],

@@ -21,6 +21,7 @@ export function parts(): Part[] {
     ...page("Secrets", "key", true),
     ...page("Compare", "compare", stores().length > 0 && may("sys/secrets/diff/*", "read")),
     ...page("Trash", "trash", may("sys/trash", "read")),
+    ...page("History", "clock", may("sys/history/versions/*", "read")),
     ...section(CREDENTIALS, "database"),
     ...section(ACCESS, "people"),
     ...section(CLUSTER, "cluster"),

@@ -7,6 +7,7 @@ import { ACCESS } from "../access/section.tsx";
 import { CLUSTER } from "../cluster/section.tsx";
 import { CREDENTIALS } from "../credentials/section.tsx";
 import { Explorer } from "../explorer/explorer.tsx";
+import { FindHistory, History } from "../history/history.tsx";
 import { findPlace, secretLink, stores } from "../lib/kv.ts";
 import { go, type Route } from "../lib/router.ts";
 import { Compare } from "../secrets/compare.tsx";
@@ -30,6 +31,7 @@ export function View({ route: { path, query } }: { route: Route }) {
   if (first === "new" && place && below.endsWith("/")) return <NewSecret place={place} />;
   if (first === "compare") return <Compare query={query} />;
   if (first === "trash") return <Trash />;
+  if (first === "history") return below ? <History path={below} query={query} /> : <FindHistory />;
   if (first === "api") return <Explorer query={query} />;
   const [, kind, name] = (first === "access" && /^(of|policies)\/([^]+)/.exec(below)) || [];
   if (name) return kind === "of" ? <Reach name={name} /> : <Policy name={name} />;

@@ -1,4 +1,4 @@
-//! What mounts and secrets have in common when they are deleted: they move to the trash, if the cluster has one.
+//! What mounts, secrets and objects have in common when they are deleted: they move to the trash, if the cluster has one.
 
 use crate::backend::schema::{Field, boolean};
 use crate::error::Error;

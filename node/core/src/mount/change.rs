@@ -167,8 +167,9 @@ pub(super) fn drop_mount(
     let mut table = table.clone();
     let Some(mount) = table.mounts.remove(path) else { return Ok(Reply::no_content().into()) };
     mount.check_disposable()?;
-    let warnings = trash::dispose(&mut table, &mount, deletion, context.now_ms)?;
+    let warnings = trash::dispose(context, &mut table, &mount, deletion)?;
     let mut txn = table.into_txn(context)?;
+    super::purged::forget(context, &mut txn, mount.uuid())?;
     if mount.is_auth() {
         // Tokens from logins at this mount are refused from here on.
         token::mount_root::delete(context, &mut txn, mount.token_root_id(), path)?;

@@ -4,6 +4,7 @@ mod auth;
 mod change;
 pub mod housekeeping;
 pub mod protection;
+pub mod purged;
 mod settings;
 #[cfg(test)]
 mod tests;

@@ -6,6 +6,7 @@ use conclave_kernel::context::new_uuid;
 use conclave_kernel::mount::auth::{AUTH_PREFIX, TOKEN_PATH, is_below};
 use conclave_kernel::mount::record::{MountRecord, TrashedMount};
 use conclave_kernel::mount::{DROPPED_MAX, with_slash};
+use conclave_kernel::restore::kept_state_warning;
 use conclave_kernel::sorted_page::SortedPage;
 use conclave_kernel::time::time_text;
 use conclave_kernel::trash::{Deletion, undo_hint};
@@ -23,13 +24,15 @@ const INCOMPLETE_MS: u64 = 86_400_000;
 
 /// Puts a mount that was taken out of the table into the trash, or has its records deleted. Returns what the client should know.
 pub(super) fn dispose(
+    ctx: &Context<'_>,
     table: &mut MountTable,
     mount: &Mount,
     deletion: &Deletion,
-    now_ms: u64,
 ) -> Result<Vec<String>, Error> {
+    let now_ms = ctx.now_ms;
     let Some(purge_ms) = deletion.purge_ms(table.trash_retention_s, now_ms) else {
-        return drop_records(table, mount.uuid().to_owned()).map(|()| Vec::new());
+        return drop_records(table, mount.uuid().to_owned())
+            .and_then(|()| Ok(Vec::from_iter(kept_state_warning(ctx)?)));
     };
     let mut warnings = vec![undo_hint(mount.path(), purge_ms)];
     if table.trashed.len() >= TRASHED_MAX {
@@ -66,12 +69,16 @@ pub(super) fn plan_expiry(ctx: &mut Context<'_>, table: &MountTable) -> Result<O
 
 /// Purges mounts, without a check of rights.
 pub fn plan_drop(ctx: &mut Context<'_>, table: &MountTable, purged: &[&TrashedMount]) -> Result<Txn, Error> {
-    let mut table = table.clone();
-    for TrashedMount { record, .. } in purged {
+    let (mut table, mut txn) = (table.clone(), Txn::default());
+    for TrashedMount { record, is_incomplete, .. } in purged {
+        if !is_incomplete {
+            super::purged::forget(ctx, &mut txn, &record.uuid)?;
+        }
         table.trashed.retain(|other| other.record.uuid != record.uuid);
         drop_records(&mut table, record.uuid.clone())?;
     }
-    table.into_txn(ctx)
+    txn.append(table.into_txn(ctx)?);
+    Ok(txn)
 }
 
 pub fn read_config(table: &MountTable) -> Reply {

@@ -41,7 +41,7 @@ impl Decision<'_> {
         }
         let mut decided = Decided::of(outcome, Shape::Envelope);
         if decided.answers() {
-            self.wrap(ctx, &mut decided)?;
+            self.wrap(ctx, &mut decided, None)?;
         }
         Ok(decided)
     }

@@ -88,7 +88,7 @@ impl Decision<'_> {
         self.once(ctx, |ctx| {
             let plan = self.ceremony(ctx, step, form, ceremony::Caller::Keeper, body)?;
             let mut decided = Decided::new(plan, self.route.shape);
-            self.wrap(ctx, &mut decided)?;
+            self.wrap(ctx, &mut decided, None)?;
             Ok(decided)
         })
     }

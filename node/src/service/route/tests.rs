@@ -150,9 +150,11 @@ fn only_these_routes_need_sudo() {
         "sys/config/cors Read Write Delete",
         "sys/doctor Read",
         "sys/failing Read",
+        "sys/history/versions/{path} Delete",
         "sys/hold Write",
         "sys/import/mounts/{path} Write",
         "sys/import/role-id/{path} Write",
+        "sys/leaked Write",
         "sys/leases Read",
         "sys/leases/lookup List",
         "sys/leases/lookup/{path} List",
@@ -163,6 +165,7 @@ fn only_these_routes_need_sudo() {
         "sys/remount Write",
         "sys/rotate Write",
         "sys/rotate/keyring Write",
+        "sys/rotate/root Write",
         "sys/seal Write",
         "sys/seals Read",
         "sys/seals/add Write",
@@ -173,6 +176,7 @@ fn only_these_routes_need_sudo() {
         "sys/storage/raft/snapshot-auto/config List",
         "sys/storage/raft/snapshot-auto/config/{name} Read Write Delete",
         "sys/storage/raft/snapshot-auto/start/{name} Write",
+        "sys/storage/raft/snapshot-undo Delete",
         "sys/trash/config Write",
     ];
     assert_eq!(selected(|route| route.sudo), expected);
@@ -214,6 +218,7 @@ fn only_polls_of_a_nodes_state_leave_no_record() {
 fn only_a_backup_is_sent_without_the_bounds_of_other_bodies() {
     let expected = [
         "sys/storage/raft/snapshot Write",
+        "sys/storage/raft/snapshot-dry-run Write",
         "sys/storage/raft/snapshot-force Write",
         "sys/storage/raft/snapshot-part/{path} Write",
     ];

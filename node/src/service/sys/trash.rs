@@ -1,7 +1,9 @@
-//! `sys/trash` and `sys/protected`: one set of routes for mounts and for secrets.
+//! `sys/trash` and `sys/protected`: one set of routes for mounts, secrets and objects.
 
 use conclave_core::mount::{protection, trash as mounts};
+use conclave_core::undo::{self, Batch};
 use conclave_kernel::mount::record::TrashedMount;
+use conclave_kernel::restore::kept_state_warning;
 use conclave_kernel::sorted_page::SortedPage;
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, fields};
 use conclave_kv::trash::{self as secrets, Selection};
@@ -17,17 +19,30 @@ pub fn list(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Erro
     let prefix = prefix.trim_start_matches('/');
     mounts::list(caller.acl(), table, ctx.now_ms, prefix, &mut page);
     secrets::list(ctx, caller, table, prefix, &mut page)?;
+    for path in table.iter().map(Mount::path).chain(["sys"]) {
+        request.undo(ctx, path)?.0.list_trash(ctx, prefix, &mut page)?;
+    }
     let mut data = page.into_json("entries");
     data["retention"] = table.trash_retention_s.into();
     Ok(Reply::json(&data).into())
 }
 
 pub fn purge(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
+    let mut plan = plan_purge(ctx, request)?;
+    plan.reply.warnings.extend(kept_state_warning(ctx)?);
+    Ok(plan)
+}
+
+fn plan_purge(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
     let (caller, table, path, body) =
         (request.rights(ctx)?, request.mounts, request.captured, request.fields);
     let purged = meant_mounts(ctx, table, path, body)?;
+    if purged.is_empty() && means_objects(ctx, request)? {
+        let (undo, below) = request.undo(ctx, path)?;
+        return answer_objects(undo.purge(ctx, below, body)?, body);
+    }
     if purged.is_empty() {
-        return Selection::of(caller, location(table, path)?, body)?.plan_purge(ctx);
+        return Selection::of(caller, Location::find(table, path)?, body)?.plan_purge(ctx);
     }
     let txn = mounts::plan_purge(ctx, caller.acl(), table, &purged)?;
     answer(txn, json!({ "mount": true, "mounts": purged.len(), "secrets": 0, "next": null }), body)
@@ -35,7 +50,10 @@ pub fn purge(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Err
 
 pub fn list_protected(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
     let (caller, table) = (request.rights(ctx)?, request.mounts);
-    let may_name = |mount: &Mount, below: &str| {
+    let may_name = |mount: Option<&Mount>, below: &str| {
+        let Some(mount) = mount.filter(|mount| mount.is_kv()) else {
+            return undo::may_name(caller, &[mount.map_or("", Mount::path), below].concat());
+        };
         let folder = if mount.is_versioned() { "data/" } else { "" };
         search::may_name(ctx, caller, table, &format!("{}{folder}{below}", mount.path()))
     };
@@ -47,8 +65,17 @@ pub fn set_protected(
     request: &Permitted<'_>,
     is_protected: bool,
 ) -> Result<Plan, Error> {
-    let exists = |ctx: &Context<'_>| Location::find(request.mounts, request.captured)?.has_secrets(ctx);
-    protection::plan_set(ctx, request.mounts, request.captured, is_protected, exists)
+    let (undo, below) = request.undo(ctx, request.captured)?;
+    let object =
+        if below.is_empty() { None } else { undo.realm.resolve(ctx, &undo.canonical(ctx, below))? };
+    let path = undo.realm.full_path(object.as_deref().unwrap_or(below));
+    let exists = |ctx: &Context<'_>| match undo.realm.mount {
+        Some(mount) if mount.is_kv() && object.is_none() => {
+            Location::find(request.mounts, request.captured)?.has_secrets(ctx)
+        }
+        _ => Ok(object.is_some()),
+    };
+    protection::plan_set(ctx, request.mounts, &path, is_protected, exists)
 }
 
 pub fn restore(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
@@ -56,9 +83,19 @@ pub fn restore(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, E
         (request.rights(ctx)?, request.mounts, request.captured, request.fields);
     let (acl, to) = (caller.acl(), fields::text(body, "to")?.filter(|to| !to.is_empty()));
     let found = meant_mounts(ctx, table, path, body)?;
+    if found.is_empty() && means_objects(ctx, request)? {
+        let (undo, below) = request.undo(ctx, path)?;
+        let batch = undo.restore(ctx, below, body)?;
+        if to.is_some() {
+            return Err(Error::invalid(
+                "-to is for secrets and mounts: an object comes back at its own path",
+            ));
+        }
+        return answer_objects(batch, body);
+    }
     if found.is_empty() {
         let target = to.map(|to| Location::find(table, &to)).transpose()?;
-        return Selection::of(caller, location(table, path)?, body)?.plan_restore(
+        return Selection::of(caller, Location::find(table, path)?, body)?.plan_restore(
             ctx,
             request.author(),
             target,
@@ -70,30 +107,42 @@ pub fn restore(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, E
         ))
     })?;
     let to = mounts::check_target(acl, table, &newest.record, to.as_deref())?;
+    let behind = conclave_kv::catch_up_replicas(ctx, table, &newest.record, None)?;
+    if behind.written > 0 && fields::boolean(body, "dry_run")? != Some(true) {
+        // If the time runs out, any `next` has the client ask again.
+        let data = json!({ "mount": true, "mounts": 0, "to": to, "secrets": 0, "in_use": 0, "next": "00" });
+        return Ok(Plan { txn: behind.txn, reply: Reply { has_more_steps: true, ..Reply::json(&data) } });
+    }
     let data = json!({ "mount": true, "to": to, "secrets": 0, "in_use": 0, "next": null });
     answer(mounts::plan_restore(ctx, table, &newest.record, to)?, data, body)
 }
 
-/// The mounts of the trash that a request means. If the path is mounted again, `recursive` means that mount's deleted secrets.
+/// The mounts of the trash that a request means. If the path is mounted again, `recursive` means that mount's deleted secrets or objects.
 fn meant_mounts<'t>(
     ctx: &Context<'_>,
     table: &'t MountTable,
     path: &str,
     body: &Map<String, Value>,
 ) -> Result<Vec<&'t TrashedMount>, Error> {
-    if fields::boolean(body, "recursive")? == Some(true) && Location::find(table, path).is_ok() {
+    if fields::boolean(body, "recursive")? == Some(true) && table.resolve(path).is_some() {
         return Ok(Vec::new());
     }
     Ok(mounts::find(table, ctx.now_ms, path, fields::text(body, "id")?.as_deref()))
 }
 
-fn location<'t>(table: &'t MountTable, path: &str) -> Result<Location<'t>, Error> {
-    if table.resolve(path).is_some_and(|(mount, _)| mount.is_kv()) {
-        return Location::find(table, path);
-    }
-    Err(Error::invalid(format!(
-        "the trash has nothing at {path}: see 'conclave trash list'. The secrets of a disabled mount come back with that mount"
-    )))
+/// A key-value mount has a few objects too. If a deleted secret has the path of one, its ID tells them apart.
+fn means_objects(ctx: &Context<'_>, request: &Permitted<'_>) -> Result<bool, Error> {
+    let (undo, below) = request.undo(ctx, request.captured)?;
+    Ok(!undo.realm.mount.is_some_and(Mount::is_kv)
+        || undo.has_entry(ctx, below, fields::text(request.fields, "id")?.as_deref())?)
+}
+
+fn answer_objects(batch: Batch, body: &Map<String, Value>) -> Result<Plan, Error> {
+    let Batch { txn, paths, skipped, warnings, next } = batch;
+    let data =
+        json!({ "objects": paths.len(), "paths": paths, "secrets": 0, "in_use": skipped, "next": next });
+    let Plan { txn, reply } = answer(txn, data, body)?;
+    Ok(Plan { txn, reply: Reply { warnings, ..reply } })
 }
 
 fn answer(txn: Txn, data: Value, body: &Map<String, Value>) -> Result<Plan, Error> {

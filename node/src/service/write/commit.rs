@@ -158,6 +158,8 @@ impl PendingWrite<'_> {
             && (self.route.is_login_method() || self.route.is(Special::DeletesTokenRole));
         self.route.depends_on_key_range()
             || counts_tokens
+            // A node that has just started may have a replaced key, and as the next leader would append what that encrypts.
+            || self.cluster.read_index.age().is_none()
             || known_endpoint(self.cluster, self.call).is_some_and(|endpoint| endpoint.at_leader)
     }
 
@@ -238,7 +240,7 @@ impl PendingWrite<'_> {
     /// Refuses records of a kind that some member does not know: it would misread or lose them.
     async fn check_format(&self) -> Result<(), Failure> {
         let Some(since) = self.route.format.required(self.cluster, self.call)? else { return Ok(()) };
-        self.cluster.require_format(&self.service.node.config.data_dir, since).await
+        self.cluster.require_format(since).await
     }
 
     /// Commits the intent and then runs the effect (I8), unless the intent conflicts.

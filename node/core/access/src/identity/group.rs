@@ -100,7 +100,7 @@ pub(super) fn requested_kind(
     Ok(asked)
 }
 
-fn change_members(
+pub(super) fn change_members(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
     before: Option<&Stored<Group>>,

@@ -52,18 +52,7 @@ pub fn handle(
         PolicyRequest::Read => {
             let named = name::normalised(named).map_err(|_| Error::NotFound)?;
             let stored = store::details(ctx.view, ctx.barrier, ctx.now_ms, &named)?.ok_or(Error::NotFound)?;
-            let mut data =
-                json!({ "name": named, "version": stored.version, "cas_required": stored.cas_required });
-            data[form.text_field()] = stored.text.into();
-            for leave in LEAVES {
-                data[leave] = false.into();
-            }
-            for (field, time) in [("modified", stored.modified), ("expiration", stored.expiration)] {
-                if let Some(time) = time {
-                    data[field] = time.into();
-                }
-            }
-            Ok(Reply::json(&data).into())
+            Ok(show(form, &named, stored).into())
         }
         PolicyRequest::Write => {
             let named = name::normalised(named)?;
@@ -86,6 +75,21 @@ pub fn handle(
             Ok(Plan { txn, reply: Reply::no_content() })
         }
     }
+}
+
+/// The answer to a read.
+pub fn show(form: Form, named: &str, stored: store::PolicyDetails) -> Reply {
+    let mut data = json!({ "name": named, "version": stored.version, "cas_required": stored.cas_required });
+    data[form.text_field()] = stored.text.into();
+    for leave in LEAVES {
+        data[leave] = false.into();
+    }
+    for (field, time) in [("modified", stored.modified), ("expiration", stored.expiration)] {
+        if let Some(time) = time {
+            data[field] = time.into();
+        }
+    }
+    Reply::json(&data)
 }
 
 impl Form {

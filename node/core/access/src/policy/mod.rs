@@ -28,6 +28,7 @@ mod format;
 pub mod iam;
 pub mod lint;
 pub mod name;
+pub mod objects;
 mod parse;
 pub mod password;
 pub mod password_api;

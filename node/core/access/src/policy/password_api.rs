@@ -88,7 +88,7 @@ fn usable(named: &str) -> Result<&str, Error> {
     }
 }
 
-fn plan_write(ctx: &mut Context<'_>, named: &str, text: String) -> Result<Txn, Error> {
+pub(super) fn plan_write(ctx: &mut Context<'_>, named: &str, text: String) -> Result<Txn, Error> {
     // A policy that cannot make a password is refused when it is written.
     drop(parse(&text)?.generate(ctx.rng)?);
     let before = load(ctx.view, ctx.barrier, named)?;

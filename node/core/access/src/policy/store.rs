@@ -131,6 +131,17 @@ pub fn plan_write(
     text: &str,
     terms: &Terms,
 ) -> Result<(Policy, Txn), Error> {
+    plan_write_after(ctx, name, text, terms, 0)
+}
+
+/// As [`plan_write`], with a version that is greater than `last_version`.
+pub(super) fn plan_write_after(
+    ctx: &mut Context<'_>,
+    name: &str,
+    text: &str,
+    terms: &Terms,
+    last_version: u64,
+) -> Result<(Policy, Txn), Error> {
     if name::is_fixed(name) {
         return Err(Error::invalid(format!("cannot update {name:?} policy")));
     }
@@ -160,7 +171,7 @@ pub fn plan_write(
     let record = Record {
         name: name.to_owned(),
         text: text.to_owned(),
-        version: version + 1,
+        version: version.max(last_version) + 1,
         modified_ms: ctx.now_ms,
         cas_required: terms.cas_required,
     };

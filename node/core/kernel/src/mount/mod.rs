@@ -20,6 +20,7 @@ use zeroize::Zeroizing;
 
 pub use self::auth::{AUTH_PREFIX, list_auth, read_auth, token_accessor};
 pub use self::json::{RUNNING_VERSION, list, list_json, read, read_tune, remount_status, ui_mount};
+pub use self::protection::is_at_or_below;
 pub use self::record::KvConfig;
 pub use self::record::{LockoutConfig, MountDefaults};
 use self::record::{MountRecord, MoveRecord, TableRecord, TrashedMount};
@@ -56,6 +57,8 @@ pub struct MountTable {
     /// How long what is deleted stays in the trash; 0: there is no trash.
     pub trash_retention_s: u64,
     pub defaults: MountDefaults,
+    /// The paths of the cluster's own objects that are protected from deletion, in order.
+    pub protected: Vec<String>,
     pub moves: Vec<MoveRecord>,
     /// 0: nothing was ever mounted.
     pub revision: u64,
@@ -96,7 +99,8 @@ impl MountTable {
                 (table, stored.revision)
             }
         };
-        let TableRecord { mounts, dropped, moves, token, trash_retention_s, trashed, defaults } = table;
+        let TableRecord { mounts, dropped, moves, token, trash_retention_s, trashed, defaults, protected } =
+            table;
         let defaults = defaults.unwrap_or_default();
         let mount = |record| Mount { record, table_revision: revision, trash_retention_s, defaults };
         Ok(Self {
@@ -105,6 +109,7 @@ impl MountTable {
             trashed,
             trash_retention_s,
             defaults,
+            protected,
             moves,
             revision,
             built_in: system::mounts(barrier, defaults),
@@ -186,6 +191,7 @@ impl MountTable {
             token: Some(self.token.record),
             trash_retention_s: self.trash_retention_s,
             trashed: self.trashed,
+            protected: self.protected,
             defaults: Some(self.defaults).filter(|defaults| *defaults != MountDefaults::default()),
         };
         let payload = Zeroizing::new(record.encode_to_vec());

@@ -25,6 +25,9 @@ pub struct TableRecord {
     /// Since format 7.
     #[prost(message, optional, tag = "7")]
     pub defaults: Option<MountDefaults>,
+    /// The cluster's own objects that are protected from deletion, in order. Since format 8.
+    #[prost(string, repeated, tag = "8")]
+    pub protected: Vec<String>,
 }
 
 /// For the mounts that do not say otherwise, as the leader's configuration has it. 0: the built-in default.

@@ -5,6 +5,7 @@ mod auth;
 mod backup;
 mod cloud_api;
 mod cluster;
+mod history;
 mod hold;
 mod identity;
 mod keys;
@@ -30,6 +31,7 @@ pub fn routes() -> impl Iterator<Item = &'static Route> {
         cluster::ROUTES,
         backup::ROUTES,
         cloud_api::ROUTES,
+        history::ROUTES,
         hold::ROUTES,
         mounts::ROUTES,
         keys::ROUTES,

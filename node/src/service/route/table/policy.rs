@@ -4,12 +4,14 @@ use std::sync::Arc;
 
 use conclave_access::policy::api::{self, Form, PolicyRequest as P};
 use conclave_access::policy::password_api::{self, PasswordRequest};
+use conclave_access::policy::store::PolicyDetails;
 use conclave_access::rights::RightsRequest as R;
 use conclave_kernel::backend::schema::{
     Field, boolean, duration, ignored, integer, object, secret, text, texts, time,
 };
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
-use conclave_kernel::{Context, Error, Plan};
+use conclave_kernel::trash::DELETION;
+use conclave_kernel::{Context, Error, Plan, fields};
 
 use super::super::Label::Policy;
 use super::super::row::Format::{Any, ByRequest};
@@ -24,7 +26,8 @@ pub(super) const ROUTES: &[Route] = &[
     route(Policy, &[List], "sys/policies/acl", "List all policies.")
         .plan(Any, |ctx, request| policy(ctx, request, P::List, Form::Policies)),
     route(Policy, &[Read], "sys/policies/acl/{path}", "Read a policy.")
-        .plan(Any, |ctx, request| policy(ctx, request, P::Read, Form::Policies))
+        .plan(Any, |ctx, request| read(ctx, request, Form::Policies))
+        .parameters(&[VERSION])
         .in_lower_case(),
     route(Policy, &[Write], "sys/policies/acl/{path}", "Create or update a policy.")
         .plan(ByRequest(|_, call| Ok(api::since_format(Form::Policies, call.json()?))), |ctx, request| {
@@ -35,12 +38,14 @@ pub(super) const ROUTES: &[Route] = &[
         .in_lower_case(),
     route(Policy, &[Delete], "sys/policies/acl/{path}", "Delete a policy.")
         .plan(Any, |ctx, request| policy(ctx, request, P::Delete, Form::Policies))
+        .parameters(&[DELETION])
         .in_lower_case(),
     route(Policy, &[Read, List], "sys/policy", "List all policies.")
         .plan(Any, |ctx, request| policy(ctx, request, P::List, Form::Policy))
         .shape(Shape::Doubled),
     route(Policy, &[Read], "sys/policy/{path}", "Read a policy.")
-        .plan(Any, |ctx, request| policy(ctx, request, P::Read, Form::Policy))
+        .plan(Any, |ctx, request| read(ctx, request, Form::Policy))
+        .parameters(&[VERSION])
         .shape(Shape::Doubled)
         .in_lower_case(),
     route(Policy, &[Write], "sys/policy/{path}", "Create or update a policy.")
@@ -107,6 +112,7 @@ const OLD_POLICY: &[Field] = &[
     text("policy", "The rules, in HCL, JSON or IAM's language."),
     text("rules", "An older name of `policy`."),
 ];
+const VERSION: &[Field] = &[integer("version", "Read this version from the history. Default: the newest.")];
 const TERMS: &[Field] = &[
     integer("cas", "Write only if the policy has this version. -1: only if it does not exist."),
     boolean("cas_required", "Refuse writes that have no `cas`."),
@@ -138,6 +144,24 @@ fn policy(ctx: &mut Context<'_>, request: &Permitted<'_>, kind: P, form: Form) -
         request.lint(ctx, api::written(form, fields), &mut plan.reply)?;
     }
     Ok(plan)
+}
+
+fn read(ctx: &mut Context<'_>, request: &Permitted<'_>, form: Form) -> Result<Plan, Error> {
+    let version = match fields::integer(request.fields, "version")? {
+        None | Some(0) => return policy(ctx, request, P::Read, form),
+        Some(version) => fields::not_negative("version", version)?,
+    };
+    let (undo, path) = request.undo(ctx, &request.call.path)?;
+    let kept = undo.read_version(ctx, path, version)?;
+    let text = |field: &serde_json::Value| field.as_str().map(str::to_owned);
+    let details = PolicyDetails {
+        text: text(&kept["data"]["policy"]).unwrap_or_default(),
+        version,
+        modified: text(&kept["time"]),
+        expiration: text(&kept["data"]["expiration"]),
+        cas_required: kept["data"]["cas_required"] == true,
+    };
+    Ok(api::show(form, &request.captured.to_ascii_lowercase(), details).into())
 }
 
 fn password(ctx: &mut Context<'_>, request: &Permitted<'_>, kind: PasswordRequest) -> Result<Plan, Error> {

@@ -16,7 +16,7 @@ use super::super::row::{Answering, Route, route};
 use super::{CURSOR, SORTED_PAGE};
 use crate::cluster::Cluster;
 use crate::service::plan::Permitted;
-use crate::service::sys::trash;
+use crate::service::sys::{find_value, trash};
 use crate::service::{Call, Service};
 
 pub(super) const ROUTES: &[Route] = &[
@@ -33,13 +33,16 @@ pub(super) const ROUTES: &[Route] = &[
         .middleware(commit_last_reads)
         .parameters(&[REPORT, FOLDER, SORTED_PAGE])
         .scanning(),
-    route(Sys, &[Write], "sys/secrets/find-value", "Find the secrets and versions that hold a value.")
-        .plan(Since(SINCE_FORMAT), |ctx, request| {
-            Ok(scope(ctx, request)?.find_value(ctx, request.fields)?.into())
-        })
-        .fields(&[VALUE, FOLDER, SORTED_PAGE])
-        .sudo()
-        .scanning(),
+    route(
+        Sys,
+        &[Write],
+        "sys/secrets/find-value",
+        "Find the secrets, stored passwords and credentials that hold a value.",
+    )
+    .plan(Since(SINCE_FORMAT), find_value::find)
+    .fields(&[VALUE, FOLDER, SORTED_PAGE])
+    .sudo()
+    .scanning(),
     route(
         Sys,
         &[Read],
@@ -57,7 +60,7 @@ pub(super) const ROUTES: &[Route] = &[
         .plan(Since(SINCE_FORMAT), |ctx, request| transfer(ctx, request, true))
         .fields(&[TRANSFER, SELECTION, CURSOR])
         .scanning(),
-    route(Sys, &[Read], "sys/trash", "List the mounts and secrets in the trash.")
+    route(Sys, &[Read], "sys/trash", "List the mounts, secrets and objects in the trash.")
         .plan(Since(SINCE_FORMAT), trash::list)
         .parameters(&[FOLDER, SORTED_PAGE])
         .scanning(),
@@ -67,24 +70,34 @@ pub(super) const ROUTES: &[Route] = &[
         .plan(Since(SINCE_FORMAT), |ctx, request| plan_config(ctx, request.mounts, request.fields))
         .fields(&[RETENTION])
         .sudo(),
-    route(Sys, &[Write], "sys/trash/restore/{path}", "Restore a mount, a secret or a folder from the trash.")
-        .plan(Since(SINCE_FORMAT), trash::restore)
-        .fields(&[RESTORE, ENTRY, SELECTION, CURSOR])
-        .scanning(),
+    route(
+        Sys,
+        &[Write],
+        "sys/trash/restore/{path}",
+        "Restore a mount, a secret, an object or a folder from the trash.",
+    )
+    .plan(Since(SINCE_FORMAT), trash::restore)
+    .fields(&[RESTORE, ENTRY, SELECTION, CURSOR])
+    .scanning(),
     route(
         Sys,
         &[Write],
         "sys/trash/purge/{path}",
-        "Delete a mount, a secret or a folder from the trash, for good.",
+        "Delete a mount, a secret, an object or a folder from the trash, for good.",
     )
     .plan(Since(SINCE_FORMAT), trash::purge)
     .fields(&[ENTRY, SELECTION, CURSOR])
     .scanning(),
     route(Sys, &[Read], "sys/protected", "List the paths that are protected from deletion.")
         .plan(Since(SINCE_FORMAT), trash::list_protected),
-    route(Sys, &[Write], "sys/protected/{path}", "Protect a mount, a secret or a folder from deletion.")
-        .plan(Since(SINCE_FORMAT), |ctx, request| trash::set_protected(ctx, request, true))
-        .no_fields(),
+    route(
+        Sys,
+        &[Write],
+        "sys/protected/{path}",
+        "Protect a mount, a secret, an object or a folder from deletion.",
+    )
+    .plan(Since(SINCE_FORMAT), |ctx, request| trash::set_protected(ctx, request, true))
+    .no_fields(),
     route(Sys, &[Delete], "sys/protected/{path}", "End the protection of a path.")
         .plan(Since(SINCE_FORMAT), |ctx, request| trash::set_protected(ctx, request, false))
         .sudo(),
@@ -102,6 +115,10 @@ const DIFF: &[Field] = &[
     integer("version", "The first version. Default: the one before the second, or with `with` the newest."),
     integer("with_version", "The second version. Default: the newest."),
     boolean("recursive", "Compare two folders."),
+    boolean(
+        "all",
+        "With `recursive`: also list the secrets that are the same, and those that may not be read.",
+    ),
 ];
 const TRANSFER: &[Field] = &[
     text("to", "The new path, with its mount.").required(),
@@ -112,7 +129,10 @@ const SELECTION: &[Field] = &[
     boolean("dry_run", "Report what would be done, and change nothing."),
 ];
 const ENTRY: &[Field] = &[text("id", "The entry's ID in the trash, if the path was deleted several times.")];
-const RESTORE: &[Field] = &[text("to", "Where to restore it. Default: at its old path.")];
+const RESTORE: &[Field] = &[
+    text("to", "Where to restore it. Default: at its old path."),
+    boolean("force", "Replace another key at the same path, which goes to the trash."),
+];
 const RETENTION: &[Field] = &[duration("retention", "At most 366 days. 0 turns the trash off.").required()];
 
 fn scope<'a>(ctx: &Context<'_>, request: &'a Permitted<'_>) -> Result<Scope<'a>, Error> {
@@ -138,7 +158,7 @@ fn commit_last_reads<'a>(
 ) -> Answering<'a> {
     Box::pin(async move {
         if service.is_allowed(cluster, call).await {
-            cluster.commit_last_reads(&service.node().config.data_dir).await;
+            cluster.commit_last_reads().await;
         }
         service.read(cluster, route, call).await
     })

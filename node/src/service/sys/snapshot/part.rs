@@ -1,28 +1,28 @@
-//! Restores one mount, folder or secret from a backup of this cluster, while the cluster serves.
+//! Restores one mount, folder, secret or object from a backup of this cluster, while the cluster serves.
 //!
-//! Secrets are copied as `kv cp` does it, each in one transaction. A mount that is gone comes back record by record, whatever its
-//! engine: it waits in the trash as "incomplete" until one write mounts it, so that an interrupted restore shows nothing.
+//! Secrets are copied as `kv cp` does it, each in one transaction; objects come back as from the trash.
 
+mod whole_mount;
+
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::BufReader;
-use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::time::Duration;
 
 use conclave_access::policy::Caller;
+use conclave_access::review::{Review, lock_out};
 use conclave_access::token::Identified;
 use conclave_core::mount::trash;
+use conclave_core::undo::{Realm, Undo, on_view};
 use conclave_kernel::crypto::{Backup, Kind, Owner, plain_key};
-use conclave_kernel::due::{self, Item};
-use conclave_kernel::mount::record::MountRecord;
-use conclave_kernel::scan::scan;
 use conclave_kernel::trash::SINCE_FORMAT;
-use conclave_kernel::{Barrier, Context, Error, Mount, MountTable, Reply, View, fields};
+use conclave_kernel::{Barrier, Context, Error, Mount, MountTable, Reply, fields, format};
 use conclave_kv::Location;
 use conclave_kv::transfer::{Selection, Transfer};
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
 use conclave_runtime::blocking::run_blocking;
+use serde::Serialize;
 use serde_json::json;
 
 use super::upload;
@@ -30,19 +30,16 @@ use crate::backup::{self, Contents, Excerpt, Record, room};
 use crate::cluster::Cluster;
 use crate::envelope::Shape;
 use crate::failure::Failure;
-use crate::service::access::{caller_of, requester};
+use crate::registry::{METHODS, RECORD_TYPES};
+use crate::service::access::{caller_of, place_of, requester};
 use crate::service::answer::Answer;
 use crate::service::call::Call;
 use crate::service::{Service, plan};
 
-/// Bytes of records in one transaction, about; and entries of the index of due work.
-const PIECE_BYTES: usize = 256 * 1024;
-const PIECE_ENTRIES: usize = 512;
+/// Paths of objects, and warnings, that an answer has at most.
+const NAMED_MAX: usize = 1_000;
 /// Attempts at a step that conflicts, or whose outcome is not known.
 const TRIES_MAX: usize = 20;
-/// How long the deletion of the mount's old records is waited for, in pauses.
-const PAUSE: Duration = Duration::from_millis(200);
-const PAUSES_MAX: usize = 300;
 
 pub async fn restore_part(
     service: &Service,
@@ -52,6 +49,7 @@ pub async fn restore_part(
 ) -> Result<Answer, Failure> {
     let query = call.query.fields();
     let is_dry_run = fields::boolean(&query, "dry_run")?.unwrap_or(false);
+    let is_exact = fields::boolean(&query, "exact")?.unwrap_or(false);
     let to = fields::text(&query, "to")?.filter(|to| !to.is_empty()).unwrap_or_else(|| path.to_owned());
     let (file, contents) = upload::take(service, call).await?;
     service.read_index(cluster).await?;
@@ -63,23 +61,40 @@ pub async fn restore_part(
             contents.cluster_id()
         )));
     }
-    cluster.require_format(data_dir, SINCE_FORMAT).await?;
+    cluster.require_format(SINCE_FORMAT).await?;
     room::check(&cluster.reader, data_dir, 1).map_err(|error| Failure::invalid(error.to_string()))?;
     let scratch = || tempfile::tempfile_in(data_dir).map_err(Failure::internal);
     let mounts = run_blocking(|| mounts_of(&contents, &unsealed.barrier, scratch()?))?;
-    let (mount, below) =
-        mounts.resolve(path).ok_or_else(|| Failure::invalid(format!("the backup has no mount at {path}")))?;
-    let records = run_blocking(|| records_of(file, &unsealed.barrier, mount, scratch()?))?;
-    let part = Part { service, cluster, call, mounts: &mounts, mount, records, path, to: &to, is_dry_run };
-    let Restored { to, secrets, versions, unchanged, is_mount, warnings } =
-        part.restore(below.is_empty()).await?;
-    if !is_dry_run {
-        tracing::warn!(request_id = call.request_id, secrets, is_mount, "restored a part of a backup");
+    let ((realm, below), barrier) = (Realm::of(RECORD_TYPES, &mounts, path), &unsealed.barrier);
+    let mut wanted =
+        realm.mount.map_or_else(|| realm.prefixes(barrier, below), |mount| prefixes(barrier, mount));
+    if wanted.is_empty() {
+        return Err(Failure::invalid(format!(
+            "the backup has no mount at {path}, and no policy, group or role has such a path"
+        )));
     }
-    let data = json!({
-        "path": path, "to": to, "secrets": secrets, "versions": versions, "unchanged": unchanged, "mount": is_mount,
-        "dry_run": is_dry_run,
-    });
+    // The keys of due work do not show their mount, and a group is read with its members.
+    wanted.push(plain_key(if realm.mount.is_some() { Kind::Due } else { Kind::GroupMember }));
+    let records = run_blocking(|| records_of(file, &wanted, scratch()?))?;
+    let mount = realm.mount.unwrap_or(mounts.token_mount());
+    let part =
+        Part { service, cluster, call, mounts: &mounts, mount, records, path, to: &to, is_dry_run, is_exact };
+    let restored = match realm.mount {
+        Some(_) => part.restore(below).await?,
+        None => part.restore_objects(None, below).await?,
+    };
+    let mut data = json!(restored);
+    (data["path"], data["dry_run"]) = (path.into(), is_dry_run.into());
+    let Restored { secrets, objects, is_mount, warnings, .. } = restored;
+    if !is_dry_run {
+        tracing::warn!(
+            request_id = call.request_id,
+            secrets,
+            objects,
+            is_mount,
+            "restored a part of a backup"
+        );
+    }
     Ok(Answer::of(Reply { warnings, ..Reply::json(&data) }, Shape::Envelope, None))
 }
 
@@ -105,10 +120,7 @@ fn prefixes(barrier: &Barrier, mount: &Mount) -> Vec<Vec<u8>> {
     prefixes
 }
 
-/// The records of one mount, and the index of due work, whose keys do not show their mount.
-fn records_of(file: File, barrier: &Barrier, mount: &Mount, scratch: File) -> Result<Excerpt, Failure> {
-    let mut prefixes = prefixes(barrier, mount);
-    prefixes.push(plain_key(Kind::Due));
+fn records_of(file: File, prefixes: &[Vec<u8>], scratch: File) -> Result<Excerpt, Failure> {
     let is_wanted = |record: &Record| prefixes.iter().any(|prefix| record.key.starts_with(prefix));
     Excerpt::collect(scratch, |keep| {
         backup::read(BufReader::new(file), &mut |record| {
@@ -119,18 +131,28 @@ fn records_of(file: File, barrier: &Barrier, mount: &Mount, scratch: File) -> Re
     .map_err(|error| Failure::Internal(format!("the verified backup could not be read again: {error}")))
 }
 
+#[derive(Default, Serialize)]
 struct Restored {
     to: String,
     secrets: u64,
     versions: u64,
-    /// Secrets that were there already, as in the backup.
+    objects: usize,
+    /// Of the first objects.
+    paths: Vec<String>,
+    /// Secrets and objects that were there already.
     unchanged: u64,
+    /// Credentials of a mount that do not come back, by their type.
+    stay_ended: BTreeMap<&'static str, usize>,
+    #[serde(rename = "mount")]
     is_mount: bool,
+    #[serde(skip)]
     warnings: Vec<String>,
 }
 
 /// How a part comes back.
 enum Method {
+    /// Object by object, into the mount with this uuid.
+    Objects(String),
     /// Secret by secret, into a mount that exists.
     Secrets,
     /// Secret by secret, into a new mount at this path: the cluster still has the records of the original.
@@ -143,33 +165,53 @@ struct Part<'a> {
     service: &'a Service,
     cluster: &'a Cluster,
     call: &'a Call,
-    /// Those of the backup, and the one that the part is in.
+    /// Those of the backup, and the one that the part is in: for the cluster's own objects, that of tokens.
     mounts: &'a MountTable,
     mount: &'a Mount,
     records: Excerpt,
     path: &'a str,
     to: &'a str,
     is_dry_run: bool,
+    /// A mount comes back with credentials that have ended.
+    is_exact: bool,
 }
 
 impl Part<'_> {
-    async fn restore(&self, is_mount: bool) -> Result<Restored, Failure> {
-        let method =
-            plan::as_caller(self.cluster, self.call, |_, caller, table| self.method(caller, table, is_mount))
-                .await?;
-        match method {
+    async fn restore(&self, below: &str) -> Result<Restored, Failure> {
+        let is_mount = below.is_empty();
+        let method = plan::as_caller(self.cluster, self.call, |ctx, caller, table| {
+            // A key-value mount has a few objects beside its secrets.
+            let realm = Realm { types: RECORD_TYPES, table: self.mounts, mount: Some(self.mount) };
+            let is_object = self.mount.is_kv()
+                && realm.is_object_path(below)
+                && realm.resolve(&on_view(ctx, &self.records), below)?.is_some();
+            self.method(caller, table, is_mount, is_object)
+        });
+        match method.await? {
+            Method::Objects(uuid) => self.restore_objects(Some(&uuid), below).await,
             Method::Secrets => self.copy_secrets(None).await,
             Method::NewMount(path) => Ok(Restored { is_mount, ..self.copy_secrets(Some(path)).await? }),
             Method::SameMount(path) => self.restore_mount(path).await,
         }
     }
 
-    fn method(&self, caller: &Identified, table: &MountTable, is_mount: bool) -> Result<Method, Error> {
+    fn method(
+        &self,
+        caller: &Identified,
+        table: &MountTable,
+        is_mount: bool,
+        is_object: bool,
+    ) -> Result<Method, Error> {
         let (record, shown) = (&self.mount.record, self.mount.path());
-        if !is_mount && !self.mount.is_kv() {
-            return Err(Error::invalid(format!(
-                "{shown} is no key-value mount, and comes back only as a whole"
-            )));
+        if is_object || !self.mount.is_kv() && (!is_mount || self.to == self.path) {
+            if table.iter().any(|live| live.uuid() == record.uuid) {
+                return Ok(Method::Objects(record.uuid.clone()));
+            } else if !is_mount {
+                return Err(Error::invalid(format!(
+                    "the backup's {shown} was disabled, and its objects come back only with it: run 'conclave trash restore \
+                     {shown}', or restore -only={shown}"
+                )));
+            }
         }
         if self.mount.is_kv() && table.resolve(self.to.trim_start_matches('/')).is_some() {
             return Ok(Method::Secrets);
@@ -193,6 +235,56 @@ impl Part<'_> {
             (None, true) => Err(Error::invalid(format!(
                 "{shown} is in the trash: run 'conclave trash restore {shown}', or purge it to get that of the backup"
             ))),
+        }
+    }
+
+    /// `uuid`: that of their mount, which may have moved since the backup.
+    async fn restore_objects(&self, uuid: Option<&str>, below: &str) -> Result<Restored, Failure> {
+        if self.to != self.path {
+            return Err(Failure::invalid(
+                "-to is for secrets and mounts: an object comes back at its own path",
+            ));
+        }
+        self.cluster.require_format(format::HISTORY).await?;
+        let (mut restored, mut from) = (Restored::default(), None::<String>);
+        loop {
+            let step = self.commit(|ctx, caller, table| {
+                let mount =
+                    uuid.map(|uuid| table.iter().find(|live| live.uuid() == uuid).ok_or_else(superseded));
+                let realm = Realm { types: RECORD_TYPES, table, mount: mount.transpose()? };
+                let rights = caller_of(ctx, caller, table, self.call.origin())?;
+                let undo = Undo { realm, caller: &rights, author: requester(caller, ""), place_of };
+                let mut batch = undo.restore_from(ctx, &self.records, below, from.as_deref())?;
+                let mut txn = std::mem::take(&mut batch.txn);
+                let review = Review { acl: rights.acl(), mounts: table, methods: METHODS };
+                if !txn.is_empty()
+                    && lock_out::takes_last_administrator(
+                        ctx,
+                        review,
+                        caller,
+                        &mut txn,
+                        &mut Default::default(),
+                    )?
+                {
+                    return Err(Error::invalid(
+                        "this would take away the last administrator: make another one first",
+                    ));
+                }
+                Ok((if self.is_dry_run { Txn::default() } else { txn }, (realm.full_path(below), batch)))
+            });
+            let (to, batch) = step.await?;
+            restored.objects += batch.paths.len();
+            restored.unchanged += batch.skipped;
+            for (named, more) in
+                [(&mut restored.paths, batch.paths), (&mut restored.warnings, batch.warnings)]
+            {
+                named.extend(more);
+                named.truncate(NAMED_MAX);
+            }
+            from = batch.next;
+            if from.is_none() {
+                return Ok(Restored { to, ..restored });
+            }
         }
     }
 
@@ -224,9 +316,10 @@ impl Part<'_> {
             let rights = caller_of(ctx, caller, table, self.call.origin())?;
             let transfer = self.transfer((caller, &rights), target)?;
             let survey = transfer.survey(ctx)?;
-            let (to, warnings) = (transfer.target.shown(), Vec::from_iter(transfer.warning()));
+            let (to, warnings) =
+                (transfer.target.shown(), transfer.warning().into_iter().chain(survey.warnings).collect());
             let (secrets, versions, unchanged) = (survey.total, survey.versions, survey.unchanged);
-            Ok(Restored { to, secrets, versions, unchanged, is_mount: false, warnings })
+            Ok(Restored { to, secrets, versions, unchanged, warnings, ..Restored::default() })
         });
         let restored = restored.await?;
         if self.is_dry_run {
@@ -253,134 +346,6 @@ impl Part<'_> {
                 return Ok(restored);
             }
             from = next;
-        }
-    }
-
-    async fn restore_mount(&self, path: String) -> Result<Restored, Failure> {
-        let counts = plan::as_caller(self.cluster, self.call, |ctx, _, _| {
-            let count = |kind| {
-                let mut count = 0_u64;
-                scan(&self.records, &ctx.barrier.key(kind, [self.mount.uuid()]), None, |_, _| {
-                    count += 1;
-                    Ok(ControlFlow::Continue(()))
-                })?;
-                Ok::<_, Error>(count)
-            };
-            Ok((count(Kind::KvV1)?, count(Kind::KvMeta)?, count(Kind::KvData)?))
-        });
-        let (plain, versioned, versions) = counts.await?;
-        if !self.is_dry_run {
-            let begun_ms = self.begin_mount().await?;
-            self.write_records(begun_ms).await?;
-            self.park_due_work(begun_ms).await?;
-            self.commit(|ctx, caller, table| {
-                if table.iter().any(|live| live.uuid() == self.mount.uuid()) {
-                    return Ok((Txn::default(), ()));
-                }
-                self.guard(ctx, table, begun_ms)?;
-                let path =
-                    trash::check_target(caller.identity.acl(), table, &self.mount.record, Some(&path))?;
-                Ok((trash::plan_restore(ctx, table, &self.mount.record, path)?, ()))
-            })
-            .await?;
-        }
-        let warning = "The mount is as it was in the backup: what was changed or used up since, such as users, passwords, secret IDs \
-                       and revocations, is as it was then. Its leases and tokens stay ended";
-        let warnings = Vec::from_iter((!self.mount.is_kv()).then(|| warning.to_owned()));
-        Ok(Restored {
-            to: path,
-            secrets: plain + versioned,
-            versions: plain + versions,
-            unchanged: 0,
-            is_mount: true,
-            warnings,
-        })
-    }
-
-    /// Puts the mount into the trash as incomplete, once none of its old records is left. Returns the time of that entry.
-    async fn begin_mount(&self) -> Result<u64, Failure> {
-        let record: &MountRecord = &self.mount.record;
-        for _ in 0..PAUSES_MAX {
-            let begun = self.commit(|ctx, caller, table| {
-                if !matches!(self.method(caller, table, true)?, Method::SameMount(_)) {
-                    return Err(superseded());
-                }
-                // An earlier attempt, perhaps from another backup: its records must not mix with these.
-                if let Some(earlier) = table.trashed.iter().find(|trashed| trashed.record.uuid == record.uuid)
-                {
-                    return Ok((trash::plan_drop(ctx, table, &[earlier])?, None));
-                }
-                if table.dropped.contains(&record.uuid) {
-                    return Ok((Txn::default(), None));
-                }
-                Ok((
-                    trash::plan_incomplete(ctx, table, record, &requester(caller, "").name())?,
-                    Some(ctx.now_ms),
-                ))
-            });
-            match begun.await? {
-                Some(begun_ms) => return Ok(begun_ms),
-                None => tokio::time::sleep(PAUSE).await,
-            }
-        }
-        Err(Failure::invalid(format!(
-            "the old records of {} are still being deleted, or wait for its leases to end: see 'conclave lease failing', and try \
-             again later",
-            record.path
-        )))
-    }
-
-    /// A transaction that is applied only while the entry in the trash is that of this restore.
-    fn guard(&self, ctx: &Context<'_>, table: &MountTable, begun_ms: u64) -> Result<Txn, Error> {
-        let entry = table.trashed.iter().find(|trashed| trashed.record.uuid == self.mount.uuid());
-        entry.filter(|entry| entry.is_incomplete && entry.deleted_ms == begun_ms).ok_or_else(superseded)?;
-        let mut txn = Txn::default();
-        txn.require(MountTable::record_key(ctx.barrier), table.revision());
-        Ok(txn)
-    }
-
-    async fn write_records(&self, begun_ms: u64) -> Result<(), Failure> {
-        for prefix in prefixes(&upload::newest_keys(self.cluster)?.barrier, self.mount) {
-            let mut from = Some(prefix.clone());
-            while let Some(first) = from {
-                let piece = self.commit(|ctx, _, table| {
-                    let (mut txn, mut bytes) = (self.guard(ctx, table, begun_ms)?, 0);
-                    let next = scan(&self.records, &prefix, Some(&first), |key, record| {
-                        if bytes >= PIECE_BYTES {
-                            return Ok(ControlFlow::Break(()));
-                        }
-                        if record.expires_at_ms == 0 || record.expires_at_ms > ctx.now_ms {
-                            bytes += key.len() + record.sealed.len();
-                            txn.put_until(key.to_vec(), record.sealed.clone(), record.expires_at_ms);
-                        }
-                        Ok(ControlFlow::Continue(()))
-                    })?;
-                    Ok((txn, next))
-                });
-                from = piece.await?;
-            }
-        }
-        Ok(())
-    }
-
-    /// The mount's scheduled work, such as rotations, goes on once it is mounted.
-    async fn park_due_work(&self, begun_ms: u64) -> Result<(), Failure> {
-        let mut after: Option<Vec<u8>> = None;
-        loop {
-            let piece = self.commit(|ctx, _, table| {
-                let (mut txn, view): (_, &dyn View) = (self.guard(ctx, table, begun_ms)?, &self.records);
-                let Context { barrier, agreed_ms, .. } = *ctx;
-                let backup = Context { view, barrier, now_ms: u64::MAX, agreed_ms, rng: &mut *ctx.rng };
-                let mut entries = due::entries(&backup, after.as_deref(), PIECE_ENTRIES)?;
-                for entry in &entries {
-                    if matches!(&entry.item, Item::Record { mount_uuid, .. } if mount_uuid == self.mount.uuid()) {
-                        due::park(ctx, &mut txn, entry, self.mount.uuid())?;
-                    }
-                }
-                Ok((txn, entries.pop().map(|last| last.key)))
-            });
-            let Some(last) = piece.await? else { return Ok(()) };
-            after = Some(last);
         }
     }
 

@@ -1,0 +1,71 @@
+//! Policies and password policies as objects, with a history and a place in the trash.
+
+use conclave_kernel::object::{Earlier, Object, ObjectType, PutBack};
+use conclave_kernel::time::time_text;
+use conclave_kernel::{Context, Error};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::terms::Terms;
+use super::{builtin, name, password_api, store};
+
+pub const POLICY: ObjectType = ObjectType {
+    patterns: &["sys/policies/acl/{path}", "sys/policy/{path}"],
+    read: |_, source| {
+        let policy = Kept { expires_at_ms: source.expires_at_ms, ..source.parse()? };
+        let built_in = (policy.name == name::DEFAULT).then(|| {
+            let text = builtin::DEFAULT_TEXT.to_owned();
+            Box::new(Kept { name: policy.name.clone(), text, ..Kept::default() }.to_object())
+        });
+        Ok(vec![Object { built_in, ..policy.to_object() }])
+    },
+    put_back,
+};
+
+pub const PASSWORD_POLICY: ObjectType = ObjectType {
+    patterns: &["sys/policies/password/{path}"],
+    read: |_, source| {
+        let policy: Kept = source.parse()?;
+        let path = format!("sys/policies/password/{}", policy.name);
+        Ok(vec![Object::new("password policy", path, &policy, json!({ "policy": policy.text }))])
+    },
+    put_back: |ctx, earlier| {
+        let Kept { name, text, .. } = earlier.parse()?;
+        Ok(password_api::plan_write(ctx, &name, text)?.into())
+    },
+};
+
+/// What the records of both types have, and their expiry.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Kept {
+    name: String,
+    text: String,
+    version: u64,
+    cas_required: bool,
+    expires_at_ms: u64,
+}
+
+impl Kept {
+    fn to_object(&self) -> Object {
+        let expiration = (self.expires_at_ms > 0).then(|| time_text(self.expires_at_ms));
+        let shown =
+            json!({ "policy": self.text, "cas_required": self.cas_required, "expiration": expiration });
+        let object = Object::new("policy", format!("sys/policies/acl/{}", self.name), self, shown);
+        Object { version: self.version, ..object.also_at(format!("sys/policy/{}", self.name)) }
+    }
+}
+
+fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
+    let Kept { name, text, version, cas_required, expires_at_ms } = earlier.parse()?;
+    if conclave_kernel::stored::has_expired(expires_at_ms, ctx.now_ms) {
+        let end = time_text(expires_at_ms);
+        return Err(Error::invalid(format!(
+            "version {version} of the policy {name} expired at {end}: write its text anew"
+        )));
+    }
+    let present = earlier.present::<Kept>(ctx)?.map(|present| present.version);
+    let terms = Terms { cas: Some(present.map_or(-1, u64::cast_signed)), cas_required, expires_at_ms };
+    // One that was deleted counts on, since its history comes back with it.
+    Ok(store::plan_write_after(ctx, &name, &text, &terms, present.unwrap_or(version))?.1.into())
+}

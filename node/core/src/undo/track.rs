@@ -1,0 +1,203 @@
+//! The one step of the write pipeline that keeps the promises for objects. It compares those in the records that a transaction
+//! writes, before and after.
+
+use std::collections::BTreeSet;
+
+use conclave_access::review::preview::Preview;
+use conclave_faults::{Bug, planted};
+use conclave_kernel::context::new_uuid;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::plan::Requester;
+use conclave_kernel::restore::kept_state_warning;
+use conclave_kernel::trash::{Deletion, undo_hint};
+use conclave_kernel::{Context, Error, MountTable, Query, format, stored};
+use conclave_proto::log::Txn;
+use serde::{Deserialize, Serialize};
+
+use super::entry::Entry;
+use super::history::{Authorship, History};
+use super::realm::{Found, Realm, on_view};
+
+/// What has made a version.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum VersionCause {
+    #[default]
+    Unknown,
+    Write,
+    Delete,
+    Rollback,
+    /// From the trash, or from a backup.
+    Restore,
+}
+
+/// One request.
+pub struct Tracker<'a> {
+    pub realm: Realm<'a>,
+    /// Within the realm.
+    pub path: &'a str,
+    /// It may ask to skip the trash.
+    pub query: &'a Query,
+    pub author: Requester<'a>,
+    pub cause: VersionCause,
+}
+
+/// What a transaction does to objects.
+#[derive(Default)]
+struct Differences {
+    /// Before, unless it is new; and after.
+    written: Vec<(Option<Found>, Found)>,
+    /// As it was, and whether it stays with fewer keys.
+    lost: Vec<(Found, bool)>,
+}
+
+impl Tracker<'_> {
+    /// Adds versions and entries of the trash to a transaction. Returns where that which it deletes is still kept.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`]: it would delete what is protected.
+    pub fn track(&self, ctx: &mut Context<'_>, txn: &mut Txn) -> Result<Option<String>, Error> {
+        // Rollbacks and restores have been here already, with their own cause.
+        let own_kinds = [Kind::ObjectVersion.byte(), Kind::TrashedObject.byte()];
+        if txn.writes.iter().any(|write| write.key.first().is_some_and(|kind| own_kinds.contains(kind))) {
+            return Ok(None);
+        }
+        self.track_with(ctx, txn, None)
+    }
+
+    /// `revived`: the entry of the trash that the transaction brings back. Its history comes back too.
+    pub(super) fn track_with(
+        &self,
+        ctx: &mut Context<'_>,
+        txn: &mut Txn,
+        revived: Option<&Entry>,
+    ) -> Result<Option<String>, Error> {
+        let Differences { written, lost } = self.compare(ctx, txn)?;
+        if !lost.is_empty() && !planted::is(Bug::ObjectsUnprotected) {
+            txn.require(MountTable::record_key(ctx.barrier), self.realm.table.revision());
+            lost.iter().try_for_each(|(found, _)| self.check_deletable(found))?;
+        }
+        if ctx.view.format() < format::HISTORY {
+            return Ok(None);
+        }
+        for (before, after) in written {
+            let mut history = History::of_object(ctx, self.realm, &after.object.path)?;
+            match (before, revived.filter(|entry| entry.path == after.object.path)) {
+                (Some(before), _) => history.catch_up(ctx, &before.object)?,
+                (None, Some(entry)) => {
+                    history.copy_from(ctx, &History::of_entry(ctx, self.realm, &entry.id)?)?
+                }
+                (None, None) => history.versions.clear(),
+            }
+            history.add(ctx, &after.object, self.authorship(ctx, self.cause))?;
+            history.save(ctx, txn, &after.home, after.expires_at_ms)?;
+        }
+        if lost.is_empty() { Ok(None) } else { self.dispose(ctx, txn, &lost) }
+    }
+
+    fn compare(&self, ctx: &mut Context<'_>, txn: &mut Txn) -> Result<Differences, Error> {
+        let keys = txn
+            .writes
+            .iter()
+            .map(|write| &write.key)
+            .filter(|key| self.realm.type_of(ctx.barrier, key).is_some());
+        let (keys, mut differences) = (BTreeSet::from_iter(keys.cloned()), Differences::default());
+        if keys.is_empty() {
+            return Ok(differences);
+        }
+        for key in &keys {
+            require_unchanged(ctx, txn, key)?;
+        }
+        let preview = Preview::new(ctx.view, &txn.writes, None);
+        for key in &keys {
+            let mut earlier = self.realm.read(ctx, key)?;
+            for after in self.realm.read(&on_view(ctx, &preview), key)? {
+                let at = earlier.iter().position(|before| before.object.path == after.object.path);
+                match at.map(|at| earlier.swap_remove(at)) {
+                    Some(before) if before.has_keys_beyond(&after) => differences.lost.push((before, true)),
+                    Some(Found { object, .. })
+                        if (&object.shown, object.version) == (&after.object.shown, after.object.version) => {
+                    }
+                    _ if after.has_keys() => {}
+                    before => differences.written.push((before.filter(|before| !before.has_keys()), after)),
+                }
+            }
+            differences.lost.extend(earlier.into_iter().map(|before| (before, false)));
+        }
+        Ok(differences)
+    }
+
+    fn check_deletable(&self, found: &Found) -> Result<(), Error> {
+        let Some(mount) = self.realm.mount else {
+            return found.object.paths().try_for_each(|path| self.realm.table.check_deletable(path));
+        };
+        if found.has_secrets() {
+            mount.check_keys_deletable(found.object.noun)?;
+        }
+        found.object.paths().try_for_each(|path| mount.check_deletable(path))
+    }
+
+    fn dispose(
+        &self,
+        ctx: &mut Context<'_>,
+        txn: &mut Txn,
+        lost: &[(Found, bool)],
+    ) -> Result<Option<String>, Error> {
+        let purge_ms =
+            Deletion::of(self.query, self.author)?.purge_ms(self.realm.table.trash_retention_s, ctx.now_ms);
+        let deletion_id = new_uuid(ctx);
+        for (found, was_overwritten) in lost {
+            let object = &found.object;
+            let history = History::of_object(ctx, self.realm, &object.path)?;
+            if let Some(purge_ms) = purge_ms {
+                let entry = Entry {
+                    id: new_uuid(ctx),
+                    noun: object.noun.to_owned(),
+                    path: object.path.clone(),
+                    aliases: object.aliases.clone(),
+                    requires: object.requires.clone(),
+                    home: found.home.clone(),
+                    has_keys: found.has_keys(),
+                    was_overwritten: *was_overwritten,
+                    request_path: self.path.to_owned(),
+                    deletion_id: deletion_id.clone(),
+                    deletion: self.authorship(ctx, VersionCause::Delete),
+                };
+                entry.put(ctx, txn, self.realm, &object.whole, purge_ms)?;
+                if !entry.has_keys {
+                    let mut trashed = History::of_entry(ctx, self.realm, &entry.id)?;
+                    trashed.copy_from(ctx, &history)?;
+                    trashed.catch_up(ctx, object)?;
+                    trashed.save(ctx, txn, &found.home, purge_ms)?;
+                }
+            }
+            history.delete(ctx, txn);
+        }
+        let path = match lost {
+            [(only, _)] if !only.is_at(self.path) => &only.object.path,
+            _ => self.path,
+        };
+        match purge_ms {
+            Some(purge_ms) => Ok(Some(undo_hint(&self.realm.full_path(path), purge_ms))),
+            None => kept_state_warning(ctx),
+        }
+    }
+
+    fn authorship(&self, ctx: &Context<'_>, cause: VersionCause) -> Authorship {
+        Authorship {
+            cause,
+            at_ms: ctx.now_ms,
+            by: self.author.name(),
+            entity_id: self.author.entity_id.to_owned(),
+        }
+    }
+}
+
+/// Handlers may write a record without reading it, but what the history and the trash keep must be what it replaces.
+fn require_unchanged(ctx: &Context<'_>, txn: &mut Txn, key: &[u8]) -> Result<(), Error> {
+    if !txn.preconditions.iter().any(|required| required.key == key) {
+        let live = ctx.view.stamp(key)?.filter(|stamp| !stored::has_expired(stamp.expires_at_ms, ctx.now_ms));
+        txn.require(key.to_vec(), live.map_or(0, |stamp| stamp.revision));
+    }
+    Ok(())
+}

@@ -1,0 +1,204 @@
+//! Lists, restores and purges the objects in the trash.
+
+use std::collections::BTreeMap;
+
+use conclave_kernel::mount::is_at_or_below;
+use conclave_kernel::shell::quoted;
+use conclave_kernel::sorted_page::SortedPage;
+use conclave_kernel::time::time_text;
+use conclave_kernel::{Context, Error, Operation, Stored, fields};
+use serde_json::{Map, Value, json};
+
+use super::entry::{self, Entry};
+use super::put_back::{BATCH_OBJECTS, Batch, Candidate, Step};
+use super::track::VersionCause;
+use super::{Undo, may_name};
+
+impl Undo<'_> {
+    /// Adds those whose whole paths begin with `prefix`.
+    pub fn list_trash(&self, ctx: &Context<'_>, prefix: &str, page: &mut SortedPage) -> Result<(), Error> {
+        entry::each(ctx, self.realm, &mut |Stored { value: entry, expires_at_ms, .. }| {
+            let paths = Vec::from_iter(entry.paths().map(|path| self.realm.full_path(path)));
+            let request_path = self.realm.full_path(&entry.request_path);
+            if paths.iter().chain([&request_path]).any(|path| path.starts_with(prefix))
+                && self.may_name(&entry)
+            {
+                page.add(format!("{} {:020} {}", paths[0], entry.deletion.at_ms, entry.id), || {
+                    let name = entry.aliases.first().unwrap_or(&entry.path).rsplit('/').next();
+                    json!({
+                        "path": paths[0],
+                        "name": name.filter(|name| !entry.path.ends_with(&format!("/{name}")) && *name != entry.path),
+                        "aliases": paths[1..],
+                        "request_path": request_path,
+                        "type": entry.noun,
+                        "object": true,
+                        "key": entry.has_keys,
+                        "overwritten": entry.was_overwritten,
+                        "id": entry.id,
+                        "deleted_by": entry.deletion.by,
+                        "deleted_time": time_text(entry.deletion.at_ms),
+                        "purge_time": time_text(expires_at_ms),
+                    })
+                });
+            }
+        })
+    }
+
+    pub fn has_entry(&self, ctx: &Context<'_>, path: &str, id: Option<&str>) -> Result<bool, Error> {
+        let is_meant =
+            |entry: &Entry| entry.path == path && id.is_none_or(|id| entry.id == id) && self.may_name(entry);
+        Ok(entry::newest(ctx, self.realm, &is_meant)?.is_some())
+    }
+
+    fn may_name(&self, entry: &Entry) -> bool {
+        entry.paths().any(|path| may_name(self.caller, &self.realm.full_path(path)))
+    }
+
+    /// Restores what the newest deletion at a path has taken. In a folder it takes the newest entry of each path, and counts
+    /// those whose path is in use.
+    pub fn restore(
+        &self,
+        ctx: &mut Context<'_>,
+        path: &str,
+        request: &Map<String, Value>,
+    ) -> Result<Batch, Error> {
+        let (is_recursive, may_replace) = (flag(request, "recursive")?, flag(request, "force")?);
+        let (selected, next) = self.select(ctx, path, request, true)?;
+        let mut batch = Batch { next, ..Batch::default() };
+        for entry in &selected {
+            let Entry { id, noun, path, home, has_keys, .. } = &entry.value;
+            let shown = self.realm.full_path(path);
+            if batch.is_full() {
+                return Ok(Batch { next: Some(path.clone()), ..batch });
+            } else if batch.paths.contains(&shown) {
+                continue;
+            }
+            let is_in_use = self.exists(ctx, &batch, home, path)?;
+            if is_in_use && is_recursive {
+                batch.skipped += 1;
+                continue;
+            } else if is_in_use && !has_keys {
+                return Err(Error::invalid(format!(
+                    "{shown} is in use, and nothing is overwritten. Delete that {noun}, and then run: conclave trash restore -id={id} {}",
+                    quoted(&shown)
+                )));
+            }
+            let step = self.revive(ctx, &mut batch, entry)?;
+            if step.loses_keys && !may_replace {
+                let fate = if self.realm.table.trash_retention_s > 0 {
+                    "moves to the trash"
+                } else {
+                    "deletes for good"
+                };
+                return Err(Error::invalid(format!(
+                    "{shown} is in use by another {noun}, which -force {fate}"
+                )));
+            }
+            batch.add(step);
+        }
+        Ok(batch)
+    }
+
+    /// Adds to `batch` what an entry requires, and plans the entry itself.
+    pub(super) fn revive(
+        &self,
+        ctx: &mut Context<'_>,
+        batch: &mut Batch,
+        entry: &Stored<Entry>,
+    ) -> Result<Step, Error> {
+        for path in &entry.value.requires {
+            if let Some(required) = entry::newest(ctx, self.realm, &|other| other.path == *path)?
+                && !self.exists(ctx, batch, &required.value.home, path)?
+            {
+                batch.add(self.put_entry_back(ctx, batch, &required)?);
+            }
+        }
+        self.put_entry_back(ctx, batch, entry)
+    }
+
+    fn put_entry_back(
+        &self,
+        ctx: &mut Context<'_>,
+        batch: &Batch,
+        entry: &Stored<Entry>,
+    ) -> Result<Step, Error> {
+        let (Entry { path, home, .. }, whole) = (&entry.value, entry.value.whole(ctx, self.realm)?);
+        let cause = VersionCause::Restore;
+        self.put_back(
+            ctx,
+            batch,
+            &Candidate { path, named: path, home, stored: &whole, cause, entry: Some(entry) },
+        )
+    }
+
+    /// Purges all entries at a path, with their histories.
+    pub fn purge(&self, ctx: &Context<'_>, path: &str, request: &Map<String, Value>) -> Result<Batch, Error> {
+        let (selected, next) = self.select(ctx, path, request, false)?;
+        let mut batch = Batch { next, ..Batch::default() };
+        for entry in &selected {
+            self.require(ctx, Operation::Delete, &entry.value.path)?;
+            entry::remove(ctx, &mut batch.txn, self.realm, entry)?;
+            batch.paths.push(self.realm.full_path(&entry.value.path));
+        }
+        Ok(batch)
+    }
+
+    /// The entries of one batch in the order of their paths, and where the next begins.
+    fn select(
+        &self,
+        ctx: &Context<'_>,
+        typed: &str,
+        request: &Map<String, Value>,
+        only_newest: bool,
+    ) -> Result<(Vec<Stored<Entry>>, Option<String>), Error> {
+        let (path, is_recursive) = (self.canonical(ctx, typed), flag(request, "recursive")?);
+        let (id, from) = (fields::text(request, "id")?, fields::text(request, "after")?);
+        let is_meant = |entry: &Entry| {
+            let fits =
+                |own: &str| own == path || is_recursive && (path.is_empty() || is_at_or_below(own, &path));
+            (entry.request_path == typed || entry.paths().any(fits))
+                && id.as_ref().is_none_or(|id| entry.id == *id)
+                && self.may_name(entry)
+        };
+        let newest =
+            if only_newest && !is_recursive { entry::newest(ctx, self.realm, &is_meant)? } else { None };
+        let mut selected = BTreeMap::new();
+        entry::each(ctx, self.realm, &mut |entry| {
+            let Entry { id, path, deletion_id, .. } = &entry.value;
+            let position = if only_newest { path.clone() } else { format!("{path} {id}") };
+            if is_meant(&entry.value)
+                && newest.as_ref().is_none_or(|newest| newest.value.deletion_id == *deletion_id)
+                && from.as_ref().is_none_or(|from| position >= *from)
+                && selected.get(&position).is_none_or(|other| entry::is_newer(&entry, other))
+            {
+                selected.insert(position, entry);
+                if selected.len() > BATCH_OBJECTS + 1 {
+                    selected.pop_last();
+                }
+            }
+        })?;
+        if selected.is_empty() && from.is_none() {
+            let hint = match self.realm.mount {
+                Some(_) if !is_recursive => ". For a folder, use -recursive",
+                None if self.realm.prefixes(ctx.barrier, &path).is_empty() => {
+                    ". The secrets of a disabled mount come back with that mount"
+                }
+                _ => "",
+            };
+            let shown = self.realm.full_path(typed);
+            return Err(Error::invalid(format!(
+                "the trash has nothing at {shown}: see 'conclave trash list'{hint}"
+            )));
+        }
+        let next = if selected.len() > BATCH_OBJECTS {
+            selected.pop_last().map(|(position, _)| position)
+        } else {
+            None
+        };
+        Ok((selected.into_values().collect(), next))
+    }
+}
+
+fn flag(request: &Map<String, Value>, name: &str) -> Result<bool, Error> {
+    Ok(fields::boolean(request, name)?.unwrap_or(false))
+}

@@ -1,0 +1,243 @@
+//! `sys/history`: lists, compares and rolls back the versions of an object.
+
+use conclave_kernel::shell::quoted;
+use conclave_kernel::time::time_text;
+use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Reply, Stored, fields, stored};
+use conclave_proto::log::Txn;
+use serde_json::{Map, Value, json};
+
+use super::Undo;
+use super::entry::{self, Entry};
+use super::history::{Authorship, History, Version, changes};
+use super::put_back::{Batch, Candidate};
+use super::realm::Found;
+use super::track::VersionCause;
+
+/// The object that a request is about.
+struct Subject<'a> {
+    /// Whole, as it was asked for.
+    path: String,
+    history: History<'a>,
+    state: State,
+}
+
+enum State {
+    Live(Box<Found>),
+    Trashed(Box<Stored<Entry>>),
+}
+
+impl Subject<'_> {
+    fn version(&self, number: u64) -> Result<&Version, Error> {
+        self.history.find(number).ok_or_else(|| {
+            let (path, word) = (&self.path, quoted(&self.path));
+            Error::invalid(format!("{path} has no version {number}, or no longer. To see those that are kept: conclave history list {word}"))
+        })
+    }
+
+    fn noun(&self) -> &str {
+        match &self.state {
+            State::Live(found) => found.object.noun,
+            State::Trashed(entry) => &entry.value.noun,
+        }
+    }
+
+    fn live(&self) -> Result<&Found, Error> {
+        let State::Live(found) = &self.state else {
+            let (path, word) = (&self.path, quoted(&self.path));
+            return Err(Error::invalid(format!(
+                "{path} is in the trash, with its history. To bring both back: conclave trash restore {word}"
+            )));
+        };
+        Ok(found)
+    }
+}
+
+impl<'a> Undo<'a> {
+    /// The caller must be allowed to read `path`.
+    fn subject(&self, ctx: &Context<'_>, path: &str) -> Result<Subject<'a>, Error> {
+        let (realm, canonical, path) = (self.realm, self.canonical(ctx, path), self.realm.full_path(path));
+        if realm.mount.is_some_and(|mount| mount.is_kv()) && !realm.is_object_path(&canonical) {
+            return Err(Error::invalid(
+                "secrets have versions of their own: see 'conclave kv metadata get', 'kv diff' and 'kv rollback'",
+            ));
+        }
+        if !realm.is_object_path(&canonical) {
+            return Err(Error::invalid(format!(
+                "{path} has no history: give the API path of a policy, role, group, connection or other configuration, such as \
+                 sys/policies/acl/NAME"
+            )));
+        }
+        let found = match History::of_object(ctx, realm, &canonical)?.home {
+            Some(home) => realm.read_one(ctx, &home, &canonical)?,
+            None => realm.find(ctx, &canonical)?,
+        };
+        let no_history = || {
+            Error::invalid(format!(
+                "{path} is a key, and has no history: 'conclave trash list' shows keys that were deleted or overwritten"
+            ))
+        };
+        let (history, state) = match found {
+            Some(found) if found.has_keys() => return Err(no_history()),
+            Some(found) => {
+                let mut history = History::of_object(ctx, realm, &found.object.path)?;
+                history.catch_up(ctx, &found.object)?;
+                (history, State::Live(Box::new(found)))
+            }
+            None => match entry::newest(ctx, realm, &|entry| entry.paths().any(|own| own == canonical))? {
+                Some(entry) if entry.value.has_keys => return Err(no_history()),
+                Some(entry) => {
+                    (History::of_entry(ctx, realm, &entry.value.id)?, State::Trashed(Box::new(entry)))
+                }
+                None => return Err(Error::NotFound),
+            },
+        };
+        Ok(Subject { path, history, state })
+    }
+
+    fn readable(&self, ctx: &Context<'_>, path: &str) -> Result<Subject<'a>, Error> {
+        self.require(ctx, Operation::Read, path)?;
+        self.subject(ctx, path)
+    }
+
+    /// One version with its fields in `data`, for a request to the object's own path, which policies have allowed.
+    pub fn read_version(&self, ctx: &Context<'_>, path: &str, number: u64) -> Result<Value, Error> {
+        let subject = self.subject(ctx, path)?;
+        let version = subject.live().ok().and(subject.history.find(number)).ok_or(Error::NotFound)?;
+        with_data(ctx, &subject, version)
+    }
+
+    /// All versions, or the one that the request names.
+    pub fn versions(
+        &self,
+        ctx: &Context<'_>,
+        path: &str,
+        request: &Map<String, Value>,
+    ) -> Result<Reply, Error> {
+        let subject = self.readable(ctx, path)?;
+        if let Some(number) = number(request, "version")? {
+            return Ok(Reply::json(&with_data(ctx, &subject, subject.version(number)?)?));
+        }
+        let (current, deleted) = match &subject.state {
+            State::Live(_) => (Some(subject.history.newest_number()), None),
+            State::Trashed(entry) => (None, Some(authorship_json(&entry.value.deletion))),
+        };
+        Ok(Reply::json(&json!({
+            "path": subject.path,
+            "type": subject.noun(),
+            "current_version": current,
+            "deleted": deleted,
+            "versions": Vec::from_iter(subject.history.versions.iter().map(version_json)),
+        })))
+    }
+
+    pub fn diff(&self, ctx: &Context<'_>, path: &str, request: &Map<String, Value>) -> Result<Reply, Error> {
+        let subject = self.readable(ctx, path)?;
+        let history = &subject.history;
+        let to = subject.version(number(request, "to")?.unwrap_or(history.newest_number()))?;
+        let from = match number(request, "from")? {
+            Some(number) => subject.version(number)?,
+            None => history.versions.iter().rfind(|version| version.number < to.number).ok_or_else(|| {
+                Error::invalid(format!(
+                    "{} has no version before {} to compare it with",
+                    subject.path, to.number
+                ))
+            })?,
+        };
+        Ok(Reply::json(&json!({
+            "path": subject.path,
+            "from": from.number,
+            "to": to.number,
+            "changes": changes(&history.shown(ctx, from)?, &history.shown(ctx, to)?),
+        })))
+    }
+
+    /// Writes an earlier version again, as the newest.
+    pub fn rollback(
+        &self,
+        ctx: &mut Context<'_>,
+        path: &str,
+        request: &Map<String, Value>,
+    ) -> Result<Plan, Error> {
+        let subject = self.readable(ctx, path)?;
+        self.require(ctx, Operation::Write, path)?;
+        let wanted = number(request, "version")?.ok_or_else(|| Error::invalid("version must be supplied"))?;
+        let (found, current) = (subject.live()?, subject.history.newest_number());
+        let is_dry_run = fields::boolean(request, "dry_run")?.unwrap_or(false);
+        match number(request, "cas")? {
+            Some(cas) if cas != current => {
+                return Err(Error::invalid(format!(
+                    "check-and-set parameter {cas} did not match the current version {current}"
+                )));
+            }
+            None if !is_dry_run && found.object.shown["cas_required"] == true => {
+                return Err(Error::invalid("check-and-set parameter required for this call"));
+            }
+            _ => {}
+        }
+        let candidate = Candidate {
+            path: &found.object.path,
+            named: &self.canonical(ctx, path),
+            home: &found.home,
+            stored: &subject.history.stored(ctx, subject.version(wanted)?)?,
+            cause: VersionCause::Rollback,
+            entry: None,
+        };
+        let mut batch = Batch::default();
+        let step = self.put_back(ctx, &batch, &candidate)?;
+        let is_change = !step.changes.is_empty();
+        let reply = Reply::json(&json!({
+            "path": subject.path,
+            "type": subject.noun(),
+            "replaces": current,
+            "version": current + u64::from(is_change),
+            "changes": step.changes,
+            "dry_run": is_dry_run,
+        }));
+        batch.add(step);
+        let txn = if is_change && !is_dry_run { batch.txn } else { Txn::default() };
+        Ok(Plan { txn, reply: Reply { warnings: batch.warnings, ..reply } })
+    }
+
+    /// Deletes all versions but the present one, as after a secret was pasted into a setting.
+    pub fn purge_versions(&self, ctx: &mut Context<'_>, path: &str) -> Result<Plan, Error> {
+        self.require(ctx, Operation::Write, path)?;
+        let mut subject = self.subject(ctx, path)?;
+        let (home, expires_at_ms) = subject.live().map(|found| (found.home.clone(), found.expires_at_ms))?;
+        let newest = subject.history.versions.pop().ok_or_else(stored::unknown)?;
+        let purged = std::mem::replace(&mut subject.history.versions, vec![newest]).len();
+        let mut txn = Txn::default();
+        if purged > 0 {
+            txn.require(MountTable::record_key(ctx.barrier), self.realm.table.revision());
+            subject.history.save(ctx, &mut txn, &home, expires_at_ms)?;
+        }
+        Ok(Plan { txn, reply: Reply::json(&json!({ "path": subject.path, "purged": purged })) })
+    }
+}
+
+fn number(request: &Map<String, Value>, name: &str) -> Result<Option<u64>, Error> {
+    fields::integer(request, name)?.map(|given| fields::not_negative(name, given)).transpose()
+}
+
+fn with_data(ctx: &Context<'_>, subject: &Subject<'_>, version: &Version) -> Result<Value, Error> {
+    let mut shown = version_json(version);
+    shown["data"] = subject.history.shown(ctx, version)?;
+    Ok(shown)
+}
+
+fn version_json(version: &Version) -> Value {
+    let mut shown = authorship_json(&version.authorship);
+    shown["version"] = version.number.into();
+    shown["last_version"] = version.last_number.into();
+    shown["changed"] = json!(version.changed);
+    shown
+}
+
+fn authorship_json(authorship: &Authorship) -> Value {
+    let is_known = authorship.cause != VersionCause::Unknown;
+    json!({
+        "operation": authorship.cause,
+        "time": is_known.then(|| time_text(authorship.at_ms)),
+        "by": is_known.then_some(&authorship.by),
+        "entity_id": is_known.then_some(&authorship.entity_id),
+    })
+}

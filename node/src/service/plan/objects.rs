@@ -1,0 +1,62 @@
+//! Where requests meet the history, the trash and the protection of objects.
+
+use conclave_access::token::Identified;
+use conclave_core::undo::{Realm, Tracker, Undo, VersionCause};
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::{Context, Error, MountTable, PlanOutcome};
+use conclave_proto::log::Txn;
+
+use super::super::access::{place_of, requester};
+use super::{Decision, Permitted};
+use crate::registry::RECORD_TYPES;
+
+impl Decision<'_> {
+    /// Every change that policies have allowed passes here, whatever its handler.
+    pub(super) fn track_objects(
+        &self,
+        ctx: &mut Context<'_>,
+        caller: &Identified,
+        table: &MountTable,
+        outcome: &mut PlanOutcome,
+    ) -> Result<(), Error> {
+        let (txn, reply) = match outcome {
+            PlanOutcome::Ready(plan) => (&mut plan.txn, Some(&mut plan.reply)),
+            PlanOutcome::Blocked(intent, _) => (intent, None),
+            // It records an attempt, or takes back its own intent.
+            PlanOutcome::Denied(..) => return Ok(()),
+        };
+        debug_assert!(is_declared(ctx, table, &self.call.path, txn), "a record has no row in `record_types`");
+        if txn.is_empty() || !self.call.changes() {
+            return Ok(());
+        }
+        let (realm, path) = Realm::of(RECORD_TYPES, table, &self.call.path);
+        let (query, author) = (&self.call.query, requester(caller, ""));
+        let undo_hint = Tracker { realm, path, query, author, cause: VersionCause::Write }.track(ctx, txn)?;
+        // Programs written for Vault expect no warning here.
+        if let Some(reply) = reply.filter(|_| self.call.headers.all_warnings) {
+            reply.warnings.extend(undo_hint);
+        }
+        Ok(())
+    }
+}
+
+/// Whether all engine records that a request writes below its mount have a type.
+fn is_declared(ctx: &Context<'_>, table: &MountTable, path: &str, txn: &Txn) -> bool {
+    let is_engine_record = |key: &[u8]| key.first() == Some(&Kind::EngineRecord.byte());
+    txn.writes.iter().filter(|write| write.value.is_some() && is_engine_record(&write.key)).all(|write| {
+        table.resolve(path).is_none_or(|(mount, _)| {
+            !write.key.starts_with(&ctx.barrier.key(Kind::EngineRecord, [mount.uuid()]))
+                || RECORD_TYPES
+                    .rows(Some(mount))
+                    .any(|row| write.key.starts_with(&row.prefix(ctx.barrier, Some(mount))))
+        })
+    })
+}
+
+impl Permitted<'_> {
+    /// For the objects at a whole path. Also returns the path below their mount.
+    pub fn undo<'p>(&self, ctx: &Context<'_>, path: &'p str) -> Result<(Undo<'_>, &'p str), Error> {
+        let (realm, below) = Realm::of(RECORD_TYPES, self.mounts, path);
+        Ok((Undo { realm, caller: self.rights(ctx)?, author: self.author(), place_of }, below))
+    }
+}

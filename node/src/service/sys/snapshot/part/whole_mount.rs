@@ -1,0 +1,284 @@
+//! A mount that is gone comes back record by record, whatever its engine. It waits in the trash as "incomplete" until one write
+//! mounts it, so that an interrupted restore shows nothing, and nothing revoked works even for a moment.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::time::Duration;
+
+use conclave_core::mount::{purged, trash};
+use conclave_kernel::backend::{Class, RecordIndex};
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::due::{self, Item};
+use conclave_kernel::mount::record::MountRecord;
+use conclave_kernel::scan::scan;
+use conclave_kernel::{Context, Error, Mount, MountTable, View, stored, view};
+use conclave_proto::log::Txn;
+
+use super::{Method, Part, Restored, prefixes, superseded, upload};
+use crate::failure::Failure;
+use crate::registry::{ENGINES, METHODS, RECORD_TYPES};
+use crate::service::access::requester;
+use crate::service::plan;
+
+/// Bytes of records in one transaction, about; and entries of the index of due work.
+const PIECE_BYTES: usize = 256 * 1024;
+const PIECE_ENTRIES: usize = 512;
+/// How long the deletion of the mount's old records is waited for, in pauses.
+const PAUSE: Duration = Duration::from_millis(200);
+const PAUSES_MAX: usize = 300;
+
+/// Plans one batch for the incomplete mount, from a key on. Returns the key of the next.
+type BatchFn<'f> = &'f (
+        dyn Fn(
+    &mut Context<'_>,
+    &mut Txn,
+    &Mount,
+    &MountTable,
+    Option<&[u8]>,
+) -> Result<Option<Vec<u8>>, Error>
+            + Sync
+    );
+
+impl Part<'_> {
+    pub(super) async fn restore_mount(&self, path: String) -> Result<Restored, Failure> {
+        let counts = plan::as_caller(self.cluster, self.call, |ctx, _, _| {
+            let count = |kind| {
+                let mut count = 0_u64;
+                scan(&self.records, &ctx.barrier.key(kind, [self.mount.uuid()]), None, |_, _| {
+                    count += 1;
+                    Ok(ControlFlow::Continue(()))
+                })?;
+                Ok::<_, Error>(count)
+            };
+            Ok((count(Kind::KvV1)?, count(Kind::KvMeta)?, count(Kind::KvData)?))
+        });
+        let (plain, versioned, versions) = counts.await?;
+        let mut stay_ended =
+            plan::as_caller(self.cluster, self.call, |ctx, _, _| self.count_ended(ctx)).await?;
+        if !self.is_dry_run {
+            let begun_ms = self.begin_mount().await?;
+            self.write_records(begun_ms).await?;
+            self.park_due_work(begun_ms).await?;
+            if self.mount.is_kv() {
+                self.catch_up_replicas(begun_ms).await?;
+            } else if !self.is_exact {
+                self.revoke_again(begun_ms, &mut stay_ended).await?;
+            }
+            self.commit(|ctx, caller, table| {
+                if table.iter().any(|live| live.uuid() == self.mount.uuid()) {
+                    return Ok((Txn::default(), ()));
+                }
+                self.guard(ctx, table, begun_ms)?;
+                let path =
+                    trash::check_target(caller.identity.acl(), table, &self.mount.record, Some(&path))?;
+                Ok((trash::plan_restore(ctx, table, &self.mount.record, path)?, ()))
+            })
+            .await?;
+        }
+        Ok(Restored {
+            to: path,
+            secrets: plain + versioned,
+            versions: plain + versions,
+            is_mount: true,
+            warnings: self.mount_warnings(&stay_ended),
+            stay_ended,
+            ..Restored::default()
+        })
+    }
+
+    fn mount_warnings(&self, stay_ended: &BTreeMap<&str, usize>) -> Vec<String> {
+        let mut warnings = vec![match self.is_exact {
+            _ if self.mount.is_kv() => return Vec::new(),
+            true => "The mount is as it was in the backup: passwords, secret IDs and certificates that were replaced or revoked \
+                     since are valid again. Its leases and tokens stay ended".to_owned(),
+            false => "The mount's settings, roles, keys and issuers are as they were in the backup: it is not known which were \
+                      changed, rotated or deleted since. Its leases and tokens stay ended".to_owned(),
+        }];
+        if !stay_ended.is_empty() {
+            let counts =
+                Vec::from_iter(stay_ended.iter().map(|(name, count)| format!("{name}: {count}"))).join(", ");
+            warnings.push(format!(
+                "Credentials that may have been changed or revoked after the backup do not come back ({counts}). A restore with \
+                 -exact includes them"
+            ));
+        }
+        warnings
+    }
+
+    fn has_ended(
+        &self,
+        ctx: &Context<'_>,
+        index: &RecordIndex<'_>,
+        key: &[u8],
+        record: &view::Record,
+    ) -> Result<bool, Error> {
+        let can_end = !self.mount.is_kv()
+            && index.find(key).is_some_and(|range| purged::ends_with_its_record(range.row));
+        Ok(can_end && !self.is_exact && !purged::was_valid(ctx, self.mount, key, record)?)
+    }
+
+    fn count_ended(&self, ctx: &Context<'_>) -> Result<BTreeMap<&'static str, usize>, Error> {
+        let (index, mut counts) = (RECORD_TYPES.index(ctx.barrier, [self.mount]), BTreeMap::new());
+        for row in
+            RECORD_TYPES.rows(Some(self.mount)).filter(|row| matches!(row.class, Class::Credential(..)))
+        {
+            scan(&self.records, &row.prefix(ctx.barrier, Some(self.mount)), None, |key, record| {
+                if !stored::has_expired(record.expires_at_ms, ctx.now_ms)
+                    && self.has_ended(ctx, &index, key, record)?
+                {
+                    *counts.entry(row.name).or_default() += 1;
+                }
+                Ok(ControlFlow::Continue(()))
+            })?;
+        }
+        Ok(counts)
+    }
+
+    /// Applies the revocations that are newer than the backup, before the mount serves.
+    async fn revoke_again(
+        &self,
+        begun_ms: u64,
+        ended: &mut BTreeMap<&'static str, usize>,
+    ) -> Result<(), Failure> {
+        let rows = Vec::from_iter(RECORD_TYPES.rows(Some(self.mount)));
+        for row in rows {
+            self.in_batches(begun_ms, &|ctx, txn, mount, _, from| {
+                purged::merge_batch(ctx, txn, mount, row, from)
+            })
+            .await?;
+        }
+        let kinds = match METHODS.of(self.mount) {
+            Some(method) => method.credential_types(),
+            None => ENGINES.of(self.mount)?.credential_types(),
+        };
+        for kind in kinds {
+            loop {
+                let batch = self.commit(|ctx, _, table| {
+                    let mut txn = self.guard(ctx, table, begun_ms)?;
+                    let count =
+                        purged::end_revoked(ctx, &mut txn, &table.mount_of(self.mount.record.clone()), kind)?;
+                    let count = if txn.is_empty() { 0 } else { count };
+                    Ok((txn, count))
+                });
+                match batch.await? {
+                    0 => break,
+                    count => *ended.entry(kind.name).or_default() += count,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn catch_up_replicas(&self, begun_ms: u64) -> Result<(), Failure> {
+        self.in_batches(begun_ms, &|ctx, txn, mount, table, from| {
+            let batch = conclave_kv::catch_up_replicas(ctx, table, &mount.record, from)?;
+            txn.append(batch.txn);
+            Ok(batch.next)
+        })
+        .await
+    }
+
+    async fn in_batches(&self, begun_ms: u64, step: BatchFn<'_>) -> Result<(), Failure> {
+        let mut from = None::<Vec<u8>>;
+        loop {
+            let batch = self.commit(|ctx, _, table| {
+                let mut txn = self.guard(ctx, table, begun_ms)?;
+                let next =
+                    step(ctx, &mut txn, &table.mount_of(self.mount.record.clone()), table, from.as_deref())?;
+                Ok((txn, next))
+            });
+            let Some(next) = batch.await? else { return Ok(()) };
+            from = Some(next);
+        }
+    }
+
+    /// Puts the mount into the trash as incomplete, once none of its old records is left. Returns the time of that entry.
+    async fn begin_mount(&self) -> Result<u64, Failure> {
+        let record: &MountRecord = &self.mount.record;
+        for _ in 0..PAUSES_MAX {
+            let begun = self.commit(|ctx, caller, table| {
+                if !matches!(self.method(caller, table, true, false)?, Method::SameMount(_)) {
+                    return Err(superseded());
+                }
+                // An earlier attempt, perhaps from another backup: its records must not mix with these.
+                if let Some(earlier) = table.trashed.iter().find(|trashed| trashed.record.uuid == record.uuid)
+                {
+                    return Ok((trash::plan_drop(ctx, table, &[earlier])?, None));
+                }
+                if table.dropped.contains(&record.uuid) {
+                    return Ok((Txn::default(), None));
+                }
+                Ok((
+                    trash::plan_incomplete(ctx, table, record, &requester(caller, "").name())?,
+                    Some(ctx.now_ms),
+                ))
+            });
+            match begun.await? {
+                Some(begun_ms) => return Ok(begun_ms),
+                None => tokio::time::sleep(PAUSE).await,
+            }
+        }
+        Err(Failure::invalid(format!(
+            "the old records of {} are still being deleted, or wait for its leases to end: see 'conclave lease failing', and try \
+             again later",
+            record.path
+        )))
+    }
+
+    /// A transaction that is applied only while the entry in the trash is that of this restore.
+    fn guard(&self, ctx: &Context<'_>, table: &MountTable, begun_ms: u64) -> Result<Txn, Error> {
+        let entry = table.trashed.iter().find(|trashed| trashed.record.uuid == self.mount.uuid());
+        entry.filter(|entry| entry.is_incomplete && entry.deleted_ms == begun_ms).ok_or_else(superseded)?;
+        let mut txn = Txn::default();
+        txn.require(MountTable::record_key(ctx.barrier), table.revision());
+        Ok(txn)
+    }
+
+    async fn write_records(&self, begun_ms: u64) -> Result<(), Failure> {
+        for prefix in prefixes(&upload::newest_keys(self.cluster)?.barrier, self.mount) {
+            let mut from = Some(prefix.clone());
+            while let Some(first) = from {
+                let piece = self.commit(|ctx, _, table| {
+                    let (mut txn, mut bytes) = (self.guard(ctx, table, begun_ms)?, 0);
+                    let index = RECORD_TYPES.index(ctx.barrier, [self.mount]);
+                    let next = scan(&self.records, &prefix, Some(&first), |key, record| {
+                        if bytes >= PIECE_BYTES {
+                            return Ok(ControlFlow::Break(()));
+                        }
+                        if !stored::has_expired(record.expires_at_ms, ctx.now_ms)
+                            && !self.has_ended(ctx, &index, key, record)?
+                        {
+                            bytes += key.len() + record.sealed.len();
+                            txn.put_until(key.to_vec(), record.sealed.clone(), record.expires_at_ms);
+                        }
+                        Ok(ControlFlow::Continue(()))
+                    })?;
+                    Ok((txn, next))
+                });
+                from = piece.await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The mount's scheduled work, such as rotations, goes on once it is mounted.
+    async fn park_due_work(&self, begun_ms: u64) -> Result<(), Failure> {
+        let mut after: Option<Vec<u8>> = None;
+        loop {
+            let piece = self.commit(|ctx, _, table| {
+                let (mut txn, view): (_, &dyn View) = (self.guard(ctx, table, begun_ms)?, &self.records);
+                let Context { barrier, agreed_ms, .. } = *ctx;
+                let backup = Context { view, barrier, now_ms: u64::MAX, agreed_ms, rng: &mut *ctx.rng };
+                let mut entries = due::entries(&backup, after.as_deref(), PIECE_ENTRIES)?;
+                for entry in &entries {
+                    if matches!(&entry.item, Item::Record { mount_uuid, .. } if mount_uuid == self.mount.uuid()) {
+                        due::park(ctx, &mut txn, entry, self.mount.uuid())?;
+                    }
+                }
+                Ok((txn, entries.pop().map(|last| last.key)))
+            });
+            let Some(last) = piece.await? else { return Ok(()) };
+            after = Some(last);
+        }
+    }
+}
