@@ -8,7 +8,7 @@ use conclave_access::policy::explain::CONDITIONS_UNKNOWN;
 use conclave_access::policy::iam::Origin;
 use conclave_access::policy::{Access, Caller, Identity, NO_PARAMETERS, Permit, Scope};
 use conclave_access::rights;
-use conclave_access::token::{self, Identified, TokenKind};
+use conclave_access::token::{self, Identified};
 use conclave_kernel::plan::Requester;
 use conclave_kernel::view::{Cursor, Record, ViewError};
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation, View};
@@ -240,17 +240,8 @@ fn query(call: &Call) -> Map<String, Value> {
     pairs.map(|(name, value)| (name.clone(), Value::from(value.as_str()))).collect()
 }
 
-/// The caller as engines know them. Nothing is stored of a batch token: its leases end with the token that made it.
 pub fn requester<'a>(caller: &'a Identified, hash: &'a str) -> Requester<'a> {
-    let is_batch = caller.entry.kind == TokenKind::Batch;
-    Requester {
-        owner: if is_batch { caller.entry.parent.as_deref().unwrap_or_default() } else { hash },
-        display_name: &caller.entry.display_name,
-        expires_at_ms: caller.expires_at_ms,
-        is_batch,
-        entity_id: &caller.entry.entity_id,
-        login: caller.entry.login.as_ref().map(|login| (login.mount_uuid.as_str(), login.subject.as_str())),
-    }
+    caller.requester(hash)
 }
 
 #[cfg(test)]

@@ -174,12 +174,77 @@ async fn a_person_from_a_provider_cannot_log_in_again_and_namesakes_are_not_gues
     let local = log_in(&cluster, 0, "auth/userpass/login/ada", json!({ "password": "x" })).await;
     let refused = operator.run_as_root(node, "identity offboard ada").await.expect(2);
     assert!(refused.complaint.contains("several entities"), "{}", refused.complaint);
+    // No token has this policy: it counts because Ada has logged in with the role.
+    cluster.put(0, "payroll", "v").await.expect(200);
+    write_policy(&cluster, "hr", &[("secret/data/payroll", "read")]).await;
+    post(&cluster, "auth/jwt/role/app", json!({ "role_type": "jwt", "token_policies": "hr" })).await;
     let done = operator.run_as_root(node, "identity offboard -mount=jwt ada").await.expect(0);
+    assert!(done.text.contains("secret/payroll"), "{}", done.text);
     assert!(done.text.contains("auth/jwt/ (by the disabled entity offboarded"), "{}", done.text);
     assert!(!done.complaint.is_empty(), "without an audit device, reads are not known");
     assert_eq!(known_at(&cluster, &external).await, 0);
     assert_eq!(known_at(&cluster, &text(&local["client_token"])).await, 3);
     cluster.try_call(node, "POST", "auth/jwt/login", by_jwt(), NOBODY).await.unwrap().expect(403);
+}
+
+#[tokio::test]
+async fn what_a_person_made_for_others_is_named_and_ends_on_request_after_their_entity_is_gone() {
+    let cluster = Cluster::start(1);
+    let operator = Person::new(&cluster);
+    let as_root = async |line: &str| operator.run_as_root(0, line).await.expect(0);
+    let ask = async |token: &str, path: &str, body: Value| {
+        cluster.call_as(0, token, "POST", path, body).await.expect(200).json()
+    };
+    for method in ["userpass", "approle"] {
+        post(&cluster, &format!("sys/auth/{method}"), json!({ "type": method })).await;
+    }
+    write_policy(&cluster, "admin", &[("*", "create read update sudo")]).await;
+    post(&cluster, "auth/approle/role/app", json!({ "role_id": "app", "secret_id_num_uses": 1 })).await;
+    post(&cluster, "auth/userpass/users/bob", json!({ "password": "x", "token_policies": "admin" })).await;
+    let login = log_in(&cluster, 0, "auth/userpass/login/bob", json!({ "password": "x" })).await;
+    let bob = text(&login["client_token"]);
+    let first = child_of(&cluster, &bob, json!({ "no_parent": true })).await;
+    let second = child_of(&cluster, &first, json!({ "no_parent": true })).await;
+    let batch = child_of(&cluster, &first, json!({ "no_parent": true, "type": "batch" })).await;
+    child_of(&cluster, &first, json!({})).await;
+    let key =
+        ask(&bob, "sys/access-keys", json!({ "policies": "admin" })).await["data"]["access_key_id"].take();
+    let secret_id = ask(&bob, "auth/approle/role/app/secret-id", json!({})).await["data"]["secret_id"].take();
+    let service =
+        log_in(&cluster, 0, "auth/approle/login", json!({ "role_id": "app", "secret_id": secret_id })).await;
+    let of_another =
+        child_of(&cluster, &cluster.root_token, json!({ "policies": ["default"], "type": "batch" })).await;
+
+    let revoked = as_root(&format!("token revoke {first}")).await.complaint;
+    assert!(revoked.contains("still valid (token: 1)"), "its orphan, and not its child: {revoked}");
+    let entity = text(&login["entity_id"]);
+    let deleted = as_root(&format!("delete identity/entity/id/{entity}")).await.complaint;
+    assert!(
+        deleted.contains("(access-key: 1, token: 2)") && deleted.contains("logins still work"),
+        "{deleted}"
+    );
+    let done = as_root("identity offboard bob").await.text;
+    assert!(done.contains(&text(&key)) && done.contains(&text(&service["accessor"])), "{done}");
+    cluster.call(0, "GET", "auth/userpass/users/bob", Value::Null).await.expect(404);
+    let made = [second, batch, text(&service["client_token"])];
+    for token in &made {
+        assert_eq!(known_at(&cluster, token).await, 1);
+    }
+
+    cluster
+        .call_as(0, &made[0], "POST", "identity/offboard/bob", json!({ "revoke_created": true }))
+        .await
+        .expect(400);
+    let ended = parsed(&as_root("identity offboard -revoke-created -format=json bob").await.text);
+    assert_eq!(ended["created"]["counts"], json!({ "access-key": 1, "token": 2 }));
+    for token in &made {
+        assert_eq!(known_at(&cluster, token).await, 0);
+    }
+    assert_eq!(known_at(&cluster, &of_another).await, 1);
+    assert_eq!(
+        as_root(&format!("read -field=status sys/access-keys/{}", text(&key))).await.text.trim(),
+        "revoked"
+    );
 }
 
 #[tokio::test]

@@ -8,6 +8,7 @@ use conclave_toolkit::failure::{CODE_LOCAL, Failure};
 use serde_json::{Value, json};
 
 use super::access::principal_name;
+use super::kv::object;
 use super::lock_out::{self, Guard};
 use super::pages::{Pages, cell, items, time_cell};
 use super::{audit_query, trimmed};
@@ -16,10 +17,12 @@ use crate::terminal::{self, Progress};
 
 /// The server has locked the person out, and has more to remove.
 const STATUS_UNFINISHED: u16 = 202;
+/// Credentials that a table shows.
+const SHOWN_MAX: usize = 200;
 
 #[derive(Subcommand)]
 pub enum Identity {
-    /// End a person's logins, tokens, leases, second factors and entity, and list the secrets to rotate (needs sudo)
+    /// End a person's logins, credentials and entity, and list what they made for others and what to rotate (needs sudo)
     Offboard(Offboard),
 }
 
@@ -30,6 +33,9 @@ pub struct Offboard {
     /// The login method at which NAME is the person, if it stands for several people
     #[arg(long, value_name = "PATH")]
     mount: Option<String>,
+    /// Also end what the person made for others: orphan tokens, keys, secret IDs, certificates and users
+    #[arg(long)]
+    revoke_created: bool,
     /// Only show what would end, and the secrets
     #[arg(long)]
     dry_run: bool,
@@ -40,36 +46,50 @@ pub struct Offboard {
 
 pub async fn run(Identity::Offboard(args): Identity, client: &Client) -> Result<Report, Failure> {
     let name = trimmed(&args.name);
-    let (path, fields) =
-        (format!("identity/offboard/{name}"), json!({ "dry_run": true, "mount": args.mount }));
+    let (path, mut fields) = (format!("identity/offboard/{name}"), json!({ "dry_run": true }));
+    if let Some(mount) = &args.mount {
+        fields["mount"] = mount.as_str().into();
+    }
+    // Earlier releases refuse the field.
+    if args.revoke_created {
+        fields["revoke_created"] = true.into();
+    }
     // Always first: once the person is gone, there is no second page of what they could read.
-    let mut answer = Pages::ask(client, (Method::Post, &path), fields, "could_read").await?;
+    let mut answer = Pages::ask(client, (Method::Post, &path), fields.clone(), "could_read").await?;
     let shown_name = terminal::printable(name);
     let mut shown = if args.dry_run {
         format!("Nothing was changed: this is a dry run. Offboarding {shown_name} would end:\n\n")
     } else {
         terminal::confirm(&format!("{}\nEnd all of this for good?", belongings(&answer.data)), args.yes)?;
-        answer.data["blocked_by"] = offboard(&path, args.mount.as_deref(), Guard { yes: args.yes }, client)
-            .await?["blocked_by"]
-            .clone();
+        let mut last = offboard(&path, fields, Guard { yes: args.yes }, client).await?;
+        // The last step knows of what was made since the dry run, but not of what earlier steps have ended.
+        for part in ["held", "created"] {
+            if last[part]["total"].as_u64() >= answer.data[part]["total"].as_u64() {
+                answer.data[part] = last[part].take();
+            }
+        }
+        answer.data["blocked_by"] = last["blocked_by"].take();
         answer.data["dry_run"] = false.into();
         format!("Success! Offboarded {shown_name}. This has ended:\n\n")
     };
     shown.push_str(&belongings(&answer.data));
+    if !args.revoke_created && !items(&answer.data["created"]["credentials"]).is_empty() {
+        shown.push_str(&format!(
+            "\nThis person has made these for others, and they stay valid:\n\n{}\nTo end them: conclave identity offboard -revoke-created {}\n",
+            credentials_table(&answer.data["created"]),
+            cell(&answer.data["entity_id"])
+        ));
+    }
     // Only now, so that it delays nothing and misses no read.
     let coverage = add_reads(&mut answer, name, client).await;
-    let made = credentials_warning(&answer.data, name, client).await;
-    answer.warnings.extend(made);
+    answer.warnings.extend(unknown_makers_warning(&answer.data, name));
     let shown = format!("{shown}\n{}{coverage}", secrets_table(&answer.data));
     Ok(answer.report(shown))
 }
 
-async fn offboard(path: &str, mount: Option<&str>, guard: Guard, client: &Client) -> Result<Value, Failure> {
+async fn offboard(path: &str, mut fields: Value, guard: Guard, client: &Client) -> Result<Value, Failure> {
     let mut progress = Some(Progress::start("Offboarding"));
-    let mut fields = json!({ "limit": 1 });
-    if let Some(mount) = mount {
-        fields["mount"] = mount.into();
-    }
+    (fields["dry_run"], fields["limit"]) = (false.into(), 1.into());
     loop {
         let sent = guard
             .send_during(client, Request::post(path, fields.clone()).long_running(), &mut progress)
@@ -114,22 +134,43 @@ async fn add_reads(answer: &mut Pages, name: &str, client: &Client) -> String {
     covered
 }
 
-/// Nothing ties orphan tokens and secret IDs to who made them, so only the audit log knows. Its failure was reported already.
-async fn credentials_warning(data: &Value, name: &str, client: &Client) -> Option<String> {
-    let by = data["entity_id"].as_str().unwrap_or(name);
-    let request = json!({ "by": by, "paths": ["auth/"], "operation": "write", "summary": true, "limit": audit_query::ROWS_MAX });
-    let found = audit_query::ask(client, &request).await.ok()?;
-    let paths = items(&found["summary"]).iter().filter_map(|row| row["path"].as_str());
-    let paths: BTreeSet<_> =
-        paths.filter(|path| path.starts_with("auth/token/create") || path.ends_with("secret-id")).collect();
-    (!paths.is_empty()).then(|| {
-        format!(
-            "This person has asked for credentials at {}. Child tokens end with the person, but orphan tokens and secret IDs stay \
-             valid: see conclave audit query -by={} auth/",
-            terminal::printable(&Vec::from_iter(paths).join(", ")),
-            terminal::quoted(by)
-        )
-    })
+fn unknown_makers_warning(data: &Value, name: &str) -> Option<String> {
+    let which = match data["without_maker"].as_object() {
+        None => "This server does not record who made a credential".to_owned(),
+        Some(counts) if counts.is_empty() => return None,
+        Some(_) => format!(
+            "Some credentials have no recorded maker, as those of earlier releases ({})",
+            counts(&data["without_maker"])
+        ),
+    };
+    let by = terminal::quoted(data["entity_id"].as_str().unwrap_or(name));
+    Some(format!("{which}. To see what this person has asked for: conclave audit query -by={by} '*'"))
+}
+
+fn counts(by_type: &Value) -> String {
+    let counts: Vec<_> = object(by_type).iter().map(|(name, count)| format!("{name}: {count}")).collect();
+    terminal::printable(&counts.join(", "))
+}
+
+fn credentials_table(tally: &Value) -> String {
+    let row = |one: &Value| {
+        let at = one["mount"].as_str().filter(|mount| !mount.is_empty()).map(|mount| format!(" at {mount}"));
+        let what = format!("{}{}", one["description"].as_str().unwrap_or_default(), at.unwrap_or_default());
+        let expires =
+            if one["expire_time"].is_null() { "never".to_owned() } else { time_cell(&one["expire_time"]) };
+        [cell(&one["type"]), cell(&one["id"]), terminal::printable(&what), expires]
+    };
+    let rows: Vec<_> = items(&tally["credentials"]).iter().take(SHOWN_MAX).map(row).collect();
+    let mut shown = table::columns(["Type", "ID", "For", "Expires"], &rows);
+    if tally["total"] != rows.len() {
+        shown.push_str(&format!(
+            "These are {} of {} ({}). -format=json has more.\n",
+            rows.len(),
+            tally["total"],
+            counts(&tally["counts"])
+        ));
+    }
+    shown
 }
 
 fn belongings(data: &Value) -> String {
@@ -142,16 +183,23 @@ fn belongings(data: &Value) -> String {
         }
         rows.push(["Blocked logins".to_owned(), blocked]);
     }
-    if data["entity_id"].is_string() {
+    if data["entity_id"].is_string() && data["entity_deleted"] != true {
         let entity = format!("{} ({})", cell(&data["entity_name"]), cell(&data["entity_id"]));
         rows.push(["Entity".to_owned(), entity + ", with its memberships and second factors"]);
     }
     let more = if data["more_tokens"] == true { "more than " } else { "" };
     rows.push(["Tokens".to_owned(), format!("{more}{}, with their leases", data["tokens"])]);
-    if data["entity_id"].is_string() {
-        rows.push(["SSH".to_owned(), "all certificates that were signed for this entity".to_owned()]);
+    let mut shown = table::columns(["What", "Which"], &rows);
+    if !items(&data["held"]["credentials"]).is_empty() {
+        shown.push_str(&format!("\n{}", credentials_table(&data["held"])));
     }
-    table::columns(["What", "Which"], &rows)
+    if data["revoke_created"] == true && !items(&data["created"]["credentials"]).is_empty() {
+        shown.push_str(&format!(
+            "\nAnd what this person has made for others:\n\n{}",
+            credentials_table(&data["created"])
+        ));
+    }
+    shown
 }
 
 /// Those that were read come first.
@@ -173,12 +221,21 @@ fn secrets_table(data: &Value) -> String {
         }
     };
     let mut rows: Vec<_> = read.iter().map(row).collect();
+    let shared = items(&data["could_read_other"]);
     let others = items(&data["could_read"])
         .iter()
+        .chain(shared.iter().map(|row| &row["path"]))
         .filter(|path| !read.contains_key(path.as_str().unwrap_or_default()));
     rows.extend(others.map(|path| [cell(path), "could read".to_owned()]));
     if rows.is_empty() {
         return "No secret was found that this person has read or could read.\n".to_owned();
+    }
+    let advised = items(&data["has_read"]).iter().chain(shared).filter(|row| row["advice"].is_string());
+    let advice: BTreeMap<_, _> = advised.map(|row| (cell(&row["path"]), cell(&row["advice"]))).collect();
+    for [path, why] in &mut rows {
+        if let Some(advice) = advice.get(path) {
+            why.push_str(&format!(": {advice}"));
+        }
     }
     table::columns(["Secret to rotate", "Why"], &rows)
 }

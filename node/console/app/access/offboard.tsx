@@ -9,13 +9,20 @@ import { DialogForm, show } from "../ui/dialog.tsx";
 import { Table } from "../ui/table.tsx";
 import type { Principal } from "./principals.tsx";
 
+type Tally = { total: number; counts: Record<string, number>; credentials: { type: string; id: string; description: string }[] };
 type Plan = {
   users: Principal[];
+  entity_id: string | null;
   entity_name: string | null;
   tokens: number;
   could_read: string[];
   next: string | null;
   more_tokens: boolean;
+  // Earlier releases lack these.
+  held?: Tally;
+  created?: Tally;
+  without_maker?: Record<string, number>;
+  could_read_other?: { path: string }[];
 };
 type Reads = { summary: { path: string }[]; lacking: unknown[]; truncated: boolean };
 
@@ -27,7 +34,7 @@ async function survey(name: string, mount: string | undefined) {
   const page = (after: string | null) =>
     call<Plan>("POST", `identity/offboard/${name}`, { body: { dry_run: true, limit: 50_000, mount, ...(after && { after }) } });
   const { data: plan, warnings } = await page(null);
-  let couldRead = plan.could_read;
+  let couldRead = plan.could_read.concat(plan.could_read_other?.map((row) => row.path) ?? []);
   for (let { next } = plan; next;) {
     const { data } = await page(next);
     [couldRead, next] = [couldRead.concat(data.could_read), data.next];
@@ -37,11 +44,35 @@ async function survey(name: string, mount: string | undefined) {
   const hasRead = new Set(reads?.summary.map((row) => row.path));
   const secrets = [...new Set([...hasRead, ...couldRead])].map((path) => ({ path, why: hasRead.has(path) ? "has read" : "could read" }));
   const isCovered = reads && reads.lacking.length === 0 && !reads.truncated;
+  const knowsMakers = plan.without_maker && Object.keys(plan.without_maker).length === 0;
   return {
     plan,
     secrets,
-    warnings: [...(warnings ?? []), ...(isCovered ? [] : ["The audit log could not be searched in full, so “has read” may lack secrets."])],
+    warnings: [
+      ...(warnings ?? []),
+      ...(isCovered ? [] : ["The audit log could not be searched in full, so “has read” may lack secrets."]),
+      ...(knowsMakers ? [] : ["Some credentials have no recorded maker, so this person may have made more."]),
+    ],
   };
+}
+
+function Created({ name, tally }: { name: string; tally: Tally | undefined }) {
+  if (!tally?.total) return null;
+  return (
+    <Card title={`Still valid: ${counted(tally.total, "credential")} made for others`}>
+      <Table
+        rows={tally.credentials}
+        columns={[
+          ["Type", ({ type }) => type],
+          ["ID", ({ id }) => <code>{id}</code>],
+          ["For", ({ description }) => description],
+        ]}
+      />
+      <p>
+        To end them: <code>conclave identity offboard -revoke-created {name}</code>
+      </p>
+    </Card>
+  );
 }
 
 async function offboard(name: string, mount: string | undefined): Promise<void> {
@@ -58,6 +89,7 @@ async function offboard(name: string, mount: string | undefined): Promise<void> 
       />
     </Card>
   );
+  const held = Object.entries(plan.held?.counts ?? {}).map(([type, count]) => `${type}: ${count}`);
   const submit = async () => {
     let answer;
     do answer = await call<Plan>("POST", `identity/offboard/${name}`, { body: { mount } });
@@ -68,6 +100,7 @@ async function offboard(name: string, mount: string | undefined): Promise<void> 
           {name} is offboarded. {toRotate && "Keep this list: it cannot be made again."}
         </Notice>
         <Warnings texts={answer.warnings} />
+        <Created name={plan.entity_id ?? name} tally={answer.data.created} />
         {toRotate}
       </>
     );
@@ -80,9 +113,11 @@ async function offboard(name: string, mount: string | undefined): Promise<void> 
           plan.users.length > 0 && ["Logins", plan.users.map((user) => `${user.name} at ${user.mount}`).join(", ")],
           !!plan.entity_name && ["Entity", `${plan.entity_name}, with its memberships and second factors`],
           ["Tokens", `${plan.more_tokens ? "more than " : ""}${plan.tokens}, with their leases`],
+          held.length > 0 && ["Credentials", held.join(", ")],
         ]}
       />
       <Warnings texts={warnings} />
+      <Created name={plan.entity_id ?? name} tally={plan.created} />
       {toRotate}
     </DialogForm>
   );

@@ -135,7 +135,9 @@ fn entity_of(
     groups: Option<Vec<String>>,
 ) -> Result<(ResolvedEntity, bool), Error> {
     let origin = entry.login.as_ref().ok_or(Error::Denied)?;
-    let alias = LoginAlias { mount_accessor: &origin.mount_accessor, name: &origin.alias, metadata, groups };
+    let role = origin.method.lets_caller_choose_role().then_some(origin.subject.as_str());
+    let alias =
+        LoginAlias { mount_accessor: &origin.mount_accessor, name: &origin.alias, metadata, groups, role };
     let LoggedIn { entity, is_new } = identity::plan_login(ctx, txn, &alias)?;
     Ok((ResolvedEntity::after_login(ctx.view, ctx.barrier, entity)?, is_new))
 }

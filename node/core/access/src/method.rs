@@ -8,7 +8,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use conclave_kernel::backend::{Endpoint, endpoint};
+use conclave_kernel::backend::{Endpoint, RecordType, endpoint};
+use conclave_kernel::credential::CredentialType;
 use conclave_kernel::external_call::{ExternalResponses, Halt};
 use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request};
 use conclave_proto::log::Precondition;
@@ -23,6 +24,12 @@ pub trait LoginMethod: Sync {
     fn kind(&self) -> Method;
 
     fn endpoints(&self) -> &'static [Endpoint];
+
+    /// One row for each kind of its records that a backup contains.
+    fn record_types(&self) -> &'static [RecordType];
+
+    /// What it hands out to log in with. The tokens of its logins are not among them.
+    fn credential_types(&self) -> &'static [CredentialType];
 
     /// The folder below the mount that has its users or roles.
     fn subject_folder(&self) -> &'static str {
@@ -61,7 +68,7 @@ pub trait LoginMethod: Sync {
         entry: &TokenEntry,
     ) -> Result<RenewalTerms, Error>;
 
-    /// Checks the certificates of a client that renews a token, and returns the record that the check depends on.
+    /// Checks the certificates of a client that renews a token, and returns the records that the check depends on.
     fn check_renewal(
         &self,
         _ctx: &Context<'_>,
@@ -69,8 +76,8 @@ pub trait LoginMethod: Sync {
         _entry: &TokenEntry,
         _certificates: Option<&[Bytes]>,
         _responses: &ExternalResponses,
-    ) -> Result<Option<Precondition>, Halt> {
-        Ok(None)
+    ) -> Result<Vec<Precondition>, Halt> {
+        Ok(Vec::new())
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use conclave_kernel::external_call::{ExternalResponses, Halt};
 use conclave_kernel::time::time_text;
-use conclave_kernel::{Context, Error, MountTable, Plan, Reply, Stored, fields};
+use conclave_kernel::{Context, Error, MountTable, Plan, Reply, Stored, fields, restore};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
@@ -107,7 +107,13 @@ pub fn handle(
         R::Revoke => revoke(ctx, &token_in(body)?.ok_or_else(missing_token)?),
         R::RevokeAccessor => match by_accessor(ctx, body)? {
             Some(found) => Ok(done(plan_revoke(ctx, &found)?)),
-            None => Ok(warned("No token found with this accessor")),
+            None => {
+                let accessor = fields::text(body, "accessor")?.unwrap_or_default();
+                Ok(Plan {
+                    txn: end_rolled_back(ctx, &accessor)?,
+                    ..warned("No token found with this accessor")
+                })
+            }
         },
         R::RevokeOrphan => {
             let token = token_in(body)?.ok_or_else(missing_token)?;
@@ -239,8 +245,15 @@ fn renew_found(
 fn revoke(ctx: &mut Context<'_>, token: &str) -> Result<Plan, Error> {
     match find(ctx, token)? {
         Some(found) => Ok(done(plan_revoke(ctx, &found)?)),
-        None => Ok(Reply::no_content().into()),
+        None => Ok(done(end_rolled_back(ctx, &store::public_id(ctx.barrier, token))?)),
     }
+}
+
+/// A restore may have removed the token as newer than its backup. Undoing that must not bring it back once it is revoked.
+fn end_rolled_back(ctx: &Context<'_>, accessor: &str) -> Result<Txn, Error> {
+    let mut txn = Txn::default();
+    restore::end_rolled_back(ctx.view, &mut txn, &store::key_at(ctx.barrier, accessor))?;
+    Ok(txn)
 }
 
 fn find(ctx: &Context<'_>, token: &str) -> Result<Option<StoredToken>, Error> {

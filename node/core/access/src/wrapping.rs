@@ -5,6 +5,7 @@
 //! one client gets the response, even if several ask different nodes at the same time.
 
 use conclave_faults::{Bug, planted};
+use conclave_kernel::credential::Maker;
 use conclave_kernel::plan::ReplyLease;
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Plan, Reply, fields};
@@ -13,9 +14,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
-use crate::policy::name::RESPONSE_WRAPPING;
 use crate::token::cubbyhole::{self, CubbyholeContents};
-use crate::token::{self, StoredToken};
+use crate::token::{self, Identified, StoredToken};
 
 /// Maximum lifetime of a wrapped response, in seconds: a century.
 pub const WRAP_S_MAX: u64 = 100 * 366 * 24 * 3_600;
@@ -69,7 +69,13 @@ struct Response {
 ///
 /// # Errors
 /// [`Error::TooLarge`]: the response is too large to wrap. The active key has reached its limit of encryptions.
-pub fn wrap(ctx: &mut Context<'_>, plan: &mut Plan, ttl_s: u64, path: &str) -> Result<(), Error> {
+pub fn wrap(
+    ctx: &mut Context<'_>,
+    plan: &mut Plan,
+    caller: Option<&Identified>,
+    ttl_s: u64,
+    path: &str,
+) -> Result<(), Error> {
     let reply = &plan.reply;
     if reply.wrap_info.is_some() || (reply.data.is_none() && reply.auth.is_none()) {
         return Ok(());
@@ -93,6 +99,9 @@ pub fn wrap(ctx: &mut Context<'_>, plan: &mut Plan, ttl_s: u64, path: &str) -> R
     let of_secret_id = || response.data.get("secret_id_accessor").filter(|_| path.starts_with("auth/"));
     let wrapped_accessor = response.auth.get("accessor").or_else(of_secret_id);
     let wrapped_accessor = wrapped_accessor.and_then(Value::as_str).map(str::to_owned);
+    let of_login = || response.auth["entity_id"].as_str().unwrap_or_default().to_owned();
+    let holder = caller.map_or_else(of_login, |caller| caller.entry.entity_id.clone());
+    let maker = caller.map(Identified::maker).unwrap_or_default();
     let response = serde_json::to_string(&response).expect("text and numbers always become JSON");
     let info = Info {
         creation_path: path.to_owned(),
@@ -101,14 +110,27 @@ pub fn wrap(ctx: &mut Context<'_>, plan: &mut Plan, ttl_s: u64, path: &str) -> R
         wrapped_accessor,
     };
     let granted = plan.reply.granted.take();
-    plan.reply = Reply { granted, ..put(ctx, &mut plan.txn, Wrapped { response, info })? };
+    plan.reply = Reply { granted, ..put(ctx, &mut plan.txn, Wrapped { response, info }, &holder, maker)? };
     Ok(())
 }
 
 /// Stores a response in the cubbyhole of a new wrapping token, and replies with that token.
-fn put(ctx: &mut Context<'_>, txn: &mut Txn, wrapped: Wrapped) -> Result<Reply, Error> {
+fn put(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    wrapped: Wrapped,
+    holder: &str,
+    maker: Maker,
+) -> Result<Reply, Error> {
     let Wrapped { response, info } = wrapped;
-    let made = token::plan_wrapping_token(ctx, txn, &info.creation_path, info.creation_ttl_s * MS_PER_S)?;
+    let made = token::plan_wrapping_token(
+        ctx,
+        txn,
+        &info.creation_path,
+        info.creation_ttl_s * MS_PER_S,
+        holder,
+        maker,
+    )?;
     let mut kept = CubbyholeContents::default();
     kept.entries.insert(RESPONSE.to_owned(), Map::from_iter([(RESPONSE.to_owned(), response.into())]));
     let Value::Object(fields) = json!(info) else { return Err(Error::invalid("not an object")) };
@@ -169,7 +191,8 @@ pub fn handle(
         WrappingRequest::Rewrap => {
             let mut txn = token::plan_revoke_once(ctx, &found)?;
             let info = Info { creation_ms: ctx.now_ms, wrapped_accessor: None, ..wrapped.info };
-            let reply = put(ctx, &mut txn, Wrapped { info, ..wrapped })?;
+            let maker = found.entry.maker.through(&found.entry.accessor);
+            let reply = put(ctx, &mut txn, Wrapped { info, ..wrapped }, &found.entry.wrapped_for, maker)?;
             Ok(Plan { txn, reply })
         }
         WrappingRequest::Lookup | WrappingRequest::Wrap => Ok(Reply::json(&json!({
@@ -192,7 +215,7 @@ fn find(ctx: &Context<'_>, token: &str) -> Result<Option<(StoredToken, Wrapped)>
     }
     let hash = ctx.barrier.token_hash(token.as_bytes());
     let found = token::find(ctx.view, ctx.barrier, &hash, ctx.now_ms)?;
-    let Some(found) = found.filter(|found| found.entry.policies == [RESPONSE_WRAPPING]) else {
+    let Some(found) = found.filter(|found| found.entry.is_wrapping()) else {
         return Ok(None);
     };
     let Some(mut kept) = cubbyhole::load(ctx, &hash)? else { return Ok(None) };

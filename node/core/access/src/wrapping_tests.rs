@@ -40,7 +40,7 @@ impl World {
     /// Wraps an answer for a minute; what is told of it.
     fn wrapped(&mut self, reply: Reply) -> Value {
         let mut plan = Plan::from(reply);
-        self.plan(|ctx| wrap(ctx, &mut plan, 60, "secret/data/x")).unwrap();
+        self.plan(|ctx| wrap(ctx, &mut plan, None, 60, "secret/data/x")).unwrap();
         self.state.apply(&plan.txn).unwrap();
         info(&plan)
     }
@@ -123,7 +123,7 @@ fn nothing_is_wrapped_that_hands_nothing_out() {
     let mut world = World::new();
     for reply in [Reply::no_content(), Reply::empty(404)] {
         let mut plan = Plan::from(reply);
-        world.plan(|ctx| wrap(ctx, &mut plan, 60, "secret/data/x")).unwrap();
+        world.plan(|ctx| wrap(ctx, &mut plan, None, 60, "secret/data/x")).unwrap();
         assert!(plan.txn.is_empty() && plan.reply.wrap_info.is_none());
     }
     let body = Map::from_iter([("a".to_owned(), json!("b"))]);

@@ -8,6 +8,7 @@ use crate::effect::Effect;
 use crate::error::Error;
 use crate::external_call::Halt;
 use crate::external_change::ExternalChange;
+use crate::maker::Maker;
 
 /// The caller, as far as engines may know them. The default is a caller without a token.
 #[derive(Debug, Clone, Copy, Default)]
@@ -22,6 +23,10 @@ pub struct Requester<'a> {
     pub entity_id: &'a str,
     /// The uuid of the mount, and the user or role, of the login that made the token.
     pub login: Option<(&'a str, &'a str)>,
+    /// The token's accessor, or what stands for that of a batch token.
+    pub accessor: &'a str,
+    /// The maker of the token.
+    pub made_by: Option<&'a Maker>,
 }
 
 impl Requester<'_> {
@@ -35,6 +40,15 @@ impl Requester<'_> {
             _ => self.display_name.to_owned(),
         };
         name.chars().take(Self::NAME_CHARS_MAX).collect()
+    }
+
+    /// The caller as the maker of a credential.
+    pub fn maker(&self) -> Maker {
+        let mut maker = self.made_by.unwrap_or(&Maker::default()).through(self.accessor);
+        if !self.entity_id.is_empty() {
+            self.entity_id.clone_into(&mut maker.entity_id);
+        }
+        Maker { name: self.name(), ..maker }
     }
 }
 

@@ -1,4 +1,4 @@
-//! The login methods. Each is a folder that knows no other; `named`, `outcome` and `platform` are what they share.
+//! The login methods. Each is a folder that knows no other; `named`, `objects`, `outcome` and `platform` are what they share.
 
 mod approle;
 mod aws;
@@ -8,6 +8,7 @@ mod gcp;
 mod jwt;
 mod kubernetes;
 mod named;
+mod objects;
 mod outcome;
 mod platform;
 mod role_id;

@@ -13,6 +13,7 @@ use crate::testing::World;
 mod every_method;
 mod mfa;
 mod moves;
+pub(crate) mod restores;
 mod rights;
 
 fn bob(world: &mut World, user: Value) -> (String, Value, Vec<String>) {

@@ -10,6 +10,7 @@ use conclave_access::identity::{self, ResolvedEntity};
 use conclave_access::policy::{self, name};
 use conclave_access::token::{self, Identified, StoredToken, TokenEntry, mount_root, role};
 use conclave_kernel::cloud_apis::CloudApis;
+use conclave_kernel::credential::Maker;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Barrier, Context, Error, MountTable, Plan, Reply, View, base62, fields, stored};
@@ -42,8 +43,10 @@ pub struct AccessKey {
     pub credential: Credential,
     pub token: Zeroizing<String>,
     /// The token was created for the key, and is revoked with it.
-    owns_token: bool,
-    description: String,
+    pub(super) owns_token: bool,
+    pub(super) description: String,
+    #[serde(default, skip_serializing_if = "Maker::is_unknown")]
+    pub(super) maker: Maker,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -61,7 +64,7 @@ impl AccessKey {
         Ok(stored::load_shared(view, barrier, &record_key(barrier, id))?.map(|found| found.value))
     }
 
-    fn stored_token(&self, ctx: &Context<'_>) -> Result<Option<StoredToken>, Error> {
+    pub(super) fn stored_token(&self, ctx: &Context<'_>) -> Result<Option<StoredToken>, Error> {
         token::find_token(ctx.view, ctx.barrier, &self.token, ctx.now_ms)
     }
 
@@ -71,6 +74,7 @@ impl AccessKey {
             "access_key_id": self.id,
             "type": if matches!(self.credential, Credential::Secret(_)) { "aws" } else { "gcp" },
             "description": self.description,
+            "created_by": (!self.maker.is_unknown()).then_some(&self.maker.name),
             // Its token was revoked by its accessor, or with its owner.
             "status": "revoked",
         });
@@ -81,7 +85,8 @@ impl AccessKey {
             "" => None,
             id => ResolvedEntity::load(ctx.view, ctx.barrier, id)?.map(|resolved| resolved.entity),
         };
-        let works = entry.entity_id.is_empty() || owner.as_ref().is_some_and(|entity| !entity.disabled);
+        let works = entry.entity_id.is_empty()
+            || owner.as_ref().is_some_and(|entity| !entity.disabled && entity.admits(entry.created_ms));
         described["status"] = if works { "active" } else { "disabled" }.into();
         described["entity_id"] = entry.entity_id.as_str().into();
         described["entity_name"] = owner.map(|entity| entity.name).unwrap_or_default().into();
@@ -94,7 +99,7 @@ impl AccessKey {
     }
 }
 
-fn record_key(barrier: &Barrier, id: &str) -> Vec<u8> {
+pub(super) fn record_key(barrier: &Barrier, id: &str) -> Vec<u8> {
     barrier.key(Kind::AccessKey, [id])
 }
 
@@ -125,6 +130,7 @@ pub(super) fn create(
     let (token, entry, ends_ms) = if owns_token {
         let mut entry = token_entry(ctx, &mut txn, mounts, body)?;
         check_root(&entry, caller)?;
+        entry.maker = caller.maker().through(&id);
         entry.display_name = format!("{}{id}", conclave_access::token::live::ACCESS_KEY_PREFIX);
         let ends_ms = if entry.ttl_ms > 0 { ctx.now_ms + entry.ttl_ms } else { 0 };
         (mount_root::issue(ctx, &mut txn, &mut entry, ends_ms)?.expose().clone(), entry, ends_ms)
@@ -133,7 +139,8 @@ pub(super) fn create(
     } else {
         (callers_token.to_owned(), TokenEntry::clone(&caller.entry), caller.expires_at_ms)
     };
-    let key = AccessKey { id, credential, token: token.into(), owns_token, description };
+    let key =
+        AccessKey { id, credential, token: token.into(), owns_token, description, maker: caller.maker() };
     let at = record_key(ctx.barrier, &key.id);
     txn.require(at.clone(), 0);
     stored::put(ctx, &mut txn, &at, &key.id, &key, ends_ms)?;

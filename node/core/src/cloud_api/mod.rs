@@ -5,6 +5,9 @@
 
 pub mod access_key;
 pub mod api;
+pub(crate) mod record_types;
 pub mod session;
 mod settings;
 pub mod signature;
+
+pub use record_types::RECORD_TYPES;

@@ -4,10 +4,7 @@ use conclave_access::token;
 use conclave_kernel::backend::Engines;
 use conclave_kernel::due::{Entry, Step};
 use conclave_kernel::external_change::ExternalChange;
-use conclave_kernel::lease::secret::{
-    self, SecretLease, State, StoredLease, change_due, end, find, finish_ending,
-};
-use conclave_kernel::restore::PreRestoreState;
+use conclave_kernel::lease::secret::{SecretLease, State, StoredLease, change_due, find, finish_ending};
 use conclave_kernel::{Context, Error, stored};
 use conclave_proto::log::Txn;
 
@@ -91,41 +88,4 @@ pub fn prolong(
     // Its token may expire before the new end of the lease.
     let due_ms = remains_valid_until(ctx, &found.lease)?.ok_or(Error::Denied)?;
     change_due(ctx, txn, found, due_ms)
-}
-
-/// Ends a restored lease that was revoked after the backup was taken.
-pub fn end_if_revoked(
-    ctx: &mut Context<'_>,
-    txn: &mut Txn,
-    earlier: PreRestoreState<'_>,
-    id: &str,
-) -> Result<(), Error> {
-    let is_meant =
-        |found: &StoredLease| found.revision < earlier.restored_at && found.lease.state == State::Active;
-    let Some(found) = find(ctx.view, ctx.barrier, id)?.filter(is_meant) else { return Ok(()) };
-    // The record of a lease that has ended outlasts its secret for a moment.
-    let before = Context { view: earlier.view, rng: &mut *ctx.rng, ..*ctx };
-    match find(earlier.view, before.barrier, id)? {
-        Some(known) if remains_valid_until(&before, &known.lease)?.is_some() => Ok(()),
-        _ => end(ctx, txn, found),
-    }
-}
-
-/// Schedules the revocation of a secret that was created after the restored backup, and so has no lease in
-/// it.
-pub fn carry_over(
-    ctx: &mut Context<'_>,
-    engines: Engines,
-    txn: &mut Txn,
-    earlier: PreRestoreState<'_>,
-    id: &str,
-) -> Result<(), Error> {
-    if find(ctx.view, ctx.barrier, id)?.is_some() {
-        return Ok(());
-    }
-    let Some(found) = find(earlier.view, ctx.barrier, id)? else { return Ok(()) };
-    if let Some(engine) = engines.leases_of(&found.lease.engine) {
-        engine.carry_over(ctx, txn, earlier, &found.lease)?;
-    }
-    secret::insert_ending(ctx, txn, found)
 }

@@ -267,7 +267,7 @@ fn a_wrapped_answer_has_a_lease_where_it_was_asked_for() {
     world
         .commit(|ctx| {
             let mut txn = conclave_proto::log::Txn::default();
-            plan_wrapping_token(ctx, &mut txn, "secret/metadata/", 60_000)?;
+            plan_wrapping_token(ctx, &mut txn, "secret/metadata/", 60_000, "", Default::default())?;
             Ok(Plan { txn, reply: Reply::no_content() })
         })
         .unwrap();

@@ -3,12 +3,15 @@
 use conclave_access::policy::{Acl, Right};
 use conclave_access::review::{Review, lock_out, tokens};
 use conclave_access::token::Identified;
+use conclave_core::credentials::Credentials;
+use conclave_core::offboard::Ended;
 use conclave_core::warnings;
 use conclave_faults::{Bug, planted};
 use conclave_kernel::backend::endpoint;
 use conclave_kernel::backend::schema::Fields;
 use conclave_kernel::known_fields;
 use conclave_kernel::{Context, Error, MountTable, Operation, PlanOutcome, Reply};
+use conclave_proto::log::Txn;
 use conclave_proto::wire::{
     REFUSE_LOCK_OUT, REFUSE_UNKNOWN_FIELDS, WARNING_LOCK_OUT, WARNING_NOTHING_CHANGED,
 };
@@ -16,15 +19,19 @@ use serde_json::{Map, Value};
 
 use super::super::route::Special;
 use super::Decision;
+use crate::cluster::long_read::StepLimitedView;
 use crate::failure::Failure;
 use crate::registry::{ENGINES, METHODS};
+
+/// A revocation waits for the count of what it leaves alive, so that gets a fraction of a second.
+const SURVIVORS_STEPS_MAX: usize = 50_000;
 
 impl Decision<'_> {
     /// Warns of unknown fields. A client that asks for all warnings also learns of policies that do not exist, of tokens
     /// that outlive their user or role, and that its request changed nothing, and gets a body with them where others get the status 204.
     pub(super) fn warn(
         &self,
-        ctx: &Context<'_>,
+        ctx: &mut Context<'_>,
         acl: &Acl,
         table: &MountTable,
         body: &Map<String, Value>,
@@ -51,6 +58,7 @@ impl Decision<'_> {
         }
         if wants_all {
             plan.reply.warnings.extend(self.survivors_warning(ctx, table)?);
+            plan.reply.warnings.extend(self.credentials_warning(ctx, table, &plan.txn)?);
             plan.reply.show_warnings();
         }
         Ok(())
@@ -127,6 +135,30 @@ impl Decision<'_> {
             (!name.contains('/')).then_some((mount, name))
         });
         deleted.map_or(Ok(None), |(mount, name)| tokens::survivors_warning(ctx, Some(mount), name))
+    }
+
+    /// If the request revokes a token, or disables or deletes an entity: which of its credentials stay valid.
+    fn credentials_warning(
+        &self,
+        ctx: &mut Context<'_>,
+        mounts: &MountTable,
+        txn: &Txn,
+    ) -> Result<Option<String>, Error> {
+        if !["auth/token/revoke", "identity/entity"].iter().any(|prefix| self.call.path.starts_with(prefix)) {
+            return Ok(None);
+        }
+        let Some(ended) = Ended::by(ctx, txn)? else { return Ok(None) };
+        let view = StepLimitedView::new(ctx.view, SURVIVORS_STEPS_MAX);
+        let ctx = &mut Context { view: &view, rng: &mut *ctx.rng, ..*ctx };
+        // Neither many credentials nor a damaged one may hold up a revocation.
+        let counted =
+            ended.survivors_warning(ctx, Credentials { engines: ENGINES, methods: METHODS, mounts });
+        Ok(counted.unwrap_or_else(|_| {
+            Some(format!(
+                "What it has made stays valid, and was not counted. To list or end that: {}",
+                ended.command
+            ))
+        }))
     }
 
     fn known_fields(&self, table: &MountTable) -> Option<Fields> {

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 use super::mounts::AuthMounts;
 use super::record::{Entity, EntityRecord};
 use super::resolved_entity::ResolvedEntity;
-use super::{json, member, name, policies, store};
+use super::{former, json, member, name, policies, store};
 
 /// Entities that one request deletes at most.
 pub const BATCH_MAX: usize = 1_000;
@@ -98,7 +98,7 @@ pub fn describe(ctx: &Context<'_>, mounts: &AuthMounts, id: &str) -> Result<Opti
 }
 
 /// Deletes an entity, which invalidates its tokens. It is no error if there is none.
-pub fn delete(ctx: &Context<'_>, on_delete: OnDelete, which: Selector<'_>) -> Result<Plan, Error> {
+pub fn delete(ctx: &mut Context<'_>, on_delete: OnDelete, which: Selector<'_>) -> Result<Plan, Error> {
     let mut txn = Txn::default();
     if let Some(entity) = find(ctx, which)? {
         add_deletion(ctx, on_delete, &mut txn, &entity)?;
@@ -106,7 +106,11 @@ pub fn delete(ctx: &Context<'_>, on_delete: OnDelete, which: Selector<'_>) -> Re
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-pub fn delete_all(ctx: &Context<'_>, on_delete: OnDelete, body: &Map<String, Value>) -> Result<Plan, Error> {
+pub fn delete_all(
+    ctx: &mut Context<'_>,
+    on_delete: OnDelete,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
     let mut ids = fields::texts(body, "entity_ids")?.unwrap_or_default();
     if ids.is_empty() {
         return Err(Error::invalid("missing entity ids to delete"));
@@ -126,19 +130,22 @@ pub fn delete_all(ctx: &Context<'_>, on_delete: OnDelete, body: &Map<String, Val
 }
 
 pub(super) fn add_deletion(
-    ctx: &Context<'_>,
+    ctx: &mut Context<'_>,
     on_delete: OnDelete,
     txn: &mut Txn,
     entity: &Stored<Entity>,
 ) -> Result<(), Error> {
+    remove(ctx, txn, entity);
+    entity.value.ids().try_for_each(|id| on_delete(ctx, txn, id))?;
+    former::put(ctx, txn, &entity.value)
+}
+
+/// Deletes an entity with its indexes and memberships.
+pub(super) fn remove(ctx: &Context<'_>, txn: &mut Txn, entity: &Stored<Entity>) {
     store::delete_entity(ctx, txn, entity);
     for group in &entity.value.group_ids {
         txn.delete(member::key(ctx.barrier, group, &entity.value.id));
     }
-    for id in entity.value.merged_ids.iter().chain([&entity.value.id]) {
-        on_delete(ctx, txn, id)?;
-    }
-    Ok(())
 }
 
 pub fn list(ctx: &Context<'_>, mounts: &AuthMounts, by_name: bool) -> Result<Plan, Error> {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use conclave_kernel::{Context, Error};
+use conclave_kernel::{Context, Error, format};
 use conclave_proto::log::{Precondition, Txn};
 
 use super::record::{Alias, Entity, Group, GroupKind};
@@ -15,6 +15,9 @@ pub const LOGIN_GROUPS_MAX: usize = 1_000;
 const LOGIN_METADATA_ENTRIES_MAX: usize = 128;
 const LOGIN_METADATA_BYTES_MAX: usize = 32 * 1024;
 
+/// Roles that an alias remembers at most.
+pub const ROLES_MAX: usize = 16;
+
 /// The identity that a mount has proven at a login.
 pub struct LoginAlias<'a> {
     pub mount_accessor: &'a str,
@@ -24,6 +27,8 @@ pub struct LoginAlias<'a> {
     /// The groups that the mount reports; `None`: it knows of none, and the entity's groups stay as
     /// they are.
     pub groups: Option<Vec<String>>,
+    /// `None`: the alias itself says which user or role it is.
+    pub role: Option<&'a str>,
 }
 
 /// The entity of a login.
@@ -75,6 +80,15 @@ pub fn plan_login(ctx: &mut Context<'_>, txn: &mut Txn, login: &LoginAlias<'_>) 
             new.metadata.clone_from(&login.metadata);
             alias::add(&mut after, new)?;
         }
+    }
+    if let Some(role) = login.role
+        && let Some(own) = after.aliases.iter_mut().find(|alias| alias.mount_accessor == login.mount_accessor)
+        && own.roles.len() < ROLES_MAX
+        && own.roles.iter().all(|known| known != role)
+        // Earlier releases drop the field, so it would be written again and again.
+        && ctx.view.format() >= format::HISTORY
+    {
+        own.roles.push(role.to_owned());
     }
     if let Some(groups) = &login.groups {
         follow_groups(ctx, txn, &mut after, login.mount_accessor, groups)?;

@@ -11,7 +11,7 @@ use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
 
 use super::record::Entity;
-use super::{alias, member, store};
+use super::{alias, former, member, store};
 
 /// Entities that one request merges at most.
 const SOURCES_MAX: usize = 100;
@@ -87,10 +87,13 @@ fn absorb(
         txn.delete(member::key(ctx.barrier, group, &source.value.id));
         member::add(ctx, txn, target, group)?;
     }
+    former::put(ctx, txn, &Entity { aliases: Vec::new(), ..source.value.clone() })?;
     store::put_merged(ctx, txn, &source.value.id, &target.id, Some(source.revision))?;
     for earlier in &source.value.merged_ids {
         store::put_merged(ctx, txn, earlier, &target.id, None)?;
     }
+    // Tokens that had ended with the source must not work for the target.
+    target.restored_ms = target.restored_ms.max(source.value.restored_ms);
     target.merged_ids.push(source.value.id.clone());
     target.merged_ids.extend(source.value.merged_ids.iter().cloned());
     Ok(())

@@ -13,9 +13,11 @@ mod alias;
 mod api;
 pub mod clear;
 mod entity;
+pub mod former;
 mod graph;
 mod group;
 mod group_alias;
+pub mod group_object;
 mod import;
 mod json;
 pub mod login;
@@ -28,6 +30,7 @@ pub(crate) mod offboard;
 pub mod oidc;
 mod policies;
 mod record;
+mod record_types;
 pub mod resolved_entity;
 mod store;
 
@@ -40,8 +43,9 @@ pub use lookup::{entity_ids, ids_of_entity};
 pub use mounts::{AuthMount, AuthMounts, TOKEN_MOUNT_PATH};
 pub(crate) use name::new_id;
 pub use record::{Alias, Entity, Group, GroupKind};
+pub use record_types::RECORD_TYPES;
 pub use resolved_entity::{EntityCache, ResolvedEntity};
-pub(crate) use store::{entity, entity_by_alias, entity_by_name, is_entity, is_group};
+pub use store::{entity, entity_by_alias, entity_by_name, is_entity, is_group};
 
 #[cfg(test)]
 mod testing;

@@ -14,20 +14,37 @@ pub fn plan_disable(ctx: &mut Context<'_>, txn: &mut Txn, found: &Stored<Entity>
     store::put_entity(ctx, txn, Some(found), &disabled)
 }
 
-/// Deletes the entity. The aliases in `blocked` go to a new entity that is disabled and has no rights, so that they cannot log in
-/// and get a fresh one. Returns its name.
+/// What the names of the entities begin with that block the logins of people who have left.
+const BLOCKING: &str = "offboarded";
+
+pub fn is_blocking(entity: &Entity) -> bool {
+    entity.disabled && entity.name.starts_with(BLOCKING)
+}
+
+/// Deletes the entity, if it still exists. The aliases in `blocked` go to a new entity that is disabled and has no rights, so that they
+/// cannot log in and get a fresh one. Returns its name.
 pub fn plan_delete(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
     on_delete: OnDelete,
-    found: &Stored<Entity>,
+    found: Option<&Stored<Entity>>,
     blocked: &[&Alias],
 ) -> Result<Option<String>, Error> {
-    entity::add_deletion(ctx, on_delete, txn, found)?;
+    if let Some(found) = found {
+        entity::add_deletion(ctx, on_delete, txn, found)?;
+    }
+    plan_block(ctx, txn, blocked)
+}
+
+pub(super) fn plan_block(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    blocked: &[&Alias],
+) -> Result<Option<String>, Error> {
     if blocked.is_empty() {
         return Ok(None);
     }
-    let name = name::generated(ctx, "offboarded");
+    let name = name::generated(ctx, BLOCKING);
     let mut barred = Entity { disabled: true, ..entity::fresh(ctx, Some(&name))? };
     for alias in blocked {
         barred.aliases.push(Alias::new(name::new_id(ctx), &alias.mount_accessor, &alias.name, ctx.now_ms));

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::name::normal;
+
 /// Version of the records' form: every field that came later has a default.
 const VERSION: u32 = 1;
 
@@ -40,6 +42,9 @@ pub struct Entity {
     /// Entities that were merged into this one.
     #[serde(default)]
     pub merged_ids: Vec<String>,
+    /// When a restore brought it back after its deletion. What it had before stays ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored_ms: Option<u64>,
     /// Unix milliseconds of the cluster's time.
     pub created_ms: u64,
     pub updated_ms: u64,
@@ -58,6 +63,9 @@ pub struct Alias {
     pub custom_metadata: BTreeMap<String, String>,
     #[serde(default)]
     pub merged_from: Vec<String>,
+    /// Those that it has logged in with: they say what it may do when it has no token.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub roles: Vec<String>,
     /// Logins have reported different metadata, as machines with one AppRole role may. Writing the
     /// entity at each login would make them conflict, so the newest metadata has a place of its own
     /// (`store::put_login_metadata`); loading the entity fills in `metadata`.
@@ -118,6 +126,7 @@ impl Entity {
             aliases: Vec::new(),
             group_ids: Vec::new(),
             merged_ids: Vec::new(),
+            restored_ms: None,
             created_ms: now_ms,
             updated_ms: now_ms,
         }
@@ -127,12 +136,26 @@ impl Entity {
         self.version == VERSION
     }
 
+    /// Whether a token that was issued at this time belongs to it.
+    pub fn admits(&self, issued_ms: u64) -> bool {
+        self.restored_ms.is_none_or(|restored_ms| restored_ms <= issued_ms)
+    }
+
+    /// Those of the entities that were merged into it, and its own.
+    pub fn ids(&self) -> impl Iterator<Item = &String> {
+        self.merged_ids.iter().chain([&self.id])
+    }
+
     pub fn alias_at(&self, mount_accessor: &str) -> Option<&Alias> {
         self.aliases.iter().find(|alias| alias.mount_accessor == mount_accessor)
     }
 }
 
 impl Alias {
+    pub fn is_same_login(&self, other: &Self) -> bool {
+        self.mount_accessor == other.mount_accessor && normal(&self.name) == normal(&other.name)
+    }
+
     pub fn new(id: String, mount_accessor: &str, name: &str, now_ms: u64) -> Self {
         Self {
             id,
@@ -141,6 +164,7 @@ impl Alias {
             metadata: BTreeMap::new(),
             custom_metadata: BTreeMap::new(),
             merged_from: Vec::new(),
+            roles: Vec::new(),
             metadata_varies: false,
             created_ms: now_ms,
             updated_ms: now_ms,

@@ -274,9 +274,7 @@ pub fn begin_group_epoch(ctx: &mut Context<'_>, txn: &mut Txn) -> Result<(), Err
 
 /// Whether both have the same index entry.
 fn is_same_way(one: &Alias, other: &Alias) -> bool {
-    one.id == other.id
-        && one.mount_accessor == other.mount_accessor
-        && normal(&one.name) == normal(&other.name)
+    one.id == other.id && one.is_same_login(other)
 }
 
 fn move_name(

@@ -23,6 +23,11 @@ pub fn put(ctx: &mut Context<'_>, txn: &mut Txn, method: &str) -> Result<(), Err
     stored::put(ctx, txn, &key, method, &Job { method: method.to_owned() }, 0)
 }
 
+/// For a method that comes back: its new secrets must not be deleted.
+pub(super) fn cancel(ctx: &Context<'_>, txn: &mut Txn, method: &str) {
+    txn.delete(ctx.barrier.key(Kind::TotpClearing, [method]));
+}
+
 /// The next batch of work, if there is any.
 pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
     job_queue::next_batch(ctx, Kind::TotpClearing, clear)

@@ -17,7 +17,7 @@ const SELECTORS: [&str; 4] =
     ["auth_method_accessors", "auth_method_types", "identity_group_ids", "identity_entity_ids"];
 
 impl Enforcement {
-    fn show(&self) -> Value {
+    pub(super) fn show(&self) -> Value {
         json!({
             "auth_method_accessors": self.mount_accessors,
             "auth_method_types": self.mount_types,

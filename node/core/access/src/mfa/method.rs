@@ -89,7 +89,7 @@ impl Method {
         })
     }
 
-    fn show(&self) -> Value {
+    pub(super) fn show(&self) -> Value {
         json!({
             "algorithm": self.scheme.algorithm.name(),
             "digits": self.scheme.digits,

@@ -19,10 +19,12 @@ mod enforce;
 mod enforcement;
 mod method;
 mod pending_login;
+mod record_types;
 mod secret;
 mod table;
 
 pub use api::{MfaCall, MfaRequest, handle};
 pub use enforce::complete_login;
 pub use pending_login::validate;
+pub use record_types::RECORD_TYPES;
 pub use secret::forget_entity;

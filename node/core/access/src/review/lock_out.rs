@@ -119,7 +119,7 @@ fn revoked_tokens(txn: &Txn) -> Keys {
 }
 
 /// Whether the holder of these policies may rewrite one of them, or write policies of any name.
-fn administers<'p>(acl: &Acl, policies: impl Iterator<Item = &'p str>) -> bool {
+pub fn administers<'p>(acl: &Acl, policies: impl Iterator<Item = &'p str>) -> bool {
     let paths = |name| [format!("sys/policies/acl/{name}"), format!("sys/policy/{name}")];
     policies.chain(["_"]).flat_map(paths).any(|path| acl.could(&Right::new(Operation::Write, path)))
 }
@@ -128,6 +128,15 @@ fn administers<'p>(acl: &Acl, policies: impl Iterator<Item = &'p str>) -> bool {
 fn lasts(token: &LiveToken) -> bool {
     let is_periodic = token.entry.period_ms > 0 && token.entry.explicit_max_ttl_ms == 0;
     token.lineage.login.is_none() && token.entry.uses_left == 0 && (token.expires_at_ms == 0 || is_periodic)
+}
+
+/// The records by which an administrator who lasts is found: among these records, or among all.
+pub fn administrator(
+    ctx: &mut Context<'_>,
+    review: Review<'_>,
+    among: Option<&Keys>,
+) -> Result<Option<Keys>, Error> {
+    find(ctx, review, &[], among.map_or(Among::All, Among::Records))
 }
 
 /// The records by which one administrator is found after `writes`.

@@ -8,7 +8,7 @@ pub mod lock_out;
 pub mod offboard;
 mod overlap;
 mod policy_set;
-mod preview;
+pub mod preview;
 pub mod principal;
 pub mod reach;
 pub mod tokens;

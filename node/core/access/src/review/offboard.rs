@@ -1,39 +1,51 @@
 //! `identity/offboard`: ends everything that a person has here.
 //!
 //! ```text
-//! disable the entity  ->  revoke its tokens, in batches  ->  delete users, second factors and the entity
+//! disable the entity  ->  end its credentials, in batches  ->  delete users, second factors and the entity
 //! ```
 //!
 //! The first commit refuses all its tokens and logins at every node, so no token is created behind the later steps. The entity goes
 //! last, so that an interrupted request finds it again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use conclave_kernel::backend::endpoint;
 use conclave_kernel::cloud_apis::CloudApis;
-use conclave_kernel::{Context, Error, Mount, Operation, Plan, PlanOutcome, Query, Reply, Request, Stored};
+use conclave_kernel::{Context, Error, Mount, Operation, PlanOutcome, Query, Request, Stored};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
 
 use super::policy_set::PolicySet;
 use super::principal::{self, Entities, Principal, PrincipalKind};
 use super::{Review, tokens};
-use crate::identity::{self, Alias, Entity, OnDelete, ResolvedEntity};
+use crate::identity::{self, Alias, Entity, OnDelete, ResolvedEntity, former};
 use crate::method::{LoginMethod, LoginSubject};
 use crate::policy::Caller;
 use crate::token::live::LiveToken;
 
 /// Tokens that one step revokes.
 const BATCH: usize = 4_096;
-const UNFINISHED: &str = "The person is locked out, and not everything is removed yet: repeat the request.";
 
 /// What belongs to one person.
 pub struct Person<'a> {
     review: Review<'a>,
     entity: Option<Stored<Entity>>,
+    /// Their entities that were deleted.
+    former: Vec<Entity>,
+    /// Those of `entity`, and those of `former` that nobody has taken over or blocked.
+    aliases: Vec<Alias>,
+    pub standing: Standing,
     users: Vec<User<'a>>,
     tokens: Vec<LiveToken>,
     has_more_tokens: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Standing {
+    Present,
+    Offboarded,
+    /// Only an ID: of an entity that was deleted long ago or by an earlier release, or of nobody.
+    Unknown,
 }
 
 struct User<'a> {
@@ -52,8 +64,21 @@ impl<'a> Person<'a> {
     ) -> Result<Self, Error> {
         let only = mount.map(|path| review.login_mount(path)).transpose()?;
         let is_meant = |mount: &Mount| only.is_none_or(|only| only.uuid() == mount.uuid());
-        let entity = find_entity(ctx, review, name, only)?;
-        let aliases = entity.as_ref().map_or(&[][..], |entity| &entity.value.aliases);
+        let (entity, mut former) = find_entities(ctx, review, name, only)?;
+        let mut aliases: Vec<_> = entity.iter().flat_map(|entity| entity.value.aliases.clone()).collect();
+        let mut offboarded = BTreeSet::new();
+        for earlier in &former {
+            if former::is_offboarded(ctx.view, ctx.barrier, &earlier.id)? {
+                offboarded.insert(earlier.id.clone());
+                continue;
+            }
+            for alias in &earlier.aliases {
+                let is_free = identity::entity_by_alias(ctx, &alias.mount_accessor, &alias.name)?.is_none();
+                if is_free && aliases.iter().all(|own| own.mount_accessor != alias.mount_accessor) {
+                    aliases.push(alias.clone());
+                }
+            }
+        }
         let mut users = Vec::new();
         for (mount, method) in review.login_mounts().filter(|(_, method)| !method.kind().has_roles()) {
             let alias = aliases.iter().find(|alias| alias.mount_accessor == mount.accessor());
@@ -69,22 +94,49 @@ impl<'a> Person<'a> {
                 Ok(())
             })?;
         }
-        if entity.is_none() && users.is_empty() {
-            return Err(Error::invalid(format!("there is no user, alias or entity named {name:?}")));
+        // Whoever has the name of an offboarded person now is somebody else.
+        if !users.is_empty()
+            || entity.as_ref().is_some_and(|entity| !identity::offboard::is_blocking(&entity.value))
+        {
+            former.retain(|earlier| !offboarded.contains(&earlier.id));
         }
-        let mut person = Self { review, entity, users, tokens: Vec::new(), has_more_tokens: false };
+        let standing = match entity.is_some() || !users.is_empty() || former.len() > offboarded.len() {
+            true => Standing::Present,
+            false if former.is_empty() => Standing::Unknown,
+            false => Standing::Offboarded,
+        };
+        if standing == Standing::Unknown {
+            if only.is_some() || uuid::Uuid::parse_str(name).is_err() {
+                return Err(Error::invalid(format!("there is no user, alias or entity named {name:?}")));
+            }
+            former.push(Entity::new(name.to_owned(), name.to_owned(), 0));
+        }
+        let mut person = Self {
+            review,
+            entity,
+            former,
+            aliases,
+            standing,
+            users,
+            tokens: Vec::new(),
+            has_more_tokens: false,
+        };
         let (tokens, next) = tokens::select(ctx, None, BATCH, |token| person.holds(token))?;
         (person.tokens, person.has_more_tokens) = (tokens, next.is_some());
         Ok(person)
     }
 
-    /// That of their entity, and those of the entities that were merged into it.
+    fn entities(&self) -> impl Iterator<Item = &Entity> {
+        self.entity.iter().map(|entity| &entity.value).chain(&self.former)
+    }
+
+    /// All that they have had, merged and deleted ones too.
     pub fn entity_ids(&self) -> impl Iterator<Item = &String> {
-        self.entity.iter().flat_map(|entity| entity.value.merged_ids.iter().chain([&entity.value.id]))
+        self.entities().flat_map(Entity::ids)
     }
 
     fn aliases(&self) -> impl Iterator<Item = &Alias> {
-        self.entity.iter().flat_map(|entity| &entity.value.aliases)
+        self.aliases.iter()
     }
 
     fn holds(&self, token: &LiveToken) -> bool {
@@ -104,21 +156,29 @@ impl<'a> Person<'a> {
     }
 
     /// The rights that the person has by each of their logins and tokens, or had before they were disabled.
-    pub fn into_callers(self, ctx: &Context<'_>) -> Result<Vec<Caller>, Error> {
+    pub fn into_callers(self, ctx: &Context<'_>, warnings: &mut Vec<String>) -> Result<Vec<Caller>, Error> {
         let (policies, mut entities) = (PolicySet::load(ctx, |_| true)?, Entities::default());
         let mut principals: Vec<Principal> = self.users.into_iter().map(|user| user.principal).collect();
         for token in self.tokens {
             principals.extend(self.review.of_token(ctx, &mut entities, token)?);
         }
-        if let Some(entity) = self.entity {
-            let resolved = ResolvedEntity::load(ctx.view, ctx.barrier, &entity.value.id)?;
-            principals.extend(resolved.map(Principal::of_entity));
+        let all = self.entity.map(|entity| entity.value).into_iter().chain(self.former);
+        for entity in all.filter(|entity| !identity::offboard::is_blocking(entity)) {
+            let own = Principal::of_entity(ResolvedEntity::after_login(ctx.view, ctx.barrier, entity)?);
+            if let Some(identity) = &own.identity {
+                principals.extend(self.review.logins_of(ctx, identity, warnings)?);
+            }
+            principals.push(own);
         }
         let (mounts, settings) = (self.review.mounts, CloudApis::load(ctx.view, ctx.barrier)?.value);
-        let fingerprint =
-            |one: &Principal| policies.fingerprint(one) + &one.profile(mounts, &settings).fingerprint();
-        let distinct: BTreeMap<_, _> = principals.into_iter().map(|one| (fingerprint(&one), one)).collect();
-        Ok(distinct.values().map(|one| policies.caller(one, (mounts, &settings), ctx.now_ms)).collect())
+        let mut distinct = BTreeMap::new();
+        for one in principals {
+            distinct.insert(
+                policies.fingerprint(&one) + &one.profile(ctx, mounts, &settings)?.fingerprint(),
+                one,
+            );
+        }
+        distinct.values().map(|one| policies.caller(ctx, one, (mounts, &settings))).collect()
     }
 
     /// The aliases whose logins do not end with a user here: the provider, or a role, would let them in again.
@@ -136,10 +196,13 @@ impl<'a> Person<'a> {
         let mount_of = |alias: &Alias| {
             self.review.mounts.iter().find(|mount| mount.accessor() == alias.mount_accessor).map(Mount::path)
         };
+        let main = self.entities().next();
+        let id = main.map(|entity| &entity.id);
         json!({
-            "entity_id": self.entity.as_ref().map(|entity| &entity.value.id),
-            "merged_entity_ids": self.entity.iter().flat_map(|entity| &entity.value.merged_ids).collect::<Vec<_>>(),
-            "entity_name": self.entity.as_ref().map(|entity| &entity.value.name),
+            "entity_id": id,
+            "merged_entity_ids": self.entity_ids().filter(|other| Some(*other) != id).collect::<BTreeSet<_>>(),
+            "entity_name": main.map(|entity| &entity.name),
+            "entity_deleted": main.is_some() && self.entity.is_none(),
             "users": self.users.iter().map(|user| user.principal.to_json()).collect::<Vec<_>>(),
             "blocked_logins": self.external_aliases().into_iter().filter_map(mount_of).collect::<Vec<_>>(),
             "tokens": self.tokens.len(),
@@ -147,48 +210,42 @@ impl<'a> Person<'a> {
         })
     }
 
-    /// The next step. The last one has the data of [`Person::to_json`] in `summary`.
-    pub fn plan(&self, ctx: &mut Context<'_>, on_delete: OnDelete) -> Result<Step, Error> {
+    /// The first step, unless it is done.
+    pub fn plan_lock_out(&self, ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
+        let Some(entity) = self.entity.as_ref().filter(|entity| !entity.value.disabled) else {
+            return Ok(None);
+        };
         let mut txn = Txn::default();
-        if let Some(entity) = self.entity.as_ref().filter(|entity| !entity.value.disabled) {
-            identity::offboard::plan_disable(ctx, &mut txn, entity)?;
-            return Ok(Step::unfinished(txn));
-        }
-        tokens::revoke(ctx, &mut txn, &self.tokens)?;
+        identity::offboard::plan_disable(ctx, &mut txn, entity)?;
+        Ok(Some(txn))
+    }
+
+    /// Revokes the next tokens. With the last ones it deletes the rest, and returns the data of [`Person::to_json`].
+    pub fn plan_removal(
+        &self,
+        ctx: &mut Context<'_>,
+        txn: &mut Txn,
+        on_delete: OnDelete,
+    ) -> Result<Option<Value>, Error> {
+        tokens::revoke(ctx, txn, &self.tokens)?;
         if self.has_more_tokens {
-            return Ok(Step::unfinished(txn));
+            return Ok(None);
         }
         for user in &self.users {
             txn.append(user.plan_delete(ctx)?);
-            if !self.aliases().any(|alias| alias.mount_accessor == user.mount.accessor()) {
-                identity::offboard::require_no_entity(
-                    ctx,
-                    &mut txn,
-                    user.mount.accessor(),
-                    &user.principal.name,
-                );
+            if self
+                .entity
+                .as_ref()
+                .is_none_or(|entity| entity.value.alias_at(user.mount.accessor()).is_none())
+            {
+                identity::offboard::require_no_entity(ctx, txn, user.mount.accessor(), &user.principal.name);
             }
         }
         let mut summary = self.to_json();
-        if let Some(entity) = &self.entity {
-            let blocked = self.external_aliases();
-            summary["blocked_by"] =
-                identity::offboard::plan_delete(ctx, &mut txn, on_delete, entity, &blocked)?.into();
-        }
-        Ok(Step::Last { txn, summary })
-    }
-}
-
-pub enum Step {
-    Unfinished(Box<Plan>),
-    Last { txn: Txn, summary: Value },
-}
-
-impl Step {
-    fn unfinished(txn: Txn) -> Self {
-        let reply =
-            Reply { has_more_steps: true, warnings: vec![UNFINISHED.to_owned()], ..Reply::empty(202) };
-        Self::Unfinished(Box::new(Plan { txn, reply }))
+        let blocked = self.external_aliases();
+        summary["blocked_by"] =
+            identity::offboard::plan_delete(ctx, txn, on_delete, self.entity.as_ref(), &blocked)?.into();
+        Ok(Some(summary))
     }
 }
 
@@ -205,6 +262,65 @@ impl User<'_> {
     }
 }
 
+/// The entity that a name stands for or has stood for, and the deleted ones with the same logins.
+fn find_entities(
+    ctx: &Context<'_>,
+    review: Review<'_>,
+    name: &str,
+    only: Option<&Mount>,
+) -> Result<(Option<Stored<Entity>>, Vec<Entity>), Error> {
+    let share_login = |one: &Entity, other: &Entity| {
+        one.aliases.iter().any(|alias| other.aliases.iter().any(|own| own.is_same_login(alias)))
+    };
+    let mut entity = find_entity(ctx, review, name, only)?;
+    let named =
+        if entity.is_none() { former::named(ctx, name, only.map(Mount::accessor))? } else { Vec::new() };
+    let mut open = Vec::new();
+    for earlier in &named {
+        if !former::is_offboarded(ctx.view, ctx.barrier, &earlier.id)? {
+            open.push(earlier);
+        }
+    }
+    if let Some(first) = open.iter().max_by_key(|earlier| earlier.merged_ids.len()) {
+        if !open.iter().all(|other| first.ids().any(|id| *id == other.id) || share_login(first, other)) {
+            return Err(several(
+                name,
+                open.iter().map(|earlier| format!("{} (deleted)", earlier.id)).collect(),
+            ));
+        }
+        // It was merged or restored, or its next login has made another.
+        entity = entity_by_any_id(ctx, &first.id)?;
+        for alias in &first.aliases {
+            entity = entity.or(identity::entity_by_alias(ctx, &alias.mount_accessor, &alias.name)?);
+        }
+    }
+    let mut deleted = Vec::new();
+    let is_theirs = |earlier: &Entity| {
+        named.iter().any(|one| earlier.ids().any(|id| *id == one.id))
+            || entity.as_ref().is_some_and(|entity| share_login(&entity.value, earlier))
+    };
+    for earlier in former::select(ctx, &is_theirs)? {
+        if entity_by_any_id(ctx, &earlier.id)?.is_none() {
+            deleted.push(earlier);
+        }
+    }
+    deleted.sort_by_key(|earlier| std::cmp::Reverse(earlier.updated_ms));
+    Ok((entity, deleted))
+}
+
+/// Also by the ID of one that was merged into it.
+fn entity_by_any_id(ctx: &Context<'_>, id: &str) -> Result<Option<Stored<Entity>>, Error> {
+    let resolved = ResolvedEntity::load(ctx.view, ctx.barrier, id)?;
+    resolved.map_or(Ok(None), |resolved| identity::entity(ctx, &resolved.entity.id))
+}
+
+fn several(name: &str, candidates: Vec<String>) -> Error {
+    Error::invalid(format!(
+        "{name:?} stands for several entities, which may be different people: offboard each by its ID: {}",
+        candidates.join(", ")
+    ))
+}
+
 /// The one entity that a name stands for. Two entities may be two people, so the caller has to choose.
 fn find_entity(
     ctx: &Context<'_>,
@@ -215,7 +331,7 @@ fn find_entity(
     if let Some(mount) = only {
         return identity::entity_by_alias(ctx, mount.accessor(), name);
     }
-    if let Some(entity) = identity::entity(ctx, name)? {
+    if let Some(entity) = entity_by_any_id(ctx, name)? {
         return Ok(Some(entity));
     }
     let mut found = BTreeMap::new();
@@ -228,11 +344,7 @@ fn find_entity(
         }
     }
     if found.len() > 1 {
-        let candidates: Vec<_> = found.iter().map(|(id, (_, how))| format!("{id} ({how})")).collect();
-        return Err(Error::invalid(format!(
-            "{name:?} stands for several entities, which may be different people: offboard each by its ID: {}",
-            candidates.join(", ")
-        )));
+        return Err(several(name, found.iter().map(|(id, (_, how))| format!("{id} ({how})")).collect()));
     }
     Ok(found.into_values().next().map(|(entity, _)| entity))
 }

@@ -9,11 +9,11 @@ use conclave_kernel::scan::right_after;
 use conclave_kernel::view::{Cursor, Record, ViewError};
 use conclave_proto::log::Write;
 
-pub(super) type Keys = BTreeSet<Vec<u8>>;
+pub type Keys = BTreeSet<Vec<u8>>;
 type Found = Option<(Vec<u8>, Record)>;
 
 /// It uses none of the view's caches: what is written here has no revision yet.
-pub(super) struct Preview<'a> {
+pub struct Preview<'a> {
     view: &'a dyn View,
     writes: BTreeMap<&'a [u8], &'a Write>,
     /// Scans find only these records. All can still be read by their keys.
@@ -23,7 +23,7 @@ pub(super) struct Preview<'a> {
 }
 
 impl<'a> Preview<'a> {
-    pub(super) fn new(view: &'a dyn View, writes: &'a [Write], only: Option<&'a Keys>) -> Self {
+    pub fn new(view: &'a dyn View, writes: &'a [Write], only: Option<&'a Keys>) -> Self {
         let writes = writes.iter().map(|write| (&write.key[..], write)).collect();
         Self { view, writes, only, position: RefCell::default(), has_ended: Cell::new(false) }
     }
@@ -44,6 +44,14 @@ fn record_of(write: &Write) -> Option<Record> {
 }
 
 impl View for Preview<'_> {
+    fn format(&self) -> u32 {
+        self.view.format()
+    }
+
+    fn spend(&self, steps: usize) -> Result<(), ViewError> {
+        self.view.spend(steps)
+    }
+
     fn get(&self, key: &[u8]) -> Result<Option<Record>, ViewError> {
         self.writes.get(key).map_or_else(|| self.view.get(key), |write| Ok(record_of(write)))
     }

@@ -105,29 +105,30 @@ impl Principal {
     }
 
     /// Who it is to statements in IAM's language.
-    pub(super) fn profile(&self, mounts: &MountTable, settings: &CloudApis) -> Profile {
-        let entity = self.identity.as_ref().and_then(|identity| identity.subject.entity.as_ref());
-        let mut own = Profile::new(entity, Origin::default());
+    pub(super) fn profile(
+        &self,
+        ctx: &Context<'_>,
+        mounts: &MountTable,
+        settings: &CloudApis,
+    ) -> Result<Profile, Error> {
+        let mut builder =
+            profile::Builder::new(ctx, mounts, settings, self.identity.as_deref(), Origin::default())?;
+        match (self.kind, &self.token) {
+            (PrincipalKind::User | PrincipalKind::Role, _) => {
+                builder.add_login(mounts.find(&self.mount), &self.name, self.kind == PrincipalKind::Role)?;
+            }
+            (PrincipalKind::TokenRole, _) => builder.add_token_role(&self.name)?,
+            (_, Some((token, _))) => builder.add_lineage(&token.lineage)?,
+            (_, None) => {}
+        }
+        let mut own = builder.profile;
         if self.stands_for_many() {
             own.forget_entity();
         }
         if self.own_policies.iter().any(|policy| policy == name::RESPONSE_WRAPPING) {
             own.restrict();
         }
-        match (self.kind, &self.token) {
-            (PrincipalKind::User | PrincipalKind::Role, _) => {
-                profile::add_login(
-                    &mut own,
-                    (&self.mount, &self.name),
-                    self.kind == PrincipalKind::Role,
-                    settings,
-                );
-            }
-            (PrincipalKind::TokenRole, _) => own.add_name("role", &self.name, true),
-            (_, Some((token, _))) => profile::add_lineage(&mut own, &token.lineage, mounts, settings),
-            (_, None) => {}
-        }
-        own
+        Ok(own)
     }
 
     /// Unique, and sorts by kind.
@@ -196,6 +197,49 @@ impl Review<'_> {
         Ok((!hidden.is_empty()).then_some(warning))
     }
 
+    /// The users and roles that an entity logs in with, each with the entity's own rights: what it may do even when it has no token.
+    /// Adds a warning for each login mount at which they are not known.
+    pub(super) fn logins_of(
+        &self,
+        ctx: &Context<'_>,
+        identity: &Arc<ResolvedEntity>,
+        warnings: &mut Vec<String>,
+    ) -> Result<Vec<Principal>, Error> {
+        let mut logins = Vec::new();
+        for (mount, method) in self.login_mounts() {
+            let Some(alias) = identity.entity.alias_at(mount.accessor()) else { continue };
+            let kind = if method.kind().has_roles() { PrincipalKind::Role } else { PrincipalKind::User };
+            // Earlier releases noted only the last role, and not at all methods.
+            let used: BTreeSet<_> = alias.roles.iter().chain(alias.metadata.get("role")).collect();
+            let before = logins.len();
+            method.each_subject(ctx, mount, &mut |subject| {
+                let is_own = |(name, _): &(String, _)| name.eq_ignore_ascii_case(&alias.name);
+                if used.contains(&subject.name) || subject.alias.as_ref().is_some_and(is_own) {
+                    logins.push(Principal {
+                        identity: Some(Arc::clone(identity)),
+                        ..of_subject(ctx, kind, mount, subject)?
+                    });
+                }
+                Ok(())
+            })?;
+            if logins.len() - before < used.len().max(1) || used.len() >= identity::login::ROLES_MAX {
+                warnings.push(format!(
+                    "The rights of logins at {} may be missing: their {} was deleted, or not recorded",
+                    mount.path(),
+                    kind.name()
+                ));
+            }
+        }
+        Ok(logins)
+    }
+
+    /// Whether the caller may list this user or role.
+    pub(super) fn may_list_login(&self, login: &Principal) -> bool {
+        let found = self.login_mounts().find(|(mount, _)| mount.path() == login.mount);
+        found
+            .is_some_and(|(_, method)| self.may_list(&format!("{}{}/", login.mount, method.subject_folder())))
+    }
+
     /// `None`: its entity was deleted, so it is refused for good.
     pub(super) fn of_token(
         &self,
@@ -204,6 +248,7 @@ impl Review<'_> {
         token: LiveToken,
     ) -> Result<Option<Principal>, Error> {
         let identity = entities.resolve(ctx, &token.entry.entity_id)?;
+        let identity = identity.filter(|identity| identity.entity.admits(token.entry.created_ms));
         if identity.is_none() && !token.entry.entity_id.is_empty() {
             return Ok(None);
         }

@@ -1,22 +1,23 @@
 //! Batch tokens: the text of such a token contains its properties, encrypted. Nothing is stored.
 //!
-//! A batch token costs no write and no record. In return it cannot be revoked or renewed, and its
-//! uses cannot be counted: it ends when it expires, or with its parent. Its properties are those at
+//! A batch token costs no write and no record. In return it cannot be renewed, and its
+//! uses cannot be counted: it ends when it expires, with its parent, or by a [`revocation`]. Its properties are those at
 //! its creation; entity, groups and policies are looked up at each use, as for any token.
 
 use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use conclave_kernel::credential::{Maker, revocation};
 use conclave_kernel::crypto::Carried;
-use conclave_kernel::{Barrier, Error, stored};
+use conclave_kernel::{Barrier, Error, View, stored};
 use conclave_proto::secret::Secret;
 use ipnet::IpNet;
 use rand::CryptoRng;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-use super::entry::{TokenEntry, TokenKind};
+use super::entry::{TokenEntry, TokenKind, batch_id};
 
 /// The prefix of batch tokens.
 pub const BATCH_PREFIX: &str = "b.";
@@ -50,6 +51,8 @@ struct Claims {
     role: String,
     #[serde(rename = "e", default, skip_serializing_if = "String::is_empty")]
     entity_id: String,
+    #[serde(rename = "y", default, skip_serializing_if = "Maker::is_unknown")]
+    maker: Maker,
 }
 
 /// Whether a token is a batch token by its prefix, which service tokens never have.
@@ -75,6 +78,7 @@ pub fn seal(barrier: &Barrier, entry: &TokenEntry, rng: &mut dyn CryptoRng) -> R
         bound_cidrs: entry.bound_cidrs.clone(),
         role: entry.role.clone(),
         entity_id: entry.entity_id.clone(),
+        maker: entry.maker.through(""),
     };
     let payload = Zeroizing::new(serde_json::to_vec(&claims).expect("text and numbers always become JSON"));
     let token =
@@ -119,9 +123,14 @@ pub fn open(barrier: &Barrier, token: &str, now_ms: u64) -> Result<Option<(Token
         bound_cidrs: claims.bound_cidrs,
         role: claims.role,
         entity_id: claims.entity_id,
+        maker: claims.maker,
         ..TokenEntry::new(String::new(), claims.policies, &claims.path, claims.created_ms)
     };
     Ok(Some((entry, expires_at_ms)))
+}
+
+pub fn is_revoked(view: &dyn View, barrier: &Barrier, hash: &str, entry: &TokenEntry) -> Result<bool, Error> {
+    revocation::covers(view, barrier, &[batch_id(hash)], &entry.maker, entry.created_ms)
 }
 
 #[cfg(test)]

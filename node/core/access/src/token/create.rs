@@ -240,6 +240,7 @@ pub fn plan_create(ctx: &mut Context<'_>, asked: Creation, maker: Creator<'_>) -
         meta: creation.meta,
         role: limits.map(|role| role.name.clone()).unwrap_or_default(),
         entity_id,
+        maker: caller.maker(),
         bound_cidrs,
         ..TokenEntry::new(String::new(), policies, &path_of(path, limits), ctx.now_ms)
     };
@@ -304,8 +305,13 @@ fn owner(
         return Err(Error::invalid("invalid 'entity_alias' value"));
     }
     let accessor = token_accessor(ctx.barrier);
-    let login =
-        LoginAlias { mount_accessor: &accessor, name: alias, metadata: BTreeMap::new(), groups: None };
+    let login = LoginAlias {
+        mount_accessor: &accessor,
+        name: alias,
+        metadata: BTreeMap::new(),
+        groups: None,
+        role: None,
+    };
     let id = identity::plan_login(ctx, txn, &login)?.entity.id;
     // An entity that this transaction creates has no policies yet.
     let policies = ResolvedEntity::load(ctx.view, ctx.barrier, &id)?.map(|resolved| resolved.policies);

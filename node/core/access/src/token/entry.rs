@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use conclave_kernel::credential::Maker;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
@@ -98,6 +99,15 @@ pub struct TokenEntry {
     /// For certificate logins: the fingerprint of the client's key, in hex.
     #[serde(rename = "ck", default, skip_serializing_if = "is_default")]
     pub certificate_key: String,
+    /// For certificate logins: the names under which a revocation of the certificate or its issuer would be recorded.
+    #[serde(rename = "cs", default, skip_serializing_if = "is_default")]
+    pub certificate_status: Vec<String>,
+    /// For a login: the maker of the credential that it presented.
+    #[serde(rename = "y", default, skip_serializing_if = "Maker::is_unknown")]
+    pub maker: Maker,
+    /// For a wrapping token: the entity that asked for the answer. Unlike `entity_id`, it gives no rights.
+    #[serde(rename = "h", default, skip_serializing_if = "is_default")]
+    pub wrapped_for: String,
     /// In stored records: the name of the shared record with the remaining fields; empty: there is
     /// none.
     #[serde(rename = "s", default, skip_serializing_if = "is_default")]
@@ -130,6 +140,12 @@ pub struct LoginOrigin {
     /// empty: they do not.
     #[serde(rename = "p", default, skip_serializing_if = "is_default")]
     pub principal: String,
+}
+
+pub(super) fn batch_id(hash: &str) -> &str {
+    /// As many as an accessor has.
+    const CHARACTERS: usize = 24;
+    hash.get(..CHARACTERS).unwrap_or(hash)
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -168,6 +184,9 @@ impl TokenEntry {
             max_ttl_ms: 0,
             login: None,
             certificate_key: String::new(),
+            certificate_status: Vec::new(),
+            maker: Maker::default(),
+            wrapped_for: String::new(),
             shared: String::new(),
             released: false,
             is_mount_root: false,
@@ -199,6 +218,15 @@ impl TokenEntry {
     /// of key shares.
     pub fn has_lease(&self) -> bool {
         self.kind == TokenKind::Service && !self.released && self.path != ROOT_PATH
+    }
+
+    /// The accessor. A batch token has none, and is known by the beginning of its hash.
+    pub fn public_id<'a>(&'a self, hash: &'a str) -> &'a str {
+        if self.kind == TokenKind::Batch { batch_id(hash) } else { &self.accessor }
+    }
+
+    pub fn is_wrapping(&self) -> bool {
+        self.policies == [name::RESPONSE_WRAPPING]
     }
 
     pub fn is_root(&self) -> bool {

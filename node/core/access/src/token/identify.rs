@@ -9,6 +9,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use conclave_faults::{Bug, planted};
+use conclave_kernel::credential::{Maker, revocation};
+use conclave_kernel::plan::Requester;
 use conclave_kernel::stored::has_expired;
 use conclave_kernel::view::Stamp;
 use conclave_kernel::{Barrier, Error, View};
@@ -18,7 +20,7 @@ use quick_cache::sync::Cache;
 use super::acl_cache::AclCache;
 use super::ancestry::{self, Mac, Member, mac_of};
 use super::batch::{self, BATCH_TOKEN_BYTES_MAX};
-use super::entry::TokenEntry;
+use super::entry::{TokenEntry, TokenKind};
 use super::store::{self, token_key};
 use crate::identity::{EntityCache, ResolvedEntity};
 use crate::policy::Identity;
@@ -83,6 +85,26 @@ impl Identified {
         const_hex::encode(self.mac)
     }
 
+    /// The caller as engines know them. Nothing is stored of a batch token: its leases end with the token that made it.
+    pub fn requester<'a>(&'a self, hash: &'a str) -> Requester<'a> {
+        let (entry, is_batch) = (&self.entry, self.entry.kind == TokenKind::Batch);
+        Requester {
+            owner: if is_batch { entry.parent.as_deref().unwrap_or_default() } else { hash },
+            display_name: &entry.display_name,
+            expires_at_ms: self.expires_at_ms,
+            is_batch,
+            entity_id: &entry.entity_id,
+            login: entry.login.as_ref().map(|login| (login.mount_uuid.as_str(), login.subject.as_str())),
+            accessor: entry.public_id(hash),
+            made_by: Some(&entry.maker),
+        }
+    }
+
+    /// The caller as the maker of a credential.
+    pub fn maker(&self) -> Maker {
+        self.requester(&self.hash()).maker()
+    }
+
     pub fn is_orphan(&self) -> bool {
         self.entry.parent.is_none() || self.is_released
     }
@@ -111,6 +133,9 @@ pub fn identify(
     let mut preconditions = Vec::with_capacity(4);
     let (entry, parent, expires_at_ms) = if batch::is_batch(token) {
         let (entry, expires_at_ms) = batch::open(barrier, token, now_ms)?.ok_or(Error::Denied)?;
+        if batch::is_revoked(view, barrier, &const_hex::encode(mac), &entry)? {
+            return Err(Error::Denied);
+        }
         let parent = entry.parent.as_deref().map(mac_of).transpose()?;
         (Arc::new(entry), parent, expires_at_ms)
     } else {
@@ -121,11 +146,17 @@ pub fn identify(
     if entry.released || !is_bound_to(&entry, from) {
         return Err(Error::Denied);
     }
+    // Disabling the entity of a certificate's holder does not stop its logins, so one may slip past an offboarding.
+    if !entry.certificate_key.is_empty()
+        && revocation::covers(view, barrier, &[], &entry.maker, entry.created_ms)?
+    {
+        return Err(Error::Denied);
+    }
     let find = |mac| Ok(open(view, barrier, caches, now_ms, mac)?.map(|(member, _)| member));
     let ancestry = ancestry::follow(parent, find)?.ok_or(Error::Denied)?;
     let ancestors = ancestry.preconditions.len();
     preconditions.extend(ancestry.preconditions);
-    let resolved = resolved(view, barrier, caches, &entry.entity_id)?;
+    let resolved = resolved(view, barrier, caches, &entry)?;
     if let Some(resolved) = &resolved {
         preconditions.extend(resolved.preconditions.iter().cloned());
     }
@@ -153,13 +184,16 @@ fn resolved(
     view: &dyn View,
     barrier: &Barrier,
     caches: &TokenCaches,
-    entity_id: &str,
+    entry: &TokenEntry,
 ) -> Result<Option<Arc<ResolvedEntity>>, Error> {
-    if entity_id.is_empty() {
+    if entry.entity_id.is_empty() {
         return Ok(None);
     }
-    let found = caches.entities.resolve(view, barrier, entity_id)?;
-    found.filter(|resolved| !resolved.entity.disabled).map(Some).ok_or(Error::Denied)
+    let found = caches.entities.resolve(view, barrier, &entry.entity_id)?;
+    found
+        .filter(|resolved| !resolved.entity.disabled && resolved.entity.admits(entry.created_ms))
+        .map(Some)
+        .ok_or(Error::Denied)
 }
 
 fn open(

@@ -77,6 +77,11 @@ impl Method {
         matches!(self, Self::Gcp | Self::Azure).then_some(7)
     }
 
+    /// Whether one alias can log in with several roles.
+    pub fn lets_caller_choose_role(self) -> bool {
+        !matches!(self, Self::Userpass | Self::AppRole)
+    }
+
     /// Whether logins have a role, by which rate limits can count them.
     pub fn has_roles(self) -> bool {
         self != Self::Userpass

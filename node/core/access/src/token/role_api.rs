@@ -31,6 +31,10 @@ pub fn has_role(ctx: &Context<'_>, named: &str) -> Result<bool, Error> {
 
 pub fn read(ctx: &Context<'_>, named: &str) -> Result<Plan, Error> {
     let role = role::load(ctx.view, ctx.barrier, named)?.ok_or(Error::NotFound)?.value;
+    Ok(Reply::json(&show(&role)).into())
+}
+
+pub(super) fn show(role: &Role) -> Value {
     let aliases = Some(&role.allowed_entity_aliases).filter(|aliases| !aliases.is_empty());
     let mut data = json!({
         "allowed_entity_aliases": aliases,
@@ -59,7 +63,7 @@ pub fn read(ctx: &Context<'_>, named: &str) -> Result<Plan, Error> {
     if role.num_uses > 0 {
         data["token_num_uses"] = role.num_uses.into();
     }
-    Ok(Reply::json(&data).into())
+    data
 }
 
 fn shown_if(by_old_name: bool, ms: u64) -> u64 {

@@ -83,6 +83,8 @@ fn with_own(entry: TokenEntry, own: &TokenEntry) -> TokenEntry {
         uses_left: own.uses_left,
         bound_cidrs: own.bound_cidrs.clone(),
         certificate_key: own.certificate_key.clone(),
+        certificate_status: own.certificate_status.clone(),
+        maker: own.maker.clone(),
         ..entry
     }
 }

@@ -10,7 +10,7 @@ use conclave_proto::log::{Precondition, Txn};
 use serde::{Deserialize, Serialize};
 
 use super::ancestry::{self, Member, mac_of};
-use super::entry::TokenEntry;
+use super::entry::{TokenEntry, batch_id};
 use super::{batch, shared, text};
 
 /// A token as loaded from storage.
@@ -47,11 +47,17 @@ pub fn accessor_of(barrier: &Barrier, hash: &str) -> String {
     text::accessor(&barrier.accessor_mac(hash))
 }
 
+/// As [`TokenEntry::public_id`], from the text alone: so also for a token that has ended.
+pub fn public_id(barrier: &Barrier, token: &str) -> String {
+    let hash = barrier.token_hash(token.as_bytes());
+    if batch::is_batch(token) { batch_id(&hash).to_owned() } else { accessor_of(barrier, &hash) }
+}
+
 pub fn token_key(barrier: &Barrier, hash: &str) -> Vec<u8> {
     key_at(barrier, &accessor_of(barrier, hash))
 }
 
-fn key_at(barrier: &Barrier, accessor: &str) -> Vec<u8> {
+pub fn key_at(barrier: &Barrier, accessor: &str) -> Vec<u8> {
     barrier.key(Kind::Token, [accessor])
 }
 
@@ -114,6 +120,9 @@ pub fn find_token(
         return find(view, barrier, &hash, now_ms);
     }
     let Some((entry, expires_at_ms)) = batch::open(barrier, token, now_ms)? else { return Ok(None) };
+    if batch::is_revoked(view, barrier, &hash, &entry)? {
+        return Ok(None);
+    }
     with_ancestry(view, barrier, now_ms, StoredToken::alone(hash, Arc::new(entry), expires_at_ms))
 }
 

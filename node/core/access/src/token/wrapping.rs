@@ -1,5 +1,6 @@
 //! Wrapping tokens, each of which returns one wrapped response.
 
+use conclave_kernel::credential::Maker;
 use conclave_kernel::{Context, Error};
 use conclave_proto::log::Txn;
 use conclave_proto::secret::Secret;
@@ -22,6 +23,8 @@ pub fn plan_wrapping_token(
     txn: &mut Txn,
     path: &str,
     ttl_ms: u64,
+    holder: &str,
+    maker: Maker,
 ) -> Result<WrappingToken, Error> {
     let token = text::service(ctx.rng);
     let hash = ctx.barrier.token_hash(token.expose().as_bytes());
@@ -30,6 +33,8 @@ pub fn plan_wrapping_token(
         ttl_ms,
         explicit_max_ttl_ms: ttl_ms,
         uses_left: 1,
+        wrapped_for: holder.to_owned(),
+        maker,
         display_name: "token".to_owned(),
         ..TokenEntry::new(accessor.clone(), vec![RESPONSE_WRAPPING.to_owned()], path, ctx.now_ms)
     };

@@ -26,6 +26,7 @@ use crate::due::{self, Entry, Item};
 use crate::error::Error;
 use crate::external_change::INTENT_MS;
 use crate::failing::{self, Failure, Work};
+use crate::maker::Maker;
 use crate::mount::Mount;
 use crate::plan::{ReplyLease, Requester};
 use crate::scan::scan;
@@ -50,6 +51,11 @@ pub struct SecretLease {
     pub group: String,
     /// The keyed hash of the token that ends it; empty: none does.
     pub owner: String,
+    /// The ID of that token's entity; empty: none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub holder: String,
+    #[serde(default, skip_serializing_if = "Maker::is_unknown")]
+    pub maker: Maker,
     /// Unix milliseconds of the cluster's time, as all times here.
     pub issued_ms: u64,
     #[serde(default, skip_serializing_if = "is_zero")]
@@ -231,6 +237,8 @@ fn admit(
             mount_uuid: mount.uuid().to_owned(),
             group: new.group.to_owned(),
             owner: requester.owner.to_owned(),
+            holder: requester.entity_id.to_owned(),
+            maker: requester.maker(),
             issued_ms: ctx.now_ms,
             renewed_ms: 0,
             expires_ms,
@@ -262,21 +270,26 @@ pub fn activate(
     requester: &Requester<'_>,
     id: &str,
 ) -> Result<ReplyLease, Error> {
-    activate_until(ctx, txn, requester, id, None)
+    activate_until(ctx, txn, requester, id, None, "")
 }
 
 /// As [`activate`]. If the secret expires by itself at `ends_ms`, the lease ends then at the latest, and cannot be renewed.
+/// A keyed hash of `handed_out` is kept, by which a leaked password leads to its lease.
 pub fn activate_until(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
     requester: &Requester<'_>,
     id: &str,
     ends_ms: Option<u64>,
+    handed_out: &str,
 ) -> Result<ReplyLease, Error> {
     let found = find(ctx.view, ctx.barrier, id)?.filter(|found| found.lease.state == State::Intended);
     let mut found = found.ok_or(Error::Denied)?;
     if let Some(ends_ms) = ends_ms {
         (found.lease.expires_ms, found.lease.renewable) = (found.lease.expires_ms.min(ends_ms), false);
+    }
+    if let Some(data) = found.lease.data.as_object_mut().filter(|_| !handed_out.is_empty()) {
+        data.insert("secret_mac".to_owned(), ctx.barrier.token_hash(handed_out.trim().as_bytes()).into());
     }
     let due_ms = active_until_ms(&found.lease, requester);
     found.lease.state = State::Active;

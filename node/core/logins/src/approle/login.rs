@@ -74,6 +74,8 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     plan.txn.require(id_key, by_id.revision);
     plan.txn.require(named::key::<role::Role>(ctx, mount.uuid(), &name), found.revision);
     if let Some(secret_id) = &secret_id {
+        let used = &secret_id.stored.value;
+        plan.token.entry.maker = used.maker.through(&used.accessor);
         secret_id::plan_use(ctx, &mut plan.txn, mount, role, secret_id)?;
     }
     Ok(plan)

@@ -2,6 +2,7 @@
 
 pub mod clear;
 mod login;
+mod record_types;
 mod role;
 mod role_field;
 mod schema;
@@ -12,9 +13,10 @@ mod tests;
 
 use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubject};
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
-use conclave_kernel::backend::Endpoint;
 use conclave_kernel::backend::endpoint::{on, with_effects};
 use conclave_kernel::backend::schema::PAGE;
+use conclave_kernel::backend::{Endpoint, RecordType};
+use conclave_kernel::credential::CredentialType;
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::{Context, Error, Mount, Reply, Request};
 
@@ -119,6 +121,14 @@ impl LoginMethod for AppRole {
 
     fn endpoints(&self) -> &'static [Endpoint] {
         ENDPOINTS
+    }
+
+    fn record_types(&self) -> &'static [RecordType] {
+        record_types::RECORD_TYPES
+    }
+
+    fn credential_types(&self) -> &'static [CredentialType] {
+        record_types::CREDENTIAL_TYPES
     }
 
     fn each_subject(&self, ctx: &Context<'_>, mount: &Mount, visit: VisitSubject<'_>) -> Result<(), Error> {

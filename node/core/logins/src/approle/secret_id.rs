@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use conclave_kernel::context::new_uuid;
+use conclave_kernel::credential::Maker;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Barrier, Context, Error, Mount, Stored, stored};
@@ -40,6 +41,8 @@ pub struct SecretId {
     /// Networks that its tokens can be used from, within those of the role; empty: the role's.
     #[serde(default)]
     pub token_bound_cidrs: Vec<IpNet>,
+    #[serde(default, skip_serializing_if = "Maker::is_unknown")]
+    pub maker: Maker,
 }
 
 impl fmt::Debug for SecretId {
@@ -65,7 +68,7 @@ pub fn hash(barrier: &Barrier, role: &Role, secret_id: &str) -> String {
     barrier.token_hash(format!("\0secret-id/{}/{secret_id}", role.uid).as_bytes())
 }
 
-fn key(barrier: &Barrier, mount: &Mount, role: &Role, hash: &str) -> Vec<u8> {
+pub fn key(barrier: &Barrier, mount: &Mount, role: &Role, hash: &str) -> Vec<u8> {
     barrier.key(Kind::SecretId, [mount.uuid(), &role.uid, hash])
 }
 
@@ -85,6 +88,7 @@ impl SecretId {
             metadata: BTreeMap::new(),
             cidr_list: Vec::new(),
             token_bound_cidrs: Vec::new(),
+            maker: Maker::default(),
         }
     }
 
@@ -104,7 +108,7 @@ impl SecretId {
         })
     }
 
-    fn ends_ms(&self) -> u64 {
+    pub fn ends_ms(&self) -> u64 {
         if self.ttl_s == 0 { 0 } else { self.created_ms.saturating_add(self.ttl_s * MS_PER_S) }
     }
 }
@@ -207,9 +211,13 @@ pub fn plan_use(
 
 /// Deletes a secret ID.
 pub fn delete(ctx: &Context<'_>, txn: &mut Txn, mount: &Mount, role: &Role, found: &SecretIdEntry) {
-    let key = key(ctx.barrier, mount, role, &found.hash);
-    txn.require(key.clone(), found.stored.revision);
-    txn.delete(key);
+    txn.require(key(ctx.barrier, mount, role, &found.hash), found.stored.revision);
+    revoke(ctx, txn, mount, role, found);
+}
+
+/// Deletes a secret ID even if it is used meanwhile.
+pub fn revoke(ctx: &Context<'_>, txn: &mut Txn, mount: &Mount, role: &Role, found: &SecretIdEntry) {
+    txn.delete(key(ctx.barrier, mount, role, &found.hash));
     txn.delete(accessor_key(ctx.barrier, mount, role, &found.stored.value.accessor));
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use conclave_access::params::{lifetime_s, nets};
 use conclave_kernel::context::new_uuid;
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, Stored, fields, paging};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, Stored, fields, paging, restore};
 use ipnet::IpNet;
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
@@ -26,7 +26,7 @@ pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     let name = &named::in_path(request)?;
     let role = named::load::<Role>(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?;
     let secret_id = Zeroizing::new(new_uuid(ctx));
-    make(ctx, mount, name, &role, &secret_id, request.body)
+    make(ctx, mount, name, &role, &secret_id, request)
 }
 
 pub fn register(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
@@ -36,7 +36,7 @@ pub fn register(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> 
     if secret_id.len() > SECRET_ID_BYTES_MAX {
         return Err(Error::invalid(format!("a secret_id has at most {SECRET_ID_BYTES_MAX} bytes")));
     }
-    make(ctx, mount, name, &role, &secret_id, request.body)
+    make(ctx, mount, name, &role, &secret_id, request)
 }
 
 pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
@@ -61,7 +61,13 @@ pub fn destroy_by_id(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>
     let role = existing_role(ctx, mount, name)?;
     let hash = secret_id::hash(ctx.barrier, &role.value, &secret_id);
     let found = secret_id::load(ctx, mount, &role.value, &hash)?;
-    Ok(destroy(ctx, mount, &role.value, found))
+    let mut plan = destroy(ctx, mount, &role.value, found);
+    restore::end_rolled_back(
+        ctx.view,
+        &mut plan.txn,
+        &secret_id::key(ctx.barrier, mount, &role.value, &hash),
+    )?;
+    Ok(plan)
 }
 
 pub fn look_up_accessor(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
@@ -116,8 +122,9 @@ fn make(
     name: &str,
     role: &Stored<Role>,
     secret_id: &str,
-    body: &Map<String, Value>,
+    request: &Request<'_>,
 ) -> Result<Plan, Error> {
+    let body = request.body;
     let Stored { revision, value: role, .. } = role;
     if !role.bind_secret_id {
         return Err(Error::invalid("bind_secret_id is not set on the role"));
@@ -139,6 +146,7 @@ fn make(
         metadata: metadata(body)?,
         cidr_list,
         token_bound_cidrs,
+        maker: request.requester.maker(),
         ..SecretId::new(ctx, uses, ttl_s)
     };
     let mut txn = mount.guarded_txn(ctx);

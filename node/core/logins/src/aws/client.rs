@@ -5,6 +5,7 @@ use std::fmt;
 
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_call::{ExternalRequest, Task, is_secret};
+use conclave_kernel::object::ObjectType;
 use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, Stored, fields, stored};
 use conclave_proto::aws_partition::{self, GLOBAL_STS_HOST, Partition};
 use conclave_proto::aws_signature::Key;
@@ -83,10 +84,31 @@ pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<Option<Stored<ClientConf
     }
 }
 
+pub const OBJECT: ObjectType = ObjectType {
+    patterns: &["config/client"],
+    read: |_, source| {
+        let mut config: ClientConfig = source.parse()?;
+        let object = crate::objects::settings("config/client", &config, show(&config));
+        config.secret_key.clear();
+        Ok(vec![object.with_password(&config)])
+    },
+    put_back: |ctx, earlier| {
+        let mut config: ClientConfig = earlier.parse()?;
+        if let Some(present) = earlier.present::<ClientConfig>(ctx)? {
+            (config.access_key, config.secret_key) = (present.access_key, present.secret_key);
+        }
+        earlier.put(ctx, &config)
+    },
+};
+
 pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
     let config = load(ctx, mount)?.ok_or(Error::NotFound)?.value;
+    Ok(Reply::json(&show(&config)).into())
+}
+
+fn show(config: &ClientConfig) -> Value {
     let headers = Some(&config.allowed_sts_header_values).filter(|headers| !headers.is_empty());
-    Ok(Reply::json(&json!({
+    json!({
         "access_key": config.access_key,
         "allowed_sts_header_values": headers,
         "endpoint": "",
@@ -97,8 +119,7 @@ pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
         "sts_endpoint": config.sts_endpoint,
         "sts_region": config.sts_region,
         "use_sts_region_from_client": config.use_sts_region_from_client,
-    }))
-    .into())
+    })
 }
 
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use conclave_kernel::crypto::Kind;
+use conclave_kernel::object::{self, ObjectType};
 use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, Stored, fields, stored};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -103,16 +104,28 @@ pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<Option<Stored<IdentityCo
     }
 }
 
+pub const OBJECT: ObjectType = ObjectType {
+    patterns: &["config/identity"],
+    read: |_, source| {
+        let config: IdentityConfig = source.parse()?;
+        Ok(vec![crate::objects::settings("config/identity", &config, show(&config))])
+    },
+    put_back: object::put_unchanged,
+};
+
 pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
     let config = load(ctx, mount)?.map(|found| found.value).unwrap_or_default();
+    Ok(Reply::json(&show(&config)).into())
+}
+
+fn show(config: &IdentityConfig) -> Value {
     let ec2_metadata = if config.ec2_tells_nothing { &[][..] } else { &METADATA_DEFAULT[..] };
-    Ok(Reply::json(&json!({
+    json!({
         "ec2_alias": EC2_ALIAS,
         "ec2_metadata": ec2_metadata,
         "iam_alias": config.iam_alias.name(),
         "iam_metadata": config.metadata_names(),
-    }))
-    .into())
+    })
 }
 
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {

@@ -97,7 +97,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, name: &str, request: &Request
 }
 
 impl Role {
-    fn show(&self) -> Map<String, Value> {
+    pub fn show(&self) -> Map<String, Value> {
         let mut shown = Map::new();
         self.params.show(&mut shown);
         self.old_names.show(&mut shown);

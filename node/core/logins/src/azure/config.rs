@@ -1,6 +1,7 @@
 //! The settings of a mount: whose tokens it trusts, and what they must be for.
 
 use conclave_kernel::crypto::Kind;
+use conclave_kernel::object::{self, ObjectType};
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, fields};
 use conclave_keys::jose::document::WELL_KNOWN;
 use serde::{Deserialize, Serialize};
@@ -48,8 +49,21 @@ impl Config {
     }
 }
 
+pub const OBJECT: ObjectType = ObjectType {
+    patterns: &["config"],
+    read: |_, source| {
+        let config: Config = source.parse()?;
+        Ok(vec![crate::objects::settings("config", &config, show(&config))])
+    },
+    put_back: object::put_unchanged,
+};
+
 pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
     let config = named::load::<Config>(ctx, mount.uuid(), CONFIG)?.ok_or(Error::NotFound)?.value;
+    Ok(Reply::json(&show(&config)).into())
+}
+
+fn show(config: &Config) -> Value {
     let mut shown = json!({
         "tenant_id": config.tenant_id,
         "resource": config.resource,
@@ -57,9 +71,9 @@ pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
         "client_id": config.client_id,
     });
     if !config.authority_host.is_empty() {
-        shown["authority_host"] = config.authority_host.into();
+        shown["authority_host"] = config.authority_host.as_str().into();
     }
-    Ok(Reply::json(&shown).into())
+    shown
 }
 
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {

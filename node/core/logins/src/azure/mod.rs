@@ -11,18 +11,22 @@ pub mod tests;
 
 use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubject};
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
-use conclave_kernel::backend::Endpoint;
 use conclave_kernel::backend::endpoint::{on, with_effects};
 use conclave_kernel::backend::schema::PAGE;
+use conclave_kernel::backend::{Class, Endpoint, RecordType};
+use conclave_kernel::credential::CredentialType;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::object::{self, ObjectType};
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
+use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error, Mount, Request};
 
 use self::config::Config;
 use self::role::Role;
-use crate::named;
 use crate::outcome::LoginOutcome;
 use crate::platform::CONFIG;
 use crate::schema::{OLD_CIDRS, OLD_PERIOD, OLD_TTLS, OLD_USES, TOKEN};
+use crate::{named, objects};
 
 pub struct Azure;
 
@@ -64,6 +68,22 @@ const ENDPOINTS: &[Endpoint] = &[
     .fields(&[schema::ROLE, TOKEN, OLD_TTLS, OLD_PERIOD, OLD_CIDRS, OLD_USES]),
 ];
 
+const RECORD_TYPES: &[RecordType] = &[
+    RecordType::new(
+        Kind::AzureConfig,
+        objects::SETTINGS,
+        Class::Configuration(&config::OBJECT, Merge::Backup),
+    ),
+    RecordType::new(Kind::AzureRole, objects::ROLES, Class::Configuration(&ROLE, Merge::Backup))
+        .with_references(objects::role_references),
+];
+
+const ROLE: ObjectType = ObjectType {
+    patterns: objects::ROLE_PATTERNS,
+    read: |_, source| objects::role(source, Role::show),
+    put_back: object::put_unchanged,
+};
+
 impl LoginMethod for Azure {
     fn kind(&self) -> Method {
         Method::Azure
@@ -71,6 +91,14 @@ impl LoginMethod for Azure {
 
     fn endpoints(&self) -> &'static [Endpoint] {
         ENDPOINTS
+    }
+
+    fn record_types(&self) -> &'static [RecordType] {
+        RECORD_TYPES
+    }
+
+    fn credential_types(&self) -> &'static [CredentialType] {
+        &[]
     }
 
     fn each_subject(&self, ctx: &Context<'_>, mount: &Mount, visit: VisitSubject<'_>) -> Result<(), Error> {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use conclave_kernel::crypto::Kind;
+use conclave_kernel::object::{self, ObjectType};
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, fields};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -64,8 +65,21 @@ pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<(Config, u64), Error> {
     Ok(found.map_or_else(|| (default(), 0), |found| (found.value, found.revision)))
 }
 
+pub const OBJECT: ObjectType = ObjectType {
+    patterns: &["config"],
+    read: |_, source| {
+        let config: Config = source.parse()?;
+        Ok(vec![crate::objects::settings("config", &config, show(&config))])
+    },
+    put_back: object::put_unchanged,
+};
+
 pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
     let (config, _) = load(ctx, mount)?;
+    Ok(Reply::json(&show(&config)).into())
+}
+
+fn show(config: &Config) -> Value {
     let mut shown = json!({ "iam_metadata": config.iam_metadata, "gce_metadata": config.gce_metadata });
     if config.alias_by_instance {
         shown["gce_alias"] = "instance_id".into();
@@ -73,7 +87,7 @@ pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
     if !config.endpoints.is_empty() {
         shown["custom_endpoint"] = json!(config.endpoints);
     }
-    Ok(Reply::json(&shown).into())
+    shown
 }
 
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {

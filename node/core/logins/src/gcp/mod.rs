@@ -11,16 +11,20 @@ pub mod tests;
 
 use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubject};
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
-use conclave_kernel::backend::Endpoint;
 use conclave_kernel::backend::endpoint::{on, with_effects};
 use conclave_kernel::backend::schema::PAGE;
+use conclave_kernel::backend::{Class, Endpoint, RecordType};
+use conclave_kernel::credential::CredentialType;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::object::ObjectType;
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
+use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error, Mount, Request, stored};
 
 pub use self::role::Role;
-use crate::named;
 use crate::outcome::LoginOutcome;
 use crate::schema::{OLD_CIDRS, OLD_PERIOD, OLD_TTLS, OLD_USES, TOKEN};
+use crate::{named, objects};
 
 pub struct Gcp;
 
@@ -75,6 +79,25 @@ const ENDPOINTS: &[Endpoint] = &[
     .fields(&[schema::ACCOUNTS]),
 ];
 
+const RECORD_TYPES: &[RecordType] = &[
+    RecordType::new(Kind::GcpConfig, objects::SETTINGS, Class::Configuration(&config::OBJECT, Merge::Backup)),
+    RecordType::new(Kind::GcpRole, objects::ROLES, Class::Configuration(&ROLE, Merge::Backup))
+        .with_references(objects::role_references),
+];
+
+const ROLE: ObjectType = ObjectType {
+    patterns: objects::ROLE_PATTERNS,
+    read: |_, source| objects::role(source, Role::show),
+    put_back: |ctx, earlier| {
+        let mut role: Role = earlier.parse()?;
+        // The ID decides the entity of its logins.
+        if let Some(present) = earlier.present::<Role>(ctx)? {
+            role.role_id = present.role_id;
+        }
+        earlier.put(ctx, &role)
+    },
+};
+
 impl LoginMethod for Gcp {
     fn kind(&self) -> Method {
         Method::Gcp
@@ -82,6 +105,14 @@ impl LoginMethod for Gcp {
 
     fn endpoints(&self) -> &'static [Endpoint] {
         ENDPOINTS
+    }
+
+    fn record_types(&self) -> &'static [RecordType] {
+        RECORD_TYPES
+    }
+
+    fn credential_types(&self) -> &'static [CredentialType] {
+        &[]
     }
 
     fn each_subject(&self, ctx: &Context<'_>, mount: &Mount, visit: VisitSubject<'_>) -> Result<(), Error> {

@@ -4,6 +4,7 @@
 use conclave_access::method;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_call::{Halt, holds_authorities, is_url};
+use conclave_kernel::object::ObjectType;
 use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, Request, Stored, fields, stored};
 use conclave_keys::jose::document::{FetchError, Library, WELL_KNOWN};
 use conclave_keys::jose::{Algorithm, Key};
@@ -80,6 +81,34 @@ pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<Option<Stored<Config>>, 
         config => Ok(config),
     }
 }
+
+pub const OBJECT: ObjectType = ObjectType {
+    patterns: &["config"],
+    read: |_, source| {
+        let mut config: Config = source.parse()?;
+        let object = crate::objects::settings("config", &config, config.show());
+        if let Some(client) = &mut config.client {
+            client.secret.clear();
+        }
+        Ok(vec![object.with_password(&config)])
+    },
+    put_back: |ctx, earlier| {
+        let mut config: Config = earlier.parse()?;
+        if let Some(present) = earlier.present::<Config>(ctx)? {
+            // The present secret must not be sent to another provider.
+            let provider = |config: &Config| config.show().remove("oidc_discovery_url");
+            if config.client.is_some()
+                && (present.client.is_none() || provider(&config) != provider(&present))
+            {
+                return Err(Error::invalid(
+                    "that version has another provider: write it again, with its oidc_client_secret",
+                ));
+            }
+            config.client = config.client.and(present.client);
+        }
+        earlier.put(ctx, &config)
+    },
+};
 
 /// The settings without the client secret, and whether the provider's discovery document can be
 /// read.

@@ -15,17 +15,22 @@ mod tests;
 
 use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubject};
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
-use conclave_kernel::backend::Endpoint;
 use conclave_kernel::backend::endpoint::{on, with_effects};
 use conclave_kernel::backend::schema::PAGE;
+use conclave_kernel::backend::{Class, Endpoint, RecordType};
+use conclave_kernel::credential::CredentialType;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::object::{self, ObjectType, Source};
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
-use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request};
+use conclave_kernel::reference::Reference;
+use conclave_kernel::restore::Merge;
+use conclave_kernel::{Context, Error, Mount, MountTable, PlanOutcome, Request};
 
 pub use self::config::since_format;
 use self::role::Role;
-use crate::named;
 use crate::outcome::LoginOutcome;
 use crate::schema::{OLD_CIDRS, OLD_PERIOD, OLD_TTLS, OLD_USES, TOKEN};
+use crate::{named, objects};
 
 /// With the name that it is mounted by.
 pub struct Jwt(pub Method);
@@ -93,6 +98,32 @@ fn kind(mount: &Mount) -> Result<Method, Error> {
     Method::of(mount).ok_or(Error::NotFound)
 }
 
+const RECORD_TYPES: &[RecordType] = &[
+    RecordType::new(Kind::JwtConfig, objects::SETTINGS, Class::Configuration(&config::OBJECT, Merge::Backup))
+        .with_references(default_role),
+    RecordType::new(Kind::JwtRole, objects::ROLES, Class::Configuration(&ROLE, Merge::Backup))
+        .with_references(objects::role_references),
+];
+
+const ROLE: ObjectType = ObjectType {
+    patterns: objects::ROLE_PATTERNS,
+    read: |_, source| objects::role(source, Role::show),
+    put_back: object::put_unchanged,
+};
+
+fn default_role(
+    ctx: &Context<'_>,
+    table: &MountTable,
+    source: &Source<'_>,
+) -> Result<Vec<(String, Reference)>, Error> {
+    let Ok(name) = conclave_access::method::subject(&source.parse::<config::Config>()?.default_role) else {
+        return Ok(Vec::new());
+    };
+    let (mount, exists) =
+        (objects::mount_path(table, source), named::load::<Role>(ctx, source.mount_uuid, &name)?.is_some());
+    Ok(vec![(format!("{mount}config"), Reference::object("role", format!("{mount}role/{name}"), exists))])
+}
+
 impl LoginMethod for Jwt {
     fn kind(&self) -> Method {
         self.0
@@ -100,6 +131,14 @@ impl LoginMethod for Jwt {
 
     fn endpoints(&self) -> &'static [Endpoint] {
         ENDPOINTS
+    }
+
+    fn record_types(&self) -> &'static [RecordType] {
+        RECORD_TYPES
+    }
+
+    fn credential_types(&self) -> &'static [CredentialType] {
+        &[]
     }
 
     fn each_subject(&self, ctx: &Context<'_>, mount: &Mount, visit: VisitSubject<'_>) -> Result<(), Error> {

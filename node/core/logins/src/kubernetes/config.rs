@@ -2,6 +2,7 @@
 
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_call::{Halt, holds_authorities, is_secret, is_url};
+use conclave_kernel::object::ObjectType;
 use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, Request, Stored, fields, stored};
 use conclave_keys::jose::Key;
 use serde::{Deserialize, Serialize};
@@ -55,9 +56,36 @@ pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<Option<Stored<Config>>, 
     }
 }
 
+pub const OBJECT: ObjectType = ObjectType {
+    patterns: &["config"],
+    read: |_, source| {
+        let mut config: Config = source.parse()?;
+        let object = crate::objects::settings("config", &config, show(&config));
+        config.reviewer_token.clear();
+        Ok(vec![object.with_password(&config)])
+    },
+    put_back: |ctx, earlier| {
+        let mut config: Config = earlier.parse()?;
+        if let Some(present) = earlier.present::<Config>(ctx)? {
+            // The present token must not be sent to another server.
+            if config.host != present.host && !present.reviewer_token.is_empty() {
+                return Err(Error::invalid(
+                    "that version has another kubernetes_host: write it again, with its token_reviewer_jwt",
+                ));
+            }
+            config.reviewer_token = present.reviewer_token;
+        }
+        earlier.put(ctx, &config)
+    },
+};
+
 /// The settings, without the token.
 pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
     let config = load(ctx, mount)?.ok_or(Error::NotFound)?.value;
+    Ok(Reply::json(&show(&config)).into())
+}
+
+fn show(config: &Config) -> Value {
     let mut shown = json!({
         "disable_iss_validation": !config.checks_issuer,
         "disable_local_ca_jwt": config.disable_local_ca_jwt,
@@ -69,9 +97,9 @@ pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
     });
     if config.disable_token_review || !config.jwks_url.is_empty() {
         shown["disable_token_review"] = config.disable_token_review.into();
-        shown["jwks_url"] = config.jwks_url.into();
+        shown["jwks_url"] = config.jwks_url.as_str().into();
     }
-    Ok(Reply::json(&shown).into())
+    shown
 }
 
 /// Replaces the settings. Missing ones must be available from the pod that this node runs in.

@@ -66,6 +66,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         warnings: body_warnings(request.body, &[LOGIN]),
     };
     let mut plan = plan_login(ctx, mount, accepted)?;
+    plan.token.entry.maker = user.value.maker.through("");
     plan.txn.require(named::key::<user::User>(ctx, mount.uuid(), &name), user.revision);
     failures::forget(ctx, mount, &name, &counted, &mut plan.txn);
     Ok(LoginOutcome::Accepted(plan))

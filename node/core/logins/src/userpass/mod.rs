@@ -3,6 +3,7 @@
 mod failures;
 pub mod locked;
 mod login;
+mod record_types;
 mod schema;
 #[cfg(test)]
 mod tests;
@@ -11,9 +12,10 @@ mod user;
 use conclave_access::login::policies_of;
 use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubject};
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
-use conclave_kernel::backend::Endpoint;
 use conclave_kernel::backend::endpoint::{on, with_effects};
 use conclave_kernel::backend::schema::PAGE;
+use conclave_kernel::backend::{Endpoint, RecordType};
+use conclave_kernel::credential::CredentialType;
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::{Context, Error, Mount};
 
@@ -82,6 +84,14 @@ impl LoginMethod for Userpass {
 
     fn endpoints(&self) -> &'static [Endpoint] {
         ENDPOINTS
+    }
+
+    fn record_types(&self) -> &'static [RecordType] {
+        record_types::RECORD_TYPES
+    }
+
+    fn credential_types(&self) -> &'static [CredentialType] {
+        record_types::CREDENTIAL_TYPES
     }
 
     fn subject_folder(&self) -> &'static str {

@@ -2,9 +2,10 @@
 
 use conclave_access::old_names::OldNames;
 use conclave_access::params::TokenParams;
+use conclave_kernel::credential::Maker;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::password_hash::{PasswordDone, PasswordWork, StoredHash};
-use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, fields};
+use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, fields, restore};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -17,6 +18,12 @@ use crate::named::{self, Named};
 pub struct User {
     version: u32,
     pub hash: StoredHash,
+    /// Who has set the password.
+    #[serde(default, skip_serializing_if = "Maker::is_unknown")]
+    pub maker: Maker,
+    /// Tells it from an earlier user of the same name. Unix milliseconds; 0: an earlier release has created it.
+    #[serde(default)]
+    pub created_ms: u64,
     pub params: TokenParams,
     /// The deprecated field names that a client used; responses have them too.
     #[serde(default)]
@@ -94,6 +101,8 @@ pub fn write(
         (None, PasswordInput::Hash(hash)) => User {
             version: User::VERSION,
             hash: hash.clone(),
+            maker: Maker::default(),
+            created_ms: ctx.now_ms,
             params: TokenParams::default(),
             old_names: OldNames::default(),
         },
@@ -108,7 +117,7 @@ pub fn write(
     let has_new = match given {
         PasswordInput::Work(work) => return Ok(PlanOutcome::needs(work)),
         PasswordInput::Hash(hash) => {
-            user.hash = hash;
+            (user.hash, user.maker) = (hash, request.requester.maker());
             true
         }
         PasswordInput::Nothing => false,
@@ -133,7 +142,7 @@ pub fn write_password(
         PasswordInput::Work(work) => return Ok(PlanOutcome::needs(work)),
         PasswordInput::Hash(hash) => hash,
     };
-    let user = User { hash, ..found.value };
+    let user = User { hash, maker: request.requester.maker(), ..found.value };
     let mut txn = put(ctx, mount, name, found.revision, &user)?;
     txn.delete(failures::key(ctx.barrier, mount.uuid(), name));
     Ok(done(txn, Vec::new()))
@@ -168,7 +177,9 @@ pub fn change_own_password(
         failures::add(ctx, mount, name, &counted, &mut txn)?;
         return Ok(PlanOutcome::Denied(txn, Error::invalid("the current password is wrong")));
     };
-    let mut txn = put(ctx, mount, name, found.revision, &User { hash, ..found.value })?;
+    // Else a user that somebody has made for themselves could shake its maker off.
+    let maker = Maker { chain: request.requester.maker().chain, ..found.value.maker.clone() };
+    let mut txn = put(ctx, mount, name, found.revision, &User { hash, maker, ..found.value })?;
     failures::forget(ctx, mount, name, &counted, &mut txn);
     Ok(done(txn, Vec::new()))
 }
@@ -192,7 +203,9 @@ pub fn write_policies(
 /// Deletes a user, and the count of wrong passwords. It is no error if there is no such user.
 pub fn delete(ctx: &mut Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
     let Some(found) = named::load::<User>(ctx, mount.uuid(), name)? else {
-        return Ok(Reply::no_content().into());
+        let mut txn = Txn::default();
+        restore::end_rolled_back(ctx.view, &mut txn, &named::key::<User>(ctx, mount.uuid(), name))?;
+        return Ok(Plan { txn, reply: Reply::no_content() });
     };
     let mut txn = mount.guarded_txn(ctx);
     let key = named::key::<User>(ctx, mount.uuid(), name);

@@ -7,7 +7,7 @@ use super::super::Label::{Identity, Policy, TokenLookup, TokenRevoke};
 use super::super::row::Format::Any;
 use super::super::row::{Route, route};
 use super::{CURSOR, SORTED_PAGE};
-use crate::service::plan::review;
+use crate::service::plan::{access_review, review};
 
 pub(super) const ROUTES: &[Route] = &[
     route(
@@ -16,11 +16,11 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/access/who/{path}",
         "List the users, roles, groups, entities and tokens that may reach a path, and by which rules.",
     )
-    .reply(review::who_reaches)
+    .reply(access_review::who_reaches)
     .parameters(&[WHO, SORTED_PAGE])
     .scanning(),
     route(Policy, &[Read], "sys/access/of/{path}", "List all that a user, role, group or entity may reach.")
-        .reply(review::access_of)
+        .reply(access_review::access_of)
         .parameters(&[ACCESS_OF, SORTED_PAGE])
         .in_lower_case()
         .scanning(),
@@ -53,7 +53,7 @@ pub(super) const ROUTES: &[Route] = &[
         Identity,
         &[Write],
         "identity/offboard/{path}",
-        "End a person's logins, tokens, leases, second factors and entity, and list the secrets that they \
+        "End a person's logins, credentials and entity, and list what they have made for others and the secrets that they \
          could read.",
     )
     .plan(Any, review::offboard)
@@ -77,5 +77,6 @@ const TOKEN_FILTER: &[Field] = &[
 ];
 const OFFBOARD: &[Field] = &[
     boolean("dry_run", "Report what would end, and change nothing."),
+    boolean("revoke_created", "Also end the credentials that the person has made for others."),
     text("mount", "The auth mount of the user that is meant, if several have the name."),
 ];

@@ -1,0 +1,65 @@
+//! Entities that were deleted or merged. Certificates and keys outlive them, and are found by the person's name through these records.
+
+use conclave_kernel::credential::revocation;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::{Barrier, Context, Error, View, format, stored};
+use conclave_proto::log::Txn;
+
+use super::name::normal;
+use super::record::Entity;
+
+/// After a year, only the ID finds what is left.
+const KEPT_MS: u64 = 366 * 86_400_000;
+/// That one search finds at most.
+const FOUND_MAX: usize = 10_000;
+
+pub(super) fn put(ctx: &mut Context<'_>, txn: &mut Txn, entity: &Entity) -> Result<(), Error> {
+    if ctx.view.format() < format::HISTORY {
+        return Ok(());
+    }
+    let mut former = entity.clone();
+    former.metadata.clear();
+    for alias in &mut former.aliases {
+        alias.metadata.retain(|name, _| name == "role");
+        alias.custom_metadata.clear();
+    }
+    let (key, until_ms) = (key(ctx.barrier, &entity.id), ctx.now_ms + KEPT_MS);
+    stored::put(ctx, txn, &key, &entity.id, &former, until_ms)
+}
+
+fn key(barrier: &Barrier, id: &str) -> Vec<u8> {
+    barrier.key(Kind::FormerEntity, [id])
+}
+
+pub fn load(view: &dyn View, barrier: &Barrier, id: &str) -> Result<Option<Entity>, Error> {
+    Ok(stored::load(view, barrier, &key(barrier, id), 0)?.map(|found| found.value))
+}
+
+pub fn is_offboarded(view: &dyn View, barrier: &Barrier, id: &str) -> Result<bool, Error> {
+    Ok(revocation::load(view, barrier, id)?.is_some())
+}
+
+/// Reads all of them.
+pub fn select(ctx: &Context<'_>, is_meant: &dyn Fn(&Entity) -> bool) -> Result<Vec<Entity>, Error> {
+    let mut found = Vec::new();
+    stored::each(ctx.view, ctx.barrier, Kind::FormerEntity, ctx.now_ms, |entity: Entity| {
+        found.extend(Some(entity).filter(is_meant));
+        if found.len() > FOUND_MAX {
+            return Err(Error::TooLarge(format!("more than {FOUND_MAX} deleted entities had this name")));
+        }
+        Ok(())
+    })?;
+    Ok(found)
+}
+
+/// Those with this ID, name or alias; or only those with this alias at one mount.
+pub fn named(ctx: &Context<'_>, name: &str, mount_accessor: Option<&str>) -> Result<Vec<Entity>, Error> {
+    let name = normal(name);
+    select(ctx, &|entity| match mount_accessor {
+        Some(accessor) => entity.alias_at(accessor).is_some_and(|alias| normal(&alias.name) == name),
+        None => {
+            let aliases = entity.aliases.iter().map(|alias| &alias.name);
+            entity.ids().chain([&entity.name]).chain(aliases).any(|known| normal(known) == name)
+        }
+    })
+}

@@ -1,0 +1,138 @@
+//! The record types of entities and groups. A restore turns their settings back, but lets nobody in who is locked out.
+
+use std::collections::BTreeMap;
+
+use conclave_kernel::backend::{Class, RecordType};
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::object::Source;
+use conclave_kernel::reference::Reference;
+use conclave_kernel::restore::{Difference, Merge, Outcome};
+use conclave_kernel::{Context, Error, MountTable, Stored};
+use conclave_proto::log::Txn;
+
+use super::record::{Entity, EntityRecord};
+use super::{entity, former, group_object, name, offboard, store};
+
+/// The rule of entities updates their indexes.
+const INDEX: Class = Class::Derived(Merge::Backup);
+
+pub const RECORD_TYPES: &[RecordType] = &[
+    RecordType::new(Kind::Entity, "entities", Class::Credential(None, Merge::With(merge)))
+        .with_references(references),
+    RecordType::new(Kind::FormerEntity, "names of deleted entities", Class::Derived(Merge::Union)),
+    RecordType::new(Kind::EntityName, "names of entities", INDEX),
+    RecordType::new(Kind::EntityAlias, "aliases of entities", INDEX),
+    RecordType::new(Kind::EntityAliasId, "IDs of entities' aliases", INDEX),
+    RecordType::new(Kind::Group, "groups", Class::Configuration(&group_object::GROUP, Merge::Backup))
+        .with_references(group_object::references),
+    RecordType::new(Kind::GroupName, "names of groups", INDEX),
+    RecordType::new(Kind::GroupAlias, "aliases of groups", INDEX),
+    RecordType::new(Kind::GroupAliasId, "IDs of groups' aliases", INDEX),
+    RecordType::new(Kind::GroupMember, "memberships", INDEX),
+    RecordType::new(Kind::GroupEpoch, "epochs of groups", INDEX),
+    RecordType::new(Kind::GroupClearing, "jobs to delete memberships", INDEX),
+];
+
+fn references(
+    _: &Context<'_>,
+    _: &MountTable,
+    source: &Source<'_>,
+) -> Result<Vec<(String, Reference)>, Error> {
+    let EntityRecord::Known(entity) = source.parse()? else { return Ok(Vec::new()) };
+    let mut named = Reference::policies(&entity.policies);
+    // Each login makes an entity. One that has no rights loses nothing with its mount.
+    if !entity.policies.is_empty() || !entity.group_ids.is_empty() {
+        named.extend(entity.aliases.iter().map(|alias| Reference::Mount(alias.mount_accessor.clone())));
+    }
+    Ok(named.into_iter().map(|target| (format!("identity/entity/name/{}", entity.name), target)).collect())
+}
+
+fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
+    let id = difference.path(ctx)?;
+    let (restored, now) = (store::entity(ctx, &id)?, difference.present_view);
+    if difference.present.is_none() && former::is_offboarded(now, ctx.barrier, &id)? {
+        return restored.map_or(Ok(()), |restored| keep_offboarded(ctx, txn, difference, &restored));
+    }
+    let record =
+        |id: &str| Ok::<_, Error>(store::entity_record(now, ctx.barrier, id)?.map(|(_, found)| found.value));
+    let present = match record(&id)? {
+        Some(EntityRecord::Merged { into }) => record(&into)?,
+        own => own,
+    };
+    let is_blocking =
+        matches!(&present, Some(EntityRecord::Known(present)) if offboard::is_blocking(present));
+    let (disabled, restored_ms) = match present {
+        _ if !difference.is_present_newer && !is_blocking => return Ok(()),
+        Some(EntityRecord::Known(present)) if present.disabled && present.id == id => {
+            return keep_disabled(ctx, txn, difference, restored.as_ref(), &present);
+        }
+        Some(EntityRecord::Known(present)) => (present.disabled, present.restored_ms),
+        _ => (former::load(now, ctx.barrier, &id)?.is_some_and(|last| last.disabled), Some(ctx.now_ms)),
+    };
+    let Some(restored) = restored else { return Ok(()) };
+    let mut merged = restored.value.clone();
+    (merged.disabled, merged.restored_ms) =
+        (merged.disabled || disabled, merged.restored_ms.max(restored_ms));
+    if merged == restored.value {
+        return Ok(());
+    }
+    let what = if disabled { "disabled entities" } else { "sessions of deleted entities" };
+    difference.count(Outcome::StaysEnded, what, 1);
+    store::put_entity(ctx, txn, Some(&restored), &merged)
+}
+
+fn keep_offboarded(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    difference: &mut Difference<'_>,
+    restored: &Stored<Entity>,
+) -> Result<(), Error> {
+    entity::remove(ctx, txn, restored);
+    difference.count(Outcome::StaysEnded, "offboarded people", 1);
+    // A login mount that was purged since comes back with all its users, and nothing else blocks them there.
+    let table = MountTable::load(difference.present_view, ctx.barrier)?;
+    let exists = |accessor: &str| {
+        table.iter().chain([table.token_mount()]).any(|mount| mount.accessor() == accessor)
+            || table.trashed.iter().any(|trashed| trashed.record.accessor == accessor)
+    };
+    let open: Vec<_> = restored.value.aliases.iter().filter(|alias| !exists(&alias.mount_accessor)).collect();
+    offboard::plan_block(ctx, txn, &open).map(drop)
+}
+
+/// It keeps all aliases that it has now, also if it is newer than the backup: without it, their next login would get a fresh entity.
+fn keep_disabled(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    difference: &mut Difference<'_>,
+    restored: Option<&Stored<Entity>>,
+    present: &Entity,
+) -> Result<(), Error> {
+    let mut merged = match restored {
+        Some(restored) => restored.value.clone(),
+        None => {
+            let is_taken = store::entity_by_name(ctx, &present.name)?.is_some();
+            let name = if is_taken { name::generated(ctx, "entity") } else { present.name.clone() };
+            Entity::new(present.id.clone(), name, present.created_ms)
+        }
+    };
+    (merged.disabled, merged.restored_ms) = (true, merged.restored_ms.max(present.restored_ms));
+    let mut others = BTreeMap::new();
+    for alias in &present.aliases {
+        let owner = store::entity_by_alias(ctx, &alias.mount_accessor, &alias.name)?;
+        if owner.as_ref().is_none_or(|owner| owner.value.id != merged.id) {
+            others.extend(owner.map(|owner| (owner.value.id.clone(), owner)));
+            merged.aliases.retain(|own| own.mount_accessor != alias.mount_accessor);
+            merged.aliases.push(alias.clone());
+        }
+    }
+    if restored.is_some_and(|restored| restored.value == merged) {
+        return Ok(());
+    }
+    for other in others.values() {
+        let mut without = other.value.clone();
+        without.aliases.retain(|own| !present.aliases.iter().any(|alias| alias.is_same_login(own)));
+        store::put_entity(ctx, txn, Some(other), &without)?;
+    }
+    difference.count(Outcome::StaysEnded, "disabled entities", 1);
+    store::put_entity(ctx, txn, restored, &merged)
+}

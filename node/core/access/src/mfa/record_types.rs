@@ -1,0 +1,113 @@
+//! The record types of login MFA.
+
+use conclave_kernel::backend::{Class, RecordType};
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::object::{Earlier, Object, ObjectType, PutBack, Source};
+use conclave_kernel::reference::Reference;
+use conclave_kernel::restore::{Difference, Merge, Outcome};
+use conclave_kernel::{Context, Error, MountTable, stored};
+use conclave_proto::log::Txn;
+
+use super::clear;
+use super::secret::Secret;
+use super::table::{Enforcement, Method, Table};
+use crate::identity::{self, former};
+
+const METHODS: &str = "identity/mfa/method/totp/";
+const ENFORCEMENTS: &str = "identity/mfa/login-enforcement/";
+const SECRETS: &str = "second factors";
+
+pub const RECORD_TYPES: &[RecordType] = &[
+    RecordType::new(Kind::LoginMfa, "settings of login MFA", Class::Configuration(&SETTINGS, Merge::Backup))
+        .with_references(references),
+    RecordType::new(Kind::TotpSecret, SECRETS, Class::Credential(None, Merge::With(merge_secret))),
+    RecordType::new(Kind::TotpClearing, "jobs to delete second factors", Class::Derived(Merge::Backup)),
+];
+
+const SETTINGS: ObjectType = ObjectType {
+    patterns: &["identity/mfa/method/totp/{id}", "identity/mfa/login-enforcement/{name}"],
+    read: objects,
+    put_back,
+};
+
+fn objects(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
+    let table: Table = source.parse()?;
+    let methods = table
+        .methods
+        .iter()
+        .map(|(id, method)| Object::new("MFA method", format!("{METHODS}{id}"), method, method.show()));
+    let enforcements = table.enforcements.iter().map(|(name, rule)| {
+        let object = Object::new("login enforcement", format!("{ENFORCEMENTS}{name}"), rule, rule.show());
+        rule.method_ids.iter().fold(object, |object, id| object.requiring(format!("{METHODS}{id}")))
+    });
+    Ok(methods.chain(enforcements).collect())
+}
+
+fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
+    let (mut table, mut plan) = (Table::load(ctx)?, PutBack::default());
+    if earlier.path.starts_with(METHODS) {
+        let method: Method = earlier.parse()?;
+        if !method.name.is_empty()
+            && table.methods.values().any(|other| other.name == method.name && other.id != method.id)
+        {
+            return Err(Error::invalid("another MFA method has its name now: rename that one first"));
+        }
+        if table.methods.insert(method.id.clone(), method).is_none() {
+            clear::cancel(ctx, &mut plan.txn, earlier.name());
+            plan.warnings
+                .push("The secrets of this MFA method were deleted with it: generate them again".to_owned());
+        }
+    } else {
+        let rule: Enforcement = earlier.parse()?;
+        if let Some(id) = rule.method_ids.iter().find(|id| !table.methods.contains_key(*id)) {
+            return Err(Error::invalid(format!("its MFA method is gone: restore {METHODS}{id} first")));
+        }
+        table.enforcements.insert(rule.name.clone(), rule);
+    }
+    table.put(ctx, &mut plan.txn)?;
+    Ok(plan)
+}
+
+fn references(
+    _: &Context<'_>,
+    _: &MountTable,
+    source: &Source<'_>,
+) -> Result<Vec<(String, Reference)>, Error> {
+    let mut all = Vec::new();
+    for (name, rule) in source.parse::<Table>()?.enforcements {
+        let mounts = rule.mount_accessors.into_iter().map(Reference::Mount);
+        let groups = rule.group_ids.into_iter().map(Reference::Group);
+        let targets = mounts.chain(groups).chain(rule.entity_ids.into_iter().map(Reference::Entity));
+        all.extend(targets.map(|target| (format!("{ENFORCEMENTS}{name}"), target)));
+    }
+    Ok(all)
+}
+
+/// A device that was destroyed or replaced stays so. One that only went with its method or entity comes back with these, since
+/// its owner could not log in without it.
+fn merge_secret(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
+    let path = difference.path(ctx)?;
+    let (method, entity) = path.split_once('/').ok_or_else(stored::unknown)?;
+    let has_owner = |ctx: &Context<'_>| {
+        Ok::<_, Error>(Table::load(ctx)?.methods.contains_key(method) && identity::is_entity(ctx, entity)?)
+    };
+    let outcome = match (difference.load_restored::<Secret>(ctx)?, difference.load_present::<Secret>(ctx)?) {
+        (None, Some(_)) if has_owner(ctx)? => Some(Outcome::Kept),
+        (Some(old), Some(new)) if difference.is_present_newer => {
+            (old.value.bytes != new.value.bytes).then_some(Outcome::StaysEnded)
+        }
+        (Some(_), None) if difference.has_ended() => {
+            let present = Context { view: difference.present_view, rng: &mut *ctx.rng, ..*ctx };
+            if !has_owner(&present)? && !former::is_offboarded(present.view, present.barrier, entity)? {
+                return Ok(());
+            }
+            Some(Outcome::StaysEnded)
+        }
+        _ => return Ok(()),
+    };
+    difference.take_present(txn);
+    if let Some(outcome) = outcome {
+        difference.count(outcome, SECRETS, 1);
+    }
+    Ok(())
+}

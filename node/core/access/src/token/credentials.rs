@@ -1,0 +1,123 @@
+//! Tokens as credentials: how they are found by holder and maker, and ended.
+
+use std::ops::ControlFlow;
+
+use conclave_kernel::Operation::Write;
+use conclave_kernel::credential::{Credential, CredentialType, Selection, Tracking, Visit, revocation};
+use conclave_kernel::crypto::{Kind, plain_key};
+use conclave_kernel::scan::scan;
+use conclave_kernel::{Context, Error, Mount, Operation, format};
+use conclave_proto::log::Txn;
+
+use super::entry::{TokenEntry, TokenKind};
+use super::live::{self, ACCESS_KEY_PATH};
+use super::root::ROOT_PATH;
+use super::{revoke, store};
+
+const CREATED_AT: &[(Operation, &str)] =
+    &[(Write, "auth/token/create/{path}"), (Write, "auth/token/create-orphan")];
+
+pub const TOKEN: CredentialType = CredentialType {
+    name: "token",
+    issued_at: CREATED_AT,
+    tracking: Tracking::Stored { each, find: |ctx, _, text, visit| find(ctx, text, is_plain, visit), end },
+};
+
+/// Only its text shows such a token. Those of a holder end with the entity, and those of a maker by a [`revocation`].
+pub const BATCH_TOKEN: CredentialType = CredentialType {
+    name: "batch-token",
+    issued_at: CREATED_AT,
+    tracking: Tracking::Stored {
+        each: |_, _, _, _| Ok(()),
+        find: |ctx, _, text, visit| find(ctx, text, |entry| entry.kind == TokenKind::Batch, visit),
+        end: end_batch,
+    },
+};
+
+pub const WRAPPING_TOKEN: CredentialType = CredentialType {
+    name: "wrapping-token",
+    issued_at: &[(Write, "sys/wrapping/wrap")],
+    tracking: Tracking::Stored {
+        each: each_wrapping,
+        find: |ctx, _, text, visit| find(ctx, text, TokenEntry::is_wrapping, visit),
+        end,
+    },
+};
+
+/// The token of an access key counts as that key.
+fn is_plain(entry: &TokenEntry) -> bool {
+    entry.kind == TokenKind::Service && !entry.is_wrapping() && entry.path != ACCESS_KEY_PATH
+}
+
+pub fn describe(hash: &str, entry: &TokenEntry, expires_ms: u64) -> Credential {
+    let (holder, description) = match entry.is_wrapping() {
+        true => (&entry.wrapped_for, format!("answer of {}", entry.path)),
+        false => (&entry.entity_id, format!("{} from {}", entry.display_name, entry.path)),
+    };
+    Credential {
+        id: entry.public_id(hash).to_owned(),
+        description,
+        holder: holder.clone(),
+        maker: entry.maker.clone(),
+        issued_ms: entry.created_ms,
+        expires_ms,
+        handle: hash.to_owned(),
+        ..Credential::default()
+    }
+}
+
+fn each(ctx: &Context<'_>, _: &Mount, selection: &Selection, visit: Visit<'_>) -> Result<(), Error> {
+    live::each(ctx, None, |mut token| {
+        let entry = &mut token.entry;
+        // No caller makes the root tokens of `init` and of key shares.
+        if is_plain(entry) && entry.path != ROOT_PATH && selection.wants(&entry.entity_id, &entry.maker) {
+            entry.accessor = store::accessor_of(ctx.barrier, &token.hash);
+            visit(describe(&token.hash, entry, token.expires_at_ms))?;
+        }
+        Ok(ControlFlow::Continue(()))
+    })
+    .map(drop)
+}
+
+/// By their cubbyholes, of which there are far fewer than tokens.
+fn each_wrapping(ctx: &Context<'_>, _: &Mount, _: &Selection, visit: Visit<'_>) -> Result<(), Error> {
+    scan(ctx.view, &plain_key(Kind::Cubbyhole), None, |key, record| {
+        let hash = ctx.barrier.open(key, &record.sealed)?.path;
+        let found = store::find(ctx.view, ctx.barrier, &hash, ctx.now_ms)?;
+        if let Some(found) = found.filter(|found| found.entry.is_wrapping()) {
+            visit(describe(&hash, &found.entry, found.expires_at_ms))?;
+        }
+        Ok(ControlFlow::Continue(()))
+    })
+    .map(drop)
+}
+
+fn find(
+    ctx: &Context<'_>,
+    text: &str,
+    is_meant: fn(&TokenEntry) -> bool,
+    visit: Visit<'_>,
+) -> Result<(), Error> {
+    let Context { view, barrier, now_ms, .. } = *ctx;
+    let found = store::find_token(view, barrier, text, now_ms)?
+        .or(store::find_by_accessor(view, barrier, text, now_ms)?);
+    let found = found.filter(|found| is_meant(&found.entry));
+    found.map_or(Ok(()), |found| visit(describe(&found.hash, &found.entry, found.expires_at_ms)))
+}
+
+fn end(ctx: &mut Context<'_>, txn: &mut Txn, _: &Mount, tokens: &[Credential]) -> Result<(), Error> {
+    let mut found = Vec::new();
+    for token in tokens {
+        found.extend(store::find(ctx.view, ctx.barrier, &token.handle, ctx.now_ms)?);
+    }
+    revoke::end_all(ctx, txn, found.iter().map(|token| (token.hash.as_str(), &*token.entry)))
+}
+
+fn end_batch(ctx: &mut Context<'_>, txn: &mut Txn, _: &Mount, tokens: &[Credential]) -> Result<(), Error> {
+    if ctx.view.format() < format::HISTORY {
+        return Err(Error::invalid(
+            "a batch token cannot be revoked until all members are upgraded: revoke its parent, or disable its entity",
+        ));
+    }
+    tokens.iter().try_for_each(|token| revocation::put(ctx, txn, &token.id, true, 0))
+}

@@ -1,0 +1,40 @@
+//! The record types of tokens and their roles.
+
+use conclave_kernel::backend::{Class, RecordType};
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::object::{self, Object, ObjectType};
+use conclave_kernel::reference::Reference;
+use conclave_kernel::restore::Merge;
+
+use super::role::Role;
+use super::role_api;
+
+pub const RECORD_TYPES: &[RecordType] = &[
+    RecordType::new(Kind::Revocation, "revocations by holder", Class::Revocation(Merge::Union)),
+    RecordType::new(Kind::Token, "tokens", Class::Credential(None, Merge::Intersection)),
+    RecordType::new(Kind::TokenChild, "links to child tokens", Class::Derived(Merge::Intersection)),
+    // A token that was renewed since the backup needs the later expiry of its shared part.
+    RecordType::new(Kind::TokenShared, "shared parts of tokens", Class::Derived(Merge::Union)),
+    RecordType::new(Kind::TokenClearing, "jobs to delete tokens", Class::Derived(Merge::Union)),
+    RecordType::new(Kind::TokenRole, "token roles", Class::Configuration(&ROLE, Merge::Backup))
+        .with_references(|_, _, source| {
+            let role: Role = source.parse()?;
+            Ok(Reference::policies(&role.allowed_policies)
+                .into_iter()
+                .map(|policy| (path(&role), policy))
+                .collect())
+        }),
+];
+
+const ROLE: ObjectType = ObjectType {
+    patterns: &["auth/token/roles/{name}"],
+    read: |_, source| {
+        let role: Role = source.parse()?;
+        Ok(vec![Object::new("token role", path(&role), &role, role_api::show(&role))])
+    },
+    put_back: object::put_unchanged,
+};
+
+fn path(role: &Role) -> String {
+    format!("auth/token/roles/{}", role.name)
+}

@@ -1,0 +1,79 @@
+//! Revocations of all that somebody got or made until a time. They reach credentials that have no record, and belong to the cluster:
+//! so they outlive mounts, entities and restores.
+//!
+//! ```text
+//! Revocation [id]   of an entity, or of a credential
+//! Revocation        the time of the newest: whatever is newer needs no further lookup
+//! ```
+
+use conclave_proto::log::Txn;
+use serde::{Deserialize, Serialize};
+
+use crate::context::Context;
+use crate::crypto::{Barrier, Kind, plain_key};
+use crate::error::Error;
+use crate::maker::Maker;
+use crate::view::View;
+use crate::{format, stored};
+
+/// Each node dates credentials by its own estimate of the cluster's time, and some are made while a revocation is on its way.
+const MARGIN_MS: u64 = 10 * 60 * 1_000;
+
+/// Unix milliseconds of the cluster's time until which credentials are revoked; 0: none is.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub struct Revocation {
+    /// Those that the entity holds, or the credential itself.
+    pub held_ms: u64,
+    pub made_ms: u64,
+}
+
+pub fn load(view: &dyn View, barrier: &Barrier, id: &str) -> Result<Option<Revocation>, Error> {
+    Ok(stored::load(view, barrier, &barrier.key(Kind::Revocation, [id]), 0)?.map(|found| found.value))
+}
+
+/// Revokes what `id` holds or is, and if `with_made`, what it made. `id` must have ended for good. Writes nothing if that was done
+/// before, or while a member would ignore it.
+pub fn put(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    id: &str,
+    with_made: bool,
+    expires_at_ms: u64,
+) -> Result<(), Error> {
+    let key = ctx.barrier.key(Kind::Revocation, [id]);
+    let before = stored::load::<Revocation>(ctx.view, ctx.barrier, &key, 0)?;
+    let is_done = before.as_ref().is_some_and(|before| !with_made || before.value.made_ms > 0);
+    if is_done || ctx.view.format() < format::HISTORY {
+        return Ok(());
+    }
+    let until_ms = ctx.now_ms.saturating_add(MARGIN_MS);
+    txn.require(key.clone(), before.map_or(0, |before| before.revision));
+    let revocation = Revocation { held_ms: until_ms, made_ms: if with_made { until_ms } else { 0 } };
+    stored::put(ctx, txn, &key, id, &revocation, expires_at_ms)?;
+    stored::put(ctx, txn, &plain_key(Kind::Revocation), "newest", &until_ms, 0)
+}
+
+/// Whether a credential is revoked. `ids` are its own and that of its holder.
+pub fn covers(
+    view: &dyn View,
+    barrier: &Barrier,
+    ids: &[&str],
+    maker: &Maker,
+    issued_ms: u64,
+) -> Result<bool, Error> {
+    let newest = stored::load_cached::<u64>(view, barrier, &plain_key(Kind::Revocation), 0)?;
+    if newest.is_none_or(|newest| newest.value < issued_ms) {
+        return Ok(false);
+    }
+    for id in ids.iter().filter(|id| !id.is_empty()) {
+        if load(view, barrier, id)?.is_some_and(|found| issued_ms < found.held_ms) {
+            return Ok(true);
+        }
+    }
+    for id in maker.ids() {
+        if load(view, barrier, id)?.is_some_and(|found| issued_ms < found.made_ms) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}

@@ -1,0 +1,68 @@
+//! Who made a credential. It is stored in the credential's own record, so it costs no write and ends with it.
+
+use serde::{Deserialize, Serialize};
+
+/// Credentials that a maker names at most. A longer chain loses its middle.
+const CHAIN_MAX: usize = 12;
+
+/// The default is unknown, as in the records of earlier releases. Logins store one, so the stored names are short.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Maker {
+    /// That of the token, or if it has none, that of the token's own maker. Empty: none.
+    #[serde(rename = "e", default, skip_serializing_if = "String::is_empty")]
+    pub entity_id: String,
+    /// For people.
+    #[serde(rename = "n", default, skip_serializing_if = "String::is_empty")]
+    pub name: String,
+    /// The IDs of the credentials that led to this one, each made with the one before it: accessors of tokens and secret IDs, and
+    /// serial numbers. So it is found from any of them, also after those in between have ended.
+    #[serde(rename = "c", default, skip_serializing_if = "Vec::is_empty")]
+    pub chain: Vec<String>,
+}
+
+impl Maker {
+    pub fn is_unknown(&self) -> bool {
+        self.entity_id.is_empty() && self.chain.is_empty()
+    }
+
+    /// The ID of the credential that it was made with.
+    pub fn accessor(&self) -> Option<&str> {
+        self.chain.last().map(String::as_str)
+    }
+
+    /// The maker of what is made with the credential `id`, which this one made. An empty `id` adds nothing to the chain.
+    #[must_use]
+    pub fn through(&self, id: &str) -> Self {
+        let mut chain = self.chain.clone();
+        if !id.is_empty() {
+            chain.push(id.to_owned());
+        }
+        if chain.len() > CHAIN_MAX {
+            chain.remove(CHAIN_MAX / 2);
+        }
+        Self { entity_id: self.entity_id.clone(), name: String::new(), chain }
+    }
+
+    /// That of the entity, and those of the chain.
+    pub fn ids(&self) -> impl Iterator<Item = &String> {
+        self.chain.iter().chain(Some(&self.entity_id).filter(|id| !id.is_empty()))
+    }
+}
+
+/// Keeps accessors and names out of logs.
+impl std::fmt::Debug for Maker {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Maker")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_chain_keeps_both_of_its_ends() {
+        let last = (0..100).fold(Maker::default(), |maker, number| maker.through(&number.to_string()));
+        assert_eq!(last.chain.join(" "), "0 1 2 3 4 5 94 95 96 97 98 99");
+    }
+}

@@ -1,0 +1,132 @@
+//! A role's settings have a history and go back with a restore. A role ID that was replaced, and secret IDs, never come back.
+
+use std::ops::ControlFlow;
+
+use conclave_kernel::Operation::Write;
+use conclave_kernel::backend::{Class, RecordType};
+use conclave_kernel::context::new_uuid;
+use conclave_kernel::credential::{Credential, CredentialType, Selection, Tracking, Visit};
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::object::{Earlier, ObjectType, PutBack};
+use conclave_kernel::restore::{Difference, Merge, Outcome};
+use conclave_kernel::scan::scan;
+use conclave_kernel::{Context, Error, Mount, stored};
+use conclave_proto::log::Txn;
+
+use super::role::{self, ById, Role};
+use super::secret_id::{self, SecretId};
+use crate::{named, objects};
+
+pub const RECORD_TYPES: &[RecordType] = &[
+    RecordType::new(Kind::AppRole, objects::ROLES, Class::Configuration(&ROLE, Merge::With(merge)))
+        .with_references(objects::role_references),
+    RecordType::new(Kind::AppRoleId, "role IDs", Class::Derived(Merge::Backup)),
+    RecordType::new(Kind::SecretId, "secret IDs", Class::Credential(None, Merge::Intersection)),
+    RecordType::new(Kind::SecretIdAccessor, "accessors of secret IDs", Class::Derived(Merge::Intersection)),
+    RecordType::new(Kind::AppRoleClearing, "jobs to delete secret IDs", Class::Derived(Merge::Union)),
+];
+
+pub const CREDENTIAL_TYPES: &[CredentialType] = &[CredentialType {
+    name: "secret-id",
+    issued_at: &[(Write, "role/{name}/secret-id"), (Write, "role/{name}/custom-secret-id")],
+    tracking: Tracking::Stored { each, find, end },
+}];
+
+const ROLE: ObjectType = ObjectType {
+    patterns: objects::ROLE_PATTERNS,
+    read: |_, source| objects::role(source, Role::show),
+    put_back,
+};
+
+fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
+    let mut role: Role = earlier.parse()?;
+    if let Some(present) = earlier.present::<Role>(ctx)? {
+        (role.uid, role.role_id) = (present.uid, present.role_id);
+        return earlier.put(ctx, &role);
+    }
+    role.uid = new_uuid(ctx);
+    let txn = role::put(ctx, earlier.mount()?, earlier.name(), 0, None, &role)?;
+    let warning =
+        role.bind_secret_id.then(|| "The role's secret IDs ended with it: create new ones".to_owned());
+    Ok(PutBack { warnings: Vec::from_iter(warning), ..txn.into() })
+}
+
+fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
+    let restored = difference.load_restored::<Role>(ctx)?.filter(|_| difference.is_present_newer);
+    let Some(mut role) = restored.map(|found| found.value) else { return Ok(()) };
+    let path = difference.path(ctx)?;
+    let (uuid, name) = path.split_once('/').ok_or_else(stored::unknown)?;
+    let present = difference.load_present::<Role>(ctx)?.map(|found| found.value);
+    // The secret IDs of a deleted role are in the present state until the leader has cleared them away.
+    let job = ctx.barrier.key(Kind::AppRoleClearing, [uuid, role.uid.as_str()]);
+    let is_clearing = difference.present_view.stamp(&job)?.is_some();
+    if is_clearing {
+        role.uid = new_uuid(ctx);
+    }
+    if present.is_none() && !role.bind_secret_id {
+        let mount = difference.mount.map_or("", Mount::path);
+        difference.warnings.push(format!("{mount}role/{name} comes back, and its role ID alone logs in"));
+    }
+    match present.filter(|present| present.role_id != role.role_id) {
+        Some(present) => {
+            let [old, new] = [&role.role_id, &present.role_id].map(|id| role::id_key(ctx.barrier, uuid, id));
+            // Another role may have taken the old ID over.
+            if stored::load::<ById>(ctx.view, ctx.barrier, &old, 0)?
+                .is_some_and(|found| found.value.name == name)
+            {
+                txn.delete(old);
+            }
+            stored::put(ctx, txn, &new, &path, &ById { name: name.to_owned() }, 0)?;
+            role.role_id = present.role_id;
+            difference.count(Outcome::StaysEnded, "role IDs", 1);
+        }
+        None if is_clearing => {}
+        None => return Ok(()),
+    }
+    difference.put(ctx, txn, &role)
+}
+
+/// It has no holder: whoever asks for one does so for a service.
+fn describe(role: &str, secret_id: SecretId) -> Credential {
+    Credential {
+        description: format!("role {role}"),
+        issued_ms: secret_id.created_ms,
+        expires_ms: secret_id.ends_ms(),
+        id: secret_id.accessor,
+        maker: secret_id.maker,
+        handle: role.to_owned(),
+        ..Credential::default()
+    }
+}
+
+fn each(ctx: &Context<'_>, mount: &Mount, _: &Selection, visit: Visit<'_>) -> Result<(), Error> {
+    named::each(ctx, mount, |name, role: Role| {
+        scan(ctx.view, &ctx.barrier.key(Kind::SecretId, [mount.uuid(), &role.uid]), None, |key, record| {
+            if !stored::has_expired(record.expires_at_ms, ctx.now_ms) {
+                let payload = ctx.barrier.open(key, &record.sealed)?.payload;
+                visit(describe(&name, serde_json::from_slice(&payload).map_err(|_| stored::unknown())?))?;
+            }
+            Ok(ControlFlow::Continue(()))
+        })
+        .map(drop)
+    })
+}
+
+fn find(ctx: &Context<'_>, mount: &Mount, text: &str, visit: Visit<'_>) -> Result<(), Error> {
+    named::each(ctx, mount, |name, role: Role| {
+        let by_secret = secret_id::load(ctx, mount, &role, &secret_id::hash(ctx.barrier, &role, text))?;
+        let found = by_secret.or(secret_id::by_accessor(ctx, mount, &role, text)?);
+        found.map_or(Ok(()), |found| visit(describe(&name, found.stored.value)))
+    })
+}
+
+fn end(ctx: &mut Context<'_>, txn: &mut Txn, mount: &Mount, secret_ids: &[Credential]) -> Result<(), Error> {
+    for one in secret_ids {
+        let role = role::expect(ctx, mount, &one.handle)?.value;
+        match secret_id::by_accessor(ctx, mount, &role, &one.id)? {
+            Some(found) => secret_id::revoke(ctx, txn, mount, &role, &found),
+            None => return Err(Error::Corrupt("the accessor of a secret ID leads nowhere".to_owned())),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,51 @@
+//! What the record types of all login methods share.
+
+use conclave_access::params::TokenParams;
+use conclave_kernel::object::{Object, Source};
+use conclave_kernel::reference::Reference;
+use conclave_kernel::{Context, Error, Mount, MountTable};
+use serde::{Deserialize, Serialize};
+
+use crate::named::Named;
+
+pub const ROLE_PATTERNS: &[&str] = &["role/{name}"];
+/// The names of rows.
+pub const ROLES: &str = "login roles";
+pub const SETTINGS: &str = "settings of login methods";
+
+/// The object in the record of a role.
+pub fn role<T: Named, S: Serialize>(source: &Source<'_>, show: fn(&T) -> S) -> Result<Vec<Object>, Error> {
+    let role: T = source.parse()?;
+    Ok(vec![Object::new("role", format!("role/{}", source.name()), &role, show(&role))])
+}
+
+pub fn settings(path: &str, whole: &impl Serialize, shown: impl Serialize) -> Object {
+    Object::new("configuration", path.to_owned(), whole, shown)
+}
+
+pub fn role_references(
+    _: &Context<'_>,
+    table: &MountTable,
+    source: &Source<'_>,
+) -> Result<Vec<(String, Reference)>, Error> {
+    policies_in("role", table, source)
+}
+
+/// The policies that the record of a user or role in `folder` names.
+pub fn policies_in(
+    folder: &str,
+    table: &MountTable,
+    source: &Source<'_>,
+) -> Result<Vec<(String, Reference)>, Error> {
+    #[derive(Deserialize)]
+    struct Subject {
+        params: TokenParams,
+    }
+    let path = format!("{}{folder}/{}", mount_path(table, source), source.name());
+    let policies = Reference::policies(&source.parse::<Subject>()?.params.policies);
+    Ok(policies.into_iter().map(|policy| (path.clone(), policy)).collect())
+}
+
+pub fn mount_path<'t>(table: &'t MountTable, source: &Source<'_>) -> &'t str {
+    table.iter().find(|mount| mount.uuid() == source.mount_uuid).map_or("", Mount::path)
+}

@@ -1,0 +1,99 @@
+//! A user is both: settings, which have a history and go back with a restore, and a password, which never comes back.
+
+use conclave_access::identity;
+use conclave_faults::{Bug, planted};
+use conclave_kernel::Operation::Write;
+use conclave_kernel::backend::{Class, RecordType};
+use conclave_kernel::credential::{Credential, CredentialType, Maker, Selection, Tracking, Visit};
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::object::{Earlier, Object, ObjectType, PutBack};
+use conclave_kernel::password_hash::StoredHash;
+use conclave_kernel::restore::{Difference, Merge, Outcome};
+use conclave_kernel::{Context, Error, Mount};
+use conclave_proto::log::Txn;
+
+use super::user::{self, User};
+use crate::{named, objects};
+
+const USERS: &str = "users";
+/// Its salt and its hash are all zeros.
+const MATCHES_NO_PASSWORD: &str = "$2b$10$.....................................................";
+
+pub const RECORD_TYPES: &[RecordType] =
+    &[RecordType::new(Kind::UserpassUser, USERS, Class::Credential(Some(&USER), Merge::With(merge)))
+        .with_references(|_, table, source| objects::policies_in(USERS, table, source))];
+
+pub const CREDENTIAL_TYPES: &[CredentialType] = &[CredentialType {
+    name: "password",
+    issued_at: &[(Write, "users/{name}"), (Write, "users/{name}/password")],
+    // A search by the password would cost a hash for each user, and let callers guess without a lockout.
+    tracking: Tracking::Stored { each, find: |_, _, _, _| Ok(()), end },
+}];
+
+const USER: ObjectType = ObjectType {
+    patterns: &["users/{name}"],
+    read: |_, source| {
+        let mut user: User = source.parse()?;
+        (user.hash, user.maker) = (StoredHash::Bcrypt(MATCHES_NO_PASSWORD.to_owned()), Maker::default());
+        Ok(vec![Object::new("user", format!("{USERS}/{}", source.name()), &user, user.show())])
+    },
+    put_back,
+};
+
+fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
+    let (mut user, mut warnings) = (earlier.parse::<User>()?, Vec::new());
+    match earlier.present::<User>(ctx)? {
+        Some(present) => {
+            (user.hash, user.maker, user.created_ms) = (present.hash, present.maker, present.created_ms)
+        }
+        None => warnings.push(format!(
+            "The user has no password: set one at {}{}/password",
+            earlier.mount()?.path(),
+            earlier.path
+        )),
+    }
+    Ok(PutBack { warnings, ..earlier.put(ctx, &user)? })
+}
+
+fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
+    let Some(mut user) = difference.load_restored::<User>(ctx)?.map(|found| found.value) else {
+        difference.count(Outcome::Removed, USERS, 1);
+        return Ok(());
+    };
+    match difference.load_present::<User>(ctx)?.map(|found| found.value) {
+        Some(present) if present.hash == user.hash || planted::is(Bug::OldPasswordRestored) => {}
+        _ if !difference.is_present_newer => difference.count(Outcome::Unverified, "passwords", 1),
+        Some(present) if present.created_ms == user.created_ms => {
+            (user.hash, user.maker) = (present.hash, present.maker);
+            difference.put(ctx, txn, &user)?;
+            difference.count(Outcome::StaysEnded, "passwords", 1);
+        }
+        // It was deleted. Whoever has its name now must not get its policies.
+        _ => {
+            difference.take_present(txn);
+            difference.count(Outcome::StaysEnded, USERS, 1);
+        }
+    }
+    Ok(())
+}
+
+fn each(ctx: &Context<'_>, mount: &Mount, _: &Selection, visit: Visit<'_>) -> Result<(), Error> {
+    named::each(ctx, mount, |name, user: User| {
+        let entity = identity::entity_by_alias(ctx, mount.accessor(), &name)?;
+        visit(Credential {
+            id: format!("{}{USERS}/{name}", mount.path()),
+            description: format!("user {name}"),
+            holder: entity.map(|entity| entity.value.id).unwrap_or_default(),
+            maker: user.maker,
+            handle: name,
+            ..Credential::default()
+        })
+    })
+}
+
+fn end(ctx: &mut Context<'_>, txn: &mut Txn, mount: &Mount, passwords: &[Credential]) -> Result<(), Error> {
+    for password in passwords {
+        txn.append(user::delete(ctx, mount, &password.handle)?.txn);
+    }
+    Ok(())
+}

@@ -1,0 +1,270 @@
+//! All credentials of a cluster, by their declared types: finds one, lists those of a holder or a maker, and ends them.
+//!
+//! There is no index, since each login would have to write it. So nearly all of this reads every credential.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use conclave_access::identity::oidc;
+use conclave_access::method::LoginMethods;
+use conclave_access::token::credentials::{BATCH_TOKEN, TOKEN, WRAPPING_TOKEN};
+use conclave_faults::{Bug, planted};
+use conclave_kernel::backend::Engines;
+use conclave_kernel::backend::endpoint::capture;
+use conclave_kernel::credential::{Credential, CredentialType, ENDED_MAX, Selection, Tracking, revocation};
+use conclave_kernel::mount::auth::TOKEN_PATH;
+use conclave_kernel::time::time_text;
+use conclave_kernel::{Context, Error, Mount, MountTable, Operation};
+use conclave_proto::log::Txn;
+use serde_json::{Value, json};
+
+use crate::cloud_api::record_types::{ACCESS_KEY, STS_SESSION};
+use crate::lease::credential::LEASE;
+
+/// Credentials that a [`Tally`] names.
+const NAMED_MAX: usize = 4_096;
+/// Tokens come after all that can log in, so that they are ended when no new ones can come.
+const OWN: &[CredentialType] = &[ACCESS_KEY, STS_SESSION, WRAPPING_TOKEN, BATCH_TOKEN, TOKEN, LEASE];
+
+/// Their paths are whole.
+pub fn own_types() -> impl Iterator<Item = &'static CredentialType> {
+    oidc::CREDENTIAL_TYPES.iter().chain(OWN)
+}
+
+/// All that a server knows, each once.
+pub fn types(engines: Engines, methods: LoginMethods) -> Vec<&'static CredentialType> {
+    let of_engines = engines.iter().flat_map(|engine| engine.credential_types());
+    let of_methods = methods.iter().flat_map(|method| method.credential_types());
+    let mut names = BTreeSet::new();
+    own_types().chain(of_engines).chain(of_methods).filter(|kind| names.insert(kind.name)).collect()
+}
+
+#[derive(Clone)]
+pub struct Found {
+    pub kind: &'static CredentialType,
+    /// `auth/token/` for the cluster's own types.
+    pub mount: Mount,
+    pub credential: Credential,
+}
+
+impl Found {
+    /// What the makers of other credentials call it.
+    pub fn ids(&self) -> Vec<String> {
+        [&self.credential.id, &self.credential.token_accessor]
+            .into_iter()
+            .filter(|id| !id.is_empty())
+            .cloned()
+            .collect()
+    }
+
+    pub fn to_json(&self) -> Value {
+        let Credential { id, description, holder, maker, .. } = &self.credential;
+        let time = |ms: u64| (ms > 0).then(|| time_text(ms));
+        let made_by =
+            json!({ "entity_id": maker.entity_id, "name": maker.name, "accessor": maker.accessor() });
+        json!({
+            "type": self.kind.name,
+            "id": id,
+            "mount": prefix(&self.mount),
+            "description": description,
+            "holder": holder,
+            "maker": (!maker.is_unknown()).then_some(made_by),
+            "issue_time": time(self.credential.issued_ms),
+            "expire_time": time(self.credential.expires_ms),
+            "revoked": self.credential.is_revoked,
+        })
+    }
+}
+
+/// What stands before the paths of a type: nothing for the cluster's own.
+fn prefix(mount: &Mount) -> &str {
+    if mount.path() == TOKEN_PATH { "" } else { mount.path() }
+}
+
+/// Counts all, and keeps the first.
+#[derive(Default)]
+pub struct Tally {
+    /// By the name of their type.
+    pub counts: BTreeMap<&'static str, u64>,
+    pub first: Vec<Found>,
+}
+
+impl Tally {
+    pub(crate) fn add(&mut self, kind: &'static CredentialType, mount: &Mount, credential: Credential) {
+        *self.counts.entry(kind.name).or_default() += 1;
+        if self.first.len() < NAMED_MAX {
+            self.first.push(Found { kind, mount: mount.clone(), credential });
+        }
+    }
+
+    pub fn total(&self) -> u64 {
+        self.counts.values().sum()
+    }
+
+    /// Whether one call of [`end`] with `first` leaves none.
+    pub fn is_whole(&self) -> bool {
+        batches(&self.first).iter().map(|batch| batch.len() as u64).sum::<u64>() == self.total()
+    }
+
+    pub fn to_json(&self) -> Value {
+        let credentials: Vec<_> = self.first.iter().map(Found::to_json).collect();
+        json!({ "total": self.total(), "counts": self.counts, "credentials": credentials })
+    }
+}
+
+#[derive(Default)]
+pub struct Survey {
+    pub held: Tally,
+    /// Without those that are held.
+    pub made: Tally,
+    /// How many of each type have neither holder nor maker, as those of earlier releases.
+    pub unknown: BTreeMap<&'static str, u64>,
+}
+
+/// Mounts in the trash count too: what they have issued may still work, and they may come back.
+#[derive(Clone, Copy)]
+pub struct Credentials<'a> {
+    pub engines: Engines,
+    pub methods: LoginMethods,
+    pub mounts: &'a MountTable,
+}
+
+type VisitType<'v> = &'v mut dyn FnMut(&'static CredentialType, &Mount) -> Result<(), Error>;
+type VisitCredential<'v> =
+    &'v mut dyn FnMut(&'static CredentialType, &Mount, Credential) -> Result<(), Error>;
+
+impl Credentials<'_> {
+    fn types_of(self, mount: &Mount) -> &'static [CredentialType] {
+        match self.methods.of(mount) {
+            Some(method) => method.credential_types(),
+            None => self.engines.of(mount).map_or(&[][..], |engine| engine.credential_types()),
+        }
+    }
+
+    fn trashed(self) -> Vec<Mount> {
+        let trashed = self.mounts.trashed.iter().filter(|_| !planted::is(Bug::OffboardingSkipsTrash));
+        trashed
+            .filter(|trashed| !trashed.is_incomplete)
+            .map(|trashed| self.mounts.mount_of(trashed.record.clone()))
+            .collect()
+    }
+
+    fn each_type(self, visit: VisitType<'_>) -> Result<(), Error> {
+        for mount in self.mounts.iter().chain(&self.trashed()) {
+            self.types_of(mount).iter().try_for_each(|kind| visit(kind, mount))?;
+        }
+        own_types().try_for_each(|kind| visit(kind, self.mounts.token_mount()))
+    }
+
+    /// Those that a text stands for: an ID, or the secret itself.
+    pub fn find(self, ctx: &Context<'_>, text: &str) -> Result<Vec<Found>, Error> {
+        let mut found = Tally::default();
+        self.each_type(&mut |kind, mount| match kind.tracking {
+            Tracking::Stored { find, .. } if !text.is_empty() => find(ctx, mount, text, &mut |credential| {
+                found.add(kind, mount, credential);
+                Ok(())
+            }),
+            _ => Ok(()),
+        })?;
+        Ok(found.first)
+    }
+
+    /// Visits at least those that the selection wants.
+    pub(crate) fn each(
+        self,
+        ctx: &Context<'_>,
+        selection: &Selection,
+        visit: VisitCredential<'_>,
+    ) -> Result<(), Error> {
+        self.each_type(&mut |kind, mount| match kind.tracking {
+            Tracking::Stored { each, .. } => each(ctx, mount, selection, &mut |one| visit(kind, mount, one)),
+            _ => Ok(()),
+        })
+    }
+
+    pub fn survey(self, ctx: &Context<'_>, selection: &Selection) -> Result<Survey, Error> {
+        let (mut survey, mut certificates) = (Survey::default(), BTreeSet::new());
+        self.each_type(&mut |kind, mount| {
+            let Tracking::Stored { each, .. } = kind.tracking else { return Ok(()) };
+            // A login with a certificate has another entity, but belongs to the certificate's holder.
+            let wanted = Selection { makers: &selection.makers | &certificates, ..selection.clone() };
+            each(ctx, mount, &wanted, &mut |one| {
+                if selection.holders.contains(&one.holder)
+                    || one.maker.accessor().is_some_and(|id| certificates.contains(id))
+                {
+                    if !mount.is_auth() && certificates.len() < NAMED_MAX {
+                        certificates.insert(one.id.clone());
+                    }
+                    survey.held.add(kind, mount, one);
+                } else if wanted.is_maker(&one.maker) {
+                    survey.made.add(kind, mount, one);
+                } else if one.holder.is_empty() && one.maker.is_unknown() {
+                    *survey.unknown.entry(kind.name).or_default() += 1;
+                }
+                Ok(())
+            })
+        })?;
+        Ok(survey)
+    }
+
+    /// Visits the full path of each secret that all its readers share, apart from those of KV.
+    pub fn each_shared(
+        self,
+        ctx: &Context<'_>,
+        visit: &mut dyn FnMut(&'static CredentialType, String),
+    ) -> Result<(), Error> {
+        self.each_type(&mut |kind, mount| {
+            if let Tracking::Shared { paths, .. } = kind.tracking {
+                paths(ctx, mount)?.iter().for_each(|path| visit(kind, format!("{}{path}", prefix(mount))));
+            }
+            Ok(())
+        })
+    }
+
+    /// The types of which a request may have handed one out. It reads no record.
+    pub fn issued_at(self, operation: Operation, path: &str) -> Vec<&'static CredentialType> {
+        let is_issued = |kind: &CredentialType, path: &str| {
+            kind.issued_at
+                .iter()
+                .any(|&(known, pattern)| known == operation && capture(pattern, path).is_some())
+        };
+        let trashed = self.mounts.trashed.iter().filter(|trashed| path.starts_with(&trashed.record.path));
+        let trashed: Vec<_> = trashed.map(|trashed| self.mounts.mount_of(trashed.record.clone())).collect();
+        let mut kinds: Vec<_> = own_types().filter(|kind| is_issued(kind, path)).collect();
+        for mount in self.mounts.resolve(path).map(|(mount, _)| mount).into_iter().chain(&trashed) {
+            let rest = path.strip_prefix(mount.path()).unwrap_or_default();
+            kinds.extend(self.types_of(mount).iter().filter(|kind| is_issued(kind, rest)));
+        }
+        kinds
+    }
+}
+
+/// By mount and type, and no more of each than it ends at a time.
+fn batches(found: &[Found]) -> Vec<Vec<&Found>> {
+    let mut batches: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for one in found.iter().filter(|one| !one.credential.is_revoked) {
+        let batch = batches.entry((one.mount.uuid(), one.kind.name)).or_default();
+        // Each further step reads all tokens again, and ending one costs little.
+        if batch.len() < ENDED_MAX || one.kind.name == TOKEN.name {
+            batch.push(one);
+        }
+    }
+    batches.into_values().collect()
+}
+
+/// Ends as many as one transaction can: see [`Tally::is_whole`].
+pub fn end(ctx: &mut Context<'_>, txn: &mut Txn, found: &[Found]) -> Result<(), Error> {
+    for batch in batches(found) {
+        let Found { kind, mount, .. } = batch[0];
+        if let Tracking::Stored { end, .. } = kind.tracking {
+            txn.append(mount.guarded_txn(ctx));
+            end(ctx, txn, mount, &batch.iter().map(|one| one.credential.clone()).collect::<Vec<_>>())?;
+        }
+    }
+    Ok(())
+}
+
+/// Ends the batch tokens and unstored certificates that descend from the credential with this ID. Nothing says how long those last, so
+/// the record stays.
+pub fn revoke_unstored(ctx: &mut Context<'_>, txn: &mut Txn, id: &str) -> Result<(), Error> {
+    revocation::put(ctx, txn, id, true, 0)
+}

@@ -1,0 +1,168 @@
+//! Offboarding over all types of credentials, and what lesser measures leave alive.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use conclave_access::review::offboard::Person;
+use conclave_access::review::preview::Preview;
+use conclave_access::token::credentials::TOKEN;
+use conclave_access::{identity, mfa, token};
+use conclave_kernel::credential::{Selection, revocation};
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::{Context, Error, Mount};
+use conclave_proto::log::Txn;
+use serde_json::{Value, json};
+
+use crate::cloud_api::record_types::ACCESS_KEY;
+use crate::credentials::{self, Credentials, Found, Survey};
+use crate::lease::credential::LEASE;
+
+pub fn selection(person: &Person<'_>) -> Selection {
+    let ids: BTreeSet<_> = person.entity_ids().cloned().collect();
+    Selection { holders: ids.clone(), makers: ids, everything: false }
+}
+
+/// What offboarding would end, and what it would leave.
+pub fn dry_run(ctx: &Context<'_>, all: Credentials<'_>, person: &Person<'_>) -> Result<Value, Error> {
+    Ok(with_survey(person.to_json(), &all.survey(ctx, &selection(person))?))
+}
+
+/// The next step, and with the last one its report.
+pub fn plan(
+    ctx: &mut Context<'_>,
+    all: Credentials<'_>,
+    person: &Person<'_>,
+    revokes_created: bool,
+) -> Result<(Txn, Option<Value>), Error> {
+    if let Some(txn) = person.plan_lock_out(ctx)? {
+        return Ok((txn, None));
+    }
+    let (mut txn, selection) = (Txn::default(), selection(person));
+    let survey = all.survey(ctx, &selection)?;
+    if revokes_created && survey.made.total() > 0 {
+        // Never the last step: nothing locks their holders out, so they may make more until this one is committed.
+        credentials::end(ctx, &mut txn, &survey.made.first)?;
+        return Ok((txn, None));
+    }
+    credentials::end(ctx, &mut txn, &survey.held.first)?;
+    revoke_logins_with(ctx, &mut txn, all, &survey.held.first)?;
+    if !survey.held.is_whole() {
+        return Ok((txn, None));
+    }
+    let Some(summary) = person.plan_removal(ctx, &mut txn, mfa::forget_entity)? else {
+        return Ok((txn, None));
+    };
+    for id in &selection.holders {
+        // For good, since a backup of any age may be restored.
+        revocation::put(ctx, &mut txn, id, revokes_created, 0)?;
+    }
+    Ok((txn, Some(with_survey(summary, &survey))))
+}
+
+/// A login with a certificate has another entity, which is not locked out: it may get a batch token, or come at this moment.
+fn revoke_logins_with(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    all: Credentials<'_>,
+    held: &[Found],
+) -> Result<(), Error> {
+    let logins = all.mounts.iter().filter(|mount| token::Method::of(mount) == Some(token::Method::Cert));
+    let Some(longest_s) = logins.map(Mount::effective_max_lease_s).max() else { return Ok(()) };
+    // Twice that, for a token that is issued after this was planned.
+    let until_ms = ctx.now_ms.saturating_add(longest_s.saturating_mul(2_000));
+    let mut of_engines = held.iter().filter(|one| !one.mount.is_auth());
+    of_engines.try_for_each(|one| revocation::put(ctx, txn, &one.credential.id, true, until_ms))
+}
+
+fn with_survey(mut report: Value, survey: &Survey) -> Value {
+    report["held"] = survey.held.to_json();
+    report["created"] = survey.made.to_json();
+    report["without_maker"] = json!(survey.unknown);
+    report
+}
+
+/// The entities that a transaction disables or deletes, or else the tokens that it revokes.
+pub struct Ended<'a> {
+    txn: &'a Txn,
+    selection: Selection,
+    /// An entity with aliases is deleted.
+    leaves_logins: bool,
+    /// Lists and ends what they leave alive.
+    pub command: String,
+}
+
+impl<'a> Ended<'a> {
+    pub fn by(ctx: &Context<'_>, txn: &'a Txn) -> Result<Option<Self>, Error> {
+        let (mut selection, mut names) = (Selection::default(), BTreeSet::new());
+        let (preview, mut leaves_logins) = (Preview::new(ctx.view, &txn.writes, None), false);
+        for write in &txn.writes {
+            let [is_entity, is_token] =
+                [Kind::Entity, Kind::Token].map(|kind| write.key.first() == Some(&kind.byte()));
+            let record = if is_entity || is_token { ctx.view.get(&write.key)? } else { None };
+            let Some(record) = record else { continue };
+            let id = ctx.barrier.open(&write.key, &record.sealed)?.path;
+            if is_token {
+                let accessor = token::accessor_of(ctx.barrier, &id);
+                selection.makers.insert(accessor.clone());
+                names.insert(accessor);
+            } else if let Some(before) = identity::entity(ctx, &id)? {
+                let after = identity::ResolvedEntity::load(&preview, ctx.barrier, &id)?;
+                leaves_logins |= after.is_none() && !before.value.aliases.is_empty();
+                if after.is_none_or(|after| after.entity.disabled && !before.value.disabled) {
+                    selection.holders.extend(before.value.ids().cloned());
+                    selection.makers.extend(before.value.ids().cloned());
+                    names.insert(id);
+                }
+            }
+        }
+        let Some(first) = names.first() else { return Ok(None) };
+        let name = if names.len() == 1 { first } else { "ID" };
+        let verb = if selection.holders.is_empty() { "leaked" } else { "identity offboard" };
+        Ok(Some(Self { txn, selection, leaves_logins, command: format!("conclave {verb} {name}") }))
+    }
+
+    /// Counts what they hold or have made, and what still works afterwards.
+    pub fn survivors_warning(
+        &self,
+        ctx: &mut Context<'_>,
+        all: Credentials<'_>,
+    ) -> Result<Option<String>, Error> {
+        let (before, preview) = (ctx.view, Preview::new(ctx.view, &self.txn.writes, None));
+        let ctx = &Context { view: &preview, rng: &mut *ctx.rng, ..*ctx };
+        let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
+        all.each(ctx, &self.selection, &mut |kind, mount, one| {
+            let is_held = self.selection.holders.contains(&one.holder);
+            if !is_held && !self.selection.is_maker(&one.maker) {
+                return Ok(());
+            }
+            let ends = if kind.name == LEASE.name {
+                let has_owner = |view| {
+                    token::find(view, ctx.barrier, &one.handle, ctx.now_ms).map(|found| found.is_some())
+                };
+                has_owner(before)? && !has_owner(ctx.view)?
+            } else {
+                // Requests and logins look the entity up.
+                is_held
+                    && ([TOKEN.name, ACCESS_KEY.name].contains(&kind.name) || all.methods.of(mount).is_some())
+            };
+            if !ends {
+                *counts.entry(kind.name).or_default() += 1;
+            }
+            Ok(())
+        })?;
+        let counts: Vec<_> = counts.iter().map(|(name, count)| format!("{name}: {count}")).collect();
+        let what = if self.selection.holders.is_empty() {
+            "were made with this token"
+        } else {
+            "this entity holds or has made"
+        };
+        let mut facts = Vec::new();
+        if !counts.is_empty() {
+            facts.push(format!("Credentials that {what} are still valid ({})", counts.join(", ")));
+        }
+        if self.leaves_logins {
+            facts.push("The entity's logins still work, and get a new entity".to_owned());
+        }
+        Ok((!facts.is_empty())
+            .then(|| format!("{}. To list or end them: {}", facts.join(". "), self.command)))
+    }
+}
