@@ -1,11 +1,13 @@
 //! The certificates of `pkiCert`: issued by a server, or found in the file that the template wrote before the agent restarted.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use serde_json::{Value as Json, json};
-use x509_parser::extensions::ParsedExtension;
+use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::pem::parse_x509_pem;
 
 const BEGIN: &str = "-----BEGIN ";
@@ -19,6 +21,8 @@ pub struct Certificate {
     key: String,
     authorities: Vec<String>,
     common_name: String,
+    /// Its hosts, mail addresses, IP addresses and URIs.
+    alternative_names: BTreeSet<String>,
     /// In hex, with colons.
     pub serial: String,
     /// In hex; empty: it does not name its issuer's key.
@@ -36,11 +40,20 @@ impl Certificate {
         Self::parse(&parts.into_iter().chain(chain).filter_map(Json::as_str).collect::<String>())
     }
 
-    /// The certificate in a file, if it has this common name and the file also has its key, which the template may need.
-    pub fn stored(file: &Path, common_name: Option<&str>) -> Option<Self> {
+    /// The certificate in a file, if it has the names of this request and the file also has its key, which the template may need.
+    pub fn stored(file: &Path, request: &BTreeMap<String, String>) -> Option<Self> {
         let stored = Self::parse(&std::fs::read_to_string(file).ok()?)?;
-        (!stored.key.is_empty() && common_name.is_none_or(|name| name == stored.common_name))
-            .then_some(stored)
+        (!stored.key.is_empty() && stored.has_names_of(request)).then_some(stored)
+    }
+
+    fn has_names_of(&self, request: &BTreeMap<String, String>) -> bool {
+        let lists = ["alt_names", "ip_sans", "uri_sans"].into_iter().filter_map(|field| request.get(field));
+        let wanted: BTreeSet<String> =
+            lists.flat_map(|list| list.split(',')).map(normalized).filter(|name| !name.is_empty()).collect();
+        // The server may repeat the common name among the others.
+        let common_name = normalized(&self.common_name);
+        request.get("common_name").is_none_or(|name| *name == self.common_name)
+            && wanted.symmetric_difference(&self.alternative_names).all(|name| *name == common_name)
     }
 
     /// `None` unless the text has exactly one leaf certificate.
@@ -67,6 +80,9 @@ impl Certificate {
             }
             let name = certificate.subject().iter_common_name().find_map(|name| name.as_str().ok());
             found.common_name = name.unwrap_or_default().to_owned();
+            let names = certificate.subject_alternative_name().ok().flatten();
+            found.alternative_names =
+                names.iter().flat_map(|names| &names.value.general_names).filter_map(name_text).collect();
             let digits = certificate.raw_serial().iter().skip_while(|byte| **byte == 0);
             found.serial = digits.map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(":");
             let key_id =
@@ -100,5 +116,30 @@ impl Certificate {
             json!({"Cert": self.leaf, "Key": self.key, "CA": issuer, "CAChain": self.authorities});
         fields["Data"] = fields.clone();
         fields
+    }
+}
+
+/// A name in the one spelling by which requests and certificates are compared.
+fn normalized(name: &str) -> String {
+    let name = name.trim();
+    match name.parse::<IpAddr>() {
+        Ok(address) => address.to_canonical().to_string(),
+        Err(_) => url::Host::parse(name.trim_end_matches('.'))
+            .map_or_else(|_| name.to_owned(), |host| host.to_string()),
+    }
+}
+
+fn name_text(name: &GeneralName<'_>) -> Option<String> {
+    match *name {
+        GeneralName::DNSName(text) | GeneralName::RFC822Name(text) | GeneralName::URI(text) => {
+            Some(normalized(text))
+        }
+        GeneralName::IPAddress(bytes) => {
+            let address = <[u8; 4]>::try_from(bytes)
+                .map(IpAddr::from)
+                .or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from));
+            Some(address.ok()?.to_canonical().to_string())
+        }
+        _ => None,
     }
 }

@@ -107,6 +107,12 @@ def revoked_ones_are_replaced() -> None:
     equal(serial_in(run, "b"), before["b"], "the other one stays")
     run.stop()
 
+    for names, stays in (("d.mesh.test,e.mesh.test", False), ("E.mesh.test, d.mesh.test", True), ("d.mesh.test", False)):
+        old = serial_in(run, "b")
+        run.agent(bundle("default", f"b.mesh.test` `alt_names={names}", "b"), "-exit-after-auth")
+        run.ends(0, "an agent that writes once")
+        equal(serial_in(run, "b") == old, stays, f"whether it stays with alt_names={names}")
+
     post("sys/policies/acl/blind", {"policy": POLICY.split("\n")[1]})
     run = agent(QUIET.replace("1h", "1s") + "\n" + bundle("default", "a.mesh.test", "a"), "blind")
     eventually(lambda: run.text("a"), "an agent that may not watch has a certificate")

@@ -232,7 +232,7 @@ impl Setup<'_> {
         json!({ "common_name": format!("{name} {title} CA"), "key_type": self.args.key_type })
     }
 
-    /// Each issuer gets a CRL address of its own, so that its successor can have a new key.
+    /// Each issuer gets a CRL address of its own, so that another can become the default.
     async fn urls(&mut self, mount: &str) -> Result<(), Failure> {
         let (cluster, urls) = (format!("{mount}/config/cluster"), format!("{mount}/config/urls"));
         if self.read(&urls).await?.as_object().into_iter().flatten().any(|(_, list)| !items(list).is_empty())

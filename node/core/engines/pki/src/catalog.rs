@@ -1,10 +1,12 @@
 //! The issuers, keys and settings of a mount. They are one record, which every node keeps parsed, with its keys ready to sign.
 
+use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
 use conclave_kernel::context::new_uuid;
-use conclave_kernel::{Context, Error, catch_up, fields, stored};
+use conclave_kernel::reference::Reference;
+use conclave_kernel::{Context, Error, Mount, fields, stored};
 use conclave_proto::log::Txn;
 use quick_cache::sync::Cache;
 use serde::{Deserialize, Serialize};
@@ -14,11 +16,14 @@ use crate::settings::{Cluster, CrlSettings, TidySettings, Urls};
 use crate::x509::certificate::Certificate;
 use crate::x509::signature::{Algorithm, PrivateKey};
 
-const CATALOG: &str = "catalog";
+pub const CATALOG: &str = "catalog";
 pub const DEFAULT: &str = "default";
 /// Of issuers, and of keys.
 const ENTRIES_MAX: usize = 256;
 const NAME_BYTES_MAX: usize = 128;
+/// The paths that templates read to follow the default issuer.
+const OF_DEFAULT_ISSUER: [&str; 6] =
+    ["cert/ca", "cert/ca_chain", "cert/crl", "issuer/default", "issuer/default/json", "issuer/default/crl"];
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -43,6 +48,12 @@ pub struct Key {
     pub id: String,
     pub name: String,
     pub private: PrivateKey,
+}
+
+impl Key {
+    fn is_of(&self, certificate: &Certificate) -> bool {
+        self.private.public().is_ok_and(|public| public.der == certificate.public_key.der)
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -127,11 +138,19 @@ pub struct Issuer {
     pub renewing_mount: String,
     /// That of the first of its lineage: its own may have been cut short by its parent's end.
     pub lifetime_s: i64,
+    /// The scopes that its lineage has had. Earlier releases renewed with a new key, and login roles may still trust an old one.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub lineage_scopes: BTreeSet<String>,
 }
 
 impl Issuer {
     pub fn is_root(&self) -> bool {
         self.scope == self.parent_scope
+    }
+
+    pub fn mark_revoked(&mut self, at_ms: u64) {
+        self.revoked_ms = at_ms;
+        self.usage.retain(|usage| *usage != Usage::IssuingCertificates);
     }
 
     /// How a command names it.
@@ -194,6 +213,29 @@ impl Catalog {
         key.ok_or_else(|| {
             Error::invalid(format!("issuer {} has no key in this mount, so it cannot sign", issuer.id))
         })
+    }
+
+    pub fn can_issue(&self, issuer: &Issuer) -> bool {
+        self.key_for(issuer, Usage::IssuingCertificates).is_ok()
+    }
+
+    pub fn has_key_of(&self, scope: &str) -> bool {
+        self.issuers.iter().any(|issuer| issuer.scope == scope && !issuer.key_id.is_empty())
+    }
+
+    /// Its issuer with the same certificate as one of another catalog.
+    pub fn twin_of(&self, other: &Issuer) -> Option<&Issuer> {
+        self.issuers.iter().find(|issuer| issuer.certificate.der == other.certificate.der)
+    }
+
+    pub fn scopes_of_lineage(&self, issuer: &Issuer) -> BTreeSet<String> {
+        let lineage = self.issuers.iter().filter(|other| other.lineage == issuer.lineage);
+        lineage.map(|other| &other.scope).chain(&issuer.lineage_scopes).cloned().collect()
+    }
+
+    /// What a record needs that names an issuer of the mount at this path.
+    pub fn reference(&self, mount: &str, issuer_ref: &str) -> Reference {
+        Reference::object("issuer", format!("{mount}issuer/{issuer_ref}"), self.issuer(issuer_ref).is_ok())
     }
 
     /// The issuer that signs for a scope: the newest that can.
@@ -289,9 +331,7 @@ impl Catalog {
                 other.parent_scope.clone_from(&scope);
             }
         }
-        let is_own =
-            |key: &&Key| key.private.public().is_ok_and(|public| public.der == certificate.public_key.der);
-        let key_id = self.keys.iter().find(is_own).map(|key| key.id.clone()).unwrap_or_default();
+        let key_id = self.key_id_of(&certificate);
         // A default that was imported without its key gives way to one that can sign.
         let lacks_key =
             self.issuer_by_id(&self.default_issuer).is_none_or(|default| default.key_id.is_empty());
@@ -316,8 +356,57 @@ impl Catalog {
             lineage: id.clone(),
             stage: Stage::Current,
             renewing_mount: String::new(),
+            lineage_scopes: BTreeSet::new(),
         });
         Ok((id, true))
+    }
+
+    /// Adds a key of an earlier or later catalog under its id, unless it is there.
+    pub fn insert_key(&mut self, mut key: Key) {
+        if self.keys.iter().any(|known| known.id == key.id) {
+            return;
+        }
+        if self.check_key_name(&key.name, &key.id).is_err() {
+            key.name.clear();
+        }
+        for issuer in self
+            .issuers
+            .iter_mut()
+            .filter(|issuer| issuer.key_id.is_empty() && key.is_of(&issuer.certificate))
+        {
+            issuer.key_id.clone_from(&key.id);
+        }
+        self.keys.push(key);
+    }
+
+    /// Adds an issuer of an earlier or later catalog, with its settings. It takes no name or stage from another.
+    pub fn insert_issuer(&mut self, mut issuer: Issuer) {
+        if self.check_issuer_name(&issuer.name, &issuer.id).is_err() {
+            issuer.name.clear();
+        }
+        let is_ahead = |other: &Issuer| {
+            other.stage == issuer.stage
+                || other.stage == Stage::Current
+                    && other.certificate.not_after_s >= issuer.certificate.not_after_s
+        };
+        if self.issuers.iter().any(|other| other.lineage == issuer.lineage && is_ahead(other)) {
+            issuer.stage = Stage::Replaced;
+        }
+        if self.keys.iter().all(|key| key.id != issuer.key_id) {
+            issuer.key_id = self.key_id_of(&issuer.certificate);
+        }
+        self.issuers.push(issuer);
+    }
+
+    /// Empty: the mount lacks its key.
+    fn key_id_of(&self, certificate: &Certificate) -> String {
+        self.keys.iter().find(|key| key.is_of(certificate)).map(|key| key.id.clone()).unwrap_or_default()
+    }
+
+    pub fn remove_key_if_unused(&mut self, id: &str) {
+        if self.issuers.iter().all(|issuer| issuer.key_id != id) {
+            self.remove_key(id);
+        }
     }
 
     pub fn remove_issuer(&mut self, id: &str) {
@@ -388,7 +477,7 @@ pub fn record_key(ctx: &Context<'_>, mount_uuid: &str) -> Vec<u8> {
 #[derive(Clone)]
 pub struct Authority<'m> {
     pub mount_uuid: &'m str,
-    revision: u64,
+    pub revision: u64,
     catalog: Arc<Catalog>,
 }
 
@@ -421,9 +510,15 @@ impl<'m> Authority<'m> {
         ctx.view.spend(10 * (catalog.issuers.len() + catalog.keys.len()))?;
         self.guard(ctx, txn);
         stored::put(ctx, txn, &record_key(ctx, self.mount_uuid), CATALOG, &catalog, 0)?;
-        if self.revision == 0 {
-            catch_up::note(ctx, txn, self.mount_uuid, true)?;
+        if catalog.default_issuer != self.default_issuer {
+            for path in OF_DEFAULT_ISSUER {
+                records::announce(ctx, txn, self.mount_uuid, "pki/default-issuer", path)?;
+            }
         }
         Ok(Self { catalog: Arc::new(catalog), ..*self })
     }
+}
+
+pub fn load_all<'m>(ctx: &Context<'_>, mounts: &'m [Mount]) -> Result<Vec<Authority<'m>>, Error> {
+    mounts.iter().map(|mount| Authority::load(ctx, mount.uuid())).collect()
 }

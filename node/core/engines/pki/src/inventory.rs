@@ -2,6 +2,7 @@
 
 use std::ops::ControlFlow;
 
+use conclave_kernel::credential::Maker;
 use conclave_kernel::scan::scan;
 use conclave_kernel::{Context, Error, stored};
 use conclave_proto::log::Txn;
@@ -23,11 +24,30 @@ pub struct Issued {
     /// The lineage of the issuer that has agreed to renew this certificate of an authority.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub renewed_by: String,
+    #[serde(default, skip_serializing_if = "Maker::is_unknown")]
+    pub maker: Maker,
+    /// It is its maker's own, and ends when they are offboarded.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_held: bool,
 }
 
 impl Issued {
     pub fn new(certificate: Certificate, scope: &str) -> Self {
-        Self { certificate, scope: scope.to_owned(), role: String::new(), renewed_by: String::new() }
+        Self {
+            certificate,
+            scope: scope.to_owned(),
+            role: String::new(),
+            renewed_by: String::new(),
+            maker: Maker::default(),
+            is_held: false,
+        }
+    }
+
+    /// Whether the mount speaks for it. A mount also revokes what an issuer has signed of which it has only the certificate.
+    pub fn is_signed_at(&self, authority: &Authority<'_>) -> bool {
+        // These fields are set only as it is signed. Its issuer may have been deleted since.
+        authority.has_key_of(&self.scope)
+            || !(self.role.is_empty() && self.renewed_by.is_empty() && self.maker.is_unknown())
     }
 
     pub fn put(&self, ctx: &mut Context<'_>, txn: &mut Txn, authority: &Authority<'_>) -> Result<(), Error> {

@@ -6,7 +6,9 @@
 //!
 //! Issuing only requires the catalog and the role, and writes one record under a random serial number. So nodes never conflict.
 
+use conclave_access::identity::ResolvedEntity;
 use conclave_faults::{Bug, planted};
+use conclave_kernel::credential::Maker;
 use conclave_kernel::{Context, Error, Mount};
 use conclave_keys::key_type::Family;
 use conclave_proto::log::Txn;
@@ -23,7 +25,7 @@ use crate::x509::constraints;
 use crate::x509::csr::Csr;
 use crate::x509::der::time_text;
 use crate::x509::extension::{self, Extension, KeyUsage};
-use crate::x509::name::{COMMON_NAME, GeneralName, host_name};
+use crate::x509::name::{COMMON_NAME, GeneralName, USER_ID, host_name};
 use crate::x509::signature::{Algorithm, PrivateKey, PublicKey};
 use crate::x509::template::{Identity, Signer, Template};
 
@@ -121,7 +123,8 @@ impl<'a> Issuing<'a> {
         self.authority.guard(ctx, txn);
         template.offer(self.urls.extensions());
         let signer = Signer { key: self.key, algorithm, certificate: Some(&self.issuer.certificate) };
-        Ok(Issued::new(template.sign(ctx, key, &signer)?, &self.issuer.scope))
+        let (maker, is_held) = (template.maker.clone(), template.is_held);
+        Ok(Issued { maker, is_held, ..Issued::new(template.sign(ctx, key, &signer)?, &self.issuer.scope) })
     }
 }
 
@@ -184,15 +187,21 @@ impl<'a> Leaf<'a> {
         Ok(Self { issuing, role, template })
     }
 
-    /// Signs it, and stores it unless the role says otherwise.
+    /// Signs it, and stores it unless the role says otherwise. `entity_id`: that of the caller; empty: they have none.
     pub fn issue(
         self,
         ctx: &mut Context<'_>,
         txn: &mut Txn,
         role_name: &str,
         key: &PublicKey,
+        maker: Maker,
+        entity_id: &str,
     ) -> Result<Issued, Error> {
-        let Self { issuing, role, template } = self;
+        let Self { issuing, role, mut template } = self;
+        // Offboarding cannot list an unstored one for an operator to judge.
+        template.is_held =
+            !entity_id.is_empty() && (role.no_store || names_entity(ctx, &template.identity, entity_id)?);
+        template.maker = maker;
         let issued =
             issuing.sign(ctx, txn, template, key, issuing.algorithm(role.signature_bits, role.use_pss))?;
         let issued = Issued { role: role_name.to_owned(), ..issued };
@@ -204,4 +213,30 @@ impl<'a> Leaf<'a> {
         }
         Ok(issued)
     }
+}
+
+/// Whether a certificate is somebody's own, and not one that they got for a service: one of its names is that of their entity or of
+/// an alias, or has it as its first label, its mailbox, or the end of its URI.
+fn names_entity(ctx: &Context<'_>, identity: &Identity, entity_id: &str) -> Result<bool, Error> {
+    let Some(ResolvedEntity { entity, .. }) = ResolvedEntity::load(ctx.view, ctx.barrier, entity_id)? else {
+        return Ok(false);
+    };
+    let own = entity.aliases.iter().map(|alias| &alias.name).chain([&entity.name, &entity.id]);
+    let own: Vec<String> =
+        own.map(|name| name.split('@').next().unwrap_or_default().to_lowercase()).collect();
+    let in_subject = [COMMON_NAME, USER_ID]
+        .into_iter()
+        .filter_map(|attribute| attribute.values_in(identity.subject()))
+        .flatten();
+    let mut names = in_subject.chain(identity.names().iter().filter_map(GeneralName::text));
+    Ok(names.any(|name| {
+        let name = name.rsplit('/').next().unwrap_or_default().to_lowercase();
+        match name.split_once('@') {
+            Some((mailbox, _)) => own.iter().any(|own| own == mailbox),
+            None => own
+                .iter()
+                .filter_map(|own| name.strip_prefix(own.as_str()))
+                .any(|rest| rest.is_empty() || rest.starts_with('.')),
+        }
+    }))
 }

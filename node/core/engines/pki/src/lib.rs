@@ -8,7 +8,7 @@
 //!              [mount, "crl-queue", scope, serial]  a revocation that no CRL has yet             (crl/)
 //!              [mount, "crl", scope]                the number and signatures of the last CRL    (crl/)
 //!              [mount, "crl-pieces", scope, name]   its entries                                  (crl/pieces.rs)
-//!              [mount, "restore"]                   the last restore that it has caught up with  (the kernel's catch_up.rs)
+//!              [mount, "status"]                    how much of it certificate logins know       (status.rs)
 //! ```
 //!
 //! `x509/` has the formats, and `api/` reads Vault's requests and shapes its answers. The rules between them, above all
@@ -16,8 +16,8 @@
 
 mod acme;
 mod api;
-mod carry_over;
 mod catalog;
+mod credentials;
 mod crl;
 pub mod fuzzing;
 mod inventory;
@@ -26,28 +26,31 @@ mod names;
 mod ocsp;
 mod outlook;
 mod policy;
+mod record_types;
 mod records;
 mod renewal;
+mod restore;
 mod revocation;
 mod role;
 mod settings;
+mod status;
 #[cfg(test)]
 mod tests;
 mod upkeep;
 mod validity;
+mod withdrawal;
 mod x509;
 
 use std::sync::LazyLock;
 
-use conclave_kernel::backend::{Endpoint, Engine, Engines, Leases, Schedule};
-use conclave_kernel::catch_up::Pass;
+use conclave_kernel::backend::{Endpoint, Engine, Engines, Leases, RecordType, Schedule};
+use conclave_kernel::credential::CredentialType;
 use conclave_kernel::due::{Entry, Step};
 use conclave_kernel::external_call::{ExternalRequest, ExternalResult};
 use conclave_kernel::external_change::{ChangeResult, ExternalChange};
 use conclave_kernel::finding::Finding;
 use conclave_kernel::lease::secret::SecretLease;
-use conclave_kernel::restore::PreRestoreState;
-use conclave_kernel::{Context, Error, Mount, MountTable, fields, stored};
+use conclave_kernel::{Context, Error, Mount, MountTable, View, fields, stored};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
 
@@ -87,16 +90,14 @@ impl Engine for Pki {
         upkeep::next_batch(ctx, table, mount)
     }
 
-    fn carry_over_records(
-        &self,
-        ctx: &mut Context<'_>,
-        txn: &mut Txn,
-        earlier: PreRestoreState<'_>,
-        mount_uuid: &str,
-        pass: Pass,
-        from: Option<&[u8]>,
-    ) -> Result<Option<Vec<u8>>, Error> {
-        carry_over::next_batch(ctx, txn, earlier, mount_uuid, pass, from)
+    fn record_types(&self) -> &'static [RecordType] {
+        static ALL: LazyLock<Vec<RecordType>> =
+            LazyLock::new(|| [record_types::ROWS, acme::record_types::ROWS].concat());
+        &ALL
+    }
+
+    fn credential_types(&self) -> &'static [CredentialType] {
+        credentials::TYPES
     }
 
     fn findings(&self, ctx: &Context<'_>, table: &MountTable, mount: &Mount) -> Result<Vec<Finding>, Error> {
@@ -132,17 +133,17 @@ impl Leases for Pki {
         let has_ended_early = ctx.now_ms.min(lease.due_ms) < lease.expires_ms;
         if let Some(issued) = inventory::find(ctx, &lease.mount_uuid, &serial)?.filter(|_| has_ended_early) {
             let authority = Authority::load(ctx, &lease.mount_uuid)?;
-            revocation::revoke(ctx, txn, &authority, &issued, 0, Publisher::Leader)?;
+            revocation::revoke(ctx, txn, &authority, &[issued], 0, Publisher::Leader)?;
         }
         Ok(())
     }
 
     /// The certificate has come with the mount's records.
-    fn carry_over(
+    fn keep_for_revocation(
         &self,
         _: &mut Context<'_>,
         _: &mut Txn,
-        _: PreRestoreState<'_>,
+        _: &dyn View,
         _: &SecretLease,
     ) -> Result<(), Error> {
         Ok(())
@@ -183,17 +184,5 @@ impl Schedule for Pki {
 
     fn rotation_path(&self, _: &Context<'_>, _: &Mount, _: &str) -> Result<String, Error> {
         Ok("crl".to_owned())
-    }
-
-    /// Revocations are queued again as they are carried over.
-    fn carry_over(
-        &self,
-        _: &mut Context<'_>,
-        _: &mut Txn,
-        _: PreRestoreState<'_>,
-        _: &str,
-        _: &str,
-    ) -> Result<(), Error> {
-        Ok(())
     }
 }

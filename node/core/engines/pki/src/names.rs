@@ -129,12 +129,13 @@ impl Names {
     pub fn into_identity(mut self, role: &Role, warnings: &mut Vec<String>) -> Result<Identity, Error> {
         let is_repeated =
             alternative_name(&self.common_name).is_some_and(|name| self.alternative.contains(&name));
+        let mut long_common_name = None;
         if self.common_name.chars().count() > COMMON_NAME.chars_max && is_repeated {
             warnings.push(
                 "the common name is longer than RFC 5280 allows, so it is only among the alternative names"
                     .to_owned(),
             );
-            self.common_name.clear();
+            long_common_name = Some(std::mem::take(&mut self.common_name));
         }
         let mut parts = role.subject.encode()?;
         let single = [(COMMON_NAME, &self.common_name), (SERIAL_NUMBER, &self.serial_number)];
@@ -143,6 +144,9 @@ impl Names {
                 parts.push(attribute.encode(value)?);
             }
         }
-        Identity::new(der::list(SEQUENCE, parts), self.alternative)
+        warnings.extend(role.subject.warning());
+        let mut identity = Identity::new(der::list(SEQUENCE, parts), self.alternative)?;
+        identity.long_common_name = long_common_name;
+        Ok(identity)
     }
 }

@@ -4,7 +4,7 @@
 //! Only signatures are cached, by what they sign: times are rounded and nonces are not repeated, so that the same question gets the
 //! same bytes for a minute.
 
-use conclave_kernel::{Context, Error, Reply, catch_up};
+use conclave_kernel::{Context, Error, Reply};
 use conclave_keys::hash::HashAlgorithm;
 use quick_cache::sync::Cache;
 
@@ -28,7 +28,6 @@ const SIGNATURES_MAX: usize = 4_096;
 #[derive(Clone, Copy)]
 pub enum Refusal {
     Malformed = 1,
-    TryLater = 3,
     Unauthorized = 6,
 }
 
@@ -36,7 +35,6 @@ impl Refusal {
     pub fn reply(self) -> Reply {
         let status = match self {
             Self::Malformed => 400,
-            Self::TryLater => 503,
             Self::Unauthorized => 401,
         };
         Reply { status, ..Reply::raw(CONTENT_TYPE, sequence(&[&[ENUMERATED, 1, self as u8]])) }
@@ -91,9 +89,6 @@ pub fn respond(ctx: &mut Context<'_>, authority: &Authority<'_>, request: &[u8])
         return Ok(Refusal::Unauthorized.reply());
     }
     let Some(questions) = Question::parse_all(request) else { return Ok(Refusal::Malformed.reply()) };
-    if catch_up::is_pending(ctx, authority.mount_uuid)? {
-        return Ok(Refusal::TryLater.reply());
-    }
     ctx.view.spend(authority.issuers.len())?;
     // As in Vault, the default issuer says that it does not know another's certificate.
     let asked = authority

@@ -4,7 +4,7 @@ use conclave_kernel::finding::Finding;
 use conclave_kernel::shell::quoted;
 use conclave_kernel::{Context, Error, Mount, MountTable};
 
-use crate::catalog::{Authority, DEFAULT, Issuer, NotAfterBehavior, Stage, Usage};
+use crate::catalog::{Authority, DEFAULT, Issuer, NotAfterBehavior, Stage};
 use crate::records::{DAY_S, ENGINE, now_s};
 use crate::role::Role;
 use crate::x509::der::{time_of_field, time_text};
@@ -67,7 +67,11 @@ pub fn failures<'a>(
         let mut from_s = refused_s(issuer.certificate.not_after_s)
             .min(chain_end_s(ctx, authority, issuer))
             .max(issuer.certificate.not_before_s);
+        if issuer.revoked_ms != 0 {
+            from_s = from_s.min((issuer.revoked_ms / 1_000).cast_signed());
+        }
         let reason = match takeover_s(ctx, table, authority, issuer)? {
+            _ if issuer.revoked_ms != 0 => "it is revoked".to_owned(),
             Ok(_) if role.issuer_ref == issuer.id => {
                 "the role names it by its id, so it does not follow the renewal".to_owned()
             }
@@ -97,7 +101,7 @@ fn why_default_ends(
     let is_ending = issuer.id == authority.default_issuer
         && issuer.stage == Stage::Current
         && chain_end_s(ctx, authority, issuer) <= now_s(ctx) + WARNING_S
-        && authority.key_for(issuer, Usage::IssuingCertificates).is_ok();
+        && authority.can_issue(issuer);
     Ok(if is_ending { takeover_s(ctx, table, authority, issuer)?.err() } else { None })
 }
 
@@ -114,7 +118,7 @@ pub fn deadlines(ctx: &Context<'_>, table: &MountTable, mount: &Mount) -> Result
     Ok(deadlines)
 }
 
-/// An issuer goes on issuing when another mount has revoked its certificate.
+/// An issuer still issues if an earlier release revoked it at its parent, or if it was imported after that.
 fn revoked_by_parent(
     ctx: &Context<'_>,
     table: &MountTable,
@@ -122,7 +126,7 @@ fn revoked_by_parent(
     authority: &Authority<'_>,
     issuer: &Issuer,
 ) -> Result<Option<Finding>, Error> {
-    if authority.key_for(issuer, Usage::IssuingCertificates).is_err() {
+    if !authority.can_issue(issuer) {
         return Ok(None);
     }
     for parent in table.iter().filter(|parent| parent.engine_type() == ENGINE) {
@@ -141,6 +145,7 @@ fn revoked_by_parent(
                     problem,
                     "Make another issuer the default, and stop this one from issuing",
                 )
+                .about(format!("{}issuer/{}", mount.path(), issuer.id))
                 .with_command(format!("conclave patch {path} usage=read-only,crl-signing,ocsp-signing")),
             ));
         }
@@ -199,7 +204,17 @@ pub fn findings(ctx: &Context<'_>, table: &MountTable, mount: &Mount) -> Result<
         let (path, key_type) =
             (quoted(&format!("{path}{endpoint}")), family_name(issuer.certificate.public_key.family()));
         let command = format!("conclave write {path} common_name=NAME key_type={key_type}{ttl}");
-        findings.push(Finding::new("pki-issuer", problem, remedy).with_command(command));
+        let finding = Finding::new("pki-issuer", problem, remedy).with_command(command).about(format!(
+            "{}issuer/{}",
+            mount.path(),
+            issuer.id
+        ));
+        findings.push(
+            roles
+                .iter()
+                .take(NAMED_MAX)
+                .fold(finding, |finding, role| finding.about(format!("{}roles/{}", mount.path(), role.role))),
+        );
     }
     Ok(findings)
 }

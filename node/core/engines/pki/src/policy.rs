@@ -63,6 +63,9 @@ impl<'r> Policy<'r> {
             false => Err(Error::invalid(format!("{field} not allowed by this role"))),
         };
         all(COMMON_NAME, "common name", &|name| self.allows_common_name(name))?;
+        if identity.long_common_name.as_ref().is_some_and(|name| !self.allows_common_name(name)) {
+            return Err(Error::invalid("common name not allowed by this role"));
+        }
         all(SERIAL_NUMBER, "serial_number", &|number| {
             role.allowed_serial_numbers.iter().any(|pattern| glob(pattern, number))
         })?;

@@ -3,9 +3,11 @@
 use std::ops::ControlFlow;
 
 use conclave_kernel::crypto::Kind;
+use conclave_kernel::event::Announcement;
 use conclave_kernel::paging::Page;
 use conclave_kernel::scan::scan;
-use conclave_kernel::{Context, Error, stored};
+use conclave_kernel::{Context, Error, Mount, MountTable, stored};
+use conclave_proto::log::Txn;
 
 use crate::x509::serial::Serial;
 
@@ -18,6 +20,31 @@ const LISTED_MAX: usize = 100_000;
 
 pub fn key(ctx: &Context<'_>, mount_uuid: &str, segments: &[&str]) -> Vec<u8> {
     ctx.barrier.key(Kind::EngineRecord, std::iter::once(mount_uuid).chain(segments.iter().copied()))
+}
+
+/// All mounts of this engine, with those in the trash.
+pub fn mounts(table: &MountTable) -> Vec<Mount> {
+    let all =
+        table.iter().map(|mount| &mount.record).chain(table.trashed.iter().map(|trashed| &trashed.record));
+    all.filter(|record| record.engine_type == ENGINE).map(|record| table.mount_of(record.clone())).collect()
+}
+
+/// Empty: it is not mounted.
+pub fn mount_path<'t>(table: &'t MountTable, mount_uuid: &str) -> &'t str {
+    table.iter().find(|mount| mount.uuid() == mount_uuid).map_or("", Mount::path)
+}
+
+/// Tells those who watch a path that it reads differently now.
+pub fn announce(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    mount_uuid: &str,
+    event_type: &str,
+    path: &str,
+) -> Result<(), Error> {
+    let (event_type, path) = (event_type.to_owned(), path.to_owned());
+    Announcement { event_type, data_path: path.clone(), path, ..Announcement::default() }
+        .put(ctx, txn, mount_uuid)
 }
 
 /// Keys are hashes, so a sorted page would have to read all records. Below their first byte, it reads those of its own range.

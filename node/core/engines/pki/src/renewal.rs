@@ -4,13 +4,15 @@
 //! half of its life: the next is signed and published -> a while later it takes over -> the old one is deleted after its end
 //! ```
 //!
+//! The successor has the same subject and key. So verifiers see one issuer with one CRL, and need not be told.
+//!
 //! Both sides agree to this. The parent's mount has signed the certificate with `auto_renew`, which its record says, and ends that
 //! by revoking it. The issuer's mount has imported it, and can switch it off.
 
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::event::Announcement;
+use conclave_kernel::reference::Reference;
 use conclave_kernel::{Context, Error, MountTable};
-use conclave_keys::material::Material;
 use conclave_proto::log::Txn;
 
 use crate::catalog::{Authority, Catalog, Issuer, NotAfterBehavior, Stage, Usage};
@@ -19,7 +21,6 @@ use crate::issuance::Issuing;
 use crate::records::{self, DAY_S, ENGINE, after_s, now_s};
 use crate::role::BACKDATING_S;
 use crate::x509::certificate::Certificate;
-use crate::x509::signature::PrivateKey;
 use crate::x509::template::{Template, Validity};
 use crate::{crl, revocation};
 
@@ -59,9 +60,10 @@ fn due_s(issuer: &Issuer) -> i64 {
     issuer.certificate.not_after_s - issuer.lifetime_s / 2
 }
 
-/// How long the next issuer is published before it signs, so that those who copy the list of issuers have it by then.
-fn notice_s(issuer: &Issuer) -> i64 {
-    (issuer.lifetime_s / 10).min(DAY_S)
+/// When the next issuer takes over. Those who copy the list of issuers have it by then. A late renewal, as after a restore, does not
+/// wait for them: roles would fail meanwhile.
+fn switch_s(issuer: &Issuer) -> i64 {
+    due_s(issuer) + (issuer.lifetime_s / 10).min(DAY_S)
 }
 
 fn in_stage<'c>(catalog: &'c Catalog, lineage: &str, is_meant: impl Fn(Stage) -> bool) -> Option<&'c Issuer> {
@@ -89,7 +91,24 @@ fn parent_of<'i>(
     ))
 }
 
-/// Checks all that could keep a renewal from succeeding, before a key is generated for it.
+/// The parent that an issuer needs for its renewals; `None`: that has ended them.
+pub fn parent_reference(
+    ctx: &Context<'_>,
+    table: &MountTable,
+    issuer: &Issuer,
+) -> Result<Option<Reference>, Error> {
+    let uuid = &issuer.renewing_mount;
+    let mount = records::mount_path(table, uuid);
+    if mount.is_empty() {
+        return Ok(Some(Reference::Mount(uuid.clone())));
+    }
+    let Some(lineage) = agreed_lineage(ctx, uuid, &issuer.certificate)? else { return Ok(None) };
+    let parent = Authority::load(ctx, uuid)?;
+    let exists = in_stage(&parent, &lineage, |stage| stage == Stage::Current).is_some();
+    Ok(Some(Reference::object("issuer", format!("{mount}issuer/{lineage}"), exists)))
+}
+
+/// Checks all that could keep a renewal from succeeding.
 fn prepare<'p>(
     ctx: &Context<'_>,
     own: &Catalog,
@@ -132,7 +151,7 @@ pub fn takeover_s(
         return parent_of(ctx, table, next).map(|_| *at_s);
     }
     prepare(ctx, catalog, issuer, &parent, &lineage)?;
-    Ok(due_s(issuer).max(now_s(ctx)) + notice_s(issuer))
+    Ok(switch_s(issuer).max(now_s(ctx)))
 }
 
 /// The end that no renewal of an issuer gets beyond: that of the first issuer above it which does not renew itself.
@@ -167,6 +186,16 @@ pub fn advance(
                     && next_of(authority, issuer).is_none() =>
             {
                 renew(ctx, &mut step, table, authority, issuer)
+            }
+            // An earlier release has given it a new key. Another successor is made instead.
+            Stage::Next(_)
+                if in_stage(authority, &issuer.lineage, |stage| stage == Stage::Current)
+                    .is_some_and(|old| old.scope != issuer.scope)
+                    && issuer.id != authority.default_issuer =>
+            {
+                let mut catalog = authority.edit();
+                catalog.issuer_mut(&issuer.id)?.stage = Stage::Replaced;
+                Ok(catalog)
             }
             Stage::Next(at_s) if now_s >= at_s => take_over(ctx, &mut step, table, authority, issuer),
             // With `permit`, its certificates may outlast it.
@@ -206,20 +235,14 @@ fn renew(
     let (issuing, mut template) = prepare(ctx, authority, old, &parent, &lineage)?;
     txn.require(records::serial_key(ctx, parent.mount_uuid, records::REVOKED, &old.certificate.serial), 0);
     let mut catalog = authority.edit();
-    // Where certificates name the CRL of the default issuer, those of the old key would get a CRL that it has not signed.
-    let public_key = if authority.urls_of(old).are_by_issuer() {
-        let key_type = authority.key_for(old, Usage::IssuingCertificates)?.key_type;
-        let key = PrivateKey::new(key_type, Material::generate(ctx, key_type, 0)?);
-        catalog.add_key(ctx, key.clone(), "")?;
-        key.public()?
-    } else {
-        template.key_id = Some(old.certificate.key_id());
-        old.certificate.public_key.clone()
-    };
+    template.key_id = Some(old.certificate.key_id());
     let like = old.certificate.algorithm.filter(|algorithm| !algorithm.name.is_empty());
     let algorithm =
         like.map_or(issuing.algorithm(0, false), |like| issuing.algorithm(like.hash_bits(), like.is_pss()));
-    let issued = Issued { renewed_by: lineage, ..issuing.sign(ctx, txn, template, &public_key, algorithm)? };
+    let issued = Issued {
+        renewed_by: lineage,
+        ..issuing.sign(ctx, txn, template, &old.certificate.public_key, algorithm)?
+    };
     issued.put(ctx, txn, &parent)?;
     for link in &issuing.chain {
         let id = new_uuid(ctx);
@@ -230,7 +253,7 @@ fn renew(
     catalog.default_issuer.clone_from(&authority.default_issuer);
     let next = catalog.issuer_mut(&id)?;
     let Issuer { certificate, key_id, scope, parent_scope, .. } = next.clone();
-    let (name, manual_chain, stage) = (String::new(), Vec::new(), Stage::Next(now_s(ctx) + notice_s(old)));
+    let (name, manual_chain, stage) = (String::new(), Vec::new(), Stage::Next(switch_s(old)));
     *next = Issuer {
         id: id.clone(),
         name,
@@ -240,6 +263,7 @@ fn renew(
         parent_scope,
         manual_chain,
         stage,
+        lineage_scopes: authority.scopes_of_lineage(old),
         ..old.clone()
     };
     announce(ctx, txn, authority, "pki/issuer-renew", &id)?;
@@ -280,9 +304,7 @@ fn take_over(
 fn retire(authority: &Authority<'_>, old: &Issuer) -> Catalog {
     let mut catalog = authority.edit();
     catalog.remove_issuer(&old.id);
-    if catalog.issuers.iter().all(|issuer| issuer.key_id != old.key_id) {
-        catalog.remove_key(&old.key_id);
-    }
+    catalog.remove_key_if_unused(&old.key_id);
     catalog
 }
 

@@ -1,13 +1,16 @@
 //! Revokes certificates. The record of a revocation is what OCSP answers from, so it counts at every node once it is committed.
 
+use std::collections::BTreeMap;
+
 use conclave_kernel::event::Announcement;
-use conclave_kernel::{Context, Error, catch_up, stored};
+use conclave_kernel::{Context, Error, stored};
 use conclave_proto::log::Txn;
 
 use crate::catalog::Authority;
 use crate::crl::{self, Crl, Revocation};
 use crate::inventory::{self, Issued};
 use crate::records::{self, REVOKED};
+use crate::status;
 use crate::x509::certificate::Certificate;
 use crate::x509::serial::Serial;
 
@@ -50,19 +53,44 @@ pub fn adopt(
     Err(Error::invalid("unable to verify signature on presented cert from any present issuer in this mount"))
 }
 
-/// Revokes a certificate now, unless it was before.
+/// Revokes certificates now, except those that were before.
 pub fn revoke(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    authority: &Authority<'_>,
+    all: &[Issued],
+    reason: u8,
+    publisher: Publisher,
+) -> Result<(), Error> {
+    let mut by_scope = BTreeMap::<&str, Vec<Revocation>>::new();
+    for issued in all {
+        if let Some(revocation) = record(ctx, txn, authority, issued, reason)? {
+            by_scope.entry(&issued.scope).or_default().push(revocation);
+        }
+    }
+    for (scope, added) in by_scope {
+        let crl = Crl::load(ctx, authority, scope)?;
+        if publisher == Publisher::Request && !authority.crl.auto_rebuild && crl.is_small() {
+            crl.publish(ctx, txn, &added, false)?;
+        } else {
+            added.iter().try_for_each(|one| crl::enqueue(ctx, txn, authority.mount_uuid, one))?;
+        }
+    }
+    Ok(())
+}
+
+/// `None`: it was revoked before.
+fn record(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
     authority: &Authority<'_>,
     issued: &Issued,
     reason: u8,
-    publisher: Publisher,
-) -> Result<Revocation, Error> {
+) -> Result<Option<Revocation>, Error> {
     let Certificate { serial, not_after_s, .. } = &issued.certificate;
     let mount_uuid = authority.mount_uuid;
     match find(ctx, mount_uuid, serial)? {
-        Some(earlier) if earlier.scope == issued.scope => return Ok(earlier),
+        Some(earlier) if earlier.scope == issued.scope => return Ok(None),
         Some(_) => {
             return Err(Error::invalid(
                 "a certificate of another issuer with this serial number is revoked in this mount",
@@ -81,20 +109,10 @@ pub fn revoke(
     txn.require(key.clone(), ctx.view.stamp(&key)?.map_or(0, |stamp| stamp.revision));
     let expires_at_ms = records::expiry_ms(ctx, *not_after_s, authority.tidy.revoked_safety_buffer);
     stored::put(ctx, txn, &key, &text, &revocation, expires_at_ms)?;
-
-    let crl = Crl::load(ctx, authority, &issued.scope)?;
-    if publisher == Publisher::Request
-        && !authority.crl.auto_rebuild
-        && crl.is_small()
-        && !catch_up::is_pending(ctx, mount_uuid)?
-    {
-        crl.publish(ctx, txn, Some(&revocation), false)?;
-    } else {
-        crl::enqueue(ctx, txn, mount_uuid, &revocation)?;
-    }
+    status::revoke(ctx, txn, authority, issued, revocation.revoked_ms)?;
     let (event_type, path, data_path) =
         ("pki/revoke".to_owned(), "revoke".to_owned(), format!("cert/{text}"));
     Announcement { event_type, path, data_path, versions: None, name: Some(text) }
         .put(ctx, txn, mount_uuid)?;
-    Ok(revocation)
+    Ok(Some(revocation))
 }

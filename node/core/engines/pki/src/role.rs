@@ -33,6 +33,11 @@ pub struct Organization {
 }
 
 impl Organization {
+    pub fn warning(&self) -> Option<String> {
+        let is_code = |country: &String| country.is_empty() || country.len() == 2 && country.is_ascii();
+        (!self.country.iter().all(is_code)).then(|| "country should be a code of two letters, such as DE: strict verifiers refuse others (RFC 5280)".to_owned())
+    }
+
     /// Its relative names, in Vault's order.
     pub fn encode(&self) -> Result<Vec<Vec<u8>>, Error> {
         let mut parts = Vec::new();

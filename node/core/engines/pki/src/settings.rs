@@ -35,14 +35,6 @@ impl Urls {
         lists.iter().all(|urls| urls.is_empty())
     }
 
-    /// Whether certificates keep finding their CRL after another issuer has become the default.
-    pub fn are_by_issuer(&self) -> bool {
-        let mut crls = self.crl_distribution_points.iter().chain(&self.delta_crl_distribution_points);
-        self.enable_templating
-            && !self.crl_distribution_points.is_empty()
-            && crls.all(|url| url.contains(ISSUER_ID))
-    }
-
     /// Templates may name settings that are made later, so they are checked with examples.
     pub fn check(&self) -> Result<(), Error> {
         let example = "http://example.com".to_owned();

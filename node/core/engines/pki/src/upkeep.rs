@@ -1,24 +1,30 @@
 //! What the leader does for a mount unasked: it publishes revocations, renews CRLs and issuers, and deletes expired issuers.
 
 use conclave_kernel::due::{Entry, Step};
-use conclave_kernel::{Context, Error, Mount, MountTable, catch_up};
+use conclave_kernel::{Context, Error, Mount, MountTable};
 use conclave_proto::log::Txn;
 
 use crate::catalog::Authority;
 use crate::crl::{self, Crl};
-use crate::records::now_s;
-use crate::renewal;
+use crate::records::{ENGINE, now_s};
+use crate::{renewal, status};
 
 /// It follows from the records alone, so it also works after a restore, and during a hold.
 pub fn next_batch(ctx: &mut Context<'_>, table: &MountTable, mount: &Mount) -> Result<Option<Txn>, Error> {
     let (mut txn, authority) = (mount.guarded_txn(ctx), Authority::load(ctx, mount.uuid())?);
-    if catch_up::is_pending(ctx, mount.uuid())? {
-        return Ok(None);
-    }
     for scope in crl::scopes(ctx, &authority)? {
         let crl = Crl::load(ctx, &authority, &scope)?;
         if crl.needs_renewal(ctx)? || crl.is_forgotten(ctx)? {
-            crl.publish(ctx, &mut txn, None, false)?;
+            crl.publish(ctx, &mut txn, &[], false)?;
+            return Ok(Some(txn));
+        }
+    }
+    // Mounts in the trash have no upkeep of their own.
+    let trashed =
+        table.trashed.iter().map(|trashed| &trashed.record).filter(|record| record.engine_type == ENGINE);
+    for record in std::iter::once(&mount.record).chain(trashed) {
+        status::advance(ctx, &mut txn, table, &record.uuid)?;
+        if !txn.is_empty() {
             return Ok(Some(txn));
         }
     }
@@ -57,11 +63,11 @@ pub fn publish_queue(
     // A revocation that this view lacks may have written the entry again.
     txn.require(entry.key.clone(), ctx.view.stamp(&entry.key)?.map_or(0, |stamp| stamp.revision));
     let mut is_done = true;
-    if table.iter().any(|mount| mount.uuid() == mount_uuid) && !catch_up::is_pending(ctx, mount_uuid)? {
+    if table.iter().any(|mount| mount.uuid() == mount_uuid) {
         let authority = Authority::load(ctx, mount_uuid)?;
         let crl = Crl::load(ctx, &authority, scope)?;
         if crl.has_queue(ctx)? {
-            is_done = crl.publish(ctx, &mut txn, None, false)?;
+            is_done = crl.publish(ctx, &mut txn, &[], false)?;
         }
     }
     if is_done {

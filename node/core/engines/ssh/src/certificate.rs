@@ -113,13 +113,14 @@ impl Rules<'_> {
         Ok(given)
     }
 
-    /// Options restrict a certificate, so a request can add to those of the role, and replace only those that it lists as allowed.
+    /// Options restrict a certificate, so a request can add to those of the role, and replace only those that it allows by name.
     fn critical_options(&self) -> Result<Options, Error> {
         let (mut options, allowed) =
             (self.role.default_critical_options.clone(), &self.role.allowed_critical_options);
         for (name, value) in self.given("critical_options")? {
-            let is_listed = items(allowed).any(|item| item == name || item == "*");
-            let is_added = allowed.is_empty() && options.get(&name).is_none_or(|own| *own == value);
+            let is_listed = items(allowed).any(|item| item == name);
+            let may_add = allowed.is_empty() || items(allowed).any(|item| item == "*");
+            let is_added = may_add && options.get(&name).is_none_or(|own| *own == value);
             if !is_listed && !is_added {
                 return Err(Error::invalid(
                     "critical_options has one that is not on the role's allowed list",
@@ -330,11 +331,13 @@ impl<'a> Draft<'a> {
         // A host's certificate must not end with the person who has set the host up.
         let holder =
             if self.cert_type == CertType::User { self.rules.request.requester.entity_id } else { "" };
-        Issued::of(&certificate, self.rules.request.param("role"), holder)?.put(
-            ctx,
-            &mut txn,
-            mount.uuid(),
-        )?;
+        Issued::of(
+            &certificate,
+            self.rules.request.param("role"),
+            holder,
+            self.rules.request.requester.maker(),
+        )?
+        .put(ctx, &mut txn, mount.uuid())?;
         let data = Signed {
             serial_number: format!("{:x}", certificate.serial()),
             signed_key: certificate.to_openssh().map_err(|_| stored::unknown())? + "\n",

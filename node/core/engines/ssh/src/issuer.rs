@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use conclave_kernel::context::new_uuid;
-use conclave_kernel::{
-    Context, Error, Mount, Plan, PlanOutcome, Reply, Request, catch_up, fields, paging, stored,
-};
+use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, fields, paging, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -15,7 +13,7 @@ use zeroize::Zeroizing;
 use crate::key::{self, PrivateKey};
 use crate::records::{self, text};
 
-const ISSUERS: &str = "issuers";
+pub const ISSUERS: &str = "issuers";
 pub const DEFAULT: &str = "default";
 const ISSUERS_MAX: usize = 128;
 const NAME_BYTES_MAX: usize = 128;
@@ -23,14 +21,14 @@ const NAME_BYTES_MAX: usize = 128;
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Issuer {
     pub id: String,
-    name: String,
+    pub name: String,
     /// A line for `TrustedUserCAKeys`.
     pub public_key: String,
     pub key: PrivateKey,
 }
 
 impl Issuer {
-    fn described(&self) -> Value {
+    pub fn described(&self) -> Value {
         json!({ "issuer_id": self.id, "issuer_name": self.name, "public_key": self.public_key })
     }
 }
@@ -39,7 +37,7 @@ impl Issuer {
 pub struct Issuers {
     pub all: Vec<Issuer>,
     /// An id; empty: there is none.
-    default: String,
+    pub default: String,
 }
 
 impl Issuers {
@@ -54,6 +52,24 @@ impl Issuers {
                 .or_else(|| self.all.iter().find(|issuer| issuer.name == reference))
                 .ok_or_else(|| Error::invalid("unable to find issuer for reference")),
         }
+    }
+
+    /// Its issuer with the same key as one of an earlier or later state.
+    pub fn twin_of(&self, other: &Issuer) -> Option<&Issuer> {
+        self.all.iter().find(|issuer| issuer.public_key == other.public_key)
+    }
+
+    /// Adds an issuer of an earlier or later state, and returns whether it was missing. It takes neither a name nor the default from another.
+    pub fn insert(&mut self, mut issuer: Issuer, is_default: bool) -> bool {
+        let known = self.twin_of(&issuer).map(|twin| twin.id.clone());
+        if is_default && self.find(DEFAULT).is_err() {
+            self.default.clone_from(known.as_ref().unwrap_or(&issuer.id));
+        }
+        if self.check_name(&issuer.name, &issuer.id).is_err() {
+            issuer.name.clear();
+        }
+        self.all.extend(known.is_none().then_some(issuer));
+        known.is_none()
     }
 
     fn check_name(&self, name: &str, own_id: &str) -> Result<(), Error> {
@@ -87,9 +103,6 @@ fn change(
     let ((issuers, mut txn), key) = (load(ctx, mount)?, records::key(ctx, mount.uuid(), &[ISSUERS]));
     let mut issuers = Arc::unwrap_or_clone(issuers);
     let reply = edit(&mut issuers)?;
-    if ctx.view.stamp(&key)?.is_none() {
-        catch_up::note(ctx, &mut txn, mount.uuid(), true)?;
-    }
     stored::put(ctx, &mut txn, &key, ISSUERS, &issuers, 0)?;
     records::announce(ctx, &mut txn, mount.uuid(), "ssh/issuers-write", request.path)?;
     Ok(Plan { txn, reply })

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use conclave_kernel::scan::scan;
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, catch_up, stored};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -16,7 +16,7 @@ use crate::key::string;
 use crate::{issuer, records};
 
 pub const REVOKED: &str = "revoked";
-const KRL: &str = "krl";
+pub const KRL: &str = "krl";
 const MAGIC: &[u8] = b"SSHKRL\n\0\0\0\0\x01";
 const CERTIFICATES: u8 = 1;
 const SERIAL_LIST: u8 = 0x20;
@@ -80,9 +80,6 @@ fn current(ctx: &Context<'_>, mount_uuid: &str) -> Result<Vec<u8>, Error> {
 
 /// `krl` is the file. `trust` has it in base64, with the keys of all issuers: all that a host needs, for the agent's templates.
 pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    if catch_up::is_pending(ctx, mount.uuid())? {
-        return Ok(catch_up::try_later().into());
-    }
     let krl = current(ctx, mount.uuid())?;
     if request.pattern == KRL {
         return Ok(Reply::raw("application/octet-stream", krl).into());

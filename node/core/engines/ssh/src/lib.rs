@@ -18,6 +18,7 @@ mod issuer;
 mod key;
 mod krl;
 mod otp;
+mod record_types;
 mod records;
 mod revocation;
 mod role;
@@ -25,12 +26,11 @@ mod schema;
 #[cfg(test)]
 mod tests;
 
-use conclave_kernel::backend::{Endpoint, Engine, Leases};
-use conclave_kernel::catch_up::Pass;
+use conclave_kernel::backend::{Endpoint, Engine, Leases, RecordType};
+use conclave_kernel::credential::CredentialType;
 use conclave_kernel::external_change::ExternalChange;
 use conclave_kernel::lease::secret::SecretLease;
-use conclave_kernel::restore::PreRestoreState;
-use conclave_kernel::{Context, Error, Mount, MountTable};
+use conclave_kernel::{Context, Error, Mount, MountTable, View};
 use conclave_proto::log::Txn;
 
 pub struct Ssh;
@@ -52,26 +52,12 @@ impl Engine for Ssh {
         revocation::next_batch(ctx, mount)
     }
 
-    fn offboard(
-        &self,
-        ctx: &mut Context<'_>,
-        txn: &mut Txn,
-        mount: &Mount,
-        entity_id: &str,
-    ) -> Result<(), Error> {
-        revocation::revoke_all_of(ctx, txn, mount.uuid(), entity_id)
+    fn record_types(&self) -> &'static [RecordType] {
+        record_types::ROWS
     }
 
-    fn carry_over_records(
-        &self,
-        ctx: &mut Context<'_>,
-        txn: &mut Txn,
-        earlier: PreRestoreState<'_>,
-        mount_uuid: &str,
-        pass: Pass,
-        from: Option<&[u8]>,
-    ) -> Result<Option<Vec<u8>>, Error> {
-        revocation::carry_over(ctx, txn, earlier, mount_uuid, pass, from)
+    fn credential_types(&self) -> &'static [CredentialType] {
+        &[revocation::CERTIFICATE, otp::PASSWORD]
     }
 
     fn leases(&self) -> Option<&dyn Leases> {
@@ -90,11 +76,11 @@ impl Leases for Ssh {
     }
 
     /// A backup has no passwords.
-    fn carry_over(
+    fn keep_for_revocation(
         &self,
         _: &mut Context<'_>,
         _: &mut Txn,
-        _: PreRestoreState<'_>,
+        _: &dyn View,
         _: &SecretLease,
     ) -> Result<(), Error> {
         Ok(())

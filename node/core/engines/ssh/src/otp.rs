@@ -3,9 +3,10 @@
 use std::net::IpAddr;
 
 use conclave_kernel::context::new_uuid;
+use conclave_kernel::credential::{CredentialType, Tracking};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::lease::secret::{self, NewSecret, SecretLease};
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, fields, stored};
+use conclave_kernel::{Context, Error, Mount, Operation, Plan, Reply, Request, fields, stored};
 use conclave_proto::log::Txn;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -16,7 +17,13 @@ use crate::records::{self, ENGINE, items, text};
 use crate::role::{self, OtpRole, Role};
 
 const OTP: &str = "otp";
-const ZERO_ADDRESS: &str = "zeroaddress";
+pub const ZERO_ADDRESS: &str = "zeroaddress";
+
+pub const PASSWORD: CredentialType = CredentialType {
+    name: "ssh-otp",
+    issued_at: &[(Operation::Write, "creds/{role}")],
+    tracking: Tracking::Leased,
+};
 
 /// What a password is for.
 #[derive(Serialize, Deserialize)]

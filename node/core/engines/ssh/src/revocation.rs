@@ -3,11 +3,11 @@
 use std::ops::ControlFlow;
 
 use conclave_access::identity::ids_of_entity;
-use conclave_kernel::catch_up::Pass;
-use conclave_kernel::restore::PreRestoreState;
+use conclave_kernel::Operation::Write;
+use conclave_kernel::credential::{Credential, CredentialType, Maker, Selection, Tracking, Visit};
 use conclave_kernel::scan::scan;
 use conclave_kernel::time::time_text;
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, catch_up, paging, stored};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, paging, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -17,12 +17,12 @@ use crate::issuer;
 use crate::krl::{self, Entry, REVOKED};
 use crate::records::{self, text};
 
-const CERTIFICATES: &str = "certs";
-const HOLDERS: &str = "holders";
-const LEAVERS: &str = "leavers";
+pub const CERTIFICATES: &str = "certs";
+pub const HOLDERS: &str = "holders";
+pub const LEAVERS: &str = "leavers";
 /// Records are kept for so long after a certificate's end, for hosts whose clocks are behind.
 const BUFFER_S: u64 = 86_400;
-/// Records that one transaction revokes or carries over.
+/// Records that one transaction revokes.
 const BATCH: usize = if cfg!(test) { 4 } else { 512 };
 const SIGNED_BYTES_MAX: usize = 64 * 1024;
 
@@ -38,10 +38,15 @@ pub struct Issued {
     role: String,
     /// Empty: it ends with nobody.
     entity_id: String,
+    #[serde(default, skip_serializing_if = "Maker::is_unknown")]
+    maker: Maker,
+    /// Unix seconds; 0: an earlier release has signed it.
+    #[serde(default)]
+    valid_after_s: u64,
 }
 
 impl Issued {
-    pub fn of(certificate: &Certificate, role: &str, entity_id: &str) -> Result<Self, Error> {
+    pub fn of(certificate: &Certificate, role: &str, entity_id: &str, maker: Maker) -> Result<Self, Error> {
         Ok(Self {
             serial: certificate.serial(),
             authority: PublicKey::from(certificate.signature_key().clone())
@@ -52,6 +57,8 @@ impl Issued {
             principals: certificate.valid_principals().to_vec(),
             role: role.to_owned(),
             entity_id: entity_id.to_owned(),
+            maker,
+            valid_after_s: certificate.valid_after(),
         })
     }
 
@@ -166,7 +173,7 @@ fn presented(ctx: &Context<'_>, mount: &Mount, text: &str) -> Result<Issued, Err
     if !issuer::load(ctx, mount)?.0.all.iter().any(|issuer| issuer.key.has_signed(&certificate)) {
         return Err(refuse());
     }
-    Issued::of(&certificate, "", "")
+    Issued::of(&certificate, "", "", Maker::default())
 }
 
 /// All IDs under which a person may have certificates. An entity that was deleted is known by these alone.
@@ -213,7 +220,7 @@ pub fn revoke(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
 }
 
 /// Has the leader revoke all user certificates of an entity, of which there may be too many for one transaction.
-pub fn revoke_all_of(
+fn revoke_all_of(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
     mount_uuid: &str,
@@ -225,9 +232,6 @@ pub fn revoke_all_of(
 
 pub fn next_batch(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<Txn>, Error> {
     let (mut txn, uuid) = (mount.guarded_txn(ctx), mount.uuid());
-    if catch_up::is_pending(ctx, uuid)? {
-        return Ok(None);
-    }
     let Some(job_key) =
         scan(ctx.view, &records::key(ctx, uuid, &[LEAVERS]), None, |_, _| Ok(ControlFlow::Break(())))?
     else {
@@ -256,29 +260,56 @@ pub fn next_batch(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<Txn>, E
     Ok(Some(txn))
 }
 
-/// After a restore, the mount still knows all certificates, and those that were revoked stay so.
-pub fn carry_over(
+pub const CERTIFICATE: CredentialType = CredentialType {
+    name: "ssh-certificate",
+    issued_at: &[(Write, "sign/{role}"), (Write, "issue/{role}")],
+    tracking: Tracking::Stored { each, find, end },
+};
+
+fn credential(ctx: &Context<'_>, mount: &Mount, issued: Issued) -> Result<Credential, Error> {
+    Ok(Credential {
+        id: issued.name(),
+        description: format!("{} (role {})", issued.principals.join(", "), issued.role),
+        is_revoked: issued.revoked_ms(ctx, mount.uuid())?.is_some(),
+        issued_ms: issued.valid_after_s.saturating_mul(1_000),
+        expires_ms: issued.valid_before_s.saturating_mul(1_000),
+        holder: issued.entity_id,
+        maker: issued.maker,
+        ..Credential::default()
+    })
+}
+
+fn each(ctx: &Context<'_>, mount: &Mount, selection: &Selection, visit: Visit<'_>) -> Result<(), Error> {
+    scan(ctx.view, &records::key(ctx, mount.uuid(), &[CERTIFICATES]), None, |key, record| {
+        let issued: Issued = serde_json::from_slice(&ctx.barrier.open(key, &record.sealed)?.payload)
+            .map_err(|_| stored::unknown())?;
+        let is_valid = issued.valid_before_s > ctx.agreed_ms / 1_000
+            && !stored::has_expired(record.expires_at_ms, ctx.now_ms);
+        if is_valid && selection.wants(&issued.entity_id, &issued.maker) {
+            let found = credential(ctx, mount, issued)?;
+            if !found.is_revoked {
+                visit(found)?;
+            }
+        }
+        Ok(ControlFlow::Continue(()))
+    })
+    .map(drop)
+}
+
+fn find(ctx: &Context<'_>, mount: &Mount, serial: &str, visit: Visit<'_>) -> Result<(), Error> {
+    Issued::find(ctx, mount.uuid(), serial)?.map_or(Ok(()), |issued| visit(credential(ctx, mount, issued)?))
+}
+
+fn end(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
-    earlier: PreRestoreState<'_>,
-    mount_uuid: &str,
-    pass: Pass,
-    from: Option<&[u8]>,
-) -> Result<Option<Vec<u8>>, Error> {
-    let folders: &[&str] = match pass {
-        Pass::Revocations => &[REVOKED],
-        // A job needs the records before it.
-        Pass::Certificates => &[CERTIFICATES, HOLDERS, LEAVERS],
-    };
-    let folders: Vec<_> = folders.iter().map(|&folder| records::key(ctx, mount_uuid, &[folder])).collect();
-    let from = from.unwrap_or(&folders[0]);
-    let at = folders.iter().position(|folder| from.starts_with(folder)).ok_or_else(stored::unknown)?;
-    let next = catch_up::copy(ctx, txn, earlier, (&folders[at], from), BATCH, |_, _, _| Ok(()))?;
-    if pass == Pass::Revocations {
-        krl::note_change(ctx, txn, mount_uuid)?;
-        if catch_up::is_pending(ctx, mount_uuid)? {
-            catch_up::note(ctx, txn, mount_uuid, next.is_none())?;
+    mount: &Mount,
+    certificates: &[Credential],
+) -> Result<(), Error> {
+    for certificate in certificates {
+        if let Some(issued) = Issued::find(ctx, mount.uuid(), &certificate.id)? {
+            issued.revoke(ctx, txn, mount.uuid())?;
         }
     }
-    Ok(next.or_else(|| folders.get(at + 1).cloned()))
+    krl::note_change(ctx, txn, mount.uuid())
 }

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::issuer::DEFAULT;
 use crate::records::{self, items, text};
 
-const ROLES: &str = "roles";
+pub const ROLES: &str = "roles";
 const KEY_LENGTHS: &str = "allowed_user_key_lengths";
 
 /// The fields have the names and types that the API has: lists are texts with commas, and durations seconds.
@@ -65,6 +65,12 @@ pub struct OtpRole {
 }
 
 impl Role {
+    pub fn described(&self) -> Value {
+        let mut data = json!(self)[self.key_type()].take();
+        data["key_type"] = self.key_type().into();
+        data
+    }
+
     fn key_type(&self) -> &'static str {
         if matches!(self, Self::Ca(_)) { "ca" } else { "otp" }
     }
@@ -107,9 +113,7 @@ pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
 
 pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let role = find(ctx, mount, request.param("role"))?.ok_or(Error::NotFound)?.value;
-    let mut data = json!(*role)[role.key_type()].take();
-    data["key_type"] = role.key_type().into();
-    Ok(Reply::json(&data).into())
+    Ok(Reply::json(&role.described()).into())
 }
 
 fn ca_role(request: &Request<'_>) -> Result<CaRole, Error> {

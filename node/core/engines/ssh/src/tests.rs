@@ -2,10 +2,8 @@
 
 use conclave_access::identity::{self, AuthMounts, IdentityRequest};
 use conclave_core::testing::engines::{Answer, Harness, settle_with};
-use conclave_kernel::backend::{Engine as _, Engines};
-use conclave_kernel::crypto::{Kind, plain_key};
+use conclave_kernel::backend::Engines;
 use conclave_kernel::plan::Requester;
-use conclave_proto::log::Txn;
 use serde_json::{Value, json};
 use ssh_key::{Certificate, PrivateKey, PublicKey};
 
@@ -189,14 +187,19 @@ fn a_value_of_an_identity_is_one_principal() {
 #[test]
 fn a_request_cannot_shed_the_options_of_its_role() {
     let mut harness = harness();
-    role(
-        &mut harness,
-        json!({"allowed_users": "a", "default_user": "a", "default_critical_options": {"force-command": "backup"}}),
-    );
-    assert!(issue(&mut harness, "", json!({"critical_options": {"force-command": "sh"}})).is_none());
-    let certificate =
-        issue(&mut harness, "", json!({"critical_options": {"source-address": "10.0.0.1"}})).unwrap();
-    assert_eq!(Vec::from_iter(certificate.critical_options().keys()), ["force-command", "source-address"]);
+    for allowed in ["", "*"] {
+        role(
+            &mut harness,
+            json!({"allowed_users": "a", "default_user": "a", "allowed_critical_options": allowed, "default_critical_options": {"force-command": "backup"}}),
+        );
+        assert!(issue(&mut harness, "", json!({"critical_options": {"force-command": "sh"}})).is_none());
+        let certificate =
+            issue(&mut harness, "", json!({"critical_options": {"source-address": "10.0.0.1"}})).unwrap();
+        assert_eq!(
+            Vec::from_iter(certificate.critical_options().keys()),
+            ["force-command", "source-address"]
+        );
+    }
 }
 
 #[test]
@@ -218,23 +221,17 @@ fn revoked_certificates_are_listed_until_they_have_ended() {
 }
 
 #[test]
-fn offboarding_revokes_the_user_certificates_of_one_person_and_a_restore_does_not_undo_it() {
+fn the_user_certificates_of_one_person_are_revoked_and_a_restore_does_not_undo_it() {
     let mut harness = harness();
     let mut own = vec![issue(&mut harness, "ann", json!({})).unwrap()];
     let mut restored = harness.fork();
     own.extend((0..9).map(|_| issue(&mut harness, "ann", json!({})).unwrap()));
     let others = [("bob", json!({})), ("ann", json!({"cert_type": "host", "valid_principals": "h"}))]
         .map(|(who, body)| issue(&mut harness, who, body).unwrap());
-    let (table, mut txn) = (harness.table(), Txn::default());
-    Ssh.offboard(&mut harness.context(), &mut txn, table.find("ssh/").unwrap(), "ann").unwrap();
-    harness.view.apply(&txn).unwrap();
+    post(&mut harness, "revoke", json!({"entity_id": "ann"}));
     assert_eq!(harness.housekeep(), 3);
 
-    let mut marker = Txn::default();
-    marker.put(plain_key(Kind::RestoreMarker), vec![1]);
-    restored.view.apply(&marker).unwrap();
-    assert_eq!(restored.send("GET ssh/krl").status, 503);
-    restored.carry_over(&harness);
+    restored.merge(&harness);
     for harness in [&mut harness, &mut restored] {
         assert!(
             own.iter().all(|one| is_listed(harness, one))
@@ -285,4 +282,15 @@ fn a_password_works_once_and_ends_with_its_lease() {
         post(&mut harness, "verify", json!({"otp": "verify-echo-request"}))["message"],
         "verify-echo-response"
     );
+}
+
+#[test]
+fn a_restore_keeps_a_deleted_issuer_deleted_and_its_replacement_in_use() {
+    let mut harness = harness();
+    let mut restored = harness.fork();
+    harness.send("DELETE ssh/config/ca");
+    let new = post(&mut harness, "config/ca", json!({"key_type": "ed25519"}));
+    assert!(restored.merge(&harness).warnings.iter().any(|warning| warning.contains("stays deleted")));
+    assert_eq!(restored.send("GET ssh/trust").data["public_keys"], new["public_key"]);
+    assert_eq!(post(&mut restored, "issue/r", json!({"key_type": "ed25519"}))["issuer_id"], new["issuer_id"]);
 }

@@ -5,10 +5,13 @@
 use std::ops::RangeInclusive;
 
 use conclave_kernel::crypto::Kind;
+use conclave_kernel::object::ObjectType;
 use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, fields, stored};
-use conclave_proto::log::{Precondition, Txn};
+use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
+
+use crate::objects;
 
 /// Version of the record's form: every field that came later has a default.
 const VERSION: u32 = 1;
@@ -44,14 +47,36 @@ pub fn load(ctx: &Context<'_>, mount_uuid: &str) -> Result<Settings, Error> {
     }
 }
 
+pub const OBJECT: ObjectType = ObjectType {
+    patterns: &["config"],
+    read: |_, source| {
+        let settings: Settings = source.parse()?;
+        Ok(vec![objects::settings("config", &settings, settings.show())])
+    },
+    put_back: |ctx, earlier| {
+        let crls = load(ctx, earlier.mount()?.uuid())?.crls;
+        earlier.put(ctx, &Settings { crls, ..earlier.parse()? })
+    },
+};
+
 impl Settings {
-    /// Requires that the settings are unchanged.
-    pub fn precondition(&self, ctx: &Context<'_>, mount_uuid: &str) -> Precondition {
-        Precondition { key: key(ctx.barrier, mount_uuid).into(), revision: self.revision }
+    pub fn add_crl(&mut self, name: &str) {
+        if let Err(at) = self.crls.binary_search_by(|known| known.as_str().cmp(name)) {
+            self.crls.insert(at, name.to_owned());
+        }
     }
 
+    fn show(&self) -> Value {
+        json!({
+            "disable_binding": self.disable_binding,
+            "enable_identity_alias_metadata": false,
+            "ocsp_cache_size": self.ocsp_cache_size,
+        })
+    }
+
+    /// Requires that the settings are unchanged.
     pub fn require(&self, ctx: &Context<'_>, txn: &mut Txn, mount_uuid: &str) {
-        txn.preconditions.push(self.precondition(ctx, mount_uuid));
+        txn.require(key(ctx.barrier, mount_uuid), self.revision);
     }
 
     pub fn put(&self, ctx: &mut Context<'_>, txn: &mut Txn, mount_uuid: &str) -> Result<(), Error> {
@@ -62,13 +87,7 @@ impl Settings {
 }
 
 pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
-    let settings = load(ctx, mount.uuid())?;
-    Ok(Reply::json(&json!({
-        "disable_binding": settings.disable_binding,
-        "enable_identity_alias_metadata": false,
-        "ocsp_cache_size": settings.ocsp_cache_size,
-    }))
-    .into())
+    Ok(Reply::json(&load(ctx, mount.uuid())?.show()).into())
 }
 
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {

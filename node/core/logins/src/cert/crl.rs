@@ -1,10 +1,14 @@
 //! `crls`: certificate revocation lists (CRLs). As in Vault, an operator uploads them, so neither
 //! their signatures nor their age are checked.
 
+use std::collections::BTreeSet;
+
 use conclave_kernel::crypto::Kind;
+use conclave_kernel::restore::{Difference, Outcome};
 use conclave_kernel::{
     Barrier, Context, Error, Mount, Operation, Plan, Query, Reply, Request, fields, paging, stored,
 };
+use conclave_proto::log::Txn;
 use rustls_pki_types::CertificateRevocationListDer;
 use rustls_pki_types::pem::PemObject as _;
 use serde::{Deserialize, Serialize};
@@ -18,6 +22,7 @@ use crate::named;
 const VERSION: u32 = 1;
 /// Maximum number of CRLs of a mount: each login checks all of them.
 const CRLS_MAX: usize = 16;
+pub const NAME: &str = "CRLs of certificate logins";
 
 /// A certificate revocation list.
 #[derive(Serialize, Deserialize)]
@@ -62,6 +67,25 @@ fn find(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<Option<Crl>, 
     }
 }
 
+/// After a restore, what either state has revoked stays so.
+pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
+    let Some(present) = difference.load_present::<Crl>(ctx)?.map(|found| found.value) else { return Ok(()) };
+    difference.count(Outcome::Kept, NAME, 1);
+    match difference.load_restored::<Crl>(ctx)?.map(|found| found.value) {
+        // Nothing says which of the two is the later one.
+        Some(restored) if !difference.is_present_newer && restored.issuer == present.issuer => {
+            let all: BTreeSet<&str> =
+                restored.serials.split_whitespace().chain(present.serials.split_whitespace()).collect();
+            let serials = format!(" {} ", Vec::from_iter(all).join(" "));
+            difference.put(ctx, txn, &Crl { serials, ..restored })?;
+        }
+        _ => difference.take_present(txn),
+    }
+    let (path, mut settings) = (difference.path(ctx)?, config::load(ctx, difference.mount_uuid())?);
+    settings.add_crl(path.rsplit('/').next().unwrap_or_default());
+    settings.put(ctx, txn, difference.mount_uuid())
+}
+
 pub fn list(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Result<Plan, Error> {
     let names = config::load(ctx, mount.uuid())?.crls;
     Ok(Reply::json(&json!({ "keys": paging::page(names, query)? })).into())
@@ -83,9 +107,7 @@ pub fn handle(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
         }
         Operation::Write => {
             let crl = parse(request.body)?;
-            if let Err(at) = settings.crls.binary_search_by(|known| known.as_str().cmp(name)) {
-                settings.crls.insert(at, name.to_owned());
-            }
+            settings.add_crl(name);
             if settings.crls.len() > CRLS_MAX {
                 return Err(Error::invalid(format!("a mount has at most {CRLS_MAX} CRLs")));
             }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use conclave_access::login::{Accepted, AcceptedLogin, plan_login};
 use conclave_access::method;
 use conclave_access::token::{LoginOrigin, Method};
+use conclave_kernel::credential::Maker;
 use conclave_kernel::external_call::Halt;
 use conclave_kernel::fields::{self, body_warnings};
 use conclave_kernel::{Context, Error, Mount, Request};
@@ -58,7 +59,9 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     plan.token.entry.certificate_key.clone_from(&leaf.key_fingerprint);
     plan.txn.require(named::key::<role::Role>(ctx, mount.uuid(), &role.value.name), role.revision);
     settings.require(ctx, &mut plan.txn, mount.uuid());
-    taken.settled()?;
+    plan.token.entry.certificate_status.clone_from(&taken.status_names);
+    plan.token.entry.maker = Maker::default().through(&hex(&leaf.serial_bytes));
+    plan.txn.append(taken.settled()?);
     Ok(plan)
 }
 
@@ -70,8 +73,11 @@ pub fn role_of(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Optio
     Some(taken.role.value.name)
 }
 
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(":")
+}
+
 fn metadata(leaf: &Certificate, role: &Role) -> BTreeMap<String, String> {
-    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(":");
     let mut metadata = BTreeMap::from([
         ("cert_name".to_owned(), role.name.clone()),
         ("common_name".to_owned(), leaf.common_name.clone()),

@@ -11,6 +11,7 @@ mod parsed;
 mod renewal;
 mod role;
 mod schema;
+mod status;
 #[cfg(test)]
 mod tests;
 mod trial;
@@ -20,18 +21,22 @@ use bytes::Bytes;
 use conclave_access::login::policies_of;
 use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubject};
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
-use conclave_kernel::backend::Endpoint;
 use conclave_kernel::backend::endpoint::{on, with_effects};
 use conclave_kernel::backend::schema::PAGE;
+use conclave_kernel::backend::{Class, Endpoint, RecordType};
+use conclave_kernel::credential::CredentialType;
+use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_call::{ExternalResponses, Halt};
+use conclave_kernel::object::{self, Object, ObjectType};
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
+use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error, Mount, Request};
 use conclave_proto::log::Precondition;
 
 use self::role::Role;
-use crate::named;
 use crate::outcome::LoginOutcome;
 use crate::schema::{OLD_CIDRS, OLD_PERIOD, OLD_TTLS, TOKEN};
+use crate::{named, objects};
 
 pub struct Cert;
 
@@ -84,6 +89,26 @@ const ENDPOINTS: &[Endpoint] = &[
     .fields(&[schema::CRL]),
 ];
 
+const RECORD_TYPES: &[RecordType] = &[
+    RecordType::new(Kind::CertRole, objects::ROLES, Class::Configuration(&ROLE, Merge::Backup))
+        .with_references(|_, table, source| objects::policies_in("certs", table, source)),
+    RecordType::new(Kind::CertCrl, crl::NAME, Class::Revocation(Merge::With(crl::merge))),
+    RecordType::new(
+        Kind::CertConfig,
+        objects::SETTINGS,
+        Class::Configuration(&config::OBJECT, Merge::Backup),
+    ),
+];
+
+const ROLE: ObjectType = ObjectType {
+    patterns: &["certs/{name}"],
+    read: |_, source| {
+        let role: Role = source.parse()?;
+        Ok(vec![Object::new("role", format!("certs/{}", source.name()), &role, role.clone().show())])
+    },
+    put_back: object::put_unchanged,
+};
+
 impl LoginMethod for Cert {
     fn kind(&self) -> Method {
         Method::Cert
@@ -93,6 +118,15 @@ impl LoginMethod for Cert {
         ENDPOINTS
     }
 
+    fn record_types(&self) -> &'static [RecordType] {
+        RECORD_TYPES
+    }
+
+    /// Its certificates come from a PKI mount, or from elsewhere.
+    fn credential_types(&self) -> &'static [CredentialType] {
+        &[]
+    }
+
     fn subject_folder(&self) -> &'static str {
         "certs"
     }
@@ -100,7 +134,8 @@ impl LoginMethod for Cert {
     fn each_subject(&self, ctx: &Context<'_>, mount: &Mount, visit: VisitSubject<'_>) -> Result<(), Error> {
         named::each(ctx, mount, |name, role: Role| {
             let trusted = parsed::all_of_pem(&role.certificate).unwrap_or_default();
-            let trusted_until_ms = trusted.iter().map(parsed::Certificate::ends_ms).max();
+            let successors = status::successors(ctx, &trusted)?;
+            let trusted_until_ms = trusted.iter().chain(&successors).map(parsed::Certificate::ends_ms).max();
             visit(LoginSubject { trusted_until_ms, ..LoginSubject::new(name, role.params) })
         })
     }
@@ -121,8 +156,8 @@ impl LoginMethod for Cert {
         entry: &TokenEntry,
         certificates: Option<&[Bytes]>,
         responses: &ExternalResponses,
-    ) -> Result<Option<Precondition>, Halt> {
-        renewal::may_renew(ctx, origin, entry, certificates, responses).map(Some)
+    ) -> Result<Vec<Precondition>, Halt> {
+        renewal::may_renew(ctx, origin, entry, certificates, responses)
     }
 
     /// The settings of a token's role. The role must still exist and have the token's policies.

@@ -3,8 +3,9 @@
 
 use std::collections::BTreeMap;
 
+use conclave_access::certificate_status;
 use sha2::{Digest as _, Sha256};
-use x509_parser::asn1_rs::Tag;
+use x509_parser::asn1_rs::{Any, FromDer as _, Tag};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::oid_registry::OID_PKIX_ACCESS_DESCRIPTOR_OCSP;
@@ -20,6 +21,7 @@ const TEXT_TAGS: [u8; 5] = [0x0c, 0x12, 0x13, 0x16, 0x1a];
 const SHORT_LENGTH_MAX: u8 = 0x7f;
 
 /// A certificate.
+#[derive(Clone)]
 pub struct Certificate {
     pub der: Vec<u8>,
     pub common_name: String,
@@ -38,6 +40,12 @@ pub struct Certificate {
     pub is_for_clients: bool,
     /// In decimal.
     pub serial: String,
+    pub serial_bytes: Vec<u8>,
+    /// Its names in [`certificate_status`].
+    pub fingerprint: String,
+    pub scope: String,
+    /// In DER; empty: it has none.
+    pub name_constraints: Vec<u8>,
     /// The DER of the subject's and the issuer's name, in hex.
     pub subject: String,
     pub issuer: String,
@@ -81,6 +89,13 @@ impl Certificate {
             is_ca: parsed.basic_constraints().ok()?.is_some_and(|constraints| constraints.value.ca),
             is_for_clients: usage.is_none_or(|usage| usage.value.client_auth || usage.value.any),
             serial: parsed.serial.to_string(),
+            serial_bytes: parsed.serial.to_bytes_be(),
+            fingerprint: certificate_status::fingerprint(
+                parsed.tbs_certificate.as_ref(),
+                parsed.signature_value.as_ref(),
+            ),
+            scope: certificate_status::scope(parsed.subject().as_raw(), parsed.public_key().raw),
+            name_constraints: Vec::new(),
             subject: hex::encode(parsed.subject().as_raw()),
             issuer: hex::encode(parsed.issuer().as_raw()),
             subject_key_id: Vec::new(),
@@ -116,6 +131,7 @@ impl Certificate {
                     self.authority_key_id =
                         id.key_identifier.as_ref().map(|id| id.0.to_vec()).unwrap_or_default();
                 }
+                ParsedExtension::NameConstraints(_) => self.name_constraints = extension.value.to_vec(),
                 ParsedExtension::AuthorityInfoAccess(access) => {
                     let responders = access.iter().filter_map(|one| match &one.access_location {
                         GeneralName::URI(url) if one.access_method == OID_PKIX_ACCESS_DESCRIPTOR_OCSP => {
@@ -133,6 +149,23 @@ impl Certificate {
             }
         }
         Some(())
+    }
+
+    /// Whether the key of this certificate in DER has signed it. Nothing else is checked.
+    pub fn is_signed_by(&self, signer: &[u8]) -> bool {
+        let verify = || {
+            let whole = Any::from_der(&self.der).ok()?.1.data;
+            let (rest, _) = Any::from_der(whole).ok()?;
+            let (signature, algorithm) = Any::from_der(rest).ok()?;
+            let signature = Any::from_der(signature).ok()?.1.data.strip_prefix(&[0])?;
+            Some(conclave_tls::is_signed_by(
+                signer,
+                algorithm.data,
+                &whole[..whole.len() - rest.len()],
+                signature,
+            ))
+        };
+        verify() == Some(true)
     }
 
     /// Whether `now_ms` is in its validity period.

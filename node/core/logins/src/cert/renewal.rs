@@ -6,10 +6,10 @@ use bytes::Bytes;
 use conclave_access::token::{LoginOrigin, TokenEntry};
 use conclave_kernel::external_call::{ExternalResponses, Halt};
 use conclave_kernel::{Context, Error};
-use conclave_proto::log::Precondition;
+use conclave_proto::log::{Precondition, Txn};
 
 use super::trust::PeerChain;
-use super::{config, trial};
+use super::{config, status, trial};
 
 /// Checks that the client may renew the token.
 ///
@@ -22,8 +22,10 @@ pub fn may_renew(
     entry: &TokenEntry,
     certificates: Option<&[Bytes]>,
     responses: &ExternalResponses,
-) -> Result<Precondition, Halt> {
+) -> Result<Vec<Precondition>, Halt> {
     let settings = config::load(ctx, &origin.mount_uuid)?;
+    let mut guard = Txn::default();
+    status::check(ctx, &mut guard, &entry.certificate_status)?;
     if !settings.disable_binding {
         let shown = PeerChain::read(certificates, ctx.agreed_ms)?;
         let name = Some(origin.subject.as_str());
@@ -33,7 +35,8 @@ pub fn may_renew(
             let message = "client identity during renewal not matching client identity used during login";
             return Err(Error::invalid(message).into());
         }
-        taken.settled()?;
+        guard.append(taken.settled()?);
     }
-    Ok(settings.precondition(ctx, &origin.mount_uuid))
+    settings.require(ctx, &mut guard, &origin.mount_uuid);
+    Ok(guard.preconditions)
 }

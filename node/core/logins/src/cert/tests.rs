@@ -19,7 +19,7 @@ const OID: [u64; 5] = [1, 2, 3, 4, 5];
 pub(super) struct Authority(pub(super) CertifiedIssuer<'static, KeyPair>);
 
 impl Authority {
-    fn params(name: &str) -> CertificateParams {
+    pub(super) fn params(name: &str) -> CertificateParams {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -450,4 +450,14 @@ fn a_role_is_shown_as_it_was_given_and_bad_ones_are_refused() {
         assert!(!refusal.contains("canary"), "{refusal}");
     }
     assert_eq!(world.read("cert/certs/bad").unwrap_err(), Error::NotFound);
+}
+
+#[test]
+fn a_restore_keeps_a_crl_that_the_backup_lacks() {
+    let (mut world, authority) = (World::new(), Authority::new("root"));
+    world.role("web", json!({ "certificate": authority.pem() }));
+    let backup = world.state.clone();
+    world.write("cert/crls/late", json!({ "crl": authority.crl(&[7]) })).unwrap();
+    crate::tests::restores::restore(&mut world, backup);
+    assert_eq!(world.show(&[authority.issue(&client("alice"))]), refused(UNSUITABLE));
 }

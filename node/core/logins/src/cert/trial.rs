@@ -6,12 +6,15 @@ use std::collections::BTreeMap;
 
 use conclave_kernel::external_call::{ExternalRequest, ExternalResponses, Halt};
 use conclave_kernel::{Context, Error, Stored, stored};
+use conclave_proto::log::Txn;
 use rustls_pki_types::CertificateDer;
 
 use super::config::Settings;
 use super::crl::Revoked;
 use super::ocsp::{self, RevocationStatus};
+use super::parsed::Certificate;
 use super::role::{self, Role};
+use super::status;
 use super::trust::{PeerChain, untrusted};
 use crate::named;
 
@@ -33,12 +36,19 @@ struct RoleSearch<'t, 'c> {
     revoked: Option<Revoked>,
     /// The certificate's issuer, if there is a chain to a role's authorities. By the authorities,
     /// since many roles have the same.
-    issuers: BTreeMap<String, Option<CertificateDer<'static>>>,
+    issuers: BTreeMap<String, Option<Certificate>>,
+    /// Requires that the cluster has revoked no more than it had.
+    guard: Txn,
+    /// A certificate was passed over because the cluster has revoked it.
+    has_met_revoked: bool,
 }
 
 /// A role that accepts the client's certificate.
 pub struct RoleMatch {
     pub role: Stored<Role>,
+    /// See [`status::names`].
+    pub status_names: Vec<String>,
+    guard: Txn,
     doubt: Option<RevocationCheck>,
 }
 
@@ -51,12 +61,14 @@ enum RevocationCheck {
 }
 
 impl RoleMatch {
+    /// Returns the preconditions of the match.
+    ///
     /// # Errors
     /// [`Halt::Blocked`]: a responder must be asked first.
-    pub fn settled(self) -> Result<(), Halt> {
+    pub fn settled(self) -> Result<Txn, Halt> {
         match self.doubt {
             Some(RevocationCheck::Pending(external)) => Err(Halt::Blocked(external)),
-            _ => Ok(()),
+            _ => Ok(self.guard),
         }
     }
 
@@ -96,7 +108,16 @@ pub fn role(
             format!("there are more than {ROLES_TRIED_MAX} roles: log in with 'name' set to one of them");
         return Err(Error::invalid(message));
     }
-    let mut trial = RoleSearch { ctx, mount_uuid, shown, settings, revoked: None, issuers: BTreeMap::new() };
+    let mut trial = RoleSearch {
+        ctx,
+        mount_uuid,
+        shown,
+        settings,
+        revoked: None,
+        issuers: BTreeMap::new(),
+        guard: Txn::default(),
+        has_met_revoked: false,
+    };
     let (mut is_known, mut untold) = (false, None);
     for name in names {
         let Some(role) = named::load::<role::Role>(ctx, mount_uuid, &name)? else { continue };
@@ -107,6 +128,9 @@ pub fn role(
         if !shown.satisfies(&role.value) || trial.revoked()?.has(&shown.leaf) {
             continue;
         }
+        let status_names =
+            status::names(&shown.leaf, trial.issuers.get(&role.value.certificate).and_then(Option::as_ref));
+        status::check(ctx, &mut trial.guard, &status_names)?;
         let doubt = match trial.standing(&role.value, responses) {
             Ok(RevocationStatus::Good) => None,
             Ok(RevocationStatus::Undetermined(why)) if role.value.ocsp.fail_open => {
@@ -125,11 +149,12 @@ pub fn role(
             }
             Err(Halt::Refused(error)) => return Err(error),
         };
-        return Ok(RoleMatch { role, doubt });
+        return Ok(RoleMatch { role, status_names, guard: trial.guard, doubt });
     }
     Err(match untold {
         Some(why) => Error::invalid(format!("{UNSUITABLE}; {UNTOLD}: {why}")),
         None if is_known => Error::invalid(UNSUITABLE),
+        None if trial.has_met_revoked => status::revoked(),
         None => untrusted(),
     })
 }
@@ -140,10 +165,13 @@ impl RoleSearch<'_, '_> {
     fn is_known_to(&mut self, role: &Role) -> Result<bool, Error> {
         let certificates = role.certificates()?;
         match certificates.first() {
-            Some(first) if !first.is_ca => return Ok(self.shown.is(first)),
+            Some(first) if !first.is_ca && !self.shown.is(first) => return Ok(false),
             // Self-signed certificates are often marked as authorities, as `openssl req -x509`
             // does.
-            _ if certificates.iter().any(|one| self.shown.is(one)) => return Ok(true),
+            _ if certificates.iter().any(|one| self.shown.is(one)) => {
+                let is_withdrawn = status::is_withdrawn(self.ctx, &mut self.guard, &self.shown.leaf)?;
+                return if is_withdrawn { Err(status::revoked()) } else { Ok(true) };
+            }
             Some(_) if self.shown.names_one_of(&certificates) => {}
             _ => return Ok(false),
         }
@@ -155,11 +183,43 @@ impl RoleSearch<'_, '_> {
                            to one of them";
             return Err(Error::invalid(message));
         }
-        let shown = self.shown;
-        let issuer = shown.issuer(&certificates, self.revoked()?);
+        let issuer = self.issuer(certificates)?;
         let is_issued = issuer.is_some();
         self.issuers.insert(role.certificate.clone(), issuer);
         Ok(is_issued)
+    }
+
+    /// The certificate's issuer, if a chain without revoked certificates leads to one of `authorities`, or to a renewal of one.
+    fn issuer(&mut self, authorities: Vec<Certificate>) -> Result<Option<Certificate>, Error> {
+        let (shown, mut others) = (self.shown, Vec::new());
+        for other in &shown.others {
+            let is_revoked = status::is_revoked(self.ctx, &mut self.guard, other)?;
+            self.has_met_revoked |= is_revoked;
+            if !is_revoked && !self.revoked()?.has(other) {
+                others.push(other);
+            }
+        }
+        let authorities = self.unrevoked(authorities)?;
+        if let Some(issuer) = shown.issuer(&authorities, &others) {
+            return Ok(Some(issuer));
+        }
+        let successors = status::successors(self.ctx, &authorities)?;
+        Ok(shown.issuer(&self.unrevoked(successors)?, &others))
+    }
+
+    fn unrevoked(&mut self, authorities: Vec<Certificate>) -> Result<Vec<Certificate>, Error> {
+        let mut unrevoked = Vec::new();
+        for authority in authorities {
+            if !self.shown.names_one_of(std::slice::from_ref(&authority)) {
+                continue;
+            }
+            let is_withdrawn = status::is_withdrawn(self.ctx, &mut self.guard, &authority)?;
+            self.has_met_revoked |= is_withdrawn;
+            if !is_withdrawn && !self.revoked()?.has(&authority) {
+                unrevoked.push(authority);
+            }
+        }
+        Ok(unrevoked)
     }
 
     /// The revocation status of the certificate, if the role has OCSP enabled.
@@ -173,12 +233,19 @@ impl RoleSearch<'_, '_> {
             // The role trusts the certificate itself, so the issuer must be among the configured
             // certificates.
             None => {
-                let shown = self.shown;
                 let named: Vec<_> =
                     role.certificates()?.into_iter().chain(settings.certificates()?).collect();
-                shown.issuer(&named, self.revoked()?)
+                self.issuer(named)?
             }
         };
+        // Its revocations were looked up already, and a node may not reach or trust the cluster's public address.
+        if let Some(issuer) = &issuer
+            && settings.servers.is_empty()
+            && status::is_own(self.ctx, issuer)?
+        {
+            return Ok(RevocationStatus::Good);
+        }
+        let issuer = issuer.map(|issuer| CertificateDer::from(issuer.der));
         ocsp::standing(settings, &self.shown.leaf, issuer.as_ref(), responses, self.ctx.agreed_ms)
     }
 

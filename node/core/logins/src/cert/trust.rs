@@ -9,7 +9,6 @@ use conclave_tls::{Usage, find_issuer};
 use rustls_pki_types::{CertificateDer, UnixTime};
 use subtle::ConstantTimeEq as _;
 
-use super::crl::Revoked;
 use super::parsed::Certificate;
 use super::role::Role;
 
@@ -19,7 +18,7 @@ const SHOWN_MAX: usize = 8;
 /// The certificates that a client presented. It has proven that it has the key of the first.
 pub struct PeerChain {
     pub leaf: Certificate,
-    others: Vec<Certificate>,
+    pub others: Vec<Certificate>,
     now_ms: u64,
 }
 
@@ -50,17 +49,16 @@ impl PeerChain {
     }
 
     /// The issuer of the client's certificate, if there is a valid chain from it to one of
-    /// `authorities`.
-    pub fn issuer(&self, authorities: &[Certificate], revoked: &Revoked) -> Option<CertificateDer<'static>> {
+    /// `authorities` through `others`.
+    pub fn issuer(&self, authorities: &[Certificate], others: &[&Certificate]) -> Option<Certificate> {
         fn der(certificate: &Certificate) -> CertificateDer<'_> {
             CertificateDer::from(certificate.der.as_slice())
         }
-        let trusted = |one: &&Certificate| one.is_ca && !revoked.has(one);
-        let trusted: Vec<_> = authorities.iter().filter(trusted).map(der).collect();
-        let intermediates: Vec<_> = self.others.iter().filter(|one| !revoked.has(one)).map(der).collect();
+        let trusted: Vec<_> = authorities.iter().filter(|one| one.is_ca).map(der).collect();
+        let intermediates: Vec<_> = others.iter().copied().map(der).collect();
         let now = UnixTime::since_unix_epoch(Duration::from_millis(self.now_ms));
         let issuer = find_issuer(&self.leaf.der, &intermediates, &trusted, Usage::Client, now).ok()?;
-        Some(issuer.to_vec().into())
+        authorities.iter().chain(others.iter().copied()).find(|one| one.der == issuer).cloned()
     }
 
     /// Whether the client's certificate is identical to this one, and not another one with the same

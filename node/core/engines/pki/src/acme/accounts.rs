@@ -65,7 +65,7 @@ fn bind(
     exchange: &mut Exchange<'_>,
     outer: &Jws,
     key: &Jwk,
-) -> Result<Option<(String, u64)>, Refusal> {
+) -> Result<Option<(String, Binding)>, Refusal> {
     let inner = match outer.field(BINDING) {
         Value::Null if exchange.directory.requires_binding() => {
             return Err(
@@ -90,7 +90,7 @@ fn bind(
         return Err(MALFORMED.because("the payload of the binding must be the key of the account"));
     }
     exchange.store.delete(ctx, &[BINDINGS, id]);
-    Ok(Some((id.clone(), binding.created_ms)))
+    Ok(Some((id.clone(), binding)))
 }
 
 pub fn create(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
@@ -107,16 +107,18 @@ pub fn create(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
     if jws.field("onlyReturnExisting") == true {
         return Err(ACCOUNT_DOES_NOT_EXIST.because("this directory has no account with this key"));
     }
+    let (contact, bound) = (contacts(&jws)?.unwrap_or_default(), bind(ctx, exchange, &jws, key)?);
     let mut account = Account {
         id: new_uuid(ctx),
         directory: directory.path.clone(),
         key: key.clone(),
         status: Status::Valid,
-        contact: contacts(&jws)?.unwrap_or_default(),
+        contact,
         created_ms: ctx.now_ms,
         revoked_ms: 0,
         expires_ms: 0,
-        binding: bind(ctx, exchange, &jws, key)?,
+        maker: bound.as_ref().map(|(id, binding)| binding.maker.through(id)).unwrap_or_default(),
+        binding: bound.map(|(id, binding)| (id, binding.created_ms)),
         has_certificate: false,
     };
     if account.is_stranger() {

@@ -15,7 +15,7 @@ use crate::catalog::Authority;
 use crate::x509::der::time_text;
 
 /// As in Vault, so that scanners for leaked secrets know the key. It is base64url itself, and part of the key.
-const KEY_PREFIX: &str = "vault-eab-0-";
+pub const KEY_PREFIX: &str = "vault-eab-0-";
 const KEY_TYPE: &str = "hs";
 
 fn store_of<'m>(ctx: &Context<'_>, mount: &'m Mount) -> Store<'m> {
@@ -70,7 +70,12 @@ fn describe_binding(ctx: &Context<'_>, binding: &Binding) -> Value {
 pub fn create_binding(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let (mut store, id) = (store_of(ctx, mount), new_uuid(ctx));
     let key = [KEY_PREFIX, &random_text(ctx)].concat().into();
-    let binding = Binding { directory: directory::path_of(request), created_ms: ctx.now_ms, key };
+    let binding = Binding {
+        directory: directory::path_of(request),
+        created_ms: ctx.now_ms,
+        key,
+        maker: request.requester.maker(),
+    };
     store.put(ctx, &[BINDINGS, &id], &binding, 0)?;
     let mut data = describe_binding(ctx, &binding);
     (data["id"], data["key"]) = (id.into(), binding.key.as_str().into());

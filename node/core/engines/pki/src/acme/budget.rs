@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::problem::{RATE_LIMITED, Refusal};
 use super::store::Store;
 
-const BUDGETS: &str = "budgets";
+pub const BUDGETS: &str = "budgets";
 const REFILL_MS: u64 = 24 * 3_600_000;
 /// What an account costs; a name in an order costs 1.
 pub const ACCOUNT_COST: usize = 5;

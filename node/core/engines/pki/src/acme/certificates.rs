@@ -107,7 +107,14 @@ fn issue(
             extensions: Vec::new(),
         };
         let leaf = Leaf::checked(ctx, exchange.mount, &issuing, &role, wanted, warnings)?;
-        leaf.issue(ctx, &mut exchange.store.txn, &directory.role_name, &csr.public_key)
+        leaf.issue(
+            ctx,
+            &mut exchange.store.txn,
+            &directory.role_name,
+            &csr.public_key,
+            account.maker.through(&account.id),
+            "",
+        )
     };
     Ok(sign().map_err(|error| BAD_CSR.of(error))?.certificate)
 }
@@ -228,7 +235,7 @@ pub fn revoke(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
     if given.not_after_s < now_s(ctx) && !authority.crl.allow_expired_cert_revocation {
         return Err(UNAUTHORIZED.because("the certificate has expired"));
     }
-    revocation::revoke(ctx, &mut exchange.store.txn, authority, &issued, reason, Publisher::Request)?;
+    revocation::revoke(ctx, &mut exchange.store.txn, authority, &[issued], reason, Publisher::Request)?;
     Ok(Reply::raw("application/json", Vec::new()))
 }
 

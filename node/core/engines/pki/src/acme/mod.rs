@@ -31,6 +31,7 @@ mod model;
 mod nonce;
 mod orders;
 mod problem;
+pub mod record_types;
 mod schema;
 mod settings;
 mod store;

@@ -2,6 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use conclave_kernel::credential::Maker;
 use conclave_kernel::external_call::challenge::ChallengeType;
 use conclave_kernel::time::agreed_time_text;
 use conclave_kernel::{Context, Error, stored};
@@ -51,6 +52,8 @@ pub struct Binding {
     pub created_ms: u64,
     /// In base64url, as clients are given it.
     pub key: Zeroizing<String>,
+    #[serde(default, skip_serializing_if = "Maker::is_unknown")]
+    pub maker: Maker,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -67,6 +70,8 @@ pub struct Account {
     /// The id of its binding, and when that was made.
     pub binding: Option<(String, u64)>,
     pub has_certificate: bool,
+    #[serde(default, skip_serializing_if = "Maker::is_unknown")]
+    pub maker: Maker,
 }
 
 impl Account {

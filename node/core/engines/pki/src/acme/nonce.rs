@@ -7,7 +7,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use conclave_kernel::crypto::{Carried, Kind};
-use conclave_kernel::{Context, Error, catch_up, stored};
+use conclave_kernel::{Context, Error, restore, stored};
 use conclave_keys::hash::HashAlgorithm::Sha2_256;
 use serde::{Deserialize, Serialize};
 
@@ -28,7 +28,7 @@ struct Bucket {
 
 /// Backups have no used nonces, so none from before a restore may be valid after it.
 fn scope(ctx: &Context<'_>, mount_uuid: &str) -> Result<Vec<u8>, Error> {
-    Ok(Sha2_256.digest(format!("{mount_uuid} {}", catch_up::marker(ctx)?).as_bytes())[..8].to_vec())
+    Ok(Sha2_256.digest(format!("{mount_uuid} {}", restore::marker(ctx)?).as_bytes())[..8].to_vec())
 }
 
 pub fn new(ctx: &mut Context<'_>, mount_uuid: &str) -> Result<String, Error> {

@@ -18,7 +18,7 @@ pub const SIGN_VERBATIM: &str = "sign-verbatim";
 pub const FORBID: &str = "forbid";
 pub const NOT_REQUIRED: &str = "not-required";
 pub const ALWAYS_REQUIRED: &str = "always-required";
-const ALL: &str = "*";
+pub const ALL: &str = "*";
 /// Entries of each list.
 const LISTED_MAX: usize = 256;
 

@@ -1,7 +1,7 @@
 //! Makes the certificates of authorities: roots, requests for intermediates, and signatures on those.
 
 use conclave_kernel::context::new_uuid;
-use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, fields};
+use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, fields, stored};
 use serde_json::json;
 
 use super::output::{Document, NO_URLS, Output};
@@ -43,6 +43,19 @@ fn identity_of(
 ) -> Result<Identity, Error> {
     let names = Names { user_ids: Vec::new(), ..Names::of_request(role, request.body, csr, warnings)? };
     names.without_title().into_identity(role, warnings)
+}
+
+/// A key that exists may have signed certificates, and verifiers compare their issuer's name byte by byte. So it keeps the encoding that
+/// one of its issuers has. Without an issuer, it gets Vault's.
+fn identity_of_existing(catalog: &Catalog, key_id: &str, identity: &Identity) -> Result<Identity, Error> {
+    let mut subjects = catalog
+        .issuers
+        .iter()
+        .filter(|issuer| issuer.key_id == key_id)
+        .map(|issuer| &issuer.certificate.subject);
+    let known = subjects.find(|subject| name::has_same_values(subject, identity.subject())).cloned();
+    let subject = known.or_else(|| name::joined(identity.subject())).ok_or_else(stored::unknown)?;
+    Identity::new(subject, identity.names().to_vec())
 }
 
 fn check_subject(identity: &Identity) -> Result<(), Error> {
@@ -121,6 +134,9 @@ pub fn generate_root(
     warnings.extend((path_length == Some(0)).then(|| NO_INTERMEDIATES.to_owned()));
 
     with_key(ctx, request, &authority, source, |ctx, mut catalog, key_id, key| {
+        if source == "existing" {
+            template.identity = identity_of_existing(&catalog, &key_id, &template.identity)?;
+        }
         template.offer(role.extensions(key.key_type.family(), true)?);
         let algorithm = Algorithm::of_key(key.key_type, role.signature_bits, role.use_pss);
         let certificate =
@@ -145,7 +161,8 @@ pub fn generate_root(
             warnings,
         )?;
         let (mut txn, scope) = (save(ctx, mount, &authority, catalog)?, certificate.scope());
-        Issued::new(certificate, &scope).put(ctx, &mut txn, &authority)?;
+        Issued { maker: request.requester.maker(), ..Issued::new(certificate, &scope) }
+            .put(ctx, &mut txn, &authority)?;
         Ok(Plan { txn, reply })
     })
 }
@@ -170,6 +187,8 @@ pub fn generate_intermediate(
             extensions.extend(role.extensions(key.key_type.family(), true)?);
         }
         let algorithm = Algorithm::of_key(key.key_type, role.signature_bits, role.use_pss);
+        let identity =
+            if source == "existing" { identity_of_existing(&catalog, &key_id, &identity)? } else { identity };
         let der = csr::create(ctx, key, algorithm, identity.subject(), &extensions)?;
         let document = Document {
             field: "csr",
@@ -215,13 +234,17 @@ pub fn sign_intermediate(ctx: &mut Context<'_>, mount: &Mount, request: &Request
     let (csr, uses_csr_values) =
         (Csr::from_pem(ctx, &text(request, "csr")?)?, flag(request, "use_csr_values")?);
     let mut warnings = Vec::from_iter((!issuing.has_urls()).then(|| NO_URLS.to_owned()));
-    let identity = match uses_csr_values {
+    let mut identity = match uses_csr_values {
         true => Identity::new(
             csr.subject.clone(),
             [csr.names.clone(), names::other_names(request.body)?].concat(),
         )?,
         false => identity_of(request, &role, Some(&csr), &mut warnings)?,
     };
+    // An authority from Vault keeps its name when it is signed again.
+    if name::joined(identity.subject()).as_ref() == Some(&csr.subject) {
+        identity = Identity::new(csr.subject.clone(), identity.names().to_vec())?;
+    }
     check_subject(&identity)?;
     issuing.check_constraints(ctx, &identity)?;
     let mut validity = Wanted::of_request(request.body)?.granted(ctx, mount, &role, &mut warnings)?;
@@ -237,6 +260,7 @@ pub fn sign_intermediate(ctx: &mut Context<'_>, mount: &Mount, request: &Request
 
     let mut template = Template::new(identity, validity);
     template.key_id = key_id_of(request)?;
+    template.maker = request.requester.maker();
     // The signer's constraints come before those that the CSR would like.
     template.offer(
         [extension::authority_constraints(path_length)]
@@ -297,6 +321,7 @@ pub fn sign_self_issued(ctx: &mut Context<'_>, mount: &Mount, request: &Request<
         Validity { not_before_s: given.not_before_s, not_after_s: given.not_after_s },
     )?;
     template.key_id = Some(given.key_id());
+    template.maker = request.requester.maker();
     let mut txn = mount.guarded_txn(ctx);
     let issued = issuing.sign(ctx, &mut txn, template, &given.public_key, issuing.algorithm(0, false))?;
     issued.put(ctx, &mut txn, &authority)?;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use conclave_kernel::paging::Page;
 use conclave_kernel::time::time_text;
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, catch_up};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request};
 use serde_json::{Value, json};
 use x509_parser::prelude::{FromDer as _, X509Name};
 
@@ -71,7 +71,6 @@ pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
     Ok(match request.pattern.rsplit('/').next() {
         Some("raw") => raw(DER, found.map(|certificate| certificate.der)),
         Some("pem") => raw(PEM, found.map(|certificate| certificate.pem().into())),
-        _ if catch_up::is_pending(ctx, mount.uuid())? => catch_up::try_later(),
         _ => {
             let mut data = unrevoked(&found.ok_or(Error::NotFound)?.pem());
             if let Some(revocation) = revocation::find(ctx, mount.uuid(), &serial)? {

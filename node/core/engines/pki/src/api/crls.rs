@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, catch_up, fields};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, fields};
 use conclave_keys::pem;
 use jiff::fmt::rfc2822::DateTimeParser;
 use serde_json::{Map, Value, json};
@@ -41,9 +41,8 @@ pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
         found => found?,
     };
     let (_, head) = crl::head(ctx, mount.uuid(), &issuer.scope)?;
-    if !issuer.key_id.is_empty() && (head.is_behind_restore(ctx)? || catch_up::is_pending(ctx, mount.uuid())?)
-    {
-        return Ok(catch_up::try_later().into());
+    if !issuer.key_id.is_empty() && head.is_behind_restore(ctx)? {
+        return Ok(try_later().into());
     }
     // Strictly later: two CRLs may be of one second. The default issuer may have changed to one with an older CRL.
     let since =
@@ -69,15 +68,39 @@ pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
     .into())
 }
 
+/// The complete CRLs of all issuers in one text, as nginx and OpenSSL take them.
+pub fn read_all(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    let (authority, mut text) = (Authority::load(ctx, mount.uuid())?, String::new());
+    for scope in crl::scopes(ctx, &authority)? {
+        let (_, head) = crl::head(ctx, mount.uuid(), &scope)?;
+        if head.is_behind_restore(ctx)? {
+            return Ok(try_later().into());
+        }
+        text.extend(head.der(ctx, mount.uuid(), Extent::Complete)?.map(|der| pem::write(LABEL, der)));
+    }
+    if text.is_empty() {
+        return Err(Error::invalid("the mount has no issuer with a key that signs CRLs"));
+    }
+    Ok(if request.pattern == "cert/crls" {
+        Reply::json(&json!({ "crl": text }))
+    } else {
+        Reply::raw(PEM, text.into_bytes())
+    }
+    .into())
+}
+
+/// A restored CRL may lack revocations, so it is never served.
+fn try_later() -> Reply {
+    let body = r#"{"errors":["the CRL is being signed again after a restore: try again in a moment"]}"#;
+    Reply { status: 503, ..Reply::raw("application/json", body.into()) }.with_header("retry-after", "1")
+}
+
 /// Delta CRLs follow each revocation, so `crl/rotate-delta` only publishes what is queued.
 pub fn rotate(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let (authority, mut txn) = (Authority::load(ctx, mount.uuid())?, mount.guarded_txn(ctx));
-    if catch_up::is_pending(ctx, mount.uuid())? {
-        return Ok(catch_up::try_later().into());
-    }
     let is_delta = request.pattern == "crl/rotate-delta";
     for scope in crl::scopes(ctx, &authority)? {
-        crl::Crl::load(ctx, &authority, &scope)?.publish(ctx, &mut txn, None, !is_delta)?;
+        crl::Crl::load(ctx, &authority, &scope)?.publish(ctx, &mut txn, &[], !is_delta)?;
     }
     Ok(Plan { txn, reply: Reply::json(&json!({ "success": true })) })
 }
@@ -178,19 +201,10 @@ fn extensions_in(body: &Map<String, Value>) -> Result<Vec<Extension>, Error> {
 
 /// Here a serial number is decimal, unless it has colons, hyphens or `0x`.
 fn serial_in(text: &str) -> Option<Serial> {
-    const DIGITS_MAX: usize = 80;
     if text.contains([':', '-']) || text.starts_with("0x") {
         return Serial::parse(text.trim_start_matches("0x")).filter(|_| !text.starts_with('-'));
     }
-    let mut bytes = [0_u8; DIGITS_MAX / 2];
-    for digit in Some(text).filter(|text| (1..=DIGITS_MAX).contains(&text.len()))?.chars() {
-        let mut carry = digit.to_digit(10)?;
-        for byte in bytes.iter_mut().rev() {
-            carry += u32::from(*byte) * 10;
-            (*byte, carry) = (carry as u8, carry >> 8);
-        }
-    }
-    Serial::of_digits(&bytes)
+    Serial::parse_decimal(text)
 }
 
 pub fn sign_list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {

@@ -105,6 +105,10 @@ pub const ENDPOINTS: &[Endpoint] = &[
     crl("issuer/{issuer_ref}/crl/delta", "The delta CRL of an issuer, in JSON."),
     crl("issuer/{issuer_ref}/crl/delta/der", "The delta CRL of an issuer, in DER.").raw_answer(),
     crl("issuer/{issuer_ref}/crl/delta/pem", "The delta CRL of an issuer, in PEM.").raw_answer(),
+    Endpoint::new("cert/crls", "The CRLs of all issuers, in JSON.", &[on(Read, crls::read_all)]).open(),
+    Endpoint::new("crls/pem", "The CRLs of all issuers, in PEM.", &[on(Read, crls::read_all)])
+        .open()
+        .raw_answer(),
     Endpoint::new("crl/rotate", "Sign all CRLs again.", &[on(Read, crls::rotate)]),
     Endpoint::new("crl/rotate-delta", "Sign all delta CRLs again.", &[on(Read, crls::rotate)]),
     Endpoint::new(

@@ -104,7 +104,9 @@ impl<'a> Call<'a> {
     ) -> Result<Plan, Error> {
         let Self { mount, request, role_name, output, mut txn, warnings } = self;
         let (issuing, has_lease) = (leaf.issuing, leaf.role.generate_lease);
-        let certificate = leaf.issue(ctx, &mut txn, role_name, public)?.certificate;
+        let certificate = leaf
+            .issue(ctx, &mut txn, role_name, public, request.requester.maker(), request.requester.entity_id)?
+            .certificate;
         let mut data = json!({
             "serial_number": certificate.serial.text(),
             "not_before": certificate.not_before_s,

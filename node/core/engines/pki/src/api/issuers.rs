@@ -12,11 +12,11 @@ use super::request::{answer, as_invalid, save, warning};
 use crate::catalog::{Authority, Catalog, Issuer, NotAfterBehavior, Stage, Usage};
 use crate::inventory::Issued;
 use crate::records::now_s;
-use crate::renewal;
-use crate::revocation::{self, Publisher};
+use crate::revocation::Publisher;
 use crate::settings::Urls;
 use crate::x509::certificate::LABEL;
 use crate::x509::signature::Algorithm;
+use crate::{renewal, withdrawal};
 
 const READ_ONLY: &str = "read-only";
 const CHAIN_MAX: usize = 32;
@@ -150,7 +150,7 @@ fn public(ctx: &Context<'_>, catalog: &Catalog, issuer: &Issuer) -> Value {
     json!({ "issuer_id": issuer.id, "issuer_name": issuer.name, "certificate": pem::write(LABEL, &issuer.certificate.der), "ca_chain": chain })
 }
 
-fn described(ctx: &Context<'_>, catalog: &Catalog, issuer: &Issuer) -> Value {
+pub fn described(ctx: &Context<'_>, catalog: &Catalog, issuer: &Issuer) -> Value {
     let (mut data, settings) = (public(ctx, catalog, issuer), Settings::of_issuer(issuer));
     for (name, value) in json!(settings).as_object().into_iter().flatten() {
         // The two flags are absent from OpenBao's answer.
@@ -277,27 +277,20 @@ pub fn delete_all(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Resu
 pub fn revoke(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
     let old = authority.issuer(request.param("issuer_ref"))?;
+    let (mut txn, issued) = (mount.guarded_txn(ctx), Issued::new(old.certificate.clone(), &old.parent_scope));
+    // Also if it is revoked already: an earlier release did not tell its parent.
+    let withdrawal::Withdrawal { is_listed, mut warnings } =
+        withdrawal::revoke(ctx, &mut txn, mount, &issued, Publisher::Request)?;
     if old.revoked_ms != 0 {
-        return Ok(Reply::json(&described(ctx, &authority, old)).into());
+        return Ok(Plan { txn, reply: Reply::json(&described(ctx, &authority, old)) });
     }
-    let mut issuer = Issuer { revoked_ms: ctx.agreed_ms, ..old.clone() };
-    issuer.usage.retain(|usage| *usage != Usage::IssuingCertificates);
-    let (mut catalog, mut txn, mut warnings) = (authority.edit(), mount.guarded_txn(ctx), Vec::new());
-    *catalog.issuer_mut(&old.id)? = issuer.clone();
-    let changed = authority.replace(ctx, &mut txn, catalog)?;
+    let mut issuer = old.clone();
+    issuer.mark_revoked(ctx.agreed_ms);
     if old.is_root() {
         warnings.push(
             "This issuer is self-signed, so it appears on no CRL: remove it from the verifiers.".to_owned(),
         );
-    } else if authority
-        .issuers
-        .iter()
-        .any(|parent| parent.scope == old.parent_scope && !parent.key_id.is_empty())
-    {
-        let issued = Issued::new(old.certificate.clone(), &old.parent_scope);
-        revocation::revoke(ctx, &mut txn, &changed, &issued, 0, Publisher::Request)?;
-        issued.put(ctx, &mut txn, &changed)?;
-    } else {
+    } else if !is_listed {
         warnings.push("The key of this issuer's parent is not in this mount, so it appears on no CRL: revoke its certificate at the parent.".to_owned());
     }
     if old.id == authority.default_issuer {
@@ -305,5 +298,5 @@ pub fn revoke(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
             "This issuer is the default: nothing is issued until a new default is configured.".to_owned(),
         );
     }
-    Ok(Plan { txn, reply: answer(&described(ctx, &changed, &issuer), warnings) })
+    Ok(Plan { txn, reply: answer(&described(ctx, &authority, &issuer), warnings) })
 }

@@ -13,7 +13,7 @@ use crate::catalog::{Authority, Key};
 use crate::x509::serial::with_colons;
 use crate::x509::signature::{PrivateKey, family_name};
 
-fn described(key: &Key) -> Value {
+pub fn described(key: &Key) -> Value {
     json!({ "key_id": key.id, "key_name": key.name, "key_type": family_name(key.private.key_type.family()) })
 }
 

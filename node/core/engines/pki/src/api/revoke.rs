@@ -3,17 +3,17 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use conclave_kernel::time::time_text;
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request};
+use conclave_kernel::{Context, Error, Mount, Plan, Request};
 use serde_json::json;
 
 use super::keys::private_key;
-use super::request::{text, warning};
+use super::request::{answer, text, warning};
 use crate::catalog::Authority;
 use crate::records::now_s;
 use crate::revocation::{self, Publisher};
 use crate::x509::certificate::Certificate;
 use crate::x509::serial::Serial;
-use crate::{inventory, ocsp};
+use crate::{inventory, ocsp, withdrawal};
 
 pub fn revoke(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let (authority, mut txn) = (Authority::load(ctx, mount.uuid())?, mount.guarded_txn(ctx));
@@ -47,8 +47,11 @@ pub fn revoke(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
             issuer.id
         )));
     }
-    let is_new = revocation::find(ctx, mount.uuid(), &certificate.serial)?.is_none();
-    if is_new && certificate.not_after_s < now_s(ctx) && !authority.crl.allow_expired_cert_revocation {
+    let earlier = revocation::find(ctx, mount.uuid(), &certificate.serial)?;
+    if earlier.is_none()
+        && certificate.not_after_s < now_s(ctx)
+        && !authority.crl.allow_expired_cert_revocation
+    {
         return Ok(warning(
             200,
             &format!(
@@ -58,9 +61,15 @@ pub fn revoke(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
         )
         .into());
     }
-    let revocation = revocation::revoke(ctx, &mut txn, &authority, &issued, 0, Publisher::Request)?;
-    let data = json!({ "state": "revoked", "revocation_time": revocation.revoked_s(), "revocation_time_rfc3339": time_text(revocation.revoked_ms) });
-    Ok(Plan { txn, reply: Reply::json(&data) })
+    let mut warnings = Vec::new();
+    if certificate.is_authority() && issued.is_signed_at(&authority) && issued.scope != certificate.scope() {
+        warnings = withdrawal::revoke(ctx, &mut txn, mount, &issued, Publisher::Request)?.warnings;
+    } else {
+        revocation::revoke(ctx, &mut txn, &authority, &[issued], 0, Publisher::Request)?;
+    }
+    let revoked_ms = earlier.map_or(ctx.agreed_ms, |earlier| earlier.revoked_ms);
+    let data = json!({ "state": "revoked", "revocation_time": revoked_ms / 1_000, "revocation_time_rfc3339": time_text(revoked_ms) });
+    Ok(Plan { txn, reply: answer(&data, warnings) })
 }
 
 pub fn ocsp_by_post(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {

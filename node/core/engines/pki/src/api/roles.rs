@@ -8,7 +8,7 @@ use crate::catalog::Authority;
 use crate::role::{self, Role};
 use crate::x509::extension::Policy;
 
-fn described(role: &Role) -> Value {
+pub fn described(role: &Role) -> Value {
     let mut data = json!(role);
     // Vault shows it, though no client can set it.
     data["allow_token_displayname"] = false.into();
@@ -50,6 +50,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     }
     let (mut role, mut warnings) = (fields::merged(&base, &body)?, Vec::new());
     role.normalize()?;
+    warnings.extend(role.subject.warning());
     if role.no_store && role.generate_lease {
         role.generate_lease = false;
         warnings.push("mutually exclusive values no_store=true and generate_lease=true were both specified; no_store=true takes priority".to_owned());

@@ -17,14 +17,15 @@ use std::sync::{Arc, OnceLock};
 use conclave_faults::{Bug, planted};
 use conclave_kernel::due::{self, Item};
 use conclave_kernel::scan::scan;
-use conclave_kernel::{Context, Error, catch_up, stored};
+use conclave_kernel::{Context, Error, restore, stored};
 use conclave_keys::hash::HashAlgorithm;
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
 use self::encoding::{Frame, Header};
+pub use self::pieces::PIECES;
 use self::pieces::{Entry, Pieces};
-use crate::catalog::{Authority, Usage};
+use crate::catalog::{Authority, DEFAULT, Usage};
 use crate::records::{self, DAY_S, ENGINE, after_s, now_s};
 use crate::x509::der::{ENUMERATED, tlv};
 use crate::x509::extension::{self, Extension};
@@ -32,7 +33,7 @@ use crate::x509::serial::Serial;
 use crate::x509::signature::BYTES_PER_STEP;
 
 pub const HEADS: &str = "crl";
-const QUEUE: &str = "crl-queue";
+pub const QUEUE: &str = "crl-queue";
 /// Revocations within this time share one CRL.
 const GATHER_MS: u64 = 250;
 /// Queued revocations that one transaction publishes.
@@ -100,9 +101,9 @@ pub struct Head {
 }
 
 impl Head {
-    /// Whether it may lack revocations that a restore has carried over.
+    /// Whether it may lack revocations that a restore has merged.
     pub fn is_behind_restore(&self, ctx: &Context<'_>) -> Result<bool, Error> {
-        Ok(self.restore != catch_up::marker(ctx)?)
+        Ok(self.restore != restore::marker(ctx)?)
     }
 
     /// A CRL in DER; `None`: no issuer of the scope signs CRLs.
@@ -263,7 +264,7 @@ impl<'a> Crl<'a> {
         &self,
         ctx: &mut Context<'_>,
         txn: &mut Txn,
-        added: Option<&Revocation>,
+        added: &[Revocation],
         renew: bool,
     ) -> Result<bool, Error> {
         let (old, mount_uuid, now_s) = (&*self.head, self.authority.mount_uuid, now_s(ctx));
@@ -273,7 +274,10 @@ impl<'a> Crl<'a> {
             txn.require(key.clone(), self.revision);
         }
         let (mut new, is_all) = self.dequeue(ctx, txn)?;
-        new.extend(added.map(Revocation::entry).transpose()?);
+        for revocation in added {
+            new.push(revocation.entry()?);
+        }
+        self.announce(ctx, txn)?;
         let mut pieces = Pieces::load(ctx, mount_uuid, &old.scope, &old.pieces)?;
         let mut unlisted: BTreeSet<Vec<u8>> = new.iter().map(|entry| entry.serial().to_vec()).collect();
         pieces.entries().for_each(|entry| _ = unlisted.remove(entry.serial()));
@@ -283,12 +287,7 @@ impl<'a> Crl<'a> {
         // An entry must be on a scheduled CRL after its certificate's end (RFC 5280, 3.3).
         pieces.change(ctx, txn, number, new, renew.then_some(old.base_s.min(now_s - DAY_S)))?;
         let count = pieces.entries().count();
-        let has_issuer = self
-            .authority
-            .issuers
-            .iter()
-            .any(|issuer| issuer.scope == old.scope && !issuer.key_id.is_empty());
-        if count == 0 && !has_issuer {
+        if count == 0 && !self.authority.has_key_of(&old.scope) {
             txn.delete(key);
             return Ok(is_all);
         }
@@ -303,7 +302,7 @@ impl<'a> Crl<'a> {
             base_count: if is_base { count } else { old.base_count },
             base_s: if renew { now_s } else { old.base_s },
             settings: self.settings(),
-            restore: if is_all { catch_up::marker(ctx)? } else { old.restore },
+            restore: if is_all { restore::marker(ctx)? } else { old.restore },
             ..Head::default()
         };
         if let Some(complete) = self.header(number, now_s) {
@@ -316,6 +315,31 @@ impl<'a> Crl<'a> {
         }
         head.put(ctx, txn, mount_uuid)?;
         Ok(is_all)
+    }
+
+    /// Each path that templates can read it at gets an event, since policies decide by that path who sees one.
+    fn announce(&self, ctx: &mut Context<'_>, txn: &mut Txn) -> Result<(), Error> {
+        let (authority, now_s) = (self.authority, now_s(ctx));
+        let mut paths = vec!["cert/crls".to_owned()];
+        let mut add = |complete: String, delta: String| {
+            paths.extend(std::iter::once(complete).chain(authority.crl.enable_delta.then_some(delta)))
+        };
+        for issuer in authority
+            .issuers
+            .iter()
+            .filter(|issuer| issuer.scope == self.head.scope && issuer.certificate.not_after_s >= now_s)
+        {
+            let is_default = issuer.id == authority.default_issuer;
+            if is_default {
+                add("cert/crl".to_owned(), "cert/delta-crl".to_owned());
+            }
+            let references =
+                [issuer.id.as_str(), &issuer.name].into_iter().chain(is_default.then_some(DEFAULT));
+            for reference in references.filter(|reference| !reference.is_empty()) {
+                add(format!("issuer/{reference}/crl"), format!("issuer/{reference}/crl/delta"));
+            }
+        }
+        paths.iter().try_for_each(|path| records::announce(ctx, txn, authority.mount_uuid, "pki/crl", path))
     }
 
     /// Takes a batch out of the queue, and says whether that was all.
@@ -337,14 +361,10 @@ impl<'a> Crl<'a> {
 
 /// Renews the CRLs that a change of the catalog concerns. `authority` is the changed one.
 pub fn refresh(ctx: &mut Context<'_>, txn: &mut Txn, authority: &Authority<'_>) -> Result<(), Error> {
-    // They are renewed once the carry-over is done.
-    if catch_up::is_pending(ctx, authority.mount_uuid)? {
-        return Ok(());
-    }
     for scope in scopes(ctx, authority)? {
         let crl = Crl::load(ctx, authority, &scope)?;
         if crl.is_stale() {
-            crl.publish(ctx, txn, None, true)?;
+            crl.publish(ctx, txn, &[], true)?;
         }
     }
     Ok(())

@@ -8,7 +8,7 @@ use crate::records;
 use crate::x509::der::Element;
 use crate::x509::signature::BYTES_PER_STEP;
 
-const PIECES: &str = "crl-pieces";
+pub const PIECES: &str = "crl-pieces";
 /// Entries of a piece, of about 50 bytes each. A revocation rewrites one piece.
 pub const ENTRIES_MAX: usize = if cfg!(test) { 8 } else { 1_024 };
 /// Pieces that one transaction replaces at most.

@@ -258,3 +258,18 @@ fn spaces_in_the_urls_of_active_directory_are_encoded() {
             .contains("ldap:///CN=My%20CA,CN=CDP?x")
     );
 }
+
+#[test]
+fn an_authority_keeps_the_encoding_of_its_name_when_it_is_issued_again() {
+    let fields = json!({"common_name": "Root", "organization": "Example, Inc.", "key_ref": "k"});
+    let subject = |issued: Value| parsed(&der_of(&issued["certificate"])).subject().to_string();
+    for (path, expected) in [("root", "O=Example, O=Inc., CN=Root"), ("keys", "O=Inc. + O=Example, CN=Root")]
+    {
+        let (mut world, mut request) = (World::new(), fields.clone());
+        (request["key_type"], request["key_name"]) = ("ec".into(), "k".into());
+        world.post(&format!("int/{path}/generate/internal"), request.clone());
+        assert_eq!(subject(world.post("int/root/generate/existing", fields.clone())), expected);
+        request["csr"] = world.post("int/intermediate/cross-sign", fields.clone())["csr"].clone();
+        assert_eq!(subject(world.post("pki/root/sign-intermediate", request)), expected);
+    }
+}

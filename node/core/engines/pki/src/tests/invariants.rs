@@ -1,9 +1,7 @@
 //! The four invariants. Each test fails with its planted bug.
 
-use conclave_core::carry_over::{Progress, next_batch, release_waiting};
-use conclave_kernel::catch_up::Pass;
+use conclave_core::restore::Mode;
 use conclave_kernel::crypto::{Kind, plain_key};
-use conclave_kernel::restore::PreRestoreState;
 use conclave_proto::log::Txn;
 
 use super::*;
@@ -27,9 +25,10 @@ fn a_crl_number_has_one_content() {
 }
 
 /// The state of `backup`, as it is right after it was restored over `before`.
-fn restored(backup: &World, before: &World) -> World {
+fn restored(backup: &World, before: &World, is_exact: bool) -> World {
     let mut world = backup.fork();
     world.0.now_ms = before.0.now_ms;
+    world.0.merge_with(&before.0, Mode { is_exact, ..Mode::default() });
     let mut txn = Txn::default();
     txn.put(plain_key(Kind::RestoreMarker), vec![1]);
     world.0.view.apply(&txn).unwrap();
@@ -50,15 +49,7 @@ fn a_restore_neither_undoes_a_revocation_nor_lowers_the_number() {
     let last = world.root_crl();
     world.0.now_ms -= 50_000;
 
-    let mut after = restored(&backup, &world);
-    after.wait(1_000);
-    assert_eq!(after.status("pki", &issued[1]), "try later");
-    assert_eq!(after.send("GET", "pki/crl", &json!({})).status, 503);
-    after.0.carry_over_from(PreRestoreState {
-        view: &world.0.view,
-        restored_at: u64::MAX,
-        is_foreign: false,
-    });
+    let mut after = restored(&backup, &world, false);
     assert!(issued.iter().all(|one| after.status("pki", one) == "revoked"));
     assert_eq!(after.status("pki", &kept), "good");
     assert_eq!(after.send("GET", "pki/crl", &json!({})).status, 503, "the restored CRL is never served");
@@ -68,73 +59,24 @@ fn a_restore_neither_undoes_a_revocation_nor_lowers_the_number() {
     assert!(crl.number > last.number);
     // What was issued since the backup can still be revoked by its serial number.
     after.revoke(&later);
+
+    let mut exact = restored(&backup, &world, true);
+    exact.wait(300);
+    assert_eq!(exact.root_crl().serials, serials_of(&issued[..1]));
+    assert!(exact.root_crl().number > last.number);
 }
 
 #[test]
-fn no_mount_waits_for_the_certificates_of_another_and_a_changed_mount_table_stops_a_batch() {
+fn a_mount_that_is_in_the_trash_during_a_restore_keeps_its_revocations() {
     let mut world = World::new();
-    world.intermediate(json!({"ttl": "8760h"}));
-    world.role("int/roles/web", json!({"allow_any_name": true}));
-    let backup = world.fork();
-    let issued = ["pki", "int"].map(|mount| {
-        let issued = world.post(&format!("{mount}/issue/web"), json!({"common_name": "a.example.com"}));
-        format!("{mount}/cert/{}", issued["serial_number"].as_str().unwrap())
-    });
-    let mut after = restored(&backup, &world);
-    let earlier = PreRestoreState { view: &world.0.view, restored_at: u64::MAX, is_foreign: false };
-    let mut progress = Progress::default();
-    let txn = loop {
-        let is_copying = matches!(progress, Progress::Records(Pass::Certificates, ..));
-        let (txn, next) = next_batch(&mut after.0.context(), ENGINES, earlier, &progress).unwrap();
-        if is_copying {
-            break txn;
-        }
-        after.0.view.apply(&txn).unwrap();
-        progress = next;
-    };
-    for path in &issued {
-        assert_eq!(after.send("GET", path, &json!({})).status, 404, "it answers, and has no copy yet");
-    }
-    assert!(!txn.is_empty());
-    after.ok("DELETE", "sys/mounts/int", json!({}));
-    assert!(after.0.view.apply(&txn).is_err());
-}
-
-#[test]
-fn a_restore_without_a_carry_over_answers_again_with_a_higher_number() {
-    let mut world = World::new();
-    let (issued, backup) = (world.issue(), world.fork());
-    world.wait(HOUR_MS);
-    world.get("pki/crl/rotate");
-    let (last, mut after) = (world.root_crl(), restored(&backup, &world));
-    // No time ends the wait: the carry-over may be busy with other mounts.
-    after.wait(1);
-    after.wait(60_000);
-    assert_eq!(after.status("pki", &issued), "try later");
-    let release = release_waiting(&mut after.0.context()).unwrap();
-    after.0.view.apply(&release).unwrap();
-    after.wait(1);
-    assert_eq!(after.status("pki", &issued), "good");
-    assert!(after.root_crl().number > last.number);
-}
-
-#[test]
-fn a_mount_that_is_in_the_trash_during_the_carry_over_keeps_its_revocations() {
-    let mut world = World::new();
+    let mut table = world.0.table();
+    table.trash_retention_s = 3_600;
+    let with_trash = table.into_txn(&mut world.0.context()).unwrap();
+    world.0.view.apply(&with_trash).unwrap();
     let (issued, backup) = (world.issue(), world.fork());
     world.revoke(&issued);
-    let mut after = restored(&backup, &world);
-    let mut table = after.0.table();
-    table.trash_retention_s = 3_600;
-    let with_trash = table.into_txn(&mut after.0.context()).unwrap();
-    after.0.view.apply(&with_trash).unwrap();
-    after.ok("DELETE", "sys/mounts/pki", json!({}));
-    after.0.carry_over(&world.0);
-    let table = after.0.table();
-    let record = &table.trashed[0].record;
-    let back =
-        conclave_core::mount::trash::plan_restore(&mut after.0.context(), &table, record, "pki/".into());
-    after.0.view.apply(&back.unwrap()).unwrap();
+    world.ok("DELETE", "sys/mounts/pki", json!({}));
+    let mut after = restored(&backup, &world, false);
     after.wait(300);
     assert_eq!(after.status("pki", &issued), "revoked");
     assert_eq!(after.root_crl().serials, serials_of([&issued]));
@@ -149,8 +91,7 @@ fn an_issuer_that_the_backup_lacks_keeps_its_crl_and_issues_no_more() {
     let issued = world.post(&format!("{issuer}/issue/web"), json!({"common_name": "a.example.com"}));
     world.revoke(&issued);
     world.post("pki/issuer/root/revoke", json!({}));
-    let mut after = restored(&backup, &world);
-    after.0.carry_over(&world.0);
+    let mut after = restored(&backup, &world, false);
     after.wait(300);
     assert_eq!(after.crl(&issuer, "crl").serials, serials_of([&issued]));
     assert_eq!(after.get("pki/issuer/root")["revoked"], true);

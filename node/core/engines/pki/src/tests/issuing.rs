@@ -253,7 +253,12 @@ fn subjects_stay_within_rfc_5280() {
             && parsed(&der).subject_alternative_name().unwrap().unwrap().critical
     );
     world.refused("pki/issue/web", json!({"common_name": long, "exclude_cn_from_sans": true}), "at most 64");
-    world.refused("pki/roles/r", json!({"country": "Germany"}), "two letters");
+    world.ok("PATCH", "pki/roles/web", json!({"cn_validations": "email"}));
+    world.refused("pki/issue/web", json!({"common_name": long}), "common name not allowed");
+    assert!(
+        world.0.plan(r#"POST pki/roles/r {"country":"Germany"}"#).unwrap().reply.warnings[0]
+            .contains("two letters")
+    );
     world.role("pki/roles/r", json!({"allow_any_name": true, "require_cn": false, "country": "DE", "ou": "a,b", "allowed_user_ids": "*"}));
     let issued = world.post("pki/issue/r", json!({"common_name": "bücher.test", "user_ids": "7"}));
     let certificate = Certificate::parse(&der_of(&issued["certificate"])).unwrap();

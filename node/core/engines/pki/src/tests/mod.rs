@@ -4,6 +4,7 @@ mod acme;
 mod authorities;
 mod invariants;
 mod issuing;
+mod promises;
 mod renewal;
 mod revocation;
 
@@ -63,6 +64,7 @@ impl World {
             json!({"common_name": "Root", "key_type": "ec", "ttl": "87600h", "issuer_name": "root"}),
         );
         world.role("pki/roles/web", json!({"allowed_domains": "example.com", "allow_subdomains": true}));
+        world.wait(0);
         world
     }
 
@@ -197,13 +199,10 @@ impl World {
         (answer.status, answer.raw.unwrap().bytes)
     }
 
-    /// `good`, `revoked`, `unknown` or `try later`.
+    /// `good`, `revoked` or `unknown`.
     #[track_caller]
     fn status(&mut self, mount: &str, issued: &Value) -> &'static str {
-        let (status, response) = self.ask_ocsp(mount, &ocsp_request(issued));
-        if status == 503 {
-            return "try later";
-        }
+        let (_, response) = self.ask_ocsp(mount, &ocsp_request(issued));
         let bytes = der::sequence_in(der::sequence_in(&response).unwrap()[1].content).unwrap()[1].content;
         let content = der::sequence_in(bytes).unwrap()[0].children(SEQUENCE).unwrap();
         match content[2].children(SEQUENCE).unwrap()[0].children(SEQUENCE).unwrap()[1].tag {

@@ -47,12 +47,16 @@ fn an_issuer_renews_itself_and_no_role_fails() {
         signers.dedup_by_key(|signer| signer.der.clone());
         assert_eq!(signers.len(), 5);
         assert!(signers.iter().all(|signer| parsed(&signer.der).name_constraints().unwrap().is_some()));
-        assert_eq!(signers[0].public_key.der != signers[1].public_key.der, has_own_urls);
-        // The root, the current issuer and the previous one.
-        assert_eq!(
-            [count(&mut world, "issuers"), count(&mut world, "keys")],
-            [3, if has_own_urls { 2 } else { 1 }]
+        assert!(
+            signers
+                .iter()
+                .all(|signer| signer.scope() == signers[0].scope() && signer.key_id() == signers[0].key_id())
         );
+        world.post("int/revoke", json!({"serial_number": issued[39]["serial_number"]}));
+        assert_ne!(issued[39]["issuing_ca"], issued[44]["issuing_ca"]);
+        assert_eq!(world.crl("int/issuer/default", "crl").serials, serials_of([&issued[39]]));
+        // The root, the current issuer and the previous one.
+        assert_eq!([count(&mut world, "issuers"), count(&mut world, "keys")], [3, 1]);
     }
 }
 
@@ -89,7 +93,9 @@ fn the_doctor_names_an_issuer_that_its_parent_has_revoked() {
     let mut world = World::new();
     let signed = world.intermediate(json!({"ttl": "8760h"}));
     assert_eq!(findings(&mut world), Vec::<String>::new());
+    world.ok("DELETE", "int/issuer/default", json!({}));
     world.revoke(&signed);
+    world.post("int/intermediate/set-signed", json!({"certificate": signed["certificate"]}));
     assert!(findings(&mut world)[0].contains("at int/ is revoked at pki/"));
     world.ok("PATCH", "int/issuer/default", json!({"usage": "read-only,crl-signing,ocsp-signing"}));
     assert_eq!(findings(&mut world), Vec::<String>::new());

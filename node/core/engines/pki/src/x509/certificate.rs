@@ -2,8 +2,8 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use conclave_access::certificate_status;
 use conclave_kernel::{Context, Error};
-use conclave_keys::hash::HashAlgorithm;
 use conclave_keys::pem;
 use serde::{Deserialize, Serialize};
 
@@ -128,9 +128,14 @@ impl Certificate {
 
     /// Names its subject and key. To verifiers, all certificates with these two are one issuer, so they share a CRL.
     pub fn scope(&self) -> String {
-        hex::encode(
-            &HashAlgorithm::Sha2_256.digest(&[&self.subject[..], &self.public_key.der].concat())[..16],
-        )
+        certificate_status::scope(&self.subject, &self.public_key.der)
+    }
+
+    pub fn fingerprint(&self) -> String {
+        let signed = Signed::parse(&self.der);
+        signed
+            .map(|signed| certificate_status::fingerprint(signed.content.raw, signed.signature))
+            .unwrap_or_default()
     }
 
     pub fn is_issued_by(&self, ctx: &Context<'_>, parent: &Self) -> Result<bool, Error> {

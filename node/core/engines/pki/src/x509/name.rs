@@ -1,5 +1,6 @@
 //! Distinguished names, alternative names, and the syntax of host names.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use conclave_kernel::Error;
@@ -30,7 +31,8 @@ const fn attribute(field: &'static str, oid: &'static [u8], chars_max: usize) ->
     Attribute { field, oid, chars_max }
 }
 
-pub const COUNTRY: Attribute = attribute("country", b"\x55\x04\x06", 2);
+/// RFC 5280 allows two letters, but Vault takes names, and roles that come from it have them.
+pub const COUNTRY: Attribute = attribute("country", b"\x55\x04\x06", 64);
 pub const PROVINCE: Attribute = attribute("province", b"\x55\x04\x08", 128);
 pub const LOCALITY: Attribute = attribute("locality", b"\x55\x04\x07", 128);
 pub const STREET: Attribute = attribute("street_address", b"\x55\x04\x09", 128);
@@ -49,9 +51,6 @@ impl Attribute {
             value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b" '()+,-./:=?".contains(&byte));
         let Self { field, chars_max, .. } = self;
         let problem = match self {
-            COUNTRY if value.len() != 2 || !is_printable => {
-                "must be a code of two letters, such as DE".to_owned()
-            }
             SERIAL_NUMBER if !is_printable => {
                 "may have only letters, digits, spaces and '()+,-./:=?".to_owned()
             }
@@ -69,17 +68,46 @@ impl Attribute {
 
     /// Its values in a distinguished name. `None`: the name is malformed, or one of them is no text.
     pub fn values_in(self, name: &[u8]) -> Option<Vec<String>> {
-        let mut values = Vec::new();
-        for relative in der::sequence_in(name)? {
-            for pair in relative.children(SET).filter(|pairs| !pairs.is_empty())? {
-                let [oid, value] = pair.children(SEQUENCE)?[..] else { return None };
-                if oid.of(OID)? == self.oid {
-                    values.push(text_in(value)?);
-                }
-            }
-        }
-        Some(values)
+        pairs(name)?
+            .into_iter()
+            .filter(|(oid, _)| *oid == self.oid)
+            .map(|(_, value)| text_in(value))
+            .collect()
     }
+}
+
+/// The types and values of a distinguished name, in its order.
+fn pairs(name: &[u8]) -> Option<Vec<(&[u8], Element<'_>)>> {
+    let mut pairs = Vec::new();
+    for relative in der::sequence_in(name)? {
+        for pair in relative.children(SET).filter(|pairs| !pairs.is_empty())? {
+            let [oid, value] = pair.children(SEQUENCE)?[..] else { return None };
+            pairs.push((oid.of(OID)?, value));
+        }
+    }
+    Some(pairs)
+}
+
+/// Whether two distinguished names have the same values, in any order and encoding.
+pub fn has_same_values(one: &[u8], other: &[u8]) -> bool {
+    let [one, other] = [one, other].map(|name| {
+        pairs(name)?
+            .into_iter()
+            .map(|(oid, value)| Some((oid, text_in(value)?)))
+            .collect::<Option<BTreeSet<_>>>()
+    });
+    one.is_some() && one == other
+}
+
+/// A distinguished name as Vault encodes it: the values of one type are in one relative name. Linters refuse that.
+pub fn joined(name: &[u8]) -> Option<Vec<u8>> {
+    let pairs = pairs(name)?;
+    let relatives = pairs.chunk_by(|one, other| one.0 == other.0).map(|same| {
+        let sorted: BTreeSet<_> =
+            same.iter().map(|(oid, value)| sequence(&[&tlv(OID, &[oid]), value.raw])).collect();
+        der::list(SET, sorted)
+    });
+    Some(der::list(SEQUENCE, relatives))
 }
 
 fn text_in(value: Element<'_>) -> Option<String> {

@@ -1,28 +1,29 @@
 //! Serial numbers of certificates. Each has one spelling, so that no request can miss a revocation by another.
 
+use conclave_access::certificate_status::{SERIAL_BYTES, tag_serial};
 use conclave_kernel::Context;
+use conclave_kernel::credential::Maker;
 use serde::{Deserialize, Serialize};
 
 use super::der::{self, Element};
 
-/// The limit of RFC 5280, and the length of those that are made here.
-const BYTES: usize = 20;
-/// Other authorities have issued longer ones.
+/// Other authorities have issued longer ones than RFC 5280 allows.
 const READ_BYTES_MAX: usize = 32;
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Serial(#[serde(with = "hex")] Vec<u8>);
 
 impl Serial {
-    /// Random, so that nodes need no counter in common.
-    pub fn random(ctx: &mut Context<'_>) -> Self {
-        let mut digits = vec![0; BYTES];
+    /// Random, so that nodes need no counter in common. For the other arguments, see [`tag_serial`].
+    pub fn random(ctx: &mut Context<'_>, maker: &Maker, is_held: bool) -> Self {
+        let mut digits = [0; SERIAL_BYTES];
         // Positive and of full length, with an even spread over the first byte, by which lists find their pages.
         while !(1..0x80).contains(&digits[0]) {
             ctx.rng.fill_bytes(&mut digits);
             digits[0] &= 0x7f;
         }
-        Self(digits)
+        tag_serial(ctx, &mut digits, maker, is_held);
+        Self(digits.to_vec())
     }
 
     pub fn of_digits(digits: &[u8]) -> Option<Self> {
@@ -38,6 +39,19 @@ impl Serial {
     pub fn parse(text: &str) -> Option<Self> {
         let digits = text.trim().replace([':', '-'], "");
         Self::of_digits(&hex::decode(if digits.len() % 2 == 1 { format!("0{digits}") } else { digits }).ok()?)
+    }
+
+    pub fn parse_decimal(text: &str) -> Option<Self> {
+        const DIGITS_MAX: usize = 80;
+        let mut bytes = [0_u8; DIGITS_MAX / 2];
+        for digit in Some(text).filter(|text| (1..=DIGITS_MAX).contains(&text.len()))?.chars() {
+            let mut carry = digit.to_digit(10)?;
+            for byte in bytes.iter_mut().rev() {
+                carry += u32::from(*byte) * 10;
+                (*byte, carry) = (carry as u8, carry >> 8);
+            }
+        }
+        Self::of_digits(&bytes)
     }
 
     pub fn der(&self) -> Vec<u8> {

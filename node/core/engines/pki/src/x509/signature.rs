@@ -151,7 +151,7 @@ pub struct Signed<'a> {
     pub content: Element<'a>,
     /// `None`: it is not known here.
     pub algorithm: Option<Algorithm>,
-    signature: &'a [u8],
+    pub signature: &'a [u8],
 }
 
 impl<'a> Signed<'a> {

@@ -1,5 +1,6 @@
 //! The content of a certificate that is not signed yet.
 
+use conclave_kernel::credential::Maker;
 use conclave_kernel::{Context, Error};
 
 use super::certificate::{BYTES_MAX, Certificate};
@@ -22,6 +23,8 @@ pub struct Validity {
 pub struct Identity {
     subject: Vec<u8>,
     names: Vec<GeneralName>,
+    /// One that was asked for, and does not fit into the subject. A role must allow it all the same.
+    pub long_common_name: Option<String>,
 }
 
 impl Identity {
@@ -33,7 +36,11 @@ impl Identity {
             return Err(Error::invalid(format!("subject alternative name number {} is malformed", at + 1)));
         }
         let mut seen = std::collections::BTreeSet::new();
-        Ok(Self { subject, names: given.into_iter().filter(|name| seen.insert(name.clone())).collect() })
+        Ok(Self {
+            subject,
+            names: given.into_iter().filter(|name| seen.insert(name.clone())).collect(),
+            long_common_name: None,
+        })
     }
 
     pub fn subject(&self) -> &[u8] {
@@ -57,6 +64,9 @@ pub struct Template {
     pub validity: Validity,
     /// `None`: it follows from the key.
     pub key_id: Option<Vec<u8>>,
+    /// Who has asked for it, and whether it ends with them.
+    pub maker: Maker,
+    pub is_held: bool,
     extensions: Vec<Extension>,
 }
 
@@ -70,7 +80,14 @@ pub struct Signer<'a> {
 
 impl Template {
     pub fn new(identity: Identity, validity: Validity) -> Self {
-        Self { identity, validity, key_id: None, extensions: Vec::new() }
+        Self {
+            identity,
+            validity,
+            key_id: None,
+            maker: Maker::default(),
+            is_held: false,
+            extensions: Vec::new(),
+        }
     }
 
     /// With the names and extensions of a certificate, except those that are about its key or its issuer.
@@ -100,7 +117,7 @@ impl Template {
         key: &PublicKey,
         signer: &Signer<'_>,
     ) -> Result<Certificate, Error> {
-        let Self { identity, validity, key_id, mut extensions } = self;
+        let Self { identity, validity, key_id, maker, is_held, mut extensions } = self;
         if identity.subject == name::EMPTY && identity.names.is_empty() {
             return Err(Error::invalid(
                 "the certificate would have no name: give a common name or an alternative name",
@@ -117,7 +134,7 @@ impl Template {
         extensions.extend(identity.extension());
         let content = sequence(&[
             &tlv(constructed(0), &[&der::integer(2)]),
-            &Serial::random(ctx).der(),
+            &Serial::random(ctx, &maker, is_held).der(),
             &signer.algorithm.der(),
             signer.certificate.map_or(&identity.subject, |parent| &parent.subject),
             &sequence(&[&der::time(validity.not_before_s)?, &der::time(validity.not_after_s)?]),

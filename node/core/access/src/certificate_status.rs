@@ -1,0 +1,215 @@
+//! What the cluster knows about its own X.509 certificates. PKI mounts write it and certificate logins read it. It belongs to the
+//! cluster, so a revocation outlives its mount.
+//!
+//! ```text
+//! CertificateStatus ["revoked", fingerprint]           when a certificate was revoked
+//!                   ["withdrawn", name]                changes with each record below it
+//!                   ["withdrawn", name, fingerprint]   an authority whose key vouches for nothing any more
+//!                   ["issuers", scope, fingerprint]    an issuer that was made in this cluster
+//! ```
+//!
+//! Issuing writes none of these. Instead, the serial number says who got a certificate, in a form that only the cluster can read.
+
+use std::ops::ControlFlow;
+
+use conclave_kernel::credential::Maker;
+use conclave_kernel::credential::revocation::Revocation;
+use conclave_kernel::crypto::{Kind, plain_key};
+use conclave_kernel::scan::scan;
+use conclave_kernel::{Context, Error, format, stored};
+use conclave_keys::hash::HashAlgorithm::Sha2_256;
+use conclave_proto::log::Txn;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+const REVOKED: &str = "revoked";
+const WITHDRAWN: &str = "withdrawn";
+const ISSUERS: &str = "issuers";
+
+/// A serial number has random bytes, and then a tag each for the entity and for the credential that asked for it.
+pub const SERIAL_BYTES: usize = 20;
+const RANDOM_BYTES: usize = 9;
+const ENTITY_TAG_BYTES: usize = 6;
+
+/// The certificate of an authority, in DER.
+#[derive(Serialize, Deserialize)]
+pub struct Authority {
+    #[serde(with = "hex")]
+    pub certificate: Vec<u8>,
+    /// If it is the renewal of an earlier certificate: that of the parent which has signed both. Else empty.
+    #[serde(with = "hex")]
+    pub renewed_by: Vec<u8>,
+}
+
+fn digest(parts: &[&[u8]]) -> String {
+    hex::encode(&Sha2_256.digest(&parts.concat())[..16])
+}
+
+/// Names a certificate by its signed content and its signature: anybody can sign the same content with a key of their own. The `s`
+/// of an ECDSA signature is left out, because anybody can negate it.
+pub fn fingerprint(content: &[u8], signature: &[u8]) -> String {
+    const ECDSA_BYTES_MAX: usize = 141;
+    let fixed = match signature {
+        [0x30, 0x81, _, 2, length, rest @ ..] | [0x30, _, 2, length, rest @ ..]
+            if signature.len() <= ECDSA_BYTES_MAX =>
+        {
+            rest.get(..usize::from(*length))
+        }
+        _ => None,
+    };
+    digest(&[content, fixed.unwrap_or(signature)])
+}
+
+/// Names a subject and its key, both in DER. To verifiers, all certificates with these two are one issuer.
+pub fn scope(subject: &[u8], public_key: &[u8]) -> String {
+    digest(&[subject, public_key])
+}
+
+/// Names a distinguished name in DER.
+pub fn name(der: &[u8]) -> String {
+    digest(&[der])
+}
+
+/// Whether all members know these records. Until then, none is written.
+pub fn is_kept(ctx: &Context<'_>) -> bool {
+    ctx.view.format() >= format::HISTORY
+}
+
+fn key(ctx: &Context<'_>, segments: &[&str]) -> Vec<u8> {
+    ctx.barrier.key(Kind::CertificateStatus, segments.iter().copied())
+}
+
+fn put(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    segments: &[&str],
+    value: &impl Serialize,
+    expires_at_ms: u64,
+) -> Result<(), Error> {
+    let key = key(ctx, segments);
+    if is_kept(ctx) { stored::put(ctx, txn, &key, segments[0], value, expires_at_ms) } else { Ok(()) }
+}
+
+/// Whether a record exists, which `guard` then requires: a login may be planned on a state that lags.
+fn exists(ctx: &Context<'_>, guard: &mut Txn, key: &[u8]) -> Result<bool, Error> {
+    let stamp = ctx.view.stamp(key)?;
+    guard.require(key.to_vec(), stamp.map_or(0, |stamp| stamp.revision));
+    Ok(stamp.is_some())
+}
+
+fn below<T: DeserializeOwned>(ctx: &Context<'_>, prefix: &[u8]) -> Result<Vec<T>, Error> {
+    let mut all = Vec::new();
+    scan(ctx.view, prefix, None, |key, _| {
+        if key != prefix {
+            all.extend(stored::load(ctx.view, ctx.barrier, key, ctx.now_ms)?.map(|found| found.value));
+        }
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(all)
+}
+
+pub fn put_revoked(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    fingerprint: &str,
+    revoked_ms: u64,
+    expires_at_ms: u64,
+) -> Result<(), Error> {
+    put(ctx, txn, &[REVOKED, fingerprint], &revoked_ms, expires_at_ms)
+}
+
+/// Unix milliseconds; `None`: it is not revoked.
+pub fn revoked_ms(ctx: &Context<'_>, guard: &mut Txn, fingerprint: &str) -> Result<Option<u64>, Error> {
+    let key = key(ctx, &[REVOKED, fingerprint]);
+    let found = stored::load(ctx.view, ctx.barrier, &key, 0)?;
+    guard.require(key, found.as_ref().map_or(0, |found| found.revision));
+    Ok(found.map(|found| found.value))
+}
+
+pub fn put_withdrawn(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    name: &str,
+    fingerprint: &str,
+    authority: &Authority,
+    expires_at_ms: u64,
+) -> Result<(), Error> {
+    put(ctx, txn, &[WITHDRAWN, name], &(), 0)?;
+    put(ctx, txn, &[WITHDRAWN, name, fingerprint], authority, expires_at_ms)
+}
+
+/// The withdrawn authorities of a [`name`]. Others may have the same, so only a signature says which one is meant.
+pub fn withdrawn(ctx: &Context<'_>, guard: &mut Txn, name: &str) -> Result<Vec<Authority>, Error> {
+    let key = key(ctx, &[WITHDRAWN, name]);
+    if exists(ctx, guard, &key)? { below(ctx, &key) } else { Ok(Vec::new()) }
+}
+
+pub fn put_issuer(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    scope: &str,
+    fingerprint: &str,
+    authority: &Authority,
+    expires_at_ms: u64,
+) -> Result<(), Error> {
+    put(ctx, txn, &[ISSUERS, scope, fingerprint], authority, expires_at_ms)
+}
+
+/// The issuers that were made in this cluster with this [`scope`], and their renewals.
+pub fn issuers(ctx: &Context<'_>, scope: &str) -> Result<Vec<Authority>, Error> {
+    below(ctx, &key(ctx, &[ISSUERS, scope]))
+}
+
+/// Masks or unmasks the tags, so that nobody else can tell which certificates one person got.
+fn toggle_mask(ctx: &Context<'_>, serial: &mut [u8; SERIAL_BYTES]) {
+    let (random, tags) = serial.split_at_mut(RANDOM_BYTES);
+    // No token begins with a zero.
+    let mask = ctx.barrier.token_mac(&[b"\0serial/".as_slice(), random].concat());
+    tags.iter_mut().zip(mask).for_each(|(byte, mask)| *byte ^= mask);
+}
+
+/// Writes the tags into a random serial number. Each is the beginning of the key that a [`Revocation`] would have.
+/// `is_held`: the certificate ends with the maker's entity.
+pub fn tag_serial(ctx: &Context<'_>, serial: &mut [u8; SERIAL_BYTES], maker: &Maker, is_held: bool) {
+    serial[RANDOM_BYTES - 1] = (serial[RANDOM_BYTES - 1] & !1) | u8::from(is_held);
+    let (of_entity, of_credential) = serial[RANDOM_BYTES..].split_at_mut(ENTITY_TAG_BYTES);
+    for (tag, id) in
+        [(of_entity, maker.entity_id.as_str()), (of_credential, maker.accessor().unwrap_or_default())]
+    {
+        if !id.is_empty() {
+            let length = tag.len();
+            tag.copy_from_slice(&ctx.barrier.key(Kind::Revocation, [id])[1..=length]);
+        }
+    }
+    toggle_mask(ctx, serial);
+}
+
+/// Whether a [`Revocation`] covers the holder or the maker in a serial number.
+pub fn is_serial_covered(ctx: &Context<'_>, guard: &mut Txn, serial: &[u8]) -> Result<bool, Error> {
+    let Ok(mut serial) = <[u8; SERIAL_BYTES]>::try_from(serial) else { return Ok(false) };
+    let newest = plain_key(Kind::Revocation);
+    if !exists(ctx, guard, &newest)? {
+        return Ok(false);
+    }
+    toggle_mask(ctx, &mut serial);
+    let (of_entity, of_credential) = serial[RANDOM_BYTES..].split_at(ENTITY_TAG_BYTES);
+    for (tag, is_held) in [(of_entity, serial[RANDOM_BYTES - 1] & 1 == 1), (of_credential, false)] {
+        let found = below::<Revocation>(ctx, &[newest.as_slice(), tag].concat())?;
+        if found.iter().any(|revocation| is_held || revocation.made_ms > 0) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fingerprint_ignores_only_the_part_of_a_signature_that_anybody_can_change() {
+        let signed = fingerprint(b"content", &[0x30, 6, 2, 1, 7, 2, 1, 1]);
+        assert_eq!(fingerprint(b"content", &[0x30, 7, 2, 1, 7, 2, 2, 0, 0xfe]), signed);
+        assert_ne!(fingerprint(b"content", &[0x30, 6, 2, 1, 8, 2, 1, 1]), signed);
+    }
+}

@@ -1,0 +1,235 @@
+//! The server's rows in the table of record types, and its credentials: accounts, and the keys that bind new ones.
+
+use std::ops::ControlFlow;
+
+use conclave_kernel::Operation::Write;
+use conclave_kernel::backend::{Class, RecordType};
+use conclave_kernel::credential::{Credential, CredentialType, Tracking, Visit};
+use conclave_kernel::object::{self, Object, ObjectType, Source};
+use conclave_kernel::reference::Reference;
+use conclave_kernel::restore::{Difference, Merge, Outcome};
+use conclave_kernel::scan::scan;
+use conclave_kernel::{Context, Error, Mount, MountTable, stored};
+use conclave_proto::log::Txn;
+use serde::de::DeserializeOwned;
+use subtle::ConstantTimeEq as _;
+
+use super::admin::KEY_PREFIX;
+use super::budget::BUDGETS;
+use super::model::{
+    ACCOUNTS, AUTHORIZATIONS, Account, BINDINGS, Binding, HOLDERS, KEYS, ORDERS, PROVEN, Status,
+};
+use super::settings::{ALL, SETTINGS, Settings};
+use super::store::{FOLDER, Store};
+use crate::catalog::Authority;
+use crate::records;
+use crate::role::Role;
+
+const ACCOUNTS_NAME: &str = "ACME accounts";
+const CONFIG_PATH: &str = "config/acme";
+
+pub const ROWS: &[RecordType] = &[
+    RecordType::engine(&[FOLDER, SETTINGS], "ACME settings", Class::Configuration(&CONFIG, Merge::Backup))
+        .with_references(references),
+    RecordType::engine(
+        &[FOLDER, BINDINGS],
+        "ACME binding keys",
+        Class::Credential(None, Merge::Intersection),
+    ),
+    RecordType::engine(
+        &[FOLDER, ACCOUNTS],
+        ACCOUNTS_NAME,
+        Class::Credential(None, Merge::With(merge_account)),
+    ),
+    RecordType::engine(&[FOLDER, KEYS], "keys of ACME accounts", Class::Derived(Merge::With(merge_key))),
+    RecordType::engine(&[FOLDER, ORDERS], "ACME orders", Class::Derived(Merge::Intersection)),
+    RecordType::engine(&[FOLDER, AUTHORIZATIONS], "ACME authorizations", Class::Derived(Merge::Intersection)),
+    RecordType::engine(&[FOLDER, PROVEN], "names proven by ACME", Class::Derived(Merge::Backup)),
+    RecordType::engine(&[FOLDER, HOLDERS], "holders of ACME certificates", Class::Derived(Merge::Union)),
+    RecordType::engine(&[FOLDER, BUDGETS], "ACME budgets", Class::Derived(Merge::Backup)),
+];
+
+const CONFIG: ObjectType = ObjectType {
+    patterns: &[CONFIG_PATH],
+    read: |_, source| {
+        let settings: Settings = source.parse()?;
+        Ok(vec![Object::new("configuration", CONFIG_PATH.to_owned(), &settings, &settings)])
+    },
+    put_back: object::put_unchanged,
+};
+
+/// An account ends by its status. Newer ones are kept, because few clients register again by themselves.
+fn merge_account(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
+    let [restored, present] = [difference.load_restored::<Account>(ctx)?, difference.load_present(ctx)?]
+        .map(|found| found.map(|found| found.value.status == Status::Valid));
+    match (restored, present) {
+        (None, Some(true)) => difference.count(Outcome::Kept, ACCOUNTS_NAME, 1),
+        (Some(true), Some(false)) => difference.count(Outcome::StaysEnded, ACCOUNTS_NAME, 1),
+        (Some(_), _) if !difference.is_present_newer => return Ok(()),
+        _ => {}
+    }
+    difference.take_present(txn);
+    Ok(())
+}
+
+/// A key that its account has replaced stays unknown.
+fn merge_key(_: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
+    if difference.is_present_newer || difference.restored.is_none() {
+        difference.take_present(txn);
+    }
+    Ok(())
+}
+
+fn references(
+    ctx: &Context<'_>,
+    table: &MountTable,
+    source: &Source<'_>,
+) -> Result<Vec<(String, Reference)>, Error> {
+    let (mount, settings) = (records::mount_path(table, source.mount_uuid), source.parse::<Settings>()?);
+    if !settings.enabled {
+        return Ok(Vec::new());
+    }
+    let (authority, mut all) = (Authority::load(ctx, source.mount_uuid)?, Vec::new());
+    let is_lineage = |name: &str| authority.issuers.iter().any(|issuer| issuer.lineage == name);
+    let issuers = settings.allowed_issuers.iter().filter(|name| *name != ALL && !is_lineage(name));
+    all.extend(issuers.map(|name| authority.reference(mount, name)));
+    for name in settings
+        .allowed_roles
+        .iter()
+        .map(String::as_str)
+        .filter(|name| *name != ALL)
+        .chain(settings.default_role())
+    {
+        all.push(Reference::object(
+            "role",
+            format!("{mount}roles/{name}"),
+            Role::load(ctx, source.mount_uuid, name)?.is_some(),
+        ));
+    }
+    Ok(all.into_iter().map(|reference| (format!("{mount}{CONFIG_PATH}"), reference)).collect())
+}
+
+/// Its maker is that of its binding. One without a binding was made with no credential of this cluster.
+pub const ACCOUNT: CredentialType = CredentialType {
+    name: "acme-account",
+    issued_at: &[],
+    tracking: Tracking::Stored {
+        each: |ctx, mount, _, visit| {
+            each(ctx, mount, &[FOLDER, ACCOUNTS], |_, account: Account| {
+                if account.status == Status::Valid && account.binding.is_some() {
+                    visit(of_account(account))
+                } else {
+                    Ok(())
+                }
+            })
+        },
+        // Clients know it by its URL.
+        find: |ctx, mount, text, visit| {
+            let id = text.rsplit('/').next().unwrap_or_default();
+            each(ctx, mount, &[FOLDER, ACCOUNTS, id], |_, account| visit(of_account(account)))
+        },
+        end: end_accounts,
+    },
+};
+
+pub const BINDING: CredentialType = CredentialType {
+    name: "acme-eab-key",
+    issued_at: &[
+        (Write, "acme/new-eab"),
+        (Write, "roles/{role}/acme/new-eab"),
+        (Write, "issuer/{issuer_ref}/acme/new-eab"),
+        (Write, "issuer/{issuer_ref}/roles/{role}/acme/new-eab"),
+    ],
+    tracking: Tracking::Stored {
+        each: |ctx, mount, _, visit| {
+            each(ctx, mount, &[FOLDER, BINDINGS], |id, binding| visit(of_binding(id, binding)))
+        },
+        find: find_binding,
+        end: end_bindings,
+    },
+};
+
+/// Visits the records at or below a path, each with its id.
+fn each<T: DeserializeOwned>(
+    ctx: &Context<'_>,
+    mount: &Mount,
+    path: &[&str],
+    mut visit: impl FnMut(String, T) -> Result<(), Error>,
+) -> Result<(), Error> {
+    scan(ctx.view, &records::key(ctx, mount.uuid(), path), None, |key, _| {
+        if let Some((id, found)) = stored::load_named(ctx.view, ctx.barrier, key, ctx.now_ms)? {
+            visit(id, found.value)?;
+        }
+        Ok(ControlFlow::Continue(()))
+    })
+    .map(drop)
+}
+
+fn of_account(account: Account) -> Credential {
+    Credential {
+        id: account.id,
+        description: format!("at {}directory", account.directory),
+        maker: account.maker,
+        issued_ms: account.created_ms,
+        expires_ms: account.expires_ms,
+        is_revoked: account.status != Status::Valid,
+        ..Credential::default()
+    }
+}
+
+fn end_accounts(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    mount: &Mount,
+    accounts: &[Credential],
+) -> Result<(), Error> {
+    let mut store = Store { mount_uuid: mount.uuid(), txn: Txn::default() };
+    for credential in accounts {
+        if let Some(account) = store.get::<Account>(ctx, &[ACCOUNTS, &credential.id])? {
+            Account { status: Status::Revoked, revoked_ms: ctx.now_ms, ..account }.put(ctx, &mut store)?;
+        }
+    }
+    txn.append(store.txn);
+    Ok(())
+}
+
+fn of_binding(id: String, binding: Binding) -> Credential {
+    let description = format!("for {}directory", binding.directory);
+    Credential {
+        id,
+        description,
+        maker: binding.maker,
+        issued_ms: binding.created_ms,
+        ..Credential::default()
+    }
+}
+
+/// By its id, or by the key itself.
+fn find_binding(ctx: &Context<'_>, mount: &Mount, text: &str, visit: Visit<'_>) -> Result<(), Error> {
+    if !text.starts_with(KEY_PREFIX) {
+        return each(ctx, mount, &[FOLDER, BINDINGS, text], |id, binding| visit(of_binding(id, binding)));
+    }
+    each(ctx, mount, &[FOLDER, BINDINGS], |id, binding: Binding| {
+        if bool::from(binding.key.as_bytes().ct_eq(text.as_bytes())) {
+            visit(of_binding(id, binding))
+        } else {
+            Ok(())
+        }
+    })
+}
+
+fn end_bindings(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    mount: &Mount,
+    bindings: &[Credential],
+) -> Result<(), Error> {
+    let mut store = Store { mount_uuid: mount.uuid(), txn: Txn::default() };
+    for credential in bindings {
+        // Reading requires it, so that an account which takes it meanwhile is found.
+        store.get::<Binding>(ctx, &[BINDINGS, &credential.id])?;
+        store.delete(ctx, &[BINDINGS, &credential.id]);
+    }
+    txn.append(store.txn);
+    Ok(())
+}

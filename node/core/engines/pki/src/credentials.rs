@@ -1,0 +1,124 @@
+//! Certificates as credentials: whose they are, and how they are found and ended.
+
+use conclave_kernel::Operation::{self, Write};
+use conclave_kernel::credential::{Credential, CredentialType, Selection, Tracking, Visit};
+use conclave_kernel::{Context, Error, Mount, MountTable, stored};
+use conclave_proto::log::Txn;
+
+use crate::catalog::{self, Authority};
+use crate::inventory::{self, Issued};
+use crate::records::{self, now_s};
+use crate::revocation::{self, Publisher};
+use crate::x509::serial::Serial;
+use crate::{acme, withdrawal};
+
+const ISSUED_AT: &[(Operation, &str)] = &[
+    (Write, "issue/{role}"),
+    (Write, "sign/{role}"),
+    (Write, "sign-verbatim"),
+    (Write, "sign-verbatim/{role}"),
+    (Write, "issuer/{issuer_ref}/issue/{role}"),
+    (Write, "issuer/{issuer_ref}/sign/{role}"),
+    (Write, "issuer/{issuer_ref}/sign-verbatim"),
+    (Write, "issuer/{issuer_ref}/sign-verbatim/{role}"),
+];
+
+pub const TYPES: &[CredentialType] = &[
+    CredentialType {
+        name: "x509-certificate",
+        issued_at: ISSUED_AT,
+        tracking: Tracking::Stored { each, find, end },
+    },
+    CredentialType {
+        name: "unstored-x509-certificate",
+        issued_at: ISSUED_AT,
+        tracking: Tracking::Untracked {
+            advice: "if the role has no_store, other verifiers accept the certificate until it is sent to the mount's revoke",
+        },
+    },
+    CredentialType {
+        name: "exported-ca-key",
+        issued_at: &[
+            (Write, "root/generate/exported"),
+            (Write, "root/rotate/exported"),
+            (Write, "intermediate/generate/exported"),
+            (Write, "issuers/generate/root/exported"),
+            (Write, "issuers/generate/intermediate/exported"),
+            (Write, "keys/generate/exported"),
+        ],
+        tracking: Tracking::Untracked { advice: "replace the issuers that have this key, and revoke them" },
+    },
+    acme::record_types::ACCOUNT,
+    acme::record_types::BINDING,
+];
+
+fn credential(ctx: &Context<'_>, mount: &Mount, issued: Issued) -> Result<Credential, Error> {
+    let Issued { certificate, role, maker, is_held, .. } = issued;
+    let in_ms = |at_s: i64| u64::try_from(at_s).unwrap_or(0).saturating_mul(1_000);
+    let name = Some(certificate.common_name()).filter(|name| !name.is_empty());
+    let name = name.or_else(|| certificate.names().first()?.text()).unwrap_or_default();
+    Ok(Credential {
+        id: certificate.serial.text(),
+        description: match role.as_str() {
+            _ if certificate.is_authority() => format!("{name} (a CA)"),
+            "" => name,
+            role => format!("{name} (role {role})"),
+        },
+        holder: if is_held { maker.entity_id.clone() } else { String::new() },
+        maker,
+        issued_ms: in_ms(certificate.not_before_s),
+        expires_ms: in_ms(certificate.not_after_s),
+        is_revoked: revocation::find(ctx, mount.uuid(), &certificate.serial)?.is_some(),
+        ..Credential::default()
+    })
+}
+
+/// Leaves out the cluster's own issuers: they must not end with the person who has set them up.
+fn each(ctx: &Context<'_>, mount: &Mount, selection: &Selection, visit: Visit<'_>) -> Result<(), Error> {
+    let mounts = records::mounts(&MountTable::load(ctx.view, ctx.barrier)?);
+    let all = catalog::load_all(ctx, &mounts)?;
+    inventory::each(ctx, mount.uuid(), |issued| {
+        let Issued { certificate, maker, .. } = &issued;
+        let is_own_issuer = || {
+            let scope = certificate.scope();
+            scope == issued.scope || all.iter().any(|authority| authority.has_key_of(&scope))
+        };
+        let is_wanted = selection.wants(if issued.is_held { &maker.entity_id } else { "" }, maker);
+        if !is_wanted || certificate.not_after_s < now_s(ctx) || certificate.is_authority() && is_own_issuer()
+        {
+            return Ok(());
+        }
+        let found = credential(ctx, mount, issued)?;
+        if found.is_revoked { Ok(()) } else { visit(found) }
+    })
+}
+
+/// In hex, or in decimal as the metadata of a login has it.
+fn find(ctx: &Context<'_>, mount: &Mount, text: &str, visit: Visit<'_>) -> Result<(), Error> {
+    let text = text.trim().trim_start_matches("serial=").trim_start_matches("0x");
+    for serial in Serial::parse(text).into_iter().chain(Serial::parse_decimal(text)) {
+        if let Some(issued) = inventory::find(ctx, mount.uuid(), &serial)? {
+            // A root is on no CRL.
+            let is_revoked = withdrawal::revoked_ms(ctx, &issued.certificate)?.is_some();
+            let found = credential(ctx, mount, issued)?;
+            return visit(Credential { is_revoked: is_revoked || found.is_revoked, ..found });
+        }
+    }
+    Ok(())
+}
+
+fn end(ctx: &mut Context<'_>, txn: &mut Txn, mount: &Mount, credentials: &[Credential]) -> Result<(), Error> {
+    let mut leaves = Vec::new();
+    for credential in credentials {
+        let serial = Serial::parse(&credential.id).ok_or_else(stored::unknown)?;
+        match inventory::find(ctx, mount.uuid(), &serial)? {
+            // A transaction can sign a CRL only once.
+            Some(issued) if issued.certificate.is_authority() => {
+                drop(withdrawal::revoke(ctx, txn, mount, &issued, Publisher::Leader)?)
+            }
+            found => leaves.extend(found),
+        }
+    }
+    let authority = Authority::load(ctx, mount.uuid())?;
+    revocation::revoke(ctx, txn, &authority, &leaves, 0, Publisher::Request)
+}

@@ -1,0 +1,184 @@
+//! The engine's rows in the table of record types, with the objects in its records and what they refer to.
+
+use conclave_kernel::backend::{Class, RecordType};
+use conclave_kernel::object::{self, Earlier, Object, ObjectType, PutBack, Source, fingerprint};
+use conclave_kernel::reference::Reference;
+use conclave_kernel::restore::Merge;
+use conclave_kernel::{Context, Error, MountTable, stored};
+use conclave_proto::log::Txn;
+use serde_json::json;
+
+use crate::catalog::{Authority, CATALOG, Catalog, Issuer, Key, Stage};
+use crate::records::{self, CERTIFICATES, REVOKED, now_s};
+use crate::role::{ROLES, Role};
+use crate::{api, crl, renewal, restore, status, withdrawal};
+
+pub const ROWS: &[RecordType] = &[
+    RecordType::engine(&[CATALOG], restore::ISSUERS, Class::KeyMaterial(&IN_CATALOG, restore::merge_catalog))
+        .with_references(issuer_references),
+    RecordType::engine(&[ROLES], "PKI roles", Class::Configuration(&ROLE, Merge::Backup))
+        .with_references(role_references),
+    // Without its record a certificate would still be valid, and could not be revoked by its serial number.
+    RecordType::engine(&[CERTIFICATES], "X.509 certificates", Class::Credential(None, Merge::Union)),
+    RecordType::engine(
+        &[REVOKED],
+        restore::REVOCATIONS,
+        Class::Revocation(Merge::With(restore::merge_revocation)),
+    ),
+    RecordType::engine(&[crl::HEADS], "CRLs", Class::Derived(Merge::With(restore::merge_crl)))
+        .even_if_exact(),
+    RecordType::engine(&[crl::PIECES], "entries of CRLs", Class::Derived(Merge::Backup)),
+    RecordType::engine(&[crl::QUEUE], "queued entries of CRLs", Class::Derived(Merge::Backup)),
+    RecordType::engine(&[status::PROGRESS], "positions of PKI upkeep", Class::Derived(Merge::Backup)),
+];
+
+const ROLE: ObjectType = ObjectType {
+    patterns: &["roles/{name}"],
+    read: |_, source| {
+        let role: Role = source.parse()?;
+        Ok(vec![Object::new("role", format!("roles/{}", source.name()), &role, api::roles::described(&role))])
+    },
+    put_back: object::put_unchanged,
+};
+
+const IN_CATALOG: ObjectType = ObjectType {
+    patterns: &[
+        "issuer/{issuer_ref}",
+        "key/{key_ref}",
+        "config/urls",
+        "config/cluster",
+        "config/crl",
+        "config/auto-tidy",
+    ],
+    read: read_catalog,
+    put_back,
+};
+
+fn read_catalog(ctx: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
+    let (catalog, mut objects) = (source.parse::<Catalog>()?, Vec::new());
+    let mut add = |mut object: Object, name: &str, is_default: bool| {
+        let names =
+            Some(name).filter(|name| !name.is_empty()).into_iter().chain(is_default.then_some("default"));
+        object.aliases = names.map(|name| format!("{}/{name}", object.noun)).collect();
+        let fingerprints = vec![fingerprint(&object.path)];
+        objects.push(object.with_keys(fingerprints));
+    };
+    for key in &catalog.keys {
+        let is_default = key.id == catalog.default_key;
+        add(
+            Object::new("key", format!("key/{}", key.id), &(key, is_default), api::keys::described(key)),
+            &key.name,
+            is_default,
+        );
+    }
+    // `tidy` deletes those that have expired, also in a protected mount.
+    for issuer in catalog.issuers.iter().filter(|issuer| issuer.certificate.not_after_s >= now_s(ctx)) {
+        let is_default = issuer.id == catalog.default_issuer;
+        let shown = api::issuers::described(ctx, &catalog, issuer);
+        let mut object = Object::new("issuer", format!("issuer/{}", issuer.id), &(issuer, is_default), shown);
+        object.requires.extend((!issuer.key_id.is_empty()).then(|| format!("key/{}", issuer.key_id)));
+        add(object, &issuer.name, is_default);
+    }
+    for (name, settings) in [
+        ("urls", json!(catalog.urls)),
+        ("cluster", json!(catalog.cluster)),
+        ("crl", json!(catalog.crl)),
+        ("auto-tidy", json!(catalog.tidy)),
+    ] {
+        objects.push(Object::new("configuration", format!("config/{name}"), &settings, &settings));
+    }
+    Ok(objects)
+}
+
+fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
+    let mount = earlier.mount()?;
+    let authority = Authority::load(ctx, mount.uuid())?;
+    let (mut catalog, mut back) = (authority.edit(), PutBack::default());
+    match earlier.path.split_once('/').unwrap_or_default() {
+        ("config", "urls") => catalog.urls = earlier.parse()?,
+        ("config", "cluster") => catalog.cluster = earlier.parse()?,
+        ("config", "crl") => catalog.crl = earlier.parse()?,
+        ("config", "auto-tidy") => catalog.tidy = earlier.parse()?,
+        ("key", _) => {
+            let (key, was_default) = earlier.parse::<(Key, bool)>()?;
+            if was_default && catalog.default_key.is_empty() {
+                catalog.default_key.clone_from(&key.id);
+            }
+            catalog.insert_key(key);
+            back.also_writes.push("keys/import".to_owned());
+        }
+        ("issuer", _) => {
+            back.warnings = put_back_issuer(ctx, earlier, &mut catalog)?;
+            back.also_writes.push("issuers/import/cert".to_owned());
+        }
+        _ => return Err(stored::unknown()),
+    }
+    let mut txn = Txn::default();
+    let changed = authority.replace(ctx, &mut txn, catalog)?;
+    crl::refresh(ctx, &mut txn, &changed)?;
+    Ok(PutBack { txn, ..back })
+}
+
+/// Returns warnings.
+fn put_back_issuer(
+    ctx: &Context<'_>,
+    earlier: &Earlier<'_>,
+    catalog: &mut Catalog,
+) -> Result<Vec<String>, Error> {
+    let (mut issuer, was_default) = earlier.parse::<(Issuer, bool)>()?;
+    let (id, mut warnings) = (issuer.id.clone(), Vec::new());
+    if let Some(twin) = catalog.twin_of(&issuer) {
+        return Ok(vec![format!(
+            "The mount has this certificate already, as the issuer {}: that stays as it is.",
+            twin.id
+        )]);
+    }
+    if catalog.issuer_by_id(&id).is_some() {
+        return Err(Error::invalid(format!("another issuer has the id {id} now: delete that one first")));
+    }
+    if let Some(at_ms) = withdrawal::revoked_ms(ctx, &issuer.certificate)? {
+        issuer.mark_revoked(at_ms);
+    }
+    if issuer.revoked_ms != 0 {
+        warnings.push(format!("The issuer {id} stays revoked: it only signs its CRL."));
+    }
+    if catalog.check_issuer_name(&issuer.name, &id).is_err() {
+        warnings
+            .push(format!("The issuer {id} has no name, because another has the name {} now.", issuer.name));
+    }
+    if was_default && catalog.default_issuer.is_empty() {
+        catalog.default_issuer.clone_from(&id);
+    } else if was_default {
+        warnings.push(format!(
+            "Another issuer stays the default. To change that, write default={id} to config/issuers."
+        ));
+    }
+    catalog.insert_issuer(issuer);
+    Ok(warnings)
+}
+
+fn role_references(
+    ctx: &Context<'_>,
+    table: &MountTable,
+    source: &Source<'_>,
+) -> Result<Vec<(String, Reference)>, Error> {
+    let (mount, role) = (records::mount_path(table, source.mount_uuid), source.parse::<Role>()?);
+    let issuer = Authority::load(ctx, source.mount_uuid)?.reference(mount, &role.issuer_ref);
+    Ok(vec![(format!("{mount}roles/{}", source.name()), issuer)])
+}
+
+/// An issuer that renews itself needs its parent.
+fn issuer_references(
+    ctx: &Context<'_>,
+    table: &MountTable,
+    source: &Source<'_>,
+) -> Result<Vec<(String, Reference)>, Error> {
+    let (mount, mut references) = (records::mount_path(table, source.mount_uuid), Vec::new());
+    for issuer in source.parse::<Catalog>()?.issuers {
+        if issuer.stage == Stage::Current && issuer.revoked_ms == 0 && !issuer.renewing_mount.is_empty() {
+            let path = format!("{mount}issuer/{}", issuer.id);
+            references.extend(renewal::parent_reference(ctx, table, &issuer)?.map(|parent| (path, parent)));
+        }
+    }
+    Ok(references)
+}

@@ -1,0 +1,190 @@
+//! How a restore merges a mount: verifiers and holders have seen its issuers, revocations and CRL numbers since the backup.
+
+use conclave_faults::{Bug, planted};
+use conclave_kernel::context::new_uuid;
+use conclave_kernel::restore::{Difference, Outcome};
+use conclave_kernel::{Context, Error, Mount};
+use conclave_proto::log::Txn;
+
+use crate::catalog::{Catalog, DEFAULT, Issuer, Stage, Usage};
+use crate::crl::{self, Head, Revocation};
+use crate::records::now_s;
+use crate::withdrawal;
+
+pub const REVOCATIONS: &str = "revocations of X.509 certificates";
+pub const ISSUERS: &str = "PKI issuers";
+
+pub fn merge_revocation(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    difference: &mut Difference<'_>,
+) -> Result<(), Error> {
+    if difference.restored.is_some() || planted::is(Bug::RevocationsNotCarried) {
+        return Ok(());
+    }
+    let Some(revocation) = difference.load_present::<Revocation>(ctx)? else { return Ok(()) };
+    difference.take_present(txn);
+    difference.count(Outcome::Kept, REVOCATIONS, 1);
+    crl::enqueue(ctx, txn, difference.mount_uuid(), &revocation.value)
+}
+
+pub fn merge_crl(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
+    let Some(head) = difference.load_present::<Head>(ctx)? else { return Ok(()) };
+    crl::raise_number(ctx, txn, difference.mount_uuid(), &head.value.scope, head.value.number)
+}
+
+/// Settings go back. Keys and issuers of both states are kept, except those that were withdrawn.
+pub fn merge_catalog(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    difference: &mut Difference<'_>,
+) -> Result<(), Error> {
+    let present = difference.load_present::<Catalog>(ctx)?.map(|found| found.value).unwrap_or_default();
+    let Some(mut catalog) = difference.load_restored::<Catalog>(ctx)?.map(|found| found.value) else {
+        if !present.keys.is_empty() {
+            difference.take_present(txn);
+            difference.count(Outcome::Kept, ISSUERS, present.issuers.len() as u64);
+        }
+        return Ok(());
+    };
+    let names: Vec<String> = catalog.issuers.iter().map(|issuer| issuer.name.clone()).collect();
+    keep_revoked(ctx, &mut catalog, &present, difference)?;
+    if difference.is_present_newer {
+        keep_deleted(ctx, &mut catalog, &present, difference);
+        follow_renewals(&mut catalog, &present);
+    }
+    let added = add_newer(ctx, &mut catalog, &present, difference.is_present_newer);
+    follow_replacements(&mut catalog, &present, &names, &added);
+    let mount = difference.mount.map_or("", Mount::path);
+    for issuer in catalog.issuers.iter().filter(|issuer| added.contains(&issuer.id)) {
+        difference.count(Outcome::Kept, ISSUERS, 1);
+        if !catalog.can_issue(issuer) && present.twin_of(issuer).is_some_and(|twin| present.can_issue(twin)) {
+            difference.warnings.push(format!(
+                "{mount}issuer/{} is newer than the backup. It signs its CRL, and issues again once its usage has issuing-certificates.",
+                issuer.id
+            ));
+        }
+    }
+    match difference.put(ctx, txn, &catalog) {
+        Err(Error::TooLarge(_)) => {
+            difference.take_present(txn);
+            difference.warnings.push(format!("{mount} keeps its present issuers, keys and settings: with those of the backup, they would be too many."));
+            Ok(())
+        }
+        other => other,
+    }
+}
+
+fn keep_revoked(
+    ctx: &mut Context<'_>,
+    catalog: &mut Catalog,
+    present: &Catalog,
+    difference: &mut Difference<'_>,
+) -> Result<(), Error> {
+    for issuer in catalog.issuers.iter_mut().filter(|issuer| issuer.revoked_ms == 0) {
+        let revoked_ms = match present.twin_of(issuer) {
+            Some(twin) => Some(twin.revoked_ms).filter(|at_ms| *at_ms != 0),
+            // It may have been revoked before it was deleted.
+            None => {
+                let now = Context { view: difference.present_view, rng: &mut *ctx.rng, ..*ctx };
+                withdrawal::revoked_ms(&now, &issuer.certificate)?
+            }
+        };
+        if let Some(at_ms) = revoked_ms {
+            issuer.mark_revoked(at_ms);
+            difference.count(Outcome::StaysEnded, ISSUERS, 1);
+        }
+    }
+    Ok(())
+}
+
+/// A deleted issuer counts as withdrawn if its mount went on with another. If none is left, the restore may be meant to get it back.
+fn keep_deleted(
+    ctx: &Context<'_>,
+    catalog: &mut Catalog,
+    present: &Catalog,
+    difference: &mut Difference<'_>,
+) {
+    let has_another = present.issuers.iter().any(|issuer| !issuer.key_id.is_empty());
+    let is_deleted = |issuer: &&Issuer| !issuer.key_id.is_empty() && present.twin_of(issuer).is_none();
+    let deleted: Vec<Issuer> = catalog.issuers.iter().filter(is_deleted).cloned().collect();
+    for issuer in deleted {
+        let path = format!("{}issuer/{}", difference.mount.map_or("", Mount::path), issuer.id);
+        let (outcome, warning) = if has_another {
+            catalog.remove_issuer(&issuer.id);
+            // If the present state still has the key, it is added again.
+            catalog.remove_key_if_unused(&issuer.key_id);
+            (Outcome::StaysEnded, format!("{path} stays deleted. To get it back, restore with -only={path}"))
+        } else {
+            (
+                Outcome::Unverified,
+                format!(
+                    "{path} was deleted and not replaced, so it comes back. If its key has leaked, revoke it."
+                ),
+            )
+        };
+        if issuer.revoked_ms == 0 && issuer.certificate.not_after_s > now_s(ctx) {
+            difference.count(outcome, ISSUERS, 1);
+            difference.warnings.push(warning);
+        }
+    }
+}
+
+fn follow_renewals(catalog: &mut Catalog, present: &Catalog) {
+    for issuer in &mut catalog.issuers {
+        if let Some(twin) = present
+            .twin_of(issuer)
+            .filter(|twin| twin.lineage == issuer.lineage && twin.stage != issuer.stage)
+        {
+            issuer.stage = twin.stage;
+            issuer.name.clone_from(&twin.name);
+        }
+    }
+}
+
+/// Returns the ids of the new issuers. They do not issue unless renewal has made them: the restore may be meant to be rid of them.
+fn add_newer(
+    ctx: &mut Context<'_>,
+    catalog: &mut Catalog,
+    present: &Catalog,
+    is_present_newer: bool,
+) -> Vec<String> {
+    let lineages: Vec<String> = catalog.issuers.iter().map(|issuer| issuer.lineage.clone()).collect();
+    present.keys.iter().for_each(|key| catalog.insert_key(key.clone()));
+    let mut added = Vec::new();
+    for newer in &present.issuers {
+        if catalog.twin_of(newer).is_some() {
+            continue;
+        }
+        let mut issuer = newer.clone();
+        if catalog.issuer_by_id(&issuer.id).is_some() {
+            issuer.id = new_uuid(ctx);
+        }
+        if !(issuer.key_id.is_empty() || is_present_newer && lineages.contains(&issuer.lineage)) {
+            issuer.usage.retain(|usage| *usage != Usage::IssuingCertificates);
+        }
+        added.push(issuer.id.clone());
+        catalog.insert_issuer(issuer);
+    }
+    added
+}
+
+/// Roles keep working: where the backup's default or one of its `names` has ended, the issuer that took its place has it.
+fn follow_replacements(catalog: &mut Catalog, present: &Catalog, names: &[String], added: &[String]) {
+    let has_default =
+        catalog.issuer(DEFAULT).is_ok_and(|issuer| issuer.revoked_ms == 0 && issuer.stage != Stage::Replaced);
+    for issuer in catalog.issuers.iter_mut().filter(|issuer| issuer.revoked_ms == 0) {
+        let Some(twin) = present.twin_of(issuer) else { continue };
+        let is_default = !has_default && twin.id == present.default_issuer;
+        if is_default {
+            catalog.default_issuer.clone_from(&issuer.id);
+        }
+        if is_default || added.contains(&issuer.id) && !issuer.name.is_empty() && names.contains(&issuer.name)
+        {
+            issuer.usage.clone_from(&twin.usage);
+        }
+    }
+    if catalog.default_key.is_empty() {
+        catalog.default_key.clone_from(&present.default_key);
+    }
+}

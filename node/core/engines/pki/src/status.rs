@@ -1,0 +1,189 @@
+//! Keeps the cluster's [`certificate_status`] current, by which certificate logins know this engine's revocations and renewals.
+//!
+//! A revocation writes it in its own transaction. The leader adds the issuers, and what earlier releases have revoked.
+
+use std::ops::ControlFlow;
+
+use conclave_access::certificate_status;
+use conclave_kernel::scan::scan;
+use conclave_kernel::{Context, Error, MountTable, stored};
+use conclave_proto::log::Txn;
+use serde::{Deserialize, Serialize};
+
+use crate::catalog::{self, Authority, Issuer};
+use crate::crl::Revocation;
+use crate::inventory::{self, Issued};
+use crate::records::{self, REVOKED, now_s};
+use crate::x509::certificate::Certificate;
+
+pub const PROGRESS: &str = "status";
+/// Earlier revocations that one transaction adds.
+const BATCH: usize = if cfg!(test) { 4 } else { 512 };
+
+/// How much of a mount the cluster's records have.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Progress {
+    /// The revocations before this key.
+    Revocations(Vec<u8>),
+    /// All revocations, and the catalog of this revision.
+    Catalog(u64),
+}
+
+pub fn revoke(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    authority: &Authority<'_>,
+    issued: &Issued,
+    revoked_ms: u64,
+) -> Result<(), Error> {
+    if !issued.is_signed_at(authority) {
+        return Ok(());
+    }
+    let expires_at_ms =
+        records::expiry_ms(ctx, issued.certificate.not_after_s, authority.tidy.revoked_safety_buffer);
+    certificate_status::put_revoked(ctx, txn, &issued.certificate.fingerprint(), revoked_ms, expires_at_ms)
+}
+
+/// Records revoked authorities. Where one has no other certificate, the issuers below it end too.
+pub fn withdraw<'c>(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    all: &'c [Authority<'_>],
+    mut ended: Vec<&'c Certificate>,
+) -> Result<(), Error> {
+    let (now_s, revoked_ms) = (now_s(ctx), ctx.agreed_ms);
+    let is_valid = |issuer: &&Issuer| {
+        issuer.revoked_ms == 0 && !issuer.key_id.is_empty() && issuer.certificate.not_after_s >= now_s
+    };
+    let mut valid: Vec<&Issuer> =
+        all.iter().flat_map(|authority| &authority.issuers).filter(is_valid).collect();
+    while let Some(certificate) = ended.pop() {
+        let (scope, fingerprint) = (certificate.scope(), certificate.fingerprint());
+        let expires_at_ms = records::expiry_ms(ctx, certificate.not_after_s, 0);
+        certificate_status::put_revoked(ctx, txn, &fingerprint, revoked_ms, expires_at_ms)?;
+        valid.retain(|issuer| issuer.certificate.der != certificate.der);
+        if valid.iter().all(|issuer| issuer.scope != scope) {
+            let name = certificate_status::name(&certificate.subject);
+            let record = certificate_status::Authority {
+                certificate: certificate.der.clone(),
+                renewed_by: Vec::new(),
+            };
+            certificate_status::put_withdrawn(ctx, txn, &name, &fingerprint, &record, expires_at_ms)?;
+            ended.extend(
+                valid.extract_if(.., |issuer| issuer.parent_scope == scope).map(|issuer| &issuer.certificate),
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Adds the next batch of what the cluster's records lack of a mount.
+pub fn advance(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    table: &MountTable,
+    mount_uuid: &str,
+) -> Result<(), Error> {
+    let (key, own) = (records::key(ctx, mount_uuid, &[PROGRESS]), Authority::load(ctx, mount_uuid)?);
+    let progress = stored::load_cached::<Progress>(ctx.view, ctx.barrier, &key, 0)?.map(|found| found.value);
+    let is_current = matches!(progress, Some(Progress::Catalog(revision)) if revision == own.revision);
+    if is_current || own.revision == 0 || !certificate_status::is_kept(ctx) {
+        return Ok(());
+    }
+    let mounts = records::mounts(table);
+    let all = catalog::load_all(ctx, &mounts)?;
+    let stopped = match &progress {
+        Some(Progress::Catalog(_)) => None,
+        Some(Progress::Revocations(from)) => add_revocations(ctx, txn, &own, &all, Some(from))?,
+        None => {
+            let revoked =
+                own.issuers.iter().filter(|issuer| issuer.revoked_ms != 0 && !issuer.key_id.is_empty());
+            withdraw(ctx, txn, &all, revoked.map(|issuer| &issuer.certificate).collect())?;
+            add_revocations(ctx, txn, &own, &all, None)?
+        }
+    };
+    // Last, because logins ask no responder about these.
+    if stopped.is_none() {
+        add_issuers(ctx, txn, &own, &all)?;
+    }
+    own.guard(ctx, txn);
+    stored::put(
+        ctx,
+        txn,
+        &key,
+        PROGRESS,
+        &stopped.map_or(Progress::Catalog(own.revision), Progress::Revocations),
+        0,
+    )
+}
+
+/// Returns the key to go on from.
+fn add_revocations(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    own: &Authority<'_>,
+    all: &[Authority<'_>],
+    from: Option<&[u8]>,
+) -> Result<Option<Vec<u8>>, Error> {
+    let (view, mut count) = (ctx.view, 0);
+    scan(view, &records::key(ctx, own.mount_uuid, &[REVOKED]), from, |key, _| {
+        if count == BATCH {
+            return Ok(ControlFlow::Break(()));
+        }
+        count += 1;
+        if let Some(found) = stored::load::<Revocation>(view, ctx.barrier, key, ctx.now_ms)?
+            && let Some(issued) = inventory::find(ctx, own.mount_uuid, &found.value.serial)?
+        {
+            if issued.certificate.is_authority() && issued.is_signed_at(own) {
+                withdraw(ctx, txn, all, vec![&issued.certificate])?;
+            }
+            revoke(ctx, txn, own, &issued, found.value.revoked_ms)?;
+        }
+        Ok(ControlFlow::Continue(()))
+    })
+}
+
+/// Leaves out imported issuers: another server may have their keys too, and revocations that this cluster lacks.
+fn add_issuers(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    own: &Authority<'_>,
+    all: &[Authority<'_>],
+) -> Result<(), Error> {
+    let now_s = now_s(ctx);
+    for issuer in own
+        .issuers
+        .iter()
+        .filter(|issuer| !issuer.key_id.is_empty() && issuer.certificate.not_after_s >= now_s)
+    {
+        let certificate = &issuer.certificate;
+        let mut is_made_here = false;
+        for parent in all {
+            let found = inventory::find(ctx, parent.mount_uuid, &certificate.serial)?;
+            is_made_here |= found
+                .is_some_and(|found| found.certificate.der == certificate.der && found.is_signed_at(parent));
+        }
+        let parent = own
+            .issuers
+            .iter()
+            .find(|parent| parent.scope == issuer.parent_scope && issuer.lineage != issuer.id);
+        if !is_made_here && parent.is_none() {
+            continue;
+        }
+        let renewed_by = parent.map(|parent| parent.certificate.der.clone()).unwrap_or_default();
+        let record = certificate_status::Authority { certificate: certificate.der.clone(), renewed_by };
+        let expires_at_ms = records::expiry_ms(ctx, certificate.not_after_s, 0);
+        for scope in own.scopes_of_lineage(issuer) {
+            certificate_status::put_issuer(
+                ctx,
+                txn,
+                &scope,
+                &certificate.fingerprint(),
+                &record,
+                expires_at_ms,
+            )?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,145 @@
+//! Revokes an authority in all mounts at once: its parent lists it, and it issues no more.
+//!
+//! Renewal keeps the key, and a thief could show any certificate of it. So those that renewal has made of each other end together.
+
+use conclave_access::certificate_status;
+use conclave_kernel::{Context, Error, Mount, MountTable};
+use conclave_proto::log::Txn;
+
+use crate::catalog::{self, Authority, Issuer};
+use crate::inventory::{self, Issued};
+use crate::records::{self, now_s};
+use crate::revocation::{self, Publisher};
+use crate::status;
+use crate::x509::certificate::Certificate;
+
+/// What a revocation has reached.
+#[derive(Default)]
+pub struct Withdrawal {
+    /// A mount has its parent, and lists it.
+    pub is_listed: bool,
+    pub warnings: Vec<String>,
+}
+
+/// The certificate, and the others that renewal has made for its key.
+fn family(
+    ctx: &Context<'_>,
+    own: &Authority<'_>,
+    all: &[Authority<'_>],
+    issued: &Issued,
+) -> Result<Vec<Issued>, Error> {
+    let (scope, fingerprint) = (issued.certificate.scope(), issued.certificate.fingerprint());
+    let issuers = all
+        .iter()
+        .flat_map(|authority| &authority.issuers)
+        .filter(|issuer| issuer.scope == scope && !issuer.key_id.is_empty());
+    let lineages: Vec<&String> = issuers
+        .clone()
+        .filter(|issuer| issuer.certificate.fingerprint() == fingerprint)
+        .map(|issuer| &issuer.lineage)
+        .collect();
+    let mut family = vec![Issued::new(issued.certificate.clone(), &issued.scope)];
+    family.extend(
+        issuers
+            .filter(|issuer| lineages.contains(&&issuer.lineage))
+            .map(|issuer| Issued::new(issuer.certificate.clone(), &issuer.parent_scope)),
+    );
+    // Its own mount no longer has it, so only the parent's records know the others.
+    if lineages.is_empty() && !issued.renewed_by.is_empty() {
+        inventory::each(ctx, own.mount_uuid, |other| {
+            if other.renewed_by == issued.renewed_by && other.certificate.scope() == scope {
+                family.push(other);
+            }
+            Ok(())
+        })?;
+    }
+    family.sort_by(|one, other| one.certificate.serial.cmp(&other.certificate.serial));
+    family.dedup_by(|one, other| one.certificate.serial == other.certificate.serial);
+    Ok(family)
+}
+
+/// Revokes those of `family` that a mount has signed, and returns whether it has signed any.
+fn list_at(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    parent: &Authority<'_>,
+    family: &[Issued],
+    publisher: Publisher,
+) -> Result<bool, Error> {
+    let mut signed = Vec::new();
+    for Issued { certificate, scope, .. } in family.iter().filter(|one| one.scope != one.certificate.scope())
+    {
+        match inventory::find(ctx, parent.mount_uuid, &certificate.serial)? {
+            Some(known) if known.certificate.fingerprint() == certificate.fingerprint() => signed.push(known),
+            None if parent.has_key_of(scope) => {
+                let issued = Issued::new(certificate.clone(), scope);
+                issued.put(ctx, txn, parent)?;
+                signed.push(issued);
+            }
+            _ => {}
+        }
+    }
+    revocation::revoke(ctx, txn, parent, &signed, 0, publisher)?;
+    Ok(!signed.is_empty())
+}
+
+/// Anybody can import a certificate. So it reaches other mounts only if `mount` has its key, or has signed it.
+pub fn revoke(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    mount: &Mount,
+    issued: &Issued,
+    publisher: Publisher,
+) -> Result<Withdrawal, Error> {
+    let own = Authority::load(ctx, mount.uuid())?;
+    let is_entitled = own.has_key_of(&issued.certificate.scope()) || issued.is_signed_at(&own);
+    let mounts = if is_entitled {
+        records::mounts(&MountTable::load(ctx.view, ctx.barrier)?)
+    } else {
+        vec![mount.clone()]
+    };
+    let mut all = catalog::load_all(ctx, &mounts)?;
+    let mut family = family(ctx, &own, &all, issued)?;
+    let fingerprints: Vec<String> = family.iter().map(|one| one.certificate.fingerprint()).collect();
+    family.retain(|one| {
+        one.certificate.not_after_s >= now_s(ctx) || one.certificate.serial == issued.certificate.serial
+    });
+    let mut done = Withdrawal::default();
+    if family.len() > 1 {
+        let serials: Vec<String> = family.iter().map(|one| one.certificate.serial.text()).collect();
+        done.warnings.push(format!(
+            "Renewal has made several certificates for this key. All are revoked: {}.",
+            serials.join(", ")
+        ));
+    }
+    for (other, authority) in mounts.iter().zip(&mut all) {
+        let is_own = other.uuid() == mount.uuid();
+        let is_meant = |issuer: &Issuer| {
+            issuer.revoked_ms == 0
+                && (is_own || !issuer.key_id.is_empty())
+                && fingerprints.contains(&issuer.certificate.fingerprint())
+        };
+        if authority.issuers.iter().any(is_meant) {
+            let mut catalog = authority.edit();
+            catalog
+                .issuers
+                .iter_mut()
+                .filter(|issuer| is_meant(issuer))
+                .for_each(|issuer| issuer.mark_revoked(ctx.agreed_ms));
+            *authority = authority.replace(ctx, txn, catalog)?;
+            done.warnings.extend(
+                (!is_own).then(|| format!("It is an issuer at {}, and issues no more there.", other.path())),
+            );
+        }
+        done.is_listed |= list_at(ctx, txn, authority, &family, publisher)?;
+    }
+    if is_entitled {
+        status::withdraw(ctx, txn, &all, family.iter().map(|one| &one.certificate).collect())?;
+    }
+    Ok(done)
+}
+
+/// When any mount has revoked a certificate, in Unix milliseconds. That mount may be gone.
+pub fn revoked_ms(ctx: &Context<'_>, certificate: &Certificate) -> Result<Option<u64>, Error> {
+    certificate_status::revoked_ms(ctx, &mut Txn::default(), &certificate.fingerprint())
+}

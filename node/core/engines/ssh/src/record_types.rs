@@ -1,0 +1,157 @@
+//! The engine's rows in the table of record types: the objects in its records, what they refer to, and how a restore merges them.
+
+use conclave_kernel::backend::{Class, RecordType};
+use conclave_kernel::object::{self, Earlier, Object, ObjectType, PutBack, Source, fingerprint};
+use conclave_kernel::reference::Reference;
+use conclave_kernel::restore::{Difference, Merge, Outcome};
+use conclave_kernel::{Context, Error, Mount, MountTable};
+use conclave_proto::log::Txn;
+use serde_json::json;
+
+use crate::issuer::{self, DEFAULT, ISSUERS, Issuer, Issuers};
+use crate::krl::{KRL, REVOKED};
+use crate::otp::ZERO_ADDRESS;
+use crate::records;
+use crate::revocation::{CERTIFICATES, HOLDERS, LEAVERS};
+use crate::role::{self, ROLES, Role};
+
+const AUTHORITIES: &str = "SSH issuers";
+
+pub const ROWS: &[RecordType] = &[
+    RecordType::engine(&[ISSUERS], AUTHORITIES, Class::KeyMaterial(&ISSUER, merge_issuers)),
+    RecordType::engine(&[ROLES], "SSH roles", Class::Configuration(&ROLE, Merge::Backup))
+        .with_references(role_references),
+    RecordType::engine(
+        &[ZERO_ADDRESS],
+        "SSH roles for any address",
+        Class::Configuration(&UNBOUND_ROLES, Merge::Backup),
+    ),
+    // Without its record a certificate would still be valid, and offboarding would miss it.
+    RecordType::engine(&[CERTIFICATES], "SSH certificates", Class::Credential(None, Merge::Union)),
+    RecordType::engine(&[HOLDERS], "holders of SSH certificates", Class::Derived(Merge::Union)),
+    RecordType::engine(&[REVOKED], "revocations of SSH certificates", Class::Revocation(Merge::Union)),
+    RecordType::engine(&[LEAVERS], "pending SSH revocations", Class::Derived(Merge::With(merge_job))),
+    RecordType::engine(&[KRL], "KRLs", Class::Derived(Merge::With(merge_krl))).even_if_exact(),
+];
+
+const ISSUER: ObjectType =
+    ObjectType { patterns: &["issuer/{issuer_ref}"], read: read_issuers, put_back: put_back_issuer };
+
+const ROLE: ObjectType = ObjectType {
+    patterns: &["roles/{role}"],
+    read: |_, source| {
+        let role: Role = source.parse()?;
+        Ok(vec![Object::new("role", format!("roles/{}", source.name()), &role, role.described())])
+    },
+    put_back: object::put_unchanged,
+};
+
+const UNBOUND_ROLES: ObjectType = ObjectType {
+    patterns: &["config/zeroaddress"],
+    read: |_, source| {
+        let names: Vec<String> = source.parse()?;
+        let object =
+            Object::new("configuration", "config/zeroaddress".to_owned(), &names, json!({ "roles": names }));
+        let object = names.iter().fold(object, |object, name| object.requiring(format!("roles/{name}")));
+        Ok(Vec::from_iter((!names.is_empty()).then_some(object)))
+    },
+    put_back: |ctx, earlier| {
+        let names: Vec<String> = earlier.parse()?;
+        for name in &names {
+            role::find(ctx, earlier.mount()?, name)?.ok_or_else(|| {
+                Error::invalid(format!("the role {name} no longer exists: restore it first"))
+            })?;
+        }
+        earlier.put(ctx, &names)
+    },
+};
+
+fn read_issuers(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
+    let issuers: Issuers = source.parse()?;
+    let objects = issuers.all.iter().map(|issuer| {
+        let is_default = issuer.id == issuers.default;
+        let mut object =
+            Object::new("issuer", format!("issuer/{}", issuer.id), &(issuer, is_default), issuer.described());
+        object.aliases.extend((!issuer.name.is_empty()).then(|| format!("issuer/{}", issuer.name)));
+        object.aliases.extend(is_default.then(|| format!("issuer/{DEFAULT}")));
+        object.with_keys(vec![fingerprint(&issuer.public_key)])
+    });
+    Ok(objects.collect())
+}
+
+fn put_back_issuer(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
+    let (issuer, was_default) = earlier.parse::<(Issuer, bool)>()?;
+    let (mut issuers, id) = (earlier.present::<Issuers>(ctx)?.unwrap_or_default(), issuer.id.clone());
+    let is_new = issuers.insert(issuer, was_default);
+    let mut back = earlier.put(ctx, &issuers)?;
+    if is_new {
+        back.warnings.push(format!(
+            "Hosts that follow this mount trust the issuer {id} again, and all that it has signed."
+        ));
+    }
+    if is_new && was_default && issuers.default != id {
+        back.warnings.push(format!(
+            "Another issuer stays the default. To change that, write default={id} to config/issuers."
+        ));
+    }
+    back.also_writes.push("issuers/import".to_owned());
+    records::announce(ctx, &mut back.txn, earlier.mount()?.uuid(), "ssh/issuers-write", earlier.path)?;
+    Ok(back)
+}
+
+fn role_references(
+    ctx: &Context<'_>,
+    table: &MountTable,
+    source: &Source<'_>,
+) -> Result<Vec<(String, Reference)>, Error> {
+    let mount = table.iter().find(|mount| mount.uuid() == source.mount_uuid);
+    let (Some(mount), Role::Ca(role)) = (mount, source.parse::<Role>()?) else { return Ok(Vec::new()) };
+    let exists = issuer::load(ctx, mount)?.0.find(&role.issuer_ref).is_ok();
+    let issuer = Reference::object("issuer", format!("{}issuer/{}", mount.path(), role.issuer_ref), exists);
+    Ok(vec![(format!("{}roles/{}", mount.path(), source.name()), issuer)])
+}
+
+/// Deleting is the only way to withdraw an issuer, and hosts trust all that the mount has. So a deleted one stays so.
+fn merge_issuers(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
+    let Some(present) = difference.load_present::<Issuers>(ctx)?.map(|found| found.value) else {
+        return Ok(());
+    };
+    if difference.restored.is_none() && present.all.is_empty() {
+        return Ok(());
+    }
+    let mut issuers = difference.load_restored::<Issuers>(ctx)?.map(|found| found.value).unwrap_or_default();
+    let (mount, is_present_newer) = (difference.mount.map_or("", Mount::path), difference.is_present_newer);
+    for deleted in issuers.all.extract_if(.., |issuer| is_present_newer && present.twin_of(issuer).is_none())
+    {
+        let path = format!("{mount}issuer/{}", deleted.id);
+        difference.count(Outcome::StaysEnded, AUTHORITIES, 1);
+        difference.warnings.push(format!("{path} stays deleted. To get it back, restore with -only={path}"));
+    }
+    if issuers.find(DEFAULT).is_err() {
+        issuers.default.clear();
+    }
+    for issuer in &present.all {
+        if issuers.insert(issuer.clone(), issuer.id == present.default) {
+            difference.count(Outcome::Kept, AUTHORITIES, 1);
+            difference.warnings.push(format!(
+                "{mount}issuer/{} is not in the backup. It is kept, and hosts go on trusting it.",
+                issuer.id
+            ));
+        }
+    }
+    difference.put(ctx, txn, &issuers)
+}
+
+/// A job that was finished must not run again, since it would revoke later certificates.
+fn merge_job(_: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
+    if difference.present.is_some() || difference.has_ended() {
+        difference.take_present(txn);
+    }
+    Ok(())
+}
+
+/// Its version never goes back.
+fn merge_krl(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
+    let now_ms = ctx.now_ms;
+    difference.put(ctx, txn, &now_ms)
+}
