@@ -67,6 +67,9 @@ pub struct Compared {
     pub transfers: [u64; 3],
     /// Answers of OCSP that said "revoked".
     pub revocations: u64,
+    /// Refusals of withdrawn credentials, and decryptions of earlier ciphertexts, after a restore.
+    pub still_withdrawn: u64,
+    pub still_decrypted: u64,
 }
 
 impl Compared {
@@ -77,6 +80,8 @@ impl Compared {
         self.trail_anchors += other.trail_anchors;
         self.external_users += other.external_users;
         self.revocations += other.revocations;
+        self.still_withdrawn += other.still_withdrawn;
+        self.still_decrypted += other.still_decrypted;
         self.transfers.iter_mut().zip(other.transfers).for_each(|(own, other)| *own += other);
     }
 
@@ -89,6 +94,8 @@ impl Compared {
             external_users,
             transfers,
             revocations,
+            still_withdrawn,
+            still_decrypted,
         } = self;
         let [moves, undeletions, restores] = transfers;
         writeln!(
@@ -97,7 +104,8 @@ impl Compared {
              searched for secrets, {external_users} database users with their leases, and {trail_lines} lines of \
              audit logs verified, against {trail_anchors} heads that the clusters had recorded. All versions of a \
              folder were read back after {moves} moves, {undeletions} restores from the trash and {restores} from a \
-             backup. OCSP confirmed a revocation {revocations} times.\n"
+             backup. OCSP confirmed a revocation {revocations} times. After whole restores, withdrawn credentials were \
+             refused {still_withdrawn} times, and earlier ciphertexts decrypted {still_decrypted} times.\n"
         )
     }
 }

@@ -14,8 +14,8 @@ use crate::agents::Agents;
 use crate::availability::ModestClients;
 use crate::calm::Calm;
 use crate::client::{
-    Agent, Application, AwsKey, Client, Consumer, Holder, KeyOwner, Mover, Shared, Subscriber, Watcher,
-    Witness as _,
+    Agent, Application, AwsKey, Client, Consumer, Custodian, Holder, KeyOwner, Mover, Shared, Subscriber,
+    Watcher, Witness as _,
 };
 use crate::cluster::{Cluster, Way};
 use crate::crash::{self, Hits};
@@ -142,6 +142,8 @@ pub async fn run(
     let (bytes, found) = canary.search(folder)?;
     compared.bytes_searched = bytes;
     compared.revocations = shared.revocations_seen.load(Ordering::Relaxed);
+    compared.still_withdrawn = shared.still_withdrawn.load(Ordering::Relaxed);
+    compared.still_decrypted = shared.still_decrypted.load(Ordering::Relaxed);
     compared.transfers = shared.transfers.each_ref().map(|count| count.load(Ordering::Relaxed));
     violations.extend(found);
     violations.extend(unavailable);
@@ -176,6 +178,7 @@ async fn start_clients(
         clients.spawn(Holder::new(u32::try_from(home)?, shared.clone(), settings.seed)?.run());
         clients.spawn(KeyOwner::new(u32::try_from(home)?, shared.clone(), settings.seed)?.run());
         clients.spawn(Subscriber::new(u32::try_from(home)?, shared.clone(), settings.seed)?.run());
+        clients.spawn(Custodian::new(u32::try_from(home)?, shared.clone(), settings.seed)?.run());
         clients.spawn(Mover::new(u32::try_from(home)?, shared.clone(), settings.seed)?.run());
         let (id, agent) = (u32::try_from(home)?, agent.clone());
         clients.spawn(Application::new(id, shared.clone(), agent, settings.seed)?.run());

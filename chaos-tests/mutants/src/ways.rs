@@ -34,6 +34,10 @@ const PKI: &str = "conclave_pki";
 const RAFT: &str = "conclave_node_raft";
 const NODE: &str = "conclave_node";
 
+/// The two tables of promises.
+const CREDENTIALS: Way = test("compat", "every_type_of_credential_ends_or_is_named_and_stays_ended");
+const OBJECTS: Way = test("compat", "every_type_of_object_is_protected_and_comes_back");
+
 const fn test(program: &'static str, name: &'static str) -> Way {
     Way::Test { program, name }
 }
@@ -70,6 +74,7 @@ pub fn ways(bug: Bug) -> Vec<Way> {
         | Bug::InstallKeepsSummary
         | Bug::InstallKeepsState => snapshots(bug),
         Bug::ContextDropped | Bug::NonceReused | Bug::PathInLog | Bug::MetadataUnguarded => core(bug),
+        Bug::DataKeyKept => core(bug),
         Bug::LinksUnmeasured
         | Bug::DeadlinesFixed
         | Bug::ApplyWaitsForDisk
@@ -105,6 +110,11 @@ pub fn ways(bug: Bug) -> Vec<Way> {
         | Bug::RootWithoutData
         | Bug::RootRecoveryReplayed
         | Bug::SealTokenEndUntold => owners(bug),
+        Bug::CredentialsRevived | Bug::OldPasswordRestored => vec![CREDENTIALS, chaos("restore")],
+        Bug::KeyVersionsRolledBack => vec![OBJECTS, chaos("restore")],
+        Bug::LateChangesUnmerged => vec![chaos("restore")],
+        Bug::OffboardingSkipsTrash => vec![CREDENTIALS],
+        Bug::ObjectsUnprotected => vec![OBJECTS],
         Bug::CrlUnguarded => vec![test(PKI, "tests::invariants::a_crl_number_has_one_content")],
         Bug::RevocationsNotCarried => {
             vec![test(PKI, "tests::invariants::a_restore_neither_undoes_a_revocation_nor_lowers_the_number")]
@@ -240,6 +250,12 @@ fn core(bug: Bug) -> Vec<Way> {
     match bug {
         Bug::ContextDropped => {
             vec![test(KERNEL, "crypto::barrier::tests::any_two_records_that_change_places_are_both_refused")]
+        }
+        Bug::DataKeyKept => {
+            vec![test(
+                CORE,
+                "seal::root_key::tests::the_old_root_key_opens_nothing_that_is_written_afterwards",
+            )]
         }
         Bug::NonceReused => {
             vec![test(KERNEL, "crypto::barrier::tests::equal_records_are_sealed_to_different_bytes")]

@@ -53,6 +53,10 @@ pub enum Checker {
     Trail,
     /// Nodes with one configuration never form two clusters.
     OneCluster,
+    /// A credential that was withdrawn never works again, also after a restore.
+    NeverRevived,
+    /// No key is lost, and no credential that nobody has withdrawn, also by a restore.
+    NeverLost,
 }
 
 impl Checker {
@@ -83,6 +87,8 @@ impl Checker {
             Self::Events => "events",
             Self::Trail => "audit-log",
             Self::OneCluster => "one-cluster",
+            Self::NeverRevived => "never-revived",
+            Self::NeverLost => "never-lost",
         }
     }
 }
@@ -526,6 +532,36 @@ bugs! {
         needs "a first node whose disk is emptied while the others cannot be reached"
         breaks "The first listed node founds a cluster although other listed nodes have not answered."
         caught by OneCluster;
+
+    // Withdrawals and keys.
+    CredentialsRevived "credentials-revived" on Cluster
+        needs "a revocation after a backup, and a restore of that backup"
+        breaks "A restore takes credentials from the backup that the present state no longer has."
+        caught by NeverRevived;
+    OldPasswordRestored "old-password-restored" on Cluster
+        needs "a new password after a backup, and a restore of that backup"
+        breaks "A restore gives a user the password that they had in the backup."
+        caught by NeverRevived;
+    KeyVersionsRolledBack "key-versions-rolled-back" on Cluster
+        needs "a rotation after a backup, and a restore of that backup"
+        breaks "A restore takes a transit key as the backup has it, without its newer versions."
+        caught by NeverLost;
+    LateChangesUnmerged "late-changes-unmerged" on Cluster
+        needs "revocations or rotations during a restore"
+        breaks "A restore merges the backup with the state at its begin, and ignores what changes until the switch."
+        caught by NeverRevived, NeverLost;
+    OffboardingSkipsTrash "offboarding-skips-trash" on Cluster
+        needs "an offboarding while a mount is in the trash"
+        breaks "Offboarding ends no credential of a mount that is in the trash."
+        caught by NeverRevived;
+    ObjectsUnprotected "objects-unprotected" on Cluster
+        needs "the deletion of a key in a protected mount"
+        breaks "Protection does not cover keys, roles and other objects."
+        caught by NeverLost;
+    DataKeyKept "data-key-kept" on Cluster
+        needs "a replaced root key, and a backup from before"
+        breaks "After the root key is replaced, records are still encrypted by a key that the old one opens."
+        caught by Secrecy;
 }
 
 #[cfg(test)]

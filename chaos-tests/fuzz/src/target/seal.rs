@@ -214,8 +214,11 @@ pub fn keyring(input: &[u8]) {
     match Keyring::unwrap(&root_key(), &CLUSTER, &wrapped) {
         Ok(keyring) => {
             assert!(kind & 3 != 0, "forged without the root key");
-            let terms = (rest.len() - TERMS_AT) / TERM_BYTES;
-            assert_eq!(usize::try_from(keyring.active_term()), Ok(terms));
+            // In later formats, more follows the terms.
+            if rest[0] == 1 {
+                let terms = (rest.len() - TERMS_AT) / TERM_BYTES;
+                assert_eq!(usize::try_from(keyring.active_term()), Ok(terms));
+            }
             let mut rng = StdRng::seed_from_u64(7);
             let rotated = keyring.rotate(&mut rng, START_MS).expect("inputs are short of the most terms");
             let back = rotated.wrap(&root_key(), &CLUSTER, &mut rng);

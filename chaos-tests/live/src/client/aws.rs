@@ -12,18 +12,21 @@ use crate::cluster::Api;
 
 const SIGNED_HEADERS: &str = "host;x-amz-date;x-amz-target";
 
-/// It stands for the root token.
 pub struct AwsKey {
-    id: String,
+    pub id: String,
     secret: String,
 }
 
 impl AwsKey {
+    /// It stands for the root token.
     pub async fn create(api: &Api) -> anyhow::Result<Self> {
         let made = api.call(Method::POST, "sys/access-keys", Some(&json!({"use_own_token": true}))).await?;
-        let field =
-            |name: &str| made["data"][name].as_str().map(str::to_owned).context("no key in the answer");
-        Ok(Self { id: field("access_key_id")?, secret: field("secret_access_key")? })
+        Self::from_answer(&made).context("no key in the answer")
+    }
+
+    pub fn from_answer(made: &Value) -> Option<Self> {
+        let field = |name: &str| made["data"][name].as_str().map(str::to_owned);
+        Some(Self { id: field("access_key_id")?, secret: field("secret_access_key")? })
     }
 
     /// `None`: AWS's API has no such request.
@@ -43,6 +46,16 @@ impl AwsKey {
             }
             _ => return None,
         };
+        self.signed(http, node_url, operation, &body)
+    }
+
+    pub fn signed(
+        &self,
+        http: &Client,
+        node_url: &str,
+        operation: &str,
+        body: &Value,
+    ) -> Option<RequestBuilder> {
         let (target, body) = (format!("secretsmanager.{operation}"), body.to_string());
         let time = jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ").to_string();
         let authorization = self.authorization(node_url.split_once("://")?.1, &time, &target, &body);

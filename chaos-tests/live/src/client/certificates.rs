@@ -1,5 +1,5 @@
 //! Clients that get certificates from one issuer and revoke them, at all nodes. Each judges the answers itself: a revocation
-//! that was answered is in OCSP at once and in the CRL soon, and stays in both, also after a restore. A CRL number has one
+//! that was answered is in OCSP at once and in the CRL soon, and stays in both, also in a restore. A CRL number has one
 //! content, and never falls.
 
 use std::collections::{BTreeSet, VecDeque};
@@ -32,8 +32,6 @@ const REVOKED: u8 = 0xa1;
 
 pub struct Subscriber {
     connection: Connection,
-    /// [`Shared::losses`] when it began to learn what it knows.
-    losses: u64,
     known: Known,
 }
 
@@ -124,7 +122,7 @@ impl Known {
 impl Subscriber {
     pub fn new(id: u32, shared: Arc<Shared>, seed: u64) -> anyhow::Result<Self> {
         let connection = Connection::new(id, shared, seed, FIRST_SUBSCRIBER + u64::from(id))?;
-        Ok(Self { connection, losses: 0, known: Known::default() })
+        Ok(Self { connection, known: Known::default() })
     }
 
     async fn get(&self, node: usize, path: &str) -> Option<Vec<u8>> {
@@ -204,8 +202,7 @@ impl Witness for Subscriber {
 
     /// A restore into the same cluster takes back no revocation.
     fn forget(&mut self) {
-        let losses = self.connection.shared.losses.load(Ordering::Relaxed);
-        if std::mem::replace(&mut self.losses, losses) != losses {
+        if self.connection.notice_loss() {
             self.known = Known::default();
         }
     }
@@ -220,7 +217,7 @@ impl Witness for Subscriber {
             _ => self.read_crl(node).await,
         };
         if let Some(finding) = finding {
-            self.connection.shared.accuse(format!(
+            self.connection.shared.accuse_unless_lost(format!(
                 "{}: {finding}, at {}",
                 Checker::Certificates.name(),
                 name(node)

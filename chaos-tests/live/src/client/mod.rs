@@ -5,12 +5,14 @@ mod application;
 mod aws;
 mod certificates;
 mod consumer;
+mod custodian;
 mod gate;
 mod indexes;
 mod mounts;
 mod mover;
 mod recent;
 mod request;
+mod rewinds;
 mod rights;
 mod transit;
 mod watcher;
@@ -21,6 +23,7 @@ pub use application::{Agent, Application};
 pub use aws::AwsKey;
 pub use certificates::Subscriber;
 pub use consumer::Consumer;
+pub use custodian::Custodian;
 pub use mounts::create_mounts;
 pub use mover::Mover;
 pub use rights::Holder;
@@ -48,6 +51,7 @@ use answer::Raw;
 use gate::Gate;
 use indexes::Indexes;
 use recent::Recent;
+use rewinds::Rewinds;
 use rights::Pool;
 
 /// How long a client waits for an answer: some give up before the server does (5 s), some after.
@@ -102,7 +106,11 @@ pub struct Shared {
     pub transfers: [AtomicU64; 3],
     /// Answers of OCSP that said "revoked".
     pub revocations_seen: AtomicU64,
-    /// Eras that may have lost all that was acknowledged, revocations too.
+    /// Refusals of withdrawn credentials, and decryptions of earlier ciphertexts, after a restore.
+    pub still_withdrawn: AtomicU64,
+    pub still_decrypted: AtomicU64,
+    pub rewinds: Rewinds,
+    /// Eras that may have lost all that was acknowledged, revocations too. Odd from the loss of a cluster until it is restored.
     losses: AtomicU64,
     /// Violations found by clients that check the answers themselves.
     pub violations: Mutex<Vec<String>>,
@@ -136,6 +144,9 @@ impl Shared {
             indexes: Indexes::default(),
             transfers: Default::default(),
             revocations_seen: AtomicU64::new(0),
+            still_withdrawn: AtomicU64::new(0),
+            still_decrypted: AtomicU64::new(0),
+            rewinds: Rewinds::default(),
             losses: AtomicU64::new(0),
             violations: Mutex::default(),
         }
@@ -148,7 +159,7 @@ impl Shared {
         self.begin_era_of_restore(judged);
     }
 
-    /// As [`Shared::begin_era`], for a restore into the same cluster, which keeps the revocations of certificates.
+    /// As [`Shared::begin_era`], for a restore into the same cluster, which keeps revocations and keys.
     pub fn begin_era_of_restore(&self, judged: bool) {
         let epoch = self.epoch.fetch_add(1, Ordering::Relaxed) + 1;
         self.oldest_epoch.store(epoch, Ordering::Relaxed);
@@ -171,6 +182,17 @@ impl Shared {
         if self.judged.load(Ordering::Relaxed) {
             self.violations.lock().push(violation);
         }
+    }
+
+    /// Records a finding about revocations or keys, which hold also during a restore into the same cluster.
+    fn accuse_unless_lost(&self, violation: String) {
+        if self.losses.load(Ordering::Relaxed).is_multiple_of(2) {
+            self.violations.lock().push(violation);
+        }
+    }
+
+    fn is_restoring(&self) -> bool {
+        !self.judged.load(Ordering::Relaxed)
     }
 
     /// The current era, named by its first epoch.

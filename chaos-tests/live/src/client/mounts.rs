@@ -5,7 +5,7 @@ use reqwest::Method;
 use serde_json::json;
 
 use super::rights::{HELD, LOCK_MS, LOCK_THRESHOLD, enable_codes, locks};
-use super::{LASTS_MS, certificates, mover};
+use super::{LASTS_MS, certificates, custodian, mover};
 use crate::cluster::Api;
 
 /// How long wrong passwords are counted: longer than any run.
@@ -25,6 +25,7 @@ pub async fn create_mounts(api: &Api) -> anyhow::Result<()> {
     let body = json!({"delete_version_after": format!("{LASTS_MS}ms")});
     api.call(Method::POST, &format!("{fleeting}/config"), Some(&body)).await?;
     certificates::create_issuer(api).await?;
+    custodian::enable_logins(api).await?;
     enable_logins(api).await
 }
 

@@ -1,9 +1,10 @@
-//! Clients with a transit key of their own, which they rotate and trim at all nodes. Each judges
+//! Clients with transit keys of their own, which they rotate and trim at all nodes. Each judges
 //! the answers itself: what was encrypted must decrypt as long as its version of the key may be
-//! there, and never once that version was trimmed.
+//! there, and never once that version was trimmed. A restore into the same cluster changes neither.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use conclave_faults::Checker;
@@ -20,17 +21,21 @@ const FIRST_OWNER: u64 = 3_000_000;
 const KEPT_MAX: usize = 200;
 /// How many versions behind the newest one are kept when a key is trimmed.
 const VERSIONS_KEPT: u64 = 3;
+/// One act in so many makes a new key, so that some are newer than a backup.
+const NEW_KEY_ODDS: usize = 100;
 
 pub struct KeyOwner {
-    id: u32,
     connection: Connection,
     key: Key,
+    /// It takes turns with `key`.
+    other: Key,
 }
 
 /// What the owner knows of its key.
 #[derive(Default)]
 struct Key {
-    is_made: bool,
+    /// Of its name. `None`: it is not made yet.
+    number: Option<u64>,
     latest: u64,
     /// Versions below this one are trimmed for certain.
     trimmed: u64,
@@ -43,6 +48,7 @@ struct Ciphertext {
     text: String,
     version: u64,
     plaintext: String,
+    era: u64,
 }
 
 impl Key {
@@ -67,7 +73,7 @@ impl Key {
 impl KeyOwner {
     pub fn new(id: u32, shared: Arc<Shared>, seed: u64) -> anyhow::Result<Self> {
         let connection = Connection::new(id, shared, seed, FIRST_OWNER + u64::from(id))?;
-        Ok(Self { id, connection, key: Key::default() })
+        Ok(Self { connection, key: Key::default(), other: Key::default() })
     }
 }
 
@@ -78,18 +84,20 @@ impl Witness for KeyOwner {
         &mut self.connection
     }
 
-    /// What was restored is another key.
     fn forget(&mut self) {
-        self.key = Key::default();
+        if self.connection.notice_loss() {
+            (self.key, self.other) = Default::default();
+        }
     }
 
     async fn act(&mut self) {
-        if !self.key.is_made {
-            self.key.is_made = self.post("keys", "", json!({})).await.is_some_and(|(status, _)| status < 300);
-            return;
+        std::mem::swap(&mut self.key, &mut self.other);
+        if self.key.number.is_none() || self.connection.random.index(NEW_KEY_ODDS) == 0 {
+            return self.make().await;
         }
         match self.connection.random.index(10) {
-            0 => drop(self.post("keys", "/rotate", json!({})).await),
+            0 => self.rotate().await,
+            7.. if self.connection.shared.is_restoring() => self.rotate().await,
             1 => self.trim().await,
             2..=4 => self.encrypt().await,
             _ => self.decrypt().await,
@@ -98,6 +106,19 @@ impl Witness for KeyOwner {
 }
 
 impl KeyOwner {
+    async fn make(&mut self) {
+        self.key = Key { number: Some(self.connection.shared.fresh_value()), ..Key::default() };
+        match self.post("keys", "", json!({})).await {
+            Some((..300, _)) => self.encrypt().await,
+            _ => self.key.number = None,
+        }
+    }
+
+    async fn rotate(&mut self) {
+        self.post("keys", "/rotate", json!({})).await;
+        self.encrypt().await;
+    }
+
     async fn encrypt(&mut self) {
         // Any text in base64.
         let plaintext = format!("{:08}", self.connection.shared.fresh_value() % 100_000_000);
@@ -109,8 +130,15 @@ impl KeyOwner {
         else {
             return;
         };
-        self.key.latest = self.key.latest.max(version);
-        self.key.ciphertexts.push_back(Ciphertext { text: text.to_owned(), version, plaintext });
+        if version < self.key.latest {
+            let (checker, latest) = (Checker::NeverLost.name(), self.key.latest);
+            let finding =
+                format!("{checker}: a transit key has gone back from version {latest} to {version}");
+            self.connection.shared.accuse_unless_lost(finding);
+        }
+        self.key.latest = version;
+        let era = self.connection.era;
+        self.key.ciphertexts.push_back(Ciphertext { text: text.to_owned(), version, plaintext, era });
         if self.key.ciphertexts.len() > KEPT_MAX {
             self.key.ciphertexts.pop_front();
         }
@@ -142,9 +170,12 @@ impl KeyOwner {
         let body = json!({ "ciphertext": self.key.ciphertexts[place].text });
         let node = self.connection.node();
         let Some((status, body)) = self.post_at(node, "decrypt", "", body).await else { return };
-        if let Some(finding) = self.key.judge(&self.key.ciphertexts[place], status, &body) {
+        let (shared, ciphertext) = (&self.connection.shared, &self.key.ciphertexts[place]);
+        if let Some(finding) = self.key.judge(ciphertext, status, &body) {
             let checker = Checker::TransitKeys.name();
-            self.connection.shared.accuse(format!("{checker}: {} at {}", finding, name(node)));
+            shared.accuse_unless_lost(format!("{checker}: {} at {}", finding, name(node)));
+        } else if status == 200 && ciphertext.era != self.connection.era && !shared.is_restoring() {
+            shared.still_decrypted.fetch_add(1, Ordering::Relaxed);
         }
     }
 
@@ -155,7 +186,7 @@ impl KeyOwner {
     }
 
     async fn post_at(&self, node: usize, operation: &str, behind: &str, body: Value) -> Option<(u16, Value)> {
-        let path = format!("transit/{operation}/owner-{}-{}{behind}", self.id, self.connection.era);
+        let path = format!("transit/{operation}/key-{}{behind}", self.key.number?);
         self.connection.ask(node, Method::POST, &path, Some(body)).await
     }
 }
@@ -168,7 +199,8 @@ mod tests {
     fn only_a_trimmed_version_may_be_refused_and_it_must_be() {
         let key = Key { trimmed: 2, maybe_trimmed: 4, ..Key::default() };
         let told = |version, status, plaintext: &str| {
-            let ciphertext = Ciphertext { text: String::new(), version, plaintext: "YQ==".to_owned() };
+            let ciphertext =
+                Ciphertext { text: String::new(), version, plaintext: "YQ==".to_owned(), era: 0 };
             key.judge(&ciphertext, status, &json!({ "data": { "plaintext": plaintext } })).is_some()
         };
         for (version, status, text, is_wrong) in [

@@ -18,6 +18,8 @@ pub struct Connection {
     timeout: Duration,
     /// The era that the client's knowledge is of.
     pub era: u64,
+    /// [`Shared::losses`] when it last looked.
+    losses: u64,
 }
 
 pub trait Witness {
@@ -26,7 +28,7 @@ pub trait Witness {
 
     fn connection(&mut self) -> &mut Connection;
 
-    /// Forgets what it knows: a restore has taken it back.
+    /// Called when a restore begins and when it has ended: forgets what that takes back.
     fn forget(&mut self);
 
     async fn act(&mut self);
@@ -59,7 +61,13 @@ impl Connection {
     /// `part`: of the seed's random numbers, one that no other client has.
     pub fn new(id: u32, shared: Arc<Shared>, seed: u64, part: u64) -> anyhow::Result<Self> {
         let (http, timeout) = connection(id)?;
-        Ok(Self { shared, random: Random::part(seed, part), http, timeout, era: 0 })
+        Ok(Self { shared, random: Random::part(seed, part), http, timeout, era: 0, losses: 0 })
+    }
+
+    /// Whether the cluster was replaced by another since the last call.
+    pub fn notice_loss(&mut self) -> bool {
+        let losses = self.shared.losses.load(Ordering::Relaxed);
+        std::mem::replace(&mut self.losses, losses) != losses
     }
 
     /// Any node.
@@ -101,7 +109,12 @@ impl Connection {
     }
 
     async fn answer(&self, request: reqwest::RequestBuilder) -> Option<(u16, Value)> {
-        let answer = send(request.header("X-Vault-Token", &self.shared.token).timeout(self.timeout)).await;
+        self.send(request.header("X-Vault-Token", &self.shared.token)).await
+    }
+
+    /// As [`Connection::ask`], for a request with a credential of its own.
+    pub async fn send(&self, request: reqwest::RequestBuilder) -> Option<(u16, Value)> {
+        let answer = send(request.timeout(self.timeout)).await;
         answer.ok().filter(|raw| raw.status < 500).map(|raw| (raw.status, raw.body))
     }
 }

@@ -13,6 +13,8 @@ pub const API_PORT: u16 = 8200;
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// A read saves the state, and a write restores it.
 pub const SNAPSHOT: &str = "sys/storage/raft/snapshot";
+/// Replaces the root key. The same shares open the new one.
+pub const ROTATE_ROOT: &str = "sys/rotate/root";
 /// How long restoring a snapshot may take.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often a restore is repeated while its outcome is unknown.

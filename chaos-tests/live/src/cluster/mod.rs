@@ -27,7 +27,7 @@ use crate::node::name;
 use condition::{Condition, Spoiled};
 pub use process::Process;
 
-pub use api::{API_PORT, Api, Health, Probe, SNAPSHOT};
+pub use api::{API_PORT, Api, Health, Probe, ROTATE_ROOT, SNAPSHOT};
 pub use condition::minority;
 pub use crash::Way;
 pub use environment::Variable;

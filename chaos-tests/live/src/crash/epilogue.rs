@@ -6,6 +6,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use conclave_faults::Checker;
 use conclave_faults::failpoint::Point;
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -88,10 +89,18 @@ impl Stage<'_> {
                 .await,
         );
         write(KEPT).await?;
+        let api = self.cluster.api(self.node);
+        let post = async |path: &str, body: &Value| api.call(Method::POST, path, Some(body)).await;
+        let made = post("auth/token/create", &json!({})).await?;
+        let token = json!({"token": made["auth"]["client_token"]});
+        post("transit/keys/restore", &json!({})).await?;
         let backup = self.cluster.api(self.node).download(SNAPSHOT).await?;
         write(LATER).await?;
+        post("auth/token/revoke", &token).await?;
+        post("transit/keys/restore/rotate", &json!({})).await?;
+        let made = post("transit/encrypt/restore", &json!({"plaintext": "YQ=="})).await?;
+        let ciphertext = json!({"ciphertext": made["data"]["ciphertext"]});
         self.arm().await?;
-        let api = self.cluster.api(self.node);
         // There is no answer if the node ends.
         let (_lost, hit) = tokio::join!(api.restore_once(backup.clone()), self.ends());
         let hit = hit?;
@@ -101,10 +110,11 @@ impl Stage<'_> {
             let kept = self.value_at(node, KEPT).await?;
             let right = kept == (200, json!(number));
             anyhow::ensure!(right, "node {node} answers {kept:?} for what is in both states");
+            self.keeps_promises(node, &token, &ciphertext).await?;
         }
         let again = (self.node + 1) % self.cluster.nodes();
         let status = self.cluster.api(again).restore(&backup).await?;
-        anyhow::ensure!(status == 204, "restoring again is answered with {status}");
+        anyhow::ensure!(matches!(status, 200 | 204), "restoring again is answered with {status}");
         for node in 0..self.cluster.nodes() {
             let kept = self.value_at(node, KEPT).await?;
             let later = self.value_at(node, LATER).await?;
@@ -116,9 +126,33 @@ impl Stage<'_> {
                 later.0 == 404,
                 "node {node} answers {later:?} for what the backup does not have"
             );
+            self.keeps_promises(node, &token, &ciphertext).await?;
         }
         self.cluster.heal().await?;
         Ok(hit)
+    }
+
+    /// The token was revoked after the backup, and the ciphertext's key made after it.
+    async fn keeps_promises(&self, node: usize, token: &Value, ciphertext: &Value) -> anyhow::Result<()> {
+        let api = self.cluster.api(node);
+        for (checker, path, body, wanted) in [
+            (Checker::NeverRevived, "auth/token/lookup", token, 403),
+            (Checker::NeverLost, "transit/decrypt/restore", ciphertext, 200),
+        ] {
+            let began = Instant::now();
+            let status = loop {
+                match api.ask(Method::POST, path, Some(body)).await {
+                    Ok((status @ ..500, _)) => break status,
+                    _ => anyhow::ensure!(
+                        began.elapsed() < self.cluster.heal_max(),
+                        "node {node} does not serve"
+                    ),
+                }
+                tokio::time::sleep(POLL).await;
+            };
+            anyhow::ensure!(status == wanted, "{}: node {node} answers {path} with {status}", checker.name());
+        }
+        Ok(())
     }
 
     async fn init(&self) -> anyhow::Result<bool> {

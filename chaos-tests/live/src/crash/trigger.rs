@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use conclave_faults::failpoint::Point;
 
 use super::{Stage, Trigger};
-use crate::cluster::Health;
+use crate::cluster::{Health, ROTATE_ROOT};
 use crate::net::Cuts;
 
 /// Longest time for a started node to serve.
@@ -88,6 +88,7 @@ impl Stage<'_> {
                 self.arm().await?;
                 self.ends_during(async || self.change_users().await).await
             }
+            Trigger::Rotate if self.random.clone().chance(50) => self.ends_when_asked(ROTATE_ROOT).await,
             Trigger::Rotate => self.ends_when_asked("sys/rotate/keyring").await,
             Trigger::Seal => {
                 self.arm().await?;

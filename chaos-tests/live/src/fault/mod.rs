@@ -37,7 +37,7 @@ use futures::future::BoxFuture;
 use serde::Serialize;
 
 use crate::client::Shared;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, ROTATE_ROOT};
 use crate::random::Random;
 
 /// All kinds, as they stand in schedules and reports.
@@ -67,10 +67,14 @@ pub enum Kind {
     Latency,
     Seal,
     Rotate,
+    /// The root key is replaced.
+    RotateRoot,
     StepDown,
     SnapshotSave,
-    /// A snapshot is restored, which undoes all later changes.
+    /// A snapshot is restored, which undoes later changes, but for withdrawals and keys.
     Restore,
+    /// The same, and one node or all are killed during the first try.
+    RestoreKill,
     /// All nodes and their data are lost, and a snapshot is restored in a new cluster.
     RestoreElsewhere,
     /// All nodes have new addresses.
@@ -257,6 +261,7 @@ pub fn make(kind: Kind) -> Box<dyn Fault> {
         Kind::Churn => Box::new(churn::Churn::removed()),
         Kind::Leave => Box::new(churn::Churn::leaving()),
         Kind::Restore => Box::new(restore::Restore::default()),
+        Kind::RestoreKill => Box::new(restore::Restore::interrupted()),
         Kind::RestoreElsewhere => Box::new(restore::Restore::elsewhere()),
         Kind::ClockOff | Kind::ClockDrift | Kind::ClockJump | Kind::ClockBoot => {
             Box::new(clock::Clock::new(kind))
@@ -264,6 +269,7 @@ pub fn make(kind: Kind) -> Box<dyn Fault> {
         Kind::NoQuorum => Box::new(quorum::NoQuorum::default()),
         Kind::Seal => Box::new(operator::Seal::default()),
         Kind::Rotate => Box::new(operator::Command::new("sys/rotate/keyring")),
+        Kind::RotateRoot => Box::new(operator::Command::new(ROTATE_ROOT)),
         Kind::StepDown => Box::new(operator::StepDown::default()),
         Kind::SnapshotSave => Box::new(operator::SnapshotSave::default()),
         Kind::PowerCut | Kind::PowerCutMinority | Kind::PowerCutAll => Box::new(power::PowerCut::new(kind)),
@@ -333,7 +339,7 @@ impl Kind {
     pub fn holds_process(self) -> bool {
         match self {
             Self::Kill | Self::KillAll | Self::Pause | Self::Suspend | Self::Relocate => true,
-            Self::Seal | Self::Churn | Self::Leave | Self::RestoreElsewhere => true,
+            Self::Seal | Self::Churn | Self::Leave | Self::RestoreKill | Self::RestoreElsewhere => true,
             Self::PowerCut | Self::PowerCutMinority | Self::PowerCutAll | Self::FullDisk | Self::IoError => {
                 true
             }
@@ -343,9 +349,8 @@ impl Kind {
             Self::HungDisk | Self::HungDiskMajority | Self::HungAudit | Self::FrozenDisk => false,
             Self::CutLink | Self::OneWayLink | Self::LongLinks | Self::LoginFlood | Self::WriteFlood => false,
             Self::Isolate | Self::Mute | Self::Deafen | Self::Bridge | Self::Ring => false,
-            Self::Loss | Self::Slow | Self::Latency | Self::Rotate | Self::StepDown | Self::SnapshotSave => {
-                false
-            }
+            Self::Loss | Self::Slow | Self::Latency => false,
+            Self::Rotate | Self::RotateRoot | Self::StepDown | Self::SnapshotSave => false,
             Self::ClockOff | Self::ClockDrift | Self::ClockJump | Self::NoQuorum | Self::Restore => false,
             Self::DatabaseDown | Self::DatabaseHangs | Self::DatabaseFull => false,
             Self::AgentToken | Self::AgentLease | Self::AgentRestart | Self::AgentOutage => false,
@@ -356,7 +361,7 @@ impl Kind {
     pub fn ends_process(self) -> bool {
         let killed = matches!(self, Self::Kill | Self::KillAll | Self::KillSnapshot | Self::KillTakeover);
         let cut = matches!(self, Self::PowerCut | Self::PowerCutMinority | Self::PowerCutAll);
-        killed || cut || matches!(self, Self::ClockBoot | Self::Relocate)
+        killed || cut || matches!(self, Self::ClockBoot | Self::Relocate | Self::RestoreKill)
     }
 
     /// Whether it is done to the database in which the cluster makes users, and to no node.
@@ -409,6 +414,7 @@ impl Kind {
             self,
             Self::NoQuorum
                 | Self::Restore
+                | Self::RestoreKill
                 | Self::RestoreElsewhere
                 | Self::Suspend
                 | Self::Relocate

@@ -6,29 +6,38 @@
 //! era's keys must show the state at the time when the snapshot was saved: each of these answers is
 //! put into the history as a read that took as long as the saving.
 //!
+//! Withdrawals and keys are not rewound. Their clients keep what they know, and judge throughout.
+//!
 //! Where the cluster is lost in between, with all that its nodes stored, another one is made, and
 //! the snapshot brings the first one's keys, tokens and secrets back.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use conclave_oracle::delivery::Credential;
-use conclave_oracle::history::{Operation, Outcome};
+use conclave_oracle::history::{Action, Operation, Outcome};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use reqwest::Method;
 
 use super::{Effect, Fault, Observations, Scene, down};
 use crate::client::Shared;
-use crate::cluster::SNAPSHOT;
+use crate::cluster::{ROTATE_ROOT, SNAPSHOT};
 use crate::invariant::{audit_logs, serves};
 
 /// How long clients go on between the saving and the restore.
 const WORK: Duration = Duration::from_secs(2);
+/// About as long as a restore takes.
+const KILL_AFTER_MAX: Duration = Duration::from_millis(600);
+/// How often the root key is replaced after the saving, in percent.
+const NEW_ROOT_KEY_PERCENT: u64 = 40;
 
 #[derive(Default)]
 pub struct Restore {
     /// In another cluster than the one it was saved in.
     elsewhere: bool,
+    interrupted: bool,
     saved: bool,
     restored: bool,
     compared: bool,
@@ -38,6 +47,34 @@ pub struct Restore {
 impl Restore {
     pub fn elsewhere() -> Self {
         Self { elsewhere: true, ..Self::default() }
+    }
+
+    pub fn interrupted() -> Self {
+        Self { interrupted: true, ..Self::default() }
+    }
+
+    /// Kills the node that restores, the leader, or all. Clients then meet whichever state that has left.
+    async fn interrupt(&mut self, scene: &Scene<'_>, snapshot: &[u8]) -> anyhow::Result<()> {
+        let (cluster, mut random) = (scene.cluster, scene.random());
+        let victims = match random.index(3) {
+            0 => vec![scene.node],
+            1 => vec![cluster.leader().await.unwrap_or(scene.node)],
+            _ => scene.all().collect(),
+        };
+        let after = random.between(Duration::ZERO, KILL_AFTER_MAX);
+        let kill = async {
+            tokio::time::sleep(after).await;
+            futures::future::try_join_all(victims.into_iter().map(|node| cluster.kill(node))).await
+        };
+        let api = cluster.api(scene.node);
+        let (answer, killed) = tokio::join!(api.restore_once(snapshot.to_vec()), kill);
+        killed?;
+        let met = match answer {
+            Ok(200..300) => "a restore was completed before a kill, or despite it",
+            _ => "a kill interrupted a restore",
+        };
+        self.noted.met.push(met.to_owned());
+        cluster.heal().await.map(drop)
     }
 
     async fn play(&mut self, scene: &Scene<'_>) -> anyhow::Result<()> {
@@ -50,6 +87,11 @@ impl Restore {
         // The agents' logins and users are then newer than the snapshot, and are lost in the restore.
         for observer in &shared.agents.all {
             observer.revoke_token(&api).await;
+        }
+        if scene.random().chance(NEW_ROOT_KEY_PERCENT)
+            && api.call(Method::POST, ROTATE_ROOT, None).await.is_ok()
+        {
+            self.noted.met.push("the root key was replaced between a backup and its restore".to_owned());
         }
         tokio::time::sleep(WORK).await;
         shared.gate.shut().await?;
@@ -67,15 +109,19 @@ impl Restore {
             self.restored = scene.cluster.restore_into_new_cluster(&snapshot, heirs).await?;
         } else {
             shared.gate.open();
+            if self.interrupted {
+                self.interrupt(scene, &snapshot).await?;
+            }
             self.restored = matches!(api.restore(&snapshot).await, Ok(200..300));
         }
         shared.agents.all.iter().for_each(|observer| observer.doubt(Credential::Token));
         shared.gate.shut().await?;
         if self.restored {
+            let destroyed = destroyed_since(shared, began_us)?;
             for node in 0..scene.cluster.nodes() {
                 match serves::observed(node, shared, first.clone()).await? {
                     Some(seen) => {
-                        for operation in seen {
+                        for operation in seen.into_iter().filter(|read| !finds_nothing_at(read, &destroyed)) {
                             shared.recorder.record(as_of(operation, (began_us, saved_us)))?;
                         }
                         self.compared = true;
@@ -93,6 +139,22 @@ impl Restore {
     }
 }
 
+/// Keys of which a version may have been destroyed after that time. No restore brings it back.
+fn destroyed_since(shared: &Shared, time_us: u64) -> anyhow::Result<BTreeSet<String>> {
+    let all = shared.recorder.operations()?.into_iter();
+    let later = all.filter(|one| one.returned_us >= time_us || one.outcome == Outcome::Unknown);
+    let keys = later.filter_map(|one| match one.action {
+        Action::Destroy { key, .. } => Some(key),
+        _ => None,
+    });
+    Ok(keys.collect())
+}
+
+fn finds_nothing_at(read: &Operation, keys: &BTreeSet<String>) -> bool {
+    matches!(&read.outcome, Outcome::Ok(answer) if answer.value.is_none())
+        && read.action.key().is_some_and(|key| keys.contains(key))
+}
+
 /// An operation of now, dated as if it had been sent while the snapshot was saved.
 fn as_of(mut operation: Operation, (began_us, saved_us): (u64, u64)) -> Operation {
     (operation.invoked_us, operation.returned_us) = (began_us, saved_us);
@@ -105,7 +167,7 @@ fn as_of(mut operation: Operation, (began_us, saved_us): (u64, u64)) -> Operatio
 
 impl Fault for Restore {
     fn begin<'a>(&'a mut self, scene: &'a Scene<'a>) -> BoxFuture<'a, anyhow::Result<()>> {
-        self.play(scene).boxed()
+        scene.shared.rewinds.during(self.play(scene)).boxed()
     }
 
     fn end<'a>(&'a mut self, _scene: &'a Scene<'a>) -> BoxFuture<'a, anyhow::Result<()>> {
