@@ -10,6 +10,8 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use conclave_node::registry::{ENGINES, METHODS, RECORD_TYPES};
+
 /// For tests of answers. With the default heartbeats, an idle cluster of a debug build takes a sixth of a core, and a busy machine
 /// causes elections.
 const SLOW_HEARTBEATS: &[(&str, &str)] = &[
@@ -316,6 +318,45 @@ fn each_kind_of_certificate_is_accepted_or_refused_at_every_place() {
     run_alone("trust.py CONCLAVE");
 }
 
+/// The script fails for a type that has no row in its table.
+#[test]
+fn every_type_of_credential_ends_or_is_named_and_stays_ended() {
+    let types = conclave_core::credentials::types(ENGINES, METHODS);
+    let names: Vec<&str> = types.iter().map(|kind| kind.name).collect();
+    run_on_one_node(&[&format!("credential_table.py {}", names.join(" "))]);
+}
+
+/// The script fails for a pattern of paths that has no row in its table.
+#[test]
+fn every_type_of_object_is_protected_and_comes_back() {
+    let own = RECORD_TYPES.common.iter().map(|rows| (String::new(), *rows));
+    let engines = ENGINES.iter().map(|engine| (engine.name().to_owned(), engine.record_types()));
+    let methods =
+        METHODS.iter().map(|method| (format!("auth/{}", method.kind().name()), method.record_types()));
+    let mut script = "object_table.py".to_owned();
+    for (owner, rows) in own.chain(engines).chain(methods) {
+        for pattern in rows.iter().filter_map(|row| row.object()).flat_map(|object| object.patterns) {
+            script += &format!(" {owner}:{pattern}");
+        }
+    }
+    run_on_one_node(&[&script]);
+}
+
+#[test]
+fn a_leaked_credential_is_followed_and_ended() {
+    run(&["leaked.py"]);
+}
+
+#[test]
+fn values_keep_their_bytes_and_form_through_all_apis_and_commands() {
+    run_on_one_node(&["one_store.py", "store_model.py"]);
+}
+
+#[test]
+fn nginx_and_the_certificate_login_follow_revocations() {
+    run(&["pki_verifiers.py revocations"]);
+}
+
 /// Only `make test-all` runs these, and installs what they need (`.config/nextest.toml`).
 mod extended {
     use super::{run, run_alone, run_alone_with, run_with_faults};
@@ -330,6 +371,11 @@ mod extended {
     #[test]
     fn openbao_accepts_and_refuses_the_same_certificates() {
         run_alone("trust.py BAO");
+    }
+
+    #[test]
+    fn nginx_and_the_certificate_login_go_through_three_renewals() {
+        run(&["pki_verifiers.py renewals"]);
     }
 
     #[test]
@@ -518,13 +564,18 @@ fn the_commands_of_the_tutorial_and_the_guides_work_as_shown() {
 /// Runs the scripts one after another on one new cluster. Words after a script's name are its arguments.
 #[track_caller]
 fn run(scripts: &[&str]) {
-    run_all(&DevCluster::start(SLOW_HEARTBEATS), scripts);
+    run_all(&DevCluster::start(3, SLOW_HEARTBEATS), scripts);
+}
+
+#[track_caller]
+fn run_on_one_node(scripts: &[&str]) {
+    run_all(&DevCluster::start(1, SLOW_HEARTBEATS), scripts);
 }
 
 /// For scripts that stop or add nodes: with the timeouts that users have.
 #[track_caller]
 fn run_with_faults(scripts: &[&str]) {
-    run_all(&DevCluster::start(&[]), scripts);
+    run_all(&DevCluster::start(3, &[]), scripts);
 }
 
 #[track_caller]
@@ -594,16 +645,16 @@ fn venv() -> PathBuf {
     venv
 }
 
-/// Three nodes of `conclave dev`.
+/// The nodes of `conclave dev`.
 struct DevCluster {
     folder: tempfile::TempDir,
 }
 
 impl DevCluster {
-    fn start(environment: &[(&str, &str)]) -> Self {
+    fn start(nodes: u8, environment: &[(&str, &str)]) -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let output = conclave()
-            .args(["dev", "--nodes", "3", "--base-port", "0", "--detach", "--json", "--dir"])
+            .args(["dev", "--nodes", &nodes.to_string(), "--base-port", "0", "--detach", "--json", "--dir"])
             .arg(folder.path().join("cluster"))
             .envs(environment.iter().copied())
             .output()

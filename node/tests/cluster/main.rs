@@ -48,6 +48,7 @@ mod proxies;
 mod recover;
 mod released;
 mod revocations;
+mod root_key;
 mod roots;
 mod seal;
 mod secrecy;
