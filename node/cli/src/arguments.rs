@@ -14,8 +14,10 @@ use crate::command::auth::Auth;
 use crate::command::cluster::{Join, JoinToken};
 use crate::command::debug::Debug;
 use crate::command::doctor::Doctor;
+use crate::command::history::History;
 use crate::command::identity::Identity;
 use crate::command::kv::Kv;
+use crate::command::leak::Leaked;
 use crate::command::lease::Lease;
 use crate::command::logical::{Delete, List, Path, Read, Unwrap, Write};
 use crate::command::login::Login;
@@ -63,10 +65,13 @@ pub enum Command {
     /// Read and write secrets in a key-value engine
     #[command(subcommand)]
     Kv(Kv),
-    /// List, restore and purge disabled mounts and deleted secrets
+    /// List, restore and purge disabled mounts, and deleted secrets, keys and configuration
     #[command(subcommand)]
     Trash(Trash),
-    /// Protect a mount, folder or secret from deletion, or list what is protected
+    /// List, compare and roll back the versions of policies, roles, groups and connections
+    #[command(subcommand)]
+    History(History),
+    /// Protect a mount, folder, secret, key, policy or role from deletion, or list what is protected
     Protect(Protect),
     /// Allow the deletion of a protected path again
     Unprotect(Unprotect),
@@ -118,6 +123,8 @@ pub enum Command {
     Status,
     /// Find what would hurt on a bad day, with the remedies (exit code 2: findings, 1: no answer)
     Doctor(Doctor),
+    /// Say whose a leaked credential is and what it has read and created, or end all that (needs sudo)
+    Leaked(Leaked),
     /// Print the log of a node, as it is written
     Monitor(Monitor),
     /// Write an archive with a node's state, metrics and log, and without secrets

@@ -4,10 +4,10 @@ use conclave_proto::wire::API_VERSION;
 use conclave_toolkit::failure::Failure;
 
 use crate::arguments::Command;
-use crate::command::{access, access_key, debug, identity, logout, monitor};
+use crate::command::{access, access_key, debug, identity, leak, logout, monitor};
 use crate::command::{
-    audit, auth, cluster, doctor, kv, lease, logical, login, operator, policy, print, protect, secrets,
-    status, token, trash, watch,
+    audit, auth, cluster, doctor, history, kv, lease, logical, login, operator, policy, print, protect,
+    secrets, status, token, trash, watch,
 };
 use crate::command::{pki, ssh};
 use crate::local::Local;
@@ -27,6 +27,7 @@ pub async fn run(command: Command, session: &Session, local: &Local) -> Result<R
             dev::run(dev, session.format).await
         }
         Command::Kv(kv) => kv::run(kv, session).await,
+        Command::History(args) => history::run(args, &session.client()?).await,
         Command::Trash(args) => trash::run(args, &session.client()?).await,
         Command::Protect(args) => protect::protect(args, &session.client()?).await,
         Command::Unprotect(args) => protect::unprotect(args, &session.client()?).await,
@@ -50,6 +51,7 @@ pub async fn run(command: Command, session: &Session, local: &Local) -> Result<R
         Command::Audit(audit) => audit::run(audit, session, local).await,
         Command::Status => status::run(&session.client()?).await,
         Command::Doctor(args) => doctor::run(args, &session.client()?).await,
+        Command::Leaked(args) => leak::run(args, &session.client()?).await,
         Command::Monitor(args) => monitor::run(args, &session.client()?).await,
         Command::Debug(args) => debug::run(args, &session.client()?, local.version).await,
         Command::Members => cluster::members(&session.client()?).await,

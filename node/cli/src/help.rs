@@ -33,9 +33,17 @@ kv report -older-than=90d secret/shop
 kv metadata get secret/shop/db
 kv metadata put -max-versions=20 -custom-metadata=owner=ann secret/shop/db
 kv metadata delete secret/shop/db
+leaked
+leaked -revoke AKIAIOSFODNN7EXAMPLE
 trash list secret/shop
 trash restore secret/shop/db
+trash restore transit/keys/orders
+history list auth/approle/role/shop
+history read -version=1 database/config/main
+history diff identity/group/name/devs
+history rollback -version=1 auth/approle/role/shop
 protect secret/shop
+protect sys/policies/acl/shop
 unprotect secret/shop
 import .env secret/shop/env
 import vault -from=https://old.example:8200 -from-token-file=old-token -dry-run
@@ -66,6 +74,9 @@ lease revoke -prefix database/creds/shop
 policy write shop shop.hcl
 policy write -dry-run shop shop.hcl
 policy read shop
+policy history shop
+policy diff -from=1 shop
+policy rollback -version=1 shop
 policy fmt shop.hcl
 policy explain -operation=update secret/data/shop/db
 access who secret/shop/db
@@ -96,11 +107,10 @@ path-help auth/approle/role/shop
 unwrap WRAPPING_TOKEN";
 
 /// Words that other tools have, and the command for them here. The names of our own subcommands need no row.
-const SYNONYMS: [(&str, &str); 11] = [
+const SYNONYMS: &[(&str, &str)] = &[
     ("backup", "operator snapshot save"),
     ("exec", "run"),
     ("health", "status"),
-    ("history", "kv metadata get"),
     ("logs", "monitor"),
     ("ls", "kv list"),
     ("nodes", "members"),

@@ -1,16 +1,19 @@
 //! `sys/doctor`: finds what in the replicated state would hurt on a bad day. The server adds what only its nodes know.
 
-use std::collections::BTreeSet;
+mod references;
 
-use conclave_access::policy::{name, store};
+use std::collections::BTreeMap;
+
+use conclave_access::policy::{Caller, Right};
 use conclave_access::review::Review;
 use conclave_access::review::principal::{Principal, PrincipalKind};
-use conclave_kernel::backend::Engines;
+use conclave_access::rights::PathProperties;
+use conclave_kernel::backend::RecordTypes;
 use conclave_kernel::failing::{self, Work};
 pub use conclave_kernel::finding::{Finding, shown};
 use conclave_kernel::hold::Hold;
 pub use conclave_kernel::shell::quoted;
-use conclave_kernel::{Context, Error};
+use conclave_kernel::{Context, Error, MountTable, Operation};
 
 use crate::backup_schedule::{CONFIGURED, Schedule, Schedules, status};
 
@@ -25,14 +28,62 @@ const BACKUP_GRACE_MS: u64 = 600_000;
 /// Examples in one finding.
 const NAMED_MAX: usize = 5;
 
+/// Who asks, and what only the server knows.
+pub struct Examiner<'a> {
+    pub types: RecordTypes,
+    pub review: Review<'a>,
+    pub caller: &'a Caller,
+    pub place_of: fn(&Context<'_>, Operation, &str, &MountTable, &Caller) -> PathProperties,
+    pub may_name_secret: fn(&Context<'_>, &Caller, &MountTable, &str) -> bool,
+}
+
+impl Examiner<'_> {
+    /// Whether the caller may read or list what is at a path.
+    fn may_name(&self, ctx: &Context<'_>, path: &str) -> bool {
+        let mounts = self.review.mounts;
+        if mounts.resolve(path).is_some_and(|(mount, rest)| mount.is_kv() && rest.starts_with("metadata/")) {
+            return (self.may_name_secret)(ctx, self.caller, mounts, path);
+        }
+        let folder = path.trim_end_matches(|sign| sign != '/');
+        // An object with both a name and an ID is listed elsewhere too.
+        let other = folder.replace("/id/", "/name/").replace("/issuer/", "/issuers/");
+        self.could(ctx, Operation::Read, path)
+            || [folder, other.as_str()].iter().any(|list| self.could(ctx, Operation::List, list))
+    }
+
+    fn could(&self, ctx: &Context<'_>, operation: Operation, path: &str) -> bool {
+        let place = (self.place_of)(ctx, operation, path, self.review.mounts, self.caller);
+        self.review.acl.could(&Right::new(operation, path).with_sudo(place.root_protected))
+    }
+
+    /// Those about objects that the caller may not list are counted under their codes: a scheduled job must still fail.
+    fn of_engines(&self, ctx: &Context<'_>) -> Result<Vec<Finding>, Error> {
+        let (mut shown, mut hidden) = (Vec::new(), BTreeMap::<String, usize>::new());
+        for mount in self.review.mounts.iter() {
+            let Ok(engine) = self.types.engines.of(mount) else { continue };
+            for finding in engine.findings(ctx, self.review.mounts, mount)? {
+                let is_shown = match finding.objects.as_slice() {
+                    [] => self.may_name(ctx, mount.path()),
+                    objects => objects.iter().all(|path| self.may_name(ctx, path)),
+                };
+                if is_shown { shown.push(finding) } else { *hidden.entry(finding.code).or_default() += 1 }
+            }
+        }
+        shown.extend(hidden.iter().map(|(code, count)| {
+            let problem = format!("Findings about objects that this token may not list: {count}");
+            Finding::new(code, problem, "Ask again with a token that may")
+        }));
+        Ok(shown)
+    }
+}
+
 /// `configured`: the backup schedule of the node's configuration.
 pub fn examine(
     ctx: &Context<'_>,
-    engines: Engines,
-    review: Review<'_>,
+    examiner: &Examiner<'_>,
     configured: Option<&Schedule>,
 ) -> Result<Vec<Finding>, Error> {
-    let mut findings = backups(ctx, configured)?;
+    let (review, mut findings) = (examiner.review, backups(ctx, configured)?);
     if Hold::load(ctx.view, ctx.barrier)?.is_some() {
         let problem = "The cluster is held: rotations, revocations or backups wait";
         let finding = Finding::new("hold", problem, "If no other cluster does this work, activate this one");
@@ -53,15 +104,11 @@ pub fn examine(
         let finding = Finding::new("failing", problem, "List them, and repair the connections that they use");
         findings.push(finding.with_command("conclave lease failing"));
     }
-    for mount in review.mounts.iter() {
-        if let Ok(engine) = engines.of(mount) {
-            findings.extend(engine.findings(ctx, review.mounts, mount)?);
-        }
-    }
-    let policies = store::names(ctx.view, ctx.barrier, ctx.now_ms)?.into_iter().collect();
+    findings.extend(examiner.of_engines(ctx)?);
+    findings.extend(examiner.missing_targets(ctx)?);
     let mut access = AccessFindings::default();
     let hidden = review.each_principal(ctx, &PrincipalKind::ALL, &mut |principal| {
-        access.examine(&principal, &policies, ctx.now_ms);
+        access.examine(&principal, ctx.now_ms);
         Ok(())
     })?;
     findings.extend(access.into_findings());
@@ -109,11 +156,10 @@ struct AccessFindings {
     root_tokens: Examples,
     ending_tokens: Examples,
     ending_certificates: Examples,
-    missing_policies: Examples,
 }
 
 impl AccessFindings {
-    fn examine(&mut self, principal: &Principal, policies: &BTreeSet<String>, now_ms: u64) {
+    fn examine(&mut self, principal: &Principal, now_ms: u64) {
         let Principal { name, mount, .. } = principal;
         if let Some((token, holder)) = &principal.token {
             if token.entry.is_root() {
@@ -139,11 +185,6 @@ impl AccessFindings {
                 format!("conclave write {} certificate=@FILE", quoted(&format!("{mount}certs/{name}")));
             self.ending_certificates.add(format!("{} at {}", who(), shown(end_ms)), command);
         }
-        let exists = |policy: &str| name::normalised(policy).is_ok_and(|policy| policies.contains(&policy));
-        for policy in principal.own_policies.iter().filter(|policy| !exists(policy)) {
-            let command = format!("conclave policy write {} FILE", quoted(policy));
-            self.missing_policies.add(format!("{policy} (by {})", who()), command);
-        }
     }
 
     fn into_findings(self) -> impl Iterator<Item = Finding> {
@@ -164,11 +205,6 @@ impl AccessFindings {
                 "The certificates that these roles trust expire within 14 days",
                 "Give each role a new certificate",
             ),
-            self.missing_policies.into_finding(
-                "missing-policy",
-                "Policies are named that do not exist",
-                "Correct the name where it is used, or write the policy, which then applies at once",
-            ),
         ]
         .into_iter()
         .flatten()
@@ -181,26 +217,27 @@ struct Examples {
     named: Vec<String>,
     commands: Vec<String>,
     count: usize,
+    /// Further cases, which the caller may not list.
+    hidden: usize,
 }
 
 impl Examples {
-    fn add(&mut self, case: String, command: String) {
+    fn add(&mut self, case: String, command: impl Into<Option<String>>) {
         self.count += 1;
         if self.named.len() < NAMED_MAX {
             self.named.push(case);
-            if !self.commands.contains(&command) {
+            if let Some(command) = command.into().filter(|command| !self.commands.contains(command)) {
                 self.commands.push(command);
             }
         }
     }
 
-    fn into_finding(self, code: &str, problem: &str, remedy: &str) -> Option<Finding> {
-        let more = match self.count - self.named.len() {
-            0 => String::new(),
-            more => format!(", and {more} more"),
-        };
-        let finding = Finding::new(code, format!("{problem}: {}{more}", self.named.join(", ")), remedy);
-        (self.count > 0).then_some(Finding { commands: self.commands, ..finding })
+    fn into_finding(mut self, code: &str, problem: &str, remedy: &str) -> Option<Finding> {
+        let more = self.count - self.named.len();
+        self.named.extend((more > 0).then(|| format!("and {more} more")));
+        self.named.extend((self.hidden > 0).then(|| format!("{} that this token may not list", self.hidden)));
+        let finding = Finding::new(code, format!("{problem}: {}", self.named.join(", ")), remedy);
+        (!self.named.is_empty()).then_some(Finding { commands: self.commands, ..finding })
     }
 }
 

@@ -159,7 +159,7 @@ async fn each_finding_about_the_state_goes_when_its_remedy_is_typed() {
     let policy = folder.join("policy.hcl");
     fs::write(&policy, documented).unwrap();
     let missing = admin.cure("missing-policy", &policy).await;
-    assert!(missing["problem"].as_str().unwrap().contains("raeder (by role shop at auth/approle/)"));
+    assert!(missing["problem"].as_str().unwrap().contains("raeder (by auth/approle/role/shop)"));
 
     let [expired, _] = write_certificate(folder, "old", 2020);
     admin.run(&format!("conclave write auth/cert/certs/web certificate=@{expired}"), 0);

@@ -397,6 +397,45 @@ def a_secrets_denial_holds_at_its_replicas() -> None:
         caller.is_refused("GET", f"{mount}/data/replicated")
 
 
+def log_in(name: str, mount: str) -> str:
+    api("POST", f"auth/{mount}/users/{name}", {"password": "correct-horse", "policies": ["iam-bound"] if name == "lee" else []})
+    return str(request(LEADER, "POST", f"/v1/auth/{mount}/login/{name}", {"password": "correct-horse"}).json["auth"]["client_token"])
+
+
+def principals_are_bound_to_their_holders() -> None:
+    def reads(token: str) -> bool:
+        return bool(request(FOLLOWERS[0], "GET", "/v1/secret/data/bound", token=token).status == 200)
+
+    put("bound")
+    api("POST", "sys/auth/staff", {"type": "userpass"})
+    api("PUT", "sys/policies/acl/iam-bound", {"policy": EVERYTHING})
+    intern, by_condition = Caller(EVERYTHING), Caller(EVERYTHING)
+    policy = document(statement("Allow", "GetSecretValue", Principal={"AWS": f"{PRINCIPAL}user/staff/kim"}),
+                      statement("Deny", "GetSecretValue", Principal={"AWS": [intern.arn, f"{PRINCIPAL}user/staff/lee"]}),
+                      statement("Deny", "GetSecretValue", Principal="*", Condition={"StringEquals": {"aws:username": by_condition.name}}))
+    ROOT.put_resource_policy(SecretId="bound", ResourcePolicy=policy)
+    check(reads(log_in("kim", "staff")), "the first holder may come after the policy")
+    api("POST", "identity/offboard/kim")
+    ROOT.put_resource_policy(SecretId="bound", ResourcePolicy=policy + " ")
+    successor = log_in("kim", "staff")
+    check(not reads(successor), "a successor inherits nothing, even if the policy was edited in between")
+    check("user/staff/kim (by secret/metadata/bound)" in json.dumps(api("GET", "sys/doctor")), "doctor names it")
+    ROOT.put_resource_policy(SecretId="bound", ResourcePolicy=policy + "  ")
+    check(reads(successor), "written again, it means the new holder")
+
+    for caller in (intern, by_condition):
+        entity = api("GET", f"identity/entity/name/{caller.name}")["id"]
+        api("POST", f"identity/entity/id/{entity}", {"name": f"{caller.name}-renamed"})
+    api("POST", "sys/remount", {"from": "auth/staff", "to": "auth/people"})
+    api("PUT", "sys/policies/acl/a-denial", {"policy": document(statement("Deny", "*", f"{ARN}bound-*"))})
+    warnings = request(LEADER, "POST", "/v1/sys/config/cloud-apis", {"aws_account_id": "999999999999"}).json["warnings"]
+    check("(Deny) of the policy a-denial no longer matches" in warnings[0], f"{warnings}")
+    tokens = [intern.token, by_condition.token, log_in("lee", "people"), log_in("kim", "people")]
+    equal([reads(token) for token in tokens], [False, False, False, True], "after renames, a move and a new account")
+    check("missing-resource" in json.dumps(api("GET", "sys/doctor")), "doctor names the ARNs of the old account")
+    api("POST", "sys/config/cloud-apis", {"aws_account_id": "123456789012"})
+
+
 def mistakes_are_explained() -> None:
     put("MySecret")
     put("db-backup")
@@ -440,3 +479,4 @@ a_secrets_denial_holds_at_its_replicas()
 vaults_api_serves_no_clouds_operation()
 a_read_gets_one_verdict()
 a_creation_gets_one_verdict()
+principals_are_bound_to_their_holders()

@@ -4,22 +4,25 @@
 //! response: the node stopped, or the client had disconnected.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::hashes::LogSalts;
 use super::paths::Paths;
-use super::query::{Query, time_text};
-use super::record::{Auth, Record, Subject, is_created, quick_path};
+use super::query::{Issuing, Query, time_text};
+use super::record::{Record, Subject, is_created, quick_path};
+use super::spelling::{marks, named_object};
 
 /// Records that are kept for each row of the answer: two for a request, and some to spare.
 const RECORDS_PER_ROW: usize = 4;
 
 /// A search that is under way.
-pub struct Findings<'q> {
+pub(super) struct Findings<'q> {
     query: &'q Query,
     paths: Paths,
+    salts: LogSalts,
     /// The newest records by their time, request ID, and whether they are responses. Both records of a request are kept until the
     /// end, since they may be in different files.
     records: BTreeMap<(i64, String, bool), Row>,
@@ -37,6 +40,9 @@ pub struct Found {
     truncated: bool,
     /// Lines that are not audit records.
     pub invalid_lines: u64,
+    /// The devices whose hashes the rows have.
+    #[serde(default)]
+    pub devices: BTreeSet<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -47,6 +53,7 @@ struct Row {
     access: Access,
     operation: String,
     from: String,
+    accessor_hash: Option<String>,
     /// `None`: the record was written before the request was answered.
     result: Option<String>,
 }
@@ -57,24 +64,41 @@ struct Access {
     version: Option<u64>,
     who: String,
     entity_id: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    advice: Option<String>,
+    /// `read`, `created` or `wrote`, if the query asks for it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    effect: Option<String>,
 }
 
-#[derive(Clone, Copy, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 struct Tally {
     count: u64,
     first_ns: i64,
     last_ns: i64,
+    /// If all these requests were made with one token.
+    accessor_hash: Option<String>,
 }
 
 impl<'q> Findings<'q> {
-    pub fn new(query: &'q Query) -> Self {
+    pub fn new(query: &'q Query, salts: LogSalts) -> Self {
         let (records, tallies) = Default::default();
-        Self { query, paths: Paths::of(&query.paths), records, tallies, truncated: false, invalid_lines: 0 }
+        Self {
+            query,
+            paths: Paths::of(&query.paths),
+            salts,
+            records,
+            tallies,
+            truncated: false,
+            invalid_lines: 0,
+        }
     }
 
     /// Looks at one line of the log that the caller has numbered `log`.
     pub fn add(&mut self, log: usize, line: &[u8]) {
-        if quick_path(line).is_some_and(|path| !self.paths.may_select(path)) {
+        self.salts.learn(log, line);
+        let may_be_object = |path| !self.query.objects.is_empty() && named_object(path).is_some();
+        if quick_path(line).is_some_and(|path| !self.paths.may_select(path) && !may_be_object(path)) {
             return;
         }
         let Some(record) = Record::parse(line) else {
@@ -86,18 +110,30 @@ impl<'q> Findings<'q> {
             return;
         }
         let subject = record.subject(query.unversioned.contains(&*record.request.mount_accessor));
-        let mut paths = self.selected_paths(&record, &subject);
+        let mut paths = self.selected_paths(log, &record, &subject);
         if paths.is_empty() || !self.has_operation(&record, &subject) {
+            return;
+        }
+        let advice = record.advice(&query.issuing).filter(|_| record.has_succeeded());
+        let reads = subject.reads || advice.is_some();
+        let effect = query.by_effect.then(|| self.effect(&record, reads)).flatten();
+        if (query.reads && !reads) || (query.by_effect && effect.is_none()) {
             return;
         }
         let version = (subject.has_versions && record.has_succeeded()).then(|| record.version()).flatten();
         if version.zip(query.versions.get(&*subject.path)).is_some_and(|(one, all)| !all.contains(&one)) {
             return;
         }
-        let access =
-            |path| Access { path, version, who: record.auth.who(), entity_id: record.auth.entity_id.clone() };
+        let access = |path| Access {
+            path,
+            version,
+            who: record.auth.who(),
+            entity_id: record.auth.entity_id.clone(),
+            advice: advice.filter(|_| query.summary).map(str::to_owned),
+            effect: effect.map(str::to_owned),
+        };
         if query.summary {
-            paths.drain(..).for_each(|path| self.count(log, access(path), record.time_ns));
+            paths.drain(..).for_each(|path| self.count(log, access(path), &record));
         } else {
             self.keep(&record, access(record.request.path.to_string()));
         }
@@ -110,21 +146,41 @@ impl<'q> Findings<'q> {
             && query.since_ns.is_none_or(|since_ns| record.time_ns >= since_ns)
             && (!query.refused || record.error.is_some())
             && (!query.reads || record.has_succeeded())
-            && self.is_by(&record.auth)
+            && self.is_by(record)
     }
 
-    fn is_by(&self, auth: &Auth<'_>) -> bool {
+    fn effect(&self, record: &Record<'_>, reads: bool) -> Option<&'static str> {
+        let creates = |issuing: &Issuing| issuing.advice.is_none() && record.issues(issuing);
+        match &*record.request.operation {
+            _ if !record.has_succeeded() => None,
+            _ if record.is_login() || self.query.issuing.iter().any(creates) => Some("created"),
+            _ if reads => Some("read"),
+            "read" | "list" | "scan" => None,
+            _ => Some("wrote"),
+        }
+    }
+
+    fn is_by(&self, Record { auth, request, .. }: &Record<'_>) -> bool {
         let Query { by, entity_ids, tokens, .. } = self.query;
         by.as_ref().is_none_or(|name| auth.is_named(name))
             || auth.entity_id.as_ref().is_some_and(|id| entity_ids.contains(id))
             || tokens.contains(&*auth.client_token)
+            || tokens.contains(&*auth.accessor)
+            // Attempts with a token that has ended.
+            || (auth.client_token.is_empty() && tokens.contains(&*request.client_token))
     }
 
     /// The paths by which a summary names a request; none: it is not selected.
-    fn selected_paths(&self, record: &Record<'_>, subject: &Subject<'_>) -> Vec<String> {
+    fn selected_paths(&self, log: usize, record: &Record<'_>, subject: &Subject<'_>) -> Vec<String> {
         let within = if subject.is_recursive { self.paths.within(&subject.path) } else { Vec::new() };
+        let objects = &self.query.objects;
+        let is_marked = || {
+            let salt = self.salts.get(log).filter(|_| !objects.is_empty());
+            salt.is_some_and(|salt| marks(&salt, record).0.iter().any(|mark| objects.contains(mark)))
+        };
+        let is_object = || !record.is_of_kv() && (self.paths.selects_object(&subject.path) || is_marked());
         if within.is_empty()
-            && (self.paths.selects(&subject.path) || self.paths.selects(&record.request.path))
+            && (self.paths.selects(&subject.path) || self.paths.selects(&record.request.path) || is_object())
         {
             return vec![subject.path.to_string()];
         }
@@ -138,7 +194,7 @@ impl<'q> Findings<'q> {
             "read" => done == "read" || subject.reads,
             _ => done == wanted,
         };
-        (subject.reads || !self.query.reads) && self.query.operation.as_deref().is_none_or(is_it)
+        self.query.operation.as_deref().is_none_or(is_it)
     }
 
     fn keep(&mut self, record: &Record<'_>, access: Access) {
@@ -150,6 +206,7 @@ impl<'q> Findings<'q> {
             access,
             operation: request.operation.to_string(),
             from: request.remote_address.to_string(),
+            accessor_hash: accessor_hash(record),
             result: record.is_response().then(|| record.error.clone().unwrap_or_else(|| "done".to_owned())),
         };
         self.records.insert((row.time_ns, row.id.clone(), row.result.is_some()), row);
@@ -159,11 +216,16 @@ impl<'q> Findings<'q> {
         }
     }
 
-    fn count(&mut self, log: usize, access: Access, time_ns: i64) {
+    fn count(&mut self, log: usize, access: Access, record: &Record<'_>) {
         let tallies = self.tallies.entry(log).or_default();
-        let one = Tally { count: 1, first_ns: time_ns, last_ns: time_ns };
+        let one = Tally {
+            count: 1,
+            first_ns: record.time_ns,
+            last_ns: record.time_ns,
+            accessor_hash: accessor_hash(record),
+        };
         if let Some(tally) = tallies.get_mut(&access) {
-            *tally = tally.plus(one);
+            *tally = tally.plus(&one);
         } else if tallies.len() < self.query.limit {
             tallies.insert(access, one);
         } else {
@@ -179,35 +241,46 @@ impl<'q> Findings<'q> {
         let rows = self.records.into_values();
         let requests = rows.filter(|row| row.result.is_some() || !answered.contains(&request(row))).collect();
         let summary = combined(self.tallies.into_values().flatten(), Tally::with_other_device);
-        Found { requests, summary, truncated: self.truncated, invalid_lines: self.invalid_lines }
+        let devices = self.salts.into_devices().collect();
+        Found { requests, summary, devices, truncated: self.truncated, invalid_lines: self.invalid_lines }
             .cut(self.query.limit)
     }
 }
 
+fn accessor_hash(record: &Record<'_>) -> Option<String> {
+    Some(record.auth.accessor.to_string()).filter(|hash| !hash.is_empty())
+}
+
 impl Tally {
-    fn plus(self, other: Self) -> Self {
+    fn plus(&self, other: &Self) -> Self {
         Self {
             count: self.count + other.count,
             first_ns: self.first_ns.min(other.first_ns),
             last_ns: self.last_ns.max(other.last_ns),
+            accessor_hash: self.accessor_hash.clone().filter(|_| self.accessor_hash == other.accessor_hash),
         }
     }
 
     /// Devices that were enabled at the same time have counted the same requests.
-    fn with_other_device(self, other: Self) -> Self {
+    fn with_other_device(&self, other: &Self) -> Self {
         let overlaps = self.first_ns <= other.last_ns && other.first_ns <= self.last_ns;
         let both = self.plus(other);
-        if overlaps { Self { count: self.count.max(other.count), ..both } } else { both }
+        let fuller = if self.count < other.count { other } else { self };
+        if overlaps {
+            Self { count: fuller.count, accessor_hash: fuller.accessor_hash.clone(), ..both }
+        } else {
+            both
+        }
     }
 }
 
 fn combined(
     all: impl Iterator<Item = (Access, Tally)>,
-    combine: fn(Tally, Tally) -> Tally,
+    combine: fn(&Tally, &Tally) -> Tally,
 ) -> Vec<(Access, Tally)> {
-    let mut tallies = BTreeMap::new();
+    let mut tallies = BTreeMap::<Access, Tally>::new();
     for (access, tally) in all {
-        tallies.entry(access).and_modify(|known| *known = combine(*known, tally)).or_insert(tally);
+        tallies.entry(access).and_modify(|known| *known = combine(known, &tally)).or_insert(tally);
     }
     tallies.into_iter().collect()
 }
@@ -220,6 +293,7 @@ impl Found {
         self.requests.sort_by_key(|row| row.time_ns);
         self.summary = combined(self.summary.into_iter().chain(other.summary), Tally::plus);
         self.truncated |= other.truncated;
+        self.devices.extend(other.devices);
         self.cut(limit)
     }
 
@@ -243,18 +317,19 @@ impl Found {
             row
         };
         let mut rows = Vec::new();
-        for Row { time_ns, id, node, access, operation, from, result } in self.requests {
+        for Row { time_ns, id, node, access, operation, from, accessor_hash, result } in self.requests {
             let mut row = shown(access);
             (row["time"], row["node"], row["request_id"]) =
                 (time_text(time_ns).into(), node.into(), id.into());
             (row["operation"], row["from"]) = (operation.into(), from.into());
+            row["accessor_hash"] = accessor_hash.into();
             row["result"] = result.as_deref().unwrap_or("no answer").into();
             rows.push(row);
         }
-        for (access, Tally { count, first_ns, last_ns }) in self.summary {
+        for (access, Tally { count, first_ns, last_ns, accessor_hash }) in self.summary {
             let mut row = shown(access);
             (row["first"], row["last"]) = (time_text(first_ns).into(), time_text(last_ns).into());
-            row["count"] = count.into();
+            (row["count"], row["accessor_hash"]) = (count.into(), accessor_hash.into());
             rows.push(row);
         }
         let mut data = json!({ "truncated": self.truncated, "entity_ids": query.entity_ids });

@@ -6,6 +6,7 @@ use std::io::{self, Read};
 use serde_json::{Map, Value};
 
 use super::findings::Findings;
+use super::hashes::LogSalts;
 use super::identities::Identities;
 use super::query::Query;
 use crate::lines::Lines;
@@ -23,17 +24,20 @@ pub fn run(files: &[String], request: &Value) -> Result<Value, String> {
     let is_pipe =
         |name: &String| name == STANDARD_INPUT || fs::metadata(name).is_ok_and(|status| !status.is_file());
     let can_follow = !files.iter().any(is_pipe);
+    let mut is_known = None;
     if let Some(name) = query.by.clone().filter(|_| can_follow) {
         let mut identities = Identities::default();
         each_line(files, identities.learner(&name))?;
+        is_known = Some(identities.is_known);
         identities.widen(&mut query);
     }
-    let mut findings = Findings::new(&query);
+    let mut findings = Findings::new(&query, LogSalts::default());
     each_line(files, |line| findings.add(0, line))?;
     let found = findings.end();
     let invalid_lines = found.invalid_lines;
     let mut data = found.into_json(&query, |_| None);
     (data["invalid_lines"], data["followed"]) = (invalid_lines.into(), can_follow.into());
+    data["by_known"] = is_known.into();
     Ok(data)
 }
 

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
+use super::spelling::{canonical, whole};
+
 /// The path segments between a versioned mount and the path of a secret.
 pub(super) const FOLDERS: [&str; 12] = [
     "data",
@@ -29,7 +31,10 @@ impl Paths {
     /// No pattern selects all paths.
     pub(super) fn of(patterns: &[String]) -> Self {
         let mut paths = Self::default();
-        for pattern in patterns.iter().map(|pattern| pattern.trim_start_matches('/')) {
+        let typed = patterns.iter().map(|pattern| pattern.trim_start_matches('/'));
+        let spellings: BTreeSet<_> =
+            typed.flat_map(|pattern| [pattern.to_owned(), canonical(pattern)]).collect();
+        for pattern in spellings.iter().map(String::as_str) {
             match pattern.strip_suffix('*').or_else(|| pattern.ends_with('/').then_some(pattern)) {
                 Some(prefix) => paths.prefixes.push(prefix.to_owned()),
                 None => _ = paths.exact.insert(pattern.to_owned()),
@@ -47,6 +52,12 @@ impl Paths {
                 .any(|prefix| path.starts_with(prefix) || path == prefix.trim_end_matches('/'))
     }
 
+    /// As [`Paths::selects`], for any spelling of an object that is no secret, and for its parts.
+    pub(super) fn selects_object(&self, path: &str) -> bool {
+        let path = canonical(path);
+        self.selects(&path) || whole(&path).is_some_and(|object| self.exact.contains(object))
+    }
+
     /// Whether a request to this path of the API can be selected, whatever its mount is.
     pub(super) fn may_select(&self, path: &str) -> bool {
         let without_folder = |(slash, _)| {
@@ -54,7 +65,10 @@ impl Paths {
             let below = below.split_once('/').filter(|(folder, _)| FOLDERS.contains(folder));
             below.is_some_and(|(_, rest)| self.selects(&[mount, rest].concat()))
         };
-        path.starts_with("sys/") || self.selects(path) || path.match_indices('/').any(without_folder)
+        path.starts_with("sys/")
+            || self.selects(path)
+            || self.selects_object(path)
+            || path.match_indices('/').any(without_folder)
     }
 
     /// What is selected of all that is at and below `path`: single secrets, and folders with their slash.

@@ -26,10 +26,28 @@ pub struct Query {
     pub limit: usize,
     /// The entities that `by` stands for.
     pub entity_ids: BTreeSet<String>,
-    /// The hashes of tokens that descend from those of `by`, and have none of these entities.
+    /// The hashes of the tokens, or of their accessors, that descend from `by` and have none of these entities.
     pub tokens: BTreeSet<String>,
     /// The accessors of key/value mounts without versions, in which `data/` is a folder like any other.
     pub unversioned: BTreeSet<String>,
+    /// The marks of the objects that `paths` name, by all their names and IDs.
+    pub objects: BTreeSet<String>,
+    pub issuing: Vec<Issuing>,
+    /// A summary has only the requests that read, created or wrote something, and says which.
+    pub by_effect: bool,
+}
+
+/// Requests that hand out credentials of one type.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct Issuing {
+    /// Empty: `pattern` is of a whole path.
+    pub mount_type: String,
+    pub is_read: bool,
+    pub pattern: String,
+    /// They have no record, so the lack of one does not show that they have ended.
+    pub is_dependent: bool,
+    /// What to do about one in the wrong hands, if the cluster cannot end it.
+    pub advice: Option<String>,
 }
 
 impl Query {
@@ -50,7 +68,7 @@ impl Query {
         let by = fields::text(request, "by")?;
         // An unset variable in a script must not look like a person who did nothing.
         if by.as_ref().is_some_and(String::is_empty) {
-            return Err(Error::invalid("by is empty: name a user, a role or an entity"));
+            return Err(Error::invalid("by is empty: name a user, a role, an entity or a credential"));
         }
         let operation = fields::text(request, "operation")?;
         if operation.as_deref().is_some_and(|operation| !OPERATIONS.contains(&operation)) {

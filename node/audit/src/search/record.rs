@@ -3,19 +3,31 @@
 use std::borrow::Cow;
 use std::sync::LazyLock;
 
-use conclave_core::audit::{RETENTION, members};
+use conclave_access::token::live::ACCESS_KEY_PREFIX;
+use conclave_core::audit::{RETENTION, Salt, members};
+use conclave_kernel::backend::endpoint;
 use memchr::memmem::Finder;
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::hashes::hashed;
 use super::paths::FOLDERS;
-use super::query::nanoseconds;
+use super::query::{Issuing, nanoseconds};
 
 /// Routes that have the path of a secret behind them: those that copy its values, and others.
 const COPYING_ROUTES: [&str; 3] = ["sys/secrets/copy/", "sys/secrets/move/", RESTORING_ROUTE];
 const RESTORING_ROUTE: &str = "sys/storage/raft/snapshot-part/";
-const OTHER_ROUTES: [&str; 4] =
-    ["sys/secrets/diff/", "sys/trash/restore/", "sys/trash/purge/", "sys/protected/"];
+const OTHER_ROUTES: [&str; 7] = [
+    "sys/secrets/diff/",
+    "sys/trash/restore/",
+    "sys/trash/purge/",
+    "sys/protected/",
+    "sys/history/versions/",
+    "sys/history/diff/",
+    "sys/history/rollback/",
+];
+/// It copies a secret's values, though it writes to its metadata.
+const REPLICATING_ACTION: &str = "secretsmanager:ReplicateSecretToRegions";
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -34,6 +46,8 @@ pub(super) struct Record<'l> {
     pub request: Request<'l>,
     pub error: Option<String>,
     status: Option<u16>,
+    /// Of a request to a cloud's API.
+    secret_version: Option<u64>,
 }
 
 #[derive(Default, Deserialize)]
@@ -42,10 +56,16 @@ pub(super) struct Auth<'l> {
     /// A keyed hash.
     #[serde(borrow)]
     pub client_token: Cow<'l, str>,
+    /// A keyed hash. Batch tokens have none.
+    #[serde(borrow)]
+    pub accessor: Cow<'l, str>,
+    #[serde(borrow)]
+    pub token_type: Cow<'l, str>,
+    pub token_ttl: i64,
     #[serde(borrow)]
     pub display_name: Cow<'l, str>,
     pub entity_id: Option<String>,
-    metadata: Value,
+    pub metadata: Value,
 }
 
 #[derive(Default, Deserialize)]
@@ -60,11 +80,16 @@ pub(super) struct Request<'l> {
     #[serde(borrow)]
     pub remote_address: Cow<'l, str>,
     #[serde(borrow)]
-    mount_point: Cow<'l, str>,
+    pub mount_point: Cow<'l, str>,
     #[serde(borrow)]
-    mount_type: Cow<'l, str>,
+    pub mount_type: Cow<'l, str>,
     #[serde(borrow)]
     pub mount_accessor: Cow<'l, str>,
+    /// A keyed hash, also of a token that is not valid.
+    #[serde(borrow)]
+    pub client_token: Cow<'l, str>,
+    #[serde(borrow)]
+    action: Cow<'l, str>,
 }
 
 /// What a request is about.
@@ -111,9 +136,36 @@ impl<'l> Record<'l> {
         self.is_response() && self.error.is_none() && self.status.is_none_or(|status| status < 300)
     }
 
+    pub(super) fn is_of_kv(&self) -> bool {
+        matches!(&*self.request.mount_type, "kv" | "generic")
+    }
+
+    /// Whether it is the response to a login. That names the new token as its caller, which the request did not have.
+    pub(super) fn is_login(&self) -> bool {
+        self.request.path.starts_with("auth/")
+            && !self.auth.client_token.is_empty()
+            && self.auth.client_token != self.request.client_token
+    }
+
+    pub(super) fn issues(&self, issuing: &Issuing) -> bool {
+        let Request { path, operation, mount_point, mount_type, .. } = &self.request;
+        let operations: &[&str] = if issuing.is_read { &["read"] } else { &["create", "update"] };
+        let below = match issuing.mount_type.as_str() {
+            "" => Some(&**path),
+            wanted => path.strip_prefix(&**mount_point).filter(|_| mount_type == wanted),
+        };
+        operations.contains(&&**operation)
+            && below.is_some_and(|below| endpoint::capture(&issuing.pattern, below).is_some())
+    }
+
+    /// What to do about the credential that it has handed out, if the cluster cannot end that.
+    pub(super) fn advice<'i>(&self, issuing: &'i [Issuing]) -> Option<&'i str> {
+        issuing.iter().find_map(|issuing| issuing.advice.as_deref().filter(|_| self.issues(issuing)))
+    }
+
     /// `is_unversioned`: the mount is known to keep no versions.
     pub(super) fn subject(&self, is_unversioned: bool) -> Subject<'_> {
-        let Request { path, operation, mount_point, mount_type, .. } = &self.request;
+        let Request { path, operation, mount_point, action, .. } = &self.request;
         let plain = |path, reads| Subject {
             path: Cow::Borrowed(path),
             is_recursive: false,
@@ -135,15 +187,15 @@ impl<'l> Record<'l> {
         if let Some(secret) = OTHER_ROUTES.iter().find_map(|route| path.strip_prefix(route)) {
             return plain(secret, false);
         }
-        let is_kv = mount_type == "kv" || mount_type == "generic";
+        let is_kv = self.is_of_kv();
         let reads = is_kv && operation == "read";
         let below = path.strip_prefix(&**mount_point).filter(|_| !is_unversioned).unwrap_or_default();
         match below.split_once('/').filter(|(folder, _)| FOLDERS.contains(folder)) {
             Some((folder, rest)) => Subject {
                 path: format!("{mount_point}{rest}").into(),
                 is_recursive: false,
-                reads: reads && folder == "data",
-                has_versions: is_kv && folder == "data",
+                reads: (reads && folder == "data") || action == REPLICATING_ACTION,
+                has_versions: (is_kv && folder == "data") || self.secret_version.is_some(),
             },
             None => plain(path, reads && below != "config"),
         }
@@ -155,7 +207,7 @@ impl<'l> Record<'l> {
             "read" => &["response", "data", "metadata", "version"],
             _ => &["response", "data", "version"],
         };
-        serde_json::from_slice(self.member(names)?).ok()
+        self.secret_version.or_else(|| serde_json::from_slice(self.member(names)?).ok())
     }
 
     /// The token that the response hands out.
@@ -163,7 +215,22 @@ impl<'l> Record<'l> {
         serde_json::from_slice(self.member(&["response", "auth"])?).ok()
     }
 
-    fn member(&self, names: &[&str]) -> Option<&'l [u8]> {
+    /// The hashes of those members of an object that are texts, and not empty.
+    pub(super) fn hashes<const N: usize>(
+        &self,
+        salt: &Salt,
+        object: &[&str],
+        names: [&str; N],
+    ) -> Vec<String> {
+        let Some(object) = self.member(object) else { return Vec::new() };
+        let texts = members(object, names)
+            .into_iter()
+            .filter_map(|json| serde_json::from_slice::<String>(json?).ok());
+        let of_nothing = salt.hash("");
+        texts.map(|text| hashed(salt, &text)).filter(|hash| *hash != of_nothing).collect()
+    }
+
+    pub(super) fn member(&self, names: &[&str]) -> Option<&'l [u8]> {
         names.iter().try_fold(self.line, |object, name| members(object, [name])[0])
     }
 }
@@ -185,6 +252,9 @@ impl Auth<'_> {
         let mut names = [&*self.display_name].into_iter().chain(self.entity_id.as_deref()).chain(metadata);
         // A display name begins with the name of the mount.
         names.any(|known| known == name || known.split_once('-').is_some_and(|(_, own)| own == name))
+            || self.display_name.strip_prefix(ACCESS_KEY_PREFIX) == Some(name)
+            || self.accessor == name
+            || self.client_token == name
     }
 }
 

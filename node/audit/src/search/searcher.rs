@@ -10,7 +10,9 @@ use tokio::time::{Instant, timeout_at};
 
 use super::findings::Findings;
 use super::folder::Folder;
+use super::hashes::{LogSalts, SaltSource};
 use super::identities::Identities;
+use super::provenance::{Leads, Pass};
 use super::query::Query;
 
 #[derive(Default)]
@@ -23,9 +25,15 @@ impl Searcher {
     ///
     /// # Errors
     /// The reason why there was no search.
-    pub async fn requests(&self, folder: Folder, query: Query, time: Duration) -> Result<Value, String> {
+    pub async fn requests(
+        &self,
+        folder: Folder,
+        salts: SaltSource,
+        query: Query,
+        time: Duration,
+    ) -> Result<Value, String> {
         self.run(time, move |must_stop| {
-            let mut findings = Findings::new(&query);
+            let mut findings = Findings::new(&query, LogSalts::new(salts));
             let coverage = folder.scan(query.since_ns, must_stop, |log, line| findings.add(log, line));
             (findings.end(), coverage)
         })
@@ -42,6 +50,25 @@ impl Searcher {
             let mut learn = identities.learner(&name);
             let coverage = folder.scan(None, must_stop, move |_, line| learn(line));
             (identities, coverage)
+        })
+        .await
+    }
+
+    /// What follows from `leads` within `time`, and its coverage, as a pair.
+    ///
+    /// # Errors
+    /// The reason why there was no search.
+    pub async fn provenance(
+        &self,
+        folder: Folder,
+        salts: SaltSource,
+        leads: Leads,
+        time: Duration,
+    ) -> Result<Value, String> {
+        self.run(time, move |must_stop| {
+            let mut pass = Pass::new(leads, salts);
+            let coverage = folder.scan(None, must_stop, |log, line| pass.add(log, line));
+            (pass.end(), coverage)
         })
         .await
     }

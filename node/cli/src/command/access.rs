@@ -3,12 +3,13 @@
 use std::collections::HashMap;
 
 use clap::Subcommand;
-use conclave_client::{Client, Method};
+use conclave_client::{Client, Method, Request};
 use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
 use super::pages::{Pages, cell, counted, items};
-use super::trimmed;
+use super::{audit_query, trimmed};
+use crate::input;
 use crate::output::{Report, table};
 
 #[derive(Subcommand)]
@@ -18,11 +19,11 @@ pub enum Access {
         /// A secret as `kv get` takes it, such as secret/payment, or any other path of the API
         path: String,
     },
-    /// List all that a user, role, group or entity may reach
+    /// List all that a user, role, group, entity, token or access key may reach
     Of {
-        /// Its name, or the ID of an entity
+        /// Its name, an accessor, or the ID of an entity or access key; - reads a token from standard input
         name: String,
-        /// Also list the key-value secrets that it may read
+        /// Also list the secrets that it may read
         #[arg(long)]
         secrets: bool,
     },
@@ -37,18 +38,43 @@ pub async fn run(access: Access, client: &Client) -> Result<Report, Failure> {
             Ok(answer.report(shown))
         }
         Access::Of { name, secrets } => {
-            let path = format!("sys/access/of/{}", trimmed(&name));
+            let path = format!("sys/access/of/{}", trimmed(&public_name(client, name).await?));
             let mut answer =
                 Pages::ask(client, (Method::Get, &path), json!({ "secrets": secrets }), "secrets").await?;
             let mut parts: Vec<String> = items(&answer.data["principals"]).iter().map(reach_table).collect();
             if secrets {
-                parts.push(answer.table(["May read"], |path| [cell(path)], "May read no secret"));
+                let others = items(&answer.data["other_secrets"]).iter().map(|other| &other["path"]);
+                let rows: Vec<_> = answer.rows().iter().chain(others).map(|path| [cell(path)]).collect();
+                parts.push(if rows.is_empty() {
+                    "May read no secret\n".to_owned()
+                } else {
+                    table::columns(["May read"], &rows)
+                });
             } else {
                 answer.data["secrets"] = Value::Null;
             }
             Ok(answer.report(parts.join("\n")))
         }
     }
+}
+
+/// A token becomes its accessor: the name is part of a path, which audit logs have in clear.
+async fn public_name(client: &Client, name: String) -> Result<String, Failure> {
+    let token = match name.as_str() {
+        "-" => input::hidden_value()?,
+        typed if audit_query::is_token(typed) => name,
+        _ => return Ok(name),
+    };
+    let found = client.send(Request::post("auth/token/lookup", json!({ "token": token })).unwrapped()).await;
+    let hint = "For a token that has ended or is unknown, run: conclave leaked";
+    let found = found.map_err(|error| Failure::from(error).with_hint(hint))?;
+    let accessor =
+        found.data()["accessor"].as_str().filter(|accessor| !accessor.is_empty()).map(str::to_owned);
+    accessor.ok_or_else(|| {
+        Failure::refused(
+            "a batch token has no accessor: ask for its entity or role, which 'conclave token lookup' shows",
+        )
+    })
 }
 
 /// Who would gain and who would lose what, if the policy had this text.

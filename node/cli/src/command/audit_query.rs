@@ -7,17 +7,21 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::{Map, Value, json};
 
 use super::pages::items;
+use crate::input;
 use crate::local::Local;
 use crate::output::{Report, table};
 use crate::session::Session;
 use crate::terminal::{Progress, printable};
 
 /// The members of a request in the JSON that a search of files prints.
-const FILE_MEMBERS: [&str; 8] =
-    ["time", "who", "entity_id", "operation", "path", "from", "result", "request_id"];
+const FILE_MEMBERS: [&str; 9] =
+    ["time", "who", "entity_id", "operation", "path", "from", "result", "request_id", "accessor_hash"];
 /// The most rows that the server returns.
 pub const ROWS_MAX: u64 = 50_000;
 const TRUNCATED: &str = "older requests are not shown: raise -limit, or narrow the search with -since";
+/// Neither repeats the name, which may be a token.
+const UNKNOWN: &str = "the name after -by is unknown: it matches no user, role, entity or credential, in the cluster or in the logs that were searched";
+const UNKNOWN_IN_FILES: &str = "the name after -by is unknown in these files. They have tokens and accessors only as hashes: give the one from sys/audit-hash";
 
 #[derive(Args)]
 pub struct Query {
@@ -28,7 +32,8 @@ pub struct Query {
     /// Audit log files of any nodes, plain or gzip; - for standard input. Without files, all nodes search their own
     #[arg(value_name = "FILE")]
     files: Vec<String>,
-    /// Only requests by this user, role or entity, and by their child tokens
+    /// Only requests by this user, role, entity, accessor or access key, and by the tokens that they made; - reads a
+    /// token or secret ID from standard input
     #[arg(long, value_name = "NAME")]
     by: Option<String>,
     /// Only requests with this operation; write means create and update
@@ -40,7 +45,7 @@ pub struct Query {
     /// Only requests that were refused
     #[arg(long)]
     refused: bool,
-    /// Only requests that got the values of a key/value secret, or copied them
+    /// Only requests that got or copied a secret that would have to be rotated
     #[arg(long, conflicts_with = "refused")]
     reads: bool,
     /// One row for each secret, version and caller, with the number of requests
@@ -53,8 +58,9 @@ pub struct Query {
 
 pub async fn run(query: Query, session: &Session, local: &Local) -> Result<Report, Failure> {
     let since = query.since.as_deref().map(|text| since(text, Timestamp::now())).transpose()?;
+    let by = if query.by.as_deref() == Some("-") { Some(input::hidden_value()?) } else { query.by.clone() };
     let request = json!({
-        "paths": [query.path], "by": query.by, "operation": query.operation, "since": since.map(|time| time.to_string()),
+        "paths": [query.path], "by": by, "operation": query.operation, "since": since.map(|time| time.to_string()),
         "refused": query.refused, "reads": query.reads, "summary": query.summary,
         "limit": i64::try_from(query.limit).unwrap_or(i64::MAX),
     });
@@ -66,6 +72,11 @@ pub async fn run(query: Query, session: &Session, local: &Local) -> Result<Repor
     let data = tokio::task::spawn_blocking(move || search(&query.files, &request)).await;
     let data = data.map_err(|error| Failure::local(format!("the search stopped early: {error}")))?;
     Ok(of_files(&data.map_err(Failure::local)?, query.by.is_some()))
+}
+
+/// Whether an argument is a token, and not a name such as `s.miller`.
+pub fn is_token(text: &str) -> bool {
+    text.len() > 48 && (text.starts_with("s.") || text.starts_with("b."))
 }
 
 /// The `data` of the answer of `sys/audit-query`.
@@ -85,16 +96,21 @@ pub fn coverage(data: &Value) -> (String, Vec<String>) {
     };
     let truncated =
         (data["truncated"] == true).then(|| "the audit logs have more rows than are shown".to_owned());
-    let moved = match items(&data["former_paths"]) {
+    let further = |member: &str, noun: &str| match items(&data[member]) {
         _ if items(&data["nodes"]).is_empty() => None,
         [] => None,
-        [only] => Some(format!("Searched the former path too: {}\n", text(only))),
+        [only] => Some(format!("Searched the {noun} too: {}\n", text(only))),
         [first, others @ ..] => {
-            Some(format!("Searched former paths too: {} and {} more\n", text(first), others.len()))
+            Some(format!("Searched {noun}s too: {} and {} more\n", text(first), others.len()))
         }
     };
     (
-        items(&data["nodes"]).iter().map(covered).chain(moved).collect(),
+        items(&data["nodes"])
+            .iter()
+            .map(covered)
+            .chain(further("former_paths", "former path"))
+            .chain(further("replica_paths", "replica"))
+            .collect(),
         items(&data["lacking"]).iter().map(lacks).chain(truncated).collect(),
     )
 }
@@ -108,14 +124,15 @@ fn of_cluster(data: &Value) -> Result<Report, Failure> {
     let row = |row: &Value| {
         let [node, operation, path, version, from, result] =
             ["node", "operation", "path", "version", "from", "result"].map(|name| text(&row[name]));
-        [time(&row["time"]), node, who(row), operation, path, version, from, result]
+        [time(&row["time"]), node, who(row), operation, path, version, from, result, accessor(row)]
     };
     let rows: Vec<_> = items(&data["requests"]).iter().map(row).collect();
     let shown = match summary(data) {
         Some(summary) => summary,
+        None if rows.is_empty() && data["by_known"] == false => "That name is unknown.\n".to_owned(),
         None if rows.is_empty() => "No such requests were found.\n".to_owned(),
         None => table::columns(
-            ["Time (UTC)", "Node", "Who", "Operation", "Path", "Version", "From", "Result"],
+            ["Time (UTC)", "Node", "Who", "Operation", "Path", "Version", "From", "Result", "Accessor"],
             &rows,
         ),
     };
@@ -124,6 +141,7 @@ fn of_cluster(data: &Value) -> Result<Report, Failure> {
         warnings.pop();
         warnings.push(TRUNCATED.to_owned());
     }
+    warnings.extend((data["by_known"] == false).then(|| UNKNOWN.to_owned()));
     warnings.into_iter().for_each(|warning| report.warn(warning));
     Ok(report)
 }
@@ -151,6 +169,9 @@ fn of_files(data: &Value, has_name: bool) -> Report {
     if data["invalid_lines"] != 0 {
         report.warn(format!("{} lines are not audit records", data["invalid_lines"]));
     }
+    if data["by_known"] == false {
+        report.warn(UNKNOWN_IN_FILES);
+    }
     if has_name && data["followed"] == false {
         report
             .warn("requests of child tokens are left out, since a pipe cannot be read twice: name the files");
@@ -162,11 +183,12 @@ fn of_files(data: &Value, has_name: bool) -> Report {
 fn summary(data: &Value) -> Option<String> {
     let row = |row: &Value| {
         let [path, version, count] = ["path", "version", "count"].map(|name| text(&row[name]));
-        [path, version, who(row), count, time(&row["first"]), time(&row["last"])]
+        [path, version, who(row), count, time(&row["first"]), time(&row["last"]), accessor(row)]
     };
     let rows: Vec<_> = items(&data["summary"]).iter().map(row).collect();
-    (!rows.is_empty())
-        .then(|| table::columns(["Path", "Version", "Who", "Requests", "First (UTC)", "Last (UTC)"], &rows))
+    (!rows.is_empty()).then(|| {
+        table::columns(["Path", "Version", "Who", "Requests", "First (UTC)", "Last (UTC)", "Accessor"], &rows)
+    })
 }
 
 /// The caller of a row, with the owner of a child token.
@@ -175,6 +197,11 @@ pub fn who(row: &Value) -> String {
         Value::Null => text(&row["who"]),
         owner => format!("{} ({})", text(&row["who"]), text(owner)),
     }
+}
+
+/// The logs have only its hash, which `-by` and `conclave leaked` take as well.
+fn accessor(row: &Value) -> String {
+    text(&row[if row["accessor"].is_string() { "accessor" } else { "accessor_hash" }])
 }
 
 fn text(value: &Value) -> String {
@@ -220,14 +247,17 @@ mod tests {
     fn an_answer_says_what_it_covers_and_lacks_and_controls_no_terminal() {
         let mut data = json!({
             "requests": [{ "time": "2026-12-24T08:00:01.5Z", "node": "n1", "who": "token-ci", "owner": "b\x1b[2Job",
-                "operation": "read", "path": "secret/data/a", "version": 3, "from": "10.0.0.1", "result": "done" }],
+                "operation": "read", "path": "secret/data/a", "version": 3, "from": "10.0.0.1", "result": "done", "accessor": "a1" }],
             "nodes": [{ "name": "n1", "from": "2026-12-01T00:00:00Z", "to": "2026-12-24T09:00:00Z" }],
             "lacking": [{ "name": "n2", "reason": "the node does not respond" }], "truncated": true,
         });
         let report = of_cluster(&data).unwrap();
         let shown = report.render(Format::Table, None).unwrap();
         let row = shown.lines().nth(2).unwrap().split_whitespace().collect::<Vec<_>>().join(" ");
-        assert_eq!(row, r"2026-12-24 08:00:01 n1 token-ci (b\u{1b}[2Job) read secret/data/a 3 10.0.0.1 done");
+        assert_eq!(
+            row,
+            r"2026-12-24 08:00:01 n1 token-ci (b\u{1b}[2Job) read secret/data/a 3 10.0.0.1 done a1"
+        );
         assert!(shown.ends_with("Searched n1: 2026-12-01 00:00:00 to 2026-12-24 09:00:00 UTC\n"), "{shown}");
         assert_eq!(
             report.warnings(),

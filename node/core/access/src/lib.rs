@@ -1,5 +1,6 @@
 //! Who a caller is and what they may do: policies, identities, tokens, and the part of a login that all methods share.
 
+pub mod certificate_status;
 pub mod identity;
 pub mod login;
 pub mod method;
@@ -7,6 +8,7 @@ pub mod mfa;
 pub mod old_names;
 pub mod params;
 pub mod policy;
+pub mod principals;
 pub mod review;
 pub mod rights;
 pub mod token;

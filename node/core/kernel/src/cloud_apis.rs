@@ -11,6 +11,8 @@ use crate::error::Error;
 use crate::stored::{self, Stored};
 use crate::view::View;
 
+/// The header of a reply that names the version which was read or written: the clouds' answers hide it from the audit log.
+pub const VERSION_HEADER: &str = "x-conclave-version";
 const DEFAULT_MOUNT: &str = "secret/";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

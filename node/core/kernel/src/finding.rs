@@ -14,12 +14,21 @@ pub struct Finding {
     pub remedy: String,
     /// The remedy for a shell. A word in capitals stands for the operator's choice.
     pub commands: Vec<String>,
+    /// The API paths of the objects that it names. Only a caller who may list them all gets it.
+    #[serde(skip)]
+    pub objects: Vec<String>,
 }
 
 impl Finding {
     pub fn new(code: &str, problem: impl Into<String>, remedy: impl Into<String>) -> Self {
         let (code, problem, remedy) = (code.to_owned(), problem.into(), remedy.into());
-        Self { code, problem, nodes: Vec::new(), remedy, commands: Vec::new() }
+        Self { code, problem, nodes: Vec::new(), remedy, commands: Vec::new(), objects: Vec::new() }
+    }
+
+    #[must_use]
+    pub fn about(mut self, path: impl Into<String>) -> Self {
+        self.objects.push(path.into());
+        self
     }
 
     #[must_use]

@@ -84,6 +84,8 @@ pub struct AuditedResponse<'a> {
     pub status: u16,
     /// The point in the log that the answer was made from, or at which its effect stands.
     pub index: Option<u64>,
+    /// The version of a secret that a cloud's API has read or written. Vault's API has it in the data.
+    pub secret_version: Option<u64>,
     /// The answer's data as JSON.
     pub data: Option<&'a [u8]>,
     /// The token that the answer hands out, as JSON; also if the answer is wrapped.
@@ -264,6 +266,9 @@ impl Record {
         member("status", &answered.status, out);
         if let Some(index) = answered.index {
             member("index", &index, out);
+        }
+        if let Some(version) = answered.secret_version {
+            member("secret_version", &version, out);
         }
         if answered.refusal.is_some() {
             member("error", error_of(answered.status), out);

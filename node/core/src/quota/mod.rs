@@ -7,6 +7,7 @@
 pub mod api;
 pub mod lease_api;
 mod moved;
+pub mod references;
 
 use std::cell::OnceCell;
 use std::cmp::Reverse;

@@ -2,6 +2,7 @@
 
 use conclave_core::audit::{self, AuditedResponse, Record, Salt};
 use conclave_kernel::Reply;
+use conclave_kernel::cloud_apis::VERSION_HEADER;
 use conclave_runtime::clock::wall_clock_ns;
 
 use crate::envelope::{self, Shape};
@@ -42,9 +43,11 @@ impl<'a> Response<'a> {
         out: &mut Vec<u8>,
     ) {
         let Contents { data, auth, lease_id, wrap_info, warnings } = &self.contents;
+        let version = self.answer.headers.iter().find(|(name, _)| name == VERSION_HEADER);
         let answered = AuditedResponse {
             status: self.answer.status,
             index: self.answer.index,
+            secret_version: version.and_then(|(_, number)| number.parse().ok()),
             data: *data,
             // An answer that is a repeat has only the parts that its receiver gets.
             auth: self.answer.granted.as_deref().or(*auth),

@@ -2,14 +2,17 @@
 //! has such a policy.
 
 use conclave_access::policy::{Caller, Policy};
+use conclave_access::principals;
 use conclave_access::rights::{self, Paths, RightsRequest};
 use conclave_access::token::Identified;
-use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply};
+use conclave_kernel::{Context, Error, Mount, MountTable, Plan, PlanOutcome, Reply};
 use conclave_kv::statements;
 use serde_json::{Map, Value};
 
 use super::super::access::{caller_of, place_of};
 use super::Decision;
+
+const UNDOING_ROUTES: [&str; 2] = ["sys/trash/restore/", "sys/history/rollback/"];
 
 impl Decision<'_> {
     /// The caller with all that statements can ask about them.
@@ -58,6 +61,33 @@ impl Decision<'_> {
             scope: &|caller, access, action| statements::scope(ctx, table, caller, access, action),
         };
         rights::handle(ctx, request, caller, body, paths)
+    }
+
+    /// Notes the names that a change releases or takes, and warns of the statements that it leaves without a match.
+    pub(super) fn follow_names(
+        &self,
+        ctx: &mut Context<'_>,
+        by: &Identified,
+        table: &MountTable,
+        outcome: &mut PlanOutcome,
+    ) -> Result<(), Error> {
+        let PlanOutcome::Ready(plan) = outcome else { return Ok(()) };
+        if self.route.is_engine() || plan.txn.is_empty() {
+            return Ok(());
+        }
+        let is_undo = UNDOING_ROUTES.iter().any(|route| self.call.path.starts_with(route));
+        plan.reply.warnings.extend(principals::follow(
+            ctx,
+            by.identity.acl(),
+            table,
+            &mut plan.txn,
+            is_undo,
+        )?);
+        // Its clients expect warnings. Elsewhere programs rely on the status 204.
+        if self.route.pattern == "sys/config/cloud-apis" {
+            plan.reply.show_warnings();
+        }
+        Ok(())
     }
 
     /// Adds the warnings about a policy in IAM's language, which depend on regions and secrets.

@@ -4,11 +4,11 @@
 //! |---|---|---|
 //! | `paths` | a list: secrets as `kv get` takes them, or paths of the API; with a trailing `/` or `*`, all below | all |
 //! | `versions` | such as `{"secret/a": [3, 4]}`: of these secrets only these versions, and reads whose version is unknown | all |
-//! | `by` | a user, role or entity (name or ID), with their child tokens; also one that has been deleted | anybody |
+//! | `by` | a user, role, entity or credential, with what descends from it; also one that is gone | anybody |
 //! | `operation` | `read`, `write`, `delete` and so on | all |
 //! | `since` | a time (RFC 3339) | all |
 //! | `refused` | only refused requests | false |
-//! | `reads` | only requests that returned or copied the values of a key/value secret | false |
+//! | `reads` | only requests that returned or copied a secret that must be rotated if it leaks | false |
 //! | `summary` | one row for each secret, version and caller in place of one for each request | false |
 //! | `limit` | rows at most; up to 50,000 | 1,000 |
 //!
@@ -19,11 +19,14 @@
 //! summary     [{path, version, who, entity_id, owner, count, first, last}]     by path, which is as `kv get` takes it; with `summary`
 //! truncated   there are more rows than `limit`
 //! entity_ids  the entities that `by` was followed to
+//! by_known    whether the state or a log knows `by`
+//! replica_paths  those that replication keeps equal to the secrets, which were searched too
 //! former_paths  those that the secrets were moved from, which were searched too
 //! nodes       [{name, from, to, files, bytes}]     the times that each node's files cover
 //! lacking     [{name, reason}]                     nodes that were not searched, or not completely
 //! ```
 //!
+//! Rows also have `accessor_hash`, as the log has it, and `accessor` if that can still be told and the caller may list accessors.
 //! `version`, `entity_id` and `owner`, who holds a child token, may be null. A cluster without a file device has all nodes in `lacking`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,36 +34,49 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_access::identity::{self, ResolvedEntity};
+use conclave_access::policy::Acl;
+use conclave_access::review::Review;
+use conclave_access::review::principal::PrincipalKind;
+use conclave_core::leak::Leak;
+use conclave_core::undo::Realm;
 use conclave_kernel::{Context, Error, MountTable};
 use conclave_kv::Location;
 use conclave_runtime::blocking::run_blocking;
-use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::audit::search::{Coverage, Found, Identities, Query};
+use super::audit_provenance::{self, ANSWER_TIME, FOLLOWING_TIME, Lacking, credentials, parse};
+use crate::audit::search::{Coverage, Found, Identities, Leads, Query, named_object};
 use crate::cluster::Cluster;
 use crate::cluster::long_read;
 use crate::envelope::Shape;
 use crate::failure::Failure;
 use crate::fair::Resource;
-use crate::service::Service;
+use crate::registry::{METHODS, RECORD_TYPES};
 use crate::service::answer::Answer;
 use crate::service::call::Call;
 use crate::service::question::Question;
 use crate::service::queueing::caller_of;
+use crate::service::{Service, plan};
 
-/// How long the members search, and how much of that they may take to follow a name. Clients wait for a minute.
-const SEARCH_TIME: Duration = Duration::from_secs(45);
-const FOLLOWING_TIME: Duration = Duration::from_secs(20);
-/// How long an answer may take after its search has ended.
-const ANSWER_TIME: Duration = Duration::from_secs(5);
+/// How long the members search, following names included. Clients wait for a minute.
+pub(super) const SEARCH_TIME: Duration = Duration::from_secs(45);
 /// So many rows fit into a message between nodes.
-const LIMIT_MAX: usize = 50_000;
-const FORMER_PATHS_MAX: usize = 50_000;
+pub(super) const LIMIT_MAX: usize = 50_000;
+const OTHER_PATHS_MAX: usize = 50_000;
+/// Each costs a search of all objects of its type.
+const RESOLVED_MAX: usize = 16;
 
-/// What the answer lacks: the names of nodes, each with a reason.
-type Lacking = Vec<(String, String)>;
+/// What the state adds to a query.
+#[derive(Default)]
+struct Additions {
+    former_paths: BTreeSet<String>,
+    replica_paths: BTreeSet<String>,
+    leads: Leads,
+    accessors: BTreeSet<String>,
+    knows_name: bool,
+    knows_credential: bool,
+}
 
 pub async fn handle(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> Result<Answer, Failure> {
     let deadline = Instant::now() + SEARCH_TIME;
@@ -70,75 +86,191 @@ pub async fn handle(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
             "limit must be at most {LIMIT_MAX}: narrow the query, or ask for a summary"
         )));
     }
-    let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
-    let complete = || Ok(cluster.plan(&unsealed, |ctx| complete(ctx, &mut query))?);
-    let former_paths =
-        long_read::run(&cluster.queues, Resource::LongReads, caller_of(cluster, call), complete).await?;
-    let mut unfollowed = Lacking::new();
-    if let Some(name) = query.by.clone() {
-        let question = Question::AuditIdentities { name, time: FOLLOWING_TIME };
-        let answers = service.ask_members(cluster, &question, FOLLOWING_TIME + ANSWER_TIME).await;
-        unfollowed = run_blocking(|| follow(answers, &mut query));
+    let mut added = scan(cluster, call, |ctx| complete(ctx, &mut query)).await?;
+    let (followed_by, mut lacking) = (Instant::now() + FOLLOWING_TIME, Lacking::new());
+    if !added.leads.own.is_empty() || !added.leads.objects.is_empty() {
+        let (provenance, unfollowed) =
+            audit_provenance::follow(service, cluster, added.leads, followed_by).await;
+        added.knows_credential |= provenance.is_known();
+        (query.tokens, query.objects, lacking) =
+            (&provenance.own | &provenance.made, provenance.objects, unfollowed);
     }
-    let time = deadline.saturating_duration_since(Instant::now());
-    let question = Question::AuditQuery { query: Box::new(query.clone()), time };
-    let answers = service.ask_members(cluster, &question, time + ANSWER_TIME).await;
-    Ok(run_blocking(|| {
-        let (found, nodes, mut lacking) = merge(answers, query.limit);
-        // A node that is named already has told its reason.
-        unfollowed.retain(|(name, _)| lacking.iter().all(|(other, _)| other != name));
-        lacking.append(&mut unfollowed);
-        let mut owners = BTreeMap::new();
-        let mut data = found.into_json(&query, |id| {
-            owners
-                .entry(id.to_owned())
-                .or_insert_with(|| cluster.plan(&unsealed, |ctx| owner(ctx, id)))
-                .clone()
-        });
-        (data["nodes"], data["former_paths"]) = (nodes.into(), json!(former_paths));
-        data["lacking"] =
-            lacking.iter().map(|(name, reason)| json!({ "name": name, "reason": reason })).collect();
-        Answer::data(&data, Shape::Envelope)
-    }))
+    if let Some(name) = query.by.clone().filter(|_| added.knows_name || !added.knows_credential) {
+        let time = followed_by.saturating_duration_since(Instant::now());
+        let answers =
+            service.ask_members(cluster, &Question::AuditIdentities { name, time }, time + ANSWER_TIME).await;
+        added.knows_name |= run_blocking(|| follow(answers, &mut query, &mut lacking));
+    }
+    let is_known = query.by.is_some().then_some(added.knows_name || added.knows_credential);
+    let mut data =
+        Search { query, lacking, accessors: added.accessors, deadline }.run(service, cluster, call).await?;
+    (data["former_paths"], data["replica_paths"]) = (json!(added.former_paths), json!(added.replica_paths));
+    data["by_known"] = is_known.into();
+    Ok(run_blocking(|| Answer::data(&data, Shape::Envelope)))
 }
 
-/// Adds what the state knows and the logs do not. Returns the former paths of moved secrets, which are searched as well.
-fn complete(ctx: &Context<'_>, query: &mut Query) -> Result<BTreeSet<String>, Error> {
-    let mounts = MountTable::load(ctx.view, ctx.barrier)?;
-    let unversioned = mounts.iter().filter(|mount| mount.is_kv() && !mount.is_versioned());
-    query.unversioned = unversioned.map(|mount| mount.accessor().to_owned()).collect();
+/// Reads the state apart from the threads that answer.
+async fn scan<T>(
+    cluster: &Cluster,
+    call: &Call,
+    read: impl FnOnce(&mut Context<'_>) -> Result<T, Error>,
+) -> Result<T, Failure> {
+    let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
+    let read = || Ok(cluster.plan(&unsealed, read)?);
+    long_read::run(&cluster.queues, Resource::LongReads, caller_of(cluster, call), read).await
+}
+
+/// A query whose names have been followed.
+pub(super) struct Search {
+    pub query: Query,
+    /// The nodes at which following has failed.
+    pub lacking: Lacking,
+    /// Accessors that rows may have, though their tokens have ended.
+    pub accessors: BTreeSet<String>,
+    pub deadline: Instant,
+}
+
+impl Search {
+    /// The rows that all members find, with `nodes` and `lacking`.
+    pub(super) async fn run(
+        self,
+        service: &Arc<Service>,
+        cluster: &Cluster,
+        call: &Call,
+    ) -> Result<Value, Failure> {
+        let Self { mut query, lacking: unfollowed, accessors, deadline } = self;
+        let mounts = plan::read_state(cluster, |ctx| MountTable::load(ctx.view, ctx.barrier))?;
+        let unversioned = mounts.iter().filter(|mount| mount.is_kv() && !mount.is_versioned());
+        query.unversioned = unversioned.map(|mount| mount.accessor().to_owned()).collect();
+        query.issuing = audit_provenance::issuing();
+        let time = deadline.saturating_duration_since(Instant::now());
+        let question = Question::AuditQuery { query: Box::new(query.clone()), time };
+        let answers = service.ask_members(cluster, &question, time + ANSWER_TIME).await;
+        let shows_accessors =
+            plan::look_up_token(cluster, call.token()?, call.client.map(|client| client.ip()))
+                .is_ok_and(|caller| audit_provenance::may_list_accessors(caller.identity.acl()));
+        let shown = scan(cluster, call, |ctx| {
+            let (found, nodes, mut lacking) = merge(answers, query.limit);
+            for (name, reason) in unfollowed {
+                // A node that is named already has told its reason.
+                if lacking.iter().all(|(other, _)| *other != name) {
+                    lacking.push((name, reason));
+                }
+            }
+            let (devices, mut owners) = (found.devices.clone(), BTreeMap::new());
+            let mut data = found.into_json(&query, |id| {
+                owners.entry(id.to_owned()).or_insert_with(|| owner(ctx, id)).clone()
+            });
+            let rows = data[if query.summary { "summary" } else { "requests" }].as_array_mut();
+            if let Some(rows) = rows.filter(|_| shows_accessors) {
+                audit_provenance::add_accessors(ctx, rows, &devices, &accessors)?;
+            }
+            data["nodes"] = nodes.into();
+            data["lacking"] =
+                lacking.iter().map(|(name, reason)| json!({ "name": name, "reason": reason })).collect();
+            Ok(data)
+        });
+        shown.await
+    }
+}
+
+/// Adds what the state knows and the logs do not.
+fn complete(ctx: &Context<'_>, query: &mut Query) -> Result<Additions, Error> {
+    let (mounts, mut added) = (MountTable::load(ctx.view, ctx.barrier)?, Additions::default());
     if let Some(name) = &query.by {
         query.entity_ids = identity::entity_ids(ctx, &mounts, name)?;
+        let former = identity::former::load(ctx.view, ctx.barrier, name)?;
+        added.knows_name = !query.entity_ids.is_empty() || former.is_some() || name == "root";
+        if !added.knows_name {
+            let review = Review { acl: &Acl::root(), mounts: &mounts, methods: METHODS };
+            review.each_principal(ctx, &[PrincipalKind::User, PrincipalKind::Role], &mut |principal| {
+                added.knows_name |= principal.name == *name;
+                Ok(())
+            })?;
+        }
+        if !added.knows_name {
+            let mut leak = Leak::new(ctx, credentials(&mounts), name)?;
+            let extent = leak.extent(ctx, credentials(&mounts))?;
+            leak.learn(&extent);
+            (added.knows_credential, added.accessors) = (!extent.is_empty(), leak.ids.clone());
+            (added.leads.own, added.leads.made) = (leak.names(), leak.made_ids);
+        }
     }
-    let mut former_paths = BTreeSet::new();
-    for typed in &query.paths {
+    let is_object = |path: &&str| {
+        Location::find(&mounts, path).is_err()
+            && named_object(path).is_some_and(|(_, name)| !name.is_empty() && !name.ends_with('*'))
+    };
+    for path in
+        query.paths.iter().map(|path| path.trim_start_matches('/')).filter(is_object).take(RESOLVED_MAX)
+    {
+        // Logins make entities, so no record of the logs may have both the name and the ID.
+        if let Some(("identity/entity", name)) = named_object(path)
+            && let Some(entity) = identity::entity(ctx, name)?.or(identity::entity_by_name(ctx, name)?)
+        {
+            added.leads.objects.insert(format!("identity/entity/id/{}", entity.value.id));
+            added.leads.objects.insert(format!("identity/entity/name/{}", entity.value.name));
+        }
+        let (realm, below) = Realm::of(RECORD_TYPES, &mounts, path);
+        let lasting = realm.resolve(ctx, below)?.map(|below| realm.full_path(&below));
+        added.leads.objects.extend(lasting.into_iter().chain([path.to_owned()]));
+    }
+    add_other_paths(ctx, &mounts, query, &mut added)?;
+    Ok(added)
+}
+
+/// Has the query also select the paths at which the same values were or are: before a move, and in other regions.
+fn add_other_paths(
+    ctx: &Context<'_>,
+    mounts: &MountTable,
+    query: &mut Query,
+    added: &mut Additions,
+) -> Result<(), Error> {
+    let Query { paths, versions, .. } = query;
+    for typed in paths.iter() {
         let folder = typed.strip_suffix("/*").or(typed.strip_suffix('/'));
-        let Ok(location) = Location::find(&mounts, folder.unwrap_or(typed)) else { continue };
-        let shown = location.shown();
-        location.each_former_path(ctx, |present, former| {
-            if (folder.is_none() && present != shown) || former_paths.len() > FORMER_PATHS_MAX {
+        let mut add = |all: &mut BTreeSet<String>, own: &str, other: &str| {
+            if all.len() > OTHER_PATHS_MAX {
                 return;
             }
             // A path that is asked about for all its versions stays so.
-            let is_unlimited =
-                !query.versions.contains_key(former) && query.paths.iter().any(|path| path == former);
-            if let Some(versions) = query.versions.get(present).filter(|_| !is_unlimited).cloned() {
-                query.versions.entry(former.to_owned()).or_default().extend(versions);
+            let is_unlimited = !versions.contains_key(other) && paths.iter().any(|path| path == other);
+            if let Some(wanted) = versions.get(own).filter(|_| !is_unlimited).cloned() {
+                versions.entry(other.to_owned()).or_default().extend(wanted);
             }
-            former_paths.insert(former.to_owned());
+            all.insert(other.to_owned());
+        };
+        let mut earlier = typed.clone();
+        for moved in mounts.moves.iter().rev() {
+            if let Some(below) = earlier.strip_prefix(&moved.target) {
+                earlier = format!("{}{below}", moved.source);
+                add(&mut added.former_paths, typed, &earlier);
+            }
+        }
+        let Ok(location) = Location::find(mounts, folder.unwrap_or(typed)) else { continue };
+        let is_meant = |own: &str| folder.is_some() || own == location.shown();
+        location.each_former_path(ctx, |own, former| {
+            if is_meant(own) {
+                add(&mut added.former_paths, own, former);
+            }
+        })?;
+        location.each_replica(ctx, mounts, |own, replica| {
+            if is_meant(own) {
+                add(&mut added.replica_paths, own, replica);
+            }
         })?;
     }
-    if former_paths.len() > FORMER_PATHS_MAX {
+    if added.former_paths.len().max(added.replica_paths.len()) > OTHER_PATHS_MAX {
         return Err(Error::invalid(format!(
-            "more than {FORMER_PATHS_MAX} of these secrets were moved: name a smaller folder"
+            "more than {OTHER_PATHS_MAX} of these secrets were moved or have replicas: name a smaller folder"
         )));
     }
-    query.paths.extend(former_paths.iter().cloned());
-    Ok(former_paths)
+    paths.extend(added.former_paths.union(&added.replica_paths).cloned());
+    Ok(())
 }
 
-fn follow(answers: Vec<(String, Result<Value, String>)>, query: &mut Query) -> Lacking {
-    let (mut all, mut lacking) = (Identities::default(), Lacking::new());
+/// Returns whether a log knows the name.
+fn follow(answers: Vec<(String, Result<Value, String>)>, query: &mut Query, lacking: &mut Lacking) -> bool {
+    let mut all = Identities::default();
     for (name, answer) in answers {
         let reason = match parse::<(Identities, Coverage)>(answer) {
             Ok((identities, mut coverage)) => {
@@ -152,8 +284,9 @@ fn follow(answers: Vec<(String, Result<Value, String>)>, query: &mut Query) -> L
             reason.map(|reason| (name, format!("tokens that were made there may be missing: {reason}"))),
         );
     }
+    let is_known = all.is_known;
     all.widen(query);
-    lacking
+    is_known
 }
 
 /// What all have found, and the answer's `nodes` and `lacking`.
@@ -175,12 +308,8 @@ fn merge(answers: Vec<(String, Result<Value, String>)>, limit: usize) -> (Found,
     (all, nodes, lacking)
 }
 
-fn parse<T: DeserializeOwned>(answer: Result<Value, String>) -> Result<T, String> {
-    serde_json::from_value(answer?).map_err(|_| "its answer is not understood: upgrade all nodes".to_owned())
-}
-
 /// The name by which people know an entity. One that a login has made has a random name; the alias of an AppRole is its role ID.
-fn owner(ctx: &Context<'_>, id: &str) -> Option<String> {
+pub(super) fn owner(ctx: &Context<'_>, id: &str) -> Option<String> {
     let entity = ResolvedEntity::load(ctx.view, ctx.barrier, id).ok()??.entity;
     let alias = entity.aliases.iter().find(|alias| !alias.mount_accessor.starts_with("auth_approle_"));
     Some(

@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
+use conclave_access::policy::iam::Origin;
 use conclave_access::review::Review;
 use conclave_access::token::Identified;
-use conclave_core::doctor::{Finding, examine, quoted, shown};
+use conclave_core::doctor::{Examiner, Finding, examine, quoted, shown};
 use conclave_kernel::{Context, Error, MountTable, Reply};
 use conclave_runtime::clock::wall_clock_ms;
 use serde::{Deserialize, Serialize};
@@ -21,7 +22,8 @@ use crate::health;
 use crate::node::Node;
 use crate::raft::membership::guard::STATUS_TIMEOUT;
 use crate::raft::{Member, Role};
-use crate::registry::{ENGINES, METHODS};
+use crate::registry::{METHODS, RECORD_TYPES};
+use crate::service::access::{caller_of, place_of};
 use crate::service::answer::Answer;
 use crate::service::call::Call;
 use crate::service::question::Question;
@@ -86,7 +88,10 @@ pub fn of_state(
     mounts: &MountTable,
 ) -> Result<Reply, Error> {
     let review = Review { acl: caller.identity.acl(), mounts, methods: METHODS };
-    Ok(Reply::json(&Findings { findings: examine(ctx, ENGINES, review, cluster.backup.as_ref())? }))
+    let (caller, may_name_secret) =
+        (&caller_of(ctx, caller, mounts, Origin::default())?, conclave_kv::search::may_name);
+    let examiner = Examiner { types: RECORD_TYPES, review, caller, place_of, may_name_secret };
+    Ok(Reply::json(&Findings { findings: examine(ctx, &examiner, cluster.backup.as_ref())? }))
 }
 
 async fn of_members(service: &Arc<Service>, cluster: &Cluster) -> Findings {

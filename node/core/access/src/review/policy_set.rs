@@ -60,12 +60,12 @@ impl PolicySet {
     /// As [`PolicySet::compile`], with what statements ask about the principal.
     pub(super) fn caller(
         &self,
+        ctx: &Context<'_>,
         principal: &Principal,
         (mounts, settings): (&MountTable, &Arc<CloudApis>),
-        now_ms: u64,
-    ) -> Caller {
-        let acl = Arc::new(self.compile(principal, now_ms));
-        Caller::new(acl, principal.profile(mounts, settings), Arc::clone(settings), now_ms)
+    ) -> Result<Caller, Error> {
+        let acl = Arc::new(self.compile(principal, ctx.now_ms));
+        Ok(Caller::new(acl, principal.profile(ctx, mounts, settings)?, Arc::clone(settings), ctx.now_ms))
     }
 
     /// Equal for principals that have the same rights by rules.

@@ -9,19 +9,23 @@ use super::principal::{Principal, PrincipalKind};
 use super::{GROUPS, Review};
 use crate::policy::iam::{Attached, Cited, Truth};
 use crate::policy::{Acl, Caller};
+use crate::token;
 
 pub struct Reach {
     /// One for each principal of the name.
     pub rows: Vec<Value>,
     /// The rights of those that are not disabled.
     pub callers: Vec<Caller>,
-    pub warning: Option<String>,
+    pub warnings: Vec<String>,
 }
 
-/// `name` may also be the ID of an entity.
+/// `name` may also be the ID of an entity, or the accessor of a token.
 pub fn of(ctx: &Context<'_>, review: Review<'_>, name: &str) -> Result<Reach, Error> {
     let (mut found, lower_case) = (Vec::new(), name.to_lowercase());
-    let warning = review.each_principal(ctx, &PrincipalKind::NAMED, &mut |principal| {
+    let is_token = review.may_list_tokens()
+        && token::find_by_accessor(ctx.view, ctx.barrier, name, ctx.now_ms)?.is_some();
+    let kinds: &[PrincipalKind] = if is_token { &[PrincipalKind::Token] } else { &PrincipalKind::NAMED };
+    let warning = review.each_principal(ctx, kinds, &mut |principal| {
         let has_id = principal.kind == PrincipalKind::Entity
             && principal.identity.as_ref().is_some_and(|identity| identity.entity.id == name);
         // People who log in through a provider are known by the names of their aliases.
@@ -37,15 +41,23 @@ pub fn of(ctx: &Context<'_>, review: Review<'_>, name: &str) -> Result<Reach, Er
     if found.is_empty() {
         let hidden = if warning.is_some() { " that you may list" } else { "" };
         return Err(Error::invalid(format!(
-            "there is no user, role, group or entity named {name:?}{hidden}"
+            "unknown name: there is no user, role, group or entity named {name:?}{hidden}, and no such valid accessor or access key"
         )));
     }
+    // Between two logins a person has no token, and their entity alone may have no rights.
+    let (mut warnings, mut logins) = (Vec::from_iter(warning), Vec::new());
+    for identity in found.iter().filter(|one| one.kind == PrincipalKind::Entity).flat_map(|one| &one.identity)
+    {
+        logins.extend(review.logins_of(ctx, identity, &mut warnings)?);
+    }
+    found.extend(logins.into_iter().filter(|login| review.may_list_login(login)));
     found.sort_by_key(Principal::key);
+    found.dedup_by_key(|one| (one.key(), one.identity.as_ref().map(|identity| identity.entity.id.clone())));
     let policies = PolicySet::load(ctx, |_| true)?;
     let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
-    let mut reach = Reach { rows: Vec::new(), callers: Vec::new(), warning };
+    let mut reach = Reach { rows: Vec::new(), callers: Vec::new(), warnings };
     for principal in found {
-        let caller = policies.caller(&principal, (review.mounts, &settings), ctx.now_ms);
+        let caller = policies.caller(ctx, &principal, (review.mounts, &settings))?;
         reach.rows.push(row(review, &principal, caller.acl()));
         reach.callers.extend((!principal.is_disabled()).then_some(caller));
     }

@@ -1,5 +1,7 @@
 //! `sys/access/who`: everybody who may do something at a path, and by which rule.
 
+use std::sync::Arc;
+
 use conclave_kernel::cloud_apis::CloudApis;
 use conclave_kernel::sorted_page::SortedPage;
 use conclave_kernel::{Context, Error, Reply};
@@ -8,7 +10,7 @@ use serde_json::{Map, Value};
 use super::Review;
 use super::policy_set::{Memo, PolicySet};
 use super::principal::PrincipalKind;
-use crate::policy::iam::{Effect, Truth};
+use crate::policy::iam::{Effect, Profile, Truth};
 use crate::policy::{Caller, Capability, Policy, Right, Scope, Source};
 
 /// A way to do something to a path, and the word for that. Several ways may have one word.
@@ -38,14 +40,14 @@ pub fn answer(
         if principal.is_disabled() {
             return Ok(());
         }
+        let mut fingerprint = policies.fingerprint(&principal);
+        let profile = has_statements.then(|| principal.profile(ctx, review.mounts, &settings)).transpose()?;
+        fingerprint.extend(profile.as_ref().map(Profile::fingerprint));
         let judge = || {
-            let caller = policies.caller(&principal, (review.mounts, &settings), ctx.now_ms);
+            let acl = Arc::new(policies.compile(&principal, ctx.now_ms));
+            let caller = Caller::new(acl, profile.unwrap_or_default(), Arc::clone(&settings), ctx.now_ms);
             row(review, &caller, probes, principal.stands_for_many())
         };
-        let mut fingerprint = policies.fingerprint(&principal);
-        if has_statements {
-            fingerprint += &principal.profile(review.mounts, &settings).fingerprint();
-        }
         if let Some(verdict) = verdicts.result(fingerprint, judge) {
             page.add(principal.key(), || {
                 let mut row = principal.to_json();

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use conclave_kernel::cloud_apis::CloudApis;
-use conclave_kernel::mount::AUTH_PREFIX;
-use conclave_kernel::{Context, Error, MountTable};
+use conclave_kernel::{Context, Error, Mount, MountTable};
 
 use super::entry::TokenEntry;
 use super::live::{self, Lineage};
 use crate::identity::ResolvedEntity;
+use crate::policy::iam::binding::{self, CLUSTER, Name};
 use crate::policy::iam::{Origin, Profile};
 use crate::policy::{Acl, Caller, name};
 
@@ -21,44 +21,93 @@ pub fn caller_of(
     origin: Origin,
 ) -> Result<Caller, Error> {
     let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
-    let mut profile = Profile::new(resolved.and_then(|resolved| resolved.subject.entity.as_ref()), origin);
+    let mut builder = Builder::new(ctx, mounts, &settings, resolved, origin)?;
     // A token has the names of its ancestors, so that nobody leaves a denial behind by creating a child.
-    add_lineage(&mut profile, &live::lineage_of(ctx, entry)?, mounts, &settings);
+    builder.add_lineage(&live::lineage_of(ctx, entry)?)?;
+    let mut profile = builder.profile;
     if entry.policies.iter().any(|policy| policy == name::RESPONSE_WRAPPING) {
         profile.restrict();
     }
     Ok(Caller::new(acl, profile, settings, ctx.now_ms))
 }
 
-pub(crate) fn add_lineage(
-    profile: &mut Profile,
-    lineage: &Lineage,
-    mounts: &MountTable,
-    settings: &CloudApis,
-) {
-    for (kind, name) in [("role", &lineage.token_role), ("user", &lineage.access_key)] {
-        if !name.is_empty() {
-            profile.add_name(kind, name, true);
-        }
-    }
-    if let Some(login) = &lineage.login {
-        let mount =
-            mounts.iter().find(|mount| mount.uuid() == login.mount_uuid).map_or("", |mount| mount.path());
-        add_login(profile, (mount, &login.subject), login.method.has_roles(), settings);
-    }
+/// Gathers the names that a caller has and has had.
+pub(crate) struct Builder<'a, 'c> {
+    ctx: &'a Context<'c>,
+    mounts: &'a MountTable,
+    settings: &'a CloudApis,
+    has_bindings: bool,
+    pub profile: Profile,
 }
 
-/// Adds the names of the user or role `subject` of a login mount.
-pub(crate) fn add_login(
-    profile: &mut Profile,
-    (mount, subject): (&str, &str),
-    is_role: bool,
-    settings: &CloudApis,
-) {
-    let (mount, kind) =
-        (mount.strip_prefix(AUTH_PREFIX).unwrap_or(mount), if is_role { "role" } else { "user" });
-    if !mount.is_empty() {
-        profile.add_name(kind, &format!("{mount}{subject}"), true);
+impl<'a, 'c> Builder<'a, 'c> {
+    pub fn new(
+        ctx: &'a Context<'c>,
+        mounts: &'a MountTable,
+        settings: &'a CloudApis,
+        resolved: Option<&ResolvedEntity>,
+        origin: Origin,
+    ) -> Result<Self, Error> {
+        let resolved = resolved.filter(|resolved| resolved.subject.entity.is_some());
+        let mut profile =
+            Profile::new(resolved.and_then(|resolved| resolved.subject.entity.as_ref()), origin);
+        let has_bindings = binding::is_in_use(mounts);
+        if has_bindings {
+            profile.former_accounts =
+                binding::former_names(ctx, CLUSTER)?.into_iter().map(|(id, _)| id).collect();
+        }
+        if let Some(ResolvedEntity { entity, .. }) = resolved.filter(|_| has_bindings) {
+            profile.add_claim("user", &entity.name, vec![Name::Entity(entity.name.clone()).tenure(ctx)?]);
+            entity.merged_ids.iter().for_each(|id| profile.add_name("user", id, true));
+            for id in entity.merged_ids.iter().chain([&entity.id]) {
+                for (name, generations) in binding::former_names(ctx, id)? {
+                    profile.add_claim("user", &name, vec![Name::Entity(name.clone()).during(generations)]);
+                }
+            }
+        }
+        Ok(Self { ctx, mounts, settings, has_bindings, profile })
     }
-    profile.add_name(kind, subject, is_role && mount == settings.aws_web_identity_mount);
+
+    pub fn add_lineage(&mut self, lineage: &Lineage) -> Result<(), Error> {
+        if !lineage.token_role.is_empty() {
+            self.add_token_role(&lineage.token_role)?;
+        }
+        if !lineage.access_key.is_empty() {
+            self.profile.add_name("user", &lineage.access_key, true);
+        }
+        let Some(login) = &lineage.login else { return Ok(()) };
+        let mount = self.mounts.iter().find(|mount| mount.uuid() == login.mount_uuid);
+        self.add_login(mount, &login.subject, login.method.has_roles())
+    }
+
+    pub fn add_token_role(&mut self, name: &str) -> Result<(), Error> {
+        self.profile.add_name("role", name, true);
+        if self.has_bindings {
+            self.profile.add_claim("role", name, vec![Name::TokenRole(name.to_owned()).tenure(self.ctx)?]);
+        }
+        Ok(())
+    }
+
+    /// Adds the names of the user or role `subject` of a login mount.
+    pub fn add_login(&mut self, mount: Option<&Mount>, subject: &str, is_role: bool) -> Result<(), Error> {
+        let (kind, settings) = (if is_role { "role" } else { "user" }, self.settings);
+        let needs_no_path = |path: &str| is_role && path == settings.aws_web_identity_mount;
+        if let Some(mount) = mount {
+            self.profile.add_name(kind, &format!("{}{subject}", mount.own_path()), true);
+        }
+        self.profile.add_name(kind, subject, mount.is_some_and(|mount| needs_no_path(mount.own_path())));
+        let Some(mount) = mount.filter(|_| self.has_bindings) else { return Ok(()) };
+        let own = Name::Subject(format!("{}/{subject}", mount.uuid())).tenure(self.ctx)?;
+        let mut paths = binding::former_names(self.ctx, mount.uuid())?;
+        let since = Name::Mount(mount.own_path().to_owned()).generations(self.ctx)?.since;
+        paths.push((mount.own_path().to_owned(), since..=u32::MAX));
+        for (path, generations) in paths {
+            let tenures = vec![own.clone(), Name::Mount(path.clone()).during(generations)];
+            if needs_no_path(&path) {
+                self.profile.add_claim(kind, subject, tenures.clone());
+            }
+            self.profile.add_claim(kind, &format!("{path}{subject}"), tenures);
+        }
+        Ok(())
+    }
 }

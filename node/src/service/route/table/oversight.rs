@@ -19,7 +19,7 @@ use crate::envelope::Shape;
 use crate::registry::ENGINES;
 use crate::service::plan::Permitted;
 use crate::service::quotas::mounted;
-use crate::service::sys::{audit, audit_query};
+use crate::service::sys::{audit, audit_query, leak};
 
 pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[Read], "sys/config/cors", "Read the origins whose pages may call the API.")
@@ -57,6 +57,15 @@ pub(super) const ROUTES: &[Route] = &[
         .local(|service, cluster, call, _| Box::pin(audit_query::handle(service, cluster, call)))
         .fields(&[AUDIT_QUERY])
         .sudo(),
+    route(
+        Sys,
+        &[Write],
+        "sys/leaked",
+        "Say whose a credential is and what it has read and created, or end all that.",
+    )
+    .local(|service, cluster, call, _| Box::pin(leak::handle(service, cluster, call)))
+    .fields(&[LEAKED])
+    .sudo(),
     route(
         Sys,
         &[Read],
@@ -191,13 +200,21 @@ const AUDIT_HASH: &[Field] = &[secret("input", "The text to look for in the log.
 const AUDIT_QUERY: &[Field] = &[
     texts("paths", "Only requests about these secrets or API paths. A final `*` means all below."),
     object("versions", "Only these versions: for each secret's path, a list of numbers."),
-    text("by", "Only requests of this user, role or entity."),
+    text("by", "Only requests of this user, role, entity or credential."),
     choice("operation", "create read update write delete list patch scan", "Only requests of this kind."),
     time("since", "Only requests from this time on."),
     boolean("refused", "Only requests that were refused."),
     boolean("reads", "Only requests that have read a secret."),
     boolean("summary", "Count the requests by caller and path, instead of listing them."),
     integer("limit", "The most rows to return. Default: 1000."),
+];
+const LEAKED: &[Field] = &[
+    secret(
+        "credential",
+        "A token, accessor, access key, secret ID or serial number, or a text that has one.",
+    )
+    .required(),
+    boolean("revoke", "End it, and all that was created with it."),
 ];
 const HEADER: &[Field] =
     &[boolean("hmac", "Record a hash instead of the header's value."), ignored("header")];

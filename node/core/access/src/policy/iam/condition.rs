@@ -7,6 +7,7 @@ use ipnet::IpNet;
 use serde_json::Value;
 
 use super::key::{Key, Type, repeated};
+use super::principal::Principal;
 use super::text::{ArnPattern, Lookup, Text};
 use super::truth::Truth;
 
@@ -208,6 +209,28 @@ impl Condition {
             None if is_negated => Truth::all(each),
             Some(Qualifier::ForAnyValue) | None => Truth::any(each),
         }
+    }
+
+    /// The callers that it spells out. The account of a user name is empty.
+    pub(super) fn principals(&self) -> impl Iterator<Item = Principal> {
+        self.operands.iter().filter_map(|operand| match (&self.key, operand) {
+            (Key::PrincipalArn, Operand::Arn(arn)) => Principal::parse(&arn.written),
+            (Key::PrincipalArn, Operand::Text(text)) => Principal::parse(text.literal()?),
+            (Key::UserName, Operand::Text(text)) => {
+                Some(Principal::Named { account: String::new(), name: format!("user/{}", text.literal()?) })
+            }
+            _ => None,
+        })
+    }
+
+    /// Whether it is met only by callers of other accounts than this one.
+    pub(super) fn excludes_account(&self, own: &str) -> bool {
+        let is_foreign = |principal: &Principal| matches!(principal, Principal::Named { account, .. } if !account.is_empty() && account != own);
+        !self.operator.is_negated && self.principals().filter(is_foreign).count() == self.operands.len()
+    }
+
+    pub(super) fn is_negated(&self) -> bool {
+        self.operator.is_negated
     }
 
     /// Whether it holds only for callers that it names, so that a statement for everybody is not public.

@@ -75,8 +75,11 @@ impl Statement {
         if !is_relevant {
             return Truth::No;
         }
-        let lookup = |key: &_| question.values(asker, key);
         let is_of_secret = !self.principals.is_empty();
+        let bound = (is_of_secret && !asker.0.claims.is_empty())
+            .then(|| asker.0.bound(&self.principal_names(), &question.resource.bindings, denies));
+        let asker = (bound.as_ref().unwrap_or(asker.0), asker.1);
+        let lookup = |key: &_| question.values(asker, key);
         // A secret's own denial was about this secret when it was attached, and stays so under another name.
         let resource = match denies && is_of_secret {
             true => Truth::Yes,

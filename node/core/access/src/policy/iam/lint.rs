@@ -1,14 +1,16 @@
 //! Finds statements that are valid, and do not do what their author probably meant.
 
+use conclave_kernel::Mount;
 use conclave_kernel::cloud_apis::CloudApis;
 
 use super::action::Actions;
 use super::condition::Condition;
 use super::document::{Document, Effect, Statement};
 use super::evaluate::Attached;
+use super::key::Key;
 use super::principal::Principal;
 use super::question::{Asker, Question};
-use super::text::{ArnPattern, SUFFIX_CHARS};
+use super::text::{ArnPattern, SUFFIX_CHARS, Text};
 use super::truth::Truth;
 
 const ABOUT_SUFFIX: &str = "the ARN of a secret ends in a suffix, a hyphen and six characters";
@@ -79,6 +81,53 @@ impl Document {
 }
 
 impl Statement {
+    /// The principals that it spells out, also in conditions, such as `user/kim`.
+    pub(crate) fn principal_names(&self) -> Vec<String> {
+        let all =
+            self.principals.iter().cloned().chain(self.conditions.iter().flat_map(Condition::principals));
+        all.filter_map(|principal| match principal {
+            Principal::Named { name, .. } => Some(name),
+            Principal::Everybody | Principal::Account(_) => None,
+        })
+        .collect()
+    }
+
+    pub(crate) fn is_about_secrets(&self) -> bool {
+        self.may_name(&|_, _| true)
+    }
+
+    /// Whether it can apply to any secret of a mount, by the region and the account in their ARNs.
+    pub(crate) fn reaches(&self, settings: &CloudApis, mount: &Mount) -> bool {
+        let (region, account) =
+            (settings.region_of(mount.path()).unwrap_or_default(), &settings.aws_account_id);
+        let lookup = |key: &Key| match key {
+            Key::Region => Some(vec![(region.to_owned(), Truth::Yes)]),
+            Key::Account => Some(vec![(account.clone(), Truth::Yes)]),
+            _ => None,
+        };
+        // A guard such as "deny unless the account is ours" is meant to match nothing.
+        let fails = |condition: &Condition| {
+            (!condition.is_negated() && condition.holds(&lookup) == Truth::No)
+                || (self.principals.is_empty() && condition.excludes_account(account))
+        };
+        mount.is_kv()
+            && (self.effect == Effect::Deny || !region.is_empty())
+            && self.may_name(&|own_region, own_account| {
+                own_region.may_match(region) && own_account.may_match(account)
+            })
+            && !self.conditions.iter().any(fails)
+    }
+
+    /// Whether it can name a secret whose region and account fit.
+    fn may_name(&self, fits: &dyn Fn(&Text, &Text) -> bool) -> bool {
+        self.excludes_resources
+            || self.resources.iter().any(|resource| {
+                resource.fields.as_deref().is_none_or(|[_, _, service, region, account, _]| {
+                    service.may_match("secretsmanager") && fits(region, account)
+                })
+            })
+    }
+
     /// Whether its resources include this one, for every caller.
     fn names(&self, arn: &str) -> bool {
         let named = Truth::any(self.resources.iter().map(|resource| resource.matches(Some(arn), &|_| None)));

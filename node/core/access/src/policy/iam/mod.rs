@@ -7,6 +7,7 @@
 //! applies, does not apply, or may apply: the last is enough for a `Deny`, and not for an `Allow`.
 
 mod action;
+pub(crate) mod binding;
 mod condition;
 mod document;
 mod evaluate;
@@ -20,6 +21,7 @@ mod text;
 mod truth;
 
 pub use self::action::{Action, Actions};
+pub use self::binding::Bindings;
 pub use self::document::{Attachment, Document, Effect, Statement};
 pub use self::evaluate::{Attached, Cited, Evaluation, RESOURCE_POLICY, evaluate};
 pub use self::key::Parameter;

@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
+use super::binding::{Bindings, Tenure};
 use super::truth::Truth;
 use crate::policy::template::Entity;
 
@@ -28,6 +29,13 @@ pub struct Profile {
     pub(super) origin: Origin,
     /// It is there for one purpose, as a wrapping token is, and no statement for everybody allows it anything.
     pub(super) is_restricted: bool,
+    /// Its names that have had several holders, and those that it had earlier. Each is its own in the policies that mean all these
+    /// tenures.
+    pub(super) claims: Vec<(String, Vec<Tenure>)>,
+    /// The values of `aws:username`, if bindings make them differ from the entity's name.
+    pub(super) user_names: Option<Vec<(String, Truth)>>,
+    /// IDs that the cluster's account has had. Principals that were written with one still count.
+    pub(crate) former_accounts: Vec<String>,
 }
 
 /// Where a request comes from, as far as that is known.
@@ -41,7 +49,7 @@ impl Profile {
     pub(crate) fn new(entity: Option<&Entity>, origin: Origin) -> Self {
         let names = entity.iter().flat_map(|entity| [&entity.name, &entity.id]);
         let names = names.map(|name| (format!("user/{name}"), Truth::Yes)).collect();
-        Self { names: Some(names), entity: Some(entity.cloned().map(Arc::new)), origin, is_restricted: false }
+        Self { names: Some(names), entity: Some(entity.cloned().map(Arc::new)), origin, ..Self::default() }
     }
 
     /// For a role or group, whose tokens have entities that are not known yet.
@@ -57,6 +65,38 @@ impl Profile {
     pub(crate) fn add_name(&mut self, kind: &str, name: &str, is_certain: bool) {
         let certainty = if is_certain { Truth::Yes } else { Truth::Maybe };
         self.names.get_or_insert_default().push((format!("{kind}/{name}"), certainty));
+    }
+
+    pub(crate) fn add_claim(&mut self, kind: &str, name: &str, tenures: Vec<Tenure>) {
+        if tenures.iter().any(Tenure::is_limited) {
+            self.claims.push((format!("{kind}/{name}"), tenures));
+        }
+    }
+
+    /// The caller as one statement of a resource policy sees them, which spells out the names in `spelled`. A denial also holds for
+    /// the later holders of a name.
+    pub(super) fn bound(&self, spelled: &[String], bindings: &Bindings, denies: bool) -> Self {
+        let mut names = self.names.clone().unwrap_or_default();
+        let entity = self.entity.iter().flatten();
+        let mut user_names: Vec<_> =
+            entity.map(|entity| (format!("user/{}", entity.name), Truth::Yes)).collect();
+        let is_spelled = |name: &str| spelled.iter().any(|other| other.to_lowercase() == name.to_lowercase());
+        let claims = self.claims.iter().filter(|(name, _)| is_spelled(name));
+        let (own, others): (Vec<_>, Vec<_>) =
+            claims.partition(|(_, tenures)| tenures.iter().all(|tenure| tenure.is_meant_by(bindings)));
+        for list in [&mut names, &mut user_names] {
+            for (name, certainty) in list.iter_mut() {
+                if others.iter().any(|(other, _)| other == name) {
+                    *certainty = if denies { Truth::Maybe } else { Truth::No };
+                }
+            }
+            list.extend(own.iter().map(|(name, _)| (name.clone(), Truth::Yes)));
+            list.dedup();
+        }
+        let bare =
+            |(name, certainty): (String, Truth)| Some((name.strip_prefix("user/")?.to_owned(), certainty));
+        let user_names = self.entity.is_some().then(|| user_names.into_iter().filter_map(bare).collect());
+        Self { names: Some(names), user_names, ..self.clone() }
     }
 
     /// Equal for callers that no statement can tell apart.
@@ -90,7 +130,7 @@ impl Principal {
         })
     }
 
-    fn parse(text: &str) -> Option<Self> {
+    pub(super) fn parse(text: &str) -> Option<Self> {
         let is_account =
             |text: &str| text.len() == ACCOUNT_DIGITS && text.bytes().all(|byte| byte.is_ascii_digit());
         if text == "*" {
@@ -115,10 +155,11 @@ impl Principal {
 
     /// To allow an account leaves the decision to its callers' own policies, as in AWS.
     pub(super) fn matches(&self, profile: &Profile, own_account: &str, denies: bool) -> Truth {
+        let is_own = |account: &String| account == own_account || profile.former_accounts.contains(account);
         match (self, &profile.names) {
             (Self::Everybody, _) => (denies || !profile.is_restricted).into(),
-            (Self::Account(account), _) => (denies && account == own_account).into(),
-            (Self::Named { account, .. }, _) if account != own_account => Truth::No,
+            (Self::Account(account), _) => (denies && is_own(account)).into(),
+            (Self::Named { account, .. }, _) if !is_own(account) => Truth::No,
             (Self::Named { .. }, None) => Truth::Maybe,
             (Self::Named { name, .. }, Some(names)) => Truth::any(names.iter().map(|(own, certainty)| {
                 let is_alike = own.to_lowercase() == name.to_lowercase();

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use conclave_kernel::time::time_text;
 
 use super::action::Actions;
+use super::binding::Bindings;
 use super::document::Document;
 use super::key::{Key, Parameter, Values};
 use super::principal::Profile;
@@ -36,6 +37,7 @@ pub struct Resource {
     pub account: String,
     pub tags: BTreeMap<String, String>,
     pub policy: Option<Document>,
+    pub bindings: Bindings,
     /// Its policy, or what else statements ask about it, cannot be read: then everything is denied.
     pub is_unreadable: bool,
 }
@@ -68,12 +70,17 @@ impl Question {
         let entity = || profile.entity.as_ref().map(Option::as_deref);
         let texts = match key {
             Key::PrincipalArn => {
-                let arn = |name| format!("arn:aws:iam::{}:{name}", resource.account);
-                return Some(
-                    profile.names.as_ref()?.iter().map(|(name, is_own)| (arn(name), *is_own)).collect(),
-                );
+                let mut arns = Vec::new();
+                for account in profile.former_accounts.iter().chain([&resource.account]) {
+                    let names = profile.names.as_ref()?.iter();
+                    arns.extend(
+                        names.map(|(name, is_own)| (format!("arn:aws:iam::{account}:{name}"), *is_own)),
+                    );
+                }
+                return Some(arns);
             }
             Key::Account => vec![resource.account.clone()],
+            Key::UserName if profile.user_names.is_some() => return profile.user_names.clone(),
             Key::UserName => Vec::from_iter(entity()?.map(|entity| entity.name.clone())),
             Key::UserId => Vec::from_iter(entity()?.map(|entity| entity.id.clone())),
             Key::PrincipalTag(name) => tag(name, entity()?.iter().flat_map(|entity| &entity.metadata))?,

@@ -1,0 +1,58 @@
+//! Computes the hashes that stand for a text in the logs. Each device has its own.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, LazyLock};
+
+use conclave_core::audit::Salt;
+use memchr::memmem::Finder;
+
+use crate::lines::Stamp;
+
+pub const HASH_PREFIX: &str = "hmac-sha256:";
+const HASH_CHARS: usize = HASH_PREFIX.len() + 64;
+
+/// Gives the salt of a device by its name, also of one that was disabled.
+pub type SaltSource = Arc<dyn Fn(&str) -> Salt + Send + Sync>;
+
+/// The salts of the logs that a search has come to. A search without a cluster has none.
+#[derive(Default)]
+pub(super) struct LogSalts {
+    source: Option<SaltSource>,
+    by_log: BTreeMap<usize, (String, Arc<Salt>)>,
+}
+
+impl LogSalts {
+    pub(super) fn new(source: SaltSource) -> Self {
+        Self { source: Some(source), by_log: BTreeMap::new() }
+    }
+
+    /// Learns the device of a log from one of its lines. Returns whether it was not known before.
+    pub(super) fn learn(&mut self, log: usize, line: &[u8]) -> bool {
+        let Some(source) = self.source.as_ref().filter(|_| !self.by_log.contains_key(&log)) else {
+            return false;
+        };
+        let Some(Stamp { log: (_, device), .. }) = Stamp::of(line) else { return false };
+        let salt = Arc::new(source(&device));
+        self.by_log.insert(log, (device, salt));
+        true
+    }
+
+    pub(super) fn get(&self, log: usize) -> Option<Arc<Salt>> {
+        self.by_log.get(&log).map(|(_, salt)| Arc::clone(salt))
+    }
+
+    pub(super) fn into_devices(self) -> impl Iterator<Item = String> {
+        self.by_log.into_values().map(|(device, _)| device)
+    }
+}
+
+/// The hash of a text, unless it is one: a mount can have fields recorded in clear.
+pub(super) fn hashed(salt: &Salt, text: &str) -> String {
+    if text.starts_with(HASH_PREFIX) { text.to_owned() } else { salt.hash(text) }
+}
+
+/// All hashes in some JSON, without parsing it.
+pub(super) fn hashes_in(json: &[u8]) -> impl Iterator<Item = &str> {
+    static FINDER: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(HASH_PREFIX));
+    FINDER.find_iter(json).filter_map(|at| str::from_utf8(json.get(at..at + HASH_CHARS)?).ok())
+}

@@ -1,0 +1,291 @@
+//! Follows a credential through the logs: to its other names, and to all that was made with it. Also follows an object from its
+//! name to its ID and back.
+//!
+//! The logs have only hashes, but a record that issues a credential has those of all its names, beside those of its maker. One
+//! pass finds what follows from the hashes that are known. The node that was asked repeats that until no member finds more.
+
+use std::collections::BTreeSet;
+
+use conclave_core::audit::Salt;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::hashes::{LogSalts, SaltSource, hashed, hashes_in};
+use super::query::{Issuing, time_text};
+use super::record::{Record, quick_path};
+use super::spelling::{mark, marks, named_object};
+
+/// Hashes that one search keeps at most: so many fit into a message between nodes.
+const KEPT_MAX: usize = 100_000;
+const ADDRESSES_MAX: usize = 20;
+/// The fields by which a response names the credential that it issues.
+const ISSUED_FIELDS: [&str; 6] = [
+    "secret_id",
+    "secret_id_accessor",
+    "access_key_id",
+    "secret_access_key",
+    "token_accessor",
+    "serial_number",
+];
+/// The same, but any wrapped secret may have these too.
+const COMMON_FIELDS: [&str; 7] =
+    ["certificate", "access_key", "secret_key", "password", "service_account_token", "token", "key"];
+const DEPENDENT: &str = "it has no record, and may work until it expires: disable its entity";
+const UNWRAP: &str = "sys/wrapping/unwrap";
+
+/// Where a pass begins.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Leads {
+    /// What the credential may be called, in clear.
+    pub own: BTreeSet<String>,
+    /// The IDs of credentials that are known to descend from it.
+    pub made: BTreeSet<String>,
+    /// Paths of objects.
+    pub objects: BTreeSet<String>,
+    pub issuing: Vec<Issuing>,
+    /// What earlier passes have found.
+    pub provenance: Provenance,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Provenance {
+    /// The hashes of the credential's names.
+    pub own: BTreeSet<String>,
+    /// Those of all that descends from it.
+    pub made: BTreeSet<String>,
+    /// The marks of the objects.
+    pub objects: BTreeSet<String>,
+    /// The devices whose hashes these are.
+    pub devices: BTreeSet<String>,
+    issued: Option<Sighting>,
+    last_used: Option<Sighting>,
+    addresses: BTreeSet<String>,
+    /// What to do about the credential, if it is of a type that the cluster cannot end.
+    pub advice: Option<String>,
+    /// When the last batch token expires that descends from it, in Unix nanoseconds.
+    pub batch_until_ns: i64,
+    /// The last pass has found hashes that its leads did not give.
+    pub has_grown: bool,
+    /// There were more than are kept.
+    pub truncated: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+struct Sighting {
+    time_ns: i64,
+    path: String,
+    who: String,
+    entity_id: Option<String>,
+}
+
+impl Sighting {
+    fn new(record: &Record<'_>) -> Self {
+        let (path, auth) = (record.request.path.to_string(), &record.auth);
+        Self { time_ns: record.time_ns, path, who: auth.who(), entity_id: auth.entity_id.clone() }
+    }
+
+    fn to_json(&self) -> Value {
+        json!({ "time": time_text(self.time_ns), "path": self.path, "who": self.who, "entity_id": self.entity_id })
+    }
+}
+
+impl Provenance {
+    /// Whether the logs show that the credential was issued, or was valid.
+    pub fn is_known(&self) -> bool {
+        self.issued.is_some() || self.last_used.is_some()
+    }
+
+    /// Adds what another log says.
+    pub fn merge(&mut self, other: Self) {
+        self.own.extend(other.own);
+        for hash in other.made {
+            if self.has_room() {
+                self.made.insert(hash);
+            }
+        }
+        self.objects.extend(other.objects);
+        self.devices.extend(other.devices);
+        self.addresses.extend(other.addresses);
+        self.issued = self.issued.take().into_iter().chain(other.issued).min();
+        self.last_used = self.last_used.take().max(other.last_used);
+        self.advice = self.advice.take().or(other.advice);
+        self.batch_until_ns = self.batch_until_ns.max(other.batch_until_ns);
+        self.has_grown |= other.has_grown;
+        self.truncated |= other.truncated;
+    }
+
+    /// The request that issued the credential, the last one that used it, and the first addresses that it was used from.
+    pub fn to_json(&self) -> Value {
+        let [issued, last_used] =
+            [&self.issued, &self.last_used].map(|seen| seen.as_ref().map(Sighting::to_json));
+        json!({ "issued": issued, "last_used": last_used, "addresses": self.addresses })
+    }
+
+    fn has_room(&mut self) -> bool {
+        let has_room = self.own.len() + self.made.len() + self.objects.len() < KEPT_MAX;
+        self.truncated |= !has_room;
+        has_room
+    }
+
+    fn contains(&self, hash: &str) -> bool {
+        self.own.contains(hash) || self.made.contains(hash)
+    }
+
+    fn is_own(&self, names: &[String]) -> bool {
+        names.iter().any(|name| self.own.contains(name))
+    }
+
+    fn add(&mut self, set: fn(&mut Self) -> &mut BTreeSet<String>, names: &[String]) {
+        if self.has_room() {
+            for name in names {
+                let is_new = set(self).insert(name.clone());
+                self.has_grown |= is_new;
+            }
+        }
+    }
+}
+
+/// A pass that is under way.
+pub(super) struct Pass {
+    leads: Leads,
+    salts: LogSalts,
+}
+
+impl Pass {
+    pub(super) fn new(leads: Leads, salts: SaltSource) -> Self {
+        Self { leads, salts: LogSalts::new(salts) }
+    }
+
+    /// Looks at one line of the log that the caller has numbered `log`.
+    pub(super) fn add(&mut self, log: usize, line: &[u8]) {
+        let is_new_log = self.salts.learn(log, line);
+        let Some(salt) = self.salts.get(log) else { return };
+        let Leads { own, made, objects, provenance, .. } = &mut self.leads;
+        if is_new_log {
+            provenance.own.extend(own.iter().map(|text| hashed(&salt, text)));
+            provenance.made.extend(made.iter().map(|id| salt.hash(id)));
+            for (family, name) in objects.iter().filter_map(|path| named_object(path)) {
+                provenance
+                    .objects
+                    .extend([mark(&salt, family, name), mark(&salt, family, &name.to_lowercase())]);
+            }
+        }
+        // Logins name certificates and users in clear.
+        let may_tell = |path: &str| {
+            (!own.is_empty()
+                && (path.contains("/login") || hashes_in(line).any(|hash| provenance.contains(hash))))
+                || (!objects.is_empty() && named_object(path).is_some())
+        };
+        if quick_path(line).is_none_or(may_tell)
+            && let Some(record) = Record::parse(line).filter(Record::is_response)
+        {
+            let (marks, is_one) = marks(&salt, &record);
+            if is_one && marks.iter().any(|mark| provenance.objects.contains(mark)) {
+                provenance.add(|provenance| &mut provenance.objects, &marks);
+            }
+            self.follow(&salt, &record);
+        }
+    }
+
+    fn follow(&mut self, salt: &Salt, record: &Record<'_>) {
+        let Leads { issuing, provenance, .. } = &mut self.leads;
+        let token = record.hashes(salt, &["auth"], ["client_token", "accessor"]);
+        let is_login = record.is_login();
+        let used = match (is_login, record.request.path == UNWRAP) {
+            (true, _) => proofs(salt, record),
+            (_, true) => [token.clone(), record.hashes(salt, &["request", "data"], ["token"])].concat(),
+            _ => token.clone(),
+        };
+        if provenance.is_own(&token) {
+            provenance.add(|provenance| &mut provenance.own, &token);
+        }
+        // Anybody can send any text as a proof: only success shows that it was a credential.
+        if provenance.is_own(&used) && (record.has_succeeded() || provenance.is_own(&token)) {
+            provenance.last_used = provenance.last_used.take().max(Some(Sighting::new(record)));
+            if provenance.addresses.len() < ADDRESSES_MAX {
+                provenance.addresses.insert(record.request.remote_address.to_string());
+            }
+        }
+        if !record.has_succeeded() {
+            return;
+        }
+        let wrapper = record.hashes(salt, &["response", "wrap_info"], ["token", "accessor"]);
+        // Lookups and renewals name credentials too, which their caller has not made.
+        let issues = record.request.path == UNWRAP || issuing.iter().any(|issuing| record.issues(issuing));
+        let issued = match (is_login, issues) {
+            (true, _) => token,
+            (_, true) => issued(salt, record),
+            _ => Vec::new(),
+        };
+        if provenance.is_own(&issued) {
+            let is_dependent = issuing.iter().any(|issuing| issuing.is_dependent && record.issues(issuing));
+            provenance.advice =
+                record.advice(issuing).or(is_dependent.then_some(DEPENDENT)).map(str::to_owned);
+        }
+        let descends = used.iter().any(|name| provenance.contains(name)) || provenance.is_own(&wrapper);
+        for names in [&wrapper, &issued] {
+            if provenance.is_own(names) {
+                provenance.add(|provenance| &mut provenance.own, names);
+                provenance.issued = provenance.issued.take().into_iter().chain([Sighting::new(record)]).min();
+            } else if descends {
+                provenance.add(|provenance| &mut provenance.made, names);
+            }
+        }
+        if descends && let Some(granted) = record.granted().filter(|granted| granted.token_type == "batch") {
+            let until_ns = record.time_ns.saturating_add(granted.token_ttl.saturating_mul(1_000_000_000));
+            provenance.batch_until_ns = provenance.batch_until_ns.max(until_ns);
+        }
+    }
+
+    pub(super) fn end(mut self) -> Provenance {
+        self.leads.provenance.devices.extend(self.salts.into_devices());
+        self.leads.provenance
+    }
+}
+
+/// The names of the credential that a response issues.
+fn issued(salt: &Salt, record: &Record<'_>) -> Vec<String> {
+    let mut names = record.hashes(salt, &["response", "data"], ISSUED_FIELDS);
+    if record.request.path != UNWRAP {
+        names.extend(record.hashes(salt, &["response", "data"], COMMON_FIELDS));
+    }
+    names.extend(record.hashes(salt, &["response", "auth"], ["client_token", "accessor"]));
+    names.extend(record.hashes(salt, &["response", "wrap_info"], ["wrapped_accessor"]));
+    names.extend(record.hashes(salt, &["response", "secret"], ["lease_id"]));
+    names.extend(user(salt, record).filter(|_| record.request.operation == "create"));
+    names
+}
+
+/// The names of the credential that a login shows.
+fn proofs(salt: &Salt, record: &Record<'_>) -> Vec<String> {
+    let mut names = record.hashes(salt, &["request", "data"], ["secret_id"]);
+    // Other methods take metadata from their callers.
+    let serial =
+        record.auth.metadata["serial_number"].as_str().filter(|_| record.request.mount_type == "cert");
+    names.extend(serial.and_then(hexadecimal).map(|serial| salt.hash(&serial)));
+    names.extend(user(salt, record));
+    names
+}
+
+/// Stands for the user whom a request creates or logs in.
+fn user(salt: &Salt, record: &Record<'_>) -> Option<String> {
+    let request = &record.request;
+    let (_, name) = request.path.rsplit_once('/').filter(|_| request.mount_type == "userpass")?;
+    Some(salt.hash(&format!("{}users/{}", request.mount_point, name.to_lowercase())))
+}
+
+/// A serial number as PKI spells it. Logins have it in decimal.
+fn hexadecimal(decimal: &str) -> Option<String> {
+    let mut bytes = Vec::<u8>::new();
+    for digit in decimal.chars() {
+        let mut carry = digit.to_digit(10)?;
+        for byte in &mut bytes {
+            carry += u32::from(*byte) * 10;
+            (*byte, carry) = (carry as u8, carry >> 8);
+        }
+        bytes.extend((carry > 0).then_some(carry as u8));
+    }
+    Some(bytes.iter().rev().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(":"))
+}

@@ -1,0 +1,112 @@
+//! Binds the names in a resource policy to those who had them when it was written.
+//!
+//! Users and roles have no ID of their own, and a policy may name somebody who does not exist yet. So a principal's ID is its name
+//! with a *generation*: the number of times that the name was released before. A policy stores the generations of its names, and each
+//! holder has a range of them. Both begin at 0 and need no record for that, which also binds the policies of earlier releases.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::{Context, Error, MountTable, stored};
+use serde::{Deserialize, Serialize};
+
+/// The generations of a policy's names, by [`Name::key`]. Absent: 0.
+pub type Bindings = BTreeMap<String, u32>;
+
+/// The holder of the cluster's account ID.
+pub(crate) const CLUSTER: &str = "cluster";
+
+/// A part of a principal's ARN that can pass to another holder.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Name {
+    Account(String),
+    Entity(String),
+    TokenRole(String),
+    /// The path of a login mount, without `auth/`.
+    Mount(String),
+    /// A user or role, after the uuid of its mount and a slash.
+    Subject(String),
+}
+
+/// The record of a name that was released at least once.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Generations {
+    pub releases: u32,
+    /// The first generation of its latest holder.
+    pub since: u32,
+    /// The entities and mounts that have released it, each with its generations.
+    pub holders: FormerNames,
+}
+
+/// The record of an entity, of a mount or of the cluster: the names that it has had.
+pub(crate) type FormerNames = Vec<(String, RangeInclusive<u32>)>;
+
+/// The generations in which a name means a certain holder.
+#[derive(Debug, Clone)]
+pub(crate) struct Tenure {
+    key: String,
+    generations: RangeInclusive<u32>,
+}
+
+impl Name {
+    pub(crate) fn text(&self) -> &str {
+        let (Self::Account(text)
+        | Self::Entity(text)
+        | Self::TokenRole(text)
+        | Self::Mount(text)
+        | Self::Subject(text)) = self;
+        text
+    }
+
+    /// It is stored.
+    pub(crate) fn key(&self) -> String {
+        match self {
+            Self::Account(id) => format!("account/{id}"),
+            Self::Entity(name) => format!("entity/{}", name.to_lowercase()),
+            Self::TokenRole(name) => format!("token-role/{name}"),
+            Self::Mount(path) => format!("mount/{path}"),
+            Self::Subject(name) => format!("subject/{}", name.to_lowercase()),
+        }
+    }
+
+    pub(crate) fn generations(&self, ctx: &Context<'_>) -> Result<Generations, Error> {
+        let found = stored::load(ctx.view, ctx.barrier, &record_key(ctx, &self.key()), 0)?;
+        Ok(found.map(|found| found.value).unwrap_or_default())
+    }
+
+    /// That of its latest holder.
+    pub(crate) fn tenure(&self, ctx: &Context<'_>) -> Result<Tenure, Error> {
+        Ok(self.during(self.generations(ctx)?.since..=u32::MAX))
+    }
+
+    pub(crate) fn during(&self, generations: RangeInclusive<u32>) -> Tenure {
+        Tenure { key: self.key(), generations }
+    }
+}
+
+impl Tenure {
+    pub(crate) fn is_meant_by(&self, bindings: &Bindings) -> bool {
+        self.generations.contains(bindings.get(&self.key).unwrap_or(&0))
+    }
+
+    pub(super) fn is_limited(&self) -> bool {
+        self.generations != (0..=u32::MAX)
+    }
+}
+
+/// `path` is a [`Name::key`], or the ID of a holder.
+pub(crate) fn record_key(ctx: &Context<'_>, path: &str) -> Vec<u8> {
+    ctx.barrier.key(Kind::PrincipalName, [path])
+}
+
+pub(crate) fn former_names(ctx: &Context<'_>, holder: &str) -> Result<FormerNames, Error> {
+    let found = stored::load(ctx.view, ctx.barrier, &record_key(ctx, holder), 0)?;
+    Ok(found.map(|found| found.value).unwrap_or_default())
+}
+
+/// A cluster without resource policies neither writes nor reads these records.
+pub(crate) fn is_in_use(mounts: &MountTable) -> bool {
+    let trashed = mounts.trashed.iter().map(|trashed| &trashed.record);
+    mounts.iter().map(|mount| &mount.record).chain(trashed).any(|record| record.has_resource_policies)
+}

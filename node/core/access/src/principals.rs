@@ -1,0 +1,419 @@
+//! Keeps statements in IAM's language tied to what they name: notes the names that pass to other holders, and finds the
+//! statements that match nothing. `policy/iam/binding.rs` explains generations.
+//!
+//! Changes are found in the transaction, so this holds for every route.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use conclave_kernel::backend::{Class, RecordType};
+use conclave_kernel::cloud_apis::CloudApis;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::mount::AUTH_PREFIX;
+use conclave_kernel::object::Source;
+use conclave_kernel::reference::Reference;
+use conclave_kernel::restore::Merge;
+use conclave_kernel::{Context, Error, Mount, MountTable, Operation, format, stored};
+use conclave_proto::log::{Txn, Write};
+use serde::Serialize;
+
+use crate::identity::{self, ResolvedEntity};
+use crate::policy::iam::binding::{self, CLUSTER, FormerNames, Name};
+use crate::policy::iam::{Attachment, Bindings, Document, Effect, Statement};
+use crate::policy::{Acl, Right, store};
+use crate::review::preview::Preview;
+use crate::token::{Method, role};
+
+/// A restore must not give a leaver's name back to the policies that named them.
+pub const RECORDS: RecordType =
+    RecordType::new(Kind::PrincipalName, "generations of names", Class::Derived(Merge::Union));
+
+/// Former names of one holder, and former holders of one name, that are kept.
+const FORMER_MAX: usize = 64;
+const WARNINGS_MAX: usize = 10;
+
+/// Names, each with the ID of its holder. That is empty for users and roles, which cannot be renamed.
+type Held = BTreeSet<(Name, String)>;
+
+fn subject_kind(method: Method) -> Kind {
+    match method {
+        Method::AppRole => Kind::AppRole,
+        Method::Cert => Kind::CertRole,
+        Method::Userpass => Kind::UserpassUser,
+        Method::Aws => Kind::AwsRole,
+        Method::Jwt | Method::Oidc => Kind::JwtRole,
+        Method::Kubernetes => Kind::KubernetesRole,
+        Method::Gcp => Kind::GcpRole,
+        Method::Azure => Kind::AzureRole,
+    }
+}
+
+fn is_of(write: &Write, kind: Kind) -> bool {
+    write.key.first() == Some(&kind.byte())
+}
+
+/// Adds the records of the names that `txn` releases or takes. Returns warnings for the holder of `acl`.
+///
+/// `is_undo`: the users and roles that it creates are those that were deleted.
+pub fn follow(
+    ctx: &mut Context<'_>,
+    acl: &Acl,
+    mounts: &MountTable,
+    txn: &mut Txn,
+    is_undo: bool,
+) -> Result<Vec<String>, Error> {
+    let touches = |kind| txn.writes.iter().any(|write| is_of(write, kind));
+    let may_rename = [Kind::Mounts, Kind::CloudApis, Kind::EntityName].into_iter().any(touches);
+    if !may_rename && !touches(Kind::TokenRole) && !Method::ALL.map(subject_kind).into_iter().any(touches) {
+        return Ok(Vec::new());
+    }
+    let Context { view, barrier, now_ms, agreed_ms, .. } = *ctx;
+    let preview = Preview::new(view, &txn.writes, None);
+    let (before, regions_before) = (held(ctx, &txn.writes)?, may_rename.then(|| regions(ctx)).transpose()?);
+    let later = Context { view: &preview, barrier, now_ms, agreed_ms, rng: &mut *ctx.rng };
+    let after = held(&later, &txn.writes)?;
+    let (mut released, mut is_renamed) = (Vec::new(), false);
+    for (name, holder) in before.difference(&after) {
+        let lives_on = !holder.is_empty() && holder_exists(&later, holder)?;
+        is_renamed |= lives_on;
+        // Logins make entities with random names, which nobody else will get.
+        if lives_on || !matches!(name, Name::Entity(name) if name.starts_with("entity_")) {
+            released.push((name, holder));
+        }
+    }
+    let mut warnings = Vec::new();
+    let regions_differ = may_rename.then(|| regions(&later)).transpose()? != regions_before;
+    if is_renamed || regions_differ {
+        let (matched, mounts_after) = (matches(&later)?, MountTable::load(&preview, barrier)?);
+        // Nothing is left to protect in a mount that was disabled.
+        let is_disabled =
+            |uuid: &str| by_uuid(mounts, uuid).is_some() && by_uuid(&mounts_after, uuid).is_none();
+        let lost =
+            matches(ctx)?.into_iter().filter(|found| !matched.contains(found) && !is_disabled(&found.target));
+        warnings = unmatched_warnings(acl, mounts, lost);
+    }
+    if !binding::is_in_use(mounts) {
+        return Ok(warnings);
+    }
+    if regions_differ {
+        warnings.push(
+            "The ARNs of secrets change, so a resource policy that allows by a full ARN may no longer match: \
+             'conclave doctor' names each"
+                .to_owned(),
+        );
+    }
+    if view.format() < format::HISTORY {
+        let warning = "Until all nodes are upgraded, resource policies go by names alone: check those that have this name";
+        warnings.extend((!released.is_empty()).then(|| warning.to_owned()));
+        return Ok(warnings);
+    }
+    let taken = after.difference(&before).filter(|(_, holder)| !is_undo || !holder.is_empty());
+    warnings.extend(note(ctx, txn, &released, taken)?);
+    Ok(warnings)
+}
+
+/// Writes the generations. Returns a warning if a name has passed to somebody else.
+fn note<'n>(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    released: &[(&Name, &String)],
+    taken: impl Iterator<Item = &'n (Name, String)>,
+) -> Result<Option<String>, Error> {
+    let (mut changed, mut warning) = (BTreeMap::new(), None);
+    for &(name, holder) in released {
+        let mut generations = name.generations(ctx)?;
+        if !holder.is_empty() {
+            let (mut former, range) =
+                (binding::former_names(ctx, holder)?, generations.since..=generations.releases);
+            let append = |list: &mut FormerNames, text: &str| {
+                list.push((text.to_owned(), range.clone()));
+                list.drain(..list.len().saturating_sub(FORMER_MAX));
+            };
+            append(&mut former, name.text());
+            append(&mut generations.holders, holder);
+            put(ctx, txn, holder, &former)?;
+        }
+        generations.releases = generations.releases.saturating_add(1);
+        changed.insert(name.key(), generations);
+    }
+    for (name, holder) in taken {
+        let mut generations = changed.remove(&name.key()).map_or_else(|| name.generations(ctx), Ok)?;
+        if generations.since == generations.releases {
+            // On a state that lags, the name may have been taken and released unseen.
+            require(ctx, txn, &name.key())?;
+            continue;
+        }
+        if generations.holders.last().is_none_or(|(last, _)| last != holder) {
+            let text = "This name has had another holder. Resource policies from that time allow the new one \
+                        nothing until they are written again: 'conclave doctor' names them";
+            warning = Some(text.to_owned());
+        }
+        generations.since = generations.releases;
+        changed.insert(name.key(), generations);
+    }
+    changed.iter().try_for_each(|(path, generations)| put(ctx, txn, path, generations))?;
+    Ok(warning)
+}
+
+fn require(ctx: &Context<'_>, txn: &mut Txn, path: &str) -> Result<Vec<u8>, Error> {
+    let key = binding::record_key(ctx, path);
+    txn.require(key.clone(), ctx.view.stamp(&key)?.map_or(0, |stamp| stamp.revision));
+    Ok(key)
+}
+
+fn put(ctx: &mut Context<'_>, txn: &mut Txn, path: &str, value: &impl Serialize) -> Result<(), Error> {
+    let key = require(ctx, txn, path)?;
+    stored::put(ctx, txn, &key, path, value, 0)
+}
+
+/// The names that the records of these writes have in the view.
+fn held(ctx: &Context<'_>, writes: &[Write]) -> Result<Held, Error> {
+    let mut held = Held::new();
+    for write in writes {
+        let path = || -> Result<Option<String>, Error> {
+            let Some(record) = ctx.view.get(&write.key)? else { return Ok(None) };
+            Ok(Some(ctx.barrier.open(&write.key, &record.sealed)?.path))
+        };
+        if is_of(write, Kind::Mounts) {
+            let mounts = MountTable::load(ctx.view, ctx.barrier)?;
+            let logins = mounts.iter().filter(|mount| mount.is_auth());
+            held.extend(
+                logins.map(|mount| (Name::Mount(mount.own_path().to_owned()), mount.uuid().to_owned())),
+            );
+        } else if is_of(write, Kind::CloudApis) {
+            let account = CloudApis::load(ctx.view, ctx.barrier)?.value.aws_account_id.clone();
+            held.insert((Name::Account(account), CLUSTER.to_owned()));
+        } else if is_of(write, Kind::Entity) {
+            let entity = path()?.map(|id| identity::entity(ctx, &id)).transpose()?.flatten();
+            held.extend(entity.map(|found| (Name::Entity(found.value.name), found.value.id)));
+        } else if is_of(write, Kind::TokenRole) {
+            held.extend(path()?.map(|name| (Name::TokenRole(name), String::new())));
+        } else if Method::ALL.into_iter().any(|method| is_of(write, subject_kind(method))) {
+            held.extend(path()?.map(|name| (Name::Subject(name), String::new())));
+        }
+    }
+    Ok(held)
+}
+
+fn by_uuid<'m>(mounts: &'m MountTable, uuid: &str) -> Option<&'m Mount> {
+    mounts.iter().find(|mount| mount.uuid() == uuid)
+}
+
+fn holder_exists(ctx: &Context<'_>, holder: &str) -> Result<bool, Error> {
+    Ok(holder == CLUSTER
+        || ResolvedEntity::load(ctx.view, ctx.barrier, holder)?.is_some()
+        || by_uuid(&MountTable::load(ctx.view, ctx.barrier)?, holder).is_some())
+}
+
+/// The account, and the regions of mounts by their uuids.
+fn regions(ctx: &Context<'_>) -> Result<(String, BTreeMap<String, String>), Error> {
+    let (settings, mounts) =
+        (CloudApis::load(ctx.view, ctx.barrier)?.value, MountTable::load(ctx.view, ctx.barrier)?);
+    let region =
+        |mount: &Mount| Some((mount.uuid().to_owned(), settings.region_of(mount.path())?.to_owned()));
+    Ok((settings.aws_account_id.clone(), mounts.iter().filter_map(region).collect()))
+}
+
+/// A statement of a caller's policy, and one thing that it matches.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Match {
+    /// First, so that denials are named first.
+    allows: bool,
+    policy: String,
+    statement: usize,
+    /// The uuid of a mount, or a principal.
+    target: String,
+}
+
+fn matches(ctx: &Context<'_>) -> Result<BTreeSet<Match>, Error> {
+    let (settings, mounts) =
+        (CloudApis::load(ctx.view, ctx.barrier)?.value, MountTable::load(ctx.view, ctx.barrier)?);
+    let mut all = BTreeSet::new();
+    for policy in store::names(ctx.view, ctx.barrier, ctx.now_ms)? {
+        let Some(named) = store::named(ctx.view, ctx.barrier, &policy)? else { continue };
+        for statement in named.policy.document.iter().flat_map(|document| &document.statements) {
+            let reached = mounts.iter().filter(|mount| statement.reaches(&settings, mount));
+            let mut targets: Vec<_> = reached.map(|mount| mount.uuid().to_owned()).collect();
+            for principal in statement.principal_names() {
+                targets.extend(exists(ctx, &mounts, &principal, None)?.then_some(principal));
+            }
+            let (allows, statement) = (statement.effect == Effect::Allow, statement.number);
+            all.extend(targets.into_iter().map(|target| Match {
+                allows,
+                policy: policy.clone(),
+                statement,
+                target,
+            }));
+        }
+    }
+    Ok(all)
+}
+
+fn unmatched_warnings(acl: &Acl, mounts: &MountTable, mut lost: impl Iterator<Item = Match>) -> Vec<String> {
+    let may_list = acl.could(&Right::new(Operation::List, "sys/policies/acl/"));
+    let warning = |Match { allows, policy, statement, target }| {
+        let effect = if allows { "Allow" } else { "Deny" };
+        let target =
+            by_uuid(mounts, &target).map_or(target, |mount| format!("the secrets of {}", mount.path()));
+        format!(
+            "Statement {statement} ({effect}) of the policy {policy} no longer matches {target}: correct that policy"
+        )
+    };
+    let mut warnings: Vec<_> =
+        lost.by_ref().take(if may_list { WARNINGS_MAX } else { 0 }).map(warning).collect();
+    let others: BTreeSet<_> = lost.map(|found| (found.policy, found.statement)).collect();
+    if !others.is_empty() {
+        warnings.push(format!(
+            "Statements that no longer match, and are not named here: {}. See 'conclave doctor'",
+            others.len()
+        ));
+    }
+    warnings
+}
+
+/// The path of the login mount, without `auth/`, and the user or role that a principal may stand for.
+fn login_of<'a>(settings: &'a CloudApis, kind: &str, name: &'a str) -> Option<(&'a str, &'a str)> {
+    match name.rfind('/') {
+        Some(slash) => Some(name.split_at(slash + 1)),
+        None => (kind == "role").then_some((settings.aws_web_identity_mount.as_str(), name)),
+    }
+}
+
+/// Binds the names in a resource policy that replaces the text `earlier`, which may be empty. A name that both have keeps its holder
+/// until somebody else has taken it, so that editing a policy does not open it to a leaver's successor.
+pub fn bind(
+    ctx: &Context<'_>,
+    earlier: &str,
+    document: &Document,
+    bindings: &mut Bindings,
+) -> Result<(), Error> {
+    let (settings, mounts) =
+        (CloudApis::load(ctx.view, ctx.barrier)?.value, MountTable::load(ctx.view, ctx.barrier)?);
+    let kept =
+        Document::parse(earlier, Attachment::Secret).map(|earlier| names_in(&settings, &mounts, &earlier));
+    let kept = kept.unwrap_or_default();
+    for name in names_in(&settings, &mounts, document) {
+        let releases = name.generations(ctx)?.releases;
+        if releases > 0 && !(kept.contains(&name) && name.tenure(ctx)?.is_meant_by(bindings)) {
+            bindings.insert(name.key(), releases);
+        }
+    }
+    Ok(())
+}
+
+fn names_in(settings: &CloudApis, mounts: &MountTable, document: &Document) -> Vec<Name> {
+    let mut names = Vec::new();
+    for principal in document.statements.iter().flat_map(Statement::principal_names) {
+        let Some((kind, name)) = principal.split_once('/') else { continue };
+        names.push(if kind == "role" {
+            Name::TokenRole(name.to_owned())
+        } else {
+            Name::Entity(name.to_owned())
+        });
+        if let Some((path, subject)) = login_of(settings, kind, name) {
+            names.push(Name::Mount(path.to_owned()));
+            let mount = mounts.find(&format!("{AUTH_PREFIX}{path}"));
+            names.extend(mount.map(|mount| Name::Subject(format!("{}/{subject}", mount.uuid()))));
+        }
+    }
+    names
+}
+
+/// Whether there is somebody whom a principal such as `user/kim` means. Without `bindings` it goes by the name alone.
+fn exists(
+    ctx: &Context<'_>,
+    mounts: &MountTable,
+    principal: &str,
+    bindings: Option<&Bindings>,
+) -> Result<bool, Error> {
+    let Some((kind, text)) = principal.split_once('/') else { return Ok(false) };
+    let is_meant = |name: &Name| {
+        bindings.map_or(Ok::<_, Error>(true), |bindings| Ok(name.tenure(ctx)?.is_meant_by(bindings)))
+    };
+    let former_holder = |name: &Name| -> Result<Option<String>, Error> {
+        let mut holders = name.generations(ctx)?.holders.into_iter();
+        let found = bindings
+            .and_then(|bindings| holders.find(|(_, range)| name.during(range.clone()).is_meant_by(bindings)));
+        Ok(found.map(|(holder, _)| holder))
+    };
+    let is_stored = |key: Vec<u8>| Ok::<_, Error>(ctx.view.stamp(&key)?.is_some());
+    let is_found = if kind == "role" {
+        is_stored(role::key(ctx.barrier, text))? && is_meant(&Name::TokenRole(text.to_owned()))?
+    } else {
+        let name = Name::Entity(text.to_owned());
+        let id = former_holder(&name)?.unwrap_or_else(|| text.to_owned());
+        (identity::entity_by_name(ctx, text)?.is_some() && is_meant(&name)?)
+            || ResolvedEntity::load(ctx.view, ctx.barrier, &id)?.is_some()
+            || is_stored(ctx.barrier.key(Kind::AccessKey, [text]))?
+    };
+    if is_found {
+        return Ok(true);
+    }
+    // Without a path, a name may be that of a user or role of any mount.
+    let (path, subject) = text.split_at(text.rfind('/').map_or(0, |slash| slash + 1));
+    let (mount_name, subject) = (Name::Mount(path.to_owned()), subject.to_lowercase());
+    let moved = former_holder(&mount_name)?;
+    for mount in mounts.iter() {
+        let Some(method) = Method::of(mount).filter(|method| method.has_roles() == (kind == "role")) else {
+            continue;
+        };
+        let is_its_mount = path.is_empty()
+            || moved.as_deref() == Some(mount.uuid())
+            || (mount.own_path() == path && is_meant(&mount_name)?);
+        if is_its_mount
+            && is_stored(ctx.barrier.key(subject_kind(method), [mount.uuid(), subject.as_str()]))?
+            && is_meant(&Name::Subject(format!("{}/{subject}", mount.uuid())))?
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// What the resource policy of a secret in `mount` names.
+pub fn secret_references(
+    ctx: &Context<'_>,
+    mounts: &MountTable,
+    mount: &Mount,
+    text: &str,
+    bindings: &Bindings,
+) -> Result<Vec<Reference>, Error> {
+    let Ok(document) = Document::parse(text, Attachment::Secret) else { return Ok(Vec::new()) };
+    references(ctx, mounts, &document, Some((mount, bindings)))
+}
+
+/// What the record of a caller's policy names.
+pub fn policy_references(
+    ctx: &Context<'_>,
+    mounts: &MountTable,
+    source: &Source<'_>,
+) -> Result<Vec<(String, Reference)>, Error> {
+    let named = store::named(ctx.view, ctx.barrier, source.sealed_path)?;
+    let Some(document) = named.and_then(|named| named.policy.document.clone()) else { return Ok(Vec::new()) };
+    let path = format!("sys/policies/acl/{}", source.sealed_path);
+    Ok(references(ctx, mounts, &document, None)?.into_iter().map(|found| (path.clone(), found)).collect())
+}
+
+fn references(
+    ctx: &Context<'_>,
+    mounts: &MountTable,
+    document: &Document,
+    secret: Option<(&Mount, &Bindings)>,
+) -> Result<Vec<Reference>, Error> {
+    let (settings, mut found) = (CloudApis::load(ctx.view, ctx.barrier)?.value, Vec::new());
+    for statement in &document.statements {
+        let reaches = match secret {
+            // A secret's own denial holds under any ARN.
+            Some((mount, _)) => statement.effect == Effect::Deny || statement.reaches(&settings, mount),
+            None => {
+                !statement.is_about_secrets()
+                    || mounts.iter().any(|mount| statement.reaches(&settings, mount))
+            }
+        };
+        found.push(Reference::object("resource", format!("that of statement {}", statement.number), reaches));
+        for principal in statement.principal_names() {
+            let exists = exists(ctx, mounts, &principal, secret.map(|(_, bindings)| bindings))?;
+            found.push(Reference::object("principal", principal, exists));
+        }
+    }
+    Ok(found)
+}

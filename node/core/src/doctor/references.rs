@@ -1,0 +1,176 @@
+//! Finds each reference whose target is gone, by the table of record types, and the way to get the target back.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+
+use conclave_access::identity::{self, ResolvedEntity};
+use conclave_access::policy::{name, store};
+use conclave_kernel::mount::record::MountRecord;
+use conclave_kernel::mount::with_slash;
+use conclave_kernel::object::Source;
+use conclave_kernel::plan::Requester;
+use conclave_kernel::reference::Reference;
+use conclave_kernel::scan::scan;
+use conclave_kernel::sorted_page::SortedPage;
+use conclave_kernel::{Context, Error, Mount, Operation, stored};
+use serde_json::{Map, Value};
+
+use super::{Examiner, Examples, Finding, NAMED_MAX, quoted};
+use crate::undo::{Realm, Undo};
+
+impl Examiner<'_> {
+    /// One finding for each kind of target. Nothing in the trash is examined: it is not meant to work.
+    pub(super) fn missing_targets(&self, ctx: &Context<'_>) -> Result<Vec<Finding>, Error> {
+        let mounts = self.review.mounts;
+        let policies = store::names(ctx.view, ctx.barrier, ctx.now_ms)?.into_iter().collect();
+        let (index, mut by_noun) =
+            (self.types.index(ctx.barrier, mounts.iter()), BTreeMap::<_, Examples>::new());
+        for (position, range) in index.ranges.iter().enumerate() {
+            let Some(references) = range.row.references else { continue };
+            scan(ctx.view, &range.prefix, None, |key, record| {
+                let (mount_uuid, expires_at_ms) = (range.mount.map_or("", Mount::uuid), record.expires_at_ms);
+                if stored::has_expired(expires_at_ms, ctx.now_ms) || index.position(key) != Some(position) {
+                    return Ok(ControlFlow::Continue(()));
+                }
+                let opened = ctx.barrier.open(key, &record.sealed)?;
+                let source =
+                    Source { mount_uuid, sealed_path: &opened.path, payload: &opened.payload, expires_at_ms };
+                for (holder, target) in references(ctx, mounts, &source)? {
+                    if !self.exists(ctx, &policies, &target)? {
+                        self.add(ctx, by_noun.entry(noun(&target)).or_default(), &holder, &target)?;
+                    }
+                }
+                Ok(ControlFlow::Continue(()))
+            })?;
+        }
+        let finding = |(noun, examples): (&str, Examples)| {
+            let code = format!("missing-{}", noun.to_lowercase().replace(' ', "-"));
+            examples.into_finding(&code, &format!("The {noun} that is named does not exist"), remedy(noun))
+        };
+        Ok(by_noun.into_iter().filter_map(finding).collect())
+    }
+
+    fn exists(
+        &self,
+        ctx: &Context<'_>,
+        policies: &BTreeSet<String>,
+        target: &Reference,
+    ) -> Result<bool, Error> {
+        Ok(match target {
+            Reference::Policy(policy) => {
+                name::normalised(policy).is_ok_and(|policy| policies.contains(&policy))
+            }
+            Reference::Mount(id) => self.review.mounts.iter_shown().any(|mount| is_named(&mount.record, id)),
+            Reference::Entity(id) => ResolvedEntity::load(ctx.view, ctx.barrier, id)?.is_some(),
+            Reference::Group(id) => identity::is_group(ctx, id)?,
+            Reference::Object { exists, .. } => *exists,
+        })
+    }
+
+    fn add(
+        &self,
+        ctx: &Context<'_>,
+        examples: &mut Examples,
+        holder: &str,
+        target: &Reference,
+    ) -> Result<(), Error> {
+        if !self.may_name(ctx, holder) {
+            examples.hidden += 1;
+        } else if examples.named.len() == NAMED_MAX {
+            examples.count += 1;
+        } else {
+            let (name, command) = self.way_back(ctx, target)?;
+            let case = format!("{name} (by {holder})");
+            if !examples.named.contains(&case) {
+                examples.add(case, command);
+            }
+        }
+        Ok(())
+    }
+
+    /// What to call a target, and the command that brings it back.
+    fn way_back(&self, ctx: &Context<'_>, target: &Reference) -> Result<(String, Option<String>), Error> {
+        let from_trash = |path: &str| format!("conclave trash restore {}", quoted(path));
+        let from_backup =
+            |path: &str| format!("conclave operator snapshot restore -only={} FILE", quoted(path));
+        let (name, path) = match target {
+            Reference::Mount(id) => {
+                let trashed =
+                    self.review.mounts.trashed.iter().rfind(|trashed| is_named(&trashed.record, id));
+                let may_list = |path: &&String| {
+                    self.could(
+                        ctx,
+                        Operation::Read,
+                        if path.starts_with("auth/") { "sys/auth" } else { "sys/mounts" },
+                    )
+                };
+                return Ok(match trashed.map(|trashed| &trashed.record.path).filter(may_list) {
+                    Some(path) => (path.clone(), Some(from_trash(path))),
+                    None => {
+                        (id.clone(), Some(from_backup(if id.ends_with('/') { id.as_str() } else { "MOUNT" })))
+                    }
+                });
+            }
+            Reference::Entity(name)
+            | Reference::Object { noun: "principal" | "resource", path: name, .. } => {
+                return Ok((name.clone(), None));
+            }
+            Reference::Policy(name) => (name, format!("sys/policies/acl/{}", name.to_lowercase())),
+            Reference::Group(id) => (id, format!("identity/group/id/{id}")),
+            Reference::Object { path, .. } => (path, path.clone()),
+        };
+        let command = match (self.in_trash(ctx, &path)?, target) {
+            (Some(path), _) => from_trash(&path),
+            (None, Reference::Policy(name)) => format!("conclave policy write {} FILE", quoted(name)),
+            (None, _) => from_backup(path.strip_suffix("/default").unwrap_or(&path)),
+        };
+        Ok((name.clone(), Some(command)))
+    }
+
+    /// The path under which the trash has an object, as far as the caller may know. The newest stands in for a lost default.
+    fn in_trash(&self, ctx: &Context<'_>, path: &str) -> Result<Option<String>, Error> {
+        let (realm, _) = Realm::of(self.types, self.review.mounts, path);
+        let undo = Undo { realm, caller: self.caller, author: Requester::default(), place_of: self.place_of };
+        let (folder, mut page) = (
+            path.strip_suffix("issuer/default").map(|mount| format!("{mount}issuer/")),
+            SortedPage::of(&Map::new())?,
+        );
+        undo.list_trash(ctx, folder.as_deref().unwrap_or(path), &mut page)?;
+        let page = page.into_json("entries");
+        let is_meant = |entry: &&Value| {
+            let aliases = entry["aliases"].as_array().into_iter().flatten();
+            folder.is_some() || aliases.chain([&entry["path"], &entry["request_path"]]).any(|own| own == path)
+        };
+        let entries = page["entries"].as_array().into_iter().flatten().filter(is_meant);
+        let newest = entries.max_by_key(|entry| entry["deleted_time"].as_str());
+        Ok(newest.and_then(|entry| entry["path"].as_str()).map(str::to_owned))
+    }
+}
+
+fn is_named(mount: &MountRecord, id: &str) -> bool {
+    mount.uuid == id || mount.accessor == id || with_slash(id).starts_with(&mount.path)
+}
+
+fn noun(target: &Reference) -> &'static str {
+    match *target {
+        Reference::Policy(_) => "policy",
+        Reference::Mount(_) => "mount",
+        Reference::Entity(_) => "entity",
+        Reference::Group(_) => "group",
+        Reference::Object { noun, .. } => noun,
+    }
+}
+
+fn remedy(noun: &str) -> &'static str {
+    match noun {
+        "entity" => "A deleted entity does not come back. Change or delete what names it",
+        "principal" => {
+            "Correct the statement. If a name in a resource policy is meant for its new holder, write that policy again"
+        }
+        "resource" => {
+            "No mount has the region and the account in its ARN, so it neither allows nor denies anything. Correct \
+             the statement, or sys/config/cloud-apis"
+        }
+        _ => "Correct the name where it is used, or bring back or create what it names",
+    }
+}

@@ -1,0 +1,198 @@
+//! A leaked credential in the state: what it is, what descends from it, and the transaction that ends both.
+//!
+//! Records name their makers. Those of earlier releases do not, and a credential that has ended has no record at all: for these the
+//! server adds the hashes that it finds in the audit logs.
+
+mod pasted;
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use conclave_access::token;
+use conclave_kernel::credential::{Maker, Selection};
+use conclave_kernel::{Context, Error};
+use conclave_proto::log::Txn;
+
+use crate::audit::Salt;
+use crate::cloud_api::session::Session;
+use crate::credentials::{self, Credentials, Found, Tally};
+
+const ACCESSOR_CHARS: usize = 24;
+
+/// All that a leaked credential and its descendants are known by.
+#[derive(Default)]
+pub struct Leak {
+    /// What was pasted, in all its readings.
+    texts: BTreeSet<String>,
+    /// Its public IDs.
+    pub ids: BTreeSet<String>,
+    /// Those of descendants that were found earlier, since a long chain of makers loses its middle.
+    pub made_ids: BTreeSet<String>,
+    /// As the audit devices in `devices` write them.
+    pub hashes: BTreeSet<String>,
+    pub made_hashes: BTreeSet<String>,
+    pub devices: BTreeSet<String>,
+}
+
+/// What one view has of a leak.
+#[derive(Default)]
+pub struct Extent {
+    /// The credential itself, if it has a record. A text may have several.
+    pub own: Vec<Found>,
+    /// Its descendants that still work.
+    pub created: Tally,
+    /// Other credentials, of which no record says who made them.
+    pub without_maker: u64,
+    /// Its IDs in the records of its descendants.
+    maker_ids: BTreeSet<String>,
+}
+
+impl Leak {
+    pub fn new(ctx: &Context<'_>, all: Credentials<'_>, pasted: &str) -> Result<Self, Error> {
+        let (mut texts, mut ids) = (pasted::candidates(pasted)?, BTreeSet::new());
+        texts.extend(session_tokens(ctx, &texts));
+        for text in &texts {
+            ids.extend(all.find(ctx, text)?.iter().flat_map(Found::ids));
+            // These need no record, so they also work for a token that has ended.
+            if pasted::is_token(text) {
+                ids.insert(token::public_id(ctx.barrier, text));
+            } else if text.len() == ACCESSOR_CHARS && text.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
+                ids.insert(text.clone());
+            }
+        }
+        Ok(Self { texts, ids, ..Self::default() })
+    }
+
+    /// What to look for in the audit logs. It includes secrets.
+    pub fn names(&self) -> BTreeSet<String> {
+        &self.texts | &self.ids
+    }
+
+    /// Reads every credential.
+    pub fn extent(&self, ctx: &Context<'_>, all: Credentials<'_>) -> Result<Extent, Error> {
+        let (mut extent, salts) = (Extent::default(), self.salts(ctx));
+        let mut roots = Vec::new();
+        // A hash of the logs was given. The root tokens of `init` and of key shares are not among those visited below.
+        if self.texts.iter().any(|text| self.hashes.contains(text)) {
+            token::live::each(ctx, None, |live| {
+                let accessor = live.entry.is_root().then(|| token::accessor_of(ctx.barrier, &live.hash));
+                roots.extend(
+                    accessor.filter(|accessor| self.relation(&salts, accessor) == Some(Relation::Own)),
+                );
+                Ok(ControlFlow::Continue(()))
+            })?;
+        }
+        for text in self.texts.iter().chain(&roots) {
+            all.find(ctx, text)?.into_iter().for_each(|found| extent.add_own(found));
+        }
+        let selection = Selection { everything: true, ..Selection::default() };
+        all.each(ctx, &selection, &mut |kind, mount, credential| {
+            let relation = |id: &String| self.relation(&salts, id);
+            let mut descends = false;
+            for id in &credential.maker.chain {
+                let related = relation(id);
+                descends |= related.is_some();
+                extent.maker_ids.extend((related == Some(Relation::Own)).then(|| id.clone()));
+            }
+            let itself = relation(&credential.id).max(relation(&credential.token_accessor));
+            if itself == Some(Relation::Own) {
+                extent.add_own(Found { kind, mount: mount.clone(), credential });
+            } else if descends || itself.is_some() {
+                extent.created.add(kind, mount, credential);
+            } else if credential.holder.is_empty() && credential.maker.is_unknown() {
+                extent.without_maker += 1;
+            }
+            Ok(())
+        })?;
+        Ok(extent)
+    }
+
+    /// Takes in the IDs that a view has shown, for when their records are gone.
+    pub fn learn(&mut self, extent: &Extent) {
+        self.ids.extend(extent.own.iter().flat_map(Found::ids).chain(extent.maker_ids.iter().cloned()));
+        self.made_ids.extend(extent.created.first.iter().flat_map(Found::ids));
+    }
+
+    /// Whether the token that makes things as `maker` is the credential, or descends from it.
+    pub fn includes(&self, ctx: &Context<'_>, maker: &Maker) -> bool {
+        let salts = self.salts(ctx);
+        maker.chain.iter().any(|id| self.relation(&salts, id).is_some())
+    }
+
+    /// Ends as much as one transaction can, the credential itself first.
+    pub fn plan_end(&self, ctx: &mut Context<'_>, extent: &Extent) -> Result<Txn, Error> {
+        let mut txn = Txn::default();
+        credentials::end(ctx, &mut txn, &[extent.own.as_slice(), extent.created.first.as_slice()].concat())?;
+        for id in self.ids.union(&extent.maker_ids) {
+            credentials::revoke_unstored(ctx, &mut txn, id)?;
+        }
+        Ok(txn)
+    }
+
+    fn salts(&self, ctx: &Context<'_>) -> Vec<Salt> {
+        self.devices.iter().map(|device| Salt::of_device(ctx.barrier, device)).collect()
+    }
+
+    fn relation(&self, salts: &[Salt], id: &str) -> Option<Relation> {
+        if id.is_empty() {
+            return None;
+        }
+        let hashes: Vec<_> = salts.iter().map(|salt| salt.hash(id)).collect();
+        let is_in = |known: &BTreeSet<String>| hashes.iter().any(|hash| known.contains(hash));
+        if self.ids.contains(id) || self.texts.contains(id) || is_in(&self.hashes) {
+            return Some(Relation::Own);
+        }
+        (self.made_ids.contains(id) || is_in(&self.made_hashes)).then_some(Relation::Made)
+    }
+}
+
+/// The tokens that STS's temporary credentials stand for, if the texts have a key's ID and its session token.
+fn session_tokens(ctx: &Context<'_>, texts: &BTreeSet<String>) -> Vec<String> {
+    let open = |id: &String, text: &String| {
+        let padded = format!("{text}{}", "=".repeat(text.len().next_multiple_of(4) - text.len()));
+        Session::open(ctx.barrier, id, padded.as_bytes()).map(|session| session.token.to_string())
+    };
+    let ids = texts.iter().filter(|text| text.starts_with("ASIA"));
+    ids.filter_map(|id| texts.iter().find_map(|text| open(id, text))).collect()
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Relation {
+    Made,
+    Own,
+}
+
+impl Extent {
+    pub fn is_empty(&self) -> bool {
+        self.own.is_empty() && self.created.total() == 0
+    }
+
+    /// Those of `own` that still work.
+    pub fn active(&self) -> impl Iterator<Item = &Found> {
+        self.own.iter().filter(|found| !found.credential.is_revoked)
+    }
+
+    /// How many credentials still work.
+    pub fn remaining(&self) -> u64 {
+        self.active().count() as u64 + self.created.total()
+    }
+
+    /// Adds what was found after all of this one had ended.
+    pub fn append(&mut self, later: Self) {
+        later.own.into_iter().for_each(|found| self.add_own(found));
+        for (kind, count) in later.created.counts {
+            *self.created.counts.entry(kind).or_default() += count;
+        }
+        self.created.first.extend(later.created.first);
+        self.without_maker = later.without_maker;
+    }
+
+    fn add_own(&mut self, found: Found) {
+        let is_same = |known: &Found| {
+            known.credential.id == found.credential.id && known.mount.uuid() == found.mount.uuid()
+        };
+        if !self.own.iter().any(is_same) {
+            self.own.push(found);
+        }
+    }
+}

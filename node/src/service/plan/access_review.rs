@@ -1,0 +1,93 @@
+//! `sys/access/who` and `sys/access/of`: joins the rules about callers with those about secrets.
+
+use conclave_access::policy::{Acl, Caller};
+use conclave_access::review::who::Probe;
+use conclave_access::review::{reach, who};
+use conclave_access::token;
+use conclave_core::cloud_api::access_key::AccessKey;
+use conclave_kernel::{Context, Error, MountTable, Reply, fields};
+use conclave_kv::Location;
+use conclave_kv::search::{Scope, may_name};
+use serde_json::{Map, json};
+
+use super::review::{ONLY_LISTED, add_page, review, shared_readable_by};
+use super::{Permitted, probes};
+use crate::service::sys::audit_provenance::{credentials, may_list_accessors};
+
+pub fn who_reaches(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Reply, Error> {
+    let (rights, &Permitted { mounts, captured, fields, .. }) = (request.rights(ctx)?, request);
+    let (mut all, mut warnings) = (probes::of(ctx, captured, mounts, rights)?, Vec::new());
+    for replica in replicas(ctx, mounts, captured)? {
+        let Some(read) =
+            probes::of(ctx, &replica, mounts, rights)?.into_iter().find(|probe| probe.verb == "read")
+        else {
+            continue;
+        };
+        let name = if may_name(ctx, rights, mounts, &read.right.path) {
+            replica.as_str()
+        } else {
+            "a secret that you may not list"
+        };
+        warnings.push(format!(
+            "Replication keeps the same values in {name}: its readers are shown with read-replica"
+        ));
+        all.push(Probe { verb: "read-replica", ..read });
+    }
+    let mut reply = who::answer(ctx, review(request), &all, fields)?;
+    match no_secret_warning(ctx, mounts, rights, captured)? {
+        Some(warning) => reply.warnings.push(warning),
+        None => reply.warnings.extend(warnings),
+    }
+    Ok(reply)
+}
+
+fn replicas(ctx: &Context<'_>, table: &MountTable, typed: &str) -> Result<Vec<String>, Error> {
+    let mut found = Vec::new();
+    if let Ok(location) = Location::find(table, typed) {
+        let shown = location.shown();
+        location
+            .each_replica(ctx, table, |own, other| found.extend((own == shown).then(|| other.to_owned())))?;
+    }
+    Ok(found)
+}
+
+/// The answer for a folder, or for a misspelled name, must not be taken for that of the secrets that were meant.
+fn no_secret_warning(
+    ctx: &Context<'_>,
+    table: &MountTable,
+    caller: &Caller,
+    typed: &str,
+) -> Result<Option<String>, Error> {
+    let Ok(location) = Location::find(table, typed) else { return Ok(None) };
+    let request = Map::from_iter([("path".to_owned(), typed.into()), ("limit".to_owned(), 1.into())]);
+    let listed = Scope::of(caller, table, &request)?.readable_by(ctx, &[Acl::root().into()], &request)?;
+    let shown = location.shown();
+    Ok(match listed["paths"][0].as_str() {
+        Some(first) if first == shown => None,
+        Some(first) => Some(format!(
+            "{shown} is a folder, and rules for what is in it are left out: ask for a secret, such as {first}"
+        )),
+        None if location.path.is_some_and(|path| path.as_str().starts_with("data/")) => {
+            Some(format!("There is no secret {shown} that you may list: write its path without data/"))
+        }
+        None => Some(format!("There is no secret {shown} that you may list")),
+    })
+}
+
+pub fn access_of(ctx: &mut Context<'_>, permitted: &Permitted<'_>) -> Result<Reply, Error> {
+    let (review, caller, request) = (review(permitted), permitted.rights(ctx)?, permitted.fields);
+    let key = AccessKey::load(ctx.view, ctx.barrier, permitted.captured)?
+        .filter(|_| may_list_accessors(review.acl));
+    let accessor = key.map(|key| token::public_id(ctx.barrier, &key.token));
+    let reach = reach::of(ctx, review, accessor.as_deref().unwrap_or(permitted.captured))?;
+    let (mut data, mut warnings) = (json!({ "principals": reach.rows }), reach.warnings);
+    if fields::boolean(request, "secrets")?.unwrap_or_default() {
+        let scope = Scope::of(caller, review.mounts, request)?;
+        add_page(&mut data, "secrets", scope.readable_by(ctx, &reach.callers, request)?);
+        let others =
+            shared_readable_by(ctx, credentials(review.mounts), review.acl, &reach.callers, &mut warnings)?;
+        data["other_secrets"] = others.into();
+        warnings.extend((!review.acl.is_root()).then(|| ONLY_LISTED.to_owned()));
+    }
+    Ok(Reply { warnings, ..Reply::json(&data) })
+}

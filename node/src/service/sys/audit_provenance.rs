@@ -1,0 +1,142 @@
+//! Follows credentials and objects through the audit files of all members, and turns the hashes of accessors back into accessors.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use conclave_access::policy::{Acl, Right};
+use conclave_access::token::{accessor_of, live};
+use conclave_core::audit::Salt;
+use conclave_core::credentials::{Credentials, own_types};
+use conclave_kernel::credential::{CredentialType, Tracking};
+use conclave_kernel::{Context, Error, MountTable, Operation};
+use conclave_runtime::blocking::run_blocking;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tokio::time::Instant;
+
+use crate::audit::search::{Coverage, Issuing, Leads, Provenance, SaltSource};
+use crate::cluster::Cluster;
+use crate::registry::{ENGINES, METHODS};
+use crate::service::Service;
+use crate::service::question::Question;
+
+/// How long the members may take to follow a name or a credential.
+pub const FOLLOWING_TIME: Duration = Duration::from_secs(20);
+/// How long an answer may take after its search has ended.
+pub const ANSWER_TIME: Duration = Duration::from_secs(5);
+
+/// What an answer lacks: the names of nodes, each with a reason.
+pub type Lacking = Vec<(String, String)>;
+
+impl Service {
+    pub(in crate::service) fn audit_salts(&self) -> Result<SaltSource, String> {
+        let unsealed =
+            self.node().cluster().and_then(|cluster| cluster.seal.unsealed()).ok_or("the node is sealed")?;
+        Ok(Arc::new(move |device: &str| Salt::of_device(&unsealed.barrier, device)))
+    }
+}
+
+pub fn credentials(mounts: &MountTable) -> Credentials<'_> {
+    Credentials { engines: ENGINES, methods: METHODS, mounts }
+}
+
+pub fn listing_accessors() -> Right {
+    Right::new(Operation::List, "auth/token/accessors/").with_sudo(true)
+}
+
+pub fn may_list_accessors(acl: &Acl) -> bool {
+    acl.could(&listing_accessors())
+}
+
+/// All requests that hand out credentials. They go by the type of the mount, which may be gone by now.
+pub fn issuing() -> Vec<Issuing> {
+    let mut all = Vec::new();
+    let mut add = |mount_type: &str, kind: &CredentialType| {
+        all.extend(kind.issued_at.iter().map(|&(operation, pattern)| Issuing {
+            mount_type: mount_type.to_owned(),
+            is_read: operation == Operation::Read,
+            pattern: pattern.to_owned(),
+            is_dependent: matches!(kind.tracking, Tracking::Dependent),
+            advice: kind.advice().map(str::to_owned),
+        }));
+    };
+    own_types().for_each(|kind| add("", kind));
+    for engine in ENGINES.iter() {
+        engine.credential_types().iter().for_each(|kind| add(engine.name(), kind));
+    }
+    for method in METHODS.iter() {
+        method.credential_types().iter().for_each(|kind| add(method.kind().name(), kind));
+    }
+    all
+}
+
+/// Asks until no member finds more: a token may be made at one node, and make another at the next.
+pub async fn follow(
+    service: &Arc<Service>,
+    cluster: &Cluster,
+    mut leads: Leads,
+    deadline: Instant,
+) -> (Provenance, Lacking) {
+    leads.issuing = issuing();
+    loop {
+        let time = deadline.saturating_duration_since(Instant::now());
+        let question = Question::AuditProvenance { leads: Box::new(leads.clone()), time };
+        let mut lacking = Lacking::new();
+        for (name, answer) in service.ask_members(cluster, &question, time + ANSWER_TIME).await {
+            let reason = run_blocking(|| match parse::<(Provenance, Coverage)>(answer) {
+                Ok((provenance, mut coverage)) => {
+                    let is_cut = provenance.has_grown && Instant::now() >= deadline;
+                    leads.provenance.merge(provenance);
+                    coverage
+                        .gaps
+                        .pop()
+                        .or((is_cut || leads.provenance.truncated).then(|| "there is too much".to_owned()))
+                }
+                Err(reason) => Some(reason),
+            });
+            lacking
+                .extend(reason.map(|reason| (name, format!("what was made there may be missing: {reason}"))));
+        }
+        if !std::mem::take(&mut leads.provenance.has_grown)
+            || leads.provenance.truncated
+            || Instant::now() >= deadline
+        {
+            return (leads.provenance, lacking);
+        }
+    }
+}
+
+pub fn parse<T: DeserializeOwned>(answer: Result<Value, String>) -> Result<T, String> {
+    serde_json::from_value(answer?).map_err(|_| "its answer is not understood: upgrade all nodes".to_owned())
+}
+
+/// Gives each row the `accessor` for its `accessor_hash`, if that is one of `known`, or of a valid token or its makers.
+pub fn add_accessors(
+    ctx: &Context<'_>,
+    rows: &mut [Value],
+    devices: &BTreeSet<String>,
+    known: &BTreeSet<String>,
+) -> Result<(), Error> {
+    let salts: Vec<_> = devices.iter().map(|device| Salt::of_device(ctx.barrier, device)).collect();
+    let mut open: BTreeSet<_> =
+        rows.iter().filter_map(|row| row["accessor_hash"].as_str().map(str::to_owned)).collect();
+    let mut found = BTreeMap::new();
+    let mut offer = |accessor: &String| {
+        found.extend(
+            salts.iter().filter_map(|salt| Some((open.take(&salt.hash(accessor))?, accessor.clone()))),
+        );
+        if open.is_empty() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    };
+    if known.iter().try_for_each(&mut offer).is_continue() {
+        live::each(ctx, None, |token| {
+            let own = accessor_of(ctx.barrier, &token.hash);
+            Ok(token.entry.maker.chain.iter().chain([&own]).try_for_each(&mut offer))
+        })?;
+    }
+    for row in rows {
+        row["accessor"] = row["accessor_hash"].as_str().and_then(|hash| found.get(hash)).cloned().into();
+    }
+    Ok(())
+}

@@ -1,0 +1,227 @@
+//! `POST sys/leaked`: whose a credential is, what it has read and created, and on request the end of all that.
+//!
+//! ```text
+//! the state's records  ->  end  ->  the audit logs  ->  what only they knew of  ->  end  ->  its requests
+//! ```
+//!
+//! The logs may take long, so what the state knows ends before they are searched. `node/docs/guides/leaked.md` has the answer's fields.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use conclave_access::policy::Right;
+use conclave_core::credentials::Found;
+use conclave_core::leak::{Extent, Leak};
+use conclave_kernel::{Context, Error, Operation, Reply, fields, format};
+use conclave_proto::log::Txn;
+use conclave_runtime::clock::wall_clock_ns;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+use zeroize::Zeroizing;
+
+use super::audit_provenance::{self, FOLLOWING_TIME, Lacking, credentials, listing_accessors};
+use super::audit_query::{self, LIMIT_MAX, SEARCH_TIME, Search};
+use crate::audit::search::{Leads, Provenance, Query};
+use crate::cluster::Cluster;
+use crate::envelope::Shape;
+use crate::failure::Failure;
+use crate::service::answer::Answer;
+use crate::service::call::Call;
+use crate::service::{Service, plan};
+
+/// A request ends credentials for so long, and in so many transactions however long these take. Then it says how many remain.
+const ENDING_TIME: Duration = Duration::from_secs(10);
+const STEPS_MIN: usize = 4;
+const OWN_TOKEN: &str = "your own token is this credential or was made with it, and would end before the rest: use \
+                         another, such as one from 'conclave operator generate-root'";
+
+struct Incident<'a> {
+    service: &'a Arc<Service>,
+    cluster: &'a Cluster,
+    call: &'a Call,
+    revokes: bool,
+}
+
+pub async fn handle(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> Result<Answer, Failure> {
+    let body = call.json()?;
+    // After a typing error in `revoke`, nobody must believe that the credential has ended.
+    if call.query.names().next().is_some() || body.keys().any(|name| name != "credential" && name != "revoke")
+    {
+        return Err(Failure::invalid("this request takes only credential and revoke, in its body"));
+    }
+    let pasted = Zeroizing::new(fields::text(body, "credential")?.unwrap_or_default());
+    let revokes = fields::boolean(body, "revoke")?.unwrap_or(false);
+    let (incident, deadline) = (Incident { service, cluster, call, revokes }, Instant::now() + SEARCH_TIME);
+    cluster.learn_format().await;
+    let begun = plan::as_caller(cluster, call, |ctx, caller, mounts| {
+        let acl = caller.identity.acl();
+        acl.require(&listing_accessors())?;
+        acl.require(&Right::new(Operation::Write, "sys/audit-query").with_sudo(true))?;
+        if revokes {
+            acl.require(&Right::new(Operation::Write, "auth/token/revoke-accessor"))?;
+        }
+        Ok((Leak::new(ctx, credentials(mounts), &pasted)?, ctx.view.format() >= format::HISTORY))
+    });
+    let (mut leak, can_end_batch) = begun.await?;
+    let (mut found, mut left) = incident.sweep(&mut leak, false).await?;
+
+    let leads = Leads { own: leak.names(), made: leak.made_ids.clone(), ..Leads::default() };
+    let (provenance, lacking) =
+        audit_provenance::follow(service, cluster, leads, Instant::now() + FOLLOWING_TIME).await;
+    (leak.hashes, leak.made_hashes, leak.devices) =
+        (provenance.own.clone(), provenance.made.clone(), provenance.devices.clone());
+    if left.as_ref().is_none_or(|left| left.remaining() == 0) {
+        let (more, last) = incident.sweep(&mut leak, provenance.is_known() || !found.is_empty()).await?;
+        if revokes {
+            found.append(more)
+        } else {
+            found = more
+        }
+        left = last;
+    }
+    if found.is_empty() && !provenance.is_known() {
+        return Err(unknown(&lacking));
+    }
+
+    let mut data = incident.requests(&leak, lacking, deadline).await?;
+    let now = left.as_ref().unwrap_or(&found);
+    let advice = provenance.advice.as_ref().filter(|_| found.own.is_empty());
+    data["active"] = json!(advice.is_none().then(|| now.active().next().is_some()));
+    (data["advice"], data["remaining"]) = (json!(advice), now.remaining().into());
+    (data["created"], data["audit"]) = (found.created.to_json(), provenance.to_json());
+    // The login that issued a token names that token as its caller.
+    let issued = data["audit"]["issued"]["time"].clone();
+    if let Some(rows) = data["has_created"].as_array_mut() {
+        rows.retain(|row| row["last"] != issued);
+    }
+    data["ended"] = left.as_ref().map(|left| ended(&found, left)).into();
+    data["credentials"] = plan::read_state(cluster, |ctx| {
+        Ok(found.own.iter().map(|one| describe(ctx, one)).collect::<Value>())
+    })?;
+    let warnings = warnings(&found, &provenance, can_end_batch && !leak.ids.is_empty());
+    Ok(Answer::of(Reply { warnings, ..Reply::json(&data) }, Shape::Envelope, None))
+}
+
+impl Incident<'_> {
+    /// What the state has of the leak; and if that was to end, what a later view still has. `is_known`: it was a credential, even if
+    /// no record says so.
+    async fn sweep(&self, leak: &mut Leak, is_known: bool) -> Result<(Extent, Option<Extent>), Failure> {
+        let deadline = Instant::now() + ENDING_TIME;
+        let (found, mut txn) = self.step(leak, is_known).await?;
+        leak.learn(&found);
+        if !self.revokes {
+            return Ok((found, None));
+        }
+        let mut steps = 0;
+        loop {
+            if !txn.writes.is_empty() {
+                // Whether it was applied, has conflicted or is not known: the next view shows what is left.
+                match self.cluster.propose_with_retries(txn).await {
+                    Ok(_) | Err(Failure::Unknown) => self.service.read_index(self.cluster).await?,
+                    Err(failure) => return Err(failure),
+                };
+            }
+            let (left, next) = self.step(leak, is_known || !found.is_empty()).await?;
+            steps += 1;
+            if next.writes.is_empty() || (steps >= STEPS_MIN && Instant::now() >= deadline) {
+                return Ok((found, Some(left)));
+            }
+            txn = next;
+        }
+    }
+
+    async fn step(&self, leak: &Leak, is_known: bool) -> Result<(Extent, Txn), Failure> {
+        let planned = plan::as_caller(self.cluster, self.call, |ctx, caller, mounts| {
+            let extent = leak.extent(ctx, credentials(mounts))?;
+            if !self.revokes || (extent.is_empty() && !is_known) {
+                return Ok((extent, Txn::default()));
+            } else if leak.includes(ctx, &caller.maker()) {
+                return Err(Error::invalid(OWN_TOKEN));
+            }
+            let mut txn = leak.plan_end(ctx, &extent)?;
+            txn.preconditions.extend(caller.preconditions.iter().cloned());
+            Ok((extent, txn))
+        });
+        planned.await
+    }
+
+    /// The members of the answer that say what the credential and its descendants have done.
+    async fn requests(&self, leak: &Leak, lacking: Lacking, deadline: Instant) -> Result<Value, Failure> {
+        let query = Query {
+            // No caller has this name, so the tokens alone select.
+            by: Some("\0".to_owned()),
+            tokens: &leak.hashes | &leak.made_hashes,
+            summary: true,
+            by_effect: true,
+            limit: LIMIT_MAX,
+            ..Query::default()
+        };
+        let search = Search { query, lacking, accessors: &leak.ids | &leak.made_ids, deadline };
+        let mut found = search.run(self.service, self.cluster, self.call).await?;
+        let mut data =
+            json!({ "nodes": found["nodes"], "lacking": found["lacking"], "truncated": found["truncated"] });
+        let (rows, was_searched) = (found["summary"].take(), data["nodes"] != json!([]));
+        for (member, effect) in [("has_read", "read"), ("has_created", "created"), ("has_written", "wrote")] {
+            let rows = rows.as_array().into_iter().flatten().filter(|row| row["effect"] == effect);
+            data[member] = if was_searched { rows.cloned().collect() } else { Value::Null };
+        }
+        Ok(data)
+    }
+}
+
+/// It never repeats the text, which may be a secret of somewhere else.
+fn unknown(lacking: &Lacking) -> Failure {
+    let logs = match lacking.first() {
+        None => "and no audit log shows that it ever was one".to_owned(),
+        Some((node, reason)) => {
+            format!("and the audit logs cannot tell whether it once was one ({node}: {reason})")
+        }
+    };
+    Failure::invalid(format!(
+        "this credential is unknown: it is no token, accessor, access key, secret ID or serial number of this cluster, \
+         {logs}. Check that it is complete. For a secret's value, run 'conclave kv find-value'; for a person, \
+         'conclave identity offboard -dry-run NAME'"
+    ))
+}
+
+fn describe(ctx: &Context<'_>, found: &Found) -> Value {
+    let mut described = found.to_json();
+    described["holder_name"] = audit_query::owner(ctx, &found.credential.holder).into();
+    described
+}
+
+/// By type, how many worked before and no longer do.
+fn ended(before: &Extent, after: &Extent) -> Value {
+    let [mut ended, left] = [before, after].map(|extent| {
+        let mut counts = extent.created.counts.clone();
+        extent.active().for_each(|found| *counts.entry(found.kind.name).or_default() += 1);
+        counts
+    });
+    ended.retain(|kind, count| {
+        *count = count.saturating_sub(left.get(kind).copied().unwrap_or(0));
+        *count > 0
+    });
+    json!(ended)
+}
+
+fn warnings(found: &Extent, provenance: &Provenance, ends_batch_tokens: bool) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if found.without_maker > 0 {
+        warnings.push(format!(
+            "Other credentials without a recorded maker, as those of earlier releases: {}. If this one made any of \
+             them, they are found only as far as the audit logs reach",
+            found.without_maker
+        ));
+    }
+    if !ends_batch_tokens && i128::from(provenance.batch_until_ns) > wall_clock_ns() {
+        let until = conclave_kernel::finding::shown(provenance.batch_until_ns.unsigned_abs() / 1_000_000);
+        warnings.push(format!(
+            "Batch tokens that were made with it cannot be ended from here, and may work until {until}: disable their entity"
+        ));
+    }
+    if found.created.counts.contains_key("lease") || found.own.iter().any(|own| own.kind.name == "lease") {
+        let warning = "Users in other systems are removed shortly after their leases end: 'conclave lease failing' names any that are not";
+        warnings.push(warning.to_owned());
+    }
+    warnings
+}
