@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_core::backup_schedule::Schedule;
+use conclave_core::restore::Recovery;
 use conclave_core::seal::{self, SealConfig};
 use conclave_faults::failpoint::{Point, hit};
 use conclave_kernel::crypto::Kind;
@@ -81,7 +82,10 @@ pub struct Cluster {
     pub reported: Reported,
     /// The backups that this node's configuration asks for.
     pub backup: Option<Schedule>,
+    /// Of this node's data directory.
+    pub recoveries: Vec<Recovery>,
     faults: Faults,
+    format: format::AdoptedFormat,
     proposer: Proposer,
     raft: RaftNode,
     tls: Arc<LiveTls>,
@@ -124,6 +128,7 @@ impl Cluster {
         });
         Ok(Arc::new(Self {
             faults,
+            format: format::AdoptedFormat::load(&config.data_dir),
             cluster_id: peer.cluster_id,
             node_id: peer.node_id,
             reader: raft.reader().clone(),
@@ -141,6 +146,7 @@ impl Cluster {
             watchers: Watchers::default(),
             reported: Reported::default(),
             backup: config.backup.clone(),
+            recoveries: crate::recover::recoveries(&config.data_dir),
             proposer: raft.proposer.clone(),
             raft,
             tls,
@@ -214,7 +220,13 @@ impl Cluster {
     }
 
     fn replica<'a>(&'a self, view: &'a StateView<'a>) -> Replica<'a> {
-        Replica { view, faults: &self.faults, seal: &self.seal, slot: Cell::new(None) }
+        Replica {
+            view,
+            faults: &self.faults,
+            seal: &self.seal,
+            format: self.format.get(),
+            slot: Cell::new(None),
+        }
     }
 
     /// As [`Cluster::view`], of one of the two slots, whether it is in use or not.
@@ -267,8 +279,19 @@ impl Cluster {
 
     /// Copies this node's present state into the folder `scratch`, for a backup. Blocks on the disk.
     pub fn draft_backup(&self, scratch: &Path) -> Result<Draft, DraftError> {
-        let barrier = Arc::clone(&self.seal.unsealed().ok_or(DraftError::Sealed)?.barrier);
-        Draft::take(&self.reader, barrier, self.cluster_id.to_string(), scratch)
+        let keys = || {
+            self.refresh_keys().map_err(std::io::Error::other)?;
+            self.seal.unsealed().ok_or(DraftError::Sealed)
+        };
+        loop {
+            let before = keys()?;
+            let draft =
+                Draft::take(&self.reader, Arc::clone(&before.barrier), self.cluster_id.to_string(), scratch)?;
+            // The file must be signed with the keyring that it contains.
+            if Arc::ptr_eq(&before.root_key, &keys()?.root_key) {
+                return Ok(draft);
+            }
+        }
     }
 
     /// Has keys that wait for it take over the records that the cluster has left to them; then this node is unsealed.
@@ -332,7 +355,21 @@ impl Cluster {
 
     /// As [`Cluster::propose`], with a deadline, for a transaction that already has stored keys ([`slot`]).
     pub async fn propose_stored_until(&self, txn: Txn, deadline: Instant) -> Result<Outcome, ProposeError> {
-        self.proposer.propose(txn, deadline).await
+        let can_be_paused =
+            txn.preconditions.iter().any(|known| known.revision == 0 && known.key == slot::PAUSE_KEY);
+        let outcome = self.proposer.propose(txn, deadline).await?;
+        // A new plan would only conflict again.
+        while can_be_paused && matches!(outcome, Outcome::Conflict { .. }) && self.are_writes_paused() {
+            if self.deadlines.has_passed(deadline) {
+                return Err(ProposeError::NotTaken);
+            }
+            tokio::time::sleep(PROPOSE_PAUSE).await;
+        }
+        Ok(outcome)
+    }
+
+    fn are_writes_paused(&self) -> bool {
+        self.optimistic_now(|view, now_ms| matches!(view.stamp(slot::PAUSE_KEY), Ok(Some(pause)) if pause.expires_at_ms > now_ms))
     }
 
     /// Takes in the transactions that another node proposes to this one, the leader.
@@ -352,7 +389,7 @@ impl Cluster {
     pub async fn propose_stored(&self, txn: Txn) -> Result<Outcome, Failure> {
         let deadline = Instant::now() + self.request_wait;
         while !self.deadlines.has_passed(deadline) {
-            match self.proposer.propose(txn.clone(), deadline).await {
+            match self.propose_stored_until(txn.clone(), deadline).await {
                 Ok(outcome) => return Ok(outcome),
                 // A retry could apply the transaction twice.
                 Err(ProposeError::Unknown) => return Err(Failure::Unknown),
@@ -454,6 +491,7 @@ impl Cluster {
             wall_clock_ms: (self.wall_clock)(),
             contacts: self.contacts.to_report(),
             storage_format: *conclave_storage::format::READ.end(),
+            adopted_format: self.format.get(),
             reasons: self.contacts.own_reasons(),
             sync_latency_us: Some(self.sync_latency().as_micros() as u64),
         })
@@ -484,6 +522,7 @@ struct Replica<'a> {
     /// Notified of damaged data, whatever the request does with the error.
     faults: &'a Faults,
     seal: &'a SealState,
+    format: u32,
     /// The slot that is read: the one in use, once it is known.
     slot: Cell<Option<Slot>>,
 }
@@ -510,6 +549,10 @@ impl Replica<'_> {
 }
 
 impl View for Replica<'_> {
+    fn format(&self) -> u32 {
+        self.format
+    }
+
     fn get(&self, key: &[u8]) -> Result<Option<Record>, ViewError> {
         let found = self.view.get(&self.stored_key(key)?).map_err(|error| view_error(self.faults, &error))?;
         Ok(found.map(record))
@@ -522,7 +565,7 @@ impl View for Replica<'_> {
     }
 
     fn cursor(&self) -> Box<dyn Cursor + '_> {
-        Box::new(ReplicaCursor { cursor: self.view.cursor(), replica: self })
+        Box::new(ReplicaCursor { cursor: self.view.cursor(), replica: self, last_key: Vec::new() })
     }
 
     fn opened(&self, key: &[u8], open: &mut OpenValue<'_>) -> Result<Option<Value>, Error> {
@@ -546,13 +589,22 @@ impl View for Replica<'_> {
 struct ReplicaCursor<'a> {
     cursor: conclave_storage::Cursor<'a>,
     replica: &'a Replica<'a>,
+    /// The stored key that the cursor stands at; empty: none.
+    last_key: Vec<u8>,
 }
 
 impl Cursor for ReplicaCursor<'_> {
     fn seek(&mut self, from: &[u8]) -> Result<Option<(Vec<u8>, Record)>, ViewError> {
-        let Self { cursor, replica } = self;
+        let Self { cursor, replica, last_key } = self;
         let found = replica.slot()?.seek(from, |stored_key| {
-            cursor.seek(stored_key).map_err(|error| view_error(replica.faults, &error))
+            // Scans mostly ask for the very next record, and a step is much cheaper than a seek.
+            let is_next = !last_key.is_empty() && stored_key.strip_suffix(&[0]) == Some(last_key.as_slice());
+            let found = if is_next { cursor.advance() } else { cursor.seek(stored_key) };
+            last_key.clear();
+            if let Ok(Some((key, _))) = &found {
+                last_key.extend_from_slice(key);
+            }
+            found.map_err(|error| view_error(replica.faults, &error))
         })?;
         Ok(found.map(|(key, stored)| (key, record(stored))))
     }

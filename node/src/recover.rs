@@ -8,6 +8,8 @@ use std::io::Write as _;
 use std::path::Path;
 use std::time::Duration;
 
+use conclave_core::restore::Recovery;
+use conclave_kernel::fields::moment_ms_of;
 use conclave_kernel::time::time_text;
 use conclave_runtime::clock::wall_clock_ms;
 use conclave_runtime::dns::Names;
@@ -95,11 +97,23 @@ pub fn log_recoveries(data_dir: &Path) {
 
 /// The ids of the members that recoveries of this directory have left out.
 pub fn excluded_ids(data_dir: &Path) -> Vec<u64> {
-    let noted = std::fs::read_to_string(data_dir.join(RECOVERIES_FILE)).unwrap_or_default();
-    let recoveries = noted.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+    let recoveries = noted(data_dir).into_iter();
     let excluded =
         recoveries.flat_map(|recovery| recovery["excluded"].as_array().cloned().unwrap_or_default());
     excluded.filter_map(|member| member["node_id"].as_u64()).collect()
+}
+
+/// Where the recoveries of this directory have cut the cluster's history.
+pub fn recoveries(data_dir: &Path) -> Vec<Recovery> {
+    let parse = |noted: &Value| {
+        Some(Recovery { last_index: noted["last_index"].as_u64()?, at_ms: moment_ms_of(&noted["time"])? })
+    };
+    noted(data_dir).iter().filter_map(parse).collect()
+}
+
+fn noted(data_dir: &Path) -> Vec<Value> {
+    let noted = std::fs::read_to_string(data_dir.join(RECOVERIES_FILE)).unwrap_or_default();
+    noted.lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
 }
 
 fn no_member(data_dir: &Path) -> String {

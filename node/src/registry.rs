@@ -1,6 +1,6 @@
 //! The secrets engines and login methods of this server. Nothing else names one.
 
-use conclave_kernel::backend::Engines;
+use conclave_kernel::backend::{Engines, RecordTypes};
 pub use conclave_logins::METHODS;
 
 pub const ENGINES: Engines = Engines(&[
@@ -17,3 +17,8 @@ pub const ENGINES: Engines = Engines(&[
     #[cfg(test)]
     &crate::tests::toy_engine::Toy,
 ]);
+
+pub const RECORD_TYPES: RecordTypes = RecordTypes {
+    of_login_mount: |mount| METHODS.of(mount).map(|method| method.record_types()).unwrap_or_default(),
+    ..conclave_core::record_types::of_engines(ENGINES)
+};

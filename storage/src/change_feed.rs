@@ -4,13 +4,14 @@
 //! within [`KEPT_BYTES`]; a request for older ones fails with [`ChangesMissed`].
 
 use std::collections::VecDeque;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
 use conclave_faults::{Bug, planted};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use crate::changed_keys::ChangedKeys;
 use crate::record::EncodedRecord;
 
 /// Memory limit for changes.
@@ -70,13 +71,31 @@ pub struct ChangeFeed {
     kinds: OnceLock<&'static [u8]>,
     /// Incremented to wake subscribers.
     added: watch::Sender<u64>,
+    collectors: Mutex<Vec<Weak<ChangedKeys>>>,
 }
 
 impl ChangeFeed {
     pub(crate) fn new(index: u64) -> Self {
         let start = Position::end_of(index);
         let recent = Recent { complete_after: start, end: start, ..Recent::default() };
-        Self { recent: Mutex::new(recent), kinds: OnceLock::new(), added: watch::Sender::new(0) }
+        Self {
+            recent: Mutex::new(recent),
+            kinds: OnceLock::new(),
+            added: watch::Sender::new(0),
+            collectors: Mutex::default(),
+        }
+    }
+
+    /// Collects changed keys until the result is dropped. Entries that are being applied at this moment may be left out.
+    pub fn collect_keys(&self, is_wanted: fn(&[u8]) -> bool) -> Arc<ChangedKeys> {
+        let (collector, mut collectors) = (Arc::new(ChangedKeys::new(is_wanted)), self.collectors.lock());
+        collectors.retain(|known| known.strong_count() > 0);
+        collectors.push(Arc::downgrade(&collector));
+        collector
+    }
+
+    fn collectors(&self) -> Vec<Arc<ChangedKeys>> {
+        self.collectors.lock().iter().filter_map(Weak::upgrade).collect()
     }
 
     /// Selects the records whose changes are kept, by the first byte of their keys. Must be called before anything is applied.
@@ -110,6 +129,7 @@ impl ChangeFeed {
 
     /// Forgets all changes: the state was replaced by one as of `index`.
     pub(crate) fn skip_to(&self, index: u64) {
+        self.collectors().iter().for_each(|collector| collector.miss());
         let start = Position::end_of(index);
         *self.recent.lock() = Recent { complete_after: start, end: start, ..Recent::default() };
         self.added.send_modify(|count| *count += 1);
@@ -149,11 +169,19 @@ impl ChangeFeed {
 pub(crate) struct PendingChanges<'f> {
     feed: &'f ChangeFeed,
     changes: Vec<Change>,
+    keys: Vec<(Arc<ChangedKeys>, Vec<Vec<u8>>)>,
 }
 
 impl<'f> PendingChanges<'f> {
     pub fn new(feed: &'f ChangeFeed) -> Self {
-        Self { feed, changes: Vec::new() }
+        let keys = feed.collectors().into_iter().map(|collector| (collector, Vec::new())).collect();
+        Self { feed, changes: Vec::new(), keys }
+    }
+
+    pub fn note_key(&mut self, key: &[u8]) {
+        for (_, keys) in self.keys.iter_mut().filter(|(collector, _)| (collector.is_wanted)(key)) {
+            keys.push(key.to_vec());
+        }
     }
 
     pub fn follows(&self, key: &[u8]) -> bool {
@@ -182,6 +210,7 @@ impl<'f> PendingChanges<'f> {
     }
 
     pub fn publish(self, index: u64) {
+        self.keys.into_iter().for_each(|(collector, keys)| collector.add(keys));
         self.feed.add(self.changes, index);
     }
 }

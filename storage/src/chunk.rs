@@ -233,7 +233,9 @@ impl Keyspace for Chunk<'_> {
 
     fn changed(&mut self, at: Position, key: &[u8], before: Option<EncodedRecord>, after: Option<&[u8]>) {
         let time_ms = self.progress.summary.time_ms;
-        if let Some(changes) = self.changes.as_mut().filter(|changes| changes.follows(key)) {
+        let Some(changes) = &mut self.changes else { return };
+        changes.note_key(key);
+        if changes.follows(key) {
             changes.push(at, time_ms, key, before, after);
         }
     }

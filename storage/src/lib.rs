@@ -17,6 +17,7 @@ mod batch;
 mod blocking;
 mod cache_version;
 mod change_feed;
+mod changed_keys;
 mod chunk;
 pub mod convert;
 mod count;
@@ -60,6 +61,7 @@ mod watched;
 
 pub use blocking::blocking;
 pub use change_feed::{Change, ChangeFeed, ChangesMissed, Position};
+pub use changed_keys::ChangedKeys;
 pub use chunk::{STATE_HASH_INTERVAL_ENTRIES, STATE_HASHES_KEPT};
 pub use disk_latency::DiskLatency;
 pub use error::StorageError;

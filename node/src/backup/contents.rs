@@ -39,6 +39,8 @@ pub struct Contents {
     pub keyring: Option<Vec<u8>>,
     /// The sealed table of mounts.
     pub mounts: Option<Vec<u8>>,
+    /// The sealed count of encryptions, which every new leader writes.
+    pub seal_count: Option<Vec<u8>>,
     pub signed: Signed,
 }
 
@@ -83,7 +85,7 @@ impl Contents {
 pub fn verify(file: impl Read) -> Result<Contents, FormatError> {
     let malformed = |error: conclave_kernel::Error| FormatError::Malformed(error.to_string());
     let (mut records, mut seal, mut keyring) = (BTreeMap::new(), None, None);
-    let (mut is_misplaced, mut mounts) = (false, None);
+    let (mut is_misplaced, mut mounts, mut seal_count) = (false, None, None);
     let (meta, signed) = file::read(file, &mut |record| {
         is_misplaced |= Slot::First.key_at(&record.key).is_none();
         if record.key == [Kind::Mounts.byte()] {
@@ -93,6 +95,7 @@ pub fn verify(file: impl Read) -> Result<Contents, FormatError> {
             Some(Backup::Restored(name)) => *records.entry(name).or_default() += 1,
             _ if record.key == [Kind::SealConfig.byte()] => seal = Some(record.sealed),
             _ if record.key == [Kind::Keyring.byte()] => keyring = Some(record.sealed),
+            _ if record.key == [Kind::SealCount.byte()] => seal_count = Some(record.sealed),
             _ => {}
         }
         Ok(())
@@ -105,7 +108,16 @@ pub fn verify(file: impl Read) -> Result<Contents, FormatError> {
         Recipient::from_bytes(&hex::decode(text).map_err(|_| FormatError::Malformed(NO_KEY.to_owned()))?)
             .map_err(malformed)
     });
-    Ok(Contents { recipient: recipient.transpose()?, meta, records, seal, keyring, mounts, signed })
+    Ok(Contents {
+        recipient: recipient.transpose()?,
+        meta,
+        records,
+        seal,
+        keyring,
+        mounts,
+        seal_count,
+        signed,
+    })
 }
 
 const NO_KEY: &str = "its public key cannot be read";

@@ -60,6 +60,7 @@ impl Draft {
             let mut kept = 0;
             view.export(|stored_key, record| {
                 if matches!(part_of(stored_key), Some(Backup::Restored(_) | Backup::Keys))
+                    && stored_key[0] != Kind::RolledBack.byte()
                     && let Some(key) = slot.key_at(stored_key)
                 {
                     kept += 1;

@@ -1,4 +1,4 @@
-//! Some records of a backup as a view. They stay sealed, in a file without a name; memory holds only their offsets.
+//! Records of a backup as a view. They stay sealed, in a file without a name; memory holds only where its blocks begin.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write as _};
@@ -11,11 +11,14 @@ use super::file::{self, FormatError};
 
 /// Bytes of a record in a backup beside its key and its value.
 const FRAME_BYTES: usize = 14;
+/// A new block begins with the first record after this many bytes.
+const BLOCK_BYTES: u64 = if cfg!(test) { 30 } else { 16 * 1024 };
 
 pub struct Excerpt {
     file: File,
-    /// In the order of the keys.
-    offsets: Vec<u64>,
+    /// The first key and the offset of each block.
+    blocks: Vec<(Vec<u8>, u64)>,
+    end: u64,
 }
 
 impl Excerpt {
@@ -24,13 +27,15 @@ impl Excerpt {
         scratch: File,
         fill: impl FnOnce(&mut dyn FnMut(file::Record) -> io::Result<()>) -> Result<(), FormatError>,
     ) -> Result<Self, FormatError> {
-        let (mut out, mut offsets, mut end, mut last_key) =
-            (BufWriter::new(&scratch), Vec::new(), 0, Vec::new());
+        let (mut out, mut blocks, mut end, mut last_key) =
+            (BufWriter::new(&scratch), Vec::<(Vec<u8>, u64)>::new(), 0, Vec::new());
         fill(&mut |record| {
             if record.key <= last_key {
                 return Err(io::Error::other("the backup's records are not in order"));
             }
-            offsets.push(end);
+            if blocks.last().is_none_or(|(_, offset)| end >= offset + BLOCK_BYTES) {
+                blocks.push((record.key.clone(), end));
+            }
             end += (FRAME_BYTES + record.key.len() + record.sealed.len()) as u64;
             file::write_record(&mut out, &record.key, record.expires_at_ms, &record.sealed)?;
             last_key = record.key;
@@ -38,43 +43,20 @@ impl Excerpt {
         })?;
         out.flush()?;
         drop(out);
-        Ok(Self { file: scratch, offsets })
+        Ok(Self { file: scratch, blocks, end })
     }
 
-    fn key_at(&self, offset: u64) -> io::Result<Vec<u8>> {
-        let mut length = [0; 2];
-        self.file.read_exact_at(&mut length, offset)?;
-        let mut key = vec![0; usize::from(u16::from_be_bytes(length))];
-        self.file.read_exact_at(&mut key, offset + length.len() as u64)?;
-        Ok(key)
-    }
-
-    fn first_from(&self, from: &[u8]) -> Result<Option<file::Record>, FormatError> {
-        let (mut low, mut high) = (0, self.offsets.len());
-        while low < high {
-            let middle = low.midpoint(high);
-            if self.key_at(self.offsets[middle])?.as_slice() < from {
-                low = middle + 1;
-            } else {
-                high = middle;
-            }
+    fn read_block(&self, block: usize) -> Result<Vec<(Vec<u8>, Record)>, FormatError> {
+        let (start, end) =
+            (self.blocks[block].1, self.blocks.get(block + 1).map_or(self.end, |(_, offset)| *offset));
+        let mut bytes = vec![0; usize::try_from(end - start).map_err(io::Error::other)?];
+        self.file.read_exact_at(&mut bytes, start)?;
+        let (mut rest, mut records) = (bytes.as_slice(), Vec::new());
+        while let Some(file::Record { key, expires_at_ms, sealed }) = file::read_record(&mut rest)? {
+            // A backup keeps no revisions, and 0 would mean that there is no record.
+            records.push((key, Record { revision: 1, expires_at_ms, sealed: sealed.into() }));
         }
-        let Some(&offset) = self.offsets.get(low) else { return Ok(None) };
-        file::read_record(&mut ReadAt { file: &self.file, offset })
-    }
-}
-
-/// Reads without moving the file's own position, which threads would share.
-struct ReadAt<'a> {
-    file: &'a File,
-    offset: u64,
-}
-
-impl io::Read for ReadAt<'_> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let read = self.file.read_at(buffer, self.offset)?;
-        self.offset += read as u64;
-        Ok(read)
+        Ok(records)
     }
 }
 
@@ -84,17 +66,35 @@ impl View for Excerpt {
     }
 
     fn cursor(&self) -> Box<dyn Cursor + '_> {
-        Box::new(self)
+        Box::new(BlockCursor { excerpt: self, block: None, records: Vec::new() })
     }
 }
 
-impl Cursor for &Excerpt {
+struct BlockCursor<'a> {
+    excerpt: &'a Excerpt,
+    /// The block that was read last, and its records.
+    block: Option<usize>,
+    records: Vec<(Vec<u8>, Record)>,
+}
+
+impl Cursor for BlockCursor<'_> {
     fn seek(&mut self, from: &[u8]) -> Result<Option<(Vec<u8>, Record)>, ViewError> {
-        let found = self.first_from(from).map_err(|error| ViewError(error.to_string()))?;
-        // A backup keeps no revisions, and 0 would mean that there is no record.
-        Ok(found.map(|file::Record { key, expires_at_ms, sealed }| {
-            (key, Record { revision: 1, expires_at_ms, sealed: sealed.into() })
-        }))
+        let blocks = &self.excerpt.blocks;
+        for block in
+            blocks.partition_point(|(first, _)| first.as_slice() <= from).saturating_sub(1)..blocks.len()
+        {
+            if self.block != Some(block) {
+                self.records =
+                    self.excerpt.read_block(block).map_err(|error| ViewError(error.to_string()))?;
+                self.block = Some(block);
+            }
+            if let Some(found) =
+                self.records.get(self.records.partition_point(|(key, _)| key.as_slice() < from))
+            {
+                return Ok(Some(found.clone()));
+            }
+        }
+        Ok(None)
     }
 }
 

@@ -12,15 +12,18 @@
 //! planned with, so that none writes to the slot that is no longer in use.
 
 use std::borrow::Cow;
+use std::collections::VecDeque;
 
 use bytes::Bytes;
 use conclave_kernel::crypto::{Backup, Kind, after_prefix, plain_key};
-use conclave_kernel::view::ViewError;
+use conclave_kernel::scan::right_after;
+use conclave_kernel::view::{Cursor, Record, ViewError};
 use conclave_kernel::{Error, View};
 use conclave_proto::counted::{self, SECOND_SLOT};
 use conclave_proto::log::Txn;
 
 use super::contents::part_of;
+use super::file;
 use super::handover::Handover;
 
 const KIND_BYTES: usize = 1;
@@ -56,6 +59,23 @@ impl Slot {
             }
             _ => Cow::Borrowed(key),
         }
+    }
+
+    /// Translates a transaction's keys into the stored keys of this slot.
+    #[must_use]
+    pub fn place(self, mut txn: Txn) -> Txn {
+        if self == Self::Second {
+            let stored_key = |key: &mut Bytes| {
+                if has_slots(key) {
+                    let stored_key = self.stored_key(key).into_owned();
+                    *key = stored_key.into();
+                }
+            };
+            txn.preconditions.iter_mut().for_each(|known| stored_key(&mut known.key));
+            txn.writes.iter_mut().for_each(|write| stored_key(&mut write.key));
+            txn.limits.iter_mut().for_each(|limit| stored_key(&mut limit.count_key));
+        }
+        txn
     }
 
     /// The inverse of [`Slot::stored_key`]; `None` for a record of the other slot.
@@ -110,25 +130,61 @@ pub fn note_key() -> Vec<u8> {
     [&plain_key(Kind::RestoreMarker)[..], b"note"].concat()
 }
 
-/// A transaction that deletes up to `max` records of `slot`, which `view` shows, starting at the key `from`,
-/// which is advanced. It is empty when no record is left.
-pub fn deletes(slot: Slot, view: &dyn View, from: &mut Vec<u8>, max: usize) -> Result<Txn, ViewError> {
-    let mut txn = Txn::default();
-    let mut cursor = view.cursor();
-    while txn.writes.len() < max {
-        let Some((key, _)) = cursor.seek(from)? else { break };
-        if has_slots(&key) && !counted::is_count(&key) {
-            *from = [&key[..], &[0]].concat();
-            txn.delete(slot.stored_key(&key).into_owned());
-        } else {
-            let Some(next) = after_prefix(&key[..KIND_BYTES]) else { break };
-            *from = next;
+/// While this record lasts, no transaction is applied to the slot in use: a restore is merging the last changes before its switch.
+/// It expires, so writes go on if the restoring node dies.
+pub const PAUSE_KEY: &[u8] = &[Kind::RestoreMarker as u8, b'p'];
+
+/// A transaction that makes `slot`, which `view` shows, have the `wanted` records and no others, from the key `from` on. Both are
+/// advanced. It stops after `deletes_max` deletions, and behind the last wanted record unless there was none.
+///
+/// Records that the slot has already are not written again: it often holds a similar state.
+pub fn overwrite(
+    slot: Slot,
+    view: &dyn View,
+    from: &mut Vec<u8>,
+    wanted: &mut VecDeque<file::Record>,
+    deletes_max: usize,
+) -> Result<Txn, ViewError> {
+    let (mut txn, mut cursor, mut deletes, is_end) = (Txn::default(), view.cursor(), 0, wanted.is_empty());
+    let mut stored = next_in_slots(&mut *cursor, from)?;
+    while deletes < deletes_max && (is_end || !wanted.is_empty()) {
+        let had = stored.take_if(|(key, _)| wanted.front().is_none_or(|next| *key <= next.key));
+        if let Some((key, _)) = &had {
+            *from = right_after(key);
+            stored = next_in_slots(&mut *cursor, from)?;
+        }
+        match had {
+            Some((key, _)) if wanted.front().is_none_or(|next| key < next.key) => {
+                deletes += 1;
+                txn.delete(key);
+            }
+            had => {
+                let Some(next) = wanted.pop_front() else { break };
+                if next.key >= *from {
+                    *from = right_after(&next.key);
+                }
+                if !had.is_some_and(|(_, had)| {
+                    had.expires_at_ms == next.expires_at_ms && had.sealed == next.sealed
+                }) {
+                    txn.put_until(next.key, next.sealed, next.expires_at_ms);
+                }
+            }
         }
     }
-    Ok(txn)
+    Ok(slot.place(txn))
 }
 
-fn is_second(stored_key: &[u8]) -> bool {
+fn next_in_slots(cursor: &mut dyn Cursor, from: &[u8]) -> Result<Option<(Vec<u8>, Record)>, ViewError> {
+    let mut found = cursor.seek(from)?;
+    while let Some((key, _)) = found.take_if(|(key, _)| !has_slots(key) || counted::is_count(key)) {
+        if let Some(next) = after_prefix(&key[..KIND_BYTES]) {
+            found = cursor.seek(&next)?;
+        }
+    }
+    Ok(found)
+}
+
+pub fn is_second(stored_key: &[u8]) -> bool {
     stored_key.get(KIND_BYTES..).is_some_and(|rest| rest.starts_with(&SECOND_SLOT))
 }
 
@@ -145,7 +201,7 @@ pub struct RestoreMarker {
 pub enum State {
     #[default]
     Whole,
-    /// Whole, and restored from the backup of another cluster that has the same keys.
+    /// Whole, and restored by an earlier release from the backup of another cluster that has the same keys.
     Foreign,
     /// An earlier release is restoring in place, or was interrupted at that: nothing may be read.
     Torn,
@@ -178,11 +234,6 @@ impl RestoreMarker {
         content
     }
 
-    /// Encodes a marker in [`State::Foreign`].
-    pub fn foreign_content(slot: Slot) -> Vec<u8> {
-        [&Self::content(slot, None), FOREIGN].concat()
-    }
-
     pub fn is_whole(&self) -> bool {
         matches!(self.state, State::Whole | State::Foreign)
     }
@@ -195,7 +246,7 @@ impl RestoreMarker {
         matches!(self.state, State::HandedOver(_))
     }
 
-    /// Translates a transaction's keys into stored keys, and makes it conflict if the marker has changed.
+    /// Translates a transaction's keys into stored keys, and makes it conflict if the marker has changed or writes are paused.
     #[must_use]
     pub fn map_txn(&self, mut txn: Txn) -> Txn {
         let marker = plain_key(Kind::RestoreMarker);
@@ -203,16 +254,10 @@ impl RestoreMarker {
         if !is_guarded && !txn.is_empty() {
             txn.require(marker, self.revision);
         }
-        if self.slot == Slot::Second {
-            let stored_key = |key: &mut Bytes| {
-                let stored_key = self.slot.stored_key(key).into_owned();
-                *key = stored_key.into();
-            };
-            txn.preconditions.iter_mut().for_each(|known| stored_key(&mut known.key));
-            txn.writes.iter_mut().for_each(|write| stored_key(&mut write.key));
-            txn.limits.iter_mut().for_each(|limit| stored_key(&mut limit.count_key));
+        if !txn.is_empty() {
+            txn.require(PAUSE_KEY, 0);
         }
-        txn
+        self.slot.place(txn)
     }
 }
 
@@ -231,6 +276,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+    use crate::backup::Excerpt;
 
     const BOTH: [Slot; 2] = [Slot::First, Slot::Second];
 
@@ -275,6 +321,28 @@ mod tests {
     }
 
     #[test]
+    fn a_slot_is_overwritten_by_writing_only_what_differs() {
+        let record = |&(segment, value): &(u8, &str)| file::Record {
+            key: key(Kind::KvV1, segment),
+            expires_at_ms: 0,
+            sealed: value.into(),
+        };
+        let stored = [(1, "gone"), (2, "same"), (4, "old"), (5, "gone"), (7, "gone")];
+        let view = Excerpt::collect(tempfile::tempfile().unwrap(), |keep| {
+            Ok(stored.iter().map(record).try_for_each(keep)?)
+        })
+        .unwrap();
+        let (mut from, mut wanted) =
+            (Vec::new(), [(2, "same"), (3, "new"), (4, "new"), (6, "new")].iter().map(record).collect());
+        let mut next = || {
+            let txn = overwrite(Slot::First, &view, &mut from, &mut wanted, 2).unwrap();
+            txn.writes.iter().map(|write| (write.key[1], write.value.is_some())).collect::<Vec<_>>()
+        };
+        assert_eq!(next(), [(1, false), (3, true), (4, true), (5, false)]);
+        assert_eq!([next(), next(), next()], [vec![(6, true)], vec![(7, false)], vec![]]);
+    }
+
+    #[test]
     fn a_key_comes_back_from_its_place_and_from_no_other_slot() {
         for slot in BOTH {
             for key in [plain_key(Kind::Keyring), key(Kind::Token, 7), vec![0x7e], vec![]] {
@@ -301,6 +369,6 @@ mod tests {
         assert_eq!(placed.limits[0].count_key, Slot::Second.stored_key(&[0x7e]).into_owned());
         // A transaction that was planned by an older mark keeps it.
         txn.require(plain_key(Kind::RestoreMarker), 3);
-        assert_eq!(marker.map_txn(txn).preconditions.len(), 2);
+        assert_eq!(marker.map_txn(txn).preconditions.len(), 3);
     }
 }

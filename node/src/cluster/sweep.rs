@@ -1,13 +1,12 @@
-//! Deletes the records in the spare slot ([`crate::backup::slot`]): those from before a restore, or those
-//! that an abandoned one has left. First it carries over the records of users and passwords that other
-//! systems still have.
+//! Deletes the records in the spare slot ([`crate::backup::slot`]): the state from before a restore once it is no longer kept,
+//! or what an abandoned restore has left.
 
-use std::ops::ControlFlow;
+use std::collections::VecDeque;
 
-use conclave_core::carry_over::{self, Progress};
-use conclave_kernel::Error;
+use conclave_core::restore::{Lineage, Merger, Mode};
 use conclave_kernel::crypto::{Kind, plain_key};
-use conclave_kernel::restore::PreRestoreState;
+use conclave_kernel::restore::kept_state_key;
+use conclave_kernel::{Error, View, format};
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
 use conclave_runtime::blocking::run_blocking;
@@ -16,166 +15,142 @@ use super::Cluster;
 use crate::backup::slot::{self, RestoreMarker};
 use crate::failure::Failure;
 use crate::metrics;
-use crate::registry::ENGINES;
-use crate::seal::Unsealed;
+use crate::registry::{METHODS, RECORD_TYPES};
 
 /// Records that one transaction deletes.
 const PIECE_DELETES: usize = 1000;
 /// Pieces of one round: clients' requests go on beside it.
 const PIECES_PER_ROUND_MAX: usize = 4;
-/// Batches of the carry-over in one round. Mounts that wait for it answer nobody, so it goes faster than deleting.
-const BATCHES_PER_ROUND_MAX: usize = 64;
-/// How often a restore replans a piece that conflicts with the leader's own sweep.
-const CONFLICTS_MAX: usize = 100;
+/// An empty slot is looked at again after so many rounds: a restore may begin and fail between two of them.
+const IDLE_ROUNDS: usize = 3_000;
 
 #[derive(Default)]
 pub struct Sweep {
     /// The revision of the restore marker that the other fields refer to.
     marker: u64,
-    /// How far the state has taken over what it needs from the other slot.
-    carried: Progress,
-    /// The revision of the mount table at which no mount waited for the carry-over any more.
-    released: u64,
-    /// How far the records there are deleted.
+    /// How far the records are deleted.
     from: Vec<u8>,
-    is_empty: bool,
-}
-
-/// Has the state take over all that it needs from the slot that is not in use, now: another restore is about to clear that.
-///
-/// # Errors
-/// The cluster is sealed, has no leader, or kept changing.
-pub async fn finish_carry_over(cluster: &Cluster) -> Result<(), Failure> {
-    let (mut sweep, mut conflicts) = (Sweep::default(), 0);
-    while conflicts < CONFLICTS_MAX {
-        let marker = cluster.marker()?;
-        if !sweep.must_carry_over(&marker) {
-            return Ok(());
-        }
-        let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
-        let before = sweep.carried.clone();
-        let Some(piece) = run_blocking(|| sweep.carry_over(cluster, &unsealed, &marker))? else { continue };
-        if let Outcome::Conflict { .. } = cluster.propose_stored(piece).await? {
-            (sweep.carried, conflicts) = (before, conflicts + 1);
-        }
-    }
-    Err(Failure::Overloaded(
-        "the previous restore is still being completed: try again in a moment".to_owned(),
-    ))
+    idle_rounds: usize,
 }
 
 impl Sweep {
-    /// Carries over some records, or else deletes some, if any are left.
+    /// Deletes some records, if any are left.
     pub async fn round(&mut self, cluster: &Cluster) {
-        match self.try_round(cluster).await {
-            Ok(ControlFlow::Continue(())) => return,
-            Ok(ControlFlow::Break(())) => {}
-            Err(error) => {
-                metrics::background_failure("clearing what a restore replaced", "error");
-                tracing::debug!(%error, "what a restore replaced is not cleared yet");
-            }
+        if let Err(error) = self.try_round(cluster).await {
+            metrics::background_failure("clearing what a restore replaced", "error");
+            tracing::debug!(%error, "what a restore replaced is not cleared yet");
+            // The cursor has moved past records that were not deleted.
+            self.from.clear();
         }
-        // The cursor has moved past records that were not written, so start over.
-        *self = Self::default();
     }
 
-    /// `Break`: a piece was in conflict.
-    async fn try_round(&mut self, cluster: &Cluster) -> Result<ControlFlow<()>, Failure> {
-        let (mut batches, mut pieces) = (0, 0);
-        while batches < BATCHES_PER_ROUND_MAX && pieces < PIECES_PER_ROUND_MAX {
-            let marker = cluster.marker()?;
-            let piece = if self.must_carry_over(&marker) {
-                let Some(unsealed) = cluster.seal.unsealed() else { break };
-                batches += 1;
-                let batch = run_blocking(|| self.carry_over(cluster, &unsealed, &marker))?;
-                let Some(batch) = batch else { continue };
-                batch
-            } else {
-                pieces += 1;
-                let Some(piece) = self.next(cluster, &marker)? else { break };
-                piece
-            };
+    async fn try_round(&mut self, cluster: &Cluster) -> Result<(), Failure> {
+        let marker = cluster.marker()?;
+        if self.marker != marker.revision {
+            match merge_after_earlier_release(cluster).await {
+                Err(Failure::Sealed) => return Ok(()),
+                merged => merged?,
+            }
+            *self = Self { marker: marker.revision, ..Self::default() };
+        }
+        record_recoveries(cluster, &marker).await?;
+        for _ in 0..PIECES_PER_ROUND_MAX {
+            let Some(piece) = self.next(cluster, &marker)? else { break };
             if let Outcome::Conflict { .. } = cluster.propose_stored(piece).await? {
-                return Ok(ControlFlow::Break(()));
+                self.from.clear();
+                break;
             }
         }
-        Ok(ControlFlow::Continue(()))
+        Ok(())
     }
 
-    /// The next piece after the carry-over.
     fn next(&mut self, cluster: &Cluster, marker: &RestoreMarker) -> Result<Option<Txn>, Error> {
-        if let Some(piece) = self.release_waiting(cluster, marker)? {
-            return Ok(Some(piece));
+        let guards = [slot::note_key(), kept_state_key()];
+        for key in &guards {
+            if !marker.is_whole() || cluster.optimistic_now(|view, _| view.stamp(key))?.is_some() {
+                // A restore is filling the spare slot, or may be undone with it.
+                (self.from, self.idle_rounds) = (Vec::new(), 0);
+                return Ok(None);
+            }
         }
-        let is_noted = cluster.optimistic_now(|view, _| view.stamp(&slot::note_key()))?.is_some();
-        if is_noted || !marker.is_whole() {
-            // A restore is filling the spare slot, or may have to be undone with it.
-            (self.from, self.is_empty) = (Vec::new(), false);
+        if self.idle_rounds > 0 {
+            self.idle_rounds -= 1;
             return Ok(None);
         }
-        if self.is_empty {
-            return Ok(None);
-        }
-        let spare = marker.slot.other();
-        let mut txn =
-            cluster.view_of(spare, |view| slot::deletes(spare, view, &mut self.from, PIECE_DELETES))?;
+        let (spare, nothing) = (marker.slot.other(), &mut VecDeque::new());
+        let mut txn = cluster
+            .view_of(spare, |view| slot::overwrite(spare, view, &mut self.from, nothing, PIECE_DELETES))?;
         if txn.is_empty() {
-            self.is_empty = true;
+            (self.from, self.idle_rounds) = (Vec::new(), IDLE_ROUNDS);
             return Ok(None);
         }
         txn.require(plain_key(Kind::RestoreMarker), marker.revision);
-        txn.require(slot::note_key(), 0);
+        guards.into_iter().for_each(|key| txn.require(key, 0));
         Ok(Some(txn))
     }
+}
 
-    /// To be called once nothing is left to carry over.
-    fn release_waiting(&mut self, cluster: &Cluster, marker: &RestoreMarker) -> Result<Option<Txn>, Error> {
-        let is_restored = marker.revision != 0 && marker.is_whole();
-        let Some(unsealed) = cluster.seal.unsealed().filter(|_| is_restored) else { return Ok(None) };
-        let (revision, txn) = cluster.plan(&unsealed, |ctx| {
-            let revision = ctx.view.stamp(&plain_key(Kind::Mounts))?.map_or(0, |stamp| stamp.revision);
-            let txn =
-                if revision == self.released { Txn::default() } else { carry_over::release_waiting(ctx)? };
-            Ok::<_, Error>((revision, txn))
-        })?;
-        if txn.is_empty() {
-            self.released = revision;
-        }
-        Ok((!txn.is_empty()).then(|| marker.map_txn(txn)))
+/// Only the recovered node's directory knows of a recovery, and any node may get a backup that is newer than what was left.
+async fn record_recoveries(cluster: &Cluster, marker: &RestoreMarker) -> Result<(), Failure> {
+    if cluster.recoveries.is_empty() || !marker.is_whole() {
+        return Ok(());
     }
-
-    /// Whether anything may be left to carry over. The progress is reset after each restore.
-    fn must_carry_over(&mut self, marker: &RestoreMarker) -> bool {
-        if self.marker != marker.revision {
-            *self = Self { marker: marker.revision, ..Self::default() };
-        }
-        marker.revision != 0 && marker.is_whole() && self.carried != Progress::Done
+    let (lineage, format) = cluster.optimistic_now(|view, _| (Lineage::load(view), view.format()));
+    let (mut lineage, mut txn) = (lineage?, Txn::default());
+    if format >= format::HISTORY
+        && !cluster.recoveries.iter().all(|recovery| lineage.recoveries.contains(recovery))
+    {
+        lineage.recoveries.extend(&cluster.recoveries);
+        lineage.put(&mut txn);
+        cluster.propose_stored(marker.map_txn(txn)).await?;
     }
+    Ok(())
+}
 
-    /// The next piece of what the state takes over; `None`: this one has nothing.
-    fn carry_over(
-        &mut self,
-        cluster: &Cluster,
-        unsealed: &Unsealed,
-        marker: &RestoreMarker,
-    ) -> Result<Option<Txn>, Error> {
-        let planned = cluster.view_of(marker.slot.other(), |view| {
-            let earlier =
-                PreRestoreState { view, restored_at: marker.revision, is_foreign: marker.is_foreign() };
-            cluster.plan(unsealed, |ctx| carry_over::next_batch(ctx, ENGINES, earlier, &self.carried))
-        });
-        let (txn, progress) = match planned {
-            // The earlier records are encrypted with the keys that the restore replaced.
+/// A node of an earlier release switches slots without a merge, and leaves it to the leader to carry over leases, rotated passwords
+/// and revoked certificates. During an upgrade, that may be this node.
+///
+/// # Errors
+/// The node is sealed, the cluster has no leader, or a record has changed meanwhile: call it again.
+pub async fn merge_after_earlier_release(cluster: &Cluster) -> Result<(), Failure> {
+    let marker = cluster.marker()?;
+    let spare = marker.slot.other();
+    let stamp = |slot, kind| cluster.view_of(slot, |view| view.stamp(&plain_key(kind)));
+    // Deletion goes in key order, so the old state is whole while it has its mount table.
+    let is_whole = stamp(spare, Kind::Mounts)?.is_some_and(|stamp| stamp.revision <= marker.revision);
+    let is_merged = stamp(spare, Kind::Lineage)?.or(stamp(marker.slot, Kind::Lineage)?).is_some();
+    if is_merged || !is_whole || !marker.is_whole() {
+        return Ok(());
+    }
+    let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
+    let mode = Mode { is_known: !marker.is_foreign(), served_since: marker.revision, ..Mode::default() };
+    let mut merger = cluster.plan(&unsealed, |ctx| Merger::new(ctx, RECORD_TYPES, METHODS, mode, None))?;
+    while !merger.is_done() {
+        let plan = |earlier: &dyn View| {
+            cluster.plan(&unsealed, |ctx| {
+                let mut txn = merger.next_batch(ctx, earlier)?;
+                for write in txn.writes.clone() {
+                    let revision = ctx.view.stamp(&write.key)?.map_or(0, |stamp| stamp.revision);
+                    txn.require(write.key, revision);
+                }
+                Ok::<_, Error>(txn)
+            })
+        };
+        let txn = match run_blocking(|| cluster.view_of(spare, plan)) {
             Err(Error::Corrupt(_)) => {
                 tracing::warn!(
-                    "the state before the restore does not open with today's keys: if it had users of \
-                     databases, they are not known any more"
+                    "the state before the restore does not open with today's keys: nothing is carried over"
                 );
-                (Txn::default(), Progress::Done)
+                return Ok(());
             }
             planned => planned?,
         };
-        self.carried = progress;
-        Ok((!txn.is_empty()).then(|| marker.map_txn(txn)))
+        if !txn.is_empty()
+            && matches!(cluster.propose_stored(marker.map_txn(txn)).await?, Outcome::Conflict { .. })
+        {
+            let message = "the previous restore is still being completed: try again in a moment";
+            return Err(Failure::Overloaded(message.to_owned()));
+        }
     }
+    Ok(())
 }

@@ -4,10 +4,12 @@
 
 use conclave_kernel::backend::endpoint::{on, with_effects};
 use conclave_kernel::backend::schema::text;
-use conclave_kernel::backend::{Endpoint, Engine};
+use conclave_kernel::backend::{Class, Endpoint, Engine, RecordType};
+use conclave_kernel::credential::CredentialType;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_call::{ExternalRequest, Halt};
 use conclave_kernel::operation::Operation::{Read, Write};
+use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, fields, stored};
 use serde_json::json;
 
@@ -29,6 +31,9 @@ const ENDPOINTS: &[Endpoint] = &[
     .fields(&[&[text("url", "Where to fetch it from.").required()]]),
 ];
 
+const RECORD_TYPES: &[RecordType] =
+    &[RecordType::engine(&["ca"], "toy certificates", Class::Data(Merge::Backup))];
+
 impl Engine for Toy {
     fn name(&self) -> &'static str {
         "toy"
@@ -40,6 +45,14 @@ impl Engine for Toy {
 
     fn endpoints(&self) -> &'static [Endpoint] {
         ENDPOINTS
+    }
+
+    fn record_types(&self) -> &'static [RecordType] {
+        RECORD_TYPES
+    }
+
+    fn credential_types(&self) -> &'static [CredentialType] {
+        &[]
     }
 }
 

@@ -299,8 +299,10 @@ async fn a_restored_backup_counts_the_leases_that_it_brings_back_and_no_other() 
     assert_eq!(log_in(&cluster, 0, "ci").await, Err(429));
 
     run(&cluster, 2, &["operator", "snapshot", "restore", file.to_str().unwrap()], 0);
-    assert!(holds(&cluster, 0, &kept[0]).await && !holds(&cluster, 0, &later).await);
-    assert_eq!((counter(0).await, count(&cluster, 1).await), (2, 2));
+    assert!(holds(&cluster, 0, &kept[1]).await);
+    assert!(!holds(&cluster, 0, &kept[0]).await && !holds(&cluster, 0, &later).await);
+    assert_eq!((counter(0).await, count(&cluster, 1).await), (1, 1));
+    log_in(&cluster, 2, "ci").await.unwrap();
     log_in(&cluster, 1, "ci").await.unwrap();
     assert_eq!(log_in(&cluster, 0, "ci").await, Err(429));
 }

@@ -76,7 +76,7 @@ async fn a_damaged_or_foreign_snapshot_is_refused_and_nothing_is_touched() {
 
 /// The token that authorises a restore may be newer than the backup.
 #[tokio::test]
-async fn tokens_are_those_of_the_snapshot_after_a_restore_by_any_token() {
+async fn only_tokens_of_both_states_are_left_after_a_restore_by_any_token() {
     let cluster = Cluster::start(3);
     let policy = r#"path "sys/storage/raft/snapshot" { capabilities = ["update"] }
                     path "auth/token/create" { capabilities = ["update"] }"#;
@@ -99,12 +99,101 @@ async fn tokens_are_those_of_the_snapshot_after_a_restore_by_any_token() {
     cluster.raw(2, "POST", "/v1/sys/storage/raft/snapshot", backup, &caller).await.unwrap().expect(204);
 
     for node in 0..3 {
-        for (token, status) in [(root, 200), (&earlier, 200), (&later, 403), (&parent, 403), (&restorer, 403)]
+        for (token, status) in [(root, 200), (&earlier, 403), (&later, 403), (&parent, 403), (&restorer, 403)]
         {
             let own = cluster.call_as(node, token, "GET", "auth/token/lookup-self", Value::Null).await;
             assert_eq!(own.status, status, "at node {node}: {}", own.text);
         }
     }
+}
+
+async fn new_token(cluster: &Cluster) -> String {
+    let made = cluster.call(0, "POST", "auth/token/create-orphan", json!({})).await.expect(200).json();
+    made["auth"]["client_token"].as_str().unwrap().to_owned()
+}
+
+async fn revoke(cluster: &Cluster, token: &str) {
+    cluster.call(0, "POST", "auth/token/revoke", json!({ "token": token })).await.expect(204);
+}
+
+async fn is_valid(cluster: &Cluster, token: &str) -> bool {
+    cluster.call_as(0, token, "GET", "auth/token/lookup-self", Value::Null).await.status == 200
+}
+
+/// `FILE` stands for the test's backup.
+fn snapshot(cluster: &Cluster, line: &str, code: i32) -> String {
+    let file = cluster.dir.path().join("backup.snap");
+    let words = line.split(' ').map(|word| if word == "FILE" { file.to_str().unwrap() } else { word });
+    run(cluster, 0, &["operator", "snapshot"].into_iter().chain(words).collect::<Vec<_>>(), code)
+}
+
+#[tokio::test]
+async fn a_restore_is_predicted_and_undone_and_only_an_exact_one_revives() {
+    let mut cluster = Cluster::start(1);
+    cluster.put(0, "x", "old").await.expect(200);
+    let (old_root, revoked_later) = (cluster.root_token.clone(), new_token(&cluster).await);
+    snapshot(&cluster, "save FILE", 0);
+    snapshot(&cluster, "undo", 2);
+    cluster.root_token = new_token(&cluster).await;
+    revoke(&cluster, &old_root).await;
+    let newer = new_token(&cluster).await;
+    cluster.put(0, "x", "new").await.expect(200);
+
+    let report = |line: &str| serde_json::from_str::<Value>(&snapshot(&cluster, line, 0)).unwrap();
+    let predicted = report("restore -format=json -dry-run FILE");
+    assert_eq!(cluster.get(0, "x").await.as_deref(), Some("new"));
+    for report in [predicted, report("restore -format=json FILE")] {
+        assert_eq!([&report["stay_ended"], &report["removed"]], [&json!({ "tokens": 1 }); 2], "{report}");
+        assert!(report["undo_until"].is_string());
+    }
+    assert_eq!(cluster.get(0, "x").await.as_deref(), Some("old"));
+    assert!(!is_valid(&cluster, &old_root).await && !is_valid(&cluster, &newer).await);
+
+    revoke(&cluster, &revoked_later).await;
+    assert!(snapshot(&cluster, "undo -dry-run", 0).contains("tokens: 1"));
+    snapshot(&cluster, "undo", 0);
+    assert_eq!(cluster.get(0, "x").await.as_deref(), Some("new"));
+    assert!(is_valid(&cluster, &newer).await && !is_valid(&cluster, &revoked_later).await);
+
+    assert_eq!(report("restore -format=json -exact FILE")["revived"], json!({ "tokens": 2 }));
+    assert!(is_valid(&cluster, &old_root).await);
+    snapshot(&cluster, "undo", 0);
+    assert!(is_valid(&cluster, &newer).await && !is_valid(&cluster, &old_root).await);
+    snapshot(&cluster, "undo -drop", 0);
+    snapshot(&cluster, "undo", 2);
+}
+
+#[tokio::test]
+async fn a_backup_that_is_newer_than_a_recovered_node_brings_its_credentials() {
+    let mut cluster = Cluster::start(1);
+    let (data, copy) = (cluster.nodes[0].data_dir.clone(), cluster.dir.path().join("copy"));
+    let start = async |cluster: &mut Cluster| {
+        cluster.restart(0);
+        cluster.wait_for_health(0, &[200, 503]).await;
+        for key in &cluster.unseal_keys[..3] {
+            cluster.call(0, "PUT", "sys/unseal", json!({ "key": key })).await.expect(200);
+        }
+        cluster.wait_for_health(0, &[200]).await;
+    };
+    cluster.stop(0).await;
+    assert!(Command::new("cp").arg("-a").args([&data, &copy]).status().unwrap().success());
+    start(&mut cluster).await;
+    let lost = new_token(&cluster).await;
+    snapshot(&cluster, "save FILE", 0);
+    cluster.stop(0).await;
+    std::fs::remove_dir_all(&data).unwrap();
+    std::fs::rename(copy, &data).unwrap();
+    run(&cluster, 0, &["operator", "recover", "--apply", "--data-dir", data.to_str().unwrap()], 0);
+    start(&mut cluster).await;
+    // The log grows past the backup's index.
+    for _ in 0..10 {
+        cluster.put(0, "x", "1").await.expect(200);
+    }
+    assert!(snapshot(&cluster, "restore FILE", 0).contains("not known to be still valid"));
+    assert!(is_valid(&cluster, &lost).await);
+    revoke(&cluster, &lost).await;
+    snapshot(&cluster, "restore FILE", 0);
+    assert!(!is_valid(&cluster, &lost).await, "now the state descends from the backup");
 }
 
 pub fn run(cluster: &Cluster, node: usize, arguments: &[&str], code: i32) -> String {

@@ -2,6 +2,8 @@
 //!
 //! The file appears only when it is complete, and only its owner may read it.
 
+mod restore_report;
+
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
@@ -12,7 +14,8 @@ use serde_json::Value;
 
 use super::backup_now::{self, Backup};
 use super::backup_source::BackupFile;
-use super::pages::{cell, count, counted};
+use super::pages::cell;
+use super::snapshot_part::{self, Part};
 use super::trimmed;
 use crate::local::Local;
 use crate::output::{Report, table};
@@ -21,7 +24,9 @@ use crate::terminal::{self, Progress};
 
 const PATH: &str = "sys/storage/raft/snapshot";
 const PATH_FORCE: &str = "sys/storage/raft/snapshot-force";
-const PATH_PART: &str = "sys/storage/raft/snapshot-part";
+const PATH_DRY_RUN: &str = "sys/storage/raft/snapshot-dry-run";
+const PATH_UNDO: &str = "sys/storage/raft/snapshot-undo";
+const COMPARING: &str = "Comparing with the present state";
 const HELD: &str = "\n\n\
     This cluster is held. It serves, but revocations of restored leases, scheduled rotations and scheduled\n\
     backups wait, so that it does no harm to the cluster that made the backup. If that one is gone and this\n\
@@ -47,7 +52,27 @@ pub enum Snapshot {
         file: PathBuf,
     },
     /// Replace all data with a backup, or with --only bring back a part of it
+    ///
+    /// What was revoked, replaced or destroyed since stays so, and newer keys are kept.
     Restore(Restore),
+    /// Bring back the state that the last restore replaced
+    Undo(Undo),
+}
+
+#[derive(Args)]
+pub struct Undo {
+    /// Only report what would happen
+    #[arg(long)]
+    dry_run: bool,
+    /// Also bring back what was revoked since the restore, and remove newer keys
+    #[arg(long)]
+    exact: bool,
+    /// Delete that state instead, so that the restore cannot be undone
+    #[arg(long, conflicts_with_all = ["dry_run", "exact"])]
+    drop: bool,
+    /// Do not ask for confirmation at a terminal
+    #[arg(long, short)]
+    yes: bool,
 }
 
 #[derive(Args)]
@@ -56,15 +81,18 @@ pub struct Restore {
     /// until "operator activate"
     #[arg(long)]
     force: bool,
-    /// Bring back only this secret, folder or mount, with its versions; nothing is overwritten
+    /// Bring back only this secret, folder, mount, policy, role, group, connection, key or issuer
     #[arg(long, value_name = "PATH", conflicts_with = "force")]
     only: Option<String>,
     /// Restore the part to this path [default: where it was]
     #[arg(long, value_name = "PATH", requires = "only")]
     to: Option<String>,
-    /// Only say what would come back
-    #[arg(long, requires = "only")]
+    /// Only report what would happen
+    #[arg(long)]
     dry_run: bool,
+    /// Take the backup as it is: also bring back what was revoked since, and remove newer keys
+    #[arg(long)]
+    exact: bool,
     /// Do not ask for confirmation at a terminal
     #[arg(long, short)]
     yes: bool,
@@ -86,6 +114,7 @@ pub async fn run(snapshot: Snapshot, session: &Session, local: &Local) -> Result
             Ok(Report::new(render(&report), &report))
         }
         Snapshot::Restore(args) => restore(args, &session.client()?).await,
+        Snapshot::Undo(args) => undo(args, &session.client()?).await,
     }
 }
 
@@ -184,20 +213,54 @@ async fn restore(args: Restore, client: &Client) -> Result<Report, Failure> {
     let progress = Progress::start("Fetching the backup");
     let backup = BackupFile::of(&args.file).await?;
     drop(progress);
-    let file = tokio::fs::File::open(backup.path()).await.map_err(|error| {
-        let hint = if error.kind() == ErrorKind::NotFound { " (is the path right?)" } else { "" };
-        Failure::usage(format!("cannot read {}: {error}{hint}", args.file.display()))
-    })?;
+    let open = async || {
+        tokio::fs::File::open(backup.path()).await.map_err(|error| {
+            let hint = if error.kind() == ErrorKind::NotFound { " (is the path right?)" } else { "" };
+            Failure::usage(format!("cannot read {}: {error}{hint}", args.file.display()))
+        })
+    };
+    let file = open().await?;
     if let Some(only) = &args.only {
-        return restore_part(&args, trimmed(only), file, client).await;
+        let part =
+            Part { path: trimmed(only), to: args.to.as_deref(), dry_run: args.dry_run, exact: args.exact };
+        return snapshot_part::restore(part, file, client).await;
     }
-    let question = "Replace all secrets, policies and tokens of the cluster with the backup? Whatever was written \
-        since is lost; -only=PATH restores a part instead.";
-    terminal::confirm(question, args.yes)?;
+    // At a path of its own, since a server of an earlier release would ignore a parameter, and restore.
+    let predict = async |file: tokio::fs::File| {
+        let _progress = Progress::start(COMPARING);
+        client
+            .upload_with_query(PATH_DRY_RUN, &flags(&[("exact", args.exact), ("force", args.force)]), file)
+            .await
+    };
+    let name = args.file.display();
+    if args.dry_run {
+        return Ok(restore_report::report(
+            &format!("Would restore the snapshot {name}"),
+            predict(file).await?.data(),
+            "",
+        ));
+    }
+    if terminal::asks(args.yes) {
+        // The caller may lack the right to a dry run, and a pipe can be read only once.
+        let predicted = if backup.path().is_file() { predict(open().await?).await.ok() } else { None };
+        let preview = predicted.map(|answer| restore_report::preview(answer.data())).unwrap_or_default();
+        let question = "Replace all secrets, policies and tokens of the cluster with the backup? -only=PATH restores a part instead.";
+        terminal::confirm(&format!("{preview}{question}"), args.yes)?;
+    }
     let progress = Progress::start("Restoring the backup");
-    client.upload(if args.force { PATH_FORCE } else { PATH }, file).await?;
+    let query = flags(&[("exact", args.exact), ("report", true)]);
+    let answer = client.upload_with_query(if args.force { PATH_FORCE } else { PATH }, &query, file).await?;
     drop(progress);
-    let mut done = format!("Success! Restored the snapshot {}", args.file.display());
+    Ok(restore_report::report(
+        &format!("Success! Restored the snapshot {name}"),
+        answer.data(),
+        &next_steps(client).await,
+    ))
+}
+
+/// What the operator must do if the restore has left the cluster sealed or held.
+async fn next_steps(client: &Client) -> String {
+    let mut done = String::new();
     let status = client.first_node().send(Request::get("sys/seal-status")).await;
     let status = status.map(conclave_client::Answer::into_body).unwrap_or_default();
     if status["sealed"] == true {
@@ -216,38 +279,47 @@ async fn restore(args: Restore, client: &Client) -> Result<Report, Failure> {
     if status["sealed"] == true || status["hold"]["scope"] == "cluster" {
         done.push_str(HELD);
     }
-    Ok(Report::done(done))
+    done
 }
 
-async fn restore_part(
-    args: &Restore,
-    only: &str,
-    file: tokio::fs::File,
-    client: &Client,
-) -> Result<Report, Failure> {
-    let mut query = Vec::from_iter(args.to.clone().map(|to| ("to".to_owned(), to)));
-    query.extend(args.dry_run.then(|| ("dry_run".to_owned(), "true".to_owned())));
-    let _progress = Progress::start("Reading the backup");
-    let answer = client.upload_with_query(&format!("{PATH_PART}/{only}"), &query, file).await?;
-    let part = answer.data();
-    let (secrets, versions) = (count(&part["secrets"]), count(&part["versions"]));
-    let contents = format!("{} with {}", counted(secrets, "secret"), counted(versions, "version"));
-    let what = match (part["mount"] == true, secrets) {
-        (true, 0) => "the mount".to_owned(),
-        (true, _) => format!("the mount and its {contents}"),
-        (false, _) => contents,
+async fn undo(args: Undo, client: &Client) -> Result<Report, Failure> {
+    if args.drop {
+        terminal::confirm("Delete the state from before the last restore for good?", args.yes)?;
+        let answer = client.send(Request::delete(PATH_UNDO)).await?;
+        let shown = match answer.data()["dropped"] == true {
+            true => "Success! The state from before the last restore is being deleted\n",
+            false => "Nothing to drop: no state from before a restore is kept\n",
+        };
+        return Ok(Report::new(shown.to_owned(), answer.data()));
+    }
+    let send = async |dry_run: bool| {
+        let _progress = Progress::start(if dry_run { COMPARING } else { "Undoing the restore" });
+        // As an upload, it has no time limit and is never sent twice: a second undo would undo the first.
+        let empty =
+            tempfile::tempfile().map_err(|error| Failure::local(format!("cannot create a file: {error}")))?;
+        let query = flags(&[("dry_run", dry_run), ("exact", args.exact)]);
+        Ok::<_, Failure>(client.upload_with_query(PATH_UNDO, &query, empty.into()).await?)
     };
-    let to = cell(&part["to"]);
-    let shown = match args.dry_run {
-        _ if secrets == 0 && part["mount"] != true => {
-            format!("Nothing to restore: {to} has all of it already\n")
-        }
-        true => format!("Would restore {what} at: {to}\n"),
-        false => format!("Success! Restored {what} at: {to}\n"),
-    };
-    let mut report = Report::new(shown, part);
-    answer.warnings().into_iter().for_each(|warning| report.warn(warning));
-    Ok(report)
+    if args.dry_run {
+        return Ok(restore_report::report("Would undo the last restore", send(true).await?.data(), ""));
+    }
+    if terminal::asks(args.yes) {
+        let preview = restore_report::preview(send(true).await?.data());
+        terminal::confirm(
+            &format!("{preview}Replace all data with the state from before the last restore?"),
+            args.yes,
+        )?;
+    }
+    let answer = send(false).await?;
+    Ok(restore_report::report("Success! Undid the last restore", answer.data(), &next_steps(client).await))
+}
+
+fn flags(flags: &[(&str, bool)]) -> Vec<(String, String)> {
+    flags
+        .iter()
+        .filter(|(_, is_set)| *is_set)
+        .map(|(name, _)| ((*name).to_owned(), "true".to_owned()))
+        .collect()
 }
 
 #[cfg(test)]

@@ -6,14 +6,13 @@ use std::sync::Arc;
 use conclave_access::policy::Permit;
 use conclave_access::policy::testing::permit;
 use conclave_kernel::backend::Engines;
-use conclave_kernel::crypto::Keyring;
 use conclave_kernel::crypto::testing::seeded;
+use conclave_kernel::crypto::{Keyring, Kind};
 use conclave_kernel::due::{self, Entry, Step};
 use conclave_kernel::effect::{Effect, EffectResult, EffectResults};
 use conclave_kernel::external_call::{ExternalRequest, ExternalResult};
 use conclave_kernel::external_change::{ChangeResult, ExternalChange};
 use conclave_kernel::plan::{RawBody, ReplyLease, Requester};
-use conclave_kernel::restore::PreRestoreState;
 use conclave_kernel::testing::START_MS;
 use conclave_kernel::view::testing::MemoryView;
 use conclave_kernel::{
@@ -23,8 +22,8 @@ use conclave_proto::log::Txn;
 use rand::rngs::StdRng;
 use serde_json::{Map, Value};
 
-use crate::carry_over::{self, Progress};
-use crate::dispatch;
+use crate::restore::{Mode, Report};
+use crate::{dispatch, record_types};
 
 /// A cluster of one, without a log: plans are applied as they are made.
 pub struct Harness {
@@ -96,7 +95,7 @@ impl Harness {
         match self.plan(line) {
             Ok(plan) => {
                 if !plan.txn.is_empty() {
-                    assert!(self.view.apply(&plan.txn).is_ok(), "{line}: conflict");
+                    assert!(self.commit(&plan.txn).is_ok(), "{line}: conflict");
                 }
                 Answer::of_reply(plan.reply)
             }
@@ -108,7 +107,7 @@ impl Harness {
     pub fn send_returning_writes(&mut self, line: &str) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
         self.now_ms += 1;
         let plan = self.plan(line).unwrap_or_else(|error| panic!("{line}: {error}"));
-        assert!(self.view.apply(&plan.txn).is_ok(), "{line}: conflict");
+        assert!(self.commit(&plan.txn).is_ok(), "{line}: conflict");
         let value = |value: bytes::Bytes| value.to_vec();
         plan.txn.writes.into_iter().map(|write| (write.key.to_vec(), write.value.map(value))).collect()
     }
@@ -125,18 +124,18 @@ impl Harness {
         loop {
             match self.decide(line, requester, &results) {
                 Ok(PlanOutcome::Blocked(txn, Effect::Change(wanted))) => {
-                    assert!(self.view.apply(&txn).is_ok(), "{line}: conflict");
+                    assert!(self.commit(&txn).is_ok(), "{line}: conflict");
                     results.add(EffectResult::Change(change(&wanted)));
                 }
                 Ok(PlanOutcome::Blocked(_, Effect::RsaKey { bits: 2_048 })) => {
                     results.add(EffectResult::RsaKey(conclave_keys::jose::testing::rsa_key()));
                 }
                 Ok(PlanOutcome::Ready(plan)) => {
-                    assert!(self.view.apply(&plan.txn).is_ok(), "{line}: conflict");
+                    assert!(self.commit(&plan.txn).is_ok(), "{line}: conflict");
                     return Answer::of_reply(plan.reply);
                 }
                 Ok(PlanOutcome::Denied(txn, error)) => {
-                    assert!(self.view.apply(&txn).is_ok(), "{line}: conflict");
+                    assert!(self.commit(&txn).is_ok(), "{line}: conflict");
                     return Answer::of_error(&error);
                 }
                 Ok(PlanOutcome::Blocked(..)) => panic!("{line}: no server needs to be asked"),
@@ -167,7 +166,7 @@ impl Harness {
                     Step::Commit(txn) => (txn, None),
                     Step::Blocked(intent, effect) => (intent, Some(effect)),
                 };
-                assert!(txn.is_empty() || self.view.apply(&txn).is_ok());
+                assert!(txn.is_empty() || self.commit(&txn).is_ok());
                 result = Some(match effect {
                     None => break,
                     Some(Effect::Change(wanted)) => EffectResult::Change(change(&wanted)),
@@ -183,24 +182,34 @@ impl Harness {
         }
     }
 
-    /// Takes over what other systems have changed, as the leader does it after a restore.
-    pub fn carry_over(&mut self, before: &Self) {
-        self.carry_over_from(PreRestoreState {
-            view: &before.view,
-            restored_at: u64::MAX,
-            is_foreign: false,
-        });
+    /// Takes this state for a backup that is restored over `present`.
+    pub fn merge(&mut self, present: &Self) -> Report {
+        self.merge_with(present, Mode::default())
     }
 
-    pub fn carry_over_from(&mut self, earlier: PreRestoreState<'_>) {
-        let mut progress = Progress::default();
-        while progress != Progress::Done {
-            let engines = self.engines;
-            let (txn, next) =
-                carry_over::next_batch(&mut self.context(), engines, earlier, &progress).unwrap();
-            assert!(self.view.apply(&txn).is_ok());
-            progress = next;
+    pub fn merge_with(&mut self, present: &Self, mode: Mode) -> Report {
+        let types = record_types::of_engines(self.engines);
+        super::restore::merge(&mut self.view, &present.view, &self.barrier, self.now_ms, types, mode)
+    }
+
+    /// Also checks that the engine has declared what it writes.
+    fn commit(&mut self, txn: &Txn) -> Result<(), usize> {
+        let written = txn.writes.iter().filter(|write| write.value.is_some());
+        for write in written.filter(|write| write.key.first() == Some(&Kind::EngineRecord.byte())) {
+            let table = self.table();
+            let mount = table
+                .iter()
+                .find(|mount| write.key.starts_with(&self.barrier.key(Kind::EngineRecord, [mount.uuid()])));
+            let Some(mount) = mount else { continue };
+            let mut rows = record_types::of_engines(self.engines).rows(Some(mount));
+            let is_declared = rows.any(|row| write.key.starts_with(&row.prefix(&self.barrier, Some(mount))));
+            assert!(
+                is_declared,
+                "{} writes a record that is not among its record types",
+                mount.engine_type()
+            );
         }
+        self.view.apply(txn)
     }
 
     /// Plans `METHOD path?query {body}` without applying it.
@@ -305,7 +314,7 @@ impl Harness {
             else {
                 return batches;
             };
-            self.view.apply(&txn).unwrap();
+            self.commit(&txn).unwrap();
             batches += 1;
         }
     }

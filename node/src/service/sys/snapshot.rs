@@ -1,10 +1,11 @@
 //! `sys/storage/raft/snapshot`: creating backups on request, and restoring them, whole or in part.
 
+mod import;
 mod part;
 mod restore;
 mod save;
 mod upload;
 
 pub use part::restore_part;
-pub use restore::restore;
+pub use restore::{drop_kept_state, read_kept_state, restore, undo};
 pub use save::save;

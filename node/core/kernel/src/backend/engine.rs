@@ -7,9 +7,9 @@ use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
-use super::{Endpoint, Engines, Request, endpoint};
-use crate::catch_up::Pass;
+use super::{Endpoint, Engines, RecordType, Request, endpoint};
 use crate::context::Context;
+use crate::credential::CredentialType;
 use crate::due::{Entry, Step};
 use crate::error::Error;
 use crate::event::{ChangeEvent, ChangedRecord};
@@ -20,15 +20,21 @@ use crate::lease::secret::SecretLease;
 use crate::mount::{Mount, MountTable};
 use crate::operation::Operation;
 use crate::plan::PlanOutcome;
-use crate::restore::PreRestoreState;
 use crate::stored;
+use crate::view::View;
 
-/// A secrets engine. It needs a name, a storage format and a table of endpoints; all else has a default. Paths are below the mount.
+/// A secrets engine. What it stores and hands out has no default, since promises depend on that. Paths are below the mount.
 pub trait Engine: Sync {
     /// The name that leases and due work store, and that the API description shows.
     fn name(&self) -> &'static str;
 
     fn endpoints(&self) -> &'static [Endpoint];
+
+    /// All that it stores and a backup contains, in the order in which a restore merges it.
+    fn record_types(&self) -> &'static [RecordType];
+
+    /// All that it hands out and that grants access, whether it has a record or not.
+    fn credential_types(&self) -> &'static [CredentialType];
 
     /// The types by which a mount of it can be enabled.
     fn types(&self) -> Vec<&'static str> {
@@ -115,42 +121,6 @@ pub trait Engine: Sync {
         Ok(None)
     }
 
-    /// After a restore: keeps the mount's settings that other systems have changed since the backup, such as a rotated password.
-    fn carry_over_mount(
-        &self,
-        _ctx: &mut Context<'_>,
-        _txn: &mut Txn,
-        _earlier: PreRestoreState<'_>,
-        _mount_uuid: &str,
-    ) -> Result<(), Error> {
-        Ok(())
-    }
-
-    /// After a restore: the next batch of records that the mount must not forget. Returns the key of the earlier state to go on
-    /// from, if this pass has more.
-    fn carry_over_records(
-        &self,
-        _ctx: &mut Context<'_>,
-        _txn: &mut Txn,
-        _earlier: PreRestoreState<'_>,
-        _mount_uuid: &str,
-        _pass: Pass,
-        _from: Option<&[u8]>,
-    ) -> Result<Option<Vec<u8>>, Error> {
-        Ok(None)
-    }
-
-    /// A person is offboarded: revokes what their entity holds without a lease. The entity is disabled already.
-    fn offboard(
-        &self,
-        _ctx: &mut Context<'_>,
-        _txn: &mut Txn,
-        _mount: &Mount,
-        _entity_id: &str,
-    ) -> Result<(), Error> {
-        Ok(())
-    }
-
     /// What will stop working within weeks because an issuer ends: paths below the mount, each with that moment in Unix seconds.
     fn issuer_deadlines(
         &self,
@@ -230,12 +200,12 @@ pub trait Leases {
         Ok(None)
     }
 
-    /// After a restore: keeps the settings that it takes to revoke a lease which the backup did not have.
-    fn carry_over(
+    /// A restore ends a lease that is newer than the backup: keeps the settings that it takes to revoke it.
+    fn keep_for_revocation(
         &self,
         ctx: &mut Context<'_>,
         txn: &mut Txn,
-        earlier: PreRestoreState<'_>,
+        present: &dyn View,
         lease: &SecretLease,
     ) -> Result<(), Error>;
 }
@@ -270,16 +240,6 @@ pub trait Schedule {
 
     /// The path at which operators see the state of a record's rotation.
     fn rotation_path(&self, ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<String, Error>;
-
-    /// After a restore: keeps what rotations have changed in other systems since the backup.
-    fn carry_over(
-        &self,
-        ctx: &mut Context<'_>,
-        txn: &mut Txn,
-        earlier: PreRestoreState<'_>,
-        mount_uuid: &str,
-        name: &str,
-    ) -> Result<(), Error>;
 }
 
 /// The parts of a policy rule that engines check.

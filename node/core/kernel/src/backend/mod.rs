@@ -13,11 +13,13 @@
 pub mod endpoint;
 mod engine;
 pub mod mfa_codes;
+mod record_type;
 mod registry;
 mod request;
 pub mod schema;
 
 pub use self::endpoint::Endpoint;
 pub use self::engine::{Engine, Leases, NextRotation, PathRule, Schedule, StaticCredentials};
+pub use self::record_type::{Class, RecordIndex, RecordRange, RecordType, RecordTypes, ReferencesFn};
 pub use self::registry::Engines;
 pub use self::request::Request;

@@ -36,6 +36,10 @@ kinds! {
     RotateConfig = 0x08,
     /// The due work that waits until an operator activates the cluster.
     Hold = 0x09,
+    /// Which backups a restored or recovered state descends from.
+    Lineage = 0x0a,
+    /// A record that a restore removed only because it was newer than the backup: before its own key.
+    RolledBack = 0x0b,
     /// How far the requests of a new cluster's `initialize` blocks are done.
     Initialization = 0x0f,
     /// The table of mounts.
@@ -97,6 +101,12 @@ kinds! {
     TrashedVersion = 0x28,
     /// Work of a mount in the trash that has fallen due.
     ParkedDue = 0x29,
+    /// The history of an object: below its mount, or below `sys`.
+    ObjectVersion = 0x2a,
+    /// An object in the trash: below its mount, or below `sys`.
+    TrashedObject = 0x2b,
+    /// What a purged mount knew of its credentials and revocations.
+    PurgedRecord = 0x2c,
     /// A user of a userpass mount.
     UserpassUser = 0x40,
     /// The recent failed logins of a user name.
@@ -167,6 +177,14 @@ kinds! {
     AzureRole = 0xb3,
     /// Changes when something else is put in the place of a token.
     TokenReplaced = 0x6d,
+    /// Ends what a holder got, or a credential has made, before a time.
+    Revocation = 0x6e,
+    /// What is still known of a deleted entity.
+    FormerEntity = 0x6f,
+    /// Who has had a name that resource policies can use.
+    PrincipalName = 0x55,
+    /// What certificate logins must know of the cluster's own certificates, whatever becomes of their mount.
+    CertificateStatus = 0x56,
     /// What falls due, by time, and what it is.
     Due = 0x75,
     /// A lease that must not outlast another thing: below that one's name.
@@ -244,6 +262,8 @@ mod tests {
         (Kind::JoinToken, 0x07),
         (Kind::RotateConfig, 0x08),
         (Kind::Hold, 0x09),
+        (Kind::Lineage, 0x0a),
+        (Kind::RolledBack, 0x0b),
         (Kind::Initialization, 0x0f),
         (Kind::Mounts, 0x10),
         (Kind::Token, 0x11),
@@ -272,6 +292,9 @@ mod tests {
         (Kind::TrashedSecret, 0x27),
         (Kind::TrashedVersion, 0x28),
         (Kind::ParkedDue, 0x29),
+        (Kind::ObjectVersion, 0x2a),
+        (Kind::TrashedObject, 0x2b),
+        (Kind::PurgedRecord, 0x2c),
         (Kind::UserpassUser, 0x40),
         (Kind::UserpassFailures, 0x41),
         (Kind::AppRole, 0x42),
@@ -307,6 +330,10 @@ mod tests {
         (Kind::AzureConfig, 0xb2),
         (Kind::AzureRole, 0xb3),
         (Kind::TokenReplaced, 0x6d),
+        (Kind::Revocation, 0x6e),
+        (Kind::FormerEntity, 0x6f),
+        (Kind::PrincipalName, 0x55),
+        (Kind::CertificateStatus, 0x56),
         (Kind::Due, 0x75),
         (Kind::LeaseOwner, 0x76),
         (Kind::LeaseQuotas, 0x78),

@@ -28,7 +28,7 @@ pub enum Backup {
     /// Data that a backup brings back: secrets, mounts, policies, and tokens, with their leases and
     /// the deletion jobs: a job of today would delete restored records. The name is for operators.
     ///
-    /// Tokens and secret IDs come back even if they were used up or revoked since the backup.
+    /// Each has a [`RecordType`](crate::backend::RecordType), which says how it merges with the present state.
     Restored(&'static str),
     /// The keys that open the other records. They are restored only into another cluster, and replace
     /// its keys.
@@ -42,110 +42,43 @@ pub enum Backup {
 }
 
 impl Kind {
-    pub fn lifecycle(self) -> Lifecycle {
+    pub const fn lifecycle(self) -> Lifecycle {
         Lifecycle { owner: self.owner(), backup: self.backup() }
     }
 
-    fn owner(self) -> Owner {
+    #[rustfmt::skip]
+    const fn owner(self) -> Owner {
         match self {
-            Self::KvV1
-            | Self::KvMeta
-            | Self::KvData
-            | Self::KvLastRead
-            | Self::TrashedSecret
-            | Self::TrashedVersion
-            | Self::ParkedDue
-            | Self::EngineRecord
-            | Self::EngineMoment
-            | Self::UserpassUser
-            | Self::UserpassFailures
-            | Self::AppRole
-            | Self::AppRoleId
-            | Self::SecretId
-            | Self::SecretIdAccessor
-            | Self::AppRoleClearing
-            | Self::AwsClient
-            | Self::AwsIdentity
-            | Self::AwsRole
-            | Self::JwtConfig
-            | Self::JwtRole
-            | Self::OidcState
-            | Self::KubernetesConfig
-            | Self::KubernetesRole
-            | Self::GcpConfig
-            | Self::GcpRole
-            | Self::AzureConfig
-            | Self::AzureRole
-            | Self::CertRole
-            | Self::CertConfig
-            | Self::CertCrl => Owner::Mount,
-            Self::SealConfig
-            | Self::Keyring
-            | Self::SealCount
-            | Self::RestoreMarker
-            | Self::ClusterCa
-            | Self::NodeRegistry
-            | Self::JoinToken
-            | Self::Initialization
-            | Self::RotateConfig
-            | Self::Hold
-            | Self::Cors
-            | Self::CloudApis
-            | Self::AccessKey
-            | Self::Mounts
-            | Self::Token
-            | Self::Dedup
-            | Self::Policy
-            | Self::PolicyEpoch
-            | Self::TokenChild
-            | Self::TokenClearing
-            | Self::PasswordPolicy
-            | Self::Quotas
-            | Self::TokenShared
-            | Self::AuditAnchors
-            | Self::AuditDevices
-            | Self::AuditHeaders
-            | Self::BackupSchedules
-            | Self::BackupStatus
-            | Self::RootGeneration
-            | Self::Rekey
-            | Self::RekeyBackup
-            | Self::StaticSealChange
-            | Self::Cubbyhole
-            | Self::TokenRole
-            | Self::TokenTidying
-            | Self::Entity
-            | Self::EntityName
-            | Self::EntityAlias
-            | Self::EntityAliasId
-            | Self::Group
-            | Self::GroupName
-            | Self::GroupAlias
-            | Self::GroupAliasId
-            | Self::GroupMember
-            | Self::GroupEpoch
-            | Self::GroupClearing
-            | Self::TokenReplaced
-            | Self::Due
-            | Self::LeaseOwner
-            | Self::LeaseQuotas
-            | Self::LeaseRevoking
-            | Self::Lease
-            | Self::LeaseOfRole
-            | Self::LoginMfa
-            | Self::TotpSecret
-            | Self::TotpAttempts
-            | Self::PendingMfaLogin
-            | Self::TotpClearing
-            | Self::IdentityTokens
-            | Self::AuthorizationCode
-            | Self::AlertSettings
-            | Self::Alert
-            | Self::AlertUsual => Owner::Cluster,
+            Self::KvV1 | Self::KvMeta | Self::KvData | Self::KvLastRead | Self::TrashedSecret
+            | Self::TrashedVersion | Self::ParkedDue | Self::ObjectVersion | Self::TrashedObject
+            | Self::EngineRecord | Self::EngineMoment | Self::UserpassUser | Self::UserpassFailures
+            | Self::AppRole | Self::AppRoleId | Self::SecretId | Self::SecretIdAccessor
+            | Self::AppRoleClearing | Self::AwsClient | Self::AwsIdentity | Self::AwsRole
+            | Self::JwtConfig | Self::JwtRole | Self::OidcState | Self::KubernetesConfig
+            | Self::KubernetesRole | Self::GcpConfig | Self::GcpRole | Self::AzureConfig
+            | Self::AzureRole | Self::CertRole | Self::CertConfig | Self::CertCrl => Owner::Mount,
+            Self::SealConfig | Self::Keyring | Self::SealCount | Self::RestoreMarker
+            | Self::ClusterCa | Self::NodeRegistry | Self::JoinToken | Self::Initialization
+            | Self::RotateConfig | Self::Hold | Self::Lineage | Self::RolledBack | Self::Revocation
+            | Self::FormerEntity | Self::PurgedRecord | Self::CertificateStatus
+            | Self::PrincipalName | Self::Cors | Self::CloudApis | Self::AccessKey | Self::Mounts
+            | Self::Token | Self::Dedup | Self::Policy | Self::PolicyEpoch | Self::TokenChild
+            | Self::TokenClearing | Self::PasswordPolicy | Self::Quotas | Self::TokenShared
+            | Self::AuditAnchors | Self::AuditDevices | Self::AuditHeaders | Self::BackupSchedules
+            | Self::BackupStatus | Self::RootGeneration | Self::Rekey | Self::RekeyBackup
+            | Self::StaticSealChange | Self::Cubbyhole | Self::TokenRole | Self::TokenTidying
+            | Self::Entity | Self::EntityName | Self::EntityAlias | Self::EntityAliasId
+            | Self::Group | Self::GroupName | Self::GroupAlias | Self::GroupAliasId
+            | Self::GroupMember | Self::GroupEpoch | Self::GroupClearing | Self::TokenReplaced
+            | Self::Due | Self::LeaseOwner | Self::LeaseQuotas | Self::LeaseRevoking | Self::Lease
+            | Self::LeaseOfRole | Self::LoginMfa | Self::TotpSecret | Self::TotpAttempts
+            | Self::PendingMfaLogin | Self::TotpClearing | Self::IdentityTokens
+            | Self::AuthorizationCode | Self::AlertSettings | Self::Alert | Self::AlertUsual => Owner::Cluster,
         }
     }
 
-    fn backup(self) -> Backup {
+    #[rustfmt::skip]
+    const fn backup(self) -> Backup {
         match self {
             Self::KvV1 | Self::KvMeta => Backup::Restored("secrets"),
             Self::KvData => Backup::Restored("versions of secrets"),
@@ -155,85 +88,32 @@ impl Kind {
             Self::Policy | Self::PasswordPolicy => Backup::Restored("policies"),
             Self::Token => Backup::Restored("tokens"),
             Self::Lease => Backup::Restored("leases"),
-            Self::UserpassUser
-            | Self::AppRole
-            | Self::JwtRole
-            | Self::KubernetesRole
-            | Self::GcpRole
-            | Self::AzureRole
-            | Self::CertRole
-            | Self::AwsRole
-            | Self::TokenRole => Backup::Restored("users and roles"),
+            Self::UserpassUser | Self::AppRole | Self::JwtRole | Self::KubernetesRole
+            | Self::GcpRole | Self::AzureRole | Self::CertRole | Self::AwsRole | Self::TokenRole => Backup::Restored("users and roles"),
             Self::SecretId => Backup::Restored("secret IDs"),
             Self::Entity | Self::Group => Backup::Restored("entities and groups"),
-            Self::PolicyEpoch
-            | Self::Cors
-            | Self::CloudApis
-            | Self::AccessKey
-            | Self::Quotas
-            | Self::LeaseQuotas
-            | Self::AppRoleId
-            | Self::AppRoleClearing
-            | Self::SecretIdAccessor
-            | Self::JwtConfig
-            | Self::KubernetesConfig
-            | Self::GcpConfig
-            | Self::AzureConfig
-            | Self::CertConfig
-            | Self::CertCrl
-            | Self::AwsClient
-            | Self::AwsIdentity
-            | Self::LoginMfa
-            | Self::IdentityTokens
-            | Self::TotpSecret
-            | Self::TotpClearing
-            | Self::EntityName
-            | Self::EntityAlias
-            | Self::EntityAliasId
-            | Self::GroupName
-            | Self::GroupAlias
-            | Self::GroupAliasId
-            | Self::GroupMember
-            | Self::GroupEpoch
-            | Self::GroupClearing
-            | Self::TokenClearing
-            | Self::LeaseRevoking
-            | Self::LeaseOfRole
-            | Self::LeaseOwner
-            | Self::Due
-            | Self::ParkedDue
-            | Self::KvLastRead
-            | Self::TrashedVersion
-            | Self::TokenShared
-            | Self::TokenChild
+            Self::PolicyEpoch | Self::Cors | Self::CloudApis | Self::AccessKey | Self::Quotas
+            | Self::LeaseQuotas | Self::AppRoleId | Self::AppRoleClearing | Self::SecretIdAccessor
+            | Self::JwtConfig | Self::KubernetesConfig | Self::GcpConfig | Self::AzureConfig
+            | Self::CertConfig | Self::CertCrl | Self::AwsClient | Self::AwsIdentity
+            | Self::LoginMfa | Self::IdentityTokens | Self::TotpSecret | Self::TotpClearing
+            | Self::EntityName | Self::EntityAlias | Self::EntityAliasId | Self::GroupName
+            | Self::GroupAlias | Self::GroupAliasId | Self::GroupMember | Self::GroupEpoch
+            | Self::GroupClearing | Self::TokenClearing | Self::LeaseRevoking | Self::LeaseOfRole
+            | Self::LeaseOwner | Self::Due | Self::ParkedDue | Self::KvLastRead
+            | Self::TrashedVersion | Self::ObjectVersion | Self::TrashedObject | Self::Lineage
+            | Self::RolledBack | Self::Revocation | Self::FormerEntity | Self::PrincipalName
+            | Self::CertificateStatus | Self::PurgedRecord | Self::TokenShared | Self::TokenChild
             // A change that is repeated was made only if the state has it.
             | Self::Dedup => Backup::Restored("others"),
             Self::SealConfig | Self::Keyring | Self::SealCount | Self::RotateConfig | Self::RekeyBackup => Backup::Keys,
-            Self::ClusterCa
-            | Self::NodeRegistry
-            | Self::RestoreMarker
-            | Self::Hold
-            | Self::AuditAnchors
-            | Self::AuditDevices
-            | Self::AuditHeaders
-            | Self::BackupSchedules
+            Self::ClusterCa | Self::NodeRegistry | Self::RestoreMarker | Self::Hold
+            | Self::AuditAnchors | Self::AuditDevices | Self::AuditHeaders | Self::BackupSchedules
             | Self::AlertSettings => Backup::Own,
-            Self::JoinToken
-            | Self::Initialization
-            | Self::UserpassFailures
-            | Self::RootGeneration
-            | Self::Rekey
-            | Self::StaticSealChange
-            | Self::Cubbyhole
-            | Self::TokenTidying
-            | Self::BackupStatus
-            | Self::OidcState
-            | Self::TokenReplaced
-            | Self::TotpAttempts
-            | Self::EngineMoment
-            | Self::AuthorizationCode
-            | Self::PendingMfaLogin
-            | Self::Alert
+            Self::JoinToken | Self::Initialization | Self::UserpassFailures | Self::RootGeneration
+            | Self::Rekey | Self::StaticSealChange | Self::Cubbyhole | Self::TokenTidying
+            | Self::BackupStatus | Self::OidcState | Self::TokenReplaced | Self::TotpAttempts
+            | Self::EngineMoment | Self::AuthorizationCode | Self::PendingMfaLogin | Self::Alert
             | Self::AlertUsual => Backup::Transient,
         }
     }

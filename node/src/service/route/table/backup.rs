@@ -17,10 +17,24 @@ pub(super) const ROUTES: &[Route] = &[
         .raw_answer(),
     route(Sys, &[Write], "sys/storage/raft/snapshot", "Restore a backup.")
         .local(|service, cluster, call, _| Box::pin(snapshot::restore(service, cluster, call)))
-        .upload(),
+        .upload()
+        .parameters(&[RESTORE, REPORT]),
     route(Sys, &[Write], "sys/storage/raft/snapshot-force", "Restore a backup.")
         .local(|service, cluster, call, _| Box::pin(snapshot::restore(service, cluster, call)))
-        .upload(),
+        .upload()
+        .parameters(&[RESTORE, REPORT]),
+    route(Sys, &[Write], "sys/storage/raft/snapshot-dry-run", "Report what restoring a backup would do.")
+        .local(|service, cluster, call, _| Box::pin(snapshot::restore(service, cluster, call)))
+        .upload()
+        .parameters(&[&[EXACT, boolean("force", "Also accept a backup with other keys.")]]),
+    route(Sys, &[Read], UNDO, "Read until when the last restore can be undone.")
+        .reply(|ctx, _| snapshot::read_kept_state(ctx)),
+    route(Sys, &[Write], UNDO, "Bring back the state that the last restore replaced.")
+        .local(|_, cluster, call, _| Box::pin(snapshot::undo(cluster, call)))
+        .fields(&[RESTORE]),
+    route(Sys, &[Delete], UNDO, "Delete the state that the last restore replaced.")
+        .plan(Any, |ctx, _| snapshot::drop_kept_state(ctx))
+        .sudo(),
     route(Sys, &[List], "sys/storage/raft/snapshot-auto/config", "List all backup schedules.")
         .plan(Any, |ctx, request| schedule(ctx, request, B::List))
         .sudo(),
@@ -69,17 +83,23 @@ pub(super) const ROUTES: &[Route] = &[
         Sys,
         &[Write],
         "sys/storage/raft/snapshot-part/{path}",
-        "Restore one mount, secret or folder from a backup of this cluster.",
+        "Restore one mount, secret, folder or object from a backup of this cluster.",
     )
     .local(|service, cluster, call, path| Box::pin(snapshot::restore_part(service, cluster, call, path)))
     .upload()
     .parameters(&[PART]),
 ];
 
+const UNDO: &str = "sys/storage/raft/snapshot-undo";
+const EXACT: Field = boolean("exact", "Also bring back what was revoked since, and remove newer keys.");
+const RESTORE: &[Field] = &[EXACT, boolean("dry_run", "Report what would happen, and change nothing.")];
+const REPORT: &[Field] =
+    &[boolean("report", "Answer with what was kept, removed and left revoked, instead of 204.")];
 const PART: &[Field] = &[
-    text("path", "The mount, secret or folder in the backup."),
+    text("path", "The mount, secret, folder or object in the backup."),
     text("to", "Where to restore it. Default: at the same path."),
     boolean("dry_run", "Report what would be restored, and change nothing."),
+    boolean("exact", "For a purged mount: also bring back credentials that may have been revoked."),
 ];
 const SCHEDULE: &[Field] = &[
     duration("interval", "The time between two backups. A new schedule needs it."),

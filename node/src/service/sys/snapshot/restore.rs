@@ -1,8 +1,7 @@
-//! Restores a backup.
+//! Restores a backup, or the state that the last restore replaced.
 //!
-//! The whole file is verified first. Then its records are written through Raft, in pieces, into the slot that
-//! is not in use, and a single write switches slots: before it nothing has changed, and after it every node
-//! has the whole backup. The old records are deleted in the background (`cluster/sweep.rs`).
+//! The whole file is verified first. Then [`Import`] brings it in: before its switch nothing has changed, and after it every node
+//! has the whole backup. The replaced state is kept for the trash's time, and then deleted (`cluster/sweep.rs`).
 //!
 //! A backup of another cluster brings its keys along: from then on every node is sealed by them, and the cluster's own
 //! records wait until an operator gives them ([`crate::backup::handover`]). It also puts the cluster on hold
@@ -14,51 +13,63 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_core::seal;
-use conclave_faults::failpoint::{Point, hit};
-use conclave_kernel::crypto::{Backup, Kind, plain_key};
-use conclave_kernel::hold::{self, Hold};
-use conclave_kernel::{Context, Error};
+use conclave_access::policy::Right;
+use conclave_core::restore::{Lineage, Merger, Mode, Report};
+use conclave_kernel::crypto::{Kind, plain_key};
+use conclave_kernel::restore::{kept_state_key, kept_state_warning};
+use conclave_kernel::time::time_text;
+use conclave_kernel::view::Record;
+use conclave_kernel::{Context, Error, Operation, Plan, Reply, View, fields};
 use conclave_proto::log::Txn;
 use conclave_proto::peer::StatusResponse;
-use conclave_proto::txn::Outcome;
+use conclave_proto::secret::Secret;
+use conclave_runtime::blocking::run_blocking;
 use conclave_storage::format;
-use tokio::sync::mpsc;
+use serde_json::{Map, Value, json};
 use tokio::time::Instant;
 
+use super::import::{Import, kept_until_ms, next_batch, nothing_changed, unreadable};
 use super::upload::{self, is_own, newest_keys};
-use crate::backup::handover::Handover;
-use crate::backup::slot::{self, RestoreMarker, Slot};
-use crate::backup::{self, Contents, FormatError, Record, part_of, room};
-use crate::cluster::{Cluster, sweep};
+use crate::backup::slot::RestoreMarker;
+use crate::backup::{self, Contents, Excerpt, room};
+use crate::cluster::{Cluster, long_read, sweep};
+use crate::envelope::Shape;
 use crate::failure::Failure;
+use crate::fair::Resource;
+use crate::registry::{METHODS, RECORD_TYPES};
 use crate::service::answer::Answer;
 use crate::service::call::Call;
+use crate::service::queueing::caller_of;
 use crate::service::{Service, plan};
 
-/// Bytes of records in one transaction, about: other writes wait while one is applied.
-const PIECE_BYTES: usize = 256 * 1024;
+const PATH: &str = "sys/storage/raft/snapshot";
 /// Copies of the state that must fit on the disk: the restored records, and their log entries.
 const COPIES: u64 = 2;
-/// Records that one transaction deletes.
-const PIECE_DELETES: usize = 1000;
-/// Records that were read and wait to be brought in.
-const RECORDS_WAITING_MAX: usize = 64;
-/// How long after its last piece a restore counts as given up.
-const GIVEN_UP_MS: u64 = 10 * 60 * 1000;
-/// Maximum number of attempts for a piece whose outcome is not known.
-const TRIES_MAX: usize = 20;
-/// How often the switch is planned anew when the keys or the nodes change at that moment.
-const SWITCHES_MAX: usize = 10;
-/// Entries that are made at most to drop records that expired while they were brought in: 256 records each.
-const EXPIRED_PIECES_MAX: usize = 64;
 /// How long a member may take to report its status.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// For how long a member that does not answer is asked again, and the pause before that.
 const MEMBER_PATIENCE: Duration = Duration::from_secs(10);
 const MEMBER_PAUSE: Duration = Duration::from_millis(200);
 
+const OTHER_KEYS: &str = "The backup has other keys than this cluster, so nothing of the present state is merged or kept: \
+    its keys and secrets are lost, unless you have saved a backup of it. What was revoked, replaced or destroyed after the backup \
+    is not known: repeat that";
+const NOT_DESCENDED: &str = "This cluster has not seen what happened after the backup, which is newer than its state or from \
+    another cluster. So the backup's credentials and passwords count: repeat what was revoked, replaced or destroyed since";
+const OLD_ROOT_KEY: &str = "The backup is from before the root key was replaced. The cluster keeps its present keys and seals, \
+    but the old key opens what comes back, and could have forged this file";
+const REPLACES_KEPT: &str =
+    "This deletes the state from before the previous restore, which cannot be undone any more";
+
 pub async fn restore(service: &Service, cluster: &Arc<Cluster>, call: &Call) -> Result<Answer, Failure> {
+    let (query, is_dry_run) = (call.query.fields(), call.path.ends_with("-dry-run"));
+    let mut mode = mode_of(&query)?;
+    mode.is_dry_run |= is_dry_run;
+    let is_reported = flag(&query, "report")? || mode.is_dry_run;
+    let is_forced = call.path.ends_with("-force") || (is_dry_run && flag(&query, "force")?);
+    if is_dry_run {
+        check_may_restore(cluster, call).await?;
+    }
     // Checked again after the upload, unless this very request has used the token up.
     let was_allowed = is_still_authorized(cluster, call);
     let (file, contents) = upload::take(service, call).await?;
@@ -70,66 +81,281 @@ pub async fn restore(service: &Service, cluster: &Arc<Cluster>, call: &Call) -> 
     let unsealed = newest_keys(cluster)?;
     let is_own = is_own(&contents, &unsealed);
     if !is_own {
-        check_foreign(&contents, call.path.ends_with("-force"))?;
+        check_foreign(&contents, is_forced)?;
         check_reversible(cluster, &contents).await?;
     }
     let data_dir = &service.node().config.data_dir;
     room::check(&cluster.reader, data_dir, COPIES).map_err(|error| Failure::invalid(error.to_string()))?;
     check_members(cluster, data_dir).await?;
-    // A task of its own: a restore must not stop halfway because the client or a proxy disconnects.
-    let (cluster, request_id) = (Arc::clone(cluster), call.request_id.clone());
-    let restored = tokio::spawn(async move {
-        tracing::warn!(request_id, is_own, "restoring a backup");
-        let restored = import_backup(&cluster, file, &contents, is_own).await;
-        match &restored {
-            Ok(()) => tracing::warn!(request_id, "restored a backup"),
-            Err(failure) => {
-                tracing::warn!(request_id, why = %failure.messages().concat(), "a restore failed")
+    cluster.adopt_newest_format().await;
+    let mut job = Job::new(cluster, call, mode)?;
+    cluster.plan(&unsealed, |ctx| job.place_backup(ctx, &contents, is_own))?;
+    let root_key_term =
+        unsealed.backup_barrier(contents.keyring.as_deref()).map(|barrier| barrier.keyring().root_key_term());
+    if is_own && root_key_term != Some(unsealed.barrier.keyring().root_key_term()) {
+        job.warnings.push(OLD_ROOT_KEY);
+    }
+    let report = if mode.is_dry_run {
+        let predict = || {
+            if !is_own {
+                return job.finish(None);
             }
-        }
-        restored
-    });
-    restored.await.map_err(Failure::internal)??;
-    Ok(Answer::no_content())
+            let scratch = tempfile::tempfile_in(data_dir).map_err(Failure::internal)?;
+            let backup = Excerpt::collect(scratch, |keep| backup::read(BufReader::new(file), keep).map(drop));
+            job.predict(&backup.map_err(unreadable)?)
+        };
+        long_read::run(&cluster.queues, Resource::LongReads, caller_of(cluster, call), predict).await?
+    } else {
+        job.spawn(Source::Backup { file, contents: Box::new(contents), is_own }).await?
+    };
+    // Vault's clients expect no body.
+    Ok(if is_reported { Answer::data(&report, Shape::Envelope) } else { Answer::no_content() })
 }
 
-async fn import_backup(
-    cluster: &Cluster,
-    file: File,
-    contents: &Contents,
-    is_own: bool,
-) -> Result<(), Failure> {
-    sweep::finish_carry_over(cluster).await.map_err(nothing_changed)?;
-    let mut import = Import::begin(cluster).await.map_err(nothing_changed)?;
-    hit(Point::RestoreMarked);
-    import.clear().await.map_err(nothing_changed)?;
-    hit(Point::RestoreDeleted);
-    import.fill(file, is_own).await.map_err(nothing_changed)?;
-    hit(Point::RestoreFinish);
-    import.switch(contents, is_own).await?;
-    import.end().await;
-    hit(Point::RestoreFinished);
-    // Before the answer, because the restore may have replaced the keys that this node holds.
-    cluster.refresh_keys()?;
-    Ok(())
+pub async fn undo(cluster: &Arc<Cluster>, call: &Call) -> Result<Answer, Failure> {
+    let mut options = call.query.fields();
+    options.extend(call.json()?.clone());
+    check_may_restore(cluster, call).await?;
+    let mut job = Job::new(cluster, call, mode_of(&options)?)?;
+    (job.mode.is_undo, job.mode.older_until) = (true, job.marker.revision);
+    let kept = cluster.view_now(kept_state)?.ok_or_else(|| {
+        Failure::invalid(
+            "there is no restore to undo: the state that one replaces is kept for the trash's retention, until it is dropped \
+             or the next restore begins",
+        )
+    })?;
+    job.mode.backup_ms = restored_ms(&kept);
+    let report = if job.mode.is_dry_run {
+        let predict = || cluster.view_of(job.marker.slot.other(), |view| job.predict(view));
+        long_read::run(&cluster.queues, Resource::LongReads, caller_of(cluster, call), predict).await?
+    } else {
+        job.spawn(Source::Kept { revision: kept.revision }).await?
+    };
+    Ok(Answer::data(&report, Shape::Envelope))
+}
+
+pub fn read_kept_state(ctx: &Context<'_>) -> Result<Reply, Error> {
+    let kept = kept_state(ctx.view, ctx.now_ms)?.ok_or(Error::NotFound)?;
+    Ok(Reply::json(&json!({
+        "restore_time": time_text(restored_ms(&kept)),
+        "undo_until": time_text(kept.expires_at_ms),
+        "warning": kept_state_warning(ctx)?,
+    })))
+}
+
+/// The leader then deletes its records.
+pub fn drop_kept_state(ctx: &Context<'_>) -> Result<Plan, Error> {
+    let (kept, mut txn) = (kept_state(ctx.view, ctx.now_ms)?, Txn::default());
+    if let Some(kept) = &kept {
+        txn.require(kept_state_key(), kept.revision);
+        txn.delete(kept_state_key());
+    }
+    Ok(Plan { txn, reply: Reply::json(&json!({ "dropped": kept.is_some() })) })
+}
+
+fn kept_state(view: &dyn View, now_ms: u64) -> Result<Option<Record>, Error> {
+    Ok(view.get(&kept_state_key())?.filter(|kept| kept.expires_at_ms > now_ms))
+}
+
+fn restored_ms(kept: &Record) -> u64 {
+    kept.sealed.first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes))
+}
+
+fn flag(options: &Map<String, Value>, name: &str) -> Result<bool, Error> {
+    Ok(fields::boolean(options, name)?.unwrap_or(false))
+}
+
+fn mode_of(options: &Map<String, Value>) -> Result<Mode, Error> {
+    Ok(Mode { is_exact: flag(options, "exact")?, is_dry_run: flag(options, "dry_run")?, ..Mode::default() })
+}
+
+/// For the routes that do or show what a restore does, at a path of their own.
+async fn check_may_restore(cluster: &Cluster, call: &Call) -> Result<(), Failure> {
+    plan::as_caller(cluster, call, |_, caller, _| {
+        caller.identity.acl().require(&Right::new(Operation::Write, PATH))
+    })
+    .await
+}
+
+enum Source {
+    /// `is_own`: this cluster's keys open it.
+    Backup {
+        file: File,
+        contents: Box<Contents>,
+        is_own: bool,
+    },
+    Kept {
+        revision: u64,
+    },
+}
+
+/// One restore or undo.
+struct Job {
+    cluster: Arc<Cluster>,
+    request_id: String,
+    caller: Secret<String>,
+    /// The restore fails if another one switches first: `mode` was decided by this.
+    marker: RestoreMarker,
+    mode: Mode,
+    /// Of the present state.
+    lineage: Lineage,
+    warnings: Vec<&'static str>,
+}
+
+impl Job {
+    fn new(cluster: &Arc<Cluster>, call: &Call, mode: Mode) -> Result<Self, Failure> {
+        let (marker, mut lineage) = (cluster.marker()?, cluster.view(Lineage::load)?);
+        lineage.recoveries.extend(&cluster.recoveries);
+        let (request_id, caller) = (call.request_id.clone(), Secret::new(call.token()?.to_owned()));
+        Ok(Self {
+            cluster: Arc::clone(cluster),
+            request_id,
+            caller,
+            marker,
+            mode,
+            lineage,
+            warnings: Vec::new(),
+        })
+    }
+
+    /// The keys do not show that: a copy has those of its original.
+    fn is_foreign(&self, contents: &Contents) -> bool {
+        contents.meta.cluster_id != self.cluster.cluster_id.to_string()
+    }
+
+    /// Finds out whether the backup lies in the past of the present state.
+    fn place_backup(&mut self, ctx: &Context<'_>, contents: &Contents, is_own: bool) -> Result<(), Error> {
+        let meta = &contents.meta;
+        self.mode.backup_ms = meta.time_ms;
+        // Shows that the nodes were started from older copies of their disks, which leaves no other trace.
+        let contradicts = |count: Record| {
+            count.revision <= meta.index
+                && contents.seal_count.as_ref().is_some_and(|theirs| count.sealed != *theirs)
+        };
+        let is_apart = self.is_foreign(contents)
+            || meta.index
+                > self
+                    .cluster
+                    .raft_metrics()
+                    .last_log_index
+                    .unwrap_or(0)
+                    .max(self.cluster.reader.applied_index())
+            || self.lineage.has_lost(meta.index, meta.time_ms)
+            || ctx.view.get(&plain_key(Kind::SealCount))?.is_some_and(contradicts);
+        self.mode.is_known = self.marker.is_whole()
+            && (!is_apart || self.lineage.has_restored(&meta.cluster_id, meta.time_ms));
+        let is_refresh = !self.mode.is_known && self.lineage.restored_ms.contains_key(&meta.cluster_id);
+        if is_refresh || self.lineage.exact_ms.is_some_and(|exact_ms| exact_ms < meta.time_ms) {
+            self.mode.older_until = self.marker.revision;
+        }
+        if !is_own {
+            self.warnings.push(OTHER_KEYS);
+            self.lineage = Lineage { replaced_ms: ctx.now_ms, ..Lineage::default() };
+        } else if !self.mode.is_known {
+            self.warnings.push(NOT_DESCENDED);
+        }
+        self.warnings.extend(kept_state(ctx.view, ctx.now_ms)?.map(|_| REPLACES_KEPT));
+        self.lineage.add_restored(meta.cluster_id.clone(), meta.time_ms);
+        self.lineage.exact_ms = self.mode.is_exact.then_some(meta.time_ms);
+        Ok(())
+    }
+
+    fn merger(&self, restored: &dyn View) -> Result<Merger, Failure> {
+        let (unsealed, caller) = (newest_keys(&self.cluster)?, Some(self.caller.clone()));
+        let now_ms = self.cluster.optimistic_now(|_, now_ms| now_ms);
+        let new = |ctx: &mut Context<'_>| Merger::new(ctx, RECORD_TYPES, METHODS, self.mode, caller);
+        Ok(self.cluster.plan_on(restored, now_ms, &unsealed.barrier, new)?)
+    }
+
+    /// The dry run. Blocks.
+    fn predict(&self, restored: &dyn View) -> Result<Value, Failure> {
+        let mut merger = self.merger(restored)?;
+        while !merger.is_done() {
+            next_batch(&self.cluster, restored, &mut merger)?;
+        }
+        self.finish(Some(merger.report))
+    }
+
+    /// In a task of its own: a restore must not stop halfway because the client or a proxy disconnects.
+    async fn spawn(mut self, source: Source) -> Result<Value, Failure> {
+        let restored = tokio::spawn(async move {
+            let (request_id, Mode { is_exact, is_undo, .. }) = (self.request_id.clone(), self.mode);
+            tracing::warn!(request_id, is_exact, is_undo, "restoring a backup");
+            let restored = self.run(source).await;
+            match &restored {
+                Ok(report) => {
+                    // Vault's clients get no report. These have names of types and counts only.
+                    let [stay_ended, kept, unverified] =
+                        ["stay_ended", "kept", "unverified"].map(|name| report[name].to_string());
+                    tracing::warn!(request_id, stay_ended, kept, unverified, "restored a backup");
+                }
+                Err(failure) => {
+                    tracing::warn!(request_id, why = %failure.messages().concat(), "a restore failed")
+                }
+            }
+            restored
+        });
+        restored.await.map_err(Failure::internal)?
+    }
+
+    async fn run(&mut self, source: Source) -> Result<Value, Failure> {
+        let cluster = Arc::clone(&self.cluster);
+        sweep::merge_after_earlier_release(&cluster).await.map_err(nothing_changed)?;
+        let kept = if let Source::Kept { revision } = source { Some(revision) } else { None };
+        let mut import = Import::begin(&cluster, std::mem::take(&mut self.marker), kept).await?;
+        let report = self.import(&mut import, source).await;
+        import.end(report.is_ok()).await;
+        let report = report?;
+        // Before the answer, because the restore may have replaced the keys that this node holds.
+        cluster.refresh_keys()?;
+        self.finish(report)
+    }
+
+    async fn import(&mut self, import: &mut Import<'_>, source: Source) -> Result<Option<Report>, Failure> {
+        let (mut is_foreign, mut handed_over) = (false, None);
+        if let Source::Backup { file, contents, is_own } = source {
+            import.fill(file, is_own).await?;
+            is_foreign = self.is_foreign(&contents);
+            handed_over = (!is_own).then_some(contents);
+        }
+        let theirs = self.cluster.view_of(import.target(), Lineage::load)?;
+        if self.mode.is_undo {
+            self.lineage.exact_ms = theirs.exact_ms;
+        }
+        for (cluster_id, time_ms) in theirs.restored_ms {
+            self.lineage.add_restored(cluster_id, time_ms);
+        }
+        if let Some(contents) = handed_over {
+            return import.hand_over(&contents, &self.lineage, is_foreign).await.map(|()| None);
+        }
+        let mut merger = run_blocking(|| self.cluster.view_of(import.target(), |view| self.merger(view)))?;
+        import.merge_and_switch(&mut merger, &self.lineage, is_foreign).await?;
+        Ok(Some(merger.report))
+    }
+
+    /// The answer. `merged`: `None` if the backup has other keys.
+    fn finish(&self, merged: Option<Report>) -> Result<Value, Failure> {
+        let (cluster, is_merged) = (&self.cluster, merged.is_some());
+        let until_ms = match self.mode.is_dry_run {
+            _ if !is_merged => None,
+            true => cluster.plan(&*newest_keys(cluster)?, |ctx| kept_until_ms(ctx))?,
+            false => cluster.view_now(kept_state)?.map(|kept| kept.expires_at_ms),
+        };
+        let mut report = merged.unwrap_or_default();
+        report.warnings.splice(..0, self.warnings.iter().map(ToString::to_string));
+        let mut report = report.to_json();
+        report["dry_run"] = self.mode.is_dry_run.into();
+        report["exact"] = self.mode.is_exact.into();
+        report["merged"] = is_merged.into();
+        report["undo_until"] = until_ms.map(time_text).into();
+        Ok(report)
+    }
 }
 
 /// Whether the caller's token and policies still allow it. A token whose last use was this request is no
 /// longer valid.
 fn is_still_authorized(cluster: &Cluster, call: &Call) -> bool {
     plan::authorize(cluster, call).is_ok_and(|(_, verdict)| verdict.is_ok())
-}
-
-/// The outcome of a piece does not matter before the switch.
-fn nothing_changed(failure: Failure) -> Failure {
-    match failure {
-        Failure::Unknown => Failure::Overloaded(
-            "the cluster lost its leader while the backup was imported; nothing was changed: start the \
-             restore again"
-                .to_owned(),
-        ),
-        failure => failure,
-    }
 }
 
 /// Refuses a backup that cannot be restored into another cluster than the one that made it, or was not meant to be.
@@ -206,223 +432,4 @@ async fn status_with_retries(cluster: &Cluster, node_id: u64) -> Option<StatusRe
         }
         tokio::time::sleep(MEMBER_PAUSE).await;
     }
-}
-
-/// A restore under way. It leaves a note, which each piece renews and requires, so that of two at once the later wins.
-struct Import<'a> {
-    cluster: &'a Cluster,
-    marker: RestoreMarker,
-    /// The id in the note.
-    id: [u8; 16],
-    /// The note's revision.
-    noted: u64,
-}
-
-impl<'a> Import<'a> {
-    async fn begin(cluster: &'a Cluster) -> Result<Self, Failure> {
-        // Each piece requires this marker: if the slots were switched meanwhile, it would delete the records
-        // being served.
-        let mut import = Self { cluster, marker: cluster.marker()?, id: rand::random(), noted: 0 };
-        import.noted = cluster.view(|view| view.stamp(&slot::note_key()))?.map_or(0, |note| note.revision);
-        import.commit(Txn::default()).await?;
-        Ok(import)
-    }
-
-    fn target(&self) -> Slot {
-        self.marker.slot.other()
-    }
-
-    /// Deletes the records that an earlier restore has left there.
-    async fn clear(&mut self) -> Result<(), Failure> {
-        let (slot, mut from) = (self.target(), Vec::new());
-        loop {
-            let piece =
-                self.cluster.view_of(slot, |view| slot::deletes(slot, view, &mut from, PIECE_DELETES))?;
-            if piece.is_empty() {
-                return Ok(());
-            }
-            self.commit(piece).await?;
-        }
-    }
-
-    async fn fill(&mut self, file: File, is_own: bool) -> Result<(), Failure> {
-        let (sender, mut records) = mpsc::channel(RECORDS_WAITING_MAX);
-        let reading = tokio::task::spawn_blocking(move || send_records(file, is_own, &sender));
-        let (mut piece, mut bytes) = (Txn::default(), 0);
-        while let Some(record) = records.recv().await {
-            // Brought in, it would be counted until it is dropped.
-            let now_ms = self.cluster.optimistic_now(|_, now_ms| now_ms);
-            if record.expires_at_ms != 0 && record.expires_at_ms <= now_ms {
-                continue;
-            }
-            bytes += record.key.len() + record.sealed.len();
-            let stored_key = self.target().stored_key(&record.key).into_owned();
-            piece.put_until(stored_key, record.sealed, record.expires_at_ms);
-            if bytes >= PIECE_BYTES {
-                self.commit(std::mem::take(&mut piece)).await?;
-                bytes = 0;
-            }
-        }
-        reading.await.map_err(Failure::internal)?.map_err(|error| {
-            Failure::Internal(format!("the verified backup could not be read again: {error}"))
-        })?;
-        self.commit(piece).await
-    }
-
-    /// Switches to the restored slot. Unless `has_own_keys`, the backup's keys replace the cluster's.
-    async fn switch(&mut self, contents: &Contents, has_own_keys: bool) -> Result<(), Failure> {
-        for _ in 0..SWITCHES_MAX {
-            let unsealed = newest_keys(self.cluster)?;
-            let planned = self.cluster.plan(&unsealed, |ctx| match has_own_keys {
-                true => self.plan_keeping_keys(ctx, contents),
-                false => self.plan_handover(ctx, contents),
-            })?;
-            match self.commit(planned).await {
-                Err(Failure::Overloaded(_)) if self.own_note()?.is_some() => {}
-                done => return done,
-            }
-        }
-        Err(Failure::Overloaded(
-            "the cluster's keys or nodes kept changing: try again in a moment".to_owned(),
-        ))
-    }
-
-    /// Takes the note away; if that fails, it ends by itself, and the old records are cleared away later.
-    async fn end(self) {
-        self.drop_expired().await;
-        let (key, mut txn) = (slot::note_key(), Txn::default());
-        txn.require(key.clone(), self.noted);
-        txn.delete(key);
-        if let Err(error) = self.cluster.propose_stored(txn).await {
-            tracing::debug!(%error, "the note of a restore stays for some minutes");
-        }
-    }
-
-    /// Records that expired during the import are behind the leader's cursor for expiry. Applying any entry
-    /// drops some of them.
-    async fn drop_expired(&self) {
-        for _ in 0..EXPIRED_PIECES_MAX {
-            let now_ms = self.cluster.optimistic_now(|_, now_ms| now_ms);
-            let is_due =
-                matches!(self.cluster.reader.next_expiry_ms(0), Ok(Some(due_ms)) if due_ms <= now_ms);
-            if !is_due || self.cluster.propose_stored(Txn::default()).await.is_err() {
-                return;
-            }
-        }
-    }
-
-    /// Whether this cluster made the backup. The keys do not show that: a copy has those of its original.
-    fn has_made(&self, contents: &Contents) -> bool {
-        contents.meta.cluster_id == self.cluster.cluster_id.to_string()
-    }
-
-    /// The cluster's keys stay the same.
-    fn plan_keeping_keys(&self, ctx: &mut Context<'_>, contents: &Contents) -> Result<Txn, Error> {
-        // The marker outlasts the hold, which an operator may end before the earlier state has been carried
-        // over.
-        let mut txn = self.plan_marker(if self.has_made(contents) {
-            RestoreMarker::content(self.target(), None)
-        } else {
-            RestoreMarker::foreign_content(self.target())
-        });
-        let is_held = hold::is_cluster_held(ctx.view, ctx.barrier)?;
-        if is_held || !self.has_made(contents) {
-            // Rewritten even if it exists: all that is restored now must be older than the hold.
-            Hold::plan_after_restore(ctx, &mut txn)?;
-        }
-        if is_held {
-            // The databases went on without a held cluster, so its state says nothing about them. Without its table of
-            // mounts, nothing is carried over from it.
-            txn.delete(self.marker.slot.stored_key(&plain_key(Kind::Mounts)).into_owned());
-        }
-        for kind in Kind::ALL.iter().filter(|kind| part_of(&[kind.byte()]) == Some(Backup::Keys)) {
-            let key = plain_key(*kind);
-            let found = ctx.view.get(&key)?;
-            let revision = found.as_ref().map_or(0, |record| record.revision);
-            txn.require(self.marker.slot.stored_key(&key).into_owned(), revision);
-            if let Some(record) = found {
-                txn.put(self.target().stored_key(&key).into_owned(), record.sealed);
-            }
-        }
-        Ok(txn)
-    }
-
-    /// The backup's keys come with it, and are left the records that the cluster needs to go on.
-    fn plan_handover(&self, ctx: &mut Context<'_>, contents: &Contents) -> Result<Txn, Error> {
-        let (config, _) =
-            seal::load_config(ctx.view)?.ok_or_else(|| Error::Corrupt("the seal is missing".to_owned()))?;
-        let recipient =
-            contents.recipient.as_ref().ok_or_else(|| Error::invalid("the backup names no key"))?;
-        let mut left = Txn::default();
-        let (signed, is_own_backup) = (contents.signed.clone(), self.has_made(contents));
-        let handover = Handover::plan(ctx, &config, recipient, signed, is_own_backup, &mut left)?;
-        let mut txn = self.plan_marker(RestoreMarker::content(self.target(), Some(&handover)));
-        txn.append(left);
-        Ok(txn)
-    }
-
-    fn plan_marker(&self, content: Vec<u8>) -> Txn {
-        let (key, mut txn) = (plain_key(Kind::RestoreMarker), Txn::default());
-        txn.require(key.clone(), self.marker.revision);
-        txn.put(key, content);
-        txn
-    }
-
-    /// Commits a piece and renews the note with it. A piece whose outcome is unknown is proposed again: the
-    /// note's revision shows whether it was applied.
-    async fn commit(&mut self, mut txn: Txn) -> Result<(), Failure> {
-        let key = slot::note_key();
-        txn.require(key.clone(), self.noted);
-        txn.require(plain_key(Kind::RestoreMarker), self.marker.revision);
-        let given_up_ms = self.cluster.optimistic_now(|_, now_ms| now_ms) + GIVEN_UP_MS;
-        txn.put_until(key, self.id.to_vec(), given_up_ms);
-        let mut may_be_made = false;
-        for _ in 0..TRIES_MAX {
-            match self.cluster.propose_stored(txn.clone()).await {
-                Ok(Outcome::Applied { revision }) => {
-                    self.noted = revision;
-                    return Ok(());
-                }
-                Ok(Outcome::Conflict { .. }) => match self.own_note()?.filter(|noted| *noted > self.noted) {
-                    Some(noted) => {
-                        self.noted = noted;
-                        return Ok(());
-                    }
-                    None => break,
-                },
-                Err(Failure::Unknown) => may_be_made = true,
-                Err(failure) if !may_be_made => return Err(failure),
-                Err(_) => break,
-            }
-        }
-        if may_be_made {
-            return Err(Failure::Unknown);
-        }
-        Err(Failure::Overloaded(
-            "another restore has started, or the cluster has no leader: wait for it, or start the restore \
-             again"
-                .to_owned(),
-        ))
-    }
-
-    /// The revision of the note, if it is still this restore's.
-    fn own_note(&self) -> Result<Option<u64>, Failure> {
-        let note = self.cluster.view(|view| view.get(&slot::note_key()))?;
-        Ok(note.filter(|note| note.sealed[..] == self.id).map(|note| note.revision))
-    }
-}
-
-fn send_records(file: File, is_own: bool, sender: &mpsc::Sender<Record>) -> Result<(), FormatError> {
-    backup::read(BufReader::new(file), &mut |record| {
-        let comes_back = match part_of(&record.key) {
-            Some(Backup::Restored(_)) => true,
-            Some(Backup::Keys) => !is_own,
-            _ => false,
-        };
-        if comes_back && sender.blocking_send(record).is_err() {
-            return Err(std::io::Error::other("the restore has ended"));
-        }
-        Ok(())
-    })
-    .map(drop)
 }

@@ -1,0 +1,163 @@
+//! The table of record types. Restores, history, the trash, protection, offboarding and `doctor` are written against its rows, so
+//! a feature keeps their promises by declaring its records. `node/docs/internals/record-classes.md` explains the classes.
+
+use std::collections::HashMap;
+
+use super::Engines;
+use crate::context::Context;
+use crate::crypto::{Barrier, Kind, Owner, parent_key};
+use crate::error::Error;
+use crate::mount::{Mount, MountTable};
+use crate::object::{ObjectType, Source};
+use crate::reference::Reference;
+use crate::restore::{Merge, MergeFn};
+
+/// One row. Only records that a backup contains need one.
+#[derive(Clone, Copy)]
+pub struct RecordType {
+    pub kind: Kind,
+    /// The first segments of its keys, after the mount's uuid if it has one. Of two rows that match a key, the longer counts.
+    pub area: &'static [&'static str],
+    /// For operators, in the plural.
+    pub name: &'static str,
+    pub class: Class,
+    pub references: Option<ReferencesFn>,
+    /// It mirrors what another system has, which no restore turns back. So even an exact restore merges it.
+    pub is_always_merged: bool,
+}
+
+/// What a record needs to work, each with the API path of that which needs it.
+pub type ReferencesFn = fn(&Context<'_>, &MountTable, &Source<'_>) -> Result<Vec<(String, Reference)>, Error>;
+
+#[derive(Clone, Copy)]
+pub enum Class {
+    /// What users store. It has versions and a trash of its own.
+    Data(Merge),
+    /// It has a history, and goes to the trash.
+    Configuration(&'static ObjectType, Merge),
+    /// It goes to the trash, and no restore may lose it.
+    KeyMaterial(&'static ObjectType, MergeFn),
+    /// It grants access, and no restore may revive it. It is an object too if it has settings, as a user has.
+    Credential(Option<&'static ObjectType>, Merge),
+    /// It says that something has ended.
+    Revocation(Merge),
+    /// Indexes, counters, jobs, and state that follows from other records.
+    Derived(Merge),
+}
+
+impl RecordType {
+    /// All records of a kind.
+    pub const fn new(kind: Kind, name: &'static str, class: Class) -> Self {
+        Self { kind, area: &[], name, class, references: None, is_always_merged: false }
+    }
+
+    /// The records of [`Kind::EngineRecord`] in one area of a mount.
+    pub const fn engine(area: &'static [&'static str], name: &'static str, class: Class) -> Self {
+        Self { area, ..Self::new(Kind::EngineRecord, name, class) }
+    }
+
+    #[must_use]
+    pub const fn with_references(self, references: ReferencesFn) -> Self {
+        Self { references: Some(references), ..self }
+    }
+
+    #[must_use]
+    pub const fn even_if_exact(self) -> Self {
+        Self { is_always_merged: true, ..self }
+    }
+
+    pub fn merge(&self) -> Merge {
+        match self.class {
+            Class::KeyMaterial(_, rule) => Merge::With(rule),
+            Class::Data(merge)
+            | Class::Configuration(_, merge)
+            | Class::Credential(_, merge)
+            | Class::Revocation(merge)
+            | Class::Derived(merge) => merge,
+        }
+    }
+
+    pub fn object(&self) -> Option<&'static ObjectType> {
+        match self.class {
+            Class::Configuration(object, _) | Class::KeyMaterial(object, _) => Some(object),
+            Class::Credential(object, _) => object,
+            Class::Data(_) | Class::Revocation(_) | Class::Derived(_) => None,
+        }
+    }
+
+    /// What the keys of its records begin with.
+    pub fn prefix(&self, barrier: &Barrier, mount: Option<&Mount>) -> Vec<u8> {
+        barrier.key(self.kind, mount.map(Mount::uuid).into_iter().chain(self.area.iter().copied()))
+    }
+}
+
+/// All rows of a server.
+#[derive(Clone, Copy)]
+pub struct RecordTypes {
+    /// The rows that no backend declares. Those of a kind that mounts own apply to every mount, unless they have an area in the
+    /// place of its uuid.
+    pub common: &'static [&'static [RecordType]],
+    pub engines: Engines,
+    pub of_login_mount: fn(&Mount) -> &'static [RecordType],
+}
+
+impl RecordTypes {
+    /// The rows of a mount, or of the cluster itself, in the order in which a restore merges them.
+    pub fn rows(self, mount: Option<&Mount>) -> impl Iterator<Item = &'static RecordType> + use<> {
+        let own = match mount {
+            Some(mount) if mount.is_auth() => (self.of_login_mount)(mount),
+            Some(mount) => self.engines.of(mount).map_or(&[][..], |engine| engine.record_types()),
+            None => &[],
+        };
+        let is_mount = mount.is_some();
+        let is_of_mounts =
+            |row: &RecordType| row.kind.lifecycle().owner == Owner::Mount && row.area.is_empty();
+        let common = self.common.iter().copied().flatten();
+        own.iter().chain(common.filter(move |row| is_of_mounts(row) == is_mount))
+    }
+
+    /// Costs a few hashes for each row of the cluster and of these mounts.
+    pub fn index<'m>(
+        self,
+        barrier: &Barrier,
+        mounts: impl IntoIterator<Item = &'m Mount>,
+    ) -> RecordIndex<'m> {
+        let mut ranges = Vec::new();
+        for mount in std::iter::once(None).chain(mounts.into_iter().map(Some)) {
+            ranges.extend(self.rows(mount).map(|row| RecordRange {
+                prefix: row.prefix(barrier, mount),
+                mount,
+                row,
+            }));
+        }
+        let by_prefix = ranges.iter().enumerate().map(|(at, range)| (range.prefix.clone(), at)).collect();
+        RecordIndex { ranges, by_prefix }
+    }
+}
+
+/// The records of one row in one mount.
+pub struct RecordRange<'m> {
+    pub prefix: Vec<u8>,
+    pub mount: Option<&'m Mount>,
+    pub row: &'static RecordType,
+}
+
+/// Finds the row and the mount of a key, which consists of hashes.
+pub struct RecordIndex<'m> {
+    /// The cluster's first, then each mount's.
+    pub ranges: Vec<RecordRange<'m>>,
+    by_prefix: HashMap<Vec<u8>, usize>,
+}
+
+impl<'m> RecordIndex<'m> {
+    pub fn find(&self, key: &[u8]) -> Option<&RecordRange<'m>> {
+        self.position(key).map(|at| &self.ranges[at])
+    }
+
+    /// The place of a key's range in `ranges`.
+    pub fn position(&self, key: &[u8]) -> Option<usize> {
+        // The keys of some kinds do not consist of whole segments.
+        let mut prefixes = std::iter::successors(Some(key), |key| parent_key(key)).chain(key.get(..1));
+        prefixes.find_map(|prefix| self.by_prefix.get(prefix).copied())
+    }
+}

@@ -1,0 +1,91 @@
+//! The record types that no engine or login method declares. A kind of the cluster's that has no row does not compile.
+
+use conclave_access::policy::objects::{PASSWORD_POLICY, POLICY};
+use conclave_access::{identity, mfa, principals, token};
+use conclave_kernel::backend::Class::{Configuration, Data, Derived, Revocation};
+use conclave_kernel::backend::{Engines, RecordType, RecordTypes};
+use conclave_kernel::crypto::{Backup, Kind, Owner};
+use conclave_kernel::restore::{Difference, Merge};
+use conclave_kernel::{Context, Error};
+use conclave_proto::log::Txn;
+
+use crate::cloud_api;
+use crate::quota::references::{of_lease_quotas, of_rate_limits};
+
+const COMMON: &[&[RecordType]] = &[
+    token::RECORD_TYPES,
+    identity::RECORD_TYPES,
+    identity::oidc::RECORD_TYPES,
+    mfa::RECORD_TYPES,
+    cloud_api::RECORD_TYPES,
+    OWN,
+];
+
+const OWN: &[RecordType] = &[
+    RecordType::new(Kind::Policy, "policies", Configuration(&POLICY, Merge::Backup))
+        .with_references(principals::policy_references),
+    RecordType::new(Kind::PolicyEpoch, "epochs of policies", Derived(Merge::Backup)),
+    RecordType::new(
+        Kind::PasswordPolicy,
+        "password policies",
+        Configuration(&PASSWORD_POLICY, Merge::Backup),
+    ),
+    principals::RECORDS,
+    RecordType::new(Kind::Quotas, "rate limits", Data(Merge::Backup)).with_references(of_rate_limits),
+    RecordType::new(Kind::LeaseQuotas, "lease quotas", Data(Merge::Backup)).with_references(of_lease_quotas),
+    RecordType::new(Kind::Cors, "CORS settings", Data(Merge::Backup)),
+    RecordType::new(Kind::Dedup, "answers to repeatable writes", Derived(Merge::Backup)),
+    RecordType::new(Kind::CertificateStatus, "certificate statuses", Revocation(Merge::Union)),
+    RecordType::new(Kind::LeaseRevoking, "revocations of leases", Revocation(Merge::Union)),
+    RecordType::new(Kind::LeaseOfRole, "leases by role", Derived(Merge::Intersection)),
+    RecordType::new(Kind::LeaseOwner, "leases by owner", Derived(Merge::Backup)),
+    RecordType::new(Kind::ParkedDue, "parked work", Derived(Merge::Backup)),
+    RecordType::new(Kind::PurgedRecord, "records of purged mounts", Derived(Merge::Union)),
+    VERSIONS,
+    TRASHED,
+    RecordType { area: &["sys"], ..VERSIONS },
+    RecordType { area: &["sys"], ..TRASHED },
+    // `crate::restore` has steps of its own for these, except for the leases of tokens.
+    RecordType::new(Kind::Lease, "leases", Derived(Merge::Intersection)),
+    RecordType::new(Kind::Due, "due work", Derived(Merge::Backup)),
+    RecordType::new(Kind::Mounts, "tables of mounts", Data(Merge::Backup)),
+    RecordType::new(Kind::Lineage, "lineages", Derived(Merge::Backup)),
+    RecordType::new(Kind::RolledBack, "rolled-back records", Derived(Merge::Backup)),
+];
+
+const VERSIONS: RecordType = RecordType::new(Kind::ObjectVersion, "versions of objects", Data(Merge::Backup));
+const TRASHED: RecordType =
+    RecordType::new(Kind::TrashedObject, "objects in the trash", Derived(Merge::With(merge_trashed)));
+
+/// The trash stays as it is: a purge holds, and a key that is only there is not lost.
+fn merge_trashed(_: &mut Context<'_>, txn: &mut Txn, record: &mut Difference<'_>) -> Result<(), Error> {
+    if record.is_present_newer || record.restored.is_none() {
+        record.take_present(txn);
+    }
+    Ok(())
+}
+
+/// The rows of a server without login methods.
+pub const fn of_engines(engines: Engines) -> RecordTypes {
+    RecordTypes { common: COMMON, engines, of_login_mount: |_| &[] }
+}
+
+const _: () = {
+    let mut is_declared = [false; 256];
+    let mut lists = COMMON;
+    while let [list, later @ ..] = lists {
+        let mut rows = *list;
+        while let [row, rest @ ..] = rows {
+            is_declared[row.kind as usize] = true;
+            rows = rest;
+        }
+        lists = later;
+    }
+    let mut kinds = Kind::ALL;
+    while let [kind, rest @ ..] = kinds {
+        let lifecycle = kind.lifecycle();
+        let needs_row = matches!((lifecycle.owner, lifecycle.backup), (Owner::Cluster, Backup::Restored(_)));
+        assert!(!needs_row || is_declared[*kind as usize], "a kind that backups contain has no record type");
+        kinds = rest;
+    }
+};

@@ -1,0 +1,270 @@
+//! Leaves an administrator: those of the backup may have been revoked or have left, and today's may be newer than it.
+//!
+//! Two are kept: the caller, if they are one, and one who lasts, if the restored state has none. Each step keeps more of the records
+//! that give them their rights at present, so no more is kept than it takes.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use conclave_access::method::LoginMethods;
+use conclave_access::policy::Acl;
+use conclave_access::review::{Review, lock_out};
+use conclave_access::token::{self, lease, store};
+use conclave_kernel::crypto::{Kind, key_len_of, plain_key};
+use conclave_kernel::lease::record;
+use conclave_kernel::scan::scan;
+use conclave_kernel::{Context, Error, Mount, MountTable, View};
+use conclave_proto::secret::Secret;
+
+use super::mounts::Fate;
+use super::views::Recording;
+use super::{Merger, Present, Task, is_same, with_view};
+
+type Keys = BTreeSet<Vec<u8>>;
+
+/// Their records are sealed with the id of the entity or group that they lead to.
+const IDENTITY_INDEXES: [Kind; 6] = [
+    Kind::EntityName,
+    Kind::EntityAlias,
+    Kind::EntityAliasId,
+    Kind::GroupName,
+    Kind::GroupAlias,
+    Kind::GroupAliasId,
+];
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Step {
+    /// The caller's token, with its ancestors.
+    Token,
+    /// What the caller needs and the backup lacks.
+    Caller,
+    /// The same for an administrator who lasts.
+    Lasting,
+    /// Also the records that the backup has in another form.
+    Overwrite,
+    Refuse,
+}
+
+pub struct Administrators {
+    methods: LoginMethods,
+    caller: Option<Secret<String>>,
+    /// Where one was found in the restored state: a search may have to read all tokens.
+    hint: Keys,
+    /// The present state has none who lasts either.
+    is_hopeless: bool,
+}
+
+impl Administrators {
+    pub fn new(methods: LoginMethods, caller: Option<Secret<String>>) -> Self {
+        Self { methods, caller, hint: Keys::new(), is_hopeless: false }
+    }
+
+    /// The caller's token, if it is an administrator's.
+    fn caller(&self, ctx: &Context<'_>) -> Result<Option<token::StoredToken>, Error> {
+        let Some(text) = &self.caller else { return Ok(None) };
+        let Some(found) = token::find_token(ctx.view, ctx.barrier, text.expose(), ctx.now_ms)? else {
+            return Ok(None);
+        };
+        let acl = token::acl_of(ctx.view, ctx.barrier, ctx.now_ms, &found.entry)?;
+        let policies = found.entry.policies.iter().map(String::as_str);
+        Ok(acl.is_some_and(|acl| lock_out::administers(&acl, policies)).then_some(found))
+    }
+
+    fn lasting(&self, ctx: &mut Context<'_>, among: Option<&Keys>) -> Result<Option<Keys>, Error> {
+        let mounts = MountTable::load(ctx.view, ctx.barrier)?;
+        lock_out::administrator(
+            ctx,
+            Review { acl: &Acl::root(), mounts: &mounts, methods: self.methods },
+            among,
+        )
+    }
+
+    fn has_lasting(&mut self, ctx: &mut Context<'_>) -> Result<bool, Error> {
+        let found = match self.lasting(ctx, Some(&self.hint))? {
+            None if !self.is_hopeless => self.lasting(ctx, None)?,
+            found => found,
+        };
+        self.hint = found.unwrap_or_default();
+        Ok(!self.hint.is_empty())
+    }
+}
+
+impl Merger {
+    pub(super) fn keep_administrator(
+        &mut self,
+        ctx: &mut Context<'_>,
+        present: &Present<'_>,
+        step: Step,
+    ) -> Result<(), Error> {
+        if self.is_approximate {
+            self.report
+                .warn("Too much differs to say beforehand what is kept to leave an administrator".to_owned());
+            return Ok(());
+        }
+        let (restored, administrators) = (self.pending.over(ctx.view), &mut self.administrators);
+        let recording = Recording { view: present.view, keys: RefCell::default() };
+        let caller = administrators.caller(&with_view(ctx, &recording))?;
+        let mut needed = recording.keys.take();
+        administrators.hint.extend(needed.iter().filter(|key| is_of(key, &[Kind::Token])).cloned());
+        let caller_remains = administrators.caller(&with_view(ctx, &restored))?.is_some();
+        let caller = caller.filter(|_| !caller_remains);
+        if caller.is_none() {
+            needed.clear();
+        }
+        let next = match (step, &caller) {
+            (Step::Token, Some(_)) => {
+                needed.retain(|key| is_of(key, &[Kind::Token, Kind::TokenShared]));
+                Step::Caller
+            }
+            (Step::Caller, Some(caller)) => {
+                if let Some(login) = &caller.entry.login {
+                    let mount = present.table.iter().find(|mount| mount.uuid() == login.mount_uuid);
+                    let rows = mount.into_iter().flat_map(|mount| self.types.rows(Some(mount)));
+                    needed.extend(
+                        rows.map(|row| {
+                            ctx.barrier.key(row.kind, [login.mount_uuid.as_str(), &login.subject])
+                        }),
+                    );
+                }
+                Step::Lasting
+            }
+            _ if administrators.has_lasting(&mut with_view(ctx, &restored))? => return Ok(()),
+            (Step::Refuse, _) if caller_remains || self.mode.is_exact => {
+                administrators.is_hopeless = true;
+                self.report
+                    .warn("No administrator can log in after this restore: create one at once".to_owned());
+                return Ok(());
+            }
+            (Step::Refuse, _) => {
+                return Err(Error::invalid(
+                    "this restore would leave no administrator, so nothing was changed: restore with a root token",
+                ));
+            }
+            _ => {
+                let found = match administrators.is_hopeless {
+                    true => None,
+                    false => administrators.lasting(&mut with_view(ctx, present.view), None)?,
+                };
+                administrators.is_hopeless = found.is_none();
+                if let Some(found) = found {
+                    administrators.lasting(&mut with_view(ctx, &recording), Some(&found))?;
+                    needed.extend(recording.keys.take());
+                    administrators.hint = found;
+                } else if caller.is_none() {
+                    return Ok(());
+                }
+                if step == Step::Overwrite { Step::Refuse } else { Step::Overwrite }
+            }
+        };
+        self.queue_first([Task::MountTable, Task::Administrator(next)].into_iter());
+        self.keep_rights(ctx, present, needed, step == Step::Overwrite)
+    }
+
+    /// Pins those of `needed` that give rights, with their indexes.
+    fn keep_rights(
+        &mut self,
+        ctx: &Context<'_>,
+        present: &Present<'_>,
+        needed: Keys,
+        overwrites: bool,
+    ) -> Result<(), Error> {
+        let (mut ids, mut indexes) = (BTreeSet::new(), Keys::new());
+        for key in needed {
+            let Some(range) = present.index.find(&key) else { continue };
+            let kinds = [Kind::Token, Kind::TokenShared, Kind::Policy, Kind::Entity, Kind::Group];
+            let Some(record) = present.view.get(&key)? else { continue };
+            if !(range.mount.is_some() || is_of(&key, &kinds))
+                || !self.pin_if_needed(ctx, present, &key, overwrites)?
+            {
+                continue;
+            }
+            let name = ctx.barrier.open(&key, &record.sealed)?.path;
+            let what = match (range.row.kind, range.mount) {
+                (kind, Some(mount)) => self.keep_login(ctx, present, mount, kind, &mut indexes),
+                (Kind::Token, _) if !present.roots.contains(&key) => {
+                    if let Some(found) = store::load(present.view, ctx.barrier, &key, 0)? {
+                        let entry = found.value;
+                        indexes.insert(record::key(ctx.barrier, &lease::id_of(&entry, &name)));
+                        indexes.extend(lease::role_key(ctx.barrier, &name, &entry));
+                        indexes
+                            .extend(entry.parent.map(|parent| store::child_key(ctx.barrier, &parent, &name)));
+                    }
+                    "their token".to_owned()
+                }
+                (Kind::Policy, _) => format!("the policy {name}"),
+                (Kind::Entity | Kind::Group, _) => {
+                    ids.insert(name.clone());
+                    if range.row.kind == Kind::Group {
+                        format!("the group {name}")
+                    } else {
+                        let groups = conclave_access::identity::ResolvedEntity::load(
+                            present.view,
+                            ctx.barrier,
+                            &name,
+                        )?;
+                        let groups = groups.iter().flat_map(|resolved| &resolved.entity.group_ids);
+                        indexes.extend(
+                            groups.map(|group| ctx.barrier.key(Kind::GroupMember, [group.as_str(), &name])),
+                        );
+                        format!("the entity {name}")
+                    }
+                }
+                _ => continue,
+            };
+            self.report.for_administrator.insert(what);
+        }
+        let restored = self.pending.over(ctx.view);
+        for kind in IDENTITY_INDEXES.into_iter().filter(|_| !ids.is_empty()) {
+            for view in [present.view, &restored] {
+                scan(view, &plain_key(kind), None, |key, record| {
+                    if ids.contains(&ctx.barrier.open(key, &record.sealed)?.path) {
+                        indexes.insert(key.to_vec());
+                    }
+                    Ok(ControlFlow::Continue(()))
+                })?;
+            }
+        }
+        indexes.iter().try_for_each(|key| self.pin_if_needed(ctx, present, key, overwrites).map(drop))
+    }
+
+    /// Keeps what a user or role needs to log in, and names it.
+    fn keep_login(
+        &mut self,
+        ctx: &Context<'_>,
+        present: &Present<'_>,
+        mount: &Mount,
+        kind: Kind,
+        indexes: &mut Keys,
+    ) -> String {
+        // A role of AppRole is of no use without its IDs.
+        if self.fate(present, Some(mount)) != Fate::Shared || kind == Kind::AppRole {
+            self.keep_mount(ctx, mount);
+            return format!("all of {}", mount.path());
+        }
+        // A mount's settings lie at its uuid.
+        let prefixes = self.types.rows(Some(mount)).map(|row| row.prefix(ctx.barrier, Some(mount)));
+        indexes.extend(prefixes.filter(|key| key.len() == key_len_of(1)));
+        format!("their user or role at {}", mount.path())
+    }
+
+    fn pin_if_needed(
+        &mut self,
+        ctx: &Context<'_>,
+        present: &Present<'_>,
+        key: &[u8],
+        overwrites: bool,
+    ) -> Result<bool, Error> {
+        let restored = self.pending.over(ctx.view).get(key)?;
+        let is_needed = (overwrites || restored.is_none())
+            && !is_same(restored.as_ref(), present.view.get(key)?.as_ref());
+        if is_needed {
+            self.pin(key.to_vec());
+        }
+        Ok(is_needed)
+    }
+}
+
+fn is_of(key: &[u8], kinds: &[Kind]) -> bool {
+    kinds.iter().any(|kind| key.first() == Some(&kind.byte()))
+}

@@ -1,0 +1,99 @@
+//! Leases of secrets, and due work. A restore does not turn other systems back: a user who was made there since the backup must
+//! still be dropped, and one who was dropped stays so. That holds for an exact restore too.
+
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::due::{self, Item};
+use conclave_kernel::hold::{self, Hold};
+use conclave_kernel::lease::record::hash_in;
+use conclave_kernel::lease::secret::{self, State};
+use conclave_kernel::restore::Outcome;
+use conclave_kernel::{Context, Error};
+use conclave_proto::log::Txn;
+
+use super::{Merger, Pair, Present, with_view};
+use crate::lease::expiry;
+
+const NAME: &str = "leases of secrets";
+
+/// These depend on what becomes of mounts and their connections.
+pub fn is_merged_last(key: &[u8]) -> bool {
+    [Kind::Lease, Kind::Due].iter().any(|kind| key.first() == Some(&kind.byte()))
+}
+
+impl Merger {
+    /// Returns whether the record is one of these.
+    pub(super) fn merge_lease_or_due(
+        &mut self,
+        ctx: &mut Context<'_>,
+        present: &Present<'_>,
+        pair: &Pair<'_>,
+    ) -> Result<bool, Error> {
+        // Neither expires in storage, so the leases of most tokens need not be decrypted.
+        let record = pair.present.as_ref().or(pair.restored.as_ref());
+        let Some(record) = record.filter(|record| record.expires_at_ms == 0 && is_merged_last(pair.key))
+        else {
+            return Ok(false);
+        };
+        if pair.key.first() == Some(&Kind::Due.byte()) {
+            let takes_present = match due::item(ctx.barrier, pair.key, record)? {
+                Item::Lease(_) => false,
+                // The revocation of a token or mount has not reached all its leases yet.
+                Item::Owner(_) => {
+                    pair.present.is_some() && !hold::is_cluster_held(present.view, ctx.barrier)?
+                }
+                Item::Record { mount_uuid, .. } => self.mounts.kept.contains(&mount_uuid),
+            };
+            if takes_present {
+                self.pending.set(pair.key, pair.present.clone());
+            }
+            return Ok(true);
+        }
+        let id = ctx.barrier.open(pair.key, &record.sealed)?.path;
+        if hash_in(&id).is_some() {
+            return Ok(false);
+        }
+        let (mut txn, restored) = (Txn::default(), self.pending.over(ctx.view));
+        let outcome =
+            self.merge_lease(&mut with_view(ctx, &restored), &mut txn, present, &id, pair.is_late)?;
+        if let Some(outcome) = outcome {
+            self.report.add(outcome, NAME, 1);
+        }
+        self.pending.add(txn);
+        Ok(true)
+    }
+
+    fn merge_lease(
+        &self,
+        ctx: &mut Context<'_>,
+        txn: &mut Txn,
+        present: &Present<'_>,
+        id: &str,
+        is_late: bool,
+    ) -> Result<Option<Outcome>, Error> {
+        let now = secret::find(present.view, ctx.barrier, id)?;
+        let Some(restored) = secret::find(ctx.view, ctx.barrier, id)? else {
+            // The leases that a held cluster got with a backup are the other cluster's to end.
+            let hold = Hold::load(present.view, ctx.barrier)?;
+            let Some(now) = now.filter(|now| !hold.is_some_and(|hold| hold.keeps(now))) else {
+                return Ok(None);
+            };
+            if let Some(engine) = self.types.engines.leases_of(&now.lease.engine) {
+                engine.keep_for_revocation(ctx, txn, present.view, &now.lease)?;
+            }
+            secret::insert_ending(ctx, txn, now)?;
+            return Ok(Some(Outcome::Removed));
+        };
+        let can_tell = (self.mode.is_known || is_late) && !hold::is_cluster_held(present.view, ctx.barrier)?;
+        if !can_tell || restored.lease.state != State::Active {
+            return Ok(None);
+        }
+        // The record of a lease that has ended outlasts its secret for a moment.
+        if let Some(now) = now
+            && expiry::remains_valid_until(&with_view(ctx, present.view), &now.lease)?.is_some()
+        {
+            return Ok(None);
+        }
+        secret::end(ctx, txn, restored)?;
+        Ok(Some(Outcome::StaysEnded))
+    }
+}

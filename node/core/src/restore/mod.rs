@@ -1,0 +1,306 @@
+//! Merges a backup with the present state before it is served, by the rules of the record types.
+//!
+//! ```text
+//! rolled-back records -> the cluster's rows -> each mount's rows -> leases, due work -> mount table -> administrator
+//! then, until the switch:                     the keys that have changed meanwhile -> mount table -> administrator
+//! ```
+//!
+//! Both states are read side by side in key order, and only records whose bytes differ are looked at. Each batch has views of its
+//! own, so the cluster serves meanwhile.
+
+mod administrator;
+mod leases;
+mod lineage;
+mod mounts;
+mod record;
+mod report;
+#[cfg(test)]
+mod tests;
+mod views;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use conclave_access::method::LoginMethods;
+use conclave_kernel::backend::{RecordIndex, RecordTypes};
+use conclave_kernel::crypto::{Kind, plain_key};
+use conclave_kernel::restore::Merge;
+use conclave_kernel::scan::right_after;
+use conclave_kernel::view::Record;
+use conclave_kernel::{Context, Error, Mount, MountTable, View};
+use conclave_proto::log::Txn;
+use conclave_proto::secret::Secret;
+
+use self::administrator::{Administrators, Step};
+pub use self::lineage::{Lineage, Recovery};
+use self::mounts::{Fate, Mounts};
+pub use self::report::Report;
+use self::views::{Lookahead, Pending};
+
+/// A batch ends after this many records, or bytes to write.
+const BATCH_RECORDS_MAX: usize = if cfg!(test) { 7 } else { 50_000 };
+const BATCH_BYTES_MAX: usize = 256 * 1024;
+/// The writes that a dry run keeps in memory.
+const DRY_RUN_BYTES_MAX: usize = 32 * 1024 * 1024;
+
+#[derive(Debug, Clone, Copy)]
+pub struct Mode {
+    /// Only what mirrors other systems is merged.
+    pub is_exact: bool,
+    pub is_dry_run: bool,
+    /// The present state descends from the backup, so it can say what has ended since.
+    pub is_known: bool,
+    /// When the backup was made, in Unix milliseconds.
+    pub backup_ms: u64,
+    /// The backup is the state that the last restore replaced.
+    pub is_undo: bool,
+    /// Present records up to this revision came with the last restore, and are older than the backup's.
+    pub older_until: u64,
+    /// An earlier release has switched at this revision without a merge; 0: the restored state is not served yet. Only what
+    /// that release would carry over is merged then, and only into records that have not changed since.
+    pub served_since: u64,
+}
+
+impl Default for Mode {
+    fn default() -> Self {
+        Self {
+            is_exact: false,
+            is_dry_run: false,
+            is_known: true,
+            backup_ms: 0,
+            is_undo: false,
+            older_until: 0,
+            served_since: 0,
+        }
+    }
+}
+
+enum Task {
+    /// Queues the scans of all rows.
+    Everything,
+    Scan {
+        prefix: Vec<u8>,
+        from: Vec<u8>,
+    },
+    /// Queues these keys in the order of their rows.
+    Changed(Vec<Vec<u8>>),
+    Record {
+        key: Vec<u8>,
+        is_late: bool,
+    },
+    /// The revocations below this prefix that have outlived their purged mount, from a key on.
+    Purged(Vec<u8>, Option<Vec<u8>>),
+    MountTable,
+    Administrator(Step),
+}
+
+impl Task {
+    fn scan(prefix: Vec<u8>) -> Self {
+        Self::Scan { from: prefix.clone(), prefix }
+    }
+}
+
+/// A record in both states.
+struct Pair<'a> {
+    key: &'a [u8],
+    restored: Option<Record>,
+    present: Option<Record>,
+    /// It has changed during the restore.
+    is_late: bool,
+}
+
+/// The present state, as one batch sees it.
+struct Present<'a> {
+    view: &'a dyn View,
+    table: &'a MountTable,
+    /// Of the mounts of both states.
+    index: RecordIndex<'a>,
+    fates: BTreeMap<String, Fate>,
+    /// The keys of mount roots, which are stored as tokens but are none.
+    roots: BTreeSet<Vec<u8>>,
+}
+
+pub struct Merger {
+    types: RecordTypes,
+    mode: Mode,
+    tasks: VecDeque<Task>,
+    mounts: Mounts,
+    administrators: Administrators,
+    /// Records that stay as they are at present, whatever their rule says.
+    pinned: BTreeSet<Vec<u8>>,
+    pending: Pending,
+    /// A dry run has had to forget writes.
+    is_approximate: bool,
+    pub report: Report,
+}
+
+impl Merger {
+    /// In all calls, `ctx.view` is the restored state. `caller` is the token of the request.
+    pub fn new(
+        ctx: &Context<'_>,
+        types: RecordTypes,
+        methods: LoginMethods,
+        mode: Mode,
+        caller: Option<Secret<String>>,
+    ) -> Result<Self, Error> {
+        let mut merger = Self {
+            types,
+            mode,
+            tasks: VecDeque::new(),
+            mounts: Mounts::new(MountTable::load(ctx.view, ctx.barrier)?),
+            administrators: Administrators::new(methods, caller),
+            pinned: BTreeSet::new(),
+            pending: Pending::default(),
+            is_approximate: false,
+            report: Report::default(),
+        };
+        merger.follow(None);
+        Ok(merger)
+    }
+
+    /// Queues the present records that have changed since they were merged; `None`: any may have.
+    pub fn follow(&mut self, changed: Option<Vec<Vec<u8>>>) {
+        self.tasks.push_back(changed.map_or(Task::Everything, Task::Changed));
+        if self.mode.served_since == 0 {
+            self.tasks.extend([Task::MountTable, Task::Administrator(Step::Token)]);
+        }
+    }
+
+    pub fn is_done(&self) -> bool {
+        self.tasks.is_empty()
+    }
+
+    /// The next writes to the restored state, which must be applied before the next call. A dry run has none.
+    ///
+    /// # Errors
+    /// A record cannot be read, or no administrator would be left. The merge cannot go on then.
+    pub fn next_batch(&mut self, ctx: &mut Context<'_>, view: &dyn View) -> Result<Txn, Error> {
+        let table = MountTable::load(view, ctx.barrier)?;
+        let (mounts, fates) = self.mounts.survey(ctx.barrier, view, &table)?;
+        let logins = mounts.iter().chain(table.iter()).filter(|mount| mount.is_auth());
+        let roots = logins.map(|mount| mounts::root_key(ctx.barrier, mount)).collect();
+        let present =
+            Present { view, table: &table, index: self.types.index(ctx.barrier, &mounts), fates, roots };
+        let mut records_left = BATCH_RECORDS_MAX;
+        while self.has_room(records_left)
+            && let Some(task) = self.tasks.pop_front()
+        {
+            records_left -= 1;
+            match task {
+                Task::Everything => self.queue_everything(&present),
+                Task::Scan { prefix, from } => self.scan(ctx, &present, prefix, from, &mut records_left)?,
+                Task::Changed(mut keys) => {
+                    if keys.iter().any(|key| key.first() == Some(&Kind::PurgedRecord.byte())) {
+                        self.queue_purged(&present);
+                    }
+                    keys.sort_by_cached_key(|key| (leases::is_merged_last(key), present.index.position(key)));
+                    self.queue_first(keys.into_iter().map(|key| Task::Record { key, is_late: true }));
+                }
+                Task::Record { key, is_late } => {
+                    let key = key.strip_prefix(&[Kind::RolledBack.byte()]).unwrap_or(&key);
+                    let restored = self.pending.over(ctx.view).get(key)?;
+                    self.merge_record(
+                        ctx,
+                        &present,
+                        Pair { key, restored, present: view.get(key)?, is_late },
+                    )?;
+                }
+                Task::Purged(prefix, from) => self.merge_purged(ctx, &present, prefix, from.as_deref())?,
+                Task::MountTable => self.write_mount_table(ctx, &present)?,
+                Task::Administrator(step) => self.keep_administrator(ctx, &present, step)?,
+            }
+        }
+        if !self.mode.is_dry_run {
+            return Ok(std::mem::take(&mut self.pending).into_txn());
+        }
+        if self.pending.bytes >= DRY_RUN_BYTES_MAX {
+            (self.pending, self.is_approximate) = (Pending::default(), true);
+        }
+        Ok(Txn::default())
+    }
+
+    fn has_room(&self, records_left: usize) -> bool {
+        records_left > 0
+            && self.pending.bytes < if self.mode.is_dry_run { DRY_RUN_BYTES_MAX } else { BATCH_BYTES_MAX }
+    }
+
+    fn queue_first(&mut self, tasks: impl DoubleEndedIterator<Item = Task>) {
+        tasks.rev().for_each(|task| self.tasks.push_front(task));
+    }
+
+    fn queue_everything(&mut self, present: &Present<'_>) {
+        self.queue_purged(present);
+        let mut prefixes = vec![plain_key(Kind::RolledBack), plain_key(Kind::Due)];
+        for range in &present.index.ranges {
+            if !matches!(range.row.merge(), Merge::Backup) || self.fate(present, range.mount) == Fate::Kept {
+                prefixes.push(range.prefix.clone());
+            }
+        }
+        prefixes.sort_by_key(|prefix| leases::is_merged_last(prefix));
+        let pinned = self.pinned.clone().into_iter().map(|key| Task::Record { key, is_late: false });
+        self.queue_first(prefixes.into_iter().map(Task::scan).chain(pinned));
+    }
+
+    fn fate(&self, present: &Present<'_>, mount: Option<&Mount>) -> Fate {
+        let Some(uuid) = mount.map(Mount::uuid) else { return Fate::Shared };
+        match present.fates.get(uuid).copied().unwrap_or(Fate::Purged) {
+            Fate::Shared | Fate::Newer if self.mounts.kept.contains(uuid) => Fate::Kept,
+            fate => fate,
+        }
+    }
+
+    /// Keeps a mount as it is at present, with all its records.
+    fn keep_mount(&mut self, ctx: &Context<'_>, mount: &Mount) {
+        if self.mounts.kept.insert(mount.uuid().to_owned()) {
+            let rows = self.types.rows(Some(mount));
+            let prefixes: Vec<_> = rows.map(|row| row.prefix(ctx.barrier, Some(mount))).collect();
+            self.queue_first(prefixes.into_iter().chain([plain_key(Kind::Due)]).map(Task::scan));
+        }
+    }
+
+    fn pin(&mut self, key: Vec<u8>) {
+        if self.pinned.insert(key.clone()) {
+            self.tasks.push_front(Task::Record { key, is_late: false });
+        }
+    }
+
+    fn scan(
+        &mut self,
+        ctx: &mut Context<'_>,
+        present: &Present<'_>,
+        prefix: Vec<u8>,
+        mut from: Vec<u8>,
+        records_left: &mut usize,
+    ) -> Result<(), Error> {
+        let mut cursors = [ctx.view, present.view].map(Lookahead::new);
+        while self.has_room(*records_left) {
+            *records_left -= 1;
+            let [one, other] = &mut cursors;
+            let found = [one.peek(&from)?, other.peek(&from)?];
+            let first = found.into_iter().flatten().map(|(key, _)| key).min();
+            let Some(key) = first.filter(|key| key.starts_with(&prefix)) else { return Ok(()) };
+            from = right_after(key);
+            let [stored, now] =
+                found.map(|found| found.filter(|(at, _)| at == key).map(|(_, record)| record));
+            let restored = self.pending.get(key).unwrap_or(stored);
+            if prefix == [Kind::RolledBack.byte()] {
+                self.carry_rolled_back(ctx, present, &key[1..])?;
+            } else if !is_same(restored, now)
+                && present.index.find(key).is_some_and(|range| range.prefix == prefix)
+            {
+                let pair = Pair { key, restored: restored.cloned(), present: now.cloned(), is_late: false };
+                self.merge_record(ctx, present, pair)?;
+            }
+        }
+        self.tasks.push_front(Task::Scan { prefix, from });
+        Ok(())
+    }
+}
+
+/// Each write has a new nonce, so equal bytes mean that a record was not written since.
+fn is_same(one: Option<&Record>, other: Option<&Record>) -> bool {
+    one.map(|one| (one.expires_at_ms, &one.sealed)) == other.map(|other| (other.expires_at_ms, &other.sealed))
+}
+
+fn with_view<'a>(ctx: &'a mut Context<'_>, view: &'a dyn View) -> Context<'a> {
+    Context { view, barrier: ctx.barrier, now_ms: ctx.now_ms, agreed_ms: ctx.agreed_ms, rng: &mut *ctx.rng }
+}

@@ -1,0 +1,233 @@
+//! The mount table after a restore: the backup's, and the newer mounts that hold keys or an administrator.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use conclave_access::token::{mount_root, token_key};
+use conclave_kernel::backend::{Class, RecordRange};
+use conclave_kernel::context::new_uuid;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::mount::auth::AUTH_PREFIX;
+use conclave_kernel::restore::rolled_back_key;
+use conclave_kernel::view::Record;
+use conclave_kernel::{Barrier, Context, Error, Mount, MountTable, View, due};
+use conclave_proto::log::Txn;
+
+use super::views::WITHHELD;
+use super::{Merger, Present, Task, with_view};
+use crate::mount::purged;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Fate {
+    /// Both states know it.
+    Shared,
+    /// Only the backup knows it, so the absence of its records says nothing.
+    Purged,
+    /// Only the present state has it, and it goes.
+    Newer,
+    /// It stays as it is at present.
+    Kept,
+}
+
+pub struct Mounts {
+    /// The backup's.
+    table: MountTable,
+    /// By uuid.
+    pub kept: BTreeSet<String>,
+}
+
+impl Mounts {
+    pub fn new(table: MountTable) -> Self {
+        Self { table, kept: BTreeSet::new() }
+    }
+
+    /// The mounts of both states, and their fates by uuid.
+    pub fn survey(
+        &self,
+        barrier: &Barrier,
+        present: &dyn View,
+        present_table: &MountTable,
+    ) -> Result<(Vec<Mount>, BTreeMap<String, Fate>), Error> {
+        let (mut mounts, mut fates) = (Vec::new(), BTreeMap::new());
+        for mount in with_trashed(&self.table) {
+            let is_rolled_back = present.stamp(&rolled_back_key(&note_key(barrier, mount.uuid())))?.is_some();
+            fates.insert(mount.uuid().to_owned(), if is_rolled_back { Fate::Shared } else { Fate::Purged });
+            mounts.push(mount);
+        }
+        for mount in with_trashed(present_table) {
+            if let Some(fate) = fates.get_mut(mount.uuid()) {
+                *fate = Fate::Shared;
+            } else {
+                fates.insert(mount.uuid().to_owned(), Fate::Newer);
+                mounts.push(mount);
+            }
+        }
+        Ok((mounts, fates))
+    }
+}
+
+impl Merger {
+    pub(super) fn write_mount_table(
+        &mut self,
+        ctx: &mut Context<'_>,
+        present: &Present<'_>,
+    ) -> Result<(), Error> {
+        if self.mode.is_known && !self.mode.is_exact {
+            self.update_trash(ctx, present)?;
+        }
+        self.renew_mount_roots(ctx, present)?;
+        let mut table = self.mounts.table.clone();
+        let (mut kept, mut removed) = (Vec::new(), Vec::new());
+        for mount in with_trashed(present.table) {
+            let uuid = mount.uuid();
+            if present.fates.get(uuid) != Some(&Fate::Newer) {
+                continue;
+            }
+            let is_kept = self.mounts.kept.contains(uuid);
+            let note = Record { revision: 1, expires_at_ms: 0, sealed: WITHHELD.into() };
+            self.note_rolled_back(ctx, &note_key(ctx.barrier, uuid), (!is_kept).then_some(note))?;
+            let trashed = present.table.trashed.iter().find(|trashed| trashed.record.uuid == uuid);
+            if !is_kept {
+                removed.extend(trashed.is_none().then(|| mount.path().to_owned()));
+                continue;
+            }
+            // The backup may have caught an earlier life of it while that was being deleted or imported.
+            table.dropped.retain(|dropped| dropped != uuid);
+            table.trashed.retain(|trashed| trashed.record.uuid != uuid);
+            match trashed {
+                Some(trashed) => table.trashed.push(trashed.clone()),
+                None => kept.push(self.mount_at_free_path(&mut table, mount.clone())),
+            }
+            if mount.is_auth() {
+                self.pin(root_key(ctx.barrier, &mount));
+            }
+        }
+        // These were purged during the restore, after their records had been copied.
+        table
+            .dropped
+            .extend(self.mounts.kept.iter().filter(|uuid| !present.fates.contains_key(*uuid)).cloned());
+        for mount in with_trashed(&table) {
+            self.note_rolled_back(ctx, &note_key(ctx.barrier, mount.uuid()), None)?;
+            if self.mode.is_known && self.fate(present, Some(&mount)) == Fate::Purged {
+                self.report.warn(format!(
+                    "{} was deleted for good after the backup, and comes back. What was revoked, \
+                     replaced or destroyed in it meanwhile may not be known any more: repeat that",
+                    mount.path()
+                ));
+            }
+        }
+        (self.report.kept_mounts, self.report.removed_mounts) = (kept, removed);
+        self.pending.add(table.into_txn(ctx)?);
+        Ok(())
+    }
+
+    pub(super) fn queue_purged(&mut self, present: &Present<'_>) {
+        for range in
+            present.index.ranges.iter().filter(|range| matches!(range.row.class, Class::Revocation(_)))
+        {
+            if self.fate(present, range.mount) == Fate::Purged && !self.mode.is_exact {
+                self.tasks.push_front(Task::Purged(range.prefix.clone(), None));
+            }
+        }
+    }
+
+    pub(super) fn merge_purged(
+        &mut self,
+        ctx: &mut Context<'_>,
+        present: &Present<'_>,
+        prefix: Vec<u8>,
+        from: Option<&[u8]>,
+    ) -> Result<(), Error> {
+        let Some(&RecordRange { mount: Some(mount), row, .. }) = present.index.find(&prefix) else {
+            return Ok(());
+        };
+        let (mut txn, restored) = (Txn::default(), self.pending.over(ctx.view));
+        if let Some(next) = purged::merge_batch(&mut with_view(ctx, &restored), &mut txn, mount, row, from)? {
+            self.tasks.push_front(Task::Purged(prefix, Some(next)));
+        }
+        self.pending.add(txn);
+        Ok(())
+    }
+
+    /// A mount in the backup's trash may have been purged since. Or it was taken out, and its keys must not expire with the trash.
+    fn update_trash(&mut self, ctx: &mut Context<'_>, present: &Present<'_>) -> Result<(), Error> {
+        let mut table = self.mounts.table.clone();
+        for trashed in std::mem::take(&mut table.trashed) {
+            let uuid = &trashed.record.uuid;
+            let (types, is_meant) = (self.types, !trashed.is_incomplete && !self.mode.is_undo);
+            let has_keys = |mount: &&Mount| {
+                types.rows(Some(mount)).any(|row| matches!(row.class, Class::KeyMaterial(..)))
+            };
+            if present.fates.get(uuid) == Some(&Fate::Purged) && self.mode.is_undo {
+                table.dropped.push(uuid.clone());
+            } else if let Some(mount) = live(present.table, uuid).filter(has_keys).filter(|_| is_meant) {
+                let (mut txn, restored) = (Txn::default(), self.pending.over(ctx.view));
+                due::unpark(&mut with_view(ctx, &restored), &mut txn, uuid)?;
+                self.pending.add(txn);
+                self.mount_at_free_path(&mut table, mount.clone());
+            } else {
+                table.trashed.push(trashed);
+            }
+        }
+        self.mounts.table = table;
+        Ok(())
+    }
+
+    /// A login mount that was disabled or moved since has lost its root. With the old one, its batch tokens would be valid again.
+    fn renew_mount_roots(&mut self, ctx: &mut Context<'_>, present: &Present<'_>) -> Result<(), Error> {
+        for mount in self.mounts.table.mounts.values_mut().filter(|mount| mount.is_auth()) {
+            if self.pending.over(ctx.view).get(&root_key(ctx.barrier, mount))?.is_some() {
+                continue;
+            }
+            let now = live(present.table, mount.uuid()).filter(|now| now.path() == mount.path());
+            mount.record.token_root_id =
+                now.map_or_else(|| new_uuid(ctx), |now| now.token_root_id().to_owned());
+            let mut txn = Txn::default();
+            mount_root::put(ctx, &mut txn, mount.token_root_id())?;
+            txn.delete(rolled_back_key(&root_key(ctx.barrier, mount)));
+            self.pending.add(txn);
+        }
+        Ok(())
+    }
+
+    fn mount_at_free_path(&mut self, table: &mut MountTable, mut mount: Mount) -> String {
+        let own = mount.path().to_owned();
+        let (top, rest) =
+            own.strip_prefix(AUTH_PREFIX).map_or(("", own.as_str()), |rest| (AUTH_PREFIX, rest));
+        let mut number = 0;
+        while table.conflict(mount.path()).is_some() {
+            number += 1;
+            mount.record.path = format!("{top}kept-{number}/{rest}");
+        }
+        let path = mount.path().to_owned();
+        if path != own {
+            self.report
+                .warn(format!("The backup has another mount at {own}, so the present one moves to {path}"));
+        }
+        table.mounts.insert(path.clone(), mount);
+        path
+    }
+}
+
+/// Whether the purge of a mount has noted which of its credentials were valid.
+pub fn is_purge_known(barrier: &Barrier, present: &Present<'_>, mount: &Mount) -> Result<bool, Error> {
+    let is_under_way = present.table.dropped.iter().any(|uuid| uuid == mount.uuid());
+    Ok(is_under_way || present.view.stamp(&barrier.key(Kind::PurgedRecord, [mount.uuid()]))?.is_some())
+}
+
+fn live<'t>(table: &'t MountTable, uuid: &str) -> Option<&'t Mount> {
+    table.iter().find(|mount| mount.uuid() == uuid)
+}
+
+fn with_trashed(table: &MountTable) -> impl Iterator<Item = Mount> {
+    let complete = table.trashed.iter().filter(|trashed| !trashed.is_incomplete);
+    table.iter().cloned().chain(complete.map(|trashed| table.mount_of(trashed.record.clone())))
+}
+
+pub fn root_key(barrier: &Barrier, mount: &Mount) -> Vec<u8> {
+    token_key(barrier, &mount_root::hash(barrier, mount.token_root_id()))
+}
+
+/// Stands for a mount among the rolled-back records.
+fn note_key(barrier: &Barrier, uuid: &str) -> Vec<u8> {
+    barrier.key(Kind::Mounts, [uuid])
+}

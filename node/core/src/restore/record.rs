@@ -1,0 +1,260 @@
+//! Merges one record by the rule of its row.
+//!
+//! That the present state lacks a record means that it has ended, unless a restore has removed it for being newer than the backup.
+//! So each restore notes such *rolled-back* records, and an undo or a newer backup can bring them back.
+
+use conclave_faults::{Bug, planted};
+use conclave_kernel::backend::{Class, RecordRange, RecordType};
+use conclave_kernel::restore::{Difference, Merge, Outcome, rolled_back_key};
+use conclave_kernel::stored::has_expired;
+use conclave_kernel::view::Record;
+use conclave_kernel::{Context, Error, View, hold};
+use conclave_proto::log::Txn;
+
+use super::mounts::{Fate, is_purge_known};
+use super::views::{WITHHELD, WithRolledBack};
+use super::{Merger, Mode, Pair, Present, is_same, with_view};
+use crate::mount::purged;
+use crate::undo::{self, Realm};
+
+impl Merger {
+    pub(super) fn merge_record(
+        &mut self,
+        ctx: &mut Context<'_>,
+        present: &Present<'_>,
+        mut pair: Pair<'_>,
+    ) -> Result<(), Error> {
+        for side in [&mut pair.restored, &mut pair.present] {
+            side.take_if(|record| has_expired(record.expires_at_ms, ctx.now_ms));
+        }
+        let Some(range) = present.index.find(pair.key) else {
+            return self.carry_rolled_back(ctx, present, pair.key);
+        };
+        let is_served = self.mode.served_since != 0;
+        let is_rewritten = is_served
+            && pair.restored.as_ref().is_some_and(|record| record.revision >= self.mode.served_since);
+        if is_rewritten || self.merge_lease_or_due(ctx, present, &pair)? {
+            return Ok(());
+        }
+        let (row, fate) = (range.row, self.fate(present, range.mount));
+        let is_carried =
+            row.is_always_merged || matches!(row.class, Class::KeyMaterial(..) | Class::Revocation(_));
+        if is_served && !(is_carried && fate == Fate::Shared) {
+            return Ok(());
+        }
+        let is_mirrored = fate == Fate::Kept || self.pinned.contains(pair.key);
+        if is_mirrored {
+            self.pending.set(pair.key, pair.present.clone());
+        }
+        if matches!(row.merge(), Merge::Backup) {
+            return Ok(());
+        }
+        let rolled_back = match &pair.present {
+            Some(_) => None,
+            None => present.view.get(&rolled_back_key(pair.key))?,
+        };
+        let is_reported = fate != Fate::Newer && !present.roots.contains(pair.key);
+        // The keys of a newer mount decide whether it is kept, and its revocations may reach into other mounts.
+        if !is_mirrored
+            && (fate != Fate::Newer || matches!(row.class, Class::KeyMaterial(..) | Class::Revocation(_)))
+        {
+            self.apply_rule(ctx, present, range, &pair, rolled_back.as_ref(), is_reported)?;
+        }
+        let is_restored = self.pending.get(pair.key).unwrap_or(pair.restored.as_ref()).is_some();
+        let is_counted = is_reported && matches!(row.class, Class::Credential(_, Merge::Intersection));
+        if is_reported && is_mirrored && is_restored && pair.restored.is_none() {
+            self.report.retract(Outcome::Removed, row.name);
+        }
+        // A record that the restored state had has no note.
+        if pair.restored.is_some() && (is_restored || (pair.present.is_none() && rolled_back.is_none())) {
+            return Ok(());
+        }
+        let is_newer = pair.present.is_some() && !is_restored;
+        let note = pair
+            .present
+            .and_then(|record| note_of(self.mode, row, fate, record))
+            .or(rolled_back)
+            .filter(|_| !is_restored);
+        if !self.note_rolled_back(ctx, pair.key, note)? && is_newer && is_counted {
+            self.report.add(Outcome::Removed, row.name, 1);
+        }
+        Ok(())
+    }
+
+    fn apply_rule(
+        &mut self,
+        ctx: &mut Context<'_>,
+        present: &Present<'_>,
+        range: &RecordRange<'_>,
+        pair: &Pair<'_>,
+        rolled_back: Option<&Record>,
+        is_reported: bool,
+    ) -> Result<(), Error> {
+        let (row, fate) = (range.row, self.fate(present, range.mount));
+        let is_applied = !self.mode.is_exact || (row.is_always_merged && fate != Fate::Newer);
+        let with_content = rolled_back.filter(|record| record.sealed != WITHHELD && pair.restored.is_some());
+        let is_present_newer = match (range.mount, &pair.restored, &pair.present) {
+            (Some(mount), Some(restored), None) if fate == Fate::Purged => {
+                let can_tell = self.mode.is_known
+                    && purged::ends_with_its_record(row)
+                    && is_purge_known(ctx.barrier, present, mount)?;
+                if can_tell && purged::was_valid(&with_view(ctx, present.view), mount, pair.key, restored)? {
+                    return Ok(());
+                }
+                can_tell
+            }
+            _ if rolled_back.is_some() => with_content.is_some() && self.mode.is_known,
+            _ => self.is_present_newer(ctx, present, row, pair)?,
+        };
+        // It may have been rotated before it was deleted.
+        let may_have_secrets =
+            matches!(row.class, Class::KeyMaterial(..)) || (row.is_always_merged && row.object().is_some());
+        let mut trashed = None;
+        if may_have_secrets && is_present_newer && pair.present.is_none() && pair.restored.is_some() {
+            let realm = Realm { types: self.types, table: present.table, mount: range.mount };
+            trashed =
+                undo::last_deleted(&with_view(ctx, present.view), realm, pair.key, self.mode.backup_ms)?;
+        }
+        let mut difference = Difference {
+            key: pair.key,
+            mount: range.mount,
+            restored: pair.restored.as_ref(),
+            present: pair.present.as_ref().or(with_content),
+            present_view: &WithRolledBack(present.view),
+            trashed: trashed.as_deref().map(Vec::as_slice),
+            is_present_newer,
+            counts: Vec::new(),
+            warnings: Vec::new(),
+        };
+        if is_same(difference.restored, difference.present) {
+            return Ok(());
+        }
+        let mut txn = Txn::default();
+        if let Merge::With(rule) = row.merge() {
+            let restored = self.pending.over(ctx.view);
+            rule(&mut with_view(ctx, &restored), &mut txn, &mut difference)?;
+        } else if let Some(outcome) = merge_sealed(row, &mut txn, &difference)
+            && !matches!(row.class, Class::Derived(_))
+        {
+            difference.count(outcome, row.name, 1);
+        }
+        let has_keys = matches!(row.class, Class::KeyMaterial(..)) && txn.values() > 0;
+        let newer_with_keys = range.mount.filter(|_| fate == Fate::Newer && has_keys);
+        if fate == Fate::Newer {
+            let mount_at = |key: &[u8]| present.index.find(key)?.mount;
+            txn.writes.retain(|write| {
+                mount_at(&write.key).is_some_and(|mount| mount.uuid() != difference.mount_uuid())
+            });
+        }
+        // A record that changes is merged again, and must not be counted again for what stays as it is.
+        let is_repeated = pair.is_late && (txn.is_empty() || !is_applied);
+        if (is_reported || (newer_with_keys.is_some() && !is_applied)) && !is_repeated {
+            self.report.add_rule(&mut difference, is_applied);
+        }
+        match newer_with_keys {
+            Some(mount) if is_applied => self.keep_mount(ctx, mount),
+            _ if is_applied => self.pending.add(txn),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn is_present_newer(
+        &self,
+        ctx: &Context<'_>,
+        present: &Present<'_>,
+        row: &RecordType,
+        pair: &Pair<'_>,
+    ) -> Result<bool, Error> {
+        let mode = self.mode;
+        if pair.is_late && !mode.is_known {
+            // Other systems go on without a held cluster, whatever it writes about them.
+            return Ok(!row.is_always_merged || !hold::is_cluster_held(present.view, ctx.barrier)?);
+        }
+        let is_older = pair.present.as_ref().is_some_and(|record| record.revision <= mode.older_until);
+        Ok(mode.is_known && (!is_older || (row.is_always_merged && !mode.is_undo)))
+    }
+
+    /// Takes over the present state's note that the record `key` was rolled back, as long as neither state has that record.
+    pub(super) fn carry_rolled_back(
+        &mut self,
+        ctx: &mut Context<'_>,
+        present: &Present<'_>,
+        key: &[u8],
+    ) -> Result<(), Error> {
+        let mut note = present.view.get(&rolled_back_key(key))?;
+        if note.is_some()
+            && (self.pending.over(ctx.view).get(key)?.is_some() || present.view.stamp(key)?.is_some())
+        {
+            note = None;
+        }
+        // A revocation that went with its mount comes back with it.
+        if let Some(range) =
+            present.index.find(key).filter(|range| matches!(range.row.class, Class::Revocation(_)))
+            && let Some(record) = note.take()
+        {
+            let pair = Pair { key, restored: None, present: Some(record), is_late: false };
+            self.apply_rule(ctx, present, range, &pair, None, true)?;
+        }
+        self.note_rolled_back(ctx, key, note).map(drop)
+    }
+
+    /// Returns whether there was a note before.
+    pub(super) fn note_rolled_back(
+        &mut self,
+        ctx: &Context<'_>,
+        key: &[u8],
+        note: Option<Record>,
+    ) -> Result<bool, Error> {
+        if self.mode.is_dry_run || self.mode.served_since != 0 {
+            return Ok(false);
+        }
+        let key = rolled_back_key(key);
+        let before = self.pending.over(ctx.view).get(&key)?;
+        if !is_same(before.as_ref(), note.as_ref()) {
+            self.pending.set(&key, note);
+        }
+        Ok(before.is_some())
+    }
+}
+
+/// [`Merge::Union`] and [`Merge::Intersection`].
+fn merge_sealed(row: &RecordType, txn: &mut Txn, difference: &Difference<'_>) -> Option<Outcome> {
+    let is_union = matches!(row.merge(), Merge::Union);
+    let (takes_present, outcome) = match (difference.restored, difference.present) {
+        // Other records may need it for as long as either state says.
+        (Some(one), Some(other)) if is_union && !difference.is_present_newer => (
+            one.expires_at_ms != 0 && (other.expires_at_ms == 0 || other.expires_at_ms > one.expires_at_ms),
+            None,
+        ),
+        (Some(_), Some(_)) => (difference.is_present_newer, None),
+        (None, _) => (is_union, is_union.then_some(Outcome::Kept)),
+        (Some(_), None) if is_union || planted::is(Bug::CredentialsRevived) => (false, None),
+        (Some(_), None) if difference.has_ended() => (true, Some(Outcome::StaysEnded)),
+        (Some(_), None) => (false, Some(Outcome::Unverified)),
+    };
+    if takes_present {
+        difference.take_present(txn);
+    }
+    outcome
+}
+
+/// The note keeps what a later merge needs, such as the uses that a token has left, but no secret and no key.
+fn note_of(mode: Mode, row: &RecordType, fate: Fate, record: Record) -> Option<Record> {
+    match row.class {
+        Class::Credential(..) | Class::Derived(Merge::Intersection) if mode.is_known => Some(record),
+        // An earlier backup of the same cluster had it, so it has ended there.
+        Class::Credential(..) | Class::Derived(Merge::Intersection)
+            if record.revision <= mode.older_until =>
+        {
+            None
+        }
+        // Else an exact restore has taken it back, on purpose.
+        Class::Revocation(_) => (fate == Fate::Newer).then_some(record),
+        // Deleted data comes back in any case.
+        Class::Data(_) => None,
+        Class::Configuration(..) | Class::KeyMaterial(..) | Class::Credential(..) | Class::Derived(_) => {
+            Some(Record { sealed: WITHHELD.into(), ..record })
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! What a merge has counted.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use conclave_kernel::restore::{Difference, Outcome};
+use serde_json::{Map, Value, json};
+
+const WARNINGS_MAX: usize = 200;
+
+#[derive(Default)]
+pub struct Report {
+    counts: BTreeMap<(Outcome, &'static str), u64>,
+    /// What had ended, and an exact restore brings back.
+    revived: BTreeMap<&'static str, u64>,
+    /// The paths of mounts that are newer than the backup.
+    pub kept_mounts: Vec<String>,
+    pub removed_mounts: Vec<String>,
+    /// What is kept so that an administrator remains.
+    pub for_administrator: BTreeSet<String>,
+    pub warnings: Vec<String>,
+}
+
+impl Report {
+    pub fn count(&self, outcome: Outcome, name: &'static str) -> u64 {
+        self.counts.get(&(outcome, name)).copied().unwrap_or(0)
+    }
+
+    pub fn warn(&mut self, warning: String) {
+        if self.warnings.len() <= WARNINGS_MAX && !self.warnings.contains(&warning) {
+            let is_full = self.warnings.len() == WARNINGS_MAX;
+            self.warnings.push(if is_full {
+                "There are more warnings than these".to_owned()
+            } else {
+                warning
+            });
+        }
+    }
+
+    pub(super) fn add(&mut self, outcome: Outcome, name: &'static str, count: u64) {
+        *self.counts.entry((outcome, name)).or_default() += count;
+    }
+
+    pub(super) fn retract(&mut self, outcome: Outcome, name: &'static str) {
+        self.counts.entry((outcome, name)).and_modify(|count| *count = count.saturating_sub(1));
+    }
+
+    /// An exact restore asks the rules too, but does not apply them: so it does the opposite of what they count.
+    pub(super) fn add_rule(&mut self, difference: &mut Difference<'_>, is_applied: bool) {
+        for (outcome, name, count) in difference.counts.drain(..).filter(|(.., count)| *count > 0) {
+            match outcome {
+                Outcome::StaysEnded if !is_applied => *self.revived.entry(name).or_default() += count,
+                Outcome::Kept if !is_applied => self.add(Outcome::Removed, name, count),
+                _ => self.add(outcome, name, count),
+            }
+        }
+        if is_applied {
+            difference.warnings.drain(..).for_each(|warning| self.warn(warning));
+        }
+    }
+
+    pub fn to_json(&self) -> Value {
+        let counts = |wanted: Outcome| -> Map<String, Value> {
+            let counts = self.counts.iter().filter(|((outcome, _), count)| *outcome == wanted && **count > 0);
+            counts.map(|((_, name), count)| ((*name).to_owned(), json!(count))).collect()
+        };
+        json!({
+            "stay_ended": counts(Outcome::StaysEnded),
+            "kept": counts(Outcome::Kept),
+            "removed": counts(Outcome::Removed),
+            "unverified": counts(Outcome::Unverified),
+            "revived": self.revived,
+            "kept_mounts": self.kept_mounts,
+            "removed_mounts": self.removed_mounts,
+            "kept_for_administrator": self.for_administrator,
+            "warnings": self.warnings,
+        })
+    }
+}

@@ -1,0 +1,425 @@
+//! The steps of a restore: fill the spare slot, merge it with the state in use, and switch slots by a single write.
+//!
+//! The cluster serves meanwhile, so the merge follows the keys that change. For the last of them, writes are paused: the switch
+//! requires that the pause has lasted, so no acknowledged write is left out of the merge.
+
+use std::collections::VecDeque;
+use std::fs::File;
+use std::io::BufReader;
+use std::sync::Arc;
+use std::time::Duration;
+
+use conclave_core::restore::{Lineage, Merger};
+use conclave_core::seal;
+use conclave_faults::failpoint::{Point, hit};
+use conclave_faults::{Bug, planted};
+use conclave_kernel::crypto::{Backup, Kind, plain_key};
+use conclave_kernel::hold::{self, Hold};
+use conclave_kernel::restore::kept_state_key;
+use conclave_kernel::stored::has_expired;
+use conclave_kernel::{Context, Error, MountTable, View};
+use conclave_proto::log::Txn;
+use conclave_proto::txn::Outcome;
+use conclave_runtime::blocking::run_blocking;
+use conclave_storage::ChangedKeys;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use super::upload::newest_keys;
+use crate::backup::handover::Handover;
+use crate::backup::slot::{self, PAUSE_KEY, RestoreMarker, Slot};
+use crate::backup::{self, Contents, FormatError, Record, part_of};
+use crate::cluster::Cluster;
+use crate::failure::Failure;
+
+/// Bytes of records in one transaction, about: other writes wait while one is applied.
+const PIECE_BYTES: usize = 256 * 1024;
+/// Records that one transaction deletes.
+const PIECE_DELETES: usize = 4000;
+/// Pieces that were read and wait to be brought in.
+const PIECES_WAITING_MAX: usize = 2;
+/// How long after its last piece a restore counts as given up.
+const GIVEN_UP_MS: u64 = 10 * 60 * 1000;
+/// Maximum number of attempts for a piece whose outcome is not known.
+const TRIES_MAX: usize = 20;
+/// How often the switch is planned anew when the keys or the nodes change at that moment, or the pause runs out.
+const SWITCHES_MAX: usize = 10;
+/// Entries that are made at most to drop records that expired while they were brought in: 256 records each.
+const EXPIRED_PIECES_MAX: usize = 64;
+/// The note is renewed this often while there is nothing to write.
+const RENEWAL: Duration = Duration::from_secs(60);
+/// Writes are paused once a round of the merge has had so few keys, or after so many rounds.
+const FEW_KEYS: usize = 500;
+const ROUNDS_MAX: usize = 8;
+/// The deadline of the first pause. It doubles with each attempt, for slow clusters.
+const PAUSE_MS: u64 = 2_000;
+const PAUSE_MS_MAX: u64 = 32_000;
+/// How long a failed restore tries to take its note away.
+const CLEANUP: Duration = Duration::from_secs(2);
+
+/// A restore under way. It leaves a note, which each piece renews and requires, so that of two at once the later wins.
+pub(super) struct Import<'a> {
+    cluster: &'a Cluster,
+    marker: RestoreMarker,
+    /// The id in the note.
+    id: [u8; 16],
+    /// The note's revision, and when it was written.
+    noted: u64,
+    noted_at: Instant,
+    /// Of the slot in use.
+    changed: Arc<ChangedKeys>,
+}
+
+impl<'a> Import<'a> {
+    /// Each piece requires `marker`: if the slots were switched meanwhile, it would delete the records being served. `kept`: the
+    /// revision of the kept state's record, if that is to be restored. Else it is given up.
+    pub(super) async fn begin(
+        cluster: &'a Cluster,
+        marker: RestoreMarker,
+        kept: Option<u64>,
+    ) -> Result<Self, Failure> {
+        let changed = cluster.reader.changes().collect_keys(match marker.slot {
+            Slot::First => |key| slot::has_slots(key) && !slot::is_second(key),
+            Slot::Second => slot::is_second,
+        });
+        let noted = cluster.view(|view| view.stamp(&slot::note_key()))?.map_or(0, |note| note.revision);
+        let mut import =
+            Self { cluster, marker, id: rand::random(), noted, noted_at: Instant::now(), changed };
+        let mut txn = Txn::default();
+        txn.delete(PAUSE_KEY);
+        if let Some(revision) = kept {
+            txn.require(kept_state_key(), revision);
+        } else {
+            txn.delete(kept_state_key());
+            // Without it, the sweep never takes a half-filled slot for a state.
+            txn.delete(plain_key(Kind::Mounts));
+        }
+        import.write(import.target().place(txn)).await?;
+        hit(Point::RestoreMarked);
+        Ok(import)
+    }
+
+    pub(super) fn target(&self) -> Slot {
+        self.marker.slot.other()
+    }
+
+    pub(super) async fn fill(&mut self, file: File, is_own: bool) -> Result<(), Failure> {
+        let (sender, mut pieces) = mpsc::channel(PIECES_WAITING_MAX);
+        let reading = tokio::task::spawn_blocking(move || send_pieces(file, is_own, &sender));
+        let (cluster, slot, mut from) = (self.cluster, self.target(), Vec::new());
+        let mut overwrite = |wanted: &mut VecDeque<Record>| {
+            run_blocking(|| {
+                cluster.view_of(slot, |view| slot::overwrite(slot, view, &mut from, wanted, PIECE_DELETES))
+            })
+        };
+        while let Some(mut wanted) = pieces.recv().await {
+            // Brought in, they would be counted until they are dropped.
+            let now_ms = self.now_ms();
+            wanted.retain(|record| !has_expired(record.expires_at_ms, now_ms));
+            while !wanted.is_empty() {
+                self.write(overwrite(&mut wanted)?).await?;
+            }
+        }
+        reading.await.map_err(Failure::internal)?.map_err(unreadable)?;
+        while let Some(rest) = Some(overwrite(&mut VecDeque::new())?).filter(|rest| !rest.is_empty()) {
+            self.write(rest).await?;
+        }
+        hit(Point::RestoreDeleted);
+        Ok(())
+    }
+
+    /// Merges, and switches to the restored slot. The cluster keeps its keys. `is_foreign`: another cluster made the backup.
+    pub(super) async fn merge_and_switch(
+        &mut self,
+        merger: &mut Merger,
+        lineage: &Lineage,
+        is_foreign: bool,
+    ) -> Result<(), Failure> {
+        self.merge(merger).await?;
+        for attempt in 0..SWITCHES_MAX {
+            for _ in 0..ROUNDS_MAX {
+                if self.merge_changes(merger).await? <= FEW_KEYS {
+                    break;
+                }
+            }
+            let mut pause = Txn::default();
+            pause.put_until(
+                PAUSE_KEY,
+                self.id.to_vec(),
+                self.now_ms() + (PAUSE_MS << attempt).min(PAUSE_MS_MAX),
+            );
+            self.write(pause).await?;
+            let paused = self.noted;
+            self.merge_changes(merger).await?;
+            hit(Point::RestoreFinish);
+            let mut txn = self
+                .cluster
+                .plan(&*newest_keys(self.cluster)?, |ctx| self.plan_keeping_keys(ctx, is_foreign))?;
+            txn.require(PAUSE_KEY, paused);
+            txn.delete(PAUSE_KEY);
+            if self.try_switch(txn, lineage).await? {
+                return Ok(());
+            }
+        }
+        Err(kept_changing())
+    }
+
+    /// Switches to a backup whose keys replace the cluster's.
+    pub(super) async fn hand_over(
+        &mut self,
+        contents: &Contents,
+        lineage: &Lineage,
+        is_foreign: bool,
+    ) -> Result<(), Failure> {
+        hit(Point::RestoreFinish);
+        for _ in 0..SWITCHES_MAX {
+            let txn = self
+                .cluster
+                .plan(&*newest_keys(self.cluster)?, |ctx| self.plan_handover(ctx, contents, is_foreign))?;
+            if self.try_switch(txn, lineage).await? {
+                return Ok(());
+            }
+        }
+        Err(kept_changing())
+    }
+
+    async fn try_switch(&mut self, mut txn: Txn, lineage: &Lineage) -> Result<bool, Failure> {
+        let mut own = Txn::default();
+        lineage.put(&mut own);
+        txn.append(self.target().place(own));
+        match self.commit(txn).await {
+            Err(Failure::Overloaded(_)) if self.own_note()?.is_some() => Ok(false),
+            done => done.map(|()| true),
+        }
+    }
+
+    async fn merge(&mut self, merger: &mut Merger) -> Result<(), Failure> {
+        let (cluster, slot) = (self.cluster, self.target());
+        while !merger.is_done() {
+            let txn = run_blocking(|| cluster.view_of(slot, |view| next_batch(cluster, view, merger)))?;
+            self.write(slot.place(txn)).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns how many keys have changed since the last time.
+    async fn merge_changes(&mut self, merger: &mut Merger) -> Result<usize, Failure> {
+        // An entry can be seen a moment before its keys are collected.
+        while self.cluster.reader.changes().end().index < self.noted {
+            if self.noted_at.elapsed() > RENEWAL {
+                return Err(kept_changing());
+            }
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        let key_at = |stored_key: Vec<u8>| Some(self.marker.slot.key_at(&stored_key)?.into_owned());
+        let keys: Option<Vec<_>> =
+            run_blocking(|| Some(self.changed.take()?.into_iter().filter_map(key_at).collect()));
+        let count = keys.as_ref().map_or(usize::MAX, Vec::len);
+        if count > 0 && !planted::is(Bug::LateChangesUnmerged) {
+            merger.follow(keys);
+            self.merge(merger).await?;
+        }
+        Ok(count)
+    }
+
+    /// Takes the note and any pause away; if that fails, they end by themselves.
+    pub(super) async fn end(self, has_switched: bool) {
+        let (key, mut txn) = (slot::note_key(), Txn::default());
+        txn.require(key.clone(), self.noted);
+        txn.delete(key);
+        txn.delete(PAUSE_KEY);
+        if !has_switched {
+            let _ends_by_itself = tokio::time::timeout(CLEANUP, self.cluster.propose_stored(txn)).await;
+            return;
+        }
+        self.drop_expired().await;
+        if let Err(error) = self.cluster.propose_stored(txn).await {
+            tracing::debug!(%error, "the note of a restore stays for some minutes");
+        }
+        hit(Point::RestoreFinished);
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.cluster.optimistic_now(|_, now_ms| now_ms)
+    }
+
+    /// Records that expired during the import are behind the leader's cursor for expiry. Applying any entry
+    /// drops some of them.
+    async fn drop_expired(&self) {
+        for _ in 0..EXPIRED_PIECES_MAX {
+            let now_ms = self.now_ms();
+            let is_due =
+                matches!(self.cluster.reader.next_expiry_ms(0), Ok(Some(due_ms)) if due_ms <= now_ms);
+            if !is_due || self.cluster.propose_stored(Txn::default()).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    fn plan_keeping_keys(&self, ctx: &mut Context<'_>, is_foreign: bool) -> Result<Txn, Error> {
+        let mut txn = self.plan_marker(RestoreMarker::content(self.target(), None));
+        if is_foreign || hold::is_cluster_held(ctx.view, ctx.barrier)? {
+            // Rewritten even if it exists: all that is restored now must be older than the hold.
+            Hold::plan_after_restore(ctx, &mut txn)?;
+        }
+        match kept_until_ms(ctx)? {
+            Some(until_ms) => txn.put_until(kept_state_key(), ctx.now_ms.to_be_bytes().to_vec(), until_ms),
+            None => txn.delete(kept_state_key()),
+        }
+        for kind in Kind::ALL.iter().filter(|kind| part_of(&[kind.byte()]) == Some(Backup::Keys)) {
+            let key = plain_key(*kind);
+            let [old, new] = [self.marker.slot, self.target()].map(|slot| slot.stored_key(&key).into_owned());
+            let found = ctx.view.get(&key)?;
+            txn.require(old.clone(), found.as_ref().map_or(0, |record| record.revision));
+            // Moved, not copied: key shares that are replaced later must not open a seal in the kept state.
+            txn.delete(old);
+            match found {
+                Some(record) => txn.put(new, record.sealed),
+                None => txn.delete(new),
+            }
+        }
+        Ok(txn)
+    }
+
+    /// The backup's keys come with it, and are left the records that the cluster needs to go on.
+    fn plan_handover(
+        &self,
+        ctx: &mut Context<'_>,
+        contents: &Contents,
+        is_foreign: bool,
+    ) -> Result<Txn, Error> {
+        let (config, _) =
+            seal::load_config(ctx.view)?.ok_or_else(|| Error::Corrupt("the seal is missing".to_owned()))?;
+        let recipient =
+            contents.recipient.as_ref().ok_or_else(|| Error::invalid("the backup names no key"))?;
+        let mut left = Txn::default();
+        let handover =
+            Handover::plan(ctx, &config, recipient, contents.signed.clone(), !is_foreign, &mut left)?;
+        let mut txn = self.plan_marker(RestoreMarker::content(self.target(), Some(&handover)));
+        txn.append(left);
+        Ok(txn)
+    }
+
+    fn plan_marker(&self, content: Vec<u8>) -> Txn {
+        let (key, mut txn) = (plain_key(Kind::RestoreMarker), Txn::default());
+        txn.require(key.clone(), self.marker.revision);
+        txn.put(key, content);
+        txn
+    }
+
+    /// Commits a piece before the switch, when its outcome does not matter.
+    async fn write(&mut self, txn: Txn) -> Result<(), Failure> {
+        if txn.is_empty() && self.noted_at.elapsed() < RENEWAL {
+            return Ok(());
+        }
+        self.commit(txn).await.map_err(nothing_changed)?;
+        self.noted_at = Instant::now();
+        Ok(())
+    }
+
+    /// Commits a piece and renews the note with it. A piece whose outcome is unknown is proposed again: the
+    /// note's revision shows whether it was applied.
+    async fn commit(&mut self, mut txn: Txn) -> Result<(), Failure> {
+        let key = slot::note_key();
+        txn.require(key.clone(), self.noted);
+        txn.require(plain_key(Kind::RestoreMarker), self.marker.revision);
+        let given_up_ms = self.now_ms() + GIVEN_UP_MS;
+        txn.put_until(key, self.id.to_vec(), given_up_ms);
+        let mut may_be_made = false;
+        for _ in 0..TRIES_MAX {
+            match self.cluster.propose_stored(txn.clone()).await {
+                Ok(Outcome::Applied { revision }) => {
+                    self.noted = revision;
+                    return Ok(());
+                }
+                Ok(Outcome::Conflict { .. }) => match self.own_note()?.filter(|noted| *noted > self.noted) {
+                    Some(noted) => {
+                        self.noted = noted;
+                        return Ok(());
+                    }
+                    None => break,
+                },
+                Err(Failure::Unknown) => may_be_made = true,
+                Err(failure) if !may_be_made => return Err(failure),
+                Err(_) => break,
+            }
+        }
+        if may_be_made {
+            return Err(Failure::Unknown);
+        }
+        Err(Failure::Overloaded(
+            "another restore has started, or the cluster has no leader: wait for it, or start the restore \
+             again"
+                .to_owned(),
+        ))
+    }
+
+    /// The revision of the note, if it is still this restore's.
+    fn own_note(&self) -> Result<Option<u64>, Failure> {
+        let note = self.cluster.view(|view| view.get(&slot::note_key()))?;
+        Ok(note.filter(|note| note.sealed[..] == self.id).map(|note| note.revision))
+    }
+}
+
+/// Until when a restore at this moment keeps the state that it replaces.
+pub(super) fn kept_until_ms(ctx: &Context<'_>) -> Result<Option<u64>, Error> {
+    let retention_s = MountTable::load(ctx.view, ctx.barrier)?.trash_retention_s;
+    Ok((retention_s > 0).then(|| ctx.now_ms + retention_s * 1_000))
+}
+
+/// The next batch of a merge into `restored`. Blocks.
+pub(super) fn next_batch(
+    cluster: &Cluster,
+    restored: &dyn View,
+    merger: &mut Merger,
+) -> Result<Txn, Failure> {
+    cluster.view_now(|present, now_ms| {
+        // After the view was taken, so that they open all of it.
+        let unsealed = newest_keys(cluster)?;
+        Ok(cluster.plan_on(restored, now_ms, &unsealed.barrier, |ctx| merger.next_batch(ctx, present))?)
+    })
+}
+
+pub(super) fn unreadable(error: FormatError) -> Failure {
+    Failure::Internal(format!("the verified backup could not be read again: {error}"))
+}
+
+fn kept_changing() -> Failure {
+    Failure::Overloaded(
+        "the cluster changed faster than the restore could follow; nothing was changed: try again".to_owned(),
+    )
+}
+
+pub(super) fn nothing_changed(failure: Failure) -> Failure {
+    match failure {
+        Failure::Unknown => Failure::Overloaded(
+            "the cluster lost its leader while the backup was imported; nothing was changed: start the \
+             restore again"
+                .to_owned(),
+        ),
+        failure => failure,
+    }
+}
+
+fn send_pieces(file: File, is_own: bool, sender: &mpsc::Sender<VecDeque<Record>>) -> Result<(), FormatError> {
+    let send =
+        |piece| sender.blocking_send(piece).map_err(|_| std::io::Error::other("the restore has ended"));
+    let (mut piece, mut bytes) = (VecDeque::new(), 0);
+    backup::read(BufReader::new(file), &mut |record| {
+        let comes_back = match part_of(&record.key) {
+            Some(Backup::Restored(_)) => true,
+            Some(Backup::Keys) => !is_own,
+            _ => false,
+        };
+        if comes_back {
+            bytes += record.key.len() + record.sealed.len();
+            piece.push_back(record);
+        }
+        if bytes < PIECE_BYTES {
+            return Ok(());
+        }
+        bytes = 0;
+        send(std::mem::take(&mut piece))
+    })?;
+    Ok(send(piece)?)
+}
