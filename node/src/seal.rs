@@ -20,6 +20,7 @@ use conclave_faults::{Bug, planted};
 use conclave_kernel::crypto::{Kind, RootKey, plain_key};
 use conclave_kernel::view::Values;
 use conclave_kernel::{Barrier, Error, MountTable, View};
+use conclave_proto::log::Txn;
 use conclave_runtime::per_cpu::PerCpu;
 use conclave_storage::durable;
 use parking_lot::Mutex;
@@ -34,6 +35,9 @@ use crate::backup::slot::RestoreMarker;
 /// Marks, in the data directory, that an operator sealed this node.
 pub const MARKER: &str = "sealed-by-operator";
 
+/// Announced root keys that a node keeps: several operators may try to replace the key at once.
+const ANNOUNCED_MAX: usize = 16;
+
 /// The keys and caches of an unsealed node.
 pub struct Unsealed {
     pub barrier: Arc<Barrier>,
@@ -42,6 +46,45 @@ pub struct Unsealed {
     pub keyring_revision: u64,
     /// Data that was decrypted with these keys, and is dropped with them.
     pub caches: Caches,
+}
+
+impl Unsealed {
+    /// Makes `txn` conflict if the keyring changes: a node that lags must not store anything under a key that was replaced.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`]: `view` has newer keys already.
+    pub fn guard(&self, view: &dyn View, txn: &mut Txn) -> Result<(), Error> {
+        if txn.is_empty() {
+            return Ok(());
+        }
+        let revision = keyring_revision(view)?;
+        if revision > self.keyring_revision {
+            return Err(Error::Corrupt("the keyring has changed meanwhile: try again".to_owned()));
+        }
+        txn.require(plain_key(Kind::Keyring), revision);
+        Ok(())
+    }
+
+    /// The keys that authenticate a backup with this wrapped keyring; `None`: this cluster has never had them.
+    pub fn backup_barrier(&self, wrapped: Option<&[u8]>) -> Option<Barrier> {
+        let cluster_id = self.barrier.cluster_id();
+        let keyring = self.barrier.keyring().earlier_version(&self.root_key, cluster_id, wrapped)?;
+        Some(Barrier::new(*cluster_id, keyring))
+    }
+}
+
+/// For the leader: empties the transactions that [`Unsealed::guard`] has tied to a keyring before `revision`. They would
+/// conflict anyway, but the log would keep their values.
+pub fn redact_outdated(txns: &mut [Txn], revision: u64) {
+    for txn in txns {
+        let guard =
+            txn.preconditions.iter_mut().find(|guard| guard.key.first() == Some(&Kind::Keyring.byte()));
+        if let Some(guard) = guard.filter(|guard| (1..revision).contains(&guard.revision)) {
+            // No record has this revision, so the empty transaction never counts as applied.
+            guard.revision = u64::MAX;
+            txn.writes.clear();
+        }
+    }
 }
 
 /// Records that are opened and decoded once for each revision.
@@ -79,6 +122,8 @@ pub struct SealState {
     /// The keys of a restored backup of another cluster, until the cluster's own records are encrypted with
     /// them.
     pending_keys: ArcSwapOption<PendingKeys>,
+    /// Root keys that a member is about to put in force, oldest first. With them this node serves on without a pause.
+    announced: Mutex<Vec<Arc<RootKey>>>,
     sealed: watch::Sender<bool>,
     marker: PathBuf,
     /// Held while keys are set or dropped, so that neither a refresh nor a peer can undo an operator's seal.
@@ -118,6 +163,7 @@ impl SealState {
             unsealed: ArcSwapOption::empty(),
             attempt: Mutex::new(None),
             pending_keys: ArcSwapOption::empty(),
+            announced: Mutex::default(),
             sealed: watch::Sender::new(true),
             marker: data_dir.join(MARKER),
             gate: Mutex::new(()),
@@ -175,6 +221,7 @@ impl SealState {
     fn forget(&self) {
         self.unsealed.store(None);
         self.pending_keys.store(None);
+        self.announced.lock().clear();
         *self.attempt.lock() = None;
         self.sealed.send_replace(true);
     }
@@ -272,6 +319,18 @@ impl SealState {
         drop(self.pending_keys.compare_and_swap(Arc::as_ptr(pending_keys), None));
     }
 
+    /// Keeps `root_key` for the moment at which the stored seal commits to it.
+    pub fn announce(&self, root_key: RootKey) {
+        let _gate = self.gate.lock();
+        if !self.is_sealed() {
+            let mut announced = self.announced.lock();
+            if announced.len() == ANNOUNCED_MAX {
+                announced.remove(0);
+            }
+            announced.push(Arc::new(root_key));
+        }
+    }
+
     /// Whether `view` has no newer keyring than this node uses; so it is while the node is sealed.
     pub fn is_current(&self, view: &dyn View) -> Result<bool, Error> {
         Ok(self.outdated(view)?.is_none())
@@ -283,20 +342,30 @@ impl SealState {
         Ok((keyring_revision(view)? > unsealed.keyring_revision).then(|| Arc::clone(unsealed)))
     }
 
-    /// Takes over the keyring that `view` has, if it is a newer one. Returns whether it was. If it is another cluster's, which a
-    /// restore brought, this node has no keys any more.
+    /// Takes over the keyring that `view` has, if it is a newer one. Returns whether it was. If it has a root key that
+    /// was not announced here, this node has no keys any more.
     pub fn refresh(&self, view: &dyn View) -> Result<bool, Error> {
         let Some(unsealed) = self.outdated(view)? else { return Ok(false) };
         let (config, _) = load_config(view)?;
-        if !config.is_root_key(&unsealed.root_key) {
+        let known = self
+            .announced
+            .lock()
+            .iter()
+            .chain([&unsealed.root_key])
+            .rfind(|key| config.is_root_key(key))
+            .cloned();
+        if let Some(root_key) = known {
+            self.open_for(&Unsealer::Refresh(&unsealed), view, &config, root_key)?;
+        } else {
             let _gate = self.gate.lock();
             if self.unsealed().is_some_and(|current| Arc::ptr_eq(&current, &unsealed)) {
-                tracing::warn!("sealed: the restored backup has other keys");
+                tracing::warn!("sealed: the root key was replaced, or a restored backup has other keys");
                 self.forget();
             }
-            return Ok(true);
         }
-        self.open_for(&Unsealer::Refresh(&unsealed), view, &config, Arc::clone(&unsealed.root_key))?;
+        if !config.is_root_key(&unsealed.root_key) {
+            unsealed.barrier.retire();
+        }
         Ok(true)
     }
 
@@ -318,13 +387,29 @@ fn load_config(view: &dyn View) -> Result<(SealConfig, u64), Error> {
     seal::load_config(view)?.ok_or_else(|| Error::Corrupt("the seal is missing".to_owned()))
 }
 
-fn keyring_revision(view: &dyn View) -> Result<u64, Error> {
+pub fn keyring_revision(view: &dyn View) -> Result<u64, Error> {
     Ok(view.stamp(&plain_key(Kind::Keyring))?.map_or(0, |stamp| stamp.revision))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn values_under_an_outdated_keyring_never_reach_the_log() {
+        let mut txns = [4, 5, 6].map(|revision| {
+            let mut txn = Txn::default();
+            txn.require(plain_key(Kind::Mounts), 1);
+            txn.require(plain_key(Kind::Keyring), revision);
+            txn.put(plain_key(Kind::KvV1), vec![1]);
+            txn
+        });
+        redact_outdated(&mut txns, 5);
+        assert_eq!(
+            txns.map(|txn| (txn.writes.len(), txn.preconditions[1].revision)),
+            [(0, u64::MAX), (1, 5), (1, 6)]
+        );
+    }
 
     #[test]
     fn an_operators_seal_outlives_the_process() {

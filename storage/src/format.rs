@@ -7,6 +7,7 @@
 //! | 5 | the same, with mounts of `transit` and `totp`, and identity tokens; every member reads 5 |
 //! | 6 | the same, with leases of secrets that are made on demand, and alerts; every member reads 6 |
 //! | 7 | the same, with holds, the trash, CORS settings and further settings of engines; every member reads 7 |
+//! | 8 | the same, with the history of objects, the makers of credentials, and replaced root keys; every member reads 8 |
 //!
 //! A release reads every format since 3. As long as a member may run an earlier release, it writes
 //! no format that this release cannot read: so a node that was upgraded too early can be
@@ -22,7 +23,7 @@ use crate::error::StorageError;
 use crate::files;
 
 /// The formats that this release reads. A new format requires a migration.
-pub const READ: RangeInclusive<u32> = 3..=7;
+pub const READ: RangeInclusive<u32> = 3..=8;
 pub(crate) const FILE: &str = "FORMAT";
 const PREFIX: &str = "conclave storage ";
 
@@ -78,7 +79,7 @@ mod tests {
         begin(path).unwrap();
         assert_eq!(fs::read_to_string(path.join(FILE)).unwrap(), "conclave storage 3\n");
         assert!(adopt_newest(path).unwrap());
-        assert_eq!(of(path).unwrap(), Some(7));
+        assert_eq!(of(path).unwrap(), Some(8));
         assert!(!adopt_newest(path).unwrap());
     }
 
@@ -86,7 +87,7 @@ mod tests {
     fn what_is_not_read_is_refused_with_what_to_do_and_left_alone() {
         let directory = tempfile::tempdir().unwrap();
         for (content, words) in [
-            ("conclave storage 8\n", "later release"),
+            ("conclave storage 9\n", "later release"),
             ("conclave storage 2\n", "conclave storage 2"),
             ("conclave storage 4", "restore"),
             ("", "restore"),

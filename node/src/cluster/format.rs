@@ -1,9 +1,11 @@
 //! Which storage formats all members can read: during an upgrade, nothing is written that one of them does not know.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use conclave_storage::{blocking, format};
+use tokio::sync::{Mutex, OnceCell};
 use tokio::time::Instant;
 
 use super::Cluster;
@@ -11,19 +13,59 @@ use crate::failure::Failure;
 
 /// How long a member may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(2);
+const OLDEST: u32 = *format::READ.start();
+const NEWEST: u32 = *format::READ.end();
+
+/// The format that this node's data directory is marked with. Every member reads it.
+pub(super) struct AdoptedFormat {
+    number: AtomicU32,
+    /// Locked while it is being marked.
+    directory: Mutex<PathBuf>,
+    first_inquiry: OnceCell<()>,
+}
+
+impl AdoptedFormat {
+    pub fn load(directory: &Path) -> Self {
+        // Storage has just opened the directory, and has refused it if its format cannot be read.
+        let number = format::of(directory).ok().flatten().unwrap_or(OLDEST);
+        Self { number: number.into(), directory: directory.to_owned().into(), first_inquiry: OnceCell::new() }
+    }
+
+    pub fn get(&self) -> u32 {
+        self.number.load(Ordering::Acquire)
+    }
+
+    async fn adopt_newest(&self) {
+        let locked = self.directory.lock().await;
+        let directory = locked.clone();
+        match blocking(move || format::adopt_newest(&directory)).await {
+            Ok(Ok(was_older)) => {
+                self.number.store(NEWEST, Ordering::Release);
+                if was_older {
+                    tracing::info!(
+                        format = NEWEST,
+                        "all members run this release: from now on, earlier releases refuse this data"
+                    );
+                }
+            }
+            Ok(Err(error)) => {
+                tracing::warn!(%error, "the data directory could not be marked with this release's format");
+            }
+            // The node is stopping.
+            Err(_) => {}
+        }
+    }
+}
 
 impl Cluster {
     /// Whether all members know what came with the format `since`, as the data directory or they themselves say.
-    pub async fn all_support_format(&self, directory: &Path, since: u32) -> bool {
-        let directory = directory.to_owned();
-        let stored = blocking(move || format::of(&directory)).await;
-        let is_known = matches!(stored, Ok(Ok(Some(stored))) if stored >= since);
-        is_known || since == *format::READ.start() || self.all_support_newest_format().await
+    pub async fn all_support_format(&self, since: u32) -> bool {
+        self.format.get() >= since || self.inquire_format().await >= since
     }
 
     /// Refuses a request that would store what came with the format `since`, unless all members know that.
-    pub async fn require_format(&self, directory: &Path, since: u32) -> Result<(), Failure> {
-        if self.all_support_format(directory, since).await {
+    pub async fn require_format(&self, since: u32) -> Result<(), Failure> {
+        if self.all_support_format(since).await {
             return Ok(());
         }
         Err(Failure::invalid(
@@ -32,17 +74,39 @@ impl Cluster {
         ))
     }
 
-    /// Whether no member runs a release that knows less than this one.
-    pub async fn all_support_newest_format(&self) -> bool {
-        let members = self.members();
-        for member in &members {
-            // A member that does not answer may run any release. One that reports no format reads only the
-            // first.
-            let status = self.status_of(member.node_id, Instant::now() + TIMEOUT).await;
-            if status.is_none_or(|status| status.storage_format < *format::READ.end()) {
-                return false;
-            }
+    /// Marks the data directory with the newest format, if all members read it. Returns whether it is marked so.
+    pub async fn adopt_newest_format(&self) -> bool {
+        self.all_support_format(NEWEST).await && self.format.get() == NEWEST
+    }
+
+    /// A new data directory has the oldest format. Without this, its node's first writes would be planned as during an upgrade.
+    pub async fn learn_format(&self) {
+        if self.format.get() == OLDEST {
+            let inquire = async || {
+                self.inquire_format().await;
+            };
+            Box::pin(self.format.first_inquiry.get_or_init(inquire)).await;
         }
-        !members.is_empty()
+    }
+
+    /// Asks the members for the newest format that all of them read, and adopts it if it is this release's.
+    async fn inquire_format(&self) -> u32 {
+        let mut members = self.members();
+        members.sort_by_cached_key(|member| Some(member.node_id) != self.leader());
+        let mut common = if members.is_empty() { OLDEST } else { NEWEST };
+        for member in &members {
+            let status = self.status_of(member.node_id, Instant::now() + TIMEOUT).await.unwrap_or_default();
+            // That member has heard from all, so none has to be reached again.
+            if status.adopted_format >= NEWEST {
+                common = NEWEST;
+                break;
+            }
+            // A member that does not answer, or reports no format, may read only the first.
+            common = common.min(status.storage_format.max(OLDEST));
+        }
+        if common == NEWEST && !self.fence.is_fenced() {
+            self.format.adopt_newest().await;
+        }
+        common
     }
 }

@@ -2,7 +2,6 @@
 
 use std::collections::HashSet;
 use std::hash::BuildHasher as _;
-use std::path::Path;
 
 use conclave_kernel::{MountTable, trash};
 use conclave_kv::last_read::{HOUR_MS, Read, plan_note};
@@ -51,17 +50,14 @@ impl LastReads {
 
 impl Cluster {
     /// Commits the reads that were gathered. What fails, or is cancelled, is left for the next time.
-    pub async fn commit_last_reads(&self, data_dir: &Path) {
+    pub async fn commit_last_reads(&self) {
         let mut reads = self.last_reads.uncommitted.lock().await;
         for gathered in self.last_reads.gathered.iter() {
             if reads.len() < PENDING_MAX {
                 reads.extend(std::mem::take(&mut gathered.lock().pending));
             }
         }
-        if reads.is_empty()
-            || self.is_cut_off()
-            || !self.all_support_format(data_dir, trash::SINCE_FORMAT).await
-        {
+        if reads.is_empty() || self.is_cut_off() || !self.all_support_format(trash::SINCE_FORMAT).await {
             return;
         }
         // Of two reads of a secret, a later hour must be written last.

@@ -60,6 +60,10 @@ impl<'a> StepLimitedView<'a> {
 }
 
 impl View for StepLimitedView<'_> {
+    fn format(&self) -> u32 {
+        self.view.format()
+    }
+
     fn get(&self, key: &[u8]) -> Result<Option<Record>, ViewError> {
         let record = self.view.get(key)?;
         if record.as_ref().is_some_and(|record| record.sealed.len() >= LARGE_RECORD_BYTES) {

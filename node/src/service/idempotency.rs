@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use conclave_core::cloud_api::signature::SKEW_MS_MAX;
 use conclave_faults::{Bug, planted};
-use conclave_kernel::crypto::Kind;
+use conclave_kernel::crypto::{Kind, NONCE_BYTES, TAG_BYTES, cipher, decrypt_in_place, encrypt_in_place};
 use conclave_kernel::plan::RawBody;
-use conclave_kernel::{Context, Error, Plan, Reply};
+use conclave_kernel::{Context, Error, Plan, Reply, format};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use zeroize::Zeroizing;
@@ -31,6 +31,12 @@ const SIGNATURE_PREFIX: &str = "\0signature:";
 pub const REPLAYED: &str =
     "This signature has already made a change, and is not accepted twice: sign the request again.";
 
+/// Where answers have new key shares. These are stored under a key that only the sender can derive: else the old shares would
+/// open the new ones in a later backup or in the log, and through them each new root key.
+const NEW_SHARES_AT: [&str; 2] = ["sys/rekey", "sys/rotate/"];
+/// Begins such a reply, in the place of a status.
+const ENCRYPTED: &[u8] = &[0xff, 0xff];
+
 /// The idempotency key of a change that is signed. Nodes can repeat this very call; another with the same signature is refused.
 pub fn single_use_key(signature: &[u8]) -> String {
     format!("{SIGNATURE_PREFIX}{}:{:032x}", hex::encode(signature), rand::random::<u128>())
@@ -43,6 +49,8 @@ pub struct Name {
     fingerprint: [u8; 32],
     ttl: Duration,
     is_signature: bool,
+    /// See [`NEW_SHARES_AT`].
+    reply_key: Option<Zeroizing<[u8; 32]>>,
 }
 
 impl Name {
@@ -81,7 +89,9 @@ impl Name {
         parts.extend(call.certificates.iter().filter_map(|shown| shown.first()).map(|own| &own[..]));
         parts.extend(signed.map(|(_, nonce)| nonce.as_bytes()));
         let fingerprint = digest(&parts);
-        Some(Self { key, fingerprint, ttl, is_signature: signed.is_some() })
+        let has_shares = NEW_SHARES_AT.iter().any(|prefix| call.path.starts_with(prefix));
+        let reply_key = has_shares.then(|| Zeroizing::new(digest(&[b"reply", &name])));
+        Some(Self { key, fingerprint, ttl, is_signature: signed.is_some(), reply_key })
     }
 
     /// The answer given before, if this change was made already.
@@ -100,13 +110,29 @@ impl Name {
                 "this X-Conclave-Idempotency-Key was used for another request: use a new key for each change",
             ));
         }
-        decode_reply(rest).map(Some)
+        let Some((key, encrypted)) = self.reply_key.as_ref().zip(rest.strip_prefix(ENCRYPTED)) else {
+            return decode_reply(rest).map(Some);
+        };
+        let (nonce, text) = encrypted.split_first_chunk::<NONCE_BYTES>().ok_or_else(damaged)?;
+        let mut text = Zeroizing::new(text.to_vec());
+        decrypt_in_place(&cipher(key), nonce, b"", &mut text).map_err(|_| damaged())?;
+        decode_reply(&text).map(Some)
     }
 
     /// Adds the record of `plan`'s reply to its transaction.
     pub fn remember(&self, ctx: &mut Context<'_>, plan: &mut Plan) -> Result<(), Failure> {
         let mut payload = Zeroizing::new(self.fingerprint.to_vec());
         encode_reply(&plan.reply, &mut payload);
+        if let Some(key) = self.reply_key.as_ref().filter(|_| ctx.view.format() >= format::HISTORY) {
+            let nonce: [u8; NONCE_BYTES] = rand::random();
+            let (fingerprint, reply) = payload.split_at(self.fingerprint.len());
+            let mut encrypted = [fingerprint, ENCRYPTED, &nonce].concat();
+            let start = encrypted.len();
+            encrypted.reserve(reply.len() + TAG_BYTES);
+            encrypted.extend_from_slice(reply);
+            encrypt_in_place(&cipher(key), &nonce, b"", &mut encrypted, start);
+            payload = encrypted.into();
+        }
         let sealed = ctx.barrier.seal(&self.key, "", &payload, ctx.rng)?;
         plan.txn.require(self.key.clone(), ctx.view.get(&self.key)?.map_or(0, |expired| expired.revision));
         let expires_at_ms = ctx.now_ms + u64::try_from(self.ttl.as_millis()).unwrap_or(u64::MAX);

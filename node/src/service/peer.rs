@@ -24,6 +24,7 @@ use super::sys::{membership, readmission};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::raft::{ClusterHandler, ProposeError};
+use crate::seal::{keyring_revision, redact_outdated};
 
 /// How long proving a membership may take: before a peer is given the root key, and of this node itself.
 const MEMBERSHIP_PROOF_TIMEOUT: Duration = Duration::from_secs(1);
@@ -63,9 +64,14 @@ impl ClusterHandler for PeerService {
         })
     }
 
-    async fn propose(&self, _peer: u64, request: ProposeRequest) -> Result<ProposeResponse, Status> {
+    async fn propose(&self, _peer: u64, mut request: ProposeRequest) -> Result<ProposeResponse, Status> {
         let cluster = self.leading()?;
         let values: usize = request.txns.iter().map(Txn::values).sum();
+        let revision = cluster.optimistic_now(|view, _| keyring_revision(view));
+        redact_outdated(
+            &mut request.txns,
+            revision.map_err(|error| Status::failed_precondition(error.to_string()))?,
+        );
         cluster.accept(request).map_err(|error| match error {
             ProposeError::Overloaded => Status::resource_exhausted(error.to_string()),
             _ => Status::failed_precondition(error.to_string()),

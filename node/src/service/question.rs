@@ -33,6 +33,11 @@ pub enum Question {
         query: Box<Query>,
         time: Duration,
     },
+    /// What follows from some credentials or objects in the member's audit files.
+    AuditProvenance {
+        leads: Box<crate::audit::search::Leads>,
+        time: Duration,
+    },
     Doctor,
     /// To the leader: a node's request to join, whose proof the member that asks has checked.
     Admit(Value),
@@ -41,6 +46,13 @@ pub enum Question {
         config: String,
         only: Option<String>,
     },
+    /// Announces a root key, wrapped by the present one. The answer: which seals would stop working at the member with `config`.
+    NextRootKey {
+        config: String,
+        wrapped: Vec<u8>,
+    },
+    /// The first term of the root key that the member uses, once it has caught up.
+    RootKeyTerm,
 }
 
 impl Service {
@@ -77,10 +89,19 @@ impl Service {
                 self.searcher.identities(self.audit_folder().await, name, time).await
             }
             Question::AuditQuery { query, time } => {
-                self.searcher.requests(self.audit_folder().await, *query, time).await
+                self.searcher.requests(self.audit_folder().await, self.audit_salts()?, *query, time).await
+            }
+            Question::AuditProvenance { leads, time } => {
+                self.searcher.provenance(self.audit_folder().await, self.audit_salts()?, *leads, time).await
             }
             Question::Admit(request) => sys::seal_admission::decide(&self.node, request).await,
             Question::Doctor => sys::doctor::examine_here(self).await,
+            Question::NextRootKey { config, wrapped } => sys::root_key::prepare_here(self, &config, &wrapped)
+                .await
+                .map_err(|failure| failure.messages().concat()),
+            Question::RootKeyTerm => {
+                sys::root_key::term_here(self).await.map_err(|failure| failure.messages().concat())
+            }
             Question::ProveSeals { config, only } => {
                 let cluster = self.cluster().map_err(|failure| failure.messages().concat())?;
                 sys::seals::prove_here(&cluster, &config, only.as_deref()).await

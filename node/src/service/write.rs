@@ -83,6 +83,7 @@ impl Service {
             // that clock.
             self.read_index(cluster).await?;
         }
+        cluster.learn_format().await;
         loop {
             let leads = cluster.leader() == Some(cluster.node_id);
             let plans_max = if leads { PLANS_MAX } else { PLANS_AT_FOLLOWER_MAX };

@@ -53,8 +53,7 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
         if detector.is_none() && cluster.reported.is_empty() {
             continue;
         }
-        is_known_to_all =
-            is_known_to_all || cluster.all_support_format(&node.config.data_dir, SINCE_FORMAT).await;
+        is_known_to_all = is_known_to_all || cluster.all_support_format(SINCE_FORMAT).await;
         if !is_known_to_all {
             drop(cluster.reported.take());
             continue;

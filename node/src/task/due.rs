@@ -100,6 +100,8 @@ fn next(
     items: &BTreeSet<Item>,
     count: usize,
 ) -> Result<Vec<Entry>, Error> {
+    // A rotation must not store its new secret under a key that was replaced.
+    cluster.refresh_keys()?;
     let Some(unsealed) = cluster.seal.unsealed() else { return Ok(Vec::new()) };
     cluster.plan(&unsealed, |ctx| {
         if !RestoreMarker::load(ctx.view)?.is_whole() {

@@ -34,7 +34,7 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
         if cluster.leader() == Some(cluster.node_id)
             && let Some(unsealed) = cluster.seal.unsealed()
             && let Ok(Some(txn)) = cluster.plan(&unsealed, plan)
-            && cluster.all_support_format(&node.config.data_dir, SINCE_FORMAT).await
+            && cluster.all_support_format(SINCE_FORMAT).await
             && commit(&cluster, Ok(Some(txn)), "storing the mounts' defaults").await == Ok(true)
         {
             tracing::info!(

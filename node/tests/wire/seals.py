@@ -196,12 +196,15 @@ def new_key_version(nodes: list[Node], kms: Transit) -> None:
     kms.write("transit/keys/seal/rotate")
     eventually(lambda: nodes[1].versions() == {"bao": "v2"}, "the seal is not wrapped again")
     kms.write("transit/keys/seal/config", min_decryption_version=2)
+    # The later cold starts show that the KMS and the recovery keys open the new key.
+    nodes[1].operator("rotate-root")
 
 
 def refused_and_lied_to(nodes: list[Node], kms: Transit, keys: list[str]) -> None:
     first = nodes[0]
     kms.revoke_token()
     first.refuses("A cold start would wait for 3 of the 5", "seals", "list")
+    first.refuses("nothing was changed", "rotate-root")
     first.shows("conclave_cold_start_ready 0")
     check("would not unseal by itself" in first.findings()["seal"], "the doctor's finding")
     serving(nodes)
@@ -255,6 +258,7 @@ def elsewhere(node: Node, backup: Path, old: str) -> None:
     node.start(f'seal "static" {{\n current_key = "{newer}"\n current_key_id = "two"\n previous_key = "{key}"\n previous_key_id = "one"\n}}\n')
     node.wait()
     eventually(lambda: node.versions() == {"static": "two"}, "the static seal is not wrapped again")
+    equal(node.operator("rotate-root")["seals"][0]["key_version"], "two", "the key that wraps a new root key")
     check(key not in node.log() and newer not in node.log(), "a key is in the log")
     node.start(f'seal "static" {{\n current_key = "{newer}"\n}}\n{old}')
     node.wait()
@@ -274,6 +278,7 @@ def without_recovery_keys(node: Node, other: Transit) -> None:
     check({"seal-unused", "recovery-keys"} <= node.findings().keys(), "the doctor's findings")
     equal(request(node.address, "POST", "/v1/sys/seals/add", {"name": "other"}, token=None).status, 403, "without a token")
     check(node.operator("seals", "add", "other")["complete"], "sudo alone adds a seal")
+    equal([seal["name"] for seal in node.operator("rotate-root")["seals"]], ["static", "other"], "the seals of a new root key")
     other.revoke_token()
     node.refuses("no other seal works", "seals", "remove", "static")
     other.issue_token()
@@ -312,6 +317,7 @@ def main() -> None:
         copy.kill()
 
         server.kill()
+        first.operator("rotate-root")
         first.command("operator", "snapshot", "restore", str(backup))
         equal(first.versions(), {"other": "v1"}, "the seals after an older backup was restored")
         cold_start(nodes, both)

@@ -51,6 +51,15 @@ pub enum Operator {
     StaticSeal(StaticSeal),
     /// Rotate the encryption key: new writes use a new key
     Rotate,
+    /// Replace the root key, so that former seals and key shares open nothing that is written from now on
+    ///
+    /// Replace a leaked seal or leaked key shares first: the present ones open the new root key too. Batch tokens and STS
+    /// sessions end.
+    RotateRoot {
+        /// Keep batch tokens and STS sessions valid; not after a leak, since the old root key can forge them
+        #[arg(long)]
+        keep_batch_tokens: bool,
+    },
     /// Show the current encryption key's term, its install time and how often it was used
     KeyStatus,
     /// Save, verify and restore backups
@@ -136,6 +145,7 @@ pub async fn run(operator: Operator, session: &Session, local: &Local) -> Result
         Operator::StaticSeal(args) => static_seal::run(args, &client()?).await,
         Operator::Activate(args) => activate::run(args, &client()?).await,
         Operator::Rotate => rotate(&client()?).await,
+        Operator::RotateRoot { keep_batch_tokens } => seals::rotate_root(&client()?, keep_batch_tokens).await,
         Operator::KeyStatus => {
             let (table, status) = key_status(&client()?).await?;
             Ok(Report::new(table, &status))

@@ -1,4 +1,5 @@
-//! `conclave operator seals`: proves, adds and removes the seals that unseal the cluster automatically.
+//! `conclave operator seals`: proves, adds and removes the seals that unseal the cluster automatically; and
+//! `rotate-root`, which replaces the key that they wrap.
 
 use clap::Subcommand;
 use conclave_client::{Answer, Client, Request};
@@ -79,6 +80,41 @@ pub async fn run(command: Seals, client: &Client) -> Result<Report, Failure> {
     }
 }
 
+pub async fn rotate_root(client: &Client, keep_batch_tokens: bool) -> Result<Report, Failure> {
+    let request = Request::post("sys/rotate/root", json!({ "keep_batch_tokens": keep_batch_tokens }));
+    let answer = super::change::send(&client.first_node(), request).await?;
+    let data = answer.data();
+    let Some(nodes) = data["nodes"].as_array() else {
+        return Ok(Report::done("Success! Replaced the root key"));
+    };
+    let nodes = if nodes.is_empty() {
+        "no node".to_owned()
+    } else {
+        Vec::from_iter(nodes.iter().map(cell)).join(", ")
+    };
+    let mut text =
+        format!("Success! Replaced the root key. Confirmed by {nodes}.\n\nThe new key is opened by:\n");
+    for seal in data["seals"].as_array().into_iter().flatten() {
+        text.push_str(&format!(
+            "  the seal {}, key version {}\n",
+            cell(&seal["name"]),
+            cell(&seal["key_version"])
+        ));
+    }
+    if let Some(time) = data["key_shares_time"].as_str() {
+        text.push_str(&format!("  the {} key shares of {time}\n", data["key_shares"]));
+    }
+    text.push_str("If one of these has leaked, replace it, and run this command again.\n\n");
+    text.push_str(match data["batch_tokens_ended"] == true {
+        true => "Batch tokens and STS sessions have ended.\n",
+        false => "Batch tokens and STS sessions stay valid, and the old root key can forge them.\n",
+    });
+    text.push_str(
+        "The old key still opens what was written until now. After a leak, change those secrets too.\n",
+    );
+    Ok(warned(Report::new(text, data), &answer))
+}
+
 fn warned(mut report: Report, answer: &Answer) -> Report {
     answer.warnings().into_iter().for_each(|warning| report.warn(warning));
     report
@@ -93,7 +129,7 @@ fn progress(change: &Value) -> Report {
         (true, _) => format!(
             "Success! The seal {name} no longer unseals the cluster: take it out of the nodes' configuration.\n\
              Its key still opens the backups that were made until now, and with them the root key. Keep it\n\
-             as safe as before, or destroy it.\n"
+             as safe as before, or destroy it. If it may have leaked, run: conclave operator rotate-root\n"
         ),
         (false, true) => format!(
             "The seal {name} will be {} after a quorum of key shares: {} of {} so far. For each, run:\n\

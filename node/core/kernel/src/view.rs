@@ -45,6 +45,11 @@ pub trait View {
         Ok(record.map(|Record { revision, expires_at_ms, .. }| Stamp { revision, expires_at_ms }))
     }
 
+    /// The storage format that every member is known to read. A view that wraps another must pass it on.
+    fn format(&self) -> u32 {
+        crate::format::HISTORY
+    }
+
     /// A cursor over the keys in byte order.
     fn cursor(&self) -> Box<dyn Cursor + '_>;
 

@@ -9,27 +9,25 @@ pub mod share_lock;
 use std::fmt;
 
 use conclave_kernel::Error;
-use conclave_kernel::crypto::{
-    ClusterId, KEY_BYTES, Kind, NONCE_BYTES, RootKey, TAG_BYTES, cipher, decrypt_in_place, derive_key,
-    encrypt_in_place, plain_key, random_key,
-};
+use conclave_kernel::crypto::{ClusterId, KEY_BYTES, Kind, Recipient, RootKey, plain_key, random_key};
 use conclave_proto::log::Txn;
 use conclave_proto::secret::Secret;
 use rand::CryptoRng;
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq;
-use zeroize::Zeroizing;
 
 use super::shamir::{self, SetId, Share};
 use super::slot::{NewSlot, SLOTS_MAX, STATIC, Slot};
+use super::wrap::{
+    PUBLIC_WRAPPED_BYTES, WRAP_FORMAT, WRAPPED_BYTES, public_key, unwrap_key, unwrap_root_key, wrap_key,
+    wrap_to,
+};
 
 /// Longest name of a static key, in bytes.
 pub const KEY_ID_BYTES_MAX: usize = 128;
 
 const VERSION: u32 = 1;
 const WRAP_DOMAIN: &[u8] = b"conclave/root-key/";
-const WRAP_FORMAT: u8 = 1;
-const WRAPPED_BYTES: usize = 1 + NONCE_BYTES + KEY_BYTES + TAG_BYTES;
 
 /// A key that the operator configures on every node, for automatic unsealing.
 #[derive(Clone)]
@@ -108,6 +106,10 @@ pub(super) struct ShareSlot {
     share_hashes: Vec<String>,
     #[serde(with = "hex")]
     wrapped_root_key: Vec<u8>,
+    /// The shares' public key, to wrap a new root key to. The root key wraps it, so that nobody puts in their own. Empty for
+    /// shares of earlier releases.
+    #[serde(default, with = "hex", skip_serializing_if = "Vec::is_empty")]
+    wrapped_public_key: Vec<u8>,
 }
 
 /// The root key, wrapped by a static key of the operator.
@@ -269,11 +271,61 @@ impl SealConfig {
             created_ms: now_ms,
             share_hashes: dealt.iter().map(|share| hex::encode(share.hash())).collect(),
             wrapped_root_key: Vec::new(),
+            wrapped_public_key: Vec::new(),
         };
         let context = share_context(&self.cluster_id, &slot);
-        slot.wrapped_root_key = wrap_root_key(root_key, share_key.expose(), &context, rng);
+        slot.wrapped_root_key = wrap_key(root_key.expose(), share_key.expose(), &context, rng);
+        let public_key = public_key(share_key.expose()).to_bytes();
+        slot.wrapped_public_key = wrap_key(&public_key, root_key.expose(), &context, rng);
         self.shares = Some(slot);
         Ok(dealt)
+    }
+
+    /// Keeps the present shares from ever getting a new root key.
+    pub(super) fn forget_public_key(&mut self) {
+        if let Some(slot) = &mut self.shares {
+            slot.wrapped_public_key.clear();
+        }
+    }
+
+    /// The seal of the root key `next`, which replaces `present`: with the same key shares, and `slots` as its automatic seals.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`]: the key shares have no public key, or a seal would be lost.
+    pub fn with_root_key(
+        &self,
+        present: &RootKey,
+        next: &RootKey,
+        slots: &[NewSlot],
+        rng: &mut dyn CryptoRng,
+    ) -> Result<Self, Error> {
+        let mut config =
+            Self { peer_unseal: self.peer_unseal, ..Self::new(self.cluster_id, next, self.created_ms) };
+        if let Some(slot) = &self.shares {
+            let context = share_context(&self.cluster_id, slot);
+            let public_key = unwrap_key(present.expose(), &context, &slot.wrapped_public_key).ok_or_else(|| {
+                let target = if self.is_automatic() { " -target=recovery" } else { "" };
+                Error::Invalid(format!(
+                    "the key shares were made before all nodes ran this release, and could not open a new root key. \
+                     Replace them once, and try again: conclave operator rekey{target} -init -verify"
+                ))
+            })?;
+            let public_key = Recipient::from_bytes(&public_key)?;
+            config.shares = Some(ShareSlot {
+                wrapped_root_key: wrap_to(next.expose(), &public_key, &context, rng)?,
+                wrapped_public_key: wrap_key(&public_key.to_bytes(), next.expose(), &context, rng),
+                ..slot.clone()
+            });
+        }
+        for slot in slots {
+            config.set_slot(next, slot, rng)?;
+        }
+        if config.slots().len() != self.slots().len() {
+            return Err(Error::invalid(
+                "each seal of the cluster needs its own key to wrap the new root key",
+            ));
+        }
+        Ok(config)
     }
 
     /// Takes over the shares of a configuration that was prepared earlier. The automatic seals may have changed since.
@@ -289,7 +341,7 @@ impl SealConfig {
         rng: &mut dyn CryptoRng,
     ) -> Result<(), Error> {
         let context = slot_context(&self.cluster_id, &new.slot);
-        let wrapped_root_key = wrap_root_key(root_key, new.key.expose(), &context, rng);
+        let wrapped_root_key = wrap_key(root_key.expose(), new.key.expose(), &context, rng);
         self.put_slot(Slot { wrapped_root_key, ..new.slot.clone() })
     }
 
@@ -354,7 +406,7 @@ impl SealConfig {
             shamir::check_split(slot.shares, slot.threshold)
                 .map_err(|_| corrupt("its threshold is impossible"))?;
             if slot.share_hashes.len() != usize::from(slot.shares)
-                || slot.wrapped_root_key.len() != WRAPPED_BYTES
+                || ![WRAPPED_BYTES, PUBLIC_WRAPPED_BYTES].contains(&slot.wrapped_root_key.len())
             {
                 return Err(corrupt("its shares are not complete"));
             }
@@ -427,36 +479,6 @@ fn share_context(cluster_id: &ClusterId, slot: &ShareSlot) -> Vec<u8> {
 fn slot_context(cluster_id: &ClusterId, slot: &Slot) -> Vec<u8> {
     let (form, name) = if slot.is_direct() { ("static/", &slot.key_version) } else { ("slot/", &slot.name) };
     [WRAP_DOMAIN, &[WRAP_FORMAT], form.as_bytes(), cluster_id, name.as_bytes()].concat()
-}
-
-/// `[format][nonce][ciphertext and tag]`.
-fn wrap_root_key(
-    root_key: &RootKey,
-    slot_key: &[u8; KEY_BYTES],
-    context: &[u8],
-    rng: &mut dyn CryptoRng,
-) -> Vec<u8> {
-    let mut nonce = [0; NONCE_BYTES];
-    rng.fill_bytes(&mut nonce);
-    let mut wrapped = Vec::with_capacity(WRAPPED_BYTES);
-    wrapped.push(WRAP_FORMAT);
-    wrapped.extend_from_slice(&nonce);
-    wrapped.extend_from_slice(root_key.expose());
-    let key = derive_key(slot_key, "root-key-wrap", b"");
-    encrypt_in_place(&cipher(&key), &nonce, context, &mut wrapped, 1 + NONCE_BYTES);
-    wrapped
-}
-
-fn unwrap_root_key(slot_key: &[u8; KEY_BYTES], context: &[u8], wrapped: &[u8]) -> Option<RootKey> {
-    let (&format, rest) = wrapped.split_first()?;
-    let (nonce, text) = rest.split_first_chunk::<NONCE_BYTES>()?;
-    if format != WRAP_FORMAT {
-        return None;
-    }
-    let mut plain = Zeroizing::new(text.to_vec());
-    let key = derive_key(slot_key, "root-key-wrap", b"");
-    decrypt_in_place(&cipher(&key), nonce, context, &mut plain).ok()?;
-    RootKey::from_bytes(&plain).ok()
 }
 
 fn corrupt(why: &str) -> Error {

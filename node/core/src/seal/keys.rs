@@ -51,7 +51,7 @@ pub fn plan_rotation(
     Ok(txn)
 }
 
-fn load_keyring(view: &dyn View) -> Result<(Bytes, u64), Error> {
+pub(super) fn load_keyring(view: &dyn View) -> Result<(Bytes, u64), Error> {
     let record = view.get(&plain_key(Kind::Keyring))?;
     let record = record.ok_or_else(|| Error::Corrupt("the keyring: it is missing".to_owned()))?;
     Ok((record.sealed, record.revision))

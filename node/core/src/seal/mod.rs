@@ -19,11 +19,13 @@ pub mod handout;
 pub mod init;
 pub mod join_token;
 pub mod keys;
+pub mod root_key;
 pub mod shamir;
 pub mod slot;
 #[cfg(test)]
 pub(crate) mod testing;
 pub mod unseal;
+pub mod wrap;
 
 pub use config::{SealConfig, StaticKey};
 pub use count::{Reservation, SEALS_RESERVED_AT_ONCE, plan_reservation};

@@ -184,7 +184,7 @@ pub(super) async fn forget_excluded(
 /// Refuses a node of a release that may not know records that the cluster has stored since all its members run a later one.
 pub(super) fn check_release(data_dir: &Path, request: &JoinRequest) -> Result<(), Failure> {
     let stored = format::of(data_dir).map_err(Failure::internal)?.unwrap_or_default();
-    if stored == *format::READ.end() && request.storage_format < stored {
+    if stored > *format::READ.start() && request.storage_format < stored {
         return Err(Failure::invalid(
             "the new node runs an earlier release than this cluster, and may be unable to read its data: \
              install this cluster's release there ('conclave version' on a member shows it), and join again \

@@ -61,7 +61,7 @@ pub async fn enable(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
     }
     // A node that does not know an option cannot open the device, and would refuse all requests.
     if let Some(since) = since_format(&enabled) {
-        cluster.require_format(&service.node().config.data_dir, since).await?;
+        cluster.require_format(since).await?;
     }
     audit_log.prepare(enabled.clone(), table, probe(&call.request_id)).await.map_err(Failure::invalid)?;
     let changed = change(cluster, |ctx| audit::plan_enable(ctx, &enabled).map(Some)).await;

@@ -65,11 +65,15 @@ impl Rotation {
 
 pub fn status(unsealed: &Unsealed) -> Value {
     let keyring = unsealed.barrier.keyring();
-    json!({
+    let mut status = json!({
         "term": keyring.active_term(),
         "install_time": conclave_kernel::time::time_text(keyring.active_since_ms()),
         "encryptions": unsealed.barrier.seals_done(),
-    })
+    });
+    if let Some(term) = keyring.root_key_term() {
+        status["root_key_term"] = term.into();
+    }
+    status
 }
 
 pub fn plan_rotation(cluster: &Cluster, unsealed: &Unsealed, ctx: &mut Context<'_>) -> Result<Txn, Failure> {

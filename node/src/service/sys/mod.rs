@@ -2,16 +2,19 @@
 
 pub mod admission;
 pub mod audit;
+pub mod audit_provenance;
 pub mod audit_query;
 pub mod autopilot;
 mod catalog;
 pub mod config_state;
 pub mod doctor;
+pub(super) mod find_value;
 pub mod handshake;
 pub mod host;
 pub mod init;
 pub mod join;
 pub mod keys;
+pub mod leak;
 pub mod membership;
 pub mod metrics;
 pub mod monitor;
@@ -20,6 +23,7 @@ pub mod openapi;
 pub mod path_help;
 pub mod readmission;
 pub mod registry;
+pub mod root_key;
 pub mod root_recovery;
 pub mod seal_admission;
 pub mod seal_join;

@@ -165,7 +165,7 @@ async fn replace_and_add(
 }
 
 /// `sys/cluster/barred`, at the leader.
-pub async fn bars(node: &Node, cluster: &Cluster, call: &Call, name: &str) -> Result<Answer, AttemptError> {
+pub async fn bars(cluster: &Cluster, call: &Call, name: &str) -> Result<Answer, AttemptError> {
     let unsealed = cluster.seal.unsealed().ok_or(AttemptError::NotLeader)?;
     if !call.changes() {
         let (registry, _) = cluster.plan(&unsealed, |ctx| Registry::load(ctx))?;
@@ -174,7 +174,7 @@ pub async fn bars(node: &Node, cluster: &Cluster, call: &Call, name: &str) -> Re
     if !is_node_name(name) {
         return Err(Failure::invalid("a node's name is 1 to 64 letters, digits, '-', '_' or '.'").into());
     }
-    cluster.require_format(&node.config.data_dir, BARS_SINCE_FORMAT).await?;
+    cluster.require_format(BARS_SINCE_FORMAT).await?;
     let plan = || {
         cluster.plan(&unsealed, |ctx| {
             let (mut registry, mut txn) = Registry::load(ctx)?;

@@ -29,8 +29,8 @@ use crate::service::call::Call;
 use crate::service::question::Question;
 
 /// How long a member waits for its KMS, which has ten seconds itself; and how long the members may take to answer.
-const PATIENCE: Duration = Duration::from_secs(11);
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(13);
+pub(super) const PATIENCE: Duration = Duration::from_secs(11);
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(13);
 /// The doctor has other things to report in its time.
 const DOCTOR_PATIENCE: Duration = Duration::from_secs(3);
 
@@ -71,7 +71,7 @@ pub async fn change(
     let (config, revision) = load(cluster)?;
     let name = call.json()?.get("name").and_then(Value::as_str);
     let name = name.ok_or_else(|| Failure::invalid("'name' must be the name of a seal"))?;
-    cluster.require_format(&service.node().config.data_dir, SINCE_FORMAT).await?;
+    cluster.require_format(SINCE_FORMAT).await?;
     service.record_before_effect(call).await?;
     let (future, warnings) = if change == Change::Add {
         let slot = new_slot(cluster, &config, name).await?;
@@ -104,7 +104,7 @@ pub async fn wrap_again(service: &Arc<Service>, cluster: &Cluster, slot: &Slot) 
     let Some(newer) = seal.newer_slot(&config, slot).await.map_err(|error| refusal(seal, &error))? else {
         return Ok(());
     };
-    cluster.require_format(&service.node().config.data_dir, SINCE_FORMAT).await?;
+    cluster.require_format(SINCE_FORMAT).await?;
     let (future, _) = with_proven_slot(service, cluster, &config, &newer).await?;
     let version = newer.slot.key_version;
     tracing::info!(seal = slot.name, version, "wrapping the seal again, by its key's current version");
@@ -115,7 +115,7 @@ pub(super) fn refusal(seal: &Seal, error: &SealError) -> Failure {
     Failure::invalid(format!("the seal {} does not work, and nothing was changed: {error}", seal.name()))
 }
 
-fn load(cluster: &Cluster) -> Result<(SealConfig, u64), Failure> {
+pub(super) fn load(cluster: &Cluster) -> Result<(SealConfig, u64), Failure> {
     cluster.view(|view| seal::load_config(view))?.ok_or(Failure::NotInitialized)
 }
 
@@ -224,7 +224,7 @@ fn needs_disabled_block(name: &str, opener: &str) -> String {
     format!("The seal {name} works only through the disabled block {opener}: without that it opens nothing")
 }
 
-async fn prove(
+pub(super) async fn prove(
     cluster: &Cluster,
     config: &SealConfig,
     only: Option<&str>,

@@ -88,7 +88,8 @@ fn intend(
     };
     let made = Made { username: is_user.then_some(username) };
     let path = format!("{}{}", mount.path(), request.path);
-    let new = NewSecret { engine: NAME, path, group, ttl_s, max_ttl_s, data: json!(made) };
+    let data = json!({ "username": made.username, "outlives_lease": !is_user });
+    let new = NewSecret { engine: NAME, path, group, ttl_s, max_ttl_s, data };
     let lease = secret::intend(ctx, &mut txn, mount, &request.requester, new)?.id;
     let memo = Memo::Credentials { lease, kind: role.credential_type, made };
     Ok(PlanOutcome::change(txn, statement::change(root.system(uuid, service), statements, &memo)))
@@ -200,7 +201,7 @@ fn hand_out(
         let message = format!("AWS did not create the credentials: {reason}");
         return dynamic_user::give_up(ctx, changed, lease, left, message);
     };
-    dynamic_user::answer(ctx, request, lease, ends_ms, |terms| {
+    dynamic_user::answer(ctx, request, lease, secret, ends_ms, |terms| {
         let mut data = json!({ "access_key": id, "secret_key": secret, "session_token": token });
         if kind != IAM_USER {
             data["ttl"] = json!(terms.duration_s);

@@ -10,6 +10,7 @@
 
 mod credentials;
 mod lifetime;
+mod records;
 mod role;
 mod root;
 mod rotation;
@@ -21,12 +22,12 @@ mod tests;
 use conclave_credentials::{connection, named};
 use conclave_kernel::backend::endpoint::{Handler, on, with_effects};
 use conclave_kernel::backend::schema::PAGE;
-use conclave_kernel::backend::{Endpoint, Engine, Leases, Schedule};
+use conclave_kernel::backend::{Endpoint, Engine, Leases, RecordType, Schedule};
+use conclave_kernel::credential::CredentialType;
 use conclave_kernel::external_change::ExternalChange;
 use conclave_kernel::lease::secret::SecretLease;
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
-use conclave_kernel::restore::PreRestoreState;
-use conclave_kernel::{Context, Error};
+use conclave_kernel::{Context, Error, View};
 use conclave_proto::log::Txn;
 
 pub struct Aws;
@@ -110,14 +111,12 @@ impl Engine for Aws {
         ENDPOINTS
     }
 
-    fn carry_over_mount(
-        &self,
-        ctx: &mut Context<'_>,
-        txn: &mut Txn,
-        earlier: PreRestoreState<'_>,
-        mount_uuid: &str,
-    ) -> Result<(), Error> {
-        root::carry_over(ctx, txn, earlier, mount_uuid)
+    fn record_types(&self) -> &'static [RecordType] {
+        records::RECORD_TYPES
+    }
+
+    fn credential_types(&self) -> &'static [CredentialType] {
+        records::CREDENTIAL_TYPES
     }
 
     fn leases(&self) -> Option<&dyn Leases> {
@@ -138,14 +137,14 @@ impl Leases for Aws {
         credentials::revocation(ctx, lease)
     }
 
-    fn carry_over(
+    fn keep_for_revocation(
         &self,
         ctx: &mut Context<'_>,
         txn: &mut Txn,
-        earlier: PreRestoreState<'_>,
+        present: &dyn View,
         lease: &SecretLease,
     ) -> Result<(), Error> {
-        connection::carry_over_retired::<root::Root>(ctx, txn, earlier, &lease.mount_uuid)
+        connection::keep_retired::<root::Root>(ctx, txn, present, &lease.mount_uuid)
     }
 }
 

@@ -1,12 +1,22 @@
 //! `config/lease`: how long IAM users last.
 
 use conclave_credentials::named::record_key;
+use conclave_kernel::object::{self, Object, ObjectType};
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, fields, stored};
 use conclave_proto::duration;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-const NAME: &str = "lease";
+pub const NAME: &str = "lease";
+
+pub const OBJECT: ObjectType = ObjectType {
+    patterns: &["config/lease"],
+    read: |_, source| {
+        let lifetime: Lifetime = source.parse()?;
+        Ok(vec![Object::new("configuration", "config/lease".to_owned(), &lifetime, shown(&lifetime))])
+    },
+    put_back: object::put_unchanged,
+};
 
 /// In seconds; 0: as the mount says.
 #[derive(Default, Serialize, Deserialize)]
@@ -24,9 +34,12 @@ pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<Option<Lifetime>, Error>
 }
 
 pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
-    let found = load(ctx, mount)?.ok_or(Error::NotFound)?;
+    Ok(Reply::json(&shown(&load(ctx, mount)?.ok_or(Error::NotFound)?)).into())
+}
+
+fn shown(lifetime: &Lifetime) -> Value {
     let text = |seconds: u64| duration::format_s(seconds.cast_signed());
-    Ok(Reply::json(&json!({ "lease": text(found.ttl_s), "lease_max": text(found.max_ttl_s) })).into())
+    json!({ "lease": text(lifetime.ttl_s), "lease_max": text(lifetime.max_ttl_s) })
 }
 
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {

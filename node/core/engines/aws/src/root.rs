@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use conclave_credentials::{connection, username};
+use conclave_credentials::{connection, records, username};
 use conclave_kernel::due::{self, Item};
 use conclave_kernel::external_change::{ExternalSystem, Protocol, TlsSettings};
 use conclave_kernel::failing::{self, Failure, Work};
 use conclave_kernel::lease::secret;
-use conclave_kernel::restore::PreRestoreState;
+use conclave_kernel::object::{Earlier, Object, ObjectType, PutBack, Source};
+use conclave_kernel::restore::{Difference, Outcome};
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, Stored, fields};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
@@ -16,6 +17,9 @@ use url::Url;
 use zeroize::Zeroizing;
 
 use crate::{NAME, USERS};
+
+pub const PATH: &str = "config/root";
+pub const OBJECT: ObjectType = ObjectType { patterns: &[PATH], read: object, put_back };
 
 /// Settings of Vault that would change whose rights are used, or promise a rotation. They must be empty.
 pub const UNSUPPORTED: &str = "identity_token_audience identity_token_ttl role_arn rotation_period rotation_policy \
@@ -33,6 +37,9 @@ pub const STS: &str = "sts";
 pub struct Key {
     pub id: String,
     pub secret: Zeroizing<String>,
+    /// An operator has written it, so it is known elsewhere too. Earlier releases do not say.
+    #[serde(default)]
+    pub is_given: bool,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -248,7 +255,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) ->
     }
     root.settings = fields::merged(&root.settings, body)?;
     if let Some(id) = fields::text(body, "access_key")?.filter(|id| id.trim() != root.key.id) {
-        root.key = Key { id: id.trim().to_owned(), secret: Zeroizing::default() };
+        root.key = Key { id: id.trim().to_owned(), secret: Zeroizing::default(), is_given: true };
     }
     if let Some(secret) = fields::jwt(body, "secret_key")? {
         root.key.secret = secret;
@@ -276,20 +283,50 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) ->
     Ok(Plan { txn, reply })
 }
 
-/// Takes over the key that was in use before the restore, with its rotation: the one in the backup may be deleted.
-pub fn carry_over(
-    ctx: &mut Context<'_>,
-    txn: &mut Txn,
-    earlier: PreRestoreState<'_>,
-    mount_uuid: &str,
-) -> Result<(), Error> {
-    let Some((mut found, before)) = connection::restored::<Root>(ctx, earlier, mount_uuid)? else {
-        return Ok(());
-    };
-    if before.settings.iam_endpoint != found.value.settings.iam_endpoint {
-        return Ok(());
+fn object(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
+    let whole: Root = source.parse()?;
+    let mut shown = json!(whole.settings);
+    shown["access_key"] = json!(whole.key.id);
+    shown["max_retries"] = json!(whole.max_retries.map_or(-1, u64::cast_signed));
+    let object = Object::new("connection", PATH.to_owned(), &whole, shown);
+    Ok(vec![object.with_password(&Root { key: Key::default(), rotation: None, ..whole })])
+}
+
+fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
+    let (uuid, mut txn) = (earlier.mount()?.uuid(), Txn::default());
+    let mut root = Stored { revision: 0, expires_at_ms: 0, value: earlier.parse::<Root>()? };
+    let mut before = None;
+    if let Some(Stored { revision, value: present, .. }) = connection::load::<Root>(ctx, uuid)? {
+        if present.rotation.is_some() && present.settings.iam_endpoint != root.value.settings.iam_endpoint {
+            return Err(Error::invalid(
+                "the key is being rotated at another iam_endpoint: try again when that is done",
+            ));
+        }
+        before.clone_from(&present.rotation);
+        (root.revision, root.value.key, root.value.rotation) = (revision, present.key, present.rotation);
     }
-    found.value.key = before.key;
-    let restored = std::mem::replace(&mut found.value.rotation, before.rotation);
-    put(ctx, txn, mount_uuid, restored.as_ref(), &found)
+    put(ctx, &mut txn, uuid, before.as_ref(), &root)?;
+    Ok(txn.into())
+}
+
+/// Keeps the key that is in use, with its rotation: the one in the backup may be deleted.
+pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
+    let Some(present) = difference.load_last_known::<Root>(ctx)? else { return Ok(()) };
+    let restored = difference.load_restored::<Root>(ctx)?.map(|found| found.value);
+    let before = restored.as_ref().and_then(|restored| restored.rotation.clone());
+    let is_other_key = restored.as_ref().is_none_or(|restored| restored.key.id != present.key.id);
+    let is_only_here = is_other_key && !present.key.id.is_empty() && !present.key.is_given;
+    let value = match restored {
+        Some(_) if !difference.is_present_newer => return Ok(()),
+        Some(restored) if restored.settings.iam_endpoint == present.settings.iam_endpoint => {
+            Root { key: present.key, rotation: present.rotation, ..restored }
+        }
+        _ if is_only_here || present.rotation.is_some() => {
+            records::warn_kept(difference, PATH);
+            present
+        }
+        _ => return Ok(()),
+    };
+    difference.count(Outcome::Kept, "keys for AWS", is_other_key.into());
+    put(ctx, txn, difference.mount_uuid(), before.as_ref(), &Stored { revision: 0, expires_at_ms: 0, value })
 }

@@ -7,12 +7,11 @@
 //! Each stage is recorded before its change, and falls due: the leader finishes what a request has not. AWS makes the secret, so
 //! a key whose answer is lost is of no use. It is known by its age, and deleted.
 
-use conclave_credentials::connection;
+use conclave_credentials::{connection, records};
 use conclave_kernel::backend::{Engines, Schedule};
 use conclave_kernel::due::{Entry, Step};
 use conclave_kernel::external_change::{ChangeResult, ExternalChange, INTENT_MS};
 use conclave_kernel::failing::Failure;
-use conclave_kernel::restore::PreRestoreState;
 use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, fields, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
@@ -93,7 +92,9 @@ fn advance(root: &mut Root, (began_ms, asked): Memo, changed: &ChangeResult, now
         }
         (Err(message), _) => return Next::Failed(message.clone()),
         (Ok(()), Stage::Creating) if asked == Asked::Create => match answer.key() {
-            Some((id, secret)) => Stage::Trying(Key { id: id.to_owned(), secret: secret.to_owned().into() }),
+            Some((id, secret)) => {
+                Stage::Trying(Key { id: id.to_owned(), secret: secret.to_owned().into(), is_given: false })
+            }
             None => return Next::Failed("the answer has no key".to_owned()),
         },
         (Ok(()), Stage::Creating) => {
@@ -180,7 +181,10 @@ pub fn rotate(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
             return Ok(PlanOutcome::change(txn, ask(&found.value, uuid, step_of(rotation))));
         }
         (_, None) => {
-            return Ok(Plan { txn, reply: Reply::json(&json!({ "access_key": found.value.key.id })) }.into());
+            let reply = Reply::json(&json!({ "access_key": found.value.key.id }));
+            return Ok(
+                Plan { txn, reply: Reply { warnings: records::hold_warnings(ctx, mount)?, ..reply } }.into()
+            );
         }
     };
     Ok(PlanOutcome::Denied(txn, Error::Upstream(refusal)))
@@ -231,17 +235,5 @@ impl Schedule for Unfinished {
 
     fn rotation_path(&self, _ctx: &Context<'_>, _mount: &Mount, _name: &str) -> Result<String, Error> {
         Ok("config/root".to_owned())
-    }
-
-    /// The rotation is taken over with the key: [`root::carry_over`].
-    fn carry_over(
-        &self,
-        _ctx: &mut Context<'_>,
-        _txn: &mut Txn,
-        _earlier: PreRestoreState<'_>,
-        _mount_uuid: &str,
-        _name: &str,
-    ) -> Result<(), Error> {
-        Ok(())
     }
 }

@@ -219,7 +219,7 @@ fn a_restore_keeps_the_key_in_use_and_ends_later_users() {
         world.send_and_crash(ROTATE, 3, !has_mount);
         let before = std::mem::replace(&mut world.harness, backup);
         world.harness.now_ms = before.now_ms;
-        world.harness.carry_over(&before);
+        world.harness.merge(&before);
         world.wait(INTENT_MS);
         assert!(world.fake.users.is_empty());
         assert!(!has_mount || world.assert_one_key() != "FIRST");

@@ -5,8 +5,9 @@
 //!              [mount, "retired", "connection"]   the same, for leases that a restored backup did not have
 //! ```
 
-use conclave_kernel::restore::{CARRIED_MS_MAX, PreRestoreState};
-use conclave_kernel::{Barrier, Context, Error, Stored, stored};
+use conclave_kernel::backend::{Class, RecordType};
+use conclave_kernel::restore::{CARRIED_MS_MAX, Merge};
+use conclave_kernel::{Barrier, Context, Error, Stored, View, stored};
 use conclave_proto::log::Txn;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -14,6 +15,11 @@ use serde::de::DeserializeOwned;
 use crate::named::record_key;
 
 pub const NAME: &str = "connection";
+/// The area of its record type.
+pub const AREA: &[&str] = &["config", NAME];
+/// Connections that are only kept to revoke their leases.
+pub const RETIRED: RecordType =
+    RecordType::engine(&["retired"], "retired connections", Class::Derived(Merge::Union));
 
 pub fn key(barrier: &Barrier, mount_uuid: &str) -> Vec<u8> {
     record_key(barrier, mount_uuid, "config", NAME)
@@ -49,21 +55,11 @@ pub fn of_lease<T: DeserializeOwned>(ctx: &Context<'_>, mount_uuid: &str) -> Res
     retired.ok_or_else(|| Error::invalid("the configuration of the mount is gone"))
 }
 
-/// The connection as the backup had it, and as it was before the restore. `None`: there are not both, or it was written since.
-pub fn restored<T: DeserializeOwned>(
-    ctx: &Context<'_>,
-    earlier: PreRestoreState<'_>,
-    mount_uuid: &str,
-) -> Result<Option<(Stored<T>, T)>, Error> {
-    let found = load(ctx, mount_uuid)?.filter(|found| found.revision < earlier.restored_at);
-    Ok(found.zip(earlier.load(ctx.barrier, &key(ctx.barrier, mount_uuid))?))
-}
-
-/// Keeps the connection of the earlier state for its leases, if the present one has none.
-pub fn carry_over_retired<T: Serialize + DeserializeOwned>(
+/// Keeps the connection of the present state for its leases, if the restored one has none.
+pub fn keep_retired<T: Serialize + DeserializeOwned>(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
-    earlier: PreRestoreState<'_>,
+    present: &dyn View,
     mount_uuid: &str,
 ) -> Result<(), Error> {
     let retired = retired_key(ctx.barrier, mount_uuid);
@@ -71,8 +67,8 @@ pub fn carry_over_retired<T: Serialize + DeserializeOwned>(
         return Ok(());
     }
     for key in [key(ctx.barrier, mount_uuid), retired.clone()] {
-        if let Some(before) = earlier.load::<T>(ctx.barrier, &key)? {
-            return stored::put(ctx, txn, &retired, NAME, &before, ctx.now_ms + CARRIED_MS_MAX);
+        if let Some(before) = stored::load::<T>(present, ctx.barrier, &key, 0)? {
+            return stored::put(ctx, txn, &retired, NAME, &before.value, ctx.now_ms + CARRIED_MS_MAX);
         }
     }
     Ok(())

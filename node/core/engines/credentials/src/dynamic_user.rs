@@ -1,7 +1,7 @@
 //! Users that are made in another system for one caller and a short time: what the engines share that make them.
 //!
 //! The engine records the user as a lease (`conclave_kernel::lease::secret`) and has them made by [`NewUser::made_by`]. [`hand_out`] answers with
-//! the result. What they log in with is stored nowhere.
+//! the result. What they log in with is stored only as a keyed hash, by which a leaked one finds its lease.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -59,8 +59,12 @@ pub fn hand_out(
         return Ok(PlanOutcome::Denied(txn, Error::Upstream(message)));
     }
     let mut data = Map::from_iter([("username".to_owned(), json!(new.username))]);
-    data.extend(new.given.into_iter().map(|(field, text)| (field, json!(text.as_str()))));
-    answer(ctx, request, &new.lease, None, |_| Reply::json(&data))
+    data.extend(new.given.iter().map(|(field, text)| (field.clone(), json!(text.as_str()))));
+    let secret =
+        ["password", "rsa_private_key", "private_key"].into_iter().find_map(|field| new.given.get(field));
+    answer(ctx, request, &new.lease, secret.map_or("", |secret| secret.as_str()), None, |_| {
+        Reply::json(&data)
+    })
 }
 
 /// Activates the lease and answers, unless it has ended meanwhile. `ends_ms`: when the secret expires by itself, if it does.
@@ -68,11 +72,12 @@ pub fn answer(
     ctx: &mut Context<'_>,
     request: &Request<'_>,
     lease: &str,
+    handed_out: &str,
     ends_ms: Option<u64>,
     reply: impl FnOnce(&ReplyLease) -> Reply,
 ) -> Result<PlanOutcome, Error> {
     let mut txn = Txn::default();
-    match secret::activate_until(ctx, &mut txn, &request.requester, lease, ends_ms) {
+    match secret::activate_until(ctx, &mut txn, &request.requester, lease, ends_ms, handed_out) {
         Ok(lease) => Ok(Plan { txn, reply: Reply { lease: lease.clone(), ..reply(&lease) } }.into()),
         Err(Error::Denied) => {
             let mut txn = Txn::default();

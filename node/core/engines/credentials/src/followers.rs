@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::named::{self, record_key};
 
-const AREA: &str = "followers";
+pub const AREA: &str = "followers";
 /// Secrets that can follow one static role: all of them fall due in one transaction.
 const FOLLOWERS_MAX: usize = 100;
 

@@ -7,6 +7,7 @@ pub mod dynamic_user;
 pub mod followers;
 pub mod named;
 pub mod password;
+pub mod records;
 pub mod schedule;
 pub mod schema;
 pub mod username;

@@ -1,5 +1,7 @@
 //! `config/NAME`: a database, and how the cluster logs in there.
 
+pub mod object;
+
 use std::sync::Arc;
 
 use conclave_credentials::{named, password, username};
@@ -8,10 +10,10 @@ use conclave_kernel::external_change::{
     ChangeResult, ExternalChange, ExternalSystem, NewPassword, Protocol, TlsSettings,
 };
 use conclave_kernel::lease::secret;
-use conclave_kernel::restore::{CARRIED_MS_MAX, PreRestoreState};
+use conclave_kernel::restore::CARRIED_MS_MAX;
 use conclave_kernel::scram::ScramPassword;
 use conclave_kernel::{
-    Context, Error, Mount, Plan, PlanOutcome, Query, Reply, Request, Stored, base62, fields, stored,
+    Context, Error, Mount, Plan, PlanOutcome, Query, Reply, Request, Stored, View, base62, fields, stored,
 };
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
@@ -96,6 +98,9 @@ pub struct Connection {
     /// A password that is about to replace the present one: it may hold already.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub next_password: String,
+    /// An operator has written the password, so it is known elsewhere too. Earlier releases do not say.
+    #[serde(default)]
+    is_password_given: bool,
 }
 
 impl Connection {
@@ -164,6 +169,7 @@ impl Connection {
 
     /// Replaces the password with the pending one.
     pub fn take_next_password(&mut self) {
+        self.is_password_given = false;
         self.details.0.insert("password".to_owned(), std::mem::take(&mut self.next_password).into());
     }
 
@@ -265,16 +271,20 @@ impl Connection {
         Ok(ExternalChange { is_trial: true, secrets: vec![own], ..ExternalChange::login(Arc::new(system)) })
     }
 
-    /// The response to a read, without secrets.
-    fn shown(&self) -> Value {
+    fn details_without_secrets(&self) -> Map<String, Value> {
         let mut details = self.details.0.clone();
         details.retain(|name, _| !SECRET.contains(&name.as_str()));
         if let Some(Value::String(url)) = details.get_mut("connection_url") {
             *url = ConnectionUrl::parse(url).without_passwords();
         }
+        details
+    }
+
+    /// The response to a read, without secrets.
+    fn shown(&self) -> Value {
         let mut shown = json!({
             "allowed_roles": self.allowed_roles,
-            "connection_details": details,
+            "connection_details": self.details_without_secrets(),
             "password_policy": self.password_policy,
             "plugin_name": self.plugin,
             "plugin_version": "",
@@ -397,6 +407,7 @@ fn configured(
             skips_import_rotation: false,
             details: Details::default(),
             next_password: String::new(),
+            is_password_given: false,
         },
     };
     let dialect = connection.dialect()?;
@@ -430,7 +441,7 @@ fn configured(
             return Err(Error::invalid(format!("{} has no setting {field:?}", dialect.plugins()[0])));
         }
         if field == "password" {
-            connection.next_password = String::new();
+            (connection.next_password, connection.is_password_given) = (String::new(), true);
         }
         connection.details.0.insert(field.clone(), value.clone());
     }
@@ -514,40 +525,11 @@ pub fn delete(ctx: &mut Context<'_>, mount: &Mount, name: &str) -> Result<Plan, 
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-/// Takes over the passwords that were replaced since the backup.
-pub fn carry_over(
+/// Keeps aside, for a lease, what the state before a restore knows of its database.
+pub fn keep_retired(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
-    earlier: PreRestoreState<'_>,
-    mount_uuid: &str,
-) -> Result<(), Error> {
-    let below = ctx.barrier.key(conclave_kernel::crypto::Kind::EngineRecord, [mount_uuid, AREA]);
-    for name in stored::names_below(ctx.view, ctx.barrier, &below, 0)? {
-        let key = record_key(ctx.barrier, mount_uuid, AREA, &name);
-        let Some(found) = load(ctx, mount_uuid, &name)?.filter(|found| found.revision < earlier.restored_at)
-        else {
-            continue;
-        };
-        let before = earlier.load::<Connection>(ctx.barrier, &key)?;
-        let mut connection = found.value;
-        let same =
-            |before: &Connection| before.id == connection.id && before.username() == connection.username();
-        let Some(before) = before.filter(same) else { continue };
-        if let Some(password) = before.details.0.get("password") {
-            connection.details.0.insert("password".to_owned(), password.clone());
-        }
-        connection.next_password = before.next_password;
-        txn.require(key.clone(), found.revision);
-        stored::put(ctx, txn, &key, &name, &connection, 0)?;
-    }
-    Ok(())
-}
-
-/// Keeps aside, for a lease, what the earlier state knew of its database.
-pub fn carry_over_retired(
-    ctx: &mut Context<'_>,
-    txn: &mut Txn,
-    earlier: PreRestoreState<'_>,
+    present: &dyn View,
     mount_uuid: &str,
     name: &str,
     id: &str,
@@ -560,7 +542,7 @@ pub fn carry_over_retired(
         return Ok(());
     }
     for key in [record_key(ctx.barrier, mount_uuid, AREA, name), retired.clone()] {
-        let before = earlier.load::<Connection>(ctx.barrier, &key)?;
+        let before = stored::load::<Connection>(present, ctx.barrier, &key, 0)?.map(|found| found.value);
         if let Some(before) = before.filter(|before| before.id == id) {
             return stored::put(ctx, txn, &retired, id, &before, ctx.now_ms + CARRIED_MS_MAX);
         }

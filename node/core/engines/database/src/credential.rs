@@ -46,8 +46,8 @@ impl Default for Credential {
 pub struct Issuer {
     /// For the name of the certificate, which is that of the user.
     pub common_name_template: String,
-    ca_cert: String,
-    ca_private_key: Zeroizing<String>,
+    pub ca_cert: String,
+    pub ca_private_key: Zeroizing<String>,
     key_type: String,
     key_bits: u32,
     signature_bits: u32,

@@ -4,8 +4,7 @@ use conclave_credentials::dynamic_user::{self, NewUser};
 use conclave_credentials::username;
 use conclave_kernel::external_change::{ExternalChange, RevokedUser};
 use conclave_kernel::lease::secret::{self, NewSecret, SecretLease};
-use conclave_kernel::restore::PreRestoreState;
-use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request, Stored, stored};
+use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request, Stored, View, stored};
 use conclave_proto::log::Txn;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -148,15 +147,15 @@ pub fn revocation(ctx: &Context<'_>, lease: &SecretLease) -> Result<ExternalChan
     })
 }
 
-/// Has the database known that a lease of the earlier state is for.
-pub fn carry_over_connection(
+/// Keeps the connection for a lease that a restore ends.
+pub fn keep_connection(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
-    earlier: PreRestoreState<'_>,
+    present: &dyn View,
     lease: &SecretLease,
 ) -> Result<(), Error> {
     let user: User = serde_json::from_value(lease.data.clone()).map_err(|_| stored::unknown())?;
-    connection::carry_over_retired(ctx, txn, earlier, &lease.mount_uuid, &user.db_name, &lease.group)
+    connection::keep_retired(ctx, txn, present, &lease.mount_uuid, &user.db_name, &lease.group)
 }
 
 /// Lets the user of a lease log in for longer.

@@ -154,7 +154,7 @@ fn a_restored_secret_gets_the_password_that_holds() {
     rotate(&mut before, &mut fake);
     rotate(&mut before, &mut fake);
     assert_ne!(secret(&mut restored, "shop").2, secret(&mut before, "shop").2);
-    restored.carry_over(&before);
+    restored.merge(&before);
     restored.now_ms = before.now_ms;
     settle(&mut restored, &mut fake);
     check(&mut restored, "shop", 3);

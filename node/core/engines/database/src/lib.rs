@@ -21,6 +21,7 @@ mod event;
 mod followers_tests;
 mod own_names;
 mod reconcile;
+mod records;
 mod role;
 mod root_rotation;
 mod schema;
@@ -34,14 +35,14 @@ use conclave_credentials::schema::{REPORT, ROTATION};
 use conclave_kernel::backend::endpoint::{self, on, with_effects};
 use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::backend::{
-    Endpoint, Engine, Engines, Leases, NextRotation, Schedule, StaticCredentials,
+    Endpoint, Engine, Engines, Leases, NextRotation, RecordType, Schedule, StaticCredentials,
 };
+use conclave_kernel::credential::CredentialType;
 use conclave_kernel::due::{Entry, Step};
 use conclave_kernel::external_change::{ChangeResult, ExternalChange};
 use conclave_kernel::lease::secret::SecretLease;
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
-use conclave_kernel::restore::PreRestoreState;
-use conclave_kernel::{Context, Error, Mount, MountTable, PlanOutcome, Request, fields};
+use conclave_kernel::{Context, Error, Mount, MountTable, PlanOutcome, Request, View, fields};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
 
@@ -185,6 +186,14 @@ impl Engine for Database {
         ENDPOINTS
     }
 
+    fn record_types(&self) -> &'static [RecordType] {
+        records::RECORD_TYPES
+    }
+
+    fn credential_types(&self) -> &'static [CredentialType] {
+        records::CREDENTIAL_TYPES
+    }
+
     fn creates(&self, ctx: &Context<'_>, mount: &Mount, path: &str) -> Result<bool, Error> {
         let Some((area @ ("config" | "roles" | static_role::AREA), name)) = path.split_once('/') else {
             return Ok(false);
@@ -205,16 +214,6 @@ impl Engine for Database {
             || is_on("verify_password") == Some(false)
             || (path.starts_with("config/") && connection::has_newer_settings(body));
         is_newer.then_some(7)
-    }
-
-    fn carry_over_mount(
-        &self,
-        ctx: &mut Context<'_>,
-        txn: &mut Txn,
-        earlier: PreRestoreState<'_>,
-        mount_uuid: &str,
-    ) -> Result<(), Error> {
-        connection::carry_over(ctx, txn, earlier, mount_uuid)
     }
 
     /// Deletes databases that were kept for the users that they still had, and has the passwords of earlier releases' roles tried.
@@ -287,14 +286,14 @@ impl Leases for Database {
         credentials::renewal(ctx, lease, expires_ms)
     }
 
-    fn carry_over(
+    fn keep_for_revocation(
         &self,
         ctx: &mut Context<'_>,
         txn: &mut Txn,
-        earlier: PreRestoreState<'_>,
+        present: &dyn View,
         lease: &SecretLease,
     ) -> Result<(), Error> {
-        credentials::carry_over_connection(ctx, txn, earlier, lease)
+        credentials::keep_connection(ctx, txn, present, lease)
     }
 }
 
@@ -317,17 +316,6 @@ impl Schedule for Database {
 
     fn rotation_path(&self, _: &Context<'_>, _: &Mount, name: &str) -> Result<String, Error> {
         Ok(format!("{}/{name}", static_role::AREA))
-    }
-
-    fn carry_over(
-        &self,
-        ctx: &mut Context<'_>,
-        txn: &mut Txn,
-        earlier: PreRestoreState<'_>,
-        mount_uuid: &str,
-        name: &str,
-    ) -> Result<(), Error> {
-        static_role::carry_over(ctx, txn, earlier, mount_uuid, name)
     }
 }
 

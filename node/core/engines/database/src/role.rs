@@ -13,8 +13,6 @@ use crate::statement::{decoded, statements};
 pub const AREA: &str = "roles";
 /// Of static roles, which share their names with roles.
 pub const STATIC_AREA: &str = "static-roles";
-/// The message for a role and a static role with the same name.
-pub const NAME_IS_TAKEN: &str = "Role and Static Role names must be unique";
 
 /// A role, as it was written.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -40,7 +38,10 @@ pub fn list(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Result<Plan, Err
 }
 
 pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
-    let role = load(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?.value;
+    Ok(Reply::json(&shown(&load(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?.value)).into())
+}
+
+pub fn shown(role: &Role) -> Map<String, Value> {
     let fields = [
         ("db_name", json!(role.db_name)),
         ("creation_statements", json!(role.creation_statements)),
@@ -52,7 +53,17 @@ pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error>
     ];
     let mut data = Map::from_iter(fields.map(|(field, value)| (field.to_owned(), value)));
     role.credential.describe(&mut data);
-    Ok(Reply::json(&Value::Object(data)).into())
+    data
+}
+
+/// A transaction which requires that the other kind of role, in `area`, does not have this name.
+pub fn require_free(ctx: &Context<'_>, mount: &Mount, area: &str, name: &str) -> Result<Txn, Error> {
+    let (key, mut txn) = (record_key(ctx.barrier, mount.uuid(), area, name), mount.guarded_txn(ctx));
+    if ctx.view.stamp(&key)?.is_some() {
+        return Err(Error::invalid("Role and Static Role names must be unique"));
+    }
+    txn.require(key, 0);
+    Ok(txn)
 }
 
 pub fn write(
@@ -62,10 +73,7 @@ pub fn write(
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
     named::check_name(name)?;
-    let static_key = record_key(ctx.barrier, mount.uuid(), STATIC_AREA, name);
-    if ctx.view.stamp(&static_key)?.is_some() {
-        return Err(Error::invalid(NAME_IS_TAKEN));
-    }
+    let mut txn = require_free(ctx, mount, STATIC_AREA, name)?;
     let before = load(ctx, mount.uuid(), name)?;
     let revision = before.as_ref().map_or(0, |before| before.revision);
     let mut role = before.map(|before| before.value).unwrap_or_default();
@@ -100,10 +108,7 @@ pub fn write(
         made.map_err(|error| Error::invalid(format!("common_name_template: {error}")))?;
     }
     let key = record_key(ctx.barrier, mount.uuid(), AREA, name);
-    let mut txn = mount.guarded_txn(ctx);
     txn.require(key.clone(), revision);
-    // A static role of this name may be created between the check above and the commit.
-    txn.require(static_key, 0);
     stored::put(ctx, &mut txn, &key, name, &role, 0)?;
     Ok(Plan { txn, reply: Reply::no_content() })
 }

@@ -6,6 +6,7 @@
 //!
 //! Whichever holds after a failure, one of the two does, and both are tried.
 
+use conclave_credentials::records;
 use conclave_kernel::external_change::{ChangeResult, ExternalChange};
 use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Stored, stored};
 use conclave_proto::log::Txn;
@@ -68,7 +69,8 @@ pub fn rotate(
         return Ok(PlanOutcome::change(Txn::default(), Memo { is_login: true, ..memo }.kept_with(login)));
     }
     stored::put(ctx, &mut txn, &key, name, &connection, 0)?;
-    Ok(Plan { txn, reply: Reply::no_content() }.into())
+    Ok(Plan { txn, reply: Reply { warnings: records::hold_warnings(ctx, mount)?, ..Reply::no_content() } }
+        .into())
 }
 
 fn begin(

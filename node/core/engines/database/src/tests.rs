@@ -2,19 +2,16 @@ mod restores;
 
 use std::collections::BTreeSet;
 
-use conclave_core::carry_over::{Progress, next_batch};
 use conclave_core::lease::{self, revoke};
 use conclave_core::testing::engines::{Answer, Harness, settle_with};
 use conclave_credentials::username;
 use conclave_kernel::backend::Engine as _;
-use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::external_change::{
     CHANGE_MS_MAX, ChangeResult, ExternalChange, ExternalUser, INTENT_MS,
 };
 use conclave_kernel::failing::{self, Overview, Work};
 use conclave_kernel::lease::secret;
 use conclave_kernel::plan::Requester;
-use conclave_kernel::restore::PreRestoreState;
 use conclave_kernel::{Error, Operation, PlanOutcome, Query, Request, View as _, due};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use conclave_credentials::connection;
+use conclave_credentials::{connection, records};
 use conclave_kernel::external_call::holds_authorities;
 use conclave_kernel::external_change::{ExternalChange, ExternalSystem, Protocol, TlsSettings};
 use conclave_kernel::lease::secret;
-use conclave_kernel::restore::PreRestoreState;
+use conclave_kernel::object::{Earlier, Object, ObjectType, PutBack, Source};
+use conclave_kernel::restore::{Difference, Outcome};
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, fields};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
@@ -15,6 +16,9 @@ use url::Url;
 use zeroize::Zeroizing;
 
 use crate::OBJECTS;
+
+pub const PATH: &str = "config";
+pub const OBJECT: ObjectType = ObjectType { patterns: &[PATH], read: object, put_back };
 
 const SETTING_BYTES_MAX: usize = 64 * 1024;
 /// Requests to the API server at a time.
@@ -99,16 +103,25 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) ->
     let token = fields::jwt(body, "service_account_jwt")?.unwrap_or_else(|| before.token.clone());
     let config = Config { settings: fields::merged(&before.settings, body)?, token };
     config.check()?;
-    let mut reply = Reply::no_content();
-    if config.url() != before.url() && secret::has_any(ctx.view, ctx.barrier, mount.uuid(), Some(OBJECTS))? {
-        let left = "service accounts with leases were made at the earlier kubernetes_host: if the new one is \
-                    another cluster, they will stay";
-        reply.warnings.push(left.to_owned());
-        reply.show_warnings();
-    }
+    let mut reply = Reply { warnings: move_warnings(ctx, mount, &before, &config)?, ..Reply::no_content() };
+    reply.show_warnings();
     let mut txn = mount.guarded_txn(ctx);
     connection::put(ctx, &mut txn, mount.uuid(), revision, &config)?;
     Ok(Plan { txn, reply })
+}
+
+fn move_warnings(
+    ctx: &Context<'_>,
+    mount: &Mount,
+    before: &Config,
+    after: &Config,
+) -> Result<Vec<String>, Error> {
+    if after.url() == before.url() || !secret::has_any(ctx.view, ctx.barrier, mount.uuid(), Some(OBJECTS))? {
+        return Ok(Vec::new());
+    }
+    let left = "service accounts with leases were made at the earlier kubernetes_host: if the new one is \
+                another cluster, they will stay";
+    Ok(vec![left.to_owned()])
 }
 
 pub fn delete(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
@@ -123,16 +136,31 @@ pub fn delete(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-/// Takes over the token and the authorities that were configured since the backup for the same API server.
-pub fn carry_over(
-    ctx: &mut Context<'_>,
-    txn: &mut Txn,
-    earlier: PreRestoreState<'_>,
-    mount_uuid: &str,
-) -> Result<(), Error> {
-    match connection::restored::<Config>(ctx, earlier, mount_uuid)? {
-        Some((found, before)) if found.value.url() == before.url() => {
-            connection::put(ctx, txn, mount_uuid, found.revision, &before)
+fn object(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
+    let whole: Config = source.parse()?;
+    let object = Object::new("connection", PATH.to_owned(), &whole, &whole.settings);
+    Ok(vec![object.with_password(&Config { token: Zeroizing::default(), ..whole })])
+}
+
+fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
+    let (mut config, mut warnings) = (earlier.parse::<Config>()?, Vec::new());
+    if let Some(present) = earlier.present::<Config>(ctx)? {
+        warnings = move_warnings(ctx, earlier.mount()?, &present, &config)?;
+        config.token = present.token;
+    }
+    Ok(PutBack { warnings, ..earlier.put(ctx, &config)? })
+}
+
+/// Keeps the token and the authorities that were configured since the backup for the same API server.
+pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
+    match records::restored_and_newer::<Config>(ctx, difference)? {
+        Some((restored, newer)) if restored.url() == newer.url() => {
+            difference.count(
+                Outcome::Kept,
+                "tokens for Kubernetes",
+                u64::from(restored.token != newer.token),
+            );
+            difference.put(ctx, txn, &newer)
         }
         _ => Ok(()),
     }

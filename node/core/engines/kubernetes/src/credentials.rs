@@ -152,7 +152,8 @@ fn intend(
     let audiences = audiences.unwrap_or(role.token_default_audiences);
     statements.push(objects::token_request(&namespace, &account, token_ttl_s, &audiences));
     let (made, path) = (Made { paths }, format!("{}creds/{name}", mount.path()));
-    let new = NewSecret { engine: NAME, path, group, ttl_s, max_ttl_s: ttl_s, data: json!(made) };
+    let data = json!({ "paths": made.paths, "username": (group == OBJECTS).then_some(&account), "outlives_lease": group == TOKENS });
+    let new = NewSecret { engine: NAME, path, group, ttl_s, max_ttl_s: ttl_s, data };
     let lease = secret::intend(ctx, &mut txn, mount, &request.requester, new)?.id;
     let memo =
         Memo::Token(NewToken { lease, namespace, account, made, warnings: capped.into_iter().collect() });
@@ -179,7 +180,7 @@ fn hand_out(
         "service_account_namespace": new.namespace,
         "service_account_token": token,
     });
-    dynamic_user::answer(ctx, request, &new.lease, ends_ms, |_| Reply {
+    dynamic_user::answer(ctx, request, &new.lease, token, ends_ms, |_| Reply {
         warnings: new.warnings,
         ..Reply::json(&data)
     })

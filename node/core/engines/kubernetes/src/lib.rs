@@ -11,6 +11,7 @@ mod config;
 mod credentials;
 mod manifest;
 mod objects;
+mod records;
 mod role;
 mod schema;
 #[cfg(test)]
@@ -19,12 +20,12 @@ mod tests;
 use conclave_credentials::{connection, named};
 use conclave_kernel::backend::endpoint::{on, with_effects};
 use conclave_kernel::backend::schema::PAGE;
-use conclave_kernel::backend::{Endpoint, Engine, Leases};
+use conclave_kernel::backend::{Endpoint, Engine, Leases, RecordType};
+use conclave_kernel::credential::CredentialType;
 use conclave_kernel::external_change::ExternalChange;
 use conclave_kernel::lease::secret::SecretLease;
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
-use conclave_kernel::restore::PreRestoreState;
-use conclave_kernel::{Context, Error, Mount};
+use conclave_kernel::{Context, Error, Mount, View};
 use conclave_proto::log::Txn;
 
 pub struct Kubernetes;
@@ -86,19 +87,17 @@ impl Engine for Kubernetes {
         ENDPOINTS
     }
 
+    fn record_types(&self) -> &'static [RecordType] {
+        records::RECORD_TYPES
+    }
+
+    fn credential_types(&self) -> &'static [CredentialType] {
+        records::CREDENTIAL_TYPES
+    }
+
     fn creates(&self, ctx: &Context<'_>, mount: &Mount, path: &str) -> Result<bool, Error> {
         let Some(name) = path.strip_prefix("roles/") else { return Ok(false) };
         Ok(role::load(ctx, mount, name)?.is_none())
-    }
-
-    fn carry_over_mount(
-        &self,
-        ctx: &mut Context<'_>,
-        txn: &mut Txn,
-        earlier: PreRestoreState<'_>,
-        mount_uuid: &str,
-    ) -> Result<(), Error> {
-        config::carry_over(ctx, txn, earlier, mount_uuid)
     }
 
     fn leases(&self) -> Option<&dyn Leases> {
@@ -115,14 +114,14 @@ impl Leases for Kubernetes {
         credentials::revocation(ctx, lease)
     }
 
-    fn carry_over(
+    fn keep_for_revocation(
         &self,
         ctx: &mut Context<'_>,
         txn: &mut Txn,
-        earlier: PreRestoreState<'_>,
+        present: &dyn View,
         lease: &SecretLease,
     ) -> Result<(), Error> {
-        connection::carry_over_retired::<config::Config>(ctx, txn, earlier, &lease.mount_uuid)
+        connection::keep_retired::<config::Config>(ctx, txn, present, &lease.mount_uuid)
     }
 }
 

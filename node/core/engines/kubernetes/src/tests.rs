@@ -105,7 +105,7 @@ fn no_object_is_left_behind() {
         let mut before = harness.fork();
         assert_eq!(send(&mut before, &mut fake, CREATE).status, 200);
         restored.now_ms = before.now_ms;
-        restored.carry_over(&before);
+        restored.merge(&before);
         assert_eq!(left_after(&mut restored, &mut fake, 1), 0);
     }
 }

@@ -3,15 +3,19 @@
 use std::sync::Arc;
 
 use conclave_access::policy::password_api;
-use conclave_credentials::{connection, username};
+use conclave_credentials::{connection, records, username};
 use conclave_kernel::external_change::{ChangeResult, ExternalChange, ExternalSystem, Protocol, TlsSettings};
-use conclave_kernel::restore::PreRestoreState;
-use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, base62, fields};
+use conclave_kernel::object::{Earlier, Object, ObjectType, PutBack, Source};
+use conclave_kernel::restore::{Difference, Outcome};
+use conclave_kernel::{Context, Error, Mount, MountTable, Plan, PlanOutcome, Reply, Request, base62, fields};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 use url::Url;
 use zeroize::Zeroizing;
+
+pub const PATH: &str = "config/connection";
+pub const OBJECT: ObjectType = ObjectType { patterns: &[PATH], read: object, put_back };
 
 /// Requests to the broker at a time.
 const CONNECTIONS_MAX: usize = 4;
@@ -126,24 +130,48 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     Ok(Plan { txn, reply: Reply::no_content() }.into())
 }
 
-/// Takes over the password that was configured since the backup for the same user.
-pub fn carry_over(
-    ctx: &mut Context<'_>,
-    txn: &mut Txn,
-    earlier: PreRestoreState<'_>,
-    mount_uuid: &str,
-) -> Result<(), Error> {
-    let Some((found, before)) = connection::restored::<Connection>(ctx, earlier, mount_uuid)? else {
+fn object(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
+    let whole: Connection = source.parse()?;
+    let shown = json!({
+        "connection_uri": whole.uri,
+        "username": whole.username,
+        "password_policy": whole.password_policy,
+        "username_template": whole.username_template,
+        "tls_ca": whole.tls_ca,
+    });
+    let object = Object::new("connection", PATH.to_owned(), &whole, shown);
+    Ok(vec![object.with_password(&Connection { password: Zeroizing::default(), ..whole })])
+}
+
+fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
+    let mut connection: Connection = earlier.parse()?;
+    if let Some(present) = earlier.present::<Connection>(ctx)? {
+        // No write can send the stored password to another address either.
+        if present.uri != connection.uri {
+            return Err(Error::invalid(
+                "that version is for another broker: write it again, with its password",
+            ));
+        }
+        (connection.username, connection.password) = (present.username, present.password);
+    }
+    earlier.put(ctx, &connection)
+}
+
+pub fn references(ctx: &Context<'_>, mounts: &MountTable, source: &Source<'_>) -> records::References {
+    let policy = source.parse::<Connection>()?.password_policy;
+    records::needs_password_policy(ctx, records::api_path(mounts, source, PATH), &policy)
+}
+
+/// Keeps the password that was configured since the backup for the same user.
+pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
+    let Some((restored, newer)) = records::restored_and_newer::<Connection>(ctx, difference)? else {
         return Ok(());
     };
-    if (&before.uri, &before.username) != (&found.value.uri, &found.value.username) {
+    if (&newer.uri, &newer.username) != (&restored.uri, &restored.username)
+        || newer.password == restored.password
+    {
         return Ok(());
     }
-    connection::put(
-        ctx,
-        txn,
-        mount_uuid,
-        found.revision,
-        &Connection { password: before.password, ..found.value },
-    )
+    difference.count(Outcome::Kept, "RabbitMQ passwords", 1);
+    difference.put(ctx, txn, &Connection { password: newer.password, ..restored })
 }

@@ -13,6 +13,7 @@ mod connection;
 mod credentials;
 mod lifetime;
 mod management;
+mod records;
 mod role;
 mod schema;
 #[cfg(test)]
@@ -20,12 +21,12 @@ mod tests;
 
 use conclave_kernel::backend::endpoint::{on, with_effects};
 use conclave_kernel::backend::schema::PAGE;
-use conclave_kernel::backend::{Endpoint, Engine, Leases};
+use conclave_kernel::backend::{Endpoint, Engine, Leases, RecordType};
+use conclave_kernel::credential::CredentialType;
 use conclave_kernel::external_change::ExternalChange;
 use conclave_kernel::lease::secret::SecretLease;
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
-use conclave_kernel::restore::PreRestoreState;
-use conclave_kernel::{Context, Error};
+use conclave_kernel::{Context, Error, View};
 use conclave_proto::log::Txn;
 
 pub struct RabbitMq;
@@ -91,14 +92,12 @@ impl Engine for RabbitMq {
         ENDPOINTS
     }
 
-    fn carry_over_mount(
-        &self,
-        ctx: &mut Context<'_>,
-        txn: &mut Txn,
-        earlier: PreRestoreState<'_>,
-        mount_uuid: &str,
-    ) -> Result<(), Error> {
-        connection::carry_over(ctx, txn, earlier, mount_uuid)
+    fn record_types(&self) -> &'static [RecordType] {
+        records::RECORD_TYPES
+    }
+
+    fn credential_types(&self) -> &'static [CredentialType] {
+        records::CREDENTIAL_TYPES
     }
 
     fn leases(&self) -> Option<&dyn Leases> {
@@ -115,17 +114,17 @@ impl Leases for RabbitMq {
         credentials::revocation(ctx, lease).map(Some)
     }
 
-    fn carry_over(
+    fn keep_for_revocation(
         &self,
         ctx: &mut Context<'_>,
         txn: &mut Txn,
-        earlier: PreRestoreState<'_>,
+        present: &dyn View,
         lease: &SecretLease,
     ) -> Result<(), Error> {
-        conclave_credentials::connection::carry_over_retired::<connection::Connection>(
+        conclave_credentials::connection::keep_retired::<connection::Connection>(
             ctx,
             txn,
-            earlier,
+            present,
             &lease.mount_uuid,
         )
     }

@@ -1,6 +1,7 @@
 //! `config/lease`: how long users last.
 
 use conclave_credentials::named::record_key;
+use conclave_kernel::object::{self, Object, ObjectType};
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, Stored, fields, stored};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -8,6 +9,15 @@ use serde_json::{Map, Value};
 use crate::CONFIG;
 
 pub const NAME: &str = "lease";
+
+pub const OBJECT: ObjectType = ObjectType {
+    patterns: &["config/lease"],
+    read: |_, source| {
+        let lifetime: Lifetime = source.parse()?;
+        Ok(vec![Object::new("configuration", "config/lease".to_owned(), &lifetime, lifetime)])
+    },
+    put_back: object::put_unchanged,
+};
 
 /// In seconds; 0: as the mount says.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]

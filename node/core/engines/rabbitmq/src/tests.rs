@@ -138,7 +138,7 @@ fn a_restore_forgets_no_user_and_logs_in_as_before() {
     assert_eq!(before.send(&CONNECTION.replace("p/w", "new")).status, 204);
     for restored in [&mut bare, &mut configured] {
         let (mut broker, mut passwords) = (fake.clone(), Vec::new());
-        restored.carry_over(&before);
+        restored.merge(&before);
         settle_with(restored, |change| {
             passwords.push(change.system.password.to_string());
             broker.make(change)

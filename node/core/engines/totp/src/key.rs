@@ -3,15 +3,17 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use conclave_kernel::crypto::Kind;
+use conclave_kernel::object::fingerprint;
 use conclave_kernel::{Context, Error, Mount, Plan, Query, Reply, Stored, fields, paging, stored};
 use conclave_keys::totp::{Algorithm, Scheme, barcode, otpauth};
+use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
 /// Version of the record's form: every field that came later has a default.
 const FORMAT: u32 = 1;
-const KEYS: &str = "keys";
+pub const KEYS: &str = "keys";
 const KEY_BYTES_DEFAULT: i64 = 20;
 const KEY_BYTES_MAX: i64 = 256;
 /// Length of a side.
@@ -34,6 +36,21 @@ pub struct Key {
 }
 
 impl Key {
+    /// All but the secret.
+    pub fn shown(&self) -> Value {
+        json!({
+            "issuer": self.issuer,
+            "account_name": self.account_name,
+            "period": self.scheme.period_s,
+            "algorithm": self.scheme.algorithm.name(),
+            "digits": self.scheme.digits,
+        })
+    }
+
+    pub fn fingerprint(&self) -> [u8; 32] {
+        fingerprint(&self.secret)
+    }
+
     pub fn secret(&self) -> Result<Zeroizing<Vec<u8>>, Error> {
         BASE64.decode(self.secret.as_str()).map(Zeroizing::new).map_err(|_| stored::unknown())
     }
@@ -62,17 +79,12 @@ pub fn list(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Result<Plan, Err
     Ok(Reply::json(&json!({ "keys": paging::page(names, query)? })).into())
 }
 
-/// All but the secret.
 pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
-    let key = load(ctx, mount, name)?.ok_or(Error::NotFound)?.value;
-    let data = json!({
-        "issuer": key.issuer,
-        "account_name": key.account_name,
-        "period": key.scheme.period_s,
-        "algorithm": key.scheme.algorithm.name(),
-        "digits": key.scheme.digits,
-    });
-    Ok(Reply::json(&data).into())
+    Ok(Reply::json(&load(ctx, mount, name)?.ok_or(Error::NotFound)?.value.shown()).into())
+}
+
+pub fn put(ctx: &mut Context<'_>, txn: &mut Txn, mount: &Mount, name: &str, key: &Key) -> Result<(), Error> {
+    stored::put(ctx, txn, &record_key(ctx, mount, name), &format!("{}/{name}", mount.uuid()), key, 0)
 }
 
 pub fn delete(ctx: &mut Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
@@ -152,7 +164,7 @@ pub fn write(
     let mut txn = mount.guarded_txn(ctx);
     let secret = Zeroizing::new(BASE64.encode(&*secret));
     let key = Key { format: FORMAT, issuer, account_name, scheme, secret };
-    stored::put(ctx, &mut txn, &record_key(ctx, mount, name), &format!("{}/{name}", mount.uuid()), &key, 0)?;
+    put(ctx, &mut txn, mount, name, &key)?;
     // The codes of a previous key of this name.
     let of_codes = codes_record_key(ctx, mount, name);
     if ctx.view.stamp(&of_codes)?.is_some() {

@@ -7,13 +7,15 @@
 
 mod code;
 mod key;
+mod records;
 mod schema;
 #[cfg(test)]
 mod tests;
 
 use conclave_kernel::backend::endpoint::on;
 use conclave_kernel::backend::schema::PAGE;
-use conclave_kernel::backend::{Endpoint, Engine};
+use conclave_kernel::backend::{Endpoint, Engine, RecordType};
+use conclave_kernel::credential::CredentialType;
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 
 pub struct Totp;
@@ -57,6 +59,14 @@ impl Engine for Totp {
 
     fn endpoints(&self) -> &'static [Endpoint] {
         ENDPOINTS
+    }
+
+    fn record_types(&self) -> &'static [RecordType] {
+        records::RECORD_TYPES
+    }
+
+    fn credential_types(&self) -> &'static [CredentialType] {
+        records::CREDENTIAL_TYPES
     }
 }
 

@@ -106,3 +106,20 @@ fn what_makes_no_key_is_refused_with_the_reason() {
     assert_eq!(harness.send("GET t/code/none").status, 400);
     assert_eq!(harness.send("GET t/keys/none").status, 404);
 }
+
+#[test]
+fn a_restore_keeps_new_and_replaced_seeds() {
+    let import = |harness: &mut Harness, name: &str, seed: &str| {
+        assert_eq!(harness.send(&format!("POST t/keys/{name} {}", json!({ "key": seed }))).status, 204);
+        code(harness, name)
+    };
+    let mut present = harness();
+    let old = import(&mut present, "a", SECRET);
+    let mut restored = present.fork();
+    let (replaced, new) =
+        (import(&mut present, "a", "MFRGGZDFMZTWQ2LK"), import(&mut present, "b", "NNWG23TPOBYXE43U"));
+    restored.merge(&present);
+    let names = restored.send("LIST t/keys").data;
+    let codes = [0, 1, 2].map(|at| code(&mut restored, names["keys"][at].as_str().unwrap()));
+    assert_eq!(codes, [replaced, old, new]);
+}

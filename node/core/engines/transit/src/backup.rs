@@ -110,8 +110,29 @@ pub fn restore(
     if present.is_some() && !fields::boolean(body, "force")?.unwrap_or(false) {
         return Err(Error::invalid(format!("key {:?} already exists", key.name)));
     }
+    let mut reply = Reply::no_content();
+    if let Some(present) =
+        present.as_ref().map(|present| &present.key).filter(|present| is_later_state(present, &key))
+    {
+        // Else the next rotation would give one of their numbers to another key.
+        reply.warnings.push(format!(
+            "the backup ends with version {}: the key keeps its newer versions",
+            key.latest_version
+        ));
+        key.add_versions(present);
+    }
     let revision = present.map_or(0, |present| present.revision);
-    Ok(Plan { txn: key::put(ctx, mount, revision, &key)?, reply: Reply::no_content() })
+    Ok(Plan { txn: key::put(ctx, mount, revision, &key)?, reply })
+}
+
+/// Whether `present` is the key of a backup, and was rotated since. A backup that somebody has made up from a public key must
+/// not make the private ones exportable.
+fn is_later_state(present: &Key, backup: &Key) -> bool {
+    present.exportable
+        && present.allow_plaintext_backup
+        && present.latest_version > backup.latest_version
+        && present.versions.contains_key(&backup.latest_version)
+        && present.agrees_with(backup)
 }
 
 fn malformed(why: &str) -> Error {
@@ -133,6 +154,11 @@ fn written(key: &Key, type_number: u64) -> Result<Value, Error> {
     let mut archived = Vec::new();
     for at in key.min_available_version..=key.latest_version {
         let entry = key.versions.get(&at).map(|version| entry(key, version)).transpose()?;
+        if entry.is_none() && at > 0 {
+            return Err(Error::invalid(format!(
+                "a backup cannot skip version {at}, which was trimmed: restore it from the trash too, or trim the key again"
+            )));
+        }
         if let Some(entry) = entry.clone().filter(|_| at >= key.min_decryption_version) {
             keys.insert(at.to_string(), entry);
         }

@@ -5,8 +5,8 @@ use conclave_kernel::{Context, Error, Mount, Plan, Reply, fields, stored};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-const CONFIG: &str = "config";
-const CACHE: &str = "cache";
+pub const CONFIG: &str = "config";
+pub const CACHE: &str = "cache";
 /// The smallest cache that Vault takes, besides 0 for one without a limit.
 const CACHE_SIZE_MIN: i64 = 10;
 

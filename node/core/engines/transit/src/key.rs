@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use conclave_faults::{Bug, planted};
 use conclave_kernel::crypto::Kind;
+use conclave_kernel::object::fingerprint;
 use conclave_kernel::{Barrier, Context, Error, Mount, fields, stored};
 use conclave_keys::key_type::{Family, KeyType};
 use conclave_keys::material::Material;
@@ -20,9 +21,9 @@ use crate::schedule;
 const FORMAT: u32 = 1;
 /// Longest name, in bytes.
 const NAME_BYTES_MAX: usize = 256;
-const KEYS: &str = "keys";
+pub const KEYS: &str = "keys";
 /// For the mount's own keys, whose names begin with a slash.
-const OWN: &str = "own";
+pub const OWN: &str = "own";
 
 /// The stored form of a key.
 #[derive(Clone, Serialize, Deserialize)]
@@ -46,7 +47,7 @@ pub struct Key {
     pub min_decryption_version: u32,
     /// 0: the latest version encrypts, unless the request names another.
     pub min_encryption_version: u32,
-    /// Older versions were permanently deleted.
+    /// Older versions were trimmed.
     pub min_available_version: u32,
     pub latest_version: u32,
     /// Bytes of an HMAC key.
@@ -77,6 +78,14 @@ pub struct Version {
 }
 
 impl Version {
+    /// Tells it from other keys. It stays when the private key of a public one is imported.
+    pub fn identity(&self) -> [u8; 32] {
+        match &self.material {
+            Material::Pair { public, .. } => fingerprint(&public.as_slice()),
+            Material::Shared { secret } => fingerprint(&secret.as_slice()),
+        }
+    }
+
     /// Its certificates as PEM; empty: it has none.
     pub fn certificate_chain(&self) -> String {
         let chain = self.certificates.iter().map(|der| pem::write("CERTIFICATE", der));
@@ -161,6 +170,26 @@ impl Key {
         self.imported = false;
         self.push(Version { created_ms: ctx.now_ms, material, hmac, certificates: Vec::new() });
         Ok(())
+    }
+
+    /// Whether both can be states of one key: no version number stands for two keys.
+    pub fn agrees_with(&self, other: &Self) -> bool {
+        let agrees = |(number, own): (&u32, &Version)| {
+            other.versions.get(number).is_none_or(|theirs| theirs.identity() == own.identity())
+        };
+        (self.key_type, self.derived, self.convergent) == (other.key_type, other.derived, other.convergent)
+            && self.versions.iter().all(agrees)
+    }
+
+    /// Adds the versions that only `other` has, unless they are trimmed here.
+    pub fn add_versions(&mut self, other: &Self) {
+        for (number, version) in other.versions.range(self.min_available_version..) {
+            let own = self.versions.entry(*number).or_insert_with(|| version.clone());
+            if !own.material.has_secret() {
+                own.material = version.material.clone();
+            }
+        }
+        self.latest_version = self.latest_version.max(other.latest_version);
     }
 
     /// When it is to be rotated automatically.

@@ -23,6 +23,7 @@ mod export;
 mod import;
 mod key;
 mod manage;
+mod records;
 mod schedule;
 mod schema;
 mod signing;
@@ -30,7 +31,8 @@ mod signing;
 mod tests;
 mod text;
 
-use conclave_kernel::backend::{Endpoint, Engine};
+use conclave_kernel::backend::{Endpoint, Engine, RecordType};
+use conclave_kernel::credential::CredentialType;
 use conclave_kernel::{Context, Error, Mount, MountTable};
 use conclave_proto::log::Txn;
 
@@ -47,6 +49,14 @@ impl Engine for Transit {
 
     fn endpoints(&self) -> &'static [Endpoint] {
         endpoints::ENDPOINTS
+    }
+
+    fn record_types(&self) -> &'static [RecordType] {
+        records::RECORD_TYPES
+    }
+
+    fn credential_types(&self) -> &'static [CredentialType] {
+        records::CREDENTIAL_TYPES
     }
 
     /// As in OpenBao: only for encryptions, policies distinguish creating a key from using it.

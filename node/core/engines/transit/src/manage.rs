@@ -227,7 +227,7 @@ pub fn rotate(ctx: &mut Context<'_>, mount: &Mount, name: &str) -> Result<Plan, 
     changed(ctx, mount, found.revision, key)
 }
 
-/// `POST keys/NAME/trim`: permanently deletes old versions.
+/// `POST keys/NAME/trim`: deletes old versions.
 ///
 /// # Errors
 /// [`Error::Invalid`]: there is no such key, or one of these versions may still be needed.

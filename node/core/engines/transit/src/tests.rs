@@ -474,3 +474,69 @@ fn a_backup_keeps_its_type_in_the_numbers_of_both_systems() {
     assert!(harness.send("GET t/backup/d?format=vault").error.contains("Vault has no keys"));
     assert_eq!(harness.send("GET t/backup/a?format=other").status, 400);
 }
+
+#[track_caller]
+fn run(harness: &mut Harness, lines: &[&str]) {
+    for line in lines {
+        let answer = harness.send(line);
+        assert!(answer.status < 300, "{line}: {}", answer.error);
+    }
+}
+
+fn ciphertext(harness: &mut Harness, name: &str) -> String {
+    told(ask(harness, &format!("encrypt/{name}"), &json!({ "plaintext": encoded("x") })), "ciphertext")
+}
+
+fn decrypts(harness: &mut Harness, name: &str, ciphertext: &str) -> bool {
+    ask(harness, &format!("decrypt/{name}"), &json!({ "ciphertext": ciphertext })).status == 200
+}
+
+const CREATE: &str = r#"POST t/keys/k {"exportable": true, "allow_plaintext_backup": true}"#;
+const ROTATE: &str = "POST t/keys/k/rotate {}";
+
+#[test]
+fn a_restore_keeps_newer_keys_and_versions_and_revives_no_retired_one() {
+    for trim in [&[][..], &[r#"POST t/keys/k/trim {"min_available_version": 2}"#]] {
+        let mut present = harness();
+        run(&mut present, &[CREATE]);
+        let first = ciphertext(&mut present, "k");
+        let mut restored = present.fork();
+        let retire = r#"POST t/keys/k/config {"min_decryption_version": 2, "min_encryption_version": 2, "deletion_allowed": true}"#;
+        run(&mut present, &[ROTATE, retire, "POST t/keys/new {}"]);
+        run(&mut present, trim);
+        let (second, new) = (ciphertext(&mut present, "k"), ciphertext(&mut present, "new"));
+        restored.merge(&present);
+        assert!(decrypts(&mut restored, "k", &second) && decrypts(&mut restored, "new", &new));
+        assert!(!decrypts(&mut restored, "k", &first));
+        let rotated = restored.send(ROTATE).data;
+        assert_eq!((&rotated["latest_version"], &rotated["deletion_allowed"]), (&json!(3), &json!(false)));
+        restored.send(r#"POST t/keys/k/config {"min_decryption_version": 1}"#);
+        assert_eq!(decrypts(&mut restored, "k", &first), trim.is_empty());
+    }
+}
+
+#[test]
+fn a_restore_loses_neither_of_two_keys_that_had_one_name() {
+    let mut present = harness();
+    run(&mut present, &[CREATE, r#"POST t/keys/k/config {"deletion_allowed": true}"#]);
+    let old = ciphertext(&mut present, "k");
+    let mut restored = present.fork();
+    run(&mut present, &["DELETE t/keys/k", CREATE]);
+    let new = ciphertext(&mut present, "k");
+    let report = restored.merge(&present);
+    let names = restored.send("LIST t/keys").data;
+    let aside = names["keys"][1].as_str().unwrap();
+    assert!(report.warnings.iter().any(|warning| warning.contains(aside)));
+    assert!(decrypts(&mut restored, "k", &new) && decrypts(&mut restored, aside, &old));
+}
+
+#[test]
+fn forcing_an_older_backup_of_a_key_keeps_its_newer_versions() {
+    let mut harness = harness();
+    run(&mut harness, &[CREATE]);
+    let forced = json!({ "backup": told(harness.send("GET t/backup/k"), "backup"), "force": true });
+    run(&mut harness, &[ROTATE]);
+    let second = ciphertext(&mut harness, "k");
+    assert_eq!(ask(&mut harness, "restore/k", &forced).status, 204);
+    assert!(decrypts(&mut harness, "k", &second));
+}

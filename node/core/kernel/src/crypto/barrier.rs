@@ -11,7 +11,7 @@
 //! makes a new one.
 
 use std::fmt;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use aes_gcm::Aes256Gcm;
 use conclave_faults::{Bug, planted};
@@ -65,6 +65,7 @@ pub struct Barrier {
     snapshot_key: MacKey,
     carrier: Carrier,
     seals: AtomicU64,
+    is_retired: AtomicBool,
 }
 
 /// An opened record. Both parts are secret.
@@ -82,9 +83,10 @@ impl Barrier {
             token_key: keyring.sub_key("token"),
             accessor_key: keyring.sub_key("accessor"),
             audit_key: keyring.sub_key("audit"),
-            snapshot_key: keyring.sub_key("snapshot"),
-            carrier: Carrier::new(keyring.sub_key("carried"), cluster_id),
+            snapshot_key: keyring.renewed_sub_key("snapshot"),
+            carrier: Carrier::new(keyring.carried_key(), cluster_id),
             seals: AtomicU64::new(0),
+            is_retired: AtomicBool::new(false),
             keyring,
         }
     }
@@ -103,6 +105,11 @@ impl Barrier {
     /// Counts `seals` that another node has done under the active term.
     pub fn count_more(&self, seals: u64) {
         self.seals.fetch_add(seals, Ordering::Relaxed);
+    }
+
+    /// Its root key was replaced: it seals no more, also for long work that still holds it.
+    pub fn retire(&self) {
+        self.is_retired.store(true, Ordering::Relaxed);
     }
 
     pub fn cluster_id(&self) -> &ClusterId {
@@ -137,6 +144,7 @@ impl Barrier {
     /// # Errors
     /// [`Error::TooLarge`]: the sealed record would be larger than [`RECORD_BYTES_MAX`].
     /// [`Error::Invalid`]: the active term has done [`SEALS_PER_TERM_LIMIT`] seals.
+    /// [`Error::Corrupt`]: it is retired. As for a term that it lacks, the caller needs newer keys.
     pub fn seal(
         &self,
         key: &[u8],
@@ -150,6 +158,9 @@ impl Barrier {
         let path_bytes = u16::try_from(path.len()).map_err(|_| too_large())?;
         if sealed_bytes > RECORD_BYTES_MAX {
             return Err(too_large());
+        }
+        if self.is_retired.load(Ordering::Relaxed) {
+            return Err(corrupt("the root key was replaced meanwhile: try again"));
         }
         if self.seals.fetch_add(1, Ordering::Relaxed) >= SEALS_PER_TERM_LIMIT {
             return Err(Error::invalid(
@@ -238,7 +249,7 @@ impl Barrier {
         blake3::keyed_hash(&self.accessor_key, token_hash.as_bytes()).into()
     }
 
-    /// Seals data that its holder carries: none of it is stored. This cluster can always open it.
+    /// Seals data that its holder carries: none of it is stored. It opens until the root key is replaced.
     pub fn seal_carried(&self, what: Carried, payload: &[u8], rng: &mut dyn CryptoRng) -> Vec<u8> {
         self.carrier.seal(what, payload, rng)
     }

@@ -7,8 +7,8 @@
 //! ```
 //!
 //! Any node makes these, without asking another, so they cannot be counted; each therefore has a
-//! key of its own, and no number of them wears out the keyring. The sub-key stays the same over
-//! rotations and seals nothing else: no stored record can be taken for carried data, nor the other
+//! key of its own, and no number of them wears out the keyring. The sub-key changes only with
+//! the root key, and seals nothing else: no stored record can be taken for carried data, nor the other
 //! way.
 
 use rand::CryptoRng;

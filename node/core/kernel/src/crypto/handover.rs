@@ -14,7 +14,7 @@ use hpke::{Deserializable as _, Kem as _, OpModeR, OpModeS, Serializable as _};
 use rand::CryptoRng;
 use zeroize::Zeroizing;
 
-use super::{Barrier, ClusterId};
+use super::{Barrier, ClusterId, KEY_BYTES};
 use crate::error::Error;
 
 type Kem = X25519HkdfSha256;
@@ -24,11 +24,33 @@ pub const RECIPIENT_BYTES: usize = 32;
 
 const DOMAIN: &[u8] = b"conclave/handover/";
 
-/// The public key of a cluster, to which data can be sealed.
+/// The public key of a cluster or of a set of key shares, to which data can be sealed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Recipient(<Kem as hpke::Kem>::PublicKey);
 
 impl Recipient {
+    /// The public key of the key pair that follows from a secret.
+    pub fn from_seed(seed: &[u8; KEY_BYTES]) -> Self {
+        Self(Kem::derive_keypair(seed).1)
+    }
+
+    /// Opens what was sealed to [`Recipient::from_seed`]. `None`: damaged, or for another key or context.
+    pub fn open(seed: &[u8; KEY_BYTES], context: &[u8], sealed: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
+        let (encapsulated, text) = sealed.split_at_checked(RECIPIENT_BYTES)?;
+        let encapsulated = <Kem as hpke::Kem>::EncappedKey::from_bytes(encapsulated).ok()?;
+        let (private, _) = Kem::derive_keypair(seed);
+        hpke::single_shot_open::<AesGcm256, HkdfSha256, Kem>(
+            &OpModeR::Base,
+            &private,
+            &encapsulated,
+            DOMAIN,
+            text,
+            context,
+        )
+        .map(Zeroizing::new)
+        .ok()
+    }
+
     /// # Errors
     /// [`Error::Invalid`]: it is not a public key.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Error> {
@@ -40,13 +62,13 @@ impl Recipient {
         self.0.to_bytes().into()
     }
 
-    /// Seals what only the recipient can open, bound to the cluster that hands it over.
+    /// Seals what only the recipient can open, bound to `context`.
     ///
     /// # Errors
     /// [`Error::Invalid`]: nothing can be sealed to this key.
     pub fn seal(
         &self,
-        from: &ClusterId,
+        context: &[u8],
         payload: &[u8],
         mut rng: &mut dyn CryptoRng,
     ) -> Result<Vec<u8>, Error> {
@@ -55,7 +77,7 @@ impl Recipient {
             &self.0,
             DOMAIN,
             payload,
-            from,
+            context,
             &mut rng,
         );
         let (encapsulated, text) =
@@ -65,10 +87,9 @@ impl Recipient {
 }
 
 impl Barrier {
-    /// The public key by which others seal data for the holders of this keyring. It stays the same
-    /// over rotations.
+    /// The public key by which others seal data for the holders of this keyring. It changes only with the root key.
     pub fn recipient(&self) -> Recipient {
-        Recipient(Kem::derive_keypair(&*self.keyring().sub_key("handover")).1)
+        Recipient::from_seed(&self.keyring().renewed_sub_key("handover"))
     }
 
     /// Opens what the cluster `from` has sealed to [`Barrier::recipient`].
@@ -76,22 +97,9 @@ impl Barrier {
     /// # Errors
     /// [`Error::Corrupt`]: damaged, of another cluster, or for another keyring.
     pub fn open_handed_over(&self, from: &ClusterId, sealed: &[u8]) -> Result<Zeroizing<Vec<u8>>, Error> {
-        let corrupt =
-            || Error::Corrupt("the data of the former cluster does not open with this keyring".to_owned());
-        let (encapsulated, text) = sealed.split_at_checked(RECIPIENT_BYTES).ok_or_else(corrupt)?;
-        let encapsulated =
-            <Kem as hpke::Kem>::EncappedKey::from_bytes(encapsulated).map_err(|_| corrupt())?;
-        let (private, _) = Kem::derive_keypair(&*self.keyring().sub_key("handover"));
-        hpke::single_shot_open::<AesGcm256, HkdfSha256, Kem>(
-            &OpModeR::Base,
-            &private,
-            &encapsulated,
-            DOMAIN,
-            text,
-            from,
-        )
-        .map(Zeroizing::new)
-        .map_err(|_| corrupt())
+        Recipient::open(&self.keyring().renewed_sub_key("handover"), from, sealed).ok_or_else(|| {
+            Error::Corrupt("the data of the former cluster does not open with this keyring".to_owned())
+        })
     }
 }
 

@@ -4,9 +4,14 @@
 //! does not fix the key that a text opens under: a record names its term, the term fixes the key,
 //! and no key is ever tried. Old terms stay, so that old records stay readable. Nothing of a
 //! keyring is ever printed.
+//!
+//! A new root key comes with a new term, and the sub-keys that need not last for ever are derived
+//! from that term from then on: the base key is known to anybody who has opened an earlier keyring.
 
+use std::cmp::Ordering;
 use std::fmt;
 
+use conclave_faults::{Bug, planted};
 use conclave_proto::secret::Secret;
 use rand::CryptoRng;
 use subtle::ConstantTimeEq;
@@ -24,6 +29,9 @@ pub const TERMS_MAX: usize = 65_536;
 const WRAPPED_FORMAT: u8 = 1;
 /// First byte of the plaintext inside.
 const PLAIN_FORMAT: u8 = 1;
+/// The same, with the retired root keys after the terms.
+const PLAIN_FORMAT_RETIRED: u8 = 2;
+const RETIRED_BYTES: usize = KEY_BYTES + 4 + 1;
 const WRAPPED_HEADER_BYTES: usize = 1 + NONCE_BYTES;
 const PLAIN_HEADER_BYTES: usize = 1 + KEY_BYTES + 4;
 const TERM_BYTES: usize = 4 + 8 + KEY_BYTES + COMMITMENT_BYTES;
@@ -70,6 +78,18 @@ pub struct Keyring {
     base: Secret<[u8; KEY_BYTES]>,
     /// By rising id, without a gap, from 1 on; never empty. The last is the active one.
     terms: Vec<Term>,
+    /// Oldest first.
+    retired: Vec<Retired>,
+}
+
+/// A root key that was replaced. It is kept only to recognise the backups of its time.
+#[derive(Clone)]
+struct Retired {
+    root_key: RootKey,
+    /// The first term that it has never wrapped.
+    next_term: u32,
+    /// Batch tokens and other carried data stayed valid.
+    kept_carried: bool,
 }
 
 #[derive(Clone)]
@@ -84,7 +104,7 @@ impl Keyring {
     /// A new keyring with one term. `now_ms`: the cluster's time, Unix milliseconds.
     pub fn generate(rng: &mut dyn CryptoRng, now_ms: u64) -> Self {
         let base = random_key(rng);
-        Self { base, terms: vec![Term::generate(1, rng, now_ms)] }
+        Self { base, terms: vec![Term::generate(1, rng, now_ms)], retired: Vec::new() }
     }
 
     /// This keyring with one more term, which seals from now on.
@@ -99,7 +119,45 @@ impl Keyring {
         let mut terms = Vec::with_capacity(self.terms.len() + 1);
         terms.extend(self.terms.iter().cloned());
         terms.push(Term::generate(self.active_term() + 1, rng, now_ms));
-        Ok(Self { base: self.base.clone(), terms })
+        Ok(Self { base: self.base.clone(), terms, retired: self.retired.clone() })
+    }
+
+    /// The keyring for the successor of `root_key`, which must never wrap it. Unless `keep_carried`, carried data that was
+    /// sealed until now no longer opens: it cannot be told from a forgery.
+    ///
+    /// # Errors
+    /// As [`Keyring::rotate`].
+    pub fn retire(
+        &self,
+        root_key: &RootKey,
+        keep_carried: bool,
+        rng: &mut dyn CryptoRng,
+        now_ms: u64,
+    ) -> Result<Self, Error> {
+        let next = if planted::is(Bug::DataKeyKept) { self.clone() } else { self.rotate(rng, now_ms)? };
+        let last =
+            Retired { root_key: root_key.clone(), next_term: next.active_term(), kept_carried: keep_carried };
+        Ok(Self { retired: self.retired.iter().cloned().chain([last]).collect(), ..next })
+    }
+
+    /// The keyring that a backup was made with, if that is this one or an earlier version of it. `root_key` is the present one.
+    /// `wrapped` is `None` for the oldest backups, which contain no keyring and predate every new root key.
+    pub fn earlier_version(
+        &self,
+        root_key: &RootKey,
+        cluster_id: &ClusterId,
+        wrapped: Option<&[u8]>,
+    ) -> Option<Self> {
+        let Some(wrapped) = wrapped else { return Some(Self { retired: Vec::new(), ..self.clone() }) };
+        let retired = self.retired.iter().rev().map(|retired| &retired.root_key);
+        let found =
+            [root_key].into_iter().chain(retired).find_map(|key| Self::unwrap(key, cluster_id, wrapped).ok());
+        found.filter(|found| self.has_all_of(found))
+    }
+
+    /// The first term of the present root key; `None`: that was never replaced.
+    pub fn root_key_term(&self) -> Option<u32> {
+        self.retired.last().map(|retired| retired.next_term)
     }
 
     /// Whether it opens all that `other` does: `other` is this keyring, or an earlier version of it.
@@ -131,11 +189,26 @@ impl Keyring {
         derive_key(self.base.expose(), label, b"")
     }
 
+    /// A sub-key that changes with the root key.
+    pub(super) fn renewed_sub_key(&self, label: &str) -> Zeroizing<[u8; KEY_BYTES]> {
+        self.sub_key_after(self.retired.last(), label)
+    }
+
+    pub(super) fn carried_key(&self) -> Zeroizing<[u8; KEY_BYTES]> {
+        self.sub_key_after(self.retired.iter().rfind(|retired| !retired.kept_carried), "carried")
+    }
+
+    fn sub_key_after(&self, retired: Option<&Retired>, label: &str) -> Zeroizing<[u8; KEY_BYTES]> {
+        let key = retired.map_or(&self.base, |retired| &self.terms[retired.next_term as usize - 1].key);
+        derive_key(key.expose(), label, b"")
+    }
+
     /// The keyring as it is stored: `[format][nonce][ciphertext and tag]`, bound to the cluster.
     pub fn wrap(&self, root_key: &RootKey, cluster_id: &ClusterId, rng: &mut dyn CryptoRng) -> Vec<u8> {
         let mut nonce = [0; NONCE_BYTES];
         rng.fill_bytes(&mut nonce);
-        let plain_bytes = PLAIN_HEADER_BYTES + self.terms.len() * TERM_BYTES;
+        let plain_bytes =
+            PLAIN_HEADER_BYTES + self.terms.len() * TERM_BYTES + self.retired.len() * RETIRED_BYTES;
         let mut wrapped = Vec::with_capacity(WRAPPED_HEADER_BYTES + plain_bytes + TAG_BYTES);
         wrapped.push(WRAPPED_FORMAT);
         wrapped.extend(nonce);
@@ -169,7 +242,7 @@ impl Keyring {
 
     fn encode_onto(&self, buffer: &mut Vec<u8>) {
         let terms = u32::try_from(self.terms.len()).expect("TERMS_MAX fits into 32 bits");
-        buffer.push(PLAIN_FORMAT);
+        buffer.push(if self.retired.is_empty() { PLAIN_FORMAT } else { PLAIN_FORMAT_RETIRED });
         buffer.extend_from_slice(self.base.expose());
         buffer.extend_from_slice(&terms.to_be_bytes());
         for term in &self.terms {
@@ -178,17 +251,23 @@ impl Keyring {
             buffer.extend_from_slice(term.key.expose());
             buffer.extend_from_slice(&term.commitment);
         }
+        for retired in &self.retired {
+            buffer.extend_from_slice(retired.root_key.expose());
+            buffer.extend_from_slice(&retired.next_term.to_be_bytes());
+            buffer.push(retired.kept_carried.into());
+        }
     }
 
     fn decode(plain: &[u8]) -> Result<Self, Error> {
         let mut reader = Reader(plain);
-        if reader.array::<1>()? != [PLAIN_FORMAT] {
+        let [format @ (PLAIN_FORMAT | PLAIN_FORMAT_RETIRED)] = reader.array::<1>()? else {
             return Err(corrupt("its inner format is unknown"));
-        }
+        };
         let base = Secret::new(reader.array()?);
         let count =
             usize::try_from(u32::from_be_bytes(reader.array()?)).map_err(|_| corrupt("it is too large"))?;
-        if count == 0 || count > TERMS_MAX || reader.0.len() != count * TERM_BYTES {
+        let expected = if format == PLAIN_FORMAT { Ordering::Equal } else { Ordering::Greater };
+        if count == 0 || count > TERMS_MAX || reader.0.len().cmp(&(count * TERM_BYTES)) != expected {
             return Err(corrupt("its number of terms does not fit its length"));
         }
         let mut terms = Vec::with_capacity(count);
@@ -207,7 +286,16 @@ impl Keyring {
             }
             terms.push(term);
         }
-        Ok(Self { base, terms })
+        let mut retired = Vec::with_capacity(reader.0.len() / RETIRED_BYTES);
+        while !reader.0.is_empty() {
+            let root_key = RootKey(Secret::new(reader.array()?));
+            let next_term = u32::from_be_bytes(reader.array()?);
+            if !(1..=count).contains(&(next_term as usize)) {
+                return Err(corrupt("a retired root key names no term"));
+            }
+            retired.push(Retired { root_key, next_term, kept_carried: reader.array::<1>()? != [0] });
+        }
+        Ok(Self { base, terms, retired })
     }
 }
 

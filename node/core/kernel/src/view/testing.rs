@@ -14,6 +14,8 @@ use super::{Cursor, Record, View, ViewError};
 pub struct MemoryView {
     records: BTreeMap<Vec<u8>, Record>,
     revision: u64,
+    /// The storage format of a member that has not been upgraded yet.
+    pub older_format: Option<u32>,
 }
 
 impl MemoryView {
@@ -100,6 +102,10 @@ impl MemoryView {
 }
 
 impl View for MemoryView {
+    fn format(&self) -> u32 {
+        self.older_format.unwrap_or(crate::format::HISTORY)
+    }
+
     fn get(&self, key: &[u8]) -> Result<Option<Record>, ViewError> {
         Ok(self.records.get(key).cloned())
     }

@@ -180,6 +180,31 @@ fn load<T: Running>(ctx: &Context<'_>, seal: &Seal) -> Result<Option<Stored<T>>,
     Ok(found.filter(|found| found.value.shown().is_of(&seal.config)))
 }
 
+/// Requires in `txn` that no such ceremony is under way.
+fn require_none<T: Running>(
+    ctx: &Context<'_>,
+    seal: &Seal,
+    txn: &mut Txn,
+    refusal: &str,
+) -> Result<(), Error> {
+    if load::<T>(ctx, seal)?.is_some() {
+        return Err(Error::invalid(refusal));
+    }
+    let key = plain_key(T::KIND);
+    let revision = ctx.view.stamp(&key)?.map_or(0, |stamp| stamp.revision);
+    txn.require(key, revision);
+    Ok(())
+}
+
+/// Requires in `txn` that no ceremony will change the seal: it may have wrapped the present root key for that.
+pub(super) fn require_no_change(ctx: &Context<'_>, txn: &mut Txn) -> Result<(), Error> {
+    let seal = Seal::load(ctx)?;
+    let refusal = "the key shares are being replaced: finish or cancel the rekey first";
+    require_none::<rekey::Rekey>(ctx, &seal, txn, refusal)?;
+    let refusal = "a change of the seals waits for key shares: approve or cancel it first";
+    require_none::<seal_change::Change>(ctx, &seal, txn, refusal)
+}
+
 /// Writes a ceremony as it stands now.
 fn plan_keep<T: Running>(ctx: &mut Context<'_>, seal: &Seal, now: &T, ends_ms: u64) -> Result<Txn, Error> {
     let key = plain_key(T::KIND);

@@ -1,4 +1,4 @@
-//! New key shares for the same root key: `sys/rekey`, and `sys/rotate/root` as OpenBao names it.
+//! New key shares for the same root key: `sys/rekey`, and `sys/rotate/root/init` as OpenBao names it.
 //!
 //! If verification was requested, the new shares are not valid until a quorum of them was
 //! submitted; until then the old ones are. The seal's configuration is replaced by one write, so
@@ -7,7 +7,7 @@
 //! A cluster without shares has no quorum to ask: a token with `sudo` gets its first recovery keys at once.
 
 use conclave_kernel::crypto::{Kind, plain_key};
-use conclave_kernel::{Context, Error, Operation, Plan, Reply, Stored, fields};
+use conclave_kernel::{Context, Error, Operation, Plan, Reply, Stored, fields, format};
 use conclave_keys::pgp::{self, Recipient};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
@@ -36,7 +36,7 @@ const UPDATE_FIELDS: [&str; 2] = ["key", "nonce"];
 
 /// Shares that are being replaced.
 #[derive(Clone, Serialize, Deserialize)]
-struct Rekey {
+pub(super) struct Rekey {
     nonce: String,
     shares: u8,
     threshold: u8,
@@ -82,22 +82,6 @@ impl Running for Rekey {
     fn begun_by(&self) -> Option<&str> {
         self.begun_by.as_deref()
     }
-}
-
-/// Requires in `txn` that no shares are being replaced.
-///
-/// # Errors
-/// [`Error::Invalid`]: they are.
-pub(super) fn require_none(ctx: &Context<'_>, seal: &Seal, txn: &mut Txn) -> Result<(), Error> {
-    if load::<Rekey>(ctx, seal)?.is_some() {
-        return Err(Error::invalid(
-            "the key shares are being replaced: finish or cancel the rekey, and submit this share again",
-        ));
-    }
-    let key = plain_key(Kind::Rekey);
-    let revision = ctx.view.stamp(&key)?.map_or(0, |stamp| stamp.revision);
-    txn.require(key, revision);
-    Ok(())
 }
 
 /// The backup of new shares that wait for their verification.
@@ -238,8 +222,12 @@ fn make_shares(
     ends_ms: u64,
 ) -> Result<Plan, Error> {
     ctx.view.spend(rekey.holders.len() * pgp::STEPS)?;
-    let (config, shares) =
+    let (mut config, shares) =
         replace_shares(&seal.config, ceremony.root_key, rekey.shares, rekey.threshold, ctx.now_ms, ctx.rng)?;
+    if ctx.view.format() < format::HISTORY {
+        // Until then, an answer that is stored for a repeat has the new shares under the present root key.
+        config.forget_public_key();
+    }
     let handout = Handout::new(&shares, &rekey.holders, ctx.rng)?;
     let backup = rekey.backup.then(|| Backup::new(&rekey.nonce, &rekey.holders, &handout));
     let txn = if rekey.verify {

@@ -18,14 +18,14 @@ use super::super::slot::STATIC;
 use super::quorum::SubmittedShares;
 use super::{
     CEREMONY_MS, Ceremony, Running, Seal, Step, begun_by, cancel, key_in, load, new_nonce, nonce_in,
-    plan_end, plan_keep, rekey,
+    plan_end, plan_keep, rekey, require_none,
 };
 
 const REPEATED: &str = "given key has already been provided for this change of the seal";
 
 /// A change in progress.
 #[derive(Clone, Serialize, Deserialize)]
-struct Change {
+pub(super) struct Change {
     nonce: String,
     action: Action,
     /// The hash of the token that began it.
@@ -184,7 +184,9 @@ fn update(
     }
     let mut txn = plan_end::<Change>(ctx, seal)?;
     // An earlier release would verify new shares by storing their seal configuration whole, without this change.
-    rekey::require_none(ctx, seal, &mut txn)?;
+    let refusal =
+        "the key shares are being replaced: finish or cancel the rekey, and submit this share again";
+    require_none::<rekey::Rekey>(ctx, seal, &mut txn, refusal)?;
     // Only this slot: another may have been wrapped again since the change began.
     let mut config = seal.config.clone();
     match SealConfig::from_bytes(change.config.as_bytes())?.slot(change.name()) {

@@ -49,7 +49,7 @@ pub(super) const ROUTES: &[Route] = &[
         .when_sealed(|service, call| Box::pin(seal_admission::admit(service, call)))
         .unchecked_fields(&[SIGNED]),
     route(Sys, &[Read], "sys/cluster/barred", "List the names under which no node is admitted.")
-        .at_leader(|node, cluster, call, name| Box::pin(seal_admission::bars(node, cluster, call, name)))
+        .at_leader(|_, cluster, call, name| Box::pin(seal_admission::bars(cluster, call, name)))
         .sudo(),
     route(
         Sys,
@@ -57,7 +57,7 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/cluster/barred/{name}",
         "Bar a node's name from admission, or lift that.",
     )
-    .at_leader(|node, cluster, call, name| Box::pin(seal_admission::bars(node, cluster, call, name)))
+    .at_leader(|_, cluster, call, name| Box::pin(seal_admission::bars(cluster, call, name)))
     .no_fields()
     .sudo(),
     route(Sys, &[Write], "sys/cluster/join-token", "Create a join token.")

@@ -14,7 +14,7 @@ use super::super::row::{Route, Special, route};
 use crate::envelope::Shape;
 use crate::failure::Failure;
 use crate::service::plan::Permitted;
-use crate::service::sys::{keys, root_recovery, seals};
+use crate::service::sys::{keys, root_key, root_recovery, seals};
 
 pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[Read], "sys/key-status", "Read the active encryption key's term.")
@@ -36,6 +36,10 @@ pub(super) const ROUTES: &[Route] = &[
         .no_fields()
         .sudo(),
     route(Sys, &[Write], "sys/rotate", "Rotate the encryption key.").decide(Any, rotate).no_fields().sudo(),
+    route(Sys, &[Write], "sys/rotate/root", "Replace the root key and the encryption key.")
+        .local(|service, cluster, call, _| Box::pin(root_key::rotate(service, cluster, call)))
+        .fields(&[ROOT_KEY])
+        .sudo(),
     route(
         Sys,
         &[Write],
@@ -156,6 +160,10 @@ const ROTATION: &[Field] = &[
     duration("interval", "Rotate a key of this age, at least 24h. Default: age does not count."),
     integer("max_operations", "Rotate after this many encryptions, at least a million."),
 ];
+const ROOT_KEY: &[Field] = &[boolean(
+    "keep_batch_tokens",
+    "Batch tokens and STS sessions stay valid. Not after a leak: the old root key can forge them.",
+)];
 const PROOF: &[Field] = &[
     text("nonce", "A nonce, as `conclave operator recover-root` sends it.").required(),
     text("mac", "The MAC that proves the caller's access.").required(),

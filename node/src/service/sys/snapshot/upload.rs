@@ -5,7 +5,6 @@ use std::io::{BufReader, Seek as _};
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_kernel::crypto::Keyring;
 use http_body_util::BodyExt as _;
 use tokio::io::{AsyncSeekExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
@@ -67,9 +66,5 @@ pub(super) fn newest_keys(cluster: &Cluster) -> Result<Arc<Unsealed>, Failure> {
 /// Whether this cluster's keys made the backup and open all of it: after a backup of another cluster was restored here, that
 /// one may have gone on and made keys that this one has never had.
 pub(super) fn is_own(contents: &Contents, unsealed: &Unsealed) -> bool {
-    let has_all_terms = |wrapped: &Vec<u8>| {
-        Keyring::unwrap(&unsealed.root_key, unsealed.barrier.cluster_id(), wrapped)
-            .is_ok_and(|theirs| unsealed.barrier.keyring().has_all_of(&theirs))
-    };
-    contents.is_by(&unsealed.barrier) && contents.keyring.as_ref().is_none_or(has_all_terms)
+    unsealed.backup_barrier(contents.keyring.as_deref()).is_some_and(|barrier| contents.is_by(&barrier))
 }

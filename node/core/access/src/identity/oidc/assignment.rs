@@ -11,8 +11,8 @@ use crate::identity::ResolvedEntity;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Assignment {
-    entity_ids: Vec<String>,
-    group_ids: Vec<String>,
+    pub entity_ids: Vec<String>,
+    pub group_ids: Vec<String>,
 }
 
 impl Assignment {

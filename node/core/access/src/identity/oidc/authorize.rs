@@ -42,6 +42,12 @@ pub struct Grant {
     pub expires_at_ms: u64,
 }
 
+impl Grant {
+    pub fn issued_ms(&self) -> u64 {
+        self.expires_at_ms.saturating_sub(CODE_LIFE_MS)
+    }
+}
+
 /// The PKCE code challenge.
 #[derive(Serialize, Deserialize)]
 pub struct Challenge {

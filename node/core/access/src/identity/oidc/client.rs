@@ -34,7 +34,7 @@ pub struct Client {
     /// A public client: it cannot keep a secret, and must use PKCE.
     pub is_public: bool,
     pub client_id: String,
-    secret: Zeroizing<String>,
+    pub secret: Zeroizing<String>,
     /// The authorization code flow is enabled.
     pub authorization_code: bool,
     /// The client credentials flow is enabled.
@@ -42,6 +42,16 @@ pub struct Client {
 }
 
 impl Client {
+    pub fn generate_secret(&mut self, ctx: &mut Context<'_>) {
+        let random = Zeroizing::new(base62::random(SECRET_CHARACTERS, ctx.rng));
+        self.secret = Zeroizing::new(format!("{SECRET_PREFIX}{}", random.as_str()));
+    }
+
+    pub fn take_credentials(&mut self, other: &Self) {
+        (self.client_id, self.secret, self.is_public) =
+            (other.client_id.clone(), other.secret.clone(), other.is_public);
+    }
+
     /// Checks the client's secret. A public client has none.
     pub fn verify_secret(&self, secret: &str) -> bool {
         self.is_public || self.secret.as_bytes().ct_eq(secret.as_bytes()).into()
@@ -57,7 +67,7 @@ impl Client {
         self.redirect_uris.iter().any(|registered| on_loopback(registered).as_ref() == Some(&without_port))
     }
 
-    fn show(&self) -> Value {
+    pub fn show(&self) -> Value {
         json!({
             "redirect_uris": self.redirect_uris,
             "assignments": self.assignments,
@@ -208,8 +218,7 @@ fn store(
     }
     key.prepare(ctx)?;
     if !client.is_public && client.secret.is_empty() {
-        let random = Zeroizing::new(base62::random(SECRET_CHARACTERS, ctx.rng));
-        client.secret = Zeroizing::new(format!("{SECRET_PREFIX}{}", random.as_str()));
+        client.generate_secret(ctx);
     }
     table.clients.insert(asked.captured.to_owned(), client);
     loaded.changed(ctx, &table, Vec::new())

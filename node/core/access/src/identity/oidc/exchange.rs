@@ -158,7 +158,8 @@ fn for_code(ctx: &mut Context<'_>, asked: &OidcCall<'_>, asking: &AuthenticatedC
         }
         _ => {}
     }
-    let Some(who) = ResolvedEntity::load(ctx.view, ctx.barrier, &grant.entity_id)? else {
+    let who = ResolvedEntity::load(ctx.view, ctx.barrier, &grant.entity_id)?;
+    let Some(who) = who.filter(|who| who.entity.admits(grant.issued_ms())) else {
         return refuse(Code::InvalidRequest, "identity entity associated with the request not found");
     };
     if !is_assigned(&loaded.table, &client.assignments, &who) {
@@ -174,6 +175,7 @@ fn for_code(ctx: &mut Context<'_>, asked: &OidcCall<'_>, asking: &AuthenticatedC
         client_id: grant.client_id.clone(),
         entity_id: grant.entity_id.clone(),
         scopes: grant.scopes.clone(),
+        issued_ms: ctx.now_ms,
         expires_at_ms: ctx.now_ms.saturating_add(client.access_token_ttl_s.saturating_mul(MS_PER_S)),
     };
     let access_token = carried(ctx, Carried::AccessToken, &access_token);

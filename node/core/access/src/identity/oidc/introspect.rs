@@ -5,7 +5,7 @@ use conclave_keys::jose::Compact;
 use serde_json::{Value, json};
 
 use super::table::{Loaded, Table};
-use super::{OidcCall, settings};
+use super::{OidcCall, role, settings};
 use crate::identity::ResolvedEntity;
 
 const MS_PER_S: u64 = 1_000;
@@ -45,9 +45,11 @@ fn verdict(
     if claims.get("exp").and_then(Value::as_u64).unwrap_or_default() < ctx.agreed_ms / MS_PER_S {
         return Ok(Err("error validating claims: token is expired (exp)"));
     }
+    let issued_ms = claims.get(role::ISSUED_MS).and_then(Value::as_u64).unwrap_or_default();
     Ok(match ResolvedEntity::load(ctx.view, ctx.barrier, text("sub"))? {
         None => Err("entity was not found"),
         Some(who) if who.entity.disabled => Err("entity is disabled"),
+        Some(who) if !who.entity.admits(issued_ms) => Err("entity was deleted after the token was issued"),
         Some(_) => Ok(()),
     })
 }

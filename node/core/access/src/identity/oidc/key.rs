@@ -72,6 +72,20 @@ impl NamedKey {
         }
     }
 
+    /// Its settings, with the key pairs of `other`.
+    pub fn with_pairs_of(&self, other: &Self) -> Self {
+        Self {
+            rotation_period_s: self.rotation_period_s,
+            verification_ttl_s: self.verification_ttl_s,
+            allowed_client_ids: self.allowed_client_ids.clone(),
+            ..other.clone()
+        }
+    }
+
+    pub fn without_pairs(&self) -> Self {
+        self.with_pairs_of(&Self { algorithm: self.algorithm, ..Self::built_in() })
+    }
+
     pub fn allows(&self, client_id: &str) -> bool {
         allows(&self.allowed_client_ids, client_id)
     }
@@ -137,7 +151,7 @@ impl NamedKey {
         Ok(format!("{signed}.{}", BASE64.encode(signature)))
     }
 
-    fn show(&self) -> Value {
+    pub fn show(&self) -> Value {
         json!({
             "algorithm": self.algorithm.name(),
             "rotation_period": self.rotation_period_s,

@@ -20,8 +20,10 @@ mod client;
 mod exchange;
 mod introspect;
 mod key;
+mod merge;
 mod provider;
 mod public_key;
+mod records;
 mod refusal;
 mod role;
 mod scope;
@@ -34,6 +36,8 @@ mod user_info;
 use conclave_kernel::{Context, Error, Plan, Reply, fields};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
+
+pub use self::records::{CREDENTIAL_TYPES, RECORD_TYPES};
 
 /// The storage format of releases that know these records.
 pub const SINCE_FORMAT: u32 = 5;

@@ -13,6 +13,8 @@ use crate::identity::ResolvedEntity;
 const MS_PER_S: u64 = 1_000;
 const TTL_S_DEFAULT: u64 = 24 * 60 * 60;
 const CLIENT_ID_CHARACTERS: usize = 26;
+/// A claim for entities that a restore has brought back: `iat` is too coarse to tell their new tokens from the ended ones.
+pub const ISSUED_MS: &str = "iat_ms";
 /// There is one namespace.
 pub const NAMESPACE: &str = "root";
 
@@ -25,6 +27,12 @@ pub struct Role {
     client_id: String,
 }
 
+impl Role {
+    pub fn show(&self) -> Value {
+        json!({ "key": self.key, "template": self.template, "ttl": self.ttl_s, "client_id": self.client_id })
+    }
+}
+
 pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
     names(Loaded::load(ctx)?.table.roles.keys())
 }
@@ -32,9 +40,7 @@ pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
 pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     let role = loaded.table.roles.get(asked.captured).ok_or(Error::NotFound)?;
-    let data =
-        json!({ "key": role.key, "template": role.template, "ttl": role.ttl_s, "client_id": role.client_id });
-    Ok(Reply::json(&data).into())
+    Ok(Reply::json(&role.show()).into())
 }
 
 /// Creates a role, or updates the fields that are in the body.
@@ -111,6 +117,9 @@ pub fn token(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
         "exp": now_s + role.ttl_s,
         "iat": now_s,
     });
+    if !who.entity.admits(0) {
+        payload[ISSUED_MS] = ctx.now_ms.into();
+    }
     // The template was checked when it was stored.
     claims::merge(&mut payload, claims::filled(&role.template, &who.subject, now_s).map_err(Error::invalid)?);
     let token = key.sign(ctx, &loaded, &payload)?;

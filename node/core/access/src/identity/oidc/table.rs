@@ -1,6 +1,6 @@
 //! All keys and settings, in one record.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 use conclave_kernel::crypto::{Kind, plain_key};
@@ -35,6 +35,9 @@ pub struct Table {
     pub scopes: BTreeMap<String, Scope>,
     pub clients: BTreeMap<String, Client>,
     pub providers: BTreeMap<String, Provider>,
+    /// The IDs of clients that a restore has removed as newer than its backup. Unlike deleted ones, they may come back with their secrets.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub rolled_back_clients: BTreeSet<String>,
 }
 
 /// The current table, with keys that are ready for use: cached for each revision of its record.
@@ -60,6 +63,7 @@ impl Table {
             scopes: BTreeMap::new(),
             clients: BTreeMap::new(),
             providers: BTreeMap::from([(DEFAULT.to_owned(), Provider::built_in())]),
+            rolled_back_clients: BTreeSet::new(),
         }
     }
 

@@ -21,6 +21,8 @@ pub struct AccessToken {
     pub client_id: String,
     pub entity_id: String,
     pub scopes: Vec<String>,
+    #[serde(default)]
+    pub issued_ms: u64,
     pub expires_at_ms: u64,
 }
 
@@ -48,7 +50,8 @@ pub fn user_info(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Er
     let Some(client) = table.client(&token.client_id) else {
         return refuse(Code::AccessDenied, "client not found");
     };
-    let Some(who) = ResolvedEntity::load(ctx.view, ctx.barrier, &token.entity_id)? else {
+    let who = ResolvedEntity::load(ctx.view, ctx.barrier, &token.entity_id)?;
+    let Some(who) = who.filter(|who| who.entity.admits(token.issued_ms)) else {
         return refuse(Code::AccessDenied, "identity entity associated with the request not found");
     };
     if !is_assigned(table, &client.assignments, &who) {

@@ -3,6 +3,7 @@
 //! `static-creds/NAME` returns the current password; `rotation.rs` replaces it.
 
 pub mod event;
+pub mod object;
 pub mod rotation;
 #[cfg(test)]
 pub mod tests;
@@ -12,7 +13,6 @@ use conclave_credentials::schedule::Schedule;
 use conclave_credentials::{followers, named};
 use conclave_kernel::backend::StaticCredentials;
 use conclave_kernel::failing::{self, Work};
-use conclave_kernel::restore::PreRestoreState;
 use conclave_kernel::time::agreed_time_text;
 use conclave_kernel::{
     Context, Error, Mount, Plan, PlanOutcome, Query, Reply, Request, Stored, due, fields, stored,
@@ -23,7 +23,7 @@ use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
 use self::verification::Verification;
-use crate::connection::{self, Account};
+use crate::connection::{self, Account, Connection};
 use crate::credential::Credential;
 use crate::statement::statements;
 use crate::{record_key, role};
@@ -101,6 +101,13 @@ impl StaticRole {
         if self.is_paused { Ok(last_ms + PAUSE_MS) } else { self.schedule.next_ms(ctx, last_ms) }
     }
 
+    /// Plans the next rotation by the present schedule.
+    fn plan_rotation(&mut self, ctx: &Context<'_>) -> Result<(), Error> {
+        let last_ms = self.rotated_ms.last().copied().unwrap_or(ctx.now_ms);
+        self.rotation.planned_ms = self.next_ms(ctx, last_ms)?.max(ctx.now_ms);
+        Ok(())
+    }
+
     /// Whether the user still has the password from before the role.
     fn lacks_first_rotation(&self) -> bool {
         self.skips_import_rotation && self.rotated_ms.len() <= 1 && !self.rotation.is_under_way()
@@ -111,6 +118,30 @@ impl StaticRole {
         self.rotated_ms.push(now_ms);
         let surplus = self.rotated_ms.len().saturating_sub(HISTORY);
         self.rotated_ms.drain(..surplus);
+    }
+
+    /// What requests have set, as a read shows it.
+    fn settings(&self) -> Map<String, Value> {
+        let mut data = Map::new();
+        data.insert("db_name".to_owned(), json!(self.db_name));
+        data.insert("username".to_owned(), json!(self.username));
+        data.insert("rotation_statements".to_owned(), json!(self.rotation_statements));
+        self.schedule.describe(&mut data);
+        self.credential.describe(&mut data);
+        self.verification.describe(&mut data);
+        if !self.alternate_username.is_empty() {
+            data.insert("alternate_username".to_owned(), json!(self.alternate_username));
+            data.insert("grace_period".to_owned(), json!(self.grace_period_s));
+        }
+        let flags = [
+            ("paused", self.is_paused),
+            ("skip_import_rotation", self.skips_import_rotation),
+            ("confirmed_by_consumers", self.confirmed_by_consumers),
+        ];
+        data.extend(
+            flags.into_iter().filter(|(_, is_on)| *is_on).map(|(name, _)| (name.to_owned(), json!(true))),
+        );
+        data
     }
 
     fn describe_schedule(&self, ctx: &Context<'_>, data: &mut Map<String, Value>) {
@@ -138,32 +169,18 @@ pub fn list(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Result<Plan, Err
 
 pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
     let role = load(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?.value;
-    let mut data = Map::new();
-    for (field, value) in [
-        ("db_name", json!(role.db_name)),
-        ("username", json!(role.username)),
-        ("rotation_statements", json!(role.rotation_statements)),
-        ("next_rotation", json!(agreed_time_text(ctx, role.rotation.planned_ms))),
-        ("rotations", role.rotated_ms.iter().map(|at_ms| agreed_time_text(ctx, *at_ms)).collect()),
-    ] {
-        data.insert(field.to_owned(), value);
-    }
+    let mut data = role.settings();
+    data.insert("next_rotation".to_owned(), json!(agreed_time_text(ctx, role.rotation.planned_ms)));
+    data.insert(
+        "rotations".to_owned(),
+        role.rotated_ms.iter().map(|at_ms| agreed_time_text(ctx, *at_ms)).collect(),
+    );
     role.describe_schedule(ctx, &mut data);
-    role.credential.describe(&mut data);
-    role.verification.describe(&mut data);
-    if !role.alternate_username.is_empty() {
-        data.insert("alternate_username".to_owned(), json!(role.alternate_username));
-        data.insert("grace_period".to_owned(), json!(role.grace_period_s));
-    }
-    if role.is_paused {
-        data.insert("paused".to_owned(), json!(true));
-    }
-    if role.skips_import_rotation {
-        data.insert("skip_import_rotation".to_owned(), json!(true));
-    }
     if role.confirmed_by_consumers {
-        data.insert("confirmed_by_consumers".to_owned(), json!(true));
         data.insert("consumers".to_owned(), role.rotation.consumers.to_json());
+    }
+    if let Some(failure) = &role.verification.failure {
+        data.insert("password_failure".to_owned(), json!(failure.message));
     }
     if let Some(failure) = &role.rotation.failure {
         data.insert("failure".to_owned(), json!(failure.message));
@@ -198,27 +215,13 @@ pub fn write(
         return rotation::finish(ctx, mount, name, changed);
     }
     named::check_name(name)?;
-    if role::load(ctx, mount.uuid(), name)?.is_some() {
-        return Err(Error::invalid(role::NAME_IS_TAKEN));
-    }
+    let mut txn = role::require_free(ctx, mount, role::AREA, name)?;
     let before = load(ctx, mount.uuid(), name)?;
     let revision = before.as_ref().map_or(0, |before| before.revision);
     let mut role = before.map(|before| before.value).unwrap_or_default();
     configure(&mut role, request.body)?;
-    let last_ms = role.rotated_ms.last().copied().unwrap_or(ctx.now_ms);
-    role.rotation.planned_ms = role.next_ms(ctx, last_ms)?.max(ctx.now_ms);
-    let connection = connection::for_role(ctx, mount, &role.db_name, name)?;
-    role.credential.check_supported_by(&connection)?;
-    let own = connection.username();
-    if [&role.username, &role.alternate_username].into_iter().any(|user| !user.is_empty() && *user == own) {
-        return Err(Error::invalid(format!(
-            "the cluster itself logs in as {own:?}: replace that password with rotate-root/{}",
-            role.db_name
-        )));
-    }
-    let mut txn = mount.guarded_txn(ctx);
-    // A role of this name may be created between the check above and the commit.
-    txn.require(record_key(ctx.barrier, mount.uuid(), role::AREA, name), 0);
+    role.plan_rotation(ctx)?;
+    let connection = checked_connection(ctx, mount, name, &role)?;
     if !verification::is_on(&role) {
         role.verification.clear_failure(ctx.barrier, &mut txn, mount.uuid(), name);
     }
@@ -251,6 +254,25 @@ pub fn write(
     let due_ms = rotation::next_due_ms(&role);
     put(ctx, &mut txn, mount.uuid(), name, Stored { revision, expires_at_ms: 0, value: role }, due_ms)?;
     Ok(Plan { txn, reply }.into())
+}
+
+/// The role's database, if it may have this role.
+fn checked_connection(
+    ctx: &Context<'_>,
+    mount: &Mount,
+    name: &str,
+    role: &StaticRole,
+) -> Result<Connection, Error> {
+    let connection = connection::for_role(ctx, mount, &role.db_name, name)?;
+    role.credential.check_supported_by(&connection)?;
+    let own = connection.username();
+    if [&role.username, &role.alternate_username].into_iter().any(|user| !user.is_empty() && *user == own) {
+        return Err(Error::invalid(format!(
+            "the cluster itself logs in as {own:?}: replace that password with rotate-root/{}",
+            role.db_name
+        )));
+    }
+    Ok(connection)
 }
 
 /// Takes the settings from a request; what it leaves out stays.
@@ -334,49 +356,8 @@ pub fn delete(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Erro
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-/// Takes over the password that was set since the backup.
-pub fn carry_over(
-    ctx: &mut Context<'_>,
-    txn: &mut Txn,
-    earlier: PreRestoreState<'_>,
-    mount_uuid: &str,
-    name: &str,
-) -> Result<(), Error> {
-    // The password of the backup is overdue to be tried, and may have been by now.
-    let changed_at = |found: &Stored<StaticRole>| match found.value.verification.revision_before {
-        0 => found.revision,
-        revision => revision,
-    };
-    let found = load(ctx, mount_uuid, name)?.filter(|found| changed_at(found) < earlier.restored_at);
-    let Some(mut found) = found else { return Ok(()) };
-    let before = earlier.load::<StaticRole>(ctx.barrier, &key(ctx, mount_uuid, name))?;
-    let role = &mut found.value;
-    let same = |before: &StaticRole| {
-        (&before.db_name, &before.username, &before.alternate_username)
-            == (&role.db_name, &role.username, &role.alternate_username)
-    };
-    let Some(before) = before.filter(same) else { return Ok(()) };
-    (role.current, role.rotation, role.rotated_ms) = (before.current, before.rotation, before.rotated_ms);
-    role.verification.clear_failure(ctx.barrier, txn, mount_uuid, name);
-    followers::wake(ctx, txn, mount_uuid, name)?;
-    put(ctx, txn, mount_uuid, name, found, before.due_ms)
-}
-
 /// Writes a role that is next looked at when it is due.
 pub fn put(
-    ctx: &mut Context<'_>,
-    txn: &mut Txn,
-    mount_uuid: &str,
-    name: &str,
-    mut found: Stored<StaticRole>,
-    due_ms: u64,
-) -> Result<(), Error> {
-    found.value.verification.revision_before = 0;
-    store(ctx, txn, mount_uuid, name, found, due_ms)
-}
-
-/// As [`put`], but keeps `revision_before`: for writes that only record a verification.
-pub fn store(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
     mount_uuid: &str,

@@ -10,7 +10,7 @@
 //! earlier attempt can still take effect.
 
 use conclave_credentials::consumers::{Consumers, Report};
-use conclave_credentials::{followers, password};
+use conclave_credentials::{followers, password, records};
 use conclave_kernel::backend::NextRotation;
 use conclave_kernel::due::{Entry, Item, Step};
 use conclave_kernel::external_change::{CHANGE_MS_MAX, ChangeResult, ExternalChange};
@@ -257,6 +257,7 @@ pub fn finish(
         found.ok_or_else(|| Error::invalid(format!("the static role {name} was deleted meanwhile")))?;
     let is_new = found.value.current.is_none();
     let (step, result) = advance(ctx, mount.uuid(), name, found, changed)?;
+    let reply = Reply { warnings: records::hold_warnings(ctx, mount)?, ..Reply::no_content() };
     Ok(match (step, result) {
         (Step::Blocked(intent, effect), _) => PlanOutcome::Blocked(intent, effect),
         (Step::Commit(_), Err(message)) if is_new => {
@@ -270,8 +271,8 @@ pub fn finish(
             );
             PlanOutcome::Denied(txn, Error::Upstream(message))
         }
-        (Step::Commit(txn), Ok(())) => Plan { txn, reply: Reply::no_content() }.into(),
-        (Step::Settled, _) => Plan { txn: Txn::default(), reply: Reply::no_content() }.into(),
+        (Step::Commit(txn), Ok(())) => Plan { txn, reply }.into(),
+        (Step::Settled, _) => Plan { txn: Txn::default(), reply }.into(),
     })
 }
 

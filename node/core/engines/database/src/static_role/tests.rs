@@ -3,8 +3,8 @@ use std::collections::BTreeMap;
 use conclave_core::testing::engines::{Answer, Harness, settle_with};
 use conclave_kernel::external_change::{CHANGE_MS_MAX, ChangeResult, ExternalChange};
 use conclave_kernel::failing::{Overview, Work};
+use conclave_kernel::hold::Hold;
 use conclave_kernel::plan::Requester;
-use conclave_kernel::restore::PreRestoreState;
 use conclave_kernel::{View as _, due};
 use conclave_proto::log::Txn;
 use serde_json::{Value, json};
@@ -105,7 +105,7 @@ fn a_restore_keeps_the_password_that_holds() {
     let mut restored = before.fork();
     assert_eq!(send(&mut before, &mut fake, "POST db/rotate-role/app-s {}").status, 204);
     assert_ne!(told(&mut restored), told(&mut before));
-    restored.carry_over(&before);
+    restored.merge(&before);
     assert_eq!(told(&mut restored), told(&mut before));
     restored.now_ms += 3_600_000;
     settle(&mut restored, &mut fake);
@@ -352,19 +352,28 @@ fn a_password_that_somebody_else_has_changed_is_listed_until_it_is_replaced() {
 }
 
 #[test]
-fn a_restore_keeps_the_password_that_holds_although_that_of_the_backup_was_tried() {
-    let (mut before, mut fake) = with_role(r#""rotation_period": "1h""#);
-    let mut restored = before.fork();
-    assert_eq!(send(&mut before, &mut fake, "POST db/rotate-role/app-s {}").status, 204);
-    let key = super::key(&before.context(), &mount_uuid(&mut restored), "app-s");
-    let restored_at = before.view.stamp(&key).unwrap().unwrap().revision + 1;
-    for _ in 0..10 {
-        restored.now_ms += 300_000;
-        settle(&mut restored, &mut fake);
-    }
-    assert!(restored.view.stamp(&key).unwrap().unwrap().revision >= restored_at);
-    restored.carry_over_from(PreRestoreState { view: &before.view, restored_at, is_foreign: false });
-    assert_eq!((told(&mut restored), failing(&mut restored, Work::Password).count), (told(&mut before), 0));
+fn a_role_that_is_newer_than_the_backup_keeps_its_password_and_its_schedule() {
+    let (mut present, mut fake) = with_role(r#""rotation_period": "1h""#);
+    let mut restored = present.fork();
+    assert_eq!(restored.send("DELETE db/static-roles/app-s").status, 204);
+    assert_eq!(restored.send("DELETE db/config/main").status, 204);
+    restored.merge(&present);
+    assert_eq!(told(&mut restored), told(&mut present));
+    restored.now_ms += 3_600_000;
+    settle(&mut restored, &mut fake);
+    assert_ne!(told(&mut restored), told(&mut present));
+}
+
+#[test]
+fn a_rotation_in_a_held_copy_warns() {
+    let (mut harness, mut fake) = with_role(r#""rotation_period": "1h""#);
+    assert!(send(&mut harness, &mut fake, "POST db/rotate-role/app-s {}").warnings.is_empty());
+    let mut txn = Txn::default();
+    Hold::plan_after_restore(&mut harness.context(), &mut txn).unwrap();
+    harness.view.apply(&txn).unwrap();
+    assert!(
+        send(&mut harness, &mut fake, "POST db/rotate-role/app-s {}").warnings.concat().contains("on hold")
+    );
 }
 
 fn mount_uuid(harness: &mut Harness) -> String {

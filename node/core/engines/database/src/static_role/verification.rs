@@ -25,7 +25,7 @@ const PERIOD_S_MIN: u64 = 5;
 const MS_PER_S: u64 = 1_000;
 /// Roles of earlier releases that one transaction gives a time.
 const PIECE_ROLES: usize = 32;
-const AREA: &str = "verification";
+pub const AREA: &str = "verification";
 const PLANNED: &str = "planned";
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -41,8 +41,6 @@ pub struct Verification {
     next_ms: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failure: Option<Failure>,
-    /// The revision of the role before the writes that only recorded a verification; 0: the last write changed more.
-    pub revision_before: u64,
 }
 
 impl Verification {
@@ -70,9 +68,6 @@ impl Verification {
         }
         if self.period_s > 0 {
             data.insert("verification_period".to_owned(), json!(self.period_s));
-        }
-        if let Some(failure) = &self.failure {
-            data.insert("password_failure".to_owned(), json!(failure.message));
         }
     }
 
@@ -123,13 +118,9 @@ pub fn put(
     name: &str,
     mut found: Stored<StaticRole>,
 ) -> Result<(), Error> {
-    let verification = &mut found.value.verification;
-    verification.plan(ctx.now_ms);
-    if verification.revision_before == 0 {
-        verification.revision_before = found.revision;
-    }
+    found.value.verification.plan(ctx.now_ms);
     let due_ms = rotation::next_due_ms(&found.value);
-    static_role::store(ctx, txn, mount_uuid, name, found, due_ms)
+    static_role::put(ctx, txn, mount_uuid, name, found, due_ms)
 }
 
 /// Plans logins for the next of the roles that an earlier release has stored, and that fall due only when they are rotated.

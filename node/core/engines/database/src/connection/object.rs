@@ -1,0 +1,109 @@
+//! A connection in the history, the trash and restores: its settings go back, and the password that works stays.
+
+use conclave_credentials::records;
+use conclave_kernel::external_change::connection_url::ConnectionUrl;
+use conclave_kernel::object::{Earlier, Object, ObjectType, PutBack, Source};
+use conclave_kernel::restore::{Difference, Outcome};
+use conclave_kernel::{Context, Error, MountTable};
+use conclave_proto::log::Txn;
+
+use super::{AREA, Connection, SECRET, check_key_file};
+
+pub const OBJECT: ObjectType = ObjectType { patterns: &["config/{name}"], read: object, put_back };
+const URL: &str = "connection_url";
+
+impl Connection {
+    fn path(&self) -> String {
+        format!("{AREA}/{}", self.name)
+    }
+
+    fn address(&self) -> [String; 3] {
+        let url = ConnectionUrl::parse(&self.details.text(URL)).without_passwords();
+        [url, self.details.text("host"), self.details.text("port")]
+    }
+
+    fn has_password_in_url(&self) -> bool {
+        ConnectionUrl::parse(&self.details.text(URL)).has_password()
+    }
+
+    /// Logs in as `other` does. Returns whether that is a change.
+    fn take_login(&mut self, other: &Self) -> bool {
+        let before = self.details.0.clone();
+        let url = (self.has_password_in_url() || other.has_password_in_url()).then_some(URL);
+        for name in SECRET.into_iter().chain(["username", "tls_certificate"]).chain(url) {
+            match other.details.0.get(name) {
+                Some(value) => self.details.0.insert(name.to_owned(), value.clone()),
+                None => self.details.0.remove(name),
+            };
+        }
+        self.next_password.clone_from(&other.next_password);
+        self.is_password_given = other.is_password_given;
+        before != self.details.0
+    }
+
+    fn may_have_rotated(&self) -> bool {
+        !self.next_password.is_empty() || (!self.is_password_given && self.check_can_rotate().is_ok())
+    }
+}
+
+fn object(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
+    let mut connection: Connection = source.parse()?;
+    let object = Object::new("connection", connection.path(), &connection, connection.shown());
+    (connection.details.0, connection.next_password) = (connection.details_without_secrets(), String::new());
+    Ok(vec![object.with_password(&connection)])
+}
+
+fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
+    let (mut connection, mut warnings) = (earlier.parse::<Connection>()?, Vec::new());
+    if let Some(present) = earlier.present::<Connection>(ctx)? {
+        if present.plugin != connection.plugin {
+            return Err(Error::invalid("that version has another plugin_name: delete the connection first"));
+        }
+        let wanted = (connection.address(), connection.username());
+        connection.take_login(&present);
+        connection.id = present.id;
+        if wanted != (connection.address(), connection.username()) {
+            warnings.push(kept_login(earlier.mount()?.path(), &connection));
+        }
+    }
+    check_key_file(&connection.details, &*connection.system(0)?)?;
+    Ok(PutBack { warnings, ..earlier.put(ctx, &connection)? })
+}
+
+fn kept_login(mount: &str, connection: &Connection) -> String {
+    format!(
+        "{mount}{} keeps its present user and password, and a connection_url that contains them: write these to change them",
+        connection.path()
+    )
+}
+
+pub fn references(ctx: &Context<'_>, mounts: &MountTable, source: &Source<'_>) -> records::References {
+    let connection: Connection = source.parse()?;
+    records::needs_password_policy(
+        ctx,
+        records::api_path(mounts, source, &connection.path()),
+        &connection.password_policy,
+    )
+}
+
+pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
+    let Some(present) = difference.load_last_known::<Connection>(ctx)? else { return Ok(()) };
+    // A database may have moved, unless a URL with a password of its own was written.
+    let is_same_user = |restored: &Connection| {
+        let has_moved =
+            restored.id == present.id && !restored.has_password_in_url() && !present.has_password_in_url();
+        (&restored.plugin, restored.username()) == (&present.plugin, present.username())
+            && (has_moved || restored.address() == present.address())
+    };
+    let (is_changed, merged) = match difference.load_restored::<Connection>(ctx)?.map(|found| found.value) {
+        Some(_) if !difference.is_present_newer => return Ok(()),
+        Some(mut restored) if is_same_user(&restored) => (restored.take_login(&present), restored),
+        _ if present.may_have_rotated() => {
+            records::warn_kept(difference, &present.path());
+            (true, present)
+        }
+        _ => return Ok(()),
+    };
+    difference.count(Outcome::Kept, "passwords of database connections", is_changed.into());
+    difference.put(ctx, txn, &merged)
+}

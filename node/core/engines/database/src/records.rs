@@ -1,0 +1,118 @@
+//! What the engine stores and hands out.
+
+use conclave_credentials::followers;
+use conclave_credentials::records::{References, api_path, needs_password_policy};
+use conclave_kernel::backend::{Class, RecordType};
+use conclave_kernel::credential::{CredentialType, Tracking};
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::object::{Earlier, Object, ObjectType, PutBack, Source};
+use conclave_kernel::operation::Operation::Read;
+use conclave_kernel::reference::Reference;
+use conclave_kernel::restore::Merge;
+use conclave_kernel::{Context, Error, Mount, MountTable, stored};
+use serde::Deserialize;
+use zeroize::Zeroizing;
+
+use crate::credential::Credential;
+use crate::role::{self, Role};
+use crate::{connection, static_role};
+
+pub const RECORD_TYPES: &[RecordType] = &[
+    RecordType::engine(
+        &[connection::AREA],
+        "database connections",
+        Class::KeyMaterial(&connection::object::OBJECT, connection::object::merge),
+    )
+    .with_references(connection::object::references)
+    .even_if_exact(),
+    RecordType::engine(&[role::AREA], "database roles", Class::Configuration(&ROLE, Merge::Backup))
+        .with_references(|ctx, mounts, source| references(ctx, mounts, source, role::AREA)),
+    RecordType::engine(
+        &[static_role::AREA],
+        "static database roles",
+        Class::KeyMaterial(&static_role::object::OBJECT, static_role::object::merge),
+    )
+    .with_references(|ctx, mounts, source| references(ctx, mounts, source, static_role::AREA))
+    .even_if_exact(),
+    RecordType::engine(&[followers::AREA], "followers of static roles", Class::Derived(Merge::Backup)),
+    RecordType::engine(
+        &[static_role::verification::AREA],
+        "plans to verify passwords",
+        Class::Derived(Merge::Backup),
+    ),
+    conclave_credentials::connection::RETIRED,
+];
+
+pub const CREDENTIAL_TYPES: &[CredentialType] = &[
+    CredentialType {
+        name: "database-user",
+        issued_at: &[(Read, "creds/{name}")],
+        tracking: Tracking::Leased,
+    },
+    CredentialType {
+        name: "static-database-password",
+        issued_at: &[(Read, "static-creds/{name}")],
+        tracking: Tracking::Shared {
+            paths: static_paths,
+            advice: "write to the mount's rotate-role/NAME; if the role has two users, then to confirm-rotation/NAME",
+        },
+    },
+];
+
+const ROLE: ObjectType = ObjectType { patterns: &["roles/{name}"], read: read_role, put_back: put_back_role };
+
+fn read_role(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
+    let mut role: Role = source.parse()?;
+    let object = Object::new("role", format!("roles/{}", source.name()), &role, role::shown(&role));
+    let Credential::ClientCertificate(issuer) = &mut role.credential else { return Ok(vec![object]) };
+    issuer.ca_private_key = Zeroizing::default();
+    Ok(vec![object.with_password(&role)])
+}
+
+fn put_back_role(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
+    let mut role: Role = earlier.parse()?;
+    match (&mut role.credential, earlier.present::<Role>(ctx)?.map(|present| present.credential)) {
+        (Credential::ClientCertificate(issuer), Some(Credential::ClientCertificate(present))) => {
+            (issuer.ca_cert, issuer.ca_private_key) = (present.ca_cert, present.ca_private_key);
+        }
+        (Credential::ClientCertificate(issuer), _) if issuer.ca_private_key.is_empty() => {
+            return Err(Error::invalid(
+                "the history does not keep ca_private_key: write the role again, with that key",
+            ));
+        }
+        (_, Some(Credential::ClientCertificate(_))) => {
+            return Err(Error::invalid(
+                "that version has no ca_private_key, and the role's would be lost: delete the role first",
+            ));
+        }
+        _ => {}
+    }
+    let mut txn = role::require_free(ctx, earlier.mount()?, role::STATIC_AREA, earlier.name())?;
+    txn.append(earlier.put(ctx, &role)?.txn);
+    Ok(txn.into())
+}
+
+/// Of both kinds of role.
+fn references(ctx: &Context<'_>, mounts: &MountTable, source: &Source<'_>, area: &str) -> References {
+    #[derive(Deserialize)]
+    struct Needs {
+        db_name: String,
+        #[serde(default)]
+        credential: Credential,
+    }
+    let Needs { db_name, credential } = source.parse()?;
+    let from = api_path(mounts, source, &format!("{area}/{}", source.name()));
+    let exists = connection::load(ctx, source.mount_uuid, &db_name)?.is_some();
+    let path = api_path(mounts, source, &format!("{}/{db_name}", connection::AREA));
+    let mut references = vec![(from.clone(), Reference::object("connection", path, exists))];
+    if let Credential::Password { policy } = credential {
+        references.extend(needs_password_policy(ctx, from, &policy)?);
+    }
+    Ok(references)
+}
+
+fn static_paths(ctx: &Context<'_>, mount: &Mount) -> Result<Vec<String>, Error> {
+    let below = ctx.barrier.key(Kind::EngineRecord, [mount.uuid(), static_role::AREA]);
+    let names = stored::names_below(ctx.view, ctx.barrier, &below, 0)?;
+    Ok(names.iter().map(|name| format!("static-creds/{name}")).collect())
+}

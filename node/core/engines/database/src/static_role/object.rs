@@ -1,0 +1,117 @@
+//! A static role in the history, the trash and restores: its settings go back, and the password that works stays.
+
+use conclave_credentials::{followers, records};
+use conclave_kernel::object::{Earlier, Object, ObjectType, PutBack, Source};
+use conclave_kernel::restore::{Difference, Outcome};
+use conclave_kernel::{Context, Error, Stored, stored};
+use conclave_proto::log::Txn;
+
+use super::{AREA, StaticRole, checked_connection, load, put, rotation};
+use crate::{connection, record_key, role};
+
+pub const OBJECT: ObjectType = ObjectType { patterns: &["static-roles/{name}"], read: object, put_back };
+
+impl StaticRole {
+    fn has_same_users(&self, other: &Self) -> bool {
+        (&self.db_name, &self.username, &self.alternate_username, self.credential.name())
+            == (&other.db_name, &other.username, &other.alternate_username, other.credential.name())
+    }
+
+    /// Its settings with the passwords of `other`, and as far as that one's rotation is.
+    fn with_passwords_of(self, other: &Self) -> Self {
+        let Self { current, rotation, rotated_ms, due_ms, skips_import_rotation, .. } = other.clone();
+        Self { current, rotation, rotated_ms, due_ms, skips_import_rotation, ..self }
+    }
+}
+
+fn object(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
+    let role: StaticRole = source.parse()?;
+    // It is still being created, and goes if that fails.
+    if role.current.is_none() {
+        return Ok(Vec::new());
+    }
+    let object = Object::new("static role", format!("{AREA}/{}", source.name()), &role, role.settings());
+    let object = object.requiring(format!("{}/{}", connection::AREA, role.db_name));
+    Ok(vec![object.with_password(&role.with_passwords_of(&StaticRole::default()))])
+}
+
+fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
+    let (mount, name, mut role) = (earlier.mount()?, earlier.name(), earlier.parse::<StaticRole>()?);
+    let present = load(ctx, mount.uuid(), name)?;
+    if let Some(present) = &present {
+        if !role.has_same_users(&present.value) {
+            return Err(Error::invalid(
+                "that version is for another user or database: delete the static role first",
+            ));
+        }
+        role = role.with_passwords_of(&present.value);
+    }
+    checked_connection(ctx, mount, name, &role)?;
+    let mut txn = role::require_free(ctx, mount, role::AREA, name)?;
+    role.plan_rotation(ctx)?;
+    replace(ctx, &mut txn, mount.uuid(), name, present, role)?;
+    Ok(txn.into())
+}
+
+pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
+    let Some(mut present) = difference.load_last_known::<StaticRole>(ctx)? else { return Ok(()) };
+    let (uuid, name) = (difference.mount.ok_or_else(stored::unknown)?.uuid(), difference.path(ctx)?);
+    let restored = difference.load_restored::<StaticRole>(ctx)?;
+    let is_other = restored.as_ref().is_none_or(|restored| restored.value.rotated_ms != present.rotated_ms);
+    let role = match restored.as_ref().map(|found| &found.value) {
+        Some(_) if !difference.is_present_newer => return Ok(()),
+        Some(restored) if restored.has_same_users(&present) => {
+            let mut role = restored.clone().with_passwords_of(&present);
+            if role.settings() != present.settings() {
+                role.plan_rotation(ctx)?;
+            }
+            role
+        }
+        _ if present.lacks_first_rotation() => return Ok(()),
+        _ => {
+            records::warn_kept(difference, &format!("{AREA}/{name}"));
+            keep_connection(ctx, txn, difference, &present.db_name)?;
+            if !difference.is_present_newer {
+                // It may have been deleted on purpose, and its user handed to somebody else.
+                present.is_paused = true;
+                present.plan_rotation(ctx)?;
+            }
+            present
+        }
+    };
+    difference.count(Outcome::Kept, "passwords of static roles", is_other.into());
+    replace(ctx, txn, uuid, &name, restored, role)
+}
+
+/// Without its connection, a role serves no password.
+fn keep_connection(
+    ctx: &Context<'_>,
+    txn: &mut Txn,
+    difference: &Difference<'_>,
+    name: &str,
+) -> Result<(), Error> {
+    let key = record_key(ctx.barrier, difference.mount_uuid(), connection::AREA, name);
+    if let (None, Some(present)) = (ctx.view.stamp(&key)?, difference.present_view.get(&key)?) {
+        txn.put(key, present.sealed);
+    }
+    Ok(())
+}
+
+/// Stores `role` in the place of `replaced`, with its entries among due and failing work.
+fn replace(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    mount_uuid: &str,
+    name: &str,
+    replaced: Option<Stored<StaticRole>>,
+    mut role: StaticRole,
+) -> Result<(), Error> {
+    role.verification.failure = None;
+    let (mut revision, due_ms) = (0, rotation::next_due_ms(&role));
+    if let Some(mut replaced) = replaced {
+        replaced.value.verification.clear_failure(ctx.barrier, txn, mount_uuid, name);
+        (revision, role.due_ms) = (replaced.revision, replaced.value.due_ms);
+    }
+    followers::wake(ctx, txn, mount_uuid, name)?;
+    put(ctx, txn, mount_uuid, name, Stored { revision, expires_at_ms: 0, value: role }, due_ms)
+}

@@ -1,0 +1,56 @@
+//! What the engine stores and hands out, and how its keys outlast restores.
+
+use conclave_kernel::backend::{Class, RecordType};
+use conclave_kernel::credential::{CredentialType, Tracking};
+use conclave_kernel::object::{self, Object, ObjectType};
+use conclave_kernel::operation::Operation::Write;
+use conclave_kernel::restore::{Difference, Outcome};
+use conclave_kernel::{Context, Error, stored};
+use conclave_proto::log::Txn;
+
+use crate::key::{self, Key};
+
+const NAME: &str = "TOTP keys";
+
+pub const RECORD_TYPES: &[RecordType] =
+    &[RecordType::engine(&[key::KEYS], NAME, Class::KeyMaterial(&KEY, merge))];
+
+pub const CREDENTIAL_TYPES: &[CredentialType] = &[CredentialType {
+    name: "totp-seed",
+    issued_at: &[(Write, "keys/{name}")],
+    tracking: Tracking::Untracked { advice: "its creator may have kept the seed: enrol a new one" },
+}];
+
+const KEY: ObjectType = ObjectType {
+    patterns: &["keys/{name}"],
+    read: |_, source| {
+        let key: Key = source.parse()?;
+        let object = Object::new("key", format!("keys/{}", source.name()), &key, key.shown());
+        Ok(vec![object.with_keys(vec![key.fingerprint()])])
+    },
+    put_back: object::put_unchanged,
+};
+
+fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
+    let (mount, path) = (difference.mount.ok_or_else(stored::unknown)?, difference.path(ctx)?);
+    let name = path.rsplit('/').next().unwrap_or_default();
+    if difference.has_ended() {
+        difference
+            .warnings
+            .push(format!("{}keys/{name} was deleted after the backup, and comes back", mount.path()));
+    }
+    let Some(present) = difference.load_last_known::<Key>(ctx)? else { return Ok(()) };
+    let newer = match difference.load_restored::<Key>(ctx)?.map(|found| found.value) {
+        None => present,
+        Some(restored) if restored.fingerprint() == present.fingerprint() => return Ok(()),
+        Some(restored) => {
+            let (newer, older) =
+                if difference.is_present_newer { (present, restored) } else { (restored, present) };
+            let aside = difference.name_aside(ctx, "keys", name, &older.fingerprint());
+            key::put(ctx, txn, mount, &aside, &older)?;
+            newer
+        }
+    };
+    difference.count(Outcome::Kept, NAME, 1);
+    key::put(ctx, txn, mount, name, &newer)
+}

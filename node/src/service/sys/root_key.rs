@@ -1,0 +1,190 @@
+//! `sys/rotate/root`: replaces the root key while the cluster serves.
+//!
+//! The new key reaches the members' memory over mutual TLS before it is committed, and is stored only as the seals wrap it. A
+//! member that has missed it seals itself when it learns of the change, and is unsealed as after a restart.
+
+use std::sync::Arc;
+
+use conclave_core::seal::root_key::Replacement;
+use conclave_core::seal::wrap::{unwrap_root_key, wrap_key};
+use conclave_core::seal::{NewSlot, SealConfig, Slot};
+use conclave_faults::failpoint::{Point, hit};
+use conclave_kernel::crypto::RootKey;
+use conclave_kernel::{Reply, fields, format};
+use conclave_proto::txn::Outcome;
+use futures::future::{join, try_join_all};
+use serde_json::{Value, json};
+
+use super::seals::{ANSWER_TIMEOUT, PATIENCE, load, prove, refusal};
+use crate::auto_seal;
+use crate::cluster::Cluster;
+use crate::envelope::Shape;
+use crate::failure::Failure;
+use crate::seal::Unsealed;
+use crate::service::Service;
+use crate::service::answer::Answer;
+use crate::service::call::Call;
+use crate::service::question::Question;
+
+/// An announced key is wrapped by the present one, so that a member's stolen certificate alone does not get it.
+const CONTEXT: &[u8] = b"conclave/next-root-key/1";
+/// The leader may wrap a seal again at this very time, since its key has just been replaced.
+const TRIES_MAX: usize = 3;
+
+pub async fn rotate(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> Result<Answer, Failure> {
+    let keep_batch_tokens = fields::boolean(call.json()?, "keep_batch_tokens")? == Some(true);
+    cluster.require_format(format::HISTORY).await?;
+    service.record_before_effect(call).await?;
+    for _ in 0..TRIES_MAX {
+        let Some(config) = replace(service, cluster, keep_batch_tokens).await? else { continue };
+        tracing::warn!(request_id = %call.request_id, "replaced the root key");
+        let reply = confirm(service, cluster, &config, keep_batch_tokens).await?;
+        // OpenBao's clients expect no body.
+        return Ok(match call.headers.all_warnings {
+            true => Answer::of(reply, Shape::Envelope, None),
+            false => Answer::no_content(),
+        });
+    }
+    Err(Failure::invalid("the seals or keys kept changing, and this request changed nothing: try again"))
+}
+
+/// The new seal; `None`: the seal or the keyring has changed meanwhile.
+async fn replace(
+    service: &Arc<Service>,
+    cluster: &Cluster,
+    keep_batch_tokens: bool,
+) -> Result<Option<SealConfig>, Failure> {
+    let unsealed = current_keys(service, cluster).await?;
+    let (config, revision) = load(cluster)?;
+    let (present, next) = (&*unsealed.root_key, &RootKey::generate(&mut rand::rng()));
+    if !config.is_root_key(present) {
+        return Ok(None);
+    }
+    let slots =
+        try_join_all(config.slots().into_iter().map(|slot| renewed_slot(cluster, &config, slot))).await?;
+    let future = config.with_root_key(present, next, &slots, &mut rand::rng())?;
+    let replacement = Replacement { present, next, config: &future, revision, keep_batch_tokens };
+    let planned = cluster.plan(&unsealed, |ctx| replacement.plan(ctx));
+    let announced = match planned {
+        Ok(txn) => announce(service, cluster, &replacement).await.map(|()| txn),
+        Err(error) => Err(error.into()),
+    };
+    if load(cluster)?.1 != revision {
+        return Ok(None);
+    }
+    let txn = announced?;
+    hit(Point::RotatePropose);
+    let outcome = cluster.propose_with_retries(txn).await?;
+    Ok(matches!(outcome, Outcome::Applied { .. }).then_some(future))
+}
+
+/// With a new slot key, wrapped by the seal's current key. The seal must open `slot`: else an operator who edits the
+/// configuration could put in a key of their own, without the key shares.
+async fn renewed_slot(cluster: &Cluster, config: &SealConfig, slot: Slot) -> Result<NewSlot, Failure> {
+    let refuse = |why: &str| {
+        Failure::invalid(format!(
+            "the seal {0} cannot wrap a new root key, and nothing was changed: {why}. Repair it, or remove it: conclave \
+             operator seals remove {0}",
+            slot.name
+        ))
+    };
+    // Its own block is preferred to another that happens to open it.
+    let all = &cluster.seal.configured[..];
+    let own = all.iter().find(|seal| seal.name() == slot.name && seal.kind() == slot.kind);
+    let opened = auto_seal::open_slot(own.map_or(all, std::slice::from_ref), config, &slot).await;
+    let (seal, _) = opened.map_err(|error| refuse(&error.to_string()))?;
+    if seal.is_disabled() {
+        return Err(refuse("its block is disabled"));
+    }
+    let mut new = seal.new_slot(&config.cluster_id).await.map_err(|error| refusal(seal, &error))?;
+    if !new.slot.is_direct() {
+        new.slot.name = slot.name;
+    }
+    Ok(new)
+}
+
+async fn announce(
+    service: &Arc<Service>,
+    cluster: &Cluster,
+    replacement: &Replacement<'_>,
+) -> Result<(), Failure> {
+    let config = String::from_utf8_lossy(&replacement.config.to_bytes()).into_owned();
+    let wrapped =
+        wrap_key(replacement.next.expose(), replacement.present.expose(), CONTEXT, &mut rand::rng());
+    let question = Question::NextRootKey { config, wrapped };
+    for (member, answer) in service.ask_members(cluster, &question, ANSWER_TIMEOUT).await {
+        match answer {
+            Ok(Value::String(failures)) if !failures.is_empty() => {
+                return Err(Failure::invalid(format!(
+                    "{member} could not open the new root key, and nothing was changed: {failures}. Give all nodes the same \
+                     seals, and try again"
+                )));
+            }
+            Err(reason) if member == service.node_name() => return Err(Failure::Overloaded(reason)),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Waits until the members use the new key, so that none of them accepts an old batch token after the answer.
+async fn confirm(
+    service: &Arc<Service>,
+    cluster: &Cluster,
+    config: &SealConfig,
+    keep_batch_tokens: bool,
+) -> Result<Reply, Failure> {
+    cluster.refresh_keys()?;
+    let (mut nodes, mut warnings, mut term) = (Vec::new(), Vec::new(), None);
+    for (member, answer) in service.ask_members(cluster, &Question::RootKeyTerm, ANSWER_TIMEOUT).await {
+        match answer {
+            Ok(its_term) => {
+                term = term.max(its_term.as_u64());
+                nodes.push(member);
+            }
+            Err(reason) => warnings.push(format!(
+                "{member} has not confirmed the new root key, and gets it when it is next unsealed: {reason}"
+            )),
+        }
+    }
+    let describe =
+        |slot: &Slot| json!({ "name": slot.name, "type": slot.kind, "key_version": slot.key_version });
+    let reply = Reply::json(&json!({
+        "root_key_term": term,
+        "nodes": nodes,
+        "seals": config.slots().iter().map(describe).collect::<Vec<_>>(),
+        "key_shares": config.shares(),
+        "key_shares_time": config.shares_created_ms().map(conclave_kernel::time::time_text),
+        "batch_tokens_ended": !keep_batch_tokens,
+    }));
+    Ok(Reply { warnings, ..reply })
+}
+
+/// This node's answer to `Question::NextRootKey`.
+pub async fn prepare_here(service: &Service, future: &str, wrapped: &[u8]) -> Result<Value, Failure> {
+    let cluster = service.cluster()?;
+    let unsealed = current_keys(service, &cluster).await?;
+    let next = unwrap_root_key(unsealed.root_key.expose(), CONTEXT, wrapped);
+    cluster.seal.announce(next.ok_or_else(|| Failure::invalid("the root key was replaced meanwhile"))?);
+    let (present, future) = (load(&cluster)?.0, SealConfig::from_bytes(future.as_bytes())?);
+    let (before, after) =
+        join(prove(&cluster, &present, None, PATIENCE), prove(&cluster, &future, None, PATIENCE)).await;
+    // A seal that fails here already must not hold up the answer to a leak.
+    let has_failed = |name: &str| before.iter().any(|(slot, proof)| slot.name == name && proof.is_err());
+    let failures = after.iter().filter(|(slot, _)| !has_failed(&slot.name));
+    let failures = failures
+        .filter_map(|(slot, proof)| Some(format!("the seal {}: {}", slot.name, proof.as_ref().err()?)));
+    Ok(Vec::from_iter(failures).join("; ").into())
+}
+
+/// This node's answer to `Question::RootKeyTerm`.
+pub async fn term_here(service: &Service) -> Result<Value, Failure> {
+    let cluster = service.cluster()?;
+    Ok(current_keys(service, &cluster).await?.barrier.keyring().root_key_term().into())
+}
+
+async fn current_keys(service: &Service, cluster: &Cluster) -> Result<Arc<Unsealed>, Failure> {
+    service.read_index(cluster).await?;
+    cluster.refresh_keys()?;
+    cluster.seal.unsealed().ok_or(Failure::Sealed)
+}
