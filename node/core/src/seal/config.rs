@@ -306,8 +306,9 @@ impl SealConfig {
             let public_key = unwrap_key(present.expose(), &context, &slot.wrapped_public_key).ok_or_else(|| {
                 let target = if self.is_automatic() { " -target=recovery" } else { "" };
                 Error::Invalid(format!(
-                    "the key shares were made before all nodes ran this release, and could not open a new root key. \
-                     Replace them once, and try again: conclave operator rekey{target} -init -verify"
+                    "the key shares were made before all nodes ran this release, or were sent in a wrapped response, so \
+                     they get no new root key. Replace them once, and try again: \
+                     conclave operator rekey{target} -init -verify"
                 ))
             })?;
             let public_key = Recipient::from_bytes(&public_key)?;

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use conclave_core::seal::root_key::Replacement;
 use conclave_core::seal::wrap::{unwrap_root_key, wrap_key};
 use conclave_core::seal::{NewSlot, SealConfig, Slot};
-use conclave_faults::failpoint::{Point, hit};
 use conclave_kernel::crypto::RootKey;
 use conclave_kernel::{Reply, fields, format};
 use conclave_proto::txn::Outcome;
@@ -20,6 +19,7 @@ use crate::auto_seal;
 use crate::cluster::Cluster;
 use crate::envelope::Shape;
 use crate::failure::Failure;
+use crate::raft::Role;
 use crate::seal::Unsealed;
 use crate::service::Service;
 use crate::service::answer::Answer;
@@ -73,7 +73,6 @@ async fn replace(
         return Ok(None);
     }
     let txn = announced?;
-    hit(Point::RotatePropose);
     let outcome = cluster.propose_with_retries(txn).await?;
     Ok(matches!(outcome, Outcome::Applied { .. }).then_some(future))
 }
@@ -112,6 +111,8 @@ async fn announce(
     let wrapped =
         wrap_key(replacement.next.expose(), replacement.present.expose(), CONTEXT, &mut rand::rng());
     let question = Question::NextRootKey { config, wrapped };
+    let voters = Vec::from_iter(cluster.members().into_iter().filter(|member| member.role != Role::Learner));
+    let mut missing = Vec::new();
     for (member, answer) in service.ask_members(cluster, &question, ANSWER_TIMEOUT).await {
         match answer {
             Ok(Value::String(failures)) if !failures.is_empty() => {
@@ -121,8 +122,18 @@ async fn announce(
                 )));
             }
             Err(reason) if member == service.node_name() => return Err(Failure::Overloaded(reason)),
+            Err(reason) if voters.iter().any(|voter| voter.node.name == member) => {
+                missing.push(format!("{member}: {reason}"))
+            }
             _ => {}
         }
+    }
+    // These would be sealed afterwards (I14).
+    if 2 * missing.len() >= voters.len() {
+        return Err(Failure::invalid(format!(
+            "a majority of the voters must take the new root key, so nothing was changed ({}): start or unseal them",
+            missing.join("; ")
+        )));
     }
     Ok(())
 }

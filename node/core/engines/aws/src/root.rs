@@ -7,7 +7,7 @@ use conclave_kernel::due::{self, Item};
 use conclave_kernel::external_change::{ExternalSystem, Protocol, TlsSettings};
 use conclave_kernel::failing::{self, Failure, Work};
 use conclave_kernel::lease::secret;
-use conclave_kernel::object::{Earlier, Object, ObjectType, PutBack, Source};
+use conclave_kernel::object::{Earlier, Object, ObjectType, PutBack, Source, fingerprint};
 use conclave_kernel::restore::{Difference, Outcome};
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, Stored, fields};
 use conclave_proto::log::Txn;
@@ -40,6 +40,15 @@ pub struct Key {
     /// An operator has written it, so it is known elsewhere too. Earlier releases do not say.
     #[serde(default)]
     pub is_given: bool,
+    /// When it was written or made, in Unix milliseconds; 0: unknown.
+    #[serde(default)]
+    pub since_ms: u64,
+}
+
+impl Key {
+    fn may_be_rotated(&self) -> bool {
+        !self.id.is_empty() && !self.is_given
+    }
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -255,7 +264,12 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) ->
     }
     root.settings = fields::merged(&root.settings, body)?;
     if let Some(id) = fields::text(body, "access_key")?.filter(|id| id.trim() != root.key.id) {
-        root.key = Key { id: id.trim().to_owned(), secret: Zeroizing::default(), is_given: true };
+        root.key = Key {
+            id: id.trim().to_owned(),
+            secret: Zeroizing::default(),
+            is_given: true,
+            since_ms: ctx.now_ms,
+        };
     }
     if let Some(secret) = fields::jwt(body, "secret_key")? {
         root.key.secret = secret;
@@ -288,7 +302,9 @@ fn object(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
     let mut shown = json!(whole.settings);
     shown["access_key"] = json!(whole.key.id);
     shown["max_retries"] = json!(whole.max_retries.map_or(-1, u64::cast_signed));
-    let object = Object::new("connection", PATH.to_owned(), &whole, shown);
+    let mut object = Object::new("connection", PATH.to_owned(), &whole, shown);
+    object.rotated_password =
+        whole.key.may_be_rotated().then(|| fingerprint(&(&whole.key.id, &whole.key.secret)));
     Ok(vec![object.with_password(&Root { key: Key::default(), rotation: None, ..whole })])
 }
 
@@ -315,9 +331,11 @@ pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'
     let restored = difference.load_restored::<Root>(ctx)?.map(|found| found.value);
     let before = restored.as_ref().and_then(|restored| restored.rotation.clone());
     let is_other_key = restored.as_ref().is_none_or(|restored| restored.key.id != present.key.id);
-    let is_only_here = is_other_key && !present.key.id.is_empty() && !present.key.is_given;
+    let is_only_here = is_other_key && present.key.may_be_rotated();
     let value = match restored {
-        Some(_) if !difference.is_present_newer => return Ok(()),
+        Some(restored) if !records::is_newer(difference, present.key.since_ms, restored.key.since_ms) => {
+            return Ok(());
+        }
         Some(restored) if restored.settings.iam_endpoint == present.settings.iam_endpoint => {
             Root { key: present.key, rotation: present.rotation, ..restored }
         }

@@ -92,9 +92,12 @@ fn advance(root: &mut Root, (began_ms, asked): Memo, changed: &ChangeResult, now
         }
         (Err(message), _) => return Next::Failed(message.clone()),
         (Ok(()), Stage::Creating) if asked == Asked::Create => match answer.key() {
-            Some((id, secret)) => {
-                Stage::Trying(Key { id: id.to_owned(), secret: secret.to_owned().into(), is_given: false })
-            }
+            Some((id, secret)) => Stage::Trying(Key {
+                id: id.to_owned(),
+                secret: secret.to_owned().into(),
+                is_given: false,
+                since_ms: now_ms,
+            }),
             None => return Next::Failed("the answer has no key".to_owned()),
         },
         (Ok(()), Stage::Creating) => {

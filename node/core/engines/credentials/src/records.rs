@@ -54,6 +54,11 @@ pub fn restored_and_newer<T: DeserializeOwned>(
     Ok(restored.map(|found| found.value).zip(difference.load_last_known(ctx)?))
 }
 
+/// Whether the present password is the newer one, by when each was set (0: unknown). It may have come from an older backup.
+pub fn is_newer(difference: &Difference<'_>, present_ms: u64, restored_ms: u64) -> bool {
+    difference.is_present_newer && !(1..restored_ms).contains(&present_ms)
+}
+
 /// Reports that the object at `path` does not go back to the backup.
 pub fn warn_kept(difference: &mut Difference<'_>, path: &str) {
     let mount = difference.mount.map_or("", Mount::path);

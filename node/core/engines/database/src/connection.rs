@@ -101,6 +101,9 @@ pub struct Connection {
     /// An operator has written the password, so it is known elsewhere too. Earlier releases do not say.
     #[serde(default)]
     is_password_given: bool,
+    /// When the password was written or rotated, in Unix milliseconds; 0: unknown.
+    #[serde(default)]
+    password_ms: u64,
 }
 
 impl Connection {
@@ -168,8 +171,8 @@ impl Connection {
     }
 
     /// Replaces the password with the pending one.
-    pub fn take_next_password(&mut self) {
-        self.is_password_given = false;
+    pub fn take_next_password(&mut self, now_ms: u64) {
+        (self.is_password_given, self.password_ms) = (false, now_ms);
         self.details.0.insert("password".to_owned(), std::mem::take(&mut self.next_password).into());
     }
 
@@ -408,6 +411,7 @@ fn configured(
             details: Details::default(),
             next_password: String::new(),
             is_password_given: false,
+            password_ms: 0,
         },
     };
     let dialect = connection.dialect()?;
@@ -442,6 +446,7 @@ fn configured(
         }
         if field == "password" {
             (connection.next_password, connection.is_password_given) = (String::new(), true);
+            connection.password_ms = ctx.now_ms;
         }
         connection.details.0.insert(field.clone(), value.clone());
     }

@@ -63,7 +63,7 @@ pub fn rotate(
             "the password at config/{name} was changed meanwhile: check that it holds"
         )));
     }
-    connection.take_next_password();
+    connection.take_next_password(ctx.now_ms);
     if !memo.is_login {
         let login = ExternalChange::login(connection.system(revision + 1)?);
         return Ok(PlanOutcome::change(Txn::default(), Memo { is_login: true, ..memo }.kept_with(login)));

@@ -12,7 +12,7 @@ use conclave_kernel::external_change::{
 use conclave_kernel::failing::{self, Overview, Work};
 use conclave_kernel::lease::secret;
 use conclave_kernel::plan::Requester;
-use conclave_kernel::{Error, Operation, PlanOutcome, Query, Request, View as _, due};
+use conclave_kernel::{Error, Operation, PlanOutcome, Query, Request, due};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
 

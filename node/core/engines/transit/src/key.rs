@@ -179,6 +179,14 @@ impl Key {
         };
         (self.key_type, self.derived, self.convergent) == (other.key_type, other.derived, other.convergent)
             && self.versions.iter().all(agrees)
+            && !self.is_remake_of(other)
+            && !other.is_remake_of(self)
+    }
+
+    /// A trim may have left no version to compare. But of one key, a lower version is never the younger.
+    fn is_remake_of(&self, other: &Self) -> bool {
+        let ends = self.versions.last_key_value().zip(other.versions.first_key_value());
+        ends.is_some_and(|((last, own), (first, theirs))| last < first && own.created_ms > theirs.created_ms)
     }
 
     /// Adds the versions that only `other` has, unless they are trimmed here.

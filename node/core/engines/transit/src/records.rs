@@ -96,8 +96,14 @@ fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) 
     let mount = difference.mount.ok_or_else(stored::unknown)?;
     let restored = difference.load_restored::<Key>(ctx)?.map(|found| found.value);
     if let Some(key) = restored.as_ref().filter(|_| difference.has_ended()) {
+        let lost = match difference.trashed {
+            Some(_) => "",
+            None => {
+                ". If it had newer versions, restore a later backup before you rotate it: else their numbers are used again"
+            }
+        };
         difference.warnings.push(format!(
-            "{}keys/{} was deleted after the backup, and comes back",
+            "{}keys/{} was deleted after the backup, and comes back{lost}",
             mount.path(),
             key.name
         ));
@@ -109,6 +115,13 @@ fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) 
         None => (present.clone(), present.versions.len()),
         Some(restored) if restored.agrees_with(&present) => {
             let merged = unite(&restored, &present, difference.is_present_newer);
+            let switches = [
+                ("soft-deleted", merged.soft_deleted && !restored.soft_deleted),
+                ("exportable", merged.exportable && !restored.exportable),
+            ];
+            for (state, _) in switches.into_iter().filter(|(_, is_new)| *is_new) {
+                difference.warnings.push(format!("{}keys/{} stays {state}", mount.path(), merged.name));
+            }
             let usable = restored.versions.range(restored.min_decryption_version..);
             let ended = usable.filter(|(number, _)| **number < merged.min_decryption_version).count();
             difference.count(Outcome::StaysEnded, VERSIONS, ended as u64);

@@ -517,17 +517,22 @@ fn a_restore_keeps_newer_keys_and_versions_and_revives_no_retired_one() {
 
 #[test]
 fn a_restore_loses_neither_of_two_keys_that_had_one_name() {
-    let mut present = harness();
-    run(&mut present, &[CREATE, r#"POST t/keys/k/config {"deletion_allowed": true}"#]);
-    let old = ciphertext(&mut present, "k");
-    let mut restored = present.fork();
-    run(&mut present, &["DELETE t/keys/k", CREATE]);
-    let new = ciphertext(&mut present, "k");
-    let report = restored.merge(&present);
-    let names = restored.send("LIST t/keys").data;
-    let aside = names["keys"][1].as_str().unwrap();
-    assert!(report.warnings.iter().any(|warning| warning.contains(aside)));
-    assert!(decrypts(&mut restored, "k", &new) && decrypts(&mut restored, aside, &old));
+    let retire = r#"POST t/keys/k/config {"min_decryption_version": 2, "min_encryption_version": 2}"#;
+    for trim in [&[][..], &[ROTATE, retire, r#"POST t/keys/k/trim {"min_available_version": 2}"#]] {
+        let mut present = harness();
+        run(&mut present, &[CREATE, r#"POST t/keys/k/config {"deletion_allowed": true}"#]);
+        run(&mut present, trim);
+        present.now_ms += 1;
+        let old = ciphertext(&mut present, "k");
+        let mut restored = present.fork();
+        run(&mut present, &["DELETE t/keys/k", CREATE]);
+        let new = ciphertext(&mut present, "k");
+        let report = restored.merge(&present);
+        let names = restored.send("LIST t/keys").data;
+        let aside = names["keys"][1].as_str().unwrap();
+        assert!(report.warnings.iter().any(|warning| warning.contains(aside)));
+        assert!(decrypts(&mut restored, "k", &new) && decrypts(&mut restored, aside, &old));
+    }
 }
 
 #[test]

@@ -97,6 +97,8 @@ pub struct Ceremony<'a> {
     pub root_key: &'a RootKey,
     /// The static key in the settings of the node that is asked.
     pub static_key: Option<&'a StaticKey>,
+    /// The answer will be stored for a wrapping token.
+    pub is_wrapped: bool,
 }
 
 /// Plans one step.

@@ -224,8 +224,8 @@ fn make_shares(
     ctx.view.spend(rekey.holders.len() * pgp::STEPS)?;
     let (mut config, shares) =
         replace_shares(&seal.config, ceremony.root_key, rekey.shares, rekey.threshold, ctx.now_ms, ctx.rng)?;
-    if ctx.view.format() < format::HISTORY {
-        // Until then, an answer that is stored for a repeat has the new shares under the present root key.
+    if rekey.holders.is_empty() && (ceremony.is_wrapped || ctx.view.format() < format::HISTORY) {
+        // The stored answer has the new shares under the present root key, which would then lead to every later one.
         config.forget_public_key();
     }
     let handout = Handout::new(&shares, &rekey.holders, ctx.rng)?;

@@ -42,7 +42,8 @@ impl World {
         let mut rng = seeded(self.seed);
         let root_key = &self.made.root_key;
         let static_key = self.static_key.as_ref();
-        let ceremony = Ceremony { step, form: self.form, operation, caller, root_key, static_key };
+        let ceremony =
+            Ceremony { step, form: self.form, operation, caller, root_key, static_key, is_wrapped: false };
         let mut ctx = Context {
             view: &self.state,
             barrier: &self.barrier,

@@ -2,7 +2,7 @@
 
 use conclave_credentials::records;
 use conclave_kernel::external_change::connection_url::ConnectionUrl;
-use conclave_kernel::object::{Earlier, Object, ObjectType, PutBack, Source};
+use conclave_kernel::object::{Earlier, Object, ObjectType, PutBack, Source, fingerprint};
 use conclave_kernel::restore::{Difference, Outcome};
 use conclave_kernel::{Context, Error, MountTable};
 use conclave_proto::log::Txn;
@@ -37,7 +37,7 @@ impl Connection {
             };
         }
         self.next_password.clone_from(&other.next_password);
-        self.is_password_given = other.is_password_given;
+        (self.is_password_given, self.password_ms) = (other.is_password_given, other.password_ms);
         before != self.details.0
     }
 
@@ -49,8 +49,11 @@ impl Connection {
 fn object(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
     let mut connection: Connection = source.parse()?;
     let object = Object::new("connection", connection.path(), &connection, connection.shown());
+    let rotated_password = connection
+        .may_have_rotated()
+        .then(|| fingerprint(&(connection.password().as_str(), &connection.next_password)));
     (connection.details.0, connection.next_password) = (connection.details_without_secrets(), String::new());
-    Ok(vec![object.with_password(&connection)])
+    Ok(vec![Object { rotated_password, ..object.with_password(&connection) }])
 }
 
 fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
@@ -96,7 +99,9 @@ pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'
             && (has_moved || restored.address() == present.address())
     };
     let (is_changed, merged) = match difference.load_restored::<Connection>(ctx)?.map(|found| found.value) {
-        Some(_) if !difference.is_present_newer => return Ok(()),
+        Some(restored) if !records::is_newer(difference, present.password_ms, restored.password_ms) => {
+            return Ok(());
+        }
         Some(mut restored) if is_same_user(&restored) => (restored.take_login(&present), restored),
         _ if present.may_have_rotated() => {
             records::warn_kept(difference, &present.path());

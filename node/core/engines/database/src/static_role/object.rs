@@ -59,7 +59,9 @@ pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'
     let restored = difference.load_restored::<StaticRole>(ctx)?;
     let is_other = restored.as_ref().is_none_or(|restored| restored.value.rotated_ms != present.rotated_ms);
     let role = match restored.as_ref().map(|found| &found.value) {
-        Some(_) if !difference.is_present_newer => return Ok(()),
+        Some(restored) if !records::is_newer(difference, present.version(), restored.version()) => {
+            return Ok(());
+        }
         Some(restored) if restored.has_same_users(&present) => {
             let mut role = restored.clone().with_passwords_of(&present);
             if role.settings() != present.settings() {

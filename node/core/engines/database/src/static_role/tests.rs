@@ -1,11 +1,11 @@
 use std::collections::BTreeMap;
 
 use conclave_core::testing::engines::{Answer, Harness, settle_with};
+use conclave_kernel::due;
 use conclave_kernel::external_change::{CHANGE_MS_MAX, ChangeResult, ExternalChange};
 use conclave_kernel::failing::{Overview, Work};
 use conclave_kernel::hold::Hold;
 use conclave_kernel::plan::Requester;
-use conclave_kernel::{View as _, due};
 use conclave_proto::log::Txn;
 use serde_json::{Value, json};
 
