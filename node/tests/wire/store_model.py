@@ -19,11 +19,12 @@ from plain_clouds import EU, REGION, add_region, aws, azure, encoded, google, va
 from wire import NODES, bao, conclave
 
 SEED = int(os.environ.get("STORE_MODEL_SEED", "1"))
-STEPS = int(os.environ.get("STORE_MODEL_STEPS", "130"))
+STEPS = int(os.environ.get("STORE_MODEL_STEPS", "90"))
+OPERATIONS = 23
 NAMES = [f"model-{SEED}-{letter}" for letter in "abc"]
 # Each gets a number, so that no two writes are equal.
 TEXTS = ["plain %d", 'pä"ss %d\n', "[%d]", '{"a":1,"a":%d}', "AAAA%04d"]
-OBJECTS = ['{"value":"%d"}', '{ "z": %d,\n "a": "\\u00e9" }\n']
+OBJECTS = ['{"value":"%d"}', '{ "z": %d,\n "a": "\\u00e9", "big": 12345678901234567890123 }\n']
 
 
 @dataclass(frozen=True)
@@ -87,6 +88,7 @@ class Run:
         self.random, self.step = random.Random(SEED), 0
         self.store, self.backup_file = Store(), backup_file
         self.backup: Store | None = None
+        self.before_restore: Store | None = None
         # All by the steps that have written the versions.
         self.ids: dict[int, str] = {}
         self.copied: set[int] = set()
@@ -234,7 +236,16 @@ class Run:
     def restore_all(self, _name: str) -> None:
         assert self.backup
         conclave("operator", "snapshot", "restore", self.backup_file)
-        self.store, self.backup = self.backup, None
+        self.store, self.backup, self.before_restore = self.backup, None, self.store
+        self.keep_destroyed()
+
+    def undo_restore(self, _name: str) -> None:
+        assert self.before_restore
+        conclave("operator", "snapshot", "undo")
+        self.store, self.before_restore = self.before_restore, None
+        self.keep_destroyed()
+
+    def keep_destroyed(self) -> None:
         for secret in [*self.store.secrets.values(), *(one for entries in self.store.trash.values() for one in entries)]:
             for version in secret.versions.values():
                 if version.step in self.destroyed and version.state in ("enabled", "disabled"):
@@ -259,6 +270,7 @@ class Run:
         rows: list[tuple[bool, list[Callable[[str], None]]]] = [
             (True, [self.restore_by_aws, self.restore_all if self.backup else self.save_backup]),
             (is_live, [*creating, self.write_by_google, self.tag, self.replicate_or_stop]),
+            (bool(self.before_restore), [self.undo_restore]),
             (not is_live, [self.restore_from_trash]),
             (bool(secret.enabled()), [self.roll_back, self.move_label, self.disable, self.destroy, self.find_value]),
             (secret.current() in secret.enabled(), [self.patch, self.roll_back_by_bao]),
@@ -325,10 +337,10 @@ class Run:
             operation(name)
             done[operation.__name__] += 1
             for other in NAMES:
-                if other == name or operation == self.restore_all or before.get(other) != self.store.secrets.get(other):
+                if other == name or operation in (self.restore_all, self.undo_restore) or before.get(other) != self.store.secrets.get(other):
                     self.check_secret(other)
             self.check_lists()
-        print(dict(done))
+        equal(len(done), OPERATIONS, f"the operations that had a turn, {dict(done)}")
 
 
 def main() -> None:

@@ -93,14 +93,20 @@ pub fn reaches(caller: &Caller, mount: &Mount) -> bool {
 
 /// Whether an answer may name the secret.
 pub(crate) fn may_name<'a>(caller: &Caller, place: impl Into<Place<'a>>) -> bool {
+    may_name_below(caller, place.into(), "")
+}
+
+/// The same for a caller who has named the folder `top`, and so need not be able to find it.
+pub(crate) fn may_name_below(caller: &Caller, place: Place<'_>, top: &str) -> bool {
     if caller.is_root() {
         return true;
     }
-    let place @ Place { mount, path, .. } = place.into();
+    let Place { mount, path, .. } = place;
     let (acl, path) = (caller.acl(), path.as_str());
     let listed = |length: usize| api_path(mount, "metadata", &path[..length]);
     let folders = || std::iter::once(0).chain(path.match_indices('/').map(|(slash, _)| slash + 1));
-    let may_browse = || acl.may_browse(&listed(0), &listed(folders().last().unwrap_or_default()));
+    let may_browse =
+        || acl.may_browse(&api_path(mount, "metadata", top), &listed(folders().last().unwrap_or_default()));
     if !caller.is_judged(resource::has_policy(place.meta)) {
         return may_browse();
     }

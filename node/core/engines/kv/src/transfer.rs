@@ -61,7 +61,7 @@ pub struct Survey {
     pub unchanged: u64,
     /// The first of the secrets to write, by their new paths.
     pub paths: Vec<String>,
-    /// What the target does not get.
+    /// What the target does not get, or should not have.
     #[serde(skip)]
     pub warnings: Vec<String>,
 }
@@ -134,6 +134,14 @@ impl<'a> Transfer<'a> {
                 };
                 if survey.warnings.len() < WARNINGS_MAX {
                     survey.warnings.extend(self.at_source(ctx, |ctx| self.loss(ctx, secret))?);
+                    if let (Some(_), Some(meta)) = (self.backup, &secret.meta)
+                        && v2::destroyed::has_any(ctx, secret.mount, &secret.path, meta)?
+                    {
+                        let shown = secret.shown();
+                        survey.warnings.push(format!(
+                            "{shown} comes back with versions that were destroyed after the backup"
+                        ));
+                    }
                 }
                 survey.total += 1;
                 survey.versions += secret.stored_versions().len() as u64;

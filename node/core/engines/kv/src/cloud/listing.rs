@@ -173,9 +173,11 @@ impl Listing<'_> {
             }
             ctx.view.spend(1)?;
             let Some(secret) = Secret::load(ctx, request.mount, path.clone())? else { continue };
-            if !rights::may_name(
+            let top = self.folders.iter().rfind(|folder| path.as_str().starts_with(*folder));
+            if !rights::may_name_below(
                 request.caller,
                 rights::Place { mount: request.mount, path, meta: Some(&secret.meta) },
+                top.map_or("", String::as_str),
             ) {
                 continue;
             }
@@ -204,7 +206,11 @@ impl Listing<'_> {
     fn require_folders(&self, request: &Request<'_>) -> Result<(), Error> {
         let may_list = |folder: &str| {
             let any = crate::path_to_change(&format!("{folder}-"))?;
-            Ok::<_, Error>(rights::may_name(request.caller, rights::Place::of(request.mount, &any, None)))
+            Ok::<_, Error>(rights::may_name_below(
+                request.caller,
+                rights::Place::of(request.mount, &any, None),
+                folder,
+            ))
         };
         for folder in self.folders.iter().skip(1) {
             if !may_list(folder)? && !may_list("")? {

@@ -82,6 +82,8 @@ pub(super) fn write(
 }
 
 /// `base`: the version that the client has read to make these fields. Without one they are a new value, whatever came before.
+///
+/// It needs no right to read: neither the answer nor the new metadata depends on whether the fields are those of `base`.
 pub(crate) fn write_from(
     context: &mut Context<'_>,
     slot: Slot<'_>,

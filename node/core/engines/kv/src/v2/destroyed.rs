@@ -1,14 +1,18 @@
 //! Keeps destroyed versions from coming back with a restored backup.
 //!
 //! ```text
-//! EngineRecord [mount, "destroyed", id]  a tombstone: which versions one request has destroyed
+//! EngineRecord [mount, "destroyed", path, id]  a tombstone: which versions one request has destroyed
 //! ```
 //!
 //! The secret's metadata says so too, but only until the version is pruned, or the secret is moved or deleted.
 
-use conclave_credentials::named;
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
 use conclave_kernel::context::new_uuid;
+use conclave_kernel::crypto::Kind;
 use conclave_kernel::restore::{Difference, Outcome};
+use conclave_kernel::scan::scan;
 use conclave_kernel::{Context, Error, Mount, MountTable, format, stored};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
@@ -44,8 +48,25 @@ pub(crate) fn note(
         return Ok(());
     }
     let (id, expires_ms) = (new_uuid(ctx), ctx.now_ms + KEPT_MS);
-    let key = named::record_key(ctx.barrier, slot.mount.uuid(), AREA, &id);
+    let key = ctx.barrier.key(Kind::EngineRecord, [slot.mount.uuid(), AREA, slot.path.as_str(), &id]);
     stored::put(ctx, txn, &key, &id, &tombstone, expires_ms)
+}
+
+/// Whether a secret of a backup has a version that was destroyed at its path since.
+pub(crate) fn has_any(
+    ctx: &Context<'_>,
+    mount: &Mount,
+    path: &SecretPath,
+    saved: &Meta,
+) -> Result<bool, Error> {
+    let prefix = ctx.barrier.key(Kind::EngineRecord, [mount.uuid(), AREA, path.as_str()]);
+    let found = scan(ctx.view, &prefix, None, |key, _| {
+        let tombstone = stored::load::<Tombstone>(ctx.view, ctx.barrier, key, ctx.now_ms)?;
+        let is_meant = tombstone
+            .is_some_and(|found| found.value.versions.iter().any(|version| is_stored(saved, *version)));
+        Ok(if is_meant { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+    })?;
+    Ok(found.is_some())
 }
 
 fn is_stored(meta: &Meta, (number, created_ms): (u64, u64)) -> bool {
@@ -93,7 +114,7 @@ impl Tombstone {
         let former = self.former_paths.iter().filter_map(|former| table.resolve(former));
         let mut open: Vec<(Mount, &str)> = former.map(|(mount, path)| (mount.clone(), path)).collect();
         open.push((own.clone(), &self.path));
-        let (mut seen, mut count) = (std::collections::BTreeSet::new(), 0);
+        let (mut seen, mut count) = (BTreeSet::new(), 0);
         while let Some((mount, name)) = open.pop() {
             let (true, Ok(path)) = (seen.insert((mount.uuid().to_owned(), name)), SecretPath::parse(name))
             else {

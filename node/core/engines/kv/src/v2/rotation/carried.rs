@@ -24,6 +24,14 @@ pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'
     if rotation.follows.is_some() || restored.as_ref().is_some_and(|restored| restored.follows.is_some()) {
         return Ok(());
     }
+    // The present one may itself have come from an older backup.
+    let last_ms = |rotation: &Rotation| rotation.history.last().map(|past| past.at_ms);
+    if restored
+        .as_ref()
+        .is_some_and(|restored| last_ms(restored) > last_ms(&rotation) && rotation.run.is_none())
+    {
+        return Ok(());
+    }
     let sealed_path = difference.path(ctx)?;
     let place = Target::new(mount, sealed_path.split_once('/').unwrap_or_default().1);
     if let Some(path) = &place.path {
