@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use conclave_access::identity::oidc;
 use conclave_access::method::LoginMethods;
+use conclave_access::token::Method;
 use conclave_access::token::credentials::{BATCH_TOKEN, TOKEN, WRAPPING_TOKEN};
 use conclave_faults::{Bug, planted};
 use conclave_kernel::backend::Engines;
@@ -149,7 +150,11 @@ impl Credentials<'_> {
     }
 
     fn each_type(self, visit: VisitType<'_>) -> Result<(), Error> {
-        for mount in self.mounts.iter().chain(&self.trashed()) {
+        let trashed = self.trashed();
+        let mut mounts: Vec<_> = self.mounts.iter().chain(&trashed).collect();
+        // Certificates come before what their logins have made.
+        mounts.sort_by_key(|mount| mount.is_auth());
+        for mount in mounts {
             self.types_of(mount).iter().try_for_each(|kind| visit(kind, mount))?;
         }
         own_types().try_for_each(|kind| visit(kind, self.mounts.token_mount()))
@@ -182,21 +187,21 @@ impl Credentials<'_> {
     }
 
     pub fn survey(self, ctx: &Context<'_>, selection: &Selection) -> Result<Survey, Error> {
-        let (mut survey, mut certificates) = (Survey::default(), BTreeSet::new());
+        // A certificate login knows only the serial number. These are the certificates so far, and whether each is held.
+        let (mut survey, mut certificates) = (Survey::default(), BTreeMap::<String, bool>::new());
         self.each_type(&mut |kind, mount| {
             let Tracking::Stored { each, .. } = kind.tracking else { return Ok(()) };
-            // A login with a certificate has another entity, but belongs to the certificate's holder.
-            let wanted = Selection { makers: &selection.makers | &certificates, ..selection.clone() };
+            let mut wanted = selection.clone();
+            wanted.makers.extend(certificates.keys().cloned());
             each(ctx, mount, &wanted, &mut |one| {
-                if selection.holders.contains(&one.holder)
-                    || one.maker.accessor().is_some_and(|id| certificates.contains(id))
-                {
+                let is_held = selection.holders.contains(&one.holder)
+                    || one.maker.accessor().is_some_and(|id| certificates.get(id) == Some(&true));
+                if is_held || wanted.is_maker(&one.maker) {
                     if !mount.is_auth() && certificates.len() < NAMED_MAX {
-                        certificates.insert(one.id.clone());
+                        certificates.insert(one.id.clone(), is_held);
                     }
-                    survey.held.add(kind, mount, one);
-                } else if wanted.is_maker(&one.maker) {
-                    survey.made.add(kind, mount, one);
+                    let tally = if is_held { &mut survey.held } else { &mut survey.made };
+                    tally.add(kind, mount, one);
                 } else if one.holder.is_empty() && one.maker.is_unknown() {
                     *survey.unknown.entry(kind.name).or_default() += 1;
                 }
@@ -258,9 +263,23 @@ pub fn end(ctx: &mut Context<'_>, txn: &mut Txn, found: &[Found]) -> Result<(), 
         if let Tracking::Stored { end, .. } = kind.tracking {
             txn.append(mount.guarded_txn(ctx));
             end(ctx, txn, mount, &batch.iter().map(|one| one.credential.clone()).collect::<Vec<_>>())?;
+            if !mount.is_auth() {
+                revoke_logins_with(ctx, txn, &batch)?;
+            }
         }
     }
     Ok(())
+}
+
+/// The token of a certificate login names only the serial number. So once the certificate has ended, no search leads to a batch
+/// token, or to one that is issued at this moment.
+fn revoke_logins_with(ctx: &mut Context<'_>, txn: &mut Txn, certificates: &[&Found]) -> Result<(), Error> {
+    let table = MountTable::load(ctx.view, ctx.barrier)?;
+    let logins = table.iter().filter(|mount| Method::of(mount) == Some(Method::Cert));
+    let Some(longest_s) = logins.map(Mount::effective_max_lease_s).max() else { return Ok(()) };
+    // Twice that, for a token that is issued after this was planned.
+    let until_ms = ctx.now_ms.saturating_add(longest_s.saturating_mul(2_000));
+    certificates.iter().try_for_each(|one| revocation::put(ctx, txn, &one.credential.id, true, until_ms))
 }
 
 /// Ends the batch tokens and unstored certificates that descend from the credential with this ID. Nothing says how long those last, so

@@ -8,12 +8,12 @@ use conclave_access::token::credentials::TOKEN;
 use conclave_access::{identity, mfa, token};
 use conclave_kernel::credential::{Selection, revocation};
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::{Context, Error, Mount};
+use conclave_kernel::{Context, Error};
 use conclave_proto::log::Txn;
 use serde_json::{Value, json};
 
 use crate::cloud_api::record_types::ACCESS_KEY;
-use crate::credentials::{self, Credentials, Found, Survey};
+use crate::credentials::{self, Credentials, Survey};
 use crate::lease::credential::LEASE;
 
 pub fn selection(person: &Person<'_>) -> Selection {
@@ -44,7 +44,6 @@ pub fn plan(
         return Ok((txn, None));
     }
     credentials::end(ctx, &mut txn, &survey.held.first)?;
-    revoke_logins_with(ctx, &mut txn, all, &survey.held.first)?;
     if !survey.held.is_whole() {
         return Ok((txn, None));
     }
@@ -56,21 +55,6 @@ pub fn plan(
         revocation::put(ctx, &mut txn, id, revokes_created, 0)?;
     }
     Ok((txn, Some(with_survey(summary, &survey))))
-}
-
-/// A login with a certificate has another entity, which is not locked out: it may get a batch token, or come at this moment.
-fn revoke_logins_with(
-    ctx: &mut Context<'_>,
-    txn: &mut Txn,
-    all: Credentials<'_>,
-    held: &[Found],
-) -> Result<(), Error> {
-    let logins = all.mounts.iter().filter(|mount| token::Method::of(mount) == Some(token::Method::Cert));
-    let Some(longest_s) = logins.map(Mount::effective_max_lease_s).max() else { return Ok(()) };
-    // Twice that, for a token that is issued after this was planned.
-    let until_ms = ctx.now_ms.saturating_add(longest_s.saturating_mul(2_000));
-    let mut of_engines = held.iter().filter(|one| !one.mount.is_auth());
-    of_engines.try_for_each(|one| revocation::put(ctx, txn, &one.credential.id, true, until_ms))
 }
 
 fn with_survey(mut report: Value, survey: &Survey) -> Value {

@@ -199,7 +199,12 @@ async fn what_a_person_made_for_others_is_named_and_ends_on_request_after_their_
         post(&cluster, &format!("sys/auth/{method}"), json!({ "type": method })).await;
     }
     write_policy(&cluster, "admin", &[("*", "create read update sudo")]).await;
-    post(&cluster, "auth/approle/role/app", json!({ "role_id": "app", "secret_id_num_uses": 1 })).await;
+    post(
+        &cluster,
+        "auth/approle/role/app",
+        json!({ "role_id": "app", "secret_id_num_uses": 1, "token_policies": "admin" }),
+    )
+    .await;
     post(&cluster, "auth/userpass/users/bob", json!({ "password": "x", "token_policies": "admin" })).await;
     let login = log_in(&cluster, 0, "auth/userpass/login/bob", json!({ "password": "x" })).await;
     let bob = text(&login["client_token"]);
@@ -212,6 +217,8 @@ async fn what_a_person_made_for_others_is_named_and_ends_on_request_after_their_
     let secret_id = ask(&bob, "auth/approle/role/app/secret-id", json!({})).await["data"]["secret_id"].take();
     let service =
         log_in(&cluster, 0, "auth/approle/login", json!({ "role_id": "app", "secret_id": secret_id })).await;
+    let of_service = child_of(&cluster, &text(&service["client_token"]), json!({ "no_parent": true })).await;
+    cluster.call_as(0, &bob, "POST", "auth/userpass/users/eve", json!({ "password": "x" })).await.expect(204);
     let of_another =
         child_of(&cluster, &cluster.root_token, json!({ "policies": ["default"], "type": "batch" })).await;
 
@@ -220,13 +227,13 @@ async fn what_a_person_made_for_others_is_named_and_ends_on_request_after_their_
     let entity = text(&login["entity_id"]);
     let deleted = as_root(&format!("delete identity/entity/id/{entity}")).await.complaint;
     assert!(
-        deleted.contains("(access-key: 1, token: 2)") && deleted.contains("logins still work"),
+        deleted.contains("(access-key: 1, password: 1, token: 3)") && deleted.contains("logins still work"),
         "{deleted}"
     );
     let done = as_root("identity offboard bob").await.text;
     assert!(done.contains(&text(&key)) && done.contains(&text(&service["accessor"])), "{done}");
     cluster.call(0, "GET", "auth/userpass/users/bob", Value::Null).await.expect(404);
-    let made = [second, batch, text(&service["client_token"])];
+    let made = [second, batch, of_service, text(&service["client_token"])];
     for token in &made {
         assert_eq!(known_at(&cluster, token).await, 1);
     }
@@ -236,7 +243,12 @@ async fn what_a_person_made_for_others_is_named_and_ends_on_request_after_their_
         .await
         .expect(400);
     let ended = parsed(&as_root("identity offboard -revoke-created -format=json bob").await.text);
-    assert_eq!(ended["created"]["counts"], json!({ "access-key": 1, "token": 2 }));
+    assert_eq!(ended["created"]["counts"], json!({ "access-key": 1, "password": 1, "token": 3 }));
+    cluster
+        .try_call(0, "POST", "auth/userpass/login/eve", json!({ "password": "x" }), NOBODY)
+        .await
+        .unwrap()
+        .expect(400);
     for token in &made {
         assert_eq!(known_at(&cluster, token).await, 0);
     }

@@ -33,7 +33,7 @@ pub struct Offboard {
     /// The login method at which NAME is the person, if it stands for several people
     #[arg(long, value_name = "PATH")]
     mount: Option<String>,
-    /// Also end what the person made for others: orphan tokens, keys, secret IDs, certificates and users
+    /// Also end what the person made for others: orphan tokens, keys, secret IDs, certificates and passwords
     #[arg(long)]
     revoke_created: bool,
     /// Only show what would end, and the secrets

@@ -11,6 +11,9 @@ pub struct Maker {
     /// That of the token, or if it has none, that of the token's own maker. Empty: none.
     #[serde(rename = "e", default, skip_serializing_if = "String::is_empty")]
     pub entity_id: String,
+    /// Other entities, who made the services' credentials in the chain and so could have used them.
+    #[serde(rename = "b", default, skip_serializing_if = "Vec::is_empty")]
+    pub earlier_entity_ids: Vec<String>,
     /// For people.
     #[serde(rename = "n", default, skip_serializing_if = "String::is_empty")]
     pub name: String,
@@ -40,12 +43,31 @@ impl Maker {
         if chain.len() > CHAIN_MAX {
             chain.remove(CHAIN_MAX / 2);
         }
-        Self { entity_id: self.entity_id.clone(), name: String::new(), chain }
+        Self {
+            entity_id: self.entity_id.clone(),
+            earlier_entity_ids: self.earlier_entity_ids.clone(),
+            name: String::new(),
+            chain,
+        }
     }
 
-    /// That of the entity, and those of the chain.
+    /// Goes on with another entity, and remembers the present one.
+    pub(crate) fn pass_to(&mut self, entity_id: &str) {
+        let earlier = std::mem::replace(&mut self.entity_id, entity_id.to_owned());
+        if !earlier.is_empty()
+            && self.earlier_entity_ids.len() < CHAIN_MAX
+            && self.ids().all(|id| *id != earlier)
+        {
+            self.earlier_entity_ids.push(earlier);
+        }
+    }
+
+    /// Those of the entities, and those of the chain.
     pub fn ids(&self) -> impl Iterator<Item = &String> {
-        self.chain.iter().chain(Some(&self.entity_id).filter(|id| !id.is_empty()))
+        self.chain
+            .iter()
+            .chain(&self.earlier_entity_ids)
+            .chain(Some(&self.entity_id).filter(|id| !id.is_empty()))
     }
 }
 

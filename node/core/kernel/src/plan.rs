@@ -27,6 +27,8 @@ pub struct Requester<'a> {
     pub accessor: &'a str,
     /// The maker of the token.
     pub made_by: Option<&'a Maker>,
+    /// The token is that of a login with a password.
+    pub is_user: bool,
 }
 
 impl Requester<'_> {
@@ -45,8 +47,12 @@ impl Requester<'_> {
     /// The caller as the maker of a credential.
     pub fn maker(&self) -> Maker {
         let mut maker = self.made_by.unwrap_or(&Maker::default()).through(self.accessor);
+        if self.is_user {
+            // Else all work of all colleagues would count as made by the administrator who has created their users.
+            maker = Maker { chain: maker.chain, ..Maker::default() };
+        }
         if !self.entity_id.is_empty() {
-            self.entity_id.clone_into(&mut maker.entity_id);
+            maker.pass_to(self.entity_id);
         }
         Maker { name: self.name(), ..maker }
     }

@@ -3,7 +3,10 @@
 use conclave_access::params::TokenParams;
 use conclave_kernel::object::{Object, Source};
 use conclave_kernel::reference::Reference;
+use conclave_kernel::restore::{Difference, Outcome};
 use conclave_kernel::{Context, Error, Mount, MountTable};
+use conclave_proto::log::Txn;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::named::Named;
@@ -48,4 +51,32 @@ pub fn policies_in(
 
 pub fn mount_path<'t>(table: &'t MountTable, source: &Source<'_>) -> &'t str {
     table.iter().find(|mount| mount.uuid() == source.mount_uuid).map_or("", Mount::path)
+}
+
+/// Settings go back with a restore, but a secret or a trusted key that was replaced stays so. `keep` copies these from the present
+/// settings, and returns whether they differed.
+pub fn merge_settings<T: Serialize + DeserializeOwned>(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    difference: &mut Difference<'_>,
+    keep: fn(&mut T, T) -> bool,
+) -> Result<(), Error> {
+    if let (Some(mut restored), Some(present)) =
+        (difference.load_restored::<T>(ctx)?, difference.load_present::<T>(ctx)?)
+        && difference.is_present_newer
+        && keep(&mut restored.value, present.value)
+    {
+        difference.put(ctx, txn, &restored.value)?;
+        difference.count(Outcome::StaysEnded, "secrets and keys of login methods", 1);
+    }
+    Ok(())
+}
+
+/// Takes the present value, unless that is unset. Returns whether it differed.
+pub fn keep<T: PartialEq + Default>(restored: &mut T, present: T) -> bool {
+    let differs = present != T::default() && present != *restored;
+    if differs {
+        *restored = present;
+    }
+    differs
 }

@@ -13,7 +13,9 @@ use conclave_kernel::cloud_apis::CloudApis;
 use conclave_kernel::credential::Maker;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::time::time_text;
-use conclave_kernel::{Barrier, Context, Error, MountTable, Plan, Reply, View, base62, fields, stored};
+use conclave_kernel::{
+    Barrier, Context, Error, MountTable, Plan, Reply, View, base62, fields, restore, stored,
+};
 use conclave_keys::jose;
 use conclave_proto::log::Txn;
 use rand::CryptoRng;
@@ -297,11 +299,21 @@ pub(super) fn read(ctx: &Context<'_>, id: &str) -> Result<Plan, Error> {
 
 /// An unknown id is an error: after a typing error, the operator must not believe that a leaked key is dead.
 pub(super) fn revoke(ctx: &mut Context<'_>, id: &str) -> Result<Plan, Error> {
-    let key = find(ctx, id)?;
-    let mut txn = match key.stored_token(ctx)?.filter(|_| key.owns_token) {
-        Some(token) => token::plan_revoke(ctx, &token)?,
-        None => Txn::default(),
+    let mut txn = Txn::default();
+    let key = match find(ctx, id) {
+        Err(Error::NotFound) => {
+            restore::end_rolled_back(ctx.view, &mut txn, &record_key(ctx.barrier, id))?;
+            return if txn.is_empty() {
+                Err(Error::NotFound)
+            } else {
+                Ok(Plan { txn, reply: Reply::no_content() })
+            };
+        }
+        found => found?,
     };
+    if let Some(token) = key.stored_token(ctx)?.filter(|_| key.owns_token) {
+        txn.append(token::plan_revoke(ctx, &token)?);
+    }
     txn.delete(record_key(ctx.barrier, id));
     Ok(Plan { txn, reply: Reply::no_content() })
 }

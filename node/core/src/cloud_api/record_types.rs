@@ -56,13 +56,20 @@ fn each(
     visit: Visit<'_>,
 ) -> Result<(), Error> {
     stored::each(ctx.view, ctx.barrier, Kind::AccessKey, ctx.now_ms, |key: AccessKey| {
-        let of_token = match key.stored_token(ctx)? {
+        let stored = key.stored_token(ctx)?;
+        let description = match &stored {
+            Some(token) if key.description.is_empty() => {
+                format!("policies {}", token.entry.policies.join(", "))
+            }
+            _ => key.description.clone(),
+        };
+        let of_token = match stored {
             Some(token) => credentials::describe(&token.hash, &token.entry, token.expires_at_ms),
             None => Credential { is_revoked: true, ..Credential::default() },
         };
         let found = Credential {
             id: key.id.clone(),
-            description: key.description.clone(),
+            description,
             maker: key.maker.clone(),
             token_accessor: token::public_id(ctx.barrier, &key.token),
             ..of_token

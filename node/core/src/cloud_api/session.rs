@@ -54,8 +54,13 @@ impl Session {
 
     /// `None`: this cluster has not issued that session token for that key.
     pub fn open(barrier: &Barrier, id: &str, session_token: &[u8]) -> Option<Self> {
+        Self::open_any(barrier, session_token).filter(|session| session.id == id)
+    }
+
+    /// For a session token that has leaked without its key.
+    pub fn open_any(barrier: &Barrier, session_token: &[u8]) -> Option<Self> {
         let payload = barrier.open_carried(Carried::AwsSession, &BASE64.decode(session_token).ok()?)?;
-        serde_json::from_slice(&payload).ok().filter(|session: &Self| session.id == id)
+        serde_json::from_slice(&payload).ok()
     }
 }
 

@@ -5,6 +5,9 @@ use conclave_kernel::lease::secret::{self, State, StoredLease};
 use conclave_kernel::{Context, Error, Mount, MountTable};
 use conclave_proto::log::Txn;
 
+/// Begins the description of a lease whose end does not end its credential.
+pub const ONLY_THE_LEASE: &str = "only the lease";
+
 pub const LEASE: CredentialType = CredentialType {
     name: "lease",
     issued_at: &[],
@@ -27,7 +30,7 @@ fn each(ctx: &Context<'_>, is_meant: &dyn Fn(&StoredLease) -> bool, visit: Visit
             let StoredLease { id, lease, .. } = found;
             let description = match lease.data["username"].as_str() {
                 _ if lease.data["outlives_lease"] == true => {
-                    format!("only the lease: the {} credential works until it expires", lease.engine)
+                    format!("{ONLY_THE_LEASE}: the {} credential works until it expires", lease.engine)
                 }
                 Some(name) => format!("{} user {name}", lease.engine),
                 None => lease.engine,

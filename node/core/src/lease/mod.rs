@@ -2,7 +2,7 @@
 
 mod api;
 pub mod bulk;
-pub(crate) mod credential;
+pub mod credential;
 pub(crate) mod expiry;
 mod failing;
 pub mod revoke;

@@ -7,7 +7,7 @@ use conclave_access::review::{Review, dry_run, tokens};
 use conclave_core::credentials::Credentials;
 use conclave_core::offboard;
 use conclave_kernel::sorted_page::SortedPage;
-use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Reply, fields};
+use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Reply, fields, restore};
 use conclave_kv::search::Scope;
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
@@ -17,6 +17,8 @@ use crate::registry::{ENGINES, METHODS};
 
 pub(super) const ONLY_LISTED: &str = "Only secrets that you may list are named";
 const UNFINISHED: &str = "The person is locked out, and not everything is removed yet: repeat the request.";
+const BEFORE_RESTORE: &str =
+    "Credentials that the last restore has removed are not listed: if you undo it, offboard again";
 /// Secrets outside KV that one answer names.
 const SHARED_MAX: usize = 10_000;
 
@@ -120,6 +122,7 @@ pub fn offboard(ctx: &mut Context<'_>, permitted: &Permitted<'_>) -> Result<Plan
         _ => {}
     }
     let mut warnings = Vec::from_iter((!review.acl.is_root()).then(|| ONLY_LISTED.to_owned()));
+    warnings.extend(restore::kept_state_warning(ctx)?.map(|_| BEFORE_RESTORE.to_owned()));
     let callers = person.into_callers(ctx, &mut warnings)?;
     let everywhere = Scope::of(rights, review.mounts, &Map::new())?;
     add_page(&mut data, "could_read", everywhere.readable_by(ctx, &callers, request)?);

@@ -317,7 +317,12 @@ fn a_merge_takes_over_names_and_groups_and_no_policies() {
     assert_eq!(answer["merged_entity_ids"], json!([second, third]));
     world.run(R::EntityDeleteById, &alice, json!({})).unwrap();
     assert!([&alice, &second, &third].iter().all(|id| world.brings(id).is_none()));
-    let left: Vec<_> = world.state.records().map(|(key, _)| key[0]).collect();
+    let left: Vec<_> = world
+        .state
+        .records()
+        .filter(|(_, record)| record.expires_at_ms == 0)
+        .map(|(key, _)| key[0])
+        .collect();
     assert_eq!(left.len(), 3, "the group, its name and the epoch of groups: {left:?}");
 }
 

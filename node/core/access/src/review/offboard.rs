@@ -94,7 +94,7 @@ impl<'a> Person<'a> {
                 Ok(())
             })?;
         }
-        // Whoever has the name of an offboarded person now is somebody else.
+        // A new user or entity with the name of an offboarded person is somebody else.
         if !users.is_empty()
             || entity.as_ref().is_some_and(|entity| !identity::offboard::is_blocking(&entity.value))
         {
@@ -342,6 +342,17 @@ fn find_entity(
         if let Some(entity) = identity::entity_by_alias(ctx, mount.accessor(), name)? {
             found.insert(entity.value.id.clone(), (entity, format!("the alias at {}", mount.path())));
         }
+    }
+    if found.is_empty() {
+        // The index needs the mount, which may have been purged.
+        identity::each_entity(ctx, |one| {
+            if one.aliases.iter().any(|alias| alias.name.eq_ignore_ascii_case(name))
+                && let Some(entity) = identity::entity(ctx, &one.id)?
+            {
+                found.insert(one.id, (entity, "an alias".to_owned()));
+            }
+            Ok(())
+        })?;
     }
     if found.len() > 1 {
         return Err(several(name, found.iter().map(|(id, (_, how))| format!("{id} ({how})")).collect()));

@@ -22,6 +22,7 @@ use super::ancestry::{self, Mac, Member, mac_of};
 use super::batch::{self, BATCH_TOKEN_BYTES_MAX};
 use super::entry::{TokenEntry, TokenKind};
 use super::store::{self, token_key};
+use crate::certificate_status::is_token_covered;
 use crate::identity::{EntityCache, ResolvedEntity};
 use crate::policy::Identity;
 
@@ -97,6 +98,7 @@ impl Identified {
             login: entry.login.as_ref().map(|login| (login.mount_uuid.as_str(), login.subject.as_str())),
             accessor: entry.public_id(hash),
             made_by: Some(&entry.maker),
+            is_user: entry.login.as_ref().is_some_and(|login| !login.method.has_roles()),
         }
     }
 
@@ -148,7 +150,8 @@ pub fn identify(
     }
     // Disabling the entity of a certificate's holder does not stop its logins, so one may slip past an offboarding.
     if !entry.certificate_key.is_empty()
-        && revocation::covers(view, barrier, &[], &entry.maker, entry.created_ms)?
+        && (revocation::covers(view, barrier, &[], &entry.maker, entry.created_ms)?
+            || is_token_covered(view, barrier, &entry.certificate_status, entry.created_ms)?)
     {
         return Err(Error::Denied);
     }

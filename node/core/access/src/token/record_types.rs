@@ -1,6 +1,7 @@
 //! The record types of tokens and their roles.
 
 use conclave_kernel::backend::{Class, RecordType};
+use conclave_kernel::credential::revocation;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::object::{self, Object, ObjectType};
 use conclave_kernel::reference::Reference;
@@ -10,7 +11,7 @@ use super::role::Role;
 use super::role_api;
 
 pub const RECORD_TYPES: &[RecordType] = &[
-    RecordType::new(Kind::Revocation, "revocations by holder", Class::Revocation(Merge::Union)),
+    RecordType::new(Kind::Revocation, revocation::NAME, Class::Revocation(Merge::With(revocation::merge))),
     RecordType::new(Kind::Token, "tokens", Class::Credential(None, Merge::Intersection)),
     RecordType::new(Kind::TokenChild, "links to child tokens", Class::Derived(Merge::Intersection)),
     // A token that was renewed since the backup needs the later expiry of its shared part.

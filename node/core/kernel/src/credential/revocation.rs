@@ -13,9 +13,12 @@ use crate::context::Context;
 use crate::crypto::{Barrier, Kind, plain_key};
 use crate::error::Error;
 use crate::maker::Maker;
+use crate::restore::{Difference, Outcome};
 use crate::view::View;
 use crate::{format, stored};
 
+/// For operators.
+pub const NAME: &str = "revocations by holder";
 /// Each node dates credentials by its own estimate of the cluster's time, and some are made while a revocation is on its way.
 const MARGIN_MS: u64 = 10 * 60 * 1_000;
 
@@ -76,4 +79,25 @@ pub fn covers(
         }
     }
     Ok(false)
+}
+
+/// The later times count, whichever state is the newer.
+pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
+    let is_later = if difference.key == plain_key(Kind::Revocation) {
+        let [restored, present] = [difference.load_restored::<u64>(ctx)?, difference.load_present(ctx)?]
+            .map(|found| found.map(|found| found.value));
+        present > restored
+    } else {
+        let [restored, present] =
+            [difference.load_restored::<Revocation>(ctx)?, difference.load_present(ctx)?]
+                .map(|found| found.map(|found| (found.value.made_ms, found.value.held_ms)));
+        if present > restored {
+            difference.count(Outcome::Kept, NAME, 1);
+        }
+        present > restored
+    };
+    if is_later {
+        difference.take_present(txn);
+    }
+    Ok(())
 }

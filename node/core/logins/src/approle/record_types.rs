@@ -52,8 +52,15 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
 }
 
 fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
-    let restored = difference.load_restored::<Role>(ctx)?.filter(|_| difference.is_present_newer);
-    let Some(mut role) = restored.map(|found| found.value) else { return Ok(()) };
+    let Some(mut role) = difference.load_restored::<Role>(ctx)?.map(|found| found.value) else {
+        return Ok(());
+    };
+    if !difference.is_present_newer {
+        if difference.load_present::<Role>(ctx)?.is_none_or(|present| present.value.role_id != role.role_id) {
+            difference.count(Outcome::Unverified, "role IDs", 1);
+        }
+        return Ok(());
+    }
     let path = difference.path(ctx)?;
     let (uuid, name) = path.split_once('/').ok_or_else(stored::unknown)?;
     let present = difference.load_present::<Role>(ctx)?.map(|found| found.value);
@@ -86,7 +93,7 @@ fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) 
     difference.put(ctx, txn, &role)
 }
 
-/// It has no holder: whoever asks for one does so for a service.
+/// It has no holder: it is made for a service.
 fn describe(role: &str, secret_id: SecretId) -> Credential {
     Credential {
         description: format!("role {role}"),

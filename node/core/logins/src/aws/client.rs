@@ -6,6 +6,7 @@ use std::fmt;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_call::{ExternalRequest, Task, is_secret};
 use conclave_kernel::object::ObjectType;
+use conclave_kernel::restore::Merge;
 use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, Stored, fields, stored};
 use conclave_proto::aws_partition::{self, GLOBAL_STS_HOST, Partition};
 use conclave_proto::aws_signature::Key;
@@ -15,6 +16,8 @@ use url::Url;
 use zeroize::Zeroizing;
 
 use super::signed::Signed;
+
+use crate::objects::{self, keep};
 
 /// Version of the record's form: every field that came later has a default.
 const VERSION: u32 = 1;
@@ -84,11 +87,17 @@ pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<Option<Stored<ClientConf
     }
 }
 
+pub const MERGE: Merge = Merge::With(|ctx, txn, difference| {
+    objects::merge_settings(ctx, txn, difference, |config: &mut ClientConfig, present| {
+        keep(&mut config.access_key, present.access_key) | keep(&mut config.secret_key, present.secret_key)
+    })
+});
+
 pub const OBJECT: ObjectType = ObjectType {
     patterns: &["config/client"],
     read: |_, source| {
         let mut config: ClientConfig = source.parse()?;
-        let object = crate::objects::settings("config/client", &config, show(&config));
+        let object = objects::settings("config/client", &config, show(&config));
         config.secret_key.clear();
         Ok(vec![object.with_password(&config)])
     },

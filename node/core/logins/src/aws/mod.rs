@@ -105,7 +105,7 @@ const ENDPOINTS: &[Endpoint] = &[
 ];
 
 const RECORD_TYPES: &[RecordType] = &[
-    RecordType::new(Kind::AwsClient, objects::SETTINGS, Class::Configuration(&client::OBJECT, Merge::Backup)),
+    RecordType::new(Kind::AwsClient, objects::SETTINGS, Class::Configuration(&client::OBJECT, client::MERGE)),
     RecordType::new(
         Kind::AwsIdentity,
         objects::SETTINGS,

@@ -5,6 +5,7 @@ use conclave_access::method;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_call::{Halt, holds_authorities, is_url};
 use conclave_kernel::object::ObjectType;
+use conclave_kernel::restore::Merge;
 use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, Request, Stored, fields, stored};
 use conclave_keys::jose::document::{FetchError, Library, WELL_KNOWN};
 use conclave_keys::jose::{Algorithm, Key};
@@ -12,6 +13,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::provider::{self, Provider};
+
+use crate::objects::{self, keep};
 
 /// Version of the record's form: every field that came later has a default.
 const VERSION: u32 = 1;
@@ -82,11 +85,23 @@ pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<Option<Stored<Config>>, 
     }
 }
 
+pub const MERGE: Merge = Merge::With(|ctx, txn, difference| {
+    objects::merge_settings(ctx, txn, difference, |config: &mut Config, present| {
+        match (&mut config.signer, present.signer, config.client.as_mut().zip(present.client)) {
+            (Signer::Given { pems }, Signer::Given { pems: present }, _) => keep(pems, present),
+            (Signer::Discovered { url, .. }, Signer::Discovered { url: present, .. }, Some((old, new))) => {
+                *url == present && old.id == new.id && keep(&mut old.secret, new.secret)
+            }
+            _ => false,
+        }
+    })
+});
+
 pub const OBJECT: ObjectType = ObjectType {
     patterns: &["config"],
     read: |_, source| {
         let mut config: Config = source.parse()?;
-        let object = crate::objects::settings("config", &config, config.show());
+        let object = objects::settings("config", &config, config.show());
         if let Some(client) = &mut config.client {
             client.secret.clear();
         }

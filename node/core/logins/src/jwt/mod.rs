@@ -99,7 +99,7 @@ fn kind(mount: &Mount) -> Result<Method, Error> {
 }
 
 const RECORD_TYPES: &[RecordType] = &[
-    RecordType::new(Kind::JwtConfig, objects::SETTINGS, Class::Configuration(&config::OBJECT, Merge::Backup))
+    RecordType::new(Kind::JwtConfig, objects::SETTINGS, Class::Configuration(&config::OBJECT, config::MERGE))
         .with_references(default_role),
     RecordType::new(Kind::JwtRole, objects::ROLES, Class::Configuration(&ROLE, Merge::Backup))
         .with_references(objects::role_references),

@@ -3,6 +3,7 @@
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_call::{Halt, holds_authorities, is_secret, is_url};
 use conclave_kernel::object::ObjectType;
+use conclave_kernel::restore::Merge;
 use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, Request, Stored, fields, stored};
 use conclave_keys::jose::Key;
 use serde::{Deserialize, Serialize};
@@ -11,6 +12,8 @@ use url::Url;
 
 use super::access::Access;
 use super::keys;
+
+use crate::objects::{self, keep};
 
 /// Version of the record's form: every field that came later has a default.
 const VERSION: u32 = 1;
@@ -56,11 +59,19 @@ pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<Option<Stored<Config>>, 
     }
 }
 
+pub const MERGE: Merge = Merge::With(|ctx, txn, difference| {
+    objects::merge_settings(ctx, txn, difference, |config: &mut Config, present| {
+        config.host == present.host
+            && (keep(&mut config.reviewer_token, present.reviewer_token)
+                | keep(&mut config.pem_keys, present.pem_keys))
+    })
+});
+
 pub const OBJECT: ObjectType = ObjectType {
     patterns: &["config"],
     read: |_, source| {
         let mut config: Config = source.parse()?;
-        let object = crate::objects::settings("config", &config, show(&config));
+        let object = objects::settings("config", &config, show(&config));
         config.reviewer_token.clear();
         Ok(vec![object.with_password(&config)])
     },

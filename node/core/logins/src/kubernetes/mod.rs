@@ -72,7 +72,7 @@ const RECORD_TYPES: &[RecordType] = &[
     RecordType::new(
         Kind::KubernetesConfig,
         objects::SETTINGS,
-        Class::Configuration(&config::OBJECT, Merge::Backup),
+        Class::Configuration(&config::OBJECT, config::MERGE),
     ),
     RecordType::new(Kind::KubernetesRole, objects::ROLES, Class::Configuration(&ROLE, Merge::Backup))
         .with_references(objects::role_references),

@@ -160,8 +160,8 @@ fn a_leaver_stays_out_of_a_login_mount_that_was_purged_and_comes_back() {
     }
     log_in(&mut world, "bob", "x").unwrap();
     let backup = world.state.clone();
-    offboard(&mut world, "bob");
     world.disable("userpass").unwrap();
+    offboard(&mut world, "bob");
     restore(&mut world, backup);
     assert_eq!(["ann", "bob"].map(|name| log_in(&mut world, name, "x").is_ok()), [true, false]);
 }

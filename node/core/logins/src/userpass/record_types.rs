@@ -12,12 +12,10 @@ use conclave_kernel::restore::{Difference, Merge, Outcome};
 use conclave_kernel::{Context, Error, Mount};
 use conclave_proto::log::Txn;
 
-use super::user::{self, User};
+use super::user::User;
 use crate::{named, objects};
 
 const USERS: &str = "users";
-/// Its salt and its hash are all zeros.
-const MATCHES_NO_PASSWORD: &str = "$2b$10$.....................................................";
 
 pub const RECORD_TYPES: &[RecordType] =
     &[RecordType::new(Kind::UserpassUser, USERS, Class::Credential(Some(&USER), Merge::With(merge)))
@@ -34,11 +32,16 @@ const USER: ObjectType = ObjectType {
     patterns: &["users/{name}"],
     read: |_, source| {
         let mut user: User = source.parse()?;
-        (user.hash, user.maker) = (StoredHash::Bcrypt(MATCHES_NO_PASSWORD.to_owned()), Maker::default());
+        (user.hash, user.maker) = (no_password(), Maker::default());
         Ok(vec![Object::new("user", format!("{USERS}/{}", source.name()), &user, user.show())])
     },
     put_back,
 };
+
+/// Its salt and its hash are all zeros, so no password matches.
+fn no_password() -> StoredHash {
+    StoredHash::Bcrypt(format!("$2b$10${}", ".".repeat(53)))
+}
 
 fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
     let (mut user, mut warnings) = (earlier.parse::<User>()?, Vec::new());
@@ -68,8 +71,15 @@ fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) 
             difference.put(ctx, txn, &user)?;
             difference.count(Outcome::StaysEnded, "passwords", 1);
         }
-        // It was deleted. Whoever has its name now must not get its policies.
-        _ => {
+        // It was deleted. A new user of its name must not get its policies.
+        namesake => {
+            if namesake.is_some() {
+                let (mount, path) = (difference.mount.map_or("", Mount::path), difference.path(ctx)?);
+                let name = path.rsplit('/').next().unwrap_or_default();
+                difference.warnings.push(format!(
+                    "{mount}{USERS}/{name} was deleted and created again, and stays as it is now"
+                ));
+            }
             difference.take_present(txn);
             difference.count(Outcome::StaysEnded, USERS, 1);
         }
@@ -79,6 +89,9 @@ fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) 
 
 fn each(ctx: &Context<'_>, mount: &Mount, _: &Selection, visit: Visit<'_>) -> Result<(), Error> {
     named::each(ctx, mount, |name, user: User| {
+        if user.hash == no_password() {
+            return Ok(());
+        }
         let entity = identity::entity_by_alias(ctx, mount.accessor(), &name)?;
         visit(Credential {
             id: format!("{}{USERS}/{name}", mount.path()),
@@ -91,9 +104,12 @@ fn each(ctx: &Context<'_>, mount: &Mount, _: &Selection, visit: Visit<'_>) -> Re
     })
 }
 
+/// The users keep their settings: they may be colleagues, who only need a new password.
 fn end(ctx: &mut Context<'_>, txn: &mut Txn, mount: &Mount, passwords: &[Credential]) -> Result<(), Error> {
     for password in passwords {
-        txn.append(user::delete(ctx, mount, &password.handle)?.txn);
+        let mut found = named::load::<User>(ctx, mount.uuid(), &password.handle)?.ok_or(Error::NotFound)?;
+        found.value.hash = no_password();
+        txn.append(named::put(ctx, mount, &password.handle, found.revision, &found.value)?);
     }
     Ok(())
 }
