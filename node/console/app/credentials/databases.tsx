@@ -109,7 +109,7 @@ function Roles({ mount: engine }: { mount: Mount }) {
     return [...dynamic.map((name) => ({ mount, name, isStatic: false })), ...rotated.map((name) => ({ mount, name, isStatic: true }))];
   };
   return (
-    <Card title={mount} actions={me().may(`sys/history/versions/${mount}config/*`, "read") && <Connections mount={engine} />}>
+    <Card title={mount} actions={me().may("sys/history/versions/*", "read") && <Connections mount={engine} />}>
       <Await of={useLoad(mount, load, POLLED)}>
         {(roles) => (
           <Table

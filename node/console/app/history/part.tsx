@@ -31,7 +31,8 @@ export function askForPart(): void {
     const send = (isDryRun: boolean) =>
       call<Part>("POST", `${PART}/${path.trim().replace(/^\/+|\/+$/g, "")}`, { body: file, query: { dry_run: isDryRun }, signal: null });
     const { data, warnings } = await send(true);
-    if (!data.mount && !data.secrets && !data.objects) throw new Error(`Nothing to restore: ${data.to} has all of it already.`);
+    if (!data.mount && !data.secrets && !data.objects)
+      throw new Error([`Nothing is missing at ${data.to}`, ...(warnings ?? [])].join(". "));
     const restore = async () => {
       const done = await send(false);
       await refreshSession();

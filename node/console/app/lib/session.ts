@@ -19,7 +19,8 @@ const OFFERED = `sys/trash sys/mounts/* sys/auth/* sys/wrapping/wrap sys/secrets
   auth/token/revoke-accessor sys/policies/acl/ sys/policies/acl/* sys/policies/explain sys/access/of/* sys/leases/lookup/ sys/leases/revoke
   sys/leases/renew sys/failing sys/cluster/members sys/cluster/join-token sys/storage/raft/autopilot/state sys/storage/raft/remove-peer
   sys/step-down sys/metrics sys/hold sys/doctor sys/storage/raft/snapshot sys/storage/raft/snapshot-auto/config/
-  sys/storage/raft/snapshot-auto/config/* sys/alerts sys/alerts/silences/* sys/audit-query sys/internal/specs/openapi`.split(/\s+/);
+  sys/storage/raft/snapshot-auto/config/* sys/alerts sys/alerts/silences/* sys/audit-query sys/internal/specs/openapi
+  sys/history/versions/* sys/storage/raft/snapshot-part/*`.split(/\s+/);
 const UNKNOWN: Self = { display_name: "token", entity_id: "", policies: [], ttl: 0, renewable: false };
 
 export const session = new Store<Session | null>(null);

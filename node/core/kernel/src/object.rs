@@ -58,6 +58,8 @@ pub struct Object {
     /// All of it as JSON, for the trash.
     pub whole: Zeroizing<Vec<u8>>,
     pub secrets: Secrets,
+    /// The [`fingerprint`] of a password that only the cluster knows. If a write to the object replaces it, the trash keeps it.
+    pub rotated_password: Option<[u8; 32]>,
     /// Objects without which it does not work, and which come back with it.
     pub requires: Vec<String>,
     /// Its own count of versions; 0: the history counts.
@@ -86,6 +88,7 @@ impl Object {
             shown: json!(shown),
             whole: encode(whole),
             secrets: Secrets::None,
+            rotated_password: None,
             requires: Vec::new(),
             version: 0,
             built_in: None,

@@ -41,8 +41,12 @@ pub fn plan_set(
         (Ok(_), true) | (Err(_), false) => return Ok(Reply::no_content().into()),
         (Ok(at), false) => drop(protected.remove(at)),
         (Err(_), true) if !below.is_empty() && !exists(ctx)? => {
-            let noun = if is_kv { "secret" } else { "role, key or other object" };
-            return Err(Error::invalid(format!("there is no {noun} at or below {path}")));
+            return Err(Error::invalid(match is_kv {
+                true => format!("there is no secret at or below {path}"),
+                false => format!(
+                    "there is no role, key or other object at or below {path}: for all keys and issuers, protect the mount"
+                ),
+            }));
         }
         (Err(_), true) if !below.is_empty() && !is_kv && ctx.view.format() < format::HISTORY => {
             return Err(Error::invalid(

@@ -50,6 +50,16 @@ impl Undo<'_> {
                 self.overwrite(ctx, &mut batch, &found, &path)?;
             } else {
                 batch.skipped += 1;
+                let present = self.realm.read_one(ctx, home, own_path)?;
+                if present.is_some_and(|present| {
+                    found.has_keys_beyond(&present)
+                        || !found.has_keys() && present.object.shown != found.object.shown
+                }) {
+                    let shown = self.realm.full_path(own_path);
+                    batch.warnings.push(format!(
+                        "{shown} differs from the backup, and stays as it is unless you name it alone"
+                    ));
+                }
             }
         }
         Ok(batch)
@@ -114,7 +124,7 @@ impl Undo<'_> {
                 entry::newest(ctx, self.realm, &|entry| entry.path == *path && !entry.was_overwritten)?
         {
             let mut with_trash = batch.clone();
-            let revived = self.revive(ctx, &mut with_trash, &entry)?;
+            let revived = self.revive(ctx, &mut with_trash, &entry, path)?;
             with_trash.add(revived);
             let step = self.put_found_back(ctx, &with_trash, found, path)?;
             if !step.loses_keys {

@@ -37,6 +37,11 @@ impl Entry {
         std::iter::once(&self.path).chain(&self.aliases).map(String::as_str)
     }
 
+    /// The path whose rights count for a request to `named`. A key's alias, such as `default`, passes from one key to the next.
+    pub fn judged_path<'p>(&'p self, named: &'p str) -> &'p str {
+        if !self.has_keys && self.paths().any(|own| own == named) { named } else { &self.path }
+    }
+
     fn key(&self, ctx: &Context<'_>, realm: Realm<'_>, area: &str) -> Vec<u8> {
         realm.key(ctx.barrier, Kind::TrashedObject, &[area, &self.id])
     }

@@ -14,8 +14,10 @@ use super::history::{Change, changes};
 use super::realm::{Home, on_view};
 use super::track::{Tracker, VersionCause};
 
-/// A batch ends with so many objects, or with the one that brings it to so many bytes. All issuers and keys of a mount fit.
+/// Objects that one batch looks at. All issuers and keys of a mount fit.
 pub(super) const BATCH_OBJECTS: usize = 512;
+/// It ends earlier with so many writes, since each object is planned on all before it; or with so many bytes.
+const BATCH_WRITES: usize = 512;
 const BATCH_BYTES: usize = 4 * 1024 * 1024;
 
 /// Objects that one transaction restores or purges. Several may share a record, so each is planned on the writes before it.
@@ -33,7 +35,7 @@ pub struct Batch {
 
 impl Batch {
     pub(super) fn is_full(&self) -> bool {
-        self.txn.size_bytes() >= BATCH_BYTES
+        self.txn.writes.len() >= BATCH_WRITES || self.txn.size_bytes() >= BATCH_BYTES
     }
 
     pub(super) fn add(&mut self, mut step: Step) {
@@ -96,8 +98,12 @@ impl Undo<'_> {
         let preview = Preview::new(ctx.view, &batch.txn.writes, None);
         let ctx = &mut on_view(ctx, &preview);
         let present = realm.read_one(ctx, home, path)?;
-        // The rights at an alias count only while it leads to the object.
-        let written = if present.as_ref().is_some_and(|present| present.is_at(named)) { named } else { path };
+        // The rights at an alias count only while it leads to the object, or did when that was deleted.
+        let written = if present.as_ref().map_or(entry.is_some(), |present| present.is_at(named)) {
+            named
+        } else {
+            path
+        };
         let right = self.right(ctx, Operation::Write, written, present.is_none());
         self.caller.acl().require(&right)?;
 
@@ -123,7 +129,7 @@ impl Undo<'_> {
         txn.require(MountTable::record_key(ctx.barrier), realm.table.revision());
         let tracker = Tracker { realm, path, query: &Query::default(), author: self.author, cause };
         let undo_hint = tracker.track_with(ctx, &mut txn, entry.map(|entry| &entry.value))?;
-        warnings.extend(undo_hint.map(|hint| format!("Another key was replaced. {hint}")));
+        warnings.extend(undo_hint);
         entry.map_or(Ok(()), |entry| entry::remove(ctx, &mut txn, realm, entry))?;
         let present = present.as_ref();
         Ok(Step {

@@ -90,6 +90,14 @@ impl<'a> Realm<'a> {
         barrier.key(kind, std::iter::once(self.owner()).chain(segments.iter().copied()))
     }
 
+    /// Refuses if the object or its folder is protected.
+    pub(super) fn check_deletable(&self, found: &Found) -> Result<(), Error> {
+        found.object.paths().try_for_each(|path| match self.mount {
+            Some(mount) => mount.check_deletable(path),
+            None => self.table.check_deletable(path),
+        })
+    }
+
     fn object_rows(&self) -> impl Iterator<Item = &'static RecordType> + use<> {
         self.types.rows(self.mount).filter(|row| row.object().is_some())
     }

@@ -161,6 +161,17 @@ fn no_old_password_is_kept_or_comes_back() {
 }
 
 #[test]
+fn the_trash_keeps_a_rotated_password_that_a_write_replaces() {
+    let mut world = World::new(60);
+    world.run(&[CONNECTION, CONNECTION]);
+    assert!(world.records(Kind::TrashedObject).is_empty());
+    // Its intent has the new password, which the database may have by now.
+    world.run(&["POST database/rotate-root/main", CONNECTION]);
+    assert!(world.records(Kind::TrashedObject).concat().contains("next_password"));
+    assert_eq!(world.versions("database/config/main").unwrap()[0]["by"], "ann");
+}
+
+#[test]
 fn a_rollback_needs_all_that_the_write_would() {
     let mut world = World::new(60);
     world.run(&[&CONNECTION.replace("db/a", "db/a?sslkey=key.pem"), CONNECTION]);

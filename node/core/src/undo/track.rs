@@ -47,7 +47,7 @@ pub struct Tracker<'a> {
 struct Differences {
     /// Before, unless it is new; and after.
     written: Vec<(Option<Found>, Found)>,
-    /// As it was, and whether it stays with fewer keys.
+    /// As it was, and whether it stays with fewer keys or another password.
     lost: Vec<(Found, bool)>,
 }
 
@@ -73,9 +73,9 @@ impl Tracker<'_> {
         revived: Option<&Entry>,
     ) -> Result<Option<String>, Error> {
         let Differences { written, lost } = self.compare(ctx, txn)?;
-        if !lost.is_empty() && !planted::is(Bug::ObjectsUnprotected) {
+        if (!written.is_empty() || !lost.is_empty()) && !planted::is(Bug::ObjectsUnprotected) {
             txn.require(MountTable::record_key(ctx.barrier), self.realm.table.revision());
-            lost.iter().try_for_each(|(found, _)| self.check_deletable(found))?;
+            self.check_protection(&written, &lost)?;
         }
         if ctx.view.format() < format::HISTORY {
             return Ok(None);
@@ -113,7 +113,18 @@ impl Tracker<'_> {
             let mut earlier = self.realm.read(ctx, key)?;
             for after in self.realm.read(&on_view(ctx, &preview), key)? {
                 let at = earlier.iter().position(|before| before.object.path == after.object.path);
-                match at.map(|at| earlier.swap_remove(at)) {
+                let before = at.map(|at| earlier.swap_remove(at));
+                let rotated = before.as_ref().and_then(|before| before.object.rotated_password);
+                // Rotations have paths of their own.
+                if self.cause == VersionCause::Write
+                    && after.is_at(self.path)
+                    && rotated.is_some()
+                    && rotated != after.object.rotated_password
+                {
+                    let before = self.realm.read_one(ctx, &after.home, &after.object.path)?;
+                    differences.lost.extend(before.map(|before| (before, true)));
+                }
+                match before {
                     Some(before) if before.has_keys_beyond(&after) => differences.lost.push((before, true)),
                     Some(Found { object, .. })
                         if (&object.shown, object.version) == (&after.object.shown, after.object.version) => {
@@ -127,14 +138,27 @@ impl Tracker<'_> {
         Ok(differences)
     }
 
-    fn check_deletable(&self, found: &Found) -> Result<(), Error> {
-        let Some(mount) = self.realm.mount else {
-            return found.object.paths().try_for_each(|path| self.realm.table.check_deletable(path));
-        };
-        if found.has_secrets() {
-            mount.check_keys_deletable(found.object.noun)?;
+    fn check_protection(
+        &self,
+        written: &[(Option<Found>, Found)],
+        lost: &[(Found, bool)],
+    ) -> Result<(), Error> {
+        // A password may always be replaced: it may have been changed in the other system.
+        for (found, _) in lost.iter().filter(|(found, stays)| !stays || found.has_keys()) {
+            if let Some(mount) = self.realm.mount.filter(|_| found.has_secrets()) {
+                mount.check_keys_deletable(found.object.noun)?;
+            }
+            self.realm.check_deletable(found)?;
         }
-        found.object.paths().try_for_each(|path| mount.check_deletable(path))
+        for (before, after) in written.iter().filter_map(|(before, after)| Some((before.as_ref()?, after))) {
+            let ends_sooner = after.expires_at_ms != 0
+                && (before.expires_at_ms == 0 || after.expires_at_ms < before.expires_at_ms);
+            // Nor may a new name take it out of a protected folder.
+            if ends_sooner || self.realm.check_deletable(after).is_ok() {
+                self.realm.check_deletable(before)?;
+            }
+        }
+        Ok(())
     }
 
     fn dispose(
@@ -171,14 +195,21 @@ impl Tracker<'_> {
                     trashed.save(ctx, txn, &found.home, purge_ms)?;
                 }
             }
-            history.delete(ctx, txn);
+            if !was_overwritten {
+                history.delete(ctx, txn);
+            }
         }
         let path = match lost {
             [(only, _)] if !only.is_at(self.path) => &only.object.path,
             _ => self.path,
         };
+        let lead = match lost {
+            [(only, true)] if only.has_keys() => "The earlier key is kept. ",
+            [(_, true)] => "This has replaced a password that the cluster may have rotated. ",
+            _ => "",
+        };
         match purge_ms {
-            Some(purge_ms) => Ok(Some(undo_hint(&self.realm.full_path(path), purge_ms))),
+            Some(purge_ms) => Ok(Some([lead, &undo_hint(&self.realm.full_path(path), purge_ms)].concat())),
             None => kept_state_warning(ctx),
         }
     }

@@ -64,11 +64,13 @@ impl Undo<'_> {
     ) -> Result<Batch, Error> {
         let (is_recursive, may_replace) = (flag(request, "recursive")?, flag(request, "force")?);
         let (selected, next) = self.select(ctx, path, request, true)?;
+        let named = self.canonical(ctx, path);
         let mut batch = Batch { next, ..Batch::default() };
         for entry in &selected {
             let Entry { id, noun, path, home, has_keys, .. } = &entry.value;
             let shown = self.realm.full_path(path);
-            if batch.is_full() {
+            // What one transaction has deleted comes back in one.
+            if is_recursive && batch.is_full() {
                 return Ok(Batch { next: Some(path.clone()), ..batch });
             } else if batch.paths.contains(&shown) {
                 continue;
@@ -83,7 +85,7 @@ impl Undo<'_> {
                     quoted(&shown)
                 )));
             }
-            let step = self.revive(ctx, &mut batch, entry)?;
+            let step = self.revive(ctx, &mut batch, entry, &named)?;
             if step.loses_keys && !may_replace {
                 let fate = if self.realm.table.trash_retention_s > 0 {
                     "moves to the trash"
@@ -105,15 +107,16 @@ impl Undo<'_> {
         ctx: &mut Context<'_>,
         batch: &mut Batch,
         entry: &Stored<Entry>,
+        named: &str,
     ) -> Result<Step, Error> {
         for path in &entry.value.requires {
             if let Some(required) = entry::newest(ctx, self.realm, &|other| other.path == *path)?
                 && !self.exists(ctx, batch, &required.value.home, path)?
             {
-                batch.add(self.put_entry_back(ctx, batch, &required)?);
+                batch.add(self.put_entry_back(ctx, batch, &required, path)?);
             }
         }
-        self.put_entry_back(ctx, batch, entry)
+        self.put_entry_back(ctx, batch, entry, named)
     }
 
     fn put_entry_back(
@@ -121,22 +124,20 @@ impl Undo<'_> {
         ctx: &mut Context<'_>,
         batch: &Batch,
         entry: &Stored<Entry>,
+        named: &str,
     ) -> Result<Step, Error> {
         let (Entry { path, home, .. }, whole) = (&entry.value, entry.value.whole(ctx, self.realm)?);
-        let cause = VersionCause::Restore;
-        self.put_back(
-            ctx,
-            batch,
-            &Candidate { path, named: path, home, stored: &whole, cause, entry: Some(entry) },
-        )
+        let (named, cause) = (entry.value.judged_path(named), VersionCause::Restore);
+        self.put_back(ctx, batch, &Candidate { path, named, home, stored: &whole, cause, entry: Some(entry) })
     }
 
     /// Purges all entries at a path, with their histories.
     pub fn purge(&self, ctx: &Context<'_>, path: &str, request: &Map<String, Value>) -> Result<Batch, Error> {
         let (selected, next) = self.select(ctx, path, request, false)?;
+        let named = self.canonical(ctx, path);
         let mut batch = Batch { next, ..Batch::default() };
         for entry in &selected {
-            self.require(ctx, Operation::Delete, &entry.value.path)?;
+            self.require(ctx, Operation::Delete, entry.value.judged_path(&named))?;
             entry::remove(ctx, &mut batch.txn, self.realm, entry)?;
             batch.paths.push(self.realm.full_path(&entry.value.path));
         }

@@ -1,5 +1,6 @@
 //! `sys/history`: lists, compares and rolls back the versions of an object.
 
+use conclave_kernel::restore::kept_state_warning;
 use conclave_kernel::shell::quoted;
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Reply, Stored, fields, stored};
@@ -200,8 +201,9 @@ impl<'a> Undo<'a> {
 
     /// Deletes all versions but the present one, as after a secret was pasted into a setting.
     pub fn purge_versions(&self, ctx: &mut Context<'_>, path: &str) -> Result<Plan, Error> {
-        self.require(ctx, Operation::Write, path)?;
+        self.require(ctx, Operation::Delete, path)?;
         let mut subject = self.subject(ctx, path)?;
+        self.realm.check_deletable(subject.live()?)?;
         let (home, expires_at_ms) = subject.live().map(|found| (found.home.clone(), found.expires_at_ms))?;
         let newest = subject.history.versions.pop().ok_or_else(stored::unknown)?;
         let purged = std::mem::replace(&mut subject.history.versions, vec![newest]).len();
@@ -210,7 +212,8 @@ impl<'a> Undo<'a> {
             txn.require(MountTable::record_key(ctx.barrier), self.realm.table.revision());
             subject.history.save(ctx, &mut txn, &home, expires_at_ms)?;
         }
-        Ok(Plan { txn, reply: Reply::json(&json!({ "path": subject.path, "purged": purged })) })
+        let reply = Reply::json(&json!({ "path": subject.path, "purged": purged }));
+        Ok(Plan { txn, reply: Reply { warnings: Vec::from_iter(kept_state_warning(ctx)?), ..reply } })
     }
 }
 

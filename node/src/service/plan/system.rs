@@ -104,7 +104,15 @@ impl Decision<'_> {
         let root_key = &self.unsealed.root_key;
         let own_key = (step == Step::SealChangeInit).then(|| self.cluster.seal.key_of_file()).flatten();
         let static_key = own_key.as_ref();
-        let ceremony = Ceremony { step, form, operation: self.call.operation, caller, root_key, static_key };
+        let ceremony = Ceremony {
+            step,
+            form,
+            operation: self.call.operation,
+            caller,
+            root_key,
+            static_key,
+            is_wrapped: self.call.headers.wrap_ttl_s.is_some(),
+        };
         Ok(ceremony::handle(ctx, &ceremony, body)?)
     }
 }

@@ -17,6 +17,7 @@ const POLICIES: &str = r#"
     conclave policy read -version=9 web => 2 No value found
     conclave policy diff web => 0 + path "two"
     conclave protect sys/policy/Web; conclave policy delete web => 2 sys/policies/acl/web is protected
+    conclave policy read web | conclave write sys/policy/web policy=- ttl=1h => 2 is protected
     conclave unprotect sys/policies/acl/web; conclave policy delete web => 0 trash restore sys/policies/acl/web
     conclave policy rollback -version=1 web => 2 is in the trash
     conclave trash restore sys/policies/acl/web; conclave policy rollback -version=1 web => 0 as version 5
@@ -45,7 +46,7 @@ const BACKUPS: &str = r#"
     conclave operator snapshot save old
     conclave delete -purge identity/group/name/devs; conclave operator snapshot restore -only=identity/group/name/devs old
     conclave read -field=member_entity_ids identity/group/name/devs | grep $(cat ann)
-    conclave policy rollback -version=2 web; conclave operator snapshot restore -only=sys/policies/acl old => 0 Nothing to restore
+    conclave policy rollback -version=2 web; conclave operator snapshot restore -only=sys/policies/acl old => 0 acl/web differs
     conclave operator snapshot restore -only=sys/policies/acl/web old; conclave policy read web => 0 "one"
     conclave write pki/revoke serial_number=@serial; conclave secrets disable -purge pki; conclave operator snapshot restore -only=pki old
     conclave list pki/certs/revoked | grep $(cat serial)

@@ -85,7 +85,8 @@ pub async fn restore_part(
     };
     let mut data = json!(restored);
     (data["path"], data["dry_run"]) = (path.into(), is_dry_run.into());
-    let Restored { secrets, objects, is_mount, warnings, .. } = restored;
+    let Restored { secrets, objects, is_mount, mut warnings, .. } = restored;
+    warnings.extend(upload::old_root_key_warning(&contents, &unsealed).map(str::to_owned));
     if !is_dry_run {
         tracing::warn!(
             request_id = call.request_id,
