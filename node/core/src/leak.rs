@@ -8,9 +8,11 @@ mod pasted;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
+use conclave_access::identity::{ResolvedEntity, former};
 use conclave_access::token;
 use conclave_kernel::credential::{Maker, Selection};
-use conclave_kernel::{Context, Error};
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::{Context, Error, restore};
 use conclave_proto::log::Txn;
 
 use crate::audit::Salt;
@@ -24,6 +26,8 @@ const ACCESSOR_CHARS: usize = 24;
 pub struct Leak {
     /// What was pasted, in all its readings.
     texts: BTreeSet<String>,
+    /// The text names different credentials, of which some may only be mentioned.
+    pub is_several: bool,
     /// Its public IDs.
     pub ids: BTreeSet<String>,
     /// Those of descendants that were found earlier, since a long chain of makers loses its middle.
@@ -49,18 +53,34 @@ pub struct Extent {
 
 impl Leak {
     pub fn new(ctx: &Context<'_>, all: Credentials<'_>, pasted: &str) -> Result<Self, Error> {
-        let (mut texts, mut ids) = (pasted::candidates(pasted)?, BTreeSet::new());
+        let (mut texts, mut leak) = (pasted::candidates(pasted)?, Self::default());
         texts.extend(session_tokens(ctx, &texts));
-        for text in &texts {
-            ids.extend(all.find(ctx, text)?.iter().flat_map(Found::ids));
+        let mut certain = BTreeSet::new();
+        for text in texts {
+            // Records name people too, whom only offboarding may end.
+            let is_person = text.starts_with("auth/")
+                || ResolvedEntity::load(ctx.view, ctx.barrier, &text)?.is_some()
+                || former::load(ctx.view, ctx.barrier, &text)?.is_some();
+            if is_person {
+                continue;
+            }
+            let mut ids: BTreeSet<_> = all.find(ctx, &text)?.iter().flat_map(Found::ids).collect();
+            let is_certain =
+                !ids.is_empty() || (pasted::is_token(&text) && text.len() == token::TOKEN_CHARACTERS);
             // These need no record, so they also work for a token that has ended.
-            if pasted::is_token(text) {
-                ids.insert(token::public_id(ctx.barrier, text));
+            if pasted::is_token(&text) {
+                ids.insert(token::public_id(ctx.barrier, &text));
             } else if text.len() == ACCESSOR_CHARS && text.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
                 ids.insert(text.clone());
             }
+            if is_certain {
+                leak.is_several |= !certain.is_empty() && ids.is_disjoint(&certain);
+                certain.extend(ids.iter().cloned());
+            }
+            leak.ids.extend(ids);
+            leak.texts.insert(text);
         }
-        Ok(Self { texts, ids, ..Self::default() })
+        Ok(leak)
     }
 
     /// What to look for in the audit logs. It includes secrets.
@@ -125,6 +145,10 @@ impl Leak {
         credentials::end(ctx, &mut txn, &[extent.own.as_slice(), extent.created.first.as_slice()].concat())?;
         for id in self.ids.union(&extent.maker_ids) {
             credentials::revoke_unstored(ctx, &mut txn, id)?;
+            // A restore may have removed it as too new, and undoing that would bring it back.
+            for kind in [Kind::Token, Kind::AccessKey] {
+                restore::end_rolled_back(ctx.view, &mut txn, &ctx.barrier.key(kind, [id.as_str()]))?;
+            }
         }
         Ok(txn)
     }
@@ -146,14 +170,13 @@ impl Leak {
     }
 }
 
-/// The tokens that STS's temporary credentials stand for, if the texts have a key's ID and its session token.
+/// The tokens that STS's session tokens stand for.
 fn session_tokens(ctx: &Context<'_>, texts: &BTreeSet<String>) -> Vec<String> {
-    let open = |id: &String, text: &String| {
+    let open = |text: &String| {
         let padded = format!("{text}{}", "=".repeat(text.len().next_multiple_of(4) - text.len()));
-        Session::open(ctx.barrier, id, padded.as_bytes()).map(|session| session.token.to_string())
+        Session::open_any(ctx.barrier, padded.as_bytes()).map(|session| session.token.to_string())
     };
-    let ids = texts.iter().filter(|text| text.starts_with("ASIA"));
-    ids.filter_map(|id| texts.iter().find_map(|text| open(id, text))).collect()
+    texts.iter().filter_map(open).collect()
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

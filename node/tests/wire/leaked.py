@@ -80,6 +80,7 @@ def a_token_is_followed_through_nodes_and_kinds() -> None:
     for name, pasted in [(accessor, None), (key["access_key_id"], None), ("-", token)]:
         check("secret/a" in conclave("access", "of", "-secrets", name, stdin=pasted), "access of a credential")
     check("your own token" in conclave("leaked", "-revoke", accessor, VAULT_TOKEN=login, code=2), "a descendant asks")
+    check("several" in conclave("leaked", "-revoke", stdin=f"{token} {other_accessor}", code=2), "one that is only mentioned")
     check(all(map(works, (token, login, batch))), "nothing has ended yet")
 
     api("POST", "auth/token/revoke", {"token": token})

@@ -37,10 +37,11 @@ pub fn named_object(path: &str) -> Option<(&str, &str)> {
             None => {}
         }
     }
-    let generated =
-        ["/root/generate/", "/root/rotate/", "/issuers/generate/"].iter().find_map(|route| path.find(route));
+    let generated = ["root/generate/", "root/rotate/", "issuers/generate/"]
+        .iter()
+        .find_map(|route| path.split_once(route));
     let issuer = path.rsplit_once("/issuer/").filter(|(_, name)| !name.contains('/'));
-    issuer.or(generated.map(|at| (&path[..at], "")))
+    issuer.or(generated.and_then(|(mount, _)| Some((mount.strip_suffix('/')?, ""))))
 }
 
 /// Stands for a name or an ID, whether a record has it in clear or hashed.

@@ -161,8 +161,8 @@ pub async fn run(auth: Auth, client: &Client) -> Result<Report, Failure> {
             // OpenBao requires the prefix for this request, and for no other.
             let plain = |path: &str| trimmed(path.strip_prefix("auth/").unwrap_or(path)).to_owned();
             let (from, to) = (plain(&source), plain(&destination));
-            relocate(&format!("auth/{from}"), &format!("auth/{to}"), client).await?;
-            Ok(Report::done(format!("Success! Moved the auth method {from}/ to {to}/")))
+            let success = format!("Success! Moved the auth method {from}/ to {to}/");
+            relocate(&format!("auth/{from}"), &format!("auth/{to}"), success, client).await
         }
         Auth::ChangePassword(args) => change_password::run(args, client).await,
         Auth::Totp(args) => super::totp::run(args, client).await,

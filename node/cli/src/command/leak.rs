@@ -111,6 +111,9 @@ fn identity(data: &Value) -> String {
         add("Used from", cell(&data["audit"]["addresses"]));
     }
     let status = match data["active"].as_bool() {
+        Some(true) if items(&data["credentials"]).iter().all(|one| one["holder_disabled"] == true) => {
+            "not revoked, but its holder's entity is disabled or deleted".to_owned()
+        }
         Some(true) => "valid".to_owned(),
         Some(false) => "revoked or expired".to_owned(),
         None => format!("not known, and the cluster cannot end it: {}", cell(&data["advice"])),

@@ -146,8 +146,7 @@ pub async fn run(secrets: Secrets, client: &Client) -> Result<Report, Failure> {
         }
         Secrets::Move { source, destination } => {
             let (from, to) = (trimmed(&source), trimmed(&destination));
-            relocate(from, to, client).await?;
-            Ok(Report::done(format!("Success! Moved the secrets engine {from}/ to {to}/")))
+            relocate(from, to, format!("Success! Moved the secrets engine {from}/ to {to}/"), client).await
         }
     }
 }
@@ -291,12 +290,20 @@ impl Settings {
 }
 
 /// Moves a mount, and waits until the move is complete.
-pub(super) async fn relocate(from: &str, to: &str, client: &Client) -> Result<(), Failure> {
+pub(super) async fn relocate(
+    from: &str,
+    to: &str,
+    success: String,
+    client: &Client,
+) -> Result<Report, Failure> {
     let answer = client.send(Request::post("sys/remount", json!({"from": from, "to": to}))).await?;
     if let Some(id) = answer.data()["migration_id"].as_str() {
         wait_for_move(id, client).await?;
     }
-    Ok(())
+    let mut report = Report::done(success);
+    // The first only says that the mount moves, here as in Vault.
+    answer.warnings().into_iter().skip(1).for_each(|warning| report.warn(warning));
+    Ok(report)
 }
 
 async fn wait_for_move(id: &str, client: &Client) -> Result<(), Failure> {

@@ -9,10 +9,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use conclave_access::identity::ResolvedEntity;
 use conclave_access::policy::Right;
 use conclave_core::credentials::Found;
 use conclave_core::leak::{Extent, Leak};
-use conclave_kernel::{Context, Error, Operation, Reply, fields, format};
+use conclave_core::lease::credential::{LEASE, ONLY_THE_LEASE};
+use conclave_kernel::{Context, Error, Operation, Reply, fields, format, restore};
 use conclave_proto::log::Txn;
 use conclave_runtime::clock::wall_clock_ns;
 use serde_json::{Value, json};
@@ -34,6 +36,8 @@ const ENDING_TIME: Duration = Duration::from_secs(10);
 const STEPS_MIN: usize = 4;
 const OWN_TOKEN: &str = "your own token is this credential or was made with it, and would end before the rest: use \
                          another, such as one from 'conclave operator generate-root'";
+const AFTER_UNDO: &str =
+    "If you undo the last restore, repeat this: the undo brings back what is newer than the backup";
 
 struct Incident<'a> {
     service: &'a Arc<Service>,
@@ -63,6 +67,11 @@ pub async fn handle(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
         Ok((Leak::new(ctx, credentials(mounts), &pasted)?, ctx.view.format() >= format::HISTORY))
     });
     let (mut leak, can_end_batch) = begun.await?;
+    if revokes && leak.is_several {
+        return Err(Failure::invalid(
+            "this text names several credentials, and nothing was ended: ask without revoke for their IDs, and revoke each that has leaked",
+        ));
+    }
     let (mut found, mut left) = incident.sweep(&mut leak, false).await?;
 
     let leads = Leads { own: leak.names(), made: leak.made_ids.clone(), ..Leads::default() };
@@ -85,7 +94,8 @@ pub async fn handle(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
 
     let mut data = incident.requests(&leak, lacking, deadline).await?;
     let now = left.as_ref().unwrap_or(&found);
-    let advice = provenance.advice.as_ref().filter(|_| found.own.is_empty());
+    let lasting = found.own.iter().find(|one| outlives_lease(one)).map(|one| &one.credential.description);
+    let advice = provenance.advice.as_ref().filter(|_| found.own.is_empty() || lasting.is_some()).or(lasting);
     data["active"] = json!(advice.is_none().then(|| now.active().next().is_some()));
     (data["advice"], data["remaining"]) = (json!(advice), now.remaining().into());
     (data["created"], data["audit"]) = (found.created.to_json(), provenance.to_json());
@@ -98,7 +108,10 @@ pub async fn handle(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
     data["credentials"] = plan::read_state(cluster, |ctx| {
         Ok(found.own.iter().map(|one| describe(ctx, one)).collect::<Value>())
     })?;
-    let warnings = warnings(&found, &provenance, can_end_batch && !leak.ids.is_empty());
+    let mut warnings = warnings(&found, &provenance, can_end_batch && !leak.ids.is_empty());
+    if revokes && plan::read_state(cluster, |ctx| restore::kept_state_warning(ctx))?.is_some() {
+        warnings.push(AFTER_UNDO.to_owned());
+    }
     Ok(Answer::of(Reply { warnings, ..Reply::json(&data) }, Shape::Envelope, None))
 }
 
@@ -107,8 +120,13 @@ impl Incident<'_> {
     /// no record says so.
     async fn sweep(&self, leak: &mut Leak, is_known: bool) -> Result<(Extent, Option<Extent>), Failure> {
         let deadline = Instant::now() + ENDING_TIME;
-        let (found, mut txn) = self.step(leak, is_known).await?;
+        let (mut found, mut txn) = self.step(leak, is_known).await?;
         leak.learn(&found);
+        // A login with a certificate names only that certificate, not who has made it.
+        if found.created.first.iter().any(|one| !one.mount.is_auth()) {
+            (found, txn) = self.step(leak, is_known).await?;
+            leak.learn(&found);
+        }
         if !self.revokes {
             return Ok((found, None));
         }
@@ -184,9 +202,18 @@ fn unknown(lacking: &Lacking) -> Failure {
     ))
 }
 
+/// As an assumed AWS role does.
+fn outlives_lease(found: &Found) -> bool {
+    found.kind.name == LEASE.name && found.credential.description.starts_with(ONLY_THE_LEASE)
+}
+
 fn describe(ctx: &Context<'_>, found: &Found) -> Value {
     let mut described = found.to_json();
     described["holder_name"] = audit_query::owner(ctx, &found.credential.holder).into();
+    let holder = &found.credential.holder;
+    let entity = ResolvedEntity::load(ctx.view, ctx.barrier, holder).ok().flatten();
+    described["holder_disabled"] =
+        (!holder.is_empty() && entity.is_none_or(|one| one.entity.disabled)).into();
     described
 }
 
@@ -213,13 +240,25 @@ fn warnings(found: &Extent, provenance: &Provenance, ends_batch_tokens: bool) ->
             found.without_maker
         ));
     }
-    if !ends_batch_tokens && i128::from(provenance.batch_until_ns) > wall_clock_ns() {
-        let until = conclave_kernel::finding::shown(provenance.batch_until_ns.unsigned_abs() / 1_000_000);
+    let lasting = found.created.first.iter().filter(|one| outlives_lease(one)).count();
+    if lasting > 0 {
         warnings.push(format!(
-            "Batch tokens that were made with it cannot be ended from here, and may work until {until}: disable their entity"
+            "Credentials that it got work until they expire, even after their leases end: {lasting}"
         ));
     }
-    if found.created.counts.contains_key("lease") || found.own.iter().any(|own| own.kind.name == "lease") {
+    // A credential with a maker is no older than makers are, so all its batch tokens name it.
+    let is_recent = found.own.iter().any(|own| !own.credential.maker.is_unknown());
+    if !(ends_batch_tokens && is_recent) && i128::from(provenance.batch_until_ns) > wall_clock_ns() {
+        let until = conclave_kernel::finding::shown(provenance.batch_until_ns.unsigned_abs() / 1_000_000);
+        let which = if ends_batch_tokens { "Any that an earlier release has issued" } else { "They" };
+        warnings.push(format!(
+            "Batch tokens were made with it. {which} may work until {until}, unless you disable their entity or \
+             replace the root key, which ends all batch tokens"
+        ));
+    }
+    if found.created.counts.contains_key(LEASE.name)
+        || found.own.iter().any(|own| own.kind.name == LEASE.name)
+    {
         let warning = "Users in other systems are removed shortly after their leases end: 'conclave lease failing' names any that are not";
         warnings.push(warning.to_owned());
     }
