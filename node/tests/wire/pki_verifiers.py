@@ -133,9 +133,10 @@ def a_leaver_is_locked_out(mount: str, proxy: Proxy) -> None:
     post("auth/edge-people/users/lea", {"password": "a password", "token_policies": "edge-issuing"})
     token = request(ADDRESS, "POST", "/v1/auth/edge-people/login/lea", {"password": "a password"}, "").json["auth"]["client_token"]
     clients = [Client(mount, name, role, token) for name, role in (("lea", "default"), ("laptop", "unstored"), ("shop", "default"))]
-    equal([verdict(one.login()) for one in clients], ["accepted"] * 3, "before offboarding")
+    tokens = [one.login()["auth"]["client_token"] for one in clients]
     conclave("identity", "offboard", "-mount=edge-people", "lea")
     equal([verdict(one.login()) for one in clients], ["revoked", "revoked", "accepted"], "her own, her unstored one and a service's")
+    equal([request(ADDRESS, "GET", "/v1/auth/token/lookup-self", None, one).status for one in tokens], [403, 403, 200], "their tokens")
     proxy.refuses(clients[0], "a leaver")
     equal(proxy.status(clients[2]), 200, "the service at nginx")
 

@@ -16,7 +16,7 @@ use conclave_kernel::credential::Maker;
 use conclave_kernel::credential::revocation::Revocation;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::scan::scan;
-use conclave_kernel::{Context, Error, format, stored};
+use conclave_kernel::{Barrier, Context, Error, View, format, stored};
 use conclave_keys::hash::HashAlgorithm::Sha2_256;
 use conclave_proto::log::Txn;
 use serde::de::DeserializeOwned;
@@ -97,11 +97,16 @@ fn exists(ctx: &Context<'_>, guard: &mut Txn, key: &[u8]) -> Result<bool, Error>
     Ok(stamp.is_some())
 }
 
-fn below<T: DeserializeOwned>(ctx: &Context<'_>, prefix: &[u8]) -> Result<Vec<T>, Error> {
+fn below<T: DeserializeOwned>(
+    view: &dyn View,
+    barrier: &Barrier,
+    prefix: &[u8],
+    now_ms: u64,
+) -> Result<Vec<T>, Error> {
     let mut all = Vec::new();
-    scan(ctx.view, prefix, None, |key, _| {
+    scan(view, prefix, None, |key, _| {
         if key != prefix {
-            all.extend(stored::load(ctx.view, ctx.barrier, key, ctx.now_ms)?.map(|found| found.value));
+            all.extend(stored::load(view, barrier, key, now_ms)?.map(|found| found.value));
         }
         Ok(ControlFlow::Continue(()))
     })?;
@@ -141,7 +146,7 @@ pub fn put_withdrawn(
 /// The withdrawn authorities of a [`name`]. Others may have the same, so only a signature says which one is meant.
 pub fn withdrawn(ctx: &Context<'_>, guard: &mut Txn, name: &str) -> Result<Vec<Authority>, Error> {
     let key = key(ctx, &[WITHDRAWN, name]);
-    if exists(ctx, guard, &key)? { below(ctx, &key) } else { Ok(Vec::new()) }
+    if exists(ctx, guard, &key)? { below(ctx.view, ctx.barrier, &key, ctx.now_ms) } else { Ok(Vec::new()) }
 }
 
 pub fn put_issuer(
@@ -157,14 +162,14 @@ pub fn put_issuer(
 
 /// The issuers that were made in this cluster with this [`scope`], and their renewals.
 pub fn issuers(ctx: &Context<'_>, scope: &str) -> Result<Vec<Authority>, Error> {
-    below(ctx, &key(ctx, &[ISSUERS, scope]))
+    below(ctx.view, ctx.barrier, &key(ctx, &[ISSUERS, scope]), ctx.now_ms)
 }
 
 /// Masks or unmasks the tags, so that nobody else can tell which certificates one person got.
-fn toggle_mask(ctx: &Context<'_>, serial: &mut [u8; SERIAL_BYTES]) {
+fn toggle_mask(barrier: &Barrier, serial: &mut [u8; SERIAL_BYTES]) {
     let (random, tags) = serial.split_at_mut(RANDOM_BYTES);
     // No token begins with a zero.
-    let mask = ctx.barrier.token_mac(&[b"\0serial/".as_slice(), random].concat());
+    let mask = barrier.token_mac(&[b"\0serial/".as_slice(), random].concat());
     tags.iter_mut().zip(mask).for_each(|(byte, mask)| *byte ^= mask);
 }
 
@@ -181,20 +186,36 @@ pub fn tag_serial(ctx: &Context<'_>, serial: &mut [u8; SERIAL_BYTES], maker: &Ma
             tag.copy_from_slice(&ctx.barrier.key(Kind::Revocation, [id])[1..=length]);
         }
     }
-    toggle_mask(ctx, serial);
+    toggle_mask(ctx.barrier, serial);
 }
 
 /// Whether a [`Revocation`] covers the holder or the maker in a serial number.
 pub fn is_serial_covered(ctx: &Context<'_>, guard: &mut Txn, serial: &[u8]) -> Result<bool, Error> {
+    Ok(serial.len() == SERIAL_BYTES
+        && exists(ctx, guard, &plain_key(Kind::Revocation))?
+        && has_revoked_tag(ctx.view, ctx.barrier, serial)?)
+}
+
+/// The same for the token of a certificate login, whose first name is the serial number in hex. Its login has looked at the
+/// revocations before `issued_ms`.
+pub fn is_token_covered(
+    view: &dyn View,
+    barrier: &Barrier,
+    names: &[String],
+    issued_ms: u64,
+) -> Result<bool, Error> {
+    let Some(serial) = names.first() else { return Ok(false) };
+    let newest = stored::load_cached::<u64>(view, barrier, &plain_key(Kind::Revocation), 0)?;
+    Ok(newest.is_some_and(|newest| newest.value >= issued_ms)
+        && has_revoked_tag(view, barrier, &hex::decode(serial).unwrap_or_default())?)
+}
+
+fn has_revoked_tag(view: &dyn View, barrier: &Barrier, serial: &[u8]) -> Result<bool, Error> {
     let Ok(mut serial) = <[u8; SERIAL_BYTES]>::try_from(serial) else { return Ok(false) };
-    let newest = plain_key(Kind::Revocation);
-    if !exists(ctx, guard, &newest)? {
-        return Ok(false);
-    }
-    toggle_mask(ctx, &mut serial);
+    toggle_mask(barrier, &mut serial);
     let (of_entity, of_credential) = serial[RANDOM_BYTES..].split_at(ENTITY_TAG_BYTES);
     for (tag, is_held) in [(of_entity, serial[RANDOM_BYTES - 1] & 1 == 1), (of_credential, false)] {
-        let found = below::<Revocation>(ctx, &[newest.as_slice(), tag].concat())?;
+        let found = below::<Revocation>(view, barrier, &[&plain_key(Kind::Revocation)[..], tag].concat(), 0)?;
         if found.iter().any(|revocation| is_held || revocation.made_ms > 0) {
             return Ok(true);
         }

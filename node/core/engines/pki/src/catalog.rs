@@ -1,12 +1,12 @@
 //! The issuers, keys and settings of a mount. They are one record, which every node keeps parsed, with its keys ready to sign.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::reference::Reference;
-use conclave_kernel::{Context, Error, Mount, fields, stored};
+use conclave_kernel::{Context, Error, Mount, fields, format, stored};
 use conclave_proto::log::Txn;
 use quick_cache::sync::Cache;
 use serde::{Deserialize, Serialize};
@@ -38,6 +38,8 @@ pub struct Catalog {
     pub cluster: Cluster,
     pub crl: CrlSettings,
     pub tidy: TidySettings,
+    /// For restores: the fingerprints of deleted issuers, each until its end in Unix seconds.
+    pub deleted: BTreeMap<String, i64>,
     /// Signatures of OCSP responses, by the hash of what they sign.
     #[serde(skip)]
     pub ocsp_signatures: Arc<OnceLock<Cache<Vec<u8>, Vec<u8>>>>,
@@ -141,6 +143,9 @@ pub struct Issuer {
     /// The scopes that its lineage has had. Earlier releases renewed with a new key, and login roles may still trust an old one.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub lineage_scopes: BTreeSet<String>,
+    /// Its deletion is recorded, which earlier releases did not do. So its mere absence is an exact restore's doing.
+    #[serde(default)]
+    pub is_deletion_recorded: bool,
 }
 
 impl Issuer {
@@ -203,8 +208,9 @@ impl Catalog {
     /// The key of an issuer, if it may be used like this.
     pub fn key_for(&self, issuer: &Issuer, usage: Usage) -> Result<&PrivateKey, Error> {
         if !issuer.usage.contains(&usage) {
+            let why = if issuer.revoked_ms == 0 { "" } else { ": it is revoked, so choose or make another" };
             return Err(Error::invalid(format!(
-                "issuer {} does not have the usage {}",
+                "issuer {} does not have the usage {}{why}",
                 issuer.id,
                 usage.name()
             )));
@@ -357,6 +363,7 @@ impl Catalog {
             stage: Stage::Current,
             renewing_mount: String::new(),
             lineage_scopes: BTreeSet::new(),
+            is_deletion_recorded: ctx.view.format() >= format::HISTORY,
         });
         Ok((id, true))
     }
@@ -506,8 +513,14 @@ impl<'m> Authority<'m> {
     }
 
     /// Writes `catalog` in its place, and returns the authority as it is then.
-    pub fn replace(&self, ctx: &mut Context<'_>, txn: &mut Txn, catalog: Catalog) -> Result<Self, Error> {
+    pub fn replace(&self, ctx: &mut Context<'_>, txn: &mut Txn, mut catalog: Catalog) -> Result<Self, Error> {
         ctx.view.spend(10 * (catalog.issuers.len() + catalog.keys.len()))?;
+        for issuer in &self.issuers {
+            if catalog.twin_of(issuer).is_none() {
+                catalog.deleted.insert(issuer.certificate.fingerprint(), issuer.certificate.not_after_s);
+            }
+        }
+        catalog.deleted.retain(|_, end_s| *end_s >= records::now_s(ctx));
         self.guard(ctx, txn);
         stored::put(ctx, txn, &record_key(ctx, self.mount_uuid), CATALOG, &catalog, 0)?;
         if catalog.default_issuer != self.default_issuer {

@@ -56,12 +56,12 @@ const IN_CATALOG: ObjectType = ObjectType {
 
 fn read_catalog(ctx: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
     let (catalog, mut objects) = (source.parse::<Catalog>()?, Vec::new());
-    let mut add = |mut object: Object, name: &str, is_default: bool| {
+    let mut add = |mut object: Object, name: &str, is_default: bool, is_protected: bool| {
         let names =
             Some(name).filter(|name| !name.is_empty()).into_iter().chain(is_default.then_some("default"));
         object.aliases = names.map(|name| format!("{}/{name}", object.noun)).collect();
         let fingerprints = vec![fingerprint(&object.path)];
-        objects.push(object.with_keys(fingerprints));
+        objects.push(if is_protected { object.with_keys(fingerprints) } else { object });
     };
     for key in &catalog.keys {
         let is_default = key.id == catalog.default_key;
@@ -69,15 +69,16 @@ fn read_catalog(ctx: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, E
             Object::new("key", format!("key/{}", key.id), &(key, is_default), api::keys::described(key)),
             &key.name,
             is_default,
+            true,
         );
     }
-    // `tidy` deletes those that have expired, also in a protected mount.
-    for issuer in catalog.issuers.iter().filter(|issuer| issuer.certificate.not_after_s >= now_s(ctx)) {
+    for issuer in &catalog.issuers {
         let is_default = issuer.id == catalog.default_issuer;
         let shown = api::issuers::described(ctx, &catalog, issuer);
         let mut object = Object::new("issuer", format!("issuer/{}", issuer.id), &(issuer, is_default), shown);
         object.requires.extend((!issuer.key_id.is_empty()).then(|| format!("key/{}", issuer.key_id)));
-        add(object, &issuer.name, is_default);
+        // `tidy` deletes those that have expired, also in a protected mount.
+        add(object, &issuer.name, is_default, issuer.certificate.not_after_s >= now_s(ctx));
     }
     for (name, settings) in [
         ("urls", json!(catalog.urls)),
@@ -127,14 +128,13 @@ fn put_back_issuer(
 ) -> Result<Vec<String>, Error> {
     let (mut issuer, was_default) = earlier.parse::<(Issuer, bool)>()?;
     let (id, mut warnings) = (issuer.id.clone(), Vec::new());
-    if let Some(twin) = catalog.twin_of(&issuer) {
-        return Ok(vec![format!(
-            "The mount has this certificate already, as the issuer {}: that stays as it is.",
-            twin.id
-        )]);
-    }
-    if catalog.issuer_by_id(&id).is_some() {
-        return Err(Error::invalid(format!("another issuer has the id {id} now: delete that one first")));
+    match catalog.issuer_by_id(&id) {
+        Some(present) if present.certificate.der == issuer.certificate.der => return Ok(warnings),
+        Some(_) => {
+            return Err(Error::invalid(format!("another issuer has the id {id} now: delete that one first")));
+        }
+        // Also if its certificate was imported again: URLs and roles have the old id.
+        None => {}
     }
     if let Some(at_ms) = withdrawal::revoked_ms(ctx, &issuer.certificate)? {
         issuer.mark_revoked(at_ms);

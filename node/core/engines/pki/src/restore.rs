@@ -53,6 +53,7 @@ pub fn merge_catalog(
         keep_deleted(ctx, &mut catalog, &present, difference);
         follow_renewals(&mut catalog, &present);
     }
+    catalog.deleted.extend(present.deleted.clone());
     let added = add_newer(ctx, &mut catalog, &present, difference.is_present_newer);
     follow_replacements(&mut catalog, &present, &names, &added);
     let mount = difference.mount.map_or("", Mount::path);
@@ -106,7 +107,12 @@ fn keep_deleted(
     difference: &mut Difference<'_>,
 ) {
     let has_another = present.issuers.iter().any(|issuer| !issuer.key_id.is_empty());
-    let is_deleted = |issuer: &&Issuer| !issuer.key_id.is_empty() && present.twin_of(issuer).is_none();
+    let is_deleted = |issuer: &&Issuer| {
+        let would_be_recorded = issuer.is_deletion_recorded && issuer.certificate.not_after_s >= now_s(ctx);
+        !issuer.key_id.is_empty()
+            && present.twin_of(issuer).is_none()
+            && (!would_be_recorded || present.deleted.contains_key(&issuer.certificate.fingerprint()))
+    };
     let deleted: Vec<Issuer> = catalog.issuers.iter().filter(is_deleted).cloned().collect();
     for issuer in deleted {
         let path = format!("{}issuer/{}", difference.mount.map_or("", Mount::path), issuer.id);

@@ -128,7 +128,7 @@ pub fn revoke(
                 .for_each(|issuer| issuer.mark_revoked(ctx.agreed_ms));
             *authority = authority.replace(ctx, txn, catalog)?;
             done.warnings.extend(
-                (!is_own).then(|| format!("It is an issuer at {}, and issues no more there.", other.path())),
+                (!is_own).then(|| "It is an issuer in another mount, and issues no more there.".to_owned()),
             );
         }
         done.is_listed |= list_at(ctx, txn, authority, &family, publisher)?;

@@ -1,10 +1,12 @@
 //! The authorities of a mount: `config/ca`, `config/issuers`, `issuers` and `issuer/`. They are one record.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use conclave_kernel::context::new_uuid;
-use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, fields, paging, stored};
+use conclave_kernel::{
+    Context, Error, Mount, Plan, PlanOutcome, Reply, Request, fields, format, paging, stored,
+};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -25,6 +27,9 @@ pub struct Issuer {
     /// A line for `TrustedUserCAKeys`.
     pub public_key: String,
     pub key: PrivateKey,
+    /// Its deletion is recorded, which earlier releases did not do. So its mere absence is an exact restore's doing.
+    #[serde(default)]
+    pub is_deletion_recorded: bool,
 }
 
 impl Issuer {
@@ -38,6 +43,9 @@ pub struct Issuers {
     pub all: Vec<Issuer>,
     /// An id; empty: there is none.
     pub default: String,
+    /// The ids of deleted issuers, for restores.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub deleted: BTreeSet<String>,
 }
 
 impl Issuers {
@@ -120,7 +128,13 @@ pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     load(ctx, mount)?.0.check_name(&name, "")?;
     let add = |ctx: &mut Context<'_>, key: PrivateKey| {
         let public_key = key.public()?.to_openssh().map_err(|_| stored::unknown())? + "\n";
-        let new = Issuer { id: new_uuid(ctx), name, public_key, key };
+        let new = Issuer {
+            id: new_uuid(ctx),
+            name,
+            public_key,
+            key,
+            is_deletion_recorded: ctx.view.format() >= format::HISTORY,
+        };
         change(ctx, mount, request, |issuers| {
             let known = issuers.all.iter().find(|issuer| issuer.public_key == new.public_key).cloned();
             if known.is_none() && issuers.all.len() >= ISSUERS_MAX {
@@ -200,7 +214,8 @@ pub fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     change(ctx, mount, request, |issuers| {
         let id =
             issuers.find(request.param("issuer_ref")).map(|issuer| issuer.id.clone()).unwrap_or_default();
-        issuers.all.retain(|issuer| request.pattern != "config/ca" && issuer.id != id);
+        let deleted = issuers.all.extract_if(.., |issuer| request.pattern == "config/ca" || issuer.id == id);
+        issuers.deleted.extend(deleted.map(|issuer| issuer.id));
         if issuers.default.is_empty() || issuers.find(DEFAULT).is_ok() {
             return Ok(Reply::no_content());
         }

@@ -116,13 +116,14 @@ fn merge_issuers(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Differen
     let Some(present) = difference.load_present::<Issuers>(ctx)?.map(|found| found.value) else {
         return Ok(());
     };
-    if difference.restored.is_none() && present.all.is_empty() {
-        return Ok(());
-    }
     let mut issuers = difference.load_restored::<Issuers>(ctx)?.map(|found| found.value).unwrap_or_default();
     let (mount, is_present_newer) = (difference.mount.map_or("", Mount::path), difference.is_present_newer);
-    for deleted in issuers.all.extract_if(.., |issuer| is_present_newer && present.twin_of(issuer).is_none())
-    {
+    issuers.deleted.extend(present.deleted.iter().cloned());
+    let is_deleted = |issuer: &Issuer| {
+        present.twin_of(issuer).is_none()
+            && (!issuer.is_deletion_recorded || present.deleted.contains(&issuer.id))
+    };
+    for deleted in issuers.all.extract_if(.., |issuer| is_present_newer && is_deleted(issuer)) {
         let path = format!("{mount}issuer/{}", deleted.id);
         difference.count(Outcome::StaysEnded, AUTHORITIES, 1);
         difference.warnings.push(format!("{path} stays deleted. To get it back, restore with -only={path}"));

@@ -294,3 +294,13 @@ fn a_restore_keeps_a_deleted_issuer_deleted_and_its_replacement_in_use() {
     assert_eq!(restored.send("GET ssh/trust").data["public_keys"], new["public_key"]);
     assert_eq!(post(&mut restored, "issue/r", json!({"key_type": "ed25519"}))["issuer_id"], new["issuer_id"]);
 }
+
+#[test]
+fn an_issuer_that_only_an_exact_restore_has_removed_comes_back() {
+    let mut kept = harness();
+    let mut exact = kept.fork();
+    let new = post(&mut kept, "config/ca", json!({"key_type": "ed25519"}));
+    post(&mut exact, "issuer/default", json!({"issuer_name": "first"}));
+    kept.merge(&exact);
+    assert_eq!(kept.send("GET ssh/config/ca").data, new);
+}

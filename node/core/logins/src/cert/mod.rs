@@ -90,7 +90,7 @@ const ENDPOINTS: &[Endpoint] = &[
 ];
 
 const RECORD_TYPES: &[RecordType] = &[
-    RecordType::new(Kind::CertRole, objects::ROLES, Class::Configuration(&ROLE, Merge::Backup))
+    RecordType::new(Kind::CertRole, objects::ROLES, Class::Configuration(&ROLE, Merge::With(role::merge)))
         .with_references(|_, table, source| objects::policies_in("certs", table, source)),
     RecordType::new(Kind::CertCrl, crl::NAME, Class::Revocation(Merge::With(crl::merge))),
     RecordType::new(

@@ -3,7 +3,9 @@
 use conclave_access::old_names::OldNames;
 use conclave_access::params::{TokenParams, lifetime_s};
 use conclave_kernel::crypto::Kind;
+use conclave_kernel::restore::Difference;
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, fields};
+use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -231,6 +233,23 @@ impl Role {
         }
         warnings
     }
+}
+
+/// A role goes back, as all configuration does. Whether it dropped a certificate by mistake or after a leak, only an operator knows.
+pub fn merge(ctx: &mut Context<'_>, _: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
+    let Some(restored) = difference.load_restored::<Role>(ctx)?.map(|found| found.value) else {
+        return Ok(());
+    };
+    let present = difference
+        .load_present::<Role>(ctx)?
+        .and_then(|found| found.value.certificates().ok())
+        .unwrap_or_default();
+    let is_dropped = |one: &Certificate| present.iter().all(|other| other.scope != one.scope);
+    if difference.is_present_newer && restored.certificates().unwrap_or_default().iter().any(is_dropped) {
+        let path = format!("{}certs/{}", difference.mount.map_or("", Mount::path), restored.name);
+        difference.warnings.push(format!("{path} trusts a certificate again that it has dropped since the backup. If that has leaked, change or delete the role again."));
+    }
+    Ok(())
 }
 
 /// Creates or updates a role.

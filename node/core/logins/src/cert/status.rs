@@ -8,7 +8,7 @@ use super::parsed::Certificate;
 
 pub fn revoked() -> Error {
     Error::invalid(
-        "this cluster has revoked the certificate, its issuer, or the access of whoever got it: get a new certificate",
+        "this cluster has revoked the certificate, its issuer, or the access of its holder: get a new certificate",
     )
 }
 

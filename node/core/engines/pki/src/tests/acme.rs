@@ -173,6 +173,8 @@ fn a_nonce_is_taken_once_through_floods_and_restores_and_its_records_are_bounded
 #[test]
 fn all_expires_but_an_account_that_has_had_a_certificate() {
     let mut world = enabled();
+    // The records of events expire too.
+    world.0.now_ms += HOUR_MS;
     let before = alive(&world);
     let (idle, working) = (Client::register(&mut world, 1), Client::register(&mut world, 1));
     working.certify(&mut world);

@@ -220,3 +220,13 @@ fn a_successor_with_a_new_key_from_an_earlier_release_does_not_take_over() {
         assert!(known.iter().any(|one| one.certificate == current.der && !one.renewed_by.is_empty()));
     }
 }
+
+#[test]
+fn an_issuer_that_only_an_exact_restore_has_removed_comes_back() {
+    let mut kept = World::new();
+    let mut exact = kept.fork();
+    kept.post("pki/root/rotate/internal", json!({"common_name": "Second", "key_type": "ec"}));
+    exact.post("pki/config/crl", json!({"expiry": "48h"}));
+    kept.0.merge(&exact.0);
+    kept.post("pki/issuer/next/issue/web", localhost());
+}

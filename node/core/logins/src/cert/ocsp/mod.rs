@@ -121,7 +121,7 @@ fn responder_status(
             Ok(fetched) if fetched.is_success() => fetched,
             Ok(_) => return Ok(Err("its OCSP responder returned an error")),
             // The error itself may have the URL, which is not for the client.
-            Err(error) if error.contains("certificate") => {
+            Err(error) if error.contains("its certificate") => {
                 return Ok(Err(
                     "the TLS certificate of its OCSP responder is not accepted: check its name and dates, and add its CA to ocsp_ca_certificates",
                 ));
