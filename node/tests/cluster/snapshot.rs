@@ -141,6 +141,11 @@ async fn a_restore_is_predicted_and_undone_and_only_an_exact_one_revives() {
 
     let report = |line: &str| serde_json::from_str::<Value>(&snapshot(&cluster, line, 0)).unwrap();
     let predicted = report("restore -format=json -dry-run FILE");
+    let (backup, token) = (
+        std::fs::read(cluster.dir.path().join("backup.snap")).unwrap(),
+        [("X-Vault-Token", cluster.root_token.as_str())],
+    );
+    cluster.raw(0, "POST", "/v1/sys/storage/raft/snapshot-dry-run/", backup, &token).await.unwrap();
     assert_eq!(cluster.get(0, "x").await.as_deref(), Some("new"));
     for report in [predicted, report("restore -format=json FILE")] {
         assert_eq!([&report["stay_ended"], &report["removed"]], [&json!({ "tokens": 1 }); 2], "{report}");
@@ -150,6 +155,7 @@ async fn a_restore_is_predicted_and_undone_and_only_an_exact_one_revives() {
     assert!(!is_valid(&cluster, &old_root).await && !is_valid(&cluster, &newer).await);
 
     revoke(&cluster, &revoked_later).await;
+    cluster.call(0, "POST", "sys/storage/raft/snapshot-undo", json!({ "dryrun": true })).await.expect(400);
     assert!(snapshot(&cluster, "undo -dry-run", 0).contains("tokens: 1"));
     snapshot(&cluster, "undo", 0);
     assert_eq!(cluster.get(0, "x").await.as_deref(), Some("new"));
@@ -159,6 +165,8 @@ async fn a_restore_is_predicted_and_undone_and_only_an_exact_one_revives() {
     assert!(is_valid(&cluster, &old_root).await);
     snapshot(&cluster, "undo", 0);
     assert!(is_valid(&cluster, &newer).await && !is_valid(&cluster, &old_root).await);
+    snapshot(&cluster, "restore FILE", 0);
+    assert!(!is_valid(&cluster, &old_root).await);
     snapshot(&cluster, "undo -drop", 0);
     snapshot(&cluster, "undo", 2);
 }

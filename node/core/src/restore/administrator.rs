@@ -19,7 +19,7 @@ use conclave_proto::secret::Secret;
 
 use super::mounts::Fate;
 use super::views::Recording;
-use super::{Merger, Present, Task, is_same, with_view};
+use super::{Merger, Present, Task, is_of, is_same, on_view};
 
 type Keys = BTreeSet<Vec<u8>>;
 
@@ -47,7 +47,7 @@ pub enum Step {
 }
 
 pub struct Administrators {
-    methods: LoginMethods,
+    pub methods: LoginMethods,
     caller: Option<Secret<String>>,
     /// Where one was found in the restored state: a search may have to read all tokens.
     hint: Keys,
@@ -104,10 +104,10 @@ impl Merger {
         }
         let (restored, administrators) = (self.pending.over(ctx.view), &mut self.administrators);
         let recording = Recording { view: present.view, keys: RefCell::default() };
-        let caller = administrators.caller(&with_view(ctx, &recording))?;
+        let caller = administrators.caller(&on_view(ctx, &recording))?;
         let mut needed = recording.keys.take();
         administrators.hint.extend(needed.iter().filter(|key| is_of(key, &[Kind::Token])).cloned());
-        let caller_remains = administrators.caller(&with_view(ctx, &restored))?.is_some();
+        let caller_remains = administrators.caller(&on_view(ctx, &restored))?.is_some();
         let caller = caller.filter(|_| !caller_remains);
         if caller.is_none() {
             needed.clear();
@@ -129,7 +129,7 @@ impl Merger {
                 }
                 Step::Lasting
             }
-            _ if administrators.has_lasting(&mut with_view(ctx, &restored))? => return Ok(()),
+            _ if administrators.has_lasting(&mut on_view(ctx, &restored))? => return Ok(()),
             (Step::Refuse, _) if caller_remains || self.mode.is_exact => {
                 administrators.is_hopeless = true;
                 self.report
@@ -144,11 +144,11 @@ impl Merger {
             _ => {
                 let found = match administrators.is_hopeless {
                     true => None,
-                    false => administrators.lasting(&mut with_view(ctx, present.view), None)?,
+                    false => administrators.lasting(&mut on_view(ctx, present.view), None)?,
                 };
                 administrators.is_hopeless = found.is_none();
                 if let Some(found) = found {
-                    administrators.lasting(&mut with_view(ctx, &recording), Some(&found))?;
+                    administrators.lasting(&mut on_view(ctx, &recording), Some(&found))?;
                     needed.extend(recording.keys.take());
                     administrators.hint = found;
                 } else if caller.is_none() {
@@ -263,8 +263,4 @@ impl Merger {
         }
         Ok(is_needed)
     }
-}
-
-fn is_of(key: &[u8], kinds: &[Kind]) -> bool {
-    kinds.iter().any(|kind| key.first() == Some(&kind.byte()))
 }

@@ -10,14 +10,14 @@ use conclave_kernel::restore::Outcome;
 use conclave_kernel::{Context, Error};
 use conclave_proto::log::Txn;
 
-use super::{Merger, Pair, Present, with_view};
+use super::{Merger, Pair, Present, is_of, on_view};
 use crate::lease::expiry;
 
 const NAME: &str = "leases of secrets";
 
 /// These depend on what becomes of mounts and their connections.
 pub fn is_merged_last(key: &[u8]) -> bool {
-    [Kind::Lease, Kind::Due].iter().any(|kind| key.first() == Some(&kind.byte()))
+    is_of(key, &[Kind::Lease, Kind::Due])
 }
 
 impl Merger {
@@ -53,8 +53,7 @@ impl Merger {
             return Ok(false);
         }
         let (mut txn, restored) = (Txn::default(), self.pending.over(ctx.view));
-        let outcome =
-            self.merge_lease(&mut with_view(ctx, &restored), &mut txn, present, &id, pair.is_late)?;
+        let outcome = self.merge_lease(&mut on_view(ctx, &restored), &mut txn, present, &id, pair.is_late)?;
         if let Some(outcome) = outcome {
             self.report.add(outcome, NAME, 1);
         }
@@ -89,7 +88,7 @@ impl Merger {
         }
         // The record of a lease that has ended outlasts its secret for a moment.
         if let Some(now) = now
-            && expiry::remains_valid_until(&with_view(ctx, present.view), &now.lease)?.is_some()
+            && expiry::remains_valid_until(&on_view(ctx, present.view), &now.lease)?.is_some()
         {
             return Ok(None);
         }

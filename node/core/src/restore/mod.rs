@@ -35,6 +35,7 @@ pub use self::lineage::{Lineage, Recovery};
 use self::mounts::{Fate, Mounts};
 pub use self::report::Report;
 use self::views::{Lookahead, Pending};
+use crate::undo::on_view;
 
 /// A batch ends after this many records, or bytes to write.
 const BATCH_RECORDS_MAX: usize = if cfg!(test) { 7 } else { 50_000 };
@@ -53,6 +54,8 @@ pub struct Mode {
     pub backup_ms: u64,
     /// The backup is the state that the last restore replaced.
     pub is_undo: bool,
+    /// The last restore was exact.
+    pub follows_exact: bool,
     /// Present records up to this revision came with the last restore, and are older than the backup's.
     pub older_until: u64,
     /// An earlier release has switched at this revision without a merge; 0: the restored state is not served yet. Only what
@@ -68,6 +71,7 @@ impl Default for Mode {
             is_known: true,
             backup_ms: 0,
             is_undo: false,
+            follows_exact: false,
             older_until: 0,
             served_since: 0,
         }
@@ -89,6 +93,8 @@ enum Task {
     },
     /// The revocations below this prefix that have outlived their purged mount, from a key on.
     Purged(Vec<u8>, Option<Vec<u8>>),
+    /// The credentials of a purged mount whose holders have left since.
+    Leavers(Box<Mount>),
     MountTable,
     Administrator(Step),
 }
@@ -189,7 +195,7 @@ impl Merger {
                 Task::Everything => self.queue_everything(&present),
                 Task::Scan { prefix, from } => self.scan(ctx, &present, prefix, from, &mut records_left)?,
                 Task::Changed(mut keys) => {
-                    if keys.iter().any(|key| key.first() == Some(&Kind::PurgedRecord.byte())) {
+                    if keys.iter().any(|key| is_of(key, &[Kind::PurgedRecord, Kind::Revocation])) {
                         self.queue_purged(&present);
                     }
                     keys.sort_by_cached_key(|key| (leases::is_merged_last(key), present.index.position(key)));
@@ -205,6 +211,7 @@ impl Merger {
                     )?;
                 }
                 Task::Purged(prefix, from) => self.merge_purged(ctx, &present, prefix, from.as_deref())?,
+                Task::Leavers(mount) => self.end_leavers(ctx, mount)?,
                 Task::MountTable => self.write_mount_table(ctx, &present)?,
                 Task::Administrator(step) => self.keep_administrator(ctx, &present, step)?,
             }
@@ -301,6 +308,6 @@ fn is_same(one: Option<&Record>, other: Option<&Record>) -> bool {
     one.map(|one| (one.expires_at_ms, &one.sealed)) == other.map(|other| (other.expires_at_ms, &other.sealed))
 }
 
-fn with_view<'a>(ctx: &'a mut Context<'_>, view: &'a dyn View) -> Context<'a> {
-    Context { view, barrier: ctx.barrier, now_ms: ctx.now_ms, agreed_ms: ctx.agreed_ms, rng: &mut *ctx.rng }
+fn is_of(key: &[u8], kinds: &[Kind]) -> bool {
+    kinds.iter().any(|kind| key.first() == Some(&kind.byte()))
 }

@@ -5,15 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use conclave_access::token::{mount_root, token_key};
 use conclave_kernel::backend::{Class, RecordRange};
 use conclave_kernel::context::new_uuid;
+use conclave_kernel::credential::ENDED_MAX;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::mount::auth::AUTH_PREFIX;
-use conclave_kernel::restore::rolled_back_key;
+use conclave_kernel::restore::{Outcome, rolled_back_key};
 use conclave_kernel::view::Record;
 use conclave_kernel::{Barrier, Context, Error, Mount, MountTable, View, due};
 use conclave_proto::log::Txn;
 
 use super::views::WITHHELD;
-use super::{Merger, Present, Task, with_view};
+use super::{Merger, Present, Task, on_view};
 use crate::mount::purged;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -76,6 +77,9 @@ impl Merger {
         }
         self.renew_mount_roots(ctx, present)?;
         let mut table = self.mounts.table.clone();
+        if !self.mode.is_exact {
+            keep_safeguards(&mut table, present.table);
+        }
         let (mut kept, mut removed) = (Vec::new(), Vec::new());
         for mount in with_trashed(present.table) {
             let uuid = mount.uuid();
@@ -121,10 +125,18 @@ impl Merger {
     }
 
     pub(super) fn queue_purged(&mut self, present: &Present<'_>) {
+        if self.mode.is_exact {
+            return;
+        }
+        for mount in with_trashed(&self.mounts.table) {
+            if self.mode.is_known && self.fate(present, Some(&mount)) == Fate::Purged {
+                self.tasks.push_front(Task::Leavers(Box::new(mount)));
+            }
+        }
         for range in
             present.index.ranges.iter().filter(|range| matches!(range.row.class, Class::Revocation(_)))
         {
-            if self.fate(present, range.mount) == Fate::Purged && !self.mode.is_exact {
+            if self.fate(present, range.mount) == Fate::Purged {
                 self.tasks.push_front(Task::Purged(range.prefix.clone(), None));
             }
         }
@@ -141,10 +153,29 @@ impl Merger {
             return Ok(());
         };
         let (mut txn, restored) = (Txn::default(), self.pending.over(ctx.view));
-        if let Some(next) = purged::merge_batch(&mut with_view(ctx, &restored), &mut txn, mount, row, from)? {
+        if let Some(next) = purged::merge_batch(&mut on_view(ctx, &restored), &mut txn, mount, row, from)? {
             self.tasks.push_front(Task::Purged(prefix, Some(next)));
         }
         self.pending.add(txn);
+        Ok(())
+    }
+
+    pub(super) fn end_leavers(&mut self, ctx: &mut Context<'_>, mount: Box<Mount>) -> Result<(), Error> {
+        let types = match self.administrators.methods.of(&mount) {
+            Some(method) => method.credential_types(),
+            None => self.types.engines.of(&mount).map_or(&[][..], |engine| engine.credential_types()),
+        };
+        let mut has_more = false;
+        for kind in types {
+            let (mut txn, restored) = (Txn::default(), self.pending.over(ctx.view));
+            let count = purged::end_revoked(&mut on_view(ctx, &restored), &mut txn, &mount, kind)?;
+            self.pending.add(txn);
+            self.report.add(Outcome::StaysEnded, "credentials of offboarded people", count as u64);
+            has_more |= count >= ENDED_MAX;
+        }
+        if has_more && !self.is_approximate {
+            self.tasks.push_front(Task::Leavers(mount));
+        }
         Ok(())
     }
 
@@ -161,7 +192,7 @@ impl Merger {
                 table.dropped.push(uuid.clone());
             } else if let Some(mount) = live(present.table, uuid).filter(has_keys).filter(|_| is_meant) {
                 let (mut txn, restored) = (Txn::default(), self.pending.over(ctx.view));
-                due::unpark(&mut with_view(ctx, &restored), &mut txn, uuid)?;
+                due::unpark(&mut on_view(ctx, &restored), &mut txn, uuid)?;
                 self.pending.add(txn);
                 self.mount_at_free_path(&mut table, mount.clone());
             } else {
@@ -212,6 +243,22 @@ impl Merger {
 pub fn is_purge_known(barrier: &Barrier, present: &Present<'_>, mount: &Mount) -> Result<bool, Error> {
     let is_under_way = present.table.dropped.iter().any(|uuid| uuid == mount.uuid());
     Ok(is_under_way || present.view.stamp(&barrier.key(Kind::PurgedRecord, [mount.uuid()]))?.is_some())
+}
+
+/// Nobody would notice that a restore has turned the trash or a protection off, until it is needed.
+fn keep_safeguards(table: &mut MountTable, present: &MountTable) {
+    let unite = |own: &mut Vec<String>, other: &[String]| {
+        own.extend_from_slice(other);
+        own.sort_unstable();
+        own.dedup();
+    };
+    table.trash_retention_s = table.trash_retention_s.max(present.trash_retention_s);
+    unite(&mut table.protected, &present.protected);
+    for mount in table.mounts.values_mut() {
+        if let Some(now) = live(present, mount.uuid()) {
+            unite(&mut mount.record.protected, &now.record.protected);
+        }
+    }
 }
 
 fn live<'t>(table: &'t MountTable, uuid: &str) -> Option<&'t Mount> {

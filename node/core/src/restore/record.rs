@@ -13,7 +13,7 @@ use conclave_proto::log::Txn;
 
 use super::mounts::{Fate, is_purge_known};
 use super::views::{WITHHELD, WithRolledBack};
-use super::{Merger, Mode, Pair, Present, is_same, with_view};
+use super::{Merger, Mode, Pair, Present, is_same, on_view};
 use crate::mount::purged;
 use crate::undo::{self, Realm};
 
@@ -65,6 +65,11 @@ impl Merger {
         if is_reported && is_mirrored && is_restored && pair.restored.is_none() {
             self.report.retract(Outcome::Removed, row.name);
         }
+        // Not every way of revoking finds a credential while it is rolled back.
+        let is_back = is_restored && rolled_back.as_ref().is_some_and(|note| note.sealed != WITHHELD);
+        if is_counted && is_back && !pair.is_late {
+            self.report.add(Outcome::Unverified, row.name, 1);
+        }
         // A record that the restored state had has no note.
         if pair.restored.is_some() && (is_restored || (pair.present.is_none() && rolled_back.is_none())) {
             return Ok(());
@@ -98,7 +103,7 @@ impl Merger {
                 let can_tell = self.mode.is_known
                     && purged::ends_with_its_record(row)
                     && is_purge_known(ctx.barrier, present, mount)?;
-                if can_tell && purged::was_valid(&with_view(ctx, present.view), mount, pair.key, restored)? {
+                if can_tell && purged::was_valid(&on_view(ctx, present.view), mount, pair.key, restored)? {
                     return Ok(());
                 }
                 can_tell
@@ -112,8 +117,7 @@ impl Merger {
         let mut trashed = None;
         if may_have_secrets && is_present_newer && pair.present.is_none() && pair.restored.is_some() {
             let realm = Realm { types: self.types, table: present.table, mount: range.mount };
-            trashed =
-                undo::last_deleted(&with_view(ctx, present.view), realm, pair.key, self.mode.backup_ms)?;
+            trashed = undo::last_deleted(&on_view(ctx, present.view), realm, pair.key, self.mode.backup_ms)?;
         }
         let mut difference = Difference {
             key: pair.key,
@@ -132,7 +136,7 @@ impl Merger {
         let mut txn = Txn::default();
         if let Merge::With(rule) = row.merge() {
             let restored = self.pending.over(ctx.view);
-            rule(&mut with_view(ctx, &restored), &mut txn, &mut difference)?;
+            rule(&mut on_view(ctx, &restored), &mut txn, &mut difference)?;
         } else if let Some(outcome) = merge_sealed(row, &mut txn, &difference)
             && !matches!(row.class, Class::Derived(_))
         {
@@ -147,7 +151,11 @@ impl Merger {
             });
         }
         // A record that changes is merged again, and must not be counted again for what stays as it is.
-        let is_repeated = pair.is_late && (txn.is_empty() || !is_applied);
+        // Unapplied, the rule of data would also count what that of its revocations counts.
+        let is_repeated = match is_applied {
+            true => txn.is_empty() && (pair.is_late || (self.mode.is_undo && !is_present_newer)),
+            false => pair.is_late || matches!(row.class, Class::Data(_)),
+        };
         if (is_reported || (newer_with_keys.is_some() && !is_applied)) && !is_repeated {
             self.report.add_rule(&mut difference, is_applied);
         }
@@ -241,14 +249,11 @@ fn merge_sealed(row: &RecordType, txn: &mut Txn, difference: &Difference<'_>) ->
 
 /// The note keeps what a later merge needs, such as the uses that a token has left, but no secret and no key.
 fn note_of(mode: Mode, row: &RecordType, fate: Fate, record: Record) -> Option<Record> {
+    // It came with an older backup, and a newer state lacks it. But what an undo removes may have come with a newer backup.
+    let has_ended = record.revision <= mode.older_until && (!mode.is_undo || mode.follows_exact);
     match row.class {
+        Class::Credential(..) | Class::Derived(Merge::Intersection) if has_ended => None,
         Class::Credential(..) | Class::Derived(Merge::Intersection) if mode.is_known => Some(record),
-        // An earlier backup of the same cluster had it, so it has ended there.
-        Class::Credential(..) | Class::Derived(Merge::Intersection)
-            if record.revision <= mode.older_until =>
-        {
-            None
-        }
         // Else an exact restore has taken it back, on purpose.
         Class::Revocation(_) => (fate == Fate::Newer).then_some(record),
         // Deleted data comes back in any case.

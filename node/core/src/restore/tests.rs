@@ -40,7 +40,7 @@ fn write_policy(world: &mut World, name: &str, text: &str) {
 fn merge(world: &mut World, backup: &MemoryView, mode: Mode, caller: Option<&str>) -> (Merger, MemoryView) {
     let (caller, mut restored) = (caller.map(|text| Secret::new(text.to_owned())), backup.clone());
     let mut merger =
-        world.plan(|ctx| Merger::new(&with_view(ctx, backup), TYPES, METHODS, mode, caller)).unwrap();
+        world.plan(|ctx| Merger::new(&on_view(ctx, backup), TYPES, METHODS, mode, caller)).unwrap();
     run(&mut merger, &mut restored, &world.state, &world.barrier, world.now_ms);
     (merger, restored)
 }
@@ -196,4 +196,16 @@ fn a_version_stays_destroyed_while_restores_remove_its_mount_and_bring_it_back()
         ["destroyed", "kept"].map(|path| newer.send(&format!("GET new/data/{path}")).status),
         [404, 200]
     );
+}
+
+#[test]
+fn protection_and_the_trash_outlast_a_restore() {
+    let mut present = Harness::with_mounts(ENGINES);
+    let (mut restored, mut table) = (present.fork(), present.table());
+    table.trash_retention_s = 60;
+    table.mounts.get_mut("v2/").unwrap().record.protected = vec![String::new()];
+    let txn = table.into_txn(&mut present.context()).unwrap();
+    present.view.apply(&txn).unwrap();
+    restored.merge(&present);
+    assert_eq!((restored.table().trash_retention_s, restored.send("DELETE sys/mounts/v2").status), (60, 400));
 }

@@ -6,8 +6,8 @@ use crate::command::pages::cell;
 use crate::output::Report;
 
 const SECTIONS: [(&str, &str); 8] = [
-    ("stay_ended", "Revoked, replaced or destroyed since, and not brought back"),
-    ("revived", "Revoked, replaced or destroyed since, and brought back by -exact"),
+    ("stay_ended", "Revoked, replaced or deleted since, and not brought back (-exact would)"),
+    ("revived", "Revoked, replaced or deleted since, and brought back by -exact"),
     ("unverified", "Brought back, and not known to be still valid"),
     ("kept", "Newer, and kept"),
     ("kept_mounts", "Newer mounts, kept for their keys or an administrator"),

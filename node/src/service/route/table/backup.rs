@@ -9,22 +9,28 @@ use super::super::Label::Sys;
 use super::super::row::Format::Any;
 use super::super::row::{Route, route};
 use crate::service::plan::Permitted;
-use crate::service::sys::snapshot;
+use crate::service::sys::snapshot::{self, Variant};
 
 pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[Read], "sys/storage/raft/snapshot", "Download a backup.")
         .local(|service, cluster, _, _| Box::pin(snapshot::save(service, cluster)))
         .raw_answer(),
     route(Sys, &[Write], "sys/storage/raft/snapshot", "Restore a backup.")
-        .local(|service, cluster, call, _| Box::pin(snapshot::restore(service, cluster, call)))
+        .local(|service, cluster, call, _| {
+            Box::pin(snapshot::restore(service, cluster, call, Variant::Plain))
+        })
         .upload()
         .parameters(&[RESTORE, REPORT]),
     route(Sys, &[Write], "sys/storage/raft/snapshot-force", "Restore a backup.")
-        .local(|service, cluster, call, _| Box::pin(snapshot::restore(service, cluster, call)))
+        .local(|service, cluster, call, _| {
+            Box::pin(snapshot::restore(service, cluster, call, Variant::Forced))
+        })
         .upload()
         .parameters(&[RESTORE, REPORT]),
     route(Sys, &[Write], "sys/storage/raft/snapshot-dry-run", "Report what restoring a backup would do.")
-        .local(|service, cluster, call, _| Box::pin(snapshot::restore(service, cluster, call)))
+        .local(|service, cluster, call, _| {
+            Box::pin(snapshot::restore(service, cluster, call, Variant::DryRun))
+        })
         .upload()
         .parameters(&[&[EXACT, boolean("force", "Also accept a backup with other keys.")]]),
     route(Sys, &[Read], UNDO, "Read until when the last restore can be undone.")

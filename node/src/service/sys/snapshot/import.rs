@@ -151,7 +151,6 @@ impl<'a> Import<'a> {
             self.write(pause).await?;
             let paused = self.noted;
             self.merge_changes(merger).await?;
-            hit(Point::RestoreFinish);
             let mut txn = self
                 .cluster
                 .plan(&*newest_keys(self.cluster)?, |ctx| self.plan_keeping_keys(ctx, is_foreign))?;
@@ -171,7 +170,6 @@ impl<'a> Import<'a> {
         lineage: &Lineage,
         is_foreign: bool,
     ) -> Result<(), Failure> {
-        hit(Point::RestoreFinish);
         for _ in 0..SWITCHES_MAX {
             let txn = self
                 .cluster
@@ -187,6 +185,7 @@ impl<'a> Import<'a> {
         let mut own = Txn::default();
         lineage.put(&mut own);
         txn.append(self.target().place(own));
+        hit(Point::RestoreFinish);
         match self.commit(txn).await {
             Err(Failure::Overloaded(_)) if self.own_note()?.is_some() => Ok(false),
             done => done.map(|()| true),

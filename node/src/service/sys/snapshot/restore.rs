@@ -56,17 +56,28 @@ const OTHER_KEYS: &str = "The backup has other keys than this cluster, so nothin
     is not known: repeat that";
 const NOT_DESCENDED: &str = "This cluster has not seen what happened after the backup, which is newer than its state or from \
     another cluster. So the backup's credentials and passwords count: repeat what was revoked, replaced or destroyed since";
-const OLD_ROOT_KEY: &str = "The backup is from before the root key was replaced. The cluster keeps its present keys and seals, \
-    but the old key opens what comes back, and could have forged this file";
 const REPLACES_KEPT: &str =
     "This deletes the state from before the previous restore, which cannot be undone any more";
 
-pub async fn restore(service: &Service, cluster: &Arc<Cluster>, call: &Call) -> Result<Answer, Failure> {
-    let (query, is_dry_run) = (call.query.fields(), call.path.ends_with("-dry-run"));
+/// Which route has taken a backup.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Variant {
+    Plain,
+    Forced,
+    DryRun,
+}
+
+pub async fn restore(
+    service: &Service,
+    cluster: &Arc<Cluster>,
+    call: &Call,
+    variant: Variant,
+) -> Result<Answer, Failure> {
+    let (query, is_dry_run) = (call.query.fields(), variant == Variant::DryRun);
     let mut mode = mode_of(&query)?;
     mode.is_dry_run |= is_dry_run;
     let is_reported = flag(&query, "report")? || mode.is_dry_run;
-    let is_forced = call.path.ends_with("-force") || (is_dry_run && flag(&query, "force")?);
+    let is_forced = variant == Variant::Forced || (is_dry_run && flag(&query, "force")?);
     if is_dry_run {
         check_may_restore(cluster, call).await?;
     }
@@ -90,11 +101,7 @@ pub async fn restore(service: &Service, cluster: &Arc<Cluster>, call: &Call) -> 
     cluster.adopt_newest_format().await;
     let mut job = Job::new(cluster, call, mode)?;
     cluster.plan(&unsealed, |ctx| job.place_backup(ctx, &contents, is_own))?;
-    let root_key_term =
-        unsealed.backup_barrier(contents.keyring.as_deref()).map(|barrier| barrier.keyring().root_key_term());
-    if is_own && root_key_term != Some(unsealed.barrier.keyring().root_key_term()) {
-        job.warnings.push(OLD_ROOT_KEY);
-    }
+    job.warnings.extend(upload::old_root_key_warning(&contents, &unsealed).filter(|_| is_own));
     let report = if mode.is_dry_run {
         let predict = || {
             if !is_own {
@@ -115,6 +122,10 @@ pub async fn restore(service: &Service, cluster: &Arc<Cluster>, call: &Call) -> 
 pub async fn undo(cluster: &Arc<Cluster>, call: &Call) -> Result<Answer, Failure> {
     let mut options = call.query.fields();
     options.extend(call.json()?.clone());
+    // A misspelt dry run must not be a real one.
+    if options.keys().any(|name| name != "exact" && name != "dry_run") {
+        return Err(Failure::invalid("an undo takes only the fields dry_run and exact: nothing was changed"));
+    }
     check_may_restore(cluster, call).await?;
     let mut job = Job::new(cluster, call, mode_of(&options)?)?;
     (job.mode.is_undo, job.mode.older_until) = (true, job.marker.revision);
@@ -205,6 +216,7 @@ struct Job {
 impl Job {
     fn new(cluster: &Arc<Cluster>, call: &Call, mode: Mode) -> Result<Self, Failure> {
         let (marker, mut lineage) = (cluster.marker()?, cluster.view(Lineage::load)?);
+        let mode = Mode { follows_exact: lineage.exact_ms.is_some(), ..mode };
         lineage.recoveries.extend(&cluster.recoveries);
         let (request_id, caller) = (call.request_id.clone(), Secret::new(call.token()?.to_owned()));
         Ok(Self {
@@ -320,7 +332,7 @@ impl Job {
         }
         let theirs = self.cluster.view_of(import.target(), Lineage::load)?;
         if self.mode.is_undo {
-            self.lineage.exact_ms = theirs.exact_ms;
+            self.lineage.exact_ms = theirs.exact_ms.or(self.mode.is_exact.then_some(self.mode.backup_ms));
         }
         for (cluster_id, time_ms) in theirs.restored_ms {
             self.lineage.add_restored(cluster_id, time_ms);
