@@ -136,7 +136,7 @@ def main(registered: list[str]) -> None:
     late.steps.append("offboard -revoke-created while all mounts are in the trash")
     late.offboard("-revoke-created")
     for mount in MOUNTS:
-        write(f"sys/trash/restore/{mount}/")
+        write(f"sys/trash/restore/{mount}")
     columns.append(late)
     for column in columns:
         column.expect(False, lambda row: row.ends_with_mount)

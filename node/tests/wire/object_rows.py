@@ -61,6 +61,8 @@ class Row:
     overwrite: Use | None
     aliases: list[str] = field(default_factory=list)
     can_delete: bool = True
+    # Its path stands for all issuers of the mount, and is protected only with that.
+    is_collective: bool = False
     # It has no history, and what overwrites it sends it to the trash.
     is_key: bool = False
     has_password: bool = False
@@ -389,6 +391,11 @@ def pki() -> None:
         write(f"{issuers}/issuers/generate/root/internal", common_name=name, issuer_name=name, key_type="ec", ttl="700h")
         return lambda: extension(f"{issuers}/issuer/{name}", x509.AuthorityKeyIdentifier)
 
+    def newer_issuer() -> Use:
+        use = issuer("newer")
+        # A restore keeps its key, and leaves it to the operator whether it issues.
+        return lambda: write(f"{issuers}/issuer/newer", issuer_name="newer", usage="issuing-certificates,crl-signing") and use()
+
     def key(name: str) -> Use:
         def public() -> object:
             request = write(f"{spare}/intermediate/generate/existing", common_name="app", key_ref=name)["csr"]
@@ -396,9 +403,10 @@ def pki() -> None:
         write(f"{spare}/keys/generate/internal", key_name=name, key_type="ec")
         return public
 
-    roles, issuers, spare, urls, cluster, crls, tidy, acme = (authority() for _ in range(8))
+    roles, issuers, whole, spare, urls, cluster, crls, tidy, acme = (authority() for _ in range(9))
     add(roles, "roles/app", {"allow_any_name": True, "key_type": "ec", "ttl": "24h", "ou": "first"}, {"ou": "second"}, lambda: leaf(roles).subject)
-    ROWS.append(Row(issuers, "issuer/own", issuer("own"), None, is_key=True, grants_access=True, renew=lambda: issuer("newer")))
+    ROWS.append(Row(issuers, "issuer/own", issuer("own"), None, is_key=True, grants_access=True, renew=newer_issuer))
+    ROWS.append(Row(whole, "root", lambda: extension(whole, x509.AuthorityKeyIdentifier), None, is_key=True, is_collective=True))
     ROWS.append(Row(spare, "key/own", key("own"), None, is_key=True, renew=lambda: key("newer")))
     add(urls, "config/urls", {"crl_distribution_points": f"{URL}/first"}, {"crl_distribution_points": f"{URL}/second"},
         lambda: extension(urls, x509.CRLDistributionPoints), can_delete=False)
@@ -413,7 +421,7 @@ def pki() -> None:
 
 
 def ssh() -> None:
-    roles, authorities, anywhere = (mounted("ssh") for _ in range(3))
+    roles, authorities, whole, anywhere = (mounted("ssh") for _ in range(4))
     role = {"key_type": "ca", "allow_user_certificates": True, "allowed_users": "*", "default_user": "first"}
 
     def certificate(mount: str, name: str) -> Any:
@@ -427,8 +435,11 @@ def ssh() -> None:
     add(roles, "roles/app", role, {"default_user": "second"}, lambda: certificate(roles, "app").valid_principals)
     made = write(f"{authorities}/config/ca", key_type="ed25519")
     write(f"{authorities}/roles/app", **role)
-    ROWS.append(Row(authorities, "config/ca", lambda: certificate(authorities, "app").signature_key(), None, [f"issuer/{made['issuer_id']}"],
+    ROWS.append(Row(authorities, f"issuer/{made['issuer_id']}", lambda: certificate(authorities, "app").signature_key(), None,
                     is_key=True, grants_access=True, renew=newer))
+    write(f"{whole}/config/ca", key_type="ed25519")
+    write(f"{whole}/roles/app", **role)
+    ROWS.append(Row(whole, "config/ca", lambda: certificate(whole, "app").signature_key(), None, is_key=True, is_collective=True, grants_access=True))
     for name in ("app", "other"):
         write(f"{anywhere}/roles/{name}", key_type="otp", default_user="deploy")
     add(anywhere, "config/zeroaddress", {"roles": "app"}, {"roles": "other"}, lambda: write(f"{anywhere}/creds/app", ip="127.0.0.1")["ip"])

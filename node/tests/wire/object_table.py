@@ -132,7 +132,7 @@ def main(registered: list[str]) -> None:
     column("overwrite, rollback", versioned, Subject.roll_back)
     column("overwrite, trash restore", lambda row: row.is_key and row.overwrite, lambda one: (one.overwrite(), one.untrash(force=True)))
     column("delete, trash restore", deletable, lambda one: (one.delete(), one.untrash()))
-    column("protect", deletable, lambda one: one.protect(one.path))
+    column("protect", lambda row: row.can_delete and not row.is_collective, lambda one: one.protect(one.path))
     column("protect its mount", lambda row: row.can_delete and row.mount and (row.is_key or row.has_password), lambda one: one.protect(one.row.mount))
     column("overwrite", versioned, Subject.overwrite)
     call("POST", SNAPSHOT, saved)

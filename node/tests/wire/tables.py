@@ -63,7 +63,7 @@ class Connection:
             time.sleep(0.05)
         if answer.status >= 400:
             # For a missing issuer, the status is 500 as in Vault.
-            is_refusal = answer.status < 429 or b"unable to find PKI issuer" in answer.body
+            is_refusal = answer.status < 429 or b"could not fetch the CA certificate" in answer.body
             raise (Refused if is_refusal else Wrong)(f"{method} {target}: {answer.status} {answer.body[:400]!r}")
         return answer
 

@@ -20,6 +20,8 @@ const FIRST_CUSTODIAN: u64 = 11_000_000;
 /// Enough that some of a backup's are left to withdraw while it is restored.
 const VALID_MAX: usize = 24;
 const WITHDRAWN_MAX: usize = 60;
+/// How often it acts while no backup waits for its restore, in percent: passwords take much processor time.
+const CALM_PERCENT: u64 = 10;
 const PEOPLE: &str = "auth/custody-people";
 const SERVICES: &str = "auth/custody-services";
 /// The name and the ID of the one role.
@@ -247,6 +249,12 @@ impl Witness for Custodian {
             // The newest first: the next restore may come soon.
             self.try_one(true, self.withdrawn.len() - self.untried).await;
             self.untried -= 1;
+            if self.valid.len() < VALID_MAX {
+                self.make().await;
+            }
+            return;
+        }
+        if !self.connection.shared.rewinds.is_open() && !self.connection.random.chance(CALM_PERCENT) {
             if self.valid.len() < VALID_MAX {
                 self.make().await;
             }

@@ -14,6 +14,10 @@ impl Rewinds {
         result
     }
 
+    pub fn is_open(&self) -> bool {
+        self.before() % 2 == 1
+    }
+
     /// Taken before a write, for [`Rewinds::overlap`] after it.
     pub fn before(&self) -> u64 {
         self.0.load(Ordering::SeqCst)

@@ -88,7 +88,9 @@ impl Stage<'_> {
                 self.arm().await?;
                 self.ends_during(async || self.change_users().await).await
             }
-            Trigger::Rotate if self.random.clone().chance(50) => self.ends_when_asked(ROTATE_ROOT).await,
+            Trigger::Rotate if self.point == Point::RotateCommitted && self.random.clone().chance(50) => {
+                self.ends_when_asked(ROTATE_ROOT).await
+            }
             Trigger::Rotate => self.ends_when_asked("sys/rotate/keyring").await,
             Trigger::Seal => {
                 self.arm().await?;

@@ -13,7 +13,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use conclave_oracle::delivery::Credential;
 use conclave_oracle::history::{Action, Operation, Outcome};
@@ -28,8 +28,8 @@ use crate::invariant::{audit_logs, serves};
 
 /// How long clients go on between the saving and the restore.
 const WORK: Duration = Duration::from_secs(2);
-/// About as long as a restore takes.
-const KILL_AFTER_MAX: Duration = Duration::from_millis(600);
+/// A restore takes at most about as long as so many dry runs, on a quick machine as on a slow one.
+const DRY_RUNS: u32 = 3;
 /// How often the root key is replaced after the saving, in percent.
 const NEW_ROOT_KEY_PERCENT: u64 = 40;
 
@@ -61,12 +61,13 @@ impl Restore {
             1 => vec![cluster.leader().await.unwrap_or(scene.node)],
             _ => scene.all().collect(),
         };
-        let after = random.between(Duration::ZERO, KILL_AFTER_MAX);
+        let (api, began) = (cluster.api(scene.node), Instant::now());
+        drop(api.restore_at(&format!("{SNAPSHOT}-dry-run"), snapshot).await);
+        let after = random.between(Duration::ZERO, began.elapsed() * DRY_RUNS);
         let kill = async {
             tokio::time::sleep(after).await;
             futures::future::try_join_all(victims.into_iter().map(|node| cluster.kill(node))).await
         };
-        let api = cluster.api(scene.node);
         let (answer, killed) = tokio::join!(api.restore_once(snapshot.to_vec()), kill);
         killed?;
         let met = match answer {
