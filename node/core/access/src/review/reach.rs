@@ -45,14 +45,14 @@ pub fn of(ctx: &Context<'_>, review: Review<'_>, name: &str) -> Result<Reach, Er
         )));
     }
     // Between two logins a person has no token, and their entity alone may have no rights.
-    let (mut warnings, mut logins) = (Vec::from_iter(warning), Vec::new());
+    let (mut warnings, mut logins) = (Vec::from_iter(warning), Vec::<Principal>::new());
     for identity in found.iter().filter(|one| one.kind == PrincipalKind::Entity).flat_map(|one| &one.identity)
     {
         logins.extend(review.logins_of(ctx, identity, &mut warnings)?);
     }
-    found.extend(logins.into_iter().filter(|login| review.may_list_login(login)));
     found.sort_by_key(Principal::key);
-    found.dedup_by_key(|one| (one.key(), one.identity.as_ref().map(|identity| identity.entity.id.clone())));
+    logins.retain(|login| review.may_list_login(login) && found.iter().all(|one| one.key() != login.key()));
+    found.extend(logins);
     let policies = PolicySet::load(ctx, |_| true)?;
     let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
     let mut reach = Reach { rows: Vec::new(), callers: Vec::new(), warnings };
