@@ -46,6 +46,10 @@ def a_change_of_form_is_told() -> None:
     check("keeps only its fields" in conclave("kv", "mv", "secret/bytes", "unversioned/bytes", code=2), "a move that would lose the form")
     vault("POST", "secret/data/native", {"data": {"value": "a"}})
     equal(vault("POST", "secret/data/native", {"data": {"b": "c"}})["warnings"], None, "a secret of Vault's clients alone")
+    vault("POST", "sys/secrets/copy/secret/native", {"to": "secret/twin"})
+    vault("POST", "secret/metadata/twin", {"max_versions": 5})
+    warnings = vault("POST", "sys/secrets/copy/secret/native", {"to": "secret/twin"})["warnings"]
+    check("keeps its own settings" in warnings[0], f"a repeated copy: {warnings}")
 
 
 def leaked_values_are_found() -> None:

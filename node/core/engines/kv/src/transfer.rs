@@ -25,6 +25,7 @@ use crate::{last_read, rights};
 /// A batch ends with so many secrets, or with the one that brings it to so many bytes.
 const BATCH_SECRETS: usize = 256;
 const BATCH_BYTES: usize = 1024 * 1024;
+const VERSIONS: &str = "versions";
 /// Secrets that a survey warns of.
 const WARNINGS_MAX: usize = 20;
 /// Targets that a survey names.
@@ -128,7 +129,7 @@ impl<'a> Transfer<'a> {
         loop {
             let (secrets, next) = self.sources(ctx, from.as_deref(), BATCH_SECRETS)?;
             for secret in &secrets {
-                let Some(path) = self.check(ctx, secret)? else {
+                let Some(path) = self.check(ctx, secret, &mut survey.warnings)? else {
                     survey.unchanged += 1;
                     continue;
                 };
@@ -170,7 +171,7 @@ impl<'a> Transfer<'a> {
                 next = self.sources(ctx, from, done)?.1;
                 break;
             }
-            let Some(path) = self.check(ctx, secret)? else { continue };
+            let Some(path) = self.check(ctx, secret, &mut Vec::new())? else { continue };
             let mut whole = self.at_source(ctx, |ctx| secret.export(ctx))?;
             if self.moves {
                 secret.note_move(&mut whole);
@@ -287,7 +288,12 @@ impl<'a> Transfer<'a> {
     }
 
     /// The new path of a secret; `None`: the target has it already.
-    fn check(&self, ctx: &mut Context<'_>, secret: &Secret<'_>) -> Result<Option<SecretPath>, Error> {
+    fn check(
+        &self,
+        ctx: &mut Context<'_>,
+        secret: &Secret<'_>,
+        warnings: &mut Vec<String>,
+    ) -> Result<Option<SecretPath>, Error> {
         let mount = self.target.mount;
         let path = self.target.join(self.source.relative(&secret.path).unwrap_or_default())?;
         let is_inside = match self.selection {
@@ -317,8 +323,19 @@ impl<'a> Transfer<'a> {
         let Some(existing) = Secret::find(ctx, mount, path.clone())? else { return Ok(Some(path)) };
         let mut differences = String::new();
         if !self.moves && rights::may_read(self.caller, &existing, "data") {
+            let is_for_clouds = secret.meta.iter().chain(&existing.meta).any(Meta::is_used_by_clouds);
             match &self.differences(ctx, secret, &existing)?[..] {
                 [] => return Ok(None),
+                // Scripts repeat a copy after they have given the target metadata of its own.
+                found if self.backup.is_none() && !is_for_clouds && found != [VERSIONS] => {
+                    warnings.push(format!(
+                        "{} has the same versions, and keeps its own {}",
+                        existing.shown(),
+                        found.join(", ")
+                    ));
+                    warnings.truncate(WARNINGS_MAX);
+                    return Ok(None);
+                }
                 found => differences = format!(". It differs in its {}", found.join(", ")),
             }
         }
@@ -373,7 +390,7 @@ impl<'a> Transfer<'a> {
         let (ours, theirs) = (compared(source), compared(target));
         let (our_details, their_details) = (source.details()?, target.details()?);
         if ours.len() != theirs.len() || (metas.is_some() && ours != theirs) {
-            return Ok(vec!["versions"]);
+            return Ok(vec![VERSIONS]);
         }
         for (&our, &their) in ours.iter().zip(&theirs) {
             let value = self.at_source(ctx, |ctx| source.value(ctx, &our_details, our))?;
@@ -381,7 +398,7 @@ impl<'a> Transfer<'a> {
             let is_same =
                 if target.meta.is_some() { value.is_same(&other) } else { value.json == other.json };
             if !is_same || source.is_readable(our, now_ms) != target.is_readable(their, now_ms) {
-                return Ok(vec!["versions"]);
+                return Ok(vec![VERSIONS]);
             }
         }
         let Some((our, their)) = metas else { return Ok(Vec::new()) };
