@@ -5,6 +5,7 @@
 
 mod elections;
 mod load;
+mod withdrawn;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;

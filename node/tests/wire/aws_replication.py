@@ -18,7 +18,9 @@ def statuses(answer: dict[str, Any]) -> dict[str, str]:
 def expect_same(name: str, after: str) -> None:
     """All that Vault's API shows of the primary and its replica."""
     metadata = api("GET", f"secret/metadata/{name}")
-    equal(api("GET", f"eu/metadata/{name}"), metadata, f"the metadata after {after}")
+    of_replica = api("GET", f"eu/metadata/{name}")
+    equal((metadata.pop("replicas")[EU], [*of_replica.pop("replica_of").values()]), (f"eu/{name}", [f"secret/{name}"]), "the other ends")
+    equal(of_replica, metadata, f"the metadata after {after}")
     for number in metadata["versions"]:
         primary, replica = (request(LEADER, "GET", f"/v1/{mount}/data/{name}?version={number}").json["data"] for mount in ("secret", "eu"))
         equal(replica, primary, f"version {number} after {after}")

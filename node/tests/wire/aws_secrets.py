@@ -233,8 +233,9 @@ def lists_and_batches() -> None:
         path "secret/metadata/list/k" { capabilities = ["read"] }
         path "secret/data/list/m" { capabilities = ["read"] }""")
     refused(DENIED, narrow.list_secrets)
-    equal((found(lister=narrow), found(("tag-key", "team"), lister=narrow)), (["list/m", "list/k", "list/z"], ["list/k"]), "only what may be seen")
-    equal(sorted(narrow.list_secrets(**only)["SecretList"][0]), ["ARN", "Name"], "without the right to metadata")
+    equal((found(lister=narrow), found(("tag-key", "team"), lister=narrow)), (["list/m", "list/k", "list/z"], ["list/m", "list/k"]), "only what may be seen")
+    shown = {one["Name"]: sorted(one) for one in narrow.list_secrets(Filters=only["Filters"])["SecretList"]}
+    equal((shown["list/z"], shown["list/m"]), (["ARN", "Name"], ["ARN", "Name", "Tags"]), "without the right to metadata, and with that to the value")
     batch = narrow.batch_get_secret_value(SecretIdList=["list/m", "list/k"])
     equal(([one["SecretString"] for one in batch["SecretValues"]], [one["ErrorCode"] for one in batch["Errors"]]), (["list/m"], [DENIED]), "a batch")
     batch = aws.batch_get_secret_value(**only)

@@ -83,9 +83,9 @@ class Row:
 ROWS: list[Row] = []
 
 
-def mounted(owner: str, **more: Any) -> str:
+def mounted(owner: str) -> str:
     mount = f"{owner}-{next(NUMBERS)}"
-    write(mount_route(mount), type=owner.removeprefix("auth/"), **more)
+    write(mount_route(mount), type=owner.removeprefix("auth/"))
     return mount
 
 
@@ -126,7 +126,7 @@ def access() -> None:
 
 def clouds() -> None:
     made = write("sys/access-keys", policies="root")
-    key, mount = (made["access_key_id"], made["secret_access_key"]), mounted("kv", options={"version": "2"})
+    key, mount = (made["access_key_id"], made["secret_access_key"]), mounted("kv-v2")
     write(f"{mount}/data/shop", data={"key": "value"})
     add("", "sys/config/cloud-apis", {"aws_account_id": "111111111111", "aws_mount": mount}, {"aws_account_id": "222222222222"},
         lambda: secrets_manager(key, "GetSecretValue", SecretId="shop")["ARN"], can_delete=False)
@@ -215,8 +215,9 @@ def login_method(method: str, config: tuple[str, Fields, Fields], role: Fields, 
 
 
 def vouched_logins() -> None:
-    login_method("jwt", ("config", {"jwt_validation_pubkeys": [public_key()]}, {"bound_issuer": "other"}),
-                 {"role_type": "jwt", "user_claim": "sub", "bound_audiences": "conclave"}, lambda: {"jwt": jwt(sub="app", aud="conclave")}, can_delete=False)
+    for method in ("jwt", "oidc"):
+        login_method(method, ("config", {"jwt_validation_pubkeys": [public_key()]}, {"bound_issuer": "other"}),
+                     {"role_type": "jwt", "user_claim": "sub", "bound_audiences": "conclave"}, lambda: {"jwt": jwt(sub="app", aud="conclave")}, can_delete=False)
     pod = {"aud": ["conclave"], "sub": "system:serviceaccount:shop:app", "kubernetes.io": {"namespace": "shop", "serviceaccount": {"name": "app", "uid": "1"}}}
     reviewer = {"kubernetes_host": OUTSIDE, "kubernetes_ca_cert": CERTIFICATE, "token_reviewer_jwt": "reviewer", "disable_local_ca_jwt": True}
     login_method("kubernetes", ("config", reviewer, {"issuer": "other", "disable_iss_validation": False}),
