@@ -51,7 +51,7 @@ pub enum Snapshot {
         /// The backup: a file, s3://BUCKET/KEY, or the URL that a schedule's status shows
         file: PathBuf,
     },
-    /// Replace all data with a backup, or with --only bring back a part of it
+    /// Replace all data with a backup, or with --only bring back a part of it.
     ///
     /// What was revoked, replaced or destroyed since stays so, and newer keys are kept.
     Restore(Restore),
