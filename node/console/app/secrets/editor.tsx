@@ -6,7 +6,6 @@ import { changes, type Fields, fromPasted, randomPassword } from "../lib/fields.
 import { counted } from "../lib/format.ts";
 import { isListed, type Metadata, type Place, placeOf, readNewest, secretLink, type Snapshot, type Written } from "../lib/kv.ts";
 import { useAction, useLoad } from "../lib/load.ts";
-import { readIfAllowed } from "../lib/rights.ts";
 import { go, useUnsaved } from "../lib/router.ts";
 import { Await, Button, Card, Check, Choice, complain, Failure, Notice, PRIVATE, tell } from "../ui/basics.tsx";
 import { report } from "./changes.tsx";
@@ -132,10 +131,10 @@ export function DraftInput({ draft, change, isOpen = false }: { draft: Draft; ch
   );
 }
 
-type Props = { place: Place; start: Snapshot; isBlind?: boolean; newest?: number | undefined };
+type Props = { place: Place; start: Snapshot; isBlind?: boolean; newest?: number | undefined; versions?: Metadata["versions"] };
 
 /** `place` is the secret, or the folder of a new one. */
-export function Editor({ place, start, isBlind = false, newest }: Props) {
+export function Editor({ place, start, isBlind = false, newest, versions }: Props) {
   const isNew = place.path.endsWith("/");
   const [given] = useState(() => ({ ...handed }));
   useLayoutEffect(() => void Object.assign(handed, { name: "", fields: null }), []);
@@ -162,8 +161,7 @@ export function Editor({ place, start, isBlind = false, newest }: Props) {
       // Without the right to read, check-and-set guards a secret that exists. Version 1 has none, but a listing may tell.
       const exists = isNew && (there ? there.fields.size > 0 : !target.isVersioned && (await isListed(target)));
       if (exists) throw taken(target);
-      const metadata = isNew || !place.isVersioned ? null : await readIfAllowed<Metadata>(place.api("metadata"));
-      setEdit({ place: target, versions: metadata?.versions ?? {}, base: there ?? start, mine, isBlind: isBlind || exists === null });
+      setEdit({ place: target, base: there ?? start, mine, isBlind: isBlind || exists === null });
     });
   const closeReview = (rebased: Edit | null) => {
     setEdit(null);
@@ -211,13 +209,13 @@ export function Editor({ place, start, isBlind = false, newest }: Props) {
           Review and save
         </Button>
       </div>
-      {edit && <Review edit={edit} onSaved={saved} onClose={closeReview} />}
+      {edit && <Review edit={edit} versions={versions} onSaved={saved} onClose={closeReview} />}
     </>
   );
 }
 
 /** `asked` is the version that was on the screen before. */
-export function EditExisting({ place, newest, asked }: { place: Place; newest: number | undefined; asked: number | undefined }) {
+export function EditExisting({ place, asked, ...known }: Omit<Props, "start" | "isBlind"> & { asked: number | undefined }) {
   const load = async () => {
     const start = await readNewest(place).catch(unless(null, 403));
     if (start) return { start, isBlind: false };
@@ -250,7 +248,7 @@ export function EditExisting({ place, newest, asked }: { place: Place; newest: n
       {(found) => (
         <>
           {!found.isBlind && origin(found.start)}
-          <Editor place={place} newest={newest} {...found} />
+          <Editor place={place} {...known} {...found} />
         </>
       )}
     </Await>

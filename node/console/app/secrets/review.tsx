@@ -10,8 +10,13 @@ import { Form } from "../ui/form.tsx";
 import { Changes, Value } from "./changes.tsx";
 
 /** `isBlind`: the caller may not read the secret, so `base` has no fields. */
-export type Edit = { place: Place; base: Snapshot; mine: Fields; isBlind: boolean; versions: Metadata["versions"] };
-type Props = { edit: Edit; onSaved: (written: Written) => void; onClose: (rebased: Edit | null) => void };
+export type Edit = { place: Place; base: Snapshot; mine: Fields; isBlind: boolean };
+type Props = {
+  edit: Edit;
+  versions: Metadata["versions"] | undefined;
+  onSaved: (written: Written) => void;
+  onClose: (rebased: Edit | null) => void;
+};
 type Side = "mine" | "theirs";
 
 export const taken = ({ path }: Place): Error => new Error(`${path} exists already. Choose another name, or edit that secret.`);
@@ -80,12 +85,12 @@ function Conflicts({
   );
 }
 
-export function Review({ edit: first, onSaved, onClose }: Props) {
+export function Review({ edit: first, versions, onSaved, onClose }: Props) {
   const [{ edit, conflicts }, setMerged] = useState({ edit: first, conflicts: [] as string[] });
   const [chosen, setChosen] = useState(new Map<string, Side>());
   const mine = new Map(edit.mine);
   for (const [name, side] of chosen) if (side === "theirs") assign(mine, name, edit.base.fields.get(name));
-  const newForm = changeOfForm(edit.versions[edit.base.version ?? 0], edit.base.fields, mine);
+  const newForm = changeOfForm(versions?.[edit.base.version ?? 0], edit.base.fields, mine);
   const submit = async () => {
     const outcome = await attempt({ ...edit, mine });
     if ("version" in outcome) return onSaved(newForm ? { ...outcome, warnings: [] } : outcome);

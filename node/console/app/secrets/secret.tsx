@@ -252,7 +252,7 @@ export function Secret({ place, query }: { place: Place; query: URLSearchParams 
       actions={known && view && <Actions place={place} known={known} asked={asked} />}
     >
       {isEditing ? (
-        <EditExisting place={place} newest={newest} asked={asked} />
+        <EditExisting place={place} versions={known?.metadata?.versions ?? {}} newest={newest} asked={asked} />
       ) : (
         <Await of={loaded}>{({ may }) => view ?? <Missing place={place} may={may} />}</Await>
       )}
