@@ -11,7 +11,7 @@ use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Context, Error, MountTable, stored};
 use serde::{Deserialize, Serialize};
 
-/// The generations of a policy's names, by [`Name::key`]. Absent: 0.
+/// The generations of a policy's names, by their keys. Absent: 0.
 pub type Bindings = BTreeMap<String, u32>;
 
 /// The holder of the cluster's account ID.
