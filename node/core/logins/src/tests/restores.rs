@@ -165,3 +165,17 @@ fn a_leaver_stays_out_of_a_login_mount_that_was_purged_and_comes_back() {
     restore(&mut world, backup);
     assert_eq!(["ann", "bob"].map(|name| log_in(&mut world, name, "x").is_ok()), [true, false]);
 }
+
+#[test]
+fn the_settings_of_a_method_go_back_but_not_its_replaced_key() {
+    let mut world = World::new();
+    let settings =
+        |text: &str| json!({ "access_key": text, "secret_key": text, "iam_server_id_header_value": text });
+    world.write("aws/config/client", settings("OLD")).unwrap();
+    let backup = world.state.clone();
+    world.write("aws/config/client", settings("NEW")).unwrap();
+    restore(&mut world, backup);
+    let shown = world.read("aws/config/client").unwrap();
+    assert_eq!(shown["access_key"], "NEW");
+    assert_eq!(shown["iam_server_id_header_value"], "OLD");
+}
