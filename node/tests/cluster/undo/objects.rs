@@ -35,6 +35,9 @@ const GROUPS: &str = r#"
     CONCLAVE_TOKEN=$(conclave token create -field=token -policy=lead) conclave trash restore identity/group/name/devs => 2 needs update on identity/group/id/
     conclave trash restore identity/group/name/devs
     conclave read -field=inherited_group_ids identity/entity/name/ann | grep $(cat admins)
+    conclave write -field=id identity/group name=team/a > team; conclave protect identity/group/name/team
+    conclave write identity/group/id/$(cat team) name=b => 2 is protected
+    conclave history purge identity/group/id/$(cat team) => 2 is protected
 "#;
 
 const BACKUPS: &str = r#"
