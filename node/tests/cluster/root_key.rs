@@ -119,9 +119,14 @@ async fn running_nodes_serve_on_and_one_that_was_down_gets_the_new_key() {
     cluster.stop(2).await;
     eventually("two nodes serve", async || cluster.put(1, "x", "0").await.status == 200).await;
     for round in ["1", "2"] {
-        let said = operator(&cluster, 0, &["rotate-root"]);
-        assert!(said.contains("n3 has not confirmed"), "{said}");
-        cluster.put(1, "x", round).await.expect(200);
+        // An election may fail either request, and a repeat does no harm.
+        eventually("the key is replaced without n3", async || {
+            let headers = [("X-Conclave-Warnings", "all")];
+            let answer = cluster.try_call(0, "POST", "sys/rotate/root", Value::Null, &headers).await;
+            answer.is_ok_and(|answer| answer.status == 200 && answer.text.contains("n3 has not confirmed"))
+        })
+        .await;
+        eventually("n2 serves on", async || cluster.put(1, "x", round).await.status == 200).await;
     }
     cluster.restart(2);
     cluster.wait_for_health(2, &[200, 429]).await;

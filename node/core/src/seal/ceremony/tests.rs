@@ -27,6 +27,7 @@ struct World {
     form: Form,
     /// Of the node that is asked.
     static_key: Option<StaticKey>,
+    is_wrapped: bool,
 }
 
 impl World {
@@ -34,7 +35,16 @@ impl World {
         let mut state = MemoryView::default();
         state.apply(&made.txn()).unwrap();
         let barrier = open_barrier(&state, &made.config, &made.root_key).unwrap();
-        Self { state, barrier, made, now_ms: NOW_MS, seed: 1, form: Form::Vault, static_key: None }
+        Self {
+            state,
+            barrier,
+            made,
+            now_ms: NOW_MS,
+            seed: 1,
+            form: Form::Vault,
+            static_key: None,
+            is_wrapped: false,
+        }
     }
 
     fn plan(&mut self, caller: Caller, operation: Operation, step: Step, body: Value) -> Result<Plan, Error> {
@@ -42,8 +52,15 @@ impl World {
         let mut rng = seeded(self.seed);
         let root_key = &self.made.root_key;
         let static_key = self.static_key.as_ref();
-        let ceremony =
-            Ceremony { step, form: self.form, operation, caller, root_key, static_key, is_wrapped: false };
+        let ceremony = Ceremony {
+            step,
+            form: self.form,
+            operation,
+            caller,
+            root_key,
+            static_key,
+            is_wrapped: self.is_wrapped,
+        };
         let mut ctx = Context {
             view: &self.state,
             barrier: &self.barrier,
@@ -595,4 +612,24 @@ fn a_backup_is_replaced_only_by_that_of_shares_which_became_valid() {
     assert!(!world.opens(&shares), "they are encrypted");
     delete(&mut world, owner(), Step::RekeyBackup).unwrap();
     assert!(refusal(world.read(Step::RekeyBackup)).contains("no backed-up keys"));
+}
+
+#[test]
+fn shares_whose_answer_the_old_root_key_opens_get_no_new_one() {
+    for (is_wrapped, older_format, gets_one) in
+        [(false, None, true), (true, None, false), (false, Some(7), false)]
+    {
+        let mut world = World { is_wrapped, ..World::new(shamir(1, 1)) };
+        world.state.older_format = older_format;
+        let key = world.made.shares[0].to_hex().expose().clone();
+        let mut body = json!({ "key": key, "secret_shares": 1, "secret_threshold": 1 });
+        for step in [INIT, UPDATE] {
+            let plan = world.plan(Caller::Keeper, Operation::Write, step, body.clone()).unwrap();
+            world.state.apply(&plan.txn).unwrap();
+            body["nonce"] =
+                serde_json::from_slice::<Value>(&plan.reply.data.unwrap()).unwrap()["nonce"].take();
+        }
+        let (config, root_key) = (load_config(&world.state).unwrap().unwrap().0, &world.made.root_key);
+        assert_eq!(config.with_root_key(root_key, root_key, &[], &mut seeded(1)).is_ok(), gets_one);
+    }
 }

@@ -430,3 +430,14 @@ fn only_what_a_request_has_just_begun_counts_as_requested() {
     settle(&mut harness, &mut fake);
     assert!(!is_requested(&mut harness));
 }
+
+#[test]
+fn a_password_that_came_from_an_older_backup_does_not_replace_a_newer_one() {
+    let (mut restored, mut fake) = with_role(r#""rotation_period": "1h""#);
+    let present = restored.fork();
+    restored.now_ms += 1_000;
+    assert_eq!(send(&mut restored, &mut fake, "POST db/rotate-role/app-s {}").status, 204);
+    let working = told(&mut restored);
+    restored.merge(&present);
+    assert_eq!(told(&mut restored), working);
+}
