@@ -1,6 +1,7 @@
 //! Values are stored and compared as they are: no bullets, no other form, no lost edit, and no guess about what cannot be read.
 
 import assert from "node:assert/strict";
+import type { Page } from "playwright-core";
 import { button, CANARY, field, fill, follow, type Journey, press, save, see, submit, turnTo, visit } from "./browser.ts";
 import { api, cluster, put, ROOT, stored, tokenWith } from "./cluster.ts";
 
@@ -11,6 +12,9 @@ async function cloud(method: string, path: string, body?: object): Promise<{ pay
   assert(response.ok, `${path}: ${response.status}`);
   return response.json();
 }
+
+/** A dialog closes when its work is done. Unlike a toast, that cannot be missed. */
+const closed = (page: Page) => page.getByRole("dialog").waitFor({ state: "hidden" });
 
 async function hiddenSide(): Promise<void> {
   await Promise.all([
@@ -65,7 +69,7 @@ async function pasting(): Promise<void> {
   await page
     .locator("input[type=file]")
     .setInputFiles(["tls.crt", "tls.key"].map((name) => ({ name, mimeType: "text/plain", buffer: Buffer.from(name) })));
-  await see(page, "Took 2 fields");
+  await field(page, "Value of tls.key").waitFor();
   await fill(page, { "Value of B": "•••••" });
   await press(page, "Review and save");
   await see(page, "is only bullets");
@@ -73,7 +77,7 @@ async function pasting(): Promise<void> {
   await press(page, "Review and save");
   for (const part of ["name", "value"]) await see(page, `Its ${part} begins or ends with a space`);
   await submit(page, "Save");
-  await see(page, "Saved as version 2");
+  await closed(page);
   assert.deepEqual(await stored("pasted"), {
     OLD: CANARY,
     NEW: CANARY,
@@ -95,7 +99,7 @@ async function forms(): Promise<void> {
   await see(page.getByRole("row", { name: "AWSPREVIOUS" }), "binary, shown in Base64");
   await press(page, "Roll back to version 1");
   await submit(page, "Roll back");
-  await see(page, "Version 3 has the fields");
+  await closed(page);
   assert.equal(await bytes(), "AP8Q/g==");
   await follow(page, "Edit");
   await fill(page, { "Value of value": "no base64" });
@@ -104,7 +108,7 @@ async function forms(): Promise<void> {
   await submit(page, "Keep editing");
   await fill(page, { "Value of value": "/wA=" });
   await save(page);
-  await see(page, "Saved as version 4");
+  await closed(page);
   assert.equal(await bytes(), "/wA=");
   // Without the metadata, only the server's answer tells.
   const editor = await visit("/ui/secrets/secret/blob?tab=edit", await tokenWith("blob", { "secret/data/blob": "read update" }));
@@ -114,6 +118,7 @@ async function forms(): Promise<void> {
   await submit(editor, "Done");
   await cloud("DELETE", "/secrets/blob?api-version=7.4");
   await page.bringToFront();
+  await page.reload();
   await see(page, "is scheduled for deletion");
   await button(page, "Undelete").waitFor();
   await api("POST", "sys/trash/purge/secret/blob", {});
@@ -130,7 +135,7 @@ async function labelling(): Promise<void> {
   await submit(page, "Save");
   await see(page, "Somebody else has set both=theirs");
   await submit(page, "Save");
-  await see(page, "Saved the labels");
+  await closed(page);
   assert.deepEqual((await api("GET", path)).data.custom_metadata, { both: "mine", owner: "pay", tier: "1" });
 }
 
