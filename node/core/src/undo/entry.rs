@@ -24,6 +24,8 @@ pub(super) struct Entry {
     pub requires: Vec<String>,
     pub home: Home,
     pub has_keys: bool,
+    /// Keys, or a password.
+    pub has_secrets: bool,
     /// The object stayed, and lost keys.
     pub was_overwritten: bool,
     /// The path of the request, and an ID that all which it deleted have in common.

@@ -92,10 +92,14 @@ impl<'a> Realm<'a> {
 
     /// Refuses if the object or its folder is protected.
     pub(super) fn check_deletable(&self, found: &Found) -> Result<(), Error> {
-        found.object.paths().try_for_each(|path| match self.mount {
+        found.object.paths().try_for_each(|path| self.check_path_deletable(path))
+    }
+
+    pub(super) fn check_path_deletable(&self, path: &str) -> Result<(), Error> {
+        match self.mount {
             Some(mount) => mount.check_deletable(path),
             None => self.table.check_deletable(path),
-        })
+        }
     }
 
     fn object_rows(&self) -> impl Iterator<Item = &'static RecordType> + use<> {

@@ -247,3 +247,24 @@ fn an_authority_comes_back_whole_and_a_protected_mount_keeps_it() {
     refused(world.send("DELETE pki/root"), "pki/ is protected");
     world.run(&[ISSUE, "DELETE pki/roles/any"]);
 }
+
+#[test]
+fn protection_refuses_to_purge_what_it_would_refuse_to_delete() {
+    let mut world = World::new(60);
+    world.encrypt();
+    world.run(&[CONNECTION, "POST pki/roles/a {}", "POST pki/roles/b {}"]);
+    for (path, protected, is_refused) in [
+        ("transit/keys/k", "transit", true),
+        ("database/config/main", "database", true),
+        ("pki/roles/a", "pki", false),
+        ("pki/roles/b", "pki/roles", true),
+    ] {
+        world.run(&[&format!("DELETE {path}")]);
+        let table = world.harness.table();
+        let plan = protection::plan_set(&mut world.harness.context(), &table, protected, true, |_| Ok(true))
+            .unwrap();
+        world.harness.view.apply(&plan.txn).unwrap();
+        let purged = world.undo(path, |undo, ctx, path| Ok((undo.purge(ctx, path, &Map::new())?.txn, ())));
+        if is_refused { refused(purged, "is protected") } else { purged.unwrap() }
+    }
+}

@@ -182,6 +182,7 @@ impl Tracker<'_> {
                     requires: object.requires.clone(),
                     home: found.home.clone(),
                     has_keys: found.has_keys(),
+                    has_secrets: found.has_secrets(),
                     was_overwritten: *was_overwritten,
                     request_path: self.path.to_owned(),
                     deletion_id: deletion_id.clone(),

@@ -6,7 +6,7 @@ use conclave_kernel::mount::is_at_or_below;
 use conclave_kernel::shell::quoted;
 use conclave_kernel::sorted_page::SortedPage;
 use conclave_kernel::time::time_text;
-use conclave_kernel::{Context, Error, Operation, Stored, fields};
+use conclave_kernel::{Context, Error, MountTable, Operation, Stored, fields};
 use serde_json::{Map, Value, json};
 
 use super::entry::{self, Entry};
@@ -131,13 +131,18 @@ impl Undo<'_> {
         self.put_back(ctx, batch, &Candidate { path, named, home, stored: &whole, cause, entry: Some(entry) })
     }
 
-    /// Purges all entries at a path, with their histories.
+    /// Purges all entries at a path, with their histories. Protection refuses that as it would a deletion.
     pub fn purge(&self, ctx: &Context<'_>, path: &str, request: &Map<String, Value>) -> Result<Batch, Error> {
         let (selected, next) = self.select(ctx, path, request, false)?;
         let named = self.canonical(ctx, path);
         let mut batch = Batch { next, ..Batch::default() };
+        batch.txn.require(MountTable::record_key(ctx.barrier), self.realm.table.revision());
         for entry in &selected {
             self.require(ctx, Operation::Delete, entry.value.judged_path(&named))?;
+            if let Some(mount) = self.realm.mount.filter(|_| entry.value.has_secrets) {
+                mount.check_keys_deletable(&entry.value.noun)?;
+            }
+            entry.value.paths().try_for_each(|path| self.realm.check_path_deletable(path))?;
             entry::remove(ctx, &mut batch.txn, self.realm, entry)?;
             batch.paths.push(self.realm.full_path(&entry.value.path));
         }
