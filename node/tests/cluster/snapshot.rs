@@ -120,11 +120,15 @@ async fn is_valid(cluster: &Cluster, token: &str) -> bool {
     cluster.call_as(0, token, "GET", "auth/token/lookup-self", Value::Null).await.status == 200
 }
 
-/// `FILE` stands for the test's backup.
 fn snapshot(cluster: &Cluster, line: &str, code: i32) -> String {
+    command(cluster, &format!("operator snapshot {line}"), code)
+}
+
+/// `FILE` stands for the test's backup.
+fn command(cluster: &Cluster, line: &str, code: i32) -> String {
     let file = cluster.dir.path().join("backup.snap");
     let words = line.split(' ').map(|word| if word == "FILE" { file.to_str().unwrap() } else { word });
-    run(cluster, 0, &["operator", "snapshot"].into_iter().chain(words).collect::<Vec<_>>(), code)
+    run(cluster, 0, &words.collect::<Vec<_>>(), code)
 }
 
 #[tokio::test]
@@ -169,6 +173,26 @@ async fn a_restore_is_predicted_and_undone_and_only_an_exact_one_revives() {
     assert!(!is_valid(&cluster, &old_root).await);
     snapshot(&cluster, "undo -drop", 0);
     snapshot(&cluster, "undo", 2);
+}
+
+#[tokio::test]
+async fn keys_in_the_trash_outlast_a_restore_and_its_undo() {
+    let cluster = Cluster::start(1);
+    for line in [
+        "operator snapshot save FILE",
+        "secrets enable transit",
+        "write -f transit/keys/k",
+        "write transit/keys/k/config deletion_allowed=true",
+        "delete transit/keys/k",
+        "secrets disable transit",
+        "operator snapshot restore FILE",
+        "trash restore transit/",
+        "trash restore transit/keys/k",
+        "operator snapshot undo",
+        "read transit/keys/k",
+    ] {
+        command(&cluster, line, 0);
+    }
 }
 
 #[tokio::test]

@@ -96,7 +96,7 @@ impl Difference<'_> {
         let aside = format!("{name:.200}-restored-{:.8}", ctx.barrier.token_hash(fingerprint));
         let mount = self.mount.map_or("", Mount::path);
         self.warnings.push(format!(
-            "{mount}{area}/{name} is another key than in the backup. The newer one keeps the name, and the other is \
+            "{mount}{area}/{name} has named two keys. The newer one keeps the name. What the other has made needs \
              {mount}{area}/{aside}"
         ));
         aside

@@ -1,4 +1,4 @@
-//! The mount table after a restore: the backup's, and the newer mounts that hold keys or an administrator.
+//! The mount table after a restore: the backup's, and the newer mounts that hold keys or an administrator, or are protected.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use conclave_kernel::{Barrier, Context, Error, Mount, MountTable, View, due};
 use conclave_proto::log::Txn;
 
 use super::views::WITHHELD;
-use super::{Merger, Present, Task, on_view};
+use super::{Merger, Present, Report, Task, on_view};
 use crate::mount::purged;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -72,13 +72,21 @@ impl Merger {
         ctx: &mut Context<'_>,
         present: &Present<'_>,
     ) -> Result<(), Error> {
+        let is_protected = |mount: &&Mount| {
+            !mount.record.protected.is_empty() && self.fate(present, Some(mount)) == Fate::Newer
+        };
+        if let Some(mount) = present.table.iter().find(is_protected).filter(|_| !self.mode.is_exact) {
+            self.tasks.push_front(Task::MountTable);
+            self.keep_mount(ctx, mount);
+            return Ok(());
+        }
         if self.mode.is_known && !self.mode.is_exact {
             self.update_trash(ctx, present)?;
         }
         self.renew_mount_roots(ctx, present)?;
         let mut table = self.mounts.table.clone();
         if !self.mode.is_exact {
-            keep_safeguards(&mut table, present.table);
+            keep_safeguards(&mut table, present.table, &mut self.report);
         }
         let (mut kept, mut removed) = (Vec::new(), Vec::new());
         for mount in with_trashed(present.table) {
@@ -184,7 +192,7 @@ impl Merger {
         let mut table = self.mounts.table.clone();
         for trashed in std::mem::take(&mut table.trashed) {
             let uuid = &trashed.record.uuid;
-            let (types, is_meant) = (self.types, !trashed.is_incomplete && !self.mode.is_undo);
+            let (types, is_meant) = (self.types, !trashed.is_incomplete);
             let has_keys = |mount: &&Mount| {
                 types.rows(Some(mount)).any(|row| matches!(row.class, Class::KeyMaterial(..)))
             };
@@ -194,7 +202,8 @@ impl Merger {
                 let (mut txn, restored) = (Txn::default(), self.pending.over(ctx.view));
                 due::unpark(&mut on_view(ctx, &restored), &mut txn, uuid)?;
                 self.pending.add(txn);
-                self.mount_at_free_path(&mut table, mount.clone());
+                let path = self.mount_at_free_path(&mut table, mount.clone());
+                self.report.warn(format!("{path} does not go back into the trash, since it may hold keys"));
             } else {
                 table.trashed.push(trashed);
             }
@@ -246,17 +255,22 @@ pub fn is_purge_known(barrier: &Barrier, present: &Present<'_>, mount: &Mount) -
 }
 
 /// Nobody would notice that a restore has turned the trash or a protection off, until it is needed.
-fn keep_safeguards(table: &mut MountTable, present: &MountTable) {
-    let unite = |own: &mut Vec<String>, other: &[String]| {
+fn keep_safeguards(table: &mut MountTable, present: &MountTable, report: &mut Report) {
+    let mut unite = |top: &str, own: &mut Vec<String>, other: &[String]| {
+        for path in other.iter().filter(|path| !path.is_empty() && !own.contains(path)) {
+            report.warn(format!(
+                "{top}{path} stays protected, but goes back like all data: if it is newer, it is removed"
+            ));
+        }
         own.extend_from_slice(other);
         own.sort_unstable();
         own.dedup();
     };
     table.trash_retention_s = table.trash_retention_s.max(present.trash_retention_s);
-    unite(&mut table.protected, &present.protected);
+    unite("", &mut table.protected, &present.protected);
     for mount in table.mounts.values_mut() {
         if let Some(now) = live(present, mount.uuid()) {
-            unite(&mut mount.record.protected, &now.record.protected);
+            unite(now.path(), &mut mount.record.protected, &now.record.protected);
         }
     }
 }

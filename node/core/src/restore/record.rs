@@ -5,6 +5,7 @@
 
 use conclave_faults::{Bug, planted};
 use conclave_kernel::backend::{Class, RecordRange, RecordType};
+use conclave_kernel::crypto::Kind;
 use conclave_kernel::restore::{Difference, Merge, Outcome, rolled_back_key};
 use conclave_kernel::stored::has_expired;
 use conclave_kernel::view::Record;
@@ -16,6 +17,9 @@ use super::views::{WITHHELD, WithRolledBack};
 use super::{Merger, Mode, Pair, Present, is_same, on_view};
 use crate::mount::purged;
 use crate::undo::{self, Realm};
+
+const ROLLED_BACK_RETURN: &str = "Credentials that an earlier restore removed work again. Repeat each offboarding, \
+    'leaked -revoke', and revocation by user, role or prefix since that restore: it may not have found them";
 
 impl Merger {
     pub(super) fn merge_record(
@@ -40,6 +44,13 @@ impl Merger {
         let is_carried =
             row.is_always_merged || matches!(row.class, Class::KeyMaterial(..) | Class::Revocation(_));
         if is_served && !(is_carried && fate == Fate::Shared) {
+            return Ok(());
+        }
+        if let (Some(mount), Some(record)) = (range.mount, &pair.present)
+            && (fate == Fate::Newer && row.kind == Kind::TrashedObject && !self.mode.is_exact)
+            && is_trashed_key(&ctx.barrier.open(pair.key, &record.sealed)?.payload)
+        {
+            self.keep_mount(ctx, mount);
             return Ok(());
         }
         let is_mirrored = fate == Fate::Kept || self.pinned.contains(pair.key);
@@ -69,6 +80,7 @@ impl Merger {
         let is_back = is_restored && rolled_back.as_ref().is_some_and(|note| note.sealed != WITHHELD);
         if is_counted && is_back && !pair.is_late {
             self.report.add(Outcome::Unverified, row.name, 1);
+            self.report.warn(ROLLED_BACK_RETURN.to_owned());
         }
         // A record that the restored state had has no note.
         if pair.restored.is_some() && (is_restored || (pair.present.is_none() && rolled_back.is_none())) {
@@ -224,6 +236,15 @@ impl Merger {
         }
         Ok(before.is_some())
     }
+}
+
+/// Whether a record of the trash is the entry of a key.
+fn is_trashed_key(payload: &[u8]) -> bool {
+    #[derive(serde::Deserialize)]
+    struct Entry {
+        has_keys: bool,
+    }
+    serde_json::from_slice::<Entry>(payload).is_ok_and(|entry| entry.has_keys)
 }
 
 /// [`Merge::Union`] and [`Merge::Intersection`].

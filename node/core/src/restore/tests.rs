@@ -89,7 +89,7 @@ fn an_older_and_then_a_newer_backup_bring_back_what_has_not_ended() {
         );
         assert_eq!(valid(&world), [true, false, false, false]);
     }
-    restore(&mut world, &newer, Mode::default(), None);
+    assert!(restore(&mut world, &newer, Mode::default(), None).warnings[0].contains("work again"));
     assert_eq!(valid(&world), [true, false, true, false]);
     revoke(&mut world, &between);
     restore(&mut world, &newer, Mode::default(), None);
@@ -201,11 +201,16 @@ fn a_version_stays_destroyed_while_restores_remove_its_mount_and_bring_it_back()
 #[test]
 fn protection_and_the_trash_outlast_a_restore() {
     let mut present = Harness::with_mounts(ENGINES);
-    let (mut restored, mut table) = (present.fork(), present.table());
+    let mut restored = present.fork();
+    present.send(r#"POST sys/mounts/new {"type": "kv"}"#);
+    present.send(r#"POST new/a {"a": "b"}"#);
+    let mut table = present.table();
+    table.mounts.get_mut("new/").unwrap().record.protected = vec![String::new()];
     table.trash_retention_s = 60;
     table.mounts.get_mut("v2/").unwrap().record.protected = vec![String::new()];
     let txn = table.into_txn(&mut present.context()).unwrap();
     present.view.apply(&txn).unwrap();
     restored.merge(&present);
+    assert_eq!(restored.send("GET new/a").status, 200);
     assert_eq!((restored.table().trash_retention_s, restored.send("DELETE sys/mounts/v2").status), (60, 400));
 }

@@ -10,7 +10,7 @@ const SECTIONS: [(&str, &str); 8] = [
     ("revived", "Revoked, replaced or deleted since, and brought back by -exact"),
     ("unverified", "Brought back, and not known to be still valid"),
     ("kept", "Newer, and kept"),
-    ("kept_mounts", "Newer mounts, kept for their keys or an administrator"),
+    ("kept_mounts", "Newer mounts, kept for their keys, their protection or an administrator"),
     ("kept_for_administrator", "Kept so that an administrator remains"),
     ("removed", "Newer, and removed with all newer secrets and settings"),
     ("removed_mounts", "Newer mounts, removed"),
