@@ -1,12 +1,16 @@
 //! Entities that were deleted or merged. Certificates and keys outlive them, and are found by the person's name through these records.
 
+use std::ops::ControlFlow;
+
 use conclave_kernel::credential::revocation;
-use conclave_kernel::crypto::Kind;
+use conclave_kernel::crypto::{Kind, plain_key};
+use conclave_kernel::restore::rolled_back_key;
+use conclave_kernel::scan::scan;
 use conclave_kernel::{Barrier, Context, Error, View, format, stored};
 use conclave_proto::log::Txn;
 
 use super::name::normal;
-use super::record::Entity;
+use super::record::{Entity, EntityRecord};
 
 /// After a year, only the ID finds what is left.
 const KEPT_MS: u64 = 366 * 86_400_000;
@@ -39,15 +43,25 @@ pub fn is_offboarded(view: &dyn View, barrier: &Barrier, id: &str) -> Result<boo
     Ok(revocation::load(view, barrier, id)?.is_some())
 }
 
-/// Reads all of them.
+/// Reads all of them, and those that a restore has removed as newer than its backup: an undo would bring these back.
 pub fn select(ctx: &Context<'_>, is_meant: &dyn Fn(&Entity) -> bool) -> Result<Vec<Entity>, Error> {
     let mut found = Vec::new();
-    stored::each(ctx.view, ctx.barrier, Kind::FormerEntity, ctx.now_ms, |entity: Entity| {
+    let mut visit = |entity: Entity| {
         found.extend(Some(entity).filter(is_meant));
         if found.len() > FOUND_MAX {
             return Err(Error::TooLarge(format!("more than {FOUND_MAX} deleted entities had this name")));
         }
         Ok(())
+    };
+    stored::each(ctx.view, ctx.barrier, Kind::FormerEntity, ctx.now_ms, &mut visit)?;
+    scan(ctx.view, &rolled_back_key(&plain_key(Kind::Entity)), None, |key, note| {
+        // A note is the record as it was sealed under its own key, or has no content.
+        if let Ok(opened) = ctx.barrier.open(&key[1..], &note.sealed)
+            && let Ok(EntityRecord::Known(entity)) = serde_json::from_slice(&opened.payload)
+        {
+            visit(entity)?;
+        }
+        Ok(ControlFlow::Continue(()))
     })?;
     Ok(found)
 }

@@ -11,6 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use conclave_kernel::backend::endpoint;
 use conclave_kernel::cloud_apis::CloudApis;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::restore::{end_rolled_back, kept_state_warning};
 use conclave_kernel::{Context, Error, Mount, Operation, PlanOutcome, Query, Request, Stored};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
@@ -107,7 +109,11 @@ impl<'a> Person<'a> {
         };
         if standing == Standing::Unknown {
             if only.is_some() || uuid::Uuid::parse_str(name).is_err() {
-                return Err(Error::invalid(format!("there is no user, alias or entity named {name:?}")));
+                let hint =
+                    kept_state_warning(ctx)?.map_or("", |_| ". If you undo the last restore, offboard again");
+                return Err(Error::invalid(format!(
+                    "there is no user, alias or entity named {name:?}{hint}"
+                )));
             }
             former.push(Entity::new(name.to_owned(), name.to_owned(), 0));
         }
@@ -220,6 +226,24 @@ impl<'a> Person<'a> {
         Ok(Some(txn))
     }
 
+    /// So that undoing a restore brings back neither an entity of theirs nor a user.
+    fn end_rolled_back(&self, ctx: &Context<'_>, txn: &mut Txn) -> Result<(), Error> {
+        for id in self.entity_ids() {
+            end_rolled_back(ctx.view, txn, &ctx.barrier.key(Kind::Entity, [id.as_str()]))?;
+        }
+        for (mount, _) in self.review.login_mounts() {
+            for alias in self.aliases().filter(|alias| alias.mount_accessor == mount.accessor()) {
+                let name = alias.name.to_ascii_lowercase();
+                end_rolled_back(
+                    ctx.view,
+                    txn,
+                    &ctx.barrier.key(Kind::UserpassUser, [mount.uuid(), name.as_str()]),
+                )?;
+            }
+        }
+        Ok(())
+    }
+
     /// Revokes the next tokens. With the last ones it deletes the rest, and returns the data of [`Person::to_json`].
     pub fn plan_removal(
         &self,
@@ -241,6 +265,7 @@ impl<'a> Person<'a> {
                 identity::offboard::require_no_entity(ctx, txn, user.mount.accessor(), &user.principal.name);
             }
         }
+        self.end_rolled_back(ctx, txn)?;
         let mut summary = self.to_json();
         let blocked = self.external_aliases();
         summary["blocked_by"] =

@@ -139,11 +139,33 @@ pub fn plan_revoke(
     let from = fields::cursor(request)?;
     let total = from.is_none().then(|| filter.count(ctx)).transpose()?;
     let mut txn = Txn::default();
-    let (tokens, next) = select(ctx, from.as_deref(), BATCH, |token| filter.selects(token))?;
+    let (tokens, mut next) = select(ctx, from.as_deref(), BATCH, |token| filter.selects(token))?;
     revoke(ctx, &mut txn, &tokens)?;
+    if next.is_none() {
+        next = end_rolled_back(ctx, &mut txn, from.as_deref(), &|token| filter.selects(token))?;
+    }
     let reply =
         Reply::json(&json!({ "total": total, "revoked": tokens.len(), "next": next.map(hex::encode) }));
     Ok(Plan { txn, reply })
+}
+
+/// Keeps the undo of a restore from bringing a batch of tokens back. Returns the key at which there are more.
+fn end_rolled_back(
+    ctx: &Context<'_>,
+    txn: &mut Txn,
+    from: Option<&[u8]>,
+    selects: &dyn Fn(&LiveToken) -> bool,
+) -> Result<Option<Vec<u8>>, Error> {
+    let writes_max = txn.writes.len() + BATCH;
+    live::each_rolled_back(ctx, from, |key, token| {
+        if txn.writes.len() == writes_max {
+            return ControlFlow::Break(());
+        }
+        if selects(&token) {
+            txn.delete(key.to_vec());
+        }
+        ControlFlow::Continue(())
+    })
 }
 
 /// Up to `count_max` tokens, and the key at which there are more.

@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use conclave_kernel::crypto::{Kind, plain_key};
+use conclave_kernel::restore::rolled_back_key;
 use conclave_kernel::scan::scan;
 use conclave_kernel::{Context, Error, stored};
 
@@ -71,6 +72,32 @@ pub fn each(
             }
             _ => Ok(ControlFlow::Continue(())),
         }
+    })
+}
+
+/// As [`each`], for the tokens that a restore has removed as newer than its backup, with the keys of their notes. A `from` of
+/// [`each`] stands for the beginning.
+pub fn each_rolled_back(
+    ctx: &Context<'_>,
+    from: Option<&[u8]>,
+    mut visit: impl FnMut(&[u8], LiveToken) -> ControlFlow<()>,
+) -> Result<Option<Vec<u8>>, Error> {
+    let mut walk = Walk { ctx, shared: HashMap::new(), parents: HashMap::new() };
+    let prefix = rolled_back_key(&plain_key(Kind::Token));
+    scan(ctx.view, &prefix, from.filter(|from| from.starts_with(&prefix)), |key, note| {
+        // A note may have no content, and an exact restore keeps no shared parts.
+        if let Ok(opened) = ctx.barrier.open(&key[1..], &note.sealed)
+            && let Ok(own) = serde_json::from_slice(&opened.payload)
+            && let Ok(entry) = walk.join(own)
+        {
+            // If its parent was removed too, it ends with that.
+            let lineage = walk.lineage(&entry, 0)?.unwrap_or_else(|| Lineage::default().passed_to(&entry));
+            return Ok(visit(
+                key,
+                LiveToken { hash: opened.path, entry, expires_at_ms: note.expires_at_ms, lineage },
+            ));
+        }
+        Ok(ControlFlow::Continue(()))
     })
 }
 

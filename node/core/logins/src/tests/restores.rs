@@ -3,8 +3,8 @@
 use conclave_access::identity::{self, AuthMounts, IdentityRequest};
 use conclave_access::mfa;
 use conclave_access::policy::Acl;
-use conclave_access::review::Review;
 use conclave_access::review::offboard::Person;
+use conclave_access::review::{Review, tokens};
 use conclave_core::credentials::Credentials;
 use conclave_core::restore::Mode;
 use conclave_core::testing::restore::merge;
@@ -178,4 +178,40 @@ fn the_settings_of_a_method_go_back_but_not_its_replaced_key() {
     let shown = world.read("aws/config/client").unwrap();
     assert_eq!(shown["access_key"], "NEW");
     assert_eq!(shown["iam_server_id_header_value"], "OLD");
+}
+
+#[test]
+fn a_leaver_whose_entity_a_restore_has_removed_does_not_return_with_a_newer_backup() {
+    let mut world = World::new();
+    world.write("userpass/users/eve", json!({ "password": "x" })).unwrap();
+    open_role(&mut world, "other");
+    let older = world.state.clone();
+    world.write("userpass/users/hal", json!({ "password": "x" })).unwrap();
+    let [eve, hal] = ["eve", "hal"].map(|name| log_in(&mut world, name, "x").unwrap());
+    let other = by_role(&mut world, "other").unwrap();
+    let newer = world.state.clone();
+    restore(&mut world, older);
+    offboard(&mut world, "eve");
+    offboard(&mut world, "hal");
+    restore(&mut world, newer);
+    let holds = [eve, hal, other].map(|auth| world.holds(auth["client_token"].as_str().unwrap()));
+    assert_eq!(holds, [false, false, true]);
+    assert!(log_in(&mut world, "hal", "x").is_err());
+}
+
+#[test]
+fn revoking_a_users_tokens_reaches_those_that_a_restore_has_removed() {
+    let mut world = World::new();
+    for name in ["ann", "fay"] {
+        world.write(&format!("userpass/users/{name}"), json!({ "password": "x" })).unwrap();
+    }
+    let older = world.state.clone();
+    let logins = ["ann", "fay"].map(|name| log_in(&mut world, name, "x").unwrap());
+    let newer = world.state.clone();
+    restore(&mut world, older);
+    let (table, acl, request) = (world.table(), Acl::root(), json!({ "user": "fay" }));
+    let review = Review { acl: &acl, mounts: &table, methods: METHODS };
+    world.commit(|ctx| tokens::plan_revoke(ctx, review, request.as_object().unwrap())).unwrap();
+    restore(&mut world, newer);
+    assert_eq!(logins.map(|auth| world.holds(auth["client_token"].as_str().unwrap())), [true, false]);
 }
