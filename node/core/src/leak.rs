@@ -9,17 +9,22 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use conclave_access::identity::{ResolvedEntity, former};
+use conclave_access::review::preview::Preview;
 use conclave_access::token;
 use conclave_kernel::credential::{Maker, Selection};
 use conclave_kernel::crypto::Kind;
+use conclave_kernel::scan::scan;
 use conclave_kernel::{Context, Error, restore};
 use conclave_proto::log::Txn;
 
 use crate::audit::Salt;
 use crate::cloud_api::session::Session;
 use crate::credentials::{self, Credentials, Found, Tally};
+use crate::undo::on_view;
 
 const ACCESSOR_CHARS: usize = 24;
+/// Records that restores have removed, and that are examined. The answer says to ask again after an undo.
+const ROLLED_BACK_MAX: usize = 100_000;
 
 /// All that a leaked credential and its descendants are known by.
 #[derive(Default)]
@@ -140,7 +145,12 @@ impl Leak {
     }
 
     /// Ends as much as one transaction can, the credential itself first.
-    pub fn plan_end(&self, ctx: &mut Context<'_>, extent: &Extent) -> Result<Txn, Error> {
+    pub fn plan_end(
+        &self,
+        ctx: &mut Context<'_>,
+        all: Credentials<'_>,
+        extent: &Extent,
+    ) -> Result<Txn, Error> {
         let mut txn = Txn::default();
         credentials::end(ctx, &mut txn, &[extent.own.as_slice(), extent.created.first.as_slice()].concat())?;
         for id in self.ids.union(&extent.maker_ids) {
@@ -150,7 +160,42 @@ impl Leak {
                 restore::end_rolled_back(ctx.view, &mut txn, &ctx.barrier.key(kind, [id.as_str()]))?;
             }
         }
+        // A record that no longer fits the others must not hold up the end of those that work now.
+        for key in self.rolled_back_keys(ctx, all).unwrap_or_default() {
+            restore::end_rolled_back(ctx.view, &mut txn, &key)?;
+        }
         Ok(txn)
+    }
+
+    /// The records that ending the leak would delete, if those that restores have removed as too new were back.
+    fn rolled_back_keys(&self, ctx: &mut Context<'_>, all: Credentials<'_>) -> Result<Vec<Vec<u8>>, Error> {
+        let (mut back, prefix) = (Txn::default(), restore::rolled_back_key(&[]));
+        for kind in [Kind::AccessKey, Kind::SecretId, Kind::SecretIdAccessor, Kind::Token] {
+            scan(ctx.view, &restore::rolled_back_key(&[kind.byte()]), None, |key, record| {
+                // The content of some is withheld.
+                if ctx.barrier.open(&key[prefix.len()..], &record.sealed).is_ok() {
+                    back.put_until(key[prefix.len()..].to_vec(), record.sealed.clone(), record.expires_at_ms);
+                }
+                Ok(if back.writes.len() < ROLLED_BACK_MAX {
+                    ControlFlow::Continue(())
+                } else {
+                    ControlFlow::Break(())
+                })
+            })?;
+        }
+        let mut ended = Txn::default();
+        if !back.writes.is_empty() {
+            let preview = Preview::new(ctx.view, &back.writes, None);
+            let ctx = &mut on_view(ctx, &preview);
+            let extent = self.extent(ctx, all)?;
+            credentials::end(ctx, &mut ended, &[extent.own, extent.created.first].concat())?;
+        }
+        Ok(ended
+            .writes
+            .iter()
+            .filter(|write| write.value.is_none())
+            .map(|write| write.key.to_vec())
+            .collect())
     }
 
     fn salts(&self, ctx: &Context<'_>) -> Vec<Salt> {

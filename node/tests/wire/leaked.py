@@ -1,6 +1,7 @@
 """A credential has leaked: `conclave leaked`, and the questions to the audit log and to `doctor` that go with it."""
 
 import json
+import tempfile
 from typing import Any
 
 from aws_clients import FOLLOWERS, LEADER, api, client, new_key
@@ -153,6 +154,19 @@ def doctor_leads_back_to_what_is_gone() -> None:
     equal(missing(api("GET", "sys/doctor")), {}, "after the remedies")
 
 
+def the_undo_of_a_restore_revives_nothing() -> None:
+    token, _ = new_token()
+    with tempfile.TemporaryDirectory() as folder:
+        conclave("operator", "snapshot", "save", f"{folder}/backup")
+        orphan = orphan_of(token)
+        secret_id, other = (api("POST", "auth/approle/role/ci/secret-id")["secret_id"] for _ in range(2))
+        conclave("operator", "snapshot", "restore", f"{folder}/backup")
+    for pasted in (token, secret_id):
+        leaked(pasted, "-revoke")
+    conclave("operator", "snapshot", "undo")
+    equal((works(orphan), log_in(secret_id).status, log_in(other).status), (False, 400, 200), "after the undo")
+
+
 def main() -> None:
     api("PUT", "sys/policies/acl/ci", {"policy": POLICY})
     api("POST", "sys/auth/approle", {"type": "approle"})
@@ -172,6 +186,7 @@ def main() -> None:
     a_name_that_matches_nobody_is_unknown()
     an_object_is_found_by_all_its_paths()
     doctor_leads_back_to_what_is_gone()
+    the_undo_of_a_restore_revives_nothing()
 
 
 main()

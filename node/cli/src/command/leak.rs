@@ -115,7 +115,7 @@ fn identity(data: &Value) -> String {
             "not revoked, but its holder's entity is disabled or deleted".to_owned()
         }
         Some(true) => "valid".to_owned(),
-        Some(false) => "revoked or expired".to_owned(),
+        Some(false) => "not valid: revoked, expired, or removed by a restore".to_owned(),
         None => format!("not known, and the cluster cannot end it: {}", cell(&data["advice"])),
     };
     add("Status", status);

@@ -37,7 +37,7 @@ const STEPS_MIN: usize = 4;
 const OWN_TOKEN: &str = "your own token is this credential or was made with it, and would end before the rest: use \
                          another, such as one from 'conclave operator generate-root'";
 const AFTER_UNDO: &str =
-    "If you undo the last restore, repeat this: the undo brings back what is newer than the backup";
+    "If you undo the last restore, repeat this: the undo can bring back what is newer than the backup";
 
 struct Incident<'a> {
     service: &'a Arc<Service>,
@@ -156,7 +156,7 @@ impl Incident<'_> {
             } else if leak.includes(ctx, &caller.maker()) {
                 return Err(Error::invalid(OWN_TOKEN));
             }
-            let mut txn = leak.plan_end(ctx, &extent)?;
+            let mut txn = leak.plan_end(ctx, credentials(mounts), &extent)?;
             txn.preconditions.extend(caller.preconditions.iter().cloned());
             Ok((extent, txn))
         });
