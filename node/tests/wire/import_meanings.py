@@ -125,20 +125,20 @@ def fill_rights(old: Server) -> list[str]:
     old.write("sys/auth/people", type="userpass")
     old.write("sys/auth/people/tune", user_lockout_config={"lockout_threshold": "3"})
     old.write("sys/auth/token/tune", max_lease_ttl="100h")
-    old.write("sys/auth/ldap", type="ldap" if VAULT else "userpass")
+    old.write("sys/auth/okta", type="okta" if VAULT else "userpass")
     accessors = {path.strip("/"): mount["accessor"] for path, mount in old.read("sys/auth").items()}
     ann, bob = (old.write("identity/entity", name=name)["id"] for name in ("Ann", "Bob"))
     HERE.write("identity/entity", name="Bob")
     aliases = [old.write("identity/entity-alias", canonical_id=entity, mount_accessor=accessors[mount], name=name)["id"]
-               for entity, mount, name in [(ann, "people", "ann"), (ann, "token", "t-ann"), (ann, "ldap", "l-ann"), (bob, "both", "bob")]]
+               for entity, mount, name in [(ann, "people", "ann"), (ann, "token", "t-ann"), (ann, "okta", "l-ann"), (bob, "both", "bob")]]
     inner = old.write("identity/group", name="inner", member_entity_ids=[ann, bob])["id"]
     old.write("identity/group", name="outer", member_group_ids=[inner], policies="by-group")
     external = old.write("identity/group", name="external", type="external")["id"]
-    old.write("identity/group-alias", canonical_id=external, mount_accessor=accessors["ldap"], name="ops")
+    old.write("identity/group-alias", canonical_id=external, mount_accessor=accessors["okta"], name="ops")
     if not VAULT:
         # OpenBao has no method that Conclave lacks, but aliases outlive their mount.
-        old.ask("DELETE", "sys/auth/ldap")
-    templates = [f"identity.entity.aliases.{accessors[mount]}.name" for mount in ("people", "both", "token", "ldap")]
+        old.ask("DELETE", "sys/auth/okta")
+    templates = [f"identity.entity.aliases.{accessors[mount]}.name" for mount in ("people", "both", "token", "okta")]
     templates += ["identity.entity.id", f"identity.entity.aliases.{accessors['people']}.id", f"identity.groups.ids.{inner}.name"]
     old.policy("users", {"kv/open/*": "read"} | {f"kv/{folder}/{{{{{template}}}}}": capability
                                                  for template in templates for folder, capability in (("open", "deny"), ("own", "read"))})
@@ -321,7 +321,7 @@ def fill_remainder(old: Server) -> list[str]:
     old.write("sys/config/auditing/request-headers/x-team", hmac=False)
     old.write("sys/rotate/config", interval="48h")
     old.write("identity/mfa/method/totp", issuer="Us")
-    return ["mount auth/ldap/"] * bool(VAULT) + ["rabbitmq/config/connection", "totp/keys (eve)", "transit/keys/bound", "database/config/pg: its password", "database/creds/ (reader/)",
+    return ["mount auth/okta/"] * bool(VAULT) + ["rabbitmq/config/connection", "totp/keys (eve)", "transit/keys/bound", "database/config/pg: its password", "database/creds/ (reader/)",
             "sys/audit (same/)", "sys/quotas/rate-limit (q)", "sys/config/cors", "(x-team)", "sys/rotate/config", "identity/mfa/method",
             "auth/approle/: secret IDs", "auth/token: tokens", "identity/oidc/key: private keys"]
 
@@ -334,7 +334,7 @@ def check_nothing_is_overlooked(old: Server, audit_start: int) -> None:
     overlooked = []
     for template, operations in old.read("sys/internal/specs/openapi")["paths"].items():
         path = template.strip("/")
-        if "get" not in operations or path.startswith(("pki/", "auth/ldap/", "secret/")):
+        if "get" not in operations or path.startswith(("pki/", "auth/okta/", "secret/")):
             continue
         folder = path.split("/{")[0]
         is_asked = any(one == folder or ("{" in path and one.startswith(f"{folder}/")) for one in asked)

@@ -1,4 +1,4 @@
-//! Imports entities, groups and their aliases, with their IDs.
+//! Imports entities, groups and their aliases, with their IDs, from a running server.
 
 use std::collections::BTreeSet;
 
@@ -46,6 +46,9 @@ impl Present {
 
 /// Adds the entities and groups that get new IDs to `ids`.
 pub async fn all(importer: &mut Importer, ids: &mut Ids) -> Result<(), Failure> {
+    if importer.is_stored() {
+        return Ok(());
+    }
     let mut present = Present::default();
     if importer.selection.overlaps("identity/group/name") {
         for list in ["identity/entity/id", "identity/group/id"] {

@@ -1,5 +1,7 @@
-//! Imports the settings, roles and users of auth mounts. Passwords and other values that a server never returns
-//! cannot be imported.
+//! Imports the settings, roles and users of auth mounts. Passwords and other values that a server never returns come only from its
+//! storage.
+
+use std::collections::BTreeSet;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -7,74 +9,83 @@ use conclave_client::Request;
 use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
-use super::importer::{DIFFERS, Importer, Outcome, set_members};
+use super::importer::{DIFFERS, Gaps, Importer, Outcome, differing, is_empty, names, set_members, text};
 use super::mounts::Mount;
 use super::remainder::{self, NotImported};
+use super::routed::{self, Routed, spare_replaced, was_brought};
+use super::secret_ids;
+use super::stored::fields::to_list;
+use super::stored::logins::has_own_mfa;
+use crate::command::kv::object;
 
 /// The paths below an auth mount of one type.
 struct MethodPaths {
     methods: &'static [&'static str],
     /// Paths of the settings.
     settings: &'static [&'static str],
-    /// The path below which its roles or users are.
-    entries: &'static str,
+    /// The folders of its roles, users or groups.
+    entries: &'static [&'static str],
     not_imported: &'static [NotImported],
 }
 
-const ALL: [MethodPaths; 7] = [
-    MethodPaths { methods: &["token"], settings: &[], entries: "roles", not_imported: &[] },
-    MethodPaths { methods: &["approle"], settings: &[], entries: "role", not_imported: &[] },
-    MethodPaths { methods: &["userpass"], settings: &[], entries: "users", not_imported: &[] },
+const ALL: [MethodPaths; 9] = [
+    MethodPaths { methods: &["token"], settings: &[], entries: &["roles"], not_imported: &[] },
+    MethodPaths { methods: &["approle"], settings: &[], entries: &["role"], not_imported: &[] },
+    MethodPaths { methods: &["userpass"], settings: &[], entries: &["users"], not_imported: &[] },
+    MethodPaths { methods: &["cert"], settings: &["config"], entries: &["certs"], not_imported: &[] },
     MethodPaths {
-        methods: &["cert"],
+        methods: &["ldap"],
         settings: &["config"],
-        entries: "certs",
-        not_imported: &[NotImported::list(
-            "crls",
-            "revocation lists cannot be read: write them here from their files. Until then, revoked certificates can log in",
-        )],
+        entries: &["groups", "users"],
+        not_imported: &[],
+    },
+    MethodPaths {
+        methods: &["github"],
+        settings: &["config"],
+        entries: &["map/teams", "map/users"],
+        not_imported: &[],
     },
     MethodPaths {
         methods: &["kubernetes", "gcp", "azure"],
         settings: &["config"],
-        entries: "role",
+        entries: &["role"],
         not_imported: &[],
     },
     MethodPaths {
         methods: &["jwt", "oidc"],
         settings: &["config"],
-        entries: "role",
-        not_imported: &[NotImported::list(
-            "cel/role",
-            "this server has no CEL roles: write ordinary roles for these logins",
-        )],
+        entries: &["role"],
+        not_imported: &[NotImported::list("cel/role", CEL)],
     },
     MethodPaths {
         methods: &["aws"],
         settings: &["config/client", "config/identity"],
-        entries: "role",
+        entries: &["role"],
         not_imported: &[
-            NotImported::list(
-                "config/sts",
-                "this server assumes no roles in other accounts: check the roles that name them",
-            ),
+            NotImported::list("config/sts", OTHER_ACCOUNTS),
             NotImported::list("config/certificates", EC2),
             NotImported::list("identity-accesslist", EC2),
             NotImported::list("roletag-denylist", EC2),
         ],
     },
 ];
-const EC2: &str = "this server has no EC2 logins: give the instances IAM roles, and use auth_type=iam";
+pub const CEL: &str = "this server has no CEL roles: write ordinary roles for these logins";
+pub const OTHER_ACCOUNTS: &str =
+    "this server assumes no roles in other accounts: check the roles that name them";
+const ENFORCEMENTS: &str = "identity/mfa/login-enforcement";
+pub const EC2: &str = "this server has no EC2 logins: give the instances IAM roles, and use auth_type=iam";
 
 /// Settings that responses omit because they are secret, each after the field that shows that it is set.
-const SECRET_SETTINGS: [(&str, &str); 3] = [
+const SECRET_SETTINGS: [(&str, &str); 4] = [
+    ("binddn", "bindpass"),
     ("oidc_client_id", "oidc_client_secret"),
     ("token_reviewer_jwt_set", "token_reviewer_jwt"),
     ("access_key", "secret_key"),
 ];
 
-/// Members of a role that are not written with it: its ID, and a setting that decides about no login.
-const NOT_WRITTEN: [&str; 2] = ["role_id", "ocsp_max_retries"];
+/// Members that are not written with their item: a role's ID, a mapping's name, and settings that decide about no login.
+const NOT_WRITTEN: [&str; 6] =
+    ["role_id", "key", "ocsp_max_retries", "schema", "password_policy", "rotation_url"];
 
 fn paths_of(method: &str) -> Option<&'static MethodPaths> {
     ALL.iter().find(|paths| paths.methods.contains(&method))
@@ -90,68 +101,249 @@ pub fn obstacle(method: &str) -> Option<&'static str> {
 
 pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
     let Some(paths) = paths_of(&mount.kind) else { return Ok(()) };
-    let path = mount.path.trim_end_matches('/');
-    settings(importer, mount, paths).await?;
-    let folder = format!("{path}/{}", paths.entries);
-    let names = importer.names(&folder).await?;
-    let has_gap = importer.gaps.is_everywhere || importer.gaps.accessors.contains(&mount.accessor);
-    let mut withheld = 0;
-    for name in &names {
-        let path = format!("{folder}/{name}");
-        let is_new = importer.read_target(&path).await?.is_none();
-        if is_new && has_gap {
-            withheld += 1;
-        } else {
-            entry(importer, &mount.kind, &path, is_new).await?;
-        }
+    let stored = importer.folder(&mount.path);
+    if stored.as_ref().map_or(Ok(false), has_own_mfa)? {
+        importer.gaps.accessors.insert(mount.accessor.clone());
     }
-    if withheld > 0 {
-        importer.skip(format!(
-            "{folder} ({withheld} new): a policy, an entity, a group or a setting named above is missing or differs, so their logins \
-             could get more rights than they have there: correct that and import again, or import them all the same with \
-             -only={path}"
-        ));
+    if matches!(mount.kind.as_str(), "ldap" | "github") {
+        return without_roles(importer, mount, paths).await;
     }
-    if !names.is_empty() && mount.kind == "approle" {
-        importer.skip(format!(
-            "{path}/: secret IDs cannot be read: create new secret IDs for its clients, or register those that they have \
-             with conclave write {folder}/NAME/custom-secret-id secret_id=-"
-        ));
+    let mut has_gap = has_gap(&importer.gaps, mount);
+    for path in paths.settings {
+        // The other methods have no logins without their settings.
+        has_gap |=
+            !settings(importer, mount, path).await? && matches!(mount.kind.as_str(), "aws" | "cert" | "gcp");
+    }
+    if mount.kind == "cert" {
+        has_gap |= !crls(importer, mount).await? && importer.is_stored();
+    }
+    let (count, sound) = entries(importer, mount, paths.entries[0], has_gap).await?;
+    match stored {
+        _ if mount.kind != "approle" => {}
+        Some(folder) => secret_ids::all(importer, &folder, &sound).await?,
+        None if count == 0 => {}
+        None => importer.skip(format!(
+            "{0}: secret IDs cannot be read: create new secret IDs for its clients, or register those that they have \
+             with conclave write {0}role/NAME/custom-secret-id secret_id=-",
+            mount.path
+        )),
     }
     remainder::name(importer, &mount.path, paths.not_imported).await
 }
 
-async fn settings(importer: &mut Importer, mount: &Mount, paths: &MethodPaths) -> Result<(), Failure> {
-    for settings in paths.settings {
-        let path = format!("{}{settings}", mount.path);
-        let Some(fields) = importer.selected(&path).await? else { continue };
-        let mut fields = set_members(&fields);
-        // 0 means the server's default, which cannot be written.
-        fields.retain(|_, value| value != &json!(0));
-        let secret = SECRET_SETTINGS.iter().find(|(sign, name)| {
-            fields.get(*sign).is_some_and(|value| value != &json!(false)) && !fields.contains_key(*name)
-        });
-        if let Some((_, name)) = secret {
-            importer.skip(format!(
-                "{path}: its {name} cannot be read: read the settings there, and write them here with {name}=-"
-            ));
+/// Whether any login at the mount could get more rights than it has there.
+fn has_gap(gaps: &Gaps, mount: &Mount) -> bool {
+    let is_judged_by_name = matches!(mount.kind.as_str(), "approle" | "userpass");
+    gaps.is_everywhere
+        || gaps.accessors.contains(&mount.accessor)
+        || (!is_judged_by_name && gaps.aliases.iter().any(|(accessor, _)| *accessor == mount.accessor))
+}
+
+/// Whether a role, a user, a mapping or settings give a policy that does not mean here what it means there.
+fn lacks_policy(gaps: &Gaps, source: &Value) -> bool {
+    let has_default = source["token_policies"].is_array() && source["token_no_default_policy"] != true;
+    (has_default && gaps.policies.contains("default"))
+        || ["token_policies", "policies", "allowed_policies", "value"]
+            .iter()
+            .any(|name| gaps.names_policy(&to_list(&source[name])))
+}
+
+fn report_withheld(importer: &mut Importer, mount: &Mount, what: &str) {
+    let otherwise = if importer.is_stored() {
+        ". With -only, select sys/policies, identity and the whole mount too".to_owned()
+    } else {
+        format!(", or import them all the same with -only={}", mount.path.trim_end_matches('/'))
+    };
+    importer.skip(format!(
+        "{what}: a policy, an entity, a group or a setting named above is missing or differs, so their logins could get more \
+         rights than they have there: correct that and import again{otherwise}"
+    ));
+}
+
+/// Imports the roles, users or groups of a folder. Returns their number, and the paths of those that are here with all restrictions.
+async fn entries(
+    importer: &mut Importer,
+    mount: &Mount,
+    folder: &str,
+    has_gap: bool,
+) -> Result<(usize, BTreeSet<String>), Failure> {
+    let folder = format!("{}{folder}", mount.path);
+    let names = importer.names(&folder).await?;
+    let (mut withheld, mut sound, mut with_batch_tokens) = (0, BTreeSet::new(), Vec::new());
+    for name in &names {
+        let path = format!("{folder}/{name}");
+        let Some(source) = importer.read_source(&path).await? else {
+            importer.gaps.roles.insert(path);
             continue;
-        }
-        let outcome = importer.put_over(|_| mount.is_new, "settings of logins", &path, fields.into()).await?;
-        // These settings decide the names and the metadata of aliases.
-        if outcome == Outcome::Refused && matches!(mount.kind.as_str(), "aws" | "cert" | "gcp") {
-            importer.gaps.accessors.insert(mount.accessor.clone());
+        };
+        let alias = (mount.accessor.clone(), source["role_id"].as_str().unwrap_or(name).to_lowercase());
+        let target = importer.read_target(&path).await?;
+        let (gaps, is_new) = (&importer.gaps, target.is_none());
+        let is_restricted = has_gap || lacks_policy(gaps, &source) || gaps.aliases.contains(&alias);
+        // One that is here is still updated, since the source may have taken rights away. But it must not get such a policy.
+        let may_stay =
+            target.is_some_and(|target| !lacks_policy(gaps, &source) || lacks_policy(gaps, &target));
+        let outcome = if !is_restricted || may_stay {
+            entry(importer, &mount.kind, &path, &source, is_new).await?
+        } else {
+            withheld += 1;
+            if importer.is_stored() {
+                importer.skip_one_of_many(
+                    "roles and users",
+                    format!("{path}: it stays out until all that restricts it is here"),
+                );
+            }
+            Outcome::Refused
+        };
+        with_batch_tokens
+            .extend((importer.is_stored() && source["token_type"] == "batch").then_some(name.as_str()));
+        if outcome == Outcome::Refused {
+            importer.gaps.roles.insert(path);
+        } else if outcome == Outcome::Same && !is_restricted {
+            sound.insert(path);
         }
     }
+    if withheld > 0 {
+        report_withheld(importer, mount, &format!("{folder} ({withheld} new)"));
+    }
+    if !with_batch_tokens.is_empty() {
+        importer.note(format!(
+            "{folder} ({}): batch tokens are not stored, so their holders must log in again",
+            with_batch_tokens.join(", ")
+        ));
+    }
+    Ok((names.len(), sound))
+}
+
+/// With LDAP and GitHub, the settings alone let people in, and a group may bring a policy that denies. So the settings come last.
+async fn without_roles(importer: &mut Importer, mount: &Mount, paths: &MethodPaths) -> Result<(), Failure> {
+    let path = format!("{}config", mount.path);
+    let source = importer.read_source(&path).await?;
+    let is_open = importer.read_target(&path).await?.is_some_and(|target| !is_unset(&target));
+    if !is_open && source.as_ref().is_some_and(|source| source["case_sensitive_names"] == true) {
+        let sent = importer.attempt(Request::post(&path, json!({ "case_sensitive_names": true }))).await;
+        importer.or_skip(&path, sent)?;
+    }
+    let mut has_gap = has_gap(&importer.gaps, mount) || !importer.selection.covers(&mount.path);
+    for folder in paths.entries {
+        let (count, sound) = entries(importer, mount, folder, false).await?;
+        has_gap |= sound.len() < count;
+    }
+    match source {
+        Some(_) if is_open => return settings(importer, mount, "config").await.map(drop),
+        None if is_open => return Ok(()),
+        None => {}
+        Some(source) if has_gap || lacks_policy(&importer.gaps, &source) => report_withheld(importer, mount, &path),
+        Some(_) if lacks_enforcements(importer).await? => importer.skip(format!(
+            "{path}: its logins may need a second factor there: write the enforcements here, or import from a snapshot"
+        )),
+        Some(_) if settings(importer, mount, "config").await? => return Ok(()),
+        Some(_) => {}
+    }
+    importer.gaps.accessors.insert(mount.accessor.clone());
     Ok(())
 }
 
+/// A running server does not give out the secrets of devices, so its MFA is not imported.
+async fn lacks_enforcements(importer: &mut Importer) -> Result<bool, Failure> {
+    let (from, to) = importer.clients();
+    let (source, target) = (names(&from, ENFORCEMENTS).await, names(&to, ENFORCEMENTS).await);
+    let (is_unknown, target) = (source.is_err(), target.unwrap_or_default());
+    Ok(importer.or_skip(ENFORCEMENTS, source)?.iter().any(|name| !target.contains(name)) || is_unknown)
+}
+
+/// Whether these are the settings of a mount that nobody has set up.
+fn is_unset(settings: &Value) -> bool {
+    settings["organization"] == ""
+        || (settings["url"] == "ldap://127.0.0.1" && settings["userdn"] == "" && settings["upndomain"] == "")
+        || object(settings).values().all(is_empty)
+}
+
+/// Returns whether roles can rely on the settings here.
+async fn settings(importer: &mut Importer, mount: &Mount, below: &str) -> Result<bool, Failure> {
+    let path = format!("{}{below}", mount.path);
+    let Some(fields) = importer.selected(&path).await? else {
+        let Some(folder) = importer.folder(&path) else { return Ok(true) };
+        return Ok(folder.get(below)?.is_none()
+            || (was_brought(importer, &path) && !importer.selection.covers(&path)));
+    };
+    let mut fields = set_members(&fields);
+    // 0 means the server's default, which cannot be written.
+    fields.retain(|name, value| value != &json!(0) && !NOT_WRITTEN.contains(&name.as_str()));
+    let secret = SECRET_SETTINGS.iter().find(|(sign, name)| {
+        fields.get(*sign).is_some_and(|value| value != &json!(false)) && !fields.contains_key(*name)
+    });
+    if let Some((_, name)) = secret.filter(|_| !importer.is_stored()) {
+        importer.skip(format!(
+            "{path}: its {name} cannot be read: read the settings there, and write them here with {name}=-"
+        ));
+        return Ok(true);
+    }
+    let (body, has_roles) = (Value::Object(fields), !matches!(mount.kind.as_str(), "ldap" | "github"));
+    let fills_in = importer.is_stored() || !has_roles;
+    let is_default = |target: &Value| {
+        mount.is_new
+            || (fills_in && is_unset(target))
+            || differing(target, &body).all(|name| name == "skip_jwks_validation")
+    };
+    Ok(match importer.put_over(is_default, "settings of logins", &path, body.clone()).await? {
+        Outcome::Same => true,
+        Outcome::Differs => !importer.is_stored() || was_brought(importer, &path),
+        Outcome::Refused => false,
+    })
+}
+
+/// Returns whether all revocation lists of a `cert` mount are here.
+async fn crls(importer: &mut Importer, mount: &Mount) -> Result<bool, Failure> {
+    let (folder, mut is_complete) = (format!("{}crls", mount.path), true);
+    let listed = names(&importer.clients().0, &folder).await;
+    for name in importer.or_skip(&folder, listed)? {
+        let path = format!("{folder}/{name}");
+        // It must not be deleted here if it can no longer be imported.
+        importer.offer(&path, &path);
+        is_complete &= match importer.selected(&path).await? {
+            Some(crl) if is_empty(&crl["cdp"]["url"]) => {
+                let serials = Vec::from_iter(object(&crl["serials"]).keys().map(String::as_str)).join(" ");
+                let request =
+                    Request::post(format!("sys/import/login-crl/{path}"), json!({ "serials": serials }));
+                let source = json!({ "serials": crl["serials"] });
+                let outcome = Routed::new("revocation lists", &path, &source, request).put(importer).await?;
+                outcome == Outcome::Same || was_brought(importer, &path)
+            }
+            fetched => {
+                if fetched.is_some() {
+                    importer.skip(format!(
+                        "{path}: this server fetches no CRL from a URL: write it here with crl=@FILE, now and whenever it \
+                         changes, and import again. Without it, revoked certificates could log in"
+                    ));
+                }
+                routed::read_target(importer, &path).await?.is_some()
+            }
+        };
+    }
+    Ok(is_complete)
+}
+
 /// Imports a role or a user.
-async fn entry(importer: &mut Importer, method: &str, path: &str, is_new: bool) -> Result<(), Failure> {
-    let Some(source) = importer.read_source(path).await? else { return Ok(()) };
-    let mut body = set_members(&source);
+async fn entry(
+    importer: &mut Importer,
+    method: &str,
+    path: &str,
+    source: &Value,
+    is_new: bool,
+) -> Result<Outcome, Failure> {
+    let (kind, mut body) = ("roles and users", set_members(source));
+    if method == "aws" && importer.is_stored() {
+        let body = Value::Object(body);
+        let request = Request::post(format!("sys/import/aws-role/{path}"), body.clone());
+        let outcome = Routed::new(kind, path, &body, request).put(importer).await?;
+        if outcome == Outcome::Refused && !is_new {
+            importer.withdraw(path);
+        }
+        return Ok(outcome);
+    }
     body.retain(|name, _| !NOT_WRITTEN.contains(&name.as_str()));
-    if method == "userpass" && is_new {
+    if method == "userpass" && is_new && !importer.is_stored() {
         // The user gets the same policies, and a random password that nobody knows.
         let password = BASE64.encode(rand::random::<[u8; 32]>());
         body.insert("password".to_owned(), password.into());
@@ -159,36 +351,48 @@ async fn entry(importer: &mut Importer, method: &str, path: &str, is_new: bool) 
             "{path}: its password cannot be read: set a new one with conclave write {path} password=-"
         ));
     }
-    if importer.put("roles and users", path, Value::Object(body)).await? == Outcome::Refused {
-        return Ok(());
+    let outcome = importer.put(kind, path, Value::Object(body)).await?;
+    if outcome == Outcome::Refused || role_id(importer, method, path, source, is_new).await? {
+        return Ok(outcome);
     }
-    // A role's ID is the name of its alias. The server has generated one for a new role, which is overwritten.
-    match method {
-        "approle" => {
-            let path = format!("{path}/role-id");
-            if let Some(source) = importer.read_source(&path).await? {
-                importer
-                    .put_over(|_| is_new, "role IDs", &path, json!({ "role_id": source["role_id"] }))
-                    .await?;
-            }
-        }
-        "aws" | "gcp"
-            if importer
-                .read_target(path)
-                .await?
-                .is_none_or(|target| target["role_id"] != source["role_id"]) =>
-        {
-            if is_new || importer.overwrites {
-                let request = Request::post(
-                    format!("sys/import/role-id/{path}"),
-                    json!({ "role_id": source["role_id"] }),
-                );
-                importer.send("role IDs", path, request).await?;
-            } else {
-                importer.skip(format!("the role_id of {path}, by which logins find their entity: {DIFFERS}"));
-            }
-        }
-        _ => {}
+    // Under another ID, its logins would not get their entity.
+    if method == "gcp" && is_new && importer.is_stored() {
+        importer.attempt(Request::delete(path)).await?;
+        importer.withdraw(path);
+        return Ok(Outcome::Refused);
     }
-    Ok(())
+    Ok(Outcome::Differs)
+}
+
+/// A role's ID is the name of its alias. The server has generated one for a new role, which is overwritten. Returns whether the role
+/// has the source's ID, or has had it.
+async fn role_id(
+    importer: &mut Importer,
+    method: &str,
+    path: &str,
+    source: &Value,
+    is_new: bool,
+) -> Result<bool, Failure> {
+    let body = json!({ "role_id": source["role_id"] });
+    if method == "approle" {
+        let path = format!("{path}/role-id");
+        let body = if importer.is_stored() { Some(body) } else { importer.read_source(&path).await? };
+        let Some(body) = body else { return Ok(false) };
+        let overwrites = if is_new { importer.overwrites } else { spare_replaced(importer, &path) };
+        let outcome = importer.put_over(|_| is_new, "role IDs", &path, body).await;
+        importer.overwrites = overwrites;
+        return Ok(outcome? == Outcome::Same);
+    }
+    if text(&source["role_id"]).is_empty()
+        || importer.read_target(path).await?.is_some_and(|target| target["role_id"] == source["role_id"])
+    {
+        return Ok(true);
+    }
+    if is_new || importer.overwrites || was_brought(importer, path) {
+        return importer
+            .send("role IDs", path, Request::post(format!("sys/import/role-id/{path}"), body))
+            .await;
+    }
+    importer.skip(format!("the role_id of {path}, by which logins find their entity: {DIFFERS}"));
+    Ok(false)
 }

@@ -105,7 +105,7 @@ pub fn plan_login(
         ..TokenEntry::new(String::new(), policies, accepted.path, ctx.now_ms)
     };
     let mut txn = mount.guarded_txn(ctx);
-    let (who, is_new) = entity_of(ctx, &mut txn, &entry, accepted.alias_meta, accepted.groups)?;
+    let (who, is_new) = entity_of(ctx, &mut txn, &entry, params, accepted.alias_meta, accepted.groups)?;
     entry.entity_id = who.entity.id.clone();
     let own_from = txn.preconditions.len();
     let token = Box::new(TokenTerms { entry, who, is_new, warnings, spent: Txn::default(), own_from });
@@ -131,13 +131,20 @@ fn entity_of(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
     entry: &TokenEntry,
+    params: &TokenParams,
     metadata: BTreeMap<String, String>,
     groups: Option<Vec<String>>,
 ) -> Result<(ResolvedEntity, bool), Error> {
     let origin = entry.login.as_ref().ok_or(Error::Denied)?;
     let role = origin.method.lets_caller_choose_role().then_some(origin.subject.as_str());
-    let alias =
-        LoginAlias { mount_accessor: &origin.mount_accessor, name: &origin.alias, metadata, groups, role };
+    let alias = LoginAlias {
+        mount_accessor: &origin.mount_accessor,
+        name: &origin.alias,
+        metadata,
+        custom_metadata: &params.alias_metadata,
+        groups,
+        role,
+    };
     let LoggedIn { entity, is_new } = identity::plan_login(ctx, txn, &alias)?;
     Ok((ResolvedEntity::after_login(ctx.view, ctx.barrier, entity)?, is_new))
 }

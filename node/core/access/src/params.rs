@@ -1,5 +1,6 @@
 //! The token settings that all login methods share (`token_ttl` and so on).
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use conclave_kernel::{Error, Mount, fields};
@@ -7,6 +8,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
+use crate::identity::login::check_metadata;
 use crate::policy::name;
 
 /// Policies of a login at most.
@@ -20,6 +22,9 @@ const DURATION_S_MAX: i64 = 100 * 366 * 24 * 3_600;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TokenParams {
+    /// The custom metadata of the aliases that its logins create.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub alias_metadata: BTreeMap<String, String>,
     pub bound_cidrs: Vec<IpNet>,
     pub explicit_max_ttl_s: u64,
     pub max_ttl_s: u64,
@@ -66,6 +71,10 @@ impl ConfiguredTokenKind {
 impl TokenParams {
     /// Sets the fields that `body` has.
     pub fn apply(&mut self, body: &Map<String, Value>) -> Result<(), Error> {
+        if let Some(metadata) = fields::pairs(body, "alias_metadata")? {
+            check_metadata(&metadata)?;
+            self.alias_metadata = metadata;
+        }
         if let Some(cidrs) = fields::texts(body, "token_bound_cidrs")? {
             self.bound_cidrs = nets(&cidrs, "token_bound_cidrs")?;
         }
@@ -142,6 +151,9 @@ impl TokenParams {
         });
         if let Value::Object(fields) = fields {
             shown.extend(fields);
+        }
+        if !self.alias_metadata.is_empty() {
+            shown.insert("alias_metadata".to_owned(), json!(self.alias_metadata));
         }
     }
 

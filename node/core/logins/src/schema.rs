@@ -1,6 +1,6 @@
 //! The fields of users and roles that say what their tokens are like.
 
-use conclave_kernel::backend::schema::{Field, boolean, choice, duration, ignored, integer, texts};
+use conclave_kernel::backend::schema::{Field, boolean, choice, duration, integer, pairs, texts};
 
 pub const TOKEN: &[Field] = &[
     texts("token_policies", "Policies of the tokens."),
@@ -14,7 +14,7 @@ pub const TOKEN: &[Field] = &[
     texts("token_bound_cidrs", "Networks from which clients may log in and use their tokens."),
     boolean("token_strictly_bind_ip", "A token works only from the address that has logged in."),
     texts("policies", "Older name of `token_policies`."),
-    ignored("alias_metadata"),
+    pairs("alias_metadata", "The custom metadata of an alias that a login creates."),
 ];
 
 pub const OLD_TTLS: &[Field] =

@@ -2,6 +2,7 @@
 
 use std::ops::{Deref, DerefMut};
 
+use conclave_access::identity::{self, Alias};
 use conclave_access::token::TokenEntry;
 use conclave_core::testing::logins;
 use conclave_kernel::{Context, Error};
@@ -16,6 +17,25 @@ impl World {
     pub fn from(&mut self, address: &str) -> &mut Self {
         self.0.from(address);
         self
+    }
+
+    /// The alias of a login.
+    pub fn alias(&mut self, auth: &serde_json::Value) -> Alias {
+        let entity = self.plan(|ctx| identity::entity(ctx, auth["entity_id"].as_str().unwrap()));
+        entity.unwrap().unwrap().value.aliases.remove(0)
+    }
+
+    /// The token of a login, as if another server had issued it, and kept `internal` for its renewals.
+    pub fn imported(&mut self, auth: &serde_json::Value, internal: &serde_json::Value) -> TokenEntry {
+        let mut entry =
+            TokenEntry::clone(&self.identify(auth["client_token"].as_str().unwrap()).unwrap().entry);
+        let mut origin = entry.login.take().unwrap();
+        origin.principal.clear();
+        let method = crate::METHODS.iter().find(|method| method.kind() == origin.method).unwrap();
+        self.plan(|ctx| method.adopt_token(ctx, internal.as_object().unwrap(), &mut origin, &mut entry))
+            .unwrap();
+        entry.login = Some(origin);
+        entry
     }
 }
 

@@ -15,20 +15,14 @@ use super::record::{Alias, Entity, Group, GroupKind};
 use super::{alias, clear, group, login, member, name, policies, store};
 
 pub fn entity(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
-    let (id, name) = (required_id(body, "id")?, required_name(body)?);
+    let entity = given_entity(ctx, body)?;
     // The record of a merged entity counts too: its tokens are still in use.
-    if store::entity_record(ctx.view, ctx.barrier, &id)?.is_some() {
+    if store::entity_record(ctx.view, ctx.barrier, &entity.id)?.is_some() {
         return Err(Error::invalid("entity ID is already in use"));
     }
-    if store::entity_by_name(ctx, &name)?.is_some() {
+    if store::entity_by_name(ctx, &entity.name)?.is_some() {
         return Err(Error::invalid("entity name is already in use"));
     }
-    let entity = Entity {
-        metadata: name::metadata(body, "metadata")?.unwrap_or_default(),
-        policies: policies::from_body(body)?.unwrap_or_default(),
-        disabled: fields::boolean(body, "disabled")?.unwrap_or(false),
-        ..Entity::new(id, name, ctx.now_ms)
-    };
     let mut txn = Txn::default();
     store::put_entity(ctx, &mut txn, None, &entity)?;
     Ok(Plan { txn, reply: Reply::json(&json!({ "id": entity.id, "name": entity.name })) })
@@ -36,7 +30,7 @@ pub fn entity(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, 
 
 pub fn entity_alias(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
     let alias = given_alias(ctx, body)?;
-    let owner = store::entity(ctx, &required_id(body, "canonical_id")?)?;
+    let owner = store::entity(ctx, &name::imported_id(body, "canonical_id")?)?;
     let owner = owner.ok_or_else(|| Error::invalid("invalid canonical ID"))?;
     if store::entity_by_alias_id(ctx, &alias.id)?.is_some() {
         return Err(Error::invalid("alias ID is already in use"));
@@ -57,24 +51,18 @@ pub fn entity_alias(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<
 
 /// An external group can have members here too: those that its mount reported at their last logins.
 pub fn group(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
-    let (id, name) = (required_id(body, "id")?, required_name(body)?);
-    if store::is_group(ctx, &id)? {
+    let group = given_group(ctx, body)?;
+    if store::is_group(ctx, &group.id)? {
         return Err(Error::invalid("group ID is already in use"));
     }
-    if clear::is_pending(ctx, &id)? {
+    if clear::is_pending(ctx, &group.id)? {
         return Err(Error::invalid(
             "the members of a deleted group with this ID are still being removed: try again in a moment",
         ));
     }
-    if store::group_by_name(ctx, &name)?.is_some() {
+    if store::group_by_name(ctx, &group.name)?.is_some() {
         return Err(Error::invalid("group name is already in use"));
     }
-    let group = Group {
-        metadata: name::metadata(body, "metadata")?.unwrap_or_default(),
-        policies: policies::from_body(body)?.unwrap_or_default(),
-        modify_index: 1,
-        ..Group::new(id, name, group::requested_kind(body, None)?, ctx.now_ms)
-    };
     let members = fields::texts(body, "member_entity_ids")?.unwrap_or_default();
     let mut txn = Txn::default();
     member::plan_change(ctx, &mut txn, &group.id, &members.into_iter().collect())?;
@@ -85,7 +73,7 @@ pub fn group(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, E
 
 pub fn group_alias(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
     let alias = given_alias(ctx, body)?;
-    let owner = store::group(ctx.view, ctx.barrier, &required_id(body, "canonical_id")?)?;
+    let owner = store::group(ctx.view, ctx.barrier, &name::imported_id(body, "canonical_id")?)?;
     let owner = owner.ok_or_else(|| Error::invalid("invalid group ID given in 'canonical_id'"))?;
     if owner.value.kind == GroupKind::Internal {
         return Err(Error::invalid("alias can't be set on an internal group"));
@@ -108,14 +96,38 @@ pub fn group_alias(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<P
     Ok(Plan { txn, reply })
 }
 
-fn given_alias(ctx: &Context<'_>, body: &Map<String, Value>) -> Result<Alias, Error> {
-    let (id, accessor) = (required_id(body, "id")?, required_id(body, "mount_accessor")?);
+pub(super) fn given_entity(ctx: &Context<'_>, body: &Map<String, Value>) -> Result<Entity, Error> {
+    let (id, name) = (name::imported_id(body, "id")?, required_name(body)?);
+    Ok(Entity {
+        metadata: name::metadata(body, "metadata")?.unwrap_or_default(),
+        policies: policies::from_body(body)?.unwrap_or_default(),
+        disabled: fields::boolean(body, "disabled")?.unwrap_or(false),
+        ..Entity::new(id, name, created_ms(ctx, body)?)
+    })
+}
+
+pub(super) fn given_group(ctx: &Context<'_>, body: &Map<String, Value>) -> Result<Group, Error> {
+    let (id, name) = (name::imported_id(body, "id")?, required_name(body)?);
+    Ok(Group {
+        metadata: name::metadata(body, "metadata")?.unwrap_or_default(),
+        policies: policies::from_body(body)?.unwrap_or_default(),
+        modify_index: 1,
+        ..Group::new(id, name, group::requested_kind(body, None)?, created_ms(ctx, body)?)
+    })
+}
+
+fn created_ms(ctx: &Context<'_>, body: &Map<String, Value>) -> Result<u64, Error> {
+    Ok(fields::moment_ms(body, "creation_time")?.map_or(ctx.now_ms, |given| given.min(ctx.now_ms)))
+}
+
+pub(super) fn given_alias(ctx: &Context<'_>, body: &Map<String, Value>) -> Result<Alias, Error> {
+    let (id, accessor) = (name::imported_id(body, "id")?, required_id(body, "mount_accessor")?);
     let metadata = fields::pairs(body, "metadata")?.unwrap_or_default();
     login::check_metadata(&metadata)?;
     Ok(Alias {
         metadata,
         custom_metadata: name::metadata(body, "custom_metadata")?.unwrap_or_default(),
-        ..Alias::new(id, &accessor, &required_name(body)?, ctx.now_ms)
+        ..Alias::new(id, &accessor, &required_name(body)?, created_ms(ctx, body)?)
     })
 }
 
@@ -149,7 +161,7 @@ mod tests {
     #[test]
     fn logins_and_templates_find_the_imported_ids() {
         let mut world = imported();
-        let mut without_mount = alias("a-2", "e-1", "auth_ldap_3", "cn=ann");
+        let mut without_mount = alias("a-2", "e-1", "auth_okta_3", "cn=ann");
         without_mount["metadata"] = json!({ "desk": "7" });
         world.make(R::EntityAliasImport, without_mount);
         assert_eq!(world.login(UP, "ann", None).unwrap(), "e-1");

@@ -102,7 +102,7 @@ pub fn plan_some(
     Ok(())
 }
 
-fn join(ctx: &mut Context<'_>, txn: &mut Txn, entity: &Stored<Entity>, group: &str) -> Result<(), Error> {
+pub fn join(ctx: &mut Context<'_>, txn: &mut Txn, entity: &Stored<Entity>, group: &str) -> Result<(), Error> {
     let mut after = entity.value.clone();
     add(ctx, txn, &mut after, group)?;
     store::put_entity(ctx, txn, Some(entity), &after)

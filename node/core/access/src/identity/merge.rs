@@ -16,7 +16,7 @@ use super::{alias, former, member, store};
 /// Entities that one request merges at most.
 const SOURCES_MAX: usize = 100;
 /// Entities that were ever merged into one at most.
-const MERGED_MAX: usize = 1_000;
+pub const MERGED_MAX: usize = 1_000;
 
 pub fn merge(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
     let to = fields::text(body, "to_entity_id")?.unwrap_or_default();

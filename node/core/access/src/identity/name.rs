@@ -7,6 +7,7 @@ use serde_json::{Map, Value};
 
 /// Longest name, in bytes.
 pub const NAME_BYTES_MAX: usize = 512;
+const ID_BYTES_MAX: usize = 128;
 /// Metadata of one entity, alias or group at most: entries, and bytes of a key and of a value.
 pub const METADATA_ENTRIES_MAX: usize = 64;
 pub const METADATA_KEY_BYTES_MAX: usize = 128;
@@ -55,6 +56,14 @@ pub fn new_id(ctx: &mut Context<'_>) -> String {
     let mut bytes = [0; 16];
     ctx.rng.fill_bytes(&mut bytes);
     uuid::Builder::from_random_bytes(bytes).into_uuid().to_string()
+}
+
+/// An ID from another server. In a namespace of OpenBao, it ends in a dot and the namespace's ID.
+pub fn imported_id(body: &Map<String, Value>, field: &str) -> Result<String, Error> {
+    match fields::text(body, field)? {
+        Some(id) if id.len() <= ID_BYTES_MAX && fields::is_name(&id) => Ok(id),
+        _ => fields::required_id(body, field),
+    }
 }
 
 /// The metadata in a body: an object of strings, or strings `key=value`; `None`: the field is missing.

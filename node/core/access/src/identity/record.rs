@@ -66,6 +66,9 @@ pub struct Alias {
     /// Those that it has logged in with: they say what it may do when it has no token.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub roles: Vec<String>,
+    /// At a mount without roles: its groups at the last login or renewal, which say the same.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<String>,
     /// Logins have reported different metadata, as machines with one AppRole role may. Writing the
     /// entity at each login would make them conflict, so the newest metadata has a place of its own
     /// (`store::put_login_metadata`); loading the entity fills in `metadata`.
@@ -165,6 +168,7 @@ impl Alias {
             custom_metadata: BTreeMap::new(),
             merged_from: Vec::new(),
             roles: Vec::new(),
+            groups: Vec::new(),
             metadata_varies: false,
             created_ms: now_ms,
             updated_ms: now_ms,

@@ -109,7 +109,9 @@ impl World {
     ) -> Result<(String, Txn), Error> {
         let groups = groups.map(|groups| groups.iter().map(|group| (*group).to_owned()).collect());
         let metadata = [("login".to_owned(), name.to_owned())].into();
-        let alias = LoginAlias { mount_accessor: accessor, name, metadata, groups, role: None };
+        let custom_metadata = &Default::default();
+        let alias =
+            LoginAlias { mount_accessor: accessor, name, metadata, custom_metadata, groups, role: None };
         let mut txn = Txn::default();
         let id = self.plan(|ctx| plan_login(ctx, &mut txn, &alias))?.entity.id;
         Ok((id, txn))

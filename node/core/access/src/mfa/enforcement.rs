@@ -43,6 +43,29 @@ pub fn write(
     name: &str,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
+    let plan = import(ctx, name, body)?;
+    let given = |field| Ok::<_, Error>(ids(body, field)?.unwrap_or_default());
+    if given(SELECTORS[0])?.iter().any(|accessor| mounts.find(accessor).is_none()) {
+        return Err(Error::invalid("one of the auth method accessors provided is invalid"));
+    }
+    if given(SELECTORS[1])?.iter().any(|kind| !mounts.has_kind(kind)) {
+        return Err(Error::invalid("one of the auth method types provided is invalid"));
+    }
+    for id in given(SELECTORS[2])? {
+        if !identity::is_group(ctx, &id)? {
+            return Err(Error::invalid("one of the provided group ids doesn't exist"));
+        }
+    }
+    for id in given(SELECTORS[3])? {
+        if !identity::is_entity(ctx, &id)? {
+            return Err(Error::invalid("one of the provided entity ids doesn't exist"));
+        }
+    }
+    Ok(plan)
+}
+
+/// As [`write()`], but what it selects need not exist: that may be gone from the other server, or come with a later import.
+pub fn import(ctx: &mut Context<'_>, name: &str, body: &Map<String, Value>) -> Result<Plan, Error> {
     method::subject(name)?;
     let mut table = Table::load(ctx)?;
     let mut after = match table.enforcements.get(name) {
@@ -65,39 +88,18 @@ pub fn write(
         // No login could ever satisfy it; Vault accepts it, and lets every login pass.
         return Err(Error::invalid("mfa_method_ids must name at least one method"));
     }
-    if let Some(accessors) = ids(body, SELECTORS[0])? {
-        if accessors.iter().any(|accessor| mounts.find(accessor).is_none()) {
-            return Err(Error::invalid("one of the auth method accessors provided is invalid"));
+    let lists =
+        [&mut after.mount_accessors, &mut after.mount_types, &mut after.group_ids, &mut after.entity_ids];
+    for (field, list) in SELECTORS.into_iter().zip(lists) {
+        if let Some(given) = ids(body, field)? {
+            *list = given;
         }
-        after.mount_accessors = accessors;
-    }
-    if let Some(types) = ids(body, SELECTORS[1])? {
-        if types.iter().any(|kind| !mounts.has_kind(kind)) {
-            return Err(Error::invalid("one of the auth method types provided is invalid"));
-        }
-        after.mount_types = types;
-    }
-    let mut txn = Txn::default();
-    if let Some(groups) = ids(body, SELECTORS[2])? {
-        for id in &groups {
-            if !identity::is_group(ctx, id)? {
-                return Err(Error::invalid("one of the provided group ids doesn't exist"));
-            }
-        }
-        after.group_ids = groups;
-    }
-    if let Some(entities) = ids(body, SELECTORS[3])? {
-        for id in &entities {
-            if !identity::is_entity(ctx, id)? {
-                return Err(Error::invalid("one of the provided entity ids doesn't exist"));
-            }
-        }
-        after.entity_ids = entities;
     }
     if !SELECTORS.iter().any(|field| body.contains_key(*field)) {
         return Err(Error::invalid(format!("One of {} must be specified", SELECTORS.join(", "))));
     }
     table.enforcements.insert(name.to_owned(), after);
+    let mut txn = Txn::default();
     table.put(ctx, &mut txn)?;
     Ok(Plan { txn, reply: Reply::no_content() })
 }

@@ -38,28 +38,14 @@ const ATTEMPTS_DEFAULT: i64 = 5;
 const ATTEMPTS_MAX: i64 = 1_000;
 /// Longest name of a method or an issuer, in bytes.
 const NAME_BYTES_MAX: usize = 256;
+const NAME_IN_USE: &str = "a login MFA method configuration with this method name already exists";
 
 impl Method {
     /// Reads a method from a request. Missing fields get their defaults, also in an update, as in
     /// Vault.
     fn of_body(id: String, name: String, body: &Map<String, Value>) -> Result<Self, Error> {
         let number = |field, default| Ok::<_, Error>(fields::integer(body, field)?.unwrap_or(default));
-        let algorithm = match fields::text(body, "algorithm")? {
-            None => Algorithm::Sha1,
-            Some(name) => Algorithm::named(&name).ok_or_else(|| Error::invalid("unrecognized algorithm"))?,
-        };
-        let digits = match number("digits", 6)? {
-            6 => 6,
-            8 => 8,
-            _ => return Err(Error::invalid("digits can only be 6 or 8")),
-        };
-        let period_s = fields::duration_s(body, "period")?.unwrap_or(PERIOD_S_DEFAULT);
-        let period_s = between(period_s, 1, PERIOD_S_MAX, "period must be greater than zero")?;
-        let skew = match number("skew", 1)? {
-            0 => 0,
-            1 => 1,
-            _ => return Err(Error::invalid("skew must be 0 or 1")),
-        };
+        let scheme = scheme_in(body)?;
         let key_bytes = number("key_size", KEY_BYTES_DEFAULT)?;
         let key_bytes = between(key_bytes, 1, KEY_BYTES_MAX, "key_size must be greater than zero")?;
         let issuer = fields::text(body, "issuer")?.unwrap_or_default();
@@ -82,7 +68,7 @@ impl Method {
             id,
             name,
             issuer,
-            scheme: Scheme { algorithm, digits, period_s, skew },
+            scheme,
             key_bytes: usize::try_from(key_bytes).unwrap_or_default(),
             barcode_pixels: usize::try_from(pixels).unwrap_or_default(),
             attempts_max,
@@ -108,6 +94,27 @@ impl Method {
     }
 }
 
+pub fn scheme_in(body: &Map<String, Value>) -> Result<Scheme, Error> {
+    let number = |field, default| Ok::<_, Error>(fields::integer(body, field)?.unwrap_or(default));
+    let algorithm = match fields::text(body, "algorithm")? {
+        None => Algorithm::Sha1,
+        Some(name) => Algorithm::named(&name).ok_or_else(|| Error::invalid("unrecognized algorithm"))?,
+    };
+    let digits = match number("digits", 6)? {
+        6 => 6,
+        8 => 8,
+        _ => return Err(Error::invalid("digits can only be 6 or 8")),
+    };
+    let period_s = fields::duration_s(body, "period")?.unwrap_or(PERIOD_S_DEFAULT);
+    let period_s = between(period_s, 1, PERIOD_S_MAX, "period must be greater than zero")?;
+    let skew = match number("skew", 1)? {
+        0 => 0,
+        1 => 1,
+        _ => return Err(Error::invalid("skew must be 0 or 1")),
+    };
+    Ok(Scheme { algorithm, digits, period_s, skew })
+}
+
 fn between(value: i64, least: i64, most: i64, too_small: &str) -> Result<u64, Error> {
     if value < least {
         return Err(Error::invalid(too_small));
@@ -121,11 +128,7 @@ fn between(value: i64, least: i64, most: i64, too_small: &str) -> Result<u64, Er
 /// Creates a method, or updates the one with this `id`, or with the name in the body.
 pub fn write(ctx: &mut Context<'_>, id: Option<&str>, body: &Map<String, Value>) -> Result<Plan, Error> {
     let mut table = Table::load(ctx)?;
-    let name = fields::text(body, "method_name")?.unwrap_or_default();
-    if name.len() > NAME_BYTES_MAX || name.chars().any(char::is_control) {
-        let message = format!("method_name has at most {NAME_BYTES_MAX} bytes and no control characters");
-        return Err(Error::invalid(message));
-    }
+    let name = name_in(body)?;
     let named = table.methods.values().find(|method| !name.is_empty() && method.name == name).cloned();
     let present = match id {
         // As in Vault, an update of an unknown ID has no effect and is no error.
@@ -136,7 +139,7 @@ pub fn write(ctx: &mut Context<'_>, id: Option<&str>, body: &Map<String, Value>)
         None => named.clone(),
     };
     if named.is_some_and(|named| present.as_ref().is_some_and(|present| present.id != named.id)) {
-        return Err(Error::invalid("a login MFA method configuration with this method name already exists"));
+        return Err(Error::invalid(NAME_IN_USE));
     }
     let kept_name =
         if name.is_empty() { present.as_ref().map(|method| method.name.clone()) } else { Some(name) };
@@ -151,6 +154,31 @@ pub fn write(ctx: &mut Context<'_>, id: Option<&str>, body: &Map<String, Value>)
         None => Reply { warnings, ..Reply::json(&json!({ "method_id": method_id })) },
     };
     Ok(Plan { txn, reply })
+}
+
+fn name_in(body: &Map<String, Value>) -> Result<String, Error> {
+    let name = fields::text(body, "method_name")?.unwrap_or_default();
+    if name.len() > NAME_BYTES_MAX || name.chars().any(char::is_control) {
+        let message = format!("method_name has at most {NAME_BYTES_MAX} bytes and no control characters");
+        return Err(Error::invalid(message));
+    }
+    Ok(name)
+}
+
+/// Creates or replaces a method under the ID that it had on another server: clients send their codes with it.
+pub fn import(ctx: &mut Context<'_>, id: &str, body: &Map<String, Value>) -> Result<Plan, Error> {
+    if id.len() > NAME_BYTES_MAX || !fields::is_name(id) {
+        return Err(Error::invalid("the ID of a method must consist of letters, digits and '-'"));
+    }
+    let (mut table, name, mut txn) = (Table::load(ctx)?, name_in(body)?, Txn::default());
+    if table.methods.values().any(|other| !name.is_empty() && other.name == name && other.id != id) {
+        return Err(Error::invalid(NAME_IN_USE));
+    }
+    if table.methods.insert(id.to_owned(), Method::of_body(id.to_owned(), name, body)?).is_none() {
+        clear::cancel(ctx, &mut txn, id);
+    }
+    table.put(ctx, &mut txn)?;
+    Ok(Plan { txn, reply: Reply::no_content() })
 }
 
 pub fn read(ctx: &Context<'_>, id: &str) -> Result<Plan, Error> {

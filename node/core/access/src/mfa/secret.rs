@@ -5,6 +5,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use conclave_faults::{Bug, planted};
 use conclave_kernel::crypto::Kind;
+use conclave_kernel::import::{Item, Outcome};
 use conclave_kernel::{Barrier, Context, Error, Plan, Reply, Stored, fields, stored};
 use conclave_keys::totp::{Scheme, barcode, otpauth};
 use conclave_proto::log::Txn;
@@ -13,11 +14,14 @@ use serde_json::{Map, Value, json};
 use zeroize::{Zeroize as _, Zeroizing};
 
 use super::check;
+use super::method::scheme_in;
 use super::table::{Method, Table};
 use crate::identity;
 
 /// Version of the record's form: every field that came later has a default.
 const VERSION: u32 = 1;
+/// Longest imported secret, in base32.
+const KEY_TEXT_BYTES_MAX: usize = 512;
 
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Secret {
@@ -102,6 +106,40 @@ pub fn generate(ctx: &mut Context<'_>, entity: &str, body: &Map<String, Value>) 
     let warnings = fields::unknown_warning(body.keys().map(String::as_str), &["method_id", "entity_id"]);
     let reply = Reply::json(&json!({ "barcode": picture.as_str(), "url": url.as_str() }));
     Ok(Plan { txn, reply: Reply { warnings, ..reply } })
+}
+
+/// The secret that a device shares with another server. Its mark is a keyed hash of it.
+pub fn import(ctx: &mut Context<'_>, txn: &mut Txn, item: &Item<'_>) -> Result<Outcome, Error> {
+    let table = Table::load(ctx)?;
+    let (method, entity) =
+        (&method_in(&table, item.fields)?.id, identity::imported_id(item.fields, "entity_id")?);
+    let text = Zeroizing::new(fields::bounded_text(item.fields, "key", KEY_TEXT_BYTES_MAX)?);
+    let bytes = otpauth::secret(&text).filter(|bytes| !bytes.is_empty());
+    let bytes = bytes.ok_or_else(|| Error::invalid("key must be in base32"))?;
+    let barrier = ctx.barrier;
+    let mark = |bytes: &[u8]| barrier.token_hash(&Zeroizing::new([b"\0totp/".as_slice(), bytes].concat()));
+    let revision = match load(ctx, method, &entity)? {
+        Some(present) if mark(&present.value.bytes) == mark(&bytes) => {
+            return Ok(Outcome::Brought(mark(&bytes)));
+        }
+        // It is the one that was destroyed or replaced here.
+        _ if item.mark == mark(&bytes) => return Ok(Outcome::Ended),
+        Some(present) if item.overwrites || item.mark == mark(&present.value.bytes) => present.revision,
+        Some(_) => return Ok(Outcome::Differs),
+        None if identity::former::is_offboarded(ctx.view, barrier, &entity)? => return Ok(Outcome::Ended),
+        None => 0,
+    };
+    let resolved =
+        identity::ResolvedEntity::load(ctx.view, barrier, &entity)?.filter(|found| found.entity.id == entity);
+    let resolved = resolved.ok_or_else(|| Error::invalid("its entity is not here"))?;
+    let secret =
+        Secret { version: VERSION, bytes: bytes.to_vec(), scheme: scheme_in(item.fields)?, used_step: 0 };
+    let key = key(barrier, method, &entity);
+    table.require(txn);
+    txn.preconditions.extend(resolved.preconditions.iter().cloned());
+    txn.require(key.clone(), revision);
+    stored::put(ctx, txn, &key, &format!("{method}/{entity}"), &secret, 0)?;
+    Ok(Outcome::Brought(mark(&bytes)))
 }
 
 /// `identity/mfa/method/totp/admin-destroy`: deletes an entity's secret, so that it needs a new

@@ -1,6 +1,7 @@
 //! Public keys, as JWKs (RFC 7517) and as X.509 has them. The type of the key decides which algorithms it can verify: if the
 //! token decided, an RSA key could be used as an HMAC secret.
 
+use ::rsa::{BoxedUint, PrivateKey};
 use aws_lc_rs::encoding::AsDer as _;
 use aws_lc_rs::rsa::{PublicKey as RsaPublicKey, PublicKeyComponents};
 use base64::Engine as _;
@@ -10,6 +11,7 @@ use rustls_pki_types::pem::{PemObject as _, SectionKind};
 use serde_json::{Value, json};
 use x509_parser::prelude::{FromDer as _, SubjectPublicKeyInfo, X509Certificate};
 use x509_parser::public_key::PublicKey;
+use zeroize::Zeroizing;
 
 use super::algorithm::Algorithm;
 use crate::hash::HashAlgorithm;
@@ -87,6 +89,30 @@ impl Key {
             ("OKP", Some("Ed25519")) => Self::ed25519(&number("x")?),
             _ => None,
         }
+    }
+
+    /// Its key pair, from the private members of a JWK. `None`: these are malformed, or belong to another key.
+    pub fn pair_from_jwk(&self, jwk: &Value) -> Option<Material> {
+        let bytes = |name: &str| {
+            let bytes = Zeroizing::new(URL_SAFE_NO_PAD.decode(jwk[name].as_str()?).ok()?);
+            (1..=self.public.len()).contains(&bytes.len()).then_some(bytes)
+        };
+        let material = match self.key_type.family() {
+            Family::Rsa => {
+                let number = |name| bytes(name).map(|bytes| BoxedUint::from_be_slice_vartime(&bytes));
+                let primes = vec![number("p")?, number("q")?];
+                let key =
+                    PrivateKey::from_components(number("n")?, number("e")?, number("d")?, primes).ok()?;
+                Material::imported(self.key_type, &crate::rsa::secret_der(&key).ok()?)?
+            }
+            _ => Material::of_secret(self.key_type, bytes("d")?).ok()?,
+        };
+        (material.public() == self.public).then_some(material)
+    }
+
+    /// As [`Key::new`] takes them.
+    pub fn bytes(&self) -> &[u8] {
+        &self.public
     }
 
     fn rsa(modulus: &[u8], exponent: &[u8]) -> Result<Self, &'static str> {

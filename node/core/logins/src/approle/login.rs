@@ -33,8 +33,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
 
     let secret_id = if role.bind_secret_id {
         let given = field(request.body, "secret_id")?;
-        let hash = secret_id::hash(ctx.barrier, role, &given);
-        Some(secret_id::load(ctx, mount, role, &hash)?.ok_or_else(invalid)?)
+        Some(secret_id::find(ctx, mount, role, &given)?.ok_or_else(invalid)?)
     } else {
         None
     };
@@ -76,7 +75,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     if let Some(secret_id) = &secret_id {
         let used = &secret_id.stored.value;
         plan.token.entry.maker = used.maker.through(&used.accessor);
-        secret_id::plan_use(ctx, &mut plan.txn, mount, role, secret_id)?;
+        secret_id::plan_uses(ctx, &mut plan.txn, mount, role, secret_id, 1)?;
     }
     Ok(plan)
 }

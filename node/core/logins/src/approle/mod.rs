@@ -1,6 +1,7 @@
 //! `approle`: logins of services with a role ID and, usually, a secret ID.
 
 pub mod clear;
+pub mod import;
 mod login;
 mod record_types;
 mod role;

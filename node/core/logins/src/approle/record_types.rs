@@ -7,7 +7,7 @@ use conclave_kernel::backend::{Class, RecordType};
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::credential::{Credential, CredentialType, Selection, Tracking, Visit};
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::object::{Earlier, ObjectType, PutBack};
+use conclave_kernel::object::{Earlier, Object, ObjectType, PutBack};
 use conclave_kernel::restore::{Difference, Merge, Outcome};
 use conclave_kernel::scan::scan;
 use conclave_kernel::{Context, Error, Mount, stored};
@@ -34,14 +34,19 @@ pub const CREDENTIAL_TYPES: &[CredentialType] = &[CredentialType {
 
 const ROLE: ObjectType = ObjectType {
     patterns: objects::ROLE_PATTERNS,
-    read: |_, source| objects::role(source, Role::show),
+    read: |_, source| {
+        // The key is no setting: it ends with the secret IDs.
+        let mut role: Role = source.parse()?;
+        role.imported_key = None;
+        Ok(vec![Object::new("role", format!("role/{}", source.name()), &role, role.show())])
+    },
     put_back,
 };
 
 fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
     let mut role: Role = earlier.parse()?;
     if let Some(present) = earlier.present::<Role>(ctx)? {
-        (role.uid, role.role_id) = (present.uid, present.role_id);
+        (role.uid, role.role_id, role.imported_key) = (present.uid, present.role_id, present.imported_key);
         return earlier.put(ctx, &role);
     }
     role.uid = new_uuid(ctx);
@@ -121,8 +126,12 @@ fn each(ctx: &Context<'_>, mount: &Mount, _: &Selection, visit: Visit<'_>) -> Re
 
 fn find(ctx: &Context<'_>, mount: &Mount, text: &str, visit: Visit<'_>) -> Result<(), Error> {
     named::each(ctx, mount, |name, role: Role| {
-        let by_secret = secret_id::load(ctx, mount, &role, &secret_id::hash(ctx.barrier, &role, text))?;
-        let found = by_secret.or(secret_id::by_accessor(ctx, mount, &role, text)?);
+        for hash in secret_id::hashes(ctx.barrier, &role, text)? {
+            if let Some(found) = secret_id::load(ctx, mount, &role, &hash)? {
+                visit(describe(&name, found.stored.value))?;
+            }
+        }
+        let found = secret_id::by_accessor(ctx, mount, &role, text)?;
         found.map_or(Ok(()), |found| visit(describe(&name, found.stored.value)))
     })
 }

@@ -18,7 +18,7 @@ const ROLE_ID_BYTES_MAX: usize = 4_096;
 /// Networks of a role at most.
 const CIDRS_MAX: usize = 256;
 
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct Role {
     version: u32,
     /// Part of the keys of its secret IDs. A role that is deleted and created again gets another
@@ -35,6 +35,9 @@ pub struct Role {
     /// 0: secret IDs do not expire.
     #[serde(default)]
     pub secret_id_ttl_s: u64,
+    /// The key under which another server has hashed the secret IDs that were imported from it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub imported_key: Option<String>,
     pub params: TokenParams,
     /// The deprecated field names that a client used; responses have them too.
     #[serde(default)]
@@ -74,6 +77,7 @@ impl Role {
             secret_id_bound_cidrs: Vec::new(),
             secret_id_num_uses: 0,
             secret_id_ttl_s: 0,
+            imported_key: None,
             params: TokenParams::default(),
             old_names: OldNames::default(),
         }

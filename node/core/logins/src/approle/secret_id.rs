@@ -9,6 +9,7 @@ use conclave_kernel::credential::Maker;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Barrier, Context, Error, Mount, Stored, stored};
+use conclave_keys::hash::HashAlgorithm::Sha2_256;
 use conclave_proto::log::Txn;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -66,6 +67,38 @@ pub struct SecretIdEntry {
 /// The keyed hash of a secret ID, in hex.
 pub fn hash(barrier: &Barrier, role: &Role, secret_id: &str) -> String {
     barrier.token_hash(format!("\0secret-id/{}/{secret_id}", role.uid).as_bytes())
+}
+
+/// That of an imported one, from the other server's HMAC of it. The prefix differs, so that the HMAC itself does not log in.
+pub fn imported_hash(barrier: &Barrier, role: &Role, hmac: &str) -> String {
+    barrier.token_hash(format!("\0imported-secret-id/{}/{hmac}", role.uid).as_bytes())
+}
+
+/// The hashes under which a secret ID may be stored. One that was registered by hand before its import has both.
+pub fn hashes(
+    barrier: &Barrier,
+    role: &Role,
+    secret_id: &str,
+) -> Result<impl Iterator<Item = String> + use<>, Error> {
+    let hmac = role
+        .imported_key
+        .as_ref()
+        .map(|key| Sha2_256.hmac(key.as_bytes(), secret_id.as_bytes()))
+        .transpose()?;
+    let imported = hmac.map(|hmac| imported_hash(barrier, role, &hex::encode(hmac)));
+    Ok(std::iter::once(hash(barrier, role, secret_id)).chain(imported))
+}
+
+/// The record of a secret ID, unless it has expired.
+pub fn find(
+    ctx: &Context<'_>,
+    mount: &Mount,
+    role: &Role,
+    secret_id: &str,
+) -> Result<Option<SecretIdEntry>, Error> {
+    hashes(ctx.barrier, role, secret_id)?
+        .find_map(|hash| load(ctx, mount, role, &hash).transpose())
+        .transpose()
 }
 
 pub fn key(barrier: &Barrier, mount: &Mount, role: &Role, hash: &str) -> Vec<u8> {
@@ -151,9 +184,6 @@ pub fn accessors(ctx: &Context<'_>, mount: &Mount, role: &Role) -> Result<Vec<St
 }
 
 /// Writes a new secret ID, and the record that maps its accessor to it.
-///
-/// # Errors
-/// [`Error::Invalid`]: the role already has this secret ID.
 pub fn put_new(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -164,9 +194,6 @@ pub fn put_new(
 ) -> Result<(), Error> {
     let place = key(ctx.barrier, mount, role, hash);
     let stamp = ctx.view.stamp(&place)?;
-    if stamp.is_some_and(|stamp| !stored::has_expired(stamp.expires_at_ms, ctx.now_ms)) {
-        return Err(Error::invalid("failed to store secret_id: SecretID is already registered"));
-    }
     txn.require(place, stamp.map_or(0, |stamp| stamp.revision));
     put(ctx, txn, mount, role, hash, secret_id)?;
     let accessor = &secret_id.accessor;
@@ -187,22 +214,23 @@ fn put(
     stored::put(ctx, txn, &key, &format!("{}/{hash}", role.uid), secret_id, secret_id.ends_ms())
 }
 
-/// Counts one use of a secret ID, and requires that its record is unchanged. The last use deletes
+/// Counts uses of a secret ID, and requires that its record is unchanged. The last use deletes
 /// it.
-pub fn plan_use(
+pub fn plan_uses(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
     mount: &Mount,
     role: &Role,
     found: &SecretIdEntry,
+    uses: u64,
 ) -> Result<(), Error> {
     let secret_id = &found.stored.value;
     match secret_id.uses_left {
-        1 => delete(ctx, txn, mount, role, found),
         0 => txn.require(key(ctx.barrier, mount, role, &found.hash), found.stored.revision),
+        uses_left if uses_left <= uses => delete(ctx, txn, mount, role, found),
         uses_left => {
             txn.require(key(ctx.barrier, mount, role, &found.hash), found.stored.revision);
-            let used = SecretId { uses_left: uses_left - 1, updated_ms: ctx.now_ms, ..secret_id.clone() };
+            let used = SecretId { uses_left: uses_left - uses, updated_ms: ctx.now_ms, ..secret_id.clone() };
             put(ctx, txn, mount, role, &found.hash, &used)?;
         }
     }

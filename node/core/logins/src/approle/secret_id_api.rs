@@ -36,6 +36,9 @@ pub fn register(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> 
     if secret_id.len() > SECRET_ID_BYTES_MAX {
         return Err(Error::invalid(format!("a secret_id has at most {SECRET_ID_BYTES_MAX} bytes")));
     }
+    if secret_id::find(ctx, mount, &role.value, &secret_id)?.is_some() {
+        return Err(Error::invalid("failed to store secret_id: SecretID is already registered"));
+    }
     make(ctx, mount, name, &role, &secret_id, request)
 }
 
@@ -50,8 +53,7 @@ pub fn look_up(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> R
     let name = &named::in_path(request)?;
     let secret_id = given(request, "secret_id")?;
     let role = existing_role(ctx, mount, name)?;
-    let hash = secret_id::hash(ctx.barrier, &role.value, &secret_id);
-    let found = secret_id::load(ctx, mount, &role.value, &hash)?;
+    let found = secret_id::find(ctx, mount, &role.value, &secret_id)?;
     Ok(found.map_or_else(Reply::no_content, |found| shown(&found)).into())
 }
 
@@ -59,14 +61,16 @@ pub fn destroy_by_id(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>
     let name = &named::in_path(request)?;
     let secret_id = given(request, "secret_id")?;
     let role = existing_role(ctx, mount, name)?;
-    let hash = secret_id::hash(ctx.barrier, &role.value, &secret_id);
-    let found = secret_id::load(ctx, mount, &role.value, &hash)?;
-    let mut plan = destroy(ctx, mount, &role.value, found);
-    restore::end_rolled_back(
-        ctx.view,
-        &mut plan.txn,
-        &secret_id::key(ctx.barrier, mount, &role.value, &hash),
-    )?;
+    let mut plan = Plan::from(Reply::no_content());
+    for hash in secret_id::hashes(ctx.barrier, &role.value, &secret_id)? {
+        let found = secret_id::load(ctx, mount, &role.value, &hash)?;
+        plan.txn.append(destroy(ctx, mount, &role.value, found).txn);
+        restore::end_rolled_back(
+            ctx.view,
+            &mut plan.txn,
+            &secret_id::key(ctx.barrier, mount, &role.value, &hash),
+        )?;
+    }
     Ok(plan)
 }
 
@@ -202,6 +206,11 @@ fn metadata(body: &Map<String, Value>) -> Result<BTreeMap<String, String>, Error
         };
         text.split(',').map(pair).collect::<Option<_>>().ok_or_else(refuse)?
     };
+    check_metadata(&metadata)?;
+    Ok(metadata)
+}
+
+pub fn check_metadata(metadata: &BTreeMap<String, String>) -> Result<(), Error> {
     let bytes: usize = metadata.iter().map(|(key, value)| key.len() + value.len()).sum();
     if metadata.len() > METADATA_ENTRIES_MAX || bytes > METADATA_BYTES_MAX {
         return Err(Error::invalid(format!(
@@ -209,5 +218,5 @@ fn metadata(body: &Map<String, Value>) -> Result<BTreeMap<String, String>, Error
              {METADATA_BYTES_MAX} bytes"
         )));
     }
-    Ok(metadata)
+    Ok(())
 }

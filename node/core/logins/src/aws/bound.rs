@@ -5,7 +5,7 @@
 //! arn:aws:iam::123456789012:role/services/*    all ARNs with this prefix, including their path
 //! ```
 
-use conclave_kernel::external_call::{EXTERNAL_CALLS_MAX, Halt};
+use conclave_kernel::external_call::Halt;
 use conclave_kernel::{Error, fields};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -15,6 +15,8 @@ use super::iam::Entry;
 
 /// Maximum number of principals of a role.
 const PRINCIPALS_MAX: usize = 256;
+/// Of these, how many one write may look up in IAM.
+const LOOKUPS_MAX: usize = 8;
 const NAME: &str = "bound_iam_principal_arn";
 /// Matches any text at the end of an ARN.
 const ANY: char = '*';
@@ -95,6 +97,31 @@ impl Bound {
         Ok(())
     }
 
+    /// With the unique IDs that another server has looked up. IAM could by now name a new principal of the same name.
+    pub fn imported(body: &Map<String, Value>) -> Result<Self, Error> {
+        let bound = Self {
+            arns: fields::texts(body, NAME)?.unwrap_or_default(),
+            resolves: fields::boolean(body, "resolve_aws_unique_ids")?.unwrap_or(true),
+            ids: fields::texts(body, "bound_iam_principal_id")?.unwrap_or_default(),
+        };
+        if bound.arns.is_empty() || bound.ids.len() > PRINCIPALS_MAX {
+            return Err(Error::invalid(format!(
+                "a role needs {NAME}, and has at most {PRINCIPALS_MAX} unique IDs"
+            )));
+        }
+        bound.check()?;
+        Ok(bound)
+    }
+
+    /// For an imported token, whose path the other server has checked but not kept: the first that could have admitted it.
+    pub fn assumed_path(&self, holder: &Holder) -> Option<String> {
+        let mut starts = self.arns.iter().filter_map(|arn| arn.strip_suffix(ANY));
+        starts
+            .find(|start| begins(start, holder).is_none())
+            .filter(|_| self.has(holder).is_none())
+            .map(str::to_owned)
+    }
+
     /// Checks that each ARN can match a principal: otherwise logins would fail for no visible
     /// reason.
     fn check(&self) -> Result<(), Error> {
@@ -120,9 +147,9 @@ impl Bound {
     /// The unique IDs of the principals whose ARNs have no star.
     fn resolve(&self, look_up: impl Fn(&Principal) -> Result<Entry, Halt>) -> Result<Vec<String>, Halt> {
         let named: Vec<&String> = self.arns.iter().filter(|arn| !arn.ends_with(ANY)).collect();
-        if named.len() > EXTERNAL_CALLS_MAX {
+        if named.len() > LOOKUPS_MAX {
             return Err(Error::invalid(format!(
-                "at most {EXTERNAL_CALLS_MAX} users and roles can be looked up in IAM for one role: use \
+                "at most {LOOKUPS_MAX} users and roles can be looked up in IAM for one role: use \
                  several roles, or a star"
             ))
             .into());

@@ -38,9 +38,10 @@ use conclave_kernel::object::ObjectType;
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request};
+use serde_json::{Map, Value};
 
 use self::bound::Holder;
-pub use self::role::Role;
+pub use self::role::{Role, import as import_role};
 use crate::outcome::LoginOutcome;
 use crate::schema::{OLD_PERIOD, OLD_TTLS, TOKEN};
 use crate::{named, objects};
@@ -163,6 +164,32 @@ impl LoginMethod for Aws {
             return Ok(ctx.view.stamp(&client::key(ctx.barrier, mount.uuid()))?.is_none());
         }
         named::creates::<Role>(ctx, mount, "role/", path)
+    }
+
+    fn adopt_token(
+        &self,
+        ctx: &Context<'_>,
+        internal: &Map<String, Value>,
+        origin: &mut LoginOrigin,
+        entry: &mut TokenEntry,
+    ) -> Result<(), Error> {
+        // Old releases of Vault have these in the token's metadata.
+        let fact = |name: &str| {
+            internal.get(name).and_then(Value::as_str).or(entry.meta.get(name).map(String::as_str))
+        };
+        let [canonical, unique_id, role_id] =
+            ["canonical_arn", "client_user_id", login::ROLE_ID].map(|name| fact(name).map(str::to_owned));
+        let mut holder = Holder {
+            canonical: canonical.unwrap_or_default(),
+            unique_id: unique_id.unwrap_or_default(),
+            full_arn: None,
+        };
+        if let Some((role, _)) = named::of_login::<Role>(ctx, origin)? {
+            holder.full_arn = role.bound.assumed_path(&holder);
+            entry.meta.insert(login::ROLE_ID.to_owned(), role_id.unwrap_or(role.role_id));
+        }
+        origin.principal = holder.kept();
+        Ok(())
     }
 
     /// The settings of a token's role. It must still be the same role, and be bound to the token's

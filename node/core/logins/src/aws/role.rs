@@ -2,11 +2,12 @@
 
 use conclave_access::old_names::OldNames;
 use conclave_access::params::TokenParams;
+use conclave_access::token::Method;
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_call::Halt;
 use conclave_kernel::fields;
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request};
+use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, Request};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -66,11 +67,7 @@ pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error>
 /// Creates or updates a role.
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, name: &str, request: &Request<'_>) -> Result<Plan, Halt> {
     let (body, found) = (request.body, named::load::<Role>(ctx, mount.uuid(), name)?);
-    if fields::text(body, "auth_type")?.is_some_and(|kind| kind != IAM) {
-        return Err(Error::invalid("auth_type must be \"iam\": other types are not supported").into());
-    }
-    refuse_unless_default(body, &EC2_LISTS, "it restricts logins of the type ec2")?;
-    refuse_unless_default(body, &EC2_OTHERS, "it is for logins of the type ec2")?;
+    refuse_ec2(body)?;
     let (is_new, revision) = (found.is_none(), found.as_ref().map_or(0, |found| found.revision));
     let mut role = match found {
         Some(found) => found.value,
@@ -94,6 +91,43 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, name: &str, request: &Request
     txn.require(client::key(ctx.barrier, mount.uuid()), config_revision);
     let status = if warnings.is_empty() { 204 } else { 200 };
     Ok(Plan { txn, reply: Reply { warnings, ..Reply::empty(status) } })
+}
+
+fn refuse_ec2(body: &Map<String, Value>) -> Result<(), Error> {
+    if fields::text(body, "auth_type")?.is_some_and(|kind| kind != IAM) {
+        return Err(Error::invalid("auth_type must be \"iam\": other types are not supported"));
+    }
+    refuse_unless_default(body, &EC2_LISTS, "it restricts logins of the type ec2")?;
+    refuse_unless_default(body, &EC2_OTHERS, "it is for logins of the type ec2")
+}
+
+/// `POST sys/import/aws-role/PATH`: creates or replaces a role without asking IAM.
+pub fn import(
+    ctx: &mut Context<'_>,
+    table: &MountTable,
+    path: &str,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    let (mount, name) = crate::import::resolve(table, path, Method::Aws, "role/")?;
+    refuse_ec2(body)?;
+    let found = named::load::<Role>(ctx, mount.uuid(), &name)?;
+    let role_id = if body.contains_key("role_id") {
+        fields::required_id(body, "role_id")?
+    } else {
+        found.as_ref().map_or_else(|| new_uuid(ctx), |found| found.value.role_id.clone())
+    };
+    named::each(ctx, mount, |other, role: Role| {
+        if other != name && role.role_id == role_id {
+            Err(Error::invalid("role_id is already in use"))
+        } else {
+            Ok(())
+        }
+    })?;
+    let (mut params, mut old_names) = (TokenParams::default(), OldNames::default());
+    old_names.apply(&mut params, body, &OLD_NAMES)?;
+    let role = Role { version: Role::VERSION, role_id, bound: Bound::imported(body)?, params, old_names };
+    let txn = named::put(ctx, mount, &name, found.map_or(0, |found| found.revision), &role)?;
+    Ok(Plan { txn, reply: Reply::no_content() })
 }
 
 impl Role {

@@ -525,3 +525,29 @@ fn planned(world: &mut World) -> conclave_proto::log::Txn {
         }
     }
 }
+
+#[test]
+fn an_imported_token_is_renewed_by_the_ids_and_paths_of_an_imported_role() {
+    let mut world = world();
+    let auth = login(&mut world).unwrap().auth;
+    let bind = |world: &mut World, arn: &str, id: &str| {
+        let (table, body) =
+            (world.table(), json!({ "bound_iam_principal_arn": arn, "bound_iam_principal_id": id }));
+        let plan = world
+            .plan(|ctx| crate::import_aws_role(ctx, &table, "auth/aws/role/web", body.as_object().unwrap()));
+        world.state.apply(&plan.unwrap().txn).unwrap();
+    };
+    let [services, batch] = ["services", "batch"].map(|path| format!("arn:aws:iam::{ACCOUNT}:role/{path}/*"));
+    bind(&mut world, &services, "");
+    let entry = world.imported(&auth, &json!({ "canonical_arn": WEB, "client_user_id": "AROA1" }));
+    for (arn, id, is_renewed) in
+        [(WEB, "AROA1", true), (WEB, "AROA2", false), (&services, "", true), (&batch, "", false)]
+    {
+        bind(&mut world, arn, id);
+        assert_eq!(
+            world.plan(|ctx| crate::testing::renewal_terms(ctx, &entry)).is_ok(),
+            is_renewed,
+            "{arn} {id}"
+        );
+    }
+}

@@ -124,8 +124,12 @@ impl LoginMethod for Azure {
         _: &TokenEntry,
     ) -> Result<RenewalTerms, Error> {
         let (role, unchanged) = named::role_of_token::<Role>(ctx, origin)?;
-        let caller = serde_json::from_str(&origin.principal);
-        role.admit(&caller.map_err(|_| conclave_kernel::stored::unknown())?)?;
+        if origin.principal.is_empty() {
+            role.admit_imported(&origin.alias)?;
+        } else {
+            let caller = serde_json::from_str(&origin.principal);
+            role.admit(&caller.map_err(|_| conclave_kernel::stored::unknown())?)?;
+        }
         Ok(RenewalTerms { unchanged, params: role.params })
     }
 }

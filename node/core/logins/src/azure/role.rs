@@ -76,6 +76,14 @@ impl Role {
         self.admit_at(caller, identity).or_else(|_| self.admit_at(caller, machine))
     }
 
+    /// Of an imported token, only the object ID is proven. Vault checks no binding at a renewal.
+    pub fn admit_imported(&self, object_id: &str) -> Result<(), Error> {
+        if allows(&self.principals, [&object_id.to_owned()]) {
+            return Ok(());
+        }
+        Err(Error::invalid(format!("the token shows none of the role's {PRINCIPALS}")))
+    }
+
     fn admit_at(&self, caller: &Caller, resource: &ResourceId) -> Result<(), Error> {
         let verdicts = [
             (PRINCIPALS, allows(&self.principals, [&caller.object_id])),

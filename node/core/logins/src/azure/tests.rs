@@ -96,6 +96,11 @@ fn metadata_is_proven_and_a_renewal_checks_the_role_again() {
     world.plan(|ctx| renewal_terms(ctx, &entry)).unwrap();
     world.write("azure/role/web", json!({ "bound_group_ids": "g3" })).unwrap();
     assert!(world.plan(|ctx| renewal_terms(ctx, &entry)).is_err());
+
+    let imported = world.imported(&made.auth, &json!({}));
+    world.plan(|ctx| renewal_terms(ctx, &imported)).unwrap();
+    world.write("azure/role/web", json!({ "bound_service_principal_ids": "another" })).unwrap();
+    assert!(world.plan(|ctx| renewal_terms(ctx, &imported)).is_err());
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::object::ObjectType;
-use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, fields, stored};
+use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, fields, format, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -24,6 +24,9 @@ pub struct Settings {
     /// Tokens can be renewed without the key of their login.
     #[serde(default)]
     pub disable_binding: bool,
+    /// An alias gets the metadata of its login's token.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_alias_metadata: bool,
     /// Only stored, to be read back: a node has one cache for all mounts.
     #[serde(default)]
     ocsp_cache_size: i64,
@@ -69,7 +72,7 @@ impl Settings {
     fn show(&self) -> Value {
         json!({
             "disable_binding": self.disable_binding,
-            "enable_identity_alias_metadata": false,
+            "enable_identity_alias_metadata": self.has_alias_metadata,
             "ocsp_cache_size": self.ocsp_cache_size,
         })
     }
@@ -92,8 +95,13 @@ pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
 
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
     let mut settings = load(ctx, mount.uuid())?;
-    if fields::boolean(body, "enable_identity_alias_metadata")?.unwrap_or(false) {
-        return Err(Error::invalid("enable_identity_alias_metadata is not supported"));
+    if let Some(is_enabled) = fields::boolean(body, "enable_identity_alias_metadata")? {
+        if is_enabled && ctx.view.format() < format::HISTORY {
+            return Err(Error::invalid(
+                "enable_identity_alias_metadata needs all nodes at this release: upgrade them first",
+            ));
+        }
+        settings.has_alias_metadata = is_enabled;
     }
     if let Some(size) = fields::integer(body, "ocsp_cache_size")? {
         if !CACHE_SIZES.contains(&size) {

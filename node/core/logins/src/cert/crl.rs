@@ -3,10 +3,12 @@
 
 use std::collections::BTreeSet;
 
+use conclave_access::token::Method;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::restore::{Difference, Outcome};
 use conclave_kernel::{
-    Barrier, Context, Error, Mount, Operation, Plan, Query, Reply, Request, fields, paging, stored,
+    Barrier, Context, Error, Mount, MountTable, Operation, Plan, Query, Reply, Request, fields, paging,
+    stored,
 };
 use conclave_proto::log::Txn;
 use rustls_pki_types::CertificateRevocationListDer;
@@ -28,7 +30,7 @@ pub const NAME: &str = "CRLs of certificate logins";
 #[derive(Serialize, Deserialize)]
 struct Crl {
     version: u32,
-    /// The DER of the issuer's name, in hex.
+    /// The DER of the issuer's name, in hex. Empty in an imported one: Vault keeps none, and applies it to all issuers.
     issuer: String,
     /// The serial numbers in decimal, each between spaces. One string, since a list may be long and
     /// a login searches it for one number.
@@ -37,7 +39,8 @@ struct Crl {
 
 impl Crl {
     fn has(&self, certificate: &Certificate) -> bool {
-        self.issuer == certificate.issuer && self.serials.contains(&format!(" {} ", certificate.serial))
+        (self.issuer.is_empty() || self.issuer == certificate.issuer)
+            && self.serials.contains(&format!(" {} ", certificate.serial))
     }
 }
 
@@ -97,7 +100,6 @@ pub fn handle(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     let name = named::in_path(request)?;
     let name = name.as_str();
     let no_such = || Error::invalid(format!("no such CRL {name}"));
-    let mut settings = config::load(ctx, mount.uuid())?;
     match request.operation {
         Operation::Read => {
             let crl = find(ctx, mount.uuid(), name)?.ok_or_else(no_such)?;
@@ -105,23 +107,9 @@ pub fn handle(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
                 crl.serials.split_whitespace().map(|serial| (serial.to_owned(), json!({}))).collect();
             Ok(Reply::json(&json!({ "cdp": null, "serials": serials })).into())
         }
-        Operation::Write => {
-            let crl = parse(request.body)?;
-            settings.add_crl(name);
-            if settings.crls.len() > CRLS_MAX {
-                return Err(Error::invalid(format!("a mount has at most {CRLS_MAX} CRLs")));
-            }
-            let mut txn = mount.guarded_txn(ctx);
-            settings.put(ctx, &mut txn, mount.uuid())?;
-            let key = key(ctx.barrier, mount.uuid(), name);
-            let path = format!("{}/{name}", mount.uuid());
-            stored::put(ctx, &mut txn, &key, &path, &crl, 0).map_err(|error| match error {
-                Error::TooLarge(_) => Error::TooLarge("the CRL is too large: split it".to_owned()),
-                error => error,
-            })?;
-            Ok(Plan { txn, reply: Reply::no_content() })
-        }
+        Operation::Write => put(ctx, mount, name, &parse(request.body)?),
         Operation::Delete => {
+            let mut settings = config::load(ctx, mount.uuid())?;
             let at = settings.crls.iter().position(|known| known == name).ok_or_else(no_such)?;
             settings.crls.remove(at);
             let mut txn = mount.guarded_txn(ctx);
@@ -131,6 +119,38 @@ pub fn handle(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
         }
         _ => Err(Error::Unsupported),
     }
+}
+
+fn put(ctx: &mut Context<'_>, mount: &Mount, name: &str, crl: &Crl) -> Result<Plan, Error> {
+    let mut settings = config::load(ctx, mount.uuid())?;
+    settings.add_crl(name);
+    if settings.crls.len() > CRLS_MAX {
+        return Err(Error::invalid(format!("a mount has at most {CRLS_MAX} CRLs")));
+    }
+    let mut txn = mount.guarded_txn(ctx);
+    settings.put(ctx, &mut txn, mount.uuid())?;
+    let key = key(ctx.barrier, mount.uuid(), name);
+    let path = format!("{}/{name}", mount.uuid());
+    stored::put(ctx, &mut txn, &key, &path, crl, 0).map_err(|error| match error {
+        Error::TooLarge(_) => Error::TooLarge("the CRL is too large: split it".to_owned()),
+        error => error,
+    })?;
+    Ok(Plan { txn, reply: Reply::no_content() })
+}
+
+/// `POST sys/import/login-crl/PATH`: of a CRL, Vault keeps only the serial numbers.
+pub fn import(
+    ctx: &mut Context<'_>,
+    table: &MountTable,
+    path: &str,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    let (mount, name) = crate::import::resolve(table, path, Method::Cert, "crls/")?;
+    let is_decimal = |text: &String| text.bytes().all(|byte| byte.is_ascii_digit() || byte == b' ');
+    let serials = fields::text(body, "serials")?.filter(is_decimal);
+    let serials =
+        serials.ok_or_else(|| Error::invalid("serials must be decimal numbers with spaces between them"))?;
+    put(ctx, mount, &name, &Crl { version: VERSION, issuer: String::new(), serials: format!(" {serials} ") })
 }
 
 fn parse(body: &Map<String, Value>) -> Result<Crl, Error> {

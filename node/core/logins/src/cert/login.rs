@@ -36,6 +36,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     }
     let mut warnings = body_warnings(request.body, &[LOGIN]);
     warnings.extend(taken.warning());
+    let meta = metadata(leaf, &role.value);
     let accepted = Accepted {
         origin: LoginOrigin {
             method: Method::Cert,
@@ -46,8 +47,8 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
             principal: String::new(),
         },
         display_name: &role.value.display_name,
-        meta: metadata(leaf, &role.value),
-        alias_meta: BTreeMap::new(),
+        alias_meta: if settings.has_alias_metadata { meta.clone() } else { BTreeMap::new() },
+        meta,
         groups: None,
         params: &role.value.params,
         bound_cidrs: &[],
@@ -60,7 +61,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     plan.txn.require(named::key::<role::Role>(ctx, mount.uuid(), &role.value.name), role.revision);
     settings.require(ctx, &mut plan.txn, mount.uuid());
     plan.token.entry.certificate_status.clone_from(&taken.status_names);
-    plan.token.entry.maker = Maker::default().through(&hex(&leaf.serial_bytes));
+    plan.token.entry.maker = Maker::default().through(&colon_hex(&leaf.serial_bytes));
     plan.txn.append(taken.settled()?);
     Ok(plan)
 }
@@ -73,7 +74,7 @@ pub fn role_of(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Optio
     Some(taken.role.value.name)
 }
 
-fn hex(bytes: &[u8]) -> String {
+pub fn colon_hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(":")
 }
 
@@ -82,8 +83,8 @@ fn metadata(leaf: &Certificate, role: &Role) -> BTreeMap<String, String> {
         ("cert_name".to_owned(), role.name.clone()),
         ("common_name".to_owned(), leaf.common_name.clone()),
         ("serial_number".to_owned(), leaf.serial.clone()),
-        ("subject_key_id".to_owned(), hex(&leaf.subject_key_id)),
-        ("authority_key_id".to_owned(), hex(&leaf.authority_key_id)),
+        ("subject_key_id".to_owned(), colon_hex(&leaf.subject_key_id)),
+        ("authority_key_id".to_owned(), colon_hex(&leaf.authority_key_id)),
     ]);
     for oid in &role.metadata_extensions {
         if let Some(text) = leaf.extensions.get(oid) {

@@ -32,7 +32,9 @@ use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error, Mount, Request};
 use conclave_proto::log::Precondition;
+use serde_json::{Map, Value};
 
+pub use self::crl::import as import_crl;
 use self::role::Role;
 use crate::outcome::LoginOutcome;
 use crate::schema::{OLD_CIDRS, OLD_PERIOD, OLD_TTLS, TOKEN};
@@ -158,6 +160,17 @@ impl LoginMethod for Cert {
         responses: &ExternalResponses,
     ) -> Result<Vec<Precondition>, Halt> {
         renewal::may_renew(ctx, origin, entry, certificates, responses)
+    }
+
+    fn adopt_token(
+        &self,
+        _: &Context<'_>,
+        internal: &Map<String, Value>,
+        _: &mut LoginOrigin,
+        entry: &mut TokenEntry,
+    ) -> Result<(), Error> {
+        renewal::adopt(internal, entry);
+        Ok(())
     }
 
     /// The settings of a token's role. The role must still exist and have the token's policies.

@@ -2,14 +2,47 @@
 //! login, and the token's role must still accept the certificate (CVE-2026-39388: any other
 //! certificate of the authority was accepted).
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use conclave_access::token::{LoginOrigin, TokenEntry};
 use conclave_kernel::external_call::{ExternalResponses, Halt};
 use conclave_kernel::{Context, Error};
 use conclave_proto::log::{Precondition, Txn};
+use serde_json::{Map, Value};
+use x509_parser::num_bigint::BigUint;
 
+use super::login::colon_hex;
+use super::parsed::Certificate;
 use super::trust::PeerChain;
 use super::{config, status, trial};
+
+/// In place of the fingerprint of the key, in a token whose certificate the other server has not kept.
+const UNKNOWN_KEY: &str = "unknown";
+const SERIAL_DIGITS_MAX: usize = 128;
+
+/// Completes an imported token. OpenBao keeps its certificate; Vault only the serial number and the key identifiers.
+pub fn adopt(internal: &Map<String, Value>, entry: &mut TokenEntry) {
+    let der = internal.get("certificate").and_then(Value::as_str).and_then(|text| BASE64.decode(text).ok());
+    let serial = entry.meta.get("serial_number").filter(|digits| digits.len() <= SERIAL_DIGITS_MAX);
+    if let Some(serial) = serial.and_then(|digits| digits.parse::<BigUint>().ok()) {
+        entry.maker = entry.maker.through(&colon_hex(&serial.to_bytes_be()));
+    }
+    (entry.certificate_status, entry.certificate_key) = match der.and_then(|der| Certificate::parse(&der)) {
+        Some(leaf) => (status::names(&leaf, None), leaf.key_fingerprint),
+        None => (Vec::new(), UNKNOWN_KEY.to_owned()),
+    };
+}
+
+fn is_of_login(leaf: &Certificate, entry: &TokenEntry) -> bool {
+    if entry.certificate_key != UNKNOWN_KEY {
+        return leaf.key_fingerprint == entry.certificate_key;
+    }
+    let has = |name: &str, value: &str| entry.meta.get(name).is_some_and(|kept| kept == value);
+    has("authority_key_id", &colon_hex(&leaf.authority_key_id))
+        && has("subject_key_id", &colon_hex(&leaf.subject_key_id))
+        && (!leaf.subject_key_id.is_empty() || has("serial_number", &leaf.serial))
+}
 
 /// Checks that the client may renew the token.
 ///
@@ -31,7 +64,7 @@ pub fn may_renew(
         let name = Some(origin.subject.as_str());
         let taken = trial::role(ctx, &origin.mount_uuid, &shown, &settings, name, responses)?;
         let leaf = &shown.leaf;
-        if leaf.key_fingerprint != entry.certificate_key || leaf.common_name != origin.alias {
+        if !is_of_login(leaf, entry) || leaf.common_name != origin.alias {
             let message = "client identity during renewal not matching client identity used during login";
             return Err(Error::invalid(message).into());
         }

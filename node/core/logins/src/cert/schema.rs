@@ -1,12 +1,16 @@
 //! The fields and parameters of the method's requests.
 
-use conclave_kernel::backend::schema::{Field, boolean, ignored, integer, text, texts};
+use conclave_kernel::backend::schema::{Field, boolean, duration, ignored, integer, text, texts};
 
 pub const LOGIN: &[Field] = &[text("name", "The role. Default: any that accepts the certificate.")];
 
 pub const CONFIG: &[Field] = &[
     boolean("disable_binding", "Tokens can be renewed without the key that has logged in."),
-    ignored("enable_identity_alias_metadata enable_metadata_on_failures ocsp_cache_size role_cache_size"),
+    boolean(
+        "enable_identity_alias_metadata",
+        "The alias gets the metadata of the token, for policy templates.",
+    ),
+    ignored("enable_metadata_on_failures ocsp_cache_size role_cache_size"),
 ];
 
 pub const ROLE: &[Field] = &[
@@ -27,7 +31,8 @@ pub const ROLE: &[Field] = &[
     boolean("ocsp_query_all_servers", "All responders must confirm it, not only the first."),
     integer("lease", "Older name of `token_ttl`, in seconds."),
     texts("allowed_organizations", "An organization must match one of these globs."),
-    ignored("name ocsp_max_retries ocsp_this_update_max_age"),
+    duration("ocsp_this_update_max_age", "How old the `thisUpdate` of an answer may be. Default: any age."),
+    ignored("name ocsp_max_retries"),
 ];
 
 pub const CRL: &[Field] = &[text("crl", "One revocation list, in PEM.").required(), ignored("name url")];

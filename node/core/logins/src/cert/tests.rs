@@ -438,8 +438,6 @@ fn a_role_is_shown_as_it_was_given_and_bad_ones_are_refused() {
         let refusal = world.write("cert/certs/bad", body).unwrap_err().to_string();
         assert!(!refusal.contains("canary"), "{refusal}");
     }
-    let refused = world.write("cert/config", json!({ "enable_identity_alias_metadata": true })).unwrap_err();
-    assert!(refused.to_string().contains("not supported"));
     for size in [-1, 1, 100_001] {
         assert!(world.write("cert/config", json!({ "ocsp_cache_size": size })).is_err(), "{size}");
     }
@@ -460,4 +458,40 @@ fn a_restore_keeps_a_crl_that_the_backup_lacks() {
     world.write("cert/crls/late", json!({ "crl": authority.crl(&[7]) })).unwrap();
     crate::tests::restores::restore(&mut world, backup);
     assert_eq!(world.show(&[authority.issue(&client("alice"))]), refused(UNSUITABLE));
+}
+
+#[test]
+fn an_alias_gets_the_metadata_that_the_mount_and_the_role_ask_for() {
+    let (mut world, root) = (World::new(), Authority::new("root"));
+    world.write("cert/config", json!({ "enable_identity_alias_metadata": true })).unwrap();
+    for team in ["first", "second"] {
+        world.role("web", json!({ "certificate": root.pem(), "alias_metadata": { "team": team } }));
+        assert_eq!(world.read("cert/certs/web").unwrap()["alias_metadata"]["team"], team);
+        let auth = world.show_to(&[root.issue(&client("alice"))], json!({})).unwrap();
+        let alias = world.alias(&auth);
+        assert_eq!([&alias.metadata["common_name"], &alias.custom_metadata["team"]], ["alice", "first"]);
+    }
+}
+
+#[test]
+fn an_imported_token_renews_with_its_certificate_until_an_imported_crl_has_that() {
+    let (mut world, root) = (World::new(), Authority::new("root"));
+    let [own, other] = [7, 77].map(|serial: u64| {
+        let mut params = client("alice");
+        params.serial_number = Some(serial.into());
+        [root.issue(&params)]
+    });
+    world.role("web", json!({ "certificate": root.pem() }));
+    let auth = world.show_to(&own, json!({})).unwrap();
+    let entry = world.imported(&auth, &json!({}));
+    let renews = |world: &mut World, chain: &[Bytes]| {
+        world.plan(|ctx| crate::METHODS.may_renew(ctx, &entry, Some(chain), &Default::default()).is_ok())
+    };
+    assert!(renews(&mut world, &own) && !renews(&mut world, &other));
+
+    let (table, body) = (world.table(), json!({ "serials": "5 7" }));
+    let plan =
+        world.plan(|ctx| crate::import_crl(ctx, &table, "auth/cert/crls/old", body.as_object().unwrap()));
+    world.state.apply(&plan.unwrap().txn).unwrap();
+    assert!(!renews(&mut world, &own) && world.show(&own).is_err() && world.show(&other).is_ok());
 }

@@ -65,6 +65,20 @@ impl Caller {
         Ok(caller)
     }
 
+    /// The reverse of [`Caller::metadata`]. Vault too renews a token by its metadata.
+    pub fn of_metadata(metadata: &BTreeMap<String, String>) -> Self {
+        let text = |name: &str| metadata.get(name).cloned().unwrap_or_default();
+        let instance = metadata.contains_key("zone").then(|| Instance {
+            instance_id: text("instance_id"),
+            instance_name: text("instance_name"),
+            project_id: text("project_id"),
+            zone: text("zone"),
+            project_number: text("project_number").parse().unwrap_or_default(),
+            instance_creation_timestamp: text("instance_creation_timestamp").parse().unwrap_or_default(),
+        });
+        Self { email: text("service_account_email"), unique_id: text("service_account_id"), instance }
+    }
+
     /// The name by which Google publishes the account's keys.
     pub fn account(&self) -> &str {
         if self.email.is_empty() { &self.unique_id } else { &self.email }

@@ -20,6 +20,7 @@ use conclave_kernel::object::ObjectType;
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error, Mount, Request, stored};
+use serde_json::{Map, Value, json};
 
 pub use self::role::Role;
 use crate::outcome::LoginOutcome;
@@ -125,6 +126,17 @@ impl LoginMethod for Gcp {
 
     fn creates(&self, ctx: &Context<'_>, mount: &Mount, path: &str) -> Result<bool, Error> {
         named::creates::<Role>(ctx, mount, "role/", path)
+    }
+
+    fn adopt_token(
+        &self,
+        _: &Context<'_>,
+        _: &Map<String, Value>,
+        origin: &mut LoginOrigin,
+        entry: &mut TokenEntry,
+    ) -> Result<(), Error> {
+        origin.principal = json!(caller::Caller::of_metadata(&entry.meta)).to_string();
+        Ok(())
     }
 
     /// The settings of a token's role, if that still allows the caller.

@@ -160,3 +160,16 @@ fn a_token_is_renewed_only_while_its_role_names_the_account() {
         "bound_service_accounts",
     );
 }
+
+#[test]
+fn an_imported_token_is_renewed_by_its_metadata() {
+    let mut world = World::new();
+    world.write("gcp/role/web", json!({ "type": "gce", "bound_projects": "shop" })).unwrap();
+    let body = login(&mut world, &json!({}));
+    let auth = world.write("gcp/login", body).unwrap().auth;
+    let entry = world.imported(&auth, &json!({}));
+    for (zone, is_renewed) in [("europe-west3-a", true), ("europe-west3-b", false)] {
+        world.write("gcp/role/web", json!({ "bound_zones": zone, "bound_service_accounts": WEB })).unwrap();
+        assert_eq!(world.plan(|ctx| renewal_terms(ctx, &entry)).is_ok(), is_renewed);
+    }
+}

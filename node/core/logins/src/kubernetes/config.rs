@@ -4,7 +4,7 @@ use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_call::{Halt, holds_authorities, is_secret, is_url};
 use conclave_kernel::object::ObjectType;
 use conclave_kernel::restore::Merge;
-use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, Request, Stored, fields, stored};
+use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, Request, Stored, fields, format, stored};
 use conclave_keys::jose::Key;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -23,6 +23,7 @@ const KEYS_MAX: usize = 32;
 const PEM_BYTES_MAX: usize = 64 * 1024;
 /// Longest other text, in bytes.
 const TEXT_BYTES_MAX: usize = 2_048;
+const ANNOTATIONS: &str = "use_annotations_as_alias_metadata";
 
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Config {
@@ -45,6 +46,9 @@ pub struct Config {
     pub checks_issuer: bool,
     /// Do not take missing settings from the pod that the node runs in.
     pub disable_local_ca_jwt: bool,
+    /// Annotations of a service account become metadata of its alias.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub uses_annotations: bool,
 }
 
 pub fn key(barrier: &Barrier, mount_uuid: &str) -> Vec<u8> {
@@ -110,13 +114,18 @@ fn show(config: &Config) -> Value {
         shown["disable_token_review"] = config.disable_token_review.into();
         shown["jwks_url"] = config.jwks_url.as_str().into();
     }
+    if config.uses_annotations {
+        shown[ANNOTATIONS] = true.into();
+    }
     shown
 }
 
 /// Replaces the settings. Missing ones must be available from the pod that this node runs in.
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Halt> {
     let revision = load(ctx, mount)?.map_or(0, |found| found.revision);
-    let config = Config::of(request.body)?;
+    let mut config = Config::of(request.body)?;
+    // Logins at earlier releases would take the metadata away again.
+    config.uses_annotations &= ctx.view.format() >= format::HISTORY;
     if !config.disable_token_review || keys::is_at_cluster(&config) {
         Access::of(&config, request.responses())?;
     }
@@ -216,6 +225,7 @@ impl Config {
             issuer,
             checks_issuer: !disable_iss_validation,
             disable_local_ca_jwt,
+            uses_annotations: fields::boolean(body, ANNOTATIONS)?.unwrap_or(false),
         })
     }
 }

@@ -17,9 +17,9 @@ use super::access::Access;
 use super::account::Account;
 use super::config::{self, Config};
 use super::keys::keys;
-use super::review;
 use super::role::{self, AliasSource, Role};
 use super::schema::LOGIN;
+use super::{annotations, review};
 use crate::named;
 
 const MS_PER_S: u64 = 1_000;
@@ -54,7 +54,8 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     if !config.value.disable_token_review {
         review(&config.value, &role.value, request.responses(), &token, &account)?;
     }
-    let mut plan = accept(ctx, mount, request, (&name, &role.value), &account)?;
+    let annotations = annotations::read(&config.value, request.responses(), &token, &account)?;
+    let mut plan = accept(ctx, mount, request, (&name, &role.value), &account, annotations)?;
     plan.txn.require(config::key(ctx.barrier, mount.uuid()), config.revision);
     plan.txn.require(named::key::<role::Role>(ctx, mount.uuid(), &name), role.revision);
     Ok(plan)
@@ -143,6 +144,7 @@ fn accept(
     request: &Request<'_>,
     role: (&str, &Role),
     account: &Account,
+    annotations: BTreeMap<String, String>,
 ) -> Result<AcceptedLogin, Error> {
     let (role_name, role) = role;
     let alias = match role.alias_source {
@@ -171,7 +173,8 @@ fn accept(
         },
         display_name: &format!("{}-{}", account.namespace, account.name),
         meta,
-        alias_meta,
+        // No annotation replaces what the token proves.
+        alias_meta: annotations.into_iter().chain(alias_meta).collect(),
         groups: None,
         params: &role.params,
         bound_cidrs: &[],

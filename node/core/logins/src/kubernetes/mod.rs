@@ -3,6 +3,7 @@
 
 mod access;
 mod account;
+mod annotations;
 mod config;
 mod keys;
 mod login;

@@ -18,7 +18,10 @@ pub const CONFIG: &[Field] = &[
     boolean("disable_token_review", "Trust a valid signature alone. Default: true with `jwks_url`."),
     text("issuer", "The claim `iss` that tokens must have, if that is checked."),
     boolean("disable_iss_validation", "Do not check it. Default: true if tokens are reviewed."),
-    ignored("use_annotations_as_alias_metadata"),
+    boolean(
+        "use_annotations_as_alias_metadata",
+        "The alias gets the account's annotations `vault.hashicorp.com/alias-metadata-NAME`.",
+    ),
 ];
 
 pub const ROLE: &[Field] = &[

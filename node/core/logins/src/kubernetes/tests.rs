@@ -447,3 +447,26 @@ fn what_a_mount_or_a_role_cannot_be_is_refused() {
     }
     assert_eq!(world.list("kubernetes/role").unwrap_err(), Error::NotFound);
 }
+
+#[test]
+fn annotations_become_metadata_of_the_alias_but_replace_no_proven_name() {
+    let mut world = world();
+    review(&mut world, 200, json!({}));
+    let mut config = world.read("kubernetes/config").unwrap();
+    config["use_annotations_as_alias_metadata"] = true.into();
+    world.write("kubernetes/config", config).unwrap();
+    let url =
+        format!("{}/api/v1/namespaces/prod/serviceaccounts/app", REVIEWS.split_once("/apis/").unwrap().0);
+    world.web.insert(url.clone(), (403, "{}".to_owned()));
+    assert!(matches!(login(&mut world, &claims(json!({}))), Err(Error::Upstream(_))));
+
+    let account = json!({ "metadata": { "annotations": {
+        "vault.hashicorp.com/alias-metadata-team": "shop", "other": "x",
+        "vault.hashicorp.com/alias-metadata-service_account_name": "admin",
+    }}});
+    world.web.insert(url, (200, account.to_string()));
+    let auth = login(&mut world, &claims(json!({}))).unwrap().auth;
+    let metadata = world.alias(&auth).metadata;
+    assert_eq!([&metadata["team"], &metadata["service_account_name"]], ["shop", "app"]);
+    assert_eq!(metadata.len(), 5);
+}

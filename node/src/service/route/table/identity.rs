@@ -2,7 +2,7 @@
 
 use conclave_access::identity::{self, AuthMounts, IdentityRequest as I};
 use conclave_access::mfa;
-use conclave_kernel::backend::schema::{Field, boolean, choice, ignored, pairs, text, texts};
+use conclave_kernel::backend::schema::{Field, boolean, choice, ignored, pairs, text, texts, time};
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::{Context, Error, Plan};
 
@@ -128,8 +128,11 @@ const ID_AND_NAME: &[Field] = &[
     text("id", "Update what has this ID, unless the path names it."),
     text("name", "A unique name. Default: that of the path, or a generated one."),
 ];
-const IMPORTED: &[Field] =
-    &[text("id", "The ID that it had on another server.").required(), text("name", "Its name.").required()];
+const IMPORTED: &[Field] = &[
+    text("id", "The ID that it had on another server.").required(),
+    text("name", "Its name.").required(),
+    time("creation_time", "When it was created there. Default: now."),
+];
 const ENTITY: &[Field] = &[
     pairs("metadata", "Notes, which policy templates and identity tokens can use."),
     texts("policies", "Policies for all tokens of the entity."),

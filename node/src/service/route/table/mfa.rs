@@ -69,7 +69,7 @@ const VALIDATION: &[Field] = &[
 ];
 const METHOD_ID: &[Field] = &[text("method_id", "The ID of the TOTP method.").required()];
 const ENTITY_ID: &[Field] = &[text("entity_id", "The ID of the entity.").required()];
-const TOTP_METHOD: &[Field] = &[
+pub(super) const TOTP_METHOD: &[Field] = &[
     text("issuer", "The name under which authenticator apps show the account.").required(),
     text("method_name", "A unique name, which logins can use instead of the ID."),
     choice("algorithm", "SHA1 SHA256 SHA512", "The hash of the passcodes. Default: `SHA1`."),
@@ -81,7 +81,7 @@ const TOTP_METHOD: &[Field] = &[
     integer("max_validation_attempts", "Wrong passcodes after which an entity must wait. Default: 5."),
     ignored("method_id enable_self_enrollment"),
 ];
-const ENFORCEMENT: &[Field] = &[
+pub(super) const ENFORCEMENT: &[Field] = &[
     texts("mfa_method_ids", "The methods of which a login must pass one.").required(),
     texts("auth_method_accessors", "Enforce it at the auth mounts with these accessors."),
     texts("auth_method_types", "Enforce it at all auth mounts of these types."),

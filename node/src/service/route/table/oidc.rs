@@ -3,8 +3,9 @@
 use conclave_access::identity::oidc::{self, Named, OidcCall, OidcRequest as O, SINCE_FORMAT, Verb};
 use conclave_access::token::Identified;
 use conclave_kernel::backend::schema::{
-    Field, PAGE, boolean, choice, duration, ignored, integer, secret, text, texts,
+    Field, PAGE, boolean, choice, duration, ignored, integer, object, objects, secret, text, texts, time,
 };
+use conclave_kernel::format::HISTORY;
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::{Context, Error, Plan};
 use serde_json::{Map, Value};
@@ -12,6 +13,7 @@ use serde_json::{Map, Value};
 use super::super::Label::Sys;
 use super::super::row::Format::{Any, Since};
 use super::super::row::{Route, route};
+use super::import_logins::require_write;
 use crate::envelope::Shape;
 use crate::failure::Failure;
 use crate::service::decided::Decided;
@@ -110,6 +112,13 @@ pub(super) const ROUTES: &[Route] = &[
     .plan(Since(SINCE_FORMAT), |ctx, request| oidc(ctx, request, O::ClientImport))
     .unchecked_fields(&[IMPORTED_CLIENT, CLIENT])
     .sudo(),
+    route(Sys, &[Write], "identity/import/oidc-key/{name}", "Create or update a key with given key pairs.")
+        .plan(Since(HISTORY), |ctx, request| {
+            require_write(ctx, request, format!("identity/oidc/key/{}", request.captured))?;
+            oidc(ctx, request, O::KeyImport)
+        })
+        .unchecked_fields(&[IMPORTED_KEY, KEY])
+        .sudo(),
     route(
         Sys,
         &[Read],
@@ -216,6 +225,12 @@ const CLIENT: &[Field] = &[
     boolean("authorization_code", "Allow the authorization code grant. Default: true."),
     boolean("client_credentials", "Allow the client credentials grant."),
     ignored("name"),
+];
+const IMPORTED_KEY: &[Field] = &[
+    object("signing_key", "The key pair that signs, as a private JWK.").required(),
+    object("next_signing_key", "The one that signs after the next rotation. Default: a new one."),
+    objects("retired_keys", "Former keys, each with a public JWK as `key`, and `expire_at`."),
+    time("next_rotation", "When the key is rotated. Default: after `rotation_period`."),
 ];
 const IMPORTED_CLIENT: &[Field] = &[
     text("client_id", "The ID that the client had on another server.").required(),

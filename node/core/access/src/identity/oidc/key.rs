@@ -1,6 +1,8 @@
 //! Named keys: each signs with one key pair, publishes the next one in advance, and keeps
 //! publishing the former ones while their tokens are valid.
 
+use std::collections::BTreeSet;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use conclave_kernel::{Context, Error, Plan, Reply, fields, stored};
@@ -8,7 +10,7 @@ use conclave_keys::jose::Algorithm;
 use conclave_keys::material::Material;
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use super::algorithm;
 use super::public_key::PublicKey;
@@ -36,11 +38,14 @@ pub struct NamedKey {
     /// How long a key pair still verifies after its rotation.
     pub verification_ttl_s: u64,
     pub allowed_client_ids: Vec<String>,
-    next_rotation_ms: u64,
+    pub next_rotation_ms: u64,
     /// `None`: the key was not used yet.
     pub signing: Option<SigningKey>,
-    next: Option<SigningKey>,
-    retired: Vec<Retired>,
+    pub next: Option<SigningKey>,
+    pub retired: Vec<Retired>,
+    /// The IDs of the keys that another server had at the last import.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub imported_ids: BTreeSet<String>,
 }
 
 /// A key pair.
@@ -52,9 +57,9 @@ pub struct SigningKey {
 
 /// The public key of a former key pair.
 #[derive(Clone, Serialize, Deserialize)]
-struct Retired {
-    key: PublicKey,
-    until_ms: u64,
+pub struct Retired {
+    pub key: PublicKey,
+    pub until_ms: u64,
 }
 
 impl NamedKey {
@@ -69,6 +74,7 @@ impl NamedKey {
             signing: None,
             next: None,
             retired: Vec::new(),
+            imported_ids: BTreeSet::new(),
         }
     }
 
@@ -103,7 +109,7 @@ impl NamedKey {
         Ok(())
     }
 
-    fn generate(&self, ctx: &mut Context<'_>) -> Result<SigningKey, Error> {
+    pub fn generate(&self, ctx: &mut Context<'_>) -> Result<SigningKey, Error> {
         let material = Material::generate(ctx, self.algorithm.key_type(), 0)?;
         Ok(SigningKey { id: new_id(ctx), material })
     }
@@ -131,7 +137,7 @@ impl NamedKey {
         self.public(now_ms).iter().map(PublicKey::jwk).collect()
     }
 
-    fn public_half(&self, key: &SigningKey) -> PublicKey {
+    pub fn public_half(&self, key: &SigningKey) -> PublicKey {
         let bytes = key.material.public().to_vec().into();
         PublicKey { id: key.id.clone(), algorithm: self.algorithm, bytes }
     }
@@ -172,6 +178,13 @@ pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
 
 /// Creates a key, or updates the fields that are in the body.
 pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
+    write_with(ctx, asked, |_, _, _| Ok(()))
+}
+
+/// Gives a key its pairs, before any is generated.
+type SetPairs = fn(&mut Context<'_>, &mut NamedKey, &Map<String, Value>) -> Result<(), Error>;
+
+pub fn write_with(ctx: &mut Context<'_>, asked: &OidcCall<'_>, set_pairs: SetPairs) -> Result<Plan, Error> {
     check_name(asked.captured)?;
     let (loaded, body) = (Loaded::load(ctx)?, asked.body);
     let mut table = loaded.table.clone();
@@ -213,6 +226,7 @@ pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
         }
         key.algorithm = algorithm;
     }
+    set_pairs(ctx, &mut key, body)?;
     key.prepare(ctx)?;
     let by_new_period = ctx.now_ms.saturating_add(key.rotation_period_s * MS_PER_S);
     key.next_rotation_ms = key.next_rotation_ms.min(by_new_period);

@@ -20,6 +20,7 @@ mod client;
 mod exchange;
 mod introspect;
 mod key;
+mod key_import;
 mod merge;
 mod provider;
 mod public_key;
@@ -50,6 +51,7 @@ pub enum OidcRequest {
     ConfigRead,
     ConfigWrite,
     KeyRotate,
+    KeyImport,
     ClientImport,
     Token,
     Introspect,
@@ -108,6 +110,7 @@ pub fn handle(ctx: &mut Context<'_>, request: OidcRequest, asked: &OidcCall<'_>)
         R::ConfigRead => settings::read(ctx),
         R::ConfigWrite => settings::write(ctx, asked),
         R::KeyRotate => key::rotate(ctx, asked),
+        R::KeyImport => key_import::import(ctx, asked),
         R::ClientImport => client::import(ctx, asked),
         R::Token => role::token(ctx, asked),
         R::Introspect => introspect::introspect(ctx, asked),

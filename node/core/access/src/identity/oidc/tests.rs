@@ -3,9 +3,12 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use conclave_keys::jose::KeySet;
+use conclave_keys::key_type::KeyType;
+use conclave_keys::material::Material;
 use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
 
+use super::table::Loaded;
 use super::{Named, OidcCall, OidcRequest as R, Verb, handle, next_batch};
 use crate::identity::testing::{UP, World};
 
@@ -357,5 +360,44 @@ fn errors_go_back_only_to_a_redirect_uri_of_the_client() {
         let refusal = if answered == 200 { &data["refusal"] } else { &data };
         assert_eq!((answered, refusal["error"].as_str()), (status, error), "{field}={value}");
         assert_eq!(data["redirect_uri"].as_str(), (status == 200).then_some(CALLBACK));
+    }
+}
+
+fn private_jwk(number: u8) -> Value {
+    let pair = Material::of_secret(KeyType::Ed25519, vec![number; 32].into()).unwrap();
+    let [x, d] = [pair.public(), pair.secret()].map(|bytes| BASE64.encode(bytes));
+    json!({ "kty": "OKP", "crv": "Ed25519", "alg": "EdDSA", "kid": format!("k{number}"), "x": x, "d": d })
+}
+
+/// Imports a key whose last two numbers are its pairs, and returns the imported keys that are published then.
+fn import_key(test: &mut Test, numbers: &[u8]) -> String {
+    let [retired @ .., signing, next] = numbers else { panic!("it needs two pairs") };
+    let retired: Vec<Value> = retired.iter().map(|number| json!({ "key": private_jwk(*number) })).collect();
+    let body = json!({
+        "algorithm": "EdDSA", "signing_key": private_jwk(*signing), "next_signing_key": private_jwk(*next),
+        "retired_keys": retired,
+    });
+    test.done(R::KeyImport, "k", body);
+    let published = test.world.plan(|ctx| Loaded::load(ctx).unwrap().table.keys["k"].public(ctx.now_ms));
+    published.iter().filter_map(|key| key.id.strip_prefix('k')).collect()
+}
+
+#[test]
+fn an_imported_key_that_either_server_has_withdrawn_stays_so() {
+    let mut test = Test::new();
+    assert_eq!(import_key(&mut test, &[1, 2, 3]), "231");
+    assert_eq!(import_key(&mut test, &[1, 2, 3]), "231");
+    test.done(R::KeyRotate, "k", json!({ "verification_ttl": 0 }));
+    assert_eq!(import_key(&mut test, &[1, 2, 3]), "31");
+    assert_eq!(import_key(&mut test, &[2, 3, 4]), "34");
+    assert_eq!(import_key(&mut test, &[4, 5, 6]), "564");
+
+    let mut mixed = private_jwk(7);
+    mixed["d"] = private_jwk(8)["d"].take();
+    for (algorithm, key) in [("EdDSA", mixed), ("ES256", private_jwk(7)), ("EdDSA", json!("text"))] {
+        assert_eq!(
+            test.ask(R::KeyImport, "k", json!({ "algorithm": algorithm, "signing_key": key }), None).0,
+            400
+        );
     }
 }

@@ -60,7 +60,7 @@ pub fn standing(
     let inquiry = Arc::new(Inquiry { id, issuer, named: settings.certificates()?, now_ms });
     for server in servers {
         let question = |anew| question(server, settings, &request, anew, &inquiry);
-        match responder_status(question, responses, &inquiry)? {
+        match responder_status(question, responses, &inquiry, settings.age_s_max)? {
             Ok(Status::Good) if settings.queries_all => {}
             Ok(Status::Good) => return Ok(RevocationStatus::Good),
             Ok(Status::Revoked | Status::Unknown) => return Ok(RevocationStatus::Bad),
@@ -114,7 +114,9 @@ fn responder_status(
     question: impl Fn(bool) -> ExternalRequest,
     responses: &ExternalResponses,
     inquiry: &Inquiry,
+    age_s_max: Option<u64>,
 ) -> Result<Result<Status, &'static str>, Halt> {
+    let is_recent = |answer: &Answer| age_s_max.is_none_or(|most| answer.age_s(inquiry.now_ms) <= most);
     let mut why = "";
     for anew in [false, true] {
         let fetched = match responses.outcome(question(anew))? {
@@ -130,7 +132,9 @@ fn responder_status(
         };
         match inquiry.read(&fetched.body) {
             Ok(answer) if !anew && answer.status == Status::Unknown => {}
-            Ok(answer) if answer.holds(inquiry.now_ms, !anew) => return Ok(Ok(answer.status)),
+            Ok(answer) if answer.holds(inquiry.now_ms, !anew) && is_recent(&answer) => {
+                return Ok(Ok(answer.status));
+            }
             // The responder has no newer response, and a revoked certificate stays revoked.
             Ok(answer) if anew && answer.status == Status::Revoked => return Ok(Ok(answer.status)),
             Ok(_) => why = "its OCSP responder's answer is out of date",

@@ -80,6 +80,10 @@ impl Answer {
         self.this_update_ms <= now_ms.saturating_add(SKEW_MS)
             && now_ms <= self.holds_until_ms.saturating_add(skew_ms)
     }
+
+    pub fn age_s(&self, now_ms: u64) -> u64 {
+        now_ms.saturating_sub(u64::try_from(self.this_update_ms).unwrap_or_default()) / 1_000
+    }
 }
 
 /// Reads the elements of a DER structure one after another.

@@ -11,6 +11,7 @@ use crate::cert::parsed::{self, Certificate};
 /// Maximum size of the certificates in PEM, in bytes, and their maximum number.
 const PEM_BYTES_MAX: usize = 32 * 1024;
 const CERTIFICATES_MAX: usize = 8;
+const MAX_AGE: &str = "ocsp_this_update_max_age";
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -25,6 +26,9 @@ pub struct Settings {
     pub fail_open: bool,
     /// All responders must confirm the certificate, not only the first one that answers.
     pub queries_all: bool,
+    /// How old the status in a response may be.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub age_s_max: Option<u64>,
 }
 
 impl Settings {
@@ -39,6 +43,7 @@ impl Settings {
         ] {
             shown.insert(name.to_owned(), value);
         }
+        shown.extend(self.age_s_max.map(|seconds| (MAX_AGE.to_owned(), seconds.into())));
     }
 
     /// Sets the fields that `body` has.
@@ -49,6 +54,9 @@ impl Settings {
             ("ocsp_query_all_servers", &mut self.queries_all),
         ] {
             *place = fields::boolean(body, name)?.unwrap_or(*place);
+        }
+        if let Some(seconds) = fields::seconds(body, MAX_AGE)? {
+            self.age_s_max = (seconds > 0).then_some(seconds);
         }
         if let Some(pem) = fields::text(body, "ocsp_ca_certificates")? {
             self.ca_certificates = pem;

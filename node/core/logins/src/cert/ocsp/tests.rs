@@ -424,3 +424,15 @@ fn a_token_of_who_was_revoked_is_not_renewed() {
         assert_eq!(renew(&responses, &leaf).is_ok(), is_renewed);
     }
 }
+
+#[test]
+fn a_role_can_limit_the_age_of_a_status() {
+    let root = Authority::new("root");
+    let leaf = [root.issue(&client("alice"))];
+    let mut world = World::asking(&root);
+    world.elsewhere = response(ResponseSpec { this_update: -20, ..ResponseSpec::by(&root) }.of(&leaf[0]));
+    for (age, is_accepted) in [("30m", true), ("10m", false), ("0", true)] {
+        world.write("cert/certs/web", json!({ "ocsp_this_update_max_age": age })).unwrap();
+        assert_eq!(world.show(&leaf).is_ok(), is_accepted, "{age}");
+    }
+}

@@ -1,0 +1,89 @@
+//! Key pairs from another server. Both servers go on rotating, so a later import joins their keys. It never brings back one that a
+//! rotation here has withdrawn, and it withdraws what the other server has.
+
+use std::collections::BTreeSet;
+
+use conclave_kernel::{Context, Error, Plan, fields};
+use conclave_keys::jose::{Algorithm, Key};
+use serde_json::{Map, Value};
+
+use super::key::{self, NamedKey, Retired, SigningKey};
+use super::public_key::PublicKey;
+use super::{OidcCall, algorithm};
+
+const MS_PER_S: u64 = 1_000;
+const RETIRED_MAX: usize = 256;
+
+pub fn import(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
+    key::write_with(ctx, asked, join)
+}
+
+fn join(ctx: &mut Context<'_>, key: &mut NamedKey, body: &Map<String, Value>) -> Result<(), Error> {
+    let ahead_ms = ctx.now_ms.saturating_sub(ctx.agreed_ms);
+    let until_ms = ctx.now_ms.saturating_add(key.verification_ttl_s.saturating_mul(MS_PER_S));
+    ctx.view.spend(key.algorithm.key_type().steps() * 100)?;
+    let signing = pair(body.get("signing_key").unwrap_or(&Value::Null), key.algorithm)?;
+    let next = body.get("next_signing_key").map(|jwk| pair(jwk, key.algorithm)).transpose()?;
+    let mut given: Vec<Retired> =
+        next.iter().chain([&signing]).map(|pair| Retired { key: key.public_half(pair), until_ms }).collect();
+    let former = body.get("retired_keys").and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
+    if former.len() > RETIRED_MAX {
+        return Err(Error::invalid(format!("retired_keys has at most {RETIRED_MAX} keys")));
+    }
+    for one in former {
+        let ends_ms = fields::moment_ms(one.as_object().ok_or_else(malformed)?, "expire_at")?;
+        given.push(Retired {
+            key: public(&one["key"])?,
+            until_ms: ends_ms.map_or(until_ms, |ms| ms + ahead_ms),
+        });
+    }
+
+    let known =
+        std::mem::replace(&mut key.imported_ids, given.iter().map(|one| one.key.id.clone()).collect());
+    let own: Vec<Retired> = key
+        .signing
+        .iter()
+        .chain(&key.next)
+        .map(|pair| Retired { key: key.public_half(pair), until_ms })
+        .collect();
+    let is_spent =
+        |pair: &SigningKey| known.contains(&pair.id) && own.iter().all(|own| own.key.id != pair.id);
+    if !next.iter().chain([&signing]).any(is_spent) {
+        // Vault before 1.9 has no next key.
+        key.next = Some(next.map_or_else(|| key.generate(ctx), Ok)?);
+        key.signing = Some(signing);
+        key.next_rotation_ms = fields::moment_ms(body, "next_rotation")?.map_or(u64::MAX, |ms| ms + ahead_ms);
+        key.retired.extend(own);
+    }
+    key.retired.retain(|one| !known.contains(&one.key.id) || key.imported_ids.contains(&one.key.id));
+    for one in given {
+        match key.retired.iter_mut().find(|own| own.key.id == one.key.id) {
+            Some(own) => own.until_ms = own.until_ms.min(one.until_ms),
+            None if known.contains(&one.key.id) => {}
+            None => key.retired.push(one),
+        }
+    }
+    let current: BTreeSet<&String> = key.signing.iter().chain(&key.next).map(|pair| &pair.id).collect();
+    key.retired.retain(|one| one.until_ms > ctx.now_ms && !current.contains(&one.key.id));
+    Ok(())
+}
+
+fn malformed() -> Error {
+    Error::invalid(
+        "each key must be a JWK with kid and alg, and a signing key a private one of the key's algorithm",
+    )
+}
+
+fn public(jwk: &Value) -> Result<PublicKey, Error> {
+    let algorithm = algorithm::parse(jwk["alg"].as_str().ok_or_else(malformed)?)?;
+    let key =
+        Key::from_jwk(jwk).filter(|key| key.key_type() == algorithm.key_type()).ok_or_else(malformed)?;
+    let id = fields::required_id(jwk.as_object().ok_or_else(malformed)?, "kid")?;
+    Ok(PublicKey { id, algorithm, bytes: key.bytes().to_vec().into() })
+}
+
+fn pair(jwk: &Value, algorithm: Algorithm) -> Result<SigningKey, Error> {
+    let public = public(jwk)?;
+    let material = public.key().pair_from_jwk(jwk).filter(|_| public.algorithm == algorithm);
+    Ok(SigningKey { id: public.id, material: material.ok_or_else(malformed)? })
+}

@@ -1,0 +1,202 @@
+//! Secret IDs from the storage of Vault or OpenBao, which has only their HMACs. The role keeps the key of these.
+
+use conclave_access::params::nets;
+use conclave_access::token::Method;
+use conclave_kernel::credential::Maker;
+use conclave_kernel::fields::{self, required_id};
+use conclave_kernel::import::{Item, Outcome};
+use conclave_kernel::{Context, Error, Mount, MountTable};
+use conclave_proto::log::Txn;
+use serde_json::{Map, Value};
+
+use super::role::Role;
+use super::secret_id::{self, SecretId, SecretIdEntry};
+use super::secret_id_api::check_metadata;
+use crate::{import, named};
+
+const MS_PER_S: u64 = 1_000;
+
+/// One item of `sys/import/secret-ids`. Its mark is the number of uses that it had left on the other server.
+pub fn import_secret_id(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    table: &MountTable,
+    maker: &Maker,
+    item: &Item<'_>,
+) -> Result<Outcome, Error> {
+    let path = fields::text(item.fields, "role")?.unwrap_or_default();
+    let (mount, name) = import::resolve(table, &path, Method::AppRole, "role/")?;
+    let found = named::load::<Role>(ctx, mount.uuid(), &name)?
+        .ok_or_else(|| Error::invalid("its role is not here"))?;
+    let mut role = found.value;
+    let key = Some(required_id(item.fields, "hmac_key")?);
+    let hash = secret_id::imported_hash(ctx.barrier, &role, &required_id(item.fields, "secret_id_hmac")?);
+    let Some(given) = parse(ctx, item.fields, maker)? else { return Ok(Outcome::Ended) };
+    let brought = Outcome::Brought(given.uses_left.to_string());
+    match secret_id::by_accessor(ctx, mount, &role, &given.accessor)? {
+        Some(present) if present.hash != hash => Err(Error::invalid("another secret ID has this accessor")),
+        Some(present) => {
+            let before = item.mark.parse().unwrap_or(present.stored.value.uses_left);
+            follow_uses(ctx, txn, mount, &role, &present, before.saturating_sub(given.uses_left))?;
+            Ok(brought)
+        }
+        None if item.is_known => Ok(Outcome::Ended),
+        None => {
+            // A custom one was destroyed there, and registered again.
+            let replaced = secret_id::load(ctx, mount, &role, &hash)?;
+            if let Some(replaced) = &replaced {
+                secret_id::delete(ctx, txn, mount, &role, replaced);
+            }
+            secret_id::put_new(ctx, txn, mount, &role, &hash, &given)?;
+            if role.imported_key == key {
+                txn.append(mount.guarded_txn(ctx));
+                txn.require(named::key::<Role>(ctx, mount.uuid(), &name), found.revision);
+            } else {
+                role.imported_key = key;
+                txn.append(named::put(ctx, mount, &name, found.revision, &role)?);
+            }
+            Ok(brought)
+        }
+    }
+}
+
+/// Logins at both servers count.
+fn follow_uses(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    mount: &Mount,
+    role: &Role,
+    present: &SecretIdEntry,
+    uses: u64,
+) -> Result<(), Error> {
+    if uses == 0 {
+        return Ok(());
+    }
+    txn.append(mount.guarded_txn(ctx));
+    secret_id::plan_uses(ctx, txn, mount, role, present, uses)
+}
+
+/// `None`: it has expired.
+fn parse(ctx: &mut Context<'_>, body: &Map<String, Value>, maker: &Maker) -> Result<Option<SecretId>, Error> {
+    let networks = |name| nets(&fields::texts(body, name)?.unwrap_or_default(), name);
+    let uses = fields::not_negative(
+        "secret_id_num_uses",
+        fields::integer(body, "secret_id_num_uses")?.unwrap_or(0),
+    )?;
+    let created_ms =
+        fields::moment_ms(body, "creation_time")?.ok_or_else(|| Error::invalid("missing creation_time"))?;
+    // Vault's `secret_id_ttl` can be longer: it is not cut to the limit of the mount.
+    let ttl_s = match fields::moment_ms(body, "expiration_time")? {
+        None => 0,
+        Some(ends_ms) if ends_ms <= ctx.agreed_ms || ends_ms < created_ms + MS_PER_S => return Ok(None),
+        Some(ends_ms) => (ends_ms - created_ms) / MS_PER_S,
+    };
+    // The cluster's time may be ahead of the clocks. Whole seconds, so that the times usually stay as they were.
+    let ahead_ms = ctx.now_ms.saturating_sub(ctx.agreed_ms) / MS_PER_S * MS_PER_S;
+    let metadata = fields::pairs(body, "metadata")?.unwrap_or_default();
+    check_metadata(&metadata)?;
+    Ok(Some(SecretId {
+        accessor: required_id(body, "secret_id_accessor")?,
+        created_ms: created_ms + ahead_ms,
+        updated_ms: fields::moment_ms(body, "last_updated_time")?.unwrap_or(created_ms) + ahead_ms,
+        metadata,
+        cidr_list: networks("cidr_list")?,
+        token_bound_cidrs: networks("token_bound_cidrs")?,
+        maker: maker.clone(),
+        ..SecretId::new(ctx, uses, ttl_s)
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::testing::{World, changed};
+
+    /// RFC 4231, case 2.
+    const SECRET: &str = "what do ya want for nothing?";
+    const HMAC: &str = "5bdcc146bf60754e6a042426089575c75a003f089d2739839dec58b964ec3843";
+
+    fn world() -> World {
+        let mut world = World::new();
+        world.write("approle/role/app", json!({ "role_id": "app" })).unwrap();
+        world
+    }
+
+    fn bring(world: &mut World, changes: &Value, mark: Option<&str>) -> Result<Outcome, Error> {
+        let body = json!({
+            "role": "auth/approle/role/app", "hmac_key": "Jefe", "secret_id_hmac": HMAC, "secret_id_accessor": "a-1",
+            "creation_time": 1_000,
+        });
+        let (body, table, mut txn) = (changed(body, changes), world.table(), Txn::default());
+        let item = Item {
+            fields: body.as_object().unwrap(),
+            is_known: mark.is_some(),
+            mark: mark.unwrap_or(""),
+            overwrites: true,
+        };
+        let outcome = world.plan(|ctx| import_secret_id(ctx, &mut txn, &table, &Maker::default(), &item))?;
+        world.state.apply(&txn).unwrap();
+        Ok(outcome)
+    }
+
+    fn logs_in(world: &mut World, secret_id: &str) -> bool {
+        world.write("approle/login", json!({ "role_id": "app", "secret_id": secret_id })).is_ok()
+    }
+
+    #[test]
+    fn uses_at_both_servers_count_and_the_hmac_is_no_secret_id() {
+        let mut world = world();
+        bring(&mut world, &json!({ "secret_id_num_uses": 4 }), None).unwrap();
+        assert!(!logs_in(&mut world, HMAC) && logs_in(&mut world, SECRET));
+        bring(&mut world, &json!({ "secret_id_num_uses": 2 }), Some("4")).unwrap();
+        assert!(logs_in(&mut world, SECRET));
+        assert_eq!(bring(&mut world, &json!({ "secret_id_num_uses": 1 }), Some("2")), Ok(Outcome::Ended));
+        assert!(!logs_in(&mut world, SECRET));
+    }
+
+    #[test]
+    fn it_ends_when_it_would_have_and_keeps_its_networks() {
+        let mut world = world();
+        let now_s = world.now_ms / MS_PER_S;
+        assert_eq!(bring(&mut world, &json!({ "expiration_time": now_s }), None), Ok(Outcome::Ended));
+        bring(&mut world, &json!({ "expiration_time": now_s + 60, "cidr_list": "10.1.0.0/16" }), None)
+            .unwrap();
+        assert!(!logs_in(world.from("10.2.0.1"), SECRET) && logs_in(world.from("10.1.0.1"), SECRET));
+        world.now_ms += 61_000;
+        assert!(!logs_in(&mut world, SECRET));
+    }
+
+    #[test]
+    fn one_that_was_also_registered_by_hand_is_destroyed_as_one() {
+        let (mut world, body) = (world(), json!({ "secret_id": SECRET }));
+        world.write("approle/role/app/custom-secret-id", body.clone()).unwrap();
+        bring(&mut world, &json!({}), None).unwrap();
+        world.write("approle/role/app/secret-id/destroy", body.clone()).unwrap();
+        assert!(!logs_in(&mut world, SECRET));
+
+        for accessor in ["a-2", "a-3"] {
+            bring(&mut world, &json!({ "secret_id_accessor": accessor }), None).unwrap();
+        }
+        assert_eq!(world.list("approle/role/app/secret-id").unwrap().to_string().matches("a-").count(), 1);
+        assert!(
+            logs_in(&mut world, SECRET) && world.write("approle/role/app/custom-secret-id", body).is_err()
+        );
+    }
+
+    #[test]
+    fn malformed_items_are_refused() {
+        let mut world = world();
+        for changes in [
+            json!({ "role": "auth/approle/role/App" }),
+            json!({ "role": "auth/userpass/role/app" }),
+            json!({ "hmac_key": null }),
+            json!({ "secret_id_num_uses": -1 }),
+            json!({ "cidr_list": "nowhere" }),
+            json!({ "expiration_time": "soon" }),
+        ] {
+            assert!(matches!(bring(&mut world, &changes, None), Err(Error::Invalid(_))), "{changes}");
+        }
+    }
+}

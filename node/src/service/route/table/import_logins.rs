@@ -1,0 +1,178 @@
+//! Logins and identities from another server's storage. Besides `sudo`, the caller needs the right to the ordinary route that does
+//! the same.
+
+use conclave_access::identity::import_batch;
+use conclave_access::mfa;
+use conclave_access::policy::Right;
+use conclave_kernel::backend::schema::{Field, text};
+use conclave_kernel::format::HISTORY;
+use conclave_kernel::import::{Item, Outcome};
+use conclave_kernel::operation::Operation::Write;
+use conclave_kernel::{Context, Error, Plan, fields};
+use conclave_proto::log::Txn;
+use serde_json::{Map, Value};
+
+use super::super::Label::{Identity, Sys};
+use super::super::row::Format::Since;
+use super::super::row::{Route, route};
+use super::import::BATCH;
+use super::mfa::{ENFORCEMENT, TOTP_METHOD};
+use crate::service::plan::Permitted;
+
+pub(super) const ROUTES: &[Route] = &[
+    route(Identity, &[Write], "identity/import/entities", "Create or update entities with given IDs.")
+        .plan(Since(HISTORY), |ctx, request| {
+            batch(ctx, request, "identity/entity/id/{id}", &import_batch::entity)
+        })
+        .fields(&[BATCH])
+        .sudo()
+        .scanning(),
+    route(
+        Identity,
+        &[Write],
+        "identity/import/entity-aliases",
+        "Create or update entity aliases with given IDs.",
+    )
+    .plan(Since(HISTORY), |ctx, request| {
+        batch(ctx, request, "identity/entity-alias/id/{id}", &import_batch::entity_alias)
+    })
+    .fields(&[BATCH])
+    .sudo()
+    .scanning(),
+    route(Identity, &[Write], "identity/import/groups", "Create or update groups with given IDs.")
+        .plan(Since(HISTORY), |ctx, request| {
+            batch(ctx, request, "identity/group/id/{id}", &import_batch::group)
+        })
+        .fields(&[BATCH])
+        .sudo()
+        .scanning(),
+    route(Identity, &[Write], "identity/import/group-aliases", "Create group aliases with given IDs.")
+        .plan(Since(HISTORY), |ctx, request| {
+            batch(ctx, request, "identity/group-alias/id/{id}", &import_batch::group_alias)
+        })
+        .fields(&[BATCH])
+        .sudo()
+        .scanning(),
+    route(Identity, &[Write], "identity/import/members", "Add members to groups, also to external ones.")
+        .plan(Since(HISTORY), |ctx, request| batch(ctx, request, GROUP, &import_batch::membership))
+        .fields(&[BATCH])
+        .sudo()
+        .scanning(),
+    route(
+        Identity,
+        &[Write],
+        "identity/import/remove-member",
+        "Remove a member from a group, also from an external one.",
+    )
+    .plan(Since(HISTORY), |ctx, request| {
+        require_write(ctx, request, fill(GROUP, request.fields)?)?;
+        import_batch::remove_member(ctx, request.fields)
+    })
+    .fields(&[MEMBER])
+    .sudo(),
+    route(
+        Identity,
+        &[Write],
+        "identity/import/mfa-method/{id}",
+        "Create or update a TOTP method with a given ID.",
+    )
+    .plan(Since(HISTORY), |ctx, request| {
+        require_write(ctx, request, format!("identity/mfa/method/totp/{}", request.captured))?;
+        mfa::import_method(ctx, request.captured, request.fields)
+    })
+    .unchecked_fields(&[TOTP_METHOD])
+    .sudo(),
+    route(
+        Identity,
+        &[Write],
+        "identity/import/mfa-enforcement/{id}",
+        "Write a login enforcement that may name what is not here yet.",
+    )
+    .plan(Since(HISTORY), |ctx, request| {
+        require_write(ctx, request, format!("identity/mfa/login-enforcement/{}", request.captured))?;
+        mfa::import_enforcement(ctx, request.captured, request.fields)
+    })
+    .unchecked_fields(&[ENFORCEMENT])
+    .sudo(),
+    route(
+        Identity,
+        &[Write],
+        "identity/import/mfa-secrets",
+        "Set the TOTP secrets that the devices of entities have.",
+    )
+    .plan(Since(HISTORY), |ctx, request| {
+        require_write(ctx, request, "identity/mfa/method/totp/admin-destroy".to_owned())?;
+        batch(ctx, request, "identity/mfa/method/totp/admin-generate", &mfa::import_secret)
+    })
+    .fields(&[BATCH])
+    .sudo()
+    .scanning(),
+    route(Sys, &[Write], "sys/import/secret-ids", "Register secret IDs of AppRole by their HMACs.")
+        .plan(Since(HISTORY), secret_ids)
+        .fields(&[BATCH])
+        .sudo()
+        .scanning(),
+    route(
+        Sys,
+        &[Write],
+        "sys/import/aws-role/{path}",
+        "Write a role of an aws mount with its role_id and bound_iam_principal_id.",
+    )
+    .plan(Since(HISTORY), |ctx, request| {
+        require_write(ctx, request, request.captured.to_owned())?;
+        request.rights(ctx)?.acl().require(&Right::create(request.captured))?;
+        conclave_logins::import_aws_role(ctx, request.mounts, request.captured, request.fields)
+    })
+    .any_fields()
+    .sudo(),
+    route(Sys, &[Write], "sys/import/login-crl/{path}", "Write a CRL of a cert mount by its serial numbers.")
+        .plan(Since(HISTORY), |ctx, request| {
+            require_write(ctx, request, request.captured.to_owned())?;
+            conclave_logins::import_crl(ctx, request.mounts, request.captured, request.fields)
+        })
+        .fields(&[CRL])
+        .sudo(),
+];
+
+const GROUP: &str = "identity/group/id/{group_id}";
+const MEMBER: &[Field] = &[
+    text("group_id", "The ID of the group.").required(),
+    text("member_id", "The ID of an entity or a subgroup.").required(),
+];
+const CRL: &[Field] =
+    &[text("serials", "In decimal, with spaces between them. They count for all issuers.").required()];
+
+type Handler<'a> = &'a dyn Fn(&mut Context<'_>, &mut Txn, &Item<'_>) -> Result<Outcome, Error>;
+
+pub(super) fn require_write(ctx: &Context<'_>, request: &Permitted<'_>, path: String) -> Result<(), Error> {
+    request.rights(ctx)?.acl().require(&Right::new(Write, path))
+}
+
+/// Replaces the `{field}` in a path by its value.
+fn fill(pattern: &str, body: &Map<String, Value>) -> Result<String, Error> {
+    let Some((start, rest)) = pattern.split_once('{') else { return Ok(pattern.to_owned()) };
+    let (field, end) = rest.split_once('}').unwrap_or_default();
+    Ok(format!("{start}{}{end}", fields::text(body, field)?.unwrap_or_default()))
+}
+
+fn batch(
+    ctx: &mut Context<'_>,
+    request: &Permitted<'_>,
+    ordinary: &str,
+    handler: Handler<'_>,
+) -> Result<Plan, Error> {
+    let acl = request.rights(ctx)?.acl();
+    conclave_core::import::batch(ctx, request.fields, &mut |ctx, txn, item| {
+        acl.require(&Right::new(Write, fill(ordinary, item.fields)?))?;
+        handler(ctx, txn, item)
+    })
+}
+
+fn secret_ids(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
+    let (acl, maker) = (request.rights(ctx)?.acl(), request.author().maker());
+    batch(ctx, request, "{role}/custom-secret-id", &|ctx, txn, item| {
+        // Its uses and its lifetime may exceed what the role allows today.
+        acl.require(&Right::new(Write, fill("{role}", item.fields)?))?;
+        conclave_logins::import_secret_id(ctx, txn, request.mounts, &maker, item)
+    })
+}
