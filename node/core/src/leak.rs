@@ -74,7 +74,7 @@ impl Leak {
                 !ids.is_empty() || (pasted::is_token(&text) && text.len() == token::TOKEN_CHARACTERS);
             // These need no record, so they also work for a token that has ended.
             if pasted::is_token(&text) {
-                ids.insert(token::public_id(ctx.barrier, &text));
+                ids.insert(token::public_id(ctx.view, ctx.barrier, &text)?);
             } else if text.len() == ACCESSOR_CHARS && text.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
                 ids.insert(text.clone());
             }

@@ -85,7 +85,8 @@ impl<'a> Ended<'a> {
             let Some(record) = record else { continue };
             let id = ctx.barrier.open(&write.key, &record.sealed)?.path;
             if is_token {
-                let accessor = token::accessor_of(ctx.barrier, &id);
+                let accessor = token::imported::accessor(ctx.view, ctx.barrier, &id)?
+                    .unwrap_or_else(|| token::accessor_of(ctx.barrier, &id));
                 selection.makers.insert(accessor.clone());
                 names.insert(accessor);
             } else if let Some(before) = identity::entity(ctx, &id)? {

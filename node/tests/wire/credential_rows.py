@@ -5,8 +5,10 @@ import datetime
 import enum
 import hmac
 import re
+import secrets
 import subprocess
 import time
+import uuid
 from collections.abc import Callable
 from dataclasses import dataclass
 from types import SimpleNamespace
@@ -18,7 +20,7 @@ from acme_requests import JOSE, Client, Key
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from signer import public_key, sign
-from table_outside import ACCOUNT, ENGINES, accepts, valkey_login, valkey_user
+from table_outside import ACCOUNT, ENGINES, PASSWORD, accepts, valkey_login, valkey_user
 from tables import (
     TOTP_KEY,
     URL,
@@ -39,6 +41,7 @@ from tables import (
 
 MOUNTS = [*ENGINES, "pki", "ssh", "transit", "totp", "auth/userpass", "auth/approle", "auth/jwt", "auth/cert"]
 ACME = f"{URL}/v1/pki/acme"
+DAY_MS = 24 * 3600 * 1000
 PLAINTEXT = "c2VjcmV0"
 
 
@@ -178,6 +181,32 @@ def wrapped_secret(person: Person) -> Credential:
                       lambda: write("auth/token/revoke-accessor", accessor=made["accessor"]), leaked=made["token"])
 
 
+def bring(person: Person, route: str, **fields: Any) -> None:
+    result = person.post(f"sys/import/{route}", items=[{"data": fields}])["data"]["results"][0]
+    require(result["status"] == "written", f"the import says {result}")
+
+
+def imported_token(person: Person, path: str, **fields: Any) -> Credential:
+    text, accessor, now_ms = f"hvs.{secrets.token_hex(12)}", secrets.token_hex(12), int(time.time() * 1000)
+    bring(person, "tokens", token=text, accessor=accessor, lease_id=f"{path}/h{secrets.token_hex(32)}", policies=["all"], created_ms=now_ms,
+          expires_ms=now_ms + DAY_MS, **fields)
+    return token({"client_token": text, "accessor": accessor})
+
+
+def imported_session(person: Person) -> Credential:
+    return imported_token(person, "auth/jwt/login", entity_id=person.entity, login={"alias": person.name, "subject": "staff"})
+
+
+@row("token", Bond.SESSION, ends_with_mount=True)
+def imported_login_token(person: Person) -> Credential:
+    return imported_session(person)
+
+
+@row("token", Bond.MADE)
+def imported_orphan_token(person: Person) -> Credential:
+    return imported_token(person, "auth/token/create-orphan")
+
+
 def password(user: str) -> Credential:
     return Credential(lambda: read("secret/data/shop", login(f"auth/userpass/login/{user}", password="first")["client_token"]),
                       lambda: write(f"auth/userpass/users/{user}/password", password="second"), user)
@@ -206,6 +235,15 @@ def secret_id(person: Person) -> Credential:
     text = made["secret_id"]
     return Credential(lambda: login("auth/approle/login", role_id="app", secret_id=text),
                       lambda: write("auth/approle/role/app/secret-id/destroy", secret_id=text), made["secret_id_accessor"], text)
+
+
+@row("secret-id", Bond.MADE)
+def imported_secret_id(person: Person) -> Credential:
+    text, accessor = str(uuid.uuid4()), str(uuid.uuid4())
+    bring(person, "secret-ids", role="auth/approle/role/app", hmac_key="key", secret_id_hmac=hmac.digest(b"key", text.encode(), "sha256").hex(),
+          secret_id_accessor=accessor, creation_time=int(time.time()))
+    return Credential(lambda: login("auth/approle/login", role_id="app", secret_id=text),
+                      lambda: write("auth/approle/role/app/secret-id/destroy", secret_id=text), accessor, text)
 
 
 def access_key(person: Person, **owner: Any) -> Credential:
@@ -262,6 +300,16 @@ def database_user(person: Person) -> Credential:
 @row("lease", Bond.HELD, ends_with_mount=True)
 def lease_of_a_batch_token(person: Person) -> Credential:
     return leased(call("GET", "database/creds/app", token=person.sign_on("brief")["client_token"]), valkey_login)
+
+
+@row("lease", Bond.HELD, ends_with_mount=True)
+def imported_lease(person: Person) -> Credential:
+    user, now_ms = {"username": f"v-old-{person.name}", "password": PASSWORD}, int(time.time() * 1000)
+    lease = f"database/creds/app/{secrets.token_hex(12)}"
+    valkey_user(user["username"])
+    bring(person, "leases", lease_id=lease, token=imported_session(person).leaked, issued_ms=now_ms, expires_ms=now_ms + DAY_MS,
+          internal_data={"username": user["username"], "role": "app"})
+    return leased({"lease_id": lease, "data": user}, valkey_login)
 
 
 @row("rabbitmq-user", Bond.HELD, ends_with_mount=True)

@@ -13,4 +13,5 @@ pub mod review;
 pub mod rights;
 pub mod token;
 pub mod token_api;
+pub mod token_import;
 pub mod wrapping;

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use conclave_kernel::external_call::{ExternalResponses, Halt};
 use conclave_kernel::time::time_text;
-use conclave_kernel::{Context, Error, MountTable, Plan, Reply, Stored, fields, restore};
+use conclave_kernel::{Context, Error, MountTable, Plan, Reply, Stored, fields};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
-use crate::identity::ResolvedEntity;
+use crate::identity::{self, ResolvedEntity};
 use crate::login;
 use crate::method::LoginMethods;
 use crate::policy::store as policies;
@@ -19,7 +19,7 @@ use crate::token::entry::TokenEntry;
 use crate::token::identify::Identified;
 use crate::token::lookup::{AuditDetails, AuthBlock, LookupData};
 use crate::token::renew::{issuing_mount, plan_renew};
-use crate::token::revoke::{plan_revoke, plan_revoke_orphan};
+use crate::token::revoke::{end_invalid, plan_revoke, plan_revoke_orphan};
 use crate::token::role::{self, Role};
 use crate::token::store::{self, StoredToken};
 use crate::token::{role_api, tidy};
@@ -109,10 +109,7 @@ pub fn handle(
             Some(found) => Ok(done(plan_revoke(ctx, &found)?)),
             None => {
                 let accessor = fields::text(body, "accessor")?.unwrap_or_default();
-                Ok(Plan {
-                    txn: end_rolled_back(ctx, &accessor)?,
-                    ..warned("No token found with this accessor")
-                })
+                Ok(Plan { txn: end_invalid(ctx, &accessor)?, ..warned("No token found with this accessor") })
             }
         },
         R::RevokeOrphan => {
@@ -234,7 +231,21 @@ fn renew_found(
         renewed.txn = Txn::default();
     }
     renewed.txn.preconditions.extend(held);
-    let policies = identity_policies(ctx, &found)?;
+    let mut policies = identity_policies(ctx, &found)?;
+    if let Some(origin) = &found.entry.login
+        && let Some(method) = caller.methods.of_kind(origin.method)
+        && let Some(groups) =
+            method.groups_at_renewal(ctx, &mut renewed.txn, origin, &found.entry, caller.responses)?
+        && let Some(entity) = identity::login::plan_renewal(
+            ctx,
+            &mut renewed.txn,
+            &found.entry.entity_id,
+            &origin.mount_accessor,
+            &groups,
+        )?
+    {
+        policies = ResolvedEntity::after_login(ctx.view, ctx.barrier, entity)?.policies;
+    }
     let auth = AuthBlock::of(&renewed.entry, token, found.is_orphan(), renewed.lasts_ms, &policies);
     let mut reply = Reply { warnings: renewed.warnings, ..Reply::empty(200) };
     let token_issue_time = time_text(renewed.entry.created_ms / MS_PER_S * MS_PER_S);
@@ -245,15 +256,11 @@ fn renew_found(
 fn revoke(ctx: &mut Context<'_>, token: &str) -> Result<Plan, Error> {
     match find(ctx, token)? {
         Some(found) => Ok(done(plan_revoke(ctx, &found)?)),
-        None => Ok(done(end_rolled_back(ctx, &store::public_id(ctx.barrier, token))?)),
+        None => {
+            let accessor = store::public_id(ctx.view, ctx.barrier, token)?;
+            Ok(done(end_invalid(ctx, &accessor)?))
+        }
     }
-}
-
-/// A restore may have removed the token as newer than its backup. Undoing that must not bring it back once it is revoked.
-fn end_rolled_back(ctx: &Context<'_>, accessor: &str) -> Result<Txn, Error> {
-    let mut txn = Txn::default();
-    restore::end_rolled_back(ctx.view, &mut txn, &store::key_at(ctx.barrier, accessor))?;
-    Ok(txn)
 }
 
 fn find(ctx: &Context<'_>, token: &str) -> Result<Option<StoredToken>, Error> {

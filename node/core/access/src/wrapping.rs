@@ -15,7 +15,7 @@ use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
 use crate::token::cubbyhole::{self, CubbyholeContents};
-use crate::token::{self, Identified, StoredToken};
+use crate::token::{self, Identified, StoredToken, TokenEntry};
 
 /// Maximum lifetime of a wrapped response, in seconds: a century.
 pub const WRAP_S_MAX: u64 = 100 * 366 * 24 * 3_600;
@@ -50,9 +50,19 @@ struct Info {
     wrapped_accessor: Option<String>,
 }
 
+impl Info {
+    fn keep_in(&self, kept: &mut CubbyholeContents) {
+        if let Value::Object(fields) = json!(self) {
+            kept.entries.insert(INFO.to_owned(), fields);
+        }
+    }
+}
+
 /// The parts of a response, as they are stored.
 #[derive(Serialize, Deserialize)]
 struct Response {
+    /// Vault stores none.
+    #[serde(default = "ok")]
     status: u16,
     lease_duration: u64,
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -62,6 +72,28 @@ struct Response {
     data: Value,
     warnings: Option<Vec<String>>,
     auth: Value,
+}
+
+fn ok() -> u16 {
+    200
+}
+
+/// Translates the cubbyhole of a wrapping token that Vault or OpenBao has issued.
+pub(crate) fn adopt(entry: &TokenEntry, kept: &mut CubbyholeContents) -> Result<(), Error> {
+    let field = |path: &str, name: &str| kept.entries.get(path).and_then(|fields| fields.get(name));
+    let response = field(RESPONSE, RESPONSE).and_then(Value::as_str);
+    if response.is_none_or(|text| serde_json::from_str::<Response>(text).is_err()) {
+        return Err(Error::invalid("its wrapped answer cannot be read: ask for the answer again"));
+    }
+    let info = Info {
+        // After a rewrap, it is not the token's own path.
+        creation_path: field(INFO, "creation_path").and_then(Value::as_str).unwrap_or(&entry.path).to_owned(),
+        creation_ms: field(INFO, "creation_time").and_then(fields::moment_ms_of).unwrap_or(entry.created_ms),
+        creation_ttl_s: entry.ttl_ms / MS_PER_S,
+        wrapped_accessor: None,
+    };
+    info.keep_in(kept);
+    Ok(())
 }
 
 /// Wraps the plan's response for `ttl_s`, and puts the wrapping token in its place. A response
@@ -133,8 +165,7 @@ fn put(
     )?;
     let mut kept = CubbyholeContents::default();
     kept.entries.insert(RESPONSE.to_owned(), Map::from_iter([(RESPONSE.to_owned(), response.into())]));
-    let Value::Object(fields) = json!(info) else { return Err(Error::invalid("not an object")) };
-    kept.entries.insert(INFO.to_owned(), fields);
+    info.keep_in(&mut kept);
     cubbyhole::put(ctx, txn, &made.hash, &kept, 0, made.expires_at_ms).map_err(|error| match error {
         Error::TooLarge(_) => Error::TooLarge("the response is too large to wrap".to_owned()),
         other => other,
@@ -210,15 +241,14 @@ pub fn not_valid() -> Error {
 }
 
 fn find(ctx: &Context<'_>, token: &str) -> Result<Option<(StoredToken, Wrapped)>, Error> {
-    if token.is_empty() || token.len() > token::TOKEN_BYTES_MAX {
+    if token.is_empty() || token.len() > token::BATCH_TOKEN_BYTES_MAX {
         return Ok(None);
     }
-    let hash = ctx.barrier.token_hash(token.as_bytes());
-    let found = token::find(ctx.view, ctx.barrier, &hash, ctx.now_ms)?;
+    let found = token::find_token(ctx.view, ctx.barrier, token, ctx.now_ms)?;
     let Some(found) = found.filter(|found| found.entry.is_wrapping()) else {
         return Ok(None);
     };
-    let Some(mut kept) = cubbyhole::load(ctx, &hash)? else { return Ok(None) };
+    let Some(mut kept) = cubbyhole::load(ctx, &found.hash)? else { return Ok(None) };
     let mut take = |name: &str| kept.value.entries.remove(name);
     let response = take(RESPONSE).and_then(|mut entry| entry.remove(RESPONSE));
     let info = take(INFO).and_then(|info| serde_json::from_value(Value::Object(info)).ok());

@@ -22,6 +22,7 @@ pub mod fields;
 pub mod finding;
 pub mod format;
 pub mod hold;
+pub mod import;
 pub mod job_queue;
 pub mod json_text;
 pub mod known_fields;

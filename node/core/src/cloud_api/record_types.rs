@@ -71,7 +71,7 @@ fn each(
             id: key.id.clone(),
             description,
             maker: key.maker.clone(),
-            token_accessor: token::public_id(ctx.barrier, &key.token),
+            token_accessor: token::public_id(ctx.view, ctx.barrier, &key.token)?,
             ..of_token
         };
         if is_meant(&key, &found) { visit(found) } else { Ok(()) }

@@ -44,7 +44,7 @@ pub fn candidates(pasted: &str) -> Result<BTreeSet<String>, Error> {
 }
 
 pub(super) fn is_token(text: &str) -> bool {
-    text.len() >= WORD_CHARS_MIN && (text.starts_with("s.") || text.starts_with("b."))
+    text.len() >= WORD_CHARS_MIN && matches!(text.split_once('.'), Some(("s" | "b" | "hvs", _)))
 }
 
 /// A serial number as PKI spells it, from pairs of digits with any separator or none.

@@ -4,7 +4,7 @@ use conclave_access::token::{self, StoredToken, plan_revoke, tidy};
 use conclave_kernel::backend::Engines;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_change::ChangeResult;
-use conclave_kernel::hold::Hold;
+use conclave_kernel::hold::{Hold, Scope};
 use conclave_kernel::lease::{record, secret};
 use conclave_kernel::listing::{Listing, keys_reply};
 use conclave_kernel::paging::Page;
@@ -106,14 +106,21 @@ fn renew(
         return Err(Error::invalid("lease is not renewable"));
     }
     // The other cluster may have granted more time since the backup, which this renewal would take away in the database.
-    if Hold::load(ctx.view, ctx.barrier)?.is_some_and(|hold| hold.keeps(&found)) {
+    // After an import, though, clients move here before the hold ends.
+    if Hold::load(ctx.view, ctx.barrier)?
+        .is_some_and(|hold| hold.scope == Scope::Cluster && hold.keeps(&found))
+    {
         return Err(Error::invalid(
             "this lease came with another cluster's backup, and cannot be renewed while this cluster is held: \
              ask for a new secret, or run 'conclave operator activate' if the other cluster is gone",
         ));
     }
     let max_ttl_s = lease.max_ttl_s.min(mount.effective_max_lease_s());
-    let latest_ms = lease.issued_ms.saturating_add(max_ttl_s * MS_PER_S);
+    let mut latest_ms = lease.issued_ms.saturating_add(max_ttl_s * MS_PER_S);
+    if lease.is_imported {
+        // The other server's configuration file may have allowed more than this cluster's.
+        latest_ms = latest_ms.max(lease.expires_ms);
+    }
     let asked_s = if increment_s > 0 { increment_s } else { lease.ttl_s };
     let asked_ms = ctx.now_ms.saturating_add(asked_s.saturating_mul(MS_PER_S));
     // A renewal never takes time away that was given.
@@ -247,11 +254,19 @@ fn renewal_refusal(ctx: &Context<'_>, id: &str, body: &Map<String, Value>) -> Re
 fn revoke(ctx: &mut Context<'_>, id: &str, waits: bool) -> Result<Plan, Error> {
     let txn = match find(ctx, id)? {
         Some(found) => plan_revoke(ctx, &found)?,
-        None => Txn::default(),
+        None => match imported_accessor(ctx, id)? {
+            Some(accessor) => token::end_invalid(ctx, &accessor)?,
+            None => Txn::default(),
+        },
     };
     // The lease is revoked at once either way: only the status differs for a client that does not
     // wait.
     Ok(Plan { txn, reply: Reply::empty(if waits { 204 } else { 202 }) })
+}
+
+fn imported_accessor(ctx: &Context<'_>, id: &str) -> Result<Option<String>, Error> {
+    let hash = token::lease::hash_of(ctx.view, ctx.barrier, id)?;
+    hash.map_or(Ok(None), |hash| token::imported::accessor(ctx.view, ctx.barrier, &hash))
 }
 
 fn revoke_prefix(ctx: &mut Context<'_>, prefix: &str, waits: bool, force: bool) -> Result<Plan, Error> {
@@ -328,7 +343,7 @@ fn named(captured: &str, body: &Map<String, Value>) -> Result<String, Error> {
 
 /// The token of the lease with this ID, if both are valid.
 fn find(ctx: &Context<'_>, id: &str) -> Result<Option<StoredToken>, Error> {
-    let Some(hash) = record::hash_in(id) else { return Ok(None) };
+    let Some(hash) = &token::lease::hash_of(ctx.view, ctx.barrier, id)? else { return Ok(None) };
     let found = token::find(ctx.view, ctx.barrier, hash, ctx.now_ms)?;
     Ok(found.filter(|found| found.entry.has_lease() && token::lease::id_of(&found.entry, hash) == id))
 }

@@ -44,8 +44,10 @@ pub fn page(
     if from.is_none() && next.is_none() {
         return Ok(Page { revocations, next });
     }
+    let hold = hold::Hold::load(ctx.view, ctx.barrier)?;
     for id in ids {
         if let Some(found) = secret::find(ctx.view, ctx.barrier, &id)?
+            && !hold.as_ref().is_some_and(|hold| hold.keeps(&found))
             && has_ended(ctx, &found.lease)?
             // A failure is noted when the lease has its turn.
             && let Ok(Some(change)) = expiry::revocation(ctx, engines, &found.lease)

@@ -17,6 +17,12 @@ pub fn remains_valid_until(ctx: &Context<'_>, lease: &SecretLease) -> Result<Opt
         return Ok(Some(lease.expires_ms));
     }
     let owner = token::find(ctx.view, ctx.barrier, &lease.owner, ctx.now_ms)?;
+    if owner.is_none()
+        && lease.absent_owner_ends_ms > ctx.now_ms
+        && !token::imported::is_revoked(ctx.view, ctx.barrier, &lease.owner)?
+    {
+        return Ok(Some(lease.absent_owner_ends_ms.min(lease.expires_ms)));
+    }
     Ok(owner.map(|owner| match owner.expires_at_ms {
         0 => lease.expires_ms,
         ends_ms => ends_ms.min(lease.expires_ms),

@@ -5,6 +5,9 @@ pub mod bulk;
 pub mod credential;
 pub(crate) mod expiry;
 mod failing;
+pub mod import;
+#[cfg(test)]
+mod import_tests;
 pub mod revoke;
 #[cfg(test)]
 mod tests;

@@ -258,22 +258,25 @@ fn sweep(
         let next = right_after(&key);
         if !stored::has_expired(lease.expires_at_ms, now_ms) {
             let id = barrier.open(&key, &lease.sealed).map(|opened| opened.path);
-            let hash = id.as_deref().ok().and_then(record::hash_in);
-            if let (Ok(id), None) = (&id, hash)
+            if let Ok(id) = &id
                 && let Ok(Some(secret)) = secret::find(view, barrier, id)
             {
                 secrets.extend(Some(secret).filter(|secret| secret.lease.issued_ms <= until_ms));
                 found = cursor.seek(&next)?;
                 continue;
             }
-            let token_key = hash.map(|hash| store::token_key(barrier, hash));
+            let hash = match id.as_deref().map(|id| token::lease::hash_of(view, barrier, id)) {
+                Ok(Err(Error::Corrupt(_))) | Err(_) => None,
+                Ok(hash) => hash?,
+            };
+            let token_key = hash.as_ref().map(|hash| store::token_key(barrier, hash));
             let token = token_key.as_ref().map_or_else(
                 || Err(stored::unknown()),
                 |token_key| store::load(view, barrier, token_key, now_ms),
             );
             match (token, hash) {
                 (Ok(Some(token)), Some(hash)) if token.value.created_ms <= until_ms => {
-                    tokens.push((hash.to_owned(), token.value));
+                    tokens.push((hash, token.value));
                 }
                 (Ok(Some(_)), _) => {}
                 (Ok(None), _) => txn.delete(key),

@@ -186,6 +186,12 @@ impl Merger {
                     if let Some(found) = store::load(present.view, ctx.barrier, &key, 0)? {
                         let entry = found.value;
                         indexes.insert(record::key(ctx.barrier, &lease::id_of(&entry, &name)));
+                        indexes.extend(
+                            entry
+                                .imported
+                                .as_ref()
+                                .map(|kept| token::imported::accessor_key(ctx.barrier, &kept.accessor)),
+                        );
                         indexes.extend(lease::role_key(ctx.barrier, &name, &entry));
                         indexes
                             .extend(entry.parent.map(|parent| store::child_key(ctx.barrier, &parent, &name)));

@@ -20,7 +20,7 @@ pub(super) fn count(node: &Node, call: &Call, trace: &Trace, answer: &Answer) {
     if call.client.is_none() && call.request_id.starts_with(REQUEST_ID_PREFIX) {
         return;
     }
-    let (status, is_login) = (answer.status, trace.is_login());
+    let (status, is_login) = (answer.status, trace.is_login() && !answer.is_pending_login());
     let seen = trace.seen.lock();
     let Some(context) = seen.as_ref() else { return };
     let request_kind = match (status, call.operation) {
@@ -51,6 +51,7 @@ pub(super) fn count(node: &Node, call: &Call, trace: &Trace, answer: &Answer) {
 /// The accessor that the token would have if it were valid: by that it is found among those that were.
 fn accessor(node: &Node, call: &Call) -> Option<String> {
     let token = call.token().ok().filter(|token| token.len() <= TOKEN_BYTES_MAX)?;
-    let unsealed = node.cluster()?.seal.unsealed()?;
-    Some(token::accessor_of(&unsealed.barrier, &unsealed.barrier.token_hash(token.as_bytes())))
+    let cluster = node.cluster()?;
+    let unsealed = cluster.seal.unsealed()?;
+    cluster.optimistic_now(|view, _| token::public_id(view, &unsealed.barrier, token)).ok()
 }

@@ -78,7 +78,7 @@ pub fn access_of(ctx: &mut Context<'_>, permitted: &Permitted<'_>) -> Result<Rep
     let (review, caller, request) = (review(permitted), permitted.rights(ctx)?, permitted.fields);
     let key = AccessKey::load(ctx.view, ctx.barrier, permitted.captured)?
         .filter(|_| may_list_accessors(review.acl));
-    let accessor = key.map(|key| token::public_id(ctx.barrier, &key.token));
+    let accessor = key.map(|key| token::public_id(ctx.view, ctx.barrier, &key.token)).transpose()?;
     let reach = reach::of(ctx, review, accessor.as_deref().unwrap_or(permitted.captured))?;
     let (mut data, mut warnings) = (json!({ "principals": reach.rows }), reach.warnings);
     if fields::boolean(request, "secrets")?.unwrap_or_default() {

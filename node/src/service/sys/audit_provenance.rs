@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_access::policy::{Acl, Right};
-use conclave_access::token::{accessor_of, live};
+use conclave_access::token::{accessor_in, live};
 use conclave_core::audit::Salt;
 use conclave_core::credentials::{Credentials, own_types};
 use conclave_kernel::credential::{CredentialType, Tracking};
@@ -131,7 +131,7 @@ pub fn add_accessors(
     };
     if known.iter().try_for_each(&mut offer).is_continue() {
         live::each(ctx, None, |token| {
-            let own = accessor_of(ctx.barrier, &token.hash);
+            let own = accessor_in(ctx.barrier, &token.hash, &token.entry);
             Ok(token.entry.maker.chain.iter().chain([&own]).try_for_each(&mut offer))
         })?;
     }

@@ -24,6 +24,7 @@ path "identity/entity/id/{{identity.entity.id}}"     { capabilities = ["read"] }
 path "identity/entity/name/{{identity.entity.name}}" { capabilities = ["read"] }
 
 # Allow tokens to renew and look up leases whose ID they know.
+path "sys/renew"         { capabilities = ["update"] }
 path "sys/leases/renew"  { capabilities = ["update"] }
 path "sys/leases/lookup" { capabilities = ["update"] }
 

@@ -130,7 +130,7 @@ fn clear_children(
     Ok(())
 }
 
-/// The next index records below `prefix`, whose paths end with the hash of a token.
+/// The next index records below `prefix`, with the hashes of their tokens.
 fn piece(ctx: &Context<'_>, prefix: &[u8], from: &str) -> Result<Piece, Error> {
     let from = hex::decode(from).map_err(|_| stored::unknown())?;
     let from = Some(from.as_slice()).filter(|from| !from.is_empty());
@@ -140,7 +140,9 @@ fn piece(ctx: &Context<'_>, prefix: &[u8], from: &str) -> Result<Piece, Error> {
             return Ok(ControlFlow::Break(()));
         }
         let path = ctx.barrier.open(key, &record.sealed)?.path;
-        index.push((key.to_vec(), lease::hash_in(&path).unwrap_or(&path).to_owned()));
+        let is_lease = key.first() == Some(&Kind::Lease.byte());
+        let hash = if is_lease { super::lease::hash_of(ctx.view, ctx.barrier, &path)? } else { None };
+        index.push((key.to_vec(), hash.unwrap_or(path)));
         Ok(ControlFlow::Continue(()))
     })?;
     Ok(Piece { index, next })

@@ -309,6 +309,7 @@ fn owner(
         mount_accessor: &accessor,
         name: alias,
         metadata: BTreeMap::new(),
+        custom_metadata: &BTreeMap::new(),
         groups: None,
         role: None,
     };
@@ -386,7 +387,7 @@ fn own_id(id: String) -> Result<Secret<String>, Error> {
     Ok(Secret::new(id))
 }
 
-fn policies(asked: Vec<String>) -> Result<Vec<String>, Error> {
+pub(crate) fn policies(asked: Vec<String>) -> Result<Vec<String>, Error> {
     if asked.len() > POLICIES_MAX {
         return Err(Error::invalid(format!("a token has at most {POLICIES_MAX} policies")));
     }

@@ -71,7 +71,7 @@ fn each(ctx: &Context<'_>, _: &Mount, selection: &Selection, visit: Visit<'_>) -
         let entry = &mut token.entry;
         // No caller makes the root tokens of `init` and of key shares.
         if is_plain(entry) && entry.path != ROOT_PATH && selection.wants(&entry.entity_id, &entry.maker) {
-            entry.accessor = store::accessor_of(ctx.barrier, &token.hash);
+            entry.accessor = store::accessor_in(ctx.barrier, &token.hash, entry);
             visit(describe(&token.hash, entry, token.expires_at_ms))?;
         }
         Ok(ControlFlow::Continue(()))

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use conclave_kernel::credential::Maker;
+use conclave_kernel::plan::Requester;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
@@ -37,7 +38,7 @@ pub struct TokenEntry {
     #[serde(rename = "k", default, skip_serializing_if = "is_default")]
     pub kind: TokenKind,
     /// By the accessor, the token can be looked up, renewed and revoked, but not used. It is
-    /// sensitive too. It is derived from the token's hash.
+    /// sensitive too. It is derived from the token's hash, unless the token was imported.
     #[serde(skip)]
     pub accessor: String,
     /// Sorted, without duplicates.
@@ -108,6 +109,11 @@ pub struct TokenEntry {
     /// For a wrapping token: the entity that asked for the answer. Unlike `entity_id`, it gives no rights.
     #[serde(rename = "h", default, skip_serializing_if = "is_default")]
     pub wrapped_for: String,
+    /// For a login: the GitHub token or LDAP password with which a renewal asks again. No answer shows it.
+    #[serde(rename = "ls", default, skip_serializing_if = "is_default")]
+    pub login_secret: String,
+    #[serde(rename = "i", default, skip_serializing_if = "is_default")]
+    pub imported: Option<Box<Imported>>,
     /// In stored records: the name of the shared record with the remaining fields; empty: there is
     /// none.
     #[serde(rename = "s", default, skip_serializing_if = "is_default")]
@@ -119,6 +125,19 @@ pub struct TokenEntry {
     /// mount exists.
     #[serde(rename = "a", default, skip_serializing_if = "is_default")]
     pub is_mount_root: bool,
+}
+
+/// What a token keeps from the Vault or OpenBao that has issued it.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Imported {
+    #[serde(rename = "a")]
+    pub accessor: String,
+    /// The last segment of its lease's ID.
+    #[serde(rename = "l")]
+    pub lease_name: String,
+    /// That server has signed the token's long form with it; empty: there is no such form.
+    #[serde(rename = "k", default, skip_serializing_if = "is_default")]
+    pub envelope_key: String,
 }
 
 /// The login that a token comes from: its mount, its alias, and its user or role.
@@ -187,6 +206,8 @@ impl TokenEntry {
             certificate_status: Vec::new(),
             maker: Maker::default(),
             wrapped_for: String::new(),
+            login_secret: String::new(),
+            imported: None,
             shared: String::new(),
             released: false,
             is_mount_root: false,
@@ -223,6 +244,22 @@ impl TokenEntry {
     /// The accessor. A batch token has none, and is known by the beginning of its hash.
     pub fn public_id<'a>(&'a self, hash: &'a str) -> &'a str {
         if self.kind == TokenKind::Batch { batch_id(hash) } else { &self.accessor }
+    }
+
+    /// The holder as engines know them. Nothing is stored of a batch token: its leases end with the token that made it.
+    pub fn requester<'a>(&'a self, hash: &'a str, expires_at_ms: u64) -> Requester<'a> {
+        let is_batch = self.kind == TokenKind::Batch;
+        Requester {
+            owner: if is_batch { self.parent.as_deref().unwrap_or_default() } else { hash },
+            display_name: &self.display_name,
+            expires_at_ms,
+            is_batch,
+            entity_id: &self.entity_id,
+            login: self.login.as_ref().map(|login| (login.mount_uuid.as_str(), login.subject.as_str())),
+            accessor: self.public_id(hash),
+            made_by: Some(&self.maker),
+            is_user: self.login.as_ref().is_some_and(|login| !login.method.has_roles()),
+        }
     }
 
     pub fn is_wrapping(&self) -> bool {

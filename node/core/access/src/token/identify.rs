@@ -20,7 +20,8 @@ use quick_cache::sync::Cache;
 use super::acl_cache::AclCache;
 use super::ancestry::{self, Mac, Member, mac_of};
 use super::batch::{self, BATCH_TOKEN_BYTES_MAX};
-use super::entry::{TokenEntry, TokenKind};
+use super::entry::TokenEntry;
+use super::envelope::Envelope;
 use super::store::{self, token_key};
 use crate::certificate_status::is_token_covered;
 use crate::identity::{EntityCache, ResolvedEntity};
@@ -86,20 +87,8 @@ impl Identified {
         const_hex::encode(self.mac)
     }
 
-    /// The caller as engines know them. Nothing is stored of a batch token: its leases end with the token that made it.
     pub fn requester<'a>(&'a self, hash: &'a str) -> Requester<'a> {
-        let (entry, is_batch) = (&self.entry, self.entry.kind == TokenKind::Batch);
-        Requester {
-            owner: if is_batch { entry.parent.as_deref().unwrap_or_default() } else { hash },
-            display_name: &entry.display_name,
-            expires_at_ms: self.expires_at_ms,
-            is_batch,
-            entity_id: &entry.entity_id,
-            login: entry.login.as_ref().map(|login| (login.mount_uuid.as_str(), login.subject.as_str())),
-            accessor: entry.public_id(hash),
-            made_by: Some(&entry.maker),
-            is_user: entry.login.as_ref().is_some_and(|login| !login.method.has_roles()),
-        }
+        self.entry.requester(hash, self.expires_at_ms)
     }
 
     /// The caller as the maker of a credential.
@@ -128,10 +117,11 @@ pub fn identify(
     from: Option<IpAddr>,
 ) -> Result<Identified, Error> {
     let longest = if batch::is_batch(token) { BATCH_TOKEN_BYTES_MAX } else { TOKEN_BYTES_MAX };
-    if token.is_empty() || token.len() > longest {
+    let envelope = Envelope::open(token);
+    if token.is_empty() || (token.len() > longest && envelope.is_none()) {
         return Err(Error::Denied);
     }
-    let mac = barrier.token_mac(token.as_bytes());
+    let mac = barrier.token_mac(envelope.as_ref().map_or(token, Envelope::token).as_bytes());
     let mut preconditions = Vec::with_capacity(4);
     let (entry, parent, expires_at_ms) = if batch::is_batch(token) {
         let (entry, expires_at_ms) = batch::open(barrier, token, now_ms)?.ok_or(Error::Denied)?;
@@ -145,7 +135,8 @@ pub fn identify(
         preconditions.push(member.precondition());
         (Arc::clone(&member.entry), member.parent, stamp.expires_at_ms)
     };
-    if entry.released || !is_bound_to(&entry, from) {
+    if entry.released || !is_bound_to(&entry, from) || envelope.is_some_and(|envelope| !envelope.fits(&entry))
+    {
         return Err(Error::Denied);
     }
     // Disabling the entity of a certificate's holder does not stop its logins, so one may slip past an offboarding.

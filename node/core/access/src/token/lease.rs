@@ -1,11 +1,12 @@
 //! The lease of a token: an entry in the index of leases, which is written, extended and deleted in the token's own transactions.
 //!
 //! It has no state of its own. Its ID names the token (`PATH/h` and the token's keyed hash), and the token's record says whether it
-//! is valid. So nothing has to be kept in memory, and nothing is loaded when leadership changes.
+//! is valid. So nothing has to be kept in memory, and nothing is loaded when leadership changes. The lease of an imported token
+//! keeps its old ID, and has the hash in its record.
 
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::lease::quota;
-use conclave_kernel::lease::record::{HASH_MARK, key, segments};
+use conclave_kernel::lease::record::{HASH_MARK, hash_in, key, segments};
 use conclave_kernel::{Barrier, Context, Error, View, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
@@ -14,24 +15,18 @@ use super::entry::TokenEntry;
 
 /// The stored part of a lease beside its id. There is one for each login, so the usual values are
 /// left out.
-#[derive(Serialize, Deserialize)]
-struct Lease {
-    #[serde(default, skip_serializing_if = "Of::is_token")]
-    of: Of,
-}
-
-/// The type of a lease.
 #[derive(Default, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum Of {
-    #[default]
-    Token,
+struct Lease {
+    #[serde(rename = "h", default, skip_serializing_if = "Option::is_none")]
+    hash: Option<String>,
 }
 
-impl Of {
-    fn is_token(&self) -> bool {
-        matches!(self, Self::Token)
+/// The hash of the token whose lease has this ID; `None`: it is no token's.
+pub fn hash_of(view: &dyn View, barrier: &Barrier, id: &str) -> Result<Option<String>, Error> {
+    if let Some(hash) = hash_in(id) {
+        return Ok(Some(hash.to_owned()));
     }
+    Ok(stored::load::<Lease>(view, barrier, &key(barrier, id), 0)?.and_then(|found| found.value.hash))
 }
 
 /// The id of a token's lease.
@@ -40,6 +35,9 @@ pub fn id_of(entry: &TokenEntry, hash: &str) -> String {
     for segment in segments(&entry.path) {
         id.push_str(segment);
         id.push('/');
+    }
+    if let Some(imported) = &entry.imported {
+        return id + &imported.lease_name;
     }
     id.push(HASH_MARK);
     id.push_str(hash);
@@ -70,7 +68,14 @@ pub fn put(
     }
     let id = id_of(entry, hash);
     let key = key(ctx.barrier, &id);
-    stored::put(ctx, txn, &key, &id, &Lease { of: Of::Token }, expires_at_ms)
+    stored::put(
+        ctx,
+        txn,
+        &key,
+        &id,
+        &Lease { hash: entry.imported.as_ref().map(|_| hash.to_owned()) },
+        expires_at_ms,
+    )
 }
 
 /// Extends the counting of a token's lease for its role until its new expiry, if it is counted.
@@ -94,7 +99,7 @@ pub fn put_for_role(
     key: &[u8],
     expires_at_ms: u64,
 ) -> Result<(), Error> {
-    stored::put(ctx, txn, key, "", &Lease { of: Of::Token }, expires_at_ms)
+    stored::put(ctx, txn, key, "", &Lease::default(), expires_at_ms)
 }
 
 pub fn delete(barrier: &Barrier, txn: &mut Txn, hash: &str, entry: &TokenEntry) {

@@ -53,6 +53,9 @@ pub struct LookupData<'a> {
     identity_policies: &'a [String],
     #[serde(skip_serializing_if = "Option::is_none")]
     external_namespace_policies: Option<Map<String, Value>>,
+    /// Only in lookups by accessor: the token's holder gets the fields that the old server gave.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    imported: bool,
 }
 
 impl<'a> LookupData<'a> {
@@ -95,6 +98,7 @@ impl<'a> LookupData<'a> {
             identity_policies,
             // There is one namespace.
             external_namespace_policies: (!identity_policies.is_empty()).then(Map::new),
+            imported: entry.imported.is_some() && id.is_empty(),
         }
     }
 

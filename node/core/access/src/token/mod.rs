@@ -16,8 +16,10 @@ pub(crate) mod create;
 pub mod credentials;
 pub mod cubbyhole;
 pub(crate) mod entry;
+mod envelope;
 mod granted;
 pub(crate) mod identify;
+pub mod imported;
 pub mod lease;
 pub mod live;
 pub(crate) mod lookup;
@@ -26,11 +28,11 @@ pub mod mount_root;
 pub(crate) mod profile;
 mod record_types;
 pub(crate) mod renew;
-mod replaced;
+pub(crate) mod replaced;
 pub(crate) mod revoke;
 pub mod role;
 pub(crate) mod role_api;
-mod root;
+pub(crate) mod root;
 mod shared;
 pub mod store;
 mod text;
@@ -40,19 +42,20 @@ mod wrapping;
 pub use acl_cache::{acl_of, check_rules};
 pub use batch::BATCH_TOKEN_BYTES_MAX;
 pub use create::{Created, Creation, Creator, plan_create};
-pub use entry::{LoginOrigin, TokenEntry, TokenKind};
+pub use entry::{Imported, LoginOrigin, TokenEntry, TokenKind};
 pub use identify::{Identified, TOKEN_BYTES_MAX, TokenCaches, identify};
 pub use lookup::{AuditDetails, AuthBlock, LookupData};
 pub use method::Method;
 pub use profile::caller_of;
 pub use record_types::RECORD_TYPES;
 pub use renew::{Renewed, plan_renew};
-pub use revoke::{end_all, plan_revoke, plan_revoke_once, plan_revoke_orphan};
+pub use revoke::{end_all, end_invalid, plan_revoke, plan_revoke_once, plan_revoke_orphan};
 pub use role::matches_glob;
 pub use role_api::has_role;
 pub use root::{plan_recovered_root_token, plan_root_token};
 pub use store::{
-    StoredToken, accessor_of, accessors, find, find_by_accessor, find_token, public_id, token_key,
+    StoredToken, accessor_in, accessor_of, accessors, find, find_by_accessor, find_token, public_id,
+    token_key,
 };
 pub use text::{TOKEN_CHARACTERS, one_time_password};
 pub use wrapping::plan_wrapping_token;

@@ -14,6 +14,8 @@ pub const RECORD_TYPES: &[RecordType] = &[
     RecordType::new(Kind::Revocation, revocation::NAME, Class::Revocation(Merge::With(revocation::merge))),
     RecordType::new(Kind::Token, "tokens", Class::Credential(None, Merge::Intersection)),
     RecordType::new(Kind::TokenChild, "links to child tokens", Class::Derived(Merge::Intersection)),
+    RecordType::new(Kind::ImportedAccessor, "imported accessors", Class::Derived(Merge::Intersection)),
+    RecordType::new(Kind::ImportedToken, "notes of imported tokens", Class::Derived(Merge::Union)),
     // A token that was renewed since the backup needs the later expiry of its shared part.
     RecordType::new(Kind::TokenShared, "shared parts of tokens", Class::Derived(Merge::Union)),
     RecordType::new(Kind::TokenClearing, "jobs to delete tokens", Class::Derived(Merge::Union)),

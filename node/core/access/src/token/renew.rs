@@ -59,7 +59,11 @@ pub fn plan_renew(
     let mut latest_ms = entry.ends_at_latest_ms();
     if entry.period_ms == 0 {
         let own_ms = if entry.max_ttl_ms > 0 { entry.max_ttl_ms } else { mount_max_ms };
-        let longest_ms = entry.created_ms.saturating_add(own_ms.min(mount_max_ms));
+        let mut longest_ms = entry.created_ms.saturating_add(own_ms.min(mount_max_ms));
+        if entry.imported.is_some() {
+            // The other server's configuration file may have allowed more than this cluster's.
+            longest_ms = longest_ms.max(token.expires_at_ms);
+        }
         latest_ms = Some(latest_ms.map_or(longest_ms, |latest_ms| latest_ms.min(longest_ms)));
     }
     if let Some(latest_ms) = latest_ms.filter(|latest_ms| *latest_ms < ends_ms) {

@@ -1,12 +1,12 @@
 //! Revokes tokens, each with its descendants.
 
 use conclave_kernel::lease::secret;
-use conclave_kernel::{Context, Error};
+use conclave_kernel::{Context, Error, restore};
 use conclave_proto::log::Txn;
 
 use super::entry::{TokenEntry, TokenKind};
 use super::store::{self, StoredToken};
-use super::{clear, replaced};
+use super::{clear, imported, replaced};
 
 /// How long the record stays that replaces a token whose children live on, if no child is known. It
 /// must outlive tokens that are created at the same moment, and batch tokens, which have no record:
@@ -47,6 +47,29 @@ pub fn end_all<'a>(
         clear::put(ctx, txn, hash)?;
     }
     Ok(())
+}
+
+/// Revokes a token that is not valid now, but could become so: by undoing the restore that has removed it, or because a later
+/// import shows that it or its parent was renewed.
+pub fn end_invalid(ctx: &mut Context<'_>, accessor: &str) -> Result<Txn, Error> {
+    let (view, barrier, mut txn) = (ctx.view, ctx.barrier, Txn::default());
+    restore::end_rolled_back(view, &mut txn, &store::key_at(barrier, accessor))?;
+    let Some(hash) = imported::hash(view, barrier, accessor)? else { return Ok(txn) };
+    let (key, accessor_key) = (store::token_key(barrier, &hash), imported::accessor_key(barrier, accessor));
+    restore::end_rolled_back(view, &mut txn, &key)?;
+    restore::end_rolled_back(view, &mut txn, &accessor_key)?;
+    txn.delete(accessor_key);
+    match store::load(view, barrier, &key, ctx.now_ms)? {
+        Some(found) if found.value.accessor == accessor => {
+            end_all(ctx, &mut txn, [(hash.as_str(), &found.value)])?
+        }
+        Some(_) => {}
+        None => {
+            txn.require(key, 0);
+            clear::put(ctx, &mut txn, &hash)?;
+        }
+    }
+    Ok(txn)
 }
 
 /// Revokes a token, but not its children, which live on as orphans. A record in the token's place

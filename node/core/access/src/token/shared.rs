@@ -85,6 +85,8 @@ fn with_own(entry: TokenEntry, own: &TokenEntry) -> TokenEntry {
         certificate_key: own.certificate_key.clone(),
         certificate_status: own.certificate_status.clone(),
         maker: own.maker.clone(),
+        login_secret: own.login_secret.clone(),
+        imported: own.imported.clone(),
         ..entry
     }
 }

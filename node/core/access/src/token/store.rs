@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use super::ancestry::{self, Member, mac_of};
 use super::entry::{TokenEntry, batch_id};
-use super::{batch, shared, text};
+use super::envelope::Envelope;
+use super::{batch, imported, shared, text};
 
 /// A token as loaded from storage.
 #[derive(Clone)]
@@ -42,15 +43,28 @@ impl StoredToken {
 #[derive(Serialize, Deserialize)]
 struct Child {}
 
-/// The accessor of the token with this hash.
+/// The accessor of the token with this hash, if this cluster has issued it.
 pub fn accessor_of(barrier: &Barrier, hash: &str) -> String {
     text::accessor(&barrier.accessor_mac(hash))
 }
 
+/// The accessor of any token, for a record that was read without it.
+pub fn accessor_in(barrier: &Barrier, hash: &str, entry: &TokenEntry) -> String {
+    entry.imported.as_ref().map_or_else(|| accessor_of(barrier, hash), |imported| imported.accessor.clone())
+}
+
+/// The keyed hash of a token in any of its forms.
+pub fn hash_of(barrier: &Barrier, token: &str) -> String {
+    barrier.token_hash(Envelope::open(token).as_ref().map_or(token, Envelope::token).as_bytes())
+}
+
 /// As [`TokenEntry::public_id`], from the text alone: so also for a token that has ended.
-pub fn public_id(barrier: &Barrier, token: &str) -> String {
-    let hash = barrier.token_hash(token.as_bytes());
-    if batch::is_batch(token) { batch_id(&hash).to_owned() } else { accessor_of(barrier, &hash) }
+pub fn public_id(view: &dyn View, barrier: &Barrier, token: &str) -> Result<String, Error> {
+    let hash = hash_of(barrier, token);
+    if batch::is_batch(token) {
+        return Ok(batch_id(&hash).to_owned());
+    }
+    Ok(imported::accessor(view, barrier, &hash)?.unwrap_or_else(|| accessor_of(barrier, &hash)))
 }
 
 pub fn token_key(barrier: &Barrier, hash: &str) -> Vec<u8> {
@@ -90,7 +104,7 @@ fn load_named(
     }
     found.value = shared::join(view, barrier, found.value)?;
     if !found.value.released {
-        found.value.accessor = accessor_of(barrier, &hash);
+        found.value.accessor = accessor_in(barrier, &hash, &found.value);
     }
     Ok(Some((hash, found)))
 }
@@ -115,9 +129,12 @@ pub fn find_token(
     token: &str,
     now_ms: u64,
 ) -> Result<Option<StoredToken>, Error> {
-    let hash = barrier.token_hash(token.as_bytes());
+    let hash = hash_of(barrier, token);
     if !batch::is_batch(token) {
-        return find(view, barrier, &hash, now_ms);
+        let found = find(view, barrier, &hash, now_ms)?;
+        return Ok(
+            found.filter(|found| Envelope::open(token).is_none_or(|envelope| envelope.fits(&found.entry)))
+        );
     }
     let Some((entry, expires_at_ms)) = batch::open(barrier, token, now_ms)? else { return Ok(None) };
     if batch::is_revoked(view, barrier, &hash, &entry)? {
@@ -168,10 +185,13 @@ pub fn find_by_accessor(
     accessor: &str,
     now_ms: u64,
 ) -> Result<Option<StoredToken>, Error> {
-    match load_named(view, barrier, &key_at(barrier, accessor), now_ms)? {
-        Some((hash, _)) => find(view, barrier, &hash, now_ms),
-        None => Ok(None),
-    }
+    let hash = match load_named(view, barrier, &key_at(barrier, accessor), now_ms)? {
+        Some((hash, _)) => Some(hash),
+        None => imported::hash(view, barrier, accessor)?,
+    };
+    let Some(hash) = hash else { return Ok(None) };
+    // A custom ID may have been used again.
+    Ok(find(view, barrier, &hash, now_ms)?.filter(|found| found.entry.accessor == accessor))
 }
 
 /// Writes a new token and its index records.
@@ -216,6 +236,9 @@ pub fn put_index(
         let key = child_key(ctx.barrier, parent, hash);
         stored::put(ctx, txn, &key, hash, &Child {}, expires_at_ms)?;
     }
+    if let Some(kept) = &entry.imported {
+        imported::put(ctx, txn, hash, &kept.accessor, expires_at_ms)?;
+    }
     super::lease::put(ctx, txn, hash, entry, expires_at_ms)
 }
 
@@ -234,6 +257,9 @@ pub fn delete_index(barrier: &Barrier, txn: &mut Txn, hash: &str, entry: &TokenE
     if let Some(parent) = entry.listed_below() {
         txn.delete(child_key(barrier, parent, hash));
     }
+    if let Some(kept) = &entry.imported {
+        txn.delete(imported::accessor_key(barrier, &kept.accessor));
+    }
     super::lease::delete(barrier, txn, hash, entry);
 }
 
@@ -245,7 +271,7 @@ pub fn accessors(view: &dyn View, barrier: &Barrier, now_ms: u64) -> Result<Vec<
     let mut accessors = Vec::new();
     stored::each_named::<TokenEntry>(view, barrier, Kind::Token, now_ms, |hash, entry| {
         if !entry.released {
-            accessors.push(accessor_of(barrier, hash));
+            accessors.push(accessor_in(barrier, hash, &entry));
         }
         if accessors.len() > ACCESSORS_MAX {
             return Err(Error::TooLarge(format!("there are more than {ACCESSORS_MAX} tokens")));

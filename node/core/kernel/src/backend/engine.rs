@@ -7,6 +7,7 @@ use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
+use super::importable::Importable;
 use super::{Endpoint, Engines, RecordType, Request, endpoint};
 use crate::context::Context;
 use crate::credential::CredentialType;
@@ -16,6 +17,7 @@ use crate::event::{ChangeEvent, ChangedRecord};
 use crate::external_call::{ExternalRequest, ExternalResult};
 use crate::external_change::{ChangeResult, ExternalChange};
 use crate::finding::Finding;
+use crate::lease::foreign::{Adopted, ForeignLease};
 use crate::lease::secret::SecretLease;
 use crate::mount::{Mount, MountTable};
 use crate::operation::Operation;
@@ -164,6 +166,11 @@ pub trait Engine: Sync {
         Err(Error::Unsupported)
     }
 
+    /// What it takes from another server with state that no usual write can give, such as keys, IDs and times.
+    fn imports(&self) -> &'static [Importable] {
+        &[]
+    }
+
     fn leases(&self) -> Option<&dyn Leases> {
         None
     }
@@ -198,6 +205,20 @@ pub trait Leases {
         _expires_ms: u64,
     ) -> Result<Option<ExternalChange>, Error> {
         Ok(None)
+    }
+
+    /// Translates a lease of Vault or OpenBao. It must not contact the other system.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`]: the secret could not be revoked from here. The text says what to do.
+    fn adopt(
+        &self,
+        _ctx: &mut Context<'_>,
+        _txn: &mut Txn,
+        _mount: &Mount,
+        _foreign: &ForeignLease<'_>,
+    ) -> Result<Adopted, Error> {
+        Err(Error::invalid("this engine takes no leases of other servers: revoke it on the old server"))
     }
 
     /// A restore ends a lease that is newer than the backup: keeps the settings that it takes to revoke it.

@@ -12,6 +12,7 @@
 
 pub mod endpoint;
 mod engine;
+pub mod importable;
 pub mod mfa_codes;
 mod record_type;
 mod registry;

@@ -70,6 +70,10 @@ kinds! {
     CloudApis = 0x1c,
     /// An access key, under its id.
     AccessKey = 0x1d,
+    /// What an import has brought from which source.
+    ImportJournal = 0x1e,
+    /// From the accessor that another server gave a token to the token.
+    ImportedAccessor = 0x1f,
     /// The noted heads of the nodes' audit logs.
     AuditAnchors = 0x30,
     /// The audit devices that were enabled through the API.
@@ -175,6 +179,14 @@ kinds! {
     AzureConfig = 0xb2,
     /// A role of an azure login mount.
     AzureRole = 0xb3,
+    /// The settings of an ldap mount.
+    LdapConfig = 0xb4,
+    /// The settings of a github mount.
+    GithubConfig = 0xb5,
+    /// The policies of a user of an ldap or github mount.
+    MappedUser = 0xb6,
+    /// The policies of a group or team of such a mount.
+    MappedGroup = 0xb7,
     /// Changes when something else is put in the place of a token.
     TokenReplaced = 0x6d,
     /// Ends what a holder got, or a credential has made, before a time.
@@ -183,6 +195,8 @@ kinds! {
     FormerEntity = 0x6f,
     /// Who has had a name that resource policies can use.
     PrincipalName = 0x55,
+    /// From the keyed hash of an imported token to its accessor. It outlives the token.
+    ImportedToken = 0x57,
     /// What certificate logins must know of the cluster's own certificates, whatever becomes of their mount.
     CertificateStatus = 0x56,
     /// What falls due, by time, and what it is.
@@ -278,6 +292,8 @@ mod tests {
         (Kind::Cors, 0x1b),
         (Kind::CloudApis, 0x1c),
         (Kind::AccessKey, 0x1d),
+        (Kind::ImportJournal, 0x1e),
+        (Kind::ImportedAccessor, 0x1f),
         (Kind::AuditAnchors, 0x30),
         (Kind::AuditDevices, 0x31),
         (Kind::AuditHeaders, 0x32),
@@ -329,10 +345,15 @@ mod tests {
         (Kind::GcpRole, 0xb1),
         (Kind::AzureConfig, 0xb2),
         (Kind::AzureRole, 0xb3),
+        (Kind::LdapConfig, 0xb4),
+        (Kind::GithubConfig, 0xb5),
+        (Kind::MappedUser, 0xb6),
+        (Kind::MappedGroup, 0xb7),
         (Kind::TokenReplaced, 0x6d),
         (Kind::Revocation, 0x6e),
         (Kind::FormerEntity, 0x6f),
         (Kind::PrincipalName, 0x55),
+        (Kind::ImportedToken, 0x57),
         (Kind::CertificateStatus, 0x56),
         (Kind::Due, 0x75),
         (Kind::LeaseOwner, 0x76),

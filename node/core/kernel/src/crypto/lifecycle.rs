@@ -56,6 +56,7 @@ impl Kind {
             | Self::AppRoleClearing | Self::AwsClient | Self::AwsIdentity | Self::AwsRole
             | Self::JwtConfig | Self::JwtRole | Self::OidcState | Self::KubernetesConfig
             | Self::KubernetesRole | Self::GcpConfig | Self::GcpRole | Self::AzureConfig
+            | Self::LdapConfig | Self::GithubConfig | Self::MappedUser | Self::MappedGroup
             | Self::AzureRole | Self::CertRole | Self::CertConfig | Self::CertCrl => Owner::Mount,
             Self::SealConfig | Self::Keyring | Self::SealCount | Self::RestoreMarker
             | Self::ClusterCa | Self::NodeRegistry | Self::JoinToken | Self::Initialization
@@ -73,6 +74,7 @@ impl Kind {
             | Self::Due | Self::LeaseOwner | Self::LeaseQuotas | Self::LeaseRevoking | Self::Lease
             | Self::LeaseOfRole | Self::LoginMfa | Self::TotpSecret | Self::TotpAttempts
             | Self::PendingMfaLogin | Self::TotpClearing | Self::IdentityTokens
+            | Self::ImportJournal | Self::ImportedAccessor | Self::ImportedToken
             | Self::AuthorizationCode | Self::AlertSettings | Self::Alert | Self::AlertUsual => Owner::Cluster,
         }
     }
@@ -89,6 +91,7 @@ impl Kind {
             Self::Token => Backup::Restored("tokens"),
             Self::Lease => Backup::Restored("leases"),
             Self::UserpassUser | Self::AppRole | Self::JwtRole | Self::KubernetesRole
+            | Self::MappedUser | Self::MappedGroup
             | Self::GcpRole | Self::AzureRole | Self::CertRole | Self::AwsRole | Self::TokenRole => Backup::Restored("users and roles"),
             Self::SecretId => Backup::Restored("secret IDs"),
             Self::Entity | Self::Group => Backup::Restored("entities and groups"),
@@ -104,6 +107,7 @@ impl Kind {
             | Self::TrashedVersion | Self::ObjectVersion | Self::TrashedObject | Self::Lineage
             | Self::RolledBack | Self::Revocation | Self::FormerEntity | Self::PrincipalName
             | Self::CertificateStatus | Self::PurgedRecord | Self::TokenShared | Self::TokenChild
+            | Self::LdapConfig | Self::GithubConfig | Self::ImportJournal | Self::ImportedAccessor | Self::ImportedToken
             // A change that is repeated was made only if the state has it.
             | Self::Dedup => Backup::Restored("others"),
             Self::SealConfig | Self::Keyring | Self::SealCount | Self::RotateConfig | Self::RekeyBackup => Backup::Keys,

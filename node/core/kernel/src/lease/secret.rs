@@ -75,6 +75,12 @@ pub struct SecretLease {
     /// Its revocation is tried once, and the lease is forgotten even if that fails.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_forced: bool,
+    /// Another server has issued it, and may still renew it while the mount is held.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_imported: bool,
+    /// An imported lease lasts until then without its token, which may be valid only on the other server.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub absent_owner_ends_ms: u64,
     /// What the engine has to know of the secret. Never the secret itself.
     pub data: Value,
 }
@@ -94,6 +100,13 @@ impl SecretLease {
     /// revocation could overtake the creation.
     pub fn is_creation_pending(&self) -> bool {
         self.state != State::Active && self.failure.is_none() && self.due_ms == self.issued_ms + INTENT_MS
+    }
+
+    /// Keeps a keyed hash of what the client was given, by which a leaked password leads to its lease.
+    pub fn note_secret(&mut self, barrier: &Barrier, handed_out: &str) {
+        if let Some(data) = self.data.as_object_mut().filter(|_| !handed_out.is_empty()) {
+            data.insert("secret_mac".to_owned(), barrier.token_hash(handed_out.trim().as_bytes()).into());
+        }
     }
 
     /// When the secret can be revoked at the earliest.
@@ -249,6 +262,8 @@ fn admit(
             due_ms: ctx.now_ms + INTENT_MS,
             failure: None,
             is_forced: false,
+            is_imported: false,
+            absent_owner_ends_ms: 0,
             data: new.data,
         },
     };
@@ -274,7 +289,6 @@ pub fn activate(
 }
 
 /// As [`activate`]. If the secret expires by itself at `ends_ms`, the lease ends then at the latest, and cannot be renewed.
-/// A keyed hash of `handed_out` is kept, by which a leaked password leads to its lease.
 pub fn activate_until(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -288,9 +302,7 @@ pub fn activate_until(
     if let Some(ends_ms) = ends_ms {
         (found.lease.expires_ms, found.lease.renewable) = (found.lease.expires_ms.min(ends_ms), false);
     }
-    if let Some(data) = found.lease.data.as_object_mut().filter(|_| !handed_out.is_empty()) {
-        data.insert("secret_mac".to_owned(), ctx.barrier.token_hash(handed_out.trim().as_bytes()).into());
-    }
+    found.lease.note_secret(ctx.barrier, handed_out);
     let due_ms = active_until_ms(&found.lease, requester);
     found.lease.state = State::Active;
     change_due(ctx, txn, &mut found, due_ms)?;
@@ -512,9 +524,14 @@ pub fn each_irrevocable(
 pub fn insert_ending(ctx: &mut Context<'_>, txn: &mut Txn, mut found: StoredLease) -> Result<(), Error> {
     found.lease.due_ms = found.lease.revocable_ms(ctx.now_ms);
     (found.revision, found.lease.failure, found.lease.state) = (0, None, State::Ending);
+    insert(ctx, txn, &found)
+}
+
+/// Stores a lease that was issued elsewhere. No quota refuses it, since its secret exists.
+pub fn insert(ctx: &mut Context<'_>, txn: &mut Txn, found: &StoredLease) -> Result<(), Error> {
     txn.require(record::key(ctx.barrier, &found.id), 0);
-    for key in owner_keys(ctx.barrier, &found) {
+    for key in owner_keys(ctx.barrier, found) {
         stored::put(ctx, txn, &key, &found.id, &(), 0)?;
     }
-    write(ctx, txn, &found)
+    write(ctx, txn, found)
 }

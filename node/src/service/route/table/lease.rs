@@ -1,14 +1,19 @@
 //! Leases.
 
+use conclave_access::token_import::TokenImport;
+use conclave_core::import::batch;
+use conclave_core::lease::import::LeaseImport;
 use conclave_core::lease::{self, LeaseRequest as L};
 use conclave_kernel::backend::schema::{Field, boolean, choice, duration, ignored, integer, text};
-use conclave_kernel::operation::Operation::{List, Read, Write};
+use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::{Context, PlanOutcome, Request};
 
-use super::super::Label::Lease;
-use super::super::row::Format::Any;
+use super::super::Label::{Lease, Sys};
+use super::super::row::Format::{Any, Since};
 use super::super::row::{Route, Special, route};
+use super::import::BATCH;
 use crate::failure::Failure;
+use crate::registry::{ENGINES, METHODS};
 use crate::service::plan::Permitted;
 
 pub(super) const ROUTES: &[Route] = &[
@@ -23,37 +28,19 @@ pub(super) const ROUTES: &[Route] = &[
         .decide(Any, |ctx, request| lease(ctx, request, L::List))
         .special(Special::PagesItself)
         .sudo(),
-    route(Lease, &[Write], "sys/leases/renew", RENEW)
-        .decide(Any, |ctx, request| lease(ctx, request, L::Renew))
-        .fields(&[LEASE_ID, RENEWAL]),
-    route(Lease, &[Write], "sys/leases/renew/{path}", RENEW)
-        .decide(Any, |ctx, request| lease(ctx, request, L::Renew))
-        .fields(&[OTHER_LEASE_ID, RENEWAL]),
-    route(Lease, &[Write], "sys/leases/revoke", REVOKE)
-        .decide(Any, |ctx, request| lease(ctx, request, L::Revoke))
-        .unchecked_fields(&[LEASE_ID, SYNC]),
-    route(Lease, &[Write], "sys/leases/revoke/{path}", REVOKE)
-        .decide(Any, |ctx, request| lease(ctx, request, L::Revoke))
-        .unchecked_fields(&[OTHER_LEASE_ID, SYNC]),
-    route(Lease, &[Write], "sys/leases/revoke-prefix/{path}", "Revoke all leases below a path.")
-        .decide(Any, |ctx, request| lease(ctx, request, L::RevokePrefix))
-        .middleware(|service, cluster, route, call| {
-            Box::pin(service.revoke_below(cluster, route, call, false))
-        })
-        .special(Special::RevokesByPrefix)
-        .unchecked_fields(&[SYNC])
-        .sudo(),
-    route(
-        Lease,
-        &[Write],
-        "sys/leases/revoke-force/{path}",
-        "Revoke all leases below a path, and ignore errors.",
-    )
-    .decide(Any, |ctx, request| lease(ctx, request, L::RevokeForce))
-    .middleware(|service, cluster, route, call| Box::pin(service.revoke_below(cluster, route, call, true)))
-    .special(Special::RevokesByPrefix)
-    .unchecked_fields(&[SYNC])
-    .sudo(),
+    RENEW_NAMED,
+    RENEW_AT_PATH,
+    REVOKE_NAMED,
+    REVOKE_AT_PATH,
+    REVOKE_PREFIX,
+    REVOKE_FORCE,
+    // Vault's older paths, which its Ruby client uses.
+    Route { pattern: "sys/renew", ..RENEW_NAMED },
+    Route { pattern: "sys/renew/{path}", ..RENEW_AT_PATH },
+    Route { pattern: "sys/revoke", ..REVOKE_NAMED },
+    Route { pattern: "sys/revoke/{path}", ..REVOKE_AT_PATH },
+    Route { pattern: "sys/revoke-prefix/{path}", ..REVOKE_PREFIX },
+    Route { pattern: "sys/revoke-force/{path}", ..REVOKE_FORCE },
     route(Lease, &[Read], "sys/leases/count", "Count the leases.")
         .decide(Any, |ctx, request| lease(ctx, request, L::Count))
         .parameters(&[COUNT]),
@@ -73,7 +60,63 @@ pub(super) const ROUTES: &[Route] = &[
     route(Lease, &[Write], "sys/leases/tidy", "Remove what is left of expired and revoked tokens.")
         .decide(Any, |ctx, request| lease(ctx, request, L::Tidy))
         .no_fields(),
+    route(Sys, &[Write], "sys/import/tokens", "Take over live tokens of Vault or OpenBao.")
+        .plan(Since(8), |ctx, request| {
+            let tokens = TokenImport { caller: request.caller, mounts: request.mounts, methods: METHODS };
+            batch(ctx, request.fields, &mut |ctx, txn, item| tokens.plan(ctx, txn, item))
+        })
+        .fields(&[BATCH])
+        .sudo()
+        .scanning(),
+    route(Sys, &[Write], "sys/import/leases", "Take over leases of Vault or OpenBao.")
+        .plan(Since(8), |ctx, request| {
+            batch(ctx, request.fields, &mut |ctx, txn, item| import(request).plan(ctx, txn, item))
+        })
+        .fields(&[BATCH])
+        .sudo()
+        .scanning(),
+    route(
+        Sys,
+        &[Delete],
+        "sys/import/leases/{path}",
+        "Forget an imported lease that the old server has revoked.",
+    )
+    .plan(Since(8), |ctx, request| import(request).forget(ctx, request.captured))
+    .sudo(),
 ];
+
+const RENEW_NAMED: Route = route(Lease, &[Write], "sys/leases/renew", RENEW)
+    .decide(Any, |ctx, request| lease(ctx, request, L::Renew))
+    .fields(&[LEASE_ID, RENEWAL]);
+const RENEW_AT_PATH: Route = route(Lease, &[Write], "sys/leases/renew/{path}", RENEW)
+    .decide(Any, |ctx, request| lease(ctx, request, L::Renew))
+    .fields(&[OTHER_LEASE_ID, RENEWAL]);
+const REVOKE_NAMED: Route = route(Lease, &[Write], "sys/leases/revoke", REVOKE)
+    .decide(Any, |ctx, request| lease(ctx, request, L::Revoke))
+    .unchecked_fields(&[LEASE_ID, SYNC]);
+const REVOKE_AT_PATH: Route = route(Lease, &[Write], "sys/leases/revoke/{path}", REVOKE)
+    .decide(Any, |ctx, request| lease(ctx, request, L::Revoke))
+    .unchecked_fields(&[OTHER_LEASE_ID, SYNC]);
+const REVOKE_PREFIX: Route =
+    route(Lease, &[Write], "sys/leases/revoke-prefix/{path}", "Revoke all leases below a path.")
+        .decide(Any, |ctx, request| lease(ctx, request, L::RevokePrefix))
+        .middleware(|service, cluster, route, call| {
+            Box::pin(service.revoke_below(cluster, route, call, false))
+        })
+        .special(Special::RevokesByPrefix)
+        .unchecked_fields(&[SYNC])
+        .sudo();
+const REVOKE_FORCE: Route = route(
+    Lease,
+    &[Write],
+    "sys/leases/revoke-force/{path}",
+    "Revoke all leases below a path, and ignore errors.",
+)
+.decide(Any, |ctx, request| lease(ctx, request, L::RevokeForce))
+.middleware(|service, cluster, route, call| Box::pin(service.revoke_below(cluster, route, call, true)))
+.special(Special::RevokesByPrefix)
+.unchecked_fields(&[SYNC])
+.sudo();
 
 const LIST: &str = "List the leases and lease prefixes below a path.";
 const RENEW: &str = "Renew a lease.";
@@ -93,8 +136,23 @@ const IRREVOCABLE: &[Field] = &[
 const FAILING: &[Field] =
     &[integer("limit", "List at most this many of each kind. Default and maximum: 1000.")];
 
+fn import<'a>(request: &Permitted<'a>) -> LeaseImport<'a> {
+    LeaseImport { caller: request.caller, mounts: request.mounts, engines: ENGINES }
+}
+
 fn lease(ctx: &mut Context<'_>, permitted: &Permitted<'_>, kind: L) -> Result<PlanOutcome, Failure> {
     let &Permitted { call, permit, mounts, captured, fields, .. } = permitted;
+    // Policies for OpenBao and for earlier releases do not know the older paths, which must be no way around their denials.
+    if let Some(rest) = call.path.strip_prefix("sys/").filter(|rest| rest.starts_with("re")) {
+        let path = format!("sys/leases/{rest}");
+        let acl = permitted.caller.identity.acl();
+        // A denial that matches both paths has been outranked for this one on purpose.
+        if acl.find(&path, Write).is_some_and(|rule| rule.capabilities.denies())
+            && !acl.denies(&call.path, Write)
+        {
+            return Err(Failure::NotAllowed { operation: Write, path });
+        }
+    }
     let query = call.query.paged(permit.page());
     let results = call.results.lock().clone();
     let request = Request { query: &query, ..call.to_request(captured, fields, &results) };

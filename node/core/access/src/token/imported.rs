@@ -1,0 +1,53 @@
+//! The accessors of imported tokens, which do not follow from their hashes.
+//!
+//! ```text
+//! ImportedAccessor [accessor]   the hash; a revocation deletes it
+//! ImportedToken    [hash]       the accessor, by which `leaked` and alerts know a token that has ended
+//! ```
+//!
+//! Both outlive the token's expiry. So a later import can tell a token that was revoked here from one that has only expired here,
+//! while the other server renewed it.
+
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::restore::rolled_back_key;
+use conclave_kernel::{Barrier, Context, Error, View, stored};
+use conclave_proto::log::Txn;
+
+const KEPT_AFTER_EXPIRY_MS: u64 = 90 * 24 * 3_600 * 1_000;
+
+pub fn accessor_key(barrier: &Barrier, accessor: &str) -> Vec<u8> {
+    barrier.key(Kind::ImportedAccessor, [accessor])
+}
+
+pub(super) fn put(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    hash: &str,
+    accessor: &str,
+    expires_at_ms: u64,
+) -> Result<(), Error> {
+    let (barrier, until_ms) = (ctx.barrier, expires_at_ms.saturating_add(KEPT_AFTER_EXPIRY_MS));
+    stored::put(ctx, txn, &accessor_key(barrier, accessor), hash, &(), until_ms)?;
+    stored::put(ctx, txn, &barrier.key(Kind::ImportedToken, [hash]), "", &accessor, until_ms)
+}
+
+/// `None`: no token with this hash was imported.
+pub fn accessor(view: &dyn View, barrier: &Barrier, hash: &str) -> Result<Option<String>, Error> {
+    Ok(stored::load(view, barrier, &barrier.key(Kind::ImportedToken, [hash]), 0)?.map(|found| found.value))
+}
+
+/// The hash of an imported token that was not revoked. It may have expired, or a restore may have removed it.
+pub fn hash(view: &dyn View, barrier: &Barrier, accessor: &str) -> Result<Option<String>, Error> {
+    let key = accessor_key(barrier, accessor);
+    if let Some(record) = view.get(&key)? {
+        return Ok(Some(barrier.open(&key, &record.sealed)?.path));
+    }
+    // A note may have no content.
+    Ok(view.get(&rolled_back_key(&key))?.and_then(|note| Some(barrier.open(&key, &note.sealed).ok()?.path)))
+}
+
+/// Whether the token with this hash was imported, and then revoked or used up here.
+pub fn is_revoked(view: &dyn View, barrier: &Barrier, token_hash: &str) -> Result<bool, Error> {
+    let Some(accessor) = accessor(view, barrier, token_hash)? else { return Ok(false) };
+    Ok(hash(view, barrier, &accessor)?.is_none())
+}
