@@ -3,7 +3,7 @@
 //! It only reads the node's files. The node's side, and the protocol, are in `service/sys/root_recovery.rs`.
 
 use std::ffi::OsString;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use clap::Parser as _;
 use conclave_cli::OwnNode;
@@ -62,7 +62,7 @@ async fn fetch_challenge(
     config: &Config,
     of_data: &ProofKey,
 ) -> Result<(Target, Challenge), String> {
-    let mut addresses = Vec::from_iter(own.tries_listener.then(|| listener_url(config)));
+    let mut addresses = if own.tries_listener { listener_urls(config) } else { Vec::new() };
     addresses.extend(own.addresses.iter().cloned());
     addresses.dedup();
     let mut reasons = String::new();
@@ -82,14 +82,20 @@ async fn fetch_challenge(
     ))
 }
 
-fn listener_url(config: &Config) -> String {
-    let mut address = config.api_listen;
-    match address.ip() {
-        IpAddr::V4(any) if any.is_unspecified() => address.set_ip(Ipv4Addr::LOCALHOST.into()),
-        IpAddr::V6(any) if any.is_unspecified() => address.set_ip(Ipv6Addr::LOCALHOST.into()),
-        _ => {}
-    }
-    format!("{}://{address}", if config.tls == ApiTls::Disabled { "http" } else { "https" })
+fn listener_urls(config: &Config) -> Vec<String> {
+    let hosts = match config.api_listen.ip() {
+        IpAddr::V4(any) if any.is_unspecified() => vec![Ipv4Addr::LOCALHOST.into()],
+        // A container in which IPv6 is turned off can listen there, and has no `::1`.
+        IpAddr::V6(any) if any.is_unspecified() => {
+            vec![Ipv6Addr::LOCALHOST.into(), Ipv4Addr::LOCALHOST.into()]
+        }
+        host => vec![host],
+    };
+    let scheme = if config.tls == ApiTls::Disabled { "http" } else { "https" };
+    hosts
+        .into_iter()
+        .map(|host| format!("{scheme}://{}", SocketAddr::new(host, config.api_listen.port())))
+        .collect()
 }
 
 async fn post<T: DeserializeOwned>(node: &Target, path: &str, proof: &Proof) -> Result<T, String> {

@@ -1,5 +1,15 @@
 # The manual explains these: node/docs/operating/kubernetes.md. values.schema.json refuses all other keys.
 
+# For the `condition` of a chart that depends on this one. Nothing else reads it.
+enabled: true
+# Set these two before the first install only: under another name, the pods get new volumes and found a new cluster.
+# In place of `conclave` in names and in the label app.kubernetes.io/name:
+nameOverride: ""
+# What all names begin with, in place of RELEASE-conclave:
+fullnameOverride: ""
+# On all objects of the chart, and on their pods.
+commonLabels: {}
+
 image:
   # `make image` makes it. Push it to a registry of yours, or load it into the nodes.
   repository: conclave
@@ -28,6 +38,7 @@ seal:
 initialize: []
 
 storage:
+  # To change it later, see "Grow the volumes" in the manual.
   size: 10Gi
   # Empty: the default class.
   className: ""
@@ -54,9 +65,34 @@ audit:
 service:
   type: ClusterIP
   annotations: {}
+  # As in a Service. Empty: Kubernetes' default.
+  loadBalancerSourceRanges: []
+  loadBalancerClass: ""
+  externalTrafficPolicy: ""
+  ipFamilyPolicy: ""
+  ipFamilies: []
 # Names at which clients reach the Service from outside. The nodes' certificates get them too.
 tlsNames: []
 clusterDomain: cluster.local
+
+# A certificate of yours for clients. Among themselves, the chart's pods keep to the cluster's own CA.
+tls:
+  # A Secret with tls.crt and tls.key, such as cert-manager makes. A renewal needs no restart.
+  existingSecret: ""
+  # The Service's port for it. If that is 8200, the certificate of the cluster's CA moves to 8202.
+  port: 8200
+
+ingress:
+  enabled: false
+  className: ""
+  # The controller must speak HTTPS to the pods. The chart sets the annotation for ingress-nginx.
+  annotations: {}
+  # For example: [secrets.example.com]
+  hosts: []
+  # The Secret with the controller's certificate. Empty: its default one.
+  tlsSecret: ""
+# Networks whose X-Forwarded-For is believed, such as that of the Ingress controller. Any client in them can claim any address.
+trustedProxies: []
 
 networkPolicy:
   enabled: true
@@ -81,12 +117,32 @@ csi:
   # Lets the provider act as any service account. Not needed if the driver passes tokens (tokenRequests).
   requestTokens: false
   tolerations: []
+  # As for `hook`.
+  resources: {}
+  podAnnotations: {}
+  podLabels: {}
 
 # Secrets of Kubernetes that are kept equal to secrets of Conclave. Add their paths to the policy `sync`.
 sync:
   enabled: false
   # For example: [{namespace: prod, name: shop, path: secret/shop}]
   secrets: []
+  # As for `hook`.
+  resources: {}
+  podAnnotations: {}
+  podLabels: {}
+
+# The Job that runs before each install, upgrade and rollback.
+hook:
+  # Empty: small requests, and a small limit of each kind that the servers have, since a quota demands these of every pod.
+  resources: {}
+  # These win over the two below.
+  podAnnotations: {}
+  podLabels: {}
+
+# On all pods.
+podAnnotations: {}
+podLabels: {}
 
 # The rest is about the servers' pods.
 logLevel: info
@@ -95,11 +151,12 @@ extraConfig: ""
 extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []
+# Sidecars, and containers that run before the server.
+extraContainers: []
+extraInitContainers: []
 resources:
   requests: {cpu: 100m, memory: 256Mi}
 serviceAccountAnnotations: {}
-podAnnotations: {}
-podLabels: {}
 # OpenShift chooses the IDs itself: set the three to null there.
 podSecurityContext:
   runAsUser: 100

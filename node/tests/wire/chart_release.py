@@ -73,10 +73,10 @@ class Release(Namespace):
         self.values |= changed
         return run("helm", "upgrade", "--install", "conclave", CHART, "-n", self.name, "--values=-", *flags, stdin=json.dumps(self.values))
 
-    def connect(self) -> None:
-        """Logs in as the administrator, through the Service and trusting only the ConfigMap."""
+    def connect(self, tls: ssl.SSLContext | None = None) -> None:
+        """Logs in as the administrator, through the Service and trusting only `tls` or the ConfigMap."""
         until(lambda: "ca.crt" in (self.find("configmap/conclave-cluster") or {}).get("data", {}), "the CA is published")
-        self.tls = ssl.create_default_context(cadata=self.find("configmap/conclave-cluster")["data"]["ca.crt"])
+        self.tls = tls or ssl.create_default_context(cadata=self.find("configmap/conclave-cluster")["data"]["ca.crt"])
         self.address, self.token = self.find("service/conclave")["spec"]["clusterIP"], ""
         login = {"role": "admin", "jwt": self.kubectl("create", "token", "conclave-admin", "--audience=conclave").strip()}
         self.token = self.ask("POST", "auth/kubernetes/login", login)["auth"]["client_token"]

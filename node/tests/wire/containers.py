@@ -5,6 +5,7 @@ import io
 import json
 import os
 import re
+import shutil
 import subprocess
 import tarfile
 import tempfile
@@ -63,12 +64,12 @@ def the_image(folder: Path) -> None:
     check("is not the program conclave" in refused.stderr and not (folder / "three").exists(), f"another program: {refused}")
 
 
-def template(values: dict[str, Any], *flags: str) -> subprocess.CompletedProcess[str]:
-    return attempt("helm", "template", "conclave", CHART, "--namespace=own", "--values=-", *flags, stdin=json.dumps(values))
+def template(values: dict[str, Any], *flags: str, chart: Path = CHART) -> subprocess.CompletedProcess[str]:
+    return attempt("helm", "template", "conclave", chart, "--namespace=own", "--values=-", *flags, stdin=json.dumps(values))
 
 
-def rendered(values: dict[str, Any], *flags: str) -> dict[str, Any]:
-    done = template(values, *flags)
+def rendered(values: dict[str, Any], *flags: str, chart: Path = CHART) -> dict[str, Any]:
+    done = template(values, *flags, chart=chart)
     check(done.returncode == 0, f"{values}: {done.stderr}")
     return {f"{one['kind']}/{one['metadata']['name']}": one for one in yaml.safe_load_all(done.stdout) if one}
 
@@ -97,14 +98,52 @@ def the_chart() -> None:
         equal("secrets" in json.dumps(objects["Role/conclave-hook"]), bool(drawn), f"the hook's rights with {seal}")
     equal(variables(rendered({"backup": {"s3": {"bucket": "b", "region": "r"}}}))["CONCLAVE_BACKUP_STORAGE_TYPE"], "aws-s3", "backups to a bucket")
     watched = rendered({"monitoring": {"tokenSecret": "metrics"}}, "--api-versions=monitoring.coreos.com/v1")
-    equal(watched["PrometheusRule/conclave"]["spec"], yaml.safe_load((ROOT / "deploy/monitoring/rules.yml").read_text()), "the rules")
+    equal(watched["PrometheusRule/conclave"]["spec"], yaml.safe_load((ROOT / "deploy/monitoring/rules.yml").read_text()), "the chart's copy of the rules")
     check("ServiceMonitor/conclave" in watched and "PrometheusRule/conclave" not in plain, "monitoring needs the operator")
     for values, why in (({"replicas": 2}, "replicas"), ({"replica": 3}, "replica"), ({"seal": {"key": "secret"}}, "key"),
                         ({"seal": {"kms": "awskms"}}, "kms"), ({"backup": {"interval": "daily"}}, "interval"), ({"image": {"tag": 0.3}}, "tag"),
                         ({"audit": {"enabled": "false"}}, "enabled"), ({"initialize": [{"data": {}}]}, "path"), ({"sync": {"enabled": True}}, "sync.secrets"),
+                        ({"ingress": {"enabled": True}}, "ingress.hosts"), ({"fullnameOverride": "a.b"}, "fullnameOverride"),
                         ({"backup": {"existingClaim": "a", "s3": {"bucket": "b"}}}, "only one"), ({"backup": {"s3": {"bucket": "b"}}}, "region")):
         refused = template(values)
         check(refused.returncode != 0 and why in refused.stderr.partition("Error")[2], f"{values} is refused: {refused.stderr}")
+
+
+def the_chart_fits_in() -> None:
+    values = {
+        "fullnameOverride": "vault", "commonLabels": {"team": 7}, "podLabels": {"inject": True, "app.kubernetes.io/name": "other"},
+        "podAnnotations": {"a": "b"}, "hook": {"podLabels": {"inject": False}}, "image": {"tag": 20261229},
+        "resources": {"limits": {"memory": "1Gi"}}, "csi": {"enabled": True, "requestTokens": True, "resources": {"limits": {"memory": "9Mi"}}},
+        "sync": {"enabled": True, "secrets": [{"namespace": "a", "name": "b", "path": "c"}]}, "tls": {"existingSecret": "mine"},
+        "ingress": {"enabled": True, "hosts": ["a.example"]}, "service": {"type": "LoadBalancer", "loadBalancerSourceRanges": ["fd00::/8"]},
+    }
+    objects = rendered(values)
+    equal([name for name, one in objects.items() if "vault" not in name or one["metadata"]["labels"]["team"] != "7"], [], "names and labels")
+    for name, inject, memory in (("StatefulSet/vault", "true", "1Gi"), ("Job/vault-hook", "false", "256Mi"),
+                                 ("Deployment/vault-sync", "true", "256Mi"), ("DaemonSet/vault-csi", "true", "9Mi")):
+        metadata, [container] = pod_of(objects, name)["metadata"], pod_of(objects, name)["spec"]["containers"]
+        equal([metadata["labels"][label] for label in ("team", "inject", "app.kubernetes.io/name")], ["7", inject, "conclave"], name)
+        equal((metadata["annotations"]["a"], container["image"], container["resources"]["limits"]), ("b", "conclave:20261229", {"memory": memory}), name)
+    equal(objects["Service/vault"]["spec"]["loadBalancerSourceRanges"], ["fd00::/8"], "who may reach the load balancer")
+    equal(objects["NetworkPolicy/vault"]["spec"]["ingress"][1]["ports"], [{"port": 8200}, {"port": 8443}], "the ports for clients")
+    for given, own, found in ((8200, 8202, objects), (443, 8200, rendered(values, "--set=tls.port=443"))):
+        equal({port["targetPort"]: port["port"] for port in found["Service/vault"]["spec"]["ports"]}, {"https": own, "https-clients": given}, "ports")
+        equal(variables(found, "DaemonSet/vault-csi")["CONCLAVE_ADDR"], f"https://vault.own.svc:{own}", "the address for the cluster's CA")
+        [route] = found["Ingress/vault"]["spec"]["rules"][0]["http"]["paths"]
+        equal(route["backend"]["service"], {"name": "vault", "port": {"number": given}}, "where the Ingress leads")
+    # `helm upgrade --reuse-values` from an earlier chart lacks these.
+    later = ("nameOverride", "fullnameOverride", "commonLabels", "tls", "ingress", "trustedProxies", "hook", "extraContainers")
+    equal(rendered(dict.fromkeys(later)), rendered({}), "the chart without its later values")
+
+
+def the_chart_as_a_dependency(parent: Path) -> None:
+    shutil.copytree(CHART, parent / "charts/conclave", symlinks=True)
+    dependencies = [{"name": "conclave", "version": VERSION, "alias": name, "condition": f"{name}.enabled"} for name in ("one", "two", "off")]
+    (parent / "Chart.yaml").write_text(json.dumps({"apiVersion": "v2", "name": "platform", "version": "1.0.0", "dependencies": dependencies}))
+    values = {"global": {"a": "b"}, "one": {"enabled": True}, "two": {"nameOverride": "two"}, "off": {"enabled": False, "nameOverride": "off"}}
+    objects = rendered(values, chart=parent)
+    selected = {name: one["spec"]["selector"]["matchLabels"]["app.kubernetes.io/name"] for name, one in objects.items() if "StatefulSet" in name}
+    equal(selected, {"StatefulSet/conclave": "conclave", "StatefulSet/conclave-two": "two"}, "the clusters of a parent chart")
 
 
 def the_examples() -> None:
@@ -121,6 +160,9 @@ with tempfile.TemporaryDirectory() as scratch:
     the_image(Path(scratch))
 if (INSTALLED / "helm/wanted").exists():
     the_chart()
+    the_chart_fits_in()
+    with tempfile.TemporaryDirectory() as scratch:
+        the_chart_as_a_dependency(Path(scratch))
     the_examples()
 else:
     print("SKIPPED: `make setup` installs Helm and Compose with micromamba, which is not on this machine")

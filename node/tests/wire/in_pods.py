@@ -7,16 +7,28 @@ import json
 import os
 import re
 import shutil
+import ssl
 import sys
 import time
 from pathlib import Path
 from typing import Any
 
+import certificates
 import yaml
 from basics import check, equal
 from chart_release import CHART, Namespace, Release, until
 from image_in_pods import compose, image
-from kubernetes_node import ROOT, VOLUMES, apply, attempt, lack, run, within_kubernetes
+from kubernetes_node import (
+    IS_IPV6,
+    ROOT,
+    STATE,
+    VOLUMES,
+    apply,
+    attempt,
+    lack,
+    run,
+    within_kubernetes,
+)
 
 PAGES = ROOT / "node/docs/operating"
 SERVERS = [f"conclave-{ordinal}" for ordinal in range(3)]
@@ -144,6 +156,53 @@ def install() -> None:
         first_secret(release)
 
 
+def give_certificate(release: Release) -> ssl.SSLContext:
+    """Of a new authority, and without the names of pods. Returns what trusts it."""
+    folder = STATE / "given"
+    folder.mkdir(exist_ok=True)
+    authority = certificates.authority(folder)
+    files = certificates.issued(folder, "/CN=secrets", f"subjectAltName=DNS:conclave.{release.name}.svc")
+    fields = {name: Path(path).read_text() for name, path in zip(("tls.crt", "tls.key"), files, strict=True)}
+    apply({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "secrets-tls"}, "stringData": fields}, namespace=release.name)
+    return ssl.create_default_context(cafile=authority)
+
+
+def fitting() -> None:
+    values = {}
+    for word in ("existingSecret", "ingress:", "limits:", "extraContainers"):
+        values |= yaml.safe_load(block("kubernetes-fitting.md", word))
+    first = [{"path": "secret/data/shop", "data": {"data": {"password": "first"}}},
+             {"path": "sys/policies/acl/sync", "data": {"policy": 'path "secret/data/shop" { capabilities = ["read"] }'}}]
+    sync = {"enabled": True, "secrets": [{"namespace": "fitting", "name": "shop", "path": "secret/shop"}]}
+    with Release("fitting", **values, initialize=first, sync=sync, storage={"size": "1024Mi"}) as release:
+        release.kubectl("create", "quota", "all", "--hard=limits.memory=8Gi,limits.cpu=10")
+        trusting = give_certificate(release)
+        release.helm()
+        release.connect(trusting)
+        release.until_whole(3)
+        equal(":" in release.pods()["conclave-0"]["status"]["podIP"], IS_IPV6, "the pods have IPv6")
+        has_its_secret(release)
+        until(lambda: release.find("secret/shop"), "the sync reaches the cluster beside the given certificate")
+        until(lambda: any("secret/data/shop" in release.kubectl("logs", pod, "-c", "audit") for pod in SERVERS), "the sidecar prints the audit log")
+        release.kubectl("exec", "conclave-0", "--", "conclave", "operator", "recover-root", "-config=/conclave/config")
+
+        pods = [release.pods()[pod] for pod in SERVERS]
+        release.tls = give_certificate(release)
+        # A change of a pod makes the kubelet look at its Secrets now, instead of within a minute.
+        release.kubectl("annotate", "pods", *SERVERS, "renewed=yes")
+        until(lambda: all(release.request("GET", "secret/data/shop")[0] == 200 for _ in range(40)), "all pods have the renewed certificate")
+        release.helm()
+        refused = attempt("helm", "upgrade", "conclave", CHART, "-n", release.name, "--reuse-values", "--set=storage.size=2Gi")
+        check(refused.returncode != 0 and "--cascade=orphan" in refused.stderr, f"another size says what to do: {refused}")
+        with release.working_client("the StatefulSet is replaced for larger volumes"):
+            type_in(release, block("kubernetes-fitting.md", "--cascade=orphan"))
+            release.helm("--wait", storage={"size": "2Gi"})
+        equal([release.pods()[pod]["metadata"]["uid"] for pod in SERVERS], [pod["metadata"]["uid"] for pod in pods], "the pods")
+        equal(restarts(release), 0, "restarts of containers")
+        release.helm(replicas=1)
+        release.until_whole(1)
+
+
 def cut(match: str) -> None:
     """Drops what matches between pods, in place of what was dropped before."""
     rule = f"{match} tcp dport {{ 8200, 8201 }} drop" if match else ""
@@ -224,11 +283,11 @@ def losses() -> None:
         release.connect()
 
 
-SCENARIOS = {scenario.__name__: scenario for scenario in (install, serving, losses, image, compose)}
+SCENARIOS = {scenario.__name__: scenario for scenario in (install, serving, fitting, losses, image, compose)}
 
 
 def main() -> None:
-    names = sys.argv[1:]
+    names = [name for name in sys.argv[1:] if name != "ipv6"]
     check(bool(names) and set(names) <= SCENARIOS.keys(), f"name some of: {', '.join(SCENARIOS)}")
     if why := lack():
         print(f"SKIPPED: {why}")

@@ -11,6 +11,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Callable
+from ipaddress import ip_network
 from pathlib import Path
 from typing import Any
 
@@ -24,7 +25,11 @@ _CGROUPS = Path("/sys/fs/cgroup")
 STATE = Path("/run/kubernetes")
 VOLUMES = Path("/var/lib/volumes")
 _LOGS = Path("/var/log/kubernetes")
-_NODE, _PODS, _SERVICES = "10.244.0.1", "10.244.0.0/24", "10.96.0.0/16"
+# With this word among the script's arguments, pods and services have no IPv4 addresses.
+IS_IPV6 = "ipv6" in sys.argv
+_PODS, _SERVICES = map(ip_network, ("fd00:244::/64", "fd00:96::/112") if IS_IPV6 else ("10.244.0.0/24", "10.96.0.0/16"))
+_NODE = str(_PODS[1])
+_API_SERVER = f"https://[{_NODE}]:6443" if IS_IPV6 else f"https://{_NODE}:6443"
 _CONTAINERD = "/run/containerd/containerd.sock"
 _PAUSE = "docker.io/library/pause:0"
 # The kubelet would set these for the whole machine. It finds them as it wants them, in files that only it sees.
@@ -135,7 +140,8 @@ def _isolate() -> None:
         run("mount", "--bind", copy, f"/proc/sys/{name}")
     run("mount", "--make-rshared", "/")
     run("hostname", "node")
-    run("ip", "-batch", "-", stdin=f"link set lo up\nlink add pods address 02:00:00:00:00:01 type bridge\naddress add {_NODE}/24 dev pods\n"
+    address = f"{_NODE}/{_PODS.prefixlen} dev pods{' nodad' if IS_IPV6 else ''}"
+    run("ip", "-batch", "-", stdin=f"link set lo up\nlink add pods address 02:00:00:00:00:01 type bridge\naddress add {address}\n"
                                    f"link set pods up\nroute add {_SERVICES} dev pods\n")
 
 
@@ -162,10 +168,10 @@ def _start_control_plane() -> None:
     run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-keyout", STATE / "ca.key", "-out", STATE / "ca.pem", "-subj", "/CN=authority")
     run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-keyout", key, "-out", certificate, "-subj", "/CN=kubernetes",
         "-CA", STATE / "ca.pem", "-CAkey", STATE / "ca.key", "-addext", "basicConstraints=CA:FALSE",
-        "-addext", f"subjectAltName=IP:{_NODE},IP:10.96.0.1,DNS:kubernetes.default.svc")
+        "-addext", f"subjectAltName=IP:{_NODE},IP:{_SERVICES[1]},DNS:kubernetes.default.svc")
     config = _write("config", {
         "apiVersion": "v1", "kind": "Config", "current-context": "own", "users": [{"name": "own", "user": {"token": "admin-token"}}],
-        "clusters": [{"name": "own", "cluster": {"server": f"https://{_NODE}:6443", "certificate-authority": f"{STATE}/ca.pem"}}],
+        "clusters": [{"name": "own", "cluster": {"server": _API_SERVER, "certificate-authority": f"{STATE}/ca.pem"}}],
         "contexts": [{"name": "own", "context": {"cluster": "own", "user": "own"}}]})
     os.chmod(config, 0o600)
     tokens = _write("tokens.csv", 'admin-token,admin,1,"system:masters"\n')
@@ -200,7 +206,7 @@ def _import_images(archive: Path) -> None:
 
 def _start(folder: Path) -> None:
     _write("cni/pods.conflist", {"cniVersion": "1.0.0", "name": "pods", "plugins": [{
-        "type": "bridge", "bridge": "pods", "isDefaultGateway": True, "hairpinMode": True, "ipam": {"type": "host-local", "subnet": _PODS}}]})
+        "type": "bridge", "bridge": "pods", "isDefaultGateway": True, "hairpinMode": True, "ipam": {"type": "host-local", "subnet": str(_PODS)}}]})
     _serve("containerd", "--config", _write("containerd.toml", f"""version = 2
         disabled_plugins = ["io.containerd.internal.v1.opt", "io.containerd.snapshotter.v1.aufs"]
         [plugins."io.containerd.grpc.v1.cri"]
@@ -236,7 +242,7 @@ def _start(folder: Path) -> None:
     _add_volumes()
     _wait("the node is ready", "kubelet", "kubectl", "wait", "--for=condition=Ready", "node/node")
     _wait("pods can be created", "kube-controller-manager", "kubectl", "get", "serviceaccount/default", "configmap/kube-root-ca.crt")
-    _wait("services have addresses", "kube-proxy", "nft", "list", "map", "ip", "kube-proxy", "service-ips")
+    _wait("services have addresses", "kube-proxy", "nft", "list", "map", "ip6" if IS_IPV6 else "ip", "kube-proxy", "service-ips")
 
 
 def _add_volumes() -> None:

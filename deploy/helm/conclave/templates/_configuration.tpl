@@ -3,16 +3,25 @@
 ui        = true
 log_level = {{ .Values.logLevel | quote }}
 
-# Without files, the cluster issues the certificate.
+# Without files, the cluster issues the certificate. [::] takes IPv4 too, also on a machine without IPv6.
 listener "tcp" {
-  address         = "0.0.0.0:8200"
-  cluster_address = "0.0.0.0:8201"
+  address         = "[::]:8200"
+  cluster_address = "[::]:8201"
   {{- if .Values.monitoring.unauthenticatedMetrics }}
   telemetry {
     unauthenticated_metrics_access = true
   }
   {{- end }}
 }
+{{- if (.Values.tls).existingSecret }}
+
+# On a port of its own, this certificate needs no names of pods, and its end does not part the nodes.
+listener "tcp" {
+  address       = "[::]:8443"
+  tls_cert_file = "/conclave/certificate/tls.crt"
+  tls_key_file  = "/conclave/certificate/tls.key"
+}
+{{- end }}
 {{- if .Values.audit.enabled }}
 
 audit "file" "file" {

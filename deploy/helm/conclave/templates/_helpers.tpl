@@ -1,6 +1,17 @@
+{{/*
+`helm upgrade --reuse-values` gives a new chart the defaults of the old one. So a value that the schema does not require may be missing, and
+is read as in `(.Values.tls).port`.
+*/}}
+
+{{- define "conclave.application" -}}
+{{ .Values.nameOverride | default "conclave" }}
+{{- end }}
+
 {{/* What all names begin with. Short enough for the suffixes, and for the label of a pod's revision. */}}
 {{- define "conclave.name" -}}
-{{- ternary .Release.Name (printf "%s-conclave" .Release.Name) (contains "conclave" .Release.Name) | trunc 50 | trimSuffix "-" -}}
+{{- $application := include "conclave.application" . -}}
+{{- $usual := ternary .Release.Name (printf "%s-%s" .Release.Name $application) (contains $application .Release.Name) -}}
+{{- .Values.fullnameOverride | default $usual | trunc 50 | trimSuffix "-" -}}
 {{- end }}
 
 {{/* A pod is POD.<this>. */}}
@@ -12,11 +23,75 @@
 {{ include "conclave.name" . }}.{{ .Release.Namespace }}.svc
 {{- end }}
 
+{{/* The Service's port for clients. */}}
+{{- define "conclave.clientPort" -}}
+{{ and (.Values.tls).existingSecret (.Values.tls).port | default 8200 }}
+{{- end }}
+
+{{/* The Service's port that has a certificate of the cluster's CA. */}}
+{{- define "conclave.ownPort" -}}
+{{ if and (.Values.tls).existingSecret (eq (include "conclave.clientPort" .) "8200") }}8202{{ else }}8200{{ end }}
+{{- end }}
+
+{{/* A text that `--set` or YAML may have taken for a number or a boolean. */}}
+{{- define "conclave.text" -}}
+{{ kindIs "string" . | ternary . (toJson .) }}
+{{- end }}
+
+{{/* Takes a list of maps of such texts, and merges them into JSON. The last wins. */}}
+{{- define "conclave.texts" -}}
+{{- $merged := dict }}
+{{- range compact . }}
+{{- range $key, $value := . }}
+{{- $_ := set $merged $key (include "conclave.text" $value) }}
+{{- end }}
+{{- end }}
+{{- toJson $merged }}
+{{- end }}
+
+{{/* The bytes of a size: Kubernetes gives 1024Mi back as 1Gi. */}}
+{{- define "conclave.bytes" -}}
+{{- $bytes := regexFind "^[0-9]+" . }}
+{{- range until (get (dict "M" 2 "G" 3 "T" 4 "P" 5) (regexFind "[MGTP]" .) | int) }}
+{{- $bytes = mul $bytes (hasSuffix "i" $ | ternary 1024 1000) }}
+{{- end }}
+{{- $bytes }}
+{{- end }}
+
 {{/* Takes a list: the context, and the component. */}}
 {{- define "conclave.selector" -}}
-app.kubernetes.io/name: conclave
+app.kubernetes.io/name: {{ include "conclave.application" (first .) | quote }}
 app.kubernetes.io/instance: {{ (first .).Release.Name | quote }}
 app.kubernetes.io/component: {{ last . }}
+{{- end }}
+
+{{/* Takes the same list. */}}
+{{- define "conclave.labels" -}}
+{{- $root := first . -}}
+{{- $manager := dict "app.kubernetes.io/managed-by" $root.Release.Service -}}
+{{ include "conclave.texts" (list $root.Values.commonLabels $manager (include "conclave.selector" . | fromYaml)) }}
+{{- end }}
+
+{{/* Takes a list: the context, the component, and the chart's own labels and annotations. */}}
+{{- define "conclave.podMetadata" -}}
+{{- $values := (first .).Values -}}
+{{- $component := get $values (index . 1) | default dict -}}
+{{- $selector := include "conclave.selector" (slice . 0 2) | fromYaml -}}
+labels: {{ include "conclave.texts" (list $values.commonLabels $values.podLabels $component.podLabels (index . 2) $selector) }}
+annotations: {{ include "conclave.texts" (list $values.podAnnotations $component.podAnnotations (index . 3)) }}
+{{- end }}
+
+{{/* For the pods beside the servers. Takes a list: the context, and the component's values. */}}
+{{- define "conclave.resources" -}}
+{{- $resources := dict "requests" (dict "cpu" "10m" "memory" "32Mi") }}
+{{- range $bound, $ofServers := pick ((first .).Values.resources | default dict) "requests" "limits" }}
+{{- range $kind, $amount := dict "cpu" "500m" "memory" "256Mi" "ephemeral-storage" "128Mi" }}
+{{- if get ($ofServers | default dict) $kind }}
+{{- $_ := merge $resources (dict $bound (dict $kind $amount)) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- (last .).resources | default $resources | toJson }}
 {{- end }}
 
 {{/* Takes a list: the context, the component, and the suffix of the name. */}}
@@ -24,9 +99,7 @@ app.kubernetes.io/component: {{ last . }}
 {{- $root := first . -}}
 name: {{ include "conclave.name" $root }}{{ last . }}
 namespace: {{ $root.Release.Namespace | quote }}
-labels:
-  {{- include "conclave.selector" (initial .) | nindent 2 }}
-  app.kubernetes.io/managed-by: {{ $root.Release.Service }}
+labels: {{ include "conclave.labels" (initial .) }}
 {{- end }}
 
 {{/* The Secret with the seal key; empty if there is only a KMS. */}}
@@ -54,7 +127,7 @@ imagePullSecrets:
 {{- $defaults := dict "runAsNonRoot" true "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") }}
 securityContext: {{ mergeOverwrite $defaults (.Values.podSecurityContext | default dict) | toJson }}
 {{- with .Values.nodeSelector }}
-nodeSelector: {{ toJson . }}
+nodeSelector: {{ include "conclave.texts" (list .) }}
 {{- end }}
 {{- with .Values.tolerations }}
 tolerations: {{ toJson . }}
@@ -63,7 +136,7 @@ tolerations: {{ toJson . }}
 
 {{/* What all containers have. */}}
 {{- define "conclave.container" -}}
-image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+image: {{ printf "%s:%s" .Values.image.repository (include "conclave.text" .Values.image.tag | default .Chart.AppVersion) | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 terminationMessagePolicy: FallbackToLogsOnError
 securityContext:

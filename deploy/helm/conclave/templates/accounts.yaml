@@ -11,7 +11,7 @@ kind: ServiceAccount
 metadata:
   {{- include "conclave.metadata" (list . "server" "") | nindent 2 }}
   {{- with .Values.serviceAccountAnnotations }}
-  annotations: {{ toJson . }}
+  annotations: {{ include "conclave.texts" (list .) }}
   {{- end }}
 ---
 # The founder leaves the cluster's ID and CA in a ConfigMap, which is not the chart's and so outlives it.
@@ -35,6 +35,5 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: {{ printf "%s:%s" .Release.Namespace $name | quote }}
-  labels:
-    {{- include "conclave.selector" (list . "server") | nindent 4 }}
+  labels: {{ include "conclave.labels" (list . "server") }}
 {{ include "conclave.binding" (list . "ClusterRole" "system:auth-delegator" "") }}

@@ -11,6 +11,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: {{ $role | quote }}
+  labels: {{ include "conclave.labels" (list . "csi") }}
 rules:
   - {apiGroups: [""], resources: [serviceaccounts/token], verbs: [create]}
 ---
@@ -18,6 +19,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: {{ $role | quote }}
+  labels: {{ include "conclave.labels" (list . "csi") }}
 {{ include "conclave.binding" (list . "ClusterRole" $role "-csi") }}
 {{- end }}
 ---
@@ -31,8 +33,7 @@ spec:
       {{- include "conclave.selector" (list . "csi") | nindent 6 }}
   template:
     metadata:
-      labels:
-        {{- include "conclave.selector" (list . "csi") | nindent 8 }}
+      {{- include "conclave.podMetadata" (list . "csi" dict dict) | nindent 6 }}
     spec:
       {{- include "conclave.pod" . | nindent 6 }}
       serviceAccountName: {{ $name }}-csi
@@ -47,9 +48,9 @@ spec:
           # Not by the entry point, which gives up root.
           command: [conclave, agent, kubernetes-csi, -endpoint=/conclave/providers/conclave.sock, -cache=/conclave/cache]
           env:
-            - {name: CONCLAVE_ADDR, value: "https://{{ include "conclave.host" . }}:8200"}
+            - {name: CONCLAVE_ADDR, value: "https://{{ include "conclave.host" . }}:{{ include "conclave.ownPort" . }}"}
             - {name: CONCLAVE_CACERT, value: /conclave/ca/ca.crt}
-          resources: {requests: {cpu: 10m, memory: 32Mi}}
+          resources: {{ include "conclave.resources" (list . .Values.csi) }}
           volumeMounts:
             - {name: providers, mountPath: /conclave/providers}
             - {name: cache, mountPath: /conclave/cache}

@@ -47,8 +47,7 @@ spec:
   ttlSecondsAfterFinished: 600
   template:
     metadata:
-      labels:
-        {{- include "conclave.selector" (list . "hook") | nindent 8 }}
+      {{- include "conclave.podMetadata" (list . "hook" dict dict) | nindent 6 }}
     spec:
       {{- include "conclave.unprivilegedPod" . | nindent 6 }}
       serviceAccountName: {{ $name }}-hook
@@ -67,7 +66,7 @@ spec:
             - {name: DOMAIN, value: {{ include "conclave.domain" . }}}
             - {name: REPLICAS, value: {{ .Values.replicas | quote }}}
             - {name: SEAL_SECRET, value: {{ $drawn | quote }}}
-          resources: {requests: {cpu: 10m, memory: 32Mi}}
+          resources: {{ include "conclave.resources" (list . .Values.hook) }}
           volumeMounts:
             - {name: ca, mountPath: /conclave/ca, readOnly: true}
             - {name: login, mountPath: /conclave/login, readOnly: true}

@@ -1,8 +1,8 @@
 {{- $monitoring := .Values.monitoring -}}
 {{- $metadata := include "conclave.metadata" (list . "monitoring" "") | fromYaml -}}
-{{- $_ := merge $metadata.labels ($monitoring.labels | default dict) -}}
+{{- $_ := mergeOverwrite $metadata.labels (include "conclave.texts" (list $monitoring.labels) | fromJson) -}}
 {{- /* The rules want a job for each cluster, with "conclave" in its name. */ -}}
-{{- $job := printf "conclave/%s/%s" .Release.Namespace .Release.Name -}}
+{{- $job := list "conclave" .Release.Namespace .Release.Name .Values.nameOverride | compact | join "/" -}}
 {{- if and $monitoring.enabled (.Capabilities.APIVersions.Has "monitoring.coreos.com/v1") }}
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule

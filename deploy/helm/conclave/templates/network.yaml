@@ -4,16 +4,23 @@ kind: Service
 metadata:
   {{- include "conclave.metadata" (list . "api" "") | nindent 2 }}
   {{- with .Values.service.annotations }}
-  annotations: {{ toJson . }}
+  annotations: {{ include "conclave.texts" (list .) }}
   {{- end }}
 spec:
-  type: {{ .Values.service.type }}
+  {{- range $field, $value := omit .Values.service "annotations" }}
+  {{- with $value }}
+  {{ $field }}: {{ toJson . }}
+  {{- end }}
+  {{- end }}
   selector:
     {{- include "conclave.selector" (list . "server") | nindent 4 }}
     # The hook takes this off the pods that are to go.
     conclave-takes-clients: "true"
   ports:
-    - {name: https, port: 8200, targetPort: https}
+    - {name: https, port: {{ include "conclave.ownPort" . }}, targetPort: https}
+    {{- if (.Values.tls).existingSecret }}
+    - {name: https-clients, port: {{ include "conclave.clientPort" . }}, targetPort: https-clients}
+    {{- end }}
 ---
 # The nodes' names for each other, which they need in order to become ready.
 apiVersion: v1
@@ -46,11 +53,11 @@ spec:
         - podSelector:
             matchLabels:
               {{- include "conclave.selector" (list . "server") | nindent 14 }}
-    - ports: [{port: 8200}]
+    - ports: [{port: 8200}{{ if (.Values.tls).existingSecret }}, {port: 8443}{{ end }}]
       {{- with .Values.networkPolicy.clients }}
       from:
         - podSelector:
-            matchLabels: {app.kubernetes.io/name: conclave, app.kubernetes.io/instance: {{ $.Release.Name | quote }}}
+            matchLabels: {{ omit (include "conclave.selector" (list $ "any") | fromYaml) "app.kubernetes.io/component" | toJson }}
         {{- range . }}
         - {{ toJson . }}
         {{- end }}

@@ -3,6 +3,13 @@
 {{- $host := include "conclave.host" . -}}
 {{- $sealSecret := include "conclave.sealSecret" . -}}
 {{- $backup := .Values.backup -}}
+{{- $certificate := (.Values.tls).existingSecret -}}
+{{- range ((lookup "apps/v1" "StatefulSet" .Release.Namespace $name).spec).volumeClaimTemplates }}
+{{- $size := .spec.resources.requests.storage }}
+{{- if and (eq .metadata.name "data") (ne (include "conclave.bytes" $size) (include "conclave.bytes" $.Values.storage.size)) }}
+{{- fail (printf "storage.size is %s, and Kubernetes lets no upgrade change that. Enlarge the claims data-%s-*, run `kubectl -n %s delete statefulset %s --cascade=orphan`, which leaves the pods running, and upgrade again with the same replicas" $size $name $.Release.Namespace $name) }}
+{{- end }}
+{{- end }}
 {{- if and $backup.existingClaim $backup.s3.bucket }}
 {{- fail "set only one of backup.existingClaim and backup.s3.bucket" }}
 {{- end }}
@@ -35,8 +42,8 @@ spec:
       {{- include "conclave.selector" (list . "server") | nindent 6 }}
   template:
     metadata:
-      labels: {{ merge (include "conclave.selector" (list . "server") | fromYaml) (dict "conclave-takes-clients" "true") (.Values.podLabels | default dict) | toJson }}
-      annotations: {{ merge (dict "checksum/config" (include "conclave.serverConfig" . | sha256sum)) (.Values.podAnnotations | default dict) | toJson }}
+      {{- $checksum := dict "checksum/config" (include "conclave.serverConfig" . | sha256sum) }}
+      {{- include "conclave.podMetadata" (list . "server" (dict "conclave-takes-clients" "true") $checksum) | nindent 6 }}
     spec:
       {{- include "conclave.unprivilegedPod" . | nindent 6 }}
       serviceAccountName: {{ $name }}
@@ -61,6 +68,9 @@ spec:
               {{- include "conclave.selector" (list $ "server") | nindent 14 }}
         {{- end }}
       {{- end }}
+      {{- with .Values.extraInitContainers }}
+      initContainers: {{ toJson . }}
+      {{- end }}
       containers:
         - name: conclave
           {{- include "conclave.container" . | nindent 10 }}
@@ -71,7 +81,13 @@ spec:
             - {name: CONCLAVE_API_ADDR, value: "https://$(CONCLAVE_NODE_NAME).{{ $domain }}:8200"}
             - {name: CONCLAVE_CLUSTER_ADDR, value: "$(CONCLAVE_NODE_NAME).{{ $domain }}:8201"}
             {{- $names := list $name (printf "%s.%s" $name .Release.Namespace) $host (printf "%s.%s" $host .Values.clusterDomain) "localhost" "127.0.0.1" }}
+            {{- if (.Values.ingress).enabled }}
+            {{- $names = concat $names (.Values.ingress.hosts | default list) }}
+            {{- end }}
             - {name: CONCLAVE_TLS_NAMES, value: {{ concat $names (.Values.tlsNames | default list) | join "," | quote }}}
+            {{- with .Values.trustedProxies }}
+            - {name: CONCLAVE_TRUSTED_PROXIES, value: {{ join "," . | quote }}}
+            {{- end }}
             - {name: CONCLAVE_AUDIT_DIR, value: /conclave/data/audit}
             {{- if $sealSecret }}
             - {name: CONCLAVE_SEAL_KEY_FILE, value: /conclave/seal/key}
@@ -81,10 +97,10 @@ spec:
             - {name: CONCLAVE_BACKUP_RETAIN, value: {{ $backup.retain | quote }}}
             {{- if $backup.s3.bucket }}
             - {name: CONCLAVE_BACKUP_STORAGE_TYPE, value: aws-s3}
-            - {name: CONCLAVE_BACKUP_AWS_S3_BUCKET, value: {{ $backup.s3.bucket | quote }}}
+            - {name: CONCLAVE_BACKUP_AWS_S3_BUCKET, value: {{ include "conclave.text" $backup.s3.bucket | quote }}}
             - {name: CONCLAVE_BACKUP_AWS_S3_REGION, value: {{ $backup.s3.region | quote }}}
             {{- with $backup.s3.prefix }}
-            - {name: CONCLAVE_BACKUP_PATH_PREFIX, value: {{ . | quote }}}
+            - {name: CONCLAVE_BACKUP_PATH_PREFIX, value: {{ include "conclave.text" . | quote }}}
             {{- end }}
             {{- with $backup.s3.endpoint }}
             - {name: CONCLAVE_BACKUP_AWS_S3_ENDPOINT, value: {{ . | quote }}}
@@ -104,6 +120,9 @@ spec:
           ports:
             - {name: https, containerPort: 8200}
             - {name: cluster, containerPort: 8201}
+            {{- if $certificate }}
+            - {name: https-clients, containerPort: 8443}
+            {{- end }}
           readinessProbe:
             httpGet: {scheme: HTTPS, port: https, path: "/v1/sys/health?standbyok=true"}
             periodSeconds: 2
@@ -131,12 +150,18 @@ spec:
             {{- if $sealSecret }}
             - {name: seal, mountPath: /conclave/seal, readOnly: true}
             {{- end }}
+            {{- if $certificate }}
+            - {name: certificate, mountPath: /conclave/certificate, readOnly: true}
+            {{- end }}
             {{- if $backup.existingClaim }}
             - {name: backups, mountPath: /conclave/backups}
             {{- end }}
             {{- range .Values.extraVolumeMounts }}
             - {{ toJson . }}
             {{- end }}
+        {{- range .Values.extraContainers }}
+        - {{ toJson . }}
+        {{- end }}
       volumes:
         - name: config
           configMap: {name: {{ $name }}-config}
@@ -145,6 +170,10 @@ spec:
         {{- if $sealSecret }}
         - name: seal
           secret: {secretName: {{ $sealSecret | quote }}, defaultMode: 288}  # 0440
+        {{- end }}
+        {{- with $certificate }}
+        - name: certificate
+          secret: {secretName: {{ . | quote }}, defaultMode: 288}
         {{- end }}
         {{- with $backup.existingClaim }}
         - name: backups

@@ -1,6 +1,6 @@
 {{- define "conclave.syncConfig" -}}
 vault {
-  address = "https://{{ include "conclave.host" . }}:8200"
+  address = "https://{{ include "conclave.host" . }}:{{ include "conclave.ownPort" . }}"
   ca_cert = "/conclave/ca/ca.crt"
 }
 auto_auth {
@@ -31,14 +31,14 @@ metadata:
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
-metadata: {name: {{ $role | quote }}, namespace: {{ $namespace | quote }}}
+metadata: {name: {{ $role | quote }}, namespace: {{ $namespace | quote }}, labels: {{ include "conclave.labels" (list $ "sync") }}}
 rules:
   - {apiGroups: [""], resources: [secrets], verbs: [create]}
   - {apiGroups: [""], resources: [secrets], verbs: [get, update, delete], resourceNames: {{ toJson $names }}}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
-metadata: {name: {{ $role | quote }}, namespace: {{ $namespace | quote }}}
+metadata: {name: {{ $role | quote }}, namespace: {{ $namespace | quote }}, labels: {{ include "conclave.labels" (list $ "sync") }}}
 {{ include "conclave.binding" (list $ "Role" $role "-sync") }}
 {{- end }}
 ---
@@ -62,10 +62,7 @@ spec:
       {{- include "conclave.selector" (list . "sync") | nindent 6 }}
   template:
     metadata:
-      labels:
-        {{- include "conclave.selector" (list . "sync") | nindent 8 }}
-      annotations:
-        checksum/config: {{ include "conclave.syncConfig" . | sha256sum | quote }}
+      {{- include "conclave.podMetadata" (list . "sync" dict (dict "checksum/config" (include "conclave.syncConfig" . | sha256sum))) | nindent 6 }}
     spec:
       {{- include "conclave.unprivilegedPod" . | nindent 6 }}
       serviceAccountName: {{ $name }}-sync
@@ -73,7 +70,7 @@ spec:
         - name: agent
           {{- include "conclave.container" . | nindent 10 }}
           args: [conclave, agent, kubernetes-sync, -config=/conclave/config/agent.hcl]
-          resources: {requests: {cpu: 10m, memory: 32Mi}}
+          resources: {{ include "conclave.resources" (list . .Values.sync) }}
           volumeMounts:
             - {name: config, mountPath: /conclave/config, readOnly: true}
             - {name: ca, mountPath: /conclave/ca, readOnly: true}
