@@ -91,6 +91,21 @@ fn everything_readable_in_a_running_openbao_is_imported() {
     run(&["moving_in.py"]);
 }
 
+#[test]
+fn snapshots_of_openbao_bring_everything_and_then_the_difference() {
+    run_on_one_node(&["moving_stores.py openbao"]);
+}
+
+#[test]
+fn an_application_does_not_notice_the_manuals_move_from_openbao() {
+    run_alone("../manual/moving.py openbao");
+}
+
+#[test]
+fn secrets_and_policies_are_exported_to_openbao_and_to_files() {
+    run_on_one_node(&["exporting.py openbao"]);
+}
+
 /// From moto, and from the APIs of Google and Azure of a second cluster.
 #[test]
 fn the_secrets_of_aws_google_and_azure_are_imported_with_their_versions() {
@@ -130,6 +145,11 @@ fn terraform_keeps_engines_policies_logins_and_identities() {
 #[test]
 fn workloads_log_in_with_identities_of_google_and_azure() {
     run(&["platform_logins.py"]);
+}
+
+#[test]
+fn people_log_in_by_ldap_github_and_the_device_flow_with_their_groups() {
+    run_on_one_node(&["ldap_logins.py", "oidc_providers.py"]);
 }
 
 #[test]
@@ -359,13 +379,43 @@ fn nginx_and_the_certificate_login_follow_revocations() {
 
 /// Only `make test-all` runs these, and installs what they need (`.config/nextest.toml`).
 mod extended {
-    use super::{run, run_alone, run_alone_with, run_with_faults};
+    use super::{run, run_alone, run_alone_with, run_on_one_node, run_with_faults};
 
     const OPENAPI_PYTHON: &str = "../databases/openapi-venv/bin/python";
 
     #[test]
     fn a_client_that_is_generated_from_the_description_works() {
         run_alone_with(OPENAPI_PYTHON, "openapi_client.py");
+    }
+
+    #[test]
+    fn vault_gives_the_same_logins_by_ldap_and_github() {
+        run_on_one_node(&["ldap_logins.py vault"]);
+    }
+
+    #[test]
+    fn snapshots_of_vault_bring_everything_and_then_the_difference() {
+        run_on_one_node(&["moving_stores.py vault"]);
+    }
+
+    #[test]
+    fn the_file_storage_of_vault_is_imported_and_then_the_difference() {
+        run_on_one_node(&["moving_files.py"]);
+    }
+
+    #[test]
+    fn an_application_does_not_notice_the_manuals_move_from_vault() {
+        run_alone("../manual/moving.py vault renewals");
+    }
+
+    #[test]
+    fn secrets_and_policies_are_exported_to_vault() {
+        super::run_on_one_node(&["exporting.py vault"]);
+    }
+
+    #[test]
+    fn the_storage_of_vault_and_openbao_opens_with_each_seal() {
+        super::run_on_one_node(&["moving_seals.py"]);
     }
 
     #[test]
@@ -506,6 +556,11 @@ mod extended {
     #[test]
     fn the_charts_pods_lose_volumes_and_their_network_and_never_found_a_second_cluster() {
         run_alone("in_pods.py losses");
+    }
+
+    #[test]
+    fn the_charts_pods_fit_into_ipv6_a_quota_and_a_given_certificate() {
+        run_alone("in_pods.py fitting ipv6");
     }
 
     #[test]

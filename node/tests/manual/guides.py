@@ -32,6 +32,8 @@ from stand_ins import STAND_INS, Sandbox
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 TUTORIAL = DOCS / "start/tutorial.md"
+# `moving.py` runs this one.
+MOVING = DOCS / "guides/moving.md"
 COMMAND_TIMEOUT_S = 60
 MOMENT_S = 30
 PAGES_AT_ONCE = 3
@@ -192,7 +194,7 @@ def main() -> int:
     missing = [program for program in ("bash", "curl", "jq", "openssl") if not shutil.which(program)]
     if missing:
         sys.exit(f"FAILED: the guides use programs that are not installed: {', '.join(missing)}")
-    pages = [Path(name).resolve() for name in sys.argv[1:]] or [TUTORIAL, *sorted(DOCS.glob("guides/*.md"))]
+    pages = [Path(name).resolve() for name in sys.argv[1:]] or [TUTORIAL, *sorted(set(DOCS.glob("guides/*.md")) - {MOVING})]
     with ThreadPoolExecutor(PAGES_AT_ONCE) as pool:
         results = list(pool.map(run_page, pages))
     return 0 if all(results) else 1

@@ -1,0 +1,68 @@
+//! Compares two responses by what they mean. The values of secrets are compared more strictly, in `secrets.rs`.
+
+use jiff::Timestamp;
+use serde_json::Value;
+
+use super::findings::{Verdict, expect};
+use crate::command::kv::object;
+use crate::import::importer::is_empty;
+
+/// Members that describe the server or the record's past, and decide nothing for a client.
+const IGNORED: &str =
+    "id namespace_id namespace_path last_vault_rotation ocsp_max_retries ocsp_cache_size role_cache_size";
+
+/// `names` are separated by spaces. Without any, all members of the source count.
+pub fn compare(source: &Value, target: &Value, names: &str) -> Verdict {
+    let mut names: Vec<&str> = names.split_whitespace().collect();
+    if names.is_empty() {
+        names.extend(object(source).keys().map(String::as_str));
+        names.retain(|name| !IGNORED.split(' ').any(|ignored| ignored == *name));
+    }
+    names.retain(|name| normalized(&source[name]) != normalized(&target[name]));
+    expect(names.is_empty(), &format!("it differs in {}", names.join(", ")))
+}
+
+/// All empty values are alike, lists have no order, and times have this server's precision.
+fn normalized(value: &Value) -> Value {
+    match value {
+        _ if is_empty(value) => Value::Null,
+        Value::String(text) => unix_ms(value).map_or_else(|| text.trim_end_matches('\n').into(), Value::from),
+        Value::Array(list) => {
+            let mut texts: Vec<String> = list.iter().map(|item| normalized(item).to_string()).collect();
+            texts.sort_unstable();
+            texts.dedup();
+            texts.into()
+        }
+        Value::Object(members) => {
+            members.iter().map(|(name, value)| (name.clone(), normalized(value))).collect()
+        }
+        _ => value.clone(),
+    }
+}
+
+pub fn unix_ms(time: &Value) -> Option<i64> {
+    Some(time.as_str()?.parse::<Timestamp>().ok()?.as_millisecond())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_the_spelling_may_differ() {
+        for (source, target, is_same) in [
+            (json!(["a", "b"]), json!(["b", "a"]), true),
+            (json!([]), json!(null), true),
+            (json!("2026-01-01T01:00:00.1234+01:00"), json!("2026-01-01T00:00:00.123Z"), true),
+            (json!(["a"]), json!(["a", "b"]), false),
+            (json!(["10.0.0.0/8"]), json!(null), false),
+            (json!(null), json!(true), false),
+            (json!({ "a": "" }), json!({ "a": "", "permit-pty": "" }), false),
+        ] {
+            let verdict = compare(&json!({ "x": source }), &json!({ "x": target, "more": 1 }), "");
+            assert_eq!(verdict.is_ok(), is_same, "{source} {target}");
+        }
+    }
+}
