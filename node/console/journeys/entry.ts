@@ -101,7 +101,7 @@ async function password(): Promise<void> {
   assert(!(await page.content()).includes("Version 2"));
 }
 
-/** An OpenID provider that knows one person, and asks nothing. */
+/** An OpenID provider, and a GitHub, that knows one person, and asks nothing. */
 async function startProvider(): Promise<string> {
   const port = await freePort();
   const issuer = `http://127.0.0.1:${port}`;
@@ -121,6 +121,10 @@ async function startProvider(): Promise<string> {
       .join(".");
     const answers: Record<string, object> = {
       "/keys": { keys: [publicKey.export({ format: "jwk" })] },
+      "/device": { device_code: "d", user_code: "ABCD", verification_uri: `${issuer}/enter` },
+      "/user": { id: 1, login: "gil" },
+      "/user/orgs": [{ id: 7, login: "shop" }],
+      "/user/teams": [],
       "/token": {
         access_token: "a",
         token_type: "Bearer",
@@ -130,6 +134,7 @@ async function startProvider(): Promise<string> {
     const discovery = {
       issuer,
       authorization_endpoint: `${issuer}/authorize`,
+      device_authorization_endpoint: `${issuer}/device`,
       token_endpoint: `${issuer}/token`,
       jwks_uri: `${issuer}/keys`,
     };
@@ -137,6 +142,36 @@ async function startProvider(): Promise<string> {
   });
   await once(server.listen(port, "127.0.0.1"), "listening");
   return issuer;
+}
+
+async function otherLogins(): Promise<void> {
+  const provider = await startProvider();
+  const mounts = {
+    ldap: ["ldap", { url: "ldap://127.0.0.1:1", userdn: "o=shop" }],
+    github: ["github", { organization: "shop", organization_id: 7, base_url: provider }],
+    device: ["oidc", { oidc_discovery_url: provider, oidc_client_id: "conclave", oidc_client_secret: "s", default_role: "shell" }],
+  } as const;
+  for (const [path, [type, config]] of Object.entries(mounts)) {
+    await api("POST", `sys/auth/${path}`, { type });
+    await api("POST", `auth/${path}/config`, config);
+  }
+  await api("POST", "auth/device/role/shell", { user_claim: "aud", callback_mode: "device" });
+  const page = await visit("/ui/");
+  await press(page, "LDAP");
+  await fill(page, { Username: "ann", Password: PASSWORD });
+  await press(page, "Log in");
+  await see(page, "no server could be used");
+  await press(page, "GitHub");
+  await fill(page, { "GitHub token": "ghp_gil" });
+  await press(page, "Log in");
+  await press(page, "Log out");
+  await press(page, "OIDC");
+  await fill(page, { "Login method's path": "device" });
+  await press(page, "Go to your provider");
+  await see(page, "ABCD");
+  await press(page, "Continue");
+  await press(page, "Log out");
+  await page.evaluate(() => localStorage.clear());
 }
 
 async function oidc(): Promise<void> {
@@ -213,6 +248,7 @@ export const ENTRY: Journey[] = [
   ["a new cluster is initialised, unsealed and given a store", newCluster],
   ["a password and a code lead to the link that was asked for, in this tab only", password],
   ["OIDC logs in within the tab", oidc],
+  ["LDAP, GitHub and the device flow have their forms", otherLogins],
   ["a token that ends in an edit loses nothing", endedToken],
   ["Vault's bookmarks work", bookmarks],
 ];

@@ -19,6 +19,7 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
 use crate::challenge::Prober;
+use crate::ldap::Directories;
 
 /// Concurrent requests at most: in all, and to one server, so that one that hangs cannot take all permits.
 const AT_ONCE_MAX: usize = 64;
@@ -69,6 +70,7 @@ pub struct ExternalClient {
     /// To questions, as if each were a document. A client that causes many of them pushes no document out.
     answers: Mutex<Cache>,
     prober: Prober,
+    directories: Directories,
     /// When a failure was last logged.
     warned: Mutex<Option<Instant>>,
 }
@@ -135,7 +137,7 @@ impl ExternalClient {
             Task::Document { anew } => self.document(external, anew, left, Instant::now()).await,
             // Half of the time, so that there is some for another server that may say the same.
             Task::Question { anew, .. } => self.document(external, anew, left / 2, Instant::now()).await,
-            Task::Get | Task::Post(_) | Task::Query(_) => {
+            Task::Get | Task::Post(_) | Task::Query(_) | Task::Ldap(_) => {
                 self.ask(external, left, RETRIES).await.map(Arc::new)
             }
             Task::PodFile(file) => Ok(Arc::new(self.read_pod_file(file).await)),
@@ -269,6 +271,10 @@ impl ExternalClient {
     }
 
     async fn send(&self, external: &ExternalRequest, limit: Duration, retries: u32) -> ExternalResult {
+        if let Task::Ldap(session) = &external.task {
+            let outcome = self.directories.ask(external, session, limit).await;
+            return outcome.inspect_err(|error| self.warn(&external.url, error));
+        }
         let url = parse_url(&external.url)?;
         let new =
             |method| Request::new("the server", method, url.clone()).answer_bytes_max(DOCUMENT_BYTES_MAX);
@@ -283,16 +289,18 @@ impl ExternalClient {
         let request =
             external.headers.iter().fold(request, |request, (name, value)| request.header(name, value));
         let outcome = self.client(external)?.send(&request.limit(limit).retries(retries)).await;
-        // A login may tell its client no more than "permission denied".
-        let answer = outcome.inspect_err(|error| {
-            let mut warned = self.warned.lock();
-            if warned.is_none_or(|at| at.elapsed() >= WARNING_PAUSE) {
-                *warned = Some(Instant::now());
-                tracing::warn!(server = authority(&url), %error, "a request to another server failed");
-            }
-        })?;
+        let answer = outcome.inspect_err(|error| self.warn(authority(&url), error))?;
         let content_type = answer.header("content-type").unwrap_or_default().to_owned();
         Ok(ExternalResponse { status: answer.status, content_type, body: answer.body })
+    }
+
+    /// A login may tell its client no more than "permission denied".
+    fn warn(&self, server: &str, error: &dyn std::fmt::Display) {
+        let mut warned = self.warned.lock();
+        if warned.is_none_or(|at| at.elapsed() >= WARNING_PAUSE) {
+            *warned = Some(Instant::now());
+            tracing::warn!(server, %error, "a request to another server failed");
+        }
     }
 
     fn client(&self, external: &ExternalRequest) -> Result<Client, String> {

@@ -2,7 +2,7 @@
 //!
 //! - [`ExternalExecutor`] makes the changes that engines ask for, such as a new user of a database. [`PooledExecutor`] is
 //!   the real one: it keeps a pool of sessions for each system, with one module for each protocol.
-//! - [`external_client`] sends the HTTP requests that a decision depends on, and caches their responses.
+//! - [`external_client`] sends the HTTP and LDAP requests that a decision depends on, and caches their responses.
 //!
 //! Nothing here decides anything, or knows the cluster.
 
@@ -14,6 +14,7 @@ mod challenge;
 mod executor;
 pub mod external_client;
 mod kubernetes;
+mod ldap;
 mod login;
 #[cfg(feature = "all-databases")]
 mod mongodb;
@@ -31,4 +32,5 @@ mod trust;
 
 pub use aws::xml::leaves as aws_answer;
 pub use executor::{ChangeError, ExternalExecutor, execute};
+pub use ldap::response as ldap_response;
 pub use pool::PooledExecutor;

@@ -127,6 +127,11 @@ impl Answer {
         Self { retry_after, body, ..Self::new(failure.status(), Bytes::new()) }
     }
 
+    /// Whether a login still waits for its user. That has the status of a failed one.
+    pub fn is_pending_login(&self) -> bool {
+        matches!(&self.body, Body::Failure(Failure::Rule(error)) if conclave_logins::is_pending(error))
+    }
+
     /// The result, for a wire API that shapes answers in its own way.
     pub fn into_reply(self) -> Result<Reply, Failure> {
         let reply = match self.body {

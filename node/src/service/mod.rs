@@ -181,6 +181,7 @@ impl Service {
         let label = route.map_or(metrics::UNKNOWN_OPERATION, |route| route.label.name(call.operation));
         metrics::request(label, answer.status, began.elapsed());
         if matches!(answer.status, 400 | 403)
+            && !answer.is_pending_login()
             && let Some(method) = route.and_then(|route| self.login_method(route, call))
         {
             metrics::login_failed(method);

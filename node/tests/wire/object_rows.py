@@ -10,6 +10,8 @@ from urllib.parse import urlencode
 
 from cryptography import x509
 from cryptography.hazmat.primitives import serialization
+from directories import PASSWORD as LDAP_PASSWORD
+from directories import GitHub, Slapd
 from signer import CERTIFICATE, public_key
 from table_outside import (
     ACCOUNT,
@@ -264,6 +266,27 @@ def cloud_logins() -> None:
     row("aws", "config/identity", {"iam_metadata": "account_id"}, {"iam_metadata": "client_arn"}, can_delete=False)
 
 
+def mapped_logins() -> None:
+    methods: dict[str, Any] = {
+        "ldap": (Slapd().settings, "login/ann", {"password": LDAP_PASSWORD}),
+        "github": (GitHub().settings, "login", {"token": "ghp_Ann"}),
+    }
+
+    def row(method: str, below: str, name: str, **traits: Any) -> None:
+        (config, path, proof), mount = methods[method], mounted(f"auth/{method}")
+        if below != "config":
+            write(f"{mount}/config", **config)
+        first = (config if below == "config" else {}) | {name: "first"}
+        add(mount, below, first, {name: "second"}, lambda: login(f"{mount}/{path}", **proof)["policies"][1:] or None, **traits)
+
+    row("ldap", "config", "token_policies", can_delete=False, has_password=True)
+    row("ldap", "users/ann", "policies")
+    row("ldap", "groups/developers", "policies")
+    row("github", "config", "token_policies", can_delete=False)
+    row("github", "map/users/ann", "value")
+    row("github", "map/teams/web-team", "value")
+
+
 def own_logins() -> None:
     users, roles = mounted("auth/userpass"), mounted("auth/approle")
 
@@ -451,6 +474,6 @@ def make_all() -> list[Row]:
     write("secret/data/shop", data={"key": "value"})
     write("sys/auth/people", type="approle")
     write("sys/policies/acl/openid", policy='path "identity/oidc/*" { capabilities = ["read"] }')
-    for part in (access, clouds, second_factors, openid, vouched_logins, cloud_logins, own_logins, other_systems, keys, pki, ssh):
+    for part in (access, clouds, second_factors, openid, vouched_logins, cloud_logins, mapped_logins, own_logins, other_systems, keys, pki, ssh):
         part()
     return ROWS

@@ -46,6 +46,8 @@ FIXED = {
     # Empty ones would mean AWS itself.
     "POST /{aws_mount_path}/config/root": AWS,
     "POST /auth/{aws_mount_path}/config/client": AWS,
+    "POST /auth/{github_mount_path}/config": {"base_url": f"http://{NOWHERE}"},
+    "POST /auth/{ldap_mount_path}/config": {"url": f"ldap://{NOWHERE}"},
     # A quota for all paths would refuse the requests that follow.
     "POST /sys/quotas/rate-limit/{name}": {"path": "secret/"},
     "POST /sys/quotas/lease-count/{name}": {"path": "secret/"},

@@ -19,7 +19,7 @@ const READ_PERIOD: Duration = Duration::from_secs(1);
 const READ_PERIOD_MIN: Duration = Duration::from_millis(100);
 
 /// The keys of each method's `config`. Vault's injector for Kubernetes adds `role` and `token_path` to all.
-const KEYS: [(&str, &str); 8] = [
+const KEYS: [(&str, &str); 9] = [
     (
         "approle",
         "role_id_file_path secret_id_file_path remove_secret_id_file_after_reading secret_id_response_wrapping_path",
@@ -30,15 +30,20 @@ const KEYS: [(&str, &str); 8] = [
     ("gcp", "type role credentials service_account project jwt_exp"),
     ("jwt", "path role remove_jwt_after_reading remove_jwt_follows_symlinks jwt_read_period"),
     ("kubernetes", "role"),
+    (
+        "ldap",
+        "username password_file_path remove_password_after_reading remove_password_follows_symlinks password_read_period",
+    ),
     ("token_file", "token_file_path"),
 ];
 /// The keys that name a file with credentials.
-const FILES: [&str; 7] = [
+const FILES: [&str; 8] = [
     "role_id_file_path",
     "secret_id_file_path",
     "client_cert",
     "client_key",
     "path",
+    "password_file_path",
     "token_file_path",
     "token_path",
 ];
@@ -48,6 +53,7 @@ const FILES: [&str; 7] = [
 pub struct Consumed {
     secret_id: Option<String>,
     jwt: Option<String>,
+    password: Option<String>,
 }
 
 pub struct Credentials<'c> {
@@ -61,7 +67,7 @@ impl<'c> Credentials<'c> {
         let kind = &method.kind;
         let Some((_, keys)) = KEYS.iter().find(|(known, _)| known == kind) else {
             return Err(Failure::usage(format!(
-                "auto_auth.method {kind:?} is not known: use approle, aws, azure, cert, gcp, jwt, kubernetes or token_file"
+                "auto_auth.method {kind:?} is not known: use approle, aws, azure, cert, gcp, jwt, kubernetes, ldap or token_file"
             )));
         };
         let is_known =
@@ -72,7 +78,7 @@ impl<'c> Credentials<'c> {
             )));
         }
         let mut credentials = Self { method, period: READ_PERIOD };
-        for name in ["jwt_read_period", "reload_period"] {
+        for name in ["jwt_read_period", "password_read_period", "reload_period"] {
             let Some(text) = credentials.option(name) else { continue };
             let invalid =
                 |_| Failure::usage(format!("auto_auth.method.config.{name} must be a duration, such as 1m"));
@@ -143,16 +149,13 @@ impl<'c> Credentials<'c> {
             "cert" => self.option("name").map_or_else(|| json!({}), |name| json!({ "name": name })),
             "jwt" => {
                 let (file, role) = (self.required("path")?, self.required("role")?);
-                let removes = self.is_true("remove_jwt_after_reading", true)?;
-                let target =
-                    self.is_true("remove_jwt_follows_symlinks", false)?.then(|| std::fs::canonicalize(file));
-                if let Some(jwt) = read_if_present(file, consumed.jwt.is_some())? {
-                    consumed.jwt = Some(jwt);
-                    if removes {
-                        remove(&target.and_then(Result::ok).unwrap_or_else(|| file.into()));
-                    }
-                }
+                self.consume("jwt", file, &mut consumed.jwt)?;
                 json!({ "role": role, "jwt": consumed.jwt })
+            }
+            "ldap" => {
+                let path = format!("{}/login/{}", self.method.mount, self.required("username")?);
+                self.consume("password", self.required("password_file_path")?, &mut consumed.password)?;
+                return Ok(Request::put(path, json!({ "password": consumed.password })));
             }
             "kubernetes" => {
                 json!({ "role": self.required("role")?, "jwt": read(self.option("token_path").unwrap_or(POD_TOKEN))? })
@@ -168,6 +171,20 @@ impl<'c> Credentials<'c> {
             }
         };
         Ok(Request::put(format!("{}/login", self.method.mount), body))
+    }
+
+    /// Reads a credential into `kept` if its file is there, and removes the file unless the options for `kind` forbid that.
+    fn consume(&self, kind: &str, file: &str, kept: &mut Option<String>) -> Result<(), Fault> {
+        let removes = self.is_true(&format!("remove_{kind}_after_reading"), true)?;
+        let follows = self.is_true(&format!("remove_{kind}_follows_symlinks"), false)?;
+        let target = follows.then(|| std::fs::canonicalize(file));
+        if let Some(credential) = read_if_present(file, kept.is_some())? {
+            *kept = Some(credential);
+            if removes {
+                remove(&target.and_then(Result::ok).unwrap_or_else(|| file.into()));
+            }
+        }
+        Ok(())
     }
 
     async fn approle(&self, client: &Client, consumed: &mut Consumed) -> Result<Value, Fault> {

@@ -116,7 +116,7 @@ fn a_login_without_a_token_fails() {
 #[test]
 fn invalid_login_options_are_a_usage_error_and_a_wrong_password_is_a_refusal() {
     for line in [
-        "login -method=ldap username=bob password=x",
+        "login -method=radius username=bob password=x",
         "login -method=userpass password=x",
         "login -method=userpass username=a/b password=x",
         "login -method=userpass username=bob password=x other=y",

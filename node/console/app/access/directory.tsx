@@ -18,8 +18,13 @@ import { Policies, ReachLink } from "./principals.tsx";
 /** `path` is where its policies can be read. */
 type Entry = { name: string; at: string; path: string };
 type Entity = { name: string; aliases?: { name: string; mount_path: string; mount_type: string }[] | null };
-type Holder = { token_policies?: string[] | null; policies?: string[] | null; allowed_policies?: string[] | null };
+type Holder = { token_policies?: string[] | null; policies?: string[] | null; allowed_policies?: string[] | null; value?: string };
 
+/** The folders with the policies of the users and groups of another system. */
+const MAPPED: Record<string, { users: string; groups: string }> = {
+  ldap: { users: "users", groups: "groups" },
+  github: { users: "map/users", groups: "map/teams" },
+};
 const ROLE_LISTS: Record<string, string> = { token: "roles", cert: "certs" };
 /** The aliases at these are services, which stand among the roles. */
 const OF_SERVICES = ["approle", "kubernetes", "aws", "cert", "token"];
@@ -34,6 +39,11 @@ async function entriesAt(at: string, below: string): Promise<Entry[]> {
   return ((await listIfAllowed(at + below)) ?? []).map((name) => ({ name, at, path: `${at}${below}/${name}` }));
 }
 
+async function mapped(kind: "users" | "groups"): Promise<Entry[]> {
+  const lists = me().logins.map(async ({ path, type }) => (MAPPED[type] ? entriesAt(`auth/${path}`, MAPPED[type][kind]) : []));
+  return (await Promise.all(lists)).flat();
+}
+
 async function described<T>(path: string): Promise<[string, T][]> {
   const found = await ifAllowed(`${path}/`, "list", () =>
     read<{ key_info?: Record<string, T> }>(path, { list: true }).catch(unless(null, 404)),
@@ -42,12 +52,12 @@ async function described<T>(path: string): Promise<[string, T][]> {
 }
 
 export async function people(): Promise<Entry[]> {
-  const users = (await Promise.all(userMounts().map((at) => entriesAt(at, "users")))).flat();
+  const users = (await Promise.all([...userMounts().map((at) => entriesAt(at, "users")), mapped("users")])).flat();
   const others = (await described<Entity>("identity/entity/id")).flatMap(([id, { name, aliases }]) => {
     const path = `identity/entity/id/${id}`;
     if (!aliases?.length) return [{ name, at: "", path }];
     const isListed = (alias: { name: string; mount_path: string }) =>
-      users.some((user) => user.name === alias.name && user.at === alias.mount_path);
+      users.some((user) => user.name.toLowerCase() === alias.name.toLowerCase() && user.at === alias.mount_path);
     return aliases
       .filter((alias) => !OF_SERVICES.includes(alias.mount_type) && !isListed(alias))
       .map((alias) => ({ name: alias.name, at: alias.mount_path, path }));
@@ -57,7 +67,7 @@ export async function people(): Promise<Entry[]> {
 
 function OwnPolicies({ path }: { path: string }) {
   const { data } = useLoad(path, () => readIfAllowed<Holder>(path));
-  return data ? <Policies names={data.token_policies ?? data.policies ?? data.allowed_policies ?? []} /> : null;
+  return data ? <Policies names={data.token_policies ?? data.policies ?? data.allowed_policies ?? items(data.value ?? "")} /> : null;
 }
 
 function AddUser() {
@@ -98,7 +108,7 @@ export function People() {
             textOf={(row) => row.name}
             empty={
               <Empty icon="people" title="Nobody yet">
-                Users with a password stand here, and all who have logged in by OIDC.
+                Users with a password stand here, and all who have logged in by LDAP, OIDC or GitHub.
               </Empty>
             }
             columns={[
@@ -115,7 +125,7 @@ export function People() {
 }
 
 export function Roles() {
-  const mounts = me().logins.filter((mount) => mount.type !== "userpass");
+  const mounts = me().logins.filter((mount) => mount.type !== "userpass" && !MAPPED[mount.type]);
   const load = async () =>
     (await Promise.all(mounts.map(({ path, type }) => entriesAt(`auth/${path}`, ROLE_LISTS[type] ?? "role")))).flat();
   return (
@@ -145,25 +155,33 @@ export function Roles() {
 }
 
 export function Groups() {
-  const loaded = useLoad("groups", () => described<{ name: string; num_member_entities: number }>("identity/group/id"), POLLED);
+  const load = async () => [
+    ...(await described<{ name: string; num_member_entities: number }>("identity/group/id")).map(([id, group]) => ({
+      name: group.name,
+      path: `identity/group/id/${id}`,
+      members: String(group.num_member_entities),
+    })),
+    ...(await mapped("groups")).map(({ name, path, at }) => ({ name, path, members: `by ${at}` })),
+  ];
+  const loaded = useLoad("groups", load, POLLED);
   return (
     <Card title="Groups">
       <Await of={loaded}>
         {(rows) => (
           <Table
             rows={rows}
-            keyOf={([id]) => id}
-            textOf={([, group]) => group.name}
+            keyOf={(group) => group.path}
+            textOf={(group) => group.name}
             empty={
               <Empty icon="people" title="No groups yet">
                 A group gives its policies to all its members.
               </Empty>
             }
             columns={[
-              ["Name", ([, group]) => <ReachLink name={group.name} />],
-              ["Members", ([, group]) => group.num_member_entities],
-              ["Policies", ([id]) => <OwnPolicies path={`identity/group/id/${id}`} />],
-              [ACTIONS, ([id, { name }]) => <HistoryButton path={`identity/group/id/${id}`} name={name} />],
+              ["Name", (group) => <ReachLink name={group.name} />],
+              ["Members", (group) => group.members],
+              ["Policies", ({ path }) => <OwnPolicies path={path} />],
+              [ACTIONS, ({ path, name }) => <HistoryButton path={path} name={name} />],
             ]}
           />
         )}

@@ -1,4 +1,4 @@
-//! The login: by password with a second factor, by OIDC, or with a token. The address stays, so the view that was asked for follows.
+//! The login: by password, LDAP, OIDC or GitHub, with a second factor, or with a token. The address stays, so the view that was asked for follows.
 
 import { useEffect, useState } from "preact/hooks";
 import { type Auth, call, cutOff, hasStatus } from "../lib/api.ts";
@@ -9,9 +9,11 @@ import { useStore } from "../lib/store.ts";
 import { Button, Choice, Failure, Loading, Notice } from "../ui/basics.tsx";
 import { Form, type Input } from "../ui/form.tsx";
 import { Frame } from "./frame.tsx";
-import { beginOidc, completeOidc, isCallback } from "./oidc.ts";
+import { beginOidc, completeOidc, type Device, isCallback } from "./oidc.ts";
 
-const METHODS = ["Password", "OIDC", "Token"] as const;
+const METHODS = ["Password", "LDAP", "OIDC", "GitHub", "Token"] as const;
+/** The first of these that is listed for the login page is offered. */
+const PREFERRED = { oidc: "OIDC", ldap: "LDAP", userpass: "Password", github: "GitHub" } as const;
 type Method = (typeof METHODS)[number];
 type Requirement = NonNullable<Auth["mfa_requirement"]>;
 type Accept = (auth: Auth) => Promise<void>;
@@ -45,7 +47,36 @@ function SecondFactor({ needed, accept, cancel }: { needed: Requirement; accept:
   );
 }
 
+function DeviceLogin({ device, accept, cancel }: { device: Device; accept: Accept; cancel: () => void }) {
+  const submit = async () => {
+    const auth = await post(`auth/${device.mount}/oidc/poll`, { state: device.state, client_nonce: device.nonce }).catch(
+      (error: unknown) => {
+        throw /authorization_pending|slow_down/i.test(String(error)) ? new Error("Your provider has not confirmed the login yet.") : error;
+      },
+    );
+    await accept(auth);
+  };
+  return (
+    <Form verb="Continue" submit={submit} beside={<Button onClick={cancel}>Back</Button>}>
+      <p>
+        <a href={device.auth_url} target="_blank" rel="noreferrer">
+          Log in at your provider
+        </a>
+        {device.user_code && (
+          <>
+            {" "}
+            with the code <code>{device.user_code}</code>
+          </>
+        )}
+        , then continue here.
+      </p>
+    </Form>
+  );
+}
+
 function FirstFactor({ method, listed, accept }: { method: Method; listed: Mount[]; accept: Accept }) {
+  const [device, setDevice] = useState<Device | null>(null);
+  if (device) return <DeviceLogin device={device} accept={accept} cancel={() => setDevice(null)} />;
   if (method === "Token") {
     const submit = async ({ token }: { token: string }) => {
       await logIn(token.trim(), false).catch((error: unknown) => {
@@ -58,25 +89,33 @@ function FirstFactor({ method, listed, accept }: { method: Method; listed: Mount
   if (method === "OIDC") {
     const role = { label: "Role", optional: true, hint: "Leave it empty for the default role." };
     const submit = async (values: { role: string; mount: string }) => {
-      await beginOidc(trimmed(values.mount), values.role.trim());
+      setDevice(await beginOidc(trimmed(values.mount), values.role.trim()));
       remember(method, values.mount);
     };
     return (
       <Form focuses inputs={{ role, mount: mountInput(method, listed, ["oidc", "jwt"]) }} verb="Go to your provider" submit={submit} />
     );
   }
-  const inputs = {
-    username: { label: "Username", autocomplete: "username" },
-    password: { label: "Password", type: "password", autocomplete: "current-password" },
-    mount: mountInput(method, listed, ["userpass"]),
-  } as const;
-  const submit = async ({ username, password, mount }: Record<keyof typeof inputs, string>) => {
-    const auth = await post(`auth/${trimmed(mount)}/login/${username.trim()}`, { password }).catch((error: unknown) => {
-      throw String(error).includes("has no token") ? new Error(`There is no login by password at ${mount}. Check the path.`) : error;
+  const send = async (mount: string, path: string, body: object) => {
+    const auth = await post(`auth/${trimmed(mount)}/${path}`, body).catch((error: unknown) => {
+      const by = method === "Password" ? "password" : method;
+      throw String(error).includes("has no token") ? new Error(`There is no login by ${by} at ${mount}. Check the path.`) : error;
     });
     remember(method, mount);
     await accept(auth);
   };
+  if (method === "GitHub") {
+    const token = { label: "GitHub token", type: "password", hint: "A personal access token with the scope read:org." } as const;
+    const submit = (values: { token: string; mount: string }) => send(values.mount, "login", { token: values.token });
+    return <Form focuses inputs={{ token, mount: mountInput(method, listed, ["github"]) }} verb="Log in" submit={submit} />;
+  }
+  const inputs = {
+    username: { label: "Username", autocomplete: "username" },
+    password: { label: "Password", type: "password", autocomplete: "current-password" },
+    mount: mountInput(method, listed, [method === "LDAP" ? "ldap" : "userpass"]),
+  } as const;
+  const submit = ({ username, password, mount }: Record<keyof typeof inputs, string>) =>
+    send(mount, `login/${username.trim()}`, { password });
   return <Form focuses inputs={inputs} verb="Log in" submit={submit} />;
 }
 
@@ -90,8 +129,8 @@ export function Login() {
   useEffect(() => {
     if (isCallback(route.value.path)) void callback.run(async () => accept(await completeOidc()));
   }, []);
-  const has = (...types: string[]) => listed?.some((mount) => types.includes(mount.type));
-  const method = chosen ?? (isCutOff ? "Token" : has("oidc") ? "OIDC" : has("userpass") ? "Password" : "Token");
+  const preferred = Object.entries(PREFERRED).find(([type]) => !isCutOff && listed?.some((mount) => mount.type === type));
+  const method = chosen ?? preferred?.[1] ?? "Token";
   return (
     <Frame title="Log in">
       {expired.value && (

@@ -8,19 +8,25 @@ type Pending = { mount: string; nonce: string; back: string };
 
 export const isCallback = (path: string): boolean => /^vault\/auth\/.+\/oidc\/callback$/.test(path);
 
-export async function beginOidc(mount: string, role: string): Promise<void> {
+/** A login by the device flow. */
+export type Device = { mount: string; nonce: string; auth_url: string; state?: string; user_code?: string };
+
+/** Leaves for the provider, unless the role has the device flow. */
+export async function beginOidc(mount: string, role: string): Promise<Device | null> {
   const pending: Pending = { mount, nonce: randomPassword(), back: route.value.href };
   const redirect = `${location.origin}/ui/vault/auth/${encodePath(mount)}/oidc/callback`;
   const body = { role, redirect_uri: redirect, client_nonce: pending.nonce };
-  const { data } = await call<{ auth_url: string }>("POST", `auth/${mount}/oidc/auth_url`, { body, token: "" });
+  const { data } = await call<Device>("POST", `auth/${mount}/oidc/auth_url`, { body, token: "" });
   if (!/^https?:\/\//.test(data.auth_url)) {
     throw new Error(`The login cannot begin. Check the role's name, and that its allowed_redirect_uris have ${redirect}`);
   }
+  if (data.state) return { ...data, mount, nonce: pending.nonce };
   if (new URL(data.auth_url).searchParams.get("response_mode") === "form_post") {
     throw new Error("This login method has oidc_response_mode=form_post, which works only on the command line.");
   }
   sessionStorage.setItem("oidc", JSON.stringify(pending));
   location.assign(data.auth_url);
+  return null;
 }
 
 /** Only the tab that has begun a login completes it, so nobody can be logged in as another by a link. */

@@ -12,7 +12,8 @@ use conclave_kernel::backend::{Endpoint, RecordType, endpoint};
 use conclave_kernel::credential::CredentialType;
 use conclave_kernel::external_call::{ExternalResponses, Halt};
 use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request};
-use conclave_proto::log::Precondition;
+use conclave_proto::log::{Precondition, Txn};
+use serde_json::{Map, Value};
 
 use crate::params::TokenParams;
 use crate::policy::Permit;
@@ -36,7 +37,12 @@ pub trait LoginMethod: Sync {
         "role"
     }
 
-    /// Calls `visit` with each user or role of a mount.
+    /// The folder that has the policies of another system's groups.
+    fn group_folder(&self) -> Option<&'static str> {
+        None
+    }
+
+    /// Calls `visit` with each user, role or group of a mount.
     fn each_subject(&self, ctx: &Context<'_>, mount: &Mount, visit: VisitSubject<'_>) -> Result<(), Error>;
 
     /// Whether clients call `path` without a token.
@@ -79,11 +85,40 @@ pub trait LoginMethod: Sync {
     ) -> Result<Vec<Precondition>, Halt> {
         Ok(Vec::new())
     }
+
+    /// Asks the system that has the token's user for their groups, and fails unless a login would give the token's policies now.
+    /// Adds what that depends on to `txn`. `None`: renewals ask nobody.
+    fn groups_at_renewal(
+        &self,
+        _ctx: &Context<'_>,
+        _txn: &mut Txn,
+        _origin: &LoginOrigin,
+        _entry: &TokenEntry,
+        _responses: &ExternalResponses,
+    ) -> Result<Option<Vec<String>>, Halt> {
+        Ok(None)
+    }
+
+    /// Completes a token that Vault or OpenBao has issued with what its renewals need. `internal` is what that server's method kept
+    /// for renewals.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`]: the token must not be imported.
+    fn adopt_token(
+        &self,
+        _ctx: &Context<'_>,
+        _internal: &Map<String, Value>,
+        _origin: &mut LoginOrigin,
+        _entry: &mut TokenEntry,
+    ) -> Result<(), Error> {
+        Ok(())
+    }
 }
 
-/// A user or role.
+/// A user or role, or a group of another system.
 pub struct LoginSubject {
     pub name: String,
+    pub is_group: bool,
     pub params: TokenParams,
     /// The name and the metadata of the alias that all its logins have; `None`: they depend on who logs in.
     pub alias: Option<(String, BTreeMap<String, String>)>,
@@ -93,7 +128,7 @@ pub struct LoginSubject {
 
 impl LoginSubject {
     pub fn new(name: String, params: TokenParams) -> Self {
-        Self { name, params, alias: None, trusted_until_ms: None }
+        Self { name, is_group: false, params, alias: None, trusted_until_ms: None }
     }
 }
 
@@ -152,7 +187,7 @@ impl LoginMethods {
         self.of_kind(Method::of(mount)?)
     }
 
-    fn of_kind(self, kind: Method) -> Option<&'static dyn LoginMethod> {
+    pub(crate) fn of_kind(self, kind: Method) -> Option<&'static dyn LoginMethod> {
         self.iter().find(|method| method.kind() == kind)
     }
 

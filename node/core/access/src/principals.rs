@@ -44,6 +44,7 @@ fn subject_kind(method: Method) -> Kind {
         Method::Kubernetes => Kind::KubernetesRole,
         Method::Gcp => Kind::GcpRole,
         Method::Azure => Kind::AzureRole,
+        Method::Ldap | Method::Github => Kind::MappedUser,
     }
 }
 
@@ -187,6 +188,8 @@ fn held(ctx: &Context<'_>, writes: &[Write]) -> Result<Held, Error> {
             held.extend(entity.map(|found| (Name::Entity(found.value.name), found.value.id)));
         } else if is_of(write, Kind::TokenRole) {
             held.extend(path()?.map(|name| (Name::TokenRole(name), String::new())));
+        } else if is_of(write, Kind::MappedUser) {
+            // The user lives in another system, and keeps their name without this record.
         } else if Method::ALL.into_iter().any(|method| is_of(write, subject_kind(method))) {
             held.extend(path()?.map(|name| (Name::Subject(name), String::new())));
         }
@@ -360,7 +363,8 @@ fn exists(
             || moved.as_deref() == Some(mount.uuid())
             || (mount.own_path() == path && is_meant(&mount_name)?);
         if is_its_mount
-            && is_stored(ctx.barrier.key(subject_kind(method), [mount.uuid(), subject.as_str()]))?
+            && (is_stored(ctx.barrier.key(subject_kind(method), [mount.uuid(), subject.as_str()]))?
+                || (method.maps_groups() && !path.is_empty()))
             && is_meant(&Name::Subject(format!("{}/{subject}", mount.uuid())))?
         {
             return Ok(true);

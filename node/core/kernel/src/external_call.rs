@@ -9,6 +9,7 @@
 
 mod address;
 pub mod challenge;
+pub mod ldap;
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,8 +19,8 @@ use zeroize::Zeroizing;
 pub use self::address::{URL_BYTES_MAX, holds_authorities, is_secret, is_url};
 use crate::error::Error;
 
-/// External requests for one request at most.
-pub const EXTERNAL_CALLS_MAX: usize = 8;
+/// External requests for one request at most. A login may need one for each of the user's groups.
+pub const EXTERNAL_CALLS_MAX: usize = 256;
 const AUTHORIZATION: &str = "authorization";
 
 /// A request to another server. Its content may be secret.
@@ -58,6 +59,8 @@ pub enum Task {
     PodFile(PodFile),
     /// Fetches the proof of an ACME challenge, from a host that a stranger has named.
     Challenge(Box<challenge::Probe>),
+    /// Talks to an LDAP directory.
+    Ldap(Box<ldap::Session>),
 }
 
 /// Decides whether a response answers the question: nothing else replaces an earlier answer.
@@ -142,6 +145,11 @@ impl ExternalResponses {
         done.map(|(_, outcome)| &**outcome).ok_or(Halt::Blocked(external))
     }
 
+    /// The result of a request that differs from decision to decision, because it has the time in it.
+    pub fn find(&self, is_meant: impl Fn(&ExternalRequest) -> bool) -> Option<&ExternalResult> {
+        self.0.iter().find(|(known, _)| is_meant(known)).map(|(_, outcome)| &**outcome)
+    }
+
     /// The newest request, and its result.
     pub fn last(&self) -> Option<(&ExternalRequest, &ExternalResult)> {
         self.0.last().map(|(request, outcome)| (&**request, &**outcome))
@@ -168,7 +176,7 @@ impl ExternalRequest {
 
     /// It is sent for one request only: its answer may be that request's secret, and it may have an effect.
     pub fn is_private(&self) -> bool {
-        matches!(self.task, Task::Get | Task::Post(_) | Task::Query(_))
+        matches!(self.task, Task::Get | Task::Post(_) | Task::Query(_) | Task::Ldap(_))
     }
 
     /// Whether this is the requested answer, and not a server's error.
@@ -185,14 +193,18 @@ impl ExternalRequest {
         self.is_private() || self.header(AUTHORIZATION).is_some()
     }
 
+    pub fn new(url: &str, authorities: &str, task: Task) -> Self {
+        Self { url: url.to_owned(), authorities: authorities.to_owned(), headers: Vec::new(), task }
+    }
+
     /// A request for a document that is the same for all callers.
     pub fn document(url: &str, authorities: &str, anew: bool) -> Self {
-        Self {
-            url: url.to_owned(),
-            authorities: authorities.to_owned(),
-            headers: Vec::new(),
-            task: Task::Document { anew },
-        }
+        Self::new(url, authorities, Task::Document { anew })
+    }
+
+    pub fn with_header(mut self, name: &str, value: &str) -> Self {
+        self.headers.push((name.to_owned(), Zeroizing::new(value.to_owned())));
+        self
     }
 
     /// Adds a bearer token, unless it is empty.
@@ -205,7 +217,7 @@ impl ExternalRequest {
     }
 
     pub fn pod_file(file: PodFile) -> Self {
-        Self { task: Task::PodFile(file), ..Self::document("", "", false) }
+        Self::new("", "", Task::PodFile(file))
     }
 }
 

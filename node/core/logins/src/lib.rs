@@ -1,12 +1,17 @@
-//! The login methods. Each is a folder that knows no other; `named`, `objects`, `outcome` and `platform` are what they share.
+//! The login methods. Each is a folder that knows no other; `lockout` and the files beside them are what they share.
 
 mod approle;
 mod aws;
 mod azure;
 mod cert;
 mod gcp;
+mod github;
+mod import;
 mod jwt;
 mod kubernetes;
+mod ldap;
+mod lockout;
+mod mapping;
 mod named;
 mod objects;
 mod outcome;
@@ -23,9 +28,12 @@ use conclave_access::method::LoginMethods;
 use conclave_access::token::Method;
 
 pub use self::approle::clear::next_batch as clear_approles;
-pub use self::jwt::since_format;
+pub use self::approle::import::import_secret_id;
+pub use self::aws::import_role as import_aws_role;
+pub use self::cert::import_crl;
+pub use self::jwt::{is_pending, since_format};
+pub use self::lockout::locked::{locked_users, unlock_user};
 pub use self::role_id::import_role_id;
-pub use self::userpass::locked::{locked_users, unlock_user};
 
 pub const METHODS: LoginMethods = LoginMethods(&[
     &approle::AppRole,
@@ -37,4 +45,6 @@ pub const METHODS: LoginMethods = LoginMethods(&[
     &kubernetes::Kubernetes,
     &gcp::Gcp,
     &azure::Azure,
+    &ldap::Ldap,
+    &github::Github,
 ]);

@@ -333,7 +333,7 @@ fn auth_mounts_are_no_engines_and_engines_no_auth_mounts() {
         (
             "x",
             json!({ "type": "kv" }),
-            "plugin not found in the catalog: the type must be one of approle, cert, userpass, aws, jwt, oidc, kubernetes, gcp, azure",
+            "plugin not found in the catalog: the type must be one of approle, cert, userpass, aws, jwt, oidc, kubernetes, gcp, azure, ldap, github",
         ),
         ("x", json!({}), "backend type must be specified as a string"),
         (
@@ -354,8 +354,10 @@ fn auth_mounts_are_no_engines_and_engines_no_auth_mounts() {
             "azure/",
             "cert/",
             "gcp/",
+            "github/",
             "jwt/",
             "kubernetes/",
+            "ldap/",
             "oidc/",
             "token/",
             "userpass/"

@@ -4,6 +4,7 @@
 //! the server requires one (`mfa`), then the token, which is stored and shown.
 
 mod callback;
+mod device;
 mod mfa;
 mod oidc;
 mod options;
@@ -41,12 +42,15 @@ const METHODS: &str = "\
 Methods and their data:
   token       TOKEN
   userpass    username= password=
+  ldap        username= (default: LOGNAME or USER) password= (default: VAULT_LDAP_PASSWORD)
+  github      token= (default: VAULT_AUTH_GITHUB_TOKEN)
   approle     role_id= secret_id=
   cert        name=, with --client-cert and --client-key
   jwt         role= jwt=
   kubernetes  role= jwt=
   oidc        role= port=8250 listenaddress=127.0.0.1 callbackhost=localhost callbackport= callbackmethod=http
-              skip_browser=false: logs in with a browser, which returns to this machine
+              skip_browser=false: logs in with a browser, which returns to this machine. With a role for the
+              device flow, the browser can be anywhere
   aws         role= header_value= region=us-east-1 (auto: from AWS_REGION), signed with AWS_ACCESS_KEY_ID and
               AWS_SECRET_ACCESS_KEY, or a web identity, a profile, or the container's or instance's role
   gcp         role= service_account= credentials= jwt_exp=15m: signed with a key file, or by Google for this instance
@@ -135,7 +139,18 @@ async fn by_method(login: &Login, session: &Session) -> Result<(Secret<String>, 
     // A login request carries no token.
     let client = session.client_with(None)?;
     let answer = match login.method.as_str() {
-        "userpass" => client.send(by_password(mount, options)?).await?,
+        "userpass" => client.send(by_password("userpass", mount, options)?).await?,
+        "ldap" => {
+            options.or_environment("username", &["LOGNAME", "USER"]);
+            options.or_environment("password", &["VAULT_LDAP_PASSWORD"]);
+            client.send(by_password("ldap", mount, options)?).await?
+        }
+        "github" => {
+            options.only("github", &["token"])?;
+            options.or_environment("token", &["VAULT_AUTH_GITHUB_TOKEN"]);
+            options.or_prompt("token", "GitHub personal access token (will be hidden): ")?;
+            client.send(options.into_request(mount)).await?
+        }
         "cert" => {
             options.only("cert", &["name"])?;
             client.send(options.into_request(mount)).await?
@@ -155,8 +170,8 @@ async fn by_method(login: &Login, session: &Session) -> Result<(Secret<String>, 
         "oidc" => oidc::login(mount, options, &client).await?,
         _ => {
             return Err(Failure::usage(
-                "the method must be token, userpass, approle, cert, jwt, kubernetes, oidc, aws, gcp or azure: \
-                 for others use 'conclave write auth/PATH/login'",
+                "the method must be token, userpass, ldap, github, approle, cert, jwt, kubernetes, oidc, aws, gcp \
+                 or azure: for others use 'conclave write auth/PATH/login'",
             ));
         }
     };
@@ -164,8 +179,8 @@ async fn by_method(login: &Login, session: &Session) -> Result<(Secret<String>, 
     Ok((token_of(&answer)?, logical::report(&answer)))
 }
 
-fn by_password(mount: &str, mut options: Options) -> Result<Request, Failure> {
-    options.only("userpass", &["username", "password"])?;
+fn by_password(method: &str, mount: &str, mut options: Options) -> Result<Request, Failure> {
+    options.only(method, &["username", "password"])?;
     let name = options.text("username").ok_or_else(|| Failure::usage("Must supply username=NAME"))?;
     // The name becomes part of a path, so it must not contain characters that change the path.
     if name.contains(['/', '?', '#', '%']) {
@@ -220,6 +235,6 @@ fn by_azure(mut options: Options) -> Result<platform_login::Azure, Failure> {
 }
 
 fn read_hidden(prompt: &str, remedy: &str) -> Result<String, Failure> {
-    rpassword::prompt_password(prompt)
+    crate::terminal::prompt_hidden(prompt)
         .map_err(|error| Failure::usage(format!("cannot prompt on this terminal: {error}: {remedy}")))
 }

@@ -18,10 +18,19 @@ use tokio::process::Command;
 use url::Url;
 
 use super::callback::{CallbackServer, PATH};
+use super::device;
 use super::options::Options;
 
-const OPTIONS: [&str; 7] =
-    ["role", "listenaddress", "port", "callbackmethod", "callbackhost", "callbackport", "skip_browser"];
+const OPTIONS: [&str; 8] = [
+    "role",
+    "listenaddress",
+    "port",
+    "callbackmethod",
+    "callbackhost",
+    "callbackport",
+    "callbackmode",
+    "skip_browser",
+];
 /// The default redirect URI, which roles allow by convention.
 const PORT: u16 = 8250;
 const HOST: &str = "localhost";
@@ -37,18 +46,29 @@ pub async fn login(mount: &str, mut options: Options, client: &Client) -> Result
     options.only("oidc", &OPTIONS)?;
     let port = number(&mut options, "port")?.unwrap_or(PORT);
     let opens = !boolean(&mut options, "skip_browser")?;
-    let mut server =
-        CallbackServer::open(options.text("listenaddress").as_deref().unwrap_or(LISTEN), port).await?;
+    // The role decides on the flow, whatever this says.
+    if !matches!(options.text("callbackmode").as_deref(), None | Some("client" | "device")) {
+        return Err(Failure::usage("callbackmode must be client or device"));
+    }
+    // The device flow needs no port, so a failure counts only once the flow is known.
+    let server = CallbackServer::open(options.text("listenaddress").as_deref().unwrap_or(LISTEN), port).await;
+    let port = server.as_ref().map_or(Ok(port), CallbackServer::port)?;
     let back = format!(
         "{}://{}:{}{PATH}",
         options.text("callbackmethod").as_deref().unwrap_or("http"),
         options.text("callbackhost").as_deref().unwrap_or(HOST),
-        number(&mut options, "callbackport")?.map_or_else(|| server.port(), Ok)?,
+        number(&mut options, "callbackport")?.unwrap_or(port),
     );
     let nonce = random();
     let role = options.text("role").unwrap_or_default();
     let body = json!({ "role": role, "redirect_uri": back, "client_nonce": nonce });
     let answer = client.send(Request::put(format!("auth/{mount}/oidc/auth_url"), body)).await?;
+    if let Some(url) = page(&answer).filter(|_| answer.data()["state"].is_string()) {
+        drop(server);
+        show(&url, opens);
+        return device::wait(mount, answer.data(), &nonce, client).await;
+    }
+    let mut server = server?;
     let (url, state) = provider_url(&answer).ok_or_else(|| match answer.warnings().first() {
         Some(cause) => Failure::refused((*cause).to_owned()),
         None => Failure::refused(format!(
@@ -57,15 +77,7 @@ pub async fn login(mount: &str, mut options: Options, client: &Client) -> Result
              allowed_redirect_uris"
         )),
     })?;
-    eprintln!(
-        "Complete the login via your OIDC provider. Open the following link in your browser:\n\n    {url}\n"
-    );
-    let is_set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
-    // macOS has a display without any variable, but not for somebody who has come by SSH.
-    let is_at_mac = cfg!(target_os = "macos") && !is_set("SSH_CONNECTION");
-    if opens && (is_at_mac || DISPLAY_VARIABLES.into_iter().any(is_set)) {
-        open(&url);
-    }
+    show(&url, opens);
     eprintln!("Waiting for OIDC authentication to complete...");
     let login = async {
         loop {
@@ -106,13 +118,28 @@ pub async fn login(mount: &str, mut options: Options, client: &Client) -> Result
     Ok(answer?)
 }
 
+fn show(url: &Url, opens: bool) {
+    eprintln!(
+        "Complete the login via your OIDC provider. Open the following link in your browser:\n\n    {url}\n"
+    );
+    let is_set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+    // macOS has a display without any variable, but not for somebody who has come by SSH.
+    let is_at_mac = cfg!(target_os = "macos") && !is_set("SSH_CONNECTION");
+    if opens && (is_at_mac || DISPLAY_VARIABLES.into_iter().any(is_set)) {
+        open(url);
+    }
+}
+
+/// It is opened in a browser, so only web pages are allowed.
+fn page(answer: &Answer) -> Option<Url> {
+    Url::parse(answer.data()["auth_url"].as_str()?)
+        .ok()
+        .filter(|url| matches!(url.scheme(), "https" | "http"))
+}
+
 /// The provider's URL, and the state that the redirect must return.
 fn provider_url(answer: &Answer) -> Option<(Url, String)> {
-    let url = Url::parse(answer.data()["auth_url"].as_str()?).ok()?;
-    // The URL is opened in a browser, so only web pages are allowed.
-    if !matches!(url.scheme(), "https" | "http") {
-        return None;
-    }
+    let url = page(answer)?;
     let state = url.query_pairs().find(|(name, value)| name == "state" && !value.is_empty());
     let state = state.map(|(_, value)| value.into_owned())?;
     Some((url, state))

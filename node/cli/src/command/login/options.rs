@@ -45,6 +45,14 @@ impl Options {
         if self.has(name) { Ok(()) } else { Err(Failure::usage(format!("Must supply {name}=VALUE"))) }
     }
 
+    /// Takes a value that was not given from the first of these variables that is set.
+    pub fn or_environment(&mut self, name: &str, variables: &[&str]) {
+        let mut values = variables.iter().filter_map(|variable| std::env::var(variable).ok());
+        if let Some(value) = values.find(|value| !value.is_empty()).filter(|_| !self.has(name)) {
+            self.0.insert(name.to_owned(), value.into());
+        }
+    }
+
     /// Prompts for a value that was not given.
     pub fn or_prompt(&mut self, name: &str, prompt: &str) -> Result<(), Failure> {
         if !self.has(name) {

@@ -6,7 +6,8 @@ use conclave_kernel::{Context, Error, format};
 use conclave_proto::log::{Precondition, Txn};
 
 use super::record::{Alias, Entity, Group, GroupKind};
-use super::{alias, entity, member, name, resolved_entity, store};
+use super::resolved_entity::{self, ResolvedEntity};
+use super::{alias, entity, member, name, offboard, store};
 
 /// Groups that a mount may report for one login at most.
 pub const LOGIN_GROUPS_MAX: usize = 1_000;
@@ -24,6 +25,8 @@ pub struct LoginAlias<'a> {
     /// The name that the mount has proven, not the one that was typed.
     pub name: &'a str,
     pub metadata: BTreeMap<String, String>,
+    /// For a new alias only, as in Vault: from then on, it is the operator's.
+    pub custom_metadata: &'a BTreeMap<String, String>,
     /// The groups that the mount reports; `None`: it knows of none, and the entity's groups stay as
     /// they are.
     pub groups: Option<Vec<String>>,
@@ -78,6 +81,7 @@ pub fn plan_login(ctx: &mut Context<'_>, txn: &mut Txn, login: &LoginAlias<'_>) 
         None => {
             let mut new = Alias::new(name::new_id(ctx), login.mount_accessor, login.name, ctx.now_ms);
             new.metadata.clone_from(&login.metadata);
+            new.custom_metadata.clone_from(login.custom_metadata);
             alias::add(&mut after, new)?;
         }
     }
@@ -92,6 +96,9 @@ pub fn plan_login(ctx: &mut Context<'_>, txn: &mut Txn, login: &LoginAlias<'_>) 
     }
     if let Some(groups) = &login.groups {
         follow_groups(ctx, txn, &mut after, login.mount_accessor, groups)?;
+        if login.role.is_none() {
+            note_groups(&mut after, login.mount_accessor, groups);
+        }
     }
     match &before {
         Some(before) if is_same_but_for_login_metadata(&before.value, &after) => {
@@ -102,6 +109,43 @@ pub fn plan_login(ctx: &mut Context<'_>, txn: &mut Txn, login: &LoginAlias<'_>) 
         before => store::put_entity(ctx, txn, before.as_ref(), &after)?,
     }
     Ok(LoggedIn { entity: after, is_new: before.is_none() })
+}
+
+/// Follows the groups that a mount reports at the renewal of a token. Returns the entity, if that changes it.
+pub(crate) fn plan_renewal(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    entity_id: &str,
+    accessor: &str,
+    groups: &[String],
+) -> Result<Option<Entity>, Error> {
+    let Some(resolved) = ResolvedEntity::load(ctx.view, ctx.barrier, entity_id)? else { return Ok(None) };
+    let Some(before) = store::entity(ctx, &resolved.entity.id)? else { return Ok(None) };
+    let mut after = before.value.clone();
+    follow_groups(ctx, txn, &mut after, accessor, groups)?;
+    note_groups(&mut after, accessor, groups);
+    if after == before.value {
+        return Ok(None);
+    }
+    store::put_entity(ctx, txn, Some(&before), &after)?;
+    Ok(Some(after))
+}
+
+fn note_groups(entity: &mut Entity, accessor: &str, groups: &[String]) {
+    if let Some(alias) = entity.aliases.iter_mut().find(|alias| alias.mount_accessor == accessor) {
+        alias.groups = groups.to_vec();
+    }
+}
+
+/// Calls `visit` with the aliases at a mount, except those of people who were offboarded.
+pub fn each_alias(
+    ctx: &Context<'_>,
+    accessor: &str,
+    visit: &mut dyn FnMut(&Alias) -> Result<(), Error>,
+) -> Result<(), Error> {
+    entity::each(ctx, |entity| {
+        entity.alias_at(accessor).filter(|_| !offboard::is_blocking(&entity)).map_or(Ok(()), &mut *visit)
+    })
 }
 
 /// Whether an entity's own record needs no change: metadata that varies between logins has a place
@@ -117,7 +161,7 @@ fn is_same_but_for_login_metadata(before: &Entity, after: &Entity) -> bool {
     expected == *after
 }
 
-pub(super) fn check_metadata(metadata: &BTreeMap<String, String>) -> Result<(), Error> {
+pub(crate) fn check_metadata(metadata: &BTreeMap<String, String>) -> Result<(), Error> {
     let bytes: usize = metadata.iter().map(|(key, value)| key.len() + value.len()).sum();
     if metadata.len() <= LOGIN_METADATA_ENTRIES_MAX && bytes <= LOGIN_METADATA_BYTES_MAX {
         return Ok(());

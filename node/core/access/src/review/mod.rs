@@ -47,7 +47,7 @@ impl<'a> Review<'a> {
             .ok_or_else(|| conclave_kernel::Error::invalid(format!("no login method is mounted at {path:?}")))
     }
 
-    fn is_userpass(&self, mount_accessor: &str) -> bool {
+    fn has_users(&self, mount_accessor: &str) -> bool {
         self.login_mounts()
             .any(|(mount, method)| mount.accessor() == mount_accessor && !method.kind().has_roles())
     }

@@ -23,6 +23,7 @@ use super::{Review, tokens};
 use crate::identity::{self, Alias, Entity, OnDelete, ResolvedEntity, former};
 use crate::method::{LoginMethod, LoginSubject};
 use crate::policy::Caller;
+use crate::token::Method;
 use crate::token::live::LiveToken;
 
 /// Tokens that one step revokes.
@@ -88,13 +89,18 @@ impl<'a> Person<'a> {
             else {
                 continue;
             };
+            let (wanted, before) = (wanted.to_lowercase(), users.len());
             method.each_subject(ctx, mount, &mut |subject: LoginSubject| {
-                if subject.name.eq_ignore_ascii_case(wanted) {
+                if subject.alias.as_ref().is_some_and(|(alias, _)| alias.to_lowercase() == wanted) {
                     let principal = principal::of_subject(ctx, PrincipalKind::User, mount, subject)?;
                     users.push(User { mount, method, principal });
                 }
                 Ok(())
             })?;
+            // They have never logged in, and could do so without their record here.
+            if method.kind().maps_groups() && alias.is_none() && users.len() > before {
+                aliases.push(Alias::new(String::new(), mount.accessor(), &wanted, 0));
+            }
         }
         // A new user or entity with the name of an offboarded person is somebody else.
         if !users.is_empty()
@@ -189,12 +195,12 @@ impl<'a> Person<'a> {
 
     /// The aliases whose logins do not end with a user here: the provider, or a role, would let them in again.
     fn external_aliases(&self) -> Vec<&Alias> {
-        let has_roles = |accessor: &str| {
+        let is_external = |accessor: &str| {
             self.review
                 .login_mounts()
-                .any(|(mount, method)| mount.accessor() == accessor && method.kind().has_roles())
+                .any(|(mount, method)| mount.accessor() == accessor && method.kind() != Method::Userpass)
         };
-        self.aliases().filter(|alias| has_roles(&alias.mount_accessor)).collect()
+        self.aliases().filter(|alias| is_external(&alias.mount_accessor)).collect()
     }
 
     /// What offboarding removes.
@@ -353,8 +359,21 @@ fn find_entity(
     name: &str,
     only: Option<&Mount>,
 ) -> Result<Option<Stored<Entity>>, Error> {
+    let at = |mount: &Mount| -> Result<_, Error> {
+        let mut found = identity::entity_by_alias(ctx, mount.accessor(), name)?;
+        // A directory's user may log in by another name than that of their alias.
+        if found.is_none() && Method::of(mount) == Some(Method::Ldap) {
+            identity::login::each_alias(ctx, mount.accessor(), &mut |alias| {
+                if alias.metadata.get("name").is_some_and(|own| own.to_lowercase() == name.to_lowercase()) {
+                    found = identity::entity_by_alias(ctx, mount.accessor(), &alias.name)?;
+                }
+                Ok(())
+            })?;
+        }
+        Ok(found)
+    };
     if let Some(mount) = only {
-        return identity::entity_by_alias(ctx, mount.accessor(), name);
+        return at(mount);
     }
     if let Some(entity) = entity_by_any_id(ctx, name)? {
         return Ok(Some(entity));
@@ -364,7 +383,7 @@ fn find_entity(
         found.insert(entity.value.id.clone(), (entity, "its name".to_owned()));
     }
     for (mount, _) in review.login_mounts() {
-        if let Some(entity) = identity::entity_by_alias(ctx, mount.accessor(), name)? {
+        if let Some(entity) = at(mount)? {
             found.insert(entity.value.id.clone(), (entity, format!("the alias at {}", mount.path())));
         }
     }

@@ -17,7 +17,7 @@ use crate::policy::iam::{Origin, Profile};
 use crate::policy::name;
 use crate::token::live::{self, LiveToken};
 use crate::token::role::Role;
-use crate::token::{Method, accessor_of, profile};
+use crate::token::{Method, accessor_in, profile};
 
 /// Stands for the ID and the name of an entity that the first login will create.
 const NEW_ENTITY: &str = "(new)";
@@ -57,7 +57,7 @@ pub struct Principal {
     pub kind: PrincipalKind,
     /// Of a token: its accessor.
     pub name: String,
-    /// The login mount of a user or role.
+    /// The login mount of a user, a role, or another system's group.
     pub mount: String,
     /// Those that it names itself.
     pub own_policies: Vec<String>,
@@ -167,9 +167,16 @@ impl Review<'_> {
         };
         for (mount, method) in self.login_mounts() {
             let kind = if method.kind().has_roles() { PrincipalKind::Role } else { PrincipalKind::User };
-            if is_shown(kind, self.may_list(&format!("{}{}/", mount.path(), method.subject_folder()))) {
-                method
-                    .each_subject(ctx, mount, &mut |subject| visit(of_subject(ctx, kind, mount, subject)?))?;
+            let may_list = |folder: &str| self.may_list(&format!("{}{folder}/", mount.path()));
+            let shows_own = is_shown(kind, may_list(method.subject_folder()));
+            let shows_groups =
+                method.group_folder().is_some_and(|folder| is_shown(PrincipalKind::Group, may_list(folder)));
+            if shows_own || shows_groups {
+                method.each_subject(ctx, mount, &mut |subject| match subject.is_group {
+                    true if shows_groups => visit(of_subject(ctx, PrincipalKind::Group, mount, subject)?),
+                    false if shows_own => visit(of_subject(ctx, kind, mount, subject)?),
+                    _ => Ok(()),
+                })?;
             }
         }
         if is_shown(PrincipalKind::TokenRole, self.may_list("auth/token/roles/")) {
@@ -252,7 +259,7 @@ impl Review<'_> {
         if identity.is_none() && !token.entry.entity_id.is_empty() {
             return Ok(None);
         }
-        let (accessor, holder) = (accessor_of(ctx.barrier, &token.hash), self.holder(&token));
+        let (accessor, holder) = (accessor_in(ctx.barrier, &token.hash, &token.entry), self.holder(&token));
         let own = Principal::new(PrincipalKind::Token, accessor, token.entry.policies.clone());
         Ok(Some(Principal { identity, token: Some((token, holder)), ..own }))
     }
@@ -267,7 +274,7 @@ impl Review<'_> {
         };
         let mount = self.mounts.iter().find(|mount| mount.uuid() == login.mount_uuid).map_or("", Mount::path);
         match login.method {
-            Method::Userpass => format!("user {} at {mount}", login.subject),
+            method if !method.has_roles() => format!("user {} at {mount}", login.subject),
             // Its alias is the role ID, which is half of a credential.
             Method::AppRole => format!("role {} at {mount}", login.subject),
             _ => format!("{} with role {} at {mount}", login.alias, login.subject),
@@ -322,7 +329,10 @@ pub(super) fn of_subject(
             let mut entity = match identity::entity_by_alias(ctx, mount.accessor(), &alias)? {
                 Some(found) => found.value,
                 None => {
-                    let alias = Alias::new(NEW_ENTITY.to_owned(), mount.accessor(), &alias, 0);
+                    let alias = Alias {
+                        custom_metadata: subject.params.alias_metadata.clone(),
+                        ..Alias::new(NEW_ENTITY.to_owned(), mount.accessor(), &alias, 0)
+                    };
                     Entity { aliases: vec![alias], ..new_entity() }
                 }
             };

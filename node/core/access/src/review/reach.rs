@@ -31,9 +31,19 @@ pub fn of(ctx: &Context<'_>, review: Review<'_>, name: &str) -> Result<Reach, Er
         // People who log in through a provider are known by the names of their aliases.
         let has_alias = principal.kind == PrincipalKind::Entity
             && principal.identity.iter().flat_map(|identity| &identity.entity.aliases).any(|alias| {
-                alias.name.to_lowercase() == lower_case && !review.is_userpass(&alias.mount_accessor)
+                alias.name.to_lowercase() == lower_case && !review.has_users(&alias.mount_accessor)
             });
-        if has_id || has_alias || principal.name.to_lowercase() == lower_case {
+        // A directory's user may log in by another name than that of their alias.
+        let is_user = principal.kind == PrincipalKind::User
+            && principal.identity.iter().zip(review.mounts.find(&principal.mount)).any(
+                |(identity, mount)| {
+                    identity
+                        .entity
+                        .alias_at(mount.accessor())
+                        .is_some_and(|own| own.name.to_lowercase() == lower_case)
+                },
+            );
+        if has_id || has_alias || is_user || principal.name.to_lowercase() == lower_case {
             found.push(principal);
         }
         Ok(())

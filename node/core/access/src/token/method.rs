@@ -19,10 +19,12 @@ pub enum Method {
     Kubernetes,
     Gcp,
     Azure,
+    Ldap,
+    Github,
 }
 
 impl Method {
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 11] = [
         Self::AppRole,
         Self::Cert,
         Self::Userpass,
@@ -32,6 +34,8 @@ impl Method {
         Self::Kubernetes,
         Self::Gcp,
         Self::Azure,
+        Self::Ldap,
+        Self::Github,
     ];
 
     pub fn name(self) -> &'static str {
@@ -45,6 +49,8 @@ impl Method {
             Self::Kubernetes => "kubernetes",
             Self::Gcp => "gcp",
             Self::Azure => "azure",
+            Self::Ldap => "ldap",
+            Self::Github => "github",
         }
     }
 
@@ -52,7 +58,7 @@ impl Method {
         Self::ALL.into_iter().find(|method| method.name() == name)
     }
 
-    pub fn names() -> [&'static str; 9] {
+    pub fn names() -> [&'static str; 11] {
         Self::ALL.map(Self::name)
     }
 
@@ -60,10 +66,10 @@ impl Method {
     /// differ between logins of the same user or role.
     pub fn takes_metadata_from_proof(self, meta: &BTreeMap<String, String>) -> bool {
         match self {
-            Self::Aws | Self::Cert | Self::Jwt | Self::Oidc | Self::Gcp | Self::Azure => true,
+            Self::Aws | Self::Cert | Self::Jwt | Self::Oidc | Self::Gcp | Self::Azure | Self::Ldap => true,
             // More than the role's name: metadata of the secret ID.
             Self::AppRole => meta.len() > 1,
-            Self::Userpass | Self::Kubernetes => false,
+            Self::Userpass | Self::Kubernetes | Self::Github => false,
         }
     }
 
@@ -74,16 +80,30 @@ impl Method {
 
     /// The storage format since which releases know the method; `None`: all do.
     pub fn since_format(self) -> Option<u32> {
-        matches!(self, Self::Gcp | Self::Azure).then_some(7)
+        match self {
+            Self::Gcp | Self::Azure => Some(7),
+            Self::Ldap | Self::Github => Some(8),
+            _ => None,
+        }
     }
 
     /// Whether one alias can log in with several roles.
     pub fn lets_caller_choose_role(self) -> bool {
-        !matches!(self, Self::Userpass | Self::AppRole)
+        self.has_roles() && self != Self::AppRole
     }
 
     /// Whether logins have a role, by which rate limits can count them.
     pub fn has_roles(self) -> bool {
-        self != Self::Userpass
+        self != Self::Userpass && !self.maps_groups()
+    }
+
+    /// Whether another system has the users and their groups, and the mount only gives them policies. A user needs no record here.
+    pub fn maps_groups(self) -> bool {
+        matches!(self, Self::Ldap | Self::Github)
+    }
+
+    /// Whether wrong passwords lock a user out.
+    pub fn has_lockout(self) -> bool {
+        matches!(self, Self::Userpass | Self::Ldap)
     }
 }

@@ -86,6 +86,13 @@ pub fn metadata(
     Ok(metadata)
 }
 
+/// Whether the token says that the provider left a claim out because it would be too long (OpenID
+/// Connect Core 1.0, 5.6.2).
+pub fn is_elsewhere(claim: &str, claims: &Value) -> bool {
+    claims.get("_claim_names").is_some_and(|names| names.get(claim).is_some())
+        || (claim == "groups" && claims.get("hasgroups") == Some(&Value::Bool(true)))
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;

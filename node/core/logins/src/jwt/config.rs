@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::provider::{self, Provider};
-
+use super::provider_config::ProviderConfig;
 use crate::objects::{self, keep};
 
 /// Version of the record's form: every field that came later has a default.
@@ -29,9 +29,8 @@ const TEXT_BYTES_MAX: usize = 4_096;
 pub const FORM_POST: &str = "form_post";
 /// The storage format of releases that know it.
 const FORM_POST_SINCE_FORMAT: u32 = 7;
-
-/// Unsupported fields, which must be empty.
-const EMPTY_ONLY: [&str; 2] = ["provider_config", "override_allowed_server_names"];
+/// That of releases that know `provider_config` and the device flow.
+const PROVIDERS_SINCE_FORMAT: u32 = 8;
 
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Config {
@@ -43,6 +42,8 @@ pub struct Config {
     pub default_role: String,
     /// For logins at the provider.
     pub client: Option<Client>,
+    #[serde(default, skip_serializing_if = "ProviderConfig::is_empty")]
+    pub provider: ProviderConfig,
     response_mode: String,
     response_types: Vec<String>,
     /// Only stored, to be read back: there are no namespaces.
@@ -70,6 +71,11 @@ pub struct Client {
 
 /// The storage format since which releases know the settings in `body`; `None`: all do.
 pub fn since_format(body: &Map<String, Value>) -> Option<u32> {
+    if body.get("provider_config").is_some_and(|config| config.get("provider").is_some())
+        || body.get("callback_mode").is_some_and(|mode| mode == "device")
+    {
+        return Some(PROVIDERS_SINCE_FORMAT);
+    }
     body.get("oidc_response_mode").is_some_and(|mode| mode == FORM_POST).then_some(FORM_POST_SINCE_FORMAT)
 }
 
@@ -87,13 +93,14 @@ pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<Option<Stored<Config>>, 
 
 pub const MERGE: Merge = Merge::With(|ctx, txn, difference| {
     objects::merge_settings(ctx, txn, difference, |config: &mut Config, present| {
-        match (&mut config.signer, present.signer, config.client.as_mut().zip(present.client)) {
+        let is_kept = match (&mut config.signer, present.signer, config.client.as_mut().zip(present.client)) {
             (Signer::Given { pems }, Signer::Given { pems: present }, _) => keep(pems, present),
             (Signer::Discovered { url, .. }, Signer::Discovered { url: present, .. }, Some((old, new))) => {
                 *url == present && old.id == new.id && keep(&mut old.secret, new.secret)
             }
             _ => false,
-        }
+        };
+        config.provider.keep_key(&present.provider) || is_kept
     })
 });
 
@@ -105,6 +112,7 @@ pub const OBJECT: ObjectType = ObjectType {
         if let Some(client) = &mut config.client {
             client.secret.clear();
         }
+        config.provider = config.provider.without_key();
         Ok(vec![object.with_password(&config)])
     },
     put_back: |ctx, earlier| {
@@ -120,6 +128,10 @@ pub const OBJECT: ObjectType = ObjectType {
                 ));
             }
             config.client = config.client.and(present.client);
+            config.provider.keep_key(&present.provider);
+            if !config.provider.is_usable() {
+                return Err(Error::invalid("that version needs its gsuite_service_account: write it again"));
+            }
         }
         earlier.put(ctx, &config)
     },
@@ -179,6 +191,11 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
 }
 
 impl Config {
+    /// Of the TLS of an OpenID Connect provider.
+    pub fn authorities(&self) -> &str {
+        if let Signer::Discovered { ca_pem, .. } = &self.signer { ca_pem } else { "" }
+    }
+
     pub fn is_form_post(&self) -> bool {
         self.response_mode == FORM_POST
     }
@@ -193,17 +210,8 @@ impl Config {
             (id, secret) => Some(Client { id, secret }),
         };
         let signer = Signer::of(body, client.as_ref(), warnings)?;
-        for name in EMPTY_ONLY {
-            let is_empty = match body.get(name) {
-                None | Some(Value::Null) => true,
-                Some(Value::Array(list)) => list.is_empty(),
-                Some(Value::Object(object)) => object.is_empty(),
-                Some(Value::String(text)) => text.is_empty(),
-                Some(_) => false,
-            };
-            if !is_empty {
-                return Err(Error::invalid(format!("{name} is not supported")));
-            }
+        if fields::texts(body, "override_allowed_server_names")?.is_some_and(|names| !names.is_empty()) {
+            return Err(Error::invalid("override_allowed_server_names is not supported"));
         }
         let response_types = fields::texts(body, "oidc_response_types")?.unwrap_or_default();
         if response_types.iter().any(|kind| kind != "code") {
@@ -228,6 +236,7 @@ impl Config {
             bound_issuer: text(body, "bound_issuer")?,
             default_role,
             client,
+            provider: ProviderConfig::of(body)?,
             response_mode,
             response_types,
             namespace_in_state: namespace_in_state
@@ -256,7 +265,7 @@ impl Config {
             "oidc_response_mode": self.response_mode,
             "oidc_response_types": self.response_types,
             "override_allowed_server_names": [],
-            "provider_config": {},
+            "provider_config": self.provider.without_key(),
         });
         match shown {
             Value::Object(shown) => shown,

@@ -1,4 +1,4 @@
-//! Exchanges an authorization code at the provider for an ID token, and collects the user's claims
+//! Exchanges an authorization code or a device code at the provider for an ID token, and collects the user's claims
 //! from the token and the UserInfo endpoint.
 
 use base64::Engine as _;
@@ -12,6 +12,8 @@ use url::form_urlencoded::{Serializer, byte_serialize};
 use zeroize::Zeroizing;
 
 use super::config::Config;
+use super::device;
+use super::identity::Proof;
 use super::login::now_s;
 use super::oidc::{Flow, LoginState, failed};
 use super::provider::Provider;
@@ -22,7 +24,7 @@ const UNVERIFIED: &str = "Token verification failed. ";
 /// Maximum clock difference when `max_age` is checked, in seconds.
 const AUTH_TIME_SKEW_S: u64 = 60;
 
-/// The provider's claims about the user who came back with `code`.
+/// The provider's claims about the user who came back with `code`, or has agreed to the login of a device.
 ///
 /// # Errors
 /// [`Halt::Blocked`]: the provider must be asked first. [`Error::Invalid`]: the exchange fails, or
@@ -35,7 +37,7 @@ pub fn claims(
     request: &Request<'_>,
     sent: &LoginState,
     code: &str,
-) -> Result<Value, Halt> {
+) -> Result<Proof, Halt> {
     let refuse = |cause: FetchError| match cause {
         FetchError::Halt(halt) => halt,
         FetchError::Bad(message) => failed(&format!("Error exchanging oidc code: {message:?}.")).into(),
@@ -43,11 +45,15 @@ pub fn claims(
     let provider = Provider::discover(&flow.library(request, false), flow.issuer).map_err(refuse)?;
     let url = provider.token_url.clone();
     let url = url.ok_or_else(|| refuse(FetchError::Bad("the provider has no token_endpoint".to_owned())))?;
-    let outcome = request.responses().outcome(exchange(flow, &provider, url, sent, code))?;
-    let answer = body(outcome).and_then(|body| {
-        json::object(body).ok_or_else(|| FetchError::Bad("the answer is malformed".to_owned()))
-    });
-    let answer = answer.map_err(refuse)?;
+    let answer = if sent.is_device() {
+        device::tokens(flow.client, flow.authorities, &url, code, request)?
+    } else {
+        let outcome = request.responses().outcome(exchange(flow, &provider, url, sent, code))?;
+        let answer = body(outcome).and_then(|body| {
+            json::object(body).ok_or_else(|| FetchError::Bad("the answer is malformed".to_owned()))
+        });
+        answer.map_err(refuse)?.into()
+    };
     let text = |name: &str| answer.get(name).and_then(Value::as_str);
     let token = text("id_token").ok_or_else(|| unverified("No id_token found in response."))?;
     let mut claims = verify(ctx, flow, config, role, request, &provider, token)?;
@@ -56,7 +62,8 @@ pub fn claims(
         complete(&mut claims, request.responses().outcome(about_user(flow, url, access))?);
     }
     claims.remove("nonce");
-    Ok(Value::Object(claims))
+    let access_token = text("access_token").unwrap_or_default().to_owned().into();
+    Ok(Proof { claims: claims.into(), access_token, is_from_provider: true })
 }
 
 fn unverified(message: &str) -> Error {
@@ -143,7 +150,8 @@ fn check(
     claims: &Map<String, Value>,
 ) -> Result<(), Error> {
     let text = |name: &str| claims.get(name).and_then(Value::as_str);
-    if text("nonce") != Some(sent.nonce.as_str()) {
+    // The device flow has no nonce: its code never leaves the cluster in clear.
+    if !sent.is_device() && text("nonce") != Some(sent.nonce.as_str()) {
         return Err(failed("invalid ID token nonce."));
     }
     let named = audiences(claims).unwrap_or_default();

@@ -4,16 +4,20 @@ use std::collections::BTreeMap;
 
 use conclave_access::login::{Accepted, AcceptedLogin, plan_login};
 use conclave_access::token::{LoginOrigin, Method};
+use conclave_kernel::external_call::Halt;
 use conclave_kernel::{Context, Error, Mount, Request};
 use serde_json::Value;
+use zeroize::Zeroizing;
 
-use super::claims::{check_bound, find, listed, metadata};
+use super::claims::{check_bound, find, is_elsewhere, listed, metadata};
+use super::config::Config;
+use super::provider_config::Subject;
 use super::role::Role;
 
 /// The hint for a token from which the provider has left the groups out.
 const ELSEWHERE: &str = "is not in the token, because the user is in too many groups (Entra ID: 200): \
-                         have the provider send only the groups that are assigned to this application, \
-                         or its app roles";
+                         set provider_config to fetch them, or have the provider send only the groups that \
+                         are assigned to this application";
 
 /// The user that the claims are about.
 pub struct UserIdentity {
@@ -22,32 +26,52 @@ pub struct UserIdentity {
     groups: Vec<String>,
 }
 
-/// Reads the user from the claims. Error messages name claims, as the role spells them, and never
-/// their values.
-pub fn known(role: &Role, role_name: &str, claims: &Value) -> Result<UserIdentity, String> {
-    let named = &role.user_claim;
-    let found = if role.user_claim_is_pointer { find(claims, named) } else { claims.get(named).cloned() };
-    let name = match found {
-        None | Some(Value::Null) => return Err(format!("claim {named:?} not found in token")),
-        Some(Value::String(name)) => name,
-        Some(_) => return Err(format!("claim {named:?} could not be converted to string")),
-    };
-    let nothing = BTreeMap::new();
-    let mut metadata = metadata(role.claim_mappings.as_ref().unwrap_or(&nothing), claims)?;
-    metadata.insert("role".to_owned(), role_name.to_owned());
-    let groups = groups(&role.groups_claim, claims)?;
-    if let Some(bound) = &role.bound_claims {
-        check_bound(role.comparison, bound, claims)
-            .map_err(|error| format!("error validating claims: {error}"))?;
-    }
-    Ok(UserIdentity { name, metadata, groups })
+/// What a login has proven.
+pub struct Proof {
+    pub claims: Value,
+    /// For the provider's API; empty: none.
+    pub access_token: Zeroizing<String>,
+    /// The provider has sent both. Else the client has.
+    pub is_from_provider: bool,
 }
 
-/// Whether the token says that the provider left a claim out because it would be too long (OpenID
-/// Connect Core 1.0, 5.6.2).
-fn is_elsewhere(claim: &str, claims: &Value) -> bool {
-    claims.get("_claim_names").is_some_and(|names| names.get(claim).is_some())
-        || (claim == "groups" && claims.get("hasgroups") == Some(&Value::Bool(true)))
+/// Reads the user from the claims. The messages for `refuse` name claims, as the role spells them, and never their values.
+pub fn known(
+    ctx: &mut Context<'_>,
+    config: &Config,
+    (role_name, role): (&str, &Role),
+    request: &Request<'_>,
+    mut proof: Proof,
+    refuse: fn(String) -> Error,
+) -> Result<UserIdentity, Halt> {
+    let (named, claims) = (&role.user_claim, &mut proof.claims);
+    let found = if role.user_claim_is_pointer { find(claims, named) } else { claims.get(named).cloned() };
+    let name = match found {
+        None | Some(Value::Null) => Err(format!("claim {named:?} not found in token")),
+        Some(Value::String(name)) => Ok(name),
+        Some(_) => Err(format!("claim {named:?} could not be converted to string")),
+    };
+    let name = name.map_err(refuse)?;
+    let subject = Subject {
+        name: &name,
+        access_token: &proof.access_token,
+        is_token_from_provider: proof.is_from_provider,
+        authorities: config.authorities(),
+        responses: request.responses(),
+    };
+    config.provider.complete(ctx, &subject, claims)?;
+    let nothing = BTreeMap::new();
+    let mut metadata = metadata(role.claim_mappings.as_ref().unwrap_or(&nothing), claims).map_err(refuse)?;
+    metadata.insert("role".to_owned(), role_name.to_owned());
+    let groups = match config.provider.groups(ctx, &subject, claims, &role.groups_claim)? {
+        Some(fetched) => fetched,
+        None => groups(&role.groups_claim, claims).map_err(refuse)?,
+    };
+    if let Some(bound) = &role.bound_claims {
+        check_bound(role.comparison, bound, claims)
+            .map_err(|error| refuse(format!("error validating claims: {error}")))?;
+    }
+    Ok(UserIdentity { name, metadata, groups })
 }
 
 fn groups(claim: &str, claims: &Value) -> Result<Vec<String>, String> {

@@ -58,8 +58,9 @@ pub fn login(
         let message = "audience claim found in JWT but no audiences bound to the role";
         return Err(Error::invalid(message).into());
     }
-    let claims = Value::Object(claims);
-    let known = identity::known(&role.value, &name, &claims).map_err(Error::Invalid)?;
+    let access_token = fields::jwt(request.body, "distributed_claim_access_token")?.unwrap_or_default();
+    let proof = identity::Proof { claims: Value::Object(claims), access_token, is_from_provider: false };
+    let known = identity::known(ctx, &config.value, (&name, &role.value), request, proof, Error::Invalid)?;
     let warnings = body_warnings(request.body, &[LOGIN]);
     let mut plan = identity::plan(ctx, mount, method, request, (&name, &role.value), known, warnings)?;
     if !planted::is(Bug::SignerUnguarded) {

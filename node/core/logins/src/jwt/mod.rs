@@ -3,11 +3,13 @@
 
 mod claims;
 mod config;
+mod device;
 mod exchange;
 mod identity;
 mod login;
 mod oidc;
 mod provider;
+mod provider_config;
 mod role;
 mod schema;
 #[cfg(test)]
@@ -27,6 +29,7 @@ use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error, Mount, MountTable, PlanOutcome, Request};
 
 pub use self::config::since_format;
+pub use self::device::is_pending;
 use self::role::Role;
 use crate::outcome::LoginOutcome;
 use crate::schema::{OLD_CIDRS, OLD_PERIOD, OLD_TTLS, OLD_USES, TOKEN};
@@ -66,6 +69,15 @@ const ENDPOINTS: &[Endpoint] = &[
     )
     .unchecked_fields(&[schema::CALLBACK])
     .parameters(&[schema::CALLBACK, schema::NONCE])
+    .open(),
+    Endpoint::new(
+        oidc::POLL,
+        "Complete a login by the device flow, once the user has agreed at the provider.",
+        &[with_effects(Write, |ctx, mount, request| {
+            oidc::callback(ctx, mount, kind(mount)?, request)?.complete(ctx, mount, request)
+        })],
+    )
+    .unchecked_fields(&[schema::POLL, schema::NONCE])
     .open(),
     Endpoint::new(
         "config",
@@ -153,7 +165,7 @@ impl LoginMethod for Jwt {
     ) -> Result<Option<String>, Error> {
         match (request.path, named::in_field(request, "role")) {
             // The role is in the state, whatever the request names.
-            (CALLBACK, _) => Ok(oidc::role_in_state(ctx, mount, request.query)),
+            (CALLBACK | oidc::POLL, _) => Ok(oidc::role_in_state(ctx, mount, request)),
             (_, None) => Ok(config::load(ctx, mount)?.map(|config| config.value.default_role)),
             (_, named) => Ok(named),
         }

@@ -5,7 +5,7 @@
 //! oidc/callback  -> checks that state, exchanges the code for an ID token (PKCE), logs the user in
 //! ```
 //!
-//! The two requests can be answered by different nodes.
+//! The two requests can be answered by different nodes. The [`device`] flow has the same state, and ends in `oidc/poll`.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -13,7 +13,7 @@ use conclave_access::login::AcceptedLogin;
 use conclave_access::token::Method;
 use conclave_kernel::crypto::{Carried, Kind};
 use conclave_kernel::external_call::{Halt, URL_BYTES_MAX};
-use conclave_kernel::{Context, Error, Mount, Plan, Query, Reply, Request, Stored, fields, stored};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, Stored, fields, stored};
 use conclave_keys::jose::document::{FetchError, Library};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -26,10 +26,11 @@ use super::config::{self, Client, Config, Signer};
 use super::login::{expect_from, role_of};
 use super::provider::Provider;
 use super::role::{self, Role};
-use super::{exchange, identity};
+use super::{device, exchange, identity};
 use crate::named;
 use crate::outcome::LoginOutcome;
 
+pub const POLL: &str = "oidc/poll";
 /// Version of the record's form.
 const VERSION: u32 = 1;
 /// How long a user may take to log in at the provider, in milliseconds.
@@ -69,6 +70,9 @@ pub struct LoginState {
     pub nonce: String,
     pub verifier: String,
     client_nonce: String,
+    /// Empty unless it is the device flow.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    device_code: String,
 }
 
 /// The provider of a mount, and the client that the mount is registered as.
@@ -94,6 +98,10 @@ impl<'a> Flow<'a> {
 }
 
 impl LoginState {
+    pub fn is_device(&self) -> bool {
+        !self.device_code.is_empty()
+    }
+
     fn seal(&self, ctx: &mut Context<'_>) -> String {
         let payload = Zeroizing::new(serde_json::to_vec(self).expect("text and numbers always become JSON"));
         URL_SAFE_NO_PAD.encode(ctx.barrier.seal_carried(Carried::OidcState, &payload, ctx.rng))
@@ -126,11 +134,25 @@ pub fn auth_url(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> 
     let (role_name, role) = role_of(ctx, mount, &config.value, request)?;
     let client_nonce = fields::bounded_text(request.body, "client_nonce", CLIENT_NONCE_BYTES_MAX)?;
     let redirect_uri = fields::bounded_text(request.body, "redirect_uri", URL_BYTES_MAX)?;
-    if redirect_uri.is_empty() {
+    let sent = LoginState {
+        version: VERSION,
+        mount_uuid: mount.uuid().to_owned(),
+        until_ms: ctx.now_ms.saturating_add(STATE_MS),
+        role: role_name,
+        redirect_uri,
+        nonce: random(ctx),
+        verifier: random(ctx),
+        client_nonce,
+        device_code: String::new(),
+    };
+    if role.value.is_device {
+        return begin_at_device(ctx, &flow, &role.value, request, sent);
+    }
+    if sent.redirect_uri.is_empty() {
         return Err(Error::invalid("missing redirect_uri").into());
     }
     let nowhere = || -> Plan { Reply::json(&json!({ "auth_url": "" })).into() };
-    if !is_allowed(&redirect_uri, role.value.redirect_uris.as_deref().unwrap_or_default()) {
+    if !is_allowed(&sent.redirect_uri, role.value.redirect_uris.as_deref().unwrap_or_default()) {
         return Ok(nowhere());
     }
     let provider = match Provider::discover(&flow.library(request, false), flow.issuer) {
@@ -146,16 +168,6 @@ pub fn auth_url(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> 
     let Some(mut url) = provider.authorization_url.and_then(|url| Url::parse(&url).ok()) else {
         return Ok(nowhere());
     };
-    let sent = LoginState {
-        version: VERSION,
-        mount_uuid: mount.uuid().to_owned(),
-        until_ms: ctx.now_ms.saturating_add(STATE_MS),
-        role: role_name,
-        redirect_uri,
-        nonce: random(ctx),
-        verifier: random(ctx),
-        client_nonce,
-    };
     let state = sent.seal(ctx);
     complete(&mut url, &flow, &role.value, &state, &sent);
     if config.value.is_form_post() {
@@ -164,9 +176,28 @@ pub fn auth_url(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> 
     Ok(Reply::json(&json!({ "auth_url": url.as_str() })).into())
 }
 
+fn begin_at_device(
+    ctx: &mut Context<'_>,
+    flow: &Flow<'_>,
+    role: &Role,
+    request: &Request<'_>,
+    sent: LoginState,
+) -> Result<Plan, Halt> {
+    if sent.client_nonce.is_empty() {
+        return Err(Error::invalid("missing client_nonce").into());
+    }
+    expect_from(role, request)?;
+    let provider = Provider::discover(&flow.library(request, false), flow.issuer);
+    let provider = provider.map_err(|cause| cause.refuse("the provider cannot be used: "))?;
+    let device::Authorization { device_code, lifetime_s, mut shown } =
+        device::authorize(flow.client, flow.authorities, &provider, role, request)?;
+    let until_ms = ctx.now_ms.saturating_add(lifetime_s * 1_000);
+    shown["state"] =
+        LoginState { device_code, until_ms, redirect_uri: String::new(), ..sent }.seal(ctx).into();
+    Ok(Reply::json(&shown).into())
+}
+
 fn complete(url: &mut Url, flow: &Flow<'_>, role: &Role, state: &str, sent: &LoginState) {
-    let scopes = role.scopes.iter().flatten().map(String::as_str).filter(|scope| *scope != "openid");
-    let scopes: Vec<&str> = std::iter::once("openid").chain(scopes).collect();
     let challenge = URL_SAFE_NO_PAD.encode(Sha256::digest(sent.verifier.as_bytes()));
     let mut query = url.query_pairs_mut();
     query
@@ -180,7 +211,7 @@ fn complete(url: &mut Url, flow: &Flow<'_>, role: &Role, state: &str, sent: &Log
         .append_pair("nonce", &sent.nonce)
         .append_pair("redirect_uri", &sent.redirect_uri)
         .append_pair("response_type", "code")
-        .append_pair("scope", &scopes.join(" "))
+        .append_pair("scope", &role.scope())
         .append_pair("state", state);
 }
 
@@ -205,7 +236,7 @@ fn is_allowed(uri: &str, allowed: &[String]) -> bool {
     without_port(uri).is_some_and(|url| allowed.iter().any(|one| without_port(one).as_ref() == Some(&url)))
 }
 
-/// Completes a login after the provider has redirected the user. An accepted login marks the state
+/// Completes a login after the provider has redirected the user, or at a poll. An accepted login marks the state
 /// as used, whether or not a second factor is then proven. A refused one stores nothing, since any
 /// client can cause it.
 ///
@@ -218,7 +249,7 @@ pub fn callback(
     request: &Request<'_>,
 ) -> Result<LoginOutcome, Error> {
     let config = config::load(ctx, mount)?.ok_or_else(|| failed("Could not load configuration"))?;
-    let sent = sent(ctx, mount, request.query).ok_or_else(|| failed("Expired or missing OAuth state."))?;
+    let sent = sent(ctx, mount, request).ok_or_else(|| failed("Expired or missing OAuth state."))?;
     let key = sent.key(ctx);
     if stored::load::<UsedState>(ctx.view, ctx.barrier, &key, ctx.now_ms)?.is_some() {
         return Err(failed("Expired or missing OAuth state."));
@@ -270,15 +301,26 @@ fn expect_no_refusal(error: &str) -> Result<(), Error> {
     Err(failed(known.copied().unwrap_or(unknown)))
 }
 
-/// The started login in the request's `state`.
-fn sent(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Option<LoginState> {
-    let state = query.first("state").filter(|state| state.len() <= STATE_BYTES_MAX)?;
-    LoginState::open(ctx, mount, state)
+/// A field of a poll, or a parameter of a callback.
+fn given<'r>(request: &Request<'r>, name: &str) -> &'r str {
+    let field = || request.body.get(name)?.as_str();
+    let given = if is_poll(request) { field() } else { request.query.first(name) };
+    given.unwrap_or_default()
+}
+
+fn is_poll(request: &Request<'_>) -> bool {
+    request.path.trim_end_matches('/') == POLL
+}
+
+/// The started login in the request's `state`, if it is of the request's flow.
+fn sent(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Option<LoginState> {
+    let state = Some(given(request, "state")).filter(|state| state.len() <= STATE_BYTES_MAX)?;
+    LoginState::open(ctx, mount, state).filter(|sent| sent.is_device() == is_poll(request))
 }
 
 /// The role in the request's `state`.
-pub fn role_in_state(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Option<String> {
-    sent(ctx, mount, query).map(|sent| sent.role)
+pub fn role_in_state(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Option<String> {
+    sent(ctx, mount, request).map(|sent| sent.role)
 }
 
 fn finish(
@@ -292,20 +334,23 @@ fn finish(
     let flow = Flow::of(&config.value)?;
     let role = named::load::<role::Role>(ctx, mount.uuid(), &sent.role)?
         .ok_or_else(|| failed("Role could not be found"))?;
-    let given = |name: &str| request.query.first(name).unwrap_or_default();
+    if sent.is_device() != role.value.is_device {
+        return Err(failed("The role's callback_mode has changed.").into());
+    }
+    let given = |name: &str| given(request, name);
     expect_no_refusal(given("error"))?;
     let is_same = sent.client_nonce.as_bytes().ct_eq(given("client_nonce").as_bytes());
     if !sent.client_nonce.is_empty() && !bool::from(is_same) {
         return Err(Error::invalid("invalid client_nonce").into());
     }
     expect_from(&role.value, request)?;
-    let code = given("code");
+    let code = if sent.is_device() { sent.device_code.as_str() } else { given("code") };
     if code.is_empty() || code.len() > CODE_BYTES_MAX {
         return Err(failed("No code or id_token received.").into());
     }
-    let claims = exchange::claims(ctx, &flow, &config.value, &role.value, request, sent, code)?;
-    let known = identity::known(&role.value, &sent.role, &claims).map_err(|message| failed(&message))?;
+    let proof = exchange::claims(ctx, &flow, &config.value, &role.value, request, sent, code)?;
     let role_named = (sent.role.as_str(), &role.value);
+    let known = identity::known(ctx, &config.value, role_named, request, proof, |message| failed(&message))?;
     let mut plan = identity::plan(ctx, mount, method, request, role_named, known, Vec::new())?;
     plan.txn.require(config::key(ctx.barrier, mount.uuid()), config.revision);
     plan.txn.require(named::key::<role::Role>(ctx, mount.uuid(), &sent.role), role.revision);

@@ -13,6 +13,7 @@ pub struct Provider {
     pub keys_url: String,
     pub authorization_url: Option<String>,
     pub token_url: Option<String>,
+    pub device_url: Option<String>,
     pub user_url: Option<String>,
     /// The provider accepts the client secret only in the body (`client_secret_post`).
     pub secret_in_body: bool,
@@ -52,6 +53,8 @@ impl Provider {
             keys_url,
             authorization_url: url("authorization_endpoint")?,
             token_url: url("token_endpoint")?,
+            // An unusable one must not stop the other logins.
+            device_url: url("device_authorization_endpoint").unwrap_or_default(),
             user_url: url("userinfo_endpoint")?,
             secret_in_body: takes("client_secret_post") && !takes("client_secret_basic"),
         })

@@ -22,11 +22,9 @@ const TEXT_BYTES_MAX: usize = 2_048;
 const RESERVED_METADATA: &str = "role";
 
 /// Unsupported fields, which are accepted only with the value that describes the behaviour here.
-const FIXED: [(&str, &[&str]); 5] = [
-    ("callback_mode", &["client"]),
+const FIXED: [(&str, &[&str]); 3] = [
     ("oauth2_metadata", &[]),
     ("oidc_disable_confirmation", &["false"]),
-    ("poll_interval", &["0"]),
     ("token_policies_template_claims", &["false"]),
 ];
 
@@ -57,6 +55,12 @@ pub struct Role {
     pub redirect_uris: Option<Vec<String>>,
     /// Maximum time since the user's login at the provider, in seconds; 0: unlimited.
     pub max_age_s: u64,
+    /// Its users log in by the device flow.
+    #[serde(default)]
+    pub is_device: bool,
+    /// 0: the provider's.
+    #[serde(default)]
+    pub poll_interval_s: u64,
     /// Only stored, to be read back: claims are never logged.
     #[serde(default)]
     verbose_oidc_logging: bool,
@@ -115,13 +119,15 @@ impl Role {
             scopes: None,
             redirect_uris: None,
             max_age_s: 0,
+            is_device: false,
+            poll_interval_s: 0,
             verbose_oidc_logging: false,
             params: TokenParams::default(),
             old_names: OldNames::default(),
         }
     }
 
-    /// Sets the fields that `body` has. `role_type` and `bound_claims_type` are reset to their
+    /// Sets the fields that `body` has. `role_type`, `callback_mode` and `bound_claims_type` are reset to their
     /// defaults if `body` does not have them.
     fn apply(&mut self, body: &Map<String, Value>) -> Result<(), Error> {
         self.role_type = match fields::text(body, "role_type")?.as_deref() {
@@ -173,6 +179,12 @@ impl Role {
         if let Some(max_age_s) = fields::duration_s(body, "max_age")? {
             self.max_age_s = lifetime_s(max_age_s, "max_age")?;
         }
+        self.is_device = match fields::text(body, "callback_mode")?.as_deref() {
+            None | Some("" | "client") => false,
+            Some("device") => true,
+            Some(_) => return Err(Error::invalid("callback_mode can only be client or device")),
+        };
+        self.poll_interval_s = fields::seconds(body, "poll_interval")?.unwrap_or(self.poll_interval_s);
         self.apply_claims(body)?;
         FIXED.iter().try_for_each(|(name, values)| fixed(body, name, values))
     }
@@ -221,7 +233,7 @@ impl Role {
             return Err(Error::invalid("a user claim must be defined on the role"));
         }
         let is_empty = |list: &Option<Vec<String>>| list.as_ref().is_none_or(Vec::is_empty);
-        if self.role_type == RoleType::Oidc && is_empty(&self.redirect_uris) {
+        if self.role_type == RoleType::Oidc && !self.is_device && is_empty(&self.redirect_uris) {
             return Err(Error::invalid(
                 "'allowed_redirect_uris' must be set if 'role_type' is 'oidc' or unspecified.",
             ));
@@ -237,6 +249,12 @@ impl Role {
         Ok(())
     }
 
+    /// What the provider is asked for.
+    pub fn scope(&self) -> String {
+        let scopes = self.scopes.iter().flatten().map(String::as_str).filter(|scope| *scope != "openid");
+        std::iter::once("openid").chain(scopes).collect::<Vec<_>>().join(" ")
+    }
+
     pub fn show(&self) -> Map<String, Value> {
         let own = json!({
             "allowed_redirect_uris": self.redirect_uris,
@@ -244,7 +262,7 @@ impl Role {
             "bound_claims": self.bound_claims,
             "bound_claims_type": self.comparison,
             "bound_subject": self.bound_subject,
-            "callback_mode": "client",
+            "callback_mode": if self.is_device { "device" } else { "client" },
             "claim_mappings": self.claim_mappings,
             "clock_skew_leeway": self.leeways.clock_skew_s,
             "expiration_leeway": self.leeways.expiration_s,
@@ -263,6 +281,9 @@ impl Role {
         let mut shown = Map::new();
         self.params.show(&mut shown);
         self.old_names.show(&mut shown);
+        if self.poll_interval_s > 0 {
+            shown.insert("poll_interval".to_owned(), self.poll_interval_s.into());
+        }
         if let Value::Object(own) = own {
             shown.extend(own);
         }

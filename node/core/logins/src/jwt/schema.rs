@@ -7,12 +7,13 @@ use conclave_kernel::backend::schema::{
 pub const LOGIN: &[Field] = &[
     text("role", "The role. Default: `default_role` of the mount."),
     secret("jwt", "The signed token.").required(),
+    secret("distributed_claim_access_token", "For Entra ID: an access token with which groups are fetched."),
 ];
 
 pub const AUTH_URL: &[Field] = &[
     text("role", "The role. Default: `default_role` of the mount."),
-    text("redirect_uri", "Where the provider sends the user back to. The role must allow it.").required(),
-    secret("client_nonce", "A random text that the callback must repeat."),
+    text("redirect_uri", "Where the provider sends the user back to. All but the device flow need it."),
+    secret("client_nonce", "A random text that the callback or the polls must repeat."),
 ];
 
 pub const CALLBACK: &[Field] = &[
@@ -20,6 +21,8 @@ pub const CALLBACK: &[Field] = &[
     secret("code", "The authorization code."),
     text("error", "The provider's error, in place of a code."),
 ];
+
+pub const POLL: &[Field] = &[secret("state", "The one that `oidc/auth_url` has returned.").required()];
 
 pub const NONCE: &[Field] = &[secret("client_nonce", "The one that `oidc/auth_url` was given.")];
 
@@ -37,7 +40,8 @@ pub const CONFIG: &[Field] = &[
     text("bound_issuer", "The claim `iss` that tokens must have."),
     text("default_role", "The role of logins that name none."),
     boolean("skip_jwks_validation", "Store the settings even if the issuer cannot be read now."),
-    ignored("jwks_pairs namespace_in_state override_allowed_server_names provider_config"),
+    object("provider_config", "How groups are fetched from Google Workspace or Entra ID."),
+    ignored("jwks_pairs namespace_in_state override_allowed_server_names"),
     ignored("unsupported_critical_cert_extensions"),
 ];
 
@@ -64,6 +68,12 @@ pub const ROLE: &[Field] = &[
         "clock_skew_leeway",
         "How far the issuer's clock may differ. Negative: not at all. Default: 1m.",
     ),
-    ignored("name callback_mode oauth2_metadata oidc_disable_confirmation poll_interval"),
+    choice(
+        "callback_mode",
+        "client device",
+        "`device`: the device flow. Default, also in updates: `client`.",
+    ),
+    duration("poll_interval", "Between the polls of the device flow. Default: the provider's."),
+    ignored("name oauth2_metadata oidc_disable_confirmation"),
     ignored("token_policies_template_claims verbose_oidc_logging"),
 ];

@@ -521,10 +521,7 @@ fn settings_are_shown_without_the_secret_and_with_whether_they_work() {
             json!({ "jwt_validation_pubkeys": key, "oidc_response_types": "id_token" }),
             "invalid response_types",
         ),
-        (
-            json!({ "jwt_validation_pubkeys": key, "provider_config": { "a": 1 } }),
-            "provider_config is not supported",
-        ),
+        (json!({ "jwt_validation_pubkeys": key, "provider_config": { "a": 1 } }), "provider must be azure"),
         (json!({ "jwt_validation_pubkeys": key, "override_allowed_server_names": "a" }), "override_allowed"),
         (
             json!({ "jwt_validation_pubkeys": key, "default_role": "a b" }),
@@ -549,7 +546,6 @@ fn what_a_role_cannot_be_is_refused() {
         (json!({ "claim_mappings": { "a": "role" } }), "metadata key \"role\" is reserved"),
         (json!({ "claim_mappings": { "a": "x", "b": "x" } }), "multiple keys are mapped"),
         (json!({ "callback_mode": "direct" }), "callback_mode can only be client"),
-        (json!({ "callback_mode": "device" }), "callback_mode can only be client"),
         (json!({ "oauth2_metadata": "id_token" }), "oauth2_metadata can only be empty"),
         (
             json!({ "token_policies_template_claims": true }),

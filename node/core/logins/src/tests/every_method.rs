@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::{aws_login, aws_says};
 use crate::testing::World;
-use crate::{azure, gcp};
+use crate::{azure, gcp, github, ldap};
 
 /// Sets up a login by a method, for tokens of these settings: the path to log in at, and the proof
 /// to send.
@@ -65,6 +65,8 @@ fn way_in(world: &mut World, method: Method, tokens: &Value) -> Result<(String, 
             let role = json!({ "bound_service_principal_ids": "o1" });
             ("role/web", role, "login", azure::tests::login(world, &json!({})))
         }
+        Method::Ldap => ("config", ldap::tests::agreeable(world), "login/web", json!({ "password": "x" })),
+        Method::Github => ("config", github::tests::agreeable(world), "login", json!({ "token": "x" })),
     };
     body.as_object_mut().unwrap().extend(tokens.as_object().unwrap().clone());
     world.write(&format!("{mount}/{settings}"), body)?;

@@ -1,6 +1,5 @@
 //! `sys/locked-users`: lists and unlocks locked-out users.
 
-use conclave_access::method;
 use conclave_access::token::Method;
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Query, Reply, stored};
 use serde_json::{Value, json};
@@ -16,7 +15,7 @@ pub fn locked_users(ctx: &Context<'_>, table: &MountTable, query: &Query) -> Res
     let mut total = 0;
     let mut mounts = Vec::new();
     let is_asked = |mount: &&Mount| of.is_none_or(|accessor| mount.accessor() == accessor);
-    for mount in userpass_mounts(table).filter(is_asked) {
+    for mount in mounts_with_lockout(table).filter(is_asked) {
         let prefix = failures::prefix(ctx.barrier, mount.uuid());
         let mut locked = Vec::new();
         for name in stored::names_below(ctx.view, ctx.barrier, &prefix, ctx.now_ms)? {
@@ -47,10 +46,9 @@ pub fn locked_users(ctx: &Context<'_>, table: &MountTable, query: &Query) -> Res
 /// [`Error::NotFound`]: the path has another form.
 pub fn unlock_user(ctx: &mut Context<'_>, table: &MountTable, path: &str) -> Result<Plan, Error> {
     let (accessor, name) = path.split_once("/unlock/").ok_or(Error::NotFound)?;
-    let mount = userpass_mounts(table).find(|mount| mount.accessor() == accessor);
-    let (Some(mount), Ok(name)) = (mount, method::subject(name)) else {
-        return Ok(Reply::no_content().into());
-    };
+    let mount = mounts_with_lockout(table).find(|mount| mount.accessor() == accessor);
+    let Some(mount) = mount else { return Ok(Reply::no_content().into()) };
+    let name = name.to_lowercase();
     let counted = failures::load(ctx, mount, &name)?;
     let mut txn = mount.guarded_txn(ctx);
     if counted.revision > 0 {
@@ -59,8 +57,8 @@ pub fn unlock_user(ctx: &mut Context<'_>, table: &MountTable, path: &str) -> Res
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-fn userpass_mounts(table: &MountTable) -> impl Iterator<Item = &Mount> {
-    table.iter().filter(|mount| Method::of(mount) == Some(Method::Userpass))
+fn mounts_with_lockout(table: &MountTable) -> impl Iterator<Item = &Mount> {
+    table.iter().filter(|mount| Method::of(mount).is_some_and(Method::has_lockout))
 }
 
 fn shown(accessor: &str, count: usize, names: Value) -> Value {

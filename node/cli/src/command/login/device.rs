@@ -1,0 +1,36 @@
+//! OIDC's device flow: the user logs in with a browser on any machine, while this program asks whether they have.
+
+use std::time::Duration;
+
+use conclave_client::{Answer, Client, Request};
+use conclave_toolkit::failure::Failure;
+use serde_json::{Value, json};
+
+/// The usual pause, and what `slow_down` adds to it (RFC 8628, 3.5).
+const STEP_S: u64 = 5;
+/// Polls in a row that may fail because the cluster or the provider is away.
+const OUTAGES_MAX: u32 = 3;
+
+/// `begun` is the data of `oidc/auth_url`. The server ends the wait when the code expires.
+pub async fn wait(mount: &str, begun: &Value, nonce: &str, client: &Client) -> Result<Answer, Failure> {
+    if let Some(code) = begun["user_code"].as_str() {
+        eprintln!("When prompted, enter code {}\n", code.escape_debug());
+    }
+    eprintln!("Waiting for OIDC authentication to complete...");
+    let mut pause_s = begun["poll_interval"].as_str().and_then(|text| text.parse().ok()).unwrap_or(STEP_S);
+    let mut outages = 0;
+    loop {
+        tokio::time::sleep(Duration::from_secs(pause_s.max(1))).await;
+        let body = json!({ "state": begun["state"], "client_nonce": nonce });
+        let error = match client.send(Request::put(format!("auth/{mount}/oidc/poll"), body)).await {
+            Ok(answer) => return Ok(answer),
+            Err(error) => error,
+        };
+        match error.refusal().and_then(|refusal| refusal.errors().first()).map(String::as_str) {
+            Some("authorization_pending") => outages = 0,
+            Some("slow_down") => pause_s += STEP_S,
+            _ if error.is_outage() && outages < OUTAGES_MAX => outages += 1,
+            _ => return Err(error.into()),
+        }
+    }
+}

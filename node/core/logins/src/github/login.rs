@@ -1,0 +1,50 @@
+//! A login with a token of GitHub's.
+
+use conclave_access::login::AcceptedLogin;
+use conclave_kernel::external_call::{ExternalResponses, Halt};
+use conclave_kernel::fields::{self, body_warnings};
+use conclave_kernel::{Context, Error, Mount, Request};
+
+use super::api::{Account, Api, Team};
+use super::config::Config;
+use super::schema::LOGIN;
+use crate::mapping::{self, Member};
+use crate::platform::TEXT_BYTES_MAX;
+
+pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<AcceptedLogin, Halt> {
+    let (config, unchanged) = mapping::config::<Config>(ctx, mount.uuid())?;
+    config.rules().expect_from(request)?;
+    let token = fields::jwt(request.body, "token")?.unwrap_or_default();
+    let mut member = member(&config, &token, request.responses())?;
+    member.warnings.extend(body_warnings(request.body, &[LOGIN]));
+    let mut login = config.rules().accept(ctx, mount, request, "login", member, &token)?;
+    login.txn.preconditions.push(unchanged);
+    Ok(login)
+}
+
+/// The token's user, if they are in the organization, with its teams by name and by slug.
+pub fn member(config: &Config, token: &str, responses: &ExternalResponses) -> Result<Member, Halt> {
+    if !(1..=TEXT_BYTES_MAX).contains(&token.len()) || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Err(Error::invalid("the GitHub token is missing or malformed").into());
+    }
+    let api = Api { base_url: &config.base_url, token, responses };
+    let user: Account = api.get("user")?;
+    let is_ours = |organization: &Account| organization.id == config.organization_id;
+    let organization = api.list::<Account>("user/orgs")?.into_iter().find(is_ours).ok_or_else(|| {
+        Error::invalid(
+            "user is not part of required org, or the token does not show it: it needs the scope read:org, and \
+             must be authorized for the organization's single sign-on",
+        )
+    })?;
+    let teams = api.list::<Team>("user/teams")?.into_iter().filter(|team| is_ours(&team.organization));
+    let is_renamed = !organization.login.eq_ignore_ascii_case(&config.organization);
+    let warning = format!("the organization is now called {:?}: write that to config", organization.login);
+    Ok(Member {
+        alias: user.login.clone(),
+        username: user.login,
+        groups: teams.flat_map(|team| [team.name, team.slug]).collect(),
+        meta: [("org".to_owned(), organization.login)].into(),
+        warnings: Vec::from_iter(is_renamed.then_some(warning)),
+        ..Member::default()
+    })
+}

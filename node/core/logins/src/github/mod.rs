@@ -1,0 +1,210 @@
+//! `github`: logins of the members of one organization at GitHub, with a personal access token.
+
+mod api;
+mod config;
+mod login;
+mod schema;
+#[cfg(test)]
+pub mod tests;
+
+use conclave_access::method::{LoginMethod, RenewalTerms, VisitSubject};
+use conclave_access::token::{LoginOrigin, Method, TokenEntry};
+use conclave_kernel::backend::endpoint::{on, with_effects};
+use conclave_kernel::backend::schema::PAGE;
+use conclave_kernel::backend::{Class, Endpoint, RecordType};
+use conclave_kernel::credential::CredentialType;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::external_call::{ExternalResponses, Halt};
+use conclave_kernel::object::{self, ObjectType};
+use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
+use conclave_kernel::restore::Merge;
+use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, fields};
+use conclave_proto::log::Txn;
+use serde_json::{Map, Value, json};
+
+use self::config::Config;
+use crate::mapping::{self, Group, MAPPINGS, Mapping, User};
+use crate::outcome::LoginOutcome;
+use crate::platform::CONFIG;
+use crate::schema::{OLD_TTLS, TOKEN};
+use crate::{named, objects};
+
+pub struct Github;
+
+const USERS: &str = "map/users";
+const TEAMS: &str = "map/teams";
+
+const ENDPOINTS: &[Endpoint] = &[
+    Endpoint::new(
+        "login",
+        "Log in with a token of GitHub.",
+        &[with_effects(Write, |ctx, mount, request| {
+            LoginOutcome::of(login::login(ctx, mount, request))?.complete(ctx, mount, request)
+        })],
+    )
+    .unchecked_fields(&[schema::LOGIN])
+    .open(),
+    Endpoint::new(
+        CONFIG,
+        "Read or change the organization, and the settings of all tokens.",
+        &[
+            on(Read, |ctx, mount, _| {
+                let found = named::load::<Config>(ctx, mount.uuid(), CONFIG)?.ok_or(Error::NotFound)?;
+                Ok(Reply::json(&found.value.show()).into())
+            }),
+            with_effects(Write, |ctx, mount, request| PlanOutcome::of(config::write(ctx, mount, request))),
+        ],
+    )
+    .fields(&[schema::CONFIG, TOKEN, OLD_TTLS]),
+    Endpoint::new(
+        TEAMS,
+        "List the teams that have policies.",
+        &[on(Read, Group::list), on(List, Group::list)],
+    )
+    .parameters(&[PAGE]),
+    Endpoint::new(
+        "map/teams/{name}",
+        "Read, replace or delete the policies of a team, by its slug.",
+        &[
+            on(Read, |ctx, mount, request| Group::read(ctx, mount, &name(request), show)),
+            on(Write, write::<true>),
+            on(Delete, |ctx, mount, request| named::delete::<Group>(ctx, mount, &name(request))),
+        ],
+    )
+    .fields(&[schema::MAPPING]),
+    Endpoint::new(USERS, "List the users that have policies.", &[on(Read, User::list), on(List, User::list)])
+        .parameters(&[PAGE]),
+    Endpoint::new(
+        "map/users/{name}",
+        "Read, replace or delete the policies of a user.",
+        &[
+            on(Read, |ctx, mount, request| User::read(ctx, mount, &name(request), show)),
+            on(Write, write::<false>),
+            on(Delete, |ctx, mount, request| named::delete::<User>(ctx, mount, &name(request))),
+        ],
+    )
+    .fields(&[schema::MAPPING]),
+];
+
+fn name(request: &Request<'_>) -> String {
+    request.param("name").to_lowercase()
+}
+
+fn write<const IS_GROUP: bool>(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Plan, Error> {
+    let policies = fields::texts(request.body, "value")?.unwrap_or_default();
+    let mut mapping = Mapping::<IS_GROUP>::new(name(request), &policies)?;
+    mapping.written = fields::text(request.body, "value")?.unwrap_or_default();
+    mapping.write(ctx, mount)
+}
+
+fn show<const IS_GROUP: bool>(mapping: &Mapping<IS_GROUP>) -> Value {
+    json!({ "key": mapping.name, "value": mapping.written })
+}
+
+const RECORD_TYPES: &[RecordType] = &[
+    RecordType::new(Kind::GithubConfig, objects::SETTINGS, Class::Configuration(&SETTINGS, Merge::Backup))
+        .with_references(|_, table, source| {
+            Ok(mapping::policies_at(CONFIG, &source.parse::<Config>()?.params.policies, table, source))
+        }),
+    RecordType::new(Kind::MappedUser, MAPPINGS, Class::Configuration(&USER, Merge::Backup))
+        .with_references(|_, table, source| mapping::references(USERS, table, source)),
+    RecordType::new(Kind::MappedGroup, MAPPINGS, Class::Configuration(&TEAM, Merge::Backup))
+        .with_references(|_, table, source| mapping::references(TEAMS, table, source)),
+];
+
+const SETTINGS: ObjectType = ObjectType {
+    patterns: &[CONFIG],
+    read: |_, source| {
+        let config: Config = source.parse()?;
+        Ok(vec![objects::settings(CONFIG, &config, config.show())])
+    },
+    put_back: object::put_unchanged,
+};
+
+const USER: ObjectType = ObjectType {
+    patterns: &["map/users/{name}"],
+    read: |_, source| User::object(source, USERS, show),
+    put_back: object::put_unchanged,
+};
+
+const TEAM: ObjectType = ObjectType {
+    patterns: &["map/teams/{name}"],
+    read: |_, source| Group::object(source, TEAMS, show),
+    put_back: object::put_unchanged,
+};
+
+impl LoginMethod for Github {
+    fn kind(&self) -> Method {
+        Method::Github
+    }
+
+    fn endpoints(&self) -> &'static [Endpoint] {
+        ENDPOINTS
+    }
+
+    fn record_types(&self) -> &'static [RecordType] {
+        RECORD_TYPES
+    }
+
+    fn credential_types(&self) -> &'static [CredentialType] {
+        &[]
+    }
+
+    fn subject_folder(&self) -> &'static str {
+        USERS
+    }
+
+    fn group_folder(&self) -> Option<&'static str> {
+        Some(TEAMS)
+    }
+
+    fn each_subject(&self, ctx: &Context<'_>, mount: &Mount, visit: VisitSubject<'_>) -> Result<(), Error> {
+        let config = named::load::<Config>(ctx, mount.uuid(), CONFIG)?.map(|found| found.value);
+        config.unwrap_or_default().rules().each_subject(ctx, mount, visit)
+    }
+
+    fn creates(&self, ctx: &Context<'_>, mount: &Mount, path: &str) -> Result<bool, Error> {
+        Ok(match path.trim_end_matches('/').rsplit_once('/') {
+            Some((USERS, name)) => !named::exists::<User>(ctx, mount, &name.to_lowercase())?,
+            Some((TEAMS, name)) => !named::exists::<Group>(ctx, mount, &name.to_lowercase())?,
+            _ => false,
+        })
+    }
+
+    fn renewal_terms(
+        &self,
+        ctx: &Context<'_>,
+        origin: &LoginOrigin,
+        _: &TokenEntry,
+    ) -> Result<RenewalTerms, Error> {
+        mapping::renewal_terms(ctx, origin, |config: Config| config.params)
+    }
+
+    fn groups_at_renewal(
+        &self,
+        ctx: &Context<'_>,
+        txn: &mut Txn,
+        origin: &LoginOrigin,
+        entry: &TokenEntry,
+        responses: &ExternalResponses,
+    ) -> Result<Option<Vec<String>>, Halt> {
+        let (config, _) = mapping::config::<Config>(ctx, &origin.mount_uuid)?;
+        let member = login::member(&config, &entry.login_secret, responses)?;
+        Ok(Some(config.rules().confirm(ctx, txn, origin, entry, &member)?))
+    }
+
+    fn adopt_token(
+        &self,
+        _: &Context<'_>,
+        internal: &Map<String, Value>,
+        _: &mut LoginOrigin,
+        entry: &mut TokenEntry,
+    ) -> Result<(), Error> {
+        entry.login_secret = fields::text(internal, "token")?.unwrap_or_default();
+        Ok(())
+    }
+}

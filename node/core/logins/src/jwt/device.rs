@@ -1,0 +1,105 @@
+//! The device authorization grant (RFC 8628), for a shell that no browser can return to.
+//!
+//! ```text
+//! oidc/auth_url  -> a page of the provider, a code to enter there, and an encrypted state with the device code
+//! oidc/poll      -> asks the provider with that device code, and logs the user in once they have agreed
+//! ```
+
+use conclave_kernel::external_call::{ExternalRequest, ExternalResult, Halt, Task, is_url};
+use conclave_kernel::{Error, Request, strict_json};
+use serde_json::{Value, json};
+use url::form_urlencoded::Serializer;
+
+use super::config::Client;
+use super::provider::Provider;
+use super::role::Role;
+
+/// Between polls, unless role or provider say otherwise.
+const INTERVAL_S: u64 = 5;
+/// The longest wait for the user.
+const LIFETIME_S_MAX: u64 = 30 * 60;
+const DEVICE_CODE_BYTES_MAX: usize = 4_096;
+/// Clients look for exactly these messages.
+const PENDING: [&str; 2] = ["authorization_pending", "slow_down"];
+
+/// Whether an error only tells the client to poll again.
+pub fn is_pending(error: &Error) -> bool {
+    matches!(error, Error::Invalid(message) if PENDING.contains(&message.as_str()))
+}
+
+/// A login that the provider waits for.
+pub struct Authorization {
+    pub device_code: String,
+    pub lifetime_s: u64,
+    /// For the client, but for the state.
+    pub shown: Value,
+}
+
+pub fn authorize(
+    client: &Client,
+    authorities: &str,
+    provider: &Provider,
+    role: &Role,
+    request: &Request<'_>,
+) -> Result<Authorization, Halt> {
+    let failed = |cause: &str| format!("error authorizing device: {cause}");
+    let url = provider.device_url.as_deref();
+    let url =
+        url.ok_or_else(|| Error::invalid(failed("the provider has no device_authorization_endpoint")))?;
+    let outcome = request.responses().outcome(post(client, authorities, url, &[("scope", &role.scope())]))?;
+    let answer = answer(outcome)?;
+    let text = |name: &str| answer[name].as_str().filter(|text| !text.is_empty());
+    // Google says "url".
+    let complete = text("verification_uri_complete").or(text("verification_url_complete"));
+    let page = complete.or(text("verification_uri")).or(text("verification_url")).filter(|url| is_url(url));
+    let device_code = text("device_code").filter(|code| code.len() <= DEVICE_CODE_BYTES_MAX);
+    let (page, device_code) =
+        page.zip(device_code).ok_or_else(|| Error::Upstream(failed("the answer is malformed")))?;
+    let seconds = |name: &str| answer[name].as_u64().filter(|seconds| *seconds > 0);
+    let interval_s = Some(role.poll_interval_s).filter(|seconds| *seconds > 0).or(seconds("interval"));
+    let mut shown =
+        json!({ "auth_url": page, "poll_interval": interval_s.unwrap_or(INTERVAL_S).to_string() });
+    if complete.is_none() {
+        shown["user_code"] = text("user_code").into();
+    }
+    let lifetime_s = seconds("expires_in").map_or(LIFETIME_S_MAX, |seconds| seconds.min(LIFETIME_S_MAX));
+    Ok(Authorization { device_code: device_code.to_owned(), lifetime_s, shown })
+}
+
+/// The provider's tokens, once the user has agreed.
+pub fn tokens(
+    client: &Client,
+    authorities: &str,
+    url: &str,
+    device_code: &str,
+    request: &Request<'_>,
+) -> Result<Value, Halt> {
+    let pairs =
+        [("grant_type", "urn:ietf:params:oauth:grant-type:device_code"), ("device_code", device_code)];
+    Ok(answer(request.responses().outcome(post(client, authorities, url, &pairs))?)?)
+}
+
+/// The secret is in the form: several providers take no other at these endpoints.
+fn post(client: &Client, authorities: &str, url: &str, pairs: &[(&str, &str)]) -> ExternalRequest {
+    let mut form = Serializer::new(String::new());
+    form.append_pair("client_id", &client.id)
+        .append_pair("client_secret", &client.secret)
+        .extend_pairs(pairs);
+    ExternalRequest::new(url, authorities, Task::Post(form.finish().into_bytes().into()))
+        .with_header("content-type", "application/x-www-form-urlencoded")
+        .with_header("accept", "application/json")
+}
+
+fn answer(outcome: &ExternalResult) -> Result<Value, Error> {
+    let failed = |cause: &str| Error::Upstream(format!("the provider cannot be used: {cause}"));
+    let response = outcome.as_ref().map_err(|cause| failed(cause))?;
+    let answer = strict_json::object(&response.body).map_or(Value::Null, Value::Object);
+    let is_code =
+        |code: &&str| code.len() <= 64 && code.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
+    match answer["error"].as_str().filter(is_code) {
+        Some(code) if PENDING.contains(&code) => Err(Error::invalid(code)),
+        Some(code) if response.status < 500 => Err(Error::invalid(format!("authorization failed: {code}"))),
+        _ if response.is_success() => Ok(answer),
+        _ => Err(failed(&format!("it answered with status {}", response.status))),
+    }
+}

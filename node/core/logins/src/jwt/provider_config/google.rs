@@ -1,0 +1,152 @@
+//! Groups and custom attributes from the Directory API of Google Workspace, whose tokens have neither.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use conclave_kernel::external_call::{ExternalRequest, Halt, Task};
+use conclave_kernel::{Context, Error};
+use conclave_keys::jose::Algorithm;
+use conclave_keys::key_type::KeyType;
+use conclave_keys::material::Material;
+use conclave_keys::pem;
+use conclave_keys::prepared::PreparedKey;
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+use zeroize::Zeroizing;
+
+use super::{Settings, Subject, answer, escaped};
+use crate::platform::{is_trustworthy, now_s};
+
+const API: &str = "https://admin.googleapis.com";
+const SCOPES: &str = "https://www.googleapis.com/auth/admin.directory.group.readonly \
+                      https://www.googleapis.com/auth/admin.directory.user.readonly";
+const GRANT: &str = "grant_type=urn%3Aietf%3Aparams%3Aoauth%3Agrant-type%3Ajwt-bearer&assertion=";
+const ASSERTION_S: i64 = 600;
+/// Pages of groups that one login reads at most.
+const PAGES_MAX: usize = 200;
+
+/// The key file of a service account.
+#[derive(Deserialize)]
+struct KeyFile {
+    client_email: String,
+    #[serde(default)]
+    private_key_id: String,
+    private_key: String,
+    token_uri: String,
+}
+
+impl KeyFile {
+    fn of(settings: &Settings) -> Result<Self, Error> {
+        let file = serde_json::from_str::<Self>(&settings.gsuite_service_account).ok();
+        file.filter(|file| is_trustworthy(&file.token_uri)).ok_or_else(|| {
+            Error::invalid(
+                "gsuite_service_account must be the content of a service account's key file, not its path",
+            )
+        })
+    }
+
+    fn key(&self) -> Result<PreparedKey, Error> {
+        let der = pem::private_key(&self.private_key).unwrap_or_default();
+        let mut types = [KeyType::Rsa2048, KeyType::Rsa3072, KeyType::Rsa4096].into_iter();
+        let key =
+            types.find_map(|key_type| Some(PreparedKey::of(key_type, &Material::imported(key_type, &der)?)));
+        key.ok_or_else(|| Error::invalid("gsuite_service_account has no RSA key of 2048 bits or more"))?
+    }
+
+    /// The request for an access token (RFC 7523).
+    fn grant(&self, ctx: &mut Context<'_>, administrator: &str) -> Result<ExternalRequest, Error> {
+        ctx.view.spend(KeyType::Rsa2048.steps())?;
+        let header = json!({ "alg": "RS256", "typ": "JWT", "kid": self.private_key_id });
+        let mut claims = json!({
+            "iss": self.client_email, "aud": self.token_uri, "scope": SCOPES,
+            "iat": now_s(ctx), "exp": now_s(ctx) + ASSERTION_S,
+        });
+        if !administrator.is_empty() {
+            claims["sub"] = administrator.into();
+        }
+        let signed = [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+        let signature = self.key()?.sign(Algorithm::Rs256.scheme(), signed.as_bytes(), ctx.rng)?;
+        let form = format!("{GRANT}{signed}.{}", URL_SAFE_NO_PAD.encode(signature));
+        let request = ExternalRequest::new(&self.token_uri, "", Task::Query(form.into_bytes().into()));
+        Ok(request.with_header("content-type", "application/x-www-form-urlencoded"))
+    }
+}
+
+pub fn check(settings: &Settings) -> Result<(), Error> {
+    KeyFile::of(settings)?.key().map(drop)
+}
+
+pub struct Directory<'a> {
+    settings: &'a Settings,
+    subject: &'a Subject<'a>,
+    token: Zeroizing<String>,
+}
+
+impl<'a> Directory<'a> {
+    pub fn open(
+        ctx: &mut Context<'_>,
+        settings: &'a Settings,
+        subject: &'a Subject<'a>,
+    ) -> Result<Self, Halt> {
+        let is_grant = |request: &ExternalRequest| matches!(&request.task, Task::Query(form) if form.starts_with(GRANT.as_bytes()));
+        let Some(outcome) = subject.responses.find(is_grant) else {
+            return Err(Halt::Blocked(
+                KeyFile::of(settings)?.grant(ctx, &settings.gsuite_admin_impersonate)?,
+            ));
+        };
+        let remedy =
+            "check the service account's key, its domain-wide delegation, and gsuite_admin_impersonate";
+        let token =
+            answer(outcome, "Google", remedy)?["access_token"].as_str().unwrap_or_default().to_owned();
+        Ok(Self { settings, subject, token: token.into() })
+    }
+
+    fn get(&self, path: &str, query: &[(&str, &str)]) -> Result<Value, Halt> {
+        let api = if self.settings.api_url.is_empty() { API } else { &self.settings.api_url };
+        let given = query.iter().filter(|(_, value)| !value.is_empty());
+        let query: Vec<_> = given.map(|(name, value)| format!("{name}={}", escaped(value))).collect();
+        let url = format!("{api}/admin/directory/v1/{path}?{}", query.join("&"));
+        let request = ExternalRequest::new(&url, "", Task::Get).with_bearer_token(&self.token);
+        let remedy = "the user is not in this Workspace, or the administrator may not read its directory";
+        Ok(answer(self.subject.responses.outcome(request)?, "Google", remedy)?)
+    }
+
+    /// The addresses of the user's groups, and of those that these are in.
+    pub fn groups(&self) -> Result<Vec<String>, Halt> {
+        let mut found = BTreeSet::new();
+        // Breadth first, so that each group is met at its least depth.
+        let mut pages = VecDeque::from([(self.subject.name.to_owned(), 0, String::new())]);
+        for _ in 0..PAGES_MAX {
+            let Some((member, depth, cursor)) = pages.pop_front() else { return Ok(Vec::from_iter(found)) };
+            // Without a member, Google lists all groups of the domain.
+            if member.is_empty() {
+                continue;
+            }
+            let query = [
+                ("userKey", member.as_str()),
+                ("domain", &self.settings.domain),
+                ("pageToken", &cursor),
+                ("fields", "nextPageToken,groups(email)"),
+            ];
+            let page = self.get("groups", &query)?;
+            for email in
+                page["groups"].as_array().into_iter().flatten().filter_map(|group| group["email"].as_str())
+            {
+                if found.insert(email.to_owned()) && depth < self.settings.groups_recurse_max_depth {
+                    pages.push_back((email.to_owned(), depth + 1, String::new()));
+                }
+            }
+            if let Some(next) = page["nextPageToken"].as_str().filter(|next| !next.is_empty()) {
+                pages.push_front((member, depth, next.to_owned()));
+            }
+        }
+        Err(Error::invalid("the user is in too many groups: lower groups_recurse_max_depth").into())
+    }
+
+    pub fn custom_schemas(&self) -> Result<Map<String, Value>, Halt> {
+        let query = [("projection", "custom"), ("customFieldMask", &self.settings.user_custom_schemas)];
+        let user = self.get(&format!("users/{}", escaped(self.subject.name)), &query)?;
+        Ok(user["customSchemas"].as_object().cloned().unwrap_or_default())
+    }
+}

@@ -1,0 +1,180 @@
+//! `provider_config`: for providers whose tokens lack the groups, or have them in an unusual form.
+
+mod entra;
+mod google;
+
+use conclave_kernel::external_call::{ExternalResponses, ExternalResult, Halt};
+use conclave_kernel::{Context, Error, fields, strict_json};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use super::claims::find;
+use crate::platform;
+
+/// The one member that no read shows.
+const KEY: &str = "gsuite_service_account";
+const BYTES_MAX: usize = 16 * 1024;
+
+/// The members as they were written.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct ProviderConfig(Map<String, Value>);
+
+#[derive(Default, Serialize, Deserialize)]
+struct Settings {
+    provider: String,
+    fetch_groups: bool,
+    /// In place of Microsoft Graph or of Google's Admin SDK.
+    api_url: String,
+    gsuite_service_account: String,
+    gsuite_admin_impersonate: String,
+    domain: String,
+    groups_recurse_max_depth: u64,
+    fetch_user_info: bool,
+    user_custom_schemas: String,
+}
+
+/// The user of a login whose token was verified.
+pub struct Subject<'a> {
+    /// By the role's `user_claim`.
+    pub name: &'a str,
+    /// Theirs, for the provider's API; empty: the login has none.
+    pub access_token: &'a str,
+    /// Else the client has sent it.
+    pub is_token_from_provider: bool,
+    /// Of the provider's TLS.
+    pub authorities: &'a str,
+    pub responses: &'a ExternalResponses,
+}
+
+impl ProviderConfig {
+    pub fn of(body: &Map<String, Value>) -> Result<Self, Error> {
+        let config = match body.get("provider_config") {
+            Some(Value::String(text)) if text.is_empty() => Self::default(),
+            Some(Value::Array(list)) if list.is_empty() => Self::default(),
+            _ => Self(fields::object(body, "provider_config")?.cloned().unwrap_or_default()),
+        };
+        if !config.is_empty() {
+            config.check().map_err(|cause| Error::invalid(format!("invalid provider_config: {cause}")))?;
+        }
+        Ok(config)
+    }
+
+    fn check(&self) -> Result<(), Error> {
+        let settings = self.settings()?;
+        if serde_json::json!(self).to_string().len() > BYTES_MAX {
+            return Err(Error::invalid(format!("it has at most {BYTES_MAX} bytes")));
+        }
+        match settings.provider.as_str() {
+            "gsuite" if settings.fetch_groups || settings.fetch_user_info => google::check(&settings)?,
+            "gsuite" | "azure" | "secureauth" | "ibmisam" => {}
+            _ => return Err(Error::invalid("provider must be azure, gsuite, ibmisam or secureauth")),
+        }
+        let known = serde_json::json!(Settings::default());
+        match self
+            .0
+            .iter()
+            .find(|(name, value)| known.get(name.as_str()).is_none() && value.as_str() != Some(""))
+        {
+            Some((name, _)) => Err(Error::invalid(format!("{name:?} is not supported"))),
+            None => Ok(()),
+        }
+    }
+
+    fn settings(&self) -> Result<Settings, Error> {
+        if self.is_empty() {
+            return Ok(Settings::default());
+        }
+        let settings = fields::merged(&Settings::default(), &self.0)?;
+        Ok(Settings { api_url: platform::endpoint("api_url", &settings.api_url)?, ..settings })
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn without_key(&self) -> Self {
+        let mut members = self.0.clone();
+        members.remove(KEY);
+        Self(members)
+    }
+
+    /// Takes the key of the present settings, if they ask the same API. Returns whether it differed.
+    pub fn keep_key(&mut self, present: &Self) -> bool {
+        let is_same = ["provider", "api_url"].into_iter().all(|name| self.0.get(name) == present.0.get(name));
+        let key = present.0.get(KEY).filter(|_| is_same);
+        key.is_some_and(|key| self.0.insert(KEY.to_owned(), key.clone()).as_ref() != Some(key))
+    }
+
+    pub fn is_usable(&self) -> bool {
+        self.is_empty() || self.check().is_ok()
+    }
+
+    /// Adds what the provider's API knows about the user.
+    pub fn complete(
+        &self,
+        ctx: &mut Context<'_>,
+        subject: &Subject<'_>,
+        claims: &mut Value,
+    ) -> Result<(), Halt> {
+        let settings = self.settings()?;
+        if settings.provider == "gsuite"
+            && settings.fetch_user_info
+            && !settings.user_custom_schemas.is_empty()
+        {
+            for (schema, fields) in google::Directory::open(ctx, &settings, subject)?.custom_schemas()? {
+                claims[schema] = fields;
+            }
+        }
+        Ok(())
+    }
+
+    /// `None`: they are in `claim`, as with any provider.
+    pub fn groups(
+        &self,
+        ctx: &mut Context<'_>,
+        subject: &Subject<'_>,
+        claims: &Value,
+        claim: &str,
+    ) -> Result<Option<Vec<String>>, Halt> {
+        let settings = self.settings()?;
+        let split = |separator: char| {
+            let joined = find(claims, claim)?;
+            Some(
+                joined
+                    .as_str()?
+                    .split(separator)
+                    .filter(|name| !name.is_empty())
+                    .map(str::to_owned)
+                    .collect(),
+            )
+        };
+        match settings.provider.as_str() {
+            _ if claim.is_empty() => Ok(None),
+            "gsuite" if settings.fetch_groups => {
+                google::Directory::open(ctx, &settings, subject)?.groups().map(Some)
+            }
+            "azure" => entra::groups(&settings, subject, claims, claim),
+            "secureauth" => Ok(split(',')),
+            "ibmisam" => Ok(split(' ')),
+            _ => Ok(None),
+        }
+    }
+}
+
+/// The object in an answer of `service`. `remedy` is for its refusals.
+fn answer(outcome: &ExternalResult, service: &str, remedy: &str) -> Result<Value, Error> {
+    let failed = |cause: &str| format!("failed to fetch groups or user information from {service}: {cause}");
+    let response = outcome.as_ref().map_err(|cause| Error::Upstream(failed(cause)))?;
+    match (response.status, strict_json::object(&response.body)) {
+        (200, Some(object)) => Ok(object.into()),
+        (200, None) => Err(Error::Upstream(failed("the answer is malformed"))),
+        (status @ 400..=404, _) => Err(Error::Invalid(failed(&format!("status {status}: {remedy}")))),
+        (status, _) => Err(Error::Upstream(failed(&format!("status {status}")))),
+    }
+}
+
+/// For a path or a query.
+fn escaped(text: &str) -> String {
+    url::form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>().replace('+', "%20")
+}

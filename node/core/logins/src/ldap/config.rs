@@ -1,0 +1,273 @@
+//! The settings of a mount: where the directory is, and how users and groups are found in it.
+
+use conclave_access::old_names::OldNames;
+use conclave_access::params::TokenParams;
+use conclave_access::token::Method;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::external_call::holds_authorities;
+use conclave_kernel::object::ObjectType;
+use conclave_kernel::restore::Merge;
+use conclave_kernel::{Context, Error, Mount, Plan, Request, fields};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use url::Url;
+
+use super::filter::{Filter, is_attribute};
+use crate::mapping::Rules;
+use crate::named::{self, Named};
+use crate::objects::{self, keep};
+use crate::platform::{self, CONFIG};
+
+const USER_FILTER: &str = "({{.UserAttr}}={{.Username}})";
+const GROUP_FILTER: &str = "(|(memberUid={{.Username}})(member={{.UserDN}})(uniqueMember={{.UserDN}}))";
+/// In the order of their numbers in the protocol.
+pub const DEREFERENCES: [&str; 4] = ["never", "searching", "finding", "always"];
+const TLS_VERSIONS: [&str; 4] = ["tls10", "tls11", "tls12", "tls13"];
+const URLS_MAX: usize = 16;
+/// Longest setting, in bytes.
+const TEXT_BYTES_MAX: usize = 64 * 1024;
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct Config {
+    version: u32,
+    pub settings: Settings,
+    pub secrets: Secrets,
+    /// Not among the settings, since Terraform writes -1 for no paging.
+    pub max_page_size: i64,
+    pub params: TokenParams,
+}
+
+/// Under the names of the API, whose fields say what they mean.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct Settings {
+    pub url: String,
+    pub starttls: bool,
+    pub insecure_tls: bool,
+    pub certificate: String,
+    pub tls_min_version: String,
+    tls_max_version: String,
+    pub connection_timeout: u64,
+    pub request_timeout: u64,
+    pub binddn: String,
+    pub discoverdn: bool,
+    pub userdn: String,
+    pub userattr: String,
+    userfilter: String,
+    pub upndomain: String,
+    enable_samaccountname_login: bool,
+    pub username_as_alias: bool,
+    case_sensitive_names: bool,
+    deny_null_bind: bool,
+    pub groupdn: String,
+    pub groupattr: String,
+    groupfilter: String,
+    pub anonymous_group_search: bool,
+    pub use_token_groups: bool,
+    pub use_pre111_group_cn_behavior: bool,
+    pub dereference_aliases: String,
+}
+
+/// No read shows these.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Secrets {
+    pub bindpass: String,
+    pub client_tls_cert: String,
+    pub client_tls_key: String,
+}
+
+impl Named for Config {
+    const KIND: Kind = Kind::LdapConfig;
+    const VERSION: u32 = 1;
+
+    fn version(&self) -> u32 {
+        self.version
+    }
+}
+
+pub const MERGE: Merge = Merge::With(|ctx, txn, difference| {
+    objects::merge_settings(ctx, txn, difference, |config: &mut Config, present| {
+        config.shares_account_with(&present) && keep(&mut config.secrets, present.secrets)
+    })
+});
+
+pub const OBJECT: ObjectType = ObjectType {
+    patterns: &[CONFIG],
+    read: |_, source| {
+        let config: Config = source.parse()?;
+        let object = objects::settings(CONFIG, &config, config.show());
+        Ok(vec![object.with_password(&Config { secrets: Secrets::default(), ..config })])
+    },
+    put_back: |ctx, earlier| {
+        let mut config: Config = earlier.parse()?;
+        if let Some(present) = earlier.present::<Config>(ctx)? {
+            let needs_secrets = !config.settings.binddn.is_empty() || present.secrets != Secrets::default();
+            if needs_secrets && !config.shares_account_with(&present) {
+                return Err(Error::invalid(
+                    "that version has another directory or binddn: write it again, with its bindpass",
+                ));
+            }
+            config.secrets = present.secrets;
+        }
+        earlier.put(ctx, &config)
+    },
+};
+
+/// With its revision. A mount without settings has the defaults.
+pub fn load(ctx: &Context<'_>, mount_uuid: &str) -> Result<(Config, u64), Error> {
+    let found = named::load::<Config>(ctx, mount_uuid, CONFIG)?;
+    Ok(found.map_or_else(|| (Config::new(), 0), |found| (found.value, found.revision)))
+}
+
+pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    let (body, (mut config, revision)) = (request.body, load(ctx, mount.uuid())?);
+    if body.values().filter_map(Value::as_str).any(|text| text.len() > TEXT_BYTES_MAX) {
+        return Err(Error::invalid(format!("a setting has at most {TEXT_BYTES_MAX} bytes")));
+    }
+    config.settings = fields::merged(&config.settings, body)?;
+    config.secrets = fields::merged(&config.secrets, body)?;
+    config.max_page_size = fields::integer(body, "max_page_size")?.unwrap_or(config.max_page_size);
+    OldNames::default().apply(&mut config.params, body, &["policies"])?;
+    config.settings.complete();
+    config.check()?;
+    let mut warnings = config.params.warnings(mount);
+    let rotates = fields::seconds(body, "rotation_period")?.is_some_and(|seconds| seconds > 0)
+        || named::in_field(request, "rotation_schedule").is_some();
+    for (applies, warning) in [
+        (rotates, "bindpass is not rotated here: change it in the directory, and write it again"),
+        (!config.settings.deny_null_bind, "deny_null_bind has no effect: empty passwords are always refused"),
+        (
+            !config.searches_first() && config.settings.userfilter != USER_FILTER,
+            "userfilter has no effect without binddn and bindpass, or discoverdn",
+        ),
+    ] {
+        warnings.extend(applies.then(|| warning.to_owned()));
+    }
+    Ok(Plan { txn: named::put(ctx, mount, CONFIG, revision, &config)?, reply: platform::done(warnings) })
+}
+
+impl Settings {
+    fn complete(&mut self) {
+        for (setting, default) in [
+            (&mut self.url, "ldap://127.0.0.1"),
+            (&mut self.tls_min_version, "tls12"),
+            (&mut self.tls_max_version, "tls12"),
+            (&mut self.userattr, "cn"),
+            (&mut self.userfilter, USER_FILTER),
+            (&mut self.groupattr, "cn"),
+            (&mut self.groupfilter, GROUP_FILTER),
+            (&mut self.dereference_aliases, DEREFERENCES[0]),
+        ] {
+            if setting.is_empty() {
+                default.clone_into(setting);
+            }
+        }
+        self.url.make_ascii_lowercase();
+        self.userattr.make_ascii_lowercase();
+    }
+
+    fn urls(&self) -> impl Iterator<Item = &str> {
+        self.url.split(',').map(str::trim)
+    }
+}
+
+impl Config {
+    fn new() -> Self {
+        let mut settings = Settings {
+            connection_timeout: 30,
+            request_timeout: 90,
+            deny_null_bind: true,
+            ..Settings::default()
+        };
+        settings.complete();
+        Self { version: Self::VERSION, settings, ..Self::default() }
+    }
+
+    fn check(&self) -> Result<(), Error> {
+        let Self { settings, secrets, .. } = self;
+        let is_server = |url: Url| {
+            matches!(url.scheme(), "ldap" | "ldaps") && url.has_host() && !url.authority().contains('@')
+        };
+        let versions = [&settings.tls_min_version, &settings.tls_max_version];
+        for (holds, message) in [
+            (
+                settings.urls().count() <= URLS_MAX
+                    && settings.urls().all(|url| Url::parse(url).is_ok_and(is_server)),
+                "url must be ldap://HOST or ldaps://HOST, or up to 16 of them with commas between them",
+            ),
+            (holds_authorities(&settings.certificate), "certificate must be certificates in PEM"),
+            (
+                versions.iter().all(|version| TLS_VERSIONS.contains(&version.as_str())),
+                "tls_min_version and tls_max_version must be tls10, tls11, tls12 or tls13",
+            ),
+            (
+                DEREFERENCES.contains(&settings.dereference_aliases.as_str()),
+                "dereference_aliases must be never, searching, finding or always",
+            ),
+            (
+                is_attribute(&settings.userattr) && is_attribute(&settings.groupattr),
+                "userattr and groupattr must each be the name of one attribute",
+            ),
+        ] {
+            if !holds {
+                return Err(Error::invalid(message));
+            }
+        }
+        let (certificate, key) = (secrets.client_tls_cert.as_bytes(), secrets.client_tls_key.as_bytes());
+        if !certificate.is_empty() || !key.is_empty() {
+            conclave_tls::Identity::from_pem(certificate, key).map_err(|error| {
+                Error::invalid(format!("client_tls_cert and client_tls_key cannot be used: {error}"))
+            })?;
+        }
+        // With a space, so that a name is refused in the place of an attribute.
+        self.user_filter("a name")?;
+        self.group_filter("a name", "cn=a name").map(drop)
+    }
+
+    /// Whether the secrets of one may be sent where the other says.
+    fn shares_account_with(&self, other: &Self) -> bool {
+        self.settings.binddn == other.settings.binddn
+            && self.settings.urls().any(|url| other.settings.urls().any(|own| own == url))
+    }
+
+    /// Whether the mount has an account of its own in the directory.
+    pub fn has_account(&self) -> bool {
+        !self.settings.binddn.is_empty() && !self.secrets.bindpass.is_empty()
+    }
+
+    /// Whether a user is searched for before they bind.
+    pub fn searches_first(&self) -> bool {
+        self.has_account() || self.settings.discoverdn
+    }
+
+    pub fn user_filter(&self, name: &str) -> Result<Filter, Error> {
+        let Settings { userattr, userfilter, upndomain, .. } = &self.settings;
+        let template = if self.searches_first() { userfilter.as_str() } else { USER_FILTER };
+        let principal = format!("{name}@{upndomain}");
+        let filter = if upndomain.is_empty() {
+            Filter::of(template, &[("UserAttr", userattr), ("Username", name)])
+        } else if self.settings.enable_samaccountname_login && template == USER_FILTER {
+            let either = "(|(userPrincipalName={{.Principal}})(sAMAccountName={{.Name}}))";
+            Filter::of(either, &[("Principal", &principal), ("Name", name)])
+        } else {
+            Filter::of(template, &[("UserAttr", "userPrincipalName"), ("Username", &principal)])
+        };
+        filter.map_err(|cause| Error::invalid(format!("invalid userfilter: {cause}")))
+    }
+
+    pub fn group_filter(&self, name: &str, dn: &str) -> Result<Filter, Error> {
+        Filter::of(&self.settings.groupfilter, &[("Username", name), ("UserDN", dn)])
+            .map_err(|cause| Error::invalid(format!("invalid groupfilter: {cause}")))
+    }
+
+    pub fn rules(&self) -> Rules<'_> {
+        let is_case_sensitive = self.settings.case_sensitive_names;
+        Rules { method: Method::Ldap, params: &self.params, is_case_sensitive, default_name: None }
+    }
+
+    pub fn show(&self) -> Map<String, Value> {
+        let mut shown = json!(self.settings).as_object().cloned().unwrap_or_default();
+        shown.insert("max_page_size".to_owned(), self.max_page_size.into());
+        self.params.show(&mut shown);
+        shown
+    }
+}

@@ -1,0 +1,245 @@
+//! What a login or a renewal asks the directory: first who the user is, then whether the password is theirs, and their groups.
+
+use conclave_access::identity::login::LOGIN_GROUPS_MAX;
+use conclave_kernel::Error;
+use conclave_kernel::external_call::ldap::{Entry, Operation, Outcome, Search, Session, element};
+use conclave_kernel::external_call::{ExternalRequest, ExternalResponses, Halt, Task};
+
+use super::config::{Config, DEREFERENCES, Settings};
+use super::filter::{self, Filter};
+use super::names::{common_name, dn_of_sid};
+use super::user::{self, User};
+
+/// Result codes (RFC 4511, appendix A).
+const SIZE_LIMIT: u32 = 4;
+const NEEDS_TLS: [u32; 2] = [8, 13];
+const REFERRAL: u32 = 10;
+const NO_SUCH_OBJECT: u32 = 32;
+const TOKEN_GROUPS: &str = "tokenGroups";
+
+/// One user's dealings with the directory. Each step returns `None` if the name or the password is wrong.
+pub struct Directory<'a> {
+    pub config: &'a Config,
+    pub responses: &'a ExternalResponses,
+    pub name: &'a str,
+    /// `None`: the mount's account asks alone, for a renewal.
+    pub password: Option<&'a str>,
+}
+
+impl Directory<'_> {
+    pub fn find_user(&self) -> Result<Option<User>, Halt> {
+        let Settings { userdn, userattr, upndomain, .. } = &self.config.settings;
+        if userdn.is_empty() && upndomain.is_empty() && !self.config.searches_first() {
+            return Err(Error::invalid("the config of this login method needs userdn").into());
+        }
+        let Filter { encoded, mut equalities } = self.config.user_filter(self.name)?;
+        // The others are the same for every name.
+        let constant = self.config.user_filter("\0")?.equalities;
+        equalities.retain(|equality| !constant.contains(equality));
+        let compared = equalities.iter().map(|(attribute, _)| attribute.as_str());
+        let attributes: Vec<&str> = compared.chain([userattr.as_str()]).chain(user::ATTRIBUTES).collect();
+        let own_name = self.bind_name();
+        let search = if self.config.searches_first() || !upndomain.is_empty() {
+            Search { is_subtree: true, filter: encoded, ..read(userdn, &attributes) }
+        } else {
+            read(&own_name, &attributes)
+        };
+        let (as_user, as_mount) = if self.config.searches_first() {
+            (None, Some(self.account()))
+        } else {
+            (Some(own_name.as_str()), None)
+        };
+        let Some(mut outcomes) = self.run(as_user, as_mount, vec![search])? else { return Ok(None) };
+        let entries = entries(outcomes.remove(0), "the search for the user below userdn")?;
+        // An empty DN would make the user's bind anonymous.
+        let entry = <[Entry; 1]>::try_from(entries).ok().filter(|[entry]| !entry.dn.is_empty());
+        Ok(entry.and_then(|[entry]| User::named(entry, self.name, &equalities)))
+    }
+
+    /// Takes about as long as a wrong password, so that the time of a refusal does not tell which names exist.
+    pub fn bind_as_nobody(&self) -> Result<(), Halt> {
+        if self.config.searches_first() {
+            let nobody = format!("cn=conclave-unknown-user,{}", self.config.settings.userdn);
+            Self { password: Some("none"), ..*self }.run(Some(&nobody), None, Vec::new())?;
+        }
+        Ok(())
+    }
+
+    /// Proves the password, and returns the names of the user's groups.
+    pub fn groups(&self, user: &User) -> Result<Option<Vec<String>>, Halt> {
+        let (settings, dn) = (&self.config.settings, user.entry.dn.as_str());
+        let searcher = match settings.anonymous_group_search {
+            true => Some(bind("", "")),
+            false => self.config.has_account().then(|| self.account()),
+        };
+        let search = match settings.groupdn.as_str() {
+            _ if settings.use_token_groups => Some(read(dn, &[TOKEN_GROUPS])),
+            "" => None,
+            base => Some(self.group_search(base, user)?),
+        };
+        let as_user = self.password.and(Some(dn));
+        let Some(mut outcomes) = self.run(as_user, searcher.clone(), Vec::from_iter(search))? else {
+            return Ok(None);
+        };
+        let found = outcomes.pop().filter(|outcome| outcome.code != NO_SUCH_OBJECT).unwrap_or_default();
+        let mut found = entries(found, "the search for the user's groups")?;
+        if settings.use_token_groups {
+            let sids = found.iter().flat_map(|entry| entry.values(TOKEN_GROUPS));
+            // "1.1" asks for no attributes.
+            let searches: Vec<_> = sids.filter_map(|sid| Some(read(&dn_of_sid(sid)?, &["1.1"]))).collect();
+            if searches.len() > LOGIN_GROUPS_MAX {
+                return Err(too_many_groups().into());
+            }
+            let as_user = as_user.filter(|_| searcher.is_none());
+            let Some(outcomes) = self.run(as_user, searcher, searches)? else { return Ok(None) };
+            found.clear();
+            // Those of other domains, and of deleted groups, have no entry here.
+            for outcome in outcomes.into_iter().filter(|one| ![NO_SUCH_OBJECT, REFERRAL].contains(&one.code))
+            {
+                found.extend(entries(outcome, "the search for a group by its SID")?);
+            }
+        }
+        Ok(Some(self.group_names(&found, dn)?))
+    }
+
+    fn group_search(&self, base: &str, user: &User) -> Result<Search, Error> {
+        let mut filter = self.config.group_filter(self.name, &user.entry.dn)?.encoded;
+        // `memberUid` minds the case. Another spelling must not shed a group that demands a second factor.
+        let as_spelled = self.config.group_filter(&user.spelling, &user.entry.dn)?.encoded;
+        if as_spelled != filter {
+            filter = element(filter::OR, &[&filter, &as_spelled]);
+        }
+        let page_size = self.config.max_page_size.clamp(0, i32::MAX.into()) as u32;
+        Ok(Search { is_subtree: true, filter, page_size, ..read(base, &[&self.config.settings.groupattr]) })
+    }
+
+    fn group_names(&self, found: &[Entry], user_dn: &str) -> Result<Vec<String>, Error> {
+        let Settings { groupattr, use_pre111_group_cn_behavior, .. } = &self.config.settings;
+        let name_in =
+            |dn: &str| common_name(dn, *use_pre111_group_cn_behavior).unwrap_or_else(|| dn.to_owned());
+        let mut names = Vec::new();
+        for entry in found {
+            // So Active Directory says that it has left values out.
+            if entry.attributes.iter().any(|(name, _)| name.contains(";range=")) {
+                return Err(too_many_groups());
+            }
+            match entry.texts(groupattr) {
+                // A user without `memberOf` is not in a group of their own name.
+                values if values.is_empty() => {
+                    names.extend((entry.dn != user_dn).then(|| name_in(&entry.dn)))
+                }
+                // A group that is called "cn=admins" is not the group "admins".
+                values if groupattr.eq_ignore_ascii_case("cn") => {
+                    names.extend(values.into_iter().map(str::to_owned))
+                }
+                values => names.extend(values.into_iter().map(name_in)),
+            }
+        }
+        if names.len() > LOGIN_GROUPS_MAX { Err(too_many_groups()) } else { Ok(names) }
+    }
+
+    /// What a user binds as who was not searched for.
+    fn bind_name(&self) -> String {
+        let Settings { userdn, userattr, upndomain, .. } = &self.config.settings;
+        match upndomain.as_str() {
+            "" => format!("{userattr}={},{userdn}", filter::escape(self.name)),
+            domain => format!("{}@{domain}", self.name),
+        }
+    }
+
+    /// Binds as the mount's account, or anonymously.
+    fn account(&self) -> Operation {
+        let Config { settings, secrets, .. } = self.config;
+        if self.config.has_account() { bind(&settings.binddn, &secrets.bindpass) } else { bind("", "") }
+    }
+
+    /// One connection: the user's bind, the mount's, and searches. Returns an outcome for each search.
+    fn run(
+        &self,
+        as_user: Option<&str>,
+        as_mount: Option<Operation>,
+        searches: Vec<Search>,
+    ) -> Result<Option<Vec<Outcome>>, Halt> {
+        let mut operations = Vec::new();
+        if let Some(name) = as_user {
+            // Without a password the bind would be anonymous, and succeed (RFC 4513, 5.1.2).
+            let Some(password) = self.password.filter(|password| !password.is_empty()) else {
+                return Ok(None);
+            };
+            operations.push(bind(name, password));
+        }
+        operations.extend(as_mount);
+        let (binds, expected) = (operations.len(), operations.len() + searches.len());
+        operations.extend(searches.into_iter().map(Operation::Search));
+        let response = self.responses.outcome(self.request(operations))?.as_ref();
+        let response = response.map_err(|cause| failed(&format!("no server could be used: {cause}")))?;
+        let mut outcomes: Vec<Outcome> = serde_json::from_slice(&response.body).unwrap_or_default();
+        match outcomes.iter().take(binds).map(|outcome| outcome.code).enumerate().find(|(_, code)| *code != 0)
+        {
+            Some((_, code)) if NEEDS_TLS.contains(&code) => {
+                Err(failed("the directory demands TLS: set starttls, or use ldaps://").into())
+            }
+            Some((0, _)) if as_user.is_some() => Ok(None),
+            Some((_, code)) => {
+                Err(failed(&format!("the directory refused binddn and bindpass with result code {code}"))
+                    .into())
+            }
+            None if outcomes.len() == expected => Ok(Some(outcomes.split_off(binds))),
+            None => Err(failed("the answer is incomplete").into()),
+        }
+    }
+
+    fn request(&self, operations: Vec<Operation>) -> ExternalRequest {
+        let Config { settings, secrets, .. } = self.config;
+        let identity = match secrets.client_tls_key.as_str() {
+            "" => String::new(),
+            key => [secrets.client_tls_cert.as_str(), key].join("\n"),
+        };
+        let dereference = DEREFERENCES.iter().position(|name| *name == settings.dereference_aliases);
+        let session = Session {
+            start_tls: settings.starttls,
+            skips_verification: settings.insecure_tls,
+            needs_tls13: settings.tls_min_version == "tls13",
+            identity: identity.into(),
+            connect_timeout_s: settings.connection_timeout,
+            request_timeout_s: settings.request_timeout,
+            dereference: dereference.unwrap_or_default() as u8,
+            operations,
+        };
+        ExternalRequest::new(&settings.url, &settings.certificate, Task::Ldap(Box::new(session)))
+    }
+}
+
+fn bind(name: &str, password: &str) -> Operation {
+    Operation::Bind { name: name.to_owned(), password: password.to_owned().into() }
+}
+
+fn read(dn: &str, attributes: &[&str]) -> Search {
+    let mut attributes: Vec<String> = attributes.iter().map(|name| name.to_ascii_lowercase()).collect();
+    attributes.sort_unstable();
+    attributes.dedup();
+    Search { base: dn.to_owned(), filter: Filter::any(), attributes, ..Search::default() }
+}
+
+/// A part of the entries will not do: a missing group may deny something.
+fn entries(outcome: Outcome, search: &str) -> Result<Vec<Entry>, Error> {
+    let hint = match outcome.code {
+        0 => return Ok(outcome.entries),
+        SIZE_LIMIT => {
+            ": it finds more entries than the directory returns. Narrow its filter, or set max_page_size"
+        }
+        NO_SUCH_OBJECT | REFERRAL => ": its base is not on this server, or may not be read",
+        _ => "",
+    };
+    Err(failed(&format!("{search} ended with result code {}{hint}", outcome.code)))
+}
+
+fn too_many_groups() -> Error {
+    Error::invalid(format!(
+        "the user is in more than {LOGIN_GROUPS_MAX} groups: narrow groupdn or groupfilter"
+    ))
+}
+
+fn failed(cause: &str) -> Error {
+    Error::Upstream(format!("ldap operation failed: {cause}"))
+}

@@ -1,0 +1,136 @@
+//! Search filters (RFC 4515): fills in their templates, and encodes them.
+
+use conclave_kernel::external_call::ldap::{OCTET_STRING, SEQUENCE, element};
+
+/// Filters within filters at most.
+const DEPTH_MAX: usize = 32;
+const UNBALANCED: &str = "each condition must stand in parentheses of its own, as in (&(a=b)(c=d))";
+pub const OR: u8 = 0xa1;
+
+#[derive(Default)]
+pub struct Filter {
+    pub encoded: Vec<u8>,
+    /// The attributes that it compares for equality, each with the value.
+    pub equalities: Vec<(String, String)>,
+}
+
+impl Filter {
+    /// Parses a template in which `{{.NAME}}` stands for one of `values`. Those are only ever data.
+    pub fn of(template: &str, values: &[(&str, &str)]) -> Result<Self, String> {
+        let (mut text, mut rest) = (String::new(), template);
+        while let Some((before, after)) = rest.split_once("{{") {
+            let (action, after) = after.split_once("}}").ok_or("a {{ is not closed")?;
+            let name = action.trim().strip_prefix('.');
+            let (_, value) = values.iter().find(|(known, _)| Some(*known) == name).ok_or_else(|| {
+                let known: Vec<_> = values.iter().map(|(name, _)| format!("{{{{.{name}}}}}")).collect();
+                format!("only {} can be filled in", known.join(" and "))
+            })?;
+            text.extend([before, escape(value).as_str()]);
+            rest = after;
+        }
+        text.push_str(rest);
+        let (mut filter, mut rest) = (Self::default(), text.trim_start());
+        filter.encoded = filter.parse(&mut rest, DEPTH_MAX)?;
+        if rest.is_empty() { Ok(filter) } else { Err(UNBALANCED.to_owned()) }
+    }
+
+    /// Matches every entry.
+    pub fn any() -> Vec<u8> {
+        element(0x87, &[b"objectClass"])
+    }
+
+    fn parse(&mut self, rest: &mut &str, depth_left: usize) -> Result<Vec<u8>, &'static str> {
+        let depth_left = depth_left.checked_sub(1).ok_or("it is nested too deeply")?;
+        *rest = rest.strip_prefix('(').ok_or(UNBALANCED)?;
+        let encoded = match rest.as_bytes().first() {
+            Some(b'(') => self.parse(rest, depth_left)?,
+            Some(&operator @ (b'&' | b'|' | b'!')) => {
+                *rest = rest[1..].trim_start();
+                let mut operands = self.parse(rest, depth_left)?;
+                while operator != b'!' && rest.starts_with('(') {
+                    operands.extend(self.parse(rest, depth_left)?);
+                }
+                let tag = match operator {
+                    b'&' => 0xa0,
+                    b'|' => OR,
+                    _ => 0xa2,
+                };
+                element(tag, &[&operands])
+            }
+            _ => {
+                let (item, after) = rest.split_at(rest.find(')').ok_or(UNBALANCED)?);
+                *rest = after;
+                self.item(item)
+                    .ok_or("a condition must be ATTRIBUTE=VALUE, with \\XX for special characters")?
+            }
+        };
+        *rest = rest.strip_prefix(')').ok_or(UNBALANCED)?.trim_start();
+        Ok(encoded)
+    }
+
+    fn item(&mut self, item: &str) -> Option<Vec<u8>> {
+        let (left, value) = item.split_once('=')?;
+        let name = |tag, name: &str| is_attribute(name).then(|| element(tag, &[name.as_bytes()]));
+        let data = |tag, value: &str| Some(element(tag, &[&unescape(value)?]));
+        let assertion =
+            |tag, left| Some(element(tag, &[&name(OCTET_STRING, left)?, &data(OCTET_STRING, value)?]));
+        for (sign, tag) in [('>', 0xa5), ('<', 0xa6), ('~', 0xa8)] {
+            if let Some(left) = left.strip_suffix(sign) {
+                return assertion(tag, left);
+            }
+        }
+        if let Some(left) = left.strip_suffix(':') {
+            let mut parts = left.split(':').peekable();
+            let attribute = parts.next().filter(|attribute| !attribute.is_empty());
+            let in_dn =
+                parts.next_if(|part| part.eq_ignore_ascii_case("dn")).map(|_| element(0x84, &[&[0xff]]));
+            let rule = parts.next();
+            attribute.or(rule).filter(|_| parts.next().is_none())?;
+            let optional = |tag, text: Option<&str>| text.map_or(Some(Vec::new()), |text| name(tag, text));
+            let (rule, attribute) = (optional(0x81, rule)?, optional(0x82, attribute)?);
+            return Some(element(
+                0xa9,
+                &[&rule, &attribute, &data(0x83, value)?, &in_dn.unwrap_or_default()],
+            ));
+        }
+        let stars = value.matches('*').count();
+        if stars == 0 {
+            self.equalities.push((left.to_owned(), String::from_utf8_lossy(&unescape(value)?).into_owned()));
+            return assertion(0xa3, left);
+        }
+        if stars == value.len() {
+            return name(0x87, left);
+        }
+        let mut parts = Vec::new();
+        for (index, part) in value.split('*').enumerate().filter(|(_, part)| !part.is_empty()) {
+            // At the beginning, anywhere, or at the end.
+            parts.extend(data(0x80 + u8::from(index > 0) + u8::from(index == stars), part)?);
+        }
+        Some(element(0xa4, &[&name(OCTET_STRING, left)?, &element(SEQUENCE, &[&parts])]))
+    }
+}
+
+pub fn is_attribute(name: &str) -> bool {
+    !name.is_empty() && name.bytes().all(|byte| is_plain(byte) || byte == b';')
+}
+
+fn is_plain(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || b"-._".contains(&byte)
+}
+
+/// Filters and DNs differ in what must be escaped, but both allow `\XX` for any byte.
+pub fn escape(value: &str) -> String {
+    let escaped = |byte: u8| if is_plain(byte) { char::from(byte).into() } else { format!("\\{byte:02x}") };
+    value.bytes().map(escaped).collect()
+}
+
+fn unescape(value: &str) -> Option<Vec<u8>> {
+    let mut parts = value.split('\\');
+    let mut bytes = parts.next()?.as_bytes().to_vec();
+    for part in parts {
+        let (digits, rest) = part.split_at_checked(2)?;
+        bytes.extend(hex::decode(digits).ok()?);
+        bytes.extend(rest.bytes());
+    }
+    Some(bytes)
+}

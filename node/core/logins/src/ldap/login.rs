@@ -1,0 +1,115 @@
+//! Logins and renewals.
+
+use conclave_access::token::{LoginOrigin, TokenEntry};
+use conclave_kernel::external_call::{ExternalResponses, Halt};
+use conclave_kernel::fields::{self, body_warnings};
+use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request};
+use conclave_proto::log::Txn;
+use zeroize::Zeroizing;
+
+use super::config::Config;
+use super::directory::Directory;
+use super::schema::LOGIN;
+use super::user::{User, squeezed};
+use crate::lockout::failures;
+use crate::mapping::{self, Member};
+use crate::outcome::LoginOutcome;
+
+/// For every wrong name and wrong password.
+const REFUSED: &str = "invalid credentials";
+const PASSWORD_BYTES_MAX: usize = 4_096;
+
+pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<LoginOutcome, Halt> {
+    let (config, unchanged) = mapping::config::<Config>(ctx, mount.uuid())?;
+    let rules = config.rules();
+    rules.expect_from(request)?;
+    let password = Zeroizing::new(fields::bounded_text(request.body, "password", PASSWORD_BYTES_MAX)?);
+    // Servers that are written in C may take a password for empty if it begins with a zero byte.
+    if password.is_empty() || password.starts_with('\0') {
+        return Err(Error::invalid("missing password").into());
+    }
+    let typed = squeezed(request.param("name"));
+    let name = rules.stored_name(&typed);
+    if !mapping::is_name(&name) {
+        return Err(Error::invalid(REFUSED).into());
+    }
+    let count = |ctx: &Context<'_>, name: &str| {
+        Some(failures::load(ctx, mount, name)?).filter(|counted| !counted.is_locked).ok_or(Error::Denied)
+    };
+    count(ctx, &name.to_lowercase())?;
+    let directory =
+        Directory { config: &config, responses: request.responses(), name: &name, password: Some(&password) };
+    let user = directory.find_user()?;
+    // All names that lead to one entry share a count. Without a search, a wrong password does not get that far.
+    let own_name = user.as_ref().filter(|_| config.searches_first()).and_then(|user| own_name(&config, user));
+    let counted_name = own_name.unwrap_or(&name).to_lowercase();
+    let counted = count(ctx, &counted_name)?;
+    let groups = match &user {
+        Some(user) => directory.groups(user)?,
+        None => directory.bind_as_nobody().map(|()| None)?,
+    };
+    let Some((user, groups)) = user.zip(groups) else {
+        let mut txn = mount.guarded_txn(ctx);
+        failures::add(ctx, mount, &counted_name, &counted, &mut txn)?;
+        return Ok(PlanOutcome::Denied(txn, Error::invalid(REFUSED)).into());
+    };
+    let mut member = member(&config, &typed, &user, groups)?;
+    member.warnings = body_warnings(request.body, &[LOGIN]);
+    if member.groups.is_empty() && !config.settings.groupdn.is_empty() {
+        member
+            .warnings
+            .push("no LDAP groups found below groupdn: the token has no policies of such groups".to_owned());
+    }
+    let kept = if config.has_account() { "" } else { password.as_str() };
+    let mut login = rules.accept(ctx, mount, request, &format!("login/{name}"), member, kept)?;
+    login.txn.preconditions.push(unchanged);
+    failures::forget(ctx, mount, &counted_name, &counted, &mut login.txn);
+    Ok(LoginOutcome::Accepted(login))
+}
+
+/// Returns the user's groups, if they could still log in and get the token's policies.
+pub fn renew(
+    ctx: &Context<'_>,
+    txn: &mut Txn,
+    origin: &LoginOrigin,
+    entry: &TokenEntry,
+    responses: &ExternalResponses,
+) -> Result<Vec<String>, Halt> {
+    let (config, _) = mapping::config::<Config>(ctx, &origin.mount_uuid)?;
+    let name = config.rules().stored_name(&squeezed(entry.meta.get("username").unwrap_or(&origin.subject)));
+    let password = (!config.has_account()).then_some(entry.login_secret.as_str());
+    let directory = Directory { config: &config, responses, name: &name, password };
+    let refused = || {
+        Error::invalid(
+            "the user was removed or disabled in the directory, or has a new password: not renewing",
+        )
+    };
+    // An imported token has no stamp.
+    let is_unchanged = |user: &User| origin.principal.is_empty() || origin.principal == user.password_stamp();
+    let user = directory.find_user()?.filter(|user| is_unchanged(user) && !user.is_disabled(ctx.agreed_ms));
+    let user = user.ok_or_else(refused)?;
+    let groups = directory.groups(&user)?.ok_or_else(refused)?;
+    Ok(config.rules().confirm(ctx, txn, origin, entry, &member(&config, &name, &user, groups)?)?)
+}
+
+fn own_name<'u>(config: &Config, user: &'u User) -> Option<&'u str> {
+    user.entry.texts(&config.settings.userattr).into_iter().next().map(str::trim)
+}
+
+fn member(config: &Config, name: &str, user: &User, groups: Vec<String>) -> Result<Member, Error> {
+    let stored = config.rules().stored_name(name);
+    let alias =
+        if config.settings.username_as_alias { Some(stored.as_str()) } else { own_name(config, user) };
+    let alias = alias.ok_or_else(|| {
+        Error::invalid("the user's entry has no readable userattr: correct that, or set username_as_alias")
+    })?;
+    let alias_meta = [("name", name), ("rawUsername", name), ("effectiveUsername", alias)];
+    Ok(Member {
+        username: name.to_owned(),
+        alias: alias.to_owned(),
+        groups,
+        alias_meta: alias_meta.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
+        principal: user.password_stamp(),
+        ..Member::default()
+    })
+}

@@ -1,0 +1,204 @@
+//! `ldap`: logins with a name and a password that a directory knows, such as OpenLDAP or Active Directory.
+
+mod config;
+mod directory;
+mod filter;
+mod login;
+mod names;
+mod schema;
+#[cfg(test)]
+pub mod tests;
+mod user;
+
+use conclave_access::method::{LoginMethod, RenewalTerms, VisitSubject};
+use conclave_access::token::{LoginOrigin, Method, TokenEntry};
+use conclave_kernel::backend::endpoint::{on, with_effects};
+use conclave_kernel::backend::schema::PAGE;
+use conclave_kernel::backend::{Class, Endpoint, RecordType};
+use conclave_kernel::credential::CredentialType;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::external_call::{ExternalResponses, Halt};
+use conclave_kernel::object::{self, ObjectType};
+use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
+use conclave_kernel::restore::Merge;
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, fields};
+use conclave_proto::log::Txn;
+use serde_json::{Map, Value, json};
+
+use self::config::Config;
+use crate::mapping::{self, Group, MAPPINGS, Mapping, User};
+use crate::outcome::LoginOutcome;
+use crate::platform::{self, CONFIG};
+use crate::schema::TOKEN;
+use crate::{named, objects};
+
+pub struct Ldap;
+
+const USERS: &str = "users";
+const GROUPS: &str = "groups";
+
+const ENDPOINTS: &[Endpoint] = &[
+    Endpoint::new(
+        "login/{name}",
+        "Log in with a name and a password of the directory.",
+        &[with_effects(Write, |ctx, mount, request| {
+            let outcome = login::login(ctx, mount, request).or_else(|halt| LoginOutcome::of(Err(halt)))?;
+            outcome.complete(ctx, mount, request)
+        })],
+    )
+    .unchecked_fields(&[schema::LOGIN])
+    .open(),
+    Endpoint::new(
+        CONFIG,
+        "Read or change the directory, its searches, and the settings of all tokens.",
+        &[
+            on(Read, |ctx, mount, _| Ok(Reply::json(&config::load(ctx, mount.uuid())?.0.show()).into())),
+            on(Write, config::write),
+        ],
+    )
+    .fields(&[schema::CONFIG, TOKEN]),
+    Endpoint::new(GROUPS, "List the groups that have policies.", &[on(List, Group::list)])
+        .parameters(&[PAGE]),
+    Endpoint::new(
+        "groups/{path}",
+        "Read, replace or delete the policies of a group.",
+        &[
+            on(Read, |ctx, mount, request| Group::read(ctx, mount, &name(ctx, mount, request)?, show)),
+            on(Write, write::<true>),
+            on(Delete, |ctx, mount, request| named::delete::<Group>(ctx, mount, &name(ctx, mount, request)?)),
+        ],
+    )
+    .fields(&[schema::POLICIES]),
+    Endpoint::new(USERS, "List the users that have policies or groups here.", &[on(List, User::list)])
+        .parameters(&[PAGE]),
+    Endpoint::new(
+        "users/{path}",
+        "Read, replace or delete the policies and further groups of a user.",
+        &[
+            on(Read, |ctx, mount, request| User::read(ctx, mount, &name(ctx, mount, request)?, show)),
+            on(Write, write::<false>),
+            on(Delete, |ctx, mount, request| named::delete::<User>(ctx, mount, &name(ctx, mount, request)?)),
+        ],
+    )
+    .fields(&[schema::POLICIES, schema::GROUPS]),
+];
+
+/// The user or group in the path, as it is stored.
+fn name(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<String, Error> {
+    Ok(config::load(ctx, mount.uuid())?.0.rules().stored_name(request.param("path").trim_end_matches('/')))
+}
+
+fn write<const IS_GROUP: bool>(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Plan, Error> {
+    let policies = fields::texts(request.body, "policies")?.unwrap_or_default();
+    let mut mapping = Mapping::<IS_GROUP>::new(name(ctx, mount, request)?, &policies)?;
+    if !IS_GROUP {
+        let (config, _) = config::load(ctx, mount.uuid())?;
+        platform::update(&mut mapping.groups, request.body, GROUPS)?;
+        mapping.groups = mapping.groups.iter().map(|name| config.rules().stored_name(name)).collect();
+        mapping.groups.sort_unstable();
+        mapping.groups.dedup();
+    }
+    mapping.write(ctx, mount)
+}
+
+fn show<const IS_GROUP: bool>(mapping: &Mapping<IS_GROUP>) -> Value {
+    let mut shown = json!({ "policies": mapping.policies });
+    if !IS_GROUP {
+        shown[GROUPS] = mapping.groups.join(",").into();
+    }
+    shown
+}
+
+const RECORD_TYPES: &[RecordType] = &[
+    RecordType::new(
+        Kind::LdapConfig,
+        objects::SETTINGS,
+        Class::Configuration(&config::OBJECT, config::MERGE),
+    )
+    .with_references(|_, table, source| {
+        Ok(mapping::policies_at(CONFIG, &source.parse::<Config>()?.params.policies, table, source))
+    }),
+    RecordType::new(Kind::MappedUser, MAPPINGS, Class::Configuration(&USER, Merge::Backup))
+        .with_references(|_, table, source| mapping::references(USERS, table, source)),
+    RecordType::new(Kind::MappedGroup, MAPPINGS, Class::Configuration(&GROUP, Merge::Backup))
+        .with_references(|_, table, source| mapping::references(GROUPS, table, source)),
+];
+
+const USER: ObjectType = ObjectType {
+    patterns: &["users/{path}"],
+    read: |_, source| User::object(source, USERS, show),
+    put_back: object::put_unchanged,
+};
+
+const GROUP: ObjectType = ObjectType {
+    patterns: &["groups/{path}"],
+    read: |_, source| Group::object(source, GROUPS, show),
+    put_back: object::put_unchanged,
+};
+
+impl LoginMethod for Ldap {
+    fn kind(&self) -> Method {
+        Method::Ldap
+    }
+
+    fn endpoints(&self) -> &'static [Endpoint] {
+        ENDPOINTS
+    }
+
+    fn record_types(&self) -> &'static [RecordType] {
+        RECORD_TYPES
+    }
+
+    fn credential_types(&self) -> &'static [CredentialType] {
+        &[]
+    }
+
+    fn subject_folder(&self) -> &'static str {
+        USERS
+    }
+
+    fn group_folder(&self) -> Option<&'static str> {
+        Some(GROUPS)
+    }
+
+    fn each_subject(&self, ctx: &Context<'_>, mount: &Mount, visit: VisitSubject<'_>) -> Result<(), Error> {
+        config::load(ctx, mount.uuid())?.0.rules().each_subject(ctx, mount, visit)
+    }
+
+    fn renewal_terms(
+        &self,
+        ctx: &Context<'_>,
+        origin: &LoginOrigin,
+        _: &TokenEntry,
+    ) -> Result<RenewalTerms, Error> {
+        mapping::renewal_terms(ctx, origin, |config: Config| config.params)
+    }
+
+    fn groups_at_renewal(
+        &self,
+        ctx: &Context<'_>,
+        txn: &mut Txn,
+        origin: &LoginOrigin,
+        entry: &TokenEntry,
+        responses: &ExternalResponses,
+    ) -> Result<Option<Vec<String>>, Halt> {
+        login::renew(ctx, txn, origin, entry, responses).map(Some)
+    }
+
+    fn adopt_token(
+        &self,
+        ctx: &Context<'_>,
+        internal: &Map<String, Value>,
+        origin: &mut LoginOrigin,
+        entry: &mut TokenEntry,
+    ) -> Result<(), Error> {
+        if !mapping::config::<Config>(ctx, &origin.mount_uuid)?.0.has_account() {
+            entry.login_secret = fields::text(internal, "password")?.unwrap_or_default();
+        }
+        Ok(())
+    }
+}

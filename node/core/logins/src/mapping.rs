@@ -1,0 +1,299 @@
+//! What `ldap` and `github` share. Another system has the users and their groups, and the mount maps their names to policies.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use conclave_access::identity;
+use conclave_access::login::{Accepted, AcceptedLogin, plan_login, policies_of};
+use conclave_access::method::{LoginSubject, RenewalTerms, VisitSubject};
+use conclave_access::params::{TokenParams, is_within};
+use conclave_access::token::{LoginOrigin, Method, TokenEntry, TokenKind};
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::object::{Object, Source};
+use conclave_kernel::reference::Reference;
+use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, Request, Stored, paging};
+use conclave_proto::log::{Precondition, Txn};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::named::{self, Named};
+use crate::objects;
+use crate::platform::CONFIG;
+
+/// Longest name, in bytes: that of an alias.
+const NAME_BYTES_MAX: usize = 512;
+/// Stands for all who can log in, among the groups of `access who`.
+const EVERYONE: &str = "(everyone)";
+/// The name of both rows.
+pub const MAPPINGS: &str = "policies of external users and groups";
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct Mapping<const IS_GROUP: bool> {
+    version: u32,
+    /// It may have slashes, so the end of the record's path does not tell it.
+    pub name: String,
+    pub policies: Vec<String>,
+    /// Of a user: groups beside those of the other system.
+    pub groups: Vec<String>,
+    /// The policies as they were written, for an API that shows them so.
+    pub written: String,
+}
+
+pub type User = Mapping<false>;
+pub type Group = Mapping<true>;
+
+impl<const IS_GROUP: bool> Named for Mapping<IS_GROUP> {
+    const KIND: Kind = if IS_GROUP { Kind::MappedGroup } else { Kind::MappedUser };
+    const VERSION: u32 = 1;
+
+    fn version(&self) -> u32 {
+        self.version
+    }
+}
+
+impl<const IS_GROUP: bool> Mapping<IS_GROUP> {
+    pub fn new(name: String, policies: &[String]) -> Result<Self, Error> {
+        if !is_name(&name) {
+            return Err(Error::invalid(format!(
+                "a name has 1 to {NAME_BYTES_MAX} bytes, and no control characters"
+            )));
+        }
+        let policies = conclave_access::params::policies_of(policies)?;
+        Ok(Self { version: Self::VERSION, name, policies, ..Self::default() })
+    }
+
+    pub fn write(&self, ctx: &mut Context<'_>, mount: &Mount) -> Result<Plan, Error> {
+        let revision = named::load::<Self>(ctx, mount.uuid(), &self.name)?.map_or(0, |found| found.revision);
+        Ok(Plan { txn: named::put(ctx, mount, &self.name, revision, self)?, reply: Reply::no_content() })
+    }
+
+    pub fn read(
+        ctx: &Context<'_>,
+        mount: &Mount,
+        name: &str,
+        show: fn(&Self) -> Value,
+    ) -> Result<Plan, Error> {
+        let found = named::load::<Self>(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?;
+        Ok(Reply::json(&show(&found.value)).into())
+    }
+
+    pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+        let mut names = Vec::new();
+        named::each(ctx, mount, |_, mapping: Self| {
+            names.push(mapping.name);
+            Ok(())
+        })?;
+        names.sort_unstable();
+        Ok(Reply::json(&json!({ "keys": paging::page(names, request.query)? })).into())
+    }
+
+    pub fn object(source: &Source<'_>, folder: &str, show: fn(&Self) -> Value) -> Result<Vec<Object>, Error> {
+        let (mapping, noun) = (source.parse::<Self>()?, if IS_GROUP { "group" } else { "user" });
+        Ok(vec![Object::new(noun, format!("{folder}/{}", mapping.name), &mapping, show(&mapping))])
+    }
+
+    /// An empty one if there is none. `txn` requires it either way: a new one may deny something.
+    fn required(ctx: &Context<'_>, txn: &mut Txn, mount_uuid: &str, name: &str) -> Result<Self, Error> {
+        let found = named::load::<Self>(ctx, mount_uuid, name)?;
+        txn.require(
+            named::key::<Self>(ctx, mount_uuid, name),
+            found.as_ref().map_or(0, |found| found.revision),
+        );
+        Ok(found.map(|found| found.value).unwrap_or_default())
+    }
+}
+
+pub fn is_name(name: &str) -> bool {
+    (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.contains(char::is_control)
+}
+
+type References = Result<Vec<(String, Reference)>, Error>;
+
+/// The policies that a mapping in `folder` names.
+pub fn references(folder: &str, table: &MountTable, source: &Source<'_>) -> References {
+    let mapping = source.parse::<User>()?;
+    Ok(policies_at(&format!("{folder}/{}", mapping.name), &mapping.policies, table, source))
+}
+
+pub fn policies_at(
+    path: &str,
+    policies: &[String],
+    table: &MountTable,
+    source: &Source<'_>,
+) -> Vec<(String, Reference)> {
+    let path = format!("{}{path}", objects::mount_path(table, source));
+    Reference::policies(policies).into_iter().map(|policy| (path.clone(), policy)).collect()
+}
+
+/// The settings of a mount, for a login or a renewal, and the precondition that they are unchanged.
+pub fn config<T: Named>(ctx: &Context<'_>, mount_uuid: &str) -> Result<(T, Precondition), Error> {
+    let Stored { value, revision, .. } = named::load::<T>(ctx, mount_uuid, CONFIG)?
+        .ok_or_else(|| Error::invalid("this login method is not configured: write its config first"))?;
+    Ok((value, Precondition { key: named::key::<T>(ctx, mount_uuid, CONFIG).into(), revision }))
+}
+
+pub fn renewal_terms<T: Named>(
+    ctx: &Context<'_>,
+    origin: &LoginOrigin,
+    params: fn(T) -> TokenParams,
+) -> Result<RenewalTerms, Error> {
+    config(ctx, &origin.mount_uuid)
+        .map(|(config, unchanged)| RenewalTerms { unchanged, params: params(config) })
+}
+
+/// A user for whom the other system has vouched.
+#[derive(Default)]
+pub struct Member {
+    pub username: String,
+    pub alias: String,
+    pub groups: Vec<String>,
+    /// Of the token, beside the username.
+    pub meta: BTreeMap<String, String>,
+    pub alias_meta: BTreeMap<String, String>,
+    /// See [`LoginOrigin::principal`].
+    pub principal: String,
+    pub warnings: Vec<String>,
+}
+
+/// How a mount gives policies.
+pub struct Rules<'a> {
+    pub method: Method,
+    pub params: &'a TokenParams,
+    pub is_case_sensitive: bool,
+    /// The name of the user and of the group whose policies everybody gets.
+    pub default_name: Option<&'static str>,
+}
+
+impl Rules<'_> {
+    pub fn stored_name(&self, name: &str) -> String {
+        if self.is_case_sensitive { name.to_owned() } else { name.to_lowercase() }
+    }
+
+    /// Checks the caller's address, before the other system is asked.
+    pub fn expect_from(&self, request: &Request<'_>) -> Result<(), Error> {
+        let bound = &self.params.bound_cidrs;
+        if bound.is_empty() || is_within(bound, request.from) { Ok(()) } else { Err(Error::Denied) }
+    }
+
+    /// The settings of a user's tokens, and all their groups.
+    fn resolve(
+        &self,
+        ctx: &Context<'_>,
+        txn: &mut Txn,
+        mount_uuid: &str,
+        username: Option<&str>,
+        groups: &[String],
+    ) -> Result<(TokenParams, Vec<String>), Error> {
+        let mut policies: BTreeSet<String> = self.params.policies.iter().cloned().collect();
+        let mut groups: BTreeSet<String> = groups.iter().filter(|name| !name.is_empty()).cloned().collect();
+        for name in username.into_iter().chain(self.default_name) {
+            let user = User::required(ctx, txn, mount_uuid, &self.stored_name(name))?;
+            policies.extend(user.policies);
+            groups.extend(user.groups);
+        }
+        for name in groups.iter().map(String::as_str).chain(self.default_name) {
+            policies.extend(Group::required(ctx, txn, mount_uuid, &self.stored_name(name))?.policies);
+        }
+        let params = TokenParams { policies: Vec::from_iter(policies), ..self.params.clone() };
+        Ok((params, Vec::from_iter(groups)))
+    }
+
+    /// `path` is below the mount. `secret` is kept with the token, for renewals to ask with.
+    pub fn accept(
+        &self,
+        ctx: &mut Context<'_>,
+        mount: &Mount,
+        request: &Request<'_>,
+        path: &str,
+        mut member: Member,
+        secret: &str,
+    ) -> Result<AcceptedLogin, Error> {
+        // Somebody who was offboarded before their first login is blocked under this name, whatever their alias would be.
+        let namesake = identity::entity_by_alias(ctx, mount.accessor(), &member.username)?;
+        if namesake.is_some_and(|entity| entity.value.disabled) {
+            return Err(Error::Denied);
+        }
+        let mut read = Txn::default();
+        let (params, groups) =
+            self.resolve(ctx, &mut read, mount.uuid(), Some(&member.username), &member.groups)?;
+        member.meta.insert("username".to_owned(), member.username.clone());
+        let accepted = Accepted {
+            origin: LoginOrigin {
+                method: self.method,
+                mount_uuid: mount.uuid().to_owned(),
+                mount_accessor: mount.accessor().to_owned(),
+                alias: member.alias,
+                subject: member.username.to_lowercase(),
+                principal: member.principal,
+            },
+            display_name: &member.username,
+            meta: member.meta,
+            alias_meta: member.alias_meta,
+            groups: Some(groups),
+            params: &params,
+            bound_cidrs: &[],
+            path: &format!("{}{path}", mount.path()),
+            from: request.from,
+            warnings: member.warnings,
+        };
+        let mut login = plan_login(ctx, mount, accepted)?;
+        login.txn.append(read);
+        if login.token.entry.kind == TokenKind::Service {
+            login.token.entry.login_secret = secret.to_owned();
+        }
+        Ok(login)
+    }
+
+    /// Fails unless `member` is the token's user, and would get its policies again. Returns their groups.
+    pub fn confirm(
+        &self,
+        ctx: &Context<'_>,
+        txn: &mut Txn,
+        origin: &LoginOrigin,
+        entry: &TokenEntry,
+        member: &Member,
+    ) -> Result<Vec<String>, Error> {
+        if member.alias.to_lowercase() != origin.alias.to_lowercase() {
+            return Err(Error::invalid("the user has another name now, not renewing: log in again"));
+        }
+        let (params, groups) =
+            self.resolve(ctx, txn, &origin.mount_uuid, Some(&member.username), &member.groups)?;
+        if BTreeSet::from_iter(&policies_of(&params)?) != BTreeSet::from_iter(&entry.policies) {
+            return Err(Error::invalid("policies have changed, not renewing"));
+        }
+        Ok(groups)
+    }
+
+    /// The groups, the users who have logged in, with the groups that they had last, and the other users who have a mapping.
+    pub fn each_subject(
+        &self,
+        ctx: &Context<'_>,
+        mount: &Mount,
+        visit: VisitSubject<'_>,
+    ) -> Result<(), Error> {
+        let mut visit = |name: &str, alias: Option<&str>, groups: &[String]| {
+            let (params, _) =
+                self.resolve(ctx, &mut Txn::default(), mount.uuid(), alias.and(Some(name)), groups)?;
+            let alias = alias.map(|alias| (alias.to_owned(), BTreeMap::new()));
+            visit(LoginSubject {
+                is_group: alias.is_none(),
+                alias,
+                ..LoginSubject::new(name.to_owned(), params)
+            })
+        };
+        visit(EVERYONE, None, &[])?;
+        named::each(ctx, mount, |_, group: Group| {
+            visit(&group.name, None, std::slice::from_ref(&group.name))
+        })?;
+        let mut visited = BTreeSet::from_iter(self.default_name.map(str::to_owned));
+        identity::login::each_alias(ctx, mount.accessor(), &mut |alias| {
+            let name = self.stored_name(alias.metadata.get("name").unwrap_or(&alias.name));
+            if named::exists::<User>(ctx, mount, &name)? {
+                visited.insert(name.clone());
+            }
+            visit(&name, Some(&alias.name), &alias.groups)
+        })?;
+        named::each(ctx, mount, |_, user: User| {
+            if visited.contains(&user.name) { Ok(()) } else { visit(&user.name, Some(&user.name), &[]) }
+        })
+    }
+}

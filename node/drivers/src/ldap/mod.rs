@@ -1,0 +1,252 @@
+//! The client of LDAP directories: runs one session at the first of a directory's servers that answers.
+//!
+//! Connections are not kept, so no login can inherit the bind of another.
+
+mod message;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use conclave_kernel::external_call::ldap::{Operation, Outcome, SEQUENCE, Session};
+use conclave_kernel::external_call::{ExternalRequest, ExternalResponse, ExternalResult};
+use conclave_runtime::dns::{OTHERS, without_brackets};
+use conclave_tls::{Identity, Roots, Verify};
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use reqwest::Url;
+use rustls::ProtocolVersion;
+use rustls_pki_types::ServerName;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout, timeout_at};
+use tokio_rustls::TlsConnector;
+
+pub use self::message::response;
+use self::message::{BIND_DONE, EXTENDED_DONE, Response, SEARCH_DONE};
+
+/// Bytes of all responses of one session at most.
+const RESPONSE_BYTES_MAX: usize = 1024 * 1024;
+/// Searches that are sent before their responses are read.
+const SEARCHES_AT_ONCE_MAX: usize = 16;
+/// How long a server that has failed is tried after the others.
+const DEMOTED: Duration = Duration::from_secs(5 * 60);
+/// The result codes `busy` and `unavailable`: another server may do better.
+const OUT_OF_SERVICE: [u32; 2] = [51, 52];
+
+#[derive(Default)]
+pub struct Directories {
+    /// When each server failed last.
+    failed: Mutex<BTreeMap<String, Instant>>,
+}
+
+impl Directories {
+    /// Boxed, or the future of every request would be as large and as deeply nested as this one.
+    pub fn ask<'a>(
+        &'a self,
+        request: &'a ExternalRequest,
+        session: &'a Session,
+        limit: Duration,
+    ) -> BoxFuture<'a, ExternalResult> {
+        Box::pin(self.try_each(request, session, limit))
+    }
+
+    async fn try_each(
+        &self,
+        request: &ExternalRequest,
+        session: &Session,
+        limit: Duration,
+    ) -> ExternalResult {
+        let deadline = Instant::now() + limit;
+        let mut urls: Vec<&str> = request.url.split(',').map(str::trim).collect();
+        {
+            let mut failed = self.failed.lock();
+            failed.retain(|_, at| at.elapsed() < DEMOTED);
+            urls.sort_by_key(|url| failed.get(*url).copied());
+        }
+        let mut failures = Vec::new();
+        for (tried, url) in urls.iter().enumerate() {
+            let left = deadline.saturating_duration_since(Instant::now());
+            if left.is_zero() && tried > 0 {
+                break;
+            }
+            // A server that has answered once may take all the time. A silent one must leave some for the others.
+            let share = left / (urls.len() - tried) as u32;
+            let attempt = converse(url, &request.authorities, session, share);
+            match timeout(within(left, session.request_timeout_s), attempt).await.unwrap_or_else(silent) {
+                Ok(outcomes) => {
+                    self.failed.lock().remove(*url);
+                    let body = serde_json::to_vec(&outcomes).map_err(|error| error.to_string())?;
+                    return Ok(ExternalResponse::of_file(body));
+                }
+                Err(error) => {
+                    self.failed.lock().insert((*url).to_owned(), Instant::now());
+                    let reason = match error.kind() {
+                        io::ErrorKind::UnexpectedEof => "it closed the connection".to_owned(),
+                        _ => crate::trust::explain(&error).unwrap_or_else(|| error.to_string()),
+                    };
+                    failures.push(format!("{url}: {reason}"));
+                }
+            }
+        }
+        Err(failures.join("; "))
+    }
+}
+
+fn within(limit: Duration, setting_s: u64) -> Duration {
+    if setting_s == 0 { limit } else { limit.min(Duration::from_secs(setting_s)) }
+}
+
+fn silent<T>(_: tokio::time::error::Elapsed) -> io::Result<T> {
+    Err(io::Error::other("it did not answer in time"))
+}
+
+fn malformed() -> io::Error {
+    io::Error::other("its answer is not valid LDAP")
+}
+
+async fn converse(
+    url: &str,
+    authorities: &str,
+    session: &Session,
+    share: Duration,
+) -> io::Result<Vec<Outcome>> {
+    let mut first_answer_by = Some(Instant::now() + share);
+    let url = Url::parse(url).map_err(io::Error::other)?;
+    let (host, is_tls) = (url.host_str().unwrap_or_default(), url.scheme() == "ldaps");
+    let authority = format!("{host}:{}", url.port().unwrap_or(if is_tls { 636 } else { 389 }));
+    let limit = within(share, session.connect_timeout_s);
+    let connect =
+        OTHERS.connect(&authority, limit, |stream| secure(stream, host, is_tls, authorities, session));
+    let stream = timeout(limit, connect).await.unwrap_or_else(silent)?;
+    let mut connection = Connection::new(Box::new(BufReader::new(stream)));
+    let mut outcomes = Vec::new();
+    let is_search = |operation: &Operation| matches!(operation, Operation::Search(_));
+    let mut rest = session.operations.as_slice();
+    while !rest.is_empty() {
+        let searches = rest.iter().take(SEARCHES_AT_ONCE_MAX).take_while(|one| is_search(one)).count();
+        let (batch, later) = rest.split_at(searches.max(1));
+        let run = connection.run(batch, session.dereference);
+        let done = match first_answer_by.take() {
+            Some(deadline) => timeout_at(deadline, run).await.unwrap_or_else(silent)?,
+            None => run.await?,
+        };
+        rest = if searches == 0 && done[0].code != 0 { &[] } else { later };
+        outcomes.extend(done);
+    }
+    let _closed_anyway = connection.send(message::unbind).await;
+    Ok(outcomes)
+}
+
+trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
+
+async fn secure(
+    stream: TcpStream,
+    host: &str,
+    is_tls: bool,
+    authorities: &str,
+    session: &Session,
+) -> io::Result<Box<dyn Stream>> {
+    // Without a buffer: nothing that was sent in clear may be read as if it had come by TLS.
+    let mut plain = Connection::new(Box::new(stream));
+    if !is_tls {
+        if !session.start_tls {
+            return Ok(plain.stream);
+        }
+        plain.send(message::start_tls).await?;
+        if !matches!(plain.receive().await?, (1, Response::Done { tag: EXTENDED_DONE, code: 0, .. })) {
+            return Err(io::Error::other("it refused StartTLS"));
+        }
+    }
+    let verify = match authorities {
+        _ if session.skips_verification => Verify::Nothing,
+        "" => Verify::Full(Roots::system()),
+        pem => Verify::Full(Roots::from_pem(pem.as_bytes()).map_err(io::Error::other)?),
+    };
+    let pem = session.identity.as_bytes();
+    let identity = (!pem.is_empty()).then(|| Identity::from_pem(pem, pem)).transpose();
+    let config = conclave_tls::client_config(verify, identity.map_err(io::Error::other)?.as_ref());
+    let name = ServerName::try_from(without_brackets(host).to_owned()).map_err(io::Error::other)?;
+    let stream = TlsConnector::from(Arc::new(config)).connect(name, plain.stream).await?;
+    if session.needs_tls13 && stream.get_ref().1.protocol_version() != Some(ProtocolVersion::TLSv1_3) {
+        return Err(io::Error::other("it does not speak TLS 1.3, which tls_min_version demands"));
+    }
+    Ok(Box::new(stream))
+}
+
+struct Connection {
+    stream: Box<dyn Stream>,
+    last_id: u32,
+    bytes_left: usize,
+}
+
+impl Connection {
+    fn new(stream: Box<dyn Stream>) -> Self {
+        Self { stream, last_id: 0, bytes_left: RESPONSE_BYTES_MAX }
+    }
+
+    /// Returns the message's ID.
+    async fn send(&mut self, encode: impl FnOnce(u32) -> message::Request) -> io::Result<u32> {
+        self.last_id += 1;
+        self.stream.write_all(&encode(self.last_id)).await?;
+        self.stream.flush().await?;
+        Ok(self.last_id)
+    }
+
+    async fn begin(&mut self, operation: &Operation, dereference: u8, cookie: &[u8]) -> io::Result<u32> {
+        let encode = |id| match operation {
+            Operation::Bind { name, password } => message::bind(id, name, password),
+            Operation::Search(search) => message::search(id, search, dereference, cookie),
+        };
+        self.send(encode).await
+    }
+
+    async fn receive(&mut self) -> io::Result<(u32, Response)> {
+        let [tag, first] = self.stream.read_u16().await?.to_be_bytes();
+        let count = message::further_length_bytes(first).filter(|_| tag == SEQUENCE).ok_or_else(malformed)?;
+        let further = &mut [0; 4][..count];
+        self.stream.read_exact(further).await?;
+        let length = message::length(first, further);
+        let too_much = || io::Error::other(format!("it answered with more than {RESPONSE_BYTES_MAX} bytes"));
+        self.bytes_left = self.bytes_left.checked_sub(length).ok_or_else(too_much)?;
+        let mut content = vec![0; length];
+        self.stream.read_exact(&mut content).await?;
+        response(&content).ok_or_else(malformed)
+    }
+
+    /// Runs one bind, or some searches side by side.
+    async fn run(&mut self, batch: &[Operation], dereference: u8) -> io::Result<Vec<Outcome>> {
+        let (mut outcomes, mut pending) = (Vec::new(), BTreeMap::new());
+        for operation in batch {
+            pending.insert(self.begin(operation, dereference, &[]).await?, outcomes.len());
+            outcomes.push(Outcome::default());
+        }
+        while !pending.is_empty() {
+            let (id, response) = self.receive().await?;
+            if matches!(&response, Response::Done { code, .. } if id == 0 || OUT_OF_SERVICE.contains(code)) {
+                return Err(io::Error::other("it is busy or shutting down"));
+            }
+            let index = *pending.get(&id).ok_or_else(malformed)?;
+            match (&batch[index], response) {
+                (Operation::Search(_), Response::Entry(entry)) => outcomes[index].entries.push(entry),
+                (Operation::Search(_), Response::Reference) => {}
+                (Operation::Search(_), Response::Done { tag: SEARCH_DONE, code: 0, cookie })
+                    if !cookie.is_empty() =>
+                {
+                    pending.remove(&id);
+                    pending.insert(self.begin(&batch[index], dereference, &cookie).await?, index);
+                }
+                (Operation::Search(_), Response::Done { tag: SEARCH_DONE, code, .. })
+                | (Operation::Bind { .. }, Response::Done { tag: BIND_DONE, code, .. }) => {
+                    pending.remove(&id);
+                    outcomes[index].code = code;
+                }
+                _ => return Err(malformed()),
+            }
+        }
+        Ok(outcomes)
+    }
+}
