@@ -235,6 +235,9 @@ def regions() -> None:
     europe = client(region="eu-west-1")
     home = europe.get_secret_value(SecretId="shop/db")["ARN"]
     check(home.startswith(f"arn:aws:secretsmanager:{REGION}:{ACCOUNT}:secret:shop/db-"), f"a region without a mount: {home}")
+    own = home.replace(REGION, "eu-west-1")
+    equal([europe.get_secret_value(SecretId=arn)["ARN"] for arn in (own, own[:-7])], [home, home], "ARNs with the caller's region")
+    refused("ResourceNotFoundException", europe.get_secret_value, SecretId=own.replace(ACCOUNT, "210987654321"))
     warned = request(LEADER, "POST", "/v1/sys/config/cloud-apis", {"aws_regions": {"eu-west-1": "eu"}}).json["warnings"]
     check("no KV version 2 mount at eu/" in warned[0], f"{warned}")
     refused("InvalidRequestException", europe.get_secret_value, "mount", SecretId="shop/db")

@@ -155,12 +155,12 @@ def tokens_and_labels() -> None:
 
 
 def attributes_and_tags() -> None:
-    aws.create_secret(Name="tagged", SecretString="x", Description="old", KmsKeyId="alias/k", Tags=[{"Key": "a", "Value": "1"}])
+    aws.create_secret(Name="tagged", SecretString="x", Description="old", KmsKeyId="alias/aws/secretsmanager", Tags=[{"Key": "a", "Value": "1"}])
     check("VersionId" not in aws.update_secret(SecretId="tagged", Description="new"), "a version without a value")
     aws.tag_resource(SecretId="tagged", Tags=[{"Key": "b", "Value": ""}, {"Key": "c", "Value": "3"}])
     aws.untag_resource(SecretId="tagged", TagKeys=["a", "absent"])
     found = aws.describe_secret(SecretId="tagged")
-    equal((found["Description"], found["KmsKeyId"], found["Tags"]), ("new", "alias/k", [{"Key": "b", "Value": ""}, {"Key": "c", "Value": "3"}]), "described")
+    equal((found["Description"], found["KmsKeyId"], found["Tags"]), ("new", "alias/aws/secretsmanager", [{"Key": "b", "Value": ""}, {"Key": "c", "Value": "3"}]), "described")
     check(found["CreatedDate"] < found["LastChangedDate"] and "DeletedDate" not in found, str(found))
     equal(api("GET", "secret/metadata/tagged")["custom_metadata"], {"b": "", "c": "3"}, "custom metadata")
     refused(PARAMETER, aws.tag_resource, "50", SecretId="tagged", Tags=[{"Key": f"k{n}", "Value": "v"} for n in range(49)])

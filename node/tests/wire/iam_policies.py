@@ -450,7 +450,7 @@ def mistakes_are_explained() -> None:
         conclave("policy", "write", "iam-linted", str(file))
         equal(api("GET", "sys/policies/acl/iam-linted")["policy"], file.read_text(), "the text")
     answer = request(LEADER, "PUT", "/v1/sys/policies/acl/iam-linted", {"policy": document({"Effect": "Allow", "Action": "s3:GetObject", "Resource": "*"})})
-    check(answer.status == 400 and "s3:GetObject" in answer.json["errors"][0], f"{answer.body!r}")
+    check(answer.status == 200 and "s3:GetObject" in answer.json["warnings"][0], f"{answer.body!r}")
     caller = Caller(missing, document(statement("Allow", "*", f"{ARN}db-*"), statement("Deny", "Tag*", f"{ARN}db-*", Sid="NoTags")))
     refused(DENIED, caller.aws.get_secret_value, SecretId="MySecret")
     check("the suffix is missing" in conclave("policy", "explain", "secret/MySecret", VAULT_TOKEN=caller.token, code=2), "explain")
@@ -467,6 +467,22 @@ def mistakes_are_explained() -> None:
           [([], ["secretsmanager:GetSecretValue"]), (["secretsmanager:ListSecrets"], [])], "dry run")
 
 
+def a_rotation_function_reaches_only_its_secrets() -> None:
+    function = "arn:aws:lambda:us-east-1:123456789012:function:iam"
+    api("POST", "secret/rotators/iam", {"type": "function", "url": "http://127.0.0.1:1/"})
+    put("rotated")
+    put("not-rotated")
+    ROOT.rotate_secret(SecretId="rotated", RotationLambdaARN=function, RotationRules={"AutomaticallyAfterDays": 30}, RotateImmediately=False)
+    own = {"StringEquals": {"secretsmanager:resource/AllowRotationLambdaArn": function}}
+    caller = Caller(document(statement("Allow", "DescribeSecret GetSecretValue PutSecretValue UpdateSecretVersionStage", Condition=own),
+                             {"Effect": "Allow", "Action": ["ec2:CreateNetworkInterface", "kms:Decrypt"], "Resource": "*"}))
+    current = caller.aws.get_secret_value(SecretId="rotated")["VersionId"]
+    pending = caller.aws.put_secret_value(SecretId="rotated", SecretString="new", VersionStages=["AWSPENDING"])["VersionId"]
+    check(pending in caller.aws.describe_secret(SecretId="rotated")["VersionIdsToStages"], "the pending version")
+    caller.aws.update_secret_version_stage(SecretId="rotated", VersionStage="AWSCURRENT", MoveToVersionId=pending, RemoveFromVersionId=current)
+    refused(DENIED, caller.aws.get_secret_value, SecretId="not-rotated")
+
+
 api("POST", "auth/token/roles/iam", {"allowed_entity_aliases": ["iam-*"]})
 a_callers_policy_allows_at_every_api()
 statements_reach_only_secrets_in_regions()
@@ -480,3 +496,4 @@ vaults_api_serves_no_clouds_operation()
 a_read_gets_one_verdict()
 a_creation_gets_one_verdict()
 principals_are_bound_to_their_holders()
+a_rotation_function_reaches_only_its_secrets()

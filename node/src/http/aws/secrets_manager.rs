@@ -139,7 +139,8 @@ impl<'a> Signed<'a> {
     }
 
     async fn call(&mut self, target: &Target) -> Result<Vec<u8>, AwsError> {
-        let (service, mount, mut query) = (&self.exchange.service, self.mount(target), target.query.clone());
+        let (service, mount) = (&self.exchange.service, self.mount(target));
+        let mut query = target.query_in(&self.caller.region, &self.caller.settings);
         if self.is_batch {
             query.0.push(("batch".to_owned(), "true".to_owned()));
         }

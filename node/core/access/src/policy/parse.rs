@@ -94,9 +94,8 @@ impl Policy {
     pub fn since_format(&self) -> Option<u32> {
         /// In which events came.
         const EVENTS: u32 = 6;
-        const IAM: u32 = 7;
-        if self.document.is_some() {
-            return Some(IAM);
+        if let Some(document) = &self.document {
+            return Some(document.since_format());
         }
         let is_about_events = |rule: &Rule| {
             rule.capabilities.has(Capability::Subscribe) || !rule.constraints.event_types.is_empty()

@@ -20,6 +20,7 @@ pub use crate::rights::actions::vault_parameters;
 pub use crate::rights::reaches;
 use crate::rights::{self, Place, resource};
 use crate::store::{Location, Secret};
+use crate::v2::rotation::aws::{rotation_key, rotator_arn};
 use crate::v2::{Meta, whole};
 use crate::{aws, nothing_listed};
 
@@ -32,6 +33,8 @@ pub struct Target<'a> {
     folder: Option<&'a str>,
     name: &'a str,
     meta: Option<Meta>,
+    /// A statement may ask for the secret's rotator.
+    needs_rotator: bool,
 }
 
 /// What a decision needs to know about a path.
@@ -60,9 +63,12 @@ impl<'a> Lookup<'a> {
             return Ok(Self::Settled(scope));
         };
         let (folder, name) = split(mount, rest);
-        let mut target = Target { mount, folder, name: name.trim_end_matches('/'), meta: None };
+        let mut target =
+            Target { mount, folder, name: name.trim_end_matches('/'), meta: None, needs_rotator: false };
         if let Some(path) = target.path().filter(|_| target.asked(operation).is_about_one_secret()) {
             target.meta = whole::meta(ctx, mount, &path)?;
+            target.needs_rotator =
+                acl.is_none_or(|acl| acl.attached().iter().any(|own| own.document.names_rotator));
         }
         let scope = resource::brief_scope(target.meta.as_ref());
         Ok(if suffices(&scope) { Self::Settled(scope) } else { Self::Secret(Box::new(target)) })
@@ -88,6 +94,10 @@ impl<'a> Target<'a> {
         self.folder.and_then(|_| SecretPath::parse(self.name).ok())
     }
 
+    fn rotated_path(&self) -> Option<SecretPath> {
+        if self.needs_rotator { self.path() } else { None }
+    }
+
     fn asked(&self, operation: Operation) -> Asked<'a> {
         Asked { operation, creates: false, folder: self.folder, name: self.name, cloud: None, fields: None }
     }
@@ -106,14 +116,19 @@ impl<'a> Target<'a> {
             ..self.asked(access.operation)
         };
         let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
-        Ok(resource::question(&settings, self.mount, &asked, self.meta.as_ref()))
+        let mut question = resource::question(&settings, self.mount, &asked, self.meta.as_ref());
+        if let Some(path) = self.rotated_path() {
+            question.resource.rotator_arn = Some(rotator_arn(ctx, self.mount, &path)?);
+        }
+        Ok(question)
     }
 
     /// Makes a change conflict if the facts that statements have judged it by change first (I7).
     pub fn guard(&self, ctx: &Context<'_>, txn: &mut Txn) -> Result<(), Error> {
         let metadata =
             self.path().map(|path| Address::of(ctx.barrier, Kind::KvMeta, self.mount.uuid(), &path).key);
-        for key in metadata.into_iter().chain([CloudApis::record_key()]) {
+        let rotation = self.rotated_path().map(|path| rotation_key(ctx, self.mount, &path));
+        for key in metadata.into_iter().chain(rotation).chain([CloudApis::record_key()]) {
             let revision = ctx.view.stamp(&key)?.map_or(0, |stamp| stamp.revision);
             txn.require(key, revision);
         }

@@ -92,10 +92,15 @@ impl Actions {
         NAMED.iter().map(|(action, _)| *action).filter(move |action| self.has(*action))
     }
 
+    /// Whether it has all those of Secrets Manager.
+    pub(super) fn has_all_of_secrets(self) -> bool {
+        self.with(Self::of(&[Action::InvokeFunction])) == Self::ALL
+    }
+
     pub fn names(self) -> Vec<&'static str> {
         match self {
             Self::ALL => vec!["*"],
-            _ if self == Self::ALL.without(Self::of(&[Action::InvokeFunction])) => vec!["secretsmanager:*"],
+            _ if self.has_all_of_secrets() => vec!["secretsmanager:*"],
             _ => self.iter().map(Action::name).collect(),
         }
     }

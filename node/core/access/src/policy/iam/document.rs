@@ -1,11 +1,12 @@
 //! Parses a policy document. Whatever is not understood is refused: ignoring it could allow what its author meant to deny.
 
-use conclave_kernel::strict_json;
+use conclave_kernel::{format, strict_json};
 use serde_json::{Map, Value};
 
 use super::action::Actions;
 use super::condition::{self, Condition};
-use super::key::repeated;
+use super::foreign::{self, Element};
+use super::key::{ROTATOR_KEY, repeated};
 use super::principal::Principal;
 use super::text::{ArnPattern, Text};
 
@@ -30,6 +31,10 @@ pub enum Attachment {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Document {
     pub statements: Vec<Statement>,
+    /// A warning for each statement that is about other services, wholly or in part.
+    pub(super) ignored: Vec<String>,
+    /// It may ask for a secret's rotator, which costs a read.
+    pub names_rotator: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,24 +78,46 @@ impl Document {
             return Err("Id must be a string".to_owned());
         }
         let listed = elements.get("Statement").map(one_or_more).filter(|listed| !listed.is_empty());
-        let (mut statements, mut faults) = (Vec::new(), Vec::new());
+        let (mut statements, mut ignored, mut faults) = (Vec::new(), Vec::new(), Vec::new());
+        let mut names_rotator = false;
         for (statement, number) in listed.ok_or("the policy has no Statement")?.iter().zip(1..) {
-            if version != Some(VERSION) && statement.to_string().contains("${") {
+            let written = statement.to_string().to_lowercase();
+            names_rotator |= written.contains(ROTATOR_KEY);
+            if version != Some(VERSION) && written.contains("${") {
                 return Err(format!("statement {number}: variables need \"Version\": \"{VERSION}\""));
             }
-            match Statement::parse(statement, number, attachment) {
-                Ok(parsed) => statements.push(parsed),
+            match Statement::parse(statement, number, attachment, &mut ignored) {
+                Ok(parsed) => statements.extend(parsed),
                 Err(why) => faults.push(format!("statement {number}: {why}")),
             }
         }
+        if names_rotator && attachment == Attachment::Secret {
+            faults.push("AllowRotationLambdaArn belongs into the policy of the function's role".to_owned());
+        }
         // Policies from AWS are about many services, and their author should not find that out one at a time.
         faults.truncate(FAULTS_MAX);
-        if faults.is_empty() { Ok(Self { statements }) } else { Err(faults.join("; ")) }
+        if faults.is_empty() {
+            Ok(Self { statements, ignored, names_rotator })
+        } else {
+            Err(faults.join("; "))
+        }
+    }
+
+    /// The first storage format whose releases can read it.
+    pub fn since_format(&self) -> u32 {
+        const IAM: u32 = 7;
+        if self.names_rotator || !self.ignored.is_empty() { format::HISTORY } else { IAM }
     }
 }
 
 impl Statement {
-    fn parse(statement: &Value, number: usize, attachment: Attachment) -> Result<Self, String> {
+    /// `None`: it is only about other services.
+    fn parse(
+        statement: &Value,
+        number: usize,
+        attachment: Attachment,
+        ignored: &mut Vec<String>,
+    ) -> Result<Option<Self>, String> {
         let elements = statement.as_object().ok_or("it must be an object")?;
         if elements.contains_key("NotPrincipal") {
             return Err("NotPrincipal is not supported: use \"Principal\": \"*\" with ArnNotEquals on aws:PrincipalArn".into());
@@ -119,11 +146,40 @@ impl Statement {
                 );
             }
         };
-        let (actions, spelled_out) = actions(elements)?;
-        let (resources, excludes_resources) = either(elements, "Resource")?;
+        let (mut names, mut resources) = (either(elements, "Action")?, either(elements, "Resource")?);
+        let guards_keys = effect == Effect::Deny && foreign::reaches_keys(&names, &resources);
+        let other_action = names.0.iter().copied().find(|name| foreign::is_action(name));
+        // A secret's policy is about that secret alone, and its API has no warnings.
+        let has_foreign = attachment == Attachment::Caller
+            && (other_action.is_some() || resources.0.iter().copied().any(foreign::is_resource));
+        if has_foreign {
+            names.0.retain(|name| !foreign::is_action(name));
+            resources.0.retain(|resource| !foreign::is_resource(resource));
+        }
+        let ((actions, spelled_out), (resources, excludes_resources)) = (actions(names)?, resources);
+        if has_foreign {
+            // A condition on tags would hold for other keys than secrets.
+            let is_by_tags = elements
+                .get("Condition")
+                .is_some_and(|all| all.to_string().to_lowercase().contains("resourcetag/"));
+            let is_everywhere =
+                if excludes_resources { resources.is_empty() } else { resources.contains(&"*") };
+            let denies_as_much = actions.has_all_of_secrets() && is_everywhere && !is_by_tags;
+            if guards_keys && !denies_as_much {
+                return Err(foreign::GUARDS_SECRETS.to_owned());
+            }
+            let example = other_action.map(repeated).filter(|name| !name.is_empty());
+            let example = example.map(|name| format!(", such as{name},")).unwrap_or_default();
+            ignored.push(format!(
+                "statement {number}: what it says of other services{example} has no effect here"
+            ));
+            if actions == Actions::NONE || (resources.is_empty() && !excludes_resources) {
+                return Ok(None);
+            }
+        }
         let resources = resources.into_iter().map(resource).collect::<Result<_, _>>()?;
         let conditions = elements.get("Condition").map(condition::parse).transpose()?.unwrap_or_default();
-        Ok(Self {
+        Ok(Some(Self {
             number,
             sid,
             effect,
@@ -133,7 +189,7 @@ impl Statement {
             resources,
             excludes_resources,
             conditions,
-        })
+        }))
     }
 
     pub fn has_conditions(&self) -> bool {
@@ -166,7 +222,7 @@ fn one_or_more(value: &Value) -> &[Value] {
 }
 
 /// The texts of the element `name` or of its negation, and whether it is the latter.
-fn either<'a>(elements: &'a Map<String, Value>, name: &str) -> Result<(Vec<&'a str>, bool), String> {
+fn either<'a>(elements: &'a Map<String, Value>, name: &str) -> Result<Element<'a>, String> {
     let (value, is_negated) = match (elements.get(name), elements.get(&format!("Not{name}"))) {
         (Some(value), None) => (value, false),
         (None, Some(value)) => (value, true),
@@ -178,8 +234,7 @@ fn either<'a>(elements: &'a Map<String, Value>, name: &str) -> Result<(Vec<&'a s
 }
 
 /// The actions that a statement is about, and those of them that it spells out.
-fn actions(elements: &Map<String, Value>) -> Result<(Actions, Actions), String> {
-    let (names, is_negated) = either(elements, "Action")?;
+fn actions((names, is_negated): Element<'_>) -> Result<(Actions, Actions), String> {
     let (mut all, mut spelled_out) = (Actions::NONE, Actions::NONE);
     for name in names {
         let lower_case = name.to_ascii_lowercase();
@@ -192,10 +247,7 @@ fn actions(elements: &Map<String, Value>) -> Result<(Actions, Actions), String> 
         if found == Actions::NONE {
             let advice = match service {
                 Some("secretsmanager") => "Secrets Manager has no such action",
-                Some("kms") => "remove those of kms, since secrets need no rights to a key here",
-                _ => {
-                    "only the actions of secretsmanager and lambda:InvokeFunction are known, so remove all others"
-                }
+                _ => "write secretsmanager:NAME. Only a caller's policy may name other services",
             };
             return Err(format!("the action{} is not supported: {advice}", repeated(name)));
         }

@@ -5,6 +5,8 @@ use super::truth::Truth;
 /// The values of a key, each with whether it really is one; `None`: they are not known. Empty: the key is absent.
 pub(super) type Values = Option<Vec<(String, Truth)>>;
 
+pub(super) const ROTATOR_KEY: &str = "secretsmanager:resource/allowrotationlambdaarn";
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Key {
     PrincipalArn,
@@ -19,6 +21,8 @@ pub(super) enum Key {
     EpochTime,
     Region,
     SecretId,
+    /// The function that rotates the secret.
+    RotatorArn,
     ResourceTag(String),
     RequestTag(String),
     Parameter(Parameter),
@@ -56,6 +60,9 @@ impl Key {
     /// The names of keys have no case, nor have those of tags in them.
     pub(super) fn parse(name: &str) -> Option<Self> {
         let name = name.to_lowercase();
+        if name == ROTATOR_KEY {
+            return Some(Self::RotatorArn);
+        }
         if let Some((family, tag)) = name.split_once('/') {
             let key = match family {
                 "aws:principaltag" => Self::PrincipalTag,
@@ -98,7 +105,10 @@ impl Key {
     pub(super) fn value_type(&self) -> Type {
         use Parameter as P;
         match self {
-            Self::PrincipalArn | Self::SecretId | Self::Parameter(P::RotationLambdaArn) => Type::Arn,
+            Self::PrincipalArn
+            | Self::SecretId
+            | Self::RotatorArn
+            | Self::Parameter(P::RotationLambdaArn) => Type::Arn,
             Self::SourceIp => Type::Address,
             Self::CurrentTime => Type::Date,
             Self::EpochTime | Self::Parameter(P::RecoveryWindowInDays) => Type::Number,

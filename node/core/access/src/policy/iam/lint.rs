@@ -29,7 +29,7 @@ pub enum Finding {
 impl Document {
     /// Warnings about a caller's policy. `exists` says whether a mount has a secret of this name.
     pub fn lint(&self, settings: &CloudApis, exists: &dyn Fn(&str, &str) -> bool) -> Vec<String> {
-        let mut warnings = Vec::new();
+        let mut warnings = self.ignored.clone();
         for statement in &self.statements {
             let mut warn =
                 |warning: String| warnings.push(format!("statement {}: {warning}", statement.number));
@@ -165,7 +165,10 @@ fn never_matches(
         reasons.push("the partition is aws".to_owned());
     }
     if !has_region {
-        reasons.push(format!("the regions are {}", regions().cloned().collect::<Vec<_>>().join(", ")));
+        reasons.push(format!(
+            "the regions are {} (aws_region at sys/config/cloud-apis sets yours)",
+            regions().cloned().collect::<Vec<_>>().join(", ")
+        ));
     }
     if !account.may_match(&settings.aws_account_id) {
         reasons.push(format!("the account is {}", settings.aws_account_id));

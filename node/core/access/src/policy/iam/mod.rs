@@ -11,6 +11,7 @@ pub(crate) mod binding;
 mod condition;
 mod document;
 mod evaluate;
+mod foreign;
 mod key;
 mod lint;
 mod principal;

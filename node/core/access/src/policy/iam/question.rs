@@ -36,6 +36,8 @@ pub struct Resource {
     pub region: String,
     pub account: String,
     pub tags: BTreeMap<String, String>,
+    /// Empty: it has none. `None`: it was not looked up.
+    pub rotator_arn: Option<String>,
     pub policy: Option<Document>,
     pub bindings: Bindings,
     /// Its policy, or what else statements ask about it, cannot be read: then everything is denied.
@@ -90,6 +92,9 @@ impl Question {
             Key::EpochTime => vec![(now_ms / 1_000).to_string()],
             Key::Region => vec![resource.region.clone()],
             Key::SecretId => Vec::from_iter(resource.arn.clone()),
+            Key::RotatorArn => {
+                Vec::from_iter(Some(resource.rotator_arn.clone()?).filter(|arn| !arn.is_empty()))
+            }
             Key::ResourceTag(name) => tag(name, resource.tags.iter())?,
             Key::RequestTag(_) if facts.has_unknown_tags => return None,
             Key::RequestTag(name) => tag(name, facts.tags.iter().map(|(name, value)| (name, value)))?,

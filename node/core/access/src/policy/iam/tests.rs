@@ -144,14 +144,16 @@ fn what_is_not_understood_is_refused() {
     for (elements, words) in [
         (json!({ "Effect": "allow" }), "Effect"),
         (json!({ "Conditions": {} }), "\"Conditions\""),
-        (json!({ "Action": "kms:Decrypt" }), "remove those of kms"),
+        (json!({ "Action": "kms:Decrypt", "Principal": "*" }), "not supported"),
+        (json!({ "Action": "secretmanager:GetSecretValue" }), "not supported"),
+        (json!({ "Action": "k*:Decrypt" }), "not supported"),
         (json!({ "Action": "secretsmanager:GetSecret" }), "no such action"),
         (json!({ "Action": "Get*" }), "not supported"),
         (json!({ "Action": [] }), "at least one"),
         (json!({ "NotAction": "*" }), "either"),
         (json!({ "Resource": null }), "either"),
         (json!({ "Resource": "MySecret" }), "an ARN"),
-        (json!({ "Resource": "arn:aws:s3:::bucket" }), "only ARNs"),
+        (json!({ "Resource": "arn:aws:secrets-manager:*" }), "only ARNs"),
         (json!({ "Resource": format!("{ARN}${{aws:FederatedProvider}}") }), "variable"),
         (json!({ "NotPrincipal": "*" }), "NotPrincipal"),
         (json!({ "Principal": { "Service": "lambda.amazonaws.com" } }), "services"),
@@ -173,6 +175,48 @@ fn what_is_not_understood_is_refused() {
         r#"{"Version": "2012-10-17", "Statement": []}"#,
     ] {
         assert!(crate::policy::Policy::parse(text).is_err(), "{text}");
+    }
+}
+
+#[test]
+fn other_services_are_ignored_with_a_warning_and_the_rest_holds() {
+    let via = json!({ "StringEquals": { "kms:ViaService": "x" } });
+    for (elements, rest) in [
+        (json!({ "Action": ["kms:Decrypt", "lambda:GetFunction"], "Condition": via }), None),
+        (json!({ "Resource": "arn:aws:s3:::b/${s3:prefix}" }), None),
+        (json!({ "Effect": "Deny", "Action": ["s3:*", "kms:ScheduleKeyDeletion"] }), None),
+        (json!({ "Effect": "Deny", "Resource": "arn:aws:s3:::b" }), None),
+        (json!({ "Action": ["logs:*", "secretsmanager:Get*"] }), Some(Yes)),
+        (json!({ "Resource": ["arn:aws:kms:*", format!("{ARN}red/*")] }), Some(No)),
+        (json!({ "Action": null, "NotAction": "iam:*" }), Some(Yes)),
+        (json!({ "Effect": "Deny", "Action": null, "NotAction": "s3:*" }), Some(Yes)),
+        (json!({ "Effect": "Deny", "Resource": null, "NotResource": "arn:aws:s3:::b" }), Some(Yes)),
+        (json!({ "Effect": "Deny", "Action": ["kms:*", "secretsmanager:*"] }), Some(Yes)),
+    ] {
+        let document = parse(&elements).unwrap();
+        assert!(
+            document.lint(&CloudApis::default(), &|_, _| false)[0].contains("other services"),
+            "{elements}"
+        );
+        assert_eq!(document.statements.first().map(|_| applies(&elements)), rest, "{elements}");
+        assert_eq!(document.since_format(), 8);
+    }
+    assert_eq!(parse(&json!({})).unwrap().since_format(), 7);
+}
+
+#[test]
+fn a_denial_of_keys_is_not_ignored() {
+    let by_tag = json!({ "StringEquals": { "aws:ResourceTag/team": "red" } });
+    for mut elements in [
+        json!({ "Action": "kms:Decrypt" }),
+        json!({ "Action": ["KMS:Generate*", "secretsmanager:Delete*"] }),
+        json!({ "Resource": "arn:aws:kms:*:*:key/1" }),
+        json!({ "Action": "kms:*", "Resource": null, "NotResource": "arn:aws:kms:*:*:key/1" }),
+        json!({ "Action": null, "NotAction": ["s3:*", "secretsmanager:*"] }),
+        json!({ "Action": ["kms:*", "secretsmanager:*"], "Condition": by_tag }),
+    ] {
+        elements["Effect"] = "Deny".into();
+        assert!(parse(&elements).unwrap_err().contains("KMS keys"), "{elements}");
     }
 }
 

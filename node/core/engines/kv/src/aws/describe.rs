@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use super::filters::Filters;
 use super::input::NEXT_TOKEN_CHARS;
-use super::values::{KMS_KEY, TYPE};
+use super::values::{DEFAULT_KMS_KEY, KMS_KEY, TYPE};
 use super::{Arns, Input, errors, existing, name_of, named, replication, rotation, seconds, stages};
 use crate::cloud::{Listed, Listing, Order, Request, Secret, State, reply};
 
@@ -141,7 +141,8 @@ pub(super) fn versions(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<P
     let from = input.text("NextToken", NEXT_TOKEN_CHARS)?.map_or(Ok(u64::MAX), str::parse);
     let from = from.map_err(|_| errors::bad_next_token())?;
     let secret = existing(ctx, request)?;
-    let kms_key = Some(secret.setting::<String>(KMS_KEY)).filter(|key| !key.is_empty());
+    let kms_key =
+        Some(secret.setting::<String>(KMS_KEY)).filter(|key| !key.is_empty() && key != DEFAULT_KMS_KEY);
     let enabled = secret
         .versions(ctx)
         .rev()

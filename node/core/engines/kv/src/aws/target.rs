@@ -1,6 +1,6 @@
 //! Says which request to the engine an operation of AWS is, from its name and its JSON.
 
-use conclave_kernel::cloud_apis::{Api, CloudOperation};
+use conclave_kernel::cloud_apis::{Api, CloudApis, CloudOperation};
 use conclave_kernel::{Context, Error, MountTable, Operation, Query};
 use conclave_proto::path::SecretPath;
 use serde_json::{Map, Value};
@@ -39,6 +39,20 @@ impl Target {
     ) -> Result<Option<Secret<'t>>, Error> {
         let path = self.path.split_once('/').and_then(|(_, path)| SecretPath::parse(path).ok());
         table.find(mount).zip(path).map_or(Ok(None), |(mount, path)| Secret::load(ctx, mount, path))
+    }
+
+    /// The query for a caller of this region. If that has no mount, it stands for the default one in ARNs as it does for names.
+    pub fn query_in(&self, region: &str, settings: &CloudApis) -> Query {
+        let mut query = self.query.clone();
+        if self.region.as_deref() == Some(region) && !region.is_empty() && settings.mount_of(region).is_none()
+        {
+            for (_, arn) in query.0.iter_mut().filter(|(name, _)| name == ARN) {
+                // China and GovCloud have partitions of their own.
+                let from_account = arn.splitn(5, ':').nth(4).unwrap_or_default();
+                *arn = format!("arn:aws:secretsmanager:{}:{from_account}", settings.aws_region);
+            }
+        }
+        query
     }
 
     /// Whether only the second reading of the ARN finds a secret. No caller may learn this by itself.

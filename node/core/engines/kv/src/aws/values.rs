@@ -20,7 +20,7 @@ const READ_FRAME_BYTES: usize = 384;
 /// The names of a secret's settings. They are kept for the tools that compare them: the barrier encrypts every value.
 pub(super) const KMS_KEY: &str = "aws-kms-key";
 pub(super) const TYPE: &str = "aws-type";
-const DEFAULT_KMS_KEY: &str = "alias/aws/secretsmanager";
+pub(super) const DEFAULT_KMS_KEY: &str = "alias/aws/secretsmanager";
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -255,7 +255,7 @@ fn set_attributes(input: Input<'_>, secret: &mut Secret<'_>) -> Result<bool, Err
         secret.set_description(description);
     }
     if let Some(key) = kms_key {
-        secret.set_setting(KMS_KEY, &if key == DEFAULT_KMS_KEY { "" } else { key })?;
+        secret.set_setting(KMS_KEY, &key)?;
     }
     if let Some(kind) = kind {
         secret.set_setting(TYPE, &kind)?;

@@ -12,7 +12,7 @@ use super::following::FollowRequest;
 use super::rotators::Named;
 use super::steps::Target;
 use super::webhook::Step;
-use super::{Rotation, load, name_of, put};
+use super::{Rotation, load, name_of, put, record_key};
 use crate::v2::Meta;
 
 /// What a rotation has once AWS's API has changed it. Since format 7.
@@ -50,6 +50,17 @@ pub struct Status {
     pub pending: Option<String>,
     /// The mount and the name of the static role that the secret follows.
     pub static_role: Option<(String, String)>,
+}
+
+/// `RotationLambdaARN` of a secret; empty: it has none.
+pub fn rotator_arn(ctx: &Context<'_>, mount: &Mount, path: &SecretPath) -> Result<String, Error> {
+    let found = load(ctx, mount.uuid(), &name_of(path))?;
+    Ok(found.and_then(|found| found.value.aws).unwrap_or_default().rotator_arn)
+}
+
+/// The key of the record that has it.
+pub fn rotation_key(ctx: &Context<'_>, mount: &Mount, path: &SecretPath) -> Vec<u8> {
+    record_key(ctx.barrier, mount.uuid(), &name_of(path))
 }
 
 /// `None`: the secret is not rotated.

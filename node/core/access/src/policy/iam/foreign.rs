@@ -1,0 +1,60 @@
+//! The parts of a caller's statement that are about other services of AWS. They are left out, unless that would allow more.
+
+use super::text::Text;
+
+/// Secrets Manager calls these in the caller's name, so in AWS a `Deny` of one guards secrets.
+const KEY_ACTIONS: [&str; 6] = [
+    "kms:decrypt",
+    "kms:encrypt",
+    "kms:generatedatakey",
+    "kms:describekey",
+    "kms:reencryptfrom",
+    "kms:reencryptto",
+];
+
+pub(super) const GUARDS_SECRETS: &str = "it denies the use of KMS keys, which in AWS keeps the caller from their \
+    secrets. Secrets have no such keys here: deny the actions of secretsmanager on those secrets instead";
+
+/// The texts of an element, and whether it is `NotAction` or `NotResource`.
+pub(super) type Element<'a> = (Vec<&'a str>, bool);
+
+/// No other service has such a word in its name, so that is a misspelling of ours.
+fn is_other_service(name: &str) -> bool {
+    !name.is_empty()
+        && !["secret", "smanager"].iter().any(|word| name.contains(word))
+        && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
+}
+
+fn covers(pattern: &str, lower_case: &str) -> bool {
+    Text::parse(&pattern.to_ascii_lowercase(), true).is_ok_and(|pattern| pattern.may_match(lower_case))
+}
+
+pub(super) fn is_action(name: &str) -> bool {
+    let (service, own) = name.split_once(':').unwrap_or_default();
+    is_other_service(&service.to_ascii_lowercase())
+        && !own.is_empty()
+        && own.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"*?-_".contains(&byte))
+        && !covers(name, "lambda:invokefunction")
+}
+
+fn service_of(resource: &str) -> Option<&str> {
+    let (partition, rest) = resource.strip_prefix("arn:")?.split_once(':')?;
+    // A variable has a colon of its own.
+    Some(rest.split_once(':').filter(|_| !partition.contains('$'))?.0)
+}
+
+pub(super) fn is_resource(resource: &str) -> bool {
+    service_of(resource).is_some_and(|service| service != "lambda" && is_other_service(service))
+}
+
+/// Whether a statement with these elements can be about the use of a secret's key.
+pub(super) fn reaches_keys(
+    (actions, but_actions): &Element<'_>,
+    (resources, but_resources): &Element<'_>,
+) -> bool {
+    let may_be_key = |resource: &&str| {
+        service_of(resource).is_none_or(|service| service.contains('$') || covers(service, "kms"))
+    };
+    KEY_ACTIONS.iter().any(|used| actions.iter().any(|name| covers(name, used)) != *but_actions)
+        && (*but_resources || resources.iter().any(may_be_key))
+}
