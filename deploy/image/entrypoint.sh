@@ -75,5 +75,4 @@ if [ -z "${SKIP_CHOWN:-}" ]; then
         [ "$(stat -c %u "$folder")" = 100 ] || chown -R vault:vault "$folder" || echo "Warning: $folder keeps its owner" >&2
     done
 fi
-HOME=~vault
-exec start-stop-daemon -S -p /dev/null -c vault:vault -x "/bin/$program" -- "$@"
+exec /usr/local/bin/su-exec vault:vault "$program" "$@"

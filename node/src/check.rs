@@ -15,6 +15,7 @@ use rustix::fs::Access;
 use serde_json::json;
 
 use crate::audit::settings::{Authorities, DeviceSettings, Endpoint, Target};
+use crate::audit::writable_folder;
 use crate::config::listener::ListenerSettings;
 use crate::config::{ApiTls, CheckFormat, Config, ConfigError};
 use crate::identity::{FileCertificate, IdentityStore};
@@ -180,9 +181,14 @@ impl Verdict {
 
     fn audit_device(&mut self, device: &DeviceSettings, folder: &Path) {
         let setting = format!("audit device \"{}\"", device.name);
+        if let Some(extra) = device.target.extra_folder() {
+            self.require(&setting, writable_folder(extra));
+        }
+        let folder = device.target.extra_folder().unwrap_or(folder);
         self.require(&setting, writable_file(&folder.join(format!("{}.head", device.name))));
         let judged = match &device.target {
             Target::File { name, .. } => writable_file(&folder.join(name)),
+            Target::Stream(_) => Ok(()),
             Target::Http { authorities, .. } => authorities.as_ref().map_or(Ok(()), usable),
             Target::Syslog { endpoint, .. } | Target::Socket { endpoint } => match endpoint {
                 Endpoint::Tls { authorities, .. } => usable(authorities),
@@ -199,17 +205,6 @@ impl Verdict {
 
 fn usable(authorities: &Authorities) -> Result<(), String> {
     authorities.roots().map(drop).map_err(|error| format!("ca_file: {error}"))
-}
-
-/// A folder that is missing is made at the start, in the nearest one that exists.
-fn writable_folder(folder: &Path) -> Result<(), String> {
-    let folder = std::path::absolute(folder).map_err(|error| error.to_string())?;
-    let nearest = folder.ancestors().find(|path| path.symlink_metadata().is_ok()).unwrap_or(&folder);
-    if !nearest.is_dir() {
-        return Err(format!("{} is not a directory", nearest.display()));
-    }
-    let permitted = rustix::fs::access(nearest, Access::WRITE_OK | Access::EXEC_OK);
-    permitted.map_err(|error| format!("cannot write to {}: {error}", nearest.display()))
 }
 
 /// Audit devices make a missing file, and follow no link.

@@ -14,6 +14,7 @@ pub mod listener;
 pub mod seal;
 mod settings;
 mod sockaddr;
+mod unused_flags;
 mod variables;
 
 use std::net::SocketAddr;
@@ -119,11 +120,8 @@ pub struct ServiceRegistration {
     pub pod_name: Option<String>,
 }
 
-/// What `server -dev` has prepared, in the place of the configured storage and certificate.
-pub struct DevFiles {
-    pub data_dir: PathBuf,
-    pub tls: ApiTls,
-}
+/// Makes the data directory of a node that keeps nothing.
+pub type Temporary<'a> = &'a mut dyn FnMut() -> Result<PathBuf, String>;
 
 /// Where the API's certificate comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -158,34 +156,59 @@ impl Config {
         options.with_timeouts(self.heartbeat_ms, self.election_timeout_min_ms, self.election_timeout_max_ms)
     }
 
+    /// Makes no folder.
     pub fn load(args: ServerArgs) -> Result<Self, ConfigError> {
-        Self::load_with(args, None)
+        Self::load_with(args, None, &mut || Ok(std::env::temp_dir().join("conclave-in-memory")))
     }
 
-    pub fn load_with(args: ServerArgs, dev: Option<DevFiles>) -> Result<Self, ConfigError> {
-        Self::load_in(args, dev, Variables(&|name| std::env::var(name).ok()), Network::REAL)
+    /// `dev`: the TLS that `server -dev` has prepared.
+    pub fn load_with(
+        args: ServerArgs,
+        dev: Option<ApiTls>,
+        temporary: Temporary<'_>,
+    ) -> Result<Self, ConfigError> {
+        Self::load_in(args, dev, temporary, Variables(&|name| std::env::var(name).ok()), Network::REAL)
     }
 
     fn load_in(
         args: ServerArgs,
-        dev: Option<DevFiles>,
+        dev: Option<ApiTls>,
+        temporary: Temporary<'_>,
         variables: Variables<'_>,
         network: Network,
     ) -> Result<Self, ConfigError> {
+        if args.recovery {
+            return Err(fault(
+                "there is no recovery mode: 'conclave operator recover-root' gives a root token, and 'conclave \
+                 operator recover' makes one node a cluster",
+            ));
+        }
         let mut declared = Declared::of(&args.config, network)?;
-        if let Some(refusal) = declared.in_memory.take().filter(|_| !args.dev.is_on()) {
-            return Err(refusal);
-        }
         variables.apply(&mut declared)?;
-        if !args.unused.log_file.is_empty() {
-            declared.warnings.push(format!("-log-file, -log-rotate-*: {}", declared::NO_LOG_FILE));
-        }
-        if args.unused.exit_on_core_shutdown == Some(true) {
-            declared.warnings.push("-exit-on-core-shutdown: this flag has no effect".to_owned());
+        for flag in &args.unused.0 {
+            let why =
+                if flag.starts_with("log-") { declared::NO_LOG_FILE } else { "this flag has no effect" };
+            declared.warnings.push(format!("-{flag}: {why}"));
         }
         let mut settings = args.settings.or(declared.take_settings());
-        if let Some(files) = dev {
-            variables.apply_dev(&args.dev, files, &mut settings, &mut declared)?;
+        if let Some(tls) = dev {
+            variables.apply_dev(&args.dev, tls, &mut settings, &mut declared)?;
+        } else if declared.is_in_memory {
+            if settings.data_dir.is_some() {
+                return Err(fault(
+                    "storage \"inmem\" contradicts data_dir, or the path of another storage: keep one",
+                ));
+            }
+            declared.warnings.push("storage \"inmem\": this node loses all data when it stops".to_owned());
+        }
+        let only_listener = declared.other_listener.take().filter(|_| declared.listeners.is_empty());
+        if let Some(refusal) = declared.other_storage.take().or(only_listener) {
+            return Err(refusal);
+        }
+        if declared.is_in_memory {
+            settings.data_dir = Some(temporary().map_err(ConfigError)?);
+            // No other node ever calls, and servers on neighbouring ports must not collide.
+            settings.cluster_listen.get_or_insert(SocketAddr::from(([127, 0, 0, 1], 0)));
         }
         apply_proxy_setting(&settings);
         let mut config = Self::complete(settings, declared)?;
@@ -222,8 +245,9 @@ impl Config {
         let mut warnings = declared.warnings;
         let (mut audit_dir, mut devices) = (settings.audit_dir, settings.audit.unwrap_or_default());
         devices.extend(audit::read(declared.audit, &mut audit_dir, &mut warnings)?);
-        let audit = AuditSettings::complete(audit_dir, settings.audit_file, devices, &data_dir)
+        let mut audit = AuditSettings::complete(audit_dir, settings.audit_file, devices, &data_dir)
             .map_err(|error| ConfigError(error.to_string()))?;
+        audit.extra_folders = audit::extra_folders(settings.audit_extra_dirs);
         let backup = settings.backup.complete().map_err(|error| ConfigError(format!("backup: {error}")))?;
         let blocks = formation::Blocks {
             retry_join: declared.retry_join,
@@ -334,8 +358,8 @@ fn fault(message: &str) -> ConfigError {
 fn refuse_vaults_data(data_dir: &Path) -> Result<(), ConfigError> {
     let Some(found) = VAULTS_DATA.iter().find(|name| data_dir.join(name).exists()) else { return Ok(()) };
     Err(ConfigError(format!(
-        "{} holds the data of Vault or OpenBao ({found}), which Conclave cannot read: choose an empty \
-         folder, and copy the secrets from the running Vault with 'conclave import vault'",
+        "{} holds the data of Vault or OpenBao ({found}): choose an empty folder, and bring the data over with \
+         'conclave import vault -storage=...', from a snapshot or from file storage",
         data_dir.display()
     )))
 }

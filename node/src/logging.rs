@@ -4,6 +4,7 @@
 //! already reports the loss once. So repeated lines of openraft are suppressed unless the log level asks for
 //! them.
 
+pub mod loggers;
 pub mod monitor;
 
 use std::collections::HashMap;
@@ -39,6 +40,18 @@ pub enum LogFormat {
     Json,
 }
 
+/// A level by one of Vault's names, in any case.
+pub fn level_of(word: &str) -> Option<LevelFilter> {
+    Some(match word.trim().to_ascii_lowercase().as_str() {
+        "trace" => LevelFilter::TRACE,
+        "debug" => LevelFilter::DEBUG,
+        "info" | "notice" => LevelFilter::INFO,
+        "warn" | "warning" => LevelFilter::WARN,
+        "error" | "err" => LevelFilter::ERROR,
+        _ => return None,
+    })
+}
+
 /// The filter that the setting `log_level` stands for. Vault's names of levels are taken, in any case.
 ///
 /// # Errors
@@ -51,12 +64,7 @@ pub fn filter_of(setting: &str) -> Result<String, String> {
              info,conclave_node::task=debug, and not {setting:?}"
         )
     };
-    let level = |word: &str| match word.trim().to_ascii_lowercase().as_str() {
-        "warning" => Some(LevelFilter::WARN),
-        "err" => Some(LevelFilter::ERROR),
-        "notice" => Some(LevelFilter::INFO),
-        other => other.parse::<LevelFilter>().ok(),
-    };
+    let level = |word: &str| level_of(word).or_else(|| word.trim().parse().ok());
     let is_module = |word: &str| word.contains("::") || word.starts_with("conclave") || word == OPENRAFT;
     let (mut general, mut modules) = (None, Vec::new());
     for directive in setting.split(',').map(str::trim).filter(|directive| !directive.is_empty()) {
@@ -93,11 +101,10 @@ pub fn start(level: &str, format: LogFormat) -> Result<(), Box<dyn std::error::E
     let filter = if names_openraft { level.to_owned() } else { quiet };
     let is_for_engineers = names_openraft || ["debug", "trace"].iter().any(|more| level.contains(more));
     let filter: Targets = filter.parse()?;
-    let enabled = Enabled(filter.clone());
+    let enabled = Enabled(loggers::CONFIGURED.get_or_init(|| filter));
     // What is enabled only for a monitor does not go into the log.
-    let output = std::io::stdout.with_filter(move |event| {
-        !monitor::is_own(event) || filter.would_enable(event.target(), event.level())
-    });
+    let output = std::io::stdout
+        .with_filter(|event| !monitor::is_own(event) || loggers::is_written(event.target(), *event.level()));
     let lines = match format {
         LogFormat::Text => fmt::layer().with_ansi(false).with_writer(output).boxed(),
         LogFormat::Json => fmt::layer().json().with_writer(output).boxed(),
@@ -116,27 +123,25 @@ pub fn start(level: &str, format: LogFormat) -> Result<(), Box<dyn std::error::E
     Ok(())
 }
 
-/// Enables the events of the configured filter, and those that a monitor wants.
-struct Enabled(Targets);
+/// Enables the events of the log, and those that a monitor wants. It has the configured filter.
+struct Enabled(&'static Targets);
 
-impl Enabled {
-    fn allows(&self, event: &Metadata<'_>) -> bool {
-        self.0.would_enable(event.target(), event.level())
-            || monitor::is_own(event) && *event.level() <= monitor::level()
-    }
+fn is_enabled(event: &Metadata<'_>) -> bool {
+    loggers::is_written(event.target(), *event.level())
+        || monitor::is_own(event) && *event.level() <= monitor::level()
 }
 
 impl<S: Subscriber> Layer<S> for Enabled {
     fn register_callsite(&self, event: &'static Metadata<'static>) -> Interest {
-        if self.allows(event) { Interest::always() } else { Interest::never() }
+        if is_enabled(event) { Interest::always() } else { Interest::never() }
     }
 
     fn enabled(&self, event: &Metadata<'_>, _context: Context<'_, S>) -> bool {
-        self.allows(event)
+        is_enabled(event)
     }
 
     fn max_level_hint(&self) -> Option<LevelFilter> {
-        Layer::<S>::max_level_hint(&self.0).map(|level| level.max(monitor::level()))
+        Layer::<S>::max_level_hint(self.0).map(|level| level.max(monitor::level()).max(loggers::level()))
     }
 }
 

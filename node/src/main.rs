@@ -18,6 +18,7 @@ fn main() -> ExitCode {
         recover_root: conclave_node::recover_root::run,
         audit_search: conclave_node::audit::search::run,
         audit_verify: conclave_node::audit::verify::run,
+        vault_seal: conclave_node::config::seal::of_vault,
         backup_verify: conclave_node::backup::run,
     };
     let local = conclave_cli::Local {

@@ -1,5 +1,6 @@
 //! The secrets engines and login methods of this server. Nothing else names one.
 
+pub use conclave_database::PLUGINS as DATABASE_PLUGINS;
 use conclave_kernel::backend::{Engines, RecordTypes};
 pub use conclave_logins::METHODS;
 

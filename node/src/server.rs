@@ -1,6 +1,7 @@
 //! Starting and stopping `conclave server`: settings, logging, runtimes, listeners, signals.
 
 mod dev;
+mod temporary;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -17,6 +18,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 
 use self::dev::Dev;
+use self::temporary::TemporaryFolder;
 use crate::check::Verdict;
 use crate::config::{ApiTls, Config, ServerArgs, with_two_dashes};
 use crate::fault::Fault;
@@ -70,8 +72,11 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
         return ExitCode::from(if verdict.is_valid() { 0 } else { EXIT_USAGE });
     }
     let run = || -> Result<(), Box<dyn std::error::Error>> {
-        let dev = args.dev.is_on().then(|| Dev::prepare(&args.dev)).transpose()?;
-        let config = Config::load_with(args, dev.as_ref().map(Dev::files))?;
+        let mut temporary = TemporaryFolder::default();
+        let dev = if args.dev.is_on() { Some(Dev::prepare(&args.dev, &temporary.path()?)?) } else { None };
+        let config =
+            Config::load_with(args, dev.as_ref().map(Dev::tls), &mut || Ok(temporary.path()?.join("data")))?;
+        let data_dir = config.data_dir.clone();
         let _armed = failpoint::arm()?;
         let planted = planted::active()?;
         logging::start(&config.log_level, config.log_format)?;
@@ -90,7 +95,13 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
             .build()?;
         let served = runtime.block_on(serve(config, dev.as_ref()));
         runtime.shutdown_timeout(Duration::from_secs(1));
-        Ok(served?)
+        match served {
+            Ok(()) | Err(StartError::Fault(_)) => Ok(served?),
+            Err(error) => match audit::writable_folder(&data_dir) {
+                Ok(()) => Err(error.into()),
+                Err(reason) => Err(format!("{error}. data_dir: {reason}").into()),
+            },
+        }
     };
     match run() {
         Ok(()) => ExitCode::SUCCESS,
@@ -137,6 +148,7 @@ async fn serve(config: Config, dev: Option<&Dev>) -> Result<(), StartError> {
     tokio::spawn(logging::report_suppressed());
     let node = Node::open(config, recorded)?;
     recover::log_recoveries(&node.config.data_dir);
+    sys::version_history::note(&node.config.data_dir);
     let mut listeners = Vec::new();
     for settings in &node.config.listeners {
         listeners.push(Listener::bind(settings, node.api_tls(settings)?).await?);
@@ -179,6 +191,10 @@ async fn serve(config: Config, dev: Option<&Dev>) -> Result<(), StartError> {
     let tasks = tokio::spawn(task::run(Arc::clone(&service), stopping));
     if let Some(dev) = dev {
         dev.set_up(&service, api).await?;
+    } else if let Some(name) = conclave_cli::called_as() {
+        // Start scripts and test suites wait for these words.
+        let product = if name == "bao" { "OpenBao" } else { "Vault" };
+        tracing::info!("==> {product} server started! Log data will stream in below:");
     }
     drop(service);
     open.send_replace(true);
@@ -248,6 +264,7 @@ fn wait_for_signal() -> impl Future<Output = ()> {
 async fn reload_on_hangup(node: Arc<Node>, mut hangup: Signal) {
     while hangup.recv().await.is_some() {
         notify(State::Reloading);
+        logging::loggers::set(None, None);
         let node = Arc::clone(&node);
         // Files may be slow.
         if let Err(error) = tokio::task::spawn_blocking(move || node.reload()).await {

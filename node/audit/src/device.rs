@@ -14,7 +14,7 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 use super::OpenError;
-use super::file::{FileSink, make_folder};
+use super::file::{FileSink, make_folder, set_vaults_log_aside, writable_folder};
 use super::heads::HeadFile;
 use super::http::HttpSink;
 use super::queue::Queue;
@@ -45,10 +45,11 @@ pub struct Device {
 
 impl Device {
     pub fn open(settings: &DeviceSettings, all: &Settings, node: &str) -> Result<Self, OpenError> {
-        let folder = &all.folder;
+        let folder = settings.target.extra_folder().unwrap_or(&all.folder);
         let fault = |error: io::Error| OpenError { device: settings.name.clone(), reason: error.to_string() };
-        make_folder(folder).map_err(fault)?;
-        let heads = HeadFile::open(folder, &settings.name).map_err(fault)?;
+        let heads = make_folder(folder).and_then(|()| HeadFile::open(folder, &settings.name));
+        let heads =
+            heads.map_err(|error| fault(writable_folder(folder).err().map_or(error, io::Error::other)))?;
         let opened = open_sink(settings, folder, node, &heads).map_err(fault)?;
         let mut device = Self::start(settings, node, heads, opened).map_err(fault)?;
         device.may_write_in_place = matches!(settings.target, Target::File { sync: false, .. })
@@ -102,7 +103,7 @@ impl Device {
         self.type_name
     }
 
-    /// The name of its file in the audit folder, if it has one.
+    /// The name of its file, if it has one, as in [`Target::File`].
     pub fn file_name(&self) -> Option<&str> {
         self.file_name.as_deref()
     }
@@ -225,6 +226,7 @@ type Opened = (Box<dyn Sink>, Option<Head>, bool);
 fn open_sink(settings: &DeviceSettings, folder: &Path, node: &str, heads: &HeadFile) -> io::Result<Opened> {
     Ok(match &settings.target {
         Target::File { name, mode, sync, rotation } => {
+            set_vaults_log_aside(&folder.join(name))?;
             let mut sink = FileSink::open(folder.join(name), *mode, *sync, *rotation)?;
             let head = match sink.head() {
                 Ok(head) => head.or_else(|| heads.read()),
@@ -240,6 +242,7 @@ fn open_sink(settings: &DeviceSettings, folder: &Path, node: &str, heads: &HeadF
             };
             (Box::new(sink), head, true)
         }
+        Target::Stream(stream) => (Box::new(*stream), heads.read(), false),
         Target::Syslog { endpoint, sender, .. } => {
             let sink = SyslogSink::new(endpoint.clone(), sender.clone(), settings.limit, node);
             (Box::new(sink), heads.read(), false)
@@ -358,7 +361,7 @@ mod tests {
             let Target::File { sync: is_synced, .. } = &mut settings.target else { panic!("it is a file") };
             *is_synced = sync;
             let all =
-                Settings { folder: here.to_owned(), data_dir: data_dir.to_owned(), devices: Vec::new() };
+                Settings { folder: here.to_owned(), data_dir: data_dir.to_owned(), ..Settings::default() };
             assert_eq!(Device::open(&settings, &all, "n1").unwrap().may_write_in_place, expected, "{number}");
         }
     }

@@ -13,7 +13,7 @@ const PROBE: &[u8] = b"{\"probe\":1}";
 
 fn audit_log(folder: &Path) -> Arc<AuditLog> {
     AuditLog::open(
-        &Settings { folder: folder.to_owned(), data_dir: folder.to_owned(), devices: Vec::new() },
+        &Settings { folder: folder.to_owned(), data_dir: folder.to_owned(), ..Settings::default() },
         "n1",
     )
     .unwrap()

@@ -14,9 +14,9 @@ use std::time::{Duration, Instant};
 use conclave_core::audit::{Head, newest};
 use conclave_runtime::clock::wall_clock_ns;
 use jiff::Timestamp;
-use rustix::fs::{Advice, OFlags, fadvise};
+use rustix::fs::{Access, Advice, OFlags, fadvise};
 
-use super::lines::Stamp;
+use super::lines::{self, Lines, Stamp};
 use super::rotation::{self, Surplus};
 use super::sink::Sink;
 use crate::settings::{FILE_MODE, Rotation};
@@ -231,6 +231,45 @@ pub fn make_folder(folder: &Path) -> io::Result<()> {
         return Ok(());
     }
     DirBuilder::new().recursive(true).mode(FOLDER_MODE).create(folder)
+}
+
+/// A folder that is missing is made at the start, in the nearest one that exists.
+///
+/// # Errors
+/// Why this user cannot write there, with the remedy.
+pub fn writable_folder(folder: &Path) -> Result<(), String> {
+    let folder = std::path::absolute(folder).map_err(|error| error.to_string())?;
+    let nearest = folder.ancestors().find(|path| path.symlink_metadata().is_ok()).unwrap_or(&folder);
+    let shown = nearest.display();
+    let status = nearest.metadata().ok().filter(fs::Metadata::is_dir);
+    let owner = status.ok_or_else(|| format!("{shown} is not a directory"))?.uid();
+    let (user, group) = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
+    rustix::fs::access(nearest, Access::WRITE_OK | Access::EXEC_OK).map_err(|error| match error {
+        rustix::io::Errno::ACCESS if owner != user => format!(
+            "cannot write to {shown}: it belongs to user {owner}, and the server runs as user {user}. Run \
+             'mkdir -p {0} && chown -R {user}:{group} {0}' as root; for a container, do so with the folder that is \
+             mounted there, or start it with --user 0",
+            folder.display()
+        ),
+        _ => format!("cannot write to {shown}: {error}"),
+    })
+}
+
+/// A node in Vault's place finds Vault's log under its own name. Behind those records, its own could be neither searched nor verified.
+pub fn set_vaults_log_aside(path: &Path) -> io::Result<()> {
+    let is_vaults = |line: &[u8]| {
+        let record: serde_json::Value = serde_json::from_slice(line).unwrap_or_default();
+        record["request"].is_object() && record["chain"].is_null()
+    };
+    let begins_so = || io::Result::Ok(Lines::new(lines::open(path)?)?.read()?.is_some_and(is_vaults));
+    // Opening it reports what is wrong with a file.
+    if !begins_so().unwrap_or(false) {
+        return Ok(());
+    }
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let aside = path.with_file_name(format!("before-{}-{name}", wall_clock_ns() / 1_000_000));
+    tracing::warn!(file = %aside.display(), "an audit file has another server's records, and is renamed");
+    fs::rename(path, aside)
 }
 
 #[cfg(test)]

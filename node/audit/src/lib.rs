@@ -21,6 +21,7 @@ pub mod search;
 pub mod settings;
 mod sink;
 mod socket;
+mod stream;
 mod syslog;
 mod timers;
 pub mod verify;
@@ -32,7 +33,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use crate::settings::options;
-pub use crate::settings::options::since_format;
 pub use activity::{Activities, ClientActivity, Observed, Reads, RequestKind, Sender};
 use arc_swap::ArcSwapOption;
 use conclave_core::audit::{
@@ -41,6 +41,7 @@ use conclave_core::audit::{
 use conclave_kernel::{Barrier, Operation};
 use conclave_runtime::clock::wall_clock_ns;
 use device::Device;
+pub use file::writable_folder;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
@@ -224,8 +225,13 @@ impl AuditLog {
         options::shown(enabled)
     }
 
+    /// The storage format since which all releases can open this device, unless all can or none.
+    pub fn since_format(&self, enabled: &Enabled) -> Option<u32> {
+        options::since_format(enabled, &self.settings_of(enabled).ok()?.target)
+    }
+
     fn settings_of(&self, enabled: &Enabled) -> Result<DeviceSettings, SettingsError> {
-        options::settings(enabled, &self.settings.folder)
+        options::settings(enabled, &self.settings.folder, &self.settings.extra_folders)
     }
 
     fn open_device(&self, settings: &DeviceSettings) -> Result<Arc<Device>, OpenError> {

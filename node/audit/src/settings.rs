@@ -51,10 +51,12 @@ const SCHEMES: [&str; 4] = ["unix", "udp", "tcp", "tls"];
 #[error("audit: {0}")]
 pub struct SettingsError(pub String);
 
-/// The folder of all audit logs, and the devices.
+/// The folders of the audit logs, and the devices.
 #[derive(Debug, Clone, Default)]
 pub struct Settings {
     pub folder: PathBuf,
+    /// Further folders in which a device of the API may have its file.
+    pub extra_folders: Vec<PathBuf>,
     /// The node's, which may be on the same disk.
     pub data_dir: PathBuf,
     pub devices: Vec<DeviceSettings>,
@@ -73,14 +75,16 @@ pub struct DeviceSettings {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Target {
-    /// A file in the audit folder. `sync`: records are synced to disk before their request continues.
+    /// `sync`: records are synced to disk before their request continues.
     File {
+        /// In the audit folder, or the whole path of a file in another one.
         name: String,
         /// The file's permissions, as for `chmod`.
         mode: u32,
         sync: bool,
         rotation: Rotation,
     },
+    Stream(Stream),
     Syslog {
         endpoint: Endpoint,
         sender: SyslogSender,
@@ -101,11 +105,17 @@ impl Target {
     /// Vault's name for it.
     pub fn type_name(&self) -> &'static str {
         match self {
-            Self::File { .. } => "file",
+            Self::File { .. } | Self::Stream(_) => "file",
             Self::Syslog { .. } => "syslog",
             Self::Socket { .. } => "socket",
             Self::Http { .. } => "http",
         }
+    }
+
+    /// The folder of its file, if that is not the audit folder. The head of its log lies there too.
+    pub fn extra_folder(&self) -> Option<&Path> {
+        let Self::File { name, .. } = self else { return None };
+        Path::new(name).parent().filter(|folder| folder.is_absolute())
     }
 
     /// As [`Endpoint::record_bytes_max`].
@@ -115,7 +125,24 @@ impl Target {
                 endpoint.record_bytes_max().min(message_max_bytes - MESSAGE_HEAD_BYTES)
             }
             Self::Socket { endpoint } => endpoint.record_bytes_max(),
-            Self::File { .. } | Self::Http { .. } => usize::MAX,
+            Self::File { .. } | Self::Stream(_) | Self::Http { .. } => usize::MAX,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stream {
+    Stdout,
+    Stderr,
+}
+
+impl Stream {
+    /// The stream that a path stands for. The path is never opened: a container's pipe belongs to root.
+    pub fn named(path: &str) -> Option<Self> {
+        match path {
+            "/dev/stdout" | "/dev/fd/1" | "/proc/self/fd/1" | "/proc/1/fd/1" => Some(Self::Stdout),
+            "/dev/stderr" | "/dev/fd/2" | "/proc/self/fd/2" | "/proc/1/fd/2" => Some(Self::Stderr),
+            _ => None,
         }
     }
 }
@@ -173,8 +200,11 @@ pub struct DeviceSection {
     pub r#type: Type,
     /// By default the name of the type.
     pub name: Option<String>,
-    /// A file's name in the audit folder.
+    /// A file's name in the audit folder, or `/dev/stdout`.
     pub path: Option<String>,
+    /// The file lies here instead.
+    #[serde(skip)]
+    pub extra_folder: Option<PathBuf>,
     /// `0600`, or `0640` to let the server's group read it.
     pub mode: Option<String>,
     /// `unix:/path`, `udp:host:port`, `tcp:host:port`, `tls:host:port`, or a URL for `http`. The default for
@@ -225,14 +255,9 @@ impl Settings {
         written: Vec<DeviceSection>,
         data_dir: &Path,
     ) -> Result<Self, SettingsError> {
-        let short = file.map(|name| DeviceSettings {
-            name: FILE_DEVICE.to_owned(),
-            required: true,
-            filter: None,
-            limit: Duration::from_millis(FILE_LIMIT_MS),
-            target: Target::File { name, mode: FILE_MODE, sync: true, rotation: Rotation::default() },
-        });
-        let devices = short.map(Ok).into_iter().chain(written.into_iter().map(DeviceSection::complete));
+        let short = file
+            .map(|name| DeviceSection { path: Some(name), ..DeviceSection::new(Type::File, FILE_DEVICE) });
+        let devices = short.into_iter().chain(written).map(DeviceSection::complete);
         let devices: Vec<_> = devices.collect::<Result<_, _>>()?;
         if devices.len() > DEVICES_MAX {
             return Err(SettingsError(format!("there can be at most {DEVICES_MAX} devices")));
@@ -242,6 +267,7 @@ impl Settings {
         }
         Ok(Self {
             folder: folder.unwrap_or_else(|| data_dir.join(FOLDER)),
+            extra_folders: Vec::new(),
             data_dir: data_dir.to_owned(),
             devices,
         })
@@ -266,6 +292,7 @@ impl DeviceSection {
             r#type,
             name: Some(name.to_owned()),
             path: None,
+            extra_folder: None,
             mode: None,
             address: None,
             ca_file: None,
@@ -330,6 +357,32 @@ impl DeviceSection {
         set.into_iter().find(|(_, is_set, is_known)| *is_set && !is_known).map(|(name, ..)| name)
     }
 
+    fn file(self, name: &str) -> Result<Target, SettingsError> {
+        let mode = self.mode.as_deref().map_or(Some(FILE_MODE), file_mode);
+        let mode =
+            mode.ok_or_else(|| fault(name, "mode must be 0600, or 0640 for the server's group to read it"))?;
+        let path = self
+            .path
+            .ok_or_else(|| fault(name, "path is not set: set it to the file's name in audit_dir"))?;
+        let rotation =
+            Rotation::new(self.rotate_bytes, self.rotate_duration.as_deref(), self.rotate_max_files)
+                .map_err(|error| fault(name, &error))?;
+        match Stream::named(&path) {
+            Some(stream) if rotation == Rotation::default() => return Ok(Target::Stream(stream)),
+            Some(_) => return Err(fault(name, "only a file can be rotated: remove rotate_*")),
+            None => {}
+        }
+        if !is_plain_name(&path) || path.ends_with(".head") {
+            return Err(fault(
+                name,
+                "path must be a plain file name, such as audit.log, which lies in audit_dir. For a file_path in \
+                 another folder, name that folder in audit_extra_dirs of each node",
+            ));
+        }
+        let name = self.extra_folder.unwrap_or_default().join(path).to_string_lossy().into_owned();
+        Ok(Target::File { name, mode, sync: self.sync.unwrap_or(true), rotation })
+    }
+
     fn target(self, name: &str) -> Result<Target, SettingsError> {
         if let Some(foreign) = self.foreign() {
             return Err(fault(
@@ -338,20 +391,7 @@ impl DeviceSection {
             ));
         }
         if self.r#type == Type::File {
-            let mode = match self.mode.as_deref().map(|mode| mode.trim_start_matches('0')) {
-                None | Some("600") => FILE_MODE,
-                Some("640") => GROUP_MODE,
-                Some(_) => {
-                    return Err(fault(name, "mode must be 0600, or 0640 for the server's group to read it"));
-                }
-            };
-            let path = self
-                .path
-                .ok_or_else(|| fault(name, "path is not set: set it to the file's name in audit_dir"))?;
-            let rotation =
-                Rotation::new(self.rotate_bytes, self.rotate_duration.as_deref(), self.rotate_max_files)
-                    .map_err(|error| fault(name, &error))?;
-            return Ok(Target::File { name: path, mode, sync: self.sync.unwrap_or(true), rotation });
+            return self.file(name);
         }
         let named = self.ca_file.map(Authorities::File).or(self.ca_pem.map(Authorities::Text));
         let sender =
@@ -386,6 +426,14 @@ impl DeviceSection {
             Type::Syslog => Target::Syslog { endpoint, sender, message_max_bytes },
             _ => Target::Socket { endpoint },
         })
+    }
+}
+
+fn file_mode(text: &str) -> Option<u32> {
+    match text.trim_start_matches('0') {
+        "600" => Some(FILE_MODE),
+        "640" => Some(GROUP_MODE),
+        _ => None,
     }
 }
 
@@ -435,12 +483,6 @@ pub fn check_device(device: &DeviceSettings, before: &[DeviceSettings]) -> Resul
         return Err(fault(name, "another device has this name"));
     }
     if let Target::File { name: path, .. } = &device.target {
-        if !is_plain_name(path) || path.ends_with(".head") {
-            return Err(fault(
-                name,
-                "path must be a plain file name, such as audit.log: the file is always in audit_dir",
-            ));
-        }
         let same =
             |other: &DeviceSettings| matches!(&other.target, Target::File { name, .. } if name == path);
         if before.iter().any(same) {

@@ -68,8 +68,11 @@ pub(super) fn reserved_port() -> (TcpSocket, SocketAddr) {
 }
 
 pub(super) fn open(folder: &Path, devices: Vec<DeviceSettings>) -> Arc<AuditLog> {
-    AuditLog::open(&Settings { folder: folder.to_owned(), data_dir: folder.to_owned(), devices }, "n1")
-        .unwrap()
+    AuditLog::open(
+        &Settings { folder: folder.to_owned(), data_dir: folder.to_owned(), devices, ..Settings::default() },
+        "n1",
+    )
+    .unwrap()
 }
 
 pub(super) fn record(number: usize) -> Vec<u8> {
@@ -205,6 +208,7 @@ fn no_link_leads_out_of_the_audit_folder() {
         folder: folder.path().to_owned(),
         data_dir: folder.path().to_owned(),
         devices: vec![file_device("a")],
+        ..Settings::default()
     };
     let error = AuditLog::open(&settings, "n1").err().expect("it is refused").to_string();
     assert!(error.contains("device \"a\" cannot be used"), "{error}");

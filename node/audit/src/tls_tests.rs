@@ -59,7 +59,12 @@ fn open(folder: &Path, target: Target) -> Arc<AuditLog> {
 fn open_for(limit: Duration, folder: &Path, target: Target) -> Arc<AuditLog> {
     let device = DeviceSettings { name: "far".to_owned(), required: true, limit, target, filter: None };
     AuditLog::open(
-        &Settings { folder: folder.to_owned(), data_dir: folder.to_owned(), devices: vec![device] },
+        &Settings {
+            folder: folder.to_owned(),
+            data_dir: folder.to_owned(),
+            devices: vec![device],
+            ..Settings::default()
+        },
         "n1",
     )
     .unwrap()

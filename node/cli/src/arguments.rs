@@ -25,15 +25,18 @@ use crate::command::logout::Logout;
 use crate::command::monitor::Monitor;
 use crate::command::operator::Operator;
 use crate::command::pki::Pki;
+use crate::command::plugin::Plugin;
 use crate::command::policy::Policy;
 use crate::command::print::Print;
 use crate::command::protect::{Protect, Unprotect};
 use crate::command::secrets::Secrets;
 use crate::command::ssh::Ssh;
 use crate::command::token::Token;
+use crate::command::transit::Transit;
 use crate::command::trash::Trash;
 use crate::command::watch::Watch;
 use crate::dev::Dev;
+use crate::export::Export;
 use crate::import::Import;
 use crate::session::Global;
 
@@ -42,6 +45,7 @@ use crate::session::Global;
 #[command(
     name = "conclave",
     version,
+    args_override_self = true,
     after_help = "Exit codes: 0 success, 1 usage or local error, 2 the server refused or did not respond, or \
         a check failed."
 )]
@@ -77,12 +81,21 @@ pub enum Command {
     Unprotect(Unprotect),
     /// Import a secret from a file, the secrets of a cloud, or everything from a running Vault or OpenBao
     Import(Import),
+    /// Export secrets and policies to a Vault or OpenBao, or secrets to files
+    #[command(subcommand)]
+    Export(Export),
     /// List, enable and configure secrets engines
     #[command(subcommand)]
     Secrets(Secrets),
     /// Set up a certificate authority, and list what ends soon
     #[command(subcommand)]
     Pki(Pki),
+    /// Bring a key of your own into the transit engine
+    #[command(subcommand)]
+    Transit(Transit),
+    /// List the login methods, databases and engines that are built in
+    #[command(subcommand)]
+    Plugin(Plugin),
     /// Log in to a host with a signed key or a one-time password
     Ssh(Ssh),
     /// List, enable and configure login methods
@@ -148,6 +161,7 @@ pub enum Command {
     /// Update some fields at any path of the API
     Patch(Write),
     /// Log in for an application, and give it its secrets as files or variables, as Vault Agent does
+    #[command(alias = "proxy")]
     Agent(Agent),
     /// Run a command with the fields of secrets as environment variables
     Run(Run),
@@ -159,6 +173,8 @@ pub enum Command {
     Unwrap(Unwrap),
     /// Print the version of this program
     Version,
+    /// List the releases that the addressed node has run
+    VersionHistory,
 }
 
 static SWITCHES: LazyLock<BTreeSet<String>> = LazyLock::new(|| switches(&Arguments::command()));
@@ -195,8 +211,12 @@ pub fn with_two_dashes(mut args: Vec<OsString>) -> Vec<OsString> {
             let Some(text) = argument.to_str().filter(|_| !plain) else { return Some(argument) };
             let text = if is_long_flag_with_one_dash(text) { format!("-{text}") } else { text.to_owned() };
             match text.split_once('=') {
-                Some((name, "true")) if SWITCHES.contains(name) => Some(name.into()),
-                Some((name, "false")) if SWITCHES.contains(name) => None,
+                Some((name, "true" | "True" | "TRUE" | "t" | "T" | "1")) if SWITCHES.contains(name) => {
+                    Some(name.into())
+                }
+                Some((name, "false" | "False" | "FALSE" | "f" | "F" | "0")) if SWITCHES.contains(name) => {
+                    None
+                }
                 _ => Some(text.into()),
             }
         })
@@ -302,6 +322,10 @@ mod tests {
             "conclave lease revoke -sync -prefix auth/approle",
             "conclave read -wrap-ttl=5m secret/foo",
             "conclave unwrap",
+            "conclave status -non-interactive -tls-skip-verify=1 -format=table -format=JSON -ns=root",
+            "conclave proxy -config=proxy.hcl",
+            "conclave operator raft snapshot inspect backup.snap",
+            "conclave secrets enable -force-no-cache -plugin-name=kv plugin",
             "conclave version",
             "conclave patch secret/data/foo data=@file",
             "conclave login -no-print=true -method=userpass username=bob",

@@ -9,7 +9,7 @@ use crate::command::{
     audit, auth, cluster, doctor, history, kv, lease, logical, login, operator, policy, print, protect,
     secrets, status, token, trash, watch,
 };
-use crate::command::{pki, ssh};
+use crate::command::{pki, plugin, ssh, transit};
 use crate::local::Local;
 use crate::output::Report;
 use crate::session::Session;
@@ -18,6 +18,11 @@ use crate::{dev, help, import};
 pub async fn run(command: Command, session: &Session, local: &Local) -> Result<Report, Failure> {
     if session.wraps() && !can_be_wrapped(&command) {
         return Err(Failure::usage("the output of this command cannot be wrapped: omit --wrap-ttl"));
+    }
+    // An import's namespace is one of its source.
+    let namespace = session.flags().namespace.as_deref().filter(|_| !matches!(command, Command::Import(_)));
+    if namespace.is_some_and(|name| !matches!(name.trim_matches('/'), "" | "root")) {
+        return Err(Failure::usage("namespaces are not supported: omit -namespace"));
     }
     match command {
         Command::Server { .. } => Err(Failure::usage("flags of the server must follow the word \"server\"")),
@@ -33,6 +38,9 @@ pub async fn run(command: Command, session: &Session, local: &Local) -> Result<R
         Command::Unprotect(args) => protect::unprotect(args, &session.client()?).await,
         Command::Secrets(secrets) => secrets::run(secrets, &session.client()?).await,
         Command::Pki(args) => pki::run(args, &session.client()?).await,
+        Command::Transit(args) => transit::run(args, &session.client()?).await,
+        Command::Plugin(args) => plugin::run(args, &session.client()?).await,
+        Command::VersionHistory => cluster::version_history(&session.client()?).await,
         Command::Ssh(args) => ssh::run(args, &session.client()?).await,
         Command::Auth(auth) => auth::run(auth, &session.client()?).await,
         Command::Login(login) => login::run(login, session).await,
@@ -62,7 +70,8 @@ pub async fn run(command: Command, session: &Session, local: &Local) -> Result<R
         Command::Write(write) => logical::write(write, &session.client()?).await,
         Command::Delete(path) => logical::delete(path, &session.client()?).await,
         Command::List(list) => logical::list(list, &session.client()?).await,
-        Command::Import(import) => import::run(import, session).await,
+        Command::Import(import) => import::run(import, session, local).await,
+        Command::Export(export) => crate::export::run(export, session).await,
         Command::Agent(agent) => {
             conclave_agent::run_agent(agent, session.environment()?).await?;
             Ok(Report::text(""))

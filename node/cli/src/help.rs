@@ -47,11 +47,14 @@ protect sys/policies/acl/shop
 unprotect secret/shop
 import .env secret/shop/env
 import vault -from=https://old.example:8200 -from-token-file=old-token -dry-run
+export vault -to=https://other.example:8200 -to-token-file=other-token -dry-run
+export files -to=secrets -only=secret/shop
 secrets list -detailed
 secrets enable -path=team kv-v2
 secrets enable transit
 secrets tune -max-lease-ttl=24h team
 secrets disable team
+transit import transit/keys/orders @key.b64 type=aes256-gcm96
 pki init example.com
 pki expiring -within=720h
 ssh -role=admin deploy@web1.example.com uptime

@@ -87,7 +87,7 @@ fn without_bom(text: &str) -> &str {
 
 /// Prompts for a credential at the terminal.
 fn prompt_for(key: &str) -> Result<String, Failure> {
-    rpassword::prompt_password(format!("{key} (will be hidden): "))
+    crate::terminal::prompt_hidden(&format!("{key} (will be hidden): "))
         .map_err(|error| Failure::local(format!("cannot read the {key}: {error}")))
 }
 

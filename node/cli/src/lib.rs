@@ -14,12 +14,14 @@ mod command;
 mod dev;
 mod dispatch;
 mod editor;
+mod export;
 mod help;
 mod import;
 mod input;
 mod local;
 mod output;
 pub mod ports;
+mod preview;
 mod session;
 mod terminal;
 #[cfg(test)]
@@ -35,6 +37,8 @@ use conclave_toolkit::failure::{self, Failure};
 pub use conclave_toolkit::{service_manager, yaml};
 
 use self::arguments::{Arguments, Command};
+pub use self::command::generate_root::decode_root_token;
+use self::command::operator::Operator;
 pub use self::local::{Local, OwnNode, Server};
 use self::output::{Format, Report};
 use self::session::Session;
@@ -77,6 +81,12 @@ pub fn run(args: impl IntoIterator<Item = OsString>, local: &Local) -> ExitCode 
     if let Command::Server { args } = command {
         return run_server(args, local);
     }
+    if let Command::Operator(Operator::Diagnose(diagnose)) = command {
+        return run_server(diagnose.server_flags(global.format), local);
+    }
+    if global.non_interactive || global.previews() {
+        terminal::never_ask();
+    }
     let outcome = Session::new(global, dispatch::can_be_wrapped(&command)).and_then(|session| {
         if session.format == Format::Env && !dispatch::has_fields(&command) {
             return Err(Failure::usage(
@@ -108,7 +118,10 @@ fn evaluate(command: Command, session: &Session, local: &Local) -> Result<Report
         .enable_all()
         .build()
         .map_err(|error| Failure::local(format!("cannot start: {error}")))?;
-    runtime.block_on(dispatch::run(command, session, local))
+    match session.flags().previews() {
+        true => runtime.block_on(preview::run(command, session, local)),
+        false => runtime.block_on(dispatch::run(command, session, local)),
+    }
 }
 
 fn print(report: &Report, session: &Session) -> Result<(), Failure> {

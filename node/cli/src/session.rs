@@ -2,14 +2,15 @@
 
 use std::io::IsTerminal as _;
 use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use clap::Args;
-use conclave_client::{Builder, Client, Environment, Secret, Staleness};
+use conclave_client::{Builder, Client, Environment, Method, Outgoing, Secret, Staleness};
 use conclave_toolkit::failure::{Failure, with_flags};
 
 use crate::output::Format;
-use crate::token_file;
+use crate::{input, token_file};
 
 /// Variables for the output format, in order of precedence.
 const FORMAT_VARIABLES: [&str; 3] = ["CONCLAVE_FORMAT", "VAULT_FORMAT", "BAO_FORMAT"];
@@ -25,7 +26,14 @@ const MFA_VARIABLES: [&str; 3] = ["CONCLAVE_MFA", "VAULT_MFA", "BAO_MFA"];
 pub struct Global {
     /// Address of a node, or a comma-separated list of addresses to try in turn
     /// [env: CONCLAVE_ADDR, VAULT_ADDR, BAO_ADDR] [default: https://127.0.0.1:8200]
-    #[arg(long, global = true, hide_short_help = true, value_name = "URL", help_heading = "Connection")]
+    #[arg(
+        long,
+        global = true,
+        hide_short_help = true,
+        alias = "agent-address",
+        value_name = "URL",
+        help_heading = "Connection"
+    )]
     pub address: Vec<String>,
     /// PEM file with the CA certificates to trust [env: CONCLAVE_CACERT, VAULT_CACERT, BAO_CACERT]
     #[arg(long, global = true, hide_short_help = true, value_name = "FILE", help_heading = "Connection")]
@@ -70,18 +78,54 @@ pub struct Global {
         help_heading = "Connection"
     )]
     pub mfa: Vec<String>,
+    /// HTTP header to send with each request, such as for a proxy; can be repeated
+    #[arg(
+        long,
+        global = true,
+        hide_short_help = true,
+        value_name = "NAME=VALUE",
+        help_heading = "Connection"
+    )]
+    pub header: Vec<String>,
+    /// Only the root namespace exists
+    #[arg(long, global = true, hide = true, alias = "ns")]
+    pub namespace: Option<String>,
+    /// No redirect is ever followed
+    #[arg(long = "disable-redirects", global = true, hide = true)]
+    _disable_redirects: bool,
+    /// There are no policies that could be overridden
+    #[arg(long = "policy-override", global = true, hide = true)]
+    _policy_override: bool,
+    /// Ask nothing at the terminal, and behave as in a script
+    #[arg(long, global = true, hide_short_help = true, help_heading = "Output")]
+    pub non_interactive: bool,
+    /// Print the request as a command of curl, instead of sending it
+    #[arg(long, global = true, hide_short_help = true, help_heading = "Output")]
+    pub output_curl_string: bool,
+    /// Print the policy rule that allows the request, instead of sending it
+    #[arg(long, global = true, hide_short_help = true, help_heading = "Output")]
+    pub output_policy: bool,
     /// Output format [env: CONCLAVE_FORMAT, VAULT_FORMAT, BAO_FORMAT] [default: table]
-    #[arg(long, global = true, value_enum, help_heading = "Output")]
+    #[arg(long, global = true, value_enum, ignore_case = true, help_heading = "Output")]
     pub format: Option<Format>,
     /// Print only this field, without a trailing newline
     #[arg(long, global = true, hide_short_help = true, value_name = "NAME", help_heading = "Output")]
     pub field: Option<String>,
 }
 
+impl Global {
+    /// Whether requests are printed instead of sent.
+    pub fn previews(&self) -> bool {
+        self.output_curl_string || self.output_policy
+    }
+}
+
 pub struct Session {
     pub format: Format,
     pub field: Option<String>,
     global: Global,
+    /// The first request that was not sent: see `preview.rs`.
+    held_back: Arc<OnceLock<Outgoing>>,
 }
 
 impl Session {
@@ -99,8 +143,16 @@ impl Session {
             Some(format) => format,
             None => format_from(variable)?,
         };
-        let field = global.field.take();
-        Ok(Self { format, field, global })
+        let field = global.field.take().filter(|_| !global.previews());
+        Ok(Self { format, field, global, held_back: Arc::default() })
+    }
+
+    pub fn flags(&self) -> &Global {
+        &self.global
+    }
+
+    pub fn held_back(&self) -> Option<&Outgoing> {
+        self.held_back.get()
     }
 
     /// Whether the output is a table at a terminal, which no script parses.
@@ -137,7 +189,7 @@ impl Session {
     /// As [`Session::client`], but with this token or none.
     pub fn client_with(&self, token: Option<Secret<String>>) -> Result<Client, Failure> {
         let environment = Environment { token, ..Environment::read()? };
-        Ok(self.builder()?.environment(environment).build()?)
+        Ok(self.holding_back(self.build(self.builder()?, environment)?))
     }
 
     /// A client for a node that is not yet in a cluster. Its certificate is self-signed, and accepted without
@@ -145,7 +197,44 @@ impl Session {
     pub fn client_of_new_node(&self) -> Result<Client, Failure> {
         let environment = Environment { token: None, ..Environment::read()? };
         let builder = self.builder()?.trust_this_machine(self.global.ca_cert.is_none());
-        Ok(builder.environment(environment).build()?)
+        Ok(self.holding_back(self.build(builder, environment)?))
+    }
+
+    /// A client that tries once, and sends its requests also during a preview.
+    pub fn sending_client(&self) -> Result<Client, Failure> {
+        self.build(
+            self.builder()?.rounds_max(1),
+            Environment { token: Self::token()?, ..Environment::read()? },
+        )
+    }
+
+    fn build(&self, builder: Builder, environment: Environment) -> Result<Client, Failure> {
+        let mut client = builder.environment(environment).build()?;
+        for (name, value) in input::pairs(&self.global.header)? {
+            if name.to_ascii_lowercase().starts_with("x-vault-") {
+                return Err(Failure::usage(
+                    "-header cannot set X-Vault-*: those have flags and variables of their own",
+                ));
+            }
+            client = client.with_header(&name, &value)?;
+        }
+        Ok(client)
+    }
+
+    fn holding_back(&self, client: Client) -> Client {
+        if !self.global.previews() {
+            return client;
+        }
+        let first = Arc::clone(&self.held_back);
+        client.with_interceptor(move |request| {
+            // `kv` must learn the mount's version, to know the path of its request.
+            let is_held =
+                request.method != Method::Get || !request.path.starts_with("sys/internal/ui/mounts/");
+            if is_held {
+                first.get_or_init(|| request);
+            }
+            is_held
+        })
     }
 
     /// The settings of the environment, with the flags for the connection in their place.

@@ -1,6 +1,7 @@
 //! What commands need for a person at a terminal: names that are safe to print, confirmations, and progress.
 
 use std::io::{BufRead, IsTerminal as _, stderr, stdin, stdout};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -13,6 +14,30 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 /// Characters of a line of progress: a line that wraps cannot be erased.
 const PROGRESS_CHARS_MAX: usize = 68;
 const ERASE_LINE: &str = "\r\x1b[K";
+
+static IS_INTERACTIVE: AtomicBool = AtomicBool::new(true);
+
+/// The flag `-non-interactive`.
+pub fn never_ask() {
+    IS_INTERACTIVE.store(false, Ordering::Relaxed);
+}
+
+pub fn is_interactive() -> bool {
+    IS_INTERACTIVE.load(Ordering::Relaxed)
+}
+
+/// Whether standard input is a terminal at which a person may be asked.
+pub fn has_keyboard() -> bool {
+    is_interactive() && stdin().is_terminal()
+}
+
+/// Asks at the terminal for something that it must not show.
+pub fn prompt_hidden(prompt: &str) -> std::io::Result<String> {
+    if !is_interactive() {
+        return Err(std::io::Error::other("-non-interactive forbids asking for it"));
+    }
+    rpassword::prompt_password(prompt)
+}
 
 /// `text` with escapes for the characters that control a terminal or reorder its text. Others choose the names that we print.
 pub fn printable(text: &str) -> String {
@@ -47,7 +72,7 @@ pub fn quoted(word: &str) -> String {
 
 /// Whether [`confirm`] would ask. A command with any stream redirected is taken for part of a script.
 pub fn asks(yes: bool) -> bool {
-    !yes && stdin().is_terminal() && stdout().is_terminal() && stderr().is_terminal()
+    !yes && has_keyboard() && stdout().is_terminal() && stderr().is_terminal()
 }
 
 /// Asks a person at a terminal, and fails unless they agree. `yes`: the flag `-yes`.

@@ -47,6 +47,7 @@ fn run_at(address: &str, line: &str) -> Outcome {
         recover_root: |_| Err("not asked for".to_owned()),
         audit_search: |_, _| Err("not asked for".to_owned()),
         audit_verify: |_, _, _| Err("not asked for".to_owned()),
+        vault_seal: |_, _| Err("not asked for".to_owned()),
         backup_verify: |path, _| Err(format!("{}: the file is empty", path.display())),
     };
     let local = crate::Local {

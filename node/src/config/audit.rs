@@ -1,4 +1,6 @@
 //! OpenBao's `audit "TYPE" "NAME" { options { ... } }` blocks, which have the options of the API.
+//!
+//! Many files for Vault have `audit "file" { file_path = ... }`, which Vault ignores. Their authors want the device, and get it.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -6,10 +8,10 @@ use std::path::{Path, PathBuf};
 use conclave_core::audit::Enabled;
 use serde_json::Value;
 
-use crate::audit::settings::{DeviceSection, check_device, options};
+use crate::audit::settings::{DeviceSection, Stream, check_device, options};
 use crate::config::{Block, ConfigError};
 
-/// `folder`: that of all audit files. Unless it is set, the first file with a whole path chooses it.
+/// `folder`: the audit folder. Unless it is set, the first file with a whole path chooses it.
 pub fn read(
     blocks: Vec<Block>,
     folder: &mut Option<PathBuf>,
@@ -18,30 +20,35 @@ pub fn read(
     let (mut sections, mut devices) = (Vec::new(), Vec::new());
     for typed in blocks {
         let r#type = typed.label().unwrap_or_default().to_owned();
-        for mut block in typed.by_label("path")? {
-            let enabled = Enabled {
-                accessor: String::new(),
-                name: block.label().unwrap_or_default().trim_matches('/').to_owned(),
-                r#type: r#type.clone(),
-                description: block.text("description")?.unwrap_or_default(),
-                options: options_of(&mut block)?,
-            };
+        for (mut block, name) in named(typed) {
+            let description = block.text("description")?.unwrap_or_default();
             // The devices of a file are always those of its node.
             block.flag("local")?;
-            let file = enabled.options.get("file_path").or(enabled.options.get("path")).map(Path::new);
+            let mut enabled = Enabled {
+                accessor: String::new(),
+                options: options_of(&mut block, name.is_none())?,
+                // Scripts that were written for Vault go on to enable a device under the name of its type.
+                name: name.unwrap_or_else(|| format!("config-{type}")),
+                r#type: r#type.clone(),
+                description,
+            };
+            let idle = options::remove_idle(&mut enabled, true);
+            warnings.extend(idle.iter().map(|warning| block.error("", warning).0));
+            let file = enabled.options.get("file_path").or(enabled.options.get("path"));
+            let file = file.filter(|file| Stream::named(file).is_none()).map(Path::new);
             if file.is_some_and(|file| file.starts_with("/dev")) {
-                return Err(
-                    block.error("options", "the audit log must be kept: name a file, or use a socket")
-                );
+                return Err(block.error("options", "the audit log must be kept: name a file, or stdout"));
             }
-            if let Some(file) = file.filter(|file| folder.is_none() && file.is_absolute()) {
-                *folder = file.parent().map(Path::to_owned);
+            let own = file.and_then(Path::parent).filter(|own| *own != Path::new("")).map(Path::to_owned);
+            if folder.is_none() {
+                *folder = own.clone().filter(|own| own.is_absolute());
             }
-            let checked =
-                options::section(&enabled, folder.as_deref().unwrap_or(Path::new("."))).and_then(|section| {
-                    let device = section.clone().complete()?;
-                    check_device(&device, &devices).map(|()| (section, device))
-                });
+            let section =
+                options::section(&enabled, folder.as_deref().unwrap_or(Path::new(".")), own.as_slice());
+            let checked = section.and_then(|section| {
+                let device = section.clone().complete()?;
+                check_device(&device, &devices).map(|()| (section, device))
+            });
             let (section, device) = checked.map_err(|error| block.error("", error.0))?;
             sections.push(section);
             devices.push(device);
@@ -51,9 +58,34 @@ pub fn read(
     Ok(sections)
 }
 
-fn options_of(device: &mut Block) -> Result<BTreeMap<String, String>, ConfigError> {
-    let mut options = BTreeMap::new();
-    for mut block in device.blocks("options")? {
+/// By default the folders that images, charts and packages have for audit logs alone.
+pub fn extra_folders(given: Option<Vec<String>>) -> Vec<PathBuf> {
+    if let Some(given) = given {
+        return given.iter().filter(|folder| !folder.is_empty()).map(PathBuf::from).collect();
+    }
+    let usual = |name: &str| [format!("/{name}/logs"), format!("/{name}/audit"), format!("/var/log/{name}")];
+    let usual = ["vault", "openbao", "conclave"].into_iter().flat_map(usual);
+    usual.map(PathBuf::from).filter(|folder| folder.is_dir()).collect()
+}
+
+/// The devices in a block, each with its name if it has one.
+fn named(typed: Block) -> Vec<(Block, Option<String>)> {
+    let has = |key: &str| typed.keys().iter().any(|own| own == key);
+    // Beside `options`, `path` is the device's name. Else it is the file.
+    let is_flat = typed.label() == Some("file") && has("path") && !has("options");
+    let name = |block: &Block| block.label().map(|name| name.trim_matches('/').to_owned());
+    match typed.clone().by_label("path") {
+        Ok(blocks) if !is_flat && typed.keys() != ["options"] => {
+            blocks.iter().map(|block| (block.clone(), name(block))).collect()
+        }
+        _ => vec![(typed, None)],
+    }
+}
+
+/// `is_unnamed`: the device's other keys are options too.
+fn options_of(device: &mut Block, is_unnamed: bool) -> Result<BTreeMap<String, String>, ConfigError> {
+    let (mut options, mut blocks) = (BTreeMap::new(), device.blocks("options")?);
+    for block in blocks.iter_mut().chain(is_unnamed.then_some(device)) {
         for key in block.keys() {
             match block.json(&key)? {
                 Some(Value::String(text)) => options.insert(key, text),
@@ -61,6 +93,9 @@ fn options_of(device: &mut Block) -> Result<BTreeMap<String, String>, ConfigErro
                 None => None,
             };
         }
+    }
+    if is_unnamed && options.contains_key("file_path") {
+        options.remove("path");
     }
     Ok(options)
 }

@@ -39,8 +39,11 @@ pub struct Declared {
     /// Those of Vault's files and variables.
     pub vaults: Settings,
     pub has_storage: bool,
-    /// Why `storage "inmem"` is refused, unless the node runs in development mode.
-    pub in_memory: Option<ConfigError>,
+    pub is_in_memory: bool,
+    /// Why the storage is refused, unless the node runs in development mode.
+    pub other_storage: Option<ConfigError>,
+    /// Why a listener is left out. Without another one, the node would listen at all addresses instead.
+    pub other_listener: Option<ConfigError>,
     pub listeners: Vec<ListenerSettings>,
     pub seals: Vec<Block>,
     pub retry_join: Vec<Block>,
@@ -53,8 +56,8 @@ pub struct Declared {
     pub cluster_name: Option<String>,
     pub pid_file: Option<PathBuf>,
     pub mount_defaults: MountDefaults,
-    /// Of `user_lockout "all"`, and of `user_lockout "userpass"`, which wins.
-    lockouts: [Option<LockoutConfig>; 2],
+    /// Of `user_lockout "all"`, and of `"userpass"` and `"ldap"`, which win.
+    lockouts: [Option<LockoutConfig>; 3],
     pub warnings: Vec<String>,
 }
 
@@ -63,7 +66,7 @@ pub fn check_text(name: &str, text: &str) -> Result<Vec<String>, ConfigError> {
     let mut declared = Declared { network: Network::EXAMPLE, ..Declared::default() };
     declared.add_file(name, text)?;
     super::audit::read(declared.audit, &mut None, &mut declared.warnings)?;
-    Ok(declared.warnings)
+    declared.other_storage.map_or(Ok(declared.warnings), Err)
 }
 
 impl Declared {
@@ -112,6 +115,12 @@ impl Declared {
     /// What is read alike in all languages.
     fn add_common(&mut self, file: &mut Block) -> Result<(), ConfigError> {
         for block in file.blocks("listener")? {
+            if block.label() == Some("unix") {
+                let left_out = block.error("", "only \"tcp\" is served: let local clients use 127.0.0.1");
+                self.warnings.push(left_out.0.clone());
+                self.other_listener = Some(left_out);
+                continue;
+            }
             self.listeners.push(listener::read(block, self.network, &mut self.warnings)?);
         }
         self.seals.extend(file.blocks("seal")?);
@@ -119,6 +128,12 @@ impl Declared {
         self.initialize.extend(file.blocks("initialize")?);
         self.founding.extend(file.blocks("founding")?);
         for mut block in file.blocks("service_registration")? {
+            if block.label() == Some("consul") {
+                let message =
+                    "it has no effect: register the node in Consul's own files, with a check of sys/health";
+                self.warnings.push(block.error("", message).0);
+                continue;
+            }
             if block.label() != Some("kubernetes") {
                 return Err(block.error("", "only \"kubernetes\" is supported: remove this block"));
             }
@@ -154,8 +169,14 @@ impl Declared {
             drop((block.json("prometheus_retention_time")?, block.json("disable_hostname")?));
             block.warn_of("*", "it has no effect: sys/metrics serves the metrics", &mut self.warnings);
         }
-        file.refuse("ha_storage ha_backend", "the nodes agree by Raft: use storage \"raft\" alone")?;
-        file.refuse("raw_storage_endpoint", "there is no sys/raw: remove it")?;
+        if let Err(refusal) =
+            file.refuse("ha_storage ha_backend", "the nodes agree by Raft: use storage \"raft\" alone")
+        {
+            self.other_storage.get_or_insert(refusal);
+        }
+        if file.flag("raw_storage_endpoint")? == Some(true) {
+            self.warnings.push(file.error("raw_storage_endpoint", "it has no effect: there is no sys/raw").0);
+        }
         file.refuse(
             "entropy kms_library hsm administrative_namespace_path",
             "it is not supported: remove it",
@@ -173,19 +194,22 @@ impl Declared {
     }
 
     fn add_storage(&mut self, mut block: Block) -> Result<(), ConfigError> {
+        self.has_storage = true;
         match block.label() {
-            Some("raft" | "file") => {}
-            Some("inmem") => {
-                self.in_memory = Some(block.error("", "use 'server -dev' for a node that keeps nothing"));
+            Some("raft" | "file" | "file_transactional") => {}
+            Some("inmem" | "inmem_ha" | "inmem_transactional" | "inmem_transactional_ha") => {
+                self.is_in_memory = true;
+                self.add_addresses(&mut block)?;
+                block.finish(&mut self.warnings);
                 return Ok(());
             }
             _ => {
                 let message = "Conclave keeps its data itself: use storage \"raft\", and copy the secrets \
                                with 'conclave import vault'";
-                return Err(block.error("", message));
+                self.other_storage = Some(block.error("", message));
+                return Ok(());
             }
         }
-        self.has_storage = true;
         self.vaults.data_dir = filled(&mut block, "path")?.map(PathBuf::from).or(self.vaults.data_dir.take());
         if let Some(name) = filled(&mut block, "node_id")? {
             if !super::is_node_name(&name) {
@@ -257,19 +281,21 @@ impl Declared {
         match block.label() {
             Some("all") => self.lockouts[0] = Some(lockout),
             Some("userpass") => self.lockouts[1] = Some(lockout),
-            Some("ldap") => self.warnings.push(block.error("", "it has no effect: there is no such login").0),
+            Some("ldap") => self.lockouts[2] = Some(lockout),
             Some("approle") if lockout.disabled => {}
-            _ => return Err(block.error("", "only userpass locks users out: use \"userpass\" or \"all\"")),
+            _ => return Err(block.error("", "only userpass and ldap lock users out: name one, or \"all\"")),
         }
         let all = self.lockouts[0].unwrap_or_default();
-        let own = self.lockouts[1].unwrap_or(all);
         let or = |own: u64, all: u64| if own == 0 { all } else { own };
-        self.mount_defaults.lockout = LockoutConfig {
+        let merged = |own: LockoutConfig| LockoutConfig {
             threshold: or(own.threshold, all.threshold),
             duration_s: or(own.duration_s, all.duration_s),
             counter_reset_s: or(own.counter_reset_s, all.counter_reset_s),
             disabled: own.disabled,
         };
+        self.mount_defaults.lockout = merged(self.lockouts[1].unwrap_or(all));
+        let of_ldap = merged(self.lockouts[2].unwrap_or(all));
+        self.mount_defaults.ldap_lockout = (of_ldap != self.mount_defaults.lockout).then_some(of_ldap);
         block.finish(&mut self.warnings);
         Ok(())
     }

@@ -114,7 +114,14 @@ pub(super) fn complete(
 pub(super) fn cluster_address(listeners: &[ListenerSettings]) -> SocketAddr {
     let next_port = |listener: &ListenerSettings| {
         let port = listener.address.port();
-        SocketAddr::new(listener.address.ip(), if port == 0 { 0 } else { port.wrapping_add(1) })
+        // Vault opens no such port for `storage "file"`, so a second listener often has the next one.
+        let is_free = |port: &u16| {
+            let (own, is_any) = (listener.address.ip(), |ip: IpAddr| ip.is_unspecified());
+            let mut others = listeners.iter().filter(|other| other.address.port() == *port);
+            !others.any(|other| other.address.ip() == own || is_any(own) || is_any(other.address.ip()))
+        };
+        let next = (port..=u16::MAX).find(is_free).filter(|_| port != 0);
+        SocketAddr::new(listener.address.ip(), next.unwrap_or(0))
     };
     let blocks = listeners.iter().filter(|listener| listener.is_block);
     let addresses = blocks.map(|listener| {

@@ -8,6 +8,7 @@ use ipnet::IpNet;
 use serde::Deserialize;
 
 use super::backup::BackupSettings;
+use super::unused_flags::UnusedFlags;
 use crate::audit::settings::DeviceSection;
 use crate::logging::LogFormat;
 use crate::raft::ReadProof;
@@ -15,6 +16,8 @@ use crate::raft::ReadProof;
 /// `conclave server`: run one node.
 #[derive(clap::Parser)]
 #[command(name = "conclave server", about = "Run one Conclave node")]
+// As in Vault, the last of a repeated flag counts.
+#[command(args_override_self = true)]
 pub struct ServerArgs {
     /// A configuration file in TOML, or in Vault's HCL or JSON, or a folder of such files. Can be repeated.
     #[arg(long, env = "CONCLAVE_CONFIG", value_name = "FILE|FOLDER")]
@@ -30,7 +33,10 @@ pub struct ServerArgs {
     #[command(flatten)]
     pub dev: DevArgs,
     #[command(flatten)]
-    pub(super) unused: UnusedArgs,
+    pub(super) unused: UnusedFlags,
+    /// Refused, with what to do instead.
+    #[arg(long, hide = true)]
+    pub(super) recovery: bool,
 }
 
 /// The heading of the flags of development mode.
@@ -63,21 +69,15 @@ pub struct DevArgs {
     /// Mount version 1 of the key-value engine at secret/, instead of version 2.
     #[arg(long, help_heading = DEV, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub dev_kv_v1: Option<bool>,
+    /// Mount nothing at secret/.
+    #[arg(long, help_heading = DEV, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub dev_no_kv: Option<bool>,
 }
 
 impl DevArgs {
     pub fn is_on(&self) -> bool {
         self.dev == Some(true) || self.dev_tls == Some(true)
     }
-}
-
-// Vault's flags that are accepted with a warning.
-#[derive(clap::Args)]
-pub(super) struct UnusedArgs {
-    #[arg(long, hide = true, aliases = ["log-rotate-bytes", "log-rotate-duration", "log-rotate-max-files"])]
-    pub log_file: Vec<String>,
-    #[arg(long, hide = true, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    pub exit_on_core_shutdown: Option<bool>,
 }
 
 /// Turns Vault's spelling of flags, with one dash, into ours.
@@ -201,6 +201,10 @@ pub(super) struct Settings {
     /// Directory for audit log files [default: `audit` in the data directory].
     #[arg(long, env = "CONCLAVE_AUDIT_DIR")]
     pub audit_dir: Option<PathBuf>,
+    /// More directories in which `audit enable` may name a file by its whole path [default: those that exist of
+    /// /vault/logs, /vault/audit and /var/log/vault, and of the same for openbao and conclave].
+    #[arg(long, env = "CONCLAVE_AUDIT_EXTRA_DIRS", value_delimiter = ',')]
+    pub audit_extra_dirs: Option<Vec<String>>,
     /// Audit log file name (in --audit-dir). Requests fail if it cannot be written. Configure other audit
     /// devices in the configuration file, as `[[audit]]`.
     #[arg(long, env = "CONCLAVE_AUDIT_FILE")]
@@ -255,6 +259,7 @@ impl Settings {
             log_level,
             log_format,
             audit_dir,
+            audit_extra_dirs,
             audit_file,
             audit,
             backup,

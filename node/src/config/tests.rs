@@ -7,10 +7,10 @@ use super::*;
 fn load_among(args: &[&str], variables: &[(&str, &str)]) -> Result<Config, ConfigError> {
     let args = ["conclave server"].iter().chain(args).map(|argument| with_two_dashes(argument.as_ref()));
     let args = ServerArgs::try_parse_from(args).expect("the arguments parse");
-    let dev = args.dev.is_on().then(|| DevFiles { data_dir: "/dev-data".into(), tls: ApiTls::Disabled });
+    let dev = args.dev.is_on().then_some(ApiTls::Disabled);
     let variable =
         |asked: &str| variables.iter().find(|(name, _)| *name == asked).map(|(_, value)| (*value).into());
-    Config::load_in(args, dev, Variables(&variable), Network::EXAMPLE)
+    Config::load_in(args, dev, &mut || Ok("/dev-data".into()), Variables(&variable), Network::EXAMPLE)
 }
 
 fn load(args: &[&str]) -> Result<Config, ConfigError> {
@@ -155,10 +155,9 @@ fn what_restricts_access_and_is_not_built_is_refused_with_file_and_line_and_with
         ("\nlistener \"unix\" {}".to_owned(), "only \"tcp\""),
         ("\nstorage \"consul\" { token = \"canary\" }".to_owned(), "conclave import"),
         ("\nha_storage \"raft\" {}".to_owned(), "ha_storage"),
-        ("\nraw_storage_endpoint = true".to_owned(), "sys/raw"),
-        ("\nservice_registration \"consul\" {}".to_owned(), "kubernetes"),
+        ("\nservice_registration \"other\" {}".to_owned(), "kubernetes"),
         ("\nuser_lockout \"approle\" { lockout_threshold = 3 }".to_owned(), "userpass"),
-        ("\naudit \"file\" \"a\" { options { file_path = \"stdout\" } }".to_owned(), "must be kept"),
+        ("\naudit \"file\" \"a\" { options { file_path = \"discard\" } }".to_owned(), "must be kept"),
         ("\nlog_level = \"canary\"".to_owned(), "debug or trace"),
         ("\nrequest_wait_ms = \"canary\"".to_owned(), "expected u64"),
         ("\njoin_token = canary".to_owned(), "in quotes"),
@@ -199,6 +198,7 @@ fn audit_devices_and_lockouts_add_up_over_files() {
     assert_eq!((names, config.audit.folder.as_path()), (vec!["b", "c", "all"], Path::new("/logs")));
     let lockout = config.mount_defaults.lockout;
     assert_eq!((lockout.threshold, lockout.duration_s), (3, 60));
+    assert_eq!(config.mount_defaults.ldap_lockout.map(|lockout| lockout.threshold), Some(9));
 }
 
 #[test]
@@ -224,8 +224,51 @@ fn development_mode_never_touches_the_configured_data() {
     assert_eq!((config.data_dir.as_path(), config.api_listen.port()), (Path::new("/dev-data"), 9));
     assert_eq!(config.dev_root_token.unwrap().expose(), "t");
     assert!(config.warnings[0].contains("keeps nothing"));
-    let in_memory = [("a.json", r#"{"backend": {"inmem": {}}}"#)];
-    assert!(with_files(&in_memory, &["-dev"], &[]).is_ok());
-    assert!(with_files(&in_memory, &[], &[]).unwrap_err().contains("server -dev"));
+    assert!(
+        with_files(&[("a.hcl", "storage \"postgresql\" {}\nha_storage \"consul\" {}")], &["-dev"], &[])
+            .is_ok()
+    );
     assert!(with_files(&[STORAGE], &["-dev=false"], &variables).unwrap().dev_root_token.is_none());
+}
+
+#[test]
+fn storage_in_memory_never_takes_the_place_of_a_folder() {
+    let in_memory = ("a.json", r#"{"backend": {"inmem": {}}}"#);
+    let config = with_files(&[in_memory], &[], &[]).unwrap();
+    assert_eq!((config.data_dir.as_path(), config.cluster_listen.port()), (Path::new("/dev-data"), 0));
+    assert!(config.warnings[0].contains("loses all data"));
+    assert!(with_files(&[in_memory, STORAGE], &[], &[]).unwrap_err().contains("keep one"));
+}
+
+#[test]
+fn what_opens_nothing_by_being_left_out_does_not_stop_the_start() {
+    let text = r#"raw_storage_endpoint = true  service_registration "consul" {}  listener "unix" {}
+        listener "tcp" { address = "0.0.0.0:8200" }  listener "tcp" { address = "127.0.0.1:8201" }"#;
+    let flags = ["-tls-skip-verify", "-dev-plugin-dir", "/p", "-log-level=warn", "-log-level=debug"];
+    let config = with_files(&[STORAGE, ("a.hcl", text)], &flags, &[]).unwrap();
+    for name in ["sys/raw", "consul", "unix", "-tls-skip-verify", "-dev-plugin-dir"] {
+        assert!(config.warnings.concat().contains(name), "{name}");
+    }
+    assert_eq!((config.cluster_listen.port(), config.log_level.as_str()), (8202, "debug"));
+}
+
+#[test]
+fn every_spelling_of_an_audit_block_makes_a_device() {
+    for (text, name, target) in [
+        (r#"audit { file { file_path = "/logs/a.log" } }"#, "config-file", "\"/logs/a.log\""),
+        (r#"audit "file" { path = "/own/a.log" mode = "0644" }"#, "config-file", "\"a.log\""),
+        (r#"audit "file" { options = { path = "a.log" } }"#, "config-file", "\"a.log\""),
+        (r#"audit { type = "file" path = "b/" options { file_path = "stdout" } }"#, "b", "Stdout"),
+        (r#"audit "file" "c" { options { file_path = "/dev/stdout" log_raw = true } }"#, "c", "Stdout"),
+        (r#"audit "syslog" {}"#, "config-syslog", "/dev/log"),
+    ] {
+        let config = with_files(&[STORAGE, ("a.hcl", text)], &["-audit-dir=/own"], &[]).unwrap();
+        let [device] = &config.audit.devices[..] else { panic!("{text}") };
+        assert!(device.name == name && format!("{:?}", device.target).contains(target), "{text}: {device:?}");
+        assert_eq!(
+            config.warnings.len(),
+            usize::from(text.contains("log_raw") || text.contains("mode")),
+            "{text}"
+        );
+    }
 }

@@ -1,9 +1,8 @@
 //! The variables of Vault's and OpenBao's servers, and what development mode changes in a configuration.
 
-use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
-use super::DevFiles;
+use super::ApiTls;
 use super::block::{ConfigError, flag_of};
 use super::declared::Declared;
 use super::listener::ListenerSettings;
@@ -59,8 +58,10 @@ impl Variables<'_> {
         }
         // Any value turns it on, as in Vault.
         declared.non_voter |= self.text("RAFT_RETRY_JOIN_AS_NON_VOTER").is_some();
-        let lockout = &mut declared.mount_defaults.lockout;
-        lockout.disabled = self.flag("DISABLE_USER_LOCKOUT")?.unwrap_or(lockout.disabled);
+        let defaults = &mut declared.mount_defaults;
+        for lockout in defaults.ldap_lockout.iter_mut().chain([&mut defaults.lockout]) {
+            lockout.disabled = self.flag("DISABLE_USER_LOCKOUT")?.unwrap_or(lockout.disabled);
+        }
         Ok(())
     }
 
@@ -68,7 +69,7 @@ impl Variables<'_> {
     pub fn apply_dev(
         self,
         args: &DevArgs,
-        files: DevFiles,
+        tls: ApiTls,
         settings: &mut Settings,
         declared: &mut Declared,
     ) -> Result<(), ConfigError> {
@@ -80,7 +81,7 @@ impl Variables<'_> {
         let address = address.map_err(|reason| ConfigError(format!("-dev-listen-address: {reason}")))?;
         declared
             .listeners
-            .insert(0, ListenerSettings { is_dev: true, ..ListenerSettings::new(address, files.tls) });
+            .insert(0, ListenerSettings { is_dev: true, ..ListenerSettings::new(address, tls) });
 
         let blocks =
             [&mut declared.seals, &mut declared.retry_join, &mut declared.initialize, &mut declared.founding];
@@ -91,11 +92,10 @@ impl Variables<'_> {
             declared.warnings.push(warning.to_owned());
         }
         declared.non_voter = false;
-        // No other node ever calls, and servers on neighbouring ports must not collide.
-        let unused = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+        (declared.is_in_memory, declared.other_storage) = (true, None);
         *settings = Settings {
-            data_dir: Some(files.data_dir),
-            cluster_listen: Some(unused),
+            data_dir: None,
+            cluster_listen: None,
             cluster_addr: None,
             api_listen: None,
             tls_disable: None,

@@ -93,10 +93,18 @@ pub fn close_all() {
 }
 
 fn change<T>(edit: impl FnOnce(&mut Vec<Arc<Queue>>) -> T) -> T {
+    change_enabled(|| {
+        let mut queues = Vec::clone(&QUEUES.load());
+        let result = edit(&mut queues);
+        QUEUES.store(Arc::new(queues));
+        result
+    })
+}
+
+/// For an edit after which other events are enabled.
+pub(super) fn change_enabled<T>(edit: impl FnOnce() -> T) -> T {
     let _one_at_a_time = CHANGING.lock();
-    let mut queues = Vec::clone(&QUEUES.load());
-    let result = edit(&mut queues);
-    QUEUES.store(Arc::new(queues));
+    let result = edit();
     tracing::callsite::rebuild_interest_cache();
     result
 }

@@ -4,30 +4,22 @@
 
 mod certificates;
 
-use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::net::SocketAddr;
-use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_kernel::{Operation, Query};
 use conclave_proto::secret::Secret;
 use serde_json::{Value, json};
-use tempfile::TempDir;
 
 use self::certificates::Certificates;
-use crate::config::{ApiTls, DevArgs, DevFiles};
+use crate::config::{ApiTls, DevArgs};
 use crate::node::StartError;
 use crate::service::{Call, Service};
 use crate::version::VERSION;
 
-const FOLDER_PREFIX: &str = "conclave-server-dev-";
-/// Locked while the server runs. It gets this name only then, so a folder in which it is free has no server.
-const LOCK_FILE: &str = "running";
-/// For containers whose own file system is read-only.
-const SHARED_MEMORY: &str = "/dev/shm";
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 const READY_PAUSE: Duration = Duration::from_millis(2);
 
@@ -35,35 +27,20 @@ const READY_PAUSE: Duration = Duration::from_millis(2);
 pub struct Dev {
     args: DevArgs,
     certificates: Option<Certificates>,
-    folder: TempDir,
-    _lock: File,
 }
 
 impl Dev {
-    pub fn prepare(args: &DevArgs) -> Result<Self, StartError> {
-        let in_folder = |parent: &Path| {
-            remove_abandoned(parent);
-            let folder = TempDir::with_prefix_in(FOLDER_PREFIX, parent)?;
-            let lock = tempfile::NamedTempFile::new_in(&folder)?;
-            lock.as_file().lock()?;
-            io::Result::Ok((lock.persist(folder.path().join(LOCK_FILE))?, folder))
-        };
-        let made = in_folder(&std::env::temp_dir())
-            .or_else(|error| in_folder(Path::new(SHARED_MEMORY)).or(Err(error)));
-        let (lock, folder) = made.map_err(|error| {
-            StartError::Dev(format!("no temporary folder can be made: {error}. Set TMPDIR to a writable one"))
-        })?;
+    pub fn prepare(args: &DevArgs, folder: &Path) -> Result<Self, StartError> {
         let certificates = (args.dev_tls == Some(true)).then(|| {
-            let place = args.dev_tls_cert_dir.as_deref().unwrap_or(folder.path());
+            let place = args.dev_tls_cert_dir.as_deref().unwrap_or(folder);
             Certificates::write(place, &args.dev_tls_san)
                 .map_err(|error| StartError::Dev(format!("no certificates in {}: {error}", place.display())))
         });
-        Ok(Self { args: args.clone(), certificates: certificates.transpose()?, folder, _lock: lock })
+        Ok(Self { args: args.clone(), certificates: certificates.transpose()? })
     }
 
-    pub fn files(&self) -> DevFiles {
-        let tls = self.certificates.as_ref().map_or(ApiTls::Disabled, Certificates::tls);
-        DevFiles { data_dir: self.folder.path().join("data"), tls }
+    pub fn tls(&self) -> ApiTls {
+        self.certificates.as_ref().map_or(ApiTls::Disabled, Certificates::tls)
     }
 
     /// Returns when the node is healthy, and the root token and `secret/` exist.
@@ -75,7 +52,9 @@ impl Dev {
         write("sys/unseal", None, json!({ "key": share.expose() })).await?;
         let version = if self.args.dev_kv_v1 == Some(true) { "1" } else { "2" };
         let mount = json!({ "type": "kv", "description": "key/value secret storage", "options": { "version": version } });
-        write("sys/mounts/secret", Some(&token), mount).await?;
+        if self.args.dev_no_kv != Some(true) {
+            write("sys/mounts/secret", Some(&token), mount).await?;
+        }
         let deadline = tokio::time::Instant::now() + READY_TIMEOUT;
         while let Err(error) = send(service, Operation::Read, "sys/health", None, Value::Null).await {
             if tokio::time::Instant::now() >= deadline {
@@ -143,28 +122,5 @@ async fn send(
     match answer.status {
         200 | 204 => Ok(body),
         _ => Err(failed(body.get("errors").unwrap_or(&body).to_string())),
-    }
-}
-
-/// Test suites often kill their server, which then cannot remove its folder.
-fn remove_abandoned(parent: &Path) {
-    let is_ours = |entry: &fs::DirEntry| {
-        entry.file_name().as_encoded_bytes().starts_with(FOLDER_PREFIX.as_bytes())
-            && entry
-                .metadata()
-                .is_ok_and(|status| status.is_dir() && status.uid() == rustix::process::geteuid().as_raw())
-    };
-    let folders: Vec<PathBuf> = fs::read_dir(parent)
-        .into_iter()
-        .flatten()
-        .flatten()
-        .filter(is_ours)
-        .map(|entry| entry.path())
-        .collect();
-    for folder in folders {
-        if File::open(folder.join(LOCK_FILE)).is_ok_and(|lock| lock.try_lock().is_ok()) {
-            // Another server may be removing it too.
-            drop(fs::remove_dir_all(folder));
-        }
     }
 }

@@ -21,7 +21,7 @@ pub async fn run(node: Arc<Node>, volume: Volume) {
         let node = Arc::clone(&node);
         let measure = move || match volume {
             Volume::Data => node.disk.measure(&node.config.data_dir),
-            Volume::Audit => node.audit_disk.measure(&node.config.audit.folder),
+            Volume::Audit => node.audit_disk.measure(&node.audit().folder().in_use()),
         };
         // On a thread that may block: a disk that hangs must not hold up other tasks.
         let error =

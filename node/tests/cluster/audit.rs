@@ -255,7 +255,7 @@ async fn a_device_that_is_enabled_at_one_node_records_at_all_until_it_is_disable
     let device = json!({ "type": "file", "description": "all of it", "options": options });
     let put =
         async |node: usize, device: &Value| cluster.call(node, "PUT", "sys/audit/all", device.clone()).await;
-    for path in ["/tmp/x.log", "../x.log", "stdout", "a/b"] {
+    for path in ["/tmp/x.log", "../x.log", "discard", "a/b"] {
         let mut bad = device.clone();
         bad["options"]["file_path"] = json!(path);
         put(follower, &bad).await.expect(400);

@@ -46,6 +46,9 @@ def image() -> None:
         until(lambda: "Development mode should NOT be used" in namespace.log("dev"), "dev mode is the default command")
         address = f"-address=http://{namespace.pods()['dev']['status']['podIP']}:8200"
         equal(namespace.output("dev", "sh", "-c", f"vault kv put {address} secret/a b=c >/dev/null && bao kv get -field=b secret/a"), "c", "a secret")
+        tools = ("apk add -q jq && ! apk add nothing && nc -z -w 5 127.0.0.1 8200 && ! nc -z 127.0.0.1 1 && pgrep -x vault >/dev/null && "
+                 "nohup su-exec vault vault audit enable file file_path=/vault/logs/a.log >/dev/null && head -1 /vault/logs/a.log | jq -r .request.path")
+        equal(namespace.output("dev", "sh", "-c", tools), "sys/audit/test\n", "what setup scripts use")
         for name in ("locked", "bao", "root"):
             until(lambda name=name: '"initialized": false' in namespace.output(name, "vault", "status", "-format=json"), f"{name} reads its configuration")
             check("root_token" in namespace.output(name, "vault", "operator", "init", "-format=json"), f"{name} can write its folder")

@@ -1,6 +1,8 @@
 """`conclave server` as the images, charts and test suites of Vault start it: with its files, flags and variables, and as `-dev`."""
 
+import base64
 import contextlib
+import hmac
 import http.client
 import json
 import os
@@ -212,6 +214,90 @@ def defaults(port: int, token: str) -> None:
     equal(ask(port, "POST auth/userpass/login/ann", {"password": "right"})[0], 403, "a login after one wrong password")
 
 
+class Script:
+    """The commands of a setup script, with the root token of a server that it has initialised."""
+
+    def __init__(self, machine: Machine, port: int) -> None:
+        made = ask(port, "PUT sys/init", {"secret_shares": 1, "secret_threshold": 1})[1]
+        self.machine, self.variables = machine, {"VAULT_ADDR": f"http://127.0.0.1:{port}", "VAULT_TOKEN": made["root_token"]}
+        self.run(f"operator unseal -non-interactive {made['keys'][0]}")
+
+    def run(self, line: str, code: int = 0) -> str:
+        return self.machine.run(f"vault {line}", code, **self.variables)
+
+
+def in_memory(machine: Machine) -> None:
+    port = free_port()
+    (machine.folder / "config/a.hcl").write_text(f'backend "inmem" {{}}\nlistener "tcp" {{ address = "127.0.0.1:{port}" tls_disable = 1 }}')
+    check("loses all data" in machine.run("vault operator diagnose -config=config"), "the check warns")
+    line = "vault server -config=config -tls-skip-verify -non-interactive"
+    with machine.server(line, "Vault server started!", CONCLAVE_AUDIT_EXTRA_DIRS=f"{machine.folder}/logs") as process:
+        script = Script(machine, port)
+        for part in (commands, previews, loggers, auditing):
+            part(script)
+        stop(process, signal.SIGTERM)
+    equal(machine.leftovers(), [], "what is left")
+
+
+def commands(script: Script) -> None:
+    for line in ("secrets enable kv", "kv put kv/a k=v", "kv enable-versioning kv/", "secrets enable -plugin-name=transit plugin"):
+        script.run(line)
+    check('"version": 1' in script.run("read -format=json kv/data/a"), "the secret has a version")
+    key = bytes(range(32))
+    script.run(f"transit import transit/keys/own {base64.b64encode(key).decode()} type=hmac")
+    signed = base64.b64encode(hmac.digest(key, b"a", "sha256")).decode()
+    equal(script.run("write -field=hmac transit/hmac/own input=YQ=="), f"vault:v1:{signed}", "the imported key")
+    equal([node["active_node"] for node in json.loads(script.run("operator members -format=json"))["Nodes"]], [True], "the members")
+    check(script.machine.run("conclave version").split()[1][1:] in script.run("version-history"), "the version history")
+    check("postgresql-database-plugin" in script.run("plugin list database"), "the catalog")
+    equal(script.run("plugin info -field=builtin auth approle"), "true", "a login method")
+    equal(script.run("write -field=token sys/decode-token encoded_token=Qk9SAA otp=1a3b"), "s.ab", "a decoded token")
+    token = script.run("token create -policy=default -ttl=1h -explicit-max-ttl=2h -field=token")
+    check("renewed for less" in script.run(f"token renew -fail-if-not-fulfilled -increment=3h {token}", 1), "a capped renewal")
+    check("namespaces are not supported" in script.run("kv put -namespace=team kv/a k=other", 1), "another namespace")
+
+
+def previews(script: Script) -> None:
+    line = script.run("kv patch -output-curl-string kv/a k=it's$HOME")
+    check(script.variables["VAULT_TOKEN"] not in line, "the token is not printed")
+    equal(script.run("kv get -field=k kv/a"), "v", "the secret before the line is run")
+    variables = {**script.variables, "PATH": f"{script.machine.folder}:{os.environ['PATH']}"}
+    subprocess.run(["sh", "-c", line], env=variables, check=True, capture_output=True, timeout=60)
+    equal(script.run("kv get -field=k kv/a"), "it's$HOME", "and after")
+    for line, path, capabilities in [("kv get -field=k kv/a", "kv/data/a", ["read"]), ("secrets disable kv", "sys/mounts/kv", ["delete"]),
+                                     ("operator seal", "sys/seal", ["create", "update", "sudo"])]:
+        equal(script.run(f"{line} -output-policy"), f'path "{path}" {{\n  capabilities = {json.dumps(capabilities)}\n}}\n', line)
+    check("more than a request" in script.run("logout -output-policy", 1), "a command that changes this machine")
+
+
+def loggers(script: Script) -> None:
+    # Each change is logged as a warning of `system`, before it holds.
+    for line, level, lines in [("write sys/loggers/system level=error", "error", 1), ("write sys/loggers/http level=debug", "error", 1),
+                               ("write sys/loggers level=debug", "debug", 1), ("delete sys/loggers", "info", 2)]:
+        script.run(line)
+        equal((script.run("read -field=system sys/loggers"), script.machine.log.read_text().count("sets the log's level")), (level, lines), line)
+    check("the loggers are" in script.run("write sys/loggers/hyper level=trace", 2), "a library's log")
+    check("level must be" in script.run("write sys/loggers level=off", 2), "no log at all")
+
+
+def auditing(script: Script) -> None:
+    logs, vaults = script.machine.folder / "logs", '{"type":"request","request":{"id":"1"}}\n'
+    logs.mkdir()
+    (logs / "audit.log").write_text(vaults)
+    check("audit_extra_dirs" in script.run(f"audit enable file file_path={logs}/../config/b.hcl", 2), "another folder")
+    check("has no effect" in script.run(f"audit enable -local file file_path={logs}/audit.log hmac_accessor=false"), "an idle option")
+    equal([path.read_text() for path in logs.glob("before-*")], [vaults], "Vault's own records")
+    script.run("kv get kv/a")
+    check("kv/data/a" in script.run("audit query -format=json kv/a"), "the file is searched")
+    for line in ("audit disable file", "audit enable -path=out file file_path=stdout", "kv put kv/b k=canary"):
+        script.run(line)
+    records = "".join(line for line in script.machine.log.read_text().splitlines(keepends=True) if '"chain":' in line)
+    check("kv/data/b" in records and "canary" not in records, records)
+    (logs / "out").write_text(records)
+    for name in ("audit.log", "out"):
+        script.run(f"audit verify logs/{name}")
+
+
 def mistakes(machine: Machine) -> None:
     check("data_dir is not set" in machine.run("conclave server -config=config", 1), "an empty folder")
     (machine.folder / "config/a.hcl").write_text('storage "file" {\n  path = "data"\n}\n')
@@ -231,7 +317,7 @@ def mistakes(machine: Machine) -> None:
 
 
 def main() -> None:
-    for part in (development, configuration, mistakes):
+    for part in (development, configuration, in_memory, mistakes):
         with tempfile.TemporaryDirectory() as folder:
             part(Machine(folder))
 

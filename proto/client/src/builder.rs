@@ -294,6 +294,7 @@ impl Builder {
             rounds_max: self.rounds_max,
             listener: self.listener,
             offline_cache: self.offline_cache,
+            interceptor: None,
             is_offline: false,
             has_fast_failover: false,
         })

@@ -16,6 +16,7 @@ use crate::address::{Address, EncodedPath};
 use crate::answer::Answer;
 use crate::attempt::{Attempt, Failure};
 use crate::error::Error;
+use crate::intercept::{Interceptor, Outgoing};
 use crate::offline::OfflineCache;
 use crate::request::{Method, Repeat, Request};
 use crate::round_robin::RoundRobin;
@@ -39,6 +40,7 @@ pub struct Client {
     pub(crate) rounds_max: usize,
     pub(crate) listener: Option<Listener>,
     pub(crate) offline_cache: Option<OfflineCache>,
+    pub(crate) interceptor: Option<Interceptor>,
     pub(crate) is_offline: bool,
     pub(crate) has_fast_failover: bool,
 }
@@ -94,12 +96,19 @@ impl Client {
         Self { offline_cache: Some(cache), ..self.clone() }
     }
 
-    fn with_header(&self, name: &'static str, text: &str) -> Result<Self, Error> {
+    /// A copy of this client that sends this header with each request, as a proxy in front of the nodes may demand.
+    ///
+    /// # Errors
+    /// [`Error::Configuration`]: the name or the value has characters that are invalid in a header.
+    pub fn with_header(&self, name: &str, text: &str) -> Result<Self, Error> {
+        let name = HeaderName::try_from(name).map_err(|_| {
+            Error::Configuration("the name of a header contains invalid characters".to_owned())
+        })?;
         let refused = |_| Error::Configuration(format!("the value of {name} contains invalid characters"));
         let mut value = HeaderValue::from_str(text).map_err(refused)?;
         value.set_sensitive(true);
         let mut client = self.clone();
-        client.headers.insert(HeaderName::from_static(name), value);
+        client.headers.insert(name, value);
         Ok(client)
     }
 
@@ -109,6 +118,11 @@ impl Client {
     /// [`Error::Refused`]: a node refused the request. [`Error::Unreachable`]: no node responded, and nothing
     /// was changed. [`Error::Unknown`]: a change may or may not have been made.
     pub async fn send(&self, request: Request) -> Result<Answer, Error> {
+        if self.interceptor.is_some() {
+            let url = self.addresses[0].endpoint(&EncodedPath::parse(&request.path)?, &request.query);
+            let body = request.body.as_ref().map(ToString::to_string);
+            self.intercept(Outgoing { body, ..Outgoing::new(request.method, &request.path, &url) })?;
+        }
         let request = self.prepare(request)?;
         let is_cacheable = !request.method.changes() && !request.any_status;
         let Some(cache) =

@@ -11,6 +11,7 @@ use crate::answer::Answer;
 use crate::attempt::Attempt;
 use crate::client::Client;
 use crate::error::Error;
+use crate::intercept::Outgoing;
 use crate::request::Method;
 
 /// Time limit for a whole transfer. Its parts have no limits, because a disk may be slow.
@@ -35,6 +36,7 @@ impl Client {
     ) -> Result<u64, Error> {
         let attempt = self.transfer_attempt(false);
         let url = self.addresses[0].endpoint(&EncodedPath::parse(path)?, query);
+        self.intercept(Outgoing::new(Method::Get, path, &url))?;
         let request = self.http.get(url).headers(self.headers.clone()).timeout(attempt.timeout);
         let mut response = self
             .reporting_waits(request.send())
@@ -83,6 +85,7 @@ impl Client {
     ) -> Result<reqwest::Response, Error> {
         let attempt = self.transfer_attempt(true);
         let url = self.addresses[0].endpoint(&EncodedPath::parse(path)?, query);
+        self.intercept(Outgoing { is_upload: true, ..Outgoing::new(Method::Post, path, &url) })?;
         let request = self
             .http
             .request(Method::Post.http(), url)

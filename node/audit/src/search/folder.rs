@@ -3,11 +3,11 @@
 //! Files are known by their content, so it does not matter what has rotated them, or whether their device is still enabled.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read as _, Seek as _};
 use std::os::unix::fs::MetadataExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use conclave_runtime::clock::wall_clock_ns;
 use serde::{Deserialize, Serialize};
@@ -26,7 +26,7 @@ const MODIFIED_SLACK_S: i64 = 2;
 #[derive(Default)]
 pub struct Folder {
     pub path: PathBuf,
-    /// The names of the files that devices write to.
+    /// The names of the files that devices write to. Those in other folders have their whole paths, and these folders are read too.
     pub current: Vec<String>,
     /// The names of those devices that have a filter. Their files are searched, but cover no time.
     pub filtered: Vec<String>,
@@ -52,6 +52,12 @@ struct LogFile {
 }
 
 impl Folder {
+    /// The folder whose disk the audit log fills: that of the first file.
+    pub fn in_use(&self) -> PathBuf {
+        self.path
+            .join(self.current.first().and_then(|name| Path::new(name).parent()).unwrap_or(Path::new("")))
+    }
+
     /// Gives `visit` each line with a number for its log, the newest file first, until `must_stop` says so. Leaves out the files that
     /// end before `since_ns`.
     pub fn scan(
@@ -114,10 +120,17 @@ impl Folder {
         };
         // Before the folder is listed: then no rotation can hide a file.
         self.current.iter().for_each(|name| look_at(name.clone(), true));
-        let listed = fs::read_dir(&self.path).and_then(Iterator::collect::<io::Result<Vec<_>>>);
-        let names = listed.iter().flatten().filter_map(|entry| entry.file_name().into_string().ok());
-        names.filter(|name| !self.current.contains(name)).for_each(|name| look_at(name, false));
-        if let Some(error) = listed.err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
+        let folders = self.current.iter().filter_map(|name| Path::new(name).parent()).chain([Path::new("")]);
+        let mut errors = Vec::new();
+        for folder in folders.collect::<BTreeSet<_>>() {
+            let listed =
+                fs::read_dir(self.path.join(folder)).and_then(Iterator::collect::<io::Result<Vec<_>>>);
+            let paths = listed.iter().flatten().map(|entry| folder.join(entry.file_name()));
+            let names = paths.filter_map(|path| path.into_os_string().into_string().ok());
+            names.filter(|name| !self.current.contains(name)).for_each(|name| look_at(name, false));
+            errors.extend(listed.err().filter(|error| error.kind() != io::ErrorKind::NotFound));
+        }
+        for error in errors {
             coverage.gap(format!("its audit folder cannot be read: {error}"));
         }
         files.sort_by_key(|file| Reverse((file.first.clone(), file.held.is_some(), file.status.len())));

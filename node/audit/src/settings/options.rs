@@ -1,5 +1,5 @@
 //! A device of the API or of an `audit` block: its options, named as Vault names them, as settings. An option that would
-//! let a client choose a file outside the audit folder, read a file of the node, or weaken the audit log is refused.
+//! let a client choose a file outside the audit folders, read a file of the node, or weaken the audit log is refused.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,9 @@ use conclave_core::audit::Enabled;
 use conclave_proto::duration;
 use reqwest::Url;
 
-use crate::settings::{DeviceHeaders, DeviceSection, DeviceSettings, SettingsError, Type, fault};
+use crate::settings::{
+    DeviceHeaders, DeviceSection, DeviceSettings, SettingsError, Target, Type, fault, file_mode,
+};
 
 /// The option whose values are secrets.
 const HEADERS: &str = "headers";
@@ -17,7 +19,12 @@ const FILTER: &str = "filter";
 
 /// Options of Vault that accept only these values here, because audit records are the same for all devices;
 /// and what the error message says about other values.
-const FIXED: [(&str, &[&str], &str); 5] = [
+const FIXED: [(&str, &[&str], &str); 6] = [
+    (
+        "skip_test",
+        &["false", "0"],
+        "a required device must take a record first: set required=false for one that cannot yet",
+    ),
     ("format", &["json"], "records are JSON"),
     (
         "log_raw",
@@ -33,6 +40,9 @@ const FIXED: [(&str, &[&str], &str); 5] = [
     ("prefix", &[""], "each line begins with its JSON object: the field \"chain\" there names the device"),
 ];
 
+/// Vault's manual advises other values for these. Its clients get a warning: records hide no less for that.
+const TOLERATED: [&str; 3] = ["hmac_accessor", "elide_list_responses", "skip_test"];
+
 /// The options of a device of this type.
 fn known(r#type: Type) -> &'static str {
     match r#type {
@@ -45,16 +55,43 @@ fn known(r#type: Type) -> &'static str {
     }
 }
 
-/// The settings of `enabled`, whose file, if it is one, lies in `folder`.
+/// Takes out the options that can be left without an effect, and returns a warning for each.
+///
+/// `is_configured`: the device is of a configuration file, whose node should start with stricter records rather than not at all.
+pub fn remove_idle(enabled: &mut Enabled, is_configured: bool) -> Vec<String> {
+    let mut warnings = Vec::new();
+    enabled.options.retain(|option, value| {
+        let instead = match FIXED.iter().find(|(fixed, ..)| *fixed == option.as_str()) {
+            _ if !is_configured && !TOLERATED.contains(&option.as_str()) => return true,
+            Some((_, values, _)) if values.contains(&value.as_str()) => return option != "skip_test",
+            Some((.., instead)) => *instead,
+            None if option == "mode" && file_mode(value).is_none() => "it can be 0600 or 0640",
+            None => return true,
+        };
+        warnings.push(format!("the option {option:?} has no effect: {instead}"));
+        false
+    });
+    warnings
+}
+
+/// The settings of `enabled`, whose file, if it is one, lies in `folder` or in one of `extra_folders`.
 ///
 /// # Errors
 /// [`SettingsError`]: an option is unknown, unsupported or invalid.
-pub fn settings(enabled: &Enabled, folder: &Path) -> Result<DeviceSettings, SettingsError> {
-    section(enabled, folder)?.complete()
+pub fn settings(
+    enabled: &Enabled,
+    folder: &Path,
+    extra_folders: &[PathBuf],
+) -> Result<DeviceSettings, SettingsError> {
+    section(enabled, folder, extra_folders)?.complete()
 }
 
 /// The section of a TOML file that says the same.
-pub fn section(enabled: &Enabled, folder: &Path) -> Result<DeviceSection, SettingsError> {
+pub fn section(
+    enabled: &Enabled,
+    folder: &Path,
+    extra_folders: &[PathBuf],
+) -> Result<DeviceSection, SettingsError> {
     let name = enabled.name.as_str();
     let r#type = match enabled.r#type.as_str() {
         "file" => Type::File,
@@ -67,7 +104,17 @@ pub fn section(enabled: &Enabled, folder: &Path) -> Result<DeviceSection, Settin
     let mut socket_type = None;
     for (option, value) in &enabled.options {
         match (option.as_str(), r#type) {
-            ("file_path" | "path", Type::File) => written.path = Some(within(folder, value)),
+            ("file_path" | "path", Type::File) => {
+                let in_extra =
+                    |extra: &PathBuf| Some((within(extra, value)?, Some(std::path::absolute(extra).ok()?)));
+                let found = within(folder, value).map(|file| (file, None));
+                // Any other path is refused later, unless it is a plain name.
+                let (file, extra) = found
+                    .or_else(|| extra_folders.iter().find_map(in_extra))
+                    .unwrap_or((value.as_str(), None));
+                written.path = Some(if value == "stdout" { "/dev/stdout" } else { file }.to_owned());
+                written.extra_folder = extra;
+            }
             ("mode", Type::File) => written.mode = Some(value.clone()),
             ("sync", Type::File) => written.sync = Some(boolean(name, option, value)?),
             ("rotate_bytes", Type::File) => written.rotate_bytes = Some(number(name, option, value)?),
@@ -98,17 +145,20 @@ pub fn section(enabled: &Enabled, folder: &Path) -> Result<DeviceSection, Settin
     if let (Some(scheme), Some(address)) = (socket_type, &mut written.address) {
         *address = format!("{scheme}:{address}");
     }
-    if matches!(written.path.as_deref(), Some("stdout" | "discard")) {
+    if matches!(written.path.as_deref(), Some("discard" | "/dev/null")) {
         return Err(fault(
             name,
-            "the audit log must be kept: set a file name, such as audit.log, or use syslog, socket or http",
+            "the audit log must be kept: set a file name, such as audit.log, or use stdout, syslog, socket or http",
         ));
     }
     Ok(written)
 }
 
 /// The storage format since which releases know all options of `enabled`, unless all releases do.
-pub fn since_format(enabled: &Enabled) -> Option<u32> {
+pub fn since_format(enabled: &Enabled, target: &Target) -> Option<u32> {
+    if matches!(target, Target::Stream(_)) || target.extra_folder().is_some() {
+        return Some(conclave_kernel::format::HISTORY);
+    }
     enabled.options.keys().any(|option| option.starts_with("rotate_") || option == FILTER).then_some(7)
 }
 
@@ -135,14 +185,13 @@ fn has_password(value: &str) -> bool {
     value.contains("://") && Url::parse(value).is_ok_and(|url| url.password().is_some())
 }
 
-/// The file's name without the folder, if it was given with it; else the given text, which is refused later
-/// unless it is a plain name.
-fn within(folder: &Path, given: &str) -> String {
+/// The file's name without the folder, if it was given with it.
+fn within<'g>(folder: &Path, given: &'g str) -> Option<&'g str> {
     // The settings may name it from where the server was started, or by a link.
     let spellings =
         [Some(folder.to_owned()), std::path::absolute(folder).ok(), std::fs::canonicalize(folder).ok()];
     let below = |folder: PathBuf| Path::new(given).strip_prefix(folder).ok()?.to_str();
-    spellings.into_iter().flatten().find_map(below).unwrap_or(given).to_owned()
+    spellings.into_iter().flatten().filter_map(below).find(|name| !name.contains('/'))
 }
 
 fn trusted(name: &str, pem: &str) -> Result<String, SettingsError> {
@@ -189,7 +238,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::settings::{Authorities, Endpoint, SyslogSender, Target, check_device};
+    use crate::settings::{Authorities, Endpoint, Stream, SyslogSender, check_device};
 
     fn enabled(r#type: &str, options: &[(&str, &str)]) -> Enabled {
         let options = options.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
@@ -204,7 +253,8 @@ mod tests {
 
     fn read(r#type: &str, options: &[(&str, &str)]) -> Result<DeviceSettings, String> {
         let enabled = enabled(r#type, options);
-        let settings = settings(&enabled, Path::new("/var/log/audit")).map_err(|error| error.to_string())?;
+        let settings = settings(&enabled, Path::new("/var/log/audit"), &["/vault/logs".into()])
+            .map_err(|error| error.to_string())?;
         check_device(&settings, &[]).map_err(|error| error.to_string())?;
         Ok(settings)
     }
@@ -223,7 +273,13 @@ mod tests {
             assert!(file.required);
         }
         let whole = std::env::current_dir().unwrap().join("audit/a.log");
-        assert_eq!(within(Path::new("audit"), whole.to_str().unwrap()), "a.log");
+        assert_eq!(within(Path::new("audit"), whole.to_str().unwrap()), Some("a.log"));
+        let target = |path| read("file", &[("file_path", path)]).unwrap().target;
+        assert_eq!(target("/vault/logs/a.log").extra_folder(), Some(Path::new("/vault/logs")));
+        assert_eq!(
+            ["stdout", "/dev/stderr"].map(target),
+            [Stream::Stdout, Stream::Stderr].map(Target::Stream)
+        );
         let socket = [("address", "h:1"), ("socket_type", "udp"), ("required", "false"), ("limit_ms", "9")];
         let socket = read("socket", &socket).unwrap();
         assert_eq!(socket.target, Target::Socket { endpoint: Endpoint::Udp("h:1".to_owned()) });
@@ -233,8 +289,18 @@ mod tests {
 
     #[test]
     fn options_that_earlier_releases_refuse_need_their_upgrade() {
-        let since = |option| since_format(&enabled("file", &[("file_path", "a"), (option, "1")]));
-        assert_eq!(["sync", "rotate_bytes", "filter"].map(since), [None, Some(7), Some(7)]);
+        for (option, since) in [
+            (("sync", "1"), None),
+            (("rotate_bytes", "100000"), Some(7)),
+            (("filter", "operation == read"), Some(7)),
+            (("file_path", "/var/log/audit/a"), None),
+            (("file_path", "/vault/logs/a"), Some(8)),
+            (("file_path", "stdout"), Some(8)),
+        ] {
+            let options = [("file_path", "a"), option];
+            let target = read("file", &options).unwrap().target;
+            assert_eq!(since_format(&enabled("file", &options), &target), since, "{option:?}");
+        }
     }
 
     #[test]
@@ -285,7 +351,7 @@ mod tests {
     fn a_refusal_says_what_to_do_instead() {
         for (r#type, option, words) in [
             ("file", ("file_path", "/var/log/vault_audit.log"), "such as audit.log"),
-            ("file", ("file_path", "stdout"), "such as audit.log"),
+            ("file", ("file_path", "discard"), "such as audit.log"),
             ("file", ("log_raw", "true"), "sys/audit-hash"),
             ("file", ("mode", "0644"), "0640"),
             ("file", ("facility", "AUTH"), "are file_path"),
@@ -325,7 +391,11 @@ mod tests {
             ("file", &[("file_path", "/var/log/audit/../x")]),
             ("file", &[("file_path", "../x")]),
             ("file", &[("file_path", "/var/log/audit")]),
-            ("file", &[("file_path", "stdout")]),
+            ("file", &[("file_path", "/vault/logs/../file/x")]),
+            ("file", &[("file_path", "/vault/logs/a.head")]),
+            ("file", &[("file_path", "/vault/logs2/x")]),
+            ("file", &[("file_path", "/dev/fd/3")]),
+            ("file", &[("file_path", "stdout"), ("rotate_bytes", "100000")]),
             ("file", &[("file_path", "discard")]),
             ("file", &[("file_path", "a"), ("mode", "0755")]),
             ("file", &[("file_path", "a"), ("prefix", "#!/bin/sh")]),

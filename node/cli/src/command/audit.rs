@@ -48,10 +48,13 @@ pub struct Enable {
     /// Human-readable description of the device
     #[arg(long)]
     description: Option<String>,
+    /// In Vault: not for other clusters. There are none
+    #[arg(long = "local", hide = true)]
+    _local: bool,
     /// Type of the device: file, syslog, socket or http
     #[arg(value_name = "TYPE")]
     device: String,
-    /// Options, such as file_path=audit.log (a file name in the nodes' audit directory), rotate_bytes=100000000,
+    /// Options, such as file_path=audit.log (a file name in the nodes' audit directory, or stdout), rotate_bytes=100000000,
     /// tag=vault, address=host:port or required=false; KEY=@FILE and KEY=- read the value from a file or standard input,
     /// as in headers=@headers.json
     #[arg(value_name = "KEY=VALUE")]
@@ -98,8 +101,11 @@ async fn enable(args: Enable, client: &Client) -> Result<Report, Failure> {
     let options = input::data(&args.options)?;
     let description = args.description.unwrap_or_default();
     let body = json!({ "type": args.device, "description": description, "options": options });
-    client.send(Request::put(format!("sys/audit/{path}"), body)).await?;
-    Ok(Report::done(format!("Success! Enabled the {} audit device at: {path}/", args.device)))
+    let answer = client.send(Request::put(format!("sys/audit/{path}"), body)).await?;
+    Ok(super::change::done(
+        &answer,
+        &format!("Success! Enabled the {} audit device at: {path}/", args.device),
+    ))
 }
 
 async fn list(client: &Client, detailed: bool) -> Result<Report, Failure> {

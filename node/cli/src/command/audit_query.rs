@@ -76,7 +76,7 @@ pub async fn run(query: Query, session: &Session, local: &Local) -> Result<Repor
 
 /// Whether an argument is a token, and not a name such as `s.miller`.
 pub fn is_token(text: &str) -> bool {
-    text.len() > 48 && (text.starts_with("s.") || text.starts_with("b."))
+    matches!(text.split_once('.'), Some(("s" | "b" | "hvs", rest)) if rest.len() >= 24 && !rest.contains('@'))
 }
 
 /// The `data` of the answer of `sys/audit-query`.

@@ -142,7 +142,8 @@ pub async fn run(auth: Auth, client: &Client) -> Result<Report, Failure> {
             let mounts = answer.data();
             Ok(Report::new(if detailed { detailed_mounts(mounts) } else { short_mounts(mounts) }, mounts))
         }
-        Auth::Enable(args) => {
+        Auth::Enable(mut args) => {
+            args.marks.resolve_type(&mut args.method);
             let path = trimmed(args.path.as_deref().unwrap_or(&args.method)).to_owned();
             client.send(Request::post(format!("sys/auth/{path}"), args.body()?)).await?;
             Ok(Report::done(format!("Success! Enabled {} auth method at: {path}/", args.method)))

@@ -44,7 +44,7 @@ pub async fn run(args: ChangePassword, client: &Client) -> Result<Report, Failur
 }
 
 fn prompt(what: &str) -> Result<String, Failure> {
-    rpassword::prompt_password(format!("{what} (will be hidden): ")).map_err(|error| {
+    crate::terminal::prompt_hidden(&format!("{what} (will be hidden): ")).map_err(|error| {
         Failure::usage(format!(
             "cannot prompt on this terminal: {error}: give current_password=@FILE password=-"
         ))

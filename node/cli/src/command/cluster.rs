@@ -34,6 +34,44 @@ pub async fn members(client: &Client) -> Result<Report, Failure> {
     Ok(Report::answer(&answer, render(&answer.data()["members"])))
 }
 
+/// `operator members`, with Vault's columns and JSON.
+pub async fn ha_status(client: &Client) -> Result<Report, Failure> {
+    let answer = client.send(Request::get("sys/ha-status")).await?;
+    let nodes = &answer.data()["nodes"];
+    let fields = [
+        "hostname",
+        "api_address",
+        "cluster_address",
+        "active_node",
+        "version",
+        "upgrade_version",
+        "redundancy_zone",
+        "last_echo",
+    ];
+    let rows: Vec<_> =
+        items(nodes).iter().map(|node| fields.map(|name| value::cell(name, &node[name]))).collect();
+    let headings = [
+        "Host Name",
+        "API Address",
+        "Cluster Address",
+        "Active Node",
+        "Version",
+        "Upgrade Version",
+        "Redundancy Zone",
+        "Last Echo",
+    ];
+    Ok(Report::new(table::columns(headings, &rows), &json!({ "Nodes": nodes })))
+}
+
+pub async fn version_history(client: &Client) -> Result<Report, Failure> {
+    let answer = client.first_node().send(Request::list("sys/version-history")).await?;
+    let row = |version: &str| {
+        [version.to_owned(), value::plain(&answer.data()["key_info"][version]["timestamp_installed"])]
+    };
+    let rows: Vec<_> = answer.keys().into_iter().map(row).collect();
+    Ok(Report::answer(&answer, table::columns(["Version", "Installation Time"], &rows)))
+}
+
 fn render(members: &Value) -> String {
     let text = |member: &Value, name: &str| value::cell(name, &member[name]);
     let rows: Vec<_> = members

@@ -137,17 +137,19 @@ fn one_time_password(length: usize) -> String {
 
 fn decode(encoded: &str, otp: &str) -> Result<Report, Failure> {
     let from_input = (encoded == "-").then(|| input::line(std::io::stdin().lock())).transpose()?;
-    let encoded = from_input.as_deref().unwrap_or(encoded).trim_end_matches('=');
-    let mixed =
-        STANDARD_NO_PAD.decode(encoded).map_err(|_| Failure::usage("the encoded token is not base64"))?;
-    if mixed.len() != otp.len() {
-        return Err(Failure::usage("the one-time password does not match the encoded token"));
-    }
-    let token: Vec<u8> = mixed.iter().zip(otp.bytes()).map(|(mixed, otp)| mixed ^ otp).collect();
-    match String::from_utf8(token) {
-        Ok(token) if token.bytes().all(|byte| byte.is_ascii_graphic()) => Ok(Report::text(token + "\n")),
-        _ => Err(Failure::usage("the one-time password does not match the encoded token")),
-    }
+    let token = decode_root_token(from_input.as_deref().unwrap_or(encoded), otp).map_err(Failure::usage)?;
+    Ok(Report::text(token + "\n"))
+}
+
+/// The root token that `operator generate-root` has hidden under a one-time password. `Err` is an error message.
+pub fn decode_root_token(encoded: &str, otp: &str) -> Result<String, &'static str> {
+    let mixed = STANDARD_NO_PAD
+        .decode(encoded.trim_end_matches('='))
+        .map_err(|_| "the encoded token is not base64")?;
+    let token: String = mixed.iter().zip(otp.bytes()).map(|(mixed, otp)| char::from(mixed ^ otp)).collect();
+    let fits =
+        !otp.is_empty() && mixed.len() == otp.len() && token.bytes().all(|byte| byte.is_ascii_graphic());
+    fits.then_some(token).ok_or("the one-time password does not match the encoded token")
 }
 
 #[cfg(test)]

@@ -58,6 +58,11 @@ pub enum Kv {
     /// Read and write the metadata of a secret
     #[command(subcommand)]
     Metadata(Metadata),
+    /// Turn a mount of version 1 into one of version 2, which keeps versions
+    EnableVersioning {
+        /// Where the engine is mounted, such as secret/
+        path: String,
+    },
 }
 
 /// Where a secret is: MOUNT/KEY, or KEY with `--mount`.
@@ -175,6 +180,17 @@ pub async fn run(kv: Kv, session: &Session) -> Result<Report, Failure> {
         Kv::Search(args) => kv_search::search(args, client).await,
         Kv::Report(args) => kv_search::report(args, client).await,
         Kv::FindValue(args) => kv_search::find_value(args, client).await,
+        Kv::EnableVersioning { path } => {
+            let path = trimmed(&path);
+            let request =
+                Request::post(format!("sys/mounts/{path}/tune"), json!({ "options": { "version": "2" } }));
+            let done = format!("Success! Tuned the secrets engine at: {path}/");
+            Ok(change::report(
+                &change::send(client, request).await?,
+                &done,
+                &format!("Nothing changed at: {path}/"),
+            ))
+        }
         Kv::Rollback(args) => rollback(args, client).await,
         Kv::Metadata(metadata) => super::kv_metadata::run(metadata, client).await,
     }

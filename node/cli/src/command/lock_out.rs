@@ -43,7 +43,8 @@ impl Guard {
 
     /// For a command whose data came by standard input: that alone does not make it part of a script.
     pub async fn send_piped(self, client: &Client, request: Request) -> Result<Answer, Failure> {
-        let is_watched = !self.yes && stdout().is_terminal() && stderr().is_terminal();
+        let is_watched =
+            !self.yes && terminal::is_interactive() && stdout().is_terminal() && stderr().is_terminal();
         match is_watched.then(|| File::open("/dev/tty")) {
             Some(Ok(keyboard)) => {
                 send_asking(client, request, |question| terminal::ask(question, BufReader::new(keyboard)))

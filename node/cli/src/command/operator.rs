@@ -1,5 +1,8 @@
 //! `conclave operator`: initialises, unseals, seals, rotates keys, backs up and recovers.
 
+use std::ffi::OsString;
+use std::path::PathBuf;
+
 use clap::{Args, Subcommand};
 use conclave_client::{Client, Method, Request};
 use conclave_toolkit::failure::Failure;
@@ -15,9 +18,9 @@ use super::rekey::{self, Rekey};
 use super::seals::{self, Seals};
 use super::snapshot::{self, Snapshot};
 use super::static_seal::{self, StaticSeal};
-use super::{pgp_keys, quorum, send_to_node, status};
+use super::{cluster, pgp_keys, quorum, send_to_node, status};
 use crate::local::Local;
-use crate::output::{Report, table};
+use crate::output::{Format, Report, table};
 use crate::session::Session;
 
 /// `init --status` of a node that is not initialised.
@@ -35,6 +38,11 @@ pub enum Operator {
     Seal,
     /// Show the seal status and the leader of the addressed node
     Status,
+    /// List the cluster's nodes as Vault does; `conclave members` says more
+    Members,
+    /// Check a server's configuration, as `server -check` does (exit code 2: there are errors)
+    #[command(alias = "validate-config")]
+    Diagnose(Diagnose),
     /// Make the leader step down, so that another node takes over
     StepDown,
     /// Generate a root token with a quorum of unseal keys
@@ -75,6 +83,22 @@ pub enum Operator {
 }
 
 #[derive(Args)]
+pub struct Diagnose {
+    /// A configuration file, or a folder of them; can be repeated
+    #[arg(long, required = true, value_name = "PATH")]
+    config: Vec<PathBuf>,
+}
+
+impl Diagnose {
+    pub fn server_flags(self, format: Option<Format>) -> Vec<OsString> {
+        let mut flags = vec![OsString::from("--check")];
+        flags.extend(format.map(|format| OsString::from(format!("--format={format:?}").to_lowercase())));
+        flags.extend(self.config.into_iter().flat_map(|path| ["--config".into(), path.into_os_string()]));
+        flags
+    }
+}
+
+#[derive(Args)]
 pub struct Init {
     /// Number of unseal keys to generate
     #[arg(long, short = 'n', default_value_t = 5, value_name = "NUMBER")]
@@ -97,6 +121,9 @@ pub struct Init {
     /// File of a PGP public key that the root token is encrypted to
     #[arg(long, value_name = "FILE")]
     root_token_pgp_key: Option<String>,
+    /// It has no effect in Vault either
+    #[arg(long = "stored-shares", hide = true)]
+    _stored_shares: Option<String>,
     /// Do not let members unseal a restarted member: operators must do it
     #[arg(long)]
     no_peer_unseal: bool,
@@ -135,6 +162,10 @@ pub async fn run(operator: Operator, session: &Session, local: &Local) -> Result
             Ok(Report::done("Success! The node is sealed."))
         }
         Operator::Status => status::run(&client()?).await,
+        Operator::Members => cluster::ha_status(&client()?).await,
+        Operator::Diagnose(_) => {
+            Err(Failure::usage("the server checks its configuration: conclave server -check"))
+        }
         Operator::StepDown => {
             send_to_node(&client()?, Method::Put, "sys/step-down", json!({})).await?;
             Ok(Report::done("Success! The leader stepped down."))

@@ -21,6 +21,9 @@ fn read_key(from_input: bool) -> Result<String, Failure> {
     if from_input || !std::io::stdin().is_terminal() {
         return input::line(std::io::stdin().lock());
     }
+    if !crate::terminal::is_interactive() {
+        return Err(Failure::usage("-non-interactive forbids asking for the key: give it on standard input"));
+    }
     eprint!("Unseal Key (will be hidden): ");
     // A prompt that cannot be shown is no reason to stop.
     let _ = std::io::stderr().flush();

@@ -113,9 +113,21 @@ pub(super) struct Marks {
     /// Stored, without an effect: the cluster's keys encrypt every mount
     #[arg(long)]
     seal_wrap: bool,
+    /// No read is ever answered from an outdated cache
+    #[arg(long = "force-no-cache", hide = true)]
+    _force_no_cache: bool,
+    /// The type, if TYPE is `plugin`
+    #[arg(long, hide = true)]
+    plugin_name: Option<String>,
 }
 
 impl Marks {
+    pub(super) fn resolve_type(&self, given: &mut String) {
+        if let Some(name) = self.plugin_name.as_ref().filter(|_| given == "plugin") {
+            given.clone_from(name);
+        }
+    }
+
     pub(super) fn members(&self) -> impl Iterator<Item = (String, Value)> {
         let all = [("local", self.local), ("seal_wrap", self.seal_wrap)];
         all.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| (name.to_owned(), json!(true)))
@@ -125,7 +137,8 @@ impl Marks {
 pub async fn run(secrets: Secrets, client: &Client) -> Result<Report, Failure> {
     match secrets {
         Secrets::List { detailed } => list(detailed, client).await,
-        Secrets::Enable(args) => {
+        Secrets::Enable(mut args) => {
+            args.marks.resolve_type(&mut args.engine);
             let path = trimmed(args.path.as_deref().unwrap_or(&args.engine)).to_owned();
             let body = args.body()?;
             client.send(Request::post(format!("sys/mounts/{path}"), body)).await?;

@@ -44,6 +44,7 @@ pub enum Snapshot {
     /// Have a schedule make a backup now, and wait until it is verified
     Backup(Backup),
     /// Verify a backup offline, and show what it contains (exit code 1: it is damaged)
+    #[command(alias = "inspect")]
     Verify {
         /// A server's configuration, a file or a folder: open the backup with its seals, which also detects tampering
         #[arg(long, value_name = "PATH")]

@@ -93,6 +93,9 @@ pub struct Renew {
     /// Requested lifetime from now on
     #[arg(long, short, value_name = "DURATION")]
     increment: Option<String>,
+    /// Fail if the token gets less than the requested lifetime (exit code 1)
+    #[arg(long)]
+    fail_if_not_fulfilled: bool,
 }
 
 #[derive(Args)]
@@ -137,9 +140,15 @@ pub async fn run(token: Token, client: &Client) -> Result<Report, Failure> {
             let answer = client.send(which.request("lookup", Map::new())?).await?;
             Ok(Report::answer(&answer, table::map(object(answer.data()))))
         }
-        Token::Renew(Renew { which, increment }) => {
+        Token::Renew(Renew { which, increment, fail_if_not_fulfilled }) => {
+            let wanted_s = increment.as_deref().and_then(|text| conclave_proto::duration::parse_s(text).ok());
             let increment = increment.map(|increment| ("increment".to_owned(), json!(increment)));
             let answer = client.send(which.request("renew", increment.into_iter().collect())?).await?;
+            if fail_if_not_fulfilled && answer.body()["auth"]["lease_duration"].as_i64() < wanted_s {
+                return Err(Failure::local(
+                    "the token was renewed for less than the increment: log in again",
+                ));
+            }
             Ok(logical::report(&answer))
         }
         Token::List(selection) => token_search::list(&selection, client).await,

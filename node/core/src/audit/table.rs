@@ -55,12 +55,8 @@ impl Enabled {
         if let Some(unknown) = body.keys().find(|field| !KNOWN.contains(&field.as_str())) {
             return Err(Error::invalid(format!("the field {unknown:?} is not supported for audit devices")));
         }
-        if fields::boolean(body, "local")?.unwrap_or(false) {
-            return Err(Error::invalid(
-                "'local' is not supported: configure an audit device for a single node in that node's \
-                 configuration file",
-            ));
-        }
+        // In Vault it keeps a device from other clusters, not from other nodes.
+        fields::boolean(body, "local")?;
         let r#type = fields::text(body, "type")?.filter(|text| !text.is_empty());
         let r#type = r#type.ok_or_else(|| Error::invalid("the type of the audit device is missing"))?;
         let mut options = BTreeMap::new();
@@ -189,7 +185,7 @@ mod tests {
         for body in [
             json!({}),
             json!({ "type": "" }),
-            json!({ "type": "file", "local": true }),
+            json!({ "type": "file", "local": "perhaps" }),
             json!({ "type": "file", "seal_wrap": true }),
             json!({ "type": "file", "options": { "file_path": ["a"] } }),
             json!({ "type": "file", "options": "file_path=a" }),

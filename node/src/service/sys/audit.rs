@@ -7,12 +7,13 @@
 use std::sync::Arc;
 
 use conclave_core::audit::{self, Enabled};
-use conclave_kernel::Context;
+use conclave_kernel::{Context, Reply};
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
 use serde_json::{Map, Value, json};
 
-use crate::audit::{AuditLog, probe, since_format};
+use crate::audit::settings::options::remove_idle;
+use crate::audit::{AuditLog, probe};
 use crate::cluster::Cluster;
 use crate::envelope::Shape;
 use crate::failure::Failure;
@@ -51,7 +52,8 @@ pub fn list(service: &Service, cluster: &Cluster) -> Result<Answer, Failure> {
 pub async fn enable(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> Result<Answer, Failure> {
     let name = name_in(call);
     let audit_log = service.node().audit();
-    let enabled = Enabled::from_request(name, call.json()?, &mut rand::rng())?;
+    let mut enabled = Enabled::from_request(name, call.json()?, &mut rand::rng())?;
+    let warnings = remove_idle(&mut enabled, false);
     if audit_log.is_configured(name) {
         return Err(audit::in_use(name).into());
     }
@@ -60,14 +62,17 @@ pub async fn enable(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
         return Err(audit::in_use(name).into());
     }
     // A node that does not know an option cannot open the device, and would refuse all requests.
-    if let Some(since) = since_format(&enabled) {
+    if let Some(since) = audit_log.since_format(&enabled) {
         cluster.require_format(since).await?;
     }
     audit_log.prepare(enabled.clone(), table, probe(&call.request_id)).await.map_err(Failure::invalid)?;
     let changed = change(cluster, |ctx| audit::plan_enable(ctx, &enabled).map(Some)).await;
     // If the device was not enabled after all, this closes it.
     adopt(service, cluster).await?;
-    changed.map(|_| Answer::no_content())
+    changed.map(|_| match warnings.is_empty() {
+        true => Answer::no_content(),
+        false => Answer::of(Reply { warnings, ..Reply::empty(200) }, Shape::Envelope, None),
+    })
 }
 
 /// Disables a device on all nodes; its files stay. As in Vault, disabling an unknown device succeeds.

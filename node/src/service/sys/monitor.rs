@@ -7,12 +7,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use conclave_kernel::Operation;
 use tokio::sync::mpsc;
-use tracing::level_filters::LevelFilter;
 
 use crate::cluster::Cluster;
 use crate::failure::Failure;
-use crate::logging::LogFormat;
 use crate::logging::monitor::{MONITORS_MAX, Monitor};
+use crate::logging::{LogFormat, level_of};
 use crate::service::answer::Body;
 use crate::service::read::age;
 use crate::service::{Answer, Call, Service, plan};
@@ -22,14 +21,9 @@ const RIGHTS_CHECKED_EVERY: Duration = Duration::from_secs(1);
 
 /// Answers with the lines from now on, for as long as the caller reads them and may.
 pub fn stream(service: &Service, call: &Call) -> Result<Answer, Failure> {
-    let level = match call.query.first("log_level").unwrap_or_default().to_ascii_lowercase().as_str() {
-        "trace" => LevelFilter::TRACE,
-        "debug" => LevelFilter::DEBUG,
-        "" | "info" | "notice" => LevelFilter::INFO,
-        "warn" | "warning" => LevelFilter::WARN,
-        "error" | "err" => LevelFilter::ERROR,
-        _ => return Err(Failure::invalid("log_level must be trace, debug, info, warn or error")),
-    };
+    let level = call.query.first("log_level").filter(|word| !word.is_empty()).unwrap_or("info");
+    let level = level_of(level)
+        .ok_or_else(|| Failure::invalid("log_level must be trace, debug, info, warn or error"))?;
     let format = match call.query.first("log_format").unwrap_or_default().to_ascii_lowercase().as_str() {
         "" | "standard" => LogFormat::Text,
         "json" => LogFormat::Json,

@@ -281,7 +281,9 @@ impl Mount {
 
     /// When wrong passwords lock a user out.
     pub fn lockout(&self) -> LockoutConfig {
-        let (own, defaults) = (self.record.lockout.unwrap_or_default(), self.defaults.lockout);
+        let of_ldap = self.defaults.ldap_lockout.filter(|_| self.engine_type() == "ldap");
+        let own = self.record.lockout.unwrap_or_default();
+        let defaults = of_ldap.unwrap_or(self.defaults.lockout);
         LockoutConfig {
             threshold: or_default(own.threshold, defaults.threshold),
             duration_s: or_default(own.duration_s, defaults.duration_s),

@@ -39,6 +39,9 @@ pub struct MountDefaults {
     pub max_lease_s: u64,
     #[prost(message, required, tag = "3")]
     pub lockout: LockoutConfig,
+    /// That of LDAP's logins, if it is another. Releases without such logins drop it.
+    #[prost(message, optional, tag = "4")]
+    pub ldap_lockout: Option<LockoutConfig>,
 }
 
 /// A disabled mount whose records are kept, so that it can be restored.

@@ -1,8 +1,8 @@
 //! What a node says about itself, the API's description, and tools.
 
 use conclave_kernel::backend::schema::{Field, boolean, choice, ignored, integer, secret, text, texts};
-use conclave_kernel::operation::Operation::{Read, Write};
-use conclave_kernel::{Context, Error, Plan};
+use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
+use conclave_kernel::{Context, Error, Plan, fields};
 use conclave_keys::tools::{self, HASH_FIELDS, RANDOM_FIELDS, ToolRequest};
 use serde_json::json;
 
@@ -10,11 +10,13 @@ use super::super::Label::{Status, Sys};
 use super::super::row::Format::Any;
 use super::super::row::{Route, Special, ready, route};
 use crate::envelope::Shape;
-use crate::service::Answer;
+use crate::failure::Failure;
 use crate::service::plan::Permitted;
 use crate::service::sys::{
-    config_state, doctor, host, init, metrics, monitor, openapi, path_help, status, subscribe, unseal,
+    config_state, doctor, host, init, loggers, metrics, monitor, openapi, path_help, plugins, status,
+    subscribe, unseal, version_history,
 };
+use crate::service::{Answer, Call};
 
 pub(super) const ROUTES: &[Route] = &[
     route(Status, &[Read], "sys/health", "Report the node's health as a status code.")
@@ -59,6 +61,31 @@ pub(super) const ROUTES: &[Route] = &[
         .parameters(&[MONITOR])
         .raw_answer()
         .sudo(),
+    route(Sys, &[Read, Write, Delete], "sys/loggers", "Read, set or reset the levels of the node's log.")
+        .local(|_, _, call, _| ready(loggers::answer(call, "")))
+        .unchecked_fields(&[LOGGERS]),
+    route(
+        Sys,
+        &[Read, Write, Delete],
+        "sys/loggers/{name}",
+        "Read, set or reset the level of one part of the node's log.",
+    )
+    .local(|_, _, call, name| ready(loggers::answer(call, name)))
+    .unchecked_fields(&[LOGGERS]),
+    route(Sys, &[List], "sys/version-history", "List the releases that this node has run.")
+        .local(|service, _, _, _| Box::pin(version_history::list(service.node().config.data_dir.clone())))
+        .parameters(&[]),
+    route(Sys, &[Read], "sys/plugins/catalog", "List the built-in login methods, databases and engines.")
+        .reply(|_, _| plugins::all()),
+    route(Sys, &[List], "sys/plugins/catalog/{path}", "List those of one type: auth, database or secret.")
+        .reply(|_, request| plugins::list(request.captured))
+        .sudo(),
+    route(Sys, &[Read], "sys/plugins/catalog/{path}", "Describe one of them, by TYPE/NAME.")
+        .reply(|_, request| plugins::read(request.captured))
+        .sudo(),
+    route(Sys, &[Write], "sys/decode-token", "Decode a generated root token with its one-time password.")
+        .when_sealed(|_, call| ready(decode_token(call)))
+        .unchecked_fields(&[DECODE_TOKEN]),
     route(Sys, &[Read], "sys/config/state/sanitized", "Report the node's settings, without secrets.")
         .diagnostic(|service, _| Ok(Answer::data(&config_state::sanitized(service.node()), Shape::Envelope))),
     route(Sys, &[Read], "sys/in-flight-req", "List the node's running requests.")
@@ -130,6 +157,12 @@ const MONITOR: &[Field] = &[
     choice("log_level", "trace debug info warn error", "The least severe level to send. Default: `info`."),
     choice("log_format", "standard json", "The format of the lines. Default: `standard`."),
 ];
+const LOGGERS: &[Field] =
+    &[choice("level", "trace debug info warn error", "The least severe level to write.").required()];
+const DECODE_TOKEN: &[Field] = &[
+    secret("encoded_token", "The result of generating a root token.").required(),
+    secret("otp", "The one-time password of that attempt.").required(),
+];
 const METRICS: &[Field] =
     &[choice("format", "prometheus", "Answer in Prometheus's text format instead of JSON.")];
 const RANDOM_PATH: &[Field] =
@@ -138,4 +171,11 @@ const HASH_PATH: &[Field] = &[text("path", "The algorithm, in place of the field
 
 fn tool(ctx: &mut Context<'_>, request: &Permitted<'_>, kind: ToolRequest) -> Result<Plan, Error> {
     tools::handle(ctx, kind, request.captured, request.fields)
+}
+
+fn decode_token(call: &Call) -> Result<Answer, Failure> {
+    let body = call.json()?;
+    let (encoded, otp) = (fields::text(body, "encoded_token")?, fields::text(body, "otp")?);
+    let token = conclave_cli::decode_root_token(&encoded.unwrap_or_default(), &otp.unwrap_or_default());
+    Ok(Answer::data(&json!({ "token": token.map_err(Failure::invalid)? }), Shape::Envelope))
 }

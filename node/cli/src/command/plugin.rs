@@ -1,0 +1,57 @@
+//! `conclave plugin`: Vault's commands for the catalog, which has only what is built in.
+
+use clap::Subcommand;
+use conclave_client::{Client, Request};
+use conclave_toolkit::failure::Failure;
+use serde_json::json;
+
+use super::kv::object;
+use super::pages::items;
+use crate::output::{Report, table, value};
+
+const TYPES: [&str; 3] = ["auth", "database", "secret"];
+
+#[derive(Subcommand)]
+pub enum Plugin {
+    /// List all of them, or those of one type
+    List {
+        /// The type to list
+        #[arg(value_name = "TYPE", value_parser = TYPES)]
+        kind: Option<String>,
+    },
+    /// Describe one of them
+    Info {
+        /// Its type
+        #[arg(value_name = "TYPE", value_parser = TYPES)]
+        kind: String,
+        /// Its name, such as transit
+        name: String,
+    },
+}
+
+pub async fn run(command: Plugin, client: &Client) -> Result<Report, Failure> {
+    match command {
+        Plugin::List { kind } => {
+            let answer = client.send(Request::get("sys/plugins/catalog")).await?;
+            let is_meant = |own: &str| kind.as_deref().is_none_or(|kind| kind == own);
+            let all = items(&answer.data()["detailed"]).iter();
+            let details: Vec<_> =
+                all.filter(|plugin| plugin["type"].as_str().is_some_and(is_meant)).collect();
+            let rows: Vec<_> = details
+                .iter()
+                .map(|plugin| ["name", "type", "version"].map(|field| value::plain(&plugin[field])))
+                .collect();
+            let mut data = json!({ "details": details });
+            TYPES
+                .into_iter()
+                .filter(|own| is_meant(own))
+                .for_each(|own| data[own] = answer.data()[own].clone());
+            Ok(Report::new(table::columns(["Name", "Type", "Version"], &rows), &data))
+        }
+        Plugin::Info { kind, name } => {
+            let path = format!("sys/plugins/catalog/{kind}/{name}");
+            let answer = client.send(Request::get(&path)).await.map_err(|error| Failure::at(&path, error))?;
+            Ok(Report::new(table::map(object(answer.data())), answer.data()))
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! `-output-curl-string` and `-output-policy`: print a command's first request, or the rule for it, instead of sending it.
+
+use conclave_client::{Method, Outgoing, Request};
+use conclave_toolkit::failure::Failure;
+use serde_json::json;
+
+use crate::arguments::Command;
+use crate::command::operator::Operator;
+use crate::local::Local;
+use crate::output::Report;
+use crate::session::Session;
+use crate::{called_as, dispatch};
+
+pub async fn run(command: Command, session: &Session, local: &Local) -> Result<Report, Failure> {
+    if !only_sends_requests(&command) {
+        return Err(Failure::usage(
+            "this command is more than a request: omit -output-curl-string and -output-policy",
+        ));
+    }
+    let outcome = Box::pin(dispatch::run(command, session, local)).await;
+    match session.held_back() {
+        None => outcome,
+        Some(request) if session.flags().output_policy => policy(request, session).await,
+        Some(request) => curl(request, session).map(Report::text),
+    }
+}
+
+/// Others would change this machine, or another server, although no request is sent.
+fn only_sends_requests(command: &Command) -> bool {
+    use Command as C;
+    match command {
+        C::Operator(operator) => !matches!(operator, Operator::Recover(_) | Operator::RecoverRoot(_)),
+        C::Read(_) | C::Write(_) | C::Delete(_) | C::List(_) | C::Patch(_) | C::Unwrap(_) | C::Kv(_) => true,
+        C::Secrets(_) | C::Auth(_) | C::Login(_) | C::Token(_) | C::Lease(_) | C::Policy(_) | C::Audit(_) => {
+            true
+        }
+        C::Status | C::Members | C::Monitor(_) | C::PathHelp(_) | C::Plugin(_) | C::VersionHistory => true,
+        _ => false,
+    }
+}
+
+fn quoted(word: &str) -> String {
+    format!("'{}'", word.replace('\'', r"'\''"))
+}
+
+/// The token is not in it: people paste such lines into tickets.
+fn curl(request: &Outgoing, session: &Session) -> Result<String, Failure> {
+    let (flags, environment) = (session.flags(), session.environment()?);
+    let mut words = vec!["curl".to_owned()];
+    words.extend(environment.skip_verify.then(|| "--insecure".to_owned()));
+    words.extend(request.method.changes().then(|| format!("-X {:?}", request.method).to_uppercase()));
+    for (flag, path) in [
+        ("--cacert", environment.ca_cert),
+        ("--capath", environment.ca_path),
+        ("--cert", environment.client_cert),
+        ("--key", environment.client_key),
+    ] {
+        words.extend(path.map(|path| format!("{flag} {}", quoted(&path.to_string_lossy()))));
+    }
+    let program = called_as().unwrap_or("conclave");
+    words.push(format!("-H \"X-Vault-Request: true\" -H \"X-Vault-Token: $({program} print token)\""));
+    let mut headers: Vec<_> = flags.header.iter().map(|header| header.replacen('=', ": ", 1)).collect();
+    headers.extend(flags.wrap_ttl.iter().map(|ttl| format!("X-Vault-Wrap-Ttl: {ttl}")));
+    headers.extend(flags.mfa.iter().map(|code| format!("X-Vault-Mfa: {code}")));
+    headers.extend(
+        (request.method == Method::Patch).then(|| "Content-Type: application/merge-patch+json".to_owned()),
+    );
+    words.extend(headers.iter().map(|header| format!("-H {}", quoted(header))));
+    words.extend(request.body.iter().map(|body| format!("-d {}", quoted(body))));
+    words.extend(request.is_upload.then(|| "--data-binary @FILE".to_owned()));
+    words.push(crate::terminal::quoted(&request.url));
+    Ok(words.join(" ") + "\n")
+}
+
+async fn policy(request: &Outgoing, session: &Session) -> Result<Report, Failure> {
+    let asks = |pair: &str| request.url.split(['?', '&']).any(|own| own == pair);
+    let operation = match request.method {
+        Method::Get if asks("list=true") => "list",
+        Method::Get if asks("scan=true") => "scan",
+        Method::Get => "read",
+        Method::Put | Method::Post => "update",
+        Method::Patch => "patch",
+        Method::Delete => "delete",
+    };
+    // Only the server knows which paths need `sudo`.
+    let help =
+        session.sending_client()?.send(Request::get(&request.path).query("help", "1").unwrapped()).await;
+    let needs_sudo = help
+        .ok()
+        .and_then(|help| Some(help.body()["help"].as_str()?.contains(&format!("{operation} (sudo)"))));
+    let capabilities = [
+        (operation == "update").then_some("create"),
+        Some(operation),
+        (needs_sudo == Some(true)).then_some("sudo"),
+    ];
+    let capabilities: Vec<_> = capabilities.into_iter().flatten().collect();
+    let mut report =
+        Report::text(format!("path {} {{\n  capabilities = {capabilities:?}\n}}\n", json!(request.path)));
+    if needs_sudo.is_none() {
+        report.warn("the server has not described this path, so it may need \"sudo\" as well");
+    }
+    Ok(report)
+}

@@ -1,0 +1,48 @@
+//! `sys/version-history`: the releases that have run on this node's data directory.
+
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+
+use conclave_kernel::time::time_text;
+use conclave_runtime::clock::wall_clock_ns;
+use serde_json::{Map, json};
+
+use crate::envelope::Shape;
+use crate::failure::Failure;
+use crate::service::Answer;
+use crate::version::VERSION;
+
+/// A line for each release: its version, and when it first started.
+const FILE: &str = "versions";
+
+fn releases(data_dir: &Path) -> io::Result<Vec<(String, String)>> {
+    let text = fs::read_to_string(data_dir.join(FILE))?;
+    // A crash may have cut a line.
+    let whole = text.lines().filter(|line| line.ends_with('Z')).filter_map(|line| line.split_once(' '));
+    Ok(whole.map(|(version, time)| (version.to_owned(), time.to_owned())).collect())
+}
+
+/// Adds the running release. The node starts without that, too.
+pub fn note(data_dir: &Path) {
+    if releases(data_dir).is_ok_and(|known| known.iter().any(|(version, _)| version == VERSION)) {
+        return;
+    }
+    let line = format!("\n{VERSION} {}", time_text((wall_clock_ns() / 1_000_000_000) as u64 * 1_000));
+    let file = File::options().append(true).create(true).open(data_dir.join(FILE));
+    if let Err(error) = file.and_then(|mut file| file.write_all(line.as_bytes())) {
+        tracing::warn!(%error, "this release could not be added to the version history");
+    }
+}
+
+pub async fn list(data_dir: PathBuf) -> Result<Answer, Failure> {
+    let read = tokio::task::spawn_blocking(move || releases(&data_dir)).await.map_err(Failure::internal)?;
+    let (mut keys, mut details) = (Vec::<String>::new(), Map::new());
+    for (version, time) in read.map_err(Failure::internal)? {
+        let about =
+            json!({ "build_date": null, "previous_version": keys.last(), "timestamp_installed": time });
+        details.insert(version.clone(), about);
+        keys.push(version);
+    }
+    Ok(Answer::data(&json!({ "keys": keys, "key_info": details }), Shape::Envelope))
+}
