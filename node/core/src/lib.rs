@@ -13,6 +13,7 @@ pub mod doctor;
 pub mod due;
 pub mod event;
 pub mod hold;
+pub mod import;
 pub mod leak;
 pub mod lease;
 pub mod mount;

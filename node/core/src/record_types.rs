@@ -41,6 +41,7 @@ const OWN: &[RecordType] = &[
     RecordType::new(Kind::LeaseOwner, "leases by owner", Derived(Merge::Backup)),
     RecordType::new(Kind::ParkedDue, "parked work", Derived(Merge::Backup)),
     RecordType::new(Kind::PurgedRecord, "records of purged mounts", Derived(Merge::Union)),
+    RecordType::new(Kind::ImportJournal, "journals of imports", Derived(Merge::Backup)),
     VERSIONS,
     TRASHED,
     RecordType { area: &["sys"], ..VERSIONS },

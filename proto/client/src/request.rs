@@ -80,6 +80,15 @@ impl Request {
         Self::get(path).query("list", "true")
     }
 
+    pub fn path(&self) -> &str {
+        &self.path
+    }
+
+    /// Whether it asks for the names directly below its path.
+    pub fn is_list(&self) -> bool {
+        self.query.iter().any(|(name, value)| name == "list" && value == "true")
+    }
+
     /// Lists the names below `path` recursively.
     pub fn scan(path: impl Into<String>) -> Self {
         Self::get(path).query("scan", "true")

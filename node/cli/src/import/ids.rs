@@ -33,7 +33,7 @@ pub struct Ids {
 impl Ids {
     pub async fn load(importer: &mut Importer) -> Result<Self, Failure> {
         let mut ids = Self::default();
-        if !NEEDED_BY.iter().any(|path| importer.selection.overlaps(path)) {
+        if !importer.is_stored() && !NEEDED_BY.iter().any(|path| importer.selection.overlaps(path)) {
             return Ok(ids);
         }
         let (source, target) = both(importer, AUTH.path, Request::get).await?;
@@ -41,6 +41,10 @@ impl Ids {
             (text(&mount["accessor"]).to_owned(), format!("{path} {}", text(&mount["type"])))
         };
         ids.accessors = changed(object(&source).iter().map(place), object(&target).iter().map(place));
+        // From storage, entities and groups come with their IDs or not at all.
+        if importer.is_stored() {
+            return Ok(ids);
+        }
         let (source, target) = both(importer, "identity/group/id", Request::list).await?;
         ids.groups = changed(names(&source), names(&target));
         let (source, target) = both(importer, "identity/entity/id", Request::list).await?;

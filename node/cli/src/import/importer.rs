@@ -2,18 +2,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
-use std::time::{Duration, Instant};
 
-use conclave_client::{Client, Error, Refusal, Request};
+use conclave_client::{Client, Request};
 use conclave_toolkit::failure::Failure;
+use conclave_vault_storage::Store;
 use serde_json::{Map, Value, json};
 
+use super::journal::{Change, Journal, Removal};
+use super::ledger::{Balance, Ledger};
+use super::progress::Progress;
 use super::selection::Selection;
+use super::server::send;
+pub use super::server::{ImportError, Server, read, read_item};
+use super::stored::{Fate, Folder};
 use crate::command::kv::object;
 use crate::output::Report;
 
-/// How often the progress is printed.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+/// Lines that a list of the report has at most for one kind of what is numerous.
+const LINES_MAX: u64 = 1_000;
 /// The reason why an item is not imported without `--overwrite`.
 pub const DIFFERS: &str =
     "it differs here and was not changed: -overwrite replaces it with that of the other server";
@@ -23,11 +29,34 @@ const NEW_IDS: &str = "mounts, entities, groups and aliases have new IDs, becaus
                        log in, and logins by aws roles get new entities. To keep the IDs, delete what was imported, \
                        and import with sudo";
 /// Members of a request that no response has.
-const WRITE_ONLY: [&str; 1] = ["password"];
+pub const WRITE_ONLY: &[&str] = &[
+    "bindpass",
+    "client_secret",
+    "client_tls_cert",
+    "client_tls_key",
+    "credentials",
+    "oidc_client_secret",
+    "password",
+    "password_hash",
+    "private_key",
+    "provider_config",
+    "secret_key",
+    "service_account_jwt",
+    "skip_jwks_validation",
+    "token_reviewer_jwt",
+];
 
 pub struct Importer {
-    from: Client,
-    to: Client,
+    from: Server,
+    pub to: Client,
+    /// `None`: the source is a running server.
+    pub journal: Option<Journal>,
+    pub ledger: Ledger,
+    /// Of an import from storage that has come to its end.
+    pub balance: Option<Balance>,
+    /// The mounts that were disabled here, or that a dry run would disable.
+    pub disabled: BTreeSet<String>,
+    pub progress: Progress,
     pub selection: Selection,
     /// Overwrite items that differ at the target.
     pub overwrites: bool,
@@ -36,13 +65,22 @@ pub struct Importer {
     pub gaps: Gaps,
     /// Something was created with a new ID, because the token may not choose IDs.
     pub has_new_ids: bool,
-    imported: BTreeMap<&'static str, u64>,
+    imported: BTreeMap<String, u64>,
     /// The paths that a dry run would have written.
     planned: BTreeSet<String>,
     notes: Vec<String>,
     skipped: Vec<String>,
     deleted_versions: u64,
-    printed: Instant,
+    removed: Vec<String>,
+    /// How many lines the lists have been given, by list and kind.
+    lines: BTreeMap<(List, &'static str), u64>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum List {
+    Planned,
+    Removed,
+    Skipped,
 }
 
 /// Restrictions of the source that are missing at the target, so that a login could get more rights than before.
@@ -54,6 +92,21 @@ pub struct Gaps {
     pub accessors: BTreeSet<String>,
     /// The source's accessors of mounts that are not imported, if their aliases could not be created.
     pub without_aliases: BTreeSet<String>,
+    /// Of a stored source: the names of the policies that do not mean here what they mean there.
+    pub policies: BTreeSet<String>,
+    /// The IDs of the entities that lack a restriction.
+    pub entities: BTreeSet<String>,
+    /// Their aliases: the source's accessor, and the name in lower case.
+    pub aliases: BTreeSet<(String, String)>,
+    /// The paths of the roles and users that were kept out.
+    pub roles: BTreeSet<String>,
+}
+
+impl Gaps {
+    pub fn names_policy(&self, list: &Value) -> bool {
+        !self.policies.is_empty()
+            && texts(list).any(|name| self.policies.contains(&name.trim().to_lowercase()))
+    }
 }
 
 /// The state of an item at the target after [`Importer::put`].
@@ -64,29 +117,16 @@ pub enum Outcome {
     Refused,
 }
 
-/// Why something cannot be read or written.
-pub enum ImportError {
-    /// Only this item: an error message.
-    Item(String),
-    /// The whole import: a server does not respond, or reports an internal error.
-    Fatal(Failure),
-}
-
-impl From<Error> for ImportError {
-    fn from(error: Error) -> Self {
-        match error.refusal() {
-            Some(refusal) if (400..500).contains(&refusal.status()) => Self::Item(reason(refusal)),
-            None if matches!(error, Error::Configuration(_)) => Self::Item(error.to_string()),
-            _ => Self::Fatal(error.into()),
-        }
-    }
-}
-
 impl Importer {
     pub fn new(from: Client, to: Client, selection: Selection) -> Self {
         Self {
-            from,
+            from: Server::Live(from),
             to,
+            journal: None,
+            ledger: Ledger::default(),
+            balance: None,
+            disabled: BTreeSet::new(),
+            progress: Progress::new(),
             selection,
             overwrites: false,
             is_dry_run: false,
@@ -97,13 +137,47 @@ impl Importer {
             notes: Vec::new(),
             skipped: Vec::new(),
             deleted_versions: 0,
-            printed: Instant::now(),
+            removed: Vec::new(),
+            lines: BTreeMap::new(),
         }
     }
 
-    /// Both clients, for concurrent requests.
-    pub fn clients(&self) -> (Client, Client) {
-        (self.from.clone(), self.to.clone())
+    pub fn of_storage(journal: Journal, to: Client, selection: Selection) -> Self {
+        Self {
+            from: Server::Stored(journal.source.clone()),
+            journal: Some(journal),
+            ..Self::new(to.clone(), to, selection)
+        }
+    }
+
+    /// The source and the target, for concurrent requests.
+    pub fn clients(&self) -> (Server, Server) {
+        (self.from.clone(), Server::Live(self.to.clone()))
+    }
+
+    pub fn is_stored(&self) -> bool {
+        self.journal.is_some()
+    }
+
+    pub fn store(&self) -> Option<Store> {
+        Some(self.journal.as_ref()?.source.store.clone())
+    }
+
+    /// The stored keys of the mount at a path.
+    pub fn folder(&self, path: &str) -> Option<Folder> {
+        self.journal.as_ref()?.source.folder(path).cloned()
+    }
+
+    /// Notes what has become of a stored key.
+    pub fn account(&mut self, key: &str, fate: Fate) -> Result<(), Failure> {
+        self.journal.as_ref().map_or(Ok(()), |journal| self.ledger.note(&journal.source.store, key, fate))
+    }
+
+    /// Notes that an item is here, so that its stored keys count as brought.
+    pub fn settle(&mut self, path: &str) {
+        if self.is_stored() {
+            self.ledger.settled.insert(path.to_owned());
+        }
     }
 
     /// The data at a path of the source. `None`: there is none, or it cannot be read, which is reported.
@@ -113,7 +187,7 @@ impl Importer {
     }
 
     pub async fn read_target(&mut self, path: &str) -> Result<Option<Value>, Failure> {
-        let found = read(&self.to, Request::get(path)).await;
+        let found = read(&self.clients().1, Request::get(path)).await;
         self.or_skip(path, found)
     }
 
@@ -151,10 +225,12 @@ impl Importer {
 
     /// Writes an item that the target lacks, or that differs if overwriting is on.
     pub async fn put(&mut self, kind: &'static str, path: &str, body: Value) -> Result<Outcome, Failure> {
-        self.put_over(|_| false, kind, path, body).await
+        let target = self.read_target(path).await?;
+        self.replace(target, false, Removal::Delete(path.to_owned()), (kind, path), body).await
     }
 
-    /// As [`Importer::put`], but also overwrites an item that `is_default`, since no operator has written that.
+    /// As [`Importer::put`], but also overwrites an item that `is_default`, since no operator has written that. It is not
+    /// deleted when it is gone at the source.
     pub async fn put_over(
         &mut self,
         is_default: impl FnOnce(&Value) -> bool,
@@ -162,18 +238,60 @@ impl Importer {
         path: &str,
         body: Value,
     ) -> Result<Outcome, Failure> {
-        match self.read_target(path).await? {
-            Some(target) if has_members(&target, &body) => return Ok(Outcome::Same),
-            Some(target) if !self.overwrites && !is_default(&target) => {
+        let target = self.read_target(path).await?;
+        // An interrupted run may have created a role, and not yet replaced the ID that came with it.
+        let has_new_parent = self
+            .journal
+            .as_ref()
+            .zip(path.rsplit_once('/'))
+            .is_some_and(|(journal, (parent, _))| journal.is_fresh(parent));
+        let is_default = has_new_parent || target.as_ref().is_some_and(is_default);
+        self.replace(target, is_default, Removal::Setting, (kind, path), body).await
+    }
+
+    async fn replace(
+        &mut self,
+        target: Option<Value>,
+        is_default: bool,
+        removal: Removal,
+        (kind, path): (&'static str, &str),
+        source: Value,
+    ) -> Result<Outcome, Failure> {
+        let change = self.change(path, &source, target.as_ref()).await?;
+        let body = match (change, &target, &self.journal) {
+            // What this server did not keep is missing still.
+            (Change::Unchanged, Some(target), Some(journal)) if journal.is_untouched(path, target) => {
+                return Ok(self.compare(path, &source, target));
+            }
+            (Change::Unchanged, ..) => return Ok(Outcome::Same),
+            (Change::Conflict, ..) => return Ok(Outcome::Differs),
+            (Change::DeletedHere, ..) => return Ok(Outcome::Refused),
+            (Change::Changed, Some(target), Some(journal)) => journal.update(path, &source, target),
+            (_, Some(target), _) if has_members(target, &source) => {
+                self.intend(path, removal).await?;
+                self.done(path, &source, target).await?;
+                return Ok(Outcome::Same);
+            }
+            (_, Some(_), _) if !self.overwrites && !is_default => {
                 self.skip(format!("{path}: {DIFFERS}"));
                 return Ok(Outcome::Differs);
             }
-            _ => {}
-        }
-        if !self.write(kind, path, body.clone()).await? {
+            _ => source.clone(),
+        };
+        self.intend(path, removal).await?;
+        if !self.write(kind, path, body).await? {
+            // The role that is here may allow what the source no longer does.
+            if change == Change::Changed && (path.starts_with("auth/") || path.contains("/roles/")) {
+                self.withdraw(path);
+            }
             return Ok(Outcome::Refused);
         }
-        self.read_back(path, &body).await
+        if self.is_dry_run {
+            return Ok(Outcome::Same);
+        }
+        let target = self.read_target(path).await?.unwrap_or_default();
+        self.done(path, &source, &target).await?;
+        Ok(self.compare(path, &source, &target))
     }
 
     /// Reports the members of a written item that this server has ignored.
@@ -182,15 +300,19 @@ impl Importer {
             return Ok(Outcome::Same);
         }
         let target = self.read_target(path).await?.unwrap_or_default();
-        let lost: Vec<&str> = differing(&target, body).filter(|name| !WRITE_ONLY.contains(name)).collect();
+        Ok(self.compare(path, body, &target))
+    }
+
+    fn compare(&mut self, path: &str, body: &Value, target: &Value) -> Outcome {
+        let lost: Vec<&str> = differing(target, body).filter(|name| !WRITE_ONLY.contains(name)).collect();
         if lost.is_empty() {
-            return Ok(Outcome::Same);
+            return Outcome::Same;
         }
         self.skip(format!(
             "{path}: imported without {}, which this server does not keep: check that it is safe to use as it is",
             lost.join(", ")
         ));
-        Ok(Outcome::Differs)
+        Outcome::Differs
     }
 
     /// Writes to this server. A refusal is reported with its reason.
@@ -221,9 +343,9 @@ impl Importer {
             self.count_written(kind, item);
             return Ok(Some(Value::Null));
         }
-        let mut sent = self.to.send(import).await;
-        if sent.as_ref().is_err_and(|error| error.status() == Some(403)) {
-            sent = self.to.send(plain).await;
+        let mut sent = send(&self.to, import).await;
+        if !self.is_stored() && sent.as_ref().is_err_and(|error| error.status() == Some(403)) {
+            sent = send(&self.to, plain).await;
             if sent.is_ok() && !self.has_new_ids {
                 self.has_new_ids = true;
                 self.note(NEW_IDS);
@@ -240,7 +362,7 @@ impl Importer {
     /// Changes this server, unless this is a dry run. Nothing is reported.
     pub async fn attempt(&self, request: Request) -> Result<(), ImportError> {
         if !self.is_dry_run {
-            self.to.send(request).await?;
+            send(&self.to, request).await?;
         }
         Ok(())
     }
@@ -249,15 +371,50 @@ impl Importer {
         if self.is_dry_run {
             self.planned.insert(item.to_owned());
         }
+        self.settle(item);
         self.count(kind);
     }
 
-    pub fn count(&mut self, kind: &'static str) {
-        *self.imported.entry(kind).or_default() += 1;
-        if self.printed.elapsed() >= PROGRESS_INTERVAL {
-            self.printed = Instant::now();
-            eprintln!("{}", self.imported());
+    /// As [`Importer::count_written`], in bounded memory.
+    pub fn count_one_of_many(&mut self, kind: &'static str, item: &str) {
+        if self.is_dry_run && self.has_room(List::Planned, kind) {
+            self.planned.insert(item.to_owned());
         }
+        self.count(kind);
+    }
+
+    pub fn count_removed(&mut self, item: &str) {
+        if self.has_room(List::Removed, "items") {
+            self.removed.push(item.to_owned());
+        }
+    }
+
+    /// As [`Importer::skip`], in bounded memory.
+    pub fn skip_one_of_many(&mut self, kind: &'static str, message: String) {
+        if self.has_room(List::Skipped, kind) {
+            self.skip(message);
+        }
+    }
+
+    fn has_room(&mut self, list: List, kind: &'static str) -> bool {
+        let count = self.lines.entry((list, kind)).or_default();
+        *count += 1;
+        *count <= LINES_MAX
+    }
+
+    pub fn count(&mut self, kind: &str) {
+        *self.imported.entry(kind.to_owned()).or_default() += 1;
+        self.progress.show(|| match &self.journal {
+            Some(journal) => {
+                format!(
+                    "{} of {} stored keys; {}",
+                    self.ledger.noted_count,
+                    journal.source.store.count(),
+                    counts(&self.imported)
+                )
+            }
+            None => counts(&self.imported),
+        });
     }
 
     /// Counts the deleted versions of imported secrets, which could still be undeleted at the source.
@@ -275,12 +432,6 @@ impl Importer {
         self.notes.push(message.into());
     }
 
-    fn imported(&self) -> String {
-        let counts: Vec<String> =
-            self.imported.iter().map(|(kind, count)| format!("{kind}: {count}")).collect();
-        if counts.is_empty() { "nothing".to_owned() } else { counts.join(", ") }
-    }
-
     pub fn report(mut self, from: &str) -> Report {
         if self.deleted_versions > 0 {
             let versions = self.deleted_versions;
@@ -290,11 +441,24 @@ impl Importer {
         }
         let to = self.to.addresses().first().map(|to| (*to).to_owned()).unwrap_or_default();
         let verb = if self.is_dry_run { "Dry run, nothing was changed. Would import" } else { "Imported" };
-        let mut text = format!("{verb} from {from} to {to}: {}\n", self.imported());
-        let planned = Vec::from_iter(self.planned);
-        for (heading, lines) in
-            [("Would write", &planned), ("Different here", &self.notes), ("Not imported", &self.skipped)]
-        {
+        let mut text = format!("{verb} from {from} to {to}: {}\n", counts(&self.imported));
+        let mut planned = Vec::from_iter(self.planned);
+        for ((list, kind), count) in self.lines.iter().filter(|(_, count)| **count > LINES_MAX) {
+            let lines = match list {
+                List::Planned => &mut planned,
+                List::Removed => &mut self.removed,
+                List::Skipped => &mut self.skipped,
+            };
+            lines.push(format!("and {} more {kind}", count - LINES_MAX));
+        }
+        self.skipped.extend(self.balance.iter().flat_map(Balance::left));
+        let removed = if self.is_dry_run { "Would revoke or delete" } else { "Revoked or deleted" };
+        for (heading, lines) in [
+            ("Would write", &planned),
+            (removed, &self.removed),
+            ("Different here", &self.notes),
+            ("Not imported", &self.skipped),
+        ] {
             if !lines.is_empty() {
                 let _written = writeln!(text, "\n{heading} ({}):\n  {}", lines.len(), lines.join("\n  "));
             }
@@ -303,39 +467,21 @@ impl Importer {
         if self.is_dry_run {
             data["would_write"] = planned.into();
         }
+        if let Some(balance) = &self.balance {
+            text.push_str(&balance.text());
+            (data["keys"], data["removed"]) = (balance.json(), self.removed.into());
+        }
         Report::new(text, &data)
     }
 }
 
-/// As [`read`], where the status 500 is about the item: Vault refuses some reads with it.
-pub async fn read_item(client: &Client, request: Request) -> Result<Option<Value>, ImportError> {
-    match client.send(request).await {
-        Ok(answer) => Ok(Some(answer.data().clone())),
-        Err(error) if error.status() == Some(404) => Ok(None),
-        Err(error) => Err(match error.refusal().filter(|refusal| refusal.status() == 500) {
-            Some(refusal) => ImportError::Item(reason(refusal)),
-            None => error.into(),
-        }),
-    }
+fn counts(imported: &BTreeMap<String, u64>) -> String {
+    let counts: Vec<String> = imported.iter().map(|(kind, count)| format!("{kind}: {count}")).collect();
+    if counts.is_empty() { "nothing".to_owned() } else { counts.join(", ") }
 }
 
-/// The errors of a refusal in one line.
-fn reason(refusal: &Refusal) -> String {
-    let words = refusal.errors().join(": ").split_whitespace().collect::<Vec<_>>().join(" ");
-    if words.is_empty() { format!("refused with status {}", refusal.status()) } else { words }
-}
-
-/// The data of a response; `None`: not found.
-pub async fn read(client: &Client, request: Request) -> Result<Option<Value>, ImportError> {
-    match client.send(request).await {
-        Ok(answer) => Ok(Some(answer.data().clone())),
-        Err(error) if error.status() == Some(404) => Ok(None),
-        Err(error) => Err(error.into()),
-    }
-}
-
-pub async fn names(client: &Client, path: &str) -> Result<Vec<String>, ImportError> {
-    let listed = read(client, Request::list(path)).await?.unwrap_or_default();
+pub async fn names(server: &Server, path: &str) -> Result<Vec<String>, ImportError> {
+    let listed = read(server, Request::list(path)).await?.unwrap_or_default();
     Ok(texts(&listed["keys"]).map(str::to_owned).collect())
 }
 
@@ -376,7 +522,7 @@ pub fn has_members(target: &Value, body: &Value) -> bool {
 }
 
 /// The members of `body` that the target's item lacks. Empty values may be missing; lists may be in another order.
-fn differing<'v>(target: &'v Value, body: &'v Value) -> impl Iterator<Item = &'v str> {
+pub fn differing<'v>(target: &'v Value, body: &'v Value) -> impl Iterator<Item = &'v str> {
     let sorted = |value: &Value| match value.as_array() {
         Some(list) => {
             let mut texts: Vec<String> = list.iter().map(Value::to_string).collect();

@@ -3,32 +3,51 @@
 //! ```text
 //! import .env secret/app             the fields of one secret, from a file
 //! import aws | gcp | azure           the secrets of a cloud's store (`cloud/`)
-//! import vault --from https://old    everything that a running Vault or OpenBao returns:
+//! import vault --from https://old    everything that a running Vault or OpenBao returns
+//! import vault --snapshot FILE       everything in the storage of one (`stored/`), with a journal for the difference:
 //!     mounts -> identities -> policies -> roles and users -> OIDC provider -> engines' data -> what stays behind
 //! ```
 //!
 //! Roles and users come after policies and identities: nobody can log in before all that restricts them is there.
 
 mod authorities;
+mod batches;
 mod cloud;
 mod cloud_engines;
 mod database;
+mod engine_items;
 mod identities;
+mod identity_batches;
 mod ids;
 mod importer;
+mod journal;
+mod leases;
+mod ledger;
 mod logins;
+mod mfa;
+mod mount_paths;
 mod mounts;
 mod oidc;
 mod policies;
 mod policy_text;
+mod progress;
 mod rabbitmq;
 mod remainder;
+mod routed;
+mod secret_ids;
 mod secrets;
-mod selection;
+pub mod selection;
+pub mod server;
+mod settings;
+mod storage;
+mod stored;
+mod sweep;
+mod tokens;
 mod transit;
+mod verify;
 
-use std::io::IsTerminal as _;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use clap::Args;
 use conclave_client::{Client, Environment, Request};
@@ -39,22 +58,27 @@ use serde_json::{Map, Value, json};
 
 use self::ids::Ids;
 use self::importer::Importer;
+use self::journal::Journal;
 use self::selection::Selection;
+use self::storage::StorageArgs;
 use crate::command::kv::{object, versioned_body, written};
+use crate::local::Local;
 use crate::output::{Format, Report};
 use crate::session::Session;
 
 /// The source that means another server instead of a file.
 const VAULT: &str = "vault";
+const TOKEN_FLAG: &str = "--from-token-file";
 /// The variable with the other server's token, if no file contains it.
 const TOKEN_VARIABLE: &str = "CONCLAVE_FROM_TOKEN";
 
 #[derive(Args)]
 #[command(override_usage = "conclave import FILE KEY\n       conclave import vault --from URL\n       \
+                            conclave import vault --snapshot FILE | --storage DIR\n       \
                             conclave import aws [--region REGION]\n       conclave import gcp --project PROJECT\n       \
                             conclave import azure --from URL")]
 pub struct Import {
-    /// File of NAME=value lines; or the word vault, to import everything from a running Vault or OpenBao; or
+    /// File of NAME=value lines; or the word vault, to import everything from a Vault or OpenBao; or
     /// aws, gcp or azure, to import the secrets of that cloud
     #[arg(value_name = "FILE")]
     source: String,
@@ -71,6 +95,17 @@ pub struct Import {
     /// PEM file with the CA certificates to trust for the other server [default: those of this system]
     #[arg(long, value_name = "FILE", conflicts_with = "key")]
     from_ca_cert: Option<PathBuf>,
+    #[command(flatten)]
+    stored: StorageArgs,
+    /// Namespace of the snapshot or storage to import [default: the root namespace]
+    #[arg(long, value_name = "PATH")]
+    namespace: Option<String>,
+    /// Import nothing: ask the running server at --from and this cluster, and compare their answers
+    #[arg(long, requires = "from", conflicts_with_all = ["key", "overwrite", "dry_run"])]
+    verify: bool,
+    /// Import nothing: delete this cluster's journal of what came from snapshots or storage, when the move is over
+    #[arg(long, conflicts_with_all = ["key", "from", "storage", "dry_run", "only", "namespace"])]
+    forget: bool,
     /// Also overwrite items that exist here and differ. Without this flag, an import can be repeated, and
     /// copies only items that are new on the other server or have changed only there
     #[arg(long, conflicts_with = "key")]
@@ -93,7 +128,13 @@ pub struct Import {
     project: Option<String>,
 }
 
-pub async fn run(args: Import, session: &Session) -> Result<Report, Failure> {
+pub async fn run(args: Import, session: &Session, local: &Local) -> Result<Report, Failure> {
+    let is_vault = args.key.is_none() && args.source == VAULT;
+    if !is_vault && (args.stored.path().is_some() || args.namespace.is_some() || args.verify || args.forget) {
+        return Err(Failure::usage(
+            "-snapshot, -storage, -namespace, -verify and -forget are valid only in: conclave import vault",
+        ));
+    }
     if args.key.is_none() && cloud::NAMES.contains(&args.source.as_str()) {
         return from_cloud(args, session).await;
     }
@@ -102,22 +143,10 @@ pub async fn run(args: Import, session: &Session) -> Result<Report, Failure> {
             "-to, -region and -project are valid only in: conclave import aws, gcp or azure",
         ));
     }
+    if is_vault {
+        return from_vault(args, session, local).await;
+    }
     match (args.key, args.from) {
-        (None, Some(url)) if args.source == VAULT => {
-            let token = token(args.from_token_file)?;
-            let mut builder = Client::builder().address(&url).token(token.trim()).idempotency(false);
-            if let Some(file) = args.from_ca_cert {
-                builder = builder.ca_cert(file);
-            }
-            // The environment variables configure the target cluster, not this client.
-            let from = builder.environment(Environment::default()).build()?;
-            let mut importer = Importer::new(from, session.client()?, Selection::new(&args.only)?);
-            (importer.overwrites, importer.is_dry_run) = (args.overwrite, args.dry_run);
-            everything(importer, &url).await
-        }
-        (None, None) if args.source == VAULT => Err(Failure::usage(
-            "the address of the other server is missing: conclave import vault --from=https://...",
-        )),
         (Some(key), None) => file(&args.source, &key, &session.client()?).await,
         (None, None) => {
             Err(Failure::usage("the secret to write to is missing: conclave import FILE secret/app"))
@@ -128,6 +157,55 @@ pub async fn run(args: Import, session: &Session) -> Result<Report, Failure> {
     }
 }
 
+async fn from_vault(args: Import, session: &Session, local: &Local) -> Result<Report, Failure> {
+    let to = session.client()?;
+    if args.forget {
+        return journal::forget(to).await;
+    }
+    let (selection, namespace) = (Selection::new(&args.only)?, args.namespace.as_deref());
+    let running = |url: &str| {
+        let token = token(args.from_token_file.clone(), TOKEN_FLAG, TOKEN_VARIABLE)?;
+        let mut builder = Client::builder().address(url).token(token.trim()).idempotency(false);
+        if let Some(file) = &args.from_ca_cert {
+            builder = builder.ca_cert(file);
+        }
+        // The environment variables configure the target cluster, not this client.
+        Ok::<_, Failure>(builder.environment(Environment::default()).build()?)
+    };
+    let (mut importer, shown) = match (&args.from, args.stored.path()) {
+        (Some(url), _) if args.verify => {
+            let mut from = running(url)?;
+            check_servers(&from, &to).await?;
+            if let Some(namespace) = namespace {
+                from = from.with_header("X-Vault-Namespace", namespace)?;
+            }
+            return verify::run(from, to, selection).await;
+        }
+        (Some(_), Some(_)) => {
+            return Err(Failure::usage("an import has one source: give --from, or --snapshot or --storage"));
+        }
+        (Some(_), None) if namespace.is_some() => {
+            return Err(Failure::usage("--namespace needs --snapshot or --storage"));
+        }
+        (Some(url), None) => (Importer::new(running(url)?, to, selection), url.clone()),
+        (None, Some(path)) => {
+            // Before the holders of shares are asked for them.
+            server::send(&to, Request::get(mounts::ENGINES.path)).await?;
+            let source = Arc::new(stored::Source::new(args.stored.open(namespace, local).await?));
+            let journal = Journal::load(to.clone(), source).await?;
+            (Importer::of_storage(journal, to, selection), path.display().to_string())
+        }
+        (None, None) => {
+            return Err(Failure::usage(
+                "the address of the other server is missing: conclave import vault --from=https://..., or give its data with \
+                 --snapshot=FILE or --storage=DIR",
+            ));
+        }
+    };
+    (importer.overwrites, importer.is_dry_run) = (args.overwrite, args.dry_run);
+    everything(importer, &shown).await
+}
+
 async fn from_cloud(args: Import, session: &Session) -> Result<Report, Failure> {
     if args.source == "aws" && args.from_token_file.is_some() {
         return Err(Failure::usage("AWS takes no token: set AWS_PROFILE, or the variables of an access key"));
@@ -136,7 +214,7 @@ async fn from_cloud(args: Import, session: &Session) -> Result<Report, Failure> 
         args.from_token_file.is_some() || std::env::var(TOKEN_VARIABLE).is_ok_and(|token| !token.is_empty());
     let flags = cloud::Flags {
         token: has_token
-            .then(|| token(args.from_token_file))
+            .then(|| token(args.from_token_file, TOKEN_FLAG, TOKEN_VARIABLE))
             .transpose()?
             .map(|token| token.trim().to_owned()),
         from: args.from,
@@ -152,22 +230,20 @@ async fn from_cloud(args: Import, session: &Session) -> Result<Report, Failure> 
 }
 
 /// The other server's token.
-fn token(file: Option<PathBuf>) -> Result<String, Failure> {
+pub fn token(file: Option<PathBuf>, flag: &str, variable: &str) -> Result<String, Failure> {
     if let Some(path) = file {
         let unusable = |why: String| Failure::usage(format!("cannot use {}: {why}", path.display()));
         return text_file::read(&path).and_then(|text| token_in(&text)).map_err(unusable);
     }
-    match std::env::var(TOKEN_VARIABLE) {
+    match std::env::var(variable) {
         Ok(text) if !text.is_empty() => {
-            token_in(&text).map_err(|why| Failure::usage(format!("cannot use {TOKEN_VARIABLE}: {why}")))
+            token_in(&text).map_err(|why| Failure::usage(format!("cannot use {variable}: {why}")))
         }
-        _ if std::io::stdin().is_terminal() => {
-            rpassword::prompt_password("Token of the other server (will be hidden): ")
+        _ if crate::terminal::has_keyboard() => {
+            crate::terminal::prompt_hidden("Token of the other server (will be hidden): ")
                 .map_err(|error| Failure::local(format!("cannot read the token: {error}")))
         }
-        _ => Err(Failure::usage(format!(
-            "the other server's token is missing: set --from-token-file or {TOKEN_VARIABLE}"
-        ))),
+        _ => Err(Failure::usage(format!("the other server's token is missing: set {flag} or {variable}"))),
     }
 }
 
@@ -183,7 +259,14 @@ fn token_in(text: &str) -> Result<String, String> {
 }
 
 async fn everything(mut importer: Importer, url: &str) -> Result<Report, Failure> {
-    let completed = match import_all(&mut importer).await {
+    let imported = match importer.clients().0.client() {
+        Some(from) => from_server(&mut importer, from).await,
+        None => {
+            let gone = mount_paths::check(&mut importer).await?;
+            from_storage(&mut importer, gone).await
+        }
+    };
+    let completed = match imported {
         Ok(()) => importer.selection.expect_all_found(),
         Err(failure) => {
             Err(failure.with_hint("The import stopped early. Run the command again to continue it."))
@@ -196,9 +279,35 @@ async fn everything(mut importer: Importer, url: &str) -> Result<Report, Failure
     completed.map(|()| report)
 }
 
-async fn import_all(importer: &mut Importer) -> Result<(), Failure> {
-    let (from, to) = importer.clients();
-    let status = async |client: Client| client.send(Request::get("sys/seal-status")).await;
+async fn from_storage(importer: &mut Importer, gone: Vec<mount_paths::Gone>) -> Result<(), Failure> {
+    if let Some(journal) = importer.journal.as_mut().filter(|_| !importer.is_dry_run) {
+        journal.begin().await?;
+    }
+    mount_paths::remove(importer, gone).await?;
+    import_all(importer).await?;
+    // Last, because quotas would slow the import down.
+    settings::all(importer).await?;
+    if let Some(journal) = &mut importer.journal {
+        journal.drop_intents().await?;
+    }
+    importer.sweep("").await?;
+    if let Some(journal) = &mut importer.journal {
+        if !importer.is_dry_run {
+            journal.finish().await?;
+        }
+        importer.balance = Some(importer.ledger.balance(&journal.source, &importer.selection)?);
+    }
+    Ok(())
+}
+
+async fn from_server(importer: &mut Importer, from: &Client) -> Result<(), Failure> {
+    check_servers(from, &importer.to).await?;
+    import_all(importer).await?;
+    remainder::all(importer).await
+}
+
+async fn check_servers(from: &Client, to: &Client) -> Result<(), Failure> {
+    let status = async |client: &Client| client.send(Request::get("sys/seal-status")).await;
     let (source, target) = (status(from).await?, status(to).await?);
     if source.body()["cluster_id"].is_string() && source.body()["cluster_id"] == target.body()["cluster_id"] {
         return Err(Failure::usage(
@@ -207,13 +316,18 @@ async fn import_all(importer: &mut Importer) -> Result<(), Failure> {
         ));
     }
     // Every valid token may read this, whatever its policies are.
-    let mounts = importer.clients().0.send(Request::get("sys/internal/ui/mounts")).await;
+    let mounts = from.send(Request::get("sys/internal/ui/mounts")).await;
     if mounts.is_err_and(|error| error.refusal().is_some_and(|refusal| refusal.status() == 403)) {
         return Err(Failure::usage(
             "the other server does not accept the token: it is wrong, or has expired",
         ));
     }
-    let auth_mounts = mounts::all(importer, mounts::AUTH, logins::obstacle).await?;
+    Ok(())
+}
+
+async fn import_all(importer: &mut Importer) -> Result<(), Failure> {
+    let auth_mounts = mounts::all(importer, mounts::AUTH).await?;
+    let engines = mounts::all(importer, mounts::ENGINES).await?;
     let mut ids = Ids::load(importer).await?;
     identities::all(importer, &mut ids).await?;
     // Policies must be rewritten for the IDs that were just generated.
@@ -221,11 +335,13 @@ async fn import_all(importer: &mut Importer) -> Result<(), Failure> {
         ids = Ids::load(importer).await?;
     }
     policies::all(importer, &ids).await?;
+    identity_batches::all(importer, &ids).await?;
+    mfa::all(importer, &ids).await?;
     for mount in &auth_mounts {
         logins::all(importer, mount).await?;
     }
     oidc::all(importer, &ids).await?;
-    for mount in &mounts::all(importer, mounts::ENGINES, engine_obstacle).await? {
+    for mount in &engines {
         match mount.kind.as_str() {
             "database" => database::all(importer, mount).await?,
             "aws" | "kubernetes" => cloud_engines::all(importer, mount).await?,
@@ -233,11 +349,12 @@ async fn import_all(importer: &mut Importer) -> Result<(), Failure> {
             "pki" => authorities::pki(importer, mount).await?,
             "ssh" => authorities::ssh(importer, mount).await?,
             "transit" => transit::all(importer, mount).await?,
-            "totp" => remainder::totp_keys(importer, mount).await?,
+            "totp" => engine_items::totp_keys(importer, mount).await?,
             _ => secrets::all(importer, mount).await?,
         }
     }
-    remainder::all(importer).await
+    tokens::all(importer).await?;
+    engine_items::note_hold(importer).await
 }
 
 /// Why a secrets engine of this type cannot be imported; `None`: it can.

@@ -4,11 +4,12 @@ use conclave_client::Request;
 use conclave_toolkit::failure::Failure;
 use serde_json::{Map, Value, json};
 
-use super::importer::{DIFFERS, Importer, has_members, is_empty, set_members, text};
+use super::importer::{DIFFERS, Importer, has_members, is_empty, set_members, text, texts};
+use super::journal::{Change, Removal};
 use crate::command::kv::object;
 
 /// Mounts that each server has by itself, and whose data is imported or named elsewhere.
-const BUILT_IN: [&str; 4] = ["agent_registry", "cubbyhole", "identity", "system"];
+pub const BUILT_IN: [&str; 4] = ["agent_registry", "cubbyhole", "identity", "system"];
 const LOCKOUT: &str = "user_lockout_config";
 
 /// One of the two lists of mounts.
@@ -16,13 +17,23 @@ const LOCKOUT: &str = "user_lockout_config";
 pub struct Table {
     pub path: &'static str,
     /// Precedes the paths in the list.
-    prefix: &'static str,
+    pub prefix: &'static str,
     /// How its mounts are counted.
     kind: &'static str,
+    /// Why a mount of a type cannot be imported; `None`: it can.
+    pub obstacle: fn(&str) -> Option<&'static str>,
 }
 
-pub const ENGINES: Table = Table { path: "sys/mounts", prefix: "", kind: "mounts" };
-pub const AUTH: Table = Table { path: "sys/auth", prefix: "auth/", kind: "auth mounts" };
+impl Table {
+    pub fn of(path: &str) -> Self {
+        if path.starts_with(AUTH.prefix) { AUTH } else { ENGINES }
+    }
+}
+
+pub const ENGINES: Table =
+    Table { path: "sys/mounts", prefix: "", kind: "mounts", obstacle: super::engine_obstacle };
+pub const AUTH: Table =
+    Table { path: "sys/auth", prefix: "auth/", kind: "auth mounts", obstacle: super::logins::obstacle };
 
 /// A mount that both servers have.
 pub struct Mount {
@@ -32,26 +43,25 @@ pub struct Mount {
     /// On the other server.
     pub accessor: String,
     pub is_versioned: bool,
-    /// This import has created it.
+    /// This import has created it, or an interrupted one from the same storage.
     pub is_new: bool,
 }
 
-/// Creates the selected mounts that are missing, and returns all whose data can be imported. `obstacle`: why a type
-/// of mount cannot be.
-pub async fn all(
-    importer: &mut Importer,
-    table: Table,
-    obstacle: fn(&str) -> Option<&'static str>,
-) -> Result<Vec<Mount>, Failure> {
+/// Creates the selected mounts that are missing, and returns all whose data can be imported.
+pub async fn all(importer: &mut Importer, table: Table) -> Result<Vec<Mount>, Failure> {
     if !table.prefix.is_empty() && !importer.selection.overlaps(table.prefix) {
         return Ok(Vec::new());
     }
     let source_mounts = importer.read_source(table.path).await?.unwrap_or_default();
-    let target_mounts = importer.read_target(table.path).await?.unwrap_or_default();
+    let mut target_mounts = importer.read_target(table.path).await?.unwrap_or_default();
+    if let Some(mounts) = target_mounts.as_object_mut() {
+        mounts.retain(|name, _| !importer.disabled.contains(&format!("{}{name}", table.prefix)));
+    }
+    importer.settle(table.path);
     let mut mounts = Vec::new();
     for (name, source) in object(&source_mounts) {
         let target = &target_mounts[name];
-        let mount = Mount {
+        let mut mount = Mount {
             path: format!("{}{name}", table.prefix),
             kind: text(&source["type"]).to_owned(),
             accessor: text(&source["accessor"]).to_owned(),
@@ -62,30 +72,57 @@ pub async fn all(
             continue;
         }
         let is_complete = importer.selection.selects(&mount.path);
-        let obstacle =
-            obstacle(&mount.kind).map(str::to_owned).or_else(|| conflict(name, source, &target_mounts));
+        let obstacle = (table.obstacle)(&mount.kind)
+            .map(str::to_owned)
+            .or_else(|| conflict(name, source, &target_mounts));
         if let Some(cause) = obstacle {
             importer.skip(format!("the mount {} ({}): {cause}", mount.path, mount.kind));
             continue;
         }
         let path = format!("{}/{}", table.path, name.trim_end_matches('/'));
-        if mount.is_new && !create(importer, table, &path, &mount, source).await? {
+        if !establish(importer, table, &path, &mount, source, target).await? {
             continue;
         }
+        mount.is_new |= target["accessor"] == source["accessor"]
+            && importer.journal.as_ref().is_some_and(|journal| journal.is_fresh(&mount.path));
         if mount.is_new || is_complete {
-            tune(importer, &format!("{path}/tune"), &mount, source, target).await?;
+            tune(importer, &path, &mount, source, target).await?;
         }
         mounts.push(mount);
     }
     Ok(mounts)
 }
 
-fn is_versioned(mount: &Value) -> bool {
+/// Creates a mount, or takes the one that is here. Returns whether there is one now.
+async fn establish(
+    importer: &mut Importer,
+    table: Table,
+    path: &str,
+    mount: &Mount,
+    source: &Value,
+    target: &Value,
+) -> Result<bool, Failure> {
+    let identity = json!({ "accessor": mount.accessor });
+    let change = importer.change(&mount.path, &identity, (!mount.is_new).then_some(target)).await?;
+    if matches!(change, Change::New | Change::Changed) {
+        importer.intend(&mount.path, Removal::Mount(mount.accessor.clone())).await?;
+        if mount.is_new && !create(importer, table, path, mount, source).await? {
+            return Ok(false);
+        }
+        importer.done(&mount.path, &identity, if mount.is_new { &identity } else { target }).await?;
+    }
+    for name in texts(&source["unknown_config"]) {
+        importer.note(format!("{}: this server does not have the setting {name} of mounts", mount.path));
+    }
+    Ok(change != Change::DeletedHere)
+}
+
+pub fn is_versioned(mount: &Value) -> bool {
     mount["options"]["version"] == "2"
 }
 
 /// Why a mount of this server is in the way.
-fn conflict(name: &str, source: &Value, target_mounts: &Value) -> Option<String> {
+pub fn conflict(name: &str, source: &Value, target_mounts: &Value) -> Option<String> {
     let moved = object(target_mounts)
         .iter()
         .find(|(other, target)| *other != name && target["accessor"] == source["accessor"]);
@@ -99,6 +136,11 @@ fn conflict(name: &str, source: &Value, target_mounts: &Value) -> Option<String>
         "kv" | "generic" => format!("key-value version {}", if is_versioned(mount) { 2 } else { 1 }),
         other => other.to_owned(),
     };
+    if target["accessor"] == source["accessor"] && is_versioned(source) && !is_versioned(target) {
+        return Some(format!(
+            "it has got versions there: run conclave kv enable-versioning {name}, and import again with -overwrite"
+        ));
+    }
     (kind(target) != kind(source)).then(|| {
         format!(
             "the mount at this path here is {}, not {}: move that one away, and import again",
@@ -139,20 +181,28 @@ async fn tune(
     if mount.kind == "token" {
         config.remove("token_type");
     }
-    if mount.kind != "userpass" {
+    if !matches!(mount.kind.as_str(), "userpass" | "ldap") {
         config.remove(LOCKOUT);
     }
-    if mount.is_new {
-        config.retain(|name, _| name == LOCKOUT);
+    let (item, wanted) = (format!("{}(settings)", mount.path), Value::from(config.clone()));
+    let change = match mount.is_new {
+        true => Change::New,
+        false => importer.change(&item, &wanted, Some(&target["config"])).await?,
+    };
+    match (change, &importer.journal) {
+        (Change::New, _) if !target.is_object() => config.retain(|name, _| name == LOCKOUT),
+        (Change::New, _) => {}
+        (Change::Changed, Some(journal)) => {
+            config = object(&journal.update(&item, &wanted, &target["config"])).clone()
+        }
+        _ => return Ok(()),
     }
-    if has_members(&target["config"], &config.clone().into()) {
-        return Ok(());
-    }
+    let is_same = has_members(&target["config"], &config.clone().into());
     // Every server has the mount of tokens, so its existence does not show that somebody has set it up.
-    let is_default = mount.kind == "token"
+    let is_default = (mount.kind == "token" || importer.is_stored())
         && object(&target["config"]).iter().all(|(name, value)| name == "token_type" || is_empty(value));
-    if !(mount.is_new || is_default || importer.overwrites) {
-        importer.skip(format!("{path}: {DIFFERS}"));
+    if !(is_same || mount.is_new || is_default || importer.overwrites || change == Change::Changed) {
+        importer.skip(format!("{path}/tune: {DIFFERS}"));
         return Ok(());
     }
     if let Some(lockout) = config.get_mut(LOCKOUT) {
@@ -162,5 +212,12 @@ async fn tune(
             .map(|(name, value)| (name.trim_start_matches("user_").to_owned(), value.clone()));
         *lockout = renamed.collect::<Map<_, _>>().into();
     }
-    importer.send("settings of mounts", &mount.path, Request::post(path, config.into())).await.map(drop)
+    importer.intend(&item, Removal::None).await?;
+    let request = Request::post(format!("{path}/tune"), config.into());
+    let is_tuned = is_same || importer.send("settings of mounts", &mount.path, request).await?;
+    if is_tuned && importer.is_stored() && !importer.is_dry_run {
+        let tuned = importer.read_target(path).await?.unwrap_or_default();
+        importer.done(&item, &wanted, &tuned["config"]).await?;
+    }
+    Ok(())
 }

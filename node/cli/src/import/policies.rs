@@ -1,12 +1,16 @@
 //! Imports ACL policies and password policies.
 
+use std::collections::BTreeSet;
+
 use conclave_client::Request;
 use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
 use super::ids::Ids;
-use super::importer::{DIFFERS, ImportError, Importer, has_members, names, set_members, text};
+use super::importer::{DIFFERS, ImportError, Importer, has_members, names, read, set_members, text};
+use super::journal::{Change, Removal};
 use super::policy_text::{self, PLACEHOLDER};
+use super::server::send;
 
 const KIND: &str = "policies";
 const ACL_POLICIES: &str = "sys/policies/acl";
@@ -18,7 +22,9 @@ const FIXED: [&str; 2] = ["response-wrapping", "root"];
 const READ_ONLY_FIELDS: [&str; 3] = ["modified", "name", "version"];
 
 pub async fn all(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
-    if importer.selection.overlaps(ACL_POLICIES) {
+    if importer.is_stored() {
+        stored(importer, ids).await?;
+    } else if importer.selection.overlaps(ACL_POLICIES) {
         let listed = names(&importer.clients().0, ACL_POLICIES).await;
         importer.gaps.is_everywhere |= listed.is_err();
         for name in importer.or_skip(ACL_POLICIES, listed)? {
@@ -40,17 +46,46 @@ pub async fn all(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Imports the selected ACL policies, and finds all names that would give a token other rights here than it has there.
+async fn stored(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
+    let (from, to) = importer.clients();
+    let there = BTreeSet::from_iter(names(&from, ACL_POLICIES).await?);
+    let here = BTreeSet::from_iter(names(&to, ACL_POLICIES).await?);
+    for name in there.union(&here).filter(|name| !FIXED.contains(&name.as_str())) {
+        let path = format!("{ACL_POLICIES}/{name}");
+        let is_sound = if there.contains(name) && importer.selection.selects(&path) {
+            acl(importer, &path, ids).await?
+        } else if importer.journal.as_ref().is_some_and(|journal| journal.knows(&path)) {
+            true
+        } else if there.contains(name) {
+            let source = read(&from, Request::get(&path)).await.ok().flatten().unwrap_or_default();
+            let target = importer.read_target(&path).await?;
+            (path == DEFAULT && policy_text::is_unchanged_default(text(&source["policy"])))
+                || target.is_some_and(|target| target["policy"] == source["policy"])
+        } else {
+            path == DEFAULT
+        };
+        if !is_sound {
+            importer.gaps.policies.insert(name.clone());
+        }
+    }
+    Ok(())
+}
+
 fn writable(policy: &Value) -> Value {
     let mut body = set_members(policy);
     body.retain(|name, _| !READ_ONLY_FIELDS.contains(&name.as_str()));
     body.into()
 }
 
-/// Imports an ACL policy. Returns whether the target denies all that it denies.
+/// Imports an ACL policy. Returns whether the target denies all that it denies; for a stored source also, that the
+/// policy here stems from it.
 async fn acl(importer: &mut Importer, path: &str, ids: &Ids) -> Result<bool, Failure> {
     let Some(source) = importer.read_source(path).await? else { return Ok(false) };
     let original = text(&source["policy"]);
-    if path == DEFAULT && policy_text::is_unchanged_default(original) {
+    let is_known = importer.journal.as_ref().is_some_and(|journal| journal.knows(path));
+    if path == DEFAULT && !is_known && policy_text::is_unchanged_default(original) {
+        importer.settle(path);
         return Ok(true);
     }
     let names_lost_alias =
@@ -71,29 +106,50 @@ async fn acl(importer: &mut Importer, path: &str, ids: &Ids) -> Result<bool, Fai
     let mut body = writable(&source);
     body["policy"] = rewritten.text.as_str().into();
     let target = importer.read_target(path).await?.unwrap_or_default();
-    if has_members(&target, &body) {
-        return Ok(true);
-    }
     let present = text(&target["policy"]);
     let has_denies = policy_text::has_denies_of(present, &rewritten.text);
     // These may be overwritten: the server or an earlier import has written them, and no operator.
     let is_missing = present.is_empty() || present.starts_with(PLACEHOLDER);
     let is_outdated = present == original && present != rewritten.text;
     let is_default = path == DEFAULT && policy_text::is_unchanged_default(present);
-    if !(importer.overwrites || is_missing || is_outdated || is_default) {
-        let loss = if has_denies { "" } else { ", which denies paths that this one does not" };
-        importer.skip(format!("{path}: {DIFFERS}{loss}"));
-        return Ok(has_denies);
-    }
-    if body["cas_required"] == true || target["cas_required"] == true {
-        body["cas"] = target.get("version").cloned().unwrap_or(json!(-1));
-    }
-    match importer.attempt(Request::post(path, body)).await {
-        Ok(()) => importer.count_written(KIND, path),
-        Err(ImportError::Item(cause)) if is_missing => {
-            return placeholder(importer, path, &rewritten.text, &cause).await;
+    let change = match present.starts_with(PLACEHOLDER) {
+        true => Change::New,
+        false => importer.change(path, &body, target.is_object().then_some(&target)).await?,
+    };
+    let is_same = change == Change::New && has_members(&target, &body);
+    match change {
+        Change::Unchanged => return Ok(true),
+        Change::Conflict | Change::DeletedHere => return Ok(has_denies),
+        Change::New if !(is_same || importer.overwrites || is_missing || is_outdated || is_default) => {
+            let loss = if has_denies { "" } else { ", which denies paths that this one does not" };
+            importer.skip(format!("{path}: {DIFFERS}{loss}"));
+            return Ok(has_denies && !importer.is_stored());
         }
-        Err(error) => return importer.or_skip(path, Err(error)).map(|()| has_denies),
+        Change::New | Change::Changed => {}
+    }
+    importer
+        .intend(path, if path == DEFAULT { Removal::None } else { Removal::Delete(path.to_owned()) })
+        .await?;
+    if is_same {
+        return importer.done(path, &body, &target).await.map(|()| true);
+    }
+    let mut request = body.clone();
+    if body["cas_required"] == true || target["cas_required"] == true {
+        request["cas"] = target.get("version").cloned().unwrap_or(json!(-1));
+    }
+    match write(importer, path, request).await {
+        Ok(()) => importer.count_written(KIND, path),
+        // The version of an earlier import may allow what the source no longer does.
+        Err(ImportError::Item(cause)) if is_missing || (change == Change::Changed && path != DEFAULT) => {
+            return Ok(placeholder(importer, path, &rewritten.text, &cause).await? && !importer.is_stored());
+        }
+        Err(error) => {
+            return importer.or_skip(path, Err(error)).map(|()| has_denies && !importer.is_stored());
+        }
+    }
+    if importer.is_stored() {
+        let written = importer.read_target(path).await?.unwrap_or_default();
+        importer.done(path, &body, &written).await?;
     }
     if rewritten.text != original {
         importer.note(format!("{path}: rewritten for the accessors and IDs that are different here"));
@@ -105,6 +161,22 @@ async fn acl(importer: &mut Importer, path: &str, ids: &Ids) -> Result<bool, Fai
         ));
     }
     Ok(true)
+}
+
+/// A dry run from storage has the text checked, because tokens and roles stay behind with their policy.
+async fn write(importer: &Importer, path: &str, body: Value) -> Result<(), ImportError> {
+    if !(importer.is_dry_run && importer.is_stored()) {
+        return importer.attempt(Request::post(path, body)).await;
+    }
+    let check = Request::post(
+        path.replacen("/acl/", "/dry-run/", 1),
+        json!({ "policy": body["policy"], "limit": 1 }),
+    );
+    match send(&importer.to, check).await {
+        // This token may write policies without being allowed to try them.
+        Err(error) if error.status() != Some(403) => Err(error.into()),
+        _ => Ok(()),
+    }
 }
 
 /// Writes a stand-in for a policy that this server has refused. Returns whether that has worked.

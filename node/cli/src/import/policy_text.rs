@@ -93,6 +93,11 @@ fn rules(text: &str) -> Vec<Block> {
     rules
 }
 
+/// The paths of a policy's rules.
+pub fn paths(text: &str) -> Vec<String> {
+    rules(text).into_iter().map(|rule| rule.label).collect()
+}
+
 /// A policy for this server.
 pub struct Rewritten {
     pub text: String,
@@ -180,7 +185,7 @@ fn with_denied(mut text: String, paths: &BTreeSet<String>) -> Option<String> {
 /// A policy that denies all paths of this one. No policy at all would not be safe: the rules that this one overrides,
 /// by a deny or by a longer path, would apply.
 pub fn placeholder(text: &str) -> Option<String> {
-    let paths: BTreeSet<String> = rules(text).into_iter().map(|rule| rule.label).collect();
+    let paths = BTreeSet::from_iter(paths(text));
     with_denied(PLACEHOLDER.to_owned(), &paths).filter(|_| !paths.is_empty())
 }
 

@@ -1,4 +1,4 @@
-//! Names the data of the other server that no import brings, each kind with the way to bring it.
+//! Names the data of the other server that its API does not give out, each kind with the way to bring it.
 
 use conclave_client::Request;
 use conclave_toolkit::failure::Failure;
@@ -11,7 +11,7 @@ use crate::command::kv::object;
 /// Names that one line shows at most.
 const NAMES_MAX: usize = 10;
 /// Headers that Vault writes to audit logs without being told to.
-const DEFAULT_AUDIT_HEADERS: [&str; 3] = ["correlation-id", "user-agent", "x-correlation-id"];
+pub const DEFAULT_AUDIT_HEADERS: [&str; 3] = ["correlation-id", "user-agent", "x-correlation-id"];
 
 const SAME_WAY: &str = "read them there, and write them to the same path here";
 const MFA: &str = "the secrets of devices cannot be read: set up login MFA again here, and enrol its users. Until then, \
@@ -166,7 +166,9 @@ pub async fn name(importer: &mut Importer, base: &str, kinds: &[NotImported]) ->
 
 /// Reports a kind if the other server has any of it at `path`, or if that cannot be known.
 async fn probe(importer: &mut Importer, path: &str, kind: &NotImported) -> Result<(), Failure> {
-    let found = match importer.clients().0.send((kind.request)(path.to_owned())).await {
+    // Of a stored source, the ledger names all that stays behind.
+    let Some(from) = importer.clients().0.client().cloned() else { return Ok(()) };
+    let found = match from.send((kind.request)(path.to_owned())).await {
         Ok(answer) => (kind.found)(answer.data()),
         // Servers say in all these ways that they have no such feature.
         Err(error) if matches!(error.status(), Some(400 | 404 | 405 | 501)) => Vec::new(),

@@ -11,8 +11,9 @@ use futures::stream::{self, StreamExt as _};
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
-use super::importer::{DIFFERS, ImportError, Importer, names, read, set_members};
+use super::importer::{DIFFERS, ImportError, Importer, Server, is_empty, names, read, set_members};
 use super::mounts::Mount;
+use super::server::send;
 use crate::command::kv::object;
 
 /// Number of secrets that are copied concurrently.
@@ -34,8 +35,9 @@ enum SecretOutcome {
 
 /// The two clients, and whether secrets that differ are overwritten.
 struct Servers<'a> {
-    from: &'a Client,
-    to: &'a Client,
+    from: &'a Server,
+    to: &'a Server,
+    writer: Client,
     overwrites: bool,
     is_dry_run: bool,
 }
@@ -47,13 +49,28 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
         && (mount.is_new || importer.selection.selects(&mount.path))
         && let Some(source) = importer.read_source(&config).await?
     {
+        let is_stored = importer.is_stored();
+        let is_unset = |target: &Value| object(target).values().all(|value| is_empty(value) || value == "0s");
         importer
-            .put_over(|_| mount.is_new, "settings of mounts", &config, set_members(&source).into())
+            .put_over(
+                |target| mount.is_new || (is_stored && is_unset(target)),
+                "settings of mounts",
+                &config,
+                set_members(&source).into(),
+            )
             .await?;
     }
+    if let Some(folder) = importer.folder(&mount.path) {
+        return super::stored::kv::secrets(importer, &folder).await;
+    }
     let (from, to) = importer.clients();
-    let servers =
-        Servers { from: &from, to: &to, overwrites: importer.overwrites, is_dry_run: importer.is_dry_run };
+    let servers = Servers {
+        from: &from,
+        to: &to,
+        writer: importer.to.clone(),
+        overwrites: importer.overwrites,
+        is_dry_run: importer.is_dry_run,
+    };
     let folder = if mount.is_versioned { format!("{}metadata/", mount.path) } else { mount.path.clone() };
     let mut folders = vec![String::new()];
     while !folders.is_empty() {
@@ -115,7 +132,7 @@ async fn plain(servers: &Servers<'_>, path: &str) -> Result<SecretOutcome, Impor
         _ => {}
     }
     if !servers.is_dry_run {
-        servers.to.send(Request::put(path, source)).await?;
+        send(&servers.writer, Request::put(path, source)).await?;
     }
     Ok(SecretOutcome::Imported { deleted: 0 })
 }
@@ -156,7 +173,7 @@ async fn versioned(servers: &Servers<'_>, mount: &str, name: &str) -> Result<Sec
     let cas = target.map(|target| target["current_version"].clone());
     let options = cas.map_or_else(Map::new, |cas| Map::from_iter([("cas".to_owned(), cas)]));
     let body = json!({ "metadata": source, "data": data, "options": options });
-    servers.to.send(Request::post(format!("{mount}import/{name}"), body)).await?;
+    send(&servers.writer, Request::post(format!("{mount}import/{name}"), body)).await?;
     if cut > 0 {
         return Ok(SecretOutcome::Partial(format!(
             "its {cut} oldest versions were not imported: together the versions are too large"

@@ -28,6 +28,11 @@ impl Selection {
         is_selected
     }
 
+    /// Whether all at and below a path is selected, by a path at which the other server has something.
+    pub fn covers(&self, path: &str) -> bool {
+        self.0.is_empty() || self.0.iter().any(|(selected, is_found)| *is_found && is_within(path, selected))
+    }
+
     /// Whether anything at or below a path can be selected.
     pub fn overlaps(&self, path: &str) -> bool {
         let path = path.trim_end_matches('/');

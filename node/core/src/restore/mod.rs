@@ -16,7 +16,7 @@ mod record;
 mod report;
 #[cfg(test)]
 mod tests;
-mod views;
+pub(crate) mod views;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

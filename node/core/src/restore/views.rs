@@ -141,6 +141,10 @@ impl View for WithRolledBack<'_> {
     fn cursor(&self) -> Box<dyn Cursor + '_> {
         self.0.cursor()
     }
+
+    fn cursor_below(&self, prefix: &[u8]) -> Box<dyn Cursor + '_> {
+        self.0.cursor_below(prefix)
+    }
 }
 
 /// Notes which records are asked for by their keys.
@@ -161,5 +165,9 @@ impl View for Recording<'_> {
 
     fn cursor(&self) -> Box<dyn Cursor + '_> {
         self.view.cursor()
+    }
+
+    fn cursor_below(&self, prefix: &[u8]) -> Box<dyn Cursor + '_> {
+        self.view.cursor_below(prefix)
     }
 }

@@ -7,6 +7,7 @@ pub mod cloud;
 pub mod dialects;
 pub mod diff;
 pub mod gcp;
+pub mod import;
 pub mod last_read;
 #[cfg(test)]
 mod listing_tests;

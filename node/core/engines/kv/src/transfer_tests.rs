@@ -415,3 +415,35 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn an_import_needs_the_rights_of_the_single_requests() {
+    let mut cluster = Cluster::new();
+    cluster.put("own", &["a"]);
+    cluster.acl = acl(&[r#"path "v1/a" { capabilities = ["create"] }
+        path "v2/*" { capabilities = ["read", "create", "update"] }
+        path "v2/import/a" { capabilities = ["update", "sudo"] }"#])
+    .into();
+    let versioned = |path| json!({ "path": path, "data": { "1": { "value": "b" } }, "metadata": { "versions": { "1": {} } } });
+    let plain = |path| json!({ "path": path, "data": { "value": "b" } });
+    let items = [
+        plain("v1/a"),
+        plain("v1/b"),
+        versioned("v2/a"),
+        versioned("v2/b"),
+        json!({ "path": "v2/own", "deleted": true }),
+    ];
+    let request = object(json!({ "overwrite": true, "items": items.map(|data| json!({ "data": data })) }));
+    let answer = cluster.apply(|ctx, caller, table| {
+        conclave_core::import::batch(ctx, &request, &mut |ctx, txn, item| {
+            crate::import::secret(ctx, txn, (caller, Requester::default()), table, item)
+        })
+    });
+    let results = &answer.unwrap()["results"];
+    assert_eq!(
+        [0, 1, 2, 3, 4].map(|index| results[index]["status"] == "written"),
+        [true, false, true, false, false],
+        "{results}"
+    );
+    assert_eq!((cluster.names("v1/"), cluster.names("v2/metadata/")), (json!(["a"]), json!(["a", "own"])));
+}

@@ -43,7 +43,16 @@ pub(crate) fn keep(
     request: &Request<'_>,
     load: impl FnOnce(&Context<'_>) -> Result<WholeSecret, Error>,
 ) -> Result<Reply, Error> {
-    let deletion = Deletion::of(request.query, request.requester)?;
+    keep_as(ctx, txn, (mount, path), Deletion::of(request.query, request.requester)?, load)
+}
+
+pub(crate) fn keep_as(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    (mount, path): (&Mount, &SecretPath),
+    deletion: Deletion,
+    load: impl FnOnce(&Context<'_>) -> Result<WholeSecret, Error>,
+) -> Result<Reply, Error> {
     let Some(purge_ms) = deletion.purge_ms(mount.trash_retention_s, ctx.now_ms) else {
         return Ok(Reply { warnings: Vec::from_iter(kept_state_warning(ctx)?), ..Reply::no_content() });
     };
@@ -74,7 +83,7 @@ pub(crate) fn each(
     let below = folder.into_iter().flat_map(SecretPath::segments);
     let prefix = ctx.barrier.key(Kind::TrashedSecret, std::iter::once(mount.uuid()).chain(below));
     let mut from = from.map_or_else(|| prefix.clone(), <[u8]>::to_vec);
-    let mut cursor = ctx.view.cursor();
+    let mut cursor = ctx.view.cursor_below(&prefix);
     while let Some((key, record)) = cursor.seek(&from)?.filter(|(key, _)| key.starts_with(&prefix)) {
         let of_path = parent_key(&key).ok_or_else(stored::unknown)?;
         let path = SecretPath::parse(&ctx.barrier.open(&key, &record.sealed)?.path)

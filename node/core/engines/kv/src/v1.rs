@@ -172,6 +172,21 @@ pub(crate) fn create(
     records::put(context, txn, &address, &Secret::encode(fields)).map_err(crate::of_secret)
 }
 
+/// Writes a secret in the place of what the view has there.
+pub(crate) fn replace(
+    context: &mut Context<'_>,
+    txn: &mut Txn,
+    (mount, path): (&Mount, &SecretPath),
+    fields: &Map<String, Value>,
+) -> Result<(), Error> {
+    if fields.is_empty() {
+        return Err(Error::invalid("missing data fields"));
+    }
+    let address = address(context, mount, path.clone());
+    txn.require(address.key.clone(), context.view.stamp(&address.key)?.map_or(0, |stamp| stamp.revision));
+    records::put(context, txn, &address, &Secret::encode(fields)).map_err(crate::of_secret)
+}
+
 fn list(context: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let listing = Listing {
         kind: Kind::KvV1,

@@ -6,7 +6,7 @@ use conclave_kernel::{Context, Error};
 use zeroize::Zeroizing;
 
 /// Bytes of all versions together at most: they are written in one transaction.
-const BYTES_MAX: usize = 16 * 1024 * 1024;
+pub(crate) const BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Bytes that take as long to decrypt and encrypt as a record takes to read.
 const BYTES_PER_STEP: usize = 1_024;
 

@@ -5,9 +5,12 @@ mod auth;
 mod backup;
 mod cloud_api;
 mod cluster;
+mod engine_import;
 mod history;
 mod hold;
 mod identity;
+mod import;
+mod import_logins;
 mod keys;
 mod lease;
 mod mfa;
@@ -31,14 +34,17 @@ pub fn routes() -> impl Iterator<Item = &'static Route> {
         cluster::ROUTES,
         backup::ROUTES,
         cloud_api::ROUTES,
+        engine_import::ROUTES,
         history::ROUTES,
         hold::ROUTES,
+        import::ROUTES,
         mounts::ROUTES,
         keys::ROUTES,
         auth::ROUTES,
         policy::ROUTES,
         review::ROUTES,
         identity::ROUTES,
+        import_logins::ROUTES,
         mfa::ROUTES,
         oidc::ROUTES,
         oversight::ROUTES,

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, fields};
+use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use serde_json::{Map, Value};
 
@@ -30,41 +31,48 @@ pub(super) fn write(
     request: &Request<'_>,
 ) -> Result<Plan, Error> {
     let cas = data::cas_of(request.body)?;
-    let mut history = History::of(request.body, context.now_ms)?;
+    let history = History::of(request.body, context.now_ms, BYTES_MAX)?;
     let slot = Slot::load(context, mount, path)?;
     let before = slot.meta.as_ref();
-    if before.is_some() {
-        mount.check_deletable(path.as_str())?;
-    }
+    let txn = history.replace(context, &slot)?;
     Meta::check_cas(before.map_or(0, Meta::current), before.is_some(), cas)?;
-    let mut txn = slot.txn(context)?;
-    let versions = before.into_iter().flat_map(Meta::versions).filter(|version| !version.destroyed);
-    for replaced in versions.filter(|version| !history.data.contains_key(&version.number)) {
-        slot.delete_version(context, &mut txn, replaced.number);
-    }
-    for (number, text) in &history.data {
-        let address = slot.version_address(context, *number);
-        slot.forget_write(&mut txn, &address.key);
-        records::put(context, &mut txn, &address, text).map_err(crate::of_secret)?;
-    }
-    if let Some(before) = before {
-        (history.meta.primary, history.meta.replicas) = (before.primary.clone(), before.replicas.clone());
-    }
-    slot.put_meta(context, &mut txn, &history.meta)?;
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-struct History {
-    meta: Meta,
+pub(crate) struct History {
+    pub(crate) meta: Meta,
     /// The JSON text of each version that has any.
-    data: BTreeMap<u64, zeroize::Zeroizing<Vec<u8>>>,
+    pub(crate) data: BTreeMap<u64, zeroize::Zeroizing<Vec<u8>>>,
 }
 
 impl History {
-    fn of(body: &Map<String, Value>, now_ms: u64) -> Result<Self, Error> {
+    /// Writes it in the place of the slot's secret, if there is one.
+    pub(crate) fn replace(mut self, context: &mut Context<'_>, slot: &Slot<'_>) -> Result<Txn, Error> {
+        let before = slot.meta.as_ref();
+        if before.is_some() {
+            slot.mount.check_deletable(slot.path.as_str())?;
+        }
+        let mut txn = slot.txn(context)?;
+        let versions = before.into_iter().flat_map(Meta::versions).filter(|version| !version.destroyed);
+        for replaced in versions.filter(|version| !self.data.contains_key(&version.number)) {
+            slot.delete_version(context, &mut txn, replaced.number);
+        }
+        for (number, text) in &self.data {
+            let address = slot.version_address(context, *number);
+            slot.forget_write(&mut txn, &address.key);
+            records::put(context, &mut txn, &address, text).map_err(crate::of_secret)?;
+        }
+        if let Some(before) = before {
+            (self.meta.primary, self.meta.replicas) = (before.primary.clone(), before.replicas.clone());
+        }
+        slot.put_meta(context, &mut txn, &self.meta)?;
+        Ok(txn)
+    }
+
+    pub(crate) fn of(body: &Map<String, Value>, now_ms: u64, bytes_max: usize) -> Result<Self, Error> {
         let missing = |name: &str| Error::invalid(format!("missing {name}"));
         let metadata = fields::object(body, "metadata")?.ok_or_else(|| missing("metadata"))?;
-        let data = texts(fields::object(body, "data")?.ok_or_else(|| missing("data"))?)?;
+        let data = texts(fields::object(body, "data")?.ok_or_else(|| missing("data"))?, bytes_max)?;
         let versions = fields::object(metadata, "versions")?.ok_or_else(|| missing("versions"))?;
         let versions = numbered(versions)?;
         if versions.len() > usize::try_from(VERSIONS_MAX).unwrap_or(usize::MAX) {
@@ -113,7 +121,10 @@ fn numbered(members: &Map<String, Value>) -> Result<BTreeMap<u64, &Value>, Error
         .ok_or_else(|| Error::invalid("the number of a version must be 1 or greater"))
 }
 
-fn texts(data: &Map<String, Value>) -> Result<BTreeMap<u64, zeroize::Zeroizing<Vec<u8>>>, Error> {
+fn texts(
+    data: &Map<String, Value>,
+    bytes_max: usize,
+) -> Result<BTreeMap<u64, zeroize::Zeroizing<Vec<u8>>>, Error> {
     let mut texts = BTreeMap::new();
     let mut bytes = 0;
     for (number, data) in numbered(data)? {
@@ -124,9 +135,9 @@ fn texts(data: &Map<String, Value>) -> Result<BTreeMap<u64, zeroize::Zeroizing<V
         bytes += text.len();
         texts.insert(number, text);
     }
-    if bytes > BYTES_MAX {
+    if bytes > bytes_max {
         return Err(Error::TooLarge(format!(
-            "all versions together have more than {BYTES_MAX} bytes: leave out the data of the oldest"
+            "all versions together have more than {bytes_max} bytes: leave out the data of the oldest"
         )));
     }
     Ok(texts)

@@ -16,7 +16,7 @@ pub(crate) mod destroyed;
 pub(crate) mod details;
 mod endpoints;
 pub(crate) mod event;
-mod import;
+pub(crate) mod import;
 mod meta;
 mod metadata;
 mod metadata_fields;

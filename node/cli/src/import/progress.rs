@@ -1,0 +1,22 @@
+//! Shows on standard error that long work goes on.
+
+use std::time::{Duration, Instant};
+
+const INTERVAL: Duration = Duration::from_secs(2);
+
+pub struct Progress {
+    shown: Instant,
+}
+
+impl Progress {
+    pub fn new() -> Self {
+        Self { shown: Instant::now() }
+    }
+
+    pub fn show(&mut self, line: impl FnOnce() -> String) {
+        if self.shown.elapsed() >= INTERVAL {
+            self.shown = Instant::now();
+            eprintln!("{}", line());
+        }
+    }
+}

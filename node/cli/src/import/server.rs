@@ -1,0 +1,111 @@
+//! Reads of an import, from a running server or from the storage of one.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use conclave_client::{Answer, Client, Error, Refusal, Request};
+use conclave_toolkit::failure::Failure;
+use serde_json::Value;
+
+use super::stored::Source;
+
+/// The pauses after which a request that was refused by a rate limit or a full queue is sent again, in milliseconds.
+const PAUSES_MS: [u64; 9] = [100, 400, 1_000, 2_000, 4_000, 8_000, 15_000, 30_000, 60_000];
+
+#[derive(Clone)]
+#[expect(clippy::large_enum_variant, reason = "an import has two")]
+pub enum Server {
+    Live(Client),
+    Stored(Arc<Source>),
+}
+
+impl Server {
+    pub fn client(&self) -> Option<&Client> {
+        match self {
+            Self::Live(client) => Some(client),
+            Self::Stored(_) => None,
+        }
+    }
+}
+
+/// Why something cannot be read or written.
+#[derive(Debug)]
+pub enum ImportError {
+    /// Only this item: an error message.
+    Item(String),
+    /// The whole import: a server does not respond, or reports an internal error.
+    Fatal(Failure),
+}
+
+impl From<Error> for ImportError {
+    fn from(error: Error) -> Self {
+        match error.refusal() {
+            Some(refusal) if (400..500).contains(&refusal.status()) => Self::Item(reason(refusal)),
+            None if matches!(error, Error::Configuration(_)) => Self::Item(error.to_string()),
+            _ => Self::Fatal(error.into()),
+        }
+    }
+}
+
+impl From<conclave_vault_storage::Error> for ImportError {
+    fn from(error: conclave_vault_storage::Error) -> Self {
+        Self::Fatal(error.into())
+    }
+}
+
+impl From<ImportError> for Failure {
+    fn from(error: ImportError) -> Self {
+        match error {
+            ImportError::Item(cause) => Self::refused(cause),
+            ImportError::Fatal(failure) => failure,
+        }
+    }
+}
+
+/// Sends a request, and waits out rate limits: an earlier run may have imported some.
+pub async fn send(client: &Client, request: Request) -> Result<Answer, Error> {
+    for pause_ms in PAUSES_MS {
+        match client.send(request.clone()).await {
+            Err(error) if error.status() == Some(429) => {
+                tokio::time::sleep(Duration::from_millis(pause_ms)).await
+            }
+            answered => return answered,
+        }
+    }
+    client.send(request).await
+}
+
+/// The data of a response; `None`: not found.
+pub async fn read(server: &Server, request: Request) -> Result<Option<Value>, ImportError> {
+    read_with(server, request, false).await
+}
+
+/// As [`read`], where the status 500 is about the item: Vault refuses some reads with it.
+pub async fn read_item(server: &Server, request: Request) -> Result<Option<Value>, ImportError> {
+    read_with(server, request, true).await
+}
+
+async fn read_with(
+    server: &Server,
+    request: Request,
+    blames_item: bool,
+) -> Result<Option<Value>, ImportError> {
+    let client = match server {
+        Server::Live(client) => client,
+        Server::Stored(source) => return source.answer(&request),
+    };
+    match send(client, request).await {
+        Ok(answer) => Ok(Some(answer.data().clone())),
+        Err(error) if error.status() == Some(404) => Ok(None),
+        Err(error) => Err(match error.refusal().filter(|refusal| blames_item && refusal.status() == 500) {
+            Some(refusal) => ImportError::Item(reason(refusal)),
+            None => error.into(),
+        }),
+    }
+}
+
+/// The errors of a refusal in one line.
+pub fn reason(refusal: &Refusal) -> String {
+    let words = refusal.errors().join(": ").split_whitespace().collect::<Vec<_>>().join(" ");
+    if words.is_empty() { format!("refused with status {}", refusal.status()) } else { words }
+}

@@ -1,0 +1,103 @@
+//! One secret of an import's batch: it is written, replaced or deleted as at the other server, unless it was changed here.
+
+use std::collections::BTreeMap;
+
+use conclave_access::policy::{Caller, Right};
+use conclave_kernel::import::{Item, Outcome};
+use conclave_kernel::json_text::JsonText;
+use conclave_kernel::plan::Requester;
+use conclave_kernel::trash::Deletion;
+use conclave_kernel::{Context, Error, MountTable, Operation, Query, fields};
+use conclave_proto::log::Txn;
+use zeroize::Zeroizing;
+
+use crate::rights::{self, Place};
+use crate::store::{Location, Secret};
+use crate::v2::Slot;
+use crate::v2::import::History;
+use crate::whole::{self, WholeSecret};
+use crate::{trashed, v1};
+
+/// The item has a `path` with the mount, and `deleted`, or `data`; for KV v2 also `metadata`, as `import/` takes them.
+pub fn secret(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    (caller, requester): (&Caller, Requester<'_>),
+    table: &MountTable,
+    item: &Item<'_>,
+) -> Result<Outcome, Error> {
+    let typed = fields::text(item.fields, "path")?.unwrap_or_default();
+    let mount = Location::find(table, &typed)?.mount;
+    let path = crate::path_to_change(typed.strip_prefix(mount.path()).unwrap_or_default())?;
+    let found = Secret::find(ctx, mount, path.clone())?;
+    let place = Place::of(mount, &path, found.as_ref());
+    let is_deleted = fields::boolean(item.fields, "deleted")?.unwrap_or(false);
+    require_rights(caller, place, found.is_some(), is_deleted)?;
+    if found.is_none() && (item.is_known || is_deleted) {
+        return Ok(Outcome::Ended);
+    }
+    let present = found.as_ref().map(|secret| secret.export(ctx)).transpose()?;
+    let mark_of_whole = |whole: &WholeSecret| mark(ctx, whole.metadata.as_ref(), &whole.versions);
+    let present_mark = present.as_ref().map(mark_of_whole);
+    let may_replace = item.overwrites || present_mark.as_deref().is_none_or(|mark| mark == item.mark);
+    txn.append(mount.guarded_txn(ctx));
+    if let (true, Some(secret), Some(whole)) = (is_deleted, &found, present) {
+        if !may_replace {
+            return Ok(Outcome::Differs);
+        }
+        secret.remove(ctx, txn)?;
+        trashed::keep_as(ctx, txn, (mount, &path), Deletion::of(&Query::default(), requester)?, |_| {
+            Ok(whole)
+        })?;
+        return Ok(Outcome::Ended);
+    }
+    let data = fields::object(item.fields, "data")?.ok_or_else(|| Error::invalid("missing data"))?;
+    if mount.is_versioned() != item.fields.contains_key("metadata") {
+        return Err(Error::invalid("a secret has metadata if its mount keeps versions, and only then"));
+    }
+    let mut history =
+        mount.is_versioned().then(|| History::of(item.fields, ctx.now_ms, whole::BYTES_MAX)).transpose()?;
+    if let Some(history) = &mut history {
+        history.meta.metadata_version = item.fields["metadata"]["current_metadata_version"]
+            .as_u64()
+            .unwrap_or_default()
+            .min(u32::MAX.into());
+    }
+    let new_mark = match &history {
+        Some(history) => mark(ctx, Some(&history.meta.to_payload()), &history.data),
+        None => mark(ctx, None, &BTreeMap::from([(1, JsonText::of(data).into_bytes())])),
+    };
+    match (&found, history) {
+        (Some(secret), _) if present_mark.as_ref() == Some(&new_mark) => secret.require(ctx, txn)?,
+        _ if !may_replace => return Ok(Outcome::Differs),
+        (_, Some(history)) => {
+            let slot = Slot::load(ctx, mount, &path)?;
+            txn.append(history.replace(ctx, &slot)?);
+        }
+        (_, None) => v1::replace(ctx, txn, (mount, &path), data)?,
+    }
+    Ok(Outcome::Brought(new_mark))
+}
+
+/// Those of the single requests. The answer tells whether a secret here is the same, which takes the right to read it.
+fn require_rights(caller: &Caller, place: Place<'_>, exists: bool, is_deleted: bool) -> Result<(), Error> {
+    if exists {
+        rights::require_read(caller, place)?;
+    }
+    if is_deleted {
+        return rights::require_delete(caller, place);
+    }
+    let is_versioned = place.mount.is_versioned();
+    let write = Right { creates: !exists && !is_versioned, ..place.right(Operation::Write, "import") };
+    place.require(caller, &write.with_sudo(is_versioned), "import")
+}
+
+/// A keyed hash of all that a secret has. Unlike a revision it is known before the commit, and outlasts trash and restore.
+fn mark(
+    ctx: &Context<'_>,
+    metadata: Option<&Zeroizing<Vec<u8>>>,
+    versions: &BTreeMap<u64, Zeroizing<Vec<u8>>>,
+) -> String {
+    let parts = metadata.into_iter().chain(versions.values());
+    ctx.barrier.token_hash(&Vec::from_iter(parts.flat_map(|part| ctx.barrier.token_mac(part))))
+}

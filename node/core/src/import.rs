@@ -1,0 +1,354 @@
+//! The journal of imports: what was brought from which source, so that a later run brings only the difference.
+//!
+//! ```text
+//! ImportJournal  [sources, source]       the number of the newest run, and what its client knows of the source
+//! ImportJournal  [source, group, hash]   one item: its fingerprint at the source, and the client's note
+//! ```
+//!
+//! IDs, fingerprints and notes are made by the client with a key of the source, and mean nothing here. The number of a run is a fencing
+//! token: a new run stops the one before it, so no lock must expire after a client was killed.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::import::{Item, Outcome};
+use conclave_kernel::scan::{delete_below, scan};
+use conclave_kernel::view::Record;
+use conclave_kernel::{Context, Error, Plan, Reply, Stored, fields, stored};
+use conclave_proto::log::Txn;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+use crate::restore::views::Pending;
+
+/// No source has this name.
+const SOURCES: &str = "*";
+/// Items in one request or answer.
+const ITEMS_MAX: usize = 1_024;
+const NAME_BYTES_MAX: usize = 128;
+const NOTE_BYTES_MAX: usize = 64 * 1024;
+/// Records that one request deletes.
+const DELETES_MAX: usize = 8_192;
+/// The revision of what an earlier item of the same batch has written.
+const UNCOMMITTED: u64 = u64::MAX;
+
+type Fields = Map<String, Value>;
+pub type Handler<'h> = dyn FnMut(&mut Context<'_>, &mut Txn, &Item<'_>) -> Result<Outcome, Error> + 'h;
+
+#[derive(Serialize, Deserialize)]
+struct Head {
+    run: i64,
+    state: Fields,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Entry {
+    fingerprint: String,
+    note: String,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    mark: String,
+}
+
+impl Entry {
+    fn of(item: &Fields) -> Result<Self, Error> {
+        Ok(Self {
+            fingerprint: fields::bounded_text(item, "fingerprint", NAME_BYTES_MAX)?,
+            note: fields::bounded_text(item, "note", NOTE_BYTES_MAX)?,
+            mark: String::new(),
+        })
+    }
+}
+
+/// The journal of one source.
+#[derive(Clone, Copy)]
+pub struct Journal<'a>(&'a str);
+
+impl<'a> Journal<'a> {
+    pub fn of(source: &'a str) -> Result<Self, Error> {
+        if source.len() > NAME_BYTES_MAX || !fields::is_name(source) {
+            return Err(Error::invalid(
+                "the name of a source has up to 128 letters, digits, dots and dashes",
+            ));
+        }
+        Ok(Self(source))
+    }
+
+    fn head_key(self, ctx: &Context<'_>) -> Vec<u8> {
+        ctx.barrier.key(Kind::ImportJournal, [SOURCES, self.0])
+    }
+
+    fn head(self, ctx: &Context<'_>) -> Result<Option<Stored<Head>>, Error> {
+        stored::load(ctx.view, ctx.barrier, &self.head_key(ctx), 0)
+    }
+
+    fn key(self, ctx: &Context<'_>, id: &str) -> Result<Vec<u8>, Error> {
+        let parts = id.split_once('/').filter(|_| id.len() <= NAME_BYTES_MAX);
+        let (group, name) = parts.ok_or_else(|| Error::invalid("an id is GROUP/NAME, of up to 128 bytes"))?;
+        Ok(ctx.barrier.key(Kind::ImportJournal, [self.0, group, name]))
+    }
+
+    /// A transaction that requires the request's `run` to be the newest, and that number. It is 0 before the first.
+    fn fence(self, ctx: &Context<'_>, request: &Fields) -> Result<(Txn, i64), Error> {
+        let (revision, run) = self.head(ctx)?.map_or((0, 0), |head| (head.revision, head.value.run));
+        if fields::integer(request, "run")? != Some(run) {
+            return Err(Error::refused("another import from the same source has taken over: let it finish"));
+        }
+        let mut txn = Txn::default();
+        txn.require(self.head_key(ctx), revision);
+        Ok((txn, run))
+    }
+
+    fn fence_begun(self, ctx: &Context<'_>, request: &Fields) -> Result<Txn, Error> {
+        match self.fence(ctx, request)? {
+            (_, 0) => Err(Error::invalid("no run has begun: write to the journal of this source first")),
+            (txn, _) => Ok(txn),
+        }
+    }
+
+    pub fn read(self, ctx: &Context<'_>) -> Result<Plan, Error> {
+        Ok(Reply::json(&json!(self.head(ctx)?.ok_or(Error::NotFound)?.value)).into())
+    }
+
+    /// Ends the newest run, and begins the next.
+    pub fn advance(self, ctx: &mut Context<'_>, request: &Fields) -> Result<Plan, Error> {
+        let (mut txn, run) = self.fence(ctx, request)?;
+        let head =
+            Head { run: run + 1, state: fields::object(request, "state")?.cloned().unwrap_or_default() };
+        let key = self.head_key(ctx);
+        stored::put(ctx, &mut txn, &key, self.0, &head, 0)?;
+        Ok(Plan { txn, reply: Reply::json(&json!(head)) })
+    }
+
+    /// Deletes a part of the journal. The source is listed until the last part is gone.
+    pub fn delete(self, ctx: &Context<'_>) -> Result<Plan, Error> {
+        let mut txn = Txn::default();
+        let prefix = ctx.barrier.key(Kind::ImportJournal, [self.0]);
+        let is_done = delete_below(ctx.view, &mut txn, [prefix, self.head_key(ctx)], DELETES_MAX)?;
+        Ok(Plan { txn, reply: Reply::json(&json!({ "done": is_done })) })
+    }
+
+    /// Writes the entries of `items`, and deletes those that have no note.
+    pub fn write(self, ctx: &mut Context<'_>, request: &Fields) -> Result<Plan, Error> {
+        let mut txn = self.fence_begun(ctx, request)?;
+        for item in items(request)? {
+            let (id, entry) = (fields::bounded_text(item, "id", NAME_BYTES_MAX)?, Entry::of(item)?);
+            let key = self.key(ctx, &id)?;
+            if entry.note.is_empty() {
+                txn.delete(key);
+            } else {
+                stored::put(ctx, &mut txn, &key, &id, &entry, 0)?;
+            }
+        }
+        Ok(Plan { txn, reply: Reply::no_content() })
+    }
+
+    /// The entries of `ids` that exist, or a page of those of a `group`.
+    pub fn lookup(self, ctx: &Context<'_>, request: &Fields) -> Result<Plan, Error> {
+        let (mut found, mut next) = (Vec::new(), None);
+        let shown = |key: &[u8]| {
+            let entry = stored::load_named::<Entry>(ctx.view, ctx.barrier, key, 0)?;
+            Ok::<_, Error>(entry.map(|(id, Stored { value, .. })| {
+                json!({ "id": id, "fingerprint": value.fingerprint, "note": value.note })
+            }))
+        };
+        if let Some(ids) = fields::texts(request, "ids")? {
+            if ids.len() > ITEMS_MAX {
+                return Err(Error::invalid(format!("a request has at most {ITEMS_MAX} ids")));
+            }
+            for id in ids {
+                found.extend(shown(&self.key(ctx, &id)?)?);
+            }
+        } else {
+            let group = fields::bounded_text(request, "group", NAME_BYTES_MAX)?;
+            let prefix = ctx.barrier.key(Kind::ImportJournal, [self.0, group.as_str()]);
+            next = scan(ctx.view, &prefix, fields::cursor(request)?.as_deref(), |key, _| {
+                if found.len() == ITEMS_MAX {
+                    return Ok(ControlFlow::Break(()));
+                }
+                found.extend(shown(key)?);
+                Ok(ControlFlow::Continue(()))
+            })?;
+        }
+        Ok(Reply::json(&json!({ "items": found, "next": next.map(hex::encode) })).into())
+    }
+}
+
+pub fn sources(ctx: &Context<'_>) -> Result<Plan, Error> {
+    let names =
+        stored::names_below(ctx.view, ctx.barrier, &ctx.barrier.key(Kind::ImportJournal, [SOURCES]), 0)?;
+    if names.is_empty() {
+        return Err(Error::NotFound);
+    }
+    Ok(Reply::json(&json!({ "keys": names })).into())
+}
+
+fn items(request: &Fields) -> Result<Vec<&Fields>, Error> {
+    let list = request.get("items").and_then(Value::as_array).filter(|list| list.len() <= ITEMS_MAX);
+    list.and_then(|list| list.iter().map(Value::as_object).collect())
+        .ok_or_else(|| Error::invalid(format!("items must be a list of up to {ITEMS_MAX} objects")))
+}
+
+/// Gives the new and the changed items of a request to `handler`. They are in one transaction with their entries of the journal, so
+/// whatever happens to the client, the journal knows exactly what is here.
+pub fn batch(ctx: &mut Context<'_>, request: &Fields, handler: &mut Handler<'_>) -> Result<Plan, Error> {
+    let source = fields::text(request, "source")?;
+    let batch = Batch {
+        journal: source.as_deref().map(Journal::of).transpose()?,
+        overwrites: fields::boolean(request, "overwrite")?.unwrap_or(false),
+        revives: fields::boolean(request, "revive")?.unwrap_or(false),
+    };
+    let mut txn =
+        batch.journal.map(|journal| journal.fence_begun(ctx, request)).transpose()?.unwrap_or_default();
+    let (mut written, mut required, mut results) = (Pending::default(), BTreeSet::new(), Vec::new());
+    for item in items(request)? {
+        let Context { view, barrier, now_ms, agreed_ms, .. } = *ctx;
+        let view = written.over(view);
+        let mut ctx = Context { view: &view, barrier, now_ms, agreed_ms, rng: &mut *ctx.rng };
+        let (status, own) = match batch.item(&mut ctx, item, handler) {
+            Ok(done) => done,
+            Err(error @ (Error::Corrupt(_) | Error::View(_))) => return Err(error),
+            Err(error) => {
+                results.push(json!({ "status": "refused", "error": error.to_string() }));
+                continue;
+            }
+        };
+        results.push(json!({ "status": status }));
+        txn.preconditions.extend(own.preconditions.into_iter().filter(|condition| {
+            written.get(&condition.key).is_none()
+                && required.insert((condition.key.clone(), condition.revision))
+        }));
+        txn.limits.extend(own.limits);
+        for write in own.writes {
+            let expires_at_ms = write.expires_at_ms;
+            written.set(
+                &write.key,
+                write.value.map(|sealed| Record { revision: UNCOMMITTED, expires_at_ms, sealed }),
+            );
+        }
+    }
+    txn.append(written.into_txn());
+    Ok(Plan { txn, reply: Reply::json(&json!({ "results": results })) })
+}
+
+struct Batch<'a> {
+    journal: Option<Journal<'a>>,
+    overwrites: bool,
+    revives: bool,
+}
+
+impl Batch<'_> {
+    fn item(
+        &self,
+        ctx: &mut Context<'_>,
+        item: &Fields,
+        handler: &mut Handler<'_>,
+    ) -> Result<(&'static str, Txn), Error> {
+        let (id, entry) = (fields::bounded_text(item, "id", NAME_BYTES_MAX)?, Entry::of(item)?);
+        let key = self.journal.map(|journal| journal.key(ctx, &id)).transpose()?;
+        let before = key
+            .as_ref()
+            .map(|key| stored::load::<Entry>(ctx.view, ctx.barrier, key, 0))
+            .transpose()?
+            .flatten();
+        let is_unchanged =
+            before.as_ref().is_some_and(|before| before.value.fingerprint == entry.fingerprint);
+        let mut txn = Txn::default();
+        if is_unchanged && !self.overwrites {
+            return Ok(("unchanged", txn));
+        }
+        let item = Item {
+            fields: fields::object(item, "data")?.ok_or_else(|| Error::invalid("missing data"))?,
+            is_known: before.is_some() && !self.revives,
+            mark: before.as_ref().map_or("", |before| &before.value.mark),
+            overwrites: self.overwrites,
+        };
+        let mark = match handler(ctx, &mut txn, &item)? {
+            Outcome::Brought(mark) => mark,
+            Outcome::Ended => return Ok(("ended", txn)),
+            Outcome::Differs => return Ok(("differs", Txn::default())),
+        };
+        let status = if txn.is_empty() { "same" } else { "written" };
+        if let Some(key) = key.filter(|_| !is_unchanged || mark != item.mark) {
+            stored::put(ctx, &mut txn, &key, &id, &Entry { mark, ..entry }, 0)?;
+            txn.require(key, before.map_or(0, |before| before.revision));
+        }
+        Ok((status, txn))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use conclave_kernel::View as _;
+    use conclave_kernel::testing::Fixture;
+
+    use super::*;
+
+    const OLD: Journal<'static> = Journal("old");
+
+    fn commit(state: &mut Fixture, plan: Plan) -> Value {
+        assert!(plan.txn.is_empty() || state.view.apply(&plan.txn).is_ok(), "conflict");
+        plan.reply.data.map_or(Value::Null, |text| serde_json::from_slice(&text).unwrap())
+    }
+
+    fn advance(state: &mut Fixture, run: u64) {
+        let plan = OLD.advance(&mut state.context(), json!({ "run": run }).as_object().unwrap()).unwrap();
+        commit(state, plan);
+    }
+
+    /// Each item is a record of its name, and needs that of the name without its last letter.
+    fn plan(state: &mut Fixture, run: u64, fingerprint: &str, names: &[&str]) -> Result<Plan, Error> {
+        let item = |name| json!({ "id": format!("g/{name}"), "fingerprint": fingerprint, "note": "n", "data": { "name": name } });
+        let request = json!({ "source": "old", "run": run, "items": Vec::from_iter(names.iter().map(item)) });
+        batch(&mut state.context(), request.as_object().unwrap(), &mut |ctx, txn, item| {
+            let name = item.fields["name"].as_str().unwrap().as_bytes();
+            if item.is_known && ctx.view.get(name)?.is_none() {
+                return Ok(Outcome::Ended);
+            }
+            txn.put(name.to_vec(), vec![1]);
+            if name.len() > 1 {
+                let parent = &name[..name.len() - 1];
+                txn.require(parent.to_vec(), ctx.view.get(parent)?.ok_or(Error::NotFound)?.revision);
+            }
+            Ok(Outcome::Brought(String::new()))
+        })
+    }
+
+    fn statuses(state: &mut Fixture, fingerprint: &str, names: &[&str]) -> String {
+        let plan = plan(state, 1, fingerprint, names).unwrap();
+        let answer = commit(state, plan);
+        Vec::from_iter(
+            answer["results"].as_array().unwrap().iter().map(|one| one["status"].as_str().unwrap()),
+        )
+        .join(" ")
+    }
+
+    #[test]
+    fn a_batch_brings_the_difference_and_revives_nothing() {
+        let mut state = Fixture::default();
+        advance(&mut state, 0);
+        assert_eq!(statuses(&mut state, "1", &["a", "ab", "cd"]), "written written refused");
+        assert!(state.view.get(b"cd").unwrap().is_none());
+        let mut txn = Txn::default();
+        txn.delete(b"ab".to_vec());
+        assert!(state.view.apply(&txn).is_ok());
+        assert_eq!(statuses(&mut state, "1", &["a", "ab", "c", "cd"]), "unchanged unchanged written written");
+        assert_eq!(statuses(&mut state, "2", &["a", "ab"]), "written ended");
+        let plan = OLD.lookup(&state.context(), json!({ "group": "g" }).as_object().unwrap()).unwrap();
+        assert_eq!(commit(&mut state, plan)["items"].as_array().unwrap().len(), 4);
+        let plan = OLD.delete(&state.context()).unwrap();
+        assert_eq!((commit(&mut state, plan)["done"].as_bool(), state.view.len()), (Some(true), 3));
+    }
+
+    #[test]
+    fn a_later_run_stops_an_earlier_one_also_in_flight() {
+        let mut state = Fixture::default();
+        assert!(plan(&mut state, 0, "1", &["a"]).is_err());
+        advance(&mut state, 0);
+        let in_flight = plan(&mut state, 1, "1", &["a"]).unwrap();
+        advance(&mut state, 1);
+        assert!(state.view.apply(&in_flight.txn).is_err());
+        assert!(matches!(plan(&mut state, 1, "1", &["a"]), Err(Error::Refused(_))));
+        assert!(plan(&mut state, 2, "1", &["a"]).is_ok());
+    }
+}
