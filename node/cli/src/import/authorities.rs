@@ -1,4 +1,4 @@
-//! Imports the roles and the public parts of PKI and SSH mounts. No server gives out the keys of its issuers.
+//! Imports PKI and SSH mounts. Only storage has the keys of their issuers: a running server gives the public parts.
 
 use std::collections::BTreeMap;
 
@@ -6,9 +6,14 @@ use conclave_client::Request;
 use conclave_toolkit::failure::Failure;
 use serde_json::{Map, Value, json};
 
+use super::engine_items::{make_room, send, send_credentials, send_names};
 use super::importer::{ImportError, Importer, names, read, read_item, set_members, text};
 use super::mounts::Mount;
 use super::remainder::{self, NotImported};
+use super::stored::Folder;
+use super::stored::engines::issuers::Catalog;
+use super::stored::engines::item::all_of;
+use super::stored::engines::{self as stored, acme, certificates};
 
 const ISSUER_SETTINGS: [&str; 8] = [
     "usage",
@@ -26,12 +31,10 @@ const OBSOLETE: [&str; 2] = ["max_crl_entries", "key_bits"];
 pub async fn pki(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
     let base = mount.path.as_str();
     for name in ["cluster", "urls", "crl"] {
-        let path = format!("{base}config/{name}");
-        if let Some(source) = importer.selected(&path).await? {
-            importer
-                .put_over(|_| mount.is_new, "settings of mounts", &path, settings(&source).into())
-                .await?;
-        }
+        config(importer, mount, name).await?;
+    }
+    if let Some(folder) = importer.folder(base) {
+        return pki_from_storage(importer, mount, &folder).await;
     }
     let (mut ids, mut is_keyless) = (BTreeMap::new(), false);
     for id in importer.names(&format!("{base}issuers")).await? {
@@ -41,15 +44,7 @@ pub async fn pki(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
         ids.extend(here["issuer_id"].as_str().map(|new| (id, new.to_owned())));
     }
     default_issuer(importer, base, &ids).await?;
-    for name in importer.names(&format!("{base}roles")).await? {
-        let path = format!("{base}roles/{name}");
-        let Some(source) = importer.read_source(&path).await? else { continue };
-        let mut role = set_members(&source);
-        if let Some(id) = ids.get(text(&source["issuer_ref"])) {
-            role.insert("issuer_ref".to_owned(), id.as_str().into());
-        }
-        importer.put("PKI roles", &path, role.into()).await?;
-    }
+    roles(importer, base, &ids).await?;
     if importer.selection.selects(base) {
         revocations(importer, base).await?;
         if importer
@@ -74,6 +69,60 @@ pub async fn pki(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
     }
     let cel = NotImported::list("cel/roles", "this server has no CEL roles: write ordinary roles instead");
     remainder::name(importer, base, &[cel]).await
+}
+
+async fn config(importer: &mut Importer, mount: &Mount, name: &str) -> Result<(), Failure> {
+    let path = format!("{}config/{name}", mount.path);
+    let Some(source) = importer.selected(&path).await? else { return Ok(()) };
+    // An empty text clears an address, but stands for the default of a CRL's durations.
+    let body = if importer.is_stored() && name != "crl" { source } else { settings(&source).into() };
+    // Storage has no settings before they are written, so an earlier import may have left the defaults.
+    let is_default = |here: &Value| mount.is_new || stored::pki::is_default(name, here);
+    importer.put_over(is_default, "settings of mounts", &path, body).await.map(drop)
+}
+
+/// `ids`: see [`default_issuer`].
+async fn roles(importer: &mut Importer, base: &str, ids: &BTreeMap<String, String>) -> Result<(), Failure> {
+    for name in importer.names(&format!("{base}roles")).await? {
+        let path = format!("{base}roles/{name}");
+        let Some(source) = importer.read_source(&path).await? else { continue };
+        let mut role = set_members(&source);
+        if let Some(id) = ids.get(text(&source["issuer_ref"])) {
+            role.insert("issuer_ref".to_owned(), id.as_str().into());
+        }
+        importer.put("PKI roles", &path, role.into()).await?;
+    }
+    Ok(())
+}
+
+async fn pki_from_storage(importer: &mut Importer, mount: &Mount, folder: &Folder) -> Result<(), Failure> {
+    config(importer, mount, "auto-tidy").await?;
+    // A catalog that cannot be read stops the import: its issuers would seem to be gone.
+    let Catalog { keys, issuers, names, revocations, mut crl_numbers } = Catalog::of(folder)?;
+    make_room(
+        importer,
+        folder,
+        "issuer",
+        &Vec::from_iter(issuers.iter().chain(&revocations).chain(&crl_numbers)),
+    )
+    .await?;
+    make_room(importer, folder, "key", &Vec::from_iter(&keys)).await?;
+    let mut failed = send(importer, folder, "keys of issuers", all_of(keys)).await?;
+    failed.extend(send(importer, folder, "issuers", all_of(issuers)).await?);
+    send(importer, folder, "revoked issuers", all_of(revocations)).await?;
+    send_names(importer, folder, names, failed).await?;
+    // These first, so that no revoked certificate is known as a good one for a while.
+    send_credentials(importer, folder, "revoked certificates", certificates::revoked(folder)).await?;
+    // The other server may not have published the last revocations. With their count, the item changes all the same.
+    let revoked = folder.store.keys(&folder.key("revoked/")).count();
+    crl_numbers.iter_mut().for_each(|item| item.fields["revocations"] = revoked.into());
+    send(importer, folder, "CRLs", all_of(crl_numbers)).await?;
+    send_credentials(importer, folder, "certificates", certificates::issued(folder)).await?;
+    roles(importer, &folder.path, &BTreeMap::new()).await?;
+    config(importer, mount, "acme").await?;
+    send_credentials(importer, folder, "ACME accounts", acme::accounts(folder)).await?;
+    send_credentials(importer, folder, "certificates of ACME accounts", acme::holders(folder)).await?;
+    send_credentials(importer, folder, "keys for ACME accounts", acme::bindings(folder)).await
 }
 
 /// Else the issuer whose key is imported first would become the default. `ids` leads from the IDs there to those here.
@@ -177,6 +226,12 @@ pub async fn ssh(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
     let path = format!("{base}config/zeroaddress");
     if let Some(source) = importer.selected(&path).await?.filter(|source| source["roles"][0].is_string()) {
         importer.put("settings of mounts", &path, source).await?;
+    }
+    if let Some(folder) = importer.folder(base) {
+        let (issuers, names) = stored::ssh::issuers(&folder)?;
+        make_room(importer, &folder, "issuer", &Vec::from_iter(&issuers)).await?;
+        let failed = send(importer, &folder, "SSH authorities", all_of(issuers)).await?;
+        return send_names(importer, &folder, names, failed).await;
     }
     let (from, to) = importer.clients();
     let path = format!("{base}config/ca");

@@ -1,11 +1,12 @@
-//! Imports the roles and settings of the mounts of `aws` and `kubernetes`.
+//! Imports the roles and settings of the mounts of `aws` and `kubernetes`, and from storage their connections.
 
 use conclave_toolkit::failure::Failure;
 use serde_json::Value;
 
-use super::importer::Importer;
+use super::importer::{Importer, is_empty};
 use super::mounts::Mount;
-use super::remainder;
+use super::stored::engines::{aws, kubernetes};
+use super::{engine_items, remainder};
 
 pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
     let (base, is_aws) = (mount.path.as_str(), mount.kind == "aws");
@@ -19,8 +20,22 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
             importer.put(if is_aws { "AWS roles" } else { "Kubernetes roles" }, &path, source).await?;
         }
     }
+    let config = if is_aws { "config/root" } else { "config" };
+    if let Some(folder) = importer.folder(base) {
+        let (kind, items, credential) = match is_aws {
+            true => ("AWS connections", aws::connection(&folder), "secret_key"),
+            false => ("Kubernetes connections", kubernetes::connection(&folder), "service_account_jwt"),
+        };
+        engine_items::send(importer, &folder, kind, items).await?;
+        if folder.json(config).is_ok_and(|stored| is_empty(&stored.unwrap_or_default()[credential])) {
+            importer.note(format!(
+                "{base}{config}: it has no {credential}, so the other server has acted as its own machine or pod: give \
+                 this cluster's nodes the same rights, and check this path here"
+            ));
+        }
+        return Ok(());
+    }
     if importer.selection.selects(base) {
-        let config = if is_aws { "config/root" } else { "config" };
         importer.skip(format!(
             "{base}{config}: its credential cannot be read: write it here, with one of its own"
         ));

@@ -9,13 +9,18 @@ use serde_json::{Value, json};
 
 use super::importer::{DIFFERS, Importer, has_members, is_empty, read_item, set_members, text, texts};
 use super::mounts::Mount;
-use super::remainder;
+use super::stored::Folder;
+use super::stored::engines::database as stored;
+use super::{engine_items, remainder};
+use crate::command::kv::object;
 
 const HOLD: &str = "sys/hold";
 /// Replaces a password that is part of a connection's URL in responses.
 const REDACTED: &str = ":xxxxx@";
 const CONNECTION_FIELDS: [&str; 4] =
     ["plugin_name", "allowed_roles", "password_policy", "root_credentials_rotate_statements"];
+/// Details of a connection that no response has.
+const HIDDEN: [&str; 3] = ["password", "private_key", "tls_certificate_key"];
 /// Members of a static role that are its state, not its settings.
 const STATE_FIELDS: [&str; 9] = [
     "consumers",
@@ -50,6 +55,9 @@ impl Hold<'_> {
 
 pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
     let base = mount.path.as_str();
+    if let Some(folder) = importer.folder(base) {
+        return from_storage(importer, &folder).await;
+    }
     let held = importer.read_target(HOLD).await?.unwrap_or_default();
     let mut hold = Hold {
         mount: base,
@@ -58,12 +66,7 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
     for name in importer.names(&format!("{base}config")).await? {
         connection(importer, &mut hold, &format!("{base}config/{name}")).await?;
     }
-    for name in importer.names(&format!("{base}roles")).await? {
-        let path = format!("{base}roles/{name}");
-        if let Some(source) = importer.read_source(&path).await? {
-            importer.put("database roles", &path, set_members(&source).into()).await?;
-        }
-    }
+    roles(importer, base).await?;
     for name in importer.names(&format!("{base}static-roles")).await? {
         static_role(importer, &mut hold, &name).await?;
     }
@@ -74,6 +77,40 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
         ));
     }
     remainder::leases(importer, mount).await
+}
+
+async fn roles(importer: &mut Importer, base: &str) -> Result<(), Failure> {
+    for name in importer.names(&format!("{base}roles")).await? {
+        let path = format!("{base}roles/{name}");
+        if let Some(source) = importer.read_source(&path).await? {
+            let body = if importer.is_stored() { source } else { set_members(&source).into() };
+            importer.put("database roles", &path, body).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn from_storage(importer: &mut Importer, folder: &Folder) -> Result<(), Failure> {
+    let failed =
+        engine_items::send(importer, folder, "database connections", stored::connections(folder)).await?;
+    for item in stored::connections(folder).flatten() {
+        let path = format!("{}{}", folder.path, item.path);
+        if failed.contains(&item.path) || !importer.selection.covers(&path) {
+            continue;
+        }
+        let Some(here) = importer.read_target(&path).await? else { continue };
+        let details = object(&item.fields["connection_details"]).iter();
+        let dropped = details.filter(|(name, value)| {
+            !is_empty(value)
+                && !HIDDEN.contains(&name.as_str())
+                && here["connection_details"].get(name).is_none()
+        });
+        engine_items::note_dropped(importer, &path, &Vec::from_iter(dropped.map(|(name, _)| name.clone())));
+    }
+    roles(importer, &folder.path).await?;
+    engine_items::send(importer, folder, "static database roles", stored::static_roles(folder))
+        .await
+        .map(drop)
 }
 
 async fn connection(importer: &mut Importer, hold: &mut Hold<'_>, path: &str) -> Result<(), Failure> {

@@ -1,11 +1,15 @@
-//! Imports the keys of a transit mount that may be backed up, with all their versions.
+//! Imports the keys of a transit mount with all their versions. A running server gives out only those that may be backed up.
 
-use conclave_client::{Client, Request};
+use std::collections::BTreeSet;
+
+use conclave_client::Request;
 use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
-use super::importer::{Importer, has_members, names, read_item};
+use super::engine_items;
+use super::importer::{Importer, Server, has_members, names, read_item};
 use super::mounts::Mount;
+use super::stored::engines::transit as stored;
 
 /// The members of a key that show whether it has changed.
 const COMPARED: [&str; 4] = ["type", "latest_version", "min_decryption_version", "min_encryption_version"];
@@ -13,12 +17,28 @@ const COMPARED: [&str; 4] = ["type", "latest_version", "min_decryption_version",
 pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
     let base = mount.path.as_str();
     let (from, _) = importer.clients();
+    let mut sent = BTreeSet::new();
+    if let Some(folder) = importer.folder(base) {
+        let failed = engine_items::send(importer, &folder, "transit keys", stored::keys(&folder)).await?;
+        sent.extend(
+            stored::keys(&folder).flatten().map(|item| item.path).filter(|path| !failed.contains(path)),
+        );
+        let path = format!("{base}cache-config");
+        if let Some(source) = importer.selected(&path).await? {
+            importer.put_over(|here| here["size"] == 0, "settings of mounts", &path, source).await?;
+        }
+    }
     let listed = names(&from, &format!("{base}keys")).await;
     let mut is_complete = listed.is_ok();
     for name in importer.or_skip(&format!("{base}keys"), listed)? {
         let path = format!("{base}keys/{name}");
-        is_complete &= (importer.selection.selects(&path) && key(importer, base, &name).await?)
-            || importer.read_target(&path).await?.is_some();
+        let is_here = importer.selection.selects(&path)
+            && if importer.is_stored() {
+                sent.contains(&format!("keys/{name}"))
+            } else {
+                key(importer, base, &name).await?
+            };
+        is_complete &= is_here || importer.read_target(&path).await?.is_some();
     }
     let path = format!("{base}config/keys");
     if !mount.is_new && !importer.selection.selects(&path) {
@@ -70,23 +90,24 @@ async fn key(importer: &mut Importer, base: &str, name: &str) -> Result<bool, Fa
             return Ok(true);
         }
     }
-    let mut body = json!({ "force": target.is_some() });
     // Reading a backup is noted in the key, so a dry run does not.
     if !importer.is_dry_run {
         let backup = read_item(&from, Request::get(format!("{base}backup/{name}"))).await;
         let Some(backup) = importer.or_skip(&path, backup)? else { return Ok(target.is_some()) };
-        body["backup"] = backup["backup"].clone();
+        let body = json!({ "force": target.is_some(), "backup": backup["backup"] });
+        // A refusal has the status 500.
+        let restored = read_item(&to, Request::post(format!("{base}restore/{name}"), body)).await;
+        if importer.or_skip(&path, restored)?.is_none() {
+            return Ok(false);
+        }
     }
-    let is_restored =
-        importer.send("transit keys", &path, Request::post(format!("{base}restore/{name}"), body)).await?;
-    if is_restored {
-        importer.read_back(&path, &outline).await?;
-    }
-    Ok(is_restored)
+    importer.count_written("transit keys", &path);
+    importer.read_back(&path, &outline).await?;
+    Ok(true)
 }
 
 /// Whether the source has the target's newest version of the key. Every version of every type has an HMAC key to compare.
-async fn has_newest_version(from: &Client, to: &Client, base: &str, name: &str, target: &Value) -> bool {
+async fn has_newest_version(from: &Server, to: &Server, base: &str, name: &str, target: &Value) -> bool {
     let request = || Request::get(format!("{base}export/hmac-key/{name}/{}", target["latest_version"]));
     match (read_item(from, request()).await, read_item(to, request()).await) {
         (Ok(Some(source)), Ok(Some(target))) => {

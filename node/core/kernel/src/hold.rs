@@ -32,7 +32,7 @@ const PATH: &str = "hold";
 pub enum Scope {
     /// All that came with another cluster's backup, and scheduled backups.
     Cluster,
-    /// The rotations of the mounts with these uuids.
+    /// The rotations and the imported leases of the mounts with these uuids.
     Mounts(BTreeSet<String>),
 }
 
@@ -70,6 +70,37 @@ impl Hold {
         Self { scope: Scope::Cluster, since_ms: ctx.now_ms, reason, revision: 0 }.put(ctx, txn)
     }
 
+    /// Adds mounts to the hold.
+    pub fn add(
+        ctx: &mut Context<'_>,
+        txn: &mut Txn,
+        mut mounts: BTreeSet<String>,
+        reason: String,
+    ) -> Result<(), Error> {
+        let (mut since_ms, mut revision) = (ctx.now_ms, 0);
+        if let Some(hold) = Self::load(ctx.view, ctx.barrier)? {
+            // The hold of the cluster covers them, and its revision must stay that of the restore.
+            let Scope::Mounts(held) = hold.scope else { return Ok(()) };
+            mounts.extend(held);
+            (since_ms, revision) = (hold.since_ms, hold.revision);
+        }
+        txn.require(plain_key(Kind::Hold), revision);
+        Self { scope: Scope::Mounts(mounts), since_ms, reason, revision }.put(ctx, txn)
+    }
+
+    /// Holds a mount in the transaction that gives it due work of another server.
+    pub fn add_imported(ctx: &mut Context<'_>, txn: &mut Txn, mount_uuid: &str) -> Result<(), Error> {
+        if is_held(ctx, mount_uuid)? {
+            return Ok(());
+        }
+        Self::add(
+            ctx,
+            txn,
+            [mount_uuid.to_owned()].into(),
+            "imported from a server that may still run".to_owned(),
+        )
+    }
+
     /// The public status: it contains no path and no text written by an operator.
     pub fn status(&self) -> Value {
         json!({ "scope": self.scope.name(), "since": time_text(self.since_ms) })
@@ -83,7 +114,8 @@ impl Hold {
     pub fn keeps(&self, StoredLease { revision, lease, .. }: &StoredLease) -> bool {
         let is_untouched = *revision < self.revision;
         let is_older = lease.issued_ms <= self.since_ms && lease.state != State::Ending;
-        self.scope == Scope::Cluster && (is_untouched || is_older)
+        let is_imported = lease.is_imported && lease.state != State::Ending && self.covers(&lease.mount_uuid);
+        is_imported || (self.scope == Scope::Cluster && (is_untouched || is_older))
     }
 
     /// Whether another cluster may still use the systems of a mount.
@@ -93,6 +125,11 @@ impl Hold {
             Scope::Mounts(held) => held.contains(mount_uuid),
         }
     }
+}
+
+/// Whether a mount is held, alone or with the cluster.
+pub fn is_held(ctx: &Context<'_>, mount_uuid: &str) -> Result<bool, Error> {
+    Ok(Hold::load(ctx.view, ctx.barrier)?.is_some_and(|hold| hold.covers(mount_uuid)))
 }
 
 /// Whether the whole cluster is held.

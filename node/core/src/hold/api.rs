@@ -34,18 +34,10 @@ pub fn handle(
     let hold = Hold::load(ctx.view, ctx.barrier)?;
     let (key, mut txn) = (plain_key(Kind::Hold), Txn::default());
     match (request, hold) {
-        (HoldRequest::Write, hold) => {
-            let mut mounts = named_mounts(table, body)?;
+        (HoldRequest::Write, _) => {
+            let mounts = named_mounts(table, body)?;
             let reason = fields::bounded_text(body, "reason", REASON_BYTES_MAX)?;
-            let (mut since_ms, mut revision) = (ctx.now_ms, 0);
-            if let Some(hold) = hold {
-                // The hold of the cluster covers them, and its revision must stay that of the restore.
-                let Scope::Mounts(held) = hold.scope else { return Ok(Reply::no_content().into()) };
-                mounts.extend(held);
-                (since_ms, revision) = (hold.since_ms, hold.revision);
-            }
-            txn.require(key, revision);
-            Hold { scope: Scope::Mounts(mounts), since_ms, reason, revision }.put(ctx, &mut txn)?;
+            Hold::add(ctx, &mut txn, mounts, reason)?;
             Ok(Plan { txn, reply: Reply::no_content() })
         }
         (_, None) => Ok(Reply::json(&json!({ "held": false })).into()),

@@ -37,13 +37,13 @@ pub fn applies_to(hold: &Hold, ctx: &Context<'_>, engines: Engines, entry: &Entr
             let is_restored = hold.scope == Scope::Cluster && entry.revision < hold.revision;
             Ok(is_restored || !engine.is_requested(ctx, mount_uuid, name)?)
         }
-        // An import brings no leases.
-        (_, Scope::Mounts(_)) => Ok(false),
-        (Item::Lease(id), Scope::Cluster) => {
+        (Item::Lease(id), _) => {
             Ok(secret::find(ctx.view, ctx.barrier, id)?.is_some_and(|found| hold.keeps(&found)))
         }
+        // Clients use imported tokens here, and expect that revoking one ends its leases.
+        (Item::Owner(owner), Scope::Mounts(held)) if !held.contains(owner) => Ok(false),
         // The end of a token or of a mount would take the other cluster's users with it.
-        (Item::Owner(owner), Scope::Cluster) => {
+        (Item::Owner(owner), _) => {
             let mut keeps_any = false;
             secret::each_of(ctx.view, ctx.barrier, owner, |found| {
                 keeps_any |= hold.keeps(&found);

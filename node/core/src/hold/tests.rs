@@ -159,3 +159,20 @@ fn holding_a_mount_does_not_narrow_the_hold_of_the_cluster() {
     ask(&mut harness, HoldRequest::Write, &json!({ "mounts": "db" })).unwrap();
     assert_eq!(ask(&mut harness, HoldRequest::Read, &json!({})).unwrap()["scope"], "cluster");
 }
+
+#[test]
+fn an_imported_lease_outlasts_its_time_and_its_mount_until_a_request_names_it() {
+    let mut harness = harness();
+    let (id, mount) = (lease(&mut harness, "a"), harness.table().find("db/").unwrap().uuid().to_owned());
+    commit(&mut harness, |ctx, txn| {
+        let mut found = secret::find(ctx.view, ctx.barrier, &id).unwrap().unwrap();
+        found.lease.is_imported = true;
+        secret::change_due(ctx, txn, &mut found, ctx.now_ms).unwrap();
+        secret::end_all_of(ctx, txn, &mount).unwrap();
+    });
+    assert_eq!(acted_on(&mut harness).len(), 2);
+    commit(&mut harness, |ctx, txn| Hold::add_imported(ctx, txn, &mount).unwrap());
+    assert_eq!(acted_on(&mut harness), [""; 0]);
+    commit(&mut harness, |ctx, txn| *txn = revoke::plan_below(ctx, "db/creds/a", false, false).unwrap().txn);
+    assert!(acted_on(&mut harness).contains(&id));
+}

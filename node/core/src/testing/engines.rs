@@ -6,12 +6,15 @@ use std::sync::Arc;
 use conclave_access::policy::Permit;
 use conclave_access::policy::testing::permit;
 use conclave_kernel::backend::Engines;
+use conclave_kernel::backend::endpoint::capture;
 use conclave_kernel::crypto::testing::seeded;
-use conclave_kernel::crypto::{Keyring, Kind};
+use conclave_kernel::crypto::{Keyring, Kind, plain_key};
 use conclave_kernel::due::{self, Entry, Step};
 use conclave_kernel::effect::{Effect, EffectResult, EffectResults};
 use conclave_kernel::external_call::{ExternalRequest, ExternalResult};
 use conclave_kernel::external_change::{ChangeResult, ExternalChange};
+use conclave_kernel::lease::foreign::{Adopted, ForeignLease};
+use conclave_kernel::lease::secret::{self, NewSecret};
 use conclave_kernel::plan::{RawBody, ReplyLease, Requester};
 use conclave_kernel::testing::START_MS;
 use conclave_kernel::view::testing::MemoryView;
@@ -101,6 +104,46 @@ impl Harness {
             }
             Err(error) => Answer::of_error(&error),
         }
+    }
+
+    /// Takes another server's item at a whole path, whatever is there.
+    pub fn import(&mut self, path: &str, body: &Value) -> Result<(), Error> {
+        let table = self.table();
+        let (mount, path) = table.resolve(path).unwrap();
+        let mut rows = self.engines.of(mount)?.imports().iter();
+        let (row, name) = rows.find_map(|row| Some((row, capture(row.pattern, path)?))).unwrap();
+        let txn = (row.plan)(&mut self.context(), mount, name, body.as_object().unwrap())?;
+        assert!(self.commit(&txn).is_ok(), "{path}: conflict");
+        Ok(())
+    }
+
+    /// Takes another server's lease from a whole path, and lets it last for a minute.
+    pub fn adopt(&mut self, path: &str, internal: &Value) -> Result<(), Error> {
+        let (table, mut txn) = (self.table(), Txn::default());
+        let (mount, below) = table.resolve(path).unwrap();
+        let engine = self.engines.of(mount)?;
+        let foreign =
+            ForeignLease { path: below, internal: internal.as_object().unwrap(), data: &Map::new() };
+        let Adopted { group, data, .. } =
+            engine.leases().unwrap().adopt(&mut self.context(), &mut txn, mount, &foreign)?;
+        let new = NewSecret {
+            engine: engine.name(),
+            path: path.to_owned(),
+            group: &group,
+            ttl_s: 60,
+            max_ttl_s: 0,
+            data,
+        };
+        secret::grant(&mut self.context(), &mut txn, mount, &Requester::default(), new)?;
+        assert!(self.commit(&txn).is_ok(), "{path}: conflict");
+        Ok(())
+    }
+
+    /// Ends a hold.
+    pub fn activate(&mut self) {
+        let mut txn = Txn::default();
+        txn.delete(plain_key(Kind::Hold));
+        assert!(self.view.apply(&txn).is_ok());
     }
 
     /// As [`Harness::send`], and gives what was written: keys, and values as they are sealed.

@@ -4,11 +4,13 @@
 //! ```text
 //! a request's transaction    -> track -> refused by protection, or with new versions and entries of the trash
 //! history, trash or backup   -> put_back (the rights of a write) -> track
+//! another server             -> import (the same rights) -> track
 //! ```
 
 mod backup;
 mod entry;
 mod history;
+mod import;
 mod put_back;
 mod realm;
 #[cfg(test)]

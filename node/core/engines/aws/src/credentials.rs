@@ -3,6 +3,7 @@
 use conclave_credentials::named::record_key;
 use conclave_credentials::{connection, dynamic_user};
 use conclave_kernel::external_change::{ChangeResult, ExternalChange, INTENT_MS};
+use conclave_kernel::lease::foreign::{Adopted, ForeignLease};
 use conclave_kernel::lease::secret::{self, NewSecret, SecretLease};
 use conclave_kernel::{Context, Error, Mount, Operation, PlanOutcome, Reply, Request, fields, stored};
 use conclave_proto::log::Txn;
@@ -225,4 +226,25 @@ pub fn revocation(ctx: &Context<'_>, lease: &SecretLease) -> Result<Option<Exter
     let verb = if ctx.now_ms < lease.issued_ms + INTENT_MS { "delete-new-user" } else { "delete-user" };
     let statements = vec![statement::other(verb, &username)];
     Ok(Some(ExternalChange { statements, ..ExternalChange::login(root.system(&lease.mount_uuid, IAM)) }))
+}
+
+pub fn adopt(
+    ctx: &Context<'_>,
+    txn: &mut Txn,
+    mount: &Mount,
+    foreign: &ForeignLease<'_>,
+) -> Result<Adopted, Error> {
+    let handed_out = dynamic_user::foreign_secret(foreign, "secret_key");
+    if fields::boolean(foreign.internal, "is_sts")? == Some(true) {
+        let data = json!({ "username": null, "outlives_lease": true });
+        return Ok(Adopted { group: SESSIONS.to_owned(), data, handed_out, ..Adopted::default() });
+    }
+    connection::require(ctx, txn, mount)?;
+    let username = dynamic_user::foreign_name(foreign)?;
+    if root::normalized(&username) != username {
+        return Err(Error::invalid("it names no IAM user: revoke it on the old server"));
+    }
+    let lifetime::Lifetime { ttl_s, max_ttl_s } = lifetime::load(ctx, mount)?.unwrap_or_default();
+    let data = json!({ "username": username, "outlives_lease": false });
+    Ok(Adopted { group: USERS.to_owned(), data, ttl_s, max_ttl_s, handed_out })
 }

@@ -21,13 +21,15 @@ mod tests;
 
 use conclave_credentials::{connection, named};
 use conclave_kernel::backend::endpoint::{Handler, on, with_effects};
+use conclave_kernel::backend::importable::Importable;
 use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::backend::{Endpoint, Engine, Leases, RecordType, Schedule};
 use conclave_kernel::credential::CredentialType;
 use conclave_kernel::external_change::ExternalChange;
+use conclave_kernel::lease::foreign::{Adopted, ForeignLease};
 use conclave_kernel::lease::secret::SecretLease;
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
-use conclave_kernel::{Context, Error, View};
+use conclave_kernel::{Context, Error, Mount, View};
 use conclave_proto::log::Txn;
 
 pub struct Aws;
@@ -111,6 +113,10 @@ impl Engine for Aws {
         ENDPOINTS
     }
 
+    fn imports(&self) -> &'static [Importable] {
+        &[root::IMPORT]
+    }
+
     fn record_types(&self) -> &'static [RecordType] {
         records::RECORD_TYPES
     }
@@ -129,6 +135,16 @@ impl Engine for Aws {
 }
 
 impl Leases for Aws {
+    fn adopt(
+        &self,
+        ctx: &mut Context<'_>,
+        txn: &mut Txn,
+        mount: &Mount,
+        foreign: &ForeignLease<'_>,
+    ) -> Result<Adopted, Error> {
+        credentials::adopt(ctx, txn, mount, foreign)
+    }
+
     fn revocation(
         &self,
         ctx: &mut Context<'_>,

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 
 use conclave_credentials::{connection, records, username};
+use conclave_kernel::backend::importable::Importable;
 use conclave_kernel::due::{self, Item};
 use conclave_kernel::external_change::{ExternalSystem, Protocol, TlsSettings};
 use conclave_kernel::failing::{self, Failure, Work};
+use conclave_kernel::hold::Hold;
 use conclave_kernel::lease::secret;
 use conclave_kernel::object::{Earlier, Object, ObjectType, PutBack, Source, fingerprint};
 use conclave_kernel::restore::{Difference, Outcome};
@@ -19,6 +21,8 @@ use zeroize::Zeroizing;
 use crate::{NAME, USERS};
 
 pub const PATH: &str = "config/root";
+pub const IMPORT: Importable =
+    Importable { pattern: PATH, writes: &[PATH], state: Some(connection::state), plan: import };
 pub const OBJECT: ObjectType = ObjectType { patterns: &[PATH], read: object, put_back };
 
 /// Settings of Vault that would change whose rights are used, or promise a rotation. They must be empty.
@@ -249,6 +253,16 @@ pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
 
 /// Changes the settings that the request has.
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
+    configure(ctx, mount, body, true)
+}
+
+/// `is_given`: a new key is an operator's, and not one that another server may have made at any time.
+fn configure(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    body: &Map<String, Value>,
+    is_given: bool,
+) -> Result<Plan, Error> {
     let nothing = [Value::Null, json!(""), json!(0), json!("0"), json!([])];
     let is_set = |name: &&str| body.get(*name).is_some_and(|value| !nothing.contains(value));
     if let Some(name) = UNSUPPORTED.split_whitespace().find(is_set) {
@@ -267,8 +281,8 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) ->
         root.key = Key {
             id: id.trim().to_owned(),
             secret: Zeroizing::default(),
-            is_given: true,
-            since_ms: ctx.now_ms,
+            is_given,
+            since_ms: if is_given { ctx.now_ms } else { 0 },
         };
     }
     if let Some(secret) = fields::jwt(body, "secret_key")? {
@@ -295,6 +309,18 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) ->
     let mut txn = mount.guarded_txn(ctx);
     put(ctx, &mut txn, mount.uuid(), rotation.as_ref(), &found)?;
     Ok(Plan { txn, reply })
+}
+
+fn import(ctx: &mut Context<'_>, mount: &Mount, _: &str, body: &Map<String, Value>) -> Result<Txn, Error> {
+    let mut body = body.clone();
+    let present = connection::load::<Root>(ctx, mount.uuid())?.map(|found| found.value).unwrap_or_default();
+    // A rotation here deletes the other server's key.
+    if present.rotation.is_some() || (present.key.may_be_rotated() && present.key.since_ms > 0) {
+        body.retain(|name, _| name != "access_key" && name != "secret_key");
+    }
+    let mut txn = configure(ctx, mount, &body, false)?.txn;
+    Hold::add_imported(ctx, &mut txn, mount.uuid())?;
+    Ok(txn)
 }
 
 fn object(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {

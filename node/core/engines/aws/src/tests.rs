@@ -281,3 +281,18 @@ fn what_cannot_work_is_refused_by_name() {
     world.send(r#"POST aws/roles/own {"credential_type": "session_token"}"#);
     assert!(world.send("GET aws/creds/own").error.contains("the node itself"));
 }
+
+#[test]
+fn another_servers_user_is_deleted_with_the_key_that_was_rotated_here_and_its_session_is_left_alone() {
+    let mut world = World::new();
+    assert_eq!(world.send(ROTATE).status, 200);
+    let World { mut harness, mut fake } = world;
+    harness.import("aws/config/root", &json!({ "access_key": "FIRST", "secret_key": "FIRST!" })).unwrap();
+    for (name, is_session) in [("user", false), ("session", true)] {
+        fake.users.insert(name.to_owned());
+        harness.adopt("aws/creds/app", &json!({ "username": name, "is_sts": is_session })).unwrap();
+    }
+    harness.now_ms += 60_000;
+    settle_with(&mut harness, |change| fake.make(change));
+    assert_eq!(Vec::from_iter(fake.users), ["session"]);
+}

@@ -5,12 +5,14 @@
 //!              [mount, "retired", "connection"]   the same, for leases that a restored backup did not have
 //! ```
 
+use conclave_kernel::backend::importable::record_state;
 use conclave_kernel::backend::{Class, RecordType};
 use conclave_kernel::restore::{CARRIED_MS_MAX, Merge};
-use conclave_kernel::{Barrier, Context, Error, Stored, View, stored};
+use conclave_kernel::{Barrier, Context, Error, Mount, Stored, View, stored};
 use conclave_proto::log::Txn;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 use crate::named::record_key;
 
@@ -31,6 +33,20 @@ fn retired_key(barrier: &Barrier, mount_uuid: &str) -> Vec<u8> {
 
 pub fn load<T: DeserializeOwned>(ctx: &Context<'_>, mount_uuid: &str) -> Result<Option<Stored<T>>, Error> {
     stored::load(ctx.view, ctx.barrier, &key(ctx.barrier, mount_uuid), 0)
+}
+
+/// For its row among an engine's imports.
+pub fn state(ctx: &Context<'_>, mount: &Mount, _: &str) -> Result<Option<Value>, Error> {
+    record_state(ctx, &key(ctx.barrier, mount.uuid()))
+}
+
+/// Requires it for a lease of another server, which could not be revoked without it.
+pub fn require(ctx: &Context<'_>, txn: &mut Txn, mount: &Mount) -> Result<(), Error> {
+    let key = key(ctx.barrier, mount.uuid());
+    let missing = || Error::invalid("its mount has no connection here: configure one, and import again");
+    let stamp = ctx.view.stamp(&key)?.ok_or_else(missing)?;
+    txn.require(key, stamp.revision);
+    Ok(())
 }
 
 /// Replaces the record that has this revision.

@@ -7,13 +7,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use conclave_kernel::external_change::{ChangeResult, ExternalChange, ExternalSystem};
+use conclave_kernel::lease::foreign::ForeignLease;
 use conclave_kernel::lease::secret::{self, State};
 use conclave_kernel::plan::ReplyLease;
-use conclave_kernel::{Context, Error, Plan, PlanOutcome, Reply, Request, stored};
+use conclave_kernel::{Context, Error, Plan, PlanOutcome, Reply, Request, fields, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
+
+const FOREIGN_NAME_BYTES_MAX: usize = 512;
 
 /// A user who is being made: what the decision about the result needs to know.
 #[derive(Serialize, Deserialize)]
@@ -112,4 +115,19 @@ pub fn give_up(
     // Clients repeat a request after an upstream error, and each would create and delete another user.
     let error = if changed.is_refused { Error::invalid(message) } else { Error::Upstream(message) };
     Ok(PlanOutcome::Denied(txn, error))
+}
+
+/// The user of another server's lease.
+pub fn foreign_name(foreign: &ForeignLease<'_>) -> Result<String, Error> {
+    let name = fields::bounded_text(foreign.internal, "username", FOREIGN_NAME_BYTES_MAX)?;
+    // In a URL, dots alone mean another path.
+    if name.trim_matches('.').is_empty() || name.contains(char::is_control) {
+        return Err(Error::invalid("it names no user that could be revoked: revoke it on the old server"));
+    }
+    Ok(name)
+}
+
+/// What the client of another server's lease was given. Vault forgets it at the first renewal.
+pub fn foreign_secret(foreign: &ForeignLease<'_>, field: &str) -> Zeroizing<String> {
+    foreign.data.get(field).and_then(Value::as_str).unwrap_or_default().to_owned().into()
 }

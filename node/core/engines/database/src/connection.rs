@@ -1,5 +1,6 @@
 //! `config/NAME`: a database, and how the cluster logs in there.
 
+pub mod import;
 pub mod object;
 
 use std::sync::Arc;
@@ -587,6 +588,25 @@ pub fn reset(
             Ok(Plan { txn, reply: Reply::no_content() }.into())
         }
     }
+}
+
+/// As [`reset`], for all databases of a plugin, and without a login.
+pub fn reload(ctx: &mut Context<'_>, mount: &Mount, plugin: &str) -> Result<Plan, Error> {
+    let below = ctx.barrier.key(conclave_kernel::crypto::Kind::EngineRecord, [mount.uuid(), AREA]);
+    let (mut txn, mut names) = (mount.guarded_txn(ctx), Vec::new());
+    for name in stored::names_below(ctx.view, ctx.barrier, &below, 0)? {
+        if let Some(found) = load(ctx, mount.uuid(), &name)?.filter(|found| found.value.plugin == plugin) {
+            let key = record_key(ctx.barrier, mount.uuid(), AREA, &name);
+            txn.require(key.clone(), found.revision);
+            stored::put(ctx, &mut txn, &key, &name, &found.value, 0)?;
+            names.push(name);
+        }
+    }
+    let mut reply = Reply::json(&json!({ "connections": names, "count": names.len() }));
+    reply
+        .warnings
+        .extend(names.is_empty().then(|| "no connections were found with this plugin_name".to_owned()));
+    Ok(Plan { txn, reply })
 }
 
 /// The error for a name that no database has.

@@ -3,8 +3,9 @@
 use conclave_credentials::dynamic_user::{self, NewUser};
 use conclave_credentials::username;
 use conclave_kernel::external_change::{ExternalChange, RevokedUser};
+use conclave_kernel::lease::foreign::{Adopted, ForeignLease};
 use conclave_kernel::lease::secret::{self, NewSecret, SecretLease};
-use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request, Stored, View, stored};
+use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request, Stored, View, fields, stored};
 use conclave_proto::log::Txn;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -109,6 +110,47 @@ fn intend(
     let change = new.made_by(connection.system(revision)?, statements);
     let change = ExternalChange { unhashed: made.encoded.unhashed, ..change };
     Ok(PlanOutcome::change(txn, Box::new(change)))
+}
+
+/// The statements that the other server has kept with a lease are not taken: they would run with the connection's rights. If the role
+/// is gone, the engine's own drop the user.
+pub fn adopt(
+    ctx: &Context<'_>,
+    txn: &mut Txn,
+    mount: &Mount,
+    foreign: &ForeignLease<'_>,
+) -> Result<Adopted, Error> {
+    let name =
+        foreign.path.strip_prefix("creds/").ok_or_else(|| Error::invalid("its path must be creds/ROLE"))?;
+    let role = role::load(ctx, mount.uuid(), name)?.map(|found| found.value).unwrap_or_default();
+    // Old leases name only the role.
+    let db_name =
+        fields::text(foreign.internal, "db_name")?.filter(|own| !own.is_empty()).unwrap_or(role.db_name);
+    let found = connection::load(ctx, mount.uuid(), &db_name)?;
+    let Stored { value: connection, revision, .. } = found.ok_or_else(|| connection::unknown(&db_name))?;
+    txn.require(record_key(ctx.barrier, mount.uuid(), connection::AREA, &db_name), revision);
+    if !connection.allows(name) {
+        return Err(Error::invalid(format!(
+            "its role is not among allowed_roles of config/{db_name}: add it, and import again"
+        )));
+    }
+    let (username, dialect) = (dynamic_user::foreign_name(foreign)?, connection.dialect()?);
+    if username == connection.username() {
+        return Err(Error::invalid("the cluster itself logs in as its user"));
+    }
+    let revocation_statements = match role.revocation_statements {
+        own if own.is_empty() => dialect.revocation_of(&decoded(&role.creation_statements)),
+        own => own,
+    };
+    // The role may have changed since the user was made, so it does not say where they are.
+    let user = User { username, role: name.to_owned(), db_name, revocation_statements, places: Vec::new() };
+    Ok(Adopted {
+        group: connection.id,
+        data: json!(user),
+        ttl_s: role.default_ttl_s,
+        max_ttl_s: role.max_ttl_s,
+        handed_out: dynamic_user::foreign_secret(foreign, "password"),
+    })
 }
 
 fn of(ctx: &Context<'_>, lease: &SecretLease) -> Result<(User, Stored<Connection>), Error> {

@@ -33,6 +33,7 @@ mod tests;
 use conclave_credentials::named::record_key;
 use conclave_credentials::schema::{REPORT, ROTATION};
 use conclave_kernel::backend::endpoint::{self, on, with_effects};
+use conclave_kernel::backend::importable::Importable;
 use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::backend::{
     Endpoint, Engine, Engines, Leases, NextRotation, RecordType, Schedule, StaticCredentials,
@@ -40,12 +41,14 @@ use conclave_kernel::backend::{
 use conclave_kernel::credential::CredentialType;
 use conclave_kernel::due::{Entry, Step};
 use conclave_kernel::external_change::{ChangeResult, ExternalChange};
+use conclave_kernel::lease::foreign::{Adopted, ForeignLease};
 use conclave_kernel::lease::secret::SecretLease;
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::{Context, Error, Mount, MountTable, PlanOutcome, Request, View, fields};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
 
+pub use self::schema::PLUGINS;
 use crate::static_role::{rotation, verification};
 
 pub struct Database;
@@ -81,6 +84,12 @@ const ENDPOINTS: &[Endpoint] = &[
     )
     .no_fields()
     .at_leader(),
+    Endpoint::new(
+        "reload/{plugin_name}",
+        "Close the connections to all databases of a plugin.",
+        &[on(Write, |ctx, mount, request| connection::reload(ctx, mount, request.param("plugin_name")))],
+    )
+    .no_fields(),
     Endpoint::new(
         "rotate-root/{name}",
         "Replace the password that the cluster itself logs in with.",
@@ -186,6 +195,10 @@ impl Engine for Database {
         ENDPOINTS
     }
 
+    fn imports(&self) -> &'static [Importable] {
+        &[connection::import::ROW, static_role::import::ROW]
+    }
+
     fn record_types(&self) -> &'static [RecordType] {
         records::RECORD_TYPES
     }
@@ -269,6 +282,16 @@ impl Engine for Database {
 }
 
 impl Leases for Database {
+    fn adopt(
+        &self,
+        ctx: &mut Context<'_>,
+        txn: &mut Txn,
+        mount: &Mount,
+        foreign: &ForeignLease<'_>,
+    ) -> Result<Adopted, Error> {
+        credentials::adopt(ctx, txn, mount, foreign)
+    }
+
     fn revocation(
         &self,
         ctx: &mut Context<'_>,

@@ -13,7 +13,7 @@ use std::ops::ControlFlow;
 
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_change::{ChangeResult, ExternalChange, ExternalUser};
-use conclave_kernel::hold::Hold;
+use conclave_kernel::hold;
 use conclave_kernel::lease::secret::{self, NewSecret};
 use conclave_kernel::plan::Requester;
 use conclave_kernel::scan::scan;
@@ -68,7 +68,7 @@ pub fn reconcile(
 ) -> Result<PlanOutcome, Error> {
     let revokes = fields::boolean(request.body, "revoke")?.unwrap_or(false);
     let found = connection::load(ctx, mount.uuid(), name)?.ok_or_else(|| connection::unknown(name))?;
-    let is_held = Hold::load(ctx.view, ctx.barrier)?.is_some_and(|hold| hold.covers(mount.uuid()));
+    let is_held = hold::is_held(ctx, mount.uuid())?;
     if revokes && is_held && request.changed().is_none() {
         return Err(Error::invalid(
             "this mount is held, so users without a lease here may be those of another cluster: drop them only \

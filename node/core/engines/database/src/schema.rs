@@ -39,7 +39,7 @@ pub const CONNECTION: &[Field] = &[
     object("connection_details", "The database's own settings in one object, as a read shows them."),
 ];
 
-const PLUGINS: &str = "postgresql-database-plugin mysql-database-plugin mysql-aurora-database-plugin \
+pub const PLUGINS: &str = "postgresql-database-plugin mysql-database-plugin mysql-aurora-database-plugin \
     mysql-rds-database-plugin mysql-legacy-database-plugin mongodb-database-plugin redis-database-plugin \
     valkey-database-plugin";
 

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use conclave_credentials::{connection, records};
+use conclave_kernel::backend::importable::Importable;
 use conclave_kernel::external_call::holds_authorities;
 use conclave_kernel::external_change::{ExternalChange, ExternalSystem, Protocol, TlsSettings};
+use conclave_kernel::hold::Hold;
 use conclave_kernel::lease::secret;
 use conclave_kernel::object::{Earlier, Object, ObjectType, PutBack, Source};
 use conclave_kernel::restore::{Difference, Outcome};
@@ -18,6 +20,8 @@ use zeroize::Zeroizing;
 use crate::OBJECTS;
 
 pub const PATH: &str = "config";
+pub const IMPORT: Importable =
+    Importable { pattern: PATH, writes: &[PATH], state: Some(connection::state), plan: import };
 pub const OBJECT: ObjectType = ObjectType { patterns: &[PATH], read: object, put_back };
 
 const SETTING_BYTES_MAX: usize = 64 * 1024;
@@ -134,6 +138,12 @@ pub fn delete(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
     let mut txn = mount.guarded_txn(ctx);
     txn.delete(connection::key(ctx.barrier, mount.uuid()));
     Ok(Plan { txn, reply: Reply::no_content() })
+}
+
+fn import(ctx: &mut Context<'_>, mount: &Mount, _: &str, body: &Map<String, Value>) -> Result<Txn, Error> {
+    let mut txn = write(ctx, mount, body)?.txn;
+    Hold::add_imported(ctx, &mut txn, mount.uuid())?;
+    Ok(txn)
 }
 
 fn object(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {

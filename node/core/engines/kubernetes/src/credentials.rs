@@ -3,6 +3,7 @@
 use conclave_credentials::named::record_key;
 use conclave_credentials::{connection, dynamic_user};
 use conclave_kernel::external_change::{ChangeResult, ExternalChange};
+use conclave_kernel::lease::foreign::{Adopted, ForeignLease};
 use conclave_kernel::lease::secret::{self, NewSecret, SecretLease};
 use conclave_kernel::{Context, Error, Mount, PlanOutcome, Reply, Request, fields, stored};
 use conclave_proto::duration;
@@ -194,4 +195,38 @@ pub fn revocation(ctx: &Context<'_>, lease: &SecretLease) -> Result<Option<Exter
     }
     let config = connection::of_lease::<Config>(ctx, &lease.mount_uuid)?.value;
     Ok(Some(config.change(&lease.mount_uuid, vec![objects::deletion(&paths)])))
+}
+
+pub fn adopt(
+    ctx: &Context<'_>,
+    txn: &mut Txn,
+    mount: &Mount,
+    foreign: &ForeignLease<'_>,
+) -> Result<Adopted, Error> {
+    let text = |field| Ok::<_, Error>(fields::text(foreign.internal, field)?.unwrap_or_default());
+    let (namespace, account) = (text("service_account_namespace")?, text("created_service_account")?);
+    let is_cluster_role = text("created_role_type")?.eq_ignore_ascii_case(role::CLUSTER_ROLE);
+    let is_cluster_wide = fields::boolean(foreign.internal, "cluster_role_binding")? == Some(true);
+    let created = [
+        ("ServiceAccount", account.clone()),
+        (if is_cluster_role { role::CLUSTER_ROLE } else { "Role" }, text("created_role")?),
+        (if is_cluster_wide { "ClusterRoleBinding" } else { "RoleBinding" }, text("created_role_binding")?),
+    ];
+    let mut paths = Vec::new();
+    for (kind, name) in created.iter().filter(|(_, name)| !name.is_empty()) {
+        if !role::is_object_name(name) || !role::is_object_name(&namespace) {
+            return Err(Error::invalid("it names no object of Kubernetes: revoke it on the old server"));
+        }
+        paths.push(format!("{}/{name}", objects::collection(kind, &namespace).1));
+    }
+    let has_objects = !paths.is_empty();
+    if has_objects {
+        connection::require(ctx, txn, mount)?;
+    }
+    Ok(Adopted {
+        group: if has_objects { OBJECTS } else { TOKENS }.to_owned(),
+        data: json!({ "paths": paths, "username": has_objects.then_some(account), "outlives_lease": !has_objects }),
+        handed_out: dynamic_user::foreign_secret(foreign, "service_account_token"),
+        ..Adopted::default()
+    })
 }

@@ -15,6 +15,15 @@ pub struct Object {
     pub path: String,
 }
 
+/// The API version of a kind of object, and the path below which such objects are.
+pub fn collection(kind: &str, namespace: &str) -> (String, String) {
+    let (root, version) =
+        if kind == "ServiceAccount" { ("api", "v1".into()) } else { ("apis", format!("{RBAC}/v1")) };
+    let within = if kind.starts_with("Cluster") { String::new() } else { format!("/namespaces/{namespace}") };
+    let path = format!("/{root}/{version}{within}/{}s", kind.to_ascii_lowercase());
+    (version, path)
+}
+
 /// The service account, the role and the binding of this name, as far as they are needed, in the order of their creation.
 pub fn of(
     ctx: &Context<'_>,
@@ -26,11 +35,7 @@ pub fn of(
     let mut labels = role.extra_labels.clone();
     labels.insert("app.kubernetes.io/managed-by".to_owned(), "Conclave".to_owned());
     let object = |kind: &str, mut body: Value| {
-        let (root, version) =
-            if kind == "ServiceAccount" { ("api", "v1".into()) } else { ("apis", format!("{RBAC}/v1")) };
-        let within =
-            if kind.starts_with("Cluster") { String::new() } else { format!("/namespaces/{namespace}") };
-        let collection = format!("/{root}/{version}{within}/{}s", kind.to_ascii_lowercase());
+        let (version, collection) = collection(kind, namespace);
         body["apiVersion"] = json!(version);
         body["kind"] = json!(kind);
         body["metadata"] = json!({ "name": name, "labels": labels, "annotations": role.extra_annotations });

@@ -161,3 +161,21 @@ fn what_cannot_work_or_would_allow_too_much_is_refused_by_name() {
         assert!(answer.status == 400 && answer.error.contains(expect), "{line}: {}", answer.error);
     }
 }
+
+#[test]
+fn the_objects_of_another_servers_lease_are_deleted_and_no_others() {
+    let (mut harness, mut fake) = world();
+    let rbac = "/apis/rbac.authorization.k8s.io/v1";
+    let paths = ["clusterroles/v-1", "namespaces/shop/rolebindings/v-1", "clusterrolebindings/v-1"];
+    fake.objects.extend(paths.map(|path| (format!("{rbac}/{path}"), Value::Null)));
+    fake.objects.insert("/api/v1/namespaces/shop/serviceaccounts/v-1".to_owned(), Value::Null);
+    let mut internal = json!({
+        "service_account_namespace": "shop", "cluster_role_binding": false, "created_role_type": "ClusterRole",
+        "created_service_account": "v-1", "created_role": "v-1", "created_role_binding": "v-1",
+    });
+    harness.adopt("k/creds/app", &internal).unwrap();
+    internal["created_role"] = json!("../v-1");
+    assert!(harness.adopt("k/creds/app", &internal).is_err());
+    left_after(&mut harness, &mut fake, 60_000);
+    assert_eq!(Vec::from_iter(fake.objects.into_keys()), [format!("{rbac}/clusterrolebindings/v-1")]);
+}

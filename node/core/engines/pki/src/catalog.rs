@@ -281,6 +281,18 @@ impl Catalog {
         private: PrivateKey,
         name: &str,
     ) -> Result<(String, bool), Error> {
+        let id = new_uuid(ctx);
+        self.add_key_as(ctx, id, private, name)
+    }
+
+    /// As [`Catalog::add_key`]. `id`: the one that it gets if it is new.
+    pub fn add_key_as(
+        &mut self,
+        ctx: &Context<'_>,
+        id: String,
+        private: PrivateKey,
+        name: &str,
+    ) -> Result<(String, bool), Error> {
         let public = private.public()?;
         ctx.view.spend(self.keys.len())?;
         for key in &self.keys {
@@ -290,7 +302,6 @@ impl Catalog {
         }
         self.check_key_name(name, "")?;
         has_room("keys", self.keys.len())?;
-        let id = new_uuid(ctx);
         for issuer in self.issuers.iter_mut().filter(|issuer| issuer.certificate.public_key.der == public.der)
         {
             issuer.key_id.clone_from(&id);

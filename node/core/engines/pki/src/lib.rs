@@ -43,12 +43,15 @@ mod x509;
 
 use std::sync::LazyLock;
 
+use conclave_kernel::backend::importable::Importable;
 use conclave_kernel::backend::{Endpoint, Engine, Engines, Leases, RecordType, Schedule};
 use conclave_kernel::credential::CredentialType;
 use conclave_kernel::due::{Entry, Step};
 use conclave_kernel::external_call::{ExternalRequest, ExternalResult};
 use conclave_kernel::external_change::{ChangeResult, ExternalChange};
 use conclave_kernel::finding::Finding;
+use conclave_kernel::hold::Hold;
+use conclave_kernel::lease::foreign::{Adopted, ForeignLease};
 use conclave_kernel::lease::secret::SecretLease;
 use conclave_kernel::{Context, Error, Mount, MountTable, View, fields, stored};
 use conclave_proto::log::Txn;
@@ -90,6 +93,12 @@ impl Engine for Pki {
         upkeep::next_batch(ctx, table, mount)
     }
 
+    fn imports(&self) -> &'static [Importable] {
+        static ALL: LazyLock<Vec<Importable>> =
+            LazyLock::new(|| [api::foreign::ROWS, acme::foreign::ROWS].concat());
+        &ALL
+    }
+
     fn record_types(&self) -> &'static [RecordType] {
         static ALL: LazyLock<Vec<RecordType>> =
             LazyLock::new(|| [record_types::ROWS, acme::record_types::ROWS].concat());
@@ -123,6 +132,28 @@ impl Engine for Pki {
 }
 
 impl Leases for Pki {
+    fn adopt(
+        &self,
+        ctx: &mut Context<'_>,
+        txn: &mut Txn,
+        mount: &Mount,
+        foreign: &ForeignLease<'_>,
+    ) -> Result<Adopted, Error> {
+        let serial =
+            fields::text(foreign.internal, "serial_number")?.and_then(|serial| Serial::parse(&serial));
+        let found = serial.map(|serial| inventory::find(ctx, mount.uuid(), &serial)).transpose()?.flatten();
+        let issued =
+            found.ok_or_else(|| Error::invalid("its certificate is not here: import the whole mount"))?;
+        // One with a role or a maker was issued here, and ending the lease would revoke it.
+        if !issued.role.is_empty() || !issued.maker.is_unknown() || issued.certificate.is_authority() {
+            return Err(Error::invalid("its certificate is not a leaf that the other server has issued"));
+        }
+        // Its token may run out here while it is renewed there, and a revocation cannot be taken back.
+        Hold::add_imported(ctx, txn, mount.uuid())?;
+        let group = foreign.path.rsplit('/').next().unwrap_or_default().to_owned();
+        Ok(Adopted { group, data: issued.certificate.serial.text().into(), ..Adopted::default() })
+    }
+
     fn revocation(&self, _: &mut Context<'_>, _: &SecretLease) -> Result<Option<ExternalChange>, Error> {
         Ok(None)
     }

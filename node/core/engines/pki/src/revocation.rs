@@ -64,7 +64,7 @@ pub fn revoke(
 ) -> Result<(), Error> {
     let mut by_scope = BTreeMap::<&str, Vec<Revocation>>::new();
     for issued in all {
-        if let Some(revocation) = record(ctx, txn, authority, issued, reason)? {
+        if let Some(revocation) = record(ctx, txn, authority, issued, reason, ctx.agreed_ms)? {
             by_scope.entry(&issued.scope).or_default().push(revocation);
         }
     }
@@ -79,6 +79,22 @@ pub fn revoke(
     Ok(())
 }
 
+/// Records what another server has revoked at `revoked_ms`.
+pub fn import(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    authority: &Authority<'_>,
+    issued: &Issued,
+    revoked_ms: u64,
+) -> Result<(), Error> {
+    // A root is on no CRL, and an issuer whose parent is elsewhere on none of this mount.
+    let is_listed = !issued.scope.is_empty() && issued.scope != issued.certificate.scope();
+    match record(ctx, txn, authority, issued, 0, revoked_ms)? {
+        Some(revocation) if is_listed => crl::enqueue(ctx, txn, authority.mount_uuid, &revocation),
+        _ => Ok(()),
+    }
+}
+
 /// `None`: it was revoked before.
 fn record(
     ctx: &mut Context<'_>,
@@ -86,6 +102,7 @@ fn record(
     authority: &Authority<'_>,
     issued: &Issued,
     reason: u8,
+    revoked_ms: u64,
 ) -> Result<Option<Revocation>, Error> {
     let Certificate { serial, not_after_s, .. } = &issued.certificate;
     let mount_uuid = authority.mount_uuid;
@@ -101,7 +118,7 @@ fn record(
     let revocation = Revocation {
         serial: serial.clone(),
         scope: issued.scope.clone(),
-        revoked_ms: ctx.agreed_ms,
+        revoked_ms,
         not_after_s: *not_after_s,
         reason,
     };

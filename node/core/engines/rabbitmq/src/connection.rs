@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use conclave_access::policy::password_api;
 use conclave_credentials::{connection, records, username};
+use conclave_kernel::backend::importable::Importable;
 use conclave_kernel::external_change::{ChangeResult, ExternalChange, ExternalSystem, Protocol, TlsSettings};
+use conclave_kernel::hold::Hold;
 use conclave_kernel::object::{Earlier, Object, ObjectType, PutBack, Source};
 use conclave_kernel::restore::{Difference, Outcome};
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, PlanOutcome, Reply, Request, base62, fields};
@@ -15,6 +17,8 @@ use url::Url;
 use zeroize::Zeroizing;
 
 pub const PATH: &str = "config/connection";
+pub const IMPORT: Importable =
+    Importable { pattern: PATH, writes: &[PATH], state: Some(connection::state), plan: import };
 pub const OBJECT: ObjectType = ObjectType { patterns: &[PATH], read: object, put_back };
 
 /// Requests to the broker at a time.
@@ -31,7 +35,7 @@ const PASSWORD_CHARACTERS: usize = 36;
 pub struct Connection {
     /// Without a slash at its end.
     uri: String,
-    username: String,
+    pub username: String,
     password: Zeroizing<String>,
     password_policy: String,
     username_template: String,
@@ -128,6 +132,15 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     let mut txn = mount.guarded_txn(ctx);
     connection::put(ctx, &mut txn, mount.uuid(), revision, &connection)?;
     Ok(Plan { txn, reply: Reply::no_content() }.into())
+}
+
+fn import(ctx: &mut Context<'_>, mount: &Mount, _: &str, body: &Map<String, Value>) -> Result<Txn, Error> {
+    let (connection, mut txn) = (Connection::parse(body)?, mount.guarded_txn(ctx));
+    username::check(ctx, connection.username_template())?;
+    let revision = connection::load::<Connection>(ctx, mount.uuid())?.map_or(0, |before| before.revision);
+    connection::put(ctx, &mut txn, mount.uuid(), revision, &connection)?;
+    Hold::add_imported(ctx, &mut txn, mount.uuid())?;
+    Ok(txn)
 }
 
 fn object(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {

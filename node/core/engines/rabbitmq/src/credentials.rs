@@ -4,8 +4,10 @@ use conclave_credentials::connection;
 use conclave_credentials::dynamic_user::{self, NewUser};
 use conclave_credentials::named::record_key;
 use conclave_kernel::external_change::ExternalChange;
+use conclave_kernel::lease::foreign::{Adopted, ForeignLease};
 use conclave_kernel::lease::secret::{self, NewSecret, SecretLease};
 use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request, Stored, stored};
+use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -79,4 +81,25 @@ pub fn revocation(ctx: &Context<'_>, lease: &SecretLease) -> Result<ExternalChan
         connection::of_lease::<Connection>(ctx, &lease.mount_uuid)?;
     let login = ExternalChange::login(connection.system(&lease.mount_uuid, revision));
     Ok(ExternalChange { statements: management::delete(&user.username), ..login })
+}
+
+pub fn adopt(
+    ctx: &Context<'_>,
+    txn: &mut Txn,
+    mount: &Mount,
+    foreign: &ForeignLease<'_>,
+) -> Result<Adopted, Error> {
+    connection::require(ctx, txn, mount)?;
+    let username = dynamic_user::foreign_name(foreign)?;
+    if connection::of_lease::<Connection>(ctx, mount.uuid())?.value.username == username {
+        return Err(Error::invalid("the cluster itself logs in as its user"));
+    }
+    let lifetime = lifetime::load(ctx, mount.uuid())?.map(|found| found.value).unwrap_or_default();
+    Ok(Adopted {
+        group: connection::NAME.to_owned(),
+        data: json!(User { username }),
+        ttl_s: lifetime.ttl,
+        max_ttl_s: lifetime.max_ttl,
+        handed_out: dynamic_user::foreign_secret(foreign, "password"),
+    })
 }

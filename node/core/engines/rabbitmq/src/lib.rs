@@ -20,13 +20,15 @@ mod schema;
 mod tests;
 
 use conclave_kernel::backend::endpoint::{on, with_effects};
+use conclave_kernel::backend::importable::Importable;
 use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::backend::{Endpoint, Engine, Leases, RecordType};
 use conclave_kernel::credential::CredentialType;
 use conclave_kernel::external_change::ExternalChange;
+use conclave_kernel::lease::foreign::{Adopted, ForeignLease};
 use conclave_kernel::lease::secret::SecretLease;
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
-use conclave_kernel::{Context, Error, View};
+use conclave_kernel::{Context, Error, Mount, View};
 use conclave_proto::log::Txn;
 
 pub struct RabbitMq;
@@ -92,6 +94,10 @@ impl Engine for RabbitMq {
         ENDPOINTS
     }
 
+    fn imports(&self) -> &'static [Importable] {
+        &[connection::IMPORT]
+    }
+
     fn record_types(&self) -> &'static [RecordType] {
         records::RECORD_TYPES
     }
@@ -106,6 +112,16 @@ impl Engine for RabbitMq {
 }
 
 impl Leases for RabbitMq {
+    fn adopt(
+        &self,
+        ctx: &mut Context<'_>,
+        txn: &mut Txn,
+        mount: &Mount,
+        foreign: &ForeignLease<'_>,
+    ) -> Result<Adopted, Error> {
+        credentials::adopt(ctx, txn, mount, foreign)
+    }
+
     fn revocation(
         &self,
         ctx: &mut Context<'_>,

@@ -33,6 +33,11 @@ pub struct Issuer {
 }
 
 impl Issuer {
+    pub fn new(ctx: &Context<'_>, id: String, name: String, key: PrivateKey) -> Result<Self, Error> {
+        let public_key = key.public()?.to_openssh().map_err(|_| stored::unknown())? + "\n";
+        Ok(Self { id, name, public_key, key, is_deletion_recorded: ctx.view.format() >= format::HISTORY })
+    }
+
     pub fn described(&self) -> Value {
         json!({ "issuer_id": self.id, "issuer_name": self.name, "public_key": self.public_key })
     }
@@ -80,7 +85,19 @@ impl Issuers {
         known.is_none()
     }
 
-    fn check_name(&self, name: &str, own_id: &str) -> Result<(), Error> {
+    /// Returns the issuer that has its key now.
+    pub fn add(&mut self, new: Issuer) -> Result<Issuer, Error> {
+        if let Some(known) = self.twin_of(&new) {
+            return Ok(known.clone());
+        }
+        if self.all.len() >= ISSUERS_MAX {
+            return Err(Error::invalid(format!("a mount has at most {ISSUERS_MAX} issuers")));
+        }
+        self.all.push(new.clone());
+        Ok(new)
+    }
+
+    pub fn check_name(&self, name: &str, own_id: &str) -> Result<(), Error> {
         let is_free = name != DEFAULT && !self.find(name).is_ok_and(|other| other.id != own_id);
         if name.is_empty() || is_free && fields::is_name(name) && name.len() <= NAME_BYTES_MAX {
             return Ok(());
@@ -102,17 +119,17 @@ pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<(Arc<Issuers>, Txn), Err
 }
 
 /// Plans a change, which `edit` makes and answers.
-fn change(
+pub fn change(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    request: &Request<'_>,
+    path: &str,
     edit: impl FnOnce(&mut Issuers) -> Result<Reply, Error>,
 ) -> Result<Plan, Error> {
     let ((issuers, mut txn), key) = (load(ctx, mount)?, records::key(ctx, mount.uuid(), &[ISSUERS]));
     let mut issuers = Arc::unwrap_or_clone(issuers);
     let reply = edit(&mut issuers)?;
     stored::put(ctx, &mut txn, &key, ISSUERS, &issuers, 0)?;
-    records::announce(ctx, &mut txn, mount.uuid(), "ssh/issuers-write", request.path)?;
+    records::announce(ctx, &mut txn, mount.uuid(), "ssh/issuers-write", path)?;
     Ok(Plan { txn, reply })
 }
 
@@ -127,21 +144,10 @@ pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
         request.pattern == "config/ca" || fields::boolean(request.body, "set_default")? == Some(true);
     load(ctx, mount)?.0.check_name(&name, "")?;
     let add = |ctx: &mut Context<'_>, key: PrivateKey| {
-        let public_key = key.public()?.to_openssh().map_err(|_| stored::unknown())? + "\n";
-        let new = Issuer {
-            id: new_uuid(ctx),
-            name,
-            public_key,
-            key,
-            is_deletion_recorded: ctx.view.format() >= format::HISTORY,
-        };
-        change(ctx, mount, request, |issuers| {
-            let known = issuers.all.iter().find(|issuer| issuer.public_key == new.public_key).cloned();
-            if known.is_none() && issuers.all.len() >= ISSUERS_MAX {
-                return Err(Error::invalid(format!("a mount has at most {ISSUERS_MAX} issuers")));
-            }
-            issuers.all.extend(known.is_none().then(|| new.clone()));
-            let issuer = known.unwrap_or(new);
+        let id = new_uuid(ctx);
+        let new = Issuer::new(ctx, id, name, key)?;
+        change(ctx, mount, request.path, |issuers| {
+            let issuer = issuers.add(new)?;
             if is_default {
                 issuers.default.clone_from(&issuer.id);
             }
@@ -184,7 +190,7 @@ pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
 }
 
 pub fn rename(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    change(ctx, mount, request, |issuers| {
+    change(ctx, mount, request.path, |issuers| {
         let renamed = Issuer {
             name: text(request, "issuer_name")?,
             ..issuers.find(request.param("issuer_ref"))?.clone()
@@ -200,7 +206,7 @@ pub fn rename(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
 }
 
 pub fn set_default(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    change(ctx, mount, request, |issuers| match text(request, DEFAULT)?.as_str() {
+    change(ctx, mount, request.path, |issuers| match text(request, DEFAULT)?.as_str() {
         "" | DEFAULT => Err(Error::invalid("default must be the name or the id of an issuer")),
         reference => {
             issuers.default = issuers.find(reference)?.id.clone();
@@ -211,7 +217,7 @@ pub fn set_default(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) 
 
 /// `config/ca` deletes all of them.
 pub fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    change(ctx, mount, request, |issuers| {
+    change(ctx, mount, request.path, |issuers| {
         let id =
             issuers.find(request.param("issuer_ref")).map(|issuer| issuer.id.clone()).unwrap_or_default();
         let deleted = issuers.all.extract_if(.., |issuer| request.pattern == "config/ca" || issuer.id == id);

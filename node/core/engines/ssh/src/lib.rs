@@ -14,6 +14,7 @@
 
 mod certificate;
 mod endpoints;
+mod foreign;
 mod issuer;
 mod key;
 mod krl;
@@ -26,6 +27,7 @@ mod schema;
 #[cfg(test)]
 mod tests;
 
+use conclave_kernel::backend::importable::Importable;
 use conclave_kernel::backend::{Endpoint, Engine, Leases, RecordType};
 use conclave_kernel::credential::CredentialType;
 use conclave_kernel::external_change::ExternalChange;
@@ -50,6 +52,10 @@ impl Engine for Ssh {
 
     fn next_batch(&self, ctx: &mut Context<'_>, _: &MountTable, mount: &Mount) -> Result<Option<Txn>, Error> {
         revocation::next_batch(ctx, mount)
+    }
+
+    fn imports(&self) -> &'static [Importable] {
+        foreign::ROWS
     }
 
     fn record_types(&self) -> &'static [RecordType] {

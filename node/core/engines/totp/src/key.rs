@@ -2,6 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use conclave_kernel::backend::importable::{Importable, record_state};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::object::fingerprint;
 use conclave_kernel::{Context, Error, Mount, Plan, Query, Reply, Stored, fields, paging, stored};
@@ -24,6 +25,13 @@ const PERIOD_S_DEFAULT: i64 = 30;
 const PERIOD_S_MAX: i64 = 24 * 60 * 60;
 /// Longest name, issuer or account, in bytes.
 const TEXT_BYTES_MAX: usize = 256;
+
+pub const IMPORT: Importable = Importable {
+    pattern: "keys/{name}",
+    writes: &["keys/{name}"],
+    state: Some(|ctx, mount, name| record_state(ctx, &record_key(ctx, mount, name))),
+    plan: |ctx, mount, name, body| Ok(write(ctx, mount, name, body)?.txn),
+};
 
 #[derive(Serialize, Deserialize)]
 pub struct Key {

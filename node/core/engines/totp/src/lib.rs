@@ -13,6 +13,7 @@ mod schema;
 mod tests;
 
 use conclave_kernel::backend::endpoint::on;
+use conclave_kernel::backend::importable::Importable;
 use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::backend::{Endpoint, Engine, RecordType};
 use conclave_kernel::credential::CredentialType;
@@ -59,6 +60,10 @@ impl Engine for Totp {
 
     fn endpoints(&self) -> &'static [Endpoint] {
         ENDPOINTS
+    }
+
+    fn imports(&self) -> &'static [Importable] {
+        &[key::IMPORT]
     }
 
     fn record_types(&self) -> &'static [RecordType] {

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::scan::scan;
-use conclave_kernel::{Context, Error, Mount, stored};
+use conclave_kernel::{Context, Error, Mount, hold, stored};
 use conclave_proto::log::Txn;
 
 use crate::key;
@@ -18,6 +18,10 @@ pub fn next_batch(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<Txn>, E
     let next_key = ctx.barrier.key(Kind::EngineRecord, [mount.uuid(), NEXT]);
     let next = stored::load::<Next>(ctx.view, ctx.barrier, &next_key, 0)?;
     let Some(next) = next.filter(|next| next.value.at_ms <= ctx.now_ms) else { return Ok(None) };
+    // The other server rotates them too, and a version's number must not come to mean two keys.
+    if hold::is_held(ctx, mount.uuid())? {
+        return Ok(None);
+    }
     let mut earliest: Option<Due> = None;
     let below = ctx.barrier.key(Kind::EngineRecord, [mount.uuid(), DUE]);
     scan(ctx.view, &below, None, |key, record| {

@@ -9,44 +9,73 @@ use ::rsa::BoxedUint;
 use ::rsa::traits::{PrivateKeyParts as _, PublicKeyParts as _};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use conclave_kernel::backend::importable::Importable;
+use conclave_kernel::hold::Hold;
 use conclave_kernel::time::time_text;
-use conclave_kernel::{Context, Error, Mount, Plan, Query, Reply, fields};
+use conclave_kernel::{Context, Error, Mount, Plan, Query, Reply, fields, format};
 use conclave_keys::key_type::{Family, KeyType};
 use conclave_keys::material::Material;
 use conclave_keys::{ec, rsa};
+use conclave_proto::log::Txn;
 use serde_json::{Map, Number, Value, json};
 use zeroize::Zeroizing;
 
 use crate::key::{self, Key, Mark, Version};
 use crate::{import, text};
 
-/// Derivation by HKDF, the only method for keys of the last ten years.
+/// The methods of derivation.
+const COUNTER_KDF: u64 = 0;
 const HKDF: u64 = 1;
 /// The version of the method by which convergent encryption derives its nonces.
 const CONVERGENT_VERSION: u64 = 3;
+const CONTEXT_NONCES_VERSION: u64 = 2;
 const NS_PER_S: u64 = 1_000_000_000;
 /// Vault's number for HMAC keys. OpenBao has another for them, and this one for XChaCha20, which Vault lacks.
 const VAULT_HMAC: u64 = 11;
 /// Go's zero time.
 const NO_TIME: &str = "0001-01-01T00:00:00Z";
 
+/// A key from the storage of another server, which has it in the form of a backup.
+pub const IMPORT: Importable = Importable {
+    pattern: "keys/{name}",
+    writes: &["restore/{name}", "keys/{name}/config"],
+    state: Some(|ctx, mount, name| {
+        let Some(mut key) = key::load(ctx, mount, name)?.map(|found| found.key.clone()) else {
+            return Ok(None);
+        };
+        // Reading a backup is no change of the key.
+        key.backed_up = None;
+        Ok(Some(json!(key)))
+    }),
+    plan: take_over,
+};
+
+/// Vault refuses backups and restores with status 500, and its clients tell these refusals by it.
+fn as_vault(error: Error) -> Error {
+    match error {
+        Error::Invalid(message) => Error::Unresolved(message),
+        error => error,
+    }
+}
+
 /// `backup/NAME`, and with `?format=vault` for the one type that Vault numbers otherwise.
 ///
 /// # Errors
-/// [`Error::Invalid`]: there is no such key, or it must not be exported.
+/// [`Error::Unresolved`]: there is no such key, or it must not be exported.
 pub fn backup(ctx: &mut Context<'_>, mount: &Mount, name: &str, query: &Query) -> Result<Plan, Error> {
     let found =
-        key::load(ctx, mount, name)?.ok_or_else(|| Error::invalid(format!("key {name:?} not found")))?;
+        key::load(ctx, mount, name)?.ok_or_else(|| Error::Unresolved(format!("key {name:?} not found")))?;
     let mut key = found.key.clone();
-    key.expect_usable()?;
+    key.expect_usable().map_err(as_vault)?;
     if !key.exportable {
-        return Err(Error::invalid(
-            "exporting is disallowed on the policy: set exportable at the key's config",
+        return Err(Error::Unresolved(
+            "exporting is disallowed on the policy: set exportable at the key's config".to_owned(),
         ));
     }
     if !key.allow_plaintext_backup {
-        return Err(Error::invalid(
-            "plaintext backup is disallowed on the policy: set allow_plaintext_backup at the key's config",
+        return Err(Error::Unresolved(
+            "plaintext backup is disallowed on the policy: set allow_plaintext_backup at the key's config"
+                .to_owned(),
         ));
     }
     key.backed_up = Some(Mark { at_ms: ctx.now_ms, version: key.latest_version });
@@ -76,39 +105,37 @@ fn type_number(key_type: KeyType, format: &str) -> Result<(u64, Option<&'static 
 
 /// The type of a key from either system. Only HMAC keys have a size.
 fn type_in(policy: &Value) -> Result<KeyType, Error> {
-    let number = policy["type"].as_u64();
+    // The oldest keys have no type.
+    let number = policy.get("type").map_or(Some(0), Value::as_u64);
     if number == Some(VAULT_HMAC) && policy["key_size"].as_u64().is_some_and(|size| size > 0) {
         return Ok(KeyType::Hmac);
     }
     let key_type = KeyType::ALL.into_iter().find(|key_type| Some(key_type.number()) == number);
-    key_type.ok_or_else(|| malformed("its key type is not supported"))
+    key_type.ok_or_else(|| {
+        malformed(
+            "its key type is not supported: decrypt its data on the other server, and use a new key here",
+        )
+    })
 }
 
 /// `restore` and `restore/NAME`.
 ///
 /// # Errors
-/// [`Error::Invalid`]: the input is not a backup, or there is a key of this name.
+/// [`Error::Unresolved`]: the input is not a backup, or there is a key of this name.
 pub fn restore(
     ctx: &mut Context<'_>,
     mount: &Mount,
     name: &str,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
-    let given = text::bytes(body, "backup")?;
-    if given.is_empty() {
+    if body.get("backup").is_none_or(|backup| backup.is_null() || backup == "") {
         return Err(Error::invalid("'backup' must be supplied"));
     }
-    let document: Value =
-        serde_json::from_slice(&given).map_err(|_| malformed("it is not a backup of a key"))?;
-    let mut key = read(ctx, &document)?;
-    if !name.is_empty() {
-        name.clone_into(&mut key.name);
-    }
-    key::check_name(&key.name)?;
+    let mut key = given(ctx, name, body).map_err(as_vault)?;
     key.restored = Some(Mark { at_ms: ctx.now_ms, version: key.latest_version });
     let present = key::load(ctx, mount, &key.name)?;
     if present.is_some() && !fields::boolean(body, "force")?.unwrap_or(false) {
-        return Err(Error::invalid(format!("key {:?} already exists", key.name)));
+        return Err(Error::Unresolved(format!("key {:?} already exists", key.name)));
     }
     let mut reply = Reply::no_content();
     if let Some(present) =
@@ -123,6 +150,51 @@ pub fn restore(
     }
     let revision = present.map_or(0, |present| present.revision);
     Ok(Plan { txn: key::put(ctx, mount, revision, &key)?, reply })
+}
+
+/// The key in the field `backup`, under `name` unless that is empty.
+fn given(ctx: &Context<'_>, name: &str, body: &Map<String, Value>) -> Result<Key, Error> {
+    let document: Value = serde_json::from_slice(&text::bytes(body, "backup")?)
+        .map_err(|_| malformed("it is not a backup of a key"))?;
+    let mut key = read(ctx, &document)?;
+    if !name.is_empty() {
+        name.clone_into(&mut key.name);
+    }
+    key::check_name(&key.name)?;
+    Ok(key)
+}
+
+/// Unlike a forced restore, it never replaces another key, and keeps the versions that were added here.
+fn take_over(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    body: &Map<String, Value>,
+) -> Result<Txn, Error> {
+    let (mut key, present) = (given(ctx, name, body)?, key::load(ctx, mount, name)?);
+    if let Some(present) = present.as_ref().map(|present| &present.key) {
+        if !present.agrees_with(&key) {
+            return Err(Error::invalid(
+                "it has other versions here, and replacing it would lose what they have encrypted. Decrypt that data \
+                 first, then disable the mount here, and import again",
+            ));
+        }
+        // What was trimmed here does not come back.
+        if present.min_available_version > key.min_available_version {
+            key.min_available_version = present.min_available_version;
+            key.min_decryption_version = key.min_decryption_version.max(key.min_available_version);
+            key.min_encryption_version = key.min_encryption_version.max(key.min_decryption_version);
+            key.versions = key.versions.split_off(&key.min_available_version);
+        }
+        key.add_versions(present);
+        key.exportable |= present.exportable;
+        key.allow_plaintext_backup |= present.allow_plaintext_backup;
+    }
+    let mut txn = key::put(ctx, mount, present.map_or(0, |present| present.revision), &key)?;
+    if key.due_ms().is_some() {
+        Hold::add_imported(ctx, &mut txn, mount.uuid())?;
+    }
+    Ok(txn)
 }
 
 /// Whether `present` is the key of a backup, and was rotated since. A backup that somebody has made up from a public key must
@@ -171,7 +243,7 @@ fn written(key: &Key, type_number: u64) -> Result<Value, Error> {
             "type": type_number,
             "keys": keys,
             "derived": key.derived,
-            "kdf": if key.derived { HKDF } else { 0 },
+            "kdf": if key.derived && !key.has_counter_kdf { HKDF } else { COUNTER_KDF },
             "convergent_encryption": key.convergent,
             "convergent_version": if key.convergent { -1 } else { 0 },
             "exportable": key.exportable,
@@ -212,7 +284,8 @@ fn entry(key: &Key, version: &Version) -> Result<Value, Error> {
     document["time"] = time_text(version.created_ms).into();
     document["creation_time"] = (version.created_ms / 1_000).into();
     if key.convergent {
-        document["convergent_version"] = CONVERGENT_VERSION.into();
+        document["convergent_version"] =
+            if version.has_context_nonces { CONTEXT_NONCES_VERSION } else { CONVERGENT_VERSION }.into();
     }
     if !version.certificates.is_empty() {
         document["certificate_chain"] = version.certificates.iter().map(|der| BASE64.encode(der)).collect();
@@ -267,7 +340,10 @@ fn read(ctx: &Context<'_>, document: &Value) -> Result<Key, Error> {
     let mut key = Key::new(name, key_type);
     key.derived = flag("derived");
     key.convergent = flag("convergent_encryption");
-    if key.derived && policy["kdf"].as_u64() != Some(HKDF) {
+    let kdf = policy["kdf"].as_u64().unwrap_or(COUNTER_KDF);
+    key.has_counter_kdf =
+        key.derived && kdf == COUNTER_KDF && !key.convergent && key_type.family() == Family::Aead;
+    if key.derived && kdf != HKDF && !key.has_counter_kdf {
         return Err(malformed("its key derivation is obsolete and not supported"));
     }
     key.exportable = flag("exportable");
@@ -284,6 +360,7 @@ fn read(ctx: &Context<'_>, document: &Value) -> Result<Key, Error> {
     key.key_size =
         policy["key_size"].as_u64().and_then(|size| usize::try_from(size).ok()).unwrap_or_default();
     key.backed_up = mark(&policy["backup_info"]);
+    key.restored = mark(&policy["restore_info"]);
     key.check()?;
     let archived = document["archived_keys"]["keys"].as_array();
     for at in key.min_available_version.max(1)..=key.latest_version {
@@ -292,11 +369,16 @@ fn read(ctx: &Context<'_>, document: &Value) -> Result<Key, Error> {
         let entry = current.or_else(|| archived.and_then(|entries| entries.get(place)));
         let entry = entry.ok_or_else(|| malformed("a version of the key is missing"))?;
         ctx.view.spend(key_type.steps())?;
-        let version = read_entry(&key, entry)?;
+        let version = read_entry(&key, policy, entry)?;
         key.versions.insert(at, version);
     }
     if key.versions.is_empty() || key.min_decryption_version > key.latest_version {
         return Err(malformed("it has no usable version"));
+    }
+    let has_old_method =
+        key.has_counter_kdf || key.versions.values().any(|version| version.has_context_nonces);
+    if has_old_method && ctx.view.format() < format::HISTORY {
+        return Err(malformed("its method of derivation needs all nodes to be upgraded first"));
     }
     Ok(key)
 }
@@ -312,11 +394,14 @@ fn moment_ms(document: &Value) -> Option<u64> {
     u64::try_from(moment.as_millisecond()).ok()
 }
 
-fn read_entry(key: &Key, entry: &Value) -> Result<Version, Error> {
+fn read_entry(key: &Key, policy: &Value, entry: &Value) -> Result<Version, Error> {
     let key_type = key.key_type;
     let bytes = |name: &str| text::decode(entry[name].as_str().unwrap_or_default(), name);
     let refused = || malformed("a version of the key is damaged");
-    if key.convergent && entry["convergent_version"].as_u64() != Some(CONVERGENT_VERSION) {
+    // Old keys have one, for all of its versions.
+    let method =
+        [entry, policy].iter().find_map(|of| of["convergent_version"].as_u64().filter(|method| *method > 0));
+    if key.convergent && !matches!(method, Some(CONVERGENT_VERSION | CONTEXT_NONCES_VERSION)) {
         return Err(malformed("its version of convergent encryption is obsolete and not supported"));
     }
     let material = match key_type.family() {
@@ -335,7 +420,10 @@ fn read_entry(key: &Key, entry: &Value) -> Result<Version, Error> {
     let certificates =
         chain.map(|der| BASE64.decode(der.as_str().unwrap_or_default()).map_err(|_| refused()));
     Ok(Version {
-        created_ms: moment_ms(&entry["time"]).unwrap_or_default(),
+        created_ms: moment_ms(&entry["time"])
+            .or_else(|| fields::moment_ms_of(&entry["creation_time"]))
+            .unwrap_or_default(),
+        has_context_nonces: key.convergent && method == Some(CONTEXT_NONCES_VERSION),
         material,
         hmac,
         certificates: certificates.collect::<Result<_, _>>()?,

@@ -210,11 +210,14 @@ fn seal(
         PreparedKey::Aead(_) => {
             let bytes = key.key_type.key_bytes();
             let wanted = if key.convergent { bytes + NONCE_KEY_BYTES } else { bytes };
-            let derived = derive(key, version, &text::bytes(item, "context")?, wanted)?;
+            let context = text::bytes(item, "context")?;
+            let derived = derive(key, version, &context, wanted)?;
             let cipher = Cipher::new(key.key_type, &derived[..bytes])?;
             let mut nonce = Zeroizing::new(vec![0; cipher.nonce_bytes()]);
             if key.convergent {
-                let mac = HashAlgorithm::Sha2_256.hmac(&derived[bytes..], plaintext)?;
+                let nonce_key =
+                    if key.version(version)?.has_context_nonces { &context[..] } else { &derived[bytes..] };
+                let mac = HashAlgorithm::Sha2_256.hmac(nonce_key, plaintext)?;
                 nonce.copy_from_slice(&mac[..cipher.nonce_bytes()]);
             } else {
                 ctx.rng.fill_bytes(&mut nonce);
@@ -313,6 +316,13 @@ pub fn derive(key: &Key, version: u32, context: &[u8], bytes: usize) -> Result<Z
         ));
     }
     let material = &key.version(version)?.material;
+    if key.has_counter_kdf {
+        // One round of NIST SP 800-108, counted from 0: no such key is convergent, so none needs more.
+        let input = [&0_u32.to_be_bytes(), context, &256_u32.to_be_bytes()].concat();
+        let mut derived = Zeroizing::new(HashAlgorithm::Sha2_256.hmac(material.secret(), &input)?);
+        derived.truncate(bytes);
+        return Ok(derived);
+    }
     // OpenBao keeps the public key of an Ed25519 key behind the seed, and derives from both.
     let secret = Zeroizing::new([material.secret(), material.public()].concat());
     let mut derived = Zeroizing::new(vec![0; bytes]);

@@ -153,7 +153,7 @@ fn of_public(key: &Key, der: &[u8]) -> Result<Material, Error> {
 fn version(ctx: &mut Context<'_>, key: &Key, material: Material) -> Version {
     let hmac =
         if key.key_type == KeyType::Hmac { material.secret().to_vec().into() } else { key::random(ctx) };
-    Version { created_ms: ctx.now_ms, material, hmac, certificates: Vec::new() }
+    Version { created_ms: ctx.now_ms, material, hmac, certificates: Vec::new(), has_context_nonces: false }
 }
 
 /// `keys/NAME/import`.

@@ -33,6 +33,9 @@ pub struct Key {
     pub key_type: KeyType,
     /// Each context has a key of its own.
     pub derived: bool,
+    /// It derives by Vault's first method, HMAC in counter mode, instead of HKDF. Since format 8.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_counter_kdf: bool,
     /// Equal plaintexts have equal ciphertexts.
     pub convergent: bool,
     pub exportable: bool,
@@ -75,6 +78,9 @@ pub struct Version {
     /// Of its public key, the holder's own first, in DER.
     #[serde(default, skip_serializing_if = "Vec::is_empty", with = "encoded::list")]
     pub certificates: Vec<Vec<u8>>,
+    /// Version 2 of Vault's convergent encryption: the context itself is the key for nonces. Since format 8.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_context_nonces: bool,
 }
 
 impl Version {
@@ -107,6 +113,7 @@ impl Key {
             name: name.to_owned(),
             key_type,
             derived: false,
+            has_counter_kdf: false,
             convergent: false,
             exportable: false,
             allow_plaintext_backup: false,
@@ -168,7 +175,13 @@ impl Key {
             _ => random(ctx),
         };
         self.imported = false;
-        self.push(Version { created_ms: ctx.now_ms, material, hmac, certificates: Vec::new() });
+        self.push(Version {
+            created_ms: ctx.now_ms,
+            material,
+            hmac,
+            certificates: Vec::new(),
+            has_context_nonces: false,
+        });
         Ok(())
     }
 
@@ -178,6 +191,7 @@ impl Key {
             other.versions.get(number).is_none_or(|theirs| theirs.identity() == own.identity())
         };
         (self.key_type, self.derived, self.convergent) == (other.key_type, other.derived, other.convergent)
+            && self.has_counter_kdf == other.has_counter_kdf
             && self.versions.iter().all(agrees)
             && !self.is_remake_of(other)
             && !other.is_remake_of(self)

@@ -31,6 +31,7 @@ mod signing;
 mod tests;
 mod text;
 
+use conclave_kernel::backend::importable::Importable;
 use conclave_kernel::backend::{Endpoint, Engine, RecordType};
 use conclave_kernel::credential::CredentialType;
 use conclave_kernel::{Context, Error, Mount, MountTable};
@@ -49,6 +50,10 @@ impl Engine for Transit {
 
     fn endpoints(&self) -> &'static [Endpoint] {
         endpoints::ENDPOINTS
+    }
+
+    fn imports(&self) -> &'static [Importable] {
+        &[backup::IMPORT]
     }
 
     fn record_types(&self) -> &'static [RecordType] {

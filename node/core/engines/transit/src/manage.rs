@@ -49,12 +49,13 @@ fn show(loaded: &Loaded, context: &[u8]) -> Result<Value, Error> {
         "soft_deleted": key.soft_deleted,
     });
     let mark = |mark: Mark| json!({ "time": time_text(mark.at_ms), "version": mark.version });
+    let kdf = if key.has_counter_kdf { "hmac-sha256-counter" } else { "hkdf_sha256" };
     let optional = [
         ("key_size", (key.key_size > 0).then(|| key.key_size.into())),
         ("imported_key_allow_rotation", key.imported.then(|| key.allow_rotation.into())),
         ("backup_info", key.backed_up.map(mark)),
         ("restore_info", key.restored.map(mark)),
-        ("kdf", key.derived.then(|| "hkdf_sha256".into())),
+        ("kdf", key.derived.then(|| kdf.into())),
         ("convergent_encryption", key.derived.then(|| key.convergent.into())),
         // The version stands with each version of the key.
         ("convergent_encryption_version", key.convergent.then(|| (-1).into())),
@@ -107,10 +108,22 @@ pub fn create(
     key::check_name(name)?;
     let mut made = wanted(name, body)?;
     if let Some(found) = key::load(ctx, mount, name)? {
-        return Ok(Reply::json(&show(&found, &[])?).into());
+        let warnings = lasting_warnings(&found.key, body);
+        return Ok(Reply { warnings, ..Reply::json(&show(&found, &[])?) }.into());
     }
     made.rotate(ctx)?;
     changed(ctx, mount, 0, made)
+}
+
+/// For a request that would turn off what cannot be. It succeeds, as in Vault, whose clients send all settings.
+fn lasting_warnings(key: &Key, body: &Map<String, Value>) -> Vec<String> {
+    [("exportable", key.exportable), ("allow_plaintext_backup", key.allow_plaintext_backup)]
+        .into_iter()
+        .filter(|(field, is_on)| *is_on && body.get(*field).and_then(fields::boolean_of) == Some(false))
+        .map(|(field, _)| {
+            format!("{field} stays true and cannot be turned off, because the key may have been copied already: deny export/, byok-export/ and backup/ by policy, or encrypt the data with a new key")
+        })
+        .collect()
 }
 
 /// A key without a version, as a body describes it.
@@ -167,7 +180,7 @@ pub fn configure(
     let found =
         found.ok_or_else(|| Error::invalid(format!("no existing key named {name} could be found")))?;
     let mut key = found.key.clone();
-    let mut warnings = Vec::new();
+    let mut warnings = lasting_warnings(&key, body);
     let latest = key.latest_version;
     let version = |name: &str, what: &str| {
         let Some(given) = fields::integer(body, name)? else { return Ok(None) };
@@ -205,7 +218,6 @@ pub fn configure(
     if let Some(allowed) = fields::boolean(body, "deletion_allowed")? {
         key.deletion_allowed = allowed;
     }
-    // These cannot be disabled again: the key may already have been exported.
     key.exportable |= fields::boolean(body, "exportable")?.unwrap_or(false);
     key.allow_plaintext_backup |= fields::boolean(body, "allow_plaintext_backup")?.unwrap_or(false);
     if let Some(period_s) = auto_rotate_period(body)? {

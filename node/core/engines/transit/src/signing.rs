@@ -227,6 +227,10 @@ fn hmac_of(
 ) -> Result<Vec<u8>, Error> {
     let input = text::bytes(item, "input")?;
     ctx.view.spend(1 + input.len() / BYTES_PER_STEP)?;
+    // The oldest of Vault's versions have none, and anybody could compute an HMAC with an empty key.
+    if secret.is_empty() {
+        return Err(Error::invalid("this version of the key has no HMAC key: rotate the key"));
+    }
     hash.hmac(secret, &input)
 }
 

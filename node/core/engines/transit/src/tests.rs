@@ -116,7 +116,7 @@ fn a_backup_brings_every_type_of_key_back_with_all_that_it_has_made() {
         assert_eq!(ask(&mut harness, &other, &json!({ "backup": backup })).status, 204, "{name}");
         assert_eq!(
             ask(&mut harness, &other, &json!({ "backup": backup })).status,
-            400,
+            500,
             "it is there already"
         );
         assert_eq!(ask(&mut harness, &other, &json!({ "backup": backup, "force": true })).status, 204);
@@ -544,4 +544,73 @@ fn forcing_an_older_backup_of_a_key_keeps_its_newer_versions() {
     let second = ciphertext(&mut harness, "k");
     assert_eq!(ask(&mut harness, "restore/k", &forced).status, 204);
     assert!(decrypts(&mut harness, "k", &second));
+}
+
+/// A key of another server with these settings, and a version of 32 equal bytes for each letter.
+fn stored(mut policy: Value, letters: &str) -> Value {
+    (policy["name"], policy["latest_version"]) = (json!("k"), json!(letters.len()));
+    for (number, letter) in (1_u32..).zip(letters.chars()) {
+        policy["keys"][number.to_string()] =
+            json!({ "key": encoded(&letter.to_string().repeat(32)), "creation_time": 9 });
+    }
+    json!({ "backup": encoded(&json!({ "policy": policy }).to_string()) })
+}
+
+#[test]
+fn keys_with_vaults_earlier_methods_decrypt_what_vault_has_encrypted() {
+    let counter =
+        (json!({ "derived": true, "kdf": 0 }), "vault:v1:0a7/OxyOAu731BeEcybAJY926ibO7UVyfNs7Gor4MTmf");
+    let second = (
+        json!({ "derived": true, "kdf": 1, "convergent_encryption": true, "convergent_version": 2 }),
+        "vault:v1:OxvUy9iRmh9cbmd5UfNqvc0GVkKWp0BKywApkXW/B/Bu",
+    );
+    for (policy, ciphertext) in [counter, second] {
+        let (mut harness, is_convergent) = (harness(), policy["convergent_encryption"] == true);
+        harness.import("t/keys/k", &stored(policy, "k")).unwrap();
+        let body = json!({ "ciphertext": ciphertext, "context": encoded("c") });
+        assert_eq!(told(ask(&mut harness, "decrypt/k", &body), "plaintext"), encoded("hello"));
+        assert_eq!(told(ask(&mut harness, "rewrap/k", &body), "ciphertext") == ciphertext, is_convergent);
+        assert!(ask(&mut harness, "hmac/k", &json!({ "input": encoded("a") })).error.contains("no HMAC key"));
+    }
+}
+
+#[test]
+fn an_imported_key_rotates_after_the_hold_and_no_import_loses_a_version() {
+    let (mut harness, policy) = (harness(), json!({ "auto_rotate_period": 3_600_000_000_000_u64 }));
+    let latest = |harness: &mut Harness| {
+        harness.housekeep();
+        harness.send("GET t/keys/k").data["latest_version"].take()
+    };
+    harness.import("t/keys/k", &stored(policy.clone(), "a")).unwrap();
+    assert_eq!(latest(&mut harness), 1);
+    harness.activate();
+    assert_eq!(latest(&mut harness), 2);
+    assert!(harness.import("t/keys/k", &stored(policy.clone(), "ab")).is_err());
+    harness.import("t/keys/k", &stored(policy, "a")).unwrap();
+    assert_eq!(latest(&mut harness), 2);
+}
+
+#[test]
+fn refused_backups_have_vaults_status_and_what_stays_exportable_is_named() {
+    let mut harness = harness();
+    harness.check(
+        r#"GET t/backup/k
+        -> 500 key "k" not found
+        POST t/keys/k {"exportable": true}
+        -> 200
+        GET t/backup/k
+        -> 500
+        POST t/restore {"backup": "x"}
+        -> 500
+        POST t/restore {}
+        -> 400"#,
+    );
+    for path in ["keys/k", "keys/k/config"] {
+        let answer =
+            ask(&mut harness, path, &json!({ "exportable": "false", "allow_plaintext_backup": false }));
+        assert!(
+            matches!(&answer.warnings[..], [only] if only.starts_with("exportable stays true")),
+            "{path}"
+        );
+    }
 }

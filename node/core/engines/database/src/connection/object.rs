@@ -27,7 +27,7 @@ impl Connection {
     }
 
     /// Logs in as `other` does. Returns whether that is a change.
-    fn take_login(&mut self, other: &Self) -> bool {
+    pub(super) fn take_login(&mut self, other: &Self) -> bool {
         let before = self.details.0.clone();
         let url = (self.has_password_in_url() || other.has_password_in_url()).then_some(URL);
         for name in SECRET.into_iter().chain(["username", "tls_certificate"]).chain(url) {

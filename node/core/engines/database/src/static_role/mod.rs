@@ -3,6 +3,7 @@
 //! `static-creds/NAME` returns the current password; `rotation.rs` replaces it.
 
 pub mod event;
+pub mod import;
 pub mod object;
 pub mod rotation;
 #[cfg(test)]

@@ -39,7 +39,7 @@ pub struct State {
     pub planned_ms: u64,
     /// The user with a new password, which may hold already.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    next: Option<Account>,
+    pub next: Option<Account>,
     /// The user who is no longer served to callers, and until when they can log in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     previous: Option<Previous>,
@@ -47,7 +47,7 @@ pub struct State {
     #[serde(default)]
     attempts: u32,
     #[serde(default)]
-    attempted_ms: u64,
+    pub attempted_ms: u64,
     /// When a request has asked for what is to be done next; 0: none has.
     #[serde(default)]
     requested_ms: u64,

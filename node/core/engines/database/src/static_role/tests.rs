@@ -441,3 +441,38 @@ fn a_password_that_came_from_an_older_backup_does_not_replace_a_newer_one() {
     restored.merge(&present);
     assert_eq!(told(&mut restored), working);
 }
+
+#[test]
+fn another_servers_unfinished_rotation_goes_on_after_the_hold_and_is_not_taken_back() {
+    let (mut harness, mut fake) = (with_database(), Fake::default());
+    let mut role = json!({
+        "db_name": "main", "username": "blue", "rotation_period": 3_600, "password": "old",
+        "last_vault_rotation": harness.now_ms / 1_000 - 600,
+    });
+    harness.import("db/static-roles/app-s", &role).unwrap();
+    assert_eq!(harness.send("GET db/static-creds/app-s").data["ttl"], 3_000);
+    role["next_password"] = json!("begun");
+    harness.import("db/static-roles/app-s", &role).unwrap();
+    let entries = due::entries(&harness.context(), None, 9).unwrap();
+    assert!(matches!(harness.decide_due(&entries[0], None), due::Step::Settled), "it is held");
+    harness.activate();
+    settle(&mut harness, &mut fake);
+    harness.import("db/static-roles/app-s", &role).unwrap();
+    assert!(told(&mut harness).1 == "begun" && fake.lets_in("blue", "begun"));
+}
+
+#[test]
+fn an_import_never_replaces_a_password_that_was_rotated_here() {
+    let (mut harness, mut fake) = (with_database(), Fake::default());
+    let url = "postgresql://{{username}}:{{password}}@127.0.0.1:1/db";
+    let details = json!({ "connection_url": url, "username": "root", "password": "old", "backend": "db" });
+    let stored = json!({ "plugin_name": "postgresql-database-plugin", "connection_details": details, "next_password": "begun" });
+    let passwords = |harness: &mut Harness| {
+        harness.import("db/config/moved", &stored).unwrap();
+        let (_, login) = harness.intent("POST db/reset/moved {}", Requester::default());
+        [login.system.password.to_string(), login.system.next_password.to_string()]
+    };
+    assert_eq!(passwords(&mut harness), ["old", "begun"]);
+    assert!(send(&mut harness, &mut fake, "POST db/rotate-root/moved {}").status < 300);
+    assert_eq!(passwords(&mut harness), ["begun", ""]);
+}

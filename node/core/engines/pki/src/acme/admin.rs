@@ -18,7 +18,7 @@ use crate::x509::der::time_text;
 pub const KEY_PREFIX: &str = "vault-eab-0-";
 const KEY_TYPE: &str = "hs";
 
-fn store_of<'m>(ctx: &Context<'_>, mount: &'m Mount) -> Store<'m> {
+pub fn store_of<'m>(ctx: &Context<'_>, mount: &'m Mount) -> Store<'m> {
     Store { mount_uuid: mount.uuid(), txn: mount.guarded_txn(ctx) }
 }
 

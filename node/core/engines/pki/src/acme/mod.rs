@@ -23,6 +23,7 @@ mod certificates;
 mod directory;
 pub mod endpoints;
 mod exchange;
+pub mod foreign;
 pub mod fuzzing;
 mod identifier;
 mod jwk;

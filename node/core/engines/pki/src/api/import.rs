@@ -63,14 +63,17 @@ fn bundle(ctx: &Context<'_>, request: &Request<'_>) -> Result<(Vec<Certificate>,
     Ok((certificates, keys.iter().map(|der| PrivateKey::parse(ctx, der)).collect::<Result<_, _>>()?))
 }
 
+pub fn is_uuid(id: &str) -> bool {
+    id.split('-').map(str::len).eq([8, 4, 4, 4, 12])
+        && id.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f' | b'-'))
+}
+
 /// The ID that an issuer had on another server, which is in the URLs of its certificates.
 fn given_id(request: &Request<'_>, certificates: &[Certificate]) -> Result<Option<String>, Error> {
     let id = text(request, "issuer_id")?;
-    let is_uuid = id.split('-').map(str::len).eq([8, 4, 4, 4, 12])
-        && id.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f' | b'-'));
     if id.is_empty() || request.path != "issuers/import/cert" {
         Ok(None)
-    } else if is_uuid && certificates.len() == 1 {
+    } else if is_uuid(&id) && certificates.len() == 1 {
         Ok(Some(id))
     } else {
         Err(Error::invalid("issuer_id must be a UUID in lower case, and the bundle one certificate"))

@@ -6,7 +6,7 @@ use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply, Request, fields, paging};
 use conclave_keys::pem;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use super::request::{answer, as_invalid, save, warning};
 use crate::catalog::{Authority, Catalog, Issuer, NotAfterBehavior, Stage, Usage};
@@ -138,6 +138,21 @@ fn possible_usage(issuer: &Issuer) -> Vec<Usage> {
     let mut usage = Usage::possible(&issuer.certificate);
     usage.retain(|usage| issuer.revoked_ms == 0 || *usage != Usage::IssuingCertificates);
     usage
+}
+
+/// The settings that do not depend on other issuers.
+pub fn own_settings(issuer: &Issuer) -> Value {
+    json!(Settings { issuer_name: String::new(), manual_chain: Vec::new(), ..Settings::of_issuer(issuer) })
+}
+
+/// Changes the settings that `body` names. A usage that the issuer cannot have is left out.
+pub fn configure(catalog: &mut Catalog, id: &str, body: &Map<String, Value>) -> Result<(), Error> {
+    let old = catalog.issuer(id)?;
+    let mut settings = fields::merged(&Settings::of_issuer(old), body)?;
+    settings.usage.retain(|name| possible_usage(old).iter().any(|usage| usage.name() == name));
+    let issuer = settings.applied_to(catalog, old)?;
+    *catalog.issuer_mut(id)? = issuer;
+    Ok(())
 }
 
 /// What anybody may read.

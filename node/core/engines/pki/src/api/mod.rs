@@ -6,6 +6,7 @@ mod config;
 mod crls;
 pub mod endpoints;
 mod expiring;
+pub mod foreign;
 mod import;
 mod issue;
 pub mod issuers;

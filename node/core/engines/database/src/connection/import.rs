@@ -1,0 +1,52 @@
+//! A connection of another server, with the password that only that server may know.
+
+use conclave_credentials::{named, username};
+use conclave_kernel::backend::importable::{Importable, record_state};
+use conclave_kernel::hold::Hold;
+use conclave_kernel::{Context, Error, Mount, fields, stored};
+use conclave_proto::log::Txn;
+use serde_json::{Map, Value};
+
+use super::{AREA, Connection, DETAILS, OTHER_LOGINS, check_key_file, configured, load};
+use crate::dialect::{self, Details};
+use crate::record_key;
+
+pub const ROW: Importable = Importable {
+    pattern: "config/{name}",
+    writes: &["config/{name}"],
+    state: Some(|ctx, mount, name| record_state(ctx, &record_key(ctx.barrier, mount.uuid(), AREA, name))),
+    plan,
+};
+
+/// `body` is as for a write. Its `next_password` is that of an unfinished rotation: both are tried.
+fn plan(ctx: &mut Context<'_>, mount: &Mount, name: &str, body: &Map<String, Value>) -> Result<Txn, Error> {
+    named::check_name(name)?;
+    let (revision, present) =
+        load(ctx, mount.uuid(), name)?.map(|found| (found.revision, found.value)).unzip();
+    let own = dialect::of(&fields::text(body, "plugin_name")?.unwrap_or_default())?.details();
+    let mut settings = body.clone();
+    settings.remove("next_password");
+    // Vault stores any field that it is sent, such as Terraform's `backend`. The importer names those that are dropped.
+    if let Some(Value::Object(details)) = settings.get_mut("connection_details") {
+        details.retain(|field, _| DETAILS.iter().chain(&OTHER_LOGINS).chain(own).any(|known| known == field));
+    }
+    let emptied = present.clone().map(|present| Connection { details: Details::default(), ..present });
+    let mut connection = configured(ctx, name, emptied, &settings)?;
+    connection.next_password = fields::text(body, "next_password")?.unwrap_or_default();
+    (connection.is_password_given, connection.password_ms) = (false, 0);
+    if let Some(present) = present.filter(|present| present.username() == connection.username()) {
+        let is_rotated_here = !present.is_password_given && present.password_ms > 0;
+        if is_rotated_here {
+            connection.take_login(&present);
+        } else if connection.next_password.is_empty() && connection.password() == present.password() {
+            connection.next_password = present.next_password;
+        }
+    }
+    check_key_file(&connection.details, &*connection.system(0)?)?;
+    username::check(ctx, &connection.username_template()?)?;
+    let (key, mut txn) = (record_key(ctx.barrier, mount.uuid(), AREA, name), mount.guarded_txn(ctx));
+    txn.require(key.clone(), revision.unwrap_or_default());
+    stored::put(ctx, &mut txn, &key, name, &connection, 0)?;
+    Hold::add_imported(ctx, &mut txn, mount.uuid())?;
+    Ok(txn)
+}

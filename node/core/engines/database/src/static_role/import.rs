@@ -1,0 +1,65 @@
+//! A static role of another server, with its password and its place in the schedule.
+
+use conclave_credentials::{followers, named};
+use conclave_kernel::backend::importable::Importable;
+use conclave_kernel::hold::Hold;
+use conclave_kernel::{Context, Error, Mount, Stored, fields};
+use conclave_proto::log::Txn;
+use serde_json::{Map, Value, json};
+use zeroize::Zeroizing;
+
+use super::{StaticRole, checked_connection, configure, load, put, rotation};
+use crate::connection::Account;
+use crate::role;
+
+/// Of a password or a private key.
+const SECRET_BYTES_MAX: usize = 8 * 1_024;
+
+pub const ROW: Importable = Importable {
+    pattern: "static-roles/{name}",
+    writes: &["static-roles/{name}"],
+    state: Some(|ctx, mount, name| {
+        let role = load(ctx, mount.uuid(), name)?.map(|found| found.value);
+        Ok(role.map(|role| json!([role.settings(), role.current, role.rotation.next, role.rotated_ms])))
+    }),
+    plan,
+};
+
+/// `body` is as for a write. Its `next_password` is that of an unfinished rotation, which goes on when the hold ends.
+fn plan(ctx: &mut Context<'_>, mount: &Mount, name: &str, body: &Map<String, Value>) -> Result<Txn, Error> {
+    named::check_name(name)?;
+    let (uuid, mut txn) = (mount.uuid(), role::require_free(ctx, mount, role::AREA, name)?);
+    let (revision, mut role) =
+        load(ctx, uuid, name)?.map(|found| (found.revision, found.value)).unwrap_or_default();
+    role.rotation.clear_failure(ctx.barrier, &mut txn, uuid, name);
+    role.verification.clear_failure(ctx.barrier, &mut txn, uuid, name);
+    let text = |field| fields::bounded_text(body, field, SECRET_BYTES_MAX);
+    if role.db_name != text("db_name")? || role.username != text("username")? {
+        role = StaticRole { due_ms: role.due_ms, ..StaticRole::default() };
+    }
+    configure(&mut role, body)?;
+    checked_connection(ctx, mount, name, &role)?;
+    let last_ms = fields::moment_ms(body, "last_vault_rotation")?;
+    let mut next_ms = None;
+    // Otherwise this cluster has set a password since, and the other server's has ended.
+    if role.rotation.attempted_ms <= last_ms.unwrap_or_default() {
+        let account =
+            |password| Account { username: role.username.clone(), password: Zeroizing::new(password) };
+        role.current = Some(account(text("password")?));
+        role.rotation.next = Some(text("next_password")?).filter(|next| !next.is_empty()).map(account);
+        role.rotated_ms = Vec::from_iter(last_ms);
+        role.skips_import_rotation = fields::boolean(body, "skip_import_rotation")? == Some(true);
+        next_ms = fields::moment_ms(body, "next_vault_rotation")?;
+        followers::wake(ctx, &mut txn, uuid, name)?;
+    }
+    // A time that has passed stays, so that the rotation keeps to its window.
+    role.rotation.planned_ms = match next_ms {
+        Some(next_ms) => next_ms,
+        None => role.next_ms(ctx, role.rotated_ms.last().copied().unwrap_or(ctx.now_ms))?,
+    };
+    role.verification.plan(ctx.now_ms);
+    let due_ms = if role.rotation.is_under_way() { 0 } else { rotation::next_due_ms(&role) }.max(ctx.now_ms);
+    put(ctx, &mut txn, uuid, name, Stored { revision, expires_at_ms: 0, value: role }, due_ms)?;
+    Hold::add_imported(ctx, &mut txn, uuid)?;
+    Ok(txn)
+}

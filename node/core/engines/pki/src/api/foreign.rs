@@ -1,0 +1,229 @@
+//! What comes from the storage of another server: keys and issuers under their IDs, certificates, and revocations with their times.
+
+use conclave_kernel::backend::importable::Importable;
+use conclave_kernel::{Context, Error, Mount, fields};
+use conclave_keys::pem;
+use conclave_proto::log::Txn;
+use serde_json::{Map, Value, json};
+use zeroize::Zeroizing;
+
+use super::import::is_uuid;
+use super::issuers;
+use super::request::save;
+use crate::catalog::{Authority, Catalog};
+use crate::crl::{self, Crl};
+use crate::inventory::{self, Issued};
+use crate::revocation;
+use crate::x509::certificate::Certificate;
+use crate::x509::signature::PrivateKey;
+
+const BUNDLE: &str = "issuers/import/bundle";
+
+pub const ROWS: &[Importable] = &[
+    Importable {
+        pattern: "key/{name}",
+        writes: &["keys/import"],
+        state: Some(|ctx, mount, id| {
+            Ok(Authority::load(ctx, mount.uuid())?.key(id).ok().map(|key| json!(key.id)))
+        }),
+        plan: key,
+    },
+    Importable {
+        pattern: "issuer/{name}",
+        writes: &[BUNDLE, "issuer/{name}"],
+        state: Some(|ctx, mount, id| {
+            Ok(Authority::load(ctx, mount.uuid())?.issuer_by_id(id).map(issuers::own_settings))
+        }),
+        plan: issuer,
+    },
+    Importable {
+        pattern: "issuers",
+        writes: &[BUNDLE, "config/issuers", "config/keys"],
+        state: None,
+        plan: names,
+    },
+    Importable { pattern: "cert/{name}", writes: &["revoke"], state: None, plan: certificate },
+    Importable {
+        pattern: "issuer/{name}/revoke",
+        writes: &["issuer/{name}/revoke"],
+        state: None,
+        plan: revoked_issuer,
+    },
+    Importable { pattern: "issuer/{name}/crl", writes: &["config/crl"], state: None, plan: crl_number },
+];
+
+fn text(body: &Map<String, Value>, field: &str) -> Result<String, Error> {
+    Ok(fields::text(body, field)?.unwrap_or_default())
+}
+
+fn check_id(id: &str) -> Result<(), Error> {
+    if is_uuid(id) { Ok(()) } else { Err(Error::invalid("the ID must be a UUID in lower case")) }
+}
+
+/// The defaults are settings of their own: what happens to come first must not become one.
+fn save_without_defaults(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    authority: &Authority<'_>,
+    mut catalog: Catalog,
+) -> Result<Txn, Error> {
+    catalog.default_issuer.clone_from(&authority.default_issuer);
+    catalog.default_key.clone_from(&authority.default_key);
+    save(ctx, mount, authority, catalog)
+}
+
+fn key(ctx: &mut Context<'_>, mount: &Mount, id: &str, body: &Map<String, Value>) -> Result<Txn, Error> {
+    check_id(id)?;
+    let der = pem::private_key(&Zeroizing::new(text(body, "private_key")?));
+    let der = der.ok_or_else(|| {
+        Error::invalid("its key is in a KMS or HSM: cross-sign an issuer whose key is here")
+    })?;
+    let (authority, private) = (Authority::load(ctx, mount.uuid())?, PrivateKey::parse(ctx, &der)?);
+    let mut catalog = authority.edit();
+    match catalog.add_key_as(ctx, id.to_owned(), private, "")? {
+        (_, false) => Ok(Txn::default()),
+        _ if authority.key(id).is_ok() => Err(Error::invalid("another key has this ID here")),
+        _ => save_without_defaults(ctx, mount, &authority, catalog),
+    }
+}
+
+fn issuer(ctx: &mut Context<'_>, mount: &Mount, id: &str, body: &Map<String, Value>) -> Result<Txn, Error> {
+    check_id(id)?;
+    let authority = Authority::load(ctx, mount.uuid())?;
+    let (mut catalog, certificate) = (authority.edit(), Certificate::from_pem(&text(body, "certificate")?)?);
+    let (here, _) = catalog.add_issuer(ctx, id.to_owned(), certificate, "")?;
+    if here != id {
+        return Err(Error::invalid(format!(
+            "it has the ID {here} here: delete that issuer, and import again"
+        )));
+    }
+    issuers::configure(&mut catalog, id, body)?;
+    save_without_defaults(ctx, mount, &authority, catalog)
+}
+
+/// All names and chains at once, by ID: two issuers may have swapped names, and a chain needs all of its issuers. It also sets the
+/// defaults, but for one that was made here.
+fn names(ctx: &mut Context<'_>, mount: &Mount, _: &str, body: &Map<String, Value>) -> Result<Txn, Error> {
+    let authority = Authority::load(ctx, mount.uuid())?;
+    let mut catalog = authority.edit();
+    catalog
+        .issuers
+        .iter_mut()
+        .filter(|issuer| body.contains_key(&issuer.id))
+        .for_each(|issuer| issuer.name.clear());
+    catalog.keys.iter_mut().filter(|key| body.contains_key(&key.id)).for_each(|key| key.name.clear());
+    for id in authority.issuers.iter().map(|issuer| &issuer.id) {
+        let Some(given) = fields::object(body, id)? else { continue };
+        let mut chain = fields::texts(given, "manual_chain")?.unwrap_or_default();
+        chain.retain(|link| authority.issuer_by_id(link).is_some());
+        let settings = [("issuer_name", json!(text(given, "name")?)), ("manual_chain", json!(chain))];
+        issuers::configure(
+            &mut catalog,
+            id,
+            &Map::from_iter(settings.map(|(name, value)| (name.to_owned(), value))),
+        )?;
+    }
+    for (place, key) in authority.keys.iter().enumerate() {
+        let Some(given) = fields::object(body, &key.id)? else { continue };
+        let name = text(given, "name")?;
+        catalog.check_key_name(&name, &key.id)?;
+        catalog.keys[place].name = name;
+    }
+    let is_own = |id: &String| !id.is_empty() && !body.contains_key(id);
+    if let Some(issuer) =
+        authority.issuer_by_id(&text(body, "default")?).filter(|_| !is_own(&authority.default_issuer))
+    {
+        catalog.default_issuer.clone_from(&issuer.id);
+    }
+    if let Some(key) =
+        authority.key(&text(body, "default_key")?).ok().filter(|_| !is_own(&authority.default_key))
+    {
+        catalog.default_key.clone_from(&key.id);
+    }
+    catalog.default_follows_latest_issuer =
+        fields::boolean(body, "default_follows_latest_issuer")? == Some(true);
+    save(ctx, mount, &authority, catalog)
+}
+
+/// A certificate in base64, with its `revocation_time` if it has one. A revocation is never taken back.
+fn certificate(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    _: &str,
+    body: &Map<String, Value>,
+) -> Result<Txn, Error> {
+    let (authority, mut txn) = (Authority::load(ctx, mount.uuid())?, mount.guarded_txn(ctx));
+    let certificate = Certificate::try_from(text(body, "certificate")?)
+        .map_err(|_| Error::invalid("the certificate is malformed, or its type of key is not supported"))?;
+    let issued = adopt(ctx, &mut txn, &authority, certificate)?;
+    if let Some(revoked_ms) = fields::moment_ms(body, "revocation_time")? {
+        revocation::import(ctx, &mut txn, &authority, &issued, revoked_ms)?;
+    }
+    Ok(txn)
+}
+
+/// As [`revocation::adopt`], also for an issuer of the mount whose parent is elsewhere.
+fn adopt(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    authority: &Authority<'_>,
+    certificate: Certificate,
+) -> Result<Issued, Error> {
+    let own = authority.issuers.iter().find(|issuer| issuer.certificate.der == certificate.der);
+    if let Some(issuer) = own
+        && inventory::find(ctx, authority.mount_uuid, &certificate.serial)?.is_none()
+    {
+        let issued = Issued::new(certificate, &issuer.parent_scope);
+        issued.put(ctx, txn, authority)?;
+        return Ok(issued);
+    }
+    revocation::adopt(ctx, txn, authority, certificate).map_err(|error| match error {
+        Error::Invalid(why) => Error::Invalid(format!(
+            "{why}: if its issuer was deleted, write that issuer's certificate to issuers/import/cert, and import again"
+        )),
+        error => error,
+    })
+}
+
+fn revoked_issuer(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    id: &str,
+    body: &Map<String, Value>,
+) -> Result<Txn, Error> {
+    let authority = Authority::load(ctx, mount.uuid())?;
+    let issuer = authority.issuer_by_id(id).ok_or_else(no_issuer)?;
+    if issuer.revoked_ms != 0 {
+        return Ok(Txn::default());
+    }
+    let revoked_ms =
+        fields::moment_ms(body, "revocation_time")?.filter(|at_ms| *at_ms > 0).unwrap_or(ctx.agreed_ms);
+    let mut catalog = authority.edit();
+    catalog.issuer_mut(id)?.mark_revoked(revoked_ms);
+    let mut txn = save(ctx, mount, &authority, catalog)?;
+    let issued = adopt(ctx, &mut txn, &authority, issuer.certificate.clone())?;
+    revocation::import(ctx, &mut txn, &authority, &issued, revoked_ms)?;
+    Ok(txn)
+}
+
+/// The next CRL has a higher `number`, and the revocations that came before this item.
+fn crl_number(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    id: &str,
+    body: &Map<String, Value>,
+) -> Result<Txn, Error> {
+    let (authority, mut txn) = (Authority::load(ctx, mount.uuid())?, mount.guarded_txn(ctx));
+    let scope = &authority.issuer_by_id(id).ok_or_else(no_issuer)?.scope;
+    let number = fields::not_negative("number", fields::integer(body, "number")?.unwrap_or_default())?;
+    crl::raise_number(ctx, &mut txn, mount.uuid(), scope, number)?;
+    let crl = Crl::load(ctx, &authority, scope)?;
+    if txn.writes.is_empty() && crl.has_queue(ctx)? {
+        crl.publish(ctx, &mut txn, &[], true)?;
+    }
+    Ok(txn)
+}
+
+fn no_issuer() -> Error {
+    Error::invalid("its issuer is not here")
+}

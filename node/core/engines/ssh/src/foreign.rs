@@ -1,0 +1,60 @@
+//! The authorities of another server, under their IDs.
+
+use conclave_kernel::backend::importable::Importable;
+use conclave_kernel::{Context, Error, Mount, Reply, fields};
+use conclave_proto::log::Txn;
+use serde_json::{Map, Value, json};
+use zeroize::Zeroizing;
+
+use crate::issuer::{DEFAULT, Issuer, change, load};
+use crate::key::PrivateKey;
+
+pub const ROWS: &[Importable] = &[
+    Importable {
+        pattern: "issuer/{name}",
+        writes: &["config/ca"],
+        state: Some(|ctx, mount, id| {
+            Ok(load(ctx, mount)?.0.find(id).ok().map(|issuer| json!(issuer.public_key)))
+        }),
+        plan: issuer,
+    },
+    Importable { pattern: "issuers", writes: &["config/ca"], state: None, plan: names },
+];
+
+fn issuer(ctx: &mut Context<'_>, mount: &Mount, id: &str, body: &Map<String, Value>) -> Result<Txn, Error> {
+    let key =
+        PrivateKey::parse(ctx, &Zeroizing::new(fields::text(body, "private_key")?.unwrap_or_default()))?;
+    let new = Issuer::new(ctx, id.to_owned(), String::new(), key)?;
+    let plan = change(ctx, mount, "issuers/import", |issuers| {
+        if issuers.twin_of(&new).is_none() && issuers.check_name(id, "").is_err() {
+            return Err(Error::invalid("its ID is malformed, or another issuer has it here"));
+        }
+        issuers.deleted.remove(id);
+        match issuers.add(new)?.id {
+            here if here == id => Ok(Reply::no_content()),
+            here => Err(Error::invalid(format!(
+                "it has the ID {here} here: delete that issuer, and import again"
+            ))),
+        }
+    });
+    Ok(plan?.txn)
+}
+
+/// All names at once, by ID: two issuers may have swapped theirs. A default that was made here stays.
+fn names(ctx: &mut Context<'_>, mount: &Mount, _: &str, body: &Map<String, Value>) -> Result<Txn, Error> {
+    let plan = change(ctx, mount, "issuers", |issuers| {
+        for issuer in &mut issuers.all {
+            if let Some(name) = fields::text(body, &issuer.id)? {
+                issuer.name = name;
+            }
+        }
+        let default = fields::text(body, DEFAULT)?.unwrap_or_default();
+        let is_own = !issuers.default.is_empty() && !body.contains_key(&issuers.default);
+        if !is_own && issuers.all.iter().any(|issuer| issuer.id == default) {
+            issuers.default = default;
+        }
+        issuers.all.iter().try_for_each(|issuer| issuers.check_name(&issuer.name, &issuer.id))?;
+        Ok(Reply::no_content())
+    });
+    Ok(plan?.txn)
+}

@@ -1,0 +1,52 @@
+//! The way by which an engine's item comes from another server: as an earlier form does, with the rights of a write, and tracked.
+
+use conclave_access::review::preview::Preview;
+use conclave_kernel::backend::endpoint::capture;
+use conclave_kernel::import::{Item, Outcome};
+use conclave_kernel::{Context, Error, Operation, Query, fields};
+use conclave_proto::log::Txn;
+use zeroize::Zeroizing;
+
+use super::Undo;
+use super::realm::on_view;
+use super::track::{Tracker, VersionCause};
+
+impl Undo<'_> {
+    /// One item of `sys/import/engines/MOUNT`: its `path` below the mount, and its `fields`.
+    pub fn import(&self, ctx: &mut Context<'_>, txn: &mut Txn, item: &Item<'_>) -> Result<Outcome, Error> {
+        let mount = self.realm.mount.filter(|mount| !mount.is_auth());
+        let mount = mount.ok_or_else(|| Error::invalid("no secrets engine is mounted at this path"))?;
+        let engine = self.realm.types.engines.of(mount)?;
+        let path = &fields::text(item.fields, "path")?.unwrap_or_default();
+        let found = engine.imports().iter().find_map(|row| Some((row, capture(row.pattern, path)?)));
+        let (row, name) = found.ok_or_else(|| Error::invalid("this engine imports nothing at this path"))?;
+        let body = fields::object(item.fields, "fields")?.ok_or_else(|| Error::invalid("missing fields"))?;
+        let mark = |ctx: &Context<'_>| {
+            let state = row.state.map(|state| state(ctx, mount, name)).transpose()?.flatten();
+            let text = state.map(|state| Zeroizing::new(state.to_string()));
+            Ok::<_, Error>(text.map(|text| ctx.barrier.token_hash(text.as_bytes())))
+        };
+        for written in row.writes.iter().map(|pattern| pattern.replace("{name}", name)) {
+            let mut right =
+                self.right(ctx, Operation::Write, &written, engine.creates(ctx, mount, &written)?);
+            right.needs_sudo |= engine.sudo_reason(&written, body).is_some();
+            self.caller.acl().require(&right)?;
+        }
+        let before = mark(ctx)?;
+        if item.is_known && !item.mark.is_empty() && before.is_none() {
+            return Ok(Outcome::Ended);
+        }
+        let mut planned = (row.plan)(ctx, mount, name, body)?;
+        let preview = Preview::new(ctx.view, &planned.writes, None);
+        let after = mark(&on_view(ctx, &preview))?;
+        match before {
+            Some(same) if after.as_ref() == Some(&same) => return Ok(Outcome::Brought(same)),
+            Some(changed) if changed != item.mark && !item.overwrites => return Ok(Outcome::Differs),
+            _ => {}
+        }
+        let (query, cause) = (&Query::default(), VersionCause::Write);
+        Tracker { realm: self.realm, path, query, author: self.author, cause }.track(ctx, &mut planned)?;
+        txn.append(planned);
+        Ok(Outcome::Brought(after.unwrap_or_default()))
+    }
+}
