@@ -43,7 +43,8 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
     ("conclave-ssh", ENGINE, &["conclave-core"]),
     ("conclave-cloud", &["conclave-proto conclave-runtime"], &[]),
     ("conclave-kms", &["conclave-cloud", "conclave-proto"], &[]),
-    ("conclave-toolkit", &["conclave-client", "conclave-cloud", "conclave-proto"], &[]),
+    ("conclave-vault-storage", &[], &[]),
+    ("conclave-toolkit", &["conclave-client conclave-cloud conclave-proto conclave-vault-storage"], &[]),
     (
         "conclave-agent",
         &[
@@ -59,7 +60,7 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
         &[
             "conclave-agent",
             "conclave-toolkit",
-            "conclave-client conclave-cloud conclave-hcl",
+            "conclave-client conclave-cloud conclave-hcl conclave-vault-storage",
             "conclave-proto",
         ],
         &[],
@@ -83,7 +84,7 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
             "conclave-cli",
             "conclave-hcl",
             "conclave-cloud",
-            "conclave-kms",
+            "conclave-kms conclave-vault-storage",
             "conclave-console",
             "conclave-node-audit conclave-node-identity conclave-node-raft",
             "conclave-drivers",
@@ -123,7 +124,7 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
             "conclave-storage",
             FLOORS,
             LEAVES,
-            "conclave-core conclave-drivers conclave-tls",
+            "conclave-core conclave-drivers conclave-tls conclave-vault-storage",
             "conclave-node",
         ],
         &[],

@@ -3,6 +3,8 @@
 //! Each wraps and unwraps a key of 32 bytes. Nothing that a KMS returns is believed: a new slot key is read back, and
 //! an unwrapped one must open a root key that matches the cluster's commitment.
 
+mod vault;
+
 use std::fs::File;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};

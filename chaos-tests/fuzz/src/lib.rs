@@ -3,7 +3,7 @@
 //! A target does with its input what the server would, as far as that is pure, and asserts what
 //! must hold: no panic, bounded memory, what was parsed prints and parses back to itself, and no
 //! refusal repeats a secret. libFuzzer drives them (`make fuzz`); the tests run them over the
-//! corpus and some thousand variations of it. Nothing here has a network, and only one target has a
+//! corpus and some thousand variations of it. Nothing here has a network, and only a few targets have a
 //! disk.
 
 mod canary;
@@ -41,6 +41,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "key_shares", run: seal::key_shares },
     Target { name: "keyring", run: seal::keyring },
     Target { name: "kv", run: engine::secrets },
+    Target { name: "ldap_response", run: |input| _ = conclave_drivers::ldap_response(input) },
     Target { name: "log_entries", run: storage::log_entries },
     Target { name: "login", run: login::login },
     Target { name: "manifest", run: storage::manifest },
@@ -66,6 +67,9 @@ pub const TARGETS: &[Target] = &[
     Target { name: "totp", run: engine::secrets },
     Target { name: "transit", run: engine::secrets },
     Target { name: "transit_backup", run: engine::transit_backup },
+    Target { name: "vault_archive", run: target::vault_storage::archive },
+    Target { name: "vault_entry", run: target::vault_storage::entry },
+    Target { name: "vault_shares", run: target::vault_storage::shares },
     Target { name: "x509_chain", run: target::x509::chain },
 ];
 

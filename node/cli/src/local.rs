@@ -43,6 +43,8 @@ pub struct Server {
     /// `conclave operator snapshot verify`: reports the contents of the backup at this path, and opens it with
     /// the seals of a server's configuration, if one is given. `Err` says why it is invalid or incomplete.
     pub backup_verify: BackupVerify,
+    /// `conclave import vault` from storage: the seals of one type in Vault's configuration. `Err` is an error message.
+    pub vault_seal: VaultSeal,
 }
 
 /// A node that runs on this machine.
@@ -62,3 +64,4 @@ pub type BackupVerify = fn(&Path, Option<&Path>) -> Result<Value, String>;
 pub type PolicyFormat = fn(&str) -> Result<String, String>;
 pub type AuditSearch = fn(&[String], &Value) -> Result<Value, String>;
 pub type AuditVerify = fn(&[PathBuf], u64, Option<&Path>) -> Result<Value, String>;
+pub type VaultSeal = fn(&[PathBuf], &str) -> Result<conclave_vault_storage::Unwrap, String>;

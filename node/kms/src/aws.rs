@@ -78,11 +78,13 @@ impl AwsKms {
         Ok(aws::checked_region(self.region.get_or_try_init(find).await.ok().cloned())?)
     }
 
-    async fn call(&self, action: &str, context: &[u8], mut body: Value) -> Result<Answer, KmsError> {
+    async fn call(&self, action: &str, context: Option<&[u8]>, mut body: Value) -> Result<Answer, KmsError> {
         // Also to decrypt: else the ciphertext would choose the key.
         body["KeyId"] = json!(self.key_id);
-        body["EncryptionContext"] =
-            json!({ "purpose": "conclave-seal", "context": aws_signature::hash(context) });
+        if let Some(context) = context {
+            body["EncryptionContext"] =
+                json!({ "purpose": "conclave-seal", "context": aws_signature::hash(context) });
+        }
         let (credentials, region) = (self.chain.credentials().await?, self.region().await?);
         let usual = || Url::parse(&format!("https://{}/", aws::host("kms", &region, &self.variables))).ok();
         let url = self
@@ -118,7 +120,7 @@ impl AwsKms {
 
     pub async fn encrypt(&self, context: &[u8], plaintext: &[u8]) -> Result<Encrypted, KmsError> {
         let answer =
-            self.call("Encrypt", context, json!({ "Plaintext": STANDARD.encode(plaintext) })).await?;
+            self.call("Encrypt", Some(context), json!({ "Plaintext": STANDARD.encode(plaintext) })).await?;
         // AWS keeps all versions of a key, and names none. The key's ID stands for them.
         let key_version =
             code(answer.text("/KeyId").and_then(|arn| arn.rsplit('/').next().map(str::to_owned)));
@@ -126,7 +128,11 @@ impl AwsKms {
         Ok(Encrypted { key_version, bytes: decoded(SERVER, &answer, "/CiphertextBlob")?.to_vec() })
     }
 
-    pub async fn decrypt(&self, context: &[u8], encrypted: &[u8]) -> Result<Zeroizing<Vec<u8>>, KmsError> {
+    pub async fn decrypt(
+        &self,
+        context: Option<&[u8]>,
+        encrypted: &[u8],
+    ) -> Result<Zeroizing<Vec<u8>>, KmsError> {
         let answer =
             self.call("Decrypt", context, json!({ "CiphertextBlob": STANDARD.encode(encrypted) })).await?;
         decoded(SERVER, &answer, "/Plaintext")

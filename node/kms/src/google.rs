@@ -60,8 +60,10 @@ impl CloudKms {
     }
 
     async fn call(&self, method: &str, context: &[u8], mut body: Value) -> Result<Answer, KmsError> {
-        body["additionalAuthenticatedData"] = json!(STANDARD.encode(context));
-        body["additionalAuthenticatedDataCrc32c"] = json!(checksum(context));
+        if !context.is_empty() {
+            body["additionalAuthenticatedData"] = json!(STANDARD.encode(context));
+            body["additionalAuthenticatedDataCrc32c"] = json!(checksum(context));
+        }
         let url = below(&self.endpoint, format!("v1/{}:{method}", self.key_name()).split('/'));
         let token = self.chain.token().await?;
         let answer = Request::json(SERVER, url, &body).idempotent().bearer(token.expose()).send().await?;

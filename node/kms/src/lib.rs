@@ -22,6 +22,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use conclave_cloud::Variables;
 use conclave_proto::secret::Secret;
 use parking_lot::Mutex;
@@ -67,12 +69,22 @@ impl Kms {
         Self::with_variables(kind, settings, Variables::of_process())
     }
 
+    /// For a command. There `VAULT_TOKEN` and the like are those of the cluster, and must not reach a transit server.
+    pub fn for_command(kind: &str, settings: BTreeMap<String, Secret<String>>) -> Result<Self, SettingError> {
+        let mut settings = Settings::new(settings, Variables::of_process());
+        settings.has_client_variables = false;
+        Self::with_settings(kind, settings)
+    }
+
     fn with_variables(
         kind: &str,
         values: BTreeMap<String, Secret<String>>,
         variables: Variables,
     ) -> Result<Self, SettingError> {
-        let mut settings = Settings::new(values, variables);
+        Self::with_settings(kind, Settings::new(values, variables))
+    }
+
+    fn with_settings(kind: &str, mut settings: Settings) -> Result<Self, SettingError> {
         let (kind, service) = match kind {
             "transit" => ("transit", Service::Transit(transit::Transit::new(&mut settings)?)),
             "awskms" => ("awskms", Service::Aws(aws::AwsKms::new(&mut settings)?)),
@@ -132,12 +144,34 @@ impl Kms {
             let (sealed, encrypted) = envelope::parts(wrapped)?;
             let data_key: Zeroizing<Vec<u8>> = match &*self.service {
                 Service::Transit(service) => service.decrypt(encrypted).await?,
-                Service::Aws(service) => service.decrypt(context, encrypted).await?,
+                Service::Aws(service) => service.decrypt(Some(context), encrypted).await?,
                 Service::Pkcs11(service) => service.decrypt(encrypted).await?,
                 Service::Google(service) => service.decrypt(context, encrypted).await?,
                 Service::Azure(service) => service.decrypt(&wrapped.key_version, encrypted).await?,
             };
             envelope::open(&data_key, context, sealed)
+        })
+        .await
+    }
+
+    /// Decrypts what a seal of Vault or OpenBao has had the service encrypt, which is without a context.
+    pub async fn decrypt_for_vault(
+        &self,
+        key_version: &str,
+        encrypted: &[u8],
+    ) -> Result<Zeroizing<Vec<u8>>, KmsError> {
+        within_limit(async {
+            match &*self.service {
+                Service::Transit(service) => service.decrypt(encrypted).await,
+                Service::Aws(service) => service.decrypt(None, encrypted).await,
+                Service::Pkcs11(service) => service.decrypt_with_nonce_first(encrypted).await,
+                Service::Google(service) => service.decrypt(b"", encrypted).await,
+                Service::Azure(service) => {
+                    // Most releases store it as the service has spelled it.
+                    let decoded = URL_SAFE_NO_PAD.decode(encrypted);
+                    service.decrypt(key_version, decoded.as_deref().unwrap_or(encrypted)).await
+                }
+            }
         })
         .await
     }

@@ -12,6 +12,8 @@ use crate::error::{KmsError, SettingError};
 pub struct Settings {
     values: BTreeMap<String, Secret<String>>,
     pub variables: Variables,
+    /// Whether the variables of Vault's client, such as `VAULT_TOKEN`, are meant for the seal.
+    pub has_client_variables: bool,
     pub warnings: Vec<String>,
 }
 
@@ -33,7 +35,7 @@ impl Source {
 
 impl Settings {
     pub fn new(values: BTreeMap<String, Secret<String>>, variables: Variables) -> Self {
-        Self { values, variables, warnings: Vec::new() }
+        Self { values, variables, has_client_variables: true, warnings: Vec::new() }
     }
 
     /// Takes the key out. As in Vault, the first of `variables` that is set wins over it.

@@ -38,7 +38,9 @@ pub struct Transit {
 
 /// A variable of Vault's client, which counts if the block says nothing.
 fn of_client(settings: &Settings, name: &str) -> Option<String> {
-    ["BAO", "VAULT"].iter().find_map(|prefix| settings.variables.get(&format!("{prefix}_{name}")))
+    let found =
+        ["BAO", "VAULT"].iter().find_map(|prefix| settings.variables.get(&format!("{prefix}_{name}")));
+    found.filter(|_| settings.has_client_variables)
 }
 
 fn tls(settings: &mut Settings) -> Result<Tls, SettingError> {
@@ -71,9 +73,9 @@ fn tls(settings: &mut Settings) -> Result<Tls, SettingError> {
 impl Transit {
     pub fn new(settings: &mut Settings) -> Result<Self, SettingError> {
         let address = settings.text("address", &["TRANSIT_WRAPPER_ADDR", "VAULT_TRANSIT_SEAL_ADDR"]);
-        let address = address
-            .or_else(|| of_client(settings, "ADDR"))
-            .ok_or_else(|| missing("address", &["VAULT_ADDR"]))?;
+        let variable = if settings.has_client_variables { "VAULT_ADDR" } else { "VAULT_TRANSIT_SEAL_ADDR" };
+        let address =
+            address.or_else(|| of_client(settings, "ADDR")).ok_or_else(|| missing("address", &[variable]))?;
         let mount_path = settings
             .required("mount_path", &["TRANSIT_WRAPPER_MOUNT_PATH", "VAULT_TRANSIT_SEAL_MOUNT_PATH"])?;
         let file = settings.text("token_file", &[]).map(|path| Source::File("token_file", path));
@@ -123,6 +125,7 @@ impl Transit {
         let answer = self.send(&path, Some(body)).await?;
         let hint = match answer.status {
             _ if answer.is_success() => return Ok(answer),
+            401 | 403 if self.token.is_none() => "permission denied: the seal has no token: set token, or VAULT_TRANSIT_SEAL_TOKEN".to_owned(),
             401 | 403 => format!("permission denied: the seal needs a valid token that may update {path}"),
             404 => "check mount_path and namespace".to_owned(),
             _ => "check that key_name is the key that wrapped it, and that its min_decryption_version allows it".to_owned(),

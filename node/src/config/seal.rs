@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use conclave_core::seal::slot::{SLOTS_MAX, STATIC, is_name};
-use conclave_kms::{KINDS, Kms};
+use conclave_kms::{KINDS, Kms, SettingError};
 use conclave_proto::secret::Secret;
+use conclave_vault_storage::Unwrap;
 
 use super::block::{Block, ConfigError};
 use crate::auto_seal::KeySource;
@@ -16,6 +17,7 @@ const KEY_ID_BYTES_MAX: usize = 128;
 
 /// Looks up a variable of the environment.
 type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
+type NewKms = fn(&str, BTreeMap<String, Secret<String>>) -> Result<Kms, SettingError>;
 
 /// In the order of their priorities; empty: key shares unseal.
 pub fn read(
@@ -23,13 +25,62 @@ pub fn read(
     key_file: Option<PathBuf>,
     warnings: &mut Vec<String>,
 ) -> Result<Vec<Seal>, ConfigError> {
-    read_with(blocks, key_file, &|name| std::env::var(name).ok().filter(|text| !text.is_empty()), warnings)
+    read_with(blocks, key_file, &of_process, Kms::new, warnings)
+}
+
+fn of_process(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|text| !text.is_empty())
+}
+
+/// The seals of one type in the configuration of a Vault or OpenBao, to open its storage. The rest of that configuration is
+/// not judged. The result blocks, so it is for a blocking thread of a runtime.
+pub fn of_vault(paths: &[PathBuf], kind: &str) -> Result<Unwrap, String> {
+    let is_known = |kind: &str| kind == STATIC || KINDS.contains(&kind);
+    let fits = |other: &str| is_known(other) && (other == kind || kind == "multiseal");
+    if !fits(kind) && !fits(STATIC) {
+        return Err(format!(
+            "its seal has the type {kind}, which is not supported: migrate a copy of the server to key shares \
+             (`vault operator unseal -migrate`), and import that"
+        ));
+    }
+    let read = || -> Result<Vec<Seal>, ConfigError> {
+        let (mut blocks, mut seals) = (Vec::new(), Vec::new());
+        for (name, text) in super::files::read(paths)? {
+            blocks.extend(Block::from_hcl(&name, &text)?.blocks("seal")?);
+        }
+        blocks.retain(|block| fits(&block.label().unwrap_or_default().to_ascii_lowercase()));
+        // One at a time, since Vault lets a disabled seal have the name of its successor. Without any, variables may have it.
+        for _ in 0..blocks.len().max(1) {
+            let block = Vec::from_iter(blocks.pop());
+            seals.extend(read_with(block, None, &of_process, Kms::for_command, &mut Vec::new())?);
+        }
+        seals.retain(|seal| fits(seal.kind()));
+        Ok(seals)
+    };
+    let seals = read().map_err(|error| error.to_string())?;
+    if seals.is_empty() {
+        return Err(format!(
+            "its seal has the type {kind}: set -config to the old server's configuration with that seal block. \
+             Recovery keys cannot open it"
+        ));
+    }
+    Ok(Box::new(move |blob| {
+        let mut reasons = Vec::new();
+        for seal in &seals {
+            match tokio::runtime::Handle::current().block_on(seal.open_blob(blob)) {
+                Ok(opened) => return Ok(opened),
+                Err(error) => reasons.push(error.to_string()),
+            }
+        }
+        Err(reasons.join("; "))
+    }))
 }
 
 fn read_with(
     blocks: Vec<Block>,
     key_file: Option<PathBuf>,
     variables: Variables<'_>,
+    new_kms: NewKms,
     warnings: &mut Vec<String>,
 ) -> Result<Vec<Seal>, ConfigError> {
     let mut seals = Vec::from_iter(key_file.map(|path| (0, Seal::key_file(path))));
@@ -38,13 +89,13 @@ fn read_with(
         let name = block.text("name")?.unwrap_or_else(|| kind.clone());
         let priority = block.number("priority")?.unwrap_or(u64::MAX);
         let is_disabled = block.flag("disabled")?.unwrap_or_default();
-        let mut settings = Settings { block: Some(block), variables };
+        let mut settings = Settings { block: Some(block), variables, new_kms };
         if let Some(seal) = settings.seal(&kind, &name, warnings)? {
             settings.add(&mut seals, priority, seal.with_disabled(is_disabled))?;
         }
         settings.block.into_iter().for_each(|block| block.finish(warnings));
     }
-    let mut settings = Settings { block: None, variables };
+    let mut settings = Settings { block: None, variables, new_kms };
     if let Some(kind) = settings.variable("SEAL_TYPE").map(|kind| kind.to_ascii_lowercase()) {
         let enabled: Vec<_> = seals.iter().map(|(_, seal)| seal).filter(|seal| !seal.is_disabled()).collect();
         if enabled.is_empty() {
@@ -66,6 +117,7 @@ struct Settings<'a> {
     /// `None`: `VAULT_SEAL_TYPE` asks for it, and variables are all that it has.
     block: Option<Block>,
     variables: Variables<'a>,
+    new_kms: NewKms,
 }
 
 impl Settings<'_> {
@@ -126,7 +178,7 @@ impl Settings<'_> {
                 settings.extend(block.text(&key)?.map(|text| (key, Secret::new(text))));
             }
         }
-        let kms = Kms::new(kind, settings).map_err(|error| self.error(&error.key, &error.message))?;
+        let kms = (self.new_kms)(kind, settings).map_err(|error| self.error(&error.key, &error.message))?;
         warnings.extend_from_slice(kms.warnings());
         Ok(kms)
     }
@@ -187,7 +239,7 @@ mod tests {
         let variable = |name: &str| {
             variables.iter().find(|(known, _)| *known == name).map(|(_, text)| (*text).to_owned())
         };
-        let seals = read_with(blocks, key_file.then(|| "key".into()), &variable, &mut Vec::new());
+        let seals = read_with(blocks, key_file.then(|| "key".into()), &variable, Kms::new, &mut Vec::new());
         let seals = seals.map_err(|error| error.to_string())?;
         assert!(!format!("{seals:?}").contains("7, 7"), "Debug shows no key");
         Ok(seals.iter().map(|seal| seal.name().to_owned()).collect())

@@ -201,7 +201,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
         given = {field: base64.b64decode(text, validate=True) for field, text in body.items() if not field.endswith("Crc32c")}
         if any(body[f"{field}Crc32c"] != crc32c(value) for field, value in given.items()):
             return 400, {"error": {"status": "INVALID_ARGUMENT"}}
-        keys, context = self.server.google_keys, given["additionalAuthenticatedData"]
+        keys, context = self.server.google_keys, given.get("additionalAuthenticatedData")
         if method == "encrypt":
             nonce = os.urandom(12)
             field, value = "ciphertext", bytes([len(keys)]) + nonce + keys[-1].encrypt(nonce, given["plaintext"], context)

@@ -130,6 +130,12 @@ impl From<conclave_cloud::Error> for Failure {
     }
 }
 
+impl From<conclave_vault_storage::Error> for Failure {
+    fn from(error: conclave_vault_storage::Error) -> Self {
+        Self::local(error.0)
+    }
+}
+
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         let Some(refusal) = error.refusal() else {

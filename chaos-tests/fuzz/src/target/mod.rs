@@ -16,6 +16,7 @@ pub mod policy;
 pub mod seal;
 pub mod snapshot;
 pub mod storage;
+pub mod vault_storage;
 pub mod x509;
 
 use conclave_node::failure::Failure;

@@ -136,6 +136,20 @@ impl Pkcs11Key {
         self.call(Key::decrypt, encrypted).await
     }
 
+    /// As OpenBao stores it.
+    pub async fn decrypt_with_nonce_first(&self, encrypted: &[u8]) -> Result<Zeroizing<Vec<u8>>, KmsError> {
+        let operation: Operation = |key, session, encrypted| match (
+            key.find(session, ObjectClass::PRIVATE_KEY)?.0,
+            encrypted.split_at_checked(NONCE_BYTES),
+        ) {
+            (Cipher::AesGcm, Some((nonce, ciphertext))) => {
+                key.decrypt(session, &[ciphertext, nonce].concat())
+            }
+            _ => key.decrypt(session, encrypted),
+        };
+        self.call(operation, encrypted).await
+    }
+
     async fn call(&self, operation: Operation, input: &[u8]) -> Result<Zeroizing<Vec<u8>>, KmsError> {
         let (key, pin, input) = (self.key.clone(), self.pin.read().await?, Zeroizing::new(input.to_vec()));
         module::run(

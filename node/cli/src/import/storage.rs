@@ -1,0 +1,158 @@
+//! The flags that name a snapshot or file storage, and the key shares or the seal that open it.
+
+use std::cell::RefCell;
+use std::io::{BufRead, IsTerminal as _, Read as _};
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use conclave_toolkit::failure::Failure;
+use conclave_vault_storage::{Bytes, Error, Seal, SealConfig, Sealed, Shares, Store};
+use rustix::process::{Resource, Rlimit, setrlimit};
+
+use super::progress::Progress;
+use crate::local::{Local, VaultSeal};
+use crate::terminal::{printable, prompt_hidden};
+
+/// More than `operator init` prints.
+const INPUT_BYTES_MAX: u64 = 256 * 1024;
+
+#[derive(Args)]
+pub struct StorageArgs {
+    /// Raft snapshot, or folder of file storage, of a Vault or OpenBao. Its key shares are asked for, or read
+    /// from standard input, one a line
+    #[arg(long, visible_alias = "snapshot", value_name = "PATH")]
+    storage: Option<PathBuf>,
+    /// File or folder with that server's configuration, if an automatic seal opens its storage; may be repeated
+    #[arg(long, value_name = "PATH", requires = "storage")]
+    config: Vec<PathBuf>,
+}
+
+impl StorageArgs {
+    pub fn path(&self) -> Option<&Path> {
+        self.storage.as_deref()
+    }
+
+    pub async fn open(&self, namespace: Option<&str>, local: &Local) -> Result<Store, Failure> {
+        let path =
+            self.storage.clone().ok_or_else(|| Failure::usage("set -snapshot=FILE or -storage=DIR"))?;
+        // From here on, memory has the keys to all of the storage.
+        setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })
+            .map_err(|error| Failure::local(format!("cannot switch off core dumps: {error}")))?;
+        let (namespace, config) = (namespace.unwrap_or_default().to_owned(), self.config.clone());
+        let automatic = local.require_server().map(|server| server.vault_seal);
+        let opened = tokio::task::spawn_blocking(move || {
+            open(&path, &namespace, &config, &automatic).map_err(|error| {
+                Failure::local(format!("cannot open {}: {error}", path.display()))
+                    .with_hint("Nothing was imported.")
+            })
+        });
+        opened.await.map_err(|error| Failure::local(format!("cannot open the storage: {error}")))?
+    }
+}
+
+fn open(
+    path: &Path,
+    namespace: &str,
+    config: &[PathBuf],
+    automatic: &Result<VaultSeal, Failure>,
+) -> Result<Store, Error> {
+    let progress = RefCell::new(Progress::new());
+    let show = |verb: &str, done: u64| progress.borrow_mut().show(|| format!("{verb} {done} stored entries"));
+    let sealed = Sealed::read(path, &|done| show("Read", done))?;
+    let mut unsealer = |seal: &SealConfig| {
+        let opened = match (seal.has_shares(), std::io::stdin().is_terminal(), automatic) {
+            (true, true, _) => prompt_for_shares(seal).map(Seal::Shares),
+            (true, false, _) => read_shares(seal, &mut std::io::stdin().lock()).map(Seal::Shares),
+            (false, _, Ok(automatic)) => automatic(config, &seal.kind).map(Seal::Automatic),
+            (false, _, Err(failure)) => Err(format!("it has a seal of the type {}. {failure}", seal.kind)),
+        };
+        progress.replace(Progress::new());
+        opened.map_err(Error)
+    };
+    sealed.open(namespace, &mut unsealer, &|done| show("Verified", done))
+}
+
+fn owner(seal: &SealConfig) -> String {
+    match seal.namespace.as_str() {
+        "" => "the old server".to_owned(),
+        path => format!("the namespace {}", printable(path)),
+    }
+}
+
+fn too_few(seal: &SealConfig, shares: &Shares) -> String {
+    format!(
+        "too few key shares: got {} of the {} that unseal {}",
+        shares.count(),
+        seal.threshold,
+        owner(seal)
+    )
+}
+
+fn prompt_for_shares(seal: &SealConfig) -> Result<Bytes, String> {
+    let mut shares = Shares::new(seal.threshold);
+    loop {
+        let (number, threshold) = (shares.count() + 1, seal.threshold);
+        let prompt = format!("Key share {number} of {threshold} of {} (will be hidden): ", owner(seal));
+        let line = prompt_hidden(&prompt).map_err(|error| format!("{}: {error}", too_few(seal, &shares)))?;
+        if line.is_empty() {
+            return Err(too_few(seal, &shares));
+        }
+        if let Err(error) = shares.add(&Bytes::new(line.into_bytes())) {
+            eprintln!("That {error}. Try again, or end with an empty line.");
+        }
+        if let Some(key) = shares.key() {
+            return Ok(key);
+        }
+    }
+}
+
+/// Reads no more lines than it needs: those of a namespace may follow, or the input may stay open.
+fn read_shares(seal: &SealConfig, input: &mut dyn BufRead) -> Result<Bytes, String> {
+    let (mut shares, mut input, mut fault) = (Shares::new(seal.threshold), input.take(INPUT_BYTES_MAX), None);
+    for number in 1.. {
+        let mut line = Bytes::default();
+        if input
+            .read_until(b'\n', &mut line)
+            .map_err(|error| format!("cannot read the key shares: {error}"))?
+            == 0
+        {
+            break;
+        }
+        let error = shares.add(&line).err().filter(|_| !line.trim_ascii().is_empty());
+        fault = fault.or(error.map(|error| format!(". Line {number} {error}")));
+        if let Some(key) = shares.key() {
+            return Ok(key);
+        }
+    }
+    Err(format!(
+        "{}. Give them on standard input, one a line{}",
+        too_few(seal, &shares),
+        fault.unwrap_or_default()
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn too_few_shares_are_counted_and_the_first_useless_line_is_named() {
+        let seal = SealConfig { kind: String::new(), threshold: 2, namespace: String::new() };
+        let (one, two) = ("01".repeat(33), "02".repeat(33));
+        for (input, expected) in [
+            (String::new(), "got 0 of the 2"),
+            (format!("{one}\n\n{one}\n"), "Line 3 repeats"),
+            (format!("canary\n{one}"), "Line 1 is no key share"),
+        ] {
+            let error = read_shares(&seal, &mut input.as_bytes()).unwrap_err();
+            assert!(
+                error.contains(expected) && !error.contains("canary") && !error.contains(&one),
+                "{error}"
+            );
+        }
+        let input = format!("# shares\n{one}\r\n{two}\nrest");
+        let mut input = input.as_bytes();
+        assert!(read_shares(&seal, &mut input).is_ok());
+        assert_eq!(input, b"rest");
+    }
+}

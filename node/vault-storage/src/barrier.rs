@@ -1,0 +1,119 @@
+//! Vault's barrier: an entry is the term of its key (4 bytes), a version (1), and AES-GCM bound to the storage key.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use aws_lc_rs::aead::LessSafeKey;
+use aws_lc_rs::hmac;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde::Deserialize;
+use zeroize::Zeroizing;
+
+use crate::seal::{ROOT_KEY, Seal, cipher, decrypt};
+use crate::{Bytes, Error};
+
+pub const KEYRING: &str = "core/keyring";
+/// Where servers also write past the barrier: seals and locks, parts of Raft's entries, probes, and Enterprise's replication.
+const MIXED: [&str; 6] = ["core/", "raftchunking/", "diagnose/", "index/", "index-dr/", "wal/"];
+const SLASHES_MAX: usize = 16;
+const WRONG_SHARES: &str = "the key shares do not open it: at least one is wrong, is of another server, or was \
+                            replaced by a rekey. Use those that unsealed the server when this copy was made";
+
+pub struct Keyring {
+    /// By their terms.
+    keys: BTreeMap<u32, LessSafeKey>,
+    /// Of a namespace with its own seal, whose configuration must be readable while it is sealed.
+    parent: Option<Arc<Keyring>>,
+    /// Derived from the oldest key, which rotations and rekeys keep.
+    pub fingerprint_key: Zeroizing<[u8; 32]>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct StoredKeyring {
+    keys: Vec<StoredKey>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct StoredKey {
+    term: u32,
+    value: Zeroizing<String>,
+}
+
+fn decoded(text: &str) -> Option<Bytes> {
+    STANDARD.decode(text).ok().map(Bytes::new)
+}
+
+impl Keyring {
+    /// As the root key encrypts the keyring.
+    pub fn of_one(key: &[u8]) -> Self {
+        let mut fingerprint_key = Zeroizing::new([0; 32]);
+        fingerprint_key.copy_from_slice(
+            hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), b"conclave/import-fingerprint").as_ref(),
+        );
+        Self {
+            keys: cipher(key).map(|cipher| (1, cipher)).into_iter().collect(),
+            parent: None,
+            fingerprint_key,
+        }
+    }
+
+    pub fn below(self, parent: Arc<Self>) -> Self {
+        Self { parent: Some(parent), ..self }
+    }
+
+    /// `keyring` is the value at `path`, and `root_key` that of [`ROOT_KEY`].
+    pub fn unseal(seal: &Seal, path: &str, keyring: &[u8], root_key: Option<&[u8]>) -> Result<Self, Error> {
+        let open = |key: &[u8]| Self::of_one(key).decrypt(path, keyring);
+        let opened = match (seal, root_key.map(|bytes| seal.open(bytes))) {
+            (_, Some(Ok(list))) => {
+                let list: Vec<Zeroizing<String>> = serde_json::from_slice(&list).unwrap_or_default();
+                list.first().and_then(|key| open(&decoded(key)?))
+            }
+            // Shares that Vault made before 1.3 give the root key itself, until they are replaced.
+            (Seal::Shares(key), _) => Some(open(key).ok_or_else(|| Error(WRONG_SHARES.to_owned()))?),
+            (_, Some(Err(why))) => return Err(Error(format!("the seal does not open it: {why}"))),
+            (_, None) => return Err(Error::missing(ROOT_KEY)),
+        };
+        let parse = |json: Bytes| {
+            let keys = serde_json::from_slice::<StoredKeyring>(&json).ok()?.keys;
+            let oldest = decoded(&keys.iter().min_by_key(|key| key.term)?.value)?;
+            let keys = keys.iter().map(|key| Some((key.term, cipher(&decoded(&key.value)?)?)));
+            Some(Self { keys: keys.collect::<Option<_>>()?, ..Self::of_one(&oldest) })
+        };
+        opened.and_then(parse).ok_or_else(|| Error::of_entry(path, "is damaged: use another copy"))
+    }
+
+    /// `key` is `path` within its namespace. What is outside the barrier has an empty value.
+    pub fn open(&self, path: &str, key: &str, value: &[u8]) -> Result<Bytes, Error> {
+        let is_encrypted = matches!(value, [0, _, _, _, 1 | 2, ..]);
+        if key == KEYRING || !is_encrypted && MIXED.iter().any(|folder| key.starts_with(folder)) {
+            return Ok(Bytes::default());
+        }
+        // The name of a file does not show that its key had a slash at the end, or two in a row.
+        let respelled = || {
+            let mut places = path.match_indices('/').map(|(at, _)| at).take(SLASHES_MAX).chain([path.len()]);
+            places.find_map(|at| self.decrypt(&format!("{}/{}", &path[..at], &path[at..]), value))
+        };
+        let by_parent = || self.parent.as_ref().filter(|_| key.starts_with("core/"))?.decrypt(path, value);
+        self.decrypt(path, value).or_else(by_parent).or_else(respelled).ok_or_else(|| {
+            Error::of_entry(
+                path,
+                "cannot be decrypted, so it is damaged or was altered: use another copy, or remove the entry if \
+                 the old server cannot read it either",
+            )
+        })
+    }
+
+    fn decrypt(&self, path: &str, value: &[u8]) -> Option<Bytes> {
+        let (term, rest) = value.split_first_chunk()?;
+        let cipher = self.keys.get(&u32::from_be_bytes(*term))?;
+        match rest.split_first()? {
+            (1, sealed) => decrypt(cipher, b"", sealed),
+            (2, sealed) => decrypt(cipher, path.as_bytes(), sealed),
+            _ => None,
+        }
+    }
+}

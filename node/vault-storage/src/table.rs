@@ -1,0 +1,187 @@
+//! Sorted entries in a temporary file without a name, encrypted with a key that only this process has.
+//!
+//! A table is a row of blocks. Its index, from the last key of each block to its offset, is a table too.
+
+use std::fs::File;
+use std::io;
+use std::ops::Range;
+use std::os::unix::fs::FileExt as _;
+use std::sync::Arc;
+
+use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
+use zeroize::Zeroizing;
+
+use crate::Error;
+
+/// Small, since a lookup decrypts one block of each level.
+const BLOCK_BYTES: usize = 8 * 1024;
+const LENGTH_BYTES: usize = size_of::<usize>();
+
+fn failed(error: io::Error) -> Error {
+    let folder = std::env::temp_dir();
+    Error(format!(
+        "cannot keep a temporary copy in {}: {error}: set TMPDIR to a folder with room for it",
+        folder.display()
+    ))
+}
+
+fn damaged() -> Error {
+    failed(io::ErrorKind::InvalidData.into())
+}
+
+/// Each offset is written once.
+fn nonce(offset: u64) -> Nonce {
+    let mut bytes = [0; 12];
+    bytes[..8].copy_from_slice(&offset.to_le_bytes());
+    Nonce::assume_unique_for_key(bytes)
+}
+
+pub struct Table {
+    file: File,
+    cipher: LessSafeKey,
+    end: u64,
+    /// `None`: there is one block at most.
+    index: Option<Arc<Table>>,
+}
+
+pub struct Row<'a> {
+    pub key: &'a str,
+    /// The position of an entry, or the offset of a block.
+    pub number: u64,
+    pub value: &'a [u8],
+}
+
+pub struct Writer {
+    table: Table,
+    block: Vec<u8>,
+    entries_in_block: usize,
+    last_key: String,
+    index: Option<Box<Writer>>,
+}
+
+impl Writer {
+    pub fn new() -> Result<Self, Error> {
+        let mut key = Zeroizing::new([0; 32]);
+        let key = aws_lc_rs::rand::fill(&mut *key).and_then(|()| UnboundKey::new(&AES_256_GCM, &*key));
+        let cipher = LessSafeKey::new(key.map_err(|_| Error("the system gives no random bytes".to_owned()))?);
+        let table = Table { file: tempfile::tempfile().map_err(failed)?, cipher, end: 0, index: None };
+        Ok(Self { table, block: Vec::new(), entries_in_block: 0, last_key: String::new(), index: None })
+    }
+
+    pub fn push(&mut self, Row { key, number, value }: Row<'_>) -> Result<(), Error> {
+        if key <= self.last_key.as_str() {
+            return Err(Error("its entries are out of order, so it is damaged: save it again".to_owned()));
+        }
+        // With two entries in each block, an index is shorter than its table however long the keys are.
+        if self.block.len() + value.len() >= BLOCK_BYTES && self.entries_in_block >= 2 {
+            if self.index.is_none() {
+                self.index = Some(Box::new(Self::new()?));
+            }
+            self.write_block()?;
+        }
+        for part in [key.as_bytes(), &number.to_le_bytes(), value] {
+            self.block.extend_from_slice(&part.len().to_le_bytes());
+            self.block.extend_from_slice(part);
+        }
+        self.entries_in_block += 1;
+        key.clone_into(&mut self.last_key);
+        Ok(())
+    }
+
+    fn write_block(&mut self) -> Result<(), Error> {
+        let Table { file, cipher, end, .. } = &mut self.table;
+        if let Some(index) = &mut self.index {
+            index.push(Row { key: &self.last_key, number: *end, value: &[] })?;
+        }
+        cipher.seal_in_place_append_tag(nonce(*end), Aad::empty(), &mut self.block).map_err(|_| damaged())?;
+        for part in [&self.block.len().to_le_bytes()[..], &self.block] {
+            file.write_all_at(part, *end).map_err(failed)?;
+            *end += part.len() as u64;
+        }
+        self.block.clear();
+        self.entries_in_block = 0;
+        Ok(())
+    }
+
+    pub fn finish(mut self) -> Result<Arc<Table>, Error> {
+        if self.entries_in_block > 0 {
+            self.write_block()?;
+        }
+        self.table.index = self.index.map(|index| index.finish()).transpose()?;
+        Ok(Arc::new(self.table))
+    }
+}
+
+impl Table {
+    /// The entries from `start` on.
+    pub fn seek(self: &Arc<Self>, start: &str) -> Cursor {
+        Cursor { table: self.clone(), start: start.to_owned(), next_block: None, block: Vec::new(), at: 0 }
+    }
+
+    pub fn get(self: &Arc<Self>, key: &str) -> Result<Option<Vec<u8>>, Error> {
+        Ok(self.seek(key).advance()?.filter(|row| row.key == key).map(|row| row.value.to_vec()))
+    }
+
+    /// The offset of the first block that has `key` or a later one.
+    fn block_of(&self, key: &str) -> Result<u64, Error> {
+        let Some(index) = &self.index else { return Ok(0) };
+        Ok(index.seek(key).advance()?.map_or(self.end, |row| row.number))
+    }
+
+    /// Also returns the offset of the next one.
+    fn read_block(&self, offset: u64) -> Result<(Vec<u8>, u64), Error> {
+        let mut length = [0; LENGTH_BYTES];
+        self.file.read_exact_at(&mut length, offset).map_err(failed)?;
+        let (start, length) = (offset + LENGTH_BYTES as u64, usize::from_le_bytes(length));
+        let next = start.checked_add(length as u64).filter(|next| *next <= self.end).ok_or_else(damaged)?;
+        let mut block = vec![0; length];
+        self.file.read_exact_at(&mut block, start).map_err(failed)?;
+        let opened = self.cipher.open_in_place(nonce(offset), Aad::empty(), &mut block);
+        let length = opened.map_err(|_| damaged())?.len();
+        block.truncate(length);
+        Ok((block, next))
+    }
+}
+
+#[derive(Clone)]
+pub struct Cursor {
+    table: Arc<Table>,
+    start: String,
+    /// `None`: the index was not asked yet.
+    next_block: Option<u64>,
+    block: Vec<u8>,
+    at: usize,
+}
+
+impl Cursor {
+    pub fn advance(&mut self) -> Result<Option<Row<'_>>, Error> {
+        loop {
+            if self.at == self.block.len() {
+                let offset = self.next_block.map_or_else(|| self.table.block_of(&self.start), Ok)?;
+                if offset == self.table.end {
+                    return Ok(None);
+                }
+                let (block, next) = self.table.read_block(offset)?;
+                (self.block, self.next_block, self.at) = (block, Some(next), 0);
+            }
+            let (key, number, value) = (self.part()?, self.part()?, self.part()?);
+            if &self.block[key.clone()] >= self.start.as_bytes() {
+                let key = std::str::from_utf8(&self.block[key]).map_err(|_| damaged())?;
+                let number = self.block[number].try_into().map(u64::from_le_bytes).map_err(|_| damaged())?;
+                return Ok(Some(Row { key, number, value: &self.block[value] }));
+            }
+        }
+    }
+
+    /// Goes on after all that is below `folder`, which ends in a slash.
+    pub fn skip_folder(&mut self, folder: &str) {
+        // The digit follows the slash in ASCII.
+        *self = self.table.seek(&format!("{}0", folder.strip_suffix('/').unwrap_or(folder)));
+    }
+
+    fn part(&mut self) -> Result<Range<usize>, Error> {
+        let length = usize::from_le_bytes(*self.block[self.at..].first_chunk().ok_or_else(damaged)?);
+        self.at += LENGTH_BYTES + length;
+        Ok(self.at - length..self.at)
+    }
+}
