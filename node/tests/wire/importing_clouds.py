@@ -1,10 +1,13 @@
 """`conclave import aws` from moto, and `import gcp` and `import azure` from those APIs of a second cluster."""
 
 import atexit
+import http.server
 import json
 import os
 import subprocess
 import tempfile
+import threading
+from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -97,6 +100,54 @@ def from_aws() -> None:
     equal(paged["taken"], {"secrets": 2}, "secrets of a list's second page")
 
 
+class Faulty(http.server.BaseHTTPRequestHandler):
+    """A Secrets Manager with 20 secrets of three versions. Its server has `calls`, and `refusal` gives the code for one."""
+
+    def log_message(self, *_: object) -> None:
+        pass
+
+    def do_POST(self) -> None:
+        action, body = self.headers["X-Amz-Target"].split(".")[1], json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        call = (action, body.get("SecretId", "")[:3], body.get("VersionId", "")[:1])
+        self.server.calls.append(call)
+        stages = enumerate(("AWSPREVIOUS", "AWSCURRENT", "AWSPENDING"), 1)
+        answer = {
+            "ListSecrets": {"SecretList": [{"Name": f"s{number:02}", "ARN": f"s{number:02}-abcdef"} for number in range(20)]},
+            "ListSecretVersionIds": {"Versions": [{"VersionId": str(number) * 32, "CreatedDate": number, "VersionStages": [stage]} for number, stage in stages]},
+            "GetSecretValue": {"SecretString": f"value {call[2]}"},
+        }.get(action, {})
+        code = self.server.refusal(*call)
+        if code != "drop":
+            self.send_response(400 if code else 200)
+            self.end_headers()
+            self.wfile.write(json.dumps({"__type": code} if code else answer).encode())
+
+
+def with_faults() -> None:
+    http.server.ThreadingHTTPServer.request_queue_size = 64
+    server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Faulty)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    account = {"AWS_ENDPOINT_URL": f"http://127.0.0.1:{server.server_port}", "AWS_ACCESS_KEY_ID": "a", "AWS_SECRET_ACCESS_KEY": "b", "AWS_REGION": amazon.REGION}
+    api("POST", "sys/mounts/faulty", {"type": "kv-v2"})
+
+    def run(refusal: Callable[[str, str, str], object], code: int = 0) -> str:
+        server.calls, server.refusal = [], refusal
+        return conclave("import", "aws", "-to=faulty", "-format=json", code=code, **account)
+
+    def value(version: int) -> str:
+        return api("GET", f"faulty/data/s19?version={version}")["data"]["value"]
+
+    check("renew them" in run(lambda _action, name, _version: name >= "s10" and "ExpiredTokenException", code=2), "credentials that expire")
+    check("cannot list" in run(lambda *_: len(server.calls) > 1 and "AccessDeniedException", code=2), "a session that is revoked")
+    passing = ["ThrottlingException", "drop"]
+    report = json.loads(run(lambda _action, name, version: name == "s19" and (passing.pop() if passing else version == "3" and "ResourceNotFoundException")))
+    equal(report["taken"], {"secrets": 10, "secrets as they were": 10}, "a run that resumes")
+    check(server.calls[1][1] >= "s10" and all(name >= "s10" for _, name, version in server.calls if version), "values were read again")
+    equal((len(report["left"]), "3" * 32 + " (AWSPENDING)" in report["left"][0], value(0)), (1, True, "value 2"), "a secret with an empty version")
+    run(lambda _action, _name, version: version == "1" and "DecryptionFailure")
+    equal((value(1), value(3)), ("value 1", "value 3"), "a version that can no longer be read, and one that now can")
+
+
 def second_cluster(folder: Path) -> Any:
     command = [os.environ["CONCLAVE"], "dev", "--nodes=1", "--base-port=0", "--detach", "--json", f"--dir={folder}"]
     subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
@@ -154,6 +205,7 @@ def from_azure(url: str, token: str, flags: list[str]) -> None:
 
 def main() -> None:
     from_aws()
+    with_faults()
     folder = tempfile.TemporaryDirectory()
     atexit.register(folder.cleanup)
     cluster = second_cluster(Path(folder.name, "second"))

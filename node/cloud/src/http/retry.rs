@@ -11,7 +11,8 @@ use super::answer::Answer;
 use crate::{Error, Transient};
 
 /// AWS throttles with the status 400 and one of these codes.
-const THROTTLING_CODES: [&str; 2] = ["Throttling", "ThrottlingException"];
+const THROTTLING_CODES: [&str; 4] =
+    ["Throttling", "ThrottlingException", "TooManyRequestsException", "RequestLimitExceeded"];
 /// A wrong address is likelier than a restart, and should be reported soon.
 const RECONNECTS_MAX: u32 = 2;
 const PAUSE_MAX: Duration = Duration::from_secs(20);

@@ -56,7 +56,7 @@ impl SecretsManager {
     }
 
     async fn call(&self, action: &str, body: &Value) -> Result<Value, ImportError> {
-        let asked = ask(SERVER, "/__type", async || {
+        let asked = ask(SERVER, "/__type", self.chain.forget(), async || {
             let request =
                 Request::post(SERVER, self.url.clone(), "application/x-amz-json-1.1", body.to_string())
                     .header("x-amz-target", &format!("{SERVICE}.{action}"))
@@ -119,21 +119,16 @@ impl Store for SecretsManager {
         Ok(kept.map(|entry| (path(text(&entry["Name"])), entry)).collect())
     }
 
-    async fn read(&self, _: &str, entry: &Value) -> Result<Secret, ImportError> {
+    async fn describe(&self, _: &str, entry: &Value) -> Result<Secret, ImportError> {
         let arn = text(&entry["ARN"]);
         let request = json!({ "SecretId": arn, "IncludeDeprecated": true });
         let mut versions = Vec::new();
         for listed in self.all("ListSecretVersionIds", "Versions", &request).await? {
-            let request = json!({ "SecretId": arn, "VersionId": listed["VersionId"] });
-            let value = self.call("GetSecretValue", &request).await?;
             versions.push(Version {
                 id: text(&listed["VersionId"]).to_owned(),
-                created_ms: unix_ms(&value["CreatedDate"]),
+                created_ms: unix_ms(&listed["CreatedDate"]),
                 // Those of the list, which are all of one moment.
                 labels: texts(&listed["VersionStages"]).map(str::to_owned).collect(),
-                text: value["SecretString"].as_str().map(str::to_owned),
-                base64: value["SecretBinary"].as_str().map(str::to_owned),
-                is_binary: value["SecretBinary"].is_string(),
                 ..Version::default()
             });
         }
@@ -152,5 +147,16 @@ impl Store for SecretsManager {
             left: self.left(entry).await?,
             ..Secret::default()
         })
+    }
+
+    async fn read_value(&self, _: &str, entry: &Value, version: &mut Version) -> Result<(), ImportError> {
+        let request = json!({ "SecretId": entry["ARN"], "VersionId": version.id });
+        // A rotation that has failed leaves this label on an empty version. Here it would block the next one.
+        let value = self.call("GetSecretValue", &request).await;
+        let value = value.inspect_err(|_| version.labels.retain(|label| label != "AWSPENDING"))?;
+        version.text = value["SecretString"].as_str().map(str::to_owned);
+        version.base64 = value["SecretBinary"].as_str().map(str::to_owned);
+        version.is_binary = version.base64.is_some();
+        Ok(())
     }
 }

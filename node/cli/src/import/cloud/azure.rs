@@ -12,7 +12,7 @@ use url::Url;
 use super::source::{
     Options, Secret, Store, Version, ask, last_segment, pages, secure_url, text_map, unix_ms,
 };
-use crate::import::importer::{ImportError, text};
+use crate::import::importer::ImportError;
 
 const SERVER: &str = "Azure Key Vault";
 const API_VERSION: &str = "api-version=7.4";
@@ -54,7 +54,7 @@ impl KeyVault {
     }
 
     async fn get(&self, url: Url) -> Result<Value, ImportError> {
-        ask(SERVER, "/error/code", async || {
+        ask(SERVER, "/error/code", self.chain.forget(), async || {
             let request = Request::get(SERVER, url.clone()).tls(self.tls.clone());
             Ok(match &self.token {
                 Some(token) => request.bearer(token),
@@ -87,18 +87,12 @@ impl Store for KeyVault {
         Ok(listed.into_iter().map(|entry| (last_segment(&entry["id"]).to_owned(), entry)).collect())
     }
 
-    async fn read(&self, name: &str, entry: &Value) -> Result<Secret, ImportError> {
+    async fn describe(&self, name: &str, entry: &Value) -> Result<Secret, ImportError> {
         let mut secret = Secret { tags: text_map(&entry["tags"]), ..Secret::default() };
         let is_enabled = |item: &Value| item["attributes"]["enabled"] != false;
-        let current =
-            if is_enabled(entry) { self.get(self.url_of(&["secrets", name])).await? } else { Value::Null };
         let listed = self.all(&["secrets", name, "versions"]).await?;
         for version in &listed {
             let (id, attributes) = (last_segment(&version["id"]), &version["attributes"]);
-            let mut value = None;
-            if is_enabled(version) {
-                value = Some(text(&self.get(self.url_of(&["secrets", name, id])).await?["value"]).to_owned());
-            }
             let properties = json!({
                 "content_type": version["contentType"].as_str(),
                 "nbf": attributes["nbf"].as_i64(),
@@ -108,14 +102,22 @@ impl Store for KeyVault {
             secret.versions.push(Version {
                 id: id.to_owned(),
                 created_ms: unix_ms(&attributes["created"]),
-                text: value,
+                is_unavailable: !is_enabled(version),
                 settings: [("azure", properties)].into(),
                 ..Version::default()
             });
         }
-        // Azure's times are whole seconds, so they do not say which version is the newest.
+        // Azure's times are whole seconds, so they may not say which version is the newest.
+        let newest_ms = secret.versions.iter().map(|version| version.created_ms).max();
+        let is_tied =
+            secret.versions.iter().filter(|version| Some(version.created_ms) == newest_ms).count() > 1;
+        let current = if is_tied && is_enabled(entry) {
+            self.get(self.url_of(&["secrets", name])).await?
+        } else {
+            Value::Null
+        };
         let is_current = |version: &Version| match last_segment(&current["id"]) {
-            "" => version.text.is_none(),
+            "" => version.is_unavailable && !is_enabled(entry),
             id => version.id == id,
         };
         secret.versions.sort_by_key(|version| (version.created_ms, is_current(version)));
@@ -125,5 +127,11 @@ impl Store for KeyVault {
             secret.left.push("the certificate that it belongs to: nothing renews it here".to_owned());
         }
         Ok(secret)
+    }
+
+    async fn read_value(&self, name: &str, _: &Value, version: &mut Version) -> Result<(), ImportError> {
+        let answer = self.get(self.url_of(&["secrets", name, &version.id])).await?;
+        version.text = answer["value"].as_str().map(str::to_owned);
+        Ok(())
     }
 }

@@ -48,7 +48,7 @@ impl SecretManager {
     }
 
     async fn get(&self, url: Url) -> Result<Value, ImportError> {
-        ask(SERVER, "/error/status", async || {
+        ask(SERVER, "/error/status", self.chain.forget(), async || {
             let request = Request::get(SERVER, url.clone()).tls(self.tls.clone());
             Ok(match &self.token {
                 Some(token) => request.bearer(token),
@@ -81,7 +81,7 @@ impl Store for SecretManager {
         Ok(listed.into_iter().map(|entry| (last_segment(&entry["name"]).to_owned(), entry)).collect())
     }
 
-    async fn read(&self, name: &str, entry: &Value) -> Result<Secret, ImportError> {
+    async fn describe(&self, name: &str, entry: &Value) -> Result<Secret, ImportError> {
         let mut secret = Secret {
             created_ms: unix_ms(&entry["createTime"]),
             tags: text_map(&entry["labels"]),
@@ -91,18 +91,13 @@ impl Store for SecretManager {
         let listed = self.all(&["secrets", name, "versions"]).await?;
         for version in &listed {
             let number = last_segment(&version["name"]);
-            let mut base64 = None;
-            if version["state"] == "ENABLED" {
-                let url = below(&self.parent, ["secrets", name, "versions", &format!("{number}:access")]);
-                base64 = Some(text(&self.get(url).await?["payload"]["data"]).to_owned());
-            }
             // Google writes its 64-bit numbers as texts.
             let aliases = object(&entry["versionAliases"]).iter().filter(|(_, target)| *target == number);
             secret.versions.push(Version {
                 number: number.parse().unwrap_or_default(),
                 created_ms: unix_ms(&version["createTime"]),
                 labels: aliases.map(|(alias, _)| alias.clone()).collect(),
-                base64,
+                is_unavailable: version["state"] != "ENABLED",
                 ..Version::default()
             });
         }
@@ -118,5 +113,13 @@ impl Store for SecretManager {
             }
         }
         Ok(secret)
+    }
+
+    async fn read_value(&self, name: &str, _: &Value, version: &mut Version) -> Result<(), ImportError> {
+        let url = below(&self.parent, ["secrets", name, "versions", &format!("{}:access", version.number)]);
+        let answer = self.get(url).await?;
+        // Google leaves out what is empty.
+        version.base64 = answer.get("payload").map(|payload| text(&payload["data"]).to_owned());
+        Ok(())
     }
 }

@@ -1,6 +1,7 @@
 //! `import aws`, `gcp` and `azure`: copies the secrets of a cloud's store into a KV mount, with their versions, labels and tags.
 //!
 //! Each cloud's module reads a [`Secret`]. The cluster compares it with what it has, and writes it in one step (`import/`).
+//! To resume, a run begins with the secrets that are missing here, and reads no value of one whose listing is unchanged.
 
 mod aws;
 mod azure;
@@ -20,6 +21,7 @@ use serde_json::{Value, json};
 use self::source::{Options, Secret, Store};
 use super::importer::{DIFFERS, ImportError, Importer, text};
 use super::selection::Selection;
+use crate::command::pages::counted;
 use crate::output::{Format, Report};
 
 /// The words that mean a cloud instead of a file.
@@ -85,50 +87,129 @@ async fn copy_all(
     importer: &mut Importer,
 ) -> Result<(), Failure> {
     let below = folder.key().trim_end_matches('/');
-    let mut listed: BTreeMap<String, Value> = store.list().await.map_err(|error| match error {
-        ImportError::Item(message) => Failure::refused(format!("cannot list the secrets: {message}")),
-        ImportError::Fatal(failure) => failure,
-    })?;
     let place = |name: &str| folder.at(format!("{below}/{name}").trim_start_matches('/'));
-    listed.retain(|name, _| importer.selection.selects(&place(name).shown()));
-    let copies = listed.iter().map(|(name, entry)| async move {
-        let place = place(name);
-        let copied = async {
-            // A name such as `a/../b` must not lead to another path.
-            SecretPath::parse(name)
-                .map_err(|error| ImportError::Item(format!("its name is no path here: {error}")))?;
-            write(client, &place, flags, store.read(name, entry).await?).await
-        };
-        (place.shown(), copied.await)
-    });
-    let mut copies = stream::iter(copies).buffered(CONCURRENCY);
-    while let Some((path, copied)) = copies.next().await {
-        let Some((outcome, secret)) = importer.or_skip(&path, copied.map(Some))? else { continue };
-        match outcome.as_str() {
-            "imported" => importer.count_written("secrets", &path),
-            "same" => importer.count("secrets as they were"),
-            _ => importer.skip(format!("{path}: {DIFFERS}")),
+    let mut listed = Vec::from_iter(list(store).await?);
+    listed.retain(|(name, _)| importer.selection.selects(&place(name).shown()));
+    eprintln!("Found {} at {}", counted(listed.len() as u64, "secret"), store.shown());
+    let mut was_refused = false;
+    for only_new in [true, false] {
+        let copies = std::mem::take(&mut listed).into_iter().map(|(name, entry)| async move {
+            let transfer = Transfer { client, flags, place: place(&name), name, entry };
+            (transfer.run(store, only_new).await, transfer)
+        });
+        // In order, so that the others do not use up each new quota while one waits for it.
+        let mut copies = stream::iter(copies).buffered(CONCURRENCY);
+        while let Some((copied, transfer)) = copies.next().await {
+            let path = transfer.place.shown();
+            if matches!(copied, Ok(None)) {
+                listed.push((transfer.name, transfer.entry));
+            }
+            was_refused |= copied.is_err();
+            let Some((outcome, left)) = importer.or_skip(&path, copied)? else { continue };
+            match outcome.as_str() {
+                "imported" => importer.count_written("secrets", &path),
+                "same" => importer.count("secrets as they were"),
+                _ => importer.skip(format!("{path}: {DIFFERS}")),
+            }
+            left.iter().for_each(|left| importer.skip(format!("{path}: {left}")));
         }
-        for left in secret.left {
-            importer.skip(format!("{path}: {left}"));
-        }
+    }
+    // A revoked session or a firewall is refused in the same words as a single secret. So is an expired token here.
+    if was_refused {
+        list(store).await?;
+        Location::find(client, None, &flags.to).await?;
     }
     Ok(())
 }
 
-/// Returns what the cluster has done with the secret.
-async fn write(
-    client: &Client,
-    place: &Location,
-    flags: &Flags,
-    mut secret: Secret,
-) -> Result<(String, Secret), ImportError> {
-    secret.limit_values(VALUES_BYTES_MAX);
-    let body = json!({ "secret": secret, "overwrite": flags.overwrites, "dry_run": flags.is_dry_run });
-    let answer =
-        client.send(Request::post(place.path(Kind::Import), body).query("action", "import:Secret")).await?;
-    if let Some(dropped @ 1..) = answer.data()["dropped_versions"].as_u64() {
-        secret.left.push(format!("its {dropped} oldest versions: max_versions keeps no more"));
+async fn list(store: &impl Store) -> Result<BTreeMap<String, Value>, Failure> {
+    store.list().await.map_err(|error| match error {
+        ImportError::Item(message) => Failure::refused(format!("cannot list the secrets: {message}")),
+        ImportError::Fatal(failure) => failure,
+    })
+}
+
+/// One secret on its way.
+struct Transfer<'a> {
+    client: &'a Client,
+    flags: &'a Flags,
+    place: Location,
+    name: String,
+    /// In the cloud's list.
+    entry: Value,
+}
+
+impl Transfer<'_> {
+    /// Returns what the cluster has done with it, and what stays behind. `None`: it is not new.
+    async fn run(
+        &self,
+        store: &impl Store,
+        only_new: bool,
+    ) -> Result<Option<(String, Vec<String>)>, ImportError> {
+        // A name such as `a/../b` must not lead to another path.
+        SecretPath::parse(&self.name)
+            .map_err(|error| ImportError::Item(format!("its name is no path here: {error}")))?;
+        if only_new && self.compare("").await? != "new" {
+            return Ok(None);
+        }
+        let mut secret = store.describe(&self.name, &self.entry).await?;
+        let (listing, left_before) = (secret.listing(), secret.left.len());
+        if !only_new && self.compare(&listing).await? == "same" {
+            return Ok(Some(("same".to_owned(), secret.left)));
+        }
+        let unread = self.read_values(store, &mut secret).await?;
+        secret.limit_values(VALUES_BYTES_MAX);
+        let body = json!({
+            "secret": secret,
+            "unread": unread,
+            // The next run tries again what is missing, and names it again.
+            "listing": (secret.left.len() == left_before).then_some(listing),
+            "overwrite": self.flags.overwrites,
+            "dry_run": self.flags.is_dry_run,
+        });
+        let answer = self.send(body).await?;
+        if let Some(dropped @ 1..) = answer["dropped_versions"].as_u64() {
+            secret.left.push(format!("its {dropped} oldest versions: max_versions keeps no more"));
+        }
+        Ok(Some((text(&answer["outcome"]).to_owned(), secret.left)))
     }
-    Ok((text(&answer.data()["outcome"]).to_owned(), secret))
+
+    /// Returns the places of the versions that could not be read. Fails if none could.
+    async fn read_values(&self, store: &impl Store, secret: &mut Secret) -> Result<Vec<usize>, ImportError> {
+        let (mut unread, mut has_value) = (Vec::new(), false);
+        for (index, version) in secret.versions.iter_mut().enumerate().filter(|(_, one)| !one.is_unavailable)
+        {
+            let name = if version.id.is_empty() { version.number.to_string() } else { version.id.clone() };
+            let name = version.labels.iter().fold(name, |name, label| format!("{name} ({label})"));
+            let why = match store.read_value(&self.name, &self.entry, version).await {
+                Ok(()) if version.text.is_some() || version.base64.is_some() => {
+                    has_value = true;
+                    continue;
+                }
+                Ok(()) => "the answer has no value".to_owned(),
+                Err(ImportError::Item(message)) => message,
+                Err(fatal) => return Err(fatal),
+            };
+            secret.left.push(format!("its version {name}: {why}"));
+            unread.push(index);
+        }
+        match secret.left.last().filter(|_| !has_value && !unread.is_empty()) {
+            Some(last) => Err(ImportError::Item(format!("no value can be read, such as {last}"))),
+            None => Ok(unread),
+        }
+    }
+
+    /// Asks the cluster whether the secret is `new`, or the `same` as when it had this listing.
+    async fn compare(&self, listing: &str) -> Result<Value, ImportError> {
+        match self.send(json!({ "listing": listing })).await {
+            // An earlier release cannot tell.
+            Err(error) if error.status() == Some(400) => Ok(Value::Null),
+            answer => Ok(answer?["outcome"].clone()),
+        }
+    }
+
+    async fn send(&self, body: Value) -> Result<Value, conclave_client::Error> {
+        let request = Request::post(self.place.path(Kind::Import), body).query("action", "import:Secret");
+        Ok(super::server::send(self.client, request).await?.data().clone())
+    }
 }

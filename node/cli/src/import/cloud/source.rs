@@ -2,21 +2,35 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use conclave_cloud::http::{self, Backoff, Request, Tls};
+use conclave_cloud::http::{self, Answer, Backoff, Request, Tls};
+use conclave_proto::aws_signature;
 use conclave_toolkit::failure::Failure;
 use serde::Serialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 use url::Url;
 
 use crate::import::importer::ImportError;
 
 /// A page of a list, with all tags that its secrets can have.
 const ANSWER_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// Their pauses outlast a minute, by which Google counts its quota.
+/// After faults of the network or the server. Throttling has only the limit of time.
 const RETRIES: u32 = 8;
+/// Several of the minutes by which Google counts its quota.
 const RETRIES_LIMIT: Duration = Duration::from_secs(300);
+/// Waiting is reported once in so many seconds.
+const WAIT_REPORT_S: i64 = 15;
+/// How the codes begin by which AWS refuses the credentials, with a status that also serves for single secrets.
+const CREDENTIAL_CODES: [&str; 6] = [
+    "ExpiredToken",
+    "UnrecognizedClient",
+    "InvalidClientTokenId",
+    "InvalidSignature",
+    "SignatureDoesNotMatch",
+    "RequestExpired",
+];
 const FIRST_PAUSE: Duration = Duration::from_millis(400);
 /// A list with more has a server that never ends it.
 const PAGES_MAX: usize = 100_000;
@@ -28,7 +42,10 @@ pub trait Store {
     /// The names of all secrets, each with its entry in the cloud's list.
     async fn list(&self) -> Result<BTreeMap<String, Value>, ImportError>;
 
-    async fn read(&self, name: &str, entry: &Value) -> Result<Secret, ImportError>;
+    /// All of a secret but its values, which never change.
+    async fn describe(&self, name: &str, entry: &Value) -> Result<Secret, ImportError>;
+
+    async fn read_value(&self, name: &str, entry: &Value, version: &mut Version) -> Result<(), ImportError>;
 }
 
 /// The flags that say where a store is.
@@ -73,10 +90,19 @@ pub struct Version {
     pub base64: Option<String>,
     /// AWS's `SecretBinary`.
     pub is_binary: bool,
+    /// The cloud lists it as disabled or destroyed.
+    #[serde(skip)]
+    pub is_unavailable: bool,
     pub settings: BTreeMap<&'static str, Value>,
 }
 
 impl Secret {
+    /// The digest of what [`Store::describe`] has returned.
+    pub fn listing(&self) -> String {
+        let unavailable: Vec<bool> = self.versions.iter().map(|version| version.is_unavailable).collect();
+        aws_signature::hash(json!([self, unavailable]).to_string().as_bytes())
+    }
+
     /// Leaves out the values of the oldest versions without a label, as far as all are too large together.
     pub fn limit_values(&mut self, bytes_max: usize) {
         let (mut bytes, mut cut) = (0, 0);
@@ -107,34 +133,65 @@ pub fn secure_url(text: &str) -> Result<Url, Failure> {
     url.ok_or_else(|| Failure::usage("the address must begin with https://, unless it is on this machine"))
 }
 
-/// Sends what `request` makes until it is answered. `code_at` is the JSON pointer to a refusal's code.
+fn fatal(message: String) -> ImportError {
+    ImportError::Fatal(Failure::refused(message))
+}
+
+/// Sends what `request` makes until it is answered. `code_at` is the JSON pointer to a refusal's code. `forget` drops
+/// credentials that were refused, so that their source is asked once for new ones.
 pub async fn ask(
     server: &str,
     code_at: &str,
+    forget: impl Future<Output = ()>,
     request: impl AsyncFn() -> Result<Request, conclave_cloud::Error>,
 ) -> Result<Value, ImportError> {
-    let fatal = |message: String| ImportError::Fatal(Failure::refused(message));
-    let mut backoff = Backoff::new(RETRIES, FIRST_PAUSE, RETRIES_LIMIT);
-    let answer = loop {
+    let mut forget = Some(forget);
+    loop {
+        let answer = send(server, &request).await?;
+        if answer.is_success() {
+            return answer.json().ok_or_else(|| fatal(format!("the answer of {server} is not JSON")));
+        }
+        // Only the code: a message may repeat a value.
+        let code =
+            http::code(answer.text(code_at).and_then(|code| code.rsplit('#').next().map(str::to_owned)));
+        let code = code.unwrap_or_else(|| "no reason".to_owned());
+        let message = format!("{server} answered {code} (status {})", answer.status);
+        if answer.status != 401 && !CREDENTIAL_CODES.iter().any(|known| code.starts_with(known)) {
+            return Err(match answer.status {
+                400..500 if answer.is_transient() => fatal(format!("{message}: its quota stays used up")),
+                400..500 => ImportError::Item(message),
+                _ => fatal(message),
+            });
+        }
+        let expired =
+            || fatal(format!("{message}: check the credentials, and renew them if they have expired"));
+        forget.take().ok_or_else(expired)?.await;
+    }
+}
+
+async fn send(
+    server: &str,
+    request: &impl AsyncFn() -> Result<Request, conclave_cloud::Error>,
+) -> Result<Answer, ImportError> {
+    static REPORTED: AtomicI64 = AtomicI64::new(0);
+    let [mut quota, mut faults] =
+        [u32::MAX, RETRIES].map(|retries| Backoff::new(retries, FIRST_PAUSE, RETRIES_LIMIT));
+    loop {
         let request = request().await.map_err(|error| ImportError::Fatal(error.into()))?;
         let outcome = request.answer_bytes_max(ANSWER_BYTES_MAX).retries(0).send().await;
-        match backoff.pause_after(&outcome) {
-            Some(pause) => tokio::time::sleep(pause).await,
-            None => break outcome.map_err(|error| fatal(error.to_string()))?,
+        let (backoff, why) = match &outcome {
+            Ok(answer) if answer.status < 500 => (&mut quota, "its quota is used up"),
+            _ => (&mut faults, "a request has failed"),
+        };
+        let Some(pause) = backoff.pause_after(&outcome) else {
+            return outcome.map_err(|error| fatal(error.to_string()));
+        };
+        let period = jiff::Timestamp::now().as_second() / WAIT_REPORT_S;
+        if REPORTED.swap(period, Ordering::Relaxed) != period {
+            eprintln!("Waiting for {server}: {why}");
         }
-    };
-    if answer.is_success() {
-        return answer.json().ok_or_else(|| fatal(format!("the answer of {server} is not JSON")));
+        tokio::time::sleep(pause).await;
     }
-    // Only the code: a message may repeat a value.
-    let code = http::code(answer.text(code_at).and_then(|code| code.rsplit('#').next().map(str::to_owned)));
-    let code = code.unwrap_or_else(|| "no reason".to_owned());
-    let message = format!("{server} answered {code} (status {})", answer.status);
-    Err(match answer.status {
-        401 => fatal(format!("{message}: check the credentials")),
-        400..500 if !answer.is_transient() => ImportError::Item(message),
-        _ => fatal(message),
-    })
 }
 
 /// All items of a list. `page` gets the member `next` of the page before it.

@@ -1,6 +1,7 @@
 //! `import/PATH?action=import:Secret`: writes a secret of a cloud's store with its history, in one step.
 //!
 //! The secret keeps digests of what was imported. So the next import knows whether it has changed there, here, or not at all.
+//! Without `secret`, a request only asks whether the values need to be read.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -55,6 +56,9 @@ struct GivenVersion {
     base64: Option<Zeroizing<String>>,
     /// AWS's `SecretBinary`.
     is_binary: bool,
+    /// Its value could not be read there this time, so one that was imported before stays.
+    #[serde(skip)]
+    is_unread: bool,
     settings: BTreeMap<String, serde_json::Value>,
 }
 
@@ -64,18 +68,34 @@ struct Digests {
     source: String,
     /// Of the secret as it was stored, under the limits of its mount.
     stored: String,
+    /// The client's, of all that the cloud shows without the values. Empty if any of these was missing.
+    #[serde(default)]
+    listing: String,
 }
 
 /// Answers with the `outcome`: `imported`, `same`, or `differs` if the secret here has changes of its own.
 fn write(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
     let body = request.inner.body;
+    let listing = body.get("listing").and_then(|listing| listing.as_str()).unwrap_or_default();
+    if listing.len() > ID_BYTES_MAX {
+        return Err(Error::invalid(format!("listing has more than {ID_BYTES_MAX} bytes")));
+    }
+    let before = request.load(ctx)?;
+    if body.contains_key("listing") && !body.contains_key("secret") {
+        return Ok(reply(Txn::default(), &json!({ "outcome": compare(before.as_ref(), listing) })));
+    }
     // The parser's message could quote a value.
     let given = body.get("secret").and_then(|given| Given::deserialize(given).ok());
-    let given =
+    let mut given =
         given.ok_or_else(|| Error::invalid("secret is not as 'conclave import' of this release sends it"))?;
+    // Beside the secret, in which earlier releases refuse new fields.
+    let unread =
+        body.get("unread").and_then(|list| BTreeSet::<usize>::deserialize(list).ok()).unwrap_or_default();
+    for (index, version) in given.versions.iter_mut().enumerate() {
+        version.is_unread = unread.contains(&index);
+    }
     given.check()?;
     let flag = |name| Ok::<_, Error>(fields::boolean(body, name)?.unwrap_or(false));
-    let before = request.load(ctx)?;
     let mut secret = Secret::new(request.mount, request.path()?, given.first_ms());
     given.fill(ctx, &mut secret, before.as_ref())?;
     let source = secret.digest();
@@ -92,11 +112,18 @@ fn write(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
         keep_own_settings(&before.meta, &mut secret.meta);
     }
     let dropped = secret.apply_limits(ctx)?;
-    secret.set_setting(SETTING, &Digests { source, stored: secret.digest() })?;
+    secret.set_setting(SETTING, &Digests { source, stored: secret.digest(), listing: listing.to_owned() })?;
     secret.waive_cas();
     let txn = secret.save(ctx)?;
     let txn = if flag("dry_run")? { Txn::default() } else { txn };
     Ok(reply(txn, &json!({ "outcome": "imported", "dropped_versions": dropped })))
+}
+
+fn compare(before: Option<&Secret<'_>>, listing: &str) -> &'static str {
+    let Some(before) = before else { return "new" };
+    let digests: Digests = before.setting(SETTING);
+    let is_same = !listing.is_empty() && digests.listing == listing && digests.stored == before.digest();
+    if is_same { "same" } else { "unknown" }
 }
 
 /// What no cloud has, or what the import does not bring.
@@ -183,7 +210,7 @@ impl Given {
             if index == 0 {
                 secret.meta.current_version = wanted.saturating_sub(1);
             }
-            let number = version.add(ctx, secret, wanted)?;
+            let number = version.add(ctx, secret, wanted, version.kept_value(ctx, before)?)?;
             labels.extend(version.labels.iter().map(|label| (label.as_str(), number)));
         }
         let previous = labels.remove(PREVIOUS);
@@ -196,8 +223,28 @@ impl Given {
 }
 
 impl GivenVersion {
+    fn kept_value(&self, ctx: &Context<'_>, before: Option<&Secret<'_>>) -> Result<Option<Value>, Error> {
+        let Some(before) = before.filter(|before| self.is_unread && before.deletion().is_none()) else {
+            return Ok(None);
+        };
+        let found = if self.number > 0 {
+            before.version(ctx, self.number)
+        } else {
+            before.version_by_id(ctx, &self.id)
+        };
+        let found =
+            found.filter(|found| found.state == State::Enabled && found.created_ms == self.created_ms);
+        found.map(|found| before.value(ctx, &found)).transpose()
+    }
+
     /// Adds it with the number `wanted`, or with the next if that is higher. Numbers in between are destroyed versions.
-    fn add(&self, ctx: &Context<'_>, secret: &mut Secret<'_>, wanted: u64) -> Result<u64, Error> {
+    fn add(
+        &self,
+        ctx: &Context<'_>,
+        secret: &mut Secret<'_>,
+        wanted: u64,
+        kept: Option<Value>,
+    ) -> Result<u64, Error> {
         let value = match (&self.text, &self.base64) {
             (Some(text), _) => Some(Value::from_bytes(text.as_bytes(), false)),
             (None, Some(base64)) => {
@@ -206,7 +253,7 @@ impl GivenVersion {
                     .map_err(|_| Error::invalid("a version's value is not in base64"))?;
                 Some(Value::from_bytes(&Zeroizing::new(bytes), self.is_binary))
             }
-            (None, None) => None,
+            (None, None) => kept,
         };
         let (none, created_ms) = (Value::from_bytes(b"", false), self.created_ms);
         loop {
