@@ -23,6 +23,7 @@ sys.path.append(str(Path(__file__).resolve().parents[1] / "wire"))
 from basics import eventually, free_port
 from broker import RabbitMq
 from databases import PostgreSql
+from directories import GitHub, Slapd
 
 PASSWORD = "known-at-first"
 
@@ -154,6 +155,17 @@ def openbao(sandbox: Sandbox) -> None:
     sandbox.replacements["https://old.example:8200"] = f"http://{address}"
 
 
+def slapd(sandbox: Sandbox) -> None:
+    server = Slapd()
+    sandbox.write("ldap-ca.pem", server.authority)
+    sandbox.replacements["ldaps://ldap.example.com"] = server.tls_url
+
+
+def github(sandbox: Sandbox) -> None:
+    sandbox.write("github-token", "ghp_Ann")
+    sandbox.replacements["https://git.example.com/api/v3"] = GitHub().url
+
+
 def aws_cli(sandbox: Sandbox) -> None:
     token_issuer(sandbox)
     (sandbox.folder / ".bin/aws").symlink_to(Path(sys.executable).with_name("aws"))
@@ -184,8 +196,11 @@ STAND_INS: dict[str, Callable[[Sandbox], None]] = {
     "aws-secrets-manager.md": aws_cli,
     "aws-secrets.md": aws_cli,
     "database.md": postgresql,
+    "exporting.md": openbao,
+    "github.md": github,
     "importing-from-clouds.md": aws_account,
     "importing.md": openbao,
+    "ldap.md": slapd,
     "jwt-oidc-kubernetes-login.md": token_issuer,
     "aws-engine.md": aws_user,
     "kubernetes-engine.md": kubernetes_account,

@@ -258,7 +258,7 @@ async fn secrets_below(top: &Location, count_max: usize, client: &Client) -> Res
 }
 
 /// All names in a folder: a policy may limit the size of a page.
-async fn names(
+pub async fn names(
     folder: &Location,
     request: fn(String) -> Request,
     client: &Client,

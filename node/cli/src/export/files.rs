@@ -1,0 +1,76 @@
+//! Writes each secret to a JSON file that only its owner can read.
+
+use std::fs::{self, DirBuilder, Permissions};
+use std::io::{self, ErrorKind, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+
+use conclave_client::{Client, Request};
+use conclave_proto::path::SecretPath;
+use conclave_toolkit::failure::Failure;
+use conclave_toolkit::mount::{Kind, Location, Version};
+
+use super::read;
+use super::summary::Outcome;
+
+const FOLDER_MODE: u32 = 0o700;
+
+pub struct Files {
+    folder: PathBuf,
+    is_dry_run: bool,
+}
+
+impl Files {
+    /// An empty folder has no link that leads elsewhere, and no file of a secret that was deleted since.
+    pub fn new(folder: PathBuf, is_dry_run: bool) -> Result<Self, Failure> {
+        let unusable =
+            |error: io::Error| Failure::local(format!("cannot export to {}: {error}", folder.display()));
+        let expect_empty = || match fs::read_dir(&folder).map(|mut entries| entries.next()) {
+            Ok(Some(_)) => Err(unusable(io::Error::other("it is not empty: name a new folder"))),
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(unusable(error)),
+            _ => Ok(()),
+        };
+        expect_empty()?;
+        if !is_dry_run {
+            create_folder(&folder).map_err(unusable)?;
+            fs::set_permissions(&folder, Permissions::from_mode(FOLDER_MODE)).map_err(unusable)?;
+            // Until now, others may have been able to write there.
+            expect_empty()?;
+        }
+        Ok(Self { folder, is_dry_run })
+    }
+
+    pub async fn secret(&self, client: &Client, secret: &Location) -> Result<Outcome, Failure> {
+        // No name that a server lists may lead out of the folder.
+        let name = SecretPath::parse(&secret.shown()).map_err(|error| Failure::refused(error.to_string()))?;
+        let Some(data) = read(client, Request::get(secret.path(Kind::Data))).await? else {
+            return Ok(Outcome::Nothing);
+        };
+        let fields = if secret.version() == Version::Two { &data["data"] } else { &data };
+        // Else the folder `a.json` would have the name of the secret `a`.
+        let file = self.folder.join(name.as_str().replace(".json/", "%2Ejson/") + ".json");
+        if !self.is_dry_run {
+            write(&file, &format!("{fields:#}\n")).map_err(|error| match error.kind() {
+                ErrorKind::AlreadyExists | ErrorKind::InvalidFilename | ErrorKind::NotADirectory => Failure::refused(
+                    "on this file system its name is too long, or the same as another: save it with conclave kv get",
+                ),
+                _ => Failure::local(format!("cannot write {}: {error}", file.display())),
+            })?;
+        }
+        Ok(Outcome::Written(Vec::new()))
+    }
+}
+
+fn create_folder(path: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(FOLDER_MODE).create(path)
+}
+
+/// The file appears whole, and replaces none.
+fn write(path: &Path, text: &str) -> io::Result<()> {
+    let folder = path.parent().unwrap_or(path);
+    create_folder(folder)?;
+    let mut file = tempfile::NamedTempFile::new_in(folder)?;
+    file.write_all(text.as_bytes())?;
+    file.as_file().sync_data()?;
+    file.persist_noclobber(path).map(drop).map_err(|failed| failed.error)
+}

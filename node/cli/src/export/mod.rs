@@ -1,0 +1,264 @@
+//! `conclave export`: copies KV secrets and policies to a Vault or OpenBao, or secrets to files. This module finds what is selected.
+
+mod files;
+mod summary;
+mod vault;
+mod versions;
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use conclave_client::{Client, Environment, Request};
+use conclave_proto::path::SecretPath;
+use conclave_toolkit::failure::Failure;
+use conclave_toolkit::mount::{Kind, Location};
+use futures::stream::{self, StreamExt as _};
+use serde_json::Value;
+
+use self::files::Files;
+use self::summary::{Outcome, Summary};
+use self::vault::Vault;
+use crate::command::kv::object;
+use crate::command::kv_delete::names;
+use crate::command::pages::items;
+use crate::import::server::send;
+use crate::output::{Format, Report};
+use crate::session::Session;
+
+const CONCURRENCY: usize = 16;
+/// The mounts that a token has any right at.
+const VISIBLE_MOUNTS: &str = "sys/internal/ui/mounts";
+
+#[derive(Subcommand)]
+pub enum Export {
+    /// Copy KV secrets with their versions, and policies, to a running Vault or OpenBao
+    Vault {
+        /// Address of the other server
+        #[arg(long, value_name = "URL")]
+        to: String,
+        /// File with a token of the other server [default: the token in the variable CONCLAVE_TO_TOKEN; else a
+        /// prompt]
+        #[arg(long, value_name = "FILE")]
+        to_token_file: Option<PathBuf>,
+        /// PEM file with the CA certificates to trust for the other server [default: those of this system]
+        #[arg(long, value_name = "FILE")]
+        to_ca_cert: Option<PathBuf>,
+        /// Also replace what exists there and differs
+        #[arg(long)]
+        overwrite: bool,
+        #[command(flatten)]
+        scope: Scope,
+    },
+    /// Write the current version of each KV secret to a JSON file, in clear text
+    Files {
+        /// Folder for the files; it must be new or empty
+        #[arg(long, value_name = "DIR")]
+        to: PathBuf,
+        #[command(flatten)]
+        scope: Scope,
+    },
+}
+
+#[derive(Args)]
+pub struct Scope {
+    /// Export only what is at or below this path, such as secret/team or sys/policies; may be repeated
+    #[arg(long, value_name = "PATH")]
+    only: Vec<String>,
+    /// Show what would be written, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+enum Target {
+    Vault(Box<Vault>),
+    Files(Files),
+}
+
+struct Exporter {
+    client: Client,
+    target: Target,
+    summary: Summary,
+}
+
+pub async fn run(args: Export, session: &Session) -> Result<Report, Failure> {
+    let client = session.client()?;
+    let (Export::Vault { scope, .. } | Export::Files { scope, .. }) = &args;
+    let (paths, is_dry_run) = (selected_paths(&scope.only)?, scope.dry_run);
+    let mounts = if scope.only.is_empty() {
+        // With the visible ones, a part would pass for everything.
+        let hint = "To export everything, the token must read sys/mounts. Name a part with -only.";
+        let answer = client.send(Request::get("sys/mounts")).await;
+        answer.map_err(|error| Failure::with_permission_hint(error, hint))?.data().clone()
+    } else {
+        client.send(Request::get(VISIBLE_MOUNTS)).await?.data()["secret"].clone()
+    };
+    let (shown, target) = match args {
+        Export::Files { to, .. } => (to.display().to_string(), Target::Files(Files::new(to, is_dry_run)?)),
+        Export::Vault { to, to_token_file, to_ca_cert, overwrite, .. } => {
+            let token = crate::import::token(to_token_file, "-to-token-file", "CONCLAVE_TO_TOKEN")?;
+            let mut builder = Client::builder().address(&to).token(token.trim()).idempotency(false);
+            if let Some(file) = to_ca_cert {
+                builder = builder.ca_cert(file);
+            }
+            // The environment's variables are those of this cluster.
+            let there = builder.environment(Environment::default()).build()?;
+            let vault = Vault { here: client.clone(), there, overwrites: overwrite, is_dry_run };
+            vault.check().await?;
+            (to, Target::Vault(Box::new(vault)))
+        }
+    };
+    let mut exporter = Exporter { client, target, summary: Summary::new(is_dry_run) };
+    for path in &paths {
+        if let Err(failure) = exporter.all_at(path, &mounts).await {
+            eprintln!("{}", exporter.summary.report(&shown).render(Format::Table, None)?);
+            return Err(failure.with_hint(match exporter.target {
+                Target::Vault(_) => "The export stopped early. Run the command again to continue it.",
+                Target::Files(_) => "The export stopped early. Remove its folder, and run the command again.",
+            }));
+        }
+    }
+    Ok(exporter.summary.report(&shown))
+}
+
+/// None lies within another. The empty path has everything.
+fn selected_paths(only: &[String]) -> Result<Vec<String>, Failure> {
+    let mut paths: Vec<String> = Vec::new();
+    for path in only.iter().map(|path| path.trim_end_matches('*').trim_matches('/')) {
+        SecretPath::parse(path).map_err(|error| Failure::usage(format!("-only: {error}")))?;
+        if paths.iter().all(|known| below(path, known).is_none()) {
+            paths.retain(|known| below(known, path).is_none());
+            paths.push(path.to_owned());
+        }
+    }
+    Ok(if paths.is_empty() { vec![String::new()] } else { paths })
+}
+
+/// The rest of `path`, if it is at or below `folder`.
+fn below<'p>(path: &'p str, folder: &str) -> Option<&'p str> {
+    let rest = path.strip_prefix(folder)?;
+    if rest.is_empty() || folder.is_empty() { Some(rest) } else { rest.strip_prefix('/') }
+}
+
+/// The part of `folder` that is selected; empty: all of it.
+fn part_of<'s>(folder: &str, selected: &'s str) -> Option<&'s str> {
+    below(selected, folder).or(below(folder, selected).map(|_| ""))
+}
+
+/// The data of an answer; `None`: there is nothing.
+async fn read(client: &Client, request: Request) -> Result<Option<Value>, Failure> {
+    match send(client, request).await {
+        Ok(answer) => Ok(Some(answer.data().clone())),
+        Err(error) if error.status() == Some(404) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
+
+impl Exporter {
+    async fn all_at(&mut self, selected: &str, mounts: &Value) -> Result<(), Failure> {
+        let before = self.summary.found();
+        for folder in ["sys/policies/acl", "sys/policies/password"] {
+            let (Target::Vault(vault), Some(name)) = (&self.target, part_of(folder, selected)) else {
+                continue;
+            };
+            let listed =
+                if name.is_empty() { read(&self.client, Request::list(folder)).await } else { Ok(None) };
+            let listed = self.summary.or_left(folder, listed)?.flatten().unwrap_or_default();
+            let listed = items(&listed["keys"]).iter().filter_map(Value::as_str);
+            for name in listed.chain([name]).filter(|name| !name.is_empty()) {
+                let path = format!("{folder}/{name}");
+                self.summary.record("policies", &path, vault.policy(&path).await)?;
+            }
+        }
+        for (path, entry) in object(mounts) {
+            let Some(key) = part_of(path.trim_end_matches('/'), selected) else { continue };
+            match entry["type"].as_str().unwrap_or_default() {
+                "kv" | "generic" => self.mount(path, entry, key).await?,
+                "system" | "identity" | "cubbyhole" => {}
+                kind => self.summary.note(format!("{path}: only KV is exported, and this is {kind}")),
+            }
+        }
+        if !selected.is_empty() && self.summary.found() == before {
+            self.summary
+                .leave(selected, "nothing to export was found there (paths of secrets are without data/)");
+        }
+        Ok(())
+    }
+
+    async fn mount(&mut self, path: &str, entry: &Value, key: &str) -> Result<(), Failure> {
+        let mount = Location::find(&self.client, None, path).await;
+        let Some(mount) = self.summary.or_left(path, mount)? else { return Ok(()) };
+        let Some(mut keys) =
+            self.summary.or_left(&mount.at(key).shown(), keys_at(&self.client, &mount.at(key)).await)?
+        else {
+            return Ok(());
+        };
+        if keys.is_empty() && !key.is_empty() {
+            return Ok(());
+        }
+        if let Target::Vault(vault) = &self.target
+            && !self.summary.record("mounts", path, vault.mount(&mount, entry).await)?
+        {
+            return Ok(());
+        }
+        let mut folders = Vec::new();
+        loop {
+            folders.extend(keys.extract_if(.., |key| key.ends_with('/')));
+            let (client, target) = (&self.client, &self.target);
+            let copies = keys.into_iter().map(|key| mount.at(&key)).map(|secret| async move {
+                let outcome: Result<Outcome, Failure> = match target {
+                    Target::Vault(vault) => vault.secret(&secret).await,
+                    Target::Files(files) => files.secret(client, &secret).await,
+                };
+                (secret.shown(), outcome)
+            });
+            let mut copies = stream::iter(copies).buffered(CONCURRENCY);
+            while let Some((path, outcome)) = copies.next().await {
+                self.summary.record("secrets", &path, outcome)?;
+            }
+            let Some(folder) = folders.pop().map(|key| mount.at(key.trim_end_matches('/'))) else {
+                return Ok(());
+            };
+            let listed = keys_in(client, &folder).await;
+            keys = self.summary.or_left(&format!("{}/", folder.shown()), listed)?.unwrap_or_default();
+        }
+    }
+}
+
+/// Below the mount. Those of folders end in a slash.
+async fn keys_in(client: &Client, folder: &Location) -> Result<Vec<String>, Failure> {
+    let prefix = if folder.key().is_empty() { String::new() } else { format!("{}/", folder.key()) };
+    Ok(names(folder, Request::list, client).await?.iter().map(|name| format!("{prefix}{name}")).collect())
+}
+
+/// A selected path may be a secret, a folder or both, and a policy seldom allows it as both.
+async fn keys_at(client: &Client, place: &Location) -> Result<Vec<String>, Failure> {
+    let listed = keys_in(client, place).await;
+    if place.key().is_empty() {
+        return listed;
+    }
+    match (listed, read(client, Request::get(place.path(Kind::Data))).await) {
+        (Err(failure), _) | (_, Err(failure)) if !failure.is_refusal() => Err(failure),
+        (listed, Ok(Some(_))) => Ok([listed.unwrap_or_default(), vec![place.key().to_owned()]].concat()),
+        (Ok(keys), Err(failure)) if keys.is_empty() => Err(failure),
+        (listed, _) => listed,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn paths_select_whole_segments_and_nothing_twice() {
+        let only = ["kv/a/b", "/kv/a/*", "kv/ab", "kv/a/c"].map(str::to_owned);
+        assert_eq!(selected_paths(&only).unwrap(), ["kv/a", "kv/ab"]);
+        assert!(
+            selected_paths(&["/".to_owned()]).is_err() && selected_paths(&["kv/../a".to_owned()]).is_err()
+        );
+        for (selected, part) in
+            [("", Some("")), ("a", Some("")), ("a/kv/x", Some("x")), ("a/kv2", None), ("a/k", None)]
+        {
+            assert_eq!(part_of("a/kv", selected), part, "{selected}");
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! Counts what an export has written, and lists what it has not.
+
+use std::collections::BTreeMap;
+
+use conclave_toolkit::failure::{CODE_LOCAL, CODE_REFUSED, Failure};
+use serde_json::json;
+
+use crate::output::Report;
+use crate::terminal::{Progress, printable};
+
+pub enum Outcome {
+    /// With a note on each thing that is different at the target.
+    Written(Vec<String>),
+    Same,
+    /// It is deleted, or built in.
+    Nothing,
+}
+
+#[derive(Default)]
+pub struct Summary {
+    is_dry_run: bool,
+    /// How many of each kind.
+    counts: BTreeMap<String, u64>,
+    planned: Vec<String>,
+    notes: Vec<String>,
+    left: Vec<String>,
+    progress: Option<Progress>,
+}
+
+impl Summary {
+    pub fn new(is_dry_run: bool) -> Self {
+        Self { is_dry_run, progress: Some(Progress::start("Exporting")), ..Self::default() }
+    }
+
+    pub fn found(&self) -> u64 {
+        self.counts.values().sum::<u64>() + self.left.len() as u64
+    }
+
+    pub fn note(&mut self, message: String) {
+        self.notes.push(message);
+    }
+
+    pub fn leave(&mut self, path: &str, why: &str) {
+        let words: Vec<&str> = why.trim_start_matches("Error: ").split_whitespace().collect();
+        self.left.push(format!("{path}: {}", words.join(" ")));
+    }
+
+    /// Lists a refusal, so that the export goes on. A fault of a server or of this machine ends it.
+    pub fn or_left<T>(&mut self, path: &str, result: Result<T, Failure>) -> Result<Option<T>, Failure> {
+        match result {
+            Ok(found) => Ok(Some(found)),
+            Err(failure) if failure.is_outage() || failure.code() == CODE_LOCAL => Err(failure),
+            Err(failure) => {
+                self.leave(path, &failure.to_string());
+                Ok(None)
+            }
+        }
+    }
+
+    /// Returns whether the target has the item.
+    pub fn record(
+        &mut self,
+        kind: &str,
+        path: &str,
+        result: Result<Outcome, Failure>,
+    ) -> Result<bool, Failure> {
+        let kind = match self.or_left(path, result)? {
+            None | Some(Outcome::Nothing) => return Ok(false),
+            Some(Outcome::Same) => format!("{kind} as they were"),
+            Some(Outcome::Written(notes)) => {
+                self.notes.extend(notes.iter().map(|note| format!("{path}: {note}")));
+                self.planned.extend(self.is_dry_run.then(|| path.to_owned()));
+                kind.to_owned()
+            }
+        };
+        *self.counts.entry(kind).or_default() += 1;
+        if let Some(progress) = &self.progress {
+            progress.set(format!("Exporting: {} done", self.found()));
+        }
+        Ok(true)
+    }
+
+    pub fn report(self, target: &str) -> Report {
+        let counts: Vec<String> =
+            self.counts.iter().map(|(kind, count)| format!("{kind}: {count}")).collect();
+        let counts = if counts.is_empty() { "nothing".to_owned() } else { counts.join(", ") };
+        let verb = if self.is_dry_run { "Dry run, nothing was changed. Would export" } else { "Exported" };
+        let mut text = format!("{verb} to {target}: {counts}\n");
+        for (heading, lines) in
+            [("Would write", &self.planned), ("Notes", &self.notes), ("Not exported", &self.left)]
+        {
+            if !lines.is_empty() {
+                text += &format!("\n{heading} ({}):\n", lines.len());
+                text.extend(lines.iter().map(|line| format!("  {}\n", printable(line))));
+            }
+        }
+        let mut data = json!({ "exported": self.counts, "notes": self.notes, "left": self.left });
+        if self.is_dry_run {
+            data["would_write"] = self.planned.into();
+        }
+        Report::new(text, &data).with_code(if self.left.is_empty() { 0 } else { CODE_REFUSED })
+    }
+}

@@ -1,0 +1,150 @@
+//! Writes mounts, policies and secrets to a Vault or OpenBao, and reads them back.
+
+use std::time::Duration;
+
+use conclave_client::{Client, Request};
+use conclave_toolkit::failure::Failure;
+use conclave_toolkit::mount::{Kind, Location, Version};
+use serde_json::{Value, json};
+
+use super::summary::Outcome;
+use super::{VISIBLE_MOUNTS, read};
+use crate::import::server::send;
+
+/// A new mount with versions refuses requests until it has prepared itself.
+const READY_PAUSE: Duration = Duration::from_millis(100);
+const READY_ATTEMPTS: u32 = 600;
+/// What a mount and a secret's metadata both have.
+pub const SETTINGS: [&str; 3] = ["max_versions", "cas_required", "delete_version_after"];
+
+pub struct Vault {
+    pub here: Client,
+    pub there: Client,
+    pub overwrites: bool,
+    pub is_dry_run: bool,
+}
+
+pub fn differs(what: &str) -> Failure {
+    Failure::refused(format!("{what} differs there and was not changed: -overwrite replaces it"))
+}
+
+/// Only these members of an object.
+pub fn members(object: &Value, names: &[&str]) -> Value {
+    names.iter().map(|name| (*name, object[*name].clone())).collect()
+}
+
+impl Vault {
+    pub async fn check(&self) -> Result<(), Failure> {
+        let here = self.here.send(Request::get("sys/seal-status")).await?;
+        let there = self.there.send(Request::get("sys/seal-status")).await?;
+        if here.body()["cluster_id"].is_string() && here.body()["cluster_id"] == there.body()["cluster_id"] {
+            return Err(Failure::usage(
+                "both addresses belong to the same cluster: -to must be the other server",
+            ));
+        }
+        let mounts = self.there.send(Request::get(VISIBLE_MOUNTS)).await;
+        mounts
+            .map(drop)
+            .map_err(|error| Failure::from(error).with_hint("Check the other server and its token."))
+    }
+
+    pub async fn write(&self, path: &str, body: Value) -> Result<(), Failure> {
+        if !self.is_dry_run {
+            send(&self.there, Request::post(path, body)).await?;
+        }
+        Ok(())
+    }
+
+    /// Fails unless the data at `path` there, which is null if there is none, `is_right`.
+    pub async fn read_back(&self, path: &str, is_right: &dyn Fn(&Value) -> bool) -> Result<(), Failure> {
+        if self.is_dry_run || is_right(&read(&self.there, Request::get(path)).await?.unwrap_or_default()) {
+            return Ok(());
+        }
+        Err(Failure::refused("it was written, but the other server returns something else: compare them"))
+    }
+
+    /// Writes an item without versions, unless what is there `is_same`.
+    async fn put(
+        &self,
+        path: &str,
+        body: &Value,
+        is_same: &dyn Fn(&Value) -> bool,
+    ) -> Result<Outcome, Failure> {
+        match read(&self.there, Request::get(path)).await? {
+            Some(found) if is_same(&found) => return Ok(Outcome::Same),
+            Some(_) if !self.overwrites => return Err(differs("it")),
+            _ => self.write(path, body.clone()).await?,
+        }
+        self.read_back(path, is_same).await.map(|()| Outcome::Written(Vec::new()))
+    }
+
+    pub async fn policy(&self, path: &str) -> Result<Outcome, Failure> {
+        let name = path.strip_prefix("sys/policies/acl/").unwrap_or_default();
+        if ["root", "response-wrapping"].contains(&name) {
+            return Ok(Outcome::Nothing);
+        }
+        let Some(policy) = read(&self.here, Request::get(path)).await? else { return Ok(Outcome::Nothing) };
+        let text = policy["policy"].as_str().unwrap_or_default();
+        if name == "default" && policy["modified"].is_null() {
+            return Ok(Outcome::Nothing);
+        }
+        if !policy["expiration"].is_null() {
+            return Err(Failure::refused(
+                "it expires, which Vault would ignore: write it there if it is still needed",
+            ));
+        }
+        if serde_json::from_str::<Value>(text).is_ok_and(|json| json.get("Statement").is_some()) {
+            return Err(Failure::refused(
+                "it is in IAM's language: write it there with paths, above all if it denies",
+            ));
+        }
+        let mut outcome =
+            self.put(path, &json!({ "policy": text }), &|found| found["policy"] == text).await?;
+        let has_ids = ["identity.entity.id", "identity.entity.aliases.", "identity.groups."];
+        if let (Outcome::Written(notes), true) = (&mut outcome, has_ids.iter().any(|id| text.contains(id))) {
+            notes.push("its templates may depend on IDs or accessors, which are different there".to_owned());
+        }
+        Ok(outcome)
+    }
+
+    pub async fn mount(&self, mount: &Location, entry: &Value) -> Result<Outcome, Failure> {
+        let (path, is_versioned) = (mount.shown(), mount.version() == Version::Two);
+        let version = if is_versioned { "2" } else { "1" };
+        let mounts = self.there.send(Request::get(VISIBLE_MOUNTS)).await?;
+        if let Some(found) = mounts.data()["secret"].get(format!("{path}/")) {
+            let is_kv = found["type"] == "kv" || found["type"] == "generic";
+            if is_kv && (found["options"]["version"] == "2") == is_versioned {
+                return Ok(Outcome::Same);
+            }
+            return Err(Failure::refused(format!(
+                "the mount there is not KV version {version}, so no secret was written: move one of the two mounts"
+            )));
+        }
+        let config_path = format!("{path}/config");
+        let config = if is_versioned { read(&self.here, Request::get(&config_path)).await? } else { None };
+        let body =
+            json!({ "type": "kv", "description": entry["description"], "options": { "version": version } });
+        self.write(&format!("sys/mounts/{path}"), body).await?;
+        if let Some(config) = config.filter(|_| !self.is_dry_run).map(|config| members(&config, &SETTINGS)) {
+            for _ in 0..READY_ATTEMPTS {
+                match self.there.send(Request::get(&config_path)).await {
+                    Err(error) if matches!(error.status(), Some(400 | 404)) => {
+                        tokio::time::sleep(READY_PAUSE).await
+                    }
+                    _ => break,
+                }
+            }
+            self.write(&config_path, config).await?;
+        }
+        Ok(Outcome::Written(Vec::new()))
+    }
+
+    pub async fn secret(&self, secret: &Location) -> Result<Outcome, Failure> {
+        if secret.version() == Version::Two {
+            return self.versioned(secret).await;
+        }
+        let path = secret.path(Kind::Data);
+        let Some(fields) = read(&self.here, Request::get(&path)).await? else { return Ok(Outcome::Nothing) };
+        self.put(&path, &fields, &|found| *found == fields).await
+    }
+}
