@@ -568,6 +568,12 @@ impl View for Replica<'_> {
         Box::new(ReplicaCursor { cursor: self.view.cursor(), replica: self, last_key: Vec::new() })
     }
 
+    fn cursor_below(&self, prefix: &[u8]) -> Box<dyn Cursor + '_> {
+        // If the slot cannot be read, the first seek fails.
+        let end = self.slot().ok().and_then(|slot| slot.end_of(prefix));
+        Box::new(ReplicaCursor { cursor: self.view.cursor_until(end), replica: self, last_key: Vec::new() })
+    }
+
     fn opened(&self, key: &[u8], open: &mut OpenValue<'_>) -> Result<Option<Value>, Error> {
         let Some(stamp) = self.stamp(key)? else { return Ok(None) };
         match &*self.seal.borrow_unsealed() {

@@ -284,10 +284,16 @@ impl<'a> StateView<'a> {
 
     /// A cursor over the records in key order; use one for a whole scan.
     pub fn cursor(&self) -> Cursor<'_> {
-        Cursor {
-            records: self.iterate(self.state.records(), ReadOptions::default()),
-            time_ms: self.time_ms(),
+        self.cursor_until(None)
+    }
+
+    /// A cursor that need not look at the key `end` or beyond, where it might step over any number of deleted records.
+    pub fn cursor_until(&self, end: Option<Vec<u8>>) -> Cursor<'_> {
+        let mut options = ReadOptions::default();
+        if let Some(end) = end {
+            options.set_iterate_upper_bound(end);
         }
+        Cursor { records: self.iterate(self.state.records(), options), time_ms: self.time_ms() }
     }
 
     /// The first record whose key is `from` or greater. For more than one, take a [`StateView::cursor`].

@@ -40,6 +40,8 @@ pub const WAL_BYTES_MAX: u64 = 96 * MIB as u64;
 /// Number of flushed memtables of records that trigger a compaction. With small memtables a lower
 /// number would cause more compactions.
 const LEVEL_0_FILES: i32 = 8;
+/// A file with so many deletions among so many neighbouring keys is compacted at once. Until then, each scan there steps over them.
+const DELETIONS: (usize, usize) = (9_000, 10_000);
 const BLOCK_BYTES: usize = 8 * 1024;
 /// About one false positive in a thousand lookups of an absent key. Each new record is looked for in a dozen files.
 const BLOOM_BITS_PER_KEY: f64 = 16.0;
@@ -77,7 +79,9 @@ pub fn open_state(path: &Path, cache: &Cache, create: bool) -> Result<DB, Storag
     let mut options = database_options(create);
     // The state may be older after a crash, as long as it is consistent: the log is applied again from there.
     options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
-    let records = family_options(cache, RECORDS_MEMTABLE_BYTES, true);
+    let mut records = family_options(cache, RECORDS_MEMTABLE_BYTES, true);
+    let (deletions, window) = DELETIONS;
+    records.add_compact_on_deletion_collector_factory(window, deletions, 0.0);
     let expiry = family_options(cache, EXPIRY_MEMTABLE_BYTES, false);
     let meta = family_options(cache, META_MEMTABLE_BYTES, false);
     open(&options, path, vec![(RECORDS, records), (EXPIRY, expiry), (META, meta)])

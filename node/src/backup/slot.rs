@@ -61,6 +61,14 @@ impl Slot {
         }
     }
 
+    /// The stored key before which this slot's records with this prefix end.
+    pub fn end_of(self, prefix: &[u8]) -> Option<Vec<u8>> {
+        if self == Self::First && prefix.len() == KIND_BYTES && has_slots(prefix) {
+            return Some(Self::Second.stored_key(prefix).into_owned());
+        }
+        after_prefix(&self.stored_key(prefix))
+    }
+
     /// Translates a transaction's keys into the stored keys of this slot.
     #[must_use]
     pub fn place(self, mut txn: Txn) -> Txn {
@@ -317,6 +325,21 @@ mod tests {
                 key(Kind::Lease, 3),
             ];
             assert_eq!(found, expected, "{slot:?}");
+        }
+    }
+
+    #[test]
+    fn the_range_of_a_prefix_has_the_records_of_one_slot() {
+        for slot in BOTH {
+            for (prefix, count) in [
+                (vec![Kind::KvV1.byte()], 2),
+                (key(Kind::KvV1, 0xfe), 1),
+                (plain_key(Kind::Mounts), 1),
+                (plain_key(Kind::NodeRegistry), 1),
+            ] {
+                let range = slot.stored_key(&prefix).into_owned()..slot.end_of(&prefix).unwrap();
+                assert_eq!(places().range(range).count(), count, "{slot:?} {prefix:?}");
+            }
         }
     }
 

@@ -80,6 +80,10 @@ impl View for StepLimitedView<'_> {
         Box::new(StepLimitedCursor { cursor: self.view.cursor(), limited_view: self })
     }
 
+    fn cursor_below(&self, prefix: &[u8]) -> Box<dyn Cursor + '_> {
+        Box::new(StepLimitedCursor { cursor: self.view.cursor_below(prefix), limited_view: self })
+    }
+
     fn opened(&self, key: &[u8], open: &mut OpenValue<'_>) -> Result<Option<Value>, Error> {
         self.view.opened(key, open)
     }

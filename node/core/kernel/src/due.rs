@@ -130,7 +130,8 @@ fn time_in(key: &[u8]) -> Option<u64> {
 
 /// How long the first entry has been due, in milliseconds; 0: nothing is.
 pub fn late_ms(view: &dyn View, now_ms: u64) -> Result<u64, Error> {
-    let first = view.cursor().seek(&plain_key(Kind::Due))?;
+    let index = plain_key(Kind::Due);
+    let first = view.cursor_below(&index).seek(&index)?;
     let due_ms = first.and_then(|(key, _)| time_in(&key));
     Ok(due_ms.map_or(0, |due_ms| now_ms.saturating_sub(due_ms)))
 }

@@ -28,7 +28,7 @@ pub fn next_batch<N: DeserializeOwned>(
     let mut from = jobs.clone();
     let mut failed = None;
     for _ in 0..JOBS_SCANNED_MAX {
-        let found = ctx.view.cursor().seek(&from)?.filter(|(key, _)| key.starts_with(&jobs));
+        let found = ctx.view.cursor_below(&jobs).seek(&from)?.filter(|(key, _)| key.starts_with(&jobs));
         let Some((key, _)) = found else { break };
         let mut txn = Txn::default();
         let planned = stored::load(ctx.view, ctx.barrier, &key, 0).and_then(|note| match note {

@@ -72,7 +72,7 @@ impl Listing<'_> {
         let depth = self.depth();
         let mut expires = false;
         let mut collector = Collector::new(&self.page, self.with_payloads);
-        let mut cursor = context.view.cursor();
+        let mut cursor = context.view.cursor_below(&parent);
         let mut found = cursor.seek(&right_after(&parent))?;
         while let Some((key, record)) = found.take() {
             let Some(child) = child_key(&parent, &key).map(<[u8]>::to_vec) else { break };
@@ -108,7 +108,7 @@ impl Listing<'_> {
         let parent = self.parent_key(context);
         let depth = self.depth();
         let mut collector = Collector::new(&self.page, self.with_payloads);
-        let mut cursor = context.view.cursor();
+        let mut cursor = context.view.cursor_below(&parent);
         let mut from = right_after(&parent);
         while let Some((key, record)) = cursor.seek(&from)? {
             if !key.starts_with(&parent) {

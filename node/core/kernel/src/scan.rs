@@ -16,7 +16,7 @@ pub fn scan(
     from: Option<&[u8]>,
     mut visit: impl FnMut(&[u8], &Record) -> Result<ControlFlow<()>, Error>,
 ) -> Result<Option<Vec<u8>>, Error> {
-    let mut cursor = view.cursor();
+    let mut cursor = view.cursor_below(prefix);
     let mut found = cursor.seek(from.unwrap_or(prefix))?;
     while let Some((key, record)) = found.take().filter(|(key, _)| key.starts_with(prefix)) {
         if visit(&key, &record)?.is_break() {

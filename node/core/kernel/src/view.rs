@@ -53,6 +53,12 @@ pub trait View {
     /// A cursor over the keys in byte order.
     fn cursor(&self) -> Box<dyn Cursor + '_>;
 
+    /// A cursor for the keys that begin with `prefix`. It may return later ones, but need not search for them, which
+    /// takes long if many records were deleted there.
+    fn cursor_below(&self, _prefix: &[u8]) -> Box<dyn Cursor + '_> {
+        self.cursor()
+    }
+
     /// The value that `open` makes of the record at `key`, kept until the record changes. For
     /// records that are used at many requests, and cost much to open.
     fn opened(&self, _key: &[u8], open: &mut OpenValue<'_>) -> Result<Option<Value>, Error> {

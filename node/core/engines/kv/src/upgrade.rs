@@ -26,7 +26,7 @@ pub fn next_batch(context: &mut Context<'_>, table: &MountTable, mount: &Mount) 
     let mut from = prefix.clone();
     let mut bytes = 0;
     while bytes < BATCH_BYTES_MAX && txn.writes.len() < BATCH_RECORDS_MAX {
-        let found = context.view.cursor().seek(&from)?;
+        let found = context.view.cursor_below(&prefix).seek(&from)?;
         let Some((key, record)) = found.filter(|(key, _)| key.starts_with(&prefix)) else { break };
         bytes += record.sealed.len();
         txn.require(key.clone(), record.revision);

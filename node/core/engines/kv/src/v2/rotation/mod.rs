@@ -339,7 +339,7 @@ pub(crate) fn is_about(path: &str) -> bool {
 /// Whether any secret of a mount is rotated.
 pub(crate) fn is_used(ctx: &Context<'_>, mount: &Mount) -> Result<bool, Error> {
     let prefix = record_key(ctx.barrier, mount.uuid(), AREA);
-    Ok(ctx.view.cursor().seek(&prefix)?.is_some_and(|(key, _)| key.starts_with(&prefix)))
+    Ok(ctx.view.cursor_below(&prefix).seek(&prefix)?.is_some_and(|(key, _)| key.starts_with(&prefix)))
 }
 
 /// Whether a secret's rotation is configured, for policies that distinguish `create`.
