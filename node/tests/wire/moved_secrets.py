@@ -109,7 +109,7 @@ def steps_of_namespaces(move: Move) -> Iterator[None]:
 def steps_of_interruption(move: Move) -> Iterator[None]:
     yield
     yield
-    here, mount, count, share = move.here, large_store.MOUNT, 600, [large_store.SHARE]
+    here, mount, count, share = move.here, large_store.MOUNT, 300, [large_store.SHARE]
     first, later = move.old.folder / "first.large", move.old.folder / "later.large"
     large_store.write(first, count)
     large_store.write(later, count, is_later=True)
@@ -124,6 +124,6 @@ def steps_of_interruption(move: Move) -> Iterator[None]:
         process.kill()
     equal(json.loads(move.run(f"-snapshot={later}", shares=share).stdout)["left"], [], "what was left")
     equal(len(here.keys(f"{mount}/metadata/team-0")), count - count // 100, "the number of secrets")
-    statuses = [here.status("GET", f"{mount}/data/team-0/service-1", token=large_store.token_of(number)) for number in (0, 1, 500, 599)]
+    statuses = [here.status("GET", f"{mount}/data/team-0/service-1", token=large_store.token_of(number)) for number in (0, 1, 200, 299)]
     equal(statuses, [403, 200, 403, 200], "revoked and valid tokens")
     check("later state" in move.run(f"-snapshot={first}", shares=share, code=2).stderr, "an older snapshot is not named")

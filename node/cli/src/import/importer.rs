@@ -455,7 +455,7 @@ impl Importer {
         let removed = if self.is_dry_run { "Would revoke or delete" } else { "Revoked or deleted" };
         for (heading, lines) in [
             ("Would write", &planned),
-            (removed, &self.removed),
+            (removed, &by_folder(&self.removed)),
             ("Different here", &self.notes),
             ("Not imported", &self.skipped),
         ] {
@@ -473,6 +473,23 @@ impl Importer {
         }
         Report::new(text, &data)
     }
+}
+
+/// One line for each folder that has many of the paths, as those of tokens do.
+fn by_folder(paths: &[String]) -> Vec<String> {
+    const NAMED_MAX: usize = 10;
+    let mut folders = BTreeMap::<&str, Vec<String>>::new();
+    for path in paths {
+        folders
+            .entry(path.trim_end_matches('/').rsplit_once('/').map_or(path.as_str(), |(folder, _)| folder))
+            .or_default()
+            .push(path.clone());
+    }
+    let lines = folders.into_iter().flat_map(|(folder, paths)| match paths.len() {
+        0..=NAMED_MAX => paths,
+        count => vec![format!("{count} in {folder}/: -format=json names them")],
+    });
+    lines.collect()
 }
 
 fn counts(imported: &BTreeMap<String, u64>) -> String {

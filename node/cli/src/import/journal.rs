@@ -94,14 +94,14 @@ pub struct Single {
 #[serde(default)]
 struct State {
     index: Option<u64>,
-    taken_s: i64,
+    taken_ms: i64,
     /// The last run that came to its end.
     finished: u64,
 }
 
 impl State {
     fn is_older_than(&self, other: &Self) -> bool {
-        self.index.zip(other.index).map_or(self.taken_s < other.taken_s, |(own, other)| own < other)
+        self.index.zip(other.index).map_or(self.taken_ms < other.taken_ms, |(own, other)| own < other)
     }
 }
 
@@ -156,11 +156,12 @@ impl Journal {
             }
         };
         let last = State::deserialize(&head["state"]).unwrap_or_default();
-        let state = State { index: origin.index, taken_s: origin.taken.as_second(), finished: last.finished };
+        let state =
+            State { index: origin.index, taken_ms: origin.taken.as_millisecond(), finished: last.finished };
         if state.is_older_than(&last) {
             return Err(Failure::refused(
                 "a later state of this server was imported already, and this one would bring back what has been revoked since: take a \
-                 new snapshot. File storage is as old as its newest file: if a copy has wrong times, touch one",
+                 new snapshot, or a new copy of the storage",
             ));
         }
         let run = head["run"].as_u64().unwrap_or_default();

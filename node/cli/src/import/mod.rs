@@ -283,6 +283,9 @@ async fn from_storage(importer: &mut Importer, gone: Vec<mount_paths::Gone>) -> 
     if let Some(journal) = importer.journal.as_mut().filter(|_| !importer.is_dry_run) {
         journal.begin().await?;
     }
+    if importer.is_dry_run && importer.overwrites {
+        importer.note("-overwrite also replaces secrets and identities that were changed only here, which a dry run cannot list");
+    }
     mount_paths::remove(importer, gone).await?;
     import_all(importer).await?;
     // Last, because quotas would slow the import down.

@@ -50,20 +50,26 @@ pub async fn all(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
 async fn stored(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
     let (from, to) = importer.clients();
     let there = BTreeSet::from_iter(names(&from, ACL_POLICIES).await?);
+    // One that is gone there must grant nothing to the tokens that come now.
+    importer.selection.selects(ACL_POLICIES);
+    there.iter().for_each(|name| importer.offer(ACL_POLICIES, &format!("{ACL_POLICIES}/{name}")));
+    importer.sweep_singles(ACL_POLICIES).await?;
     let here = BTreeSet::from_iter(names(&to, ACL_POLICIES).await?);
     for name in there.union(&here).filter(|name| !FIXED.contains(&name.as_str())) {
         let path = format!("{ACL_POLICIES}/{name}");
         let is_sound = if there.contains(name) && importer.selection.selects(&path) {
             acl(importer, &path, ids).await?
-        } else if importer.journal.as_ref().is_some_and(|journal| journal.knows(&path)) {
-            true
         } else if there.contains(name) {
             let source = read(&from, Request::get(&path)).await.ok().flatten().unwrap_or_default();
             let target = importer.read_target(&path).await?;
             (path == DEFAULT && policy_text::is_unchanged_default(text(&source["policy"])))
-                || target.is_some_and(|target| target["policy"] == source["policy"])
+                || target.is_some_and(|target| {
+                    policy_text::rewrite(text(&source["policy"]), ids)
+                        .is_some_and(|own| target["policy"] == own.text)
+                })
         } else {
-            path == DEFAULT
+            let is_gone = importer.journal.as_ref().is_some_and(|journal| journal.knows(&path));
+            path == DEFAULT || (is_gone && importer.is_dry_run && importer.selection.covers(&path))
         };
         if !is_sound {
             importer.gaps.policies.insert(name.clone());
@@ -119,7 +125,7 @@ async fn acl(importer: &mut Importer, path: &str, ids: &Ids) -> Result<bool, Fai
     let is_same = change == Change::New && has_members(&target, &body);
     match change {
         Change::Unchanged => return Ok(true),
-        Change::Conflict | Change::DeletedHere => return Ok(has_denies),
+        Change::Conflict | Change::DeletedHere => return Ok(false),
         Change::New if !(is_same || importer.overwrites || is_missing || is_outdated || is_default) => {
             let loss = if has_denies { "" } else { ", which denies paths that this one does not" };
             importer.skip(format!("{path}: {DIFFERS}{loss}"));
@@ -151,7 +157,13 @@ async fn acl(importer: &mut Importer, path: &str, ids: &Ids) -> Result<bool, Fai
         let written = importer.read_target(path).await?.unwrap_or_default();
         importer.done(path, &body, &written).await?;
     }
-    if rewritten.text != original {
+    let plain = policy_text::without_recover(original);
+    if plain != original {
+        importer.note(format!(
+            "{path}: imported without the capability recover, which this server does not have"
+        ));
+    }
+    if rewritten.text != plain {
         importer.note(format!("{path}: rewritten for the accessors and IDs that are different here"));
     }
     if rewritten.has_moved_paths {

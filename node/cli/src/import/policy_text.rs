@@ -57,6 +57,12 @@ static TOKEN: LazyLock<Regex> = LazyLock::new(|| {
 static TEMPLATE: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r"\{\{(.*?)\}\}").expect("it is a valid expression"));
 
+/// What stands before the capability `recover` in its list, and then that word.
+static RECOVER: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r#"(\bcapabilities"?\s*[=:]\s*\[[^\]]*?)(?:,\s*"recover"|"recover"(?:\s*,)?)"#)
+        .expect("it is a valid expression")
+});
+
 /// A block in braces, with the label before it: the path, if it is a rule.
 #[derive(Default)]
 struct Block {
@@ -110,7 +116,7 @@ pub struct Rewritten {
 /// Secrets keep their paths, so an ID in such a path stays. Where a rule denies such a path by a template for an ID,
 /// the paths with the former IDs are denied too, for all holders of the policy.
 pub fn rewrite(text: &str, ids: &Ids) -> Option<Rewritten> {
-    let text = replace_ids(text, ids);
+    let text = replace_ids(&without_recover(text), ids);
     let (mut has_moved_paths, mut denied) = (false, BTreeSet::new());
     for rule in rules(&text).iter().filter(|rule| !names_identities(&rule.label)) {
         let mut paths = vec![rule.label.clone()];
@@ -131,6 +137,11 @@ pub fn rewrite(text: &str, ids: &Ids) -> Option<Rewritten> {
         denied.extend(paths.into_iter().skip(1));
     }
     Some(Rewritten { text: with_denied(text, &denied)?, has_moved_paths })
+}
+
+/// Vault's capability `recover` allows an operation that does not exist here, so a policy means the same without it.
+pub fn without_recover(text: &str) -> String {
+    RECOVER.replace_all(text, "$1").into_owned()
 }
 
 fn replace_ids(text: &str, ids: &Ids) -> String {
@@ -218,6 +229,18 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn only_the_capability_recover_is_dropped() {
+        for (given, kept) in
+            [(r#""read","recover""#, r#""read""#), (r#""recover","deny""#, r#""deny""#), (r#""recover""#, "")]
+        {
+            let policy = |list| {
+                format!(r#"path "recover" {{ capabilities = [{list}] required_parameters = ["recover"] }}"#)
+            };
+            assert_eq!(without_recover(&policy(given)), policy(kept));
+        }
+    }
 
     fn ids() -> Ids {
         let changed = |old: &str, new: &str| IdMap::from([(old.to_owned(), new.to_owned())]);

@@ -51,14 +51,20 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
     {
         let is_stored = importer.is_stored();
         let is_unset = |target: &Value| object(target).values().all(|value| is_empty(value) || value == "0s");
-        importer
-            .put_over(
-                |target| mount.is_new || (is_stored && is_unset(target)),
-                "settings of mounts",
-                &config,
-                set_members(&source).into(),
-            )
-            .await?;
+        // A dry run cannot read the settings of a mount that it has not created.
+        if is_stored && importer.is_dry_run && mount.is_new && is_unset(&source) {
+            importer.offer(&config, &config);
+            importer.settle(&config);
+        } else {
+            importer
+                .put_over(
+                    |target| mount.is_new || (is_stored && is_unset(target)),
+                    "settings of mounts",
+                    &config,
+                    set_members(&source).into(),
+                )
+                .await?;
+        }
     }
     if let Some(folder) = importer.folder(&mount.path) {
         return super::stored::kv::secrets(importer, &folder).await;

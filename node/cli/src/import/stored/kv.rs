@@ -183,7 +183,7 @@ fn versioned(
     let Ok(stored) = Metadata::decode(&entry.value[..]) else { return Ok(None) };
     let path = format!("{}{}", folder.path, stored.path);
     let (mut keys, mut data, mut versions) = (vec![entry.key.clone()], Map::new(), Map::new());
-    let (mut bytes, mut lost) = (0, 0);
+    let (mut bytes, mut lost, mut is_damaged) = (0, 0, false);
     // The newest first: above the size limit, the oldest stay behind.
     for (number, version) in stored.versions.iter().rev() {
         let mut state = json!({ "created_time": time(version.created.as_ref()) });
@@ -211,8 +211,19 @@ fn versioned(
             None => {
                 importer.account(&key, Fate::Left(NAMED))?;
                 lost += 1;
+                is_damaged |= bytes <= VERSIONS_BYTES_MAX;
             }
         }
+    }
+    // File storage has no checksums, and an incomplete copy must not replace a whole secret.
+    let may_be_here = importer.journal.as_ref().is_some_and(|journal| !journal.is_first);
+    if is_damaged && (may_be_here || data.is_empty()) && importer.selection.selects(&path) {
+        importer.offer(&path, &path);
+        let line = format!(
+            "{path}: versions of it are missing or damaged: copy the storage again, or destroy them there"
+        );
+        importer.skip_one_of_many("secrets", line);
+        return keys.iter().try_for_each(|key| importer.account(key, Fate::Left(NAMED))).map(|()| None);
     }
     if lost > 0 && importer.selection.selects(&path) {
         let line = format!(

@@ -58,6 +58,13 @@ pub fn secret(
     let mut history =
         mount.is_versioned().then(|| History::of(item.fields, ctx.now_ms, whole::BYTES_MAX)).transpose()?;
     if let Some(history) = &mut history {
+        // The other server has none of these, and a resource policy may deny.
+        if let Some(own) = place.meta {
+            history.meta.resource_policy.clone_from(&own.resource_policy);
+            history.meta.principal_bindings.clone_from(&own.principal_bindings);
+            history.meta.former_paths.clone_from(&own.former_paths);
+            (history.meta.primary, history.meta.replicas) = (own.primary.clone(), own.replicas.clone());
+        }
         history.meta.metadata_version = item.fields["metadata"]["current_metadata_version"]
             .as_u64()
             .unwrap_or_default()
