@@ -7,10 +7,10 @@ use conclave_vault_storage::Mount;
 use serde_json::{Map, Value, json};
 
 use super::batches::{Batches, Item};
-use super::importer::{Gaps, ImportError, Importer, is_empty, text};
+use super::importer::{Gaps, ImportError, Importer, is_empty, text, texts};
 use super::journal::Removal;
 use super::leases;
-use super::ledger::NOT_SELECTED;
+use super::ledger::{NAMED, NOT_SELECTED};
 use super::stored::Fate;
 use super::stored::tokens::{LEASES, TOKENS, Token, TokenStore, duration_ms, time_ms};
 
@@ -29,7 +29,7 @@ const UNKNOWN: &str =
     "a token with an inline policy, a control group or an unknown field: its holder must get a new one";
 const RESTRICTED: &str =
     "a token whose policy, entity, role or MFA did not come as it is there: correct that, and import again";
-const NO_METHOD: &str = "a token whose login mount is gone there: its holder must log in again";
+const NO_METHOD: &str = "a token of a login method that is not here: its holder must use another one";
 const TOO_DEEP: &str = "a token with more than 32 ancestors: create a new one";
 const TOO_LARGE: &str = "a cubbyhole of about 1 MiB or more: its holder must move the data into KV";
 
@@ -135,7 +135,8 @@ impl Tokens<'_> {
         } else if !token.entry.as_object().is_some_and(|entry| entry.iter().all(is_known)) {
             return Some(UNKNOWN);
         }
-        let Some(mount) = self.mount(token) else { return Some(NO_METHOD) };
+        let mount = self.mount(token).filter(|mount| super::logins::obstacle(&mount.kind).is_none());
+        let Some(mount) = mount else { return Some(NO_METHOD) };
         let (entity, subject) = (text(&token.entry["entity_id"]), subject(mount, token));
         let lacks_role =
             |folder: &&str| gaps.roles.contains(&format!("auth/{}{folder}/{subject}", mount.path));
@@ -176,7 +177,7 @@ impl Tokens<'_> {
         } else if obstacle.is_some() || (importer.is_dry_run && has_ended(jiff::Timestamp::now())) {
             // It is valid there, so if an earlier run has brought it, it stays.
             importer.offer(&path, &id);
-            obstacle.map_or(Fate::Needless(ENDED), Fate::Left)
+            obstacle.map_or(Fate::Needless(ENDED), |obstacle| leave(importer, token, obstacle))
         } else {
             let mut body = self.body(token, inherited);
             body["cubbyhole"] = cubbyhole.into();
@@ -258,6 +259,18 @@ impl Tokens<'_> {
             "login": login,
         })
     }
+}
+
+/// Names a token that stays behind, so that its application can be found.
+fn leave(importer: &mut Importer, token: &Token, obstacle: &str) -> Fate {
+    let policies = texts(&token.entry["policies"]).map(|name| match importer.gaps.policies.contains(name) {
+        true => format!("{name} [missing or different here]"),
+        false => name.to_owned(),
+    });
+    let policies = Vec::from_iter(policies).join(", ");
+    let [path, name] = ["path", "display_name"].map(|field| text(&token.entry[field]));
+    importer.skip_one_of_many("tokens", format!("{path} ({name:?} with {policies}): {obstacle}"));
+    Fate::Left(NAMED)
 }
 
 /// The user or role by whose settings a token is renewed. Holders can choose some of the metadata, so the order matters.

@@ -102,7 +102,9 @@ impl TokenImport<'_> {
         let was_here = item.is_known
             || imported::accessor(view, barrier, &hash)?.is_some_and(|known| known == given.accessor);
         let indexed = imported::hash(view, barrier, &given.accessor)?;
-        if (was_here && indexed.is_none()) || given.expires_ms <= now_ms {
+        // The count of its uses here has expired with it.
+        let may_be_used_up = item.is_known && given.num_uses > 0;
+        if (was_here && indexed.is_none()) || may_be_used_up || given.expires_ms <= now_ms {
             return Ok(Outcome::Ended);
         }
         if indexed.is_some_and(|other| other != hash)

@@ -103,6 +103,8 @@ fn a_token_that_was_renewed_there_returns_unless_it_was_revoked_here() {
     cluster.apply(txn);
     assert!(!cluster.world.holds("s.child"));
     let renewed = json!({ "renewed_ms": START_MS + 1, "expires_ms": START_MS + 3 * HOUR_MS });
+    let counted = json!({ "num_uses": 2, "expires_ms": START_MS + 3 * HOUR_MS });
+    assert_eq!(cluster.import("s.expired", counted, &marks[0]), Ok(Outcome::Ended));
     cluster.bring("s.expired", renewed.clone(), &marks[0]);
     assert!(cluster.world.holds("s.expired") && cluster.world.holds("s.child"));
     // Also without a journal.
