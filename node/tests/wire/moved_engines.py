@@ -70,6 +70,8 @@ def steps_of_pki(move: Move) -> Iterator[None]:
 
     def has_same_revocations(issuer: str, count: int) -> None:
         (number, entries), (old_number, old_entries) = (revocations(server, f"{at}/issuer/{issuer}") for server in (here, old))
+        # They list a revoked root that was deleted on the CRL of another issuer, where it means nothing.
+        old_entries.pop(int(spare["serial_number"].replace(":", ""), 16), None)
         check(number > old_number and entries == old_entries and len(entries) == count, f"the CRL has {entries}, not {old_entries}")
 
     first, spare = root("current", "First"), root("spare", "Spare")
@@ -177,6 +179,7 @@ def steps_of_database(move: Move) -> Iterator[None]:
         old.write(f"{at}/rotate-role/app")
         yield
         check(f"{at}/" in here.read("sys/hold")["mounts"], "the mount is not held")
+        equal(here.write(f"{at}/reload/postgresql-database-plugin")["connections"], ["pg"], "the reloaded connections")
         here.write(f"{at}/reset/pg")
         equal(here.read(f"{at}/static-creds/app")["password"], old.read(f"{at}/static-creds/app")["password"], "the password")
     here.write("sys/leases/revoke", {"lease_id": lease["lease_id"]})

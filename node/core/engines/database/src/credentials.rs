@@ -124,14 +124,16 @@ pub fn adopt(
         foreign.path.strip_prefix("creds/").ok_or_else(|| Error::invalid("its path must be creds/ROLE"))?;
     let role = role::load(ctx, mount.uuid(), name)?.map(|found| found.value).unwrap_or_default();
     // Old leases name only the role.
-    let db_name =
-        fields::text(foreign.internal, "db_name")?.filter(|own| !own.is_empty()).unwrap_or(role.db_name);
+    let db_name = fields::text(foreign.internal, "db_name")?
+        .filter(|own| !own.is_empty())
+        .unwrap_or_else(|| role.db_name.clone());
     let found = connection::load(ctx, mount.uuid(), &db_name)?;
     let Stored { value: connection, revision, .. } = found.ok_or_else(|| connection::unknown(&db_name))?;
     txn.require(record_key(ctx.barrier, mount.uuid(), connection::AREA, &db_name), revision);
-    if !connection.allows(name) {
+    // A role is often taken off the list while its leases run out.
+    if db_name != role.db_name && !connection.allows(name) {
         return Err(Error::invalid(format!(
-            "its role is not among allowed_roles of config/{db_name}: add it, and import again"
+            "its role no longer belongs to config/{db_name}: revoke it on the old server"
         )));
     }
     let (username, dialect) = (dynamic_user::foreign_name(foreign)?, connection.dialect()?);

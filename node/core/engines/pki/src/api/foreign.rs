@@ -162,7 +162,7 @@ fn certificate(
     Ok(txn)
 }
 
-/// As [`revocation::adopt`], also for an issuer of the mount whose parent is elsewhere.
+/// As [`revocation::adopt`], also for an issuer of the mount whose parent is elsewhere, and for a root that was deleted.
 fn adopt(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -170,10 +170,14 @@ fn adopt(
     certificate: Certificate,
 ) -> Result<Issued, Error> {
     let own = authority.issuers.iter().find(|issuer| issuer.certificate.der == certificate.der);
-    if let Some(issuer) = own
+    let scope = match own {
+        Some(issuer) => Some(issuer.parent_scope.clone()),
+        None => certificate.is_issued_by(ctx, &certificate)?.then(|| certificate.scope()),
+    };
+    if let Some(scope) = scope
         && inventory::find(ctx, authority.mount_uuid, &certificate.serial)?.is_none()
     {
-        let issued = Issued::new(certificate, &issuer.parent_scope);
+        let issued = Issued::new(certificate, &scope);
         issued.put(ctx, txn, authority)?;
         return Ok(issued);
     }
