@@ -39,7 +39,7 @@ def history(server: Api, name: str) -> list[Any]:
 def fill() -> None:
     HERE.mount("team/plain", "kv")
     HERE.write("team/plain/a%20%3Fb", FIELDS)
-    HERE.write("secret/config", {"max_versions": 20})
+    HERE.write("secret/config", {"max_versions": 3})
     HERE.write("secret/metadata/shop/db", {"max_versions": 3, "custom_metadata": {"team": "shop"}})
     put(HERE, "shop/db", 1, 2, 3, 4, 5)
     HERE.write("secret/destroy/shop/db", {"versions": [4]})
@@ -71,7 +71,7 @@ def first_export() -> None:
     equal(to_server()["exported"], counts, "the report")
     for name in "shop/db", "shop", "deleted":
         equal(history(THERE, name), history(HERE, name), name)
-    equal((THERE.read("team/plain/a%20%3Fb"), THERE.read("secret/config")["max_versions"]), (FIELDS, 20), "KV 1, and a mount's settings")
+    equal((THERE.read("team/plain/a%20%3Fb"), THERE.read("secret/config")["max_versions"]), (FIELDS, 3), "KV 1, and a mount's settings")
     token = THERE.write("auth/token/create", {"policies": ["shop"]})["client_token"]
     equal([THERE.status("GET", f"secret/data/{name}", token=token) for name in ("shop/db", "shop")], [200, 403], "the policy")
     equal(to_server()["exported"], {f"{kind} as they were": count for kind, count in counts.items()}, "a repeated export")
@@ -91,7 +91,8 @@ def later_exports() -> None:
     equal(left(to_server(code=2)), ["secret/shop", "sys/policies/acl/brief", "sys/policies/acl/iam", "taken/"], "what is not exported")
     for name in "shop/db", "interrupted":
         equal(history(THERE, name), history(HERE, name), name)
-    to_server("-overwrite", "-only=secret/shop")
+    THERE.write("secret/config", {"max_versions": 5})
+    check("its config is" in to_server("-overwrite", "-only=secret/shop")["notes"][0], "other settings of a mount are not noted")
     equal(history(THERE, "shop")[2:], [{"value": value} for value in ("one", "theirs", "ours")], "an overwritten secret")
 
 

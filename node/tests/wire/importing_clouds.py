@@ -69,6 +69,7 @@ def from_aws() -> None:
     equal(as_aws_shows(here, "shop/db"), as_aws_shows(there, "shop/db"), "a secret that has changed there")
     equal(api("GET", "secret/data/shop/db")["metadata"]["version"], 4, "the number of its new version")
     equal(json.loads(here.get_resource_policy(SecretId="shop/db")["ResourcePolicy"]), DENY, "its policy here")
+    check(api("GET", "secret/metadata/shop/db")["has_resource_policy"], "its metadata does not show the policy")
     equal(imported("aws", "-overwrite", "-only=secret/taken", **account)["taken"], {"secrets": 1}, "one secret is overwritten")
     equal((api("GET", "secret/data/taken")["data"], len(here.describe_secret(SecretId="/prod/key")["Tags"])), ({"value": "theirs"}, 1), "after that")
 

@@ -100,6 +100,12 @@ fn read_file(path: &Path, key: &str, sink: Sink<'_>) -> Result<SystemTime, Error
     if !found.is_file() {
         return Err(refused("is not a regular file"));
     }
+    if found.len() == 0 {
+        // Vault takes it for absent, but it may as well be a copy that has failed.
+        return Err(refused(
+            "is empty, so it was cut short here or by a crash there (`find -empty` lists all such)",
+        ));
+    }
     if found.len() > VALUE_BYTES_MAX {
         return Err(refused(&format!("is larger than {} MiB", VALUE_BYTES_MAX >> 20)));
     }

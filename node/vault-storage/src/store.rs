@@ -59,7 +59,10 @@ impl View {
         let mut all = Vec::new();
         for view in [self].into_iter().chain((self.namespace != root.namespace).then_some(root)) {
             for (table, is_auth) in mounts::TABLES {
-                for stored in view.entry(table)?.map(Ok).into_iter().chain(view.scan(&format!("{table}/"))) {
+                // OpenBao does not serve entries beside a whole table.
+                let whole = view.entry(table)?;
+                let parts = whole.is_none().then(|| view.scan(&format!("{table}/")));
+                for stored in whole.map(Ok).into_iter().chain(parts.into_iter().flatten()) {
                     all.extend(mounts::parse(&stored?, is_auth, &self.namespace.id)?);
                 }
             }

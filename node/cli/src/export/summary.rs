@@ -12,6 +12,8 @@ pub enum Outcome {
     /// With a note on each thing that is different at the target.
     Written(Vec<String>),
     Same,
+    /// It is used as it is there, which the note says.
+    Kept(String),
     /// It is deleted, or built in.
     Nothing,
 }
@@ -67,6 +69,10 @@ impl Summary {
         let kind = match self.or_left(path, result)? {
             None | Some(Outcome::Nothing) => return Ok(false),
             Some(Outcome::Same) => format!("{kind} as they were"),
+            Some(Outcome::Kept(note)) => {
+                self.note(format!("{path}: {note}"));
+                format!("{kind} as they were")
+            }
             Some(Outcome::Written(notes)) => {
                 self.notes.extend(notes.iter().map(|note| format!("{path}: {note}")));
                 self.planned.extend(self.is_dry_run.then(|| path.to_owned()));

@@ -114,7 +114,7 @@ impl Vault {
         if let Some(found) = mounts.data()["secret"].get(format!("{path}/")) {
             let is_kv = found["type"] == "kv" || found["type"] == "generic";
             if is_kv && (found["options"]["version"] == "2") == is_versioned {
-                return Ok(Outcome::Same);
+                return Ok(if is_versioned { self.compare_settings(&path).await } else { Outcome::Same });
             }
             return Err(Failure::refused(format!(
                 "the mount there is not KV version {version}, so no secret was written: move one of the two mounts"
@@ -137,6 +137,19 @@ impl Vault {
             self.write(&config_path, config).await?;
         }
         Ok(Outcome::Written(Vec::new()))
+    }
+
+    /// Those of a mount that exists there are not changed: it may have other secrets.
+    async fn compare_settings(&self, mount: &str) -> Outcome {
+        let request = Request::get(format!("{mount}/config"));
+        let found = [read(&self.here, request.clone()).await, read(&self.there, request).await];
+        match found.map(|config| Some(members(&config.ok()??, &SETTINGS))) {
+            [Some(ours), Some(theirs)] if ours == theirs => Outcome::Same,
+            [Some(ours), Some(theirs)] => {
+                Outcome::Kept(format!("its config is {ours} here, and stays {theirs} there"))
+            }
+            _ => Outcome::Kept("its config cannot be compared: check max_versions there".to_owned()),
+        }
     }
 
     pub async fn secret(&self, secret: &Location) -> Result<Outcome, Failure> {

@@ -110,6 +110,10 @@ fn losses(metadata: &Value) -> Vec<String> {
             "its tags that have no value",
         ),
         (!metadata["removal_time"].is_null(), "its expiry"),
+        (
+            metadata["has_resource_policy"] == true,
+            "its resource policy: if that denies, write a policy there",
+        ),
     ];
     losses.iter().filter(|(has, _)| *has).map(|(_, what)| format!("exported without {what}")).collect()
 }

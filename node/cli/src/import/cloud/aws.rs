@@ -15,6 +15,7 @@ use crate::import::importer::{ImportError, text, texts};
 
 const SERVER: &str = "AWS Secrets Manager";
 const SERVICE: &str = "secretsmanager";
+const STAGES: [&str; 3] = ["AWSPREVIOUS", "AWSCURRENT", "AWSPENDING"];
 const PAGE_ITEMS: u32 = 100;
 
 pub struct SecretsManager {
@@ -129,14 +130,12 @@ impl Store for SecretsManager {
                 created_ms: unix_ms(&listed["CreatedDate"]),
                 // Those of the list, which are all of one moment.
                 labels: texts(&listed["VersionStages"]).map(str::to_owned).collect(),
+                rank: STAGES
+                    .iter()
+                    .position(|stage| texts(&listed["VersionStages"]).any(|label| label == *stage)),
                 ..Version::default()
             });
         }
-        let rank = |version: &Version| {
-            let stages = ["AWSPREVIOUS", "AWSCURRENT", "AWSPENDING"];
-            stages.iter().position(|stage| version.labels.iter().any(|label| label == stage))
-        };
-        versions.sort_by_key(|version| (version.created_ms, rank(version)));
         let tags = entry["Tags"].as_array().into_iter().flatten();
         Ok(Secret {
             created_ms: unix_ms(&entry["CreatedDate"]),
@@ -154,6 +153,8 @@ impl Store for SecretsManager {
         // A rotation that has failed leaves this label on an empty version. Here it would block the next one.
         let value = self.call("GetSecretValue", &request).await;
         let value = value.inspect_err(|_| version.labels.retain(|label| label != "AWSPENDING"))?;
+        // Some servers list other times than they give here.
+        version.created_ms = value.get("CreatedDate").map_or(version.created_ms, unix_ms);
         version.text = value["SecretString"].as_str().map(str::to_owned);
         version.base64 = value["SecretBinary"].as_str().map(str::to_owned);
         version.is_binary = version.base64.is_some();

@@ -120,8 +120,11 @@ impl Store for KeyVault {
             "" => version.is_unavailable && !is_enabled(entry),
             id => version.id == id,
         };
-        secret.versions.sort_by_key(|version| (version.created_ms, is_current(version)));
-        secret.created_ms = secret.versions.first().map_or(0, |first| first.created_ms);
+        for version in &mut secret.versions {
+            version.rank = is_current(version).then_some(0);
+        }
+        secret.created_ms =
+            secret.versions.iter().map(|version| version.created_ms).min().unwrap_or_default();
         secret.note_disabled(listed.iter().filter(|version| !is_enabled(version)).count());
         if entry["managed"] == true {
             secret.left.push("the certificate that it belongs to: nothing renews it here".to_owned());

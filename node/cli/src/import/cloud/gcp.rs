@@ -101,7 +101,6 @@ impl Store for SecretManager {
                 ..Version::default()
             });
         }
-        secret.versions.sort_by_key(|version| version.number);
         secret.note_disabled(listed.iter().filter(|version| version["state"] == "DISABLED").count());
         for (member, left) in [
             ("expireTime", "its expiry: delete the secret here when its time is over"),

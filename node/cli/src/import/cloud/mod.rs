@@ -18,7 +18,7 @@ use conclave_toolkit::mount::{Kind, Location};
 use futures::stream::{self, StreamExt as _};
 use serde_json::{Value, json};
 
-use self::source::{Options, Secret, Store};
+use self::source::{Options, Secret, Store, Version};
 use super::importer::{DIFFERS, ImportError, Importer, text};
 use super::selection::Selection;
 use crate::command::pages::counted;
@@ -174,25 +174,24 @@ impl Transfer<'_> {
         Ok(Some((text(&answer["outcome"]).to_owned(), secret.left)))
     }
 
-    /// Returns the places of the versions that could not be read. Fails if none could.
+    /// Sorts the versions, and returns the places of those that could not be read. Fails if none could.
     async fn read_values(&self, store: &impl Store, secret: &mut Secret) -> Result<Vec<usize>, ImportError> {
-        let (mut unread, mut has_value) = (Vec::new(), false);
-        for (index, version) in secret.versions.iter_mut().enumerate().filter(|(_, one)| !one.is_unavailable)
-        {
+        for version in secret.versions.iter_mut().filter(|one| !one.is_unavailable) {
             let name = if version.id.is_empty() { version.number.to_string() } else { version.id.clone() };
             let name = version.labels.iter().fold(name, |name, label| format!("{name} ({label})"));
             let why = match store.read_value(&self.name, &self.entry, version).await {
-                Ok(()) if version.text.is_some() || version.base64.is_some() => {
-                    has_value = true;
-                    continue;
-                }
+                Ok(()) if version.has_value() => continue,
                 Ok(()) => "the answer has no value".to_owned(),
                 Err(ImportError::Item(message)) => message,
                 Err(fatal) => return Err(fatal),
             };
             secret.left.push(format!("its version {name}: {why}"));
-            unread.push(index);
         }
+        secret.versions.sort_by_key(|one| (one.number, one.created_ms, one.rank));
+        let unread =
+            secret.versions.iter().enumerate().filter(|(_, one)| !one.is_unavailable && !one.has_value());
+        let unread: Vec<usize> = unread.map(|(index, _)| index).collect();
+        let has_value = secret.versions.iter().any(Version::has_value);
         match secret.left.last().filter(|_| !has_value && !unread.is_empty()) {
             Some(last) => Err(ImportError::Item(format!("no value can be read, such as {last}"))),
             None => Ok(unread),

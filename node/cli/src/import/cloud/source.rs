@@ -1,6 +1,6 @@
 //! What the clouds' stores share: the form in which a secret is imported, and requests that are repeated while they are throttled.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
@@ -93,14 +93,27 @@ pub struct Version {
     /// The cloud lists it as disabled or destroyed.
     #[serde(skip)]
     pub is_unavailable: bool,
+    /// Orders those of the same time.
+    #[serde(skip)]
+    pub rank: Option<usize>,
     pub settings: BTreeMap<&'static str, Value>,
 }
 
+impl Version {
+    pub fn has_value(&self) -> bool {
+        self.text.is_some() || self.base64.is_some()
+    }
+}
+
 impl Secret {
-    /// The digest of what [`Store::describe`] has returned.
+    /// The digest of what [`Store::describe`] has returned. The time of a version follows from its ID or number.
     pub fn listing(&self) -> String {
-        let unavailable: Vec<bool> = self.versions.iter().map(|version| version.is_unavailable).collect();
-        aws_signature::hash(json!([self, unavailable]).to_string().as_bytes())
+        let shown = |one: &Version| {
+            json!([one.number, one.id, one.labels, one.settings, one.is_unavailable, one.rank]).to_string()
+        };
+        let mut all = json!(self);
+        all["versions"] = json!(self.versions.iter().map(shown).collect::<BTreeSet<_>>());
+        aws_signature::hash(all.to_string().as_bytes())
     }
 
     /// Leaves out the values of the oldest versions without a label, as far as all are too large together.

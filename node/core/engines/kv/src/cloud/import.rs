@@ -228,12 +228,12 @@ impl GivenVersion {
             return Ok(None);
         };
         let found = if self.number > 0 {
-            before.version(ctx, self.number)
+            // A secret that was made anew has the same numbers.
+            before.version(ctx, self.number).filter(|found| found.created_ms == self.created_ms)
         } else {
             before.version_by_id(ctx, &self.id)
         };
-        let found =
-            found.filter(|found| found.state == State::Enabled && found.created_ms == self.created_ms);
+        let found = found.filter(|found| found.state == State::Enabled);
         found.map(|found| before.value(ctx, &found)).transpose()
     }
 

@@ -428,6 +428,9 @@ impl Serialize for MetaJson<'_> {
         json.serialize_field("current_version", &meta.current())?;
         json.serialize_field("custom_metadata", &meta.custom_metadata_shown())?;
         json.serialize_field("delete_version_after", &duration::format_s(meta.delete_version_after_s))?;
+        if !meta.resource_policy.is_empty() {
+            json.serialize_field("has_resource_policy", &true)?;
+        }
         json.serialize_field("max_versions", &meta.max_versions)?;
         if let Some(removal_ms) = meta.removal_ms() {
             json.serialize_field("removal_time", &time_text(removal_ms))?;
