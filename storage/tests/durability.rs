@@ -348,9 +348,9 @@ async fn a_directory_is_opened_by_one_at_a_time() {
 async fn another_format_is_refused_with_its_name() {
     let directory = tempfile::tempdir().unwrap();
     drop(open(directory.path()));
-    fs::write(directory.path().join("FORMAT"), "conclave storage 8\n").unwrap();
+    fs::write(directory.path().join("FORMAT"), "conclave storage 99\n").unwrap();
     match try_open(directory.path()) {
-        Err(StorageError::LaterFormat { found, .. }) => assert_eq!(found, 8),
+        Err(StorageError::LaterFormat { found, .. }) => assert_eq!(found, 99),
         _ => panic!("not refused"),
     }
 }
