@@ -29,7 +29,7 @@ from wire import CA_CERT, NODES, TOKEN, check, conclave, equal
 
 HERE = Api("Conclave", NODES[0]["api_addr"], TOKEN, CA_CERT)
 NUMBERS = itertools.count()
-ODD = "o'b(r*i)\\én, +jr"
+ODD = "o'b(r*i)én, +jr"
 DIRECT = {"binddn": "", "bindpass": ""}
 DEVELOPER = ["default", "developer"]
 REFUSED = "400 invalid credentials"
@@ -67,7 +67,7 @@ class Mount:
 def settings_in_use(api: Api, slapd: Slapd) -> None:
     by_member_of = {"groupdn": PEOPLE, "groupfilter": "(uid={{.Username}})", "groupattr": "memberOf"}
     for settings, name, alias in [
-        ({}, "ANN", "ann"),
+        ({"groupfilter": ""}, "ANN", "ann"),
         ({}, ODD, ODD),
         (DIRECT, ODD, ODD),
         (DIRECT | {"discoverdn": True, "anonymous_group_search": True}, "ann", "ann"),
@@ -78,6 +78,8 @@ def settings_in_use(api: Api, slapd: Slapd) -> None:
         ({"upndomain": "corp.example", "userattr": "cn"}, "ann", "Dr ann"),
         ({"upndomain": "corp.example", "userattr": "cn", "username_as_alias": True}, "Ann", "ann"),
         ({"userfilter": "(&(uid={{.Username}})(sn=S*i*h)(!(title=*)))", "groupfilter": "(member:2.5.13.1:={{.UserDN}})"}, "ann", "ann"),
+        ({"userfilter": "(sAMAccountName={{.Username}})", "username_as_alias": True}, "old-ann", "ann"),
+        ({"url": f"{slapd.url}/{BASE}"}, "ann", "ann"),
         ({"max_page_size": 2}, "busy", "busy"),
     ]:
         mount, what = Mount(api, slapd, **settings), f"{name} at {api.name} with {list(settings)}"
@@ -119,6 +121,7 @@ def github(api: Api) -> None:
     if api is not HERE:
         # Vault finds further pages only by a header that the stand-in does not send.
         server.other_teams = 1
+    server.members["Ann"] += [f"Team {number}" for number in range(500)]
     api.mount("auth/github", "github")
     api.write("auth/github/config", server.settings)
     equal(api.read("auth/github/config")["organization_id"], 7, "the ID")
@@ -140,7 +143,7 @@ def bad_names_and_lockout(slapd: Slapd) -> None:
     for settings in ({"userfilter": "(|(uid={{.Username}})(cn={{.Username}})(sn={{.Username}}))", "deny_null_bind": False}, DIRECT):
         mount = Mount(HERE, slapd, username_as_alias=True, **settings)
         # slapd takes the last for "ann".
-        for name in ("nobody", "*", "an*", "ann)(uid=*", "\\61nn", "ann,ou=people", "smith", "x" * 600, "\uff41nn"):
+        for name in ("nobody", "*", "an*", "ann)(uid=*", "ann,ou=people", "smith", "x" * 600, "\uff41nn"):
             equal(mount.refusal(name), REFUSED, name)
         equal(mount.refusal(password=""), "400 missing password", "an empty password")
         equal(mount.login(" Ann ")["entity_id"], mount.login()["entity_id"], "the entity of another spelling")
@@ -150,6 +153,7 @@ def bad_names_and_lockout(slapd: Slapd) -> None:
         has(str(HERE.read(f"sys/locked-users?mount_accessor={mount.accessor}")), "['ann']")
         HERE.write(f"sys/locked-users/{mount.accessor}/unlock/ann")
         mount.login()
+    mount = Mount(HERE, slapd)
     for name, value in {"url": "http://x", "userfilter": "(a={{.Other}})", "groupfilter": "(a=b", "certificate": "x", "client_tls_key": "x"}.items():
         has(refusal(HERE, f"{mount.path}/config", {name: value}, TOKEN), name)
 
@@ -163,6 +167,12 @@ def second_factor(slapd: Slapd) -> None:
     for name in ("ANN", "ann ", "ann"):
         made = mount.login(name)
         check(made["mfa_requirement"] and not made["client_token"], f"{name!r} needs no second factor")
+
+
+def alias_of_an_earlier_vault(slapd: Slapd) -> None:
+    mount, entity = Mount(HERE, slapd, **DIRECT), HERE.write("identity/entity")["id"]
+    HERE.write("identity/entity-alias", {"name": f"uid=ann,{PEOPLE}", "mount_accessor": mount.accessor, "canonical_id": entity})
+    equal(HERE.write(RENEW, token=mount.login()["client_token"])["entity_id"], entity, "the entity")
 
 
 def saying(answer: bytes) -> str:
@@ -198,7 +208,7 @@ def broken_directories(slapd: Slapd) -> None:
     mount.write("config", client_tls_cert=(strict.folder / "own.pem").read_text(), client_tls_key=(strict.folder / "own.key").read_text())
     # None of these failures has counted as a wrong password.
     mount.login()
-    shown = str(HERE.read(f"{mount.path}/config")) + conclave("history", "-format=json", f"{mount.path}/config")
+    shown = str(HERE.read(f"{mount.path}/config")) + conclave("history", "list", "-format=json", f"{mount.path}/config")
     check(READER_PASSWORD not in shown and "PRIVATE KEY" not in shown, "a read shows a secret")
     has(Mount(HERE, slapd).refusal("busy"), "max_page_size")
     behind = Mount(HERE, slapd, url=f"{saying(b'')}, {slapd.url}", request_timeout=1)
@@ -211,15 +221,14 @@ def commands(slapd: Slapd) -> None:
     mount.write("users/leaver", policies="misspelled")
     mount.write("users/busy", policies="developer")
     has(conclave("doctor", code=2), f"{mount.path}/users/leaver")
-    HERE.policy("developer", {"secret/data/shop": ["read"]})
     tokens = {
         mount.name: conclave("login", "-token-only", "-method=ldap", f"-path={mount.name}", "password=-", stdin=PASSWORD, LOGNAME="leaver"),
         "github": conclave("login", "-token-only", "-method=github", VAULT_AUTH_GITHUB_TOKEN="ghp_leaver"),
     }
-    who = conclave("access", "who", "secret/shop")
+    who = conclave("access", "who", "secret/developer")
     for line in (f"group developers at {mount.path}/", "group web-team at auth/github/"):
         has(who, line)
-    has(conclave("access", "of", "Dr leaver"), "secret/data/shop")
+    has(conclave("access", "of", "Dr leaver"), "secret/data/developer")
     for name, token in tokens.items():
         conclave("identity", "offboard", f"-mount={name}", "leaver")
         has(refusal(HERE, RENEW, token=token.strip()), "403")
@@ -254,7 +263,9 @@ def main() -> None:
     groups_and_renewals(api, slapd)
     github(api)
     if api is HERE:
-        for part in (bad_names_and_lockout, second_factor, broken_directories, commands):
+        for name in ("admin", "all", "developer", "outer", "own", "research", "two"):
+            HERE.policy(name, {f"secret/data/{name}": ["read"]})
+        for part in (bad_names_and_lockout, second_factor, alias_of_an_earlier_vault, broken_directories, commands):
             part(slapd)
 
 

@@ -122,7 +122,7 @@ def groups(provider: Provider, accessor: str) -> None:
         made = HERE.write(POLL, begin(), token="")
         equal(sorted(made["identity_policies"]), expected.split(), f"the groups by {list(config)}")
     equal(made["metadata"]["desk"], "7", "a custom attribute")
-    check("PRIVATE KEY" not in str(HERE.read("auth/device/config")) + conclave("history", "-format=json", "auth/device/config"), "the key is shown")
+    check("PRIVATE KEY" not in str(HERE.read("auth/device/config")) + conclave("history", "list", "-format=json", "auth/device/config"), "the key is shown")
     has(refusal(HERE, "auth/device/config", provider.settings(**google | {"gsuite_service_account": "/etc/key.json"}), TOKEN), "not its path")
     HERE.write("auth/device/config", provider.settings(**google | {"gsuite_admin_impersonate": ANN}))
     has(refusal(HERE, POLL, begin()), "from Google: status 403")

@@ -53,6 +53,7 @@ const FILES: [&str; 8] = [
 pub struct Consumed {
     secret_id: Option<String>,
     jwt: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     password: Option<String>,
 }
 

@@ -179,7 +179,7 @@ impl Rules<'_> {
         &self,
         ctx: &Context<'_>,
         txn: &mut Txn,
-        mount_uuid: &str,
+        (mount_uuid, accessor): (&str, &str),
         username: Option<&str>,
         groups: &[String],
     ) -> Result<(TokenParams, Vec<String>), Error> {
@@ -189,6 +189,16 @@ impl Rules<'_> {
             let user = User::required(ctx, txn, mount_uuid, &self.stored_name(name))?;
             policies.extend(user.policies);
             groups.extend(user.groups);
+        }
+        if groups.len() > identity::login::LOGIN_GROUPS_MAX {
+            // Too many to remember, so only those count that mean something here.
+            for name in std::mem::take(&mut groups) {
+                if named::load::<Group>(ctx, mount_uuid, &self.stored_name(&name))?.is_some()
+                    || identity::login::has_group_alias(ctx, accessor, &name)?
+                {
+                    groups.insert(name);
+                }
+            }
         }
         for name in groups.iter().map(String::as_str).chain(self.default_name) {
             policies.extend(Group::required(ctx, txn, mount_uuid, &self.stored_name(name))?.policies);
@@ -207,14 +217,14 @@ impl Rules<'_> {
         mut member: Member,
         secret: &str,
     ) -> Result<AcceptedLogin, Error> {
-        // Somebody who was offboarded before their first login is blocked under this name, whatever their alias would be.
-        let namesake = identity::entity_by_alias(ctx, mount.accessor(), &member.username)?;
-        if namesake.is_some_and(|entity| entity.value.disabled) {
-            return Err(Error::Denied);
-        }
         let mut read = Txn::default();
-        let (params, groups) =
-            self.resolve(ctx, &mut read, mount.uuid(), Some(&member.username), &member.groups)?;
+        let (params, groups) = self.resolve(
+            ctx,
+            &mut read,
+            (mount.uuid(), mount.accessor()),
+            Some(&member.username),
+            &member.groups,
+        )?;
         member.meta.insert("username".to_owned(), member.username.clone());
         let accepted = Accepted {
             origin: LoginOrigin {
@@ -255,8 +265,13 @@ impl Rules<'_> {
         if member.alias.to_lowercase() != origin.alias.to_lowercase() {
             return Err(Error::invalid("the user has another name now, not renewing: log in again"));
         }
-        let (params, groups) =
-            self.resolve(ctx, txn, &origin.mount_uuid, Some(&member.username), &member.groups)?;
+        let (params, groups) = self.resolve(
+            ctx,
+            txn,
+            (&origin.mount_uuid, &origin.mount_accessor),
+            Some(&member.username),
+            &member.groups,
+        )?;
         if BTreeSet::from_iter(&policies_of(&params)?) != BTreeSet::from_iter(&entry.policies) {
             return Err(Error::invalid("policies have changed, not renewing"));
         }
@@ -271,8 +286,13 @@ impl Rules<'_> {
         visit: VisitSubject<'_>,
     ) -> Result<(), Error> {
         let mut visit = |name: &str, alias: Option<&str>, groups: &[String]| {
-            let (params, _) =
-                self.resolve(ctx, &mut Txn::default(), mount.uuid(), alias.and(Some(name)), groups)?;
+            let (params, _) = self.resolve(
+                ctx,
+                &mut Txn::default(),
+                (mount.uuid(), mount.accessor()),
+                alias.and(Some(name)),
+                groups,
+            )?;
             let alias = alias.map(|alias| (alias.to_owned(), BTreeMap::new()));
             visit(LoginSubject {
                 is_group: alias.is_none(),

@@ -131,6 +131,11 @@ pub(crate) fn plan_renewal(
     Ok(Some(after))
 }
 
+/// Whether an external group has this name at a mount.
+pub fn has_group_alias(ctx: &Context<'_>, accessor: &str, name: &str) -> Result<bool, Error> {
+    Ok(store::group_by_alias(ctx, accessor, name)?.is_some())
+}
+
 fn note_groups(entity: &mut Entity, accessor: &str, groups: &[String]) {
     if let Some(alias) = entity.aliases.iter_mut().find(|alias| alias.mount_accessor == accessor) {
         alias.groups = groups.to_vec();

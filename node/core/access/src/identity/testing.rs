@@ -110,8 +110,14 @@ impl World {
         let groups = groups.map(|groups| groups.iter().map(|group| (*group).to_owned()).collect());
         let metadata = [("login".to_owned(), name.to_owned())].into();
         let custom_metadata = &Default::default();
-        let alias =
-            LoginAlias { mount_accessor: accessor, name, metadata, custom_metadata, groups, role: None };
+        let alias = LoginAlias {
+            mount_accessor: accessor,
+            name,
+            metadata,
+            custom_metadata,
+            groups,
+            role: (accessor == JWT).then_some("web"),
+        };
         let mut txn = Txn::default();
         let id = self.plan(|ctx| plan_login(ctx, &mut txn, &alias))?.entity.id;
         Ok((id, txn))

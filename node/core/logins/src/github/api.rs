@@ -11,13 +11,13 @@ const PAGE_SIZE: usize = 100;
 const PAGES_MAX: usize = 20;
 
 /// A user or an organization.
-#[derive(Deserialize)]
+#[derive(PartialEq, Deserialize)]
 pub struct Account {
     pub id: u64,
     pub login: String,
 }
 
-#[derive(Deserialize)]
+#[derive(PartialEq, Deserialize)]
 pub struct Team {
     pub name: String,
     pub slug: String,
@@ -60,13 +60,15 @@ impl Api<'_> {
         Err(error.into())
     }
 
-    pub fn list<T: DeserializeOwned>(&self, path: &str) -> Result<Vec<T>, Halt> {
-        let mut all = Vec::new();
+    /// Reads until a page has nothing new: a short one need not be the last.
+    pub fn list<T: DeserializeOwned + PartialEq>(&self, path: &str) -> Result<Vec<T>, Halt> {
+        let mut all = Vec::<T>::new();
         for number in 1..=PAGES_MAX {
-            all.extend(self.get::<Vec<T>>(&format!("{path}?per_page={PAGE_SIZE}&page={number}"))?);
-            if all.len() < number * PAGE_SIZE {
+            let page: Vec<T> = self.get(&format!("{path}?per_page={PAGE_SIZE}&page={number}"))?;
+            if all.ends_with(&page) {
                 return Ok(all);
             }
+            all.extend(page);
         }
         Err(Error::invalid("the user is in too many of GitHub's organizations or teams").into())
     }

@@ -18,6 +18,7 @@ pub fn agreeable(world: &mut World) -> Value {
     says(world, "orgs/shop", 200, &shop);
     says(world, "user", 200, &json!({ "id": 1, "login": "web" }));
     says(world, ORGANIZATIONS, 200, &json!([shop]));
+    says(world, "user/orgs?per_page=100&page=2", 200, &json!([]));
     says(world, TEAMS, 200, &json!([]));
     json!({ "organization": "shop" })
 }

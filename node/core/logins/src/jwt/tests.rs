@@ -521,7 +521,7 @@ fn settings_are_shown_without_the_secret_and_with_whether_they_work() {
             json!({ "jwt_validation_pubkeys": key, "oidc_response_types": "id_token" }),
             "invalid response_types",
         ),
-        (json!({ "jwt_validation_pubkeys": key, "provider_config": { "a": 1 } }), "provider must be azure"),
+        (json!({ "jwt_validation_pubkeys": key, "provider_config": { "a": 1 } }), "invalid provider_config"),
         (json!({ "jwt_validation_pubkeys": key, "override_allowed_server_names": "a" }), "override_allowed"),
         (
             json!({ "jwt_validation_pubkeys": key, "default_role": "a b" }),

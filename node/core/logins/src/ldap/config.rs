@@ -165,8 +165,9 @@ impl Settings {
         self.userattr.make_ascii_lowercase();
     }
 
-    fn urls(&self) -> impl Iterator<Item = &str> {
-        self.url.split(',').map(str::trim)
+    /// Without the rest of a DN in a URL's path, which has commas too.
+    pub fn urls(&self) -> impl Iterator<Item = &str> {
+        self.url.split(',').map(str::trim).filter(|part| part.contains("://") || !part.contains('='))
     }
 }
 
@@ -190,7 +191,7 @@ impl Config {
         let versions = [&settings.tls_min_version, &settings.tls_max_version];
         for (holds, message) in [
             (
-                settings.urls().count() <= URLS_MAX
+                (1..=URLS_MAX).contains(&settings.urls().count())
                     && settings.urls().all(|url| Url::parse(url).is_ok_and(is_server)),
                 "url must be ldap://HOST or ldaps://HOST, or up to 16 of them with commas between them",
             ),

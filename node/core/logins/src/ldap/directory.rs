@@ -1,6 +1,5 @@
 //! What a login or a renewal asks the directory: first who the user is, then whether the password is theirs, and their groups.
 
-use conclave_access::identity::login::LOGIN_GROUPS_MAX;
 use conclave_kernel::Error;
 use conclave_kernel::external_call::ldap::{Entry, Operation, Outcome, Search, Session, element};
 use conclave_kernel::external_call::{ExternalRequest, ExternalResponses, Halt, Task};
@@ -16,6 +15,7 @@ const NEEDS_TLS: [u32; 2] = [8, 13];
 const REFERRAL: u32 = 10;
 const NO_SUCH_OBJECT: u32 = 32;
 const TOKEN_GROUPS: &str = "tokenGroups";
+const GROUPS_MAX: usize = 5_000;
 
 /// One user's dealings with the directory. Each step returns `None` if the name or the password is wrong.
 pub struct Directory<'a> {
@@ -87,7 +87,7 @@ impl Directory<'_> {
             let sids = found.iter().flat_map(|entry| entry.values(TOKEN_GROUPS));
             // "1.1" asks for no attributes.
             let searches: Vec<_> = sids.filter_map(|sid| Some(read(&dn_of_sid(sid)?, &["1.1"]))).collect();
-            if searches.len() > LOGIN_GROUPS_MAX {
+            if searches.len() > GROUPS_MAX {
                 return Err(too_many_groups().into());
             }
             let as_user = as_user.filter(|_| searcher.is_none());
@@ -135,7 +135,7 @@ impl Directory<'_> {
                 values => names.extend(values.into_iter().map(name_in)),
             }
         }
-        if names.len() > LOGIN_GROUPS_MAX { Err(too_many_groups()) } else { Ok(names) }
+        if names.len() > GROUPS_MAX { Err(too_many_groups()) } else { Ok(names) }
     }
 
     /// What a user binds as who was not searched for.
@@ -206,7 +206,8 @@ impl Directory<'_> {
             dereference: dereference.unwrap_or_default() as u8,
             operations,
         };
-        ExternalRequest::new(&settings.url, &settings.certificate, Task::Ldap(Box::new(session)))
+        let urls = Vec::from_iter(settings.urls()).join(",");
+        ExternalRequest::new(&urls, &settings.certificate, Task::Ldap(Box::new(session)))
     }
 }
 
@@ -235,9 +236,7 @@ fn entries(outcome: Outcome, search: &str) -> Result<Vec<Entry>, Error> {
 }
 
 fn too_many_groups() -> Error {
-    Error::invalid(format!(
-        "the user is in more than {LOGIN_GROUPS_MAX} groups: narrow groupdn or groupfilter"
-    ))
+    Error::invalid("the user is in too many groups: narrow groupdn or groupfilter")
 }
 
 fn failed(cause: &str) -> Error {

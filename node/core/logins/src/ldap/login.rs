@@ -1,5 +1,6 @@
 //! Logins and renewals.
 
+use conclave_access::identity::entity_by_alias;
 use conclave_access::token::{LoginOrigin, TokenEntry};
 use conclave_kernel::external_call::{ExternalResponses, Halt};
 use conclave_kernel::fields::{self, body_warnings};
@@ -7,8 +8,9 @@ use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request};
 use conclave_proto::log::Txn;
 use zeroize::Zeroizing;
 
-use super::config::Config;
+use super::config::{Config, Settings};
 use super::directory::Directory;
+use super::names::leading;
 use super::schema::LOGIN;
 use super::user::{User, squeezed};
 use crate::lockout::failures;
@@ -53,7 +55,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         failures::add(ctx, mount, &counted_name, &counted, &mut txn)?;
         return Ok(PlanOutcome::Denied(txn, Error::invalid(REFUSED)).into());
     };
-    let mut member = member(&config, &typed, &user, groups)?;
+    let mut member = member(&alias(ctx, mount.accessor(), &config, &name, &user)?, &typed, &user, groups);
     member.warnings = body_warnings(request.body, &[LOGIN]);
     if member.groups.is_empty() && !config.settings.groupdn.is_empty() {
         member
@@ -89,27 +91,58 @@ pub fn renew(
     let user = directory.find_user()?.filter(|user| is_unchanged(user) && !user.is_disabled(ctx.agreed_ms));
     let user = user.ok_or_else(refused)?;
     let groups = directory.groups(&user)?.ok_or_else(refused)?;
-    Ok(config.rules().confirm(ctx, txn, origin, entry, &member(&config, &name, &user, groups)?)?)
+    let alias = alias(ctx, &origin.mount_accessor, &config, &name, &user)?;
+    Ok(config.rules().confirm(ctx, txn, origin, entry, &member(&alias, &name, &user, groups))?)
 }
 
 fn own_name<'u>(config: &Config, user: &'u User) -> Option<&'u str> {
     user.entry.texts(&config.settings.userattr).into_iter().next().map(str::trim)
 }
 
-fn member(config: &Config, name: &str, user: &User, groups: Vec<String>) -> Result<Member, Error> {
-    let stored = config.rules().stored_name(name);
-    let alias =
-        if config.settings.username_as_alias { Some(stored.as_str()) } else { own_name(config, user) };
-    let alias = alias.ok_or_else(|| {
+fn alias(
+    ctx: &Context<'_>,
+    accessor: &str,
+    config: &Config,
+    name: &str,
+    user: &User,
+) -> Result<String, Error> {
+    let Settings { userattr, userdn, upndomain, username_as_alias, .. } = &config.settings;
+    let entity = |alias: &str| entity_by_alias(ctx, accessor, alias);
+    // Somebody who was offboarded before their first login is blocked under its name, and values have no fixed order.
+    for other in user.entry.texts(userattr).into_iter().chain([name]) {
+        if entity(other)?.is_some_and(|entity| entity.value.disabled) {
+            return Err(Error::Denied);
+        }
+    }
+    let own = match username_as_alias {
+        true => Some(leading(&user.entry.dn, userattr).unwrap_or_else(|| name.to_owned()).to_lowercase()),
+        false => own_name(config, user).map(str::to_owned),
+    };
+    // Earlier Vaults named the alias so. An imported entity must keep its user, and its restrictions.
+    let earlier = match upndomain.as_str() {
+        _ if *username_as_alias => Some(name.to_owned()),
+        _ if config.searches_first() => None,
+        "" => Some(format!("{userattr}={name},{userdn}")),
+        domain => Some(format!("{name}@{domain}")),
+    };
+    for alias in own.iter().chain(&earlier) {
+        if entity(alias)?.is_some() {
+            return Ok(alias.clone());
+        }
+    }
+    own.ok_or_else(|| {
         Error::invalid("the user's entry has no readable userattr: correct that, or set username_as_alias")
-    })?;
+    })
+}
+
+fn member(alias: &str, name: &str, user: &User, groups: Vec<String>) -> Member {
     let alias_meta = [("name", name), ("rawUsername", name), ("effectiveUsername", alias)];
-    Ok(Member {
+    Member {
         username: name.to_owned(),
         alias: alias.to_owned(),
         groups,
         alias_meta: alias_meta.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
         principal: user.password_stamp(),
         ..Member::default()
-    })
+    }
 }

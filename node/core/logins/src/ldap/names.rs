@@ -17,6 +17,12 @@ pub fn common_name(dn: &str, needs_capitals: bool) -> Option<String> {
     }
 }
 
+/// The value that a DN begins with, if that is of `attribute`.
+pub fn leading(dn: &str, attribute: &str) -> Option<String> {
+    let (_, rest) = dn.split_once('=').filter(|(own, _)| own.eq_ignore_ascii_case(attribute))?;
+    Some(value(rest)?.0)
+}
+
 /// The first value without its escapes, and what follows its separator.
 fn value(text: &str) -> Option<(String, &str)> {
     let (bytes, mut value, mut kept, mut at) = (text.as_bytes(), Vec::new(), 0, 0);
