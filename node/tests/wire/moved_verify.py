@@ -42,14 +42,13 @@ def steps(move: Move) -> Iterator[None]:
     for server in (old, here):
         server.write("verify-transit/keys/cards/rotate")
     old.write("verify-pki/revoke", {"serial_number": serial})
-    old.write(f"verify-pki/issuer/{issuer}", {"usage": "read-only,crl-signing"})
     old.write("verify-totp/keys/code", {"key": "B" * 32, "period": 3600, "digits": 8})
     here.policy("verify", {"sys/mounts": ["read"], "verify-plain/*": ["list"], "verify-kv/*": ["read"]})
     old.write("auth/token/revoke-accessor", {"accessor": revoked["accessor"]})
     found = move.verify(*only)
     expected = [
         "a/b: the value of version 1", "changed: its value", "deleted: it exists here", "keys/new: it is missing", "cards: version 2",
-        f"{serial}: it differs in revocation_time", f"{issuer}: it differs in usage", "code: its codes", "acl/verify: it differs",
+        f"{serial}: it differs in revocation_time", f"{issuer}: its CRL lacks {serial}", "code: its codes", "acl/verify: it differs",
         f"{weak['accessor']}: at verify-kv/any", f"{revoked['accessor']}: it exists here",
     ]
     missed = [words for words in expected if not any(words in line for line in found["different"])]

@@ -31,7 +31,7 @@ def unusable_input(move: Move) -> None:
     ):
         damaged.write_bytes(content)
         said = move.run(f"-snapshot={damaged}", code=1, shares=given).stderr
-        check("Error" in said and not any(share in said for share in shares), f"the error: {said}")
+        check("Nothing was imported" in said and not any(share in said for share in shares), f"the error: {said}")
 
 
 def accounted(move: Move, *flags: str) -> None:

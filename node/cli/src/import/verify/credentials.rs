@@ -13,7 +13,7 @@ use super::servers::{Servers, expect_both};
 use crate::import::importer::{text, texts};
 use crate::import::policy_text;
 
-const TOKEN: &str = "policies identity_policies entity_id meta num_uses bound_cidrs renewable path";
+const TOKEN: &str = "policies identity_policies entity_id meta num_uses bound_cidrs renewable path role period explicit_max_ttl";
 const SECRET_ID: &str = "cidr_list token_bound_cidrs metadata secret_id_num_uses";
 /// Policies that are part of the server.
 const BUILT_IN: [&str; 4] = ["control-group", "default-ceiling", "response-wrapping", "root"];

@@ -1,9 +1,12 @@
 //! Compares keys that no server shows, by what they compute.
 
+use std::collections::BTreeSet;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use conclave_client::Request;
 use serde_json::{Value, json};
+use x509_parser::parse_x509_crl;
 use x509_parser::pem::parse_x509_pem;
 use x509_parser::time::ASN1Time;
 
@@ -29,7 +32,7 @@ pub async fn transit(servers: &Servers, mount: &str, name: &str) -> Verdict {
         members::compare(&key["keys"][&listed], &target["keys"][&listed], "public_key")?;
         if version < number("min_encryption_version") {
             untried += 1;
-        } else {
+        } else if !is_public_only(servers, (mount, name), &key, version).await {
             transit_version(servers, (mount, name), &key, version).await.map_err(Finding::required)?;
         }
     }
@@ -39,6 +42,17 @@ pub async fn transit(servers: &Servers, mount: &str, name: &str) -> Verdict {
             "versions below min_encryption_version cannot be tried ({untried}): decrypt one of their ciphertexts here"
         ))),
     }
+}
+
+/// Only a refusal shows that a version was imported without its private key.
+async fn is_public_only(servers: &Servers, (mount, name): (&str, &str), key: &Value, version: u64) -> bool {
+    let sign = Request::post(
+        format!("{mount}sign/{name}"),
+        json!({ "input": BASE64.encode(SAMPLE), "key_version": version }),
+    );
+    key["imported_key"] == true
+        && key["supports_signing"] == true
+        && matches!(servers.source(sign).await, Err(Finding::Unknown(reason)) if reason.contains("a private part"))
 }
 
 async fn transit_version(
@@ -81,12 +95,40 @@ async fn transit_version(
 }
 
 /// A server links an issuer only to the key of its certificate.
-pub async fn issuer(servers: &Servers, path: &str) -> Verdict {
+pub async fn issuer(servers: &Servers, mount: &str, path: &str) -> Verdict {
     let (source, target) =
         servers.same(Request::get(path), "certificate ca_chain issuer_name revoked").await?;
     expect(is_empty(&source["key_id"]) || !is_empty(&target["key_id"]), "its key is missing here")?;
     let usage = |issuer: &Value| json!({ "usage": text(&issuer["usage"]).split(',').collect::<Vec<_>>() });
-    members::compare(&usage(&source), &usage(&target), "")
+    members::compare(&usage(&source), &usage(&target), "")?;
+    if is_empty(&source["key_id"]) || !text(&source["usage"]).contains("crl-signing") {
+        return Ok(());
+    }
+    let (source, target) = servers.each(Request::get(format!("{path}/crl"))).await?;
+    let ((number_there, there), (number_here, here)) = (crl(&source)?, crl(&target)?);
+    for serial in there.difference(&here) {
+        match certificate(servers, &format!("{mount}cert/{serial}")).await {
+            Err(Finding::Absent) => {}
+            Err(finding @ (Finding::Unknown(_) | Finding::Fatal(_))) => return Err(finding),
+            _ => return expect(false, &format!("its CRL lacks {serial} here")),
+        }
+    }
+    expect(number_here >= number_there, "its CRL has a lower number here")
+}
+
+/// The number and the serial numbers of the CRL in a response.
+fn crl(response: &Value) -> Result<(u64, BTreeSet<String>), Finding> {
+    if is_empty(&response["crl"]) {
+        return Ok((0, BTreeSet::new()));
+    }
+    let unreadable = || Finding::Unknown("its CRL cannot be parsed".to_owned());
+    let (_, pem) = parse_x509_pem(text(&response["crl"]).as_bytes()).map_err(|_| unreadable())?;
+    let (_, crl) = parse_x509_crl(&pem.contents).map_err(|_| unreadable())?;
+    let number = crl.crl_number().map_or(Ok(0), u64::try_from).map_err(|_| unreadable())?;
+    let serials = crl
+        .iter_revoked_certificates()
+        .map(|revoked| revoked.raw_serial_as_string().trim_start_matches("00:").to_owned());
+    Ok((number, serials.collect()))
 }
 
 /// Vault keeps expired certificates until it is told to tidy, and an import leaves them out.
@@ -112,9 +154,14 @@ pub async fn code(servers: &Servers, path: &str) -> Verdict {
 pub async fn key_set(servers: &Servers, path: &str) -> Verdict {
     let (source, target) = servers.each(Request::get(path)).await?;
     let keys = source["keys"].as_array().filter(|keys| !keys.is_empty()).ok_or(Finding::Absent)?;
-    let is_published = |key: &Value| {
-        let mut published = target["keys"].as_array().into_iter().flatten();
-        published.any(|other| members::compare(key, other, "kid kty crv n e x y").is_ok())
+    let here = target["keys"].as_array().map(Vec::as_slice).unwrap_or_default();
+    let contains = |all: &[Value], some: &[Value]| {
+        some.iter()
+            .all(|key| all.iter().any(|other| members::compare(key, other, "kid kty crv n e x y").is_ok()))
     };
-    expect(keys.iter().all(is_published), "a key that verifies its ID tokens is missing here")
+    if keys.len() > here.len() && contains(keys, here) && !path.contains("/provider/") {
+        let note = "the other server lists more keys: Vault also lists those of `default` if no role uses it";
+        return Err(Finding::Note(note.to_owned()));
+    }
+    expect(contains(here, keys), "a key that verifies its ID tokens is missing here")
 }

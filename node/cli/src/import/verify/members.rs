@@ -7,9 +7,9 @@ use super::findings::{Verdict, expect};
 use crate::command::kv::object;
 use crate::import::importer::is_empty;
 
-/// Members that describe the server or the record's past, and decide nothing for a client.
-const IGNORED: &str =
-    "id namespace_id namespace_path last_vault_rotation ocsp_max_retries ocsp_cache_size role_cache_size";
+/// Members that decide nothing for a client, or repeat another under an older name.
+const IGNORED: &str = "id namespace_id namespace_path last_vault_rotation ocsp_max_retries ocsp_cache_size \
+                       role_cache_size disable_automated_rotation local_secret_ids schema bound_cidr_list";
 
 /// `names` are separated by spaces. Without any, all members of the source count.
 pub fn compare(source: &Value, target: &Value, names: &str) -> Verdict {
@@ -27,6 +27,8 @@ fn normalized(value: &Value) -> Value {
     match value {
         _ if is_empty(value) => Value::Null,
         Value::String(text) => unix_ms(value).map_or_else(|| text.trim_end_matches('\n').into(), Value::from),
+        // Old Vaults allow one length for each type of SSH key.
+        Value::Array(list) if list.len() == 1 && list[0].is_number() => normalized(&list[0]),
         Value::Array(list) => {
             let mut texts: Vec<String> = list.iter().map(|item| normalized(item).to_string()).collect();
             texts.sort_unstable();

@@ -86,6 +86,10 @@ impl Verifier {
             }
             let path = format!("{list}{folder}");
             let names = match self.servers.names(&path).await {
+                // Old Vaults list serial numbers with hyphens.
+                Ok(names) if subject.check == Check::Certificate => {
+                    names.iter().map(|name| name.replace('-', ":")).collect()
+                }
                 Ok(names) => names,
                 Err(finding) => {
                     self.findings.add(subject.kind, &path, Err(finding))?;
@@ -98,7 +102,8 @@ impl Verifier {
                 .into_iter()
                 .map(|name| format!("{folder}{name}{rest}"))
                 .partition(|name| name.ends_with('/'));
-            folders.extend(deeper);
+            // OpenBao lists the folder of its wrapping key among the keys.
+            folders.extend(deeper.into_iter().filter(|_| subject.check != Check::Transit));
             self.items(subject, mount, items).await?;
         }
         Ok(())
@@ -124,7 +129,8 @@ async fn compare(servers: &Servers, rights: &Rights, subject: &Subject, mount: &
     match subject.check {
         Check::Members => servers.same(Request::get(path), "").await.map(drop),
         Check::Only(names) => servers.same(Request::get(path), names).await.map(drop),
-        Check::Settings => servers.settings(&path).await,
+        Check::Settings(names) => servers.settings(&path, names).await,
+        Check::Connection => connection(servers, &path).await,
         Check::Secret => secrets::plain(servers, &path).await,
         Check::Versions => secrets::versioned(servers, mount, name).await,
         Check::Policy => credentials::policy(servers, name).await,
@@ -132,11 +138,21 @@ async fn compare(servers: &Servers, rights: &Rights, subject: &Subject, mount: &
         Check::SecretId => credentials::secret_id(servers, &path).await,
         Check::Lease => credentials::lease(servers, &path).await,
         Check::Transit => keys::transit(servers, mount, name).await,
-        Check::Issuer => keys::issuer(servers, &path).await,
+        Check::Issuer => keys::issuer(servers, mount, &path).await,
         Check::Certificate => keys::certificate(servers, &path).await,
         Check::Code => keys::code(servers, &path).await,
         Check::KeySet => keys::key_set(servers, &path).await,
     }
+}
+
+/// Among the details, Vault stores any field that it was sent.
+async fn connection(servers: &Servers, path: &str) -> Verdict {
+    let (source, target) = servers.same(Request::get(path), "plugin_name allowed_roles").await?;
+    members::compare(
+        &source["connection_details"],
+        &target["connection_details"],
+        "connection_url host username",
+    )
 }
 
 fn type_of(mount: &Value) -> &str {

@@ -68,10 +68,10 @@ impl Servers {
     }
 
     /// For settings that nobody has written, one server has 404 where another has its defaults.
-    pub async fn settings(&self, path: &str) -> Verdict {
+    pub async fn settings(&self, path: &str, names: &str) -> Verdict {
         match self.each(Request::get(path)).await? {
             (Value::Null, _) => Err(Finding::Absent),
-            (source, target) => members::compare(&source, &target, ""),
+            (source, target) => members::compare(&source, &target, names),
         }
     }
 

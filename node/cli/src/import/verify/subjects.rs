@@ -6,7 +6,9 @@ pub enum Check {
     Members,
     /// These members, separated by spaces.
     Only(&'static str),
-    Settings,
+    /// As `Only`, for what may be missing; empty: all members.
+    Settings(&'static str),
+    Connection,
     Secret,
     Versions,
     Policy,
@@ -39,7 +41,7 @@ const fn row(mount_types: &'static str, kind: &'static str, pattern: &'static st
 }
 
 const fn settings(mount_types: &'static str, path: &'static str) -> Subject {
-    row(mount_types, "settings", path, Check::Settings)
+    row(mount_types, "settings", path, Check::Settings(""))
 }
 
 const fn roles(mount_types: &'static str, pattern: &'static str) -> Subject {
@@ -60,11 +62,14 @@ pub const SUBJECTS: &[Subject] = &[
     row("pki", "certificates", "cert/ca", Check::Only("certificate")),
     row("pki", "certificates", "cert/*", Check::Certificate).listed_at("certs/").or_own(),
     settings("pki", "config/urls"),
+    settings("pki", "config/cluster"),
+    settings("pki", "config/acme"),
+    settings("ssh", "config/zeroaddress"),
     row("ssh", "issuers", "config/ca", Check::Only("public_key")),
     row("ssh", "issuers", "issuer/*", Check::Only("public_key")).listed_at("issuers/").or_own(),
     roles("pki ssh database rabbitmq aws kubernetes auth/token", "roles/*"),
     roles("database aws", "static-roles/*"),
-    row("database", "connections", "config/*", Check::Only("plugin_name allowed_roles connection_details")),
+    row("database", "connections", "config/*", Check::Connection),
     row("database", "static passwords", "static-creds/*", Check::Only("username password rsa_private_key"))
         .listed_at("static-roles/"),
     settings("aws", "config/root"),
@@ -84,18 +89,25 @@ pub const SUBJECTS: &[Subject] = &[
     row("identity", "OIDC", "oidc/provider/*/.well-known/keys", Check::KeySet),
     row("identity", "OIDC", "oidc/role/*", Check::Members),
     row("identity", "OIDC", "oidc/client/*", Check::Members),
-    row("identity", "OIDC", "oidc/assignment/*", Check::Members),
+    row("identity", "OIDC", "oidc/assignment/*", Check::Members).or_own(),
     settings("identity", "oidc/config"),
     row("auth/token", "tokens", "accessors/*", Check::Token),
-    settings("auth/jwt auth/kubernetes auth/gcp auth/azure auth/cert auth/ldap auth/github", "config"),
-    settings("auth/aws", "config/client"),
+    settings("auth/jwt auth/kubernetes auth/cert auth/ldap auth/github", "config"),
+    // The other settings are for requests to the cloud that this server does not make.
+    row("auth/azure", "settings", "config", Check::Settings("tenant_id resource")),
+    row(
+        "auth/aws",
+        "settings",
+        "config/client",
+        Check::Settings("access_key iam_server_id_header_value sts_endpoint"),
+    ),
     roles("auth/approle auth/jwt auth/kubernetes auth/aws auth/gcp auth/azure", "role/*"),
     row("auth/approle", "role IDs", "role/*/role-id", Check::Members),
     row("auth/approle", "secret IDs", "role/*", Check::SecretId),
     roles("auth/userpass auth/ldap", "users/*"),
     roles("auth/ldap", "groups/*"),
-    roles("auth/github", "map/teams/*"),
-    roles("auth/github", "map/users/*"),
+    row("auth/github", "roles and users", "map/teams/*", Check::Only("value")),
+    row("auth/github", "roles and users", "map/users/*", Check::Only("value")),
     roles("auth/cert", "certs/*"),
     row("auth/cert", "settings", "crls/*", Check::Only("serials")),
 ];
