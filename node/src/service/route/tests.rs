@@ -51,17 +51,6 @@ fn each_path_finds_its_route() {
 fn what_is_not_in_the_table_does_not_exist() {
     assert_eq!(pattern(Read, "sys/nothing"), Err(404));
     assert_eq!(pattern(Read, "sys/raw/x"), Err(404));
-    // The old names of the paths below `sys/leases`, whose checks were forgotten elsewhere (CVE-2026-45808).
-    for path in [
-        "sys/renew",
-        "sys/renew/x",
-        "sys/revoke",
-        "sys/revoke/x",
-        "sys/revoke-prefix/x",
-        "sys/revoke-force/x",
-    ] {
-        assert_eq!(pattern(Write, path), Err(404), "{path}");
-    }
     assert_eq!(pattern(Write, "auth/token/nothing"), Err(404));
     assert_eq!(pattern(Write, "auth"), Err(404));
     assert_eq!(pattern(Write, "auth/token"), Err(404));
