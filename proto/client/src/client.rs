@@ -112,6 +112,20 @@ impl Client {
         Ok(client)
     }
 
+    /// A copy of this client that first shows each request and transfer to `holds_back`. If that returns true, it is not sent, and
+    /// fails with [`Error::Configuration`]. Watches and forwarded requests are not shown.
+    #[must_use]
+    pub fn with_interceptor(&self, holds_back: impl Fn(Outgoing) -> bool + Send + Sync + 'static) -> Self {
+        Self { interceptor: Some(Arc::new(holds_back)), ..self.clone() }
+    }
+
+    pub(crate) fn intercept(&self, request: Outgoing) -> Result<(), Error> {
+        match self.interceptor.as_ref().is_some_and(|holds_back| holds_back(request)) {
+            true => Err(Error::Configuration("the request was held back".to_owned())),
+            false => Ok(()),
+        }
+    }
+
     /// Sends a request to any node, and retries it within the limits where that is safe.
     ///
     /// # Errors

@@ -166,7 +166,7 @@ pub async fn run(kv: Kv, session: &Session) -> Result<Report, Failure> {
     match kv {
         Kv::Get(args) => get(args, session.shows_tables_to_a_person(), client).await,
         Kv::Put(args) => put(args, client).await,
-        Kv::Patch(args) => kv_patch::run(args, client).await,
+        Kv::Patch(args) => kv_patch::run(args, session.flags().previews(), client).await,
         Kv::Delete(args) => delete(args, client).await,
         Kv::Edit(target) => kv_edit::run(target, client).await,
         Kv::Undelete(args) if args.recursive => kv_delete::undelete_folder(&args.target, client).await,

@@ -36,7 +36,8 @@ enum PatchMethod {
     Rw,
 }
 
-pub async fn run(args: Patch, client: &Client) -> Result<Report, Failure> {
+/// `is_preview`: the first request is only printed, and should be the patch.
+pub async fn run(args: Patch, is_preview: bool, client: &Client) -> Result<Report, Failure> {
     let mut changes = match args.remove_data.is_empty() {
         true => input::some_data(&args.data)?,
         false => input::data(&args.data)?,
@@ -46,7 +47,8 @@ pub async fn run(args: Patch, client: &Client) -> Result<Report, Failure> {
     }
     let path = args.target.find_key(client).await?.versioned()?.path(Kind::Data);
     // If the token may not read the secret, the patch below reports that where it matters.
-    if let Ok(present) = client.send(Request::get(&path)).await
+    if !is_preview
+        && let Ok(present) = client.send(Request::get(&path)).await
         && is_encrypted(object(&present.data()["data"]))
     {
         return Err(Failure::usage(

@@ -39,8 +39,7 @@ pub async fn list(data_dir: PathBuf) -> Result<Answer, Failure> {
     let read = tokio::task::spawn_blocking(move || releases(&data_dir)).await.map_err(Failure::internal)?;
     let (mut keys, mut details) = (Vec::<String>::new(), Map::new());
     for (version, time) in read.map_err(Failure::internal)? {
-        let about =
-            json!({ "build_date": null, "previous_version": keys.last(), "timestamp_installed": time });
+        let about = json!({ "build_date": "", "previous_version": keys.last(), "timestamp_installed": time });
         details.insert(version.clone(), about);
         keys.push(version);
     }

@@ -158,13 +158,13 @@ impl Statement {
         }
         let ((actions, spelled_out), (resources, excludes_resources)) = (actions(names)?, resources);
         if has_foreign {
-            // A condition on tags would hold for other keys than secrets.
-            let is_by_tags = elements
-                .get("Condition")
-                .is_some_and(|all| all.to_string().to_lowercase().contains("resourcetag/"));
+            // A condition on tags, or on a key of Secrets Manager, holds differently for keys and for secrets.
+            let condition =
+                elements.get("Condition").map(|all| all.to_string().to_lowercase()).unwrap_or_default();
+            let is_alike = !condition.contains("resourcetag/") && !condition.contains("\"secretsmanager:");
             let is_everywhere =
                 if excludes_resources { resources.is_empty() } else { resources.contains(&"*") };
-            let denies_as_much = actions.has_all_of_secrets() && is_everywhere && !is_by_tags;
+            let denies_as_much = actions.has_all_of_secrets() && is_everywhere && is_alike;
             if guards_keys && !denies_as_much {
                 return Err(foreign::GUARDS_SECRETS.to_owned());
             }

@@ -13,7 +13,8 @@ const KEY_ACTIONS: [&str; 6] = [
 ];
 
 pub(super) const GUARDS_SECRETS: &str = "it denies the use of KMS keys, which in AWS keeps the caller from their \
-    secrets. Secrets have no such keys here: deny the actions of secretsmanager on those secrets instead";
+    secrets. Secrets have no such keys here: deny the actions of secretsmanager on those secrets instead. A \
+    NotAction must have kms:*";
 
 /// The texts of an element, and whether it is `NotAction` or `NotResource`.
 pub(super) type Element<'a> = (Vec<&'a str>, bool);
