@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::batches::{Batches, Item};
 use super::ids::Ids;
-use super::importer::{Importer, has_members, texts};
+use super::importer::{Importer, has_members, text, texts};
 use super::journal::Removal;
 use super::stored::identity::{Alias, Entity, Group, entities, groups};
 use super::stored::{Folder, login_fields, mfa};
@@ -173,7 +173,12 @@ impl Source<'_> {
     fn items(&self, split: &Split) -> Box<dyn Iterator<Item = Result<Vec<Item>, Failure>> + '_> {
         fn complete(parts: Parts, path: String, keys: &[String]) -> impl Iterator<Item = Item> {
             parts.into_iter().map(move |(id, body, removal)| Item {
-                path: path.clone(),
+                // The report must not read as if the entity or the group itself were meant.
+                path: match (body.get("member_id"), body.get("canonical_id")) {
+                    (Some(_), _) => format!("{path}/membership/{id}"),
+                    (_, Some(_)) => format!("{path}/alias/{}", text(&body["id"])),
+                    _ => path.clone(),
+                },
                 id,
                 body,
                 keys: keys.to_vec(),

@@ -270,6 +270,13 @@ async fn settings(importer: &mut Importer, mount: &Mount, below: &str) -> Result
     let mut fields = set_members(&fields);
     // 0 means the server's default, which cannot be written.
     fields.retain(|name, value| value != &json!(0) && !NOT_WRITTEN.contains(&name.as_str()));
+    if fields.contains_key("groupdn") && !fields.contains_key("groupfilter") {
+        importer.skip(format!(
+            "{path}: an empty groupfilter means the default in some releases, and no groups in others: set it there, or \
+             clear groupdn, and import again"
+        ));
+        return Ok(false);
+    }
     let secret = SECRET_SETTINGS.iter().find(|(sign, name)| {
         fields.get(*sign).is_some_and(|value| value != &json!(false)) && !fields.contains_key(*name)
     });
@@ -308,7 +315,13 @@ async fn crls(importer: &mut Importer, mount: &Mount) -> Result<bool, Failure> {
                     Request::post(format!("sys/import/login-crl/{path}"), json!({ "serials": serials }));
                 let source = json!({ "serials": crl["serials"] });
                 let outcome = Routed::new("revocation lists", &path, &source, request).put(importer).await?;
-                outcome == Outcome::Same || was_brought(importer, &path)
+                outcome == Outcome::Same
+                    || match routed::read_target(importer, &path).await? {
+                        Some(own) => {
+                            object(&crl["serials"]).keys().all(|serial| !own["serials"][serial].is_null())
+                        }
+                        None => was_brought(importer, &path),
+                    }
             }
             fetched => {
                 if fetched.is_some() {

@@ -3,11 +3,11 @@
 
 use conclave_client::Request;
 use conclave_toolkit::failure::Failure;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::batches::{Batches, Item};
 use super::ids::Ids;
-use super::importer::{Importer, Outcome};
+use super::importer::{Importer, Outcome, texts};
 use super::journal::Removal;
 use super::routed::{Routed, was_brought};
 use super::stored::mfa::{Enforcement, Method, SEEDS, Totp, enforcements, methods};
@@ -28,14 +28,16 @@ pub async fn all(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
         let path = rule.path();
         let has_come =
             importer.selection.selects(&path) && enforcement(importer, ids, rule, &methods).await?;
-        if !has_come && !was_brought(importer, &path) {
-            keep_out(importer, &folder, rule, "it is not here: import it too");
+        if !has_come && !is_covered(importer, ids, rule).await? {
+            keep_out(importer, &folder, rule, "it is missing or narrower here: import it too");
             importer.gaps.is_everywhere |= !rule.entity_ids.is_empty() || !rule.group_ids.is_empty();
         }
     }
     for above in folder.store.ancestors() {
         for rule in enforcements(&above)? {
-            if importer.read_target(&rule.path()).await?.is_none() {
+            if !selected_mounts(&folder, &rule).is_empty()
+                && importer.read_target(&rule.path()).await?.is_none()
+            {
                 keep_out(
                     importer,
                     &folder,
@@ -55,11 +57,36 @@ fn usable<'e>(rule: &'e Enforcement, methods: &[Method]) -> Vec<&'e String> {
     if totp.is_empty() { rule.method_ids.iter().collect() } else { totp }
 }
 
-fn keep_out(importer: &mut Importer, folder: &Folder, rule: &Enforcement, why: &str) {
+/// Whether the enforcement of this name here selects all that `rule` does, or an operator has deleted it.
+async fn is_covered(importer: &mut Importer, ids: &Ids, rule: &Enforcement) -> Result<bool, Failure> {
+    let Some(target) = importer.read_target(&rule.path()).await? else {
+        return Ok(was_brought(importer, &rule.path()));
+    };
+    Ok(selectors(ids, rule)
+        .iter()
+        .all(|(name, wanted)| wanted.iter().all(|one| texts(&target[name]).any(|own| own == *one))))
+}
+
+fn selectors<'a>(ids: &'a Ids, rule: &'a Enforcement) -> [(&'static str, Vec<&'a str>); 4] {
+    let all = [
+        ("auth_method_accessors", &rule.accessors),
+        ("auth_method_types", &rule.types),
+        ("identity_group_ids", &rule.group_ids),
+        ("identity_entity_ids", &rule.entity_ids),
+    ];
+    all.map(|(name, list)| (name, list.iter().map(|id| ids.translate(id)).collect()))
+}
+
+/// Their accessors.
+fn selected_mounts(folder: &Folder, rule: &Enforcement) -> Vec<String> {
     let mounts = folder.store.mounts().iter().filter(|mount| mount.is_auth);
     let selected =
         mounts.filter(|mount| rule.types.contains(&mount.kind) || rule.accessors.contains(&mount.accessor));
-    importer.gaps.accessors.extend(selected.map(|mount| mount.accessor.clone()));
+    selected.map(|mount| mount.accessor.clone()).collect()
+}
+
+fn keep_out(importer: &mut Importer, folder: &Folder, rule: &Enforcement, why: &str) {
+    importer.gaps.accessors.extend(selected_mounts(folder, rule));
     if importer.selection.overlaps("auth") {
         importer.skip(format!("{}: the logins that it may apply to stay out, because {why}", rule.path()));
     }
@@ -94,11 +121,8 @@ async fn enforcement(
             other.kind, method_ids[0]
         ));
     }
-    let accessors = Vec::from_iter(rule.accessors.iter().map(|accessor| ids.translate(accessor)));
-    let source = json!({
-        "mfa_method_ids": method_ids, "auth_method_accessors": accessors, "auth_method_types": rule.types,
-        "identity_group_ids": rule.group_ids, "identity_entity_ids": rule.entity_ids,
-    });
+    let mut source = Value::from_iter(selectors(ids, rule));
+    source["mfa_method_ids"] = json!(method_ids);
     let request = Request::post(format!("identity/import/mfa-enforcement/{}", rule.name), source.clone());
     Ok(Routed::new("login enforcements", &path, &source, request).put(importer).await? == Outcome::Same)
 }

@@ -28,10 +28,11 @@ pub async fn all(importer: &mut Importer, folder: &Folder, sound: &BTreeSet<Stri
     for name in folder.names("role/")? {
         let (role_path, role) = (
             format!("{}role/{name}", folder.path),
-            folder.json(&format!("role/{name}"))?.unwrap_or_default(),
+            folder.json(&format!("role/{name}")).ok().flatten().unwrap_or_default(),
         );
         // Old roles have hashed their name as it was typed, which the index of role IDs still has.
-        let index = folder.json(&format!("role_id/{}", salted(&role["role_id"])))?.unwrap_or_default();
+        let index =
+            folder.json(&format!("role_id/{}", salted(&role["role_id"]))).ok().flatten().unwrap_or_default();
         let hashed_name =
             index["name"].as_str().filter(|_| role["lower_case_role_name"] != true).unwrap_or(&name);
         let key = hmac::Key::new(hmac::HMAC_SHA256, text(&role["hmac_key"]).as_bytes());
@@ -40,7 +41,11 @@ pub async fn all(importer: &mut Importer, folder: &Folder, sound: &BTreeSet<Stri
             .scan(&format!("secret_id{local}/{}/", hex::encode(hmac::sign(&key, hashed_name.as_bytes()))))
         {
             let entry = entry?;
-            let stored = entry.json()?;
+            let Ok(stored) = entry.json() else {
+                importer
+                    .account(&entry.key, Fate::Left("secret IDs that cannot be read: create new ones"))?;
+                continue;
+            };
             let (accessor, translated) = (&stored["secret_id_accessor"], translate(&stored, &[SECRET_ID]));
             let (path, id) = (format!("{role_path}/secret-id/{}", text(accessor)), text(accessor).to_owned());
             let has_expired =
@@ -50,8 +55,10 @@ pub async fn all(importer: &mut Importer, folder: &Folder, sound: &BTreeSet<Stri
                 importer
                     .account(&entry.key, Fate::Needless("secret IDs that have expired or were destroyed"))?;
             } else if !sound.contains(&role_path) {
-                // One that is here already stays, or ends with its role.
-                importer.offer(&path, &id);
+                // One that is here already stays as long as its role does.
+                if !importer.gaps.roles.contains(&role_path) {
+                    importer.offer(&path, &id);
+                }
                 let why = if importer.selection.covers(&role_path) { WITHOUT_ROLE } else { NOT_SELECTED };
                 importer.account(&entry.key, Fate::Left(why))?;
             } else if let Some(mut body) = importer.or_skip(&path, translated.strict().map(Some))? {

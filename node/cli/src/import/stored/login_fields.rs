@@ -189,8 +189,9 @@ pub const LDAP_CONFIG: &[Field] = &[
     ignored("schema password_policy rotation_url"),
 ];
 pub const LDAP_GROUP: &[Field] = &[converted("Policies", "policies", policies)];
-pub const LDAP_USER: &[Field] =
-    &[converted("Groups", "groups", |groups| Vec::from_iter(texts(groups)).join(",").into())];
+pub const LDAP_USER: &[Field] = &[converted("Groups", "groups", |groups| {
+    Vec::from_iter(BTreeSet::from_iter(texts(groups).filter(|name| !name.is_empty()))).join(",").into()
+})];
 
 pub const GITHUB_CONFIG: &[Field] = &[same("organization organization_id base_url")];
 pub const GITHUB_MAPPING: &[Field] = &[same("value"), ignored("key")];

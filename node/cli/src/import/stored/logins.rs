@@ -109,7 +109,16 @@ fn list(folder: &Folder, path: &str) -> Result<Option<Value>, ImportError> {
     let Some(row) = rows(folder).find(|row| row.1.strip_suffix('/') == Some(path)) else { return Ok(None) };
     let prefix = folder.key(row.2);
     let names = folder.store.keys(&prefix).map(|key| key.map(|key| key[prefix.len()..].to_owned()));
-    Ok(Some(json!({ "keys": names.collect::<Result<Vec<_>, _>>()? })))
+    let mut names = names.collect::<Result<Vec<_>, _>>()?;
+    names.retain(|name| !is_unreachable(folder, name));
+    Ok(Some(json!({ "keys": names })))
+}
+
+/// A name with capitals, from the time before the mount ignored their case. Here it would grant its policies again.
+fn is_unreachable(folder: &Folder, name: &str) -> bool {
+    folder.kind == "ldap"
+        && name.contains(char::is_uppercase)
+        && folder.json("config").ok().flatten().is_some_and(|config| config["CaseSensitiveNames"] == false)
 }
 
 /// Whether Duo is set up below the mount itself. Vault 1.11 has dropped that, and left its keys.
@@ -123,6 +132,9 @@ pub fn has_own_mfa(folder: &Folder) -> Result<bool, ImportError> {
 }
 
 fn classify(folder: &Folder, key: &str) -> Class {
+    if is_unreachable(folder, key) {
+        return Class::Needless("LDAP names with capitals, which no login finds there");
+    }
     if let Some(path) = rows(folder).find_map(|(_, api, stored, _)| rebase(key, stored, api)) {
         return Class::Item(path);
     }
@@ -210,6 +222,16 @@ mod tests {
         ] {
             let refused = translated(kind, "role/a", &stored);
             assert!(matches!(refused, Err(ImportError::Item(cause)) if cause.contains(word)), "{word}");
+        }
+    }
+
+    #[test]
+    fn an_ldap_group_that_no_login_finds_is_not_listed() {
+        for (config, listed) in
+            [("{}", json!(["Ops", "dev"])), (r#"{"CaseSensitiveNames":false}"#, json!(["dev"]))]
+        {
+            let entries = ["config", "group/Ops", "group/dev"].map(|key| (key, config.as_bytes()));
+            assert_eq!(list(&folder("ldap", &entries), "groups").unwrap().unwrap()["keys"], listed);
         }
     }
 

@@ -56,6 +56,21 @@ fn name_in_use(class: &str) -> Error {
 }
 
 pub fn entity(ctx: &mut Context<'_>, txn: &mut Txn, item: &Item<'_>) -> Result<Outcome, Error> {
+    let mut whole = Txn::default();
+    let outcome = merge_entity(ctx, &mut whole, item);
+    // A refused name or merge must not hold up the disabling.
+    if matches!(outcome, Err(Error::Invalid(_)))
+        && fields::boolean(item.fields, "disabled")? == Some(true)
+        && let Some(before) = store::entity(ctx, &imported_id(item.fields, "id")?)?
+    {
+        store::put_entity(ctx, txn, Some(&before), &Entity { disabled: true, ..before.value.clone() })?;
+        return Ok(Outcome::Brought(String::new()));
+    }
+    txn.append(whole);
+    outcome
+}
+
+fn merge_entity(ctx: &mut Context<'_>, txn: &mut Txn, item: &Item<'_>) -> Result<Outcome, Error> {
     let given = import::given_entity(ctx, item.fields)?;
     let before = store::entity(ctx, &given.id)?;
     let is_offboarded = former::is_offboarded(ctx.view, ctx.barrier, &given.id)?;
@@ -285,5 +300,8 @@ mod tests {
         new("e-2.VJXMZy", "eve", "e-0").unwrap();
         assert_eq!(new("e-0", "old", ""), Ok(Outcome::Ended));
         assert_eq!(world.brings("e-0").unwrap().entity.id, "e-1");
+        bring(&mut world, &json!({ "id": "e-1", "name": "eve", "disabled": true }), None, true).unwrap();
+        let ann = &world.brings("e-1").unwrap().entity;
+        assert!(ann.disabled && ann.name == "ann");
     }
 }
