@@ -11,7 +11,8 @@ use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request};
 use zeroize::Zeroizing;
 
 use super::schema::LOGIN;
-use super::{failures, user};
+use super::user;
+use crate::lockout::failures;
 use crate::named;
 use crate::outcome::LoginOutcome;
 

@@ -1,7 +1,5 @@
 //! `userpass`: logins with a username and a password.
 
-mod failures;
-pub mod locked;
 mod login;
 mod record_types;
 mod schema;

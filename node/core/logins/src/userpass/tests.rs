@@ -3,7 +3,7 @@ use conclave_kernel::password_hash::{PasswordDone, SALT_BYTES};
 use conclave_kernel::{Error, Operation, PlanOutcome, Query};
 use serde_json::{Value, json};
 
-use super::locked::{locked_users, unlock_user};
+use crate::lockout::locked::{locked_users, unlock_user};
 use crate::testing::{World, renewal_terms};
 
 const MINUTE_MS: u64 = 60_000;

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
-use super::failures;
+use crate::lockout::failures;
 use crate::named::{self, Named};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
