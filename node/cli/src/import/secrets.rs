@@ -3,6 +3,7 @@
 //! A repeated import copies only secrets that have changed at the source. A secret that was changed at the target since
 //! the last import is skipped, unless `--overwrite` is given.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use conclave_client::{Client, Request};
@@ -40,6 +41,35 @@ struct Servers<'a> {
     writer: Client,
     overwrites: bool,
     is_dry_run: bool,
+    limits: RefCell<LowerLimits>,
+}
+
+/// Counts the secrets whose `max_versions` is below their mount's. Vault keeps the larger number of versions, this server the secret's.
+pub struct LowerLimits {
+    of_mount: u64,
+    count: u64,
+    example: Option<String>,
+}
+
+impl LowerLimits {
+    pub fn below(config: &Value) -> Self {
+        Self { of_mount: config["max_versions"].as_u64().unwrap_or_default(), count: 0, example: None }
+    }
+
+    pub fn see(&mut self, path: &str, metadata: &Value) {
+        if (1..self.of_mount).contains(&metadata["max_versions"].as_u64().unwrap_or_default()) {
+            self.count += 1;
+            self.example.get_or_insert_with(|| path.to_owned());
+        }
+    }
+
+    pub fn report(self, importer: &mut Importer) {
+        let Self { of_mount, count, example: Some(path) } = self else { return };
+        importer.note(format!(
+            "{path} (secrets of this kind in its mount: {count}): its max_versions is below the mount's {of_mount}. Here the secret's \
+             own number counts, so its next write drops older versions. To keep them: conclave kv metadata put -max-versions=0 {path}"
+        ));
+    }
 }
 
 pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
@@ -70,7 +100,12 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
         return super::stored::kv::secrets(importer, &folder).await;
     }
     let (from, to) = importer.clients();
+    let settings = match mount.is_versioned {
+        true => read(&from, Request::get(&config)).await.ok().flatten(),
+        false => None,
+    };
     let servers = Servers {
+        limits: RefCell::new(LowerLimits::below(&settings.unwrap_or_default())),
         from: &from,
         to: &to,
         writer: importer.to.clone(),
@@ -126,6 +161,7 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
             }
         }
     }
+    servers.limits.into_inner().report(importer);
     Ok(())
 }
 
@@ -148,6 +184,7 @@ async fn versioned(servers: &Servers<'_>, mount: &str, name: &str) -> Result<Sec
     let Some(source) = read(servers.from, Request::get(&metadata)).await? else {
         return Ok(SecretOutcome::Same);
     };
+    servers.limits.borrow_mut().see(&format!("{mount}{name}"), &source);
     let target = read(servers.to, Request::get(&metadata)).await?;
     if let Some(target) = &target {
         if fingerprint(target) == fingerprint(&source) {
@@ -238,6 +275,15 @@ fn unix_ms(time: &Value) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_limit_below_that_of_the_mount_is_counted() {
+        for (of_mount, own, count) in [(5, 2, 1), (5, 5, 0), (5, 0, 0), (0, 2, 0)] {
+            let mut limits = LowerLimits::below(&json!({ "max_versions": of_mount }));
+            limits.see("kv/a", &json!({ "max_versions": own }));
+            assert_eq!(limits.count, count, "{of_mount} {own}");
+        }
+    }
 
     #[test]
     fn a_secret_changed_at_the_target_is_distinguished_from_an_outdated_one() {

@@ -21,6 +21,7 @@ use crate::import::batches::{Batches, Item};
 use crate::import::importer::{ImportError, Importer, text};
 use crate::import::journal::Removal;
 use crate::import::ledger::NAMED;
+use crate::import::secrets::LowerLimits;
 
 pub const AREA: Area = Area { types: &["kv", "generic"], is_auth: false, read, list: nothing, classify };
 pub const ROUTE: &str = "sys/import/secrets";
@@ -144,6 +145,7 @@ pub async fn secrets(importer: &mut Importer, folder: &Folder) -> Result<(), Fai
         .transpose()?
         .flatten()
         .unwrap_or_default();
+    let mut limits = LowerLimits::below(&read(folder, "config").ok().flatten().unwrap_or_default());
     for entry in folder.scan(&base.as_ref().map_or_else(String::new, |base| format!("{base}metadata/"))) {
         let entry = entry?;
         let item = match &base {
@@ -154,6 +156,9 @@ pub async fn secrets(importer: &mut Importer, folder: &Folder) -> Result<(), Fai
             }),
         };
         let Some(item) = item else { continue };
+        if importer.selection.selects(&item.path) {
+            limits.see(&item.path, &item.body["metadata"]);
+        }
         // The server would refuse it too, but a dry run does not ask it.
         match SecretPath::parse(&item.path[folder.path.len()..]) {
             Err(error) if importer.selection.selects(&item.path) => {
@@ -166,6 +171,7 @@ pub async fn secrets(importer: &mut Importer, folder: &Folder) -> Result<(), Fai
             _ => batches.push(importer, item).await?,
         }
     }
+    limits.report(importer);
     batches.finish(importer).await.map(drop)
 }
 
