@@ -13,7 +13,7 @@ use super::servers::{Servers, expect_both};
 use crate::import::importer::{text, texts};
 use crate::import::policy_text;
 
-const TOKEN: &str = "policies identity_policies entity_id meta num_uses bound_cidrs renewable path role period explicit_max_ttl";
+const TOKEN: &str = "policies identity_policies entity_id meta num_uses bound_cidrs renewable path role";
 const SECRET_ID: &str = "cidr_list token_bound_cidrs metadata secret_id_num_uses";
 /// Policies that are part of the server.
 const BUILT_IN: [&str; 4] = ["control-group", "default-ceiling", "response-wrapping", "root"];
@@ -60,6 +60,7 @@ pub async fn token(servers: &Servers, rights: &Rights, accessor: &str) -> Verdic
         expect_both(&source, &target)
             .map_err(|finding| if is_imported { finding } else { finding.or_own() })?;
         members::compare(&servers.translated(&source), &servers.translated(&target), TOKEN)?;
+        lifetime(&source, &target)?;
         rights.compare(servers, &source).await.map_err(Finding::required)?;
         end(&source, &target, "expire_time")
     };
@@ -71,6 +72,19 @@ pub async fn token(servers: &Servers, rights: &Rights, accessor: &str) -> Verdic
         }
         other => other,
     })
+}
+
+/// This server copies the limits of a token's role into the token, and the end of a parent that is a root token.
+fn lifetime(source: &Value, target: &Value) -> Verdict {
+    let has_role = !text(&source["role"]).is_empty();
+    for (member, is_copied) in
+        [("period", has_role), ("explicit_max_ttl", has_role || source["orphan"] != target["orphan"])]
+    {
+        let [there, here] = [source, target]
+            .map(|token| token[member].as_u64().filter(|seconds| *seconds > 0).unwrap_or(u64::MAX));
+        expect(here == there || (is_copied && here < there), &format!("it differs in {member}"))?;
+    }
+    Ok(())
 }
 
 /// `path` ends in `role/NAME/secret-id/ACCESSOR`.
@@ -186,6 +200,14 @@ mod tests {
         let entity = json!({ "id": "7", "aliases": [{ "mount_accessor": "m", "metadata": { "a.b": "c" } }] });
         let pattern = "kv/+/{{ identity.entity.id }}-{{identity.entity.aliases.m.metadata.a.b}}/{{other}}/*";
         assert_eq!(sample(pattern, &entity), "kv/any/7-c/any/any");
+    }
+
+    #[test]
+    fn a_role_explains_a_lower_limit_but_not_a_lost_one() {
+        let token = |role: &str, limit: u64| json!({ "role": role, "explicit_max_ttl": limit });
+        assert!(lifetime(&token("ci", 0), &token("ci", 60)).is_ok());
+        assert!(lifetime(&token("ci", 60), &token("ci", 0)).is_err());
+        assert!(lifetime(&token("", 0), &token("", 60)).is_err());
     }
 
     #[test]
