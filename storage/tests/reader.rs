@@ -23,6 +23,20 @@ fn cursor_keys(reader: &StateReader, from: &str) -> Vec<String> {
 }
 
 #[tokio::test]
+async fn a_bounded_cursor_does_not_look_at_its_end_or_beyond() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut opened = open(directory.path());
+    let fill = vec![put("a", "1"), put("b", "2"), put("c", "3")];
+    apply(&mut opened.state_machine, vec![blank(0), batch(1, 99, fill)]).await;
+    opened.reader.view(|view| {
+        let mut cursor = view.cursor_until(Some(b"b".to_vec()));
+        assert_eq!(cursor.seek(b"").unwrap().unwrap().0, b"a");
+        assert!(cursor.advance().unwrap().is_none());
+        assert!(cursor.seek(b"aa").unwrap().is_none());
+    });
+}
+
+#[tokio::test]
 async fn a_record_disappears_from_all_reads_when_the_clusters_time_reaches_its_end() {
     let directory = tempfile::tempdir().unwrap();
     let mut opened = open(directory.path());

@@ -248,7 +248,7 @@ fn sweep(
 ) -> Result<Swept, Error> {
     let (view, barrier, now_ms) = (ctx.view, ctx.barrier, ctx.now_ms);
     let prefix = record::key(barrier, path);
-    let mut cursor = view.cursor();
+    let mut cursor = view.cursor_below(&prefix);
     let mut found = cursor.seek(&from)?;
     let mut tokens: Vec<(String, TokenEntry)> = Vec::new();
     let mut left = Vec::new();

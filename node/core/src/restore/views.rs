@@ -81,6 +81,11 @@ impl View for Overlay<'_> {
     fn cursor(&self) -> Box<dyn Cursor + '_> {
         Box::new(OverlayCursor(self.pending, Lookahead::new(self.base)))
     }
+
+    fn cursor_below(&self, prefix: &[u8]) -> Box<dyn Cursor + '_> {
+        let cursor = self.base.cursor_below(prefix);
+        Box::new(OverlayCursor(self.pending, Lookahead { cursor, from: None, found: None }))
+    }
 }
 
 struct OverlayCursor<'a>(&'a Pending, Lookahead<'a>);

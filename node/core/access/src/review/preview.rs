@@ -59,6 +59,11 @@ impl View for Preview<'_> {
     fn cursor(&self) -> Box<dyn Cursor + '_> {
         Box::new(PreviewCursor { preview: self, stored: None })
     }
+
+    fn cursor_below(&self, prefix: &[u8]) -> Box<dyn Cursor + '_> {
+        let stored = self.only.is_none().then(|| self.view.cursor_below(prefix));
+        Box::new(PreviewCursor { preview: self, stored })
+    }
 }
 
 struct PreviewCursor<'a> {

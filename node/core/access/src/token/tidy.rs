@@ -53,7 +53,7 @@ pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
     let mut from = hex::decode(&progress.value.from).map_err(|_| stored::unknown())?;
     let tokens = plain_key(Kind::Token);
     for _ in 0..BATCH {
-        let found = ctx.view.cursor().seek(&from)?.filter(|(key, _)| key.starts_with(&tokens));
+        let found = ctx.view.cursor_below(&tokens).seek(&from)?.filter(|(key, _)| key.starts_with(&tokens));
         let Some((key, record)) = found else {
             txn.delete(progress_key);
             return Ok(Some(txn));

@@ -65,7 +65,8 @@ fn current(ctx: &Context<'_>, mount_uuid: &str) -> Result<Vec<u8>, Error> {
     let key = records::key(ctx, mount_uuid, &[KRL]);
     let cached = ctx.view.opened(&key, &mut || {
         // By a cursor, as the entries are: on a view that is not consistent, they must not be older than this revision.
-        let Some((_, record)) = ctx.view.cursor().seek(&key)?.filter(|(found, _)| *found == key) else {
+        let Some((_, record)) = ctx.view.cursor_below(&key).seek(&key)?.filter(|(found, _)| *found == key)
+        else {
             return Ok(None);
         };
         let changed_ms = serde_json::from_slice(&ctx.barrier.open(&key, &record.sealed)?.payload)
