@@ -6,15 +6,17 @@ use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use zeroize::Zeroizing;
 
 use crate::Error;
 
-/// Small, since a lookup decrypts one block of each level.
+/// Small, since a lookup may decrypt one block of each level.
 const BLOCK_BYTES: usize = 8 * 1024;
+/// For each level. A prime, so that blocks of one size spread over all slots.
+const CACHED_BLOCKS: usize = 251;
 const LENGTH_BYTES: usize = size_of::<usize>();
 
 fn failed(error: io::Error) -> Error {
@@ -42,6 +44,8 @@ pub struct Table {
     end: u64,
     /// `None`: there is one block at most.
     index: Option<Arc<Table>>,
+    /// Direct-mapped by offset. Most lookups are near a recent one.
+    cache: Mutex<Vec<Option<Arc<Block>>>>,
 }
 
 pub struct Row<'a> {
@@ -64,7 +68,8 @@ impl Writer {
         let mut key = Zeroizing::new([0; 32]);
         let key = aws_lc_rs::rand::fill(&mut *key).and_then(|()| UnboundKey::new(&AES_256_GCM, &*key));
         let cipher = LessSafeKey::new(key.map_err(|_| Error("the system gives no random bytes".to_owned()))?);
-        let table = Table { file: tempfile::tempfile().map_err(failed)?, cipher, end: 0, index: None };
+        let cache = Mutex::new(vec![None; CACHED_BLOCKS]);
+        let table = Table { file: tempfile::tempfile().map_err(failed)?, cipher, end: 0, index: None, cache };
         Ok(Self { table, block: Vec::new(), entries_in_block: 0, last_key: String::new(), index: None })
     }
 
@@ -115,7 +120,7 @@ impl Writer {
 impl Table {
     /// The entries from `start` on.
     pub fn seek(self: &Arc<Self>, start: &str) -> Cursor {
-        Cursor { table: self.clone(), start: start.to_owned(), next_block: None, block: Vec::new(), at: 0 }
+        Cursor { table: self.clone(), start: start.to_owned(), block: None, next_row: 0 }
     }
 
     pub fn get(self: &Arc<Self>, key: &str) -> Result<Option<Vec<u8>>, Error> {
@@ -128,18 +133,58 @@ impl Table {
         Ok(index.seek(key).advance()?.map_or(self.end, |row| row.number))
     }
 
-    /// Also returns the offset of the next one.
-    fn read_block(&self, offset: u64) -> Result<(Vec<u8>, u64), Error> {
+    fn block(&self, offset: u64) -> Result<Arc<Block>, Error> {
+        let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        let slot = &mut cache[offset as usize % CACHED_BLOCKS];
+        if let Some(block) = slot.as_ref().filter(|block| block.offsets.start == offset) {
+            return Ok(block.clone());
+        }
+        let block = Arc::new(self.read_block(offset)?);
+        if block.bytes.len() <= 2 * BLOCK_BYTES {
+            *slot = Some(block.clone());
+        }
+        Ok(block)
+    }
+
+    fn read_block(&self, offset: u64) -> Result<Block, Error> {
         let mut length = [0; LENGTH_BYTES];
         self.file.read_exact_at(&mut length, offset).map_err(failed)?;
         let (start, length) = (offset + LENGTH_BYTES as u64, usize::from_le_bytes(length));
         let next = start.checked_add(length as u64).filter(|next| *next <= self.end).ok_or_else(damaged)?;
-        let mut block = vec![0; length];
-        self.file.read_exact_at(&mut block, start).map_err(failed)?;
-        let opened = self.cipher.open_in_place(nonce(offset), Aad::empty(), &mut block);
-        let length = opened.map_err(|_| damaged())?.len();
-        block.truncate(length);
-        Ok((block, next))
+        let mut bytes = vec![0; length];
+        self.file.read_exact_at(&mut bytes, start).map_err(failed)?;
+        let opened = self.cipher.open_in_place(nonce(offset), Aad::empty(), &mut bytes);
+        let end = opened.map_err(|_| damaged())?.len();
+        let (mut rows, mut at) = (Vec::new(), 0);
+        while at < end {
+            let mut part = || {
+                let length = usize::from_le_bytes(*bytes[at..].first_chunk().ok_or_else(damaged)?);
+                at += LENGTH_BYTES + length;
+                Ok::<_, Error>(at - length..at)
+            };
+            rows.push([part()?, part()?, part()?]);
+        }
+        Ok(Block { offsets: offset..next, bytes, rows })
+    }
+}
+
+struct Block {
+    /// In the file.
+    offsets: Range<u64>,
+    bytes: Vec<u8>,
+    /// Where each row has its key, number and value.
+    rows: Vec<[Range<usize>; 3]>,
+}
+
+impl Block {
+    fn row(&self, index: usize) -> Result<Row<'_>, Error> {
+        let [key, number, value] = self.rows[index].clone().map(|part| &self.bytes[part]);
+        let key = std::str::from_utf8(key).map_err(|_| damaged())?;
+        Ok(Row { key, number: number.try_into().map(u64::from_le_bytes).map_err(|_| damaged())?, value })
+    }
+
+    fn rows_before(&self, start: &str) -> usize {
+        self.rows.partition_point(|[key, ..]| &self.bytes[key.clone()] < start.as_bytes())
     }
 }
 
@@ -148,40 +193,30 @@ pub struct Cursor {
     table: Arc<Table>,
     start: String,
     /// `None`: the index was not asked yet.
-    next_block: Option<u64>,
-    block: Vec<u8>,
-    at: usize,
+    block: Option<Arc<Block>>,
+    next_row: usize,
 }
 
 impl Cursor {
     pub fn advance(&mut self) -> Result<Option<Row<'_>>, Error> {
         loop {
-            if self.at == self.block.len() {
-                let offset = self.next_block.map_or_else(|| self.table.block_of(&self.start), Ok)?;
-                if offset == self.table.end {
-                    return Ok(None);
-                }
-                let (block, next) = self.table.read_block(offset)?;
-                (self.block, self.next_block, self.at) = (block, Some(next), 0);
+            let offset = match &self.block {
+                Some(block) if self.next_row < block.rows.len() => break,
+                Some(block) => block.offsets.end,
+                None => self.table.block_of(&self.start)?,
+            };
+            if offset == self.table.end {
+                return Ok(None);
             }
-            let (key, number, value) = (self.part()?, self.part()?, self.part()?);
-            if &self.block[key.clone()] >= self.start.as_bytes() {
-                let key = std::str::from_utf8(&self.block[key]).map_err(|_| damaged())?;
-                let number = self.block[number].try_into().map(u64::from_le_bytes).map_err(|_| damaged())?;
-                return Ok(Some(Row { key, number, value: &self.block[value] }));
-            }
+            self.next_row = self.block.insert(self.table.block(offset)?).rows_before(&self.start);
         }
+        self.next_row += 1;
+        self.block.as_ref().map(|block| block.row(self.next_row - 1)).transpose()
     }
 
     /// Goes on after all that is below `folder`, which ends in a slash.
     pub fn skip_folder(&mut self, folder: &str) {
         // The digit follows the slash in ASCII.
         *self = self.table.seek(&format!("{}0", folder.strip_suffix('/').unwrap_or(folder)));
-    }
-
-    fn part(&mut self) -> Result<Range<usize>, Error> {
-        let length = usize::from_le_bytes(*self.block[self.at..].first_chunk().ok_or_else(damaged)?);
-        self.at += LENGTH_BYTES + length;
-        Ok(self.at - length..self.at)
     }
 }

@@ -2,6 +2,8 @@
 //!
 //! A request has no `Debug`: its path and body are secret.
 
+use std::sync::Arc;
+
 use serde_json::Value;
 
 /// The HTTP methods of the API.
@@ -39,7 +41,8 @@ pub struct Request {
     pub(crate) path: String,
     pub(crate) query: Vec<(String, String)>,
     pub(crate) headers: Vec<(&'static str, &'static str)>,
-    pub(crate) body: Option<Value>,
+    /// Shared, since a request is cloned for each retry.
+    pub(crate) body: Option<Arc<Value>>,
     pub(crate) any_status: bool,
     pub(crate) unwrapped: bool,
     pub(crate) long_running: bool,
@@ -95,15 +98,15 @@ impl Request {
     }
 
     pub fn put(path: impl Into<String>, body: Value) -> Self {
-        Self { body: Some(body), ..Self::new(Method::Put, path) }
+        Self { body: Some(body.into()), ..Self::new(Method::Put, path) }
     }
 
     pub fn post(path: impl Into<String>, body: Value) -> Self {
-        Self { body: Some(body), ..Self::new(Method::Post, path) }
+        Self { body: Some(body.into()), ..Self::new(Method::Post, path) }
     }
 
     pub fn patch(path: impl Into<String>, body: Value) -> Self {
-        Self { body: Some(body), ..Self::new(Method::Patch, path) }
+        Self { body: Some(body.into()), ..Self::new(Method::Patch, path) }
     }
 
     pub fn delete(path: impl Into<String>) -> Self {
@@ -125,7 +128,7 @@ impl Request {
 
     #[must_use]
     pub fn body(self, body: Value) -> Self {
-        Self { body: Some(body), ..self }
+        Self { body: Some(body.into()), ..self }
     }
 
     /// Requests an unwrapped response, even if [`Builder::wrap_ttl`](crate::Builder::wrap_ttl) is set.
