@@ -81,7 +81,8 @@ fn find<'m>(ctx: &Context<'_>, caller: &Caller, location: &Location<'m>) -> Resu
     })
 }
 
-/// Returns a warning if some secrets are left out. `shows_all`: none is, and those that are the same have rows too.
+/// Returns a warning if some secrets are left out. `shows_all`: none is, and those that are the same have rows too,
+/// as has the secret at the folder's own path, with an empty name.
 fn folders(
     ctx: &Context<'_>,
     caller: &Caller,
@@ -90,11 +91,16 @@ fn folders(
     page: &mut SortedPage,
 ) -> Result<Option<String>, Error> {
     let mut unreadable = 0_u64;
+    let shows_own = shows_all && locations.iter().all(|location| location.path.is_some());
     for (side, location) in locations.into_iter().enumerate() {
         let (other, mut is_empty) = (locations[1 - side], true);
         location.each(ctx, None, |secret| {
             let name = location.relative(&secret.path).unwrap_or_default();
-            if name.is_empty() || !rights::may_name(caller, &secret) {
+            let is_shown = |one: &Secret<'_>| match name {
+                "" => shows_own && (rights::may_name(caller, one) || rights::may_read(caller, one, "data")),
+                _ => rights::may_name(caller, one),
+            };
+            if !is_shown(&secret) {
                 return Ok(ControlFlow::Continue(()));
             }
             is_empty = false;
@@ -103,7 +109,7 @@ fn folders(
             let may_read_twin =
                 rights::may_read(caller, Place::of(other.mount, &other_path, twin.as_ref()), "data");
             // Those that both have were compared in the first round.
-            if side == 1 && twin.as_ref().is_some_and(|twin| rights::may_name(caller, twin)) {
+            if side == 1 && twin.as_ref().is_some_and(is_shown) {
                 return Ok(ControlFlow::Continue(()));
             }
             let mut are_hidden = [!rights::may_read(caller, &secret, "data"), !may_read_twin];
@@ -153,13 +159,14 @@ fn compare(
     let (old, new) = (parse(0)?, parse(1)?);
     let names: BTreeSet<&String> =
         [&old, &new].into_iter().filter_map(|side| side.0.as_object()).flat_map(Map::keys).collect();
-    let (mut added, mut removed, mut changed) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut added, mut removed, mut changed, mut unchanged) =
+        (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for field in names {
         match (old.0.get(field), new.0.get(field)) {
             (None, _) => added.push(field),
             (_, None) => removed.push(field),
             (Some(old), Some(new)) if old != new => changed.push(field),
-            _ => {}
+            _ => unchanged.push(field),
         }
     }
     let has_same_fields = added.is_empty() && removed.is_empty() && changed.is_empty();
@@ -179,7 +186,7 @@ fn compare(
             row["forms"] = json!(forms);
         }
         if shows_all {
-            (row["name"], row["same"]) = (name.into(), is_same.into());
+            (row["name"], row["same"], row["unchanged"]) = (name.into(), is_same.into(), json!(unchanged));
         }
         row
     });

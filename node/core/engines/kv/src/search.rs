@@ -24,6 +24,8 @@ use crate::{rights, trashed};
 
 /// Longest text that is searched for, in bytes.
 const TEXT_BYTES_MAX: usize = 1_024;
+/// Each word is looked for in every name.
+const WORDS_MAX: usize = 16;
 /// A shorter value is found only as a whole field: it would be a part of too many.
 const PART_BYTES_MIN: usize = 8;
 
@@ -87,11 +89,21 @@ impl<'a> Scope<'a> {
     /// `sys/secrets/search`: by names, names of fields, and custom metadata, in upper or lower case.
     pub fn search(&self, ctx: &Context<'_>, request: &Map<String, Value>) -> Result<Reply, Error> {
         let text = fields::bounded_text(request, "text", TEXT_BYTES_MAX)?.to_lowercase();
-        if text.is_empty() {
+        let words: Vec<&str> = match fields::boolean(request, "words")? {
+            Some(true) => text.split_whitespace().collect(),
+            _ => vec![text.as_str()],
+        };
+        if words.iter().all(|word| word.is_empty()) {
             return Err(Error::invalid("missing text"));
         }
-        let (mut page, has_text) =
-            (SortedPage::of(request)?, |found: &str| found.to_lowercase().contains(&text));
+        if words.len() > WORDS_MAX {
+            return Err(Error::invalid(format!("search for at most {WORDS_MAX} words")));
+        }
+        let mut page = SortedPage::of(request)?;
+        let has_text = |found: &str| {
+            let found = found.to_lowercase();
+            words.iter().any(|word| found.contains(*word))
+        };
         self.each(ctx, |secret| {
             let mut field_names = Vec::new();
             let version = secret.readable_version(ctx.now_ms);
@@ -106,7 +118,13 @@ impl<'a> Scope<'a> {
             let labels: BTreeMap<_, _> =
                 labels.filter(|_| self.may_read(&secret, &["metadata", "data"])).collect();
             let in_name = has_text(secret.path.as_str());
-            if in_name || !field_names.is_empty() || !labels.is_empty() {
+            let has_word = |word: &&str| {
+                let is_in = |found: &str| found.to_lowercase().contains(*word);
+                (in_name && is_in(secret.path.as_str()))
+                    || field_names.iter().any(|name| is_in(name))
+                    || labels.iter().any(|(name, label)| is_in(name) || is_in(label))
+            };
+            if words.iter().all(has_word) {
                 let path = secret.shown();
                 page.add(path.clone(), || {
                     json!({

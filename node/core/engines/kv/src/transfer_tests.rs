@@ -318,6 +318,12 @@ fn questions_name_only_what_the_caller_may_list() {
         search(&mut cluster),
         json!([["v2/hr/stripe", []], ["v2/team/Stripe", []], ["v2/team/shop", ["stripe_key"]]])
     );
+    for (words, found) in [(true, json!([["v2/team/Stripe"], ["v2/team/shop"]])), (false, json!([]))] {
+        assert_eq!(
+            cluster.ask("search", json!({ "text": "stripe  Team", "words": words }), &["path"]),
+            found
+        );
+    }
     let everywhere = json!([
         ["v1/gone", "in the trash"],
         ["v2/hr/stripe", "current"],
@@ -382,6 +388,9 @@ fn a_diff_names_fields_and_no_value() {
         compare("v2/s", json!({ "with": "v1/p", "recursive": true })),
         Ok(json!([[["only"], [], []]]))
     );
+    let two_secrets = |all: bool| json!({ "with": "v1/p/a", "recursive": true, "all": all });
+    assert_eq!(compare("v2/s/a", two_secrets(true)), Ok(json!([[[], [], []]])));
+    refused(compare("v2/s/a", two_secrets(false)), "is no folder");
     refused(compare("v2/s/a", json!({ "version": 9 })), "never existed");
     refused(compare("v1/p/a", json!({})), "no earlier version");
 }

@@ -104,7 +104,10 @@ pub(super) const ROUTES: &[Route] = &[
 ];
 
 const FOLDER: &[Field] = &[text("path", "Look only at this mount, folder or secret. Default: everywhere.")];
-const SEARCH: &[Field] = &[text("text", "The text to find, in upper or lower case.").required()];
+const SEARCH: &[Field] = &[
+    text("text", "The text to find, in upper or lower case.").required(),
+    boolean("words", "Find the secrets that have each word of the text, anywhere and in any order."),
+];
 const REPORT: &[Field] = &[
     duration("older_than", "Only secrets that were not written for this long."),
     duration("unread_for", "Only secrets that were not read for this long."),
@@ -117,7 +120,7 @@ const DIFF: &[Field] = &[
     boolean("recursive", "Compare two folders."),
     boolean(
         "all",
-        "With `recursive`: also list the secrets that are the same, and those that may not be read.",
+        "With `recursive`: also list equal secrets and fields, secrets that may not be read, and the one at the path itself.",
     ),
 ];
 const TRANSFER: &[Field] = &[
