@@ -167,6 +167,7 @@ pub(super) fn drop_mount(
     let mut table = table.clone();
     let Some(mount) = table.mounts.remove(path) else { return Ok(Reply::no_content().into()) };
     mount.check_disposable()?;
+    mount.check_no_approval(None, "the mount is disabled")?;
     let warnings = trash::dispose(context, &mut table, &mount, deletion)?;
     let mut txn = table.into_txn(context)?;
     super::purged::forget(context, &mut txn, mount.uuid())?;
@@ -280,6 +281,8 @@ pub fn remount(
     if let Some(conflict) = table.conflict(&to) {
         return Err(Error::invalid(format!("path already in use at \"{}\"", conflict.path())));
     }
+    // Else another mount could take its path, with other values.
+    mount.check_no_approval(None, "the mount is moved")?;
     let mut more = Txn::default();
     let warning = if mount.is_auth() {
         auth::end_tokens(context, &mut more, &mut mount)?;

@@ -235,12 +235,13 @@ pub fn plan_incomplete(
 
 /// The record of an empty mount at `path` with the settings of another.
 pub fn empty_like(record: &MountRecord, path: String, now_ms: u64) -> MountRecord {
-    let (uuid, accessor, protected) = Default::default();
+    let (uuid, accessor, protected, approval_folders) = Default::default();
     MountRecord {
         path,
         uuid,
         accessor,
         protected,
+        approval_folders,
         created_ms: now_ms,
         upgrading: false,
         upgraded_ms: 0,

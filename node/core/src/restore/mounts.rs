@@ -254,7 +254,7 @@ pub fn is_purge_known(barrier: &Barrier, present: &Present<'_>, mount: &Mount) -
     Ok(is_under_way || present.view.stamp(&barrier.key(Kind::PurgedRecord, [mount.uuid()]))?.is_some())
 }
 
-/// Nobody would notice that a restore has turned the trash or a protection off, until it is needed.
+/// Nobody would notice that a restore has turned the trash, a protection or approvals off, until it is needed.
 fn keep_safeguards(table: &mut MountTable, present: &MountTable, report: &mut Report) {
     let mut unite = |top: &str, own: &mut Vec<String>, other: &[String]| {
         for path in other.iter().filter(|path| !path.is_empty() && !own.contains(path)) {
@@ -271,6 +271,18 @@ fn keep_safeguards(table: &mut MountTable, present: &MountTable, report: &mut Re
     for mount in table.mounts.values_mut() {
         if let Some(now) = live(present, mount.uuid()) {
             unite(now.path(), &mut mount.record.protected, &now.record.protected);
+        }
+    }
+    for mount in table.mounts.values_mut() {
+        let Some(now) = live(present, mount.uuid()) else { continue };
+        for folder in &now.record.approval_folders {
+            if let Err(at) = mount.record.approval_folders.binary_search(folder) {
+                mount.record.approval_folders.insert(at, folder.clone());
+                report.warn(format!(
+                    "Changes in {}{folder} still need approval. If its project is newer than the backup, adopt it again",
+                    mount.path()
+                ));
+            }
         }
     }
 }

@@ -1,6 +1,7 @@
 //! `kv`: secrets as maps, without versions (`v1`) or with them (`v2`). The option `version` of
 //! a mount says which.
 
+pub mod approval;
 pub mod aws;
 pub mod azure;
 pub mod cloud;

@@ -5,6 +5,7 @@
 //! (`conclave_core::mount::housekeeping`). Every plan of an engine requires the table's revision, so a write can never
 //! land in a mount that has gone or changed.
 
+mod approval;
 pub mod auth;
 mod json;
 mod protection;

@@ -128,6 +128,9 @@ pub struct MountRecord {
     /// One of its secrets has had a resource policy. Until then, requests need not look for one. Since format 7.
     #[prost(bool, tag = "26")]
     pub has_resource_policies: bool,
+    /// The folders whose secrets change only with approval, in order. Since format 8.
+    #[prost(string, repeated, tag = "29")]
+    pub approval_folders: Vec<String>,
 }
 
 /// When wrong passwords lock a user out. 0: the system's default.

@@ -42,6 +42,7 @@ pub(super) fn write(
     let lifts_overruling = earlier.delete_version_after_s < 0 && config.delete_version_after_s >= 0;
     if lifts_overruling || plain.keeps_less(&config, (&plain, earlier)) {
         mount.record.protected.iter().try_for_each(|path| mount.check_deletable(path))?;
+        mount.check_no_approval(None, "the mount keeps fewer versions, or deletes them sooner")?;
     }
     let mut table = MountTable::load(context.view, context.barrier)?;
     table.change(mount.uuid(), |mount| mount.set_kv_config(config))?;

@@ -144,7 +144,20 @@ impl<'a> Slot<'a> {
         self.put_own_meta(context, txn, meta)
     }
 
+    /// Where changes need approval, only those pass that no reader of the values can notice, now or later.
+    fn check_approval(&self, context: &Context<'_>, txn: &Txn, meta: &Meta) -> Result<(), Error> {
+        let Err(refusal) = self.mount.check_changeable(self.path.as_str()) else { return Ok(()) };
+        let Some(before) = Slot::load(context, self.mount, self.path)?.meta else { return Err(refusal) };
+        // An import can bring other values with the same metadata.
+        let writes_values = txn.writes.iter().any(|write| write.key.first() == Some(&Kind::KvData.byte()));
+        if writes_values || meta.without_annotations()? != before.without_annotations()? {
+            return Err(refusal);
+        }
+        Ok(())
+    }
+
     fn put_own_meta(&self, context: &mut Context<'_>, txn: &mut Txn, meta: &Meta) -> Result<(), Error> {
+        self.check_approval(context, txn, meta)?;
         resource_policy::note(context, txn, self.mount, meta)?;
         records::put(context, txn, &self.address, &meta.to_payload())
     }

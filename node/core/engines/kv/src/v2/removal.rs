@@ -87,7 +87,8 @@ pub(crate) fn fall_due(
         let removal_ms = slot.meta.as_ref().and_then(Meta::removal_ms);
         if removal_ms.is_some_and(|removal_ms| removal_ms <= ctx.now_ms) {
             if mount.check_deletable(path.as_str()).is_ok() {
-                whole::remove(ctx, &mut txn, mount, path)?;
+                // It was planned before changes needed approval.
+                whole::remove(ctx, &mut txn, &mount.approved(), path)?;
             } else {
                 // It was protected meanwhile, and goes once it no longer is.
                 let later_ms = ctx.now_ms + DAY_MS;

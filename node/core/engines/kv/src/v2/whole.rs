@@ -82,6 +82,7 @@ pub(super) fn remove_loaded(ctx: &mut Context<'_>, txn: &mut Txn, slot: &Slot<'_
     let (Some(meta), mount, path) = (&slot.meta, slot.mount, slot.path) else { return Ok(false) };
     meta.check_not_replicated()?;
     mount.check_deletable(path.as_str())?;
+    mount.check_changeable(path.as_str())?;
     let mut own = slot.txn(ctx)?;
     own.delete(slot.address.key.clone());
     meta.stored_versions().for_each(|number| slot.delete_version(ctx, &mut own, number));
@@ -126,6 +127,17 @@ impl Meta {
 
     pub(crate) fn labels(&self) -> &BTreeMap<String, String> {
         &self.custom_metadata
+    }
+
+    /// Without what has no bearing on its values. A field that is not named here counts as having one.
+    pub(super) fn without_annotations(&self) -> Result<Self, Error> {
+        let (mut meta, mut details) = (self.clone(), self.details()?);
+        (details.description, details.settings) = Default::default();
+        meta.set_details(&details);
+        (meta.updated_ms, meta.metadata_version, meta.custom_metadata) = Default::default();
+        (meta.cas_required, meta.metadata_cas_required) = Default::default();
+        (meta.resource_policy, meta.principal_bindings, meta.replicas) = Default::default();
+        Ok(meta)
     }
 
     /// Whether it has anything that only `metadata/` sets.

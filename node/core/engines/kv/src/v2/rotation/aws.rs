@@ -12,7 +12,7 @@ use super::following::FollowRequest;
 use super::rotators::Named;
 use super::steps::Target;
 use super::webhook::Step;
-use super::{Rotation, load, name_of, put, record_key};
+use super::{Rotation, check_configurable, load, name_of, put, record_key};
 use crate::v2::Meta;
 
 /// What a rotation has once AWS's API has changed it. Since format 7.
@@ -122,6 +122,7 @@ impl<'a> Change<'a> {
         arn: &str,
         rotator: Rotator,
     ) -> Result<(), Error> {
+        check_configurable(self.mount, self.name.split_once('/').unwrap_or_default().1)?;
         let (is_new, rotation) = (self.found.revision == 0, &mut self.found.value);
         if !is_new && rotation.follows.is_some() != matches!(rotator, Rotator::StaticRole(_)) {
             return Err(Error::invalid(

@@ -26,6 +26,8 @@ mod settings;
 mod steps;
 mod webhook;
 
+use std::ops::ControlFlow;
+
 use conclave_credentials::consumers::Consumers;
 use conclave_credentials::named;
 use conclave_credentials::records::needs_password_policy;
@@ -38,6 +40,7 @@ use conclave_kernel::failing::{self, Failure, Work};
 use conclave_kernel::listing::{Listing, keys_reply};
 use conclave_kernel::paging::Page;
 use conclave_kernel::reference::Reference;
+use conclave_kernel::scan::scan;
 use conclave_kernel::time::agreed_time_text;
 use conclave_kernel::{
     Barrier, Context, Error, Mount, MountTable, Plan, Reply, Request, Stored, fields, object, stored,
@@ -401,6 +404,30 @@ pub(super) fn read(
     Ok(Reply::json(&Value::Object(data)).into())
 }
 
+/// Rotations write without approval, and whoever chooses the rotator chooses the values.
+fn check_configurable(mount: &Mount, path: &str) -> Result<(), Error> {
+    mount.check_no_approval(Some(path), "a rotation is configured")
+}
+
+/// The path of a rotation by a function, at or below a folder.
+pub(crate) fn find_function(
+    ctx: &Context<'_>,
+    mount: &Mount,
+    folder: &SecretPath,
+) -> Result<Option<String>, Error> {
+    let mut found = None;
+    scan(ctx.view, &record_key(ctx.barrier, mount.uuid(), &name_of(folder)), None, |key, record| {
+        let opened = ctx.barrier.open(key, &record.sealed)?;
+        let rotation: Rotation = serde_json::from_slice(&opened.payload).map_err(|_| stored::unknown())?;
+        if !rotation.settings.is_function() {
+            return Ok(ControlFlow::Continue(()));
+        }
+        found = opened.path.split_once('/').map(|(_, name)| name.to_owned());
+        Ok(ControlFlow::Break(()))
+    })?;
+    Ok(found)
+}
+
 /// Configures the rotation of a secret that is there.
 pub(super) fn write(
     ctx: &mut Context<'_>,
@@ -410,6 +437,7 @@ pub(super) fn write(
 ) -> Result<Plan, Error> {
     let slot = Slot::load(ctx, mount, path)?;
     slot.meta.as_ref().ok_or_else(|| Error::invalid(NOT_THERE))?.check_not_replica()?;
+    check_configurable(mount, path.as_str())?;
     if let Some(plan) = following::write(ctx, mount, path, request)? {
         return Ok(plan);
     }

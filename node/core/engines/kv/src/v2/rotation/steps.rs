@@ -76,7 +76,8 @@ impl<'a> Target<'a> {
         value: &Value,
         id: Option<String>,
     ) -> Result<u64, Error> {
-        let slot = Slot::load(ctx, self.mount, self.path.as_ref().ok_or(Error::NotFound)?)?;
+        let mount = self.mount.approved();
+        let slot = Slot::load(ctx, &mount, self.path.as_ref().ok_or(Error::NotFound)?)?;
         let (plan, meta) = data::next_version(ctx, slot, value, id.as_deref(), &Author::rotation())?;
         txn.append(plan.txn);
         Ok(meta.current())
