@@ -32,6 +32,8 @@ pub const WARNING_NOTHING_CHANGED: &str = "The request changed nothing";
 pub const WARNING_LOCK_OUT: &str = "This change takes away the last administrator: afterwards no login and no lasting \
     token may write policies. The ways back in are 'conclave operator recover-root' beside a node with an automatic \
     seal, and 'conclave operator generate-root' with key shares";
+/// Begins the warning of an answer that was read with access for a time. A duration follows, after which no cache may serve it.
+pub const WARNING_ACCESS_ENDS: &str = "This read is recorded in your access request. The access ends in ";
 /// A warning that must not be lost where the answer has no body.
 pub const HEADER_WARNING: &str = "x-conclave-warning";
 /// Refuse the change, instead of making it with this kind of warning.

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_core::alert::{Alert, Detector, SINCE_FORMAT, Settings};
+use conclave_core::alert::{Alert, Detector, SINCE_FORMAT, Settings, queue};
 use conclave_core::audit::write_alert;
 use conclave_drivers::external_client::ExternalClient;
 use conclave_kernel::Context;
@@ -18,6 +18,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::activity::refresh;
+use super::background_job::commit;
 use crate::audit::Records;
 use crate::cluster::Cluster;
 use crate::metrics;
@@ -50,7 +51,8 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
             drop(cluster.reported.take());
             continue;
         };
-        if detector.is_none() && cluster.reported.is_empty() {
+        let has_queued = cluster.plan(&unsealed, |ctx| queue::is_empty(ctx)) != Ok(true);
+        if detector.is_none() && cluster.reported.is_empty() && !has_queued {
             continue;
         }
         is_known_to_all = is_known_to_all || cluster.all_support_format(SINCE_FORMAT).await;
@@ -67,6 +69,10 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
         refresh(&cluster, &unsealed, &mut settings);
         if !activities.is_empty() {
             run_blocking(|| cluster.plan(&unsealed, |ctx| detect(ctx, detector, &settings, &activities)));
+        }
+        if has_queued {
+            let taken = cluster.plan(&unsealed, |ctx| detector.take_queued(ctx, &settings));
+            let _tried_again_in_the_next_round = commit(&cluster, taken, WHAT).await;
         }
         for alert in detector.take_raised() {
             publish(&node, &unsealed, &alert);
@@ -123,17 +129,21 @@ async fn write(cluster: &Cluster, unsealed: &Unsealed, detector: &mut Detector) 
     }
 }
 
-/// Sends messages to the webhook, one after the other. A URL may hold a secret, so no error text is logged.
+/// One try. It fails with the status, if there is one: a URL may hold a secret, so no error text may be logged.
+pub(super) async fn post(client: &ExternalClient, message: &ExternalRequest) -> Result<(), Option<u16>> {
+    let outcome = client.run(message, Instant::now() + TRY_TIMEOUT).await;
+    match outcome.ok().and_then(|outcome| outcome.as_ref().as_ref().ok().map(|answer| answer.status)) {
+        Some(200..300) => Ok(()),
+        status => Err(status),
+    }
+}
+
+/// Sends messages to the webhook, one after the other.
 async fn send(mut messages: mpsc::Receiver<ExternalRequest>) {
     let client = ExternalClient::default();
     while let Some(message) = messages.recv().await {
         for number in 1..=TRIES {
-            let outcome = client.run(&message, Instant::now() + TRY_TIMEOUT).await;
-            let status =
-                outcome.ok().and_then(|outcome| outcome.as_ref().as_ref().ok().map(|answer| answer.status));
-            if status.is_some_and(|status| (200..300).contains(&status)) {
-                break;
-            }
+            let Err(status) = post(&client, &message).await else { break };
             metrics::background_failure(WHAT, "error");
             if number == TRIES {
                 tracing::warn!(status, "the webhook did not accept an alert");

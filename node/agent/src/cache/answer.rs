@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
 use super::lease::Lease;
-use super::lifetime::{Refresh, lifetime};
+use super::lifetime::{Refresh, access_left, lifetime};
 use super::revocation::Revocable;
 
 const FORMAT: u8 = 0;
@@ -77,7 +77,10 @@ impl Answer {
                 (None, false) => Kind::Read,
             },
             verified_at: at,
-            expires_at: lifetime(response, then).filter(|_| !is_kv).map(|lifetime| at + lifetime),
+            expires_at: lifetime(response, then)
+                .filter(|_| !is_kv)
+                .or_else(|| access_left(response))
+                .map(|lifetime| at + lifetime),
             lease,
             holder: None,
             refresh_after: if is_kv { refresh.interval } else { refresh.after(response, then) },

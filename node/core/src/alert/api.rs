@@ -2,7 +2,6 @@
 
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Plan, Reply, fields, webhook};
-use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
 
 use super::rule::{Measure, Rule, Tuning};
@@ -93,17 +92,34 @@ pub fn handle(
             settings.silences.remove(named);
             return saved(ctx, &settings);
         }
-        AlertRequest::WebhookRead => {
-            let Webhook { url, authorities, .. } = settings.webhook.as_ref().ok_or(Error::NotFound)?;
-            json!({ "url": url, "ca_cert": authorities })
-        }
-        AlertRequest::WebhookWrite => return write_webhook(ctx, settings, body),
-        AlertRequest::WebhookDelete => {
-            settings.webhook = None;
-            return saved(ctx, &settings);
+        AlertRequest::WebhookRead | AlertRequest::WebhookWrite | AlertRequest::WebhookDelete => {
+            return handle_webhook(ctx, request, |settings| &mut settings.webhook, body);
         }
     };
     Ok(Reply::json(&reply).into())
+}
+
+/// Writes or deletes one of the webhooks; any other request reads it.
+pub fn handle_webhook(
+    ctx: &mut Context<'_>,
+    request: AlertRequest,
+    which: fn(&mut Settings) -> &mut Option<Webhook>,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    let mut settings = Settings::load(ctx.view, ctx.barrier)?;
+    let webhook = which(&mut settings);
+    let reply = match request {
+        AlertRequest::WebhookWrite => write_webhook(ctx, webhook, body)?,
+        AlertRequest::WebhookDelete => {
+            *webhook = None;
+            Reply::no_content()
+        }
+        _ => {
+            let Webhook { url, authorities, .. } = webhook.as_ref().ok_or(Error::NotFound)?;
+            return Ok(Reply::json(&json!({ "url": url, "ca_cert": authorities })).into());
+        }
+    };
+    Ok(Plan { txn: settings.plan_save(ctx)?, reply })
 }
 
 fn saved(ctx: &mut Context<'_>, settings: &Settings) -> Result<Plan, Error> {
@@ -119,6 +135,10 @@ fn no_rule(named: &str) -> Error {
 
 /// The fields that a rule has, with the ranges of their values.
 fn ranges(rule: Rule) -> Vec<(&'static str, u64, u64)> {
+    if rule == Rule::Emergency {
+        // Each one is an alert of its own.
+        return Vec::new();
+    }
     let mut ranges = vec![("repeat_interval", 60, DAYS_MAX * DAY_S)];
     match rule.measure() {
         Measure::Each => {}
@@ -156,9 +176,9 @@ fn tuned(rule: Rule, mut tuning: Tuning, body: &Map<String, Value>) -> Result<Tu
     let ranges = ranges(rule);
     let known = |name: &&String| *name == "enabled" || ranges.iter().any(|(own, ..)| own == name);
     if let Some(unknown) = body.keys().find(|name| !known(name)) {
-        let names: Vec<_> = ranges.iter().map(|(name, ..)| *name).collect();
+        let names: Vec<_> = std::iter::once("enabled").chain(ranges.iter().map(|(name, ..)| *name)).collect();
         let (rule, names) = (rule.name(), names.join(", "));
-        return Err(Error::invalid(format!("{rule} has no field {unknown:?}: it has enabled, {names}")));
+        return Err(Error::invalid(format!("{rule} has no field {unknown:?}: it has {names}")));
     }
     tuning.enabled = fields::boolean(body, "enabled")?.unwrap_or(tuning.enabled);
     for (name, min, max) in ranges {
@@ -232,15 +252,15 @@ fn silence(
 /// Fields that the body omits keep their values. A generated key is returned only once.
 fn write_webhook(
     ctx: &mut Context<'_>,
-    mut settings: Settings,
+    stored: &mut Option<Webhook>,
     body: &Map<String, Value>,
-) -> Result<Plan, Error> {
+) -> Result<Reply, Error> {
     const KNOWN: [&str; 3] = ["url", "ca_cert", "secret_key"];
     if let Some(unknown) = body.keys().find(|name| !KNOWN.contains(&name.as_str())) {
         let known = KNOWN.join(", ");
         return Err(Error::invalid(format!("the webhook has no field {unknown:?}: it has {known}")));
     }
-    let before = settings.webhook.take();
+    let before = stored.take();
     let url = match fields::text(body, "url")? {
         Some(url) => webhook::checked_url(url)?,
         None => before.as_ref().map(|before| before.url.clone()).unwrap_or_default(),
@@ -261,7 +281,6 @@ fn write_webhook(
         _ => (webhook::make_key(ctx.rng), true),
     };
     let reply = if made { Reply::json(&json!({ "secret_key": *secret_key })) } else { Reply::no_content() };
-    settings.webhook = Some(Webhook { url, authorities, secret_key });
-    let txn: Txn = settings.plan_save(ctx)?;
-    Ok(Plan { txn, reply })
+    *stored = Some(Webhook { url, authorities, secret_key });
+    Ok(reply)
 }

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::hash::Hasher as _;
 
 use conclave_access::token;
-use conclave_kernel::{Barrier, Context, Error, View, stored};
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::{Barrier, Context, Error, View, job_queue, stored};
 use conclave_proto::log::Txn;
 use conclave_proto::peer::{Act, Activity};
 use siphasher::sip::SipHasher13;
@@ -223,6 +224,24 @@ impl Detector {
         self.count(ctx, settings, &client, Rule::StaleReads, &stale);
         self.find_news(ctx, settings, &client, activity);
         Ok(())
+    }
+
+    /// Raises the [queued](super::queue) alerts. Returns the transaction that takes one out of the queue, once the state has it.
+    pub fn take_queued(&mut self, ctx: &mut Context<'_>, settings: &Settings) -> Result<Option<Txn>, Error> {
+        job_queue::next_batch(ctx, Kind::QueuedAlert, |_, txn, key, queued: Alert| {
+            txn.delete(key.to_vec());
+            let path = queued.paths.first().map_or("", String::as_str);
+            if settings.is_silent(queued.rule, &queued.client, path, queued.first_ms) {
+                return Ok(true);
+            }
+            let is_it =
+                |kept: &&TrackedAlert| kept.alert.rule == queued.rule && kept.alert.paths == queued.paths;
+            if let Some(kept) = self.alerts.iter().find(is_it) {
+                return Ok(kept.written_ms > 0);
+            }
+            self.push(Alert { id: self.next_id(), ..queued });
+            Ok(false)
+        })
     }
 
     fn recent(&mut self, client: &Client, now_ms: u64) -> &mut Recent {

@@ -11,6 +11,7 @@
 
 pub mod api;
 mod detector;
+pub mod queue;
 mod rule;
 mod settings;
 mod usual;
@@ -18,7 +19,6 @@ mod usual;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::external_call::ExternalRequest;
 use conclave_kernel::time::time_text;
-use conclave_kernel::webhook::Receiver;
 use conclave_kernel::{Barrier, Error, View, stored};
 use conclave_proto::peer::Activity;
 use serde::{Deserialize, Serialize};
@@ -135,13 +135,8 @@ impl Alert {
             "timestamp": time_text(self.first_ms),
             "data": self.described(),
         });
-        let receiver = Receiver {
-            url: &webhook.url,
-            authorities: &webhook.authorities,
-            secret_key: &webhook.secret_key,
-        };
         let id = format!("alert-{}-{}", self.id, self.first_ms);
-        receiver.request(&id, unix_s, Zeroizing::new(body.to_string().into_bytes()))
+        webhook.receiver().request(&id, unix_s, Zeroizing::new(body.to_string().into_bytes()))
     }
 }
 

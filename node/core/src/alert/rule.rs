@@ -23,6 +23,7 @@ pub enum Rule {
     /// A node that cannot reach the others still accepts tokens that were revoked meanwhile.
     StaleReads,
     HeavyCaller,
+    Emergency,
 }
 
 /// The settings of a rule. Each rule uses some of them.
@@ -50,8 +51,9 @@ pub enum Measure {
 }
 
 impl Rule {
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::AuditChanged,
+        Self::Emergency,
         Self::FirstRead,
         Self::HeavyCaller,
         Self::ManyReads,
@@ -76,6 +78,7 @@ impl Rule {
             Self::RevokedToken => "revoked-token",
             Self::StaleReads => "stale-reads",
             Self::HeavyCaller => "heavy-caller",
+            Self::Emergency => "emergency",
         }
     }
 
@@ -91,12 +94,15 @@ impl Rule {
             Self::RevokedToken => "A token was used after it had been revoked.",
             Self::StaleReads => "A client read many secrets from a node that could not reach the others.",
             Self::HeavyCaller => "A client saturated a node, and its requests were held back.",
+            Self::Emergency => {
+                "A client declared an emergency, and got access or changed secrets without an approval."
+            }
         }
     }
 
     /// Release 0.3.0 cannot read a record that has such a rule where it expects one. So it is stored in fields of its own.
     pub(super) fn is_later(self) -> bool {
-        self == Self::HeavyCaller
+        matches!(self, Self::HeavyCaller | Self::Emergency)
     }
 
     pub fn named(name: &str) -> Option<Self> {
@@ -111,7 +117,11 @@ impl Rule {
             Self::Refusals => Measure::Rate { threshold: 10, window_s: MINUTE_S },
             Self::StaleReads => Measure::Rate { threshold: 100, window_s: 5 * MINUTE_S },
             Self::FirstRead | Self::NewNetwork => Measure::News,
-            Self::RootToken | Self::AuditChanged | Self::RevokedToken | Self::HeavyCaller => Measure::Each,
+            Self::RootToken
+            | Self::AuditChanged
+            | Self::RevokedToken
+            | Self::HeavyCaller
+            | Self::Emergency => Measure::Each,
         }
     }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use conclave_kernel::crypto::{Kind, plain_key};
+use conclave_kernel::webhook::Receiver;
 use conclave_kernel::{Barrier, Context, Error, View, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
@@ -21,6 +22,9 @@ pub struct Settings {
     pub(super) silences: BTreeMap<String, Silence>,
     #[serde(default)]
     pub webhook: Option<Webhook>,
+    /// Gets the access and change requests of projects.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub request_webhook: Option<Webhook>,
     /// Only in the record: what is set for rules that are [later](Rule::is_later).
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     later_rules: BTreeMap<Rule, Tuning>,
@@ -37,6 +41,12 @@ pub struct Webhook {
     /// The authorities that may have signed its certificate, as PEM; empty: those of the node's system.
     pub authorities: String,
     pub secret_key: Zeroizing<String>,
+}
+
+impl Webhook {
+    pub fn receiver(&self) -> Receiver<'_> {
+        Receiver { url: &self.url, authorities: &self.authorities, secret_key: &self.secret_key }
+    }
 }
 
 /// Raises no alert for requests that it covers, until it ends. Empty members cover everything.
@@ -90,8 +100,15 @@ impl Settings {
             .clone()
             .into_iter()
             .partition(|(_, silence)| silence.rule.is_some_and(Rule::is_later));
-        let record =
-            Self { rules, silences, webhook: self.webhook.clone(), later_rules, later_silences, revision: 0 };
+        let record = Self {
+            rules,
+            silences,
+            webhook: self.webhook.clone(),
+            request_webhook: self.request_webhook.clone(),
+            later_rules,
+            later_silences,
+            revision: 0,
+        };
         let mut txn = Txn::default();
         txn.require(record_key(), self.revision);
         stored::put(ctx, &mut txn, &record_key(), "alerts", &record, 0)?;

@@ -154,8 +154,34 @@ fn each_rule_is_raised_by_its_trace_and_by_nothing_usual() {
         assert_eq!(rules_of(rule, raises), [rule]);
         assert_eq!(rules_of(rule, usual), [], "{rule:?}");
     }
-    let audited = Rule::ALL.into_iter().filter(|rule| *rule != Rule::HeavyCaller);
+    let audited = Rule::ALL.into_iter().filter(|rule| !matches!(rule, Rule::HeavyCaller | Rule::Emergency));
     assert!(audited.eq(TRACES.map(|(rule, _)| rule)));
+}
+
+#[test]
+fn each_emergency_is_one_alert_wherever_the_leader_is_lost() {
+    for lost_at in 0..6 {
+        let (mut leader, mut txn) = (Leader::new(), conclave_proto::log::Txn::default());
+        for path in ["one", "other"] {
+            let client = Client { entity_id: "dan".to_owned(), ..Client::default() };
+            super::queue::plan_emergency(&mut leader.harness.context(), &mut txn, client, path).unwrap();
+        }
+        leader.harness.view.apply(&txn).unwrap();
+        for step in 0..10 {
+            if step % 2 == 1 {
+                leader.observe(&Activity::default());
+            } else if let Some(txn) =
+                leader.detector.take_queued(&mut leader.harness.context(), &Settings::default()).unwrap()
+            {
+                leader.harness.view.apply(&txn).unwrap();
+            }
+            if step == lost_at {
+                leader.fail_over();
+            }
+        }
+        assert_eq!(leader.alerts(), vec![(Rule::Emergency, "dan".to_owned(), 1); 2], "{lost_at}");
+        assert!(super::queue::is_empty(&leader.harness.context()).unwrap());
+    }
 }
 
 #[test]

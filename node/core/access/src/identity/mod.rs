@@ -34,6 +34,7 @@ mod record;
 mod record_types;
 pub mod resolved_entity;
 mod store;
+pub mod timed;
 
 pub use api::{IdentityRequest, handle};
 pub use entity::OnDelete;

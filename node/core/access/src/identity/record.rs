@@ -39,6 +39,9 @@ pub struct Entity {
     /// Groups that name it, in order. Some may be gone already.
     #[serde(default)]
     pub group_ids: Vec<String>,
+    /// Its [access for a time](super::timed). Some may have ended.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub timed_ids: Vec<String>,
     /// Entities that were merged into this one.
     #[serde(default)]
     pub merged_ids: Vec<String>,
@@ -128,6 +131,7 @@ impl Entity {
             disabled: false,
             aliases: Vec::new(),
             group_ids: Vec::new(),
+            timed_ids: Vec::new(),
             merged_ids: Vec::new(),
             restored_ms: None,
             created_ms: now_ms,

@@ -10,6 +10,7 @@ use quick_cache::sync::Cache;
 
 use super::record::{Alias, Entity, EntityRecord, Group};
 use super::store;
+use super::timed::{self, TimedAccess};
 use crate::policy::{Subject, name, template};
 
 /// Entities that are kept resolved at most.
@@ -26,6 +27,8 @@ pub struct ResolvedEntity {
     pub inherited_group_ids: Vec<String>,
     /// Its own, then those of its groups, each once. Never `root`.
     pub policies: Vec<String>,
+    /// Further policies, each until its end.
+    pub timed: Vec<TimedAccess>,
     pub subject: Subject,
     /// Require that its record, its aliases' login metadata, and the records of its groups stand as
     /// they did.
@@ -63,7 +66,7 @@ impl EntityCache {
         id: &str,
     ) -> Result<Option<Arc<ResolvedEntity>>, Error> {
         if let Some(cached) = self.0.get(id)
-            && cached.still_stands(view)?
+            && cached.still_stands(view, barrier)?
         {
             return Ok(Some(cached));
         }
@@ -93,7 +96,8 @@ impl ResolvedEntity {
         for alias in entity.aliases.iter().filter(|alias| alias.metadata_varies) {
             preconditions.push(store::require_login_metadata(view, barrier, alias)?);
         }
-        Ok(Some(Self::of(entity, &groups, preconditions)))
+        let timed = timed::load(view, barrier, &entity)?;
+        Ok(Some(Self::of(entity, &groups, timed, preconditions)))
     }
 
     /// The entity as a login is about to change it: the login's transaction already requires its
@@ -102,10 +106,17 @@ impl ResolvedEntity {
         let mut preconditions = Vec::new();
         require_groups(view, &entity, &mut preconditions)?;
         let groups = groups_of(view, barrier, &entity.group_ids)?;
-        Ok(Self::of(entity, &groups, preconditions))
+        let timed = timed::load(view, barrier, &entity)?;
+        Ok(Self::of(entity, &groups, timed, preconditions))
     }
 
-    fn of(entity: Entity, groups: &BTreeMap<String, Group>, preconditions: Vec<Precondition>) -> Self {
+    fn of(
+        entity: Entity,
+        groups: &BTreeMap<String, Group>,
+        mut timed: Vec<TimedAccess>,
+        preconditions: Vec<Precondition>,
+    ) -> Self {
+        timed.retain(|access| access.group_ids.iter().any(|id| groups.contains_key(id)));
         let is_direct = |id: &&String| entity.group_ids.contains(id);
         let direct_group_ids: Vec<String> = groups.keys().filter(is_direct).cloned().collect();
         let inherited_group_ids = groups.keys().filter(|id| !is_direct(id)).cloned().collect();
@@ -114,6 +125,7 @@ impl ResolvedEntity {
         let policies = entity.policies.iter().chain(further).filter(|policy| *policy != name::ROOT).cloned();
         Self {
             policies: policies.collect(),
+            timed,
             subject: subject_of(&entity, groups),
             direct_group_ids,
             inherited_group_ids,
@@ -122,7 +134,13 @@ impl ResolvedEntity {
         }
     }
 
-    fn still_stands(&self, view: &dyn View) -> Result<bool, Error> {
+    fn still_stands(&self, view: &dyn View, barrier: &Barrier) -> Result<bool, Error> {
+        // These records expire, so they are no preconditions: an expired one would fail every write until storage has dropped it.
+        for access in &self.timed {
+            if view.stamp(&timed::key(barrier, &access.id))?.is_none() {
+                return Ok(false);
+            }
+        }
         for known in &self.preconditions {
             let revision = view.stamp(&known.key)?.map_or(0, |stamp| stamp.revision);
             if revision != known.revision {

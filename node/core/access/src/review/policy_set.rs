@@ -54,7 +54,16 @@ impl PolicySet {
         let held = principal.policies().into_iter().filter_map(|name| Some(self.0.get(name)?.0.clone()));
         let nobody = Subject::default();
         let subject = principal.identity.as_ref().map_or(&nobody, |identity| &identity.subject);
-        Acl::compile(&held.collect::<Vec<_>>(), subject, now_ms).unwrap_or_default()
+        Acl::compile(&held.chain(self.timed(principal)).collect::<Vec<_>>(), subject, now_ms)
+            .unwrap_or_default()
+    }
+
+    /// The policies that the principal has for a time. A root token has no others than `root`.
+    fn timed<'a>(&'a self, principal: &'a Principal) -> impl Iterator<Item = Named> + 'a {
+        let timed = principal.identity.iter().flat_map(|identity| &identity.timed);
+        timed
+            .filter(|_| !principal.policies().contains(name::ROOT))
+            .filter_map(|access| Some(access.limit(self.0.get(&access.policy)?.0.clone())))
     }
 
     /// As [`PolicySet::compile`], with what statements ask about the principal.
@@ -75,7 +84,7 @@ impl PolicySet {
             fingerprint.extend([&*named.name, "\n"]);
             is_templated |= has_templates;
         }
-        if is_templated {
+        if is_templated || self.timed(principal).next().is_some() {
             fingerprint.push_str(&match (&principal.token, &principal.identity) {
                 (Some(_), identity) => {
                     identity.as_ref().map_or("", |identity| &identity.entity.id).to_owned()

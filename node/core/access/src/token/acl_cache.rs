@@ -96,10 +96,7 @@ impl AclCache {
         if let Some(cached) = self.acls.get(&key).filter(|cached| cached.holds(epoch, resolved, now_ms)) {
             return Ok((cached.acl()?, precondition));
         }
-        let mut held = Vec::new();
-        for name in names(own, resolved.map(Arc::as_ref)) {
-            held.extend(self.policy(view, barrier, epoch, &name)?);
-        }
+        let held = held(own, resolved.map(Arc::as_ref), |name| self.policy(view, barrier, epoch, name))?;
         let acl = match compile(&held, resolved.map(Arc::as_ref), now_ms) {
             Err(Error::Invalid(why)) => Err((why, now_ms.saturating_add(REFUSED_MS))),
             acl => Ok(Arc::new(acl?)),
@@ -144,11 +141,7 @@ pub fn acl_of(
     if entry.is_root() {
         return Ok(Some(Arc::new(Acl::root())));
     }
-    let mut held = Vec::new();
-    for name in names(&entry.policies, resolved.as_ref()) {
-        // A policy that does not exist grants nothing.
-        held.extend(policies::named(view, barrier, &name)?);
-    }
+    let held = held(&entry.policies, resolved.as_ref(), |name| policies::named(view, barrier, name))?;
     Ok(Some(Arc::new(compile(&held, resolved.as_ref(), now_ms)?)))
 }
 
@@ -178,6 +171,22 @@ pub fn check_rules(ctx: &Context<'_>, own: &[String], further: &[String]) -> Res
 pub fn names(own: &[String], resolved: Option<&ResolvedEntity>) -> Vec<String> {
     let further = resolved.map_or(&[][..], |resolved| &resolved.policies);
     own.iter().chain(further).collect::<BTreeSet<_>>().into_iter().cloned().collect()
+}
+
+/// All policies of a token. One that does not exist grants nothing.
+fn held(
+    own: &[String],
+    resolved: Option<&ResolvedEntity>,
+    load: impl Fn(&str) -> Result<Option<Named>, Error>,
+) -> Result<Vec<Named>, Error> {
+    let mut held = Vec::new();
+    for name in names(own, resolved) {
+        held.extend(load(&name)?);
+    }
+    for access in resolved.iter().flat_map(|resolved| &resolved.timed) {
+        held.extend(load(&access.policy)?.map(|named| access.limit(named)));
+    }
+    Ok(held)
 }
 
 fn compile(held: &[Named], resolved: Option<&ResolvedEntity>, now_ms: u64) -> Result<Acl, Error> {

@@ -1,0 +1,76 @@
+//! Access for a time: a policy that an entity has until an end, and only while it is in certain groups.
+//!
+//! The entity names it, and a record of its own describes it. No backup has that record, so no restore brings back access that was
+//! ended early. No token ever has the policy among its own, so it cannot be passed on to one that lasts longer.
+
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::{Barrier, Context, Error, View, stored};
+use conclave_proto::log::Txn;
+use serde::{Deserialize, Serialize};
+
+use super::record::Entity;
+use super::store;
+use crate::policy::Named;
+
+/// Of one entity at a time.
+const TIMED_MAX: usize = 32;
+
+/// Its record is never rewritten. It may be loaded after its end.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct TimedAccess {
+    pub id: String,
+    pub policy: String,
+    /// It counts while the entity is in one of these groups.
+    pub group_ids: Vec<String>,
+    /// Unix milliseconds of the cluster's time.
+    pub ends_ms: u64,
+}
+
+impl TimedAccess {
+    /// Its policy, expiring with it.
+    pub(crate) fn limit(&self, named: Named) -> Named {
+        Named { expires_ms: Some(named.expires_ms.unwrap_or(u64::MAX).min(self.ends_ms)), ..named }
+    }
+}
+
+pub fn key(barrier: &Barrier, id: &str) -> Vec<u8> {
+    barrier.key(Kind::TimedAccess, [id])
+}
+
+pub(super) fn load(view: &dyn View, barrier: &Barrier, entity: &Entity) -> Result<Vec<TimedAccess>, Error> {
+    let mut all = Vec::new();
+    for id in &entity.timed_ids {
+        all.extend(stored::load(view, barrier, &key(barrier, id), 0)?.map(|found| found.value));
+    }
+    Ok(all)
+}
+
+pub fn plan_grant(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    entity_id: &str,
+    access: &TimedAccess,
+) -> Result<(), Error> {
+    let before = store::entity(ctx, entity_id)?.ok_or(Error::Denied)?;
+    let others =
+        load(ctx.view, ctx.barrier, &before.value)?.into_iter().filter(|other| ctx.now_ms < other.ends_ms);
+    let timed_ids: Vec<_> = others.map(|other| other.id).chain([access.id.clone()]).collect();
+    if timed_ids.len() > TIMED_MAX {
+        return Err(Error::invalid(format!(
+            "a person can have at most {TIMED_MAX} active access requests: cancel one of them first"
+        )));
+    }
+    let key = key(ctx.barrier, &access.id);
+    stored::put(ctx, txn, &key, &access.id, access, access.ends_ms)?;
+    store::put_entity(ctx, txn, Some(&before), &Entity { timed_ids, ..before.value.clone() })
+}
+
+/// Ends for good the entity's access that depends on this group: it does not resume if the entity joins again.
+pub fn plan_end(ctx: &Context<'_>, txn: &mut Txn, entity: &Entity, group_id: &str) -> Result<(), Error> {
+    for access in load(ctx.view, ctx.barrier, entity)? {
+        if access.group_ids.iter().any(|id| id == group_id) {
+            txn.delete(key(ctx.barrier, &access.id));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,30 @@
+//! Alerts about emergencies. Each is queued by the transaction that uses the emergency, so it needs no audit device, and no failover
+//! loses it. The leader's detector takes it from there.
+
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::{Context, Error, stored};
+use conclave_proto::log::Txn;
+
+use super::{Alert, Client, Rule};
+
+/// `path`: where the API describes this emergency, and no other.
+pub fn plan_emergency(ctx: &mut Context<'_>, txn: &mut Txn, client: Client, path: &str) -> Result<(), Error> {
+    let alert = Alert {
+        id: 0,
+        rule: Rule::Emergency,
+        client,
+        count: 1,
+        paths: vec![path.to_owned()],
+        networks: Vec::new(),
+        request_id: String::new(),
+        first_ms: ctx.now_ms,
+        last_ms: ctx.now_ms,
+    };
+    let key = ctx.barrier.key(Kind::QueuedAlert, [path]);
+    stored::put(ctx, txn, &key, "alert", &alert, 0)
+}
+
+pub fn is_empty(ctx: &Context<'_>) -> Result<bool, Error> {
+    let queue = conclave_kernel::crypto::plain_key(Kind::QueuedAlert);
+    Ok(ctx.view.cursor_below(&queue).seek(&queue)?.is_none_or(|(key, _)| !key.starts_with(&queue)))
+}
