@@ -31,6 +31,7 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
     // It knows no engine and no login method. Their tests use its cluster in memory.
     ("conclave-core", &[BASE, FLOORS], &[LEAVES]),
     ("conclave-logins", &[BASE, FLOORS, "conclave-tls"], &["conclave-core"]),
+    ("conclave-teams", &[BASE, FLOORS, "conclave-core conclave-kv conclave-logins"], &[]),
     ("conclave-credentials", &[BASE, FLOORS], &[]),
     ("conclave-kv", ENGINE, &["conclave-core"]),
     ("conclave-transit", ENGINE, &["conclave-core"]),
@@ -77,7 +78,7 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
         &[
             FLOORS,
             LEAVES,
-            "conclave-core",
+            "conclave-core conclave-teams",
             "conclave-storage",
             "conclave-proto",
             "conclave-faults",

@@ -19,7 +19,4 @@ pub const ENGINES: Engines = Engines(&[
     &crate::tests::toy_engine::Toy,
 ]);
 
-pub const RECORD_TYPES: RecordTypes = RecordTypes {
-    of_login_mount: |mount| METHODS.of(mount).map(|method| method.record_types()).unwrap_or_default(),
-    ..conclave_core::record_types::of_engines(ENGINES)
-};
+pub const RECORD_TYPES: RecordTypes = conclave_teams::record_types::with_engines(ENGINES);

@@ -1,10 +1,10 @@
-//! The record types that no engine or login method declares. A kind of the cluster's that has no row does not compile.
+//! The record types that no engine or login method declares, except for those of projects.
 
 use conclave_access::policy::objects::{PASSWORD_POLICY, POLICY};
 use conclave_access::{identity, mfa, principals, token};
 use conclave_kernel::backend::Class::{Configuration, Data, Derived, Revocation};
 use conclave_kernel::backend::{Engines, RecordType, RecordTypes};
-use conclave_kernel::crypto::{Backup, Kind, Owner};
+use conclave_kernel::crypto::Kind;
 use conclave_kernel::restore::{Difference, Merge};
 use conclave_kernel::{Context, Error};
 use conclave_proto::log::Txn;
@@ -12,7 +12,7 @@ use conclave_proto::log::Txn;
 use crate::cloud_api;
 use crate::quota::references::{of_lease_quotas, of_rate_limits};
 
-const COMMON: &[&[RecordType]] = &[
+pub const COMMON: &[&[RecordType]] = &[
     token::RECORD_TYPES,
     identity::RECORD_TYPES,
     identity::oidc::RECORD_TYPES,
@@ -70,23 +70,3 @@ fn merge_trashed(_: &mut Context<'_>, txn: &mut Txn, record: &mut Difference<'_>
 pub const fn of_engines(engines: Engines) -> RecordTypes {
     RecordTypes { common: COMMON, engines, of_login_mount: |_| &[] }
 }
-
-const _: () = {
-    let mut is_declared = [false; 256];
-    let mut lists = COMMON;
-    while let [list, later @ ..] = lists {
-        let mut rows = *list;
-        while let [row, rest @ ..] = rows {
-            is_declared[row.kind as usize] = true;
-            rows = rest;
-        }
-        lists = later;
-    }
-    let mut kinds = Kind::ALL;
-    while let [kind, rest @ ..] = kinds {
-        let lifecycle = kind.lifecycle();
-        let needs_row = matches!((lifecycle.owner, lifecycle.backup), (Owner::Cluster, Backup::Restored(_)));
-        assert!(!needs_row || is_declared[*kind as usize], "a kind that backups contain has no record type");
-        kinds = rest;
-    }
-};

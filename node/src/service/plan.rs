@@ -373,6 +373,16 @@ impl Decision<'_> {
             let reply = handler(table, self.caller(ctx, caller, table)?, self.captured())?;
             return Ok(Decided::new(reply.into(), self.route.shape));
         }
+        if let Handler::Personal(handler) = self.route.handler {
+            self.trace(Some((caller, true)), table, &Target::default());
+            return self.with_fields(ctx, false, |ctx, fields| {
+                let mut plan = handler(ctx, &system::actor(caller, table), fields)?;
+                if self.call.operation == Operation::List {
+                    plan.reply = page_of(plan.reply, &self.call.query)?;
+                }
+                Ok(Decided::new(plan, self.route.shape))
+            });
+        }
         let creates = self.creates(ctx, caller, table)?;
         let (target, secret) = Target::find(ctx, caller, &self.caller, table, self.call, creates)?;
         let permit = permit(&caller.identity, self.call, &target);
@@ -494,6 +504,7 @@ impl Decision<'_> {
             }
             // These are answered earlier, unless a peer forwards what it should have answered itself.
             Handler::AnyToken(_)
+            | Handler::Personal(_)
             | Handler::Anonymous(_)
             | Handler::WhenSealed(_)
             | Handler::Diagnostic(_)

@@ -3,3 +3,5 @@
 
 /// Brought the history and trash of objects, the makers of credentials, and revocations by holder.
 pub const HISTORY: u32 = 8;
+/// Brought projects, invitations, and requests for approval.
+pub const TEAMS: u32 = 8;

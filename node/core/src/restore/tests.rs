@@ -56,12 +56,14 @@ fn restore(world: &mut World, backup: &MemoryView, mode: Mode, caller: Option<&s
 
 #[test]
 fn every_kind_that_a_mount_backs_up_has_a_row() {
-    use conclave_kernel::crypto::Backup;
+    use conclave_kernel::crypto::{Backup, Owner};
     let of_engines = ENGINES.iter().flat_map(|engine| engine.record_types());
     let rows = of_engines.chain(METHODS.iter().flat_map(|method| method.record_types()));
     let declared: BTreeSet<_> =
         rows.chain(TYPES.common.iter().copied().flatten()).map(|row| row.kind).collect();
-    for kind in Kind::ALL {
+    for kind in
+        Kind::ALL.iter().filter(|kind| kind.lifecycle().owner == Owner::Mount || declared.contains(kind))
+    {
         assert_eq!(
             declared.contains(kind),
             matches!(kind.lifecycle().backup, Backup::Restored(_)),

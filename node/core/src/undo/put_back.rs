@@ -1,8 +1,6 @@
 //! The one way by which an earlier form of an object comes back, whether from its history, the trash or a backup.
 
-use std::collections::BTreeSet;
-
-use conclave_access::review::preview::Preview;
+use conclave_access::review::preview::{Preview, append_step};
 use conclave_kernel::object::{Earlier, PutBack};
 use conclave_kernel::{Context, Error, MountTable, Operation, Query, Stored, stored};
 use conclave_proto::log::Txn;
@@ -38,13 +36,8 @@ impl Batch {
         self.txn.writes.len() >= BATCH_WRITES || self.txn.size_bytes() >= BATCH_BYTES
     }
 
-    pub(super) fn add(&mut self, mut step: Step) {
-        // The revisions of these records are not known yet, and their first writer has required the stored ones.
-        let written = BTreeSet::from_iter(self.txn.writes.iter().map(|write| &write.key));
-        step.txn.preconditions.retain(|required| !written.contains(&required.key));
-        let rewritten = BTreeSet::from_iter(step.txn.writes.iter().map(|write| &write.key));
-        self.txn.writes.retain(|write| !rewritten.contains(&write.key));
-        self.txn.append(step.txn);
+    pub(super) fn add(&mut self, step: Step) {
+        append_step(&mut self.txn, step.txn);
         self.warnings.extend(step.warnings);
         if !self.paths.contains(&step.path) {
             self.paths.push(step.path);

@@ -5,7 +5,8 @@ use conclave_access::rights::RightsRequest;
 use conclave_access::token::Identified;
 use conclave_core::seal::ceremony::{self, Ceremony, Step};
 use conclave_kernel::plan::Requester;
-use conclave_kernel::{Context, Error, MountTable, Plan, Reply};
+use conclave_kernel::{Context, Error, MountTable, Plan, Reply, Request};
+use conclave_teams::Actor;
 use serde_json::{Map, Value};
 
 use super::super::access::requester;
@@ -13,6 +14,7 @@ use super::super::call::Call;
 use super::super::decided::Decided;
 use super::{Decision, mounts, not_wrappable};
 use crate::failure::Failure;
+use crate::registry::RECORD_TYPES;
 
 /// A request that the caller's policies allow.
 pub(in crate::service) struct Permitted<'a> {
@@ -27,7 +29,22 @@ pub(in crate::service) struct Permitted<'a> {
     pub fields: &'a Map<String, Value>,
 }
 
+pub(super) fn actor<'a>(caller: &'a Identified, mounts: &'a MountTable) -> Actor<'a> {
+    Actor { caller, mounts, types: RECORD_TYPES }
+}
+
 impl Permitted<'_> {
+    pub fn actor(&self) -> Actor<'_> {
+        actor(self.caller, self.mounts)
+    }
+
+    /// What `{name}` stands for in a pattern with several variable parts.
+    pub fn param(&self, name: &str) -> &str {
+        let call = self.call;
+        let request = Request::new(call.operation, call.path.trim_end_matches('/'), &call.query, self.fields);
+        Request { pattern: self.decision.route.pattern, ..request }.param(name)
+    }
+
     /// For handlers that ask what the caller may do at other paths.
     pub fn rights(&self, ctx: &Context<'_>) -> Result<&Caller, Error> {
         self.decision.caller(ctx, self.caller, self.mounts)

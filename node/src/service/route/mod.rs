@@ -103,6 +103,7 @@ impl Route {
             | Handler::Decide(_)
             | Handler::Ceremony(..)
             | Handler::AnyToken(_)
+            | Handler::Personal(_)
             | Handler::Anonymous(_) => Scope::Replicated,
             Handler::WhenSealed(_) | Handler::Diagnostic(_) | Handler::Local(_) => Scope::Node,
             Handler::Leader(_) => Scope::Leader,

@@ -14,7 +14,9 @@ use conclave_access::policy::Caller;
 use conclave_core::seal::ceremony::{self, Step};
 use conclave_kernel::backend::schema::{Body, Fields, Groups, PAGE};
 use conclave_kernel::{Context, Error, MountTable, Operation, Plan, PlanOutcome, Reply};
+use conclave_teams::Actor;
 use futures::future::BoxFuture;
+use serde_json::{Map, Value};
 
 use super::Label;
 use crate::cluster::Cluster;
@@ -29,7 +31,7 @@ use crate::service::{Answer, Call, Service};
 /// Some operations at one path.
 pub struct Route {
     pub operations: &'static [Operation],
-    /// As an endpoint's, with one variable part at most.
+    /// As an endpoint's. Of several variable parts, the last is the captured one.
     pub pattern: &'static str,
     /// One line for the API's description and for `?help=1`.
     pub summary: &'static str,
@@ -74,6 +76,8 @@ pub(in crate::service) enum Handler {
     Ceremony(Step, ceremony::Form),
     /// Clients send these before any other request, so they need no policy. The answer names only what the caller may see.
     AnyToken(AnyTokenFn),
+    /// The caller's own affairs, which need no policy either. The handler gets the request's fields.
+    Personal(PersonalFn),
     /// Nothing is checked: the answer is public, or the request has credentials of its own.
     Anonymous(AnonymousFn),
     /// This node, also while it is sealed. So nothing is checked.
@@ -90,6 +94,7 @@ pub(in crate::service) enum Handler {
 pub(super) type Answering<'a, E = Failure> = BoxFuture<'a, Result<Answer, E>>;
 type PermittedFn<T, E> = fn(&mut Context<'_>, &Permitted<'_>) -> Result<T, E>;
 type AnyTokenFn = fn(&MountTable, &Caller, &str) -> Result<Reply, Failure>;
+type PersonalFn = fn(&mut Context<'_>, &Actor<'_>, &Map<String, Value>) -> Result<Plan, Error>;
 type AnonymousFn = fn(&mut Context<'_>, &Decision<'_>) -> Result<Decided, Failure>;
 type WhenSealedFn = for<'a> fn(&'a Arc<Service>, &'a Call) -> Answering<'a>;
 type LocalFn = for<'a> fn(&'a Arc<Service>, &'a Arc<Cluster>, &'a Call, &'a str) -> Answering<'a>;
@@ -183,6 +188,10 @@ impl Unhandled {
 
     pub const fn any_token(self, handler: AnyTokenFn) -> Route {
         self.handled(Format::Any, Handler::AnyToken(handler))
+    }
+
+    pub const fn personal(self, format: Format, handler: PersonalFn) -> Route {
+        self.handled(format, Handler::Personal(handler))
     }
 
     pub const fn anonymous(self, format: Format, handler: AnonymousFn) -> Route {

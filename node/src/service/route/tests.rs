@@ -99,8 +99,12 @@ fn only_these_routes_need_no_policy() {
         "sys/internal/path-help/{path} Read",
         "sys/internal/ui/mounts Read",
         "sys/internal/ui/mounts/{path} Read",
+        "sys/projects Read List",
     ];
-    assert_eq!(selected(|route| matches!(route.handler, Handler::AnyToken(_))), expected);
+    assert_eq!(
+        selected(|route| matches!(route.handler, Handler::AnyToken(_) | Handler::Personal(_))),
+        expected
+    );
 }
 
 #[test]

@@ -42,12 +42,16 @@ pub(crate) use entity::each as each_entity;
 pub(crate) use group::each as each_group;
 pub use login::{LoggedIn, LoginAlias, plan_login};
 pub use lookup::{entity_ids, ids_of_entity};
+pub use member::ids as member_ids;
 pub use mounts::{AuthMount, AuthMounts, TOKEN_MOUNT_PATH};
 pub(crate) use name::{imported_id, new_id};
 pub use record::{Alias, Entity, Group, GroupKind};
 pub use record_types::RECORD_TYPES;
 pub use resolved_entity::{EntityCache, ResolvedEntity};
-pub use store::{entity, entity_by_alias, entity_by_name, is_entity, is_group};
+pub use store::{
+    entity, entity_by_alias, entity_by_name, group as group_by_id, group_by_alias, group_by_name, is_entity,
+    is_group,
+};
 
 #[cfg(test)]
 mod testing;

@@ -7,7 +7,7 @@ use std::ops::Bound::{Included, Unbounded};
 use conclave_kernel::View;
 use conclave_kernel::scan::right_after;
 use conclave_kernel::view::{Cursor, Record, ViewError};
-use conclave_proto::log::Write;
+use conclave_proto::log::{Txn, Write};
 
 pub type Keys = BTreeSet<Vec<u8>>;
 type Found = Option<(Vec<u8>, Record)>;
@@ -37,6 +37,16 @@ impl<'a> Preview<'a> {
     pub(super) fn end_scans(&self) {
         self.has_ended.set(true);
     }
+}
+
+/// Adds a step that was planned on a preview of the writes of `txn`.
+pub fn append_step(txn: &mut Txn, mut step: Txn) {
+    // The revisions of these records are not known yet, and their first writer has required the stored ones.
+    let written = BTreeSet::from_iter(txn.writes.iter().map(|write| &write.key));
+    step.preconditions.retain(|required| !written.contains(&required.key));
+    let rewritten = BTreeSet::from_iter(step.writes.iter().map(|write| &write.key));
+    txn.writes.retain(|write| !rewritten.contains(&write.key));
+    txn.append(step);
 }
 
 fn record_of(write: &Write) -> Option<Record> {

@@ -244,6 +244,22 @@ kinds! {
     Alert = 0x99,
     /// The baseline of clients' behaviour: keyed hashes, in batches.
     AlertUsual = 0x9a,
+    /// A project, under its name.
+    Project = 0xc0,
+    /// To whom an entity or a group owes its account and its roles in projects.
+    Sponsors = 0xc1,
+    /// An invitation that was not used yet.
+    Invitation = 0xc2,
+    /// A request for access or for a change.
+    Request = 0xc3,
+    /// The values that a request proposes.
+    Proposal = 0xc4,
+    /// Access that was granted for a time.
+    TimedAccess = 0xc5,
+    /// A message about a request that waits to be sent.
+    RequestNotice = 0xc6,
+    /// An alert that a transaction has raised, until the leader takes it.
+    QueuedAlert = 0xc7,
 }
 
 impl Kind {
@@ -377,6 +393,14 @@ mod tests {
         (Kind::AlertSettings, 0x98),
         (Kind::Alert, 0x99),
         (Kind::AlertUsual, 0x9a),
+        (Kind::Project, 0xc0),
+        (Kind::Sponsors, 0xc1),
+        (Kind::Invitation, 0xc2),
+        (Kind::Request, 0xc3),
+        (Kind::Proposal, 0xc4),
+        (Kind::TimedAccess, 0xc5),
+        (Kind::RequestNotice, 0xc6),
+        (Kind::QueuedAlert, 0xc7),
     ];
 
     #[test]

@@ -75,6 +75,8 @@ impl Kind {
             | Self::LeaseOfRole | Self::LoginMfa | Self::TotpSecret | Self::TotpAttempts
             | Self::PendingMfaLogin | Self::TotpClearing | Self::IdentityTokens
             | Self::ImportJournal | Self::ImportedAccessor | Self::ImportedToken
+            | Self::Project | Self::Sponsors | Self::Invitation
+            | Self::Request | Self::Proposal | Self::TimedAccess | Self::RequestNotice | Self::QueuedAlert
             | Self::AuthorizationCode | Self::AlertSettings | Self::Alert | Self::AlertUsual => Owner::Cluster,
         }
     }
@@ -108,6 +110,7 @@ impl Kind {
             | Self::RolledBack | Self::Revocation | Self::FormerEntity | Self::PrincipalName
             | Self::CertificateStatus | Self::PurgedRecord | Self::TokenShared | Self::TokenChild
             | Self::LdapConfig | Self::GithubConfig | Self::ImportJournal | Self::ImportedAccessor | Self::ImportedToken
+            | Self::Project | Self::Sponsors | Self::Invitation
             // A change that is repeated was made only if the state has it.
             | Self::Dedup => Backup::Restored("others"),
             Self::SealConfig | Self::Keyring | Self::SealCount | Self::RotateConfig | Self::RekeyBackup => Backup::Keys,
@@ -118,6 +121,7 @@ impl Kind {
             | Self::Rekey | Self::StaticSealChange | Self::Cubbyhole | Self::TokenTidying
             | Self::BackupStatus | Self::OidcState | Self::TokenReplaced | Self::TotpAttempts
             | Self::EngineMoment | Self::AuthorizationCode | Self::PendingMfaLogin | Self::Alert
+            | Self::Request | Self::Proposal | Self::TimedAccess | Self::RequestNotice | Self::QueuedAlert
             | Self::AlertUsual => Backup::Transient,
         }
     }

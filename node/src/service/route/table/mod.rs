@@ -11,6 +11,7 @@ mod hold;
 mod identity;
 mod import;
 mod import_logins;
+mod invitations;
 mod keys;
 mod lease;
 mod mfa;
@@ -19,6 +20,8 @@ mod node;
 mod oidc;
 mod oversight;
 mod policy;
+mod projects;
+mod requests;
 mod review;
 mod secrets;
 
@@ -50,6 +53,9 @@ pub fn routes() -> impl Iterator<Item = &'static Route> {
         oversight::ROUTES,
         lease::ROUTES,
         secrets::ROUTES,
+        projects::ROUTES,
+        invitations::ROUTES,
+        requests::ROUTES,
     ];
     TABLES.iter().copied().flatten()
 }

@@ -1,0 +1,45 @@
+//! The caller of a request about projects.
+
+use conclave_access::identity::Entity;
+use conclave_access::policy::Acl;
+use conclave_access::review::lock_out;
+use conclave_access::token::Identified;
+use conclave_kernel::backend::RecordTypes;
+use conclave_kernel::{Error, MountTable};
+
+#[derive(Clone, Copy)]
+pub struct Actor<'a> {
+    pub caller: &'a Identified,
+    /// As they were before the request.
+    pub mounts: &'a MountTable,
+    pub types: RecordTypes,
+}
+
+impl<'a> Actor<'a> {
+    pub fn acl(&self) -> &'a Acl {
+        self.caller.identity.acl()
+    }
+
+    pub fn entity(&self) -> Option<&'a Entity> {
+        self.caller.resolved.as_deref().map(|resolved| &resolved.entity)
+    }
+
+    /// Those of the token, its entity and its groups.
+    pub fn policies(&self) -> impl Iterator<Item = &'a str> + use<'a> {
+        let of_entity = self.caller.resolved.iter().flat_map(|resolved| &resolved.policies);
+        self.caller.entry.policies.iter().chain(of_entity).map(String::as_str)
+    }
+
+    /// Whether they may write policies, and so can get every other right.
+    pub fn is_administrator(&self) -> bool {
+        lock_out::administers(self.acl(), self.policies())
+    }
+
+    /// `action` completes "only an administrator can".
+    pub fn require_administrator(&self, action: &str) -> Result<(), Error> {
+        match self.is_administrator() {
+            true => Ok(()),
+            false => Err(Error::refused(format!("permission denied: only an administrator can {action}"))),
+        }
+    }
+}

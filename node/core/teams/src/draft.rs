@@ -1,0 +1,180 @@
+//! Joins the plans of several requests into one transaction. Each is planned on the writes before it, and passes history, trash and
+//! protection as if it had been sent alone.
+
+use conclave_access::identity::{self, AuthMounts, IdentityRequest};
+use conclave_access::mfa;
+use conclave_access::policy::{Right, authorize};
+use conclave_access::review::preview::{Preview, append_step};
+use conclave_core::mount;
+use conclave_core::undo::{Realm, Tracker, VersionCause, on_view};
+use conclave_kernel::backend::{RecordTypes, endpoint};
+use conclave_kernel::mount::AUTH_PREFIX;
+use conclave_kernel::plan::Requester;
+use conclave_kernel::{
+    Context, Error, Mount, MountTable, Operation, Plan, PlanOutcome, Query, Reply, Request, stored,
+};
+use conclave_logins::METHODS;
+use conclave_proto::log::Txn;
+use serde_json::{Map, Value};
+
+use crate::actor::Actor;
+
+/// What one step is announced as, so that a draft with many leaves the threads that answer.
+const STEP_COST: usize = 100;
+
+/// Only [`Draft::ensure_mount`] checks rights: whoever adds a step has decided that the caller may cause it.
+pub struct Draft<'a> {
+    txn: Txn,
+    types: RecordTypes,
+    author: Requester<'a>,
+    /// For the answer.
+    pub warnings: Vec<String>,
+}
+
+impl<'a> Draft<'a> {
+    pub fn new(types: RecordTypes, author: Requester<'a>) -> Self {
+        Self { txn: Txn::default(), types, author, warnings: Vec::new() }
+    }
+
+    pub fn of(actor: &Actor<'a>) -> Self {
+        Self::new(actor.types, actor.caller.requester(""))
+    }
+
+    /// Reads the state as it will be after the steps so far.
+    pub fn read<T>(
+        &self,
+        ctx: &mut Context<'_>,
+        read: impl FnOnce(&mut Context<'_>) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let preview = Preview::new(ctx.view, &self.txn.writes, None);
+        read(&mut on_view(ctx, &preview))
+    }
+
+    /// Adds what `plan` puts into the transaction that it is given. `path` is the whole API path of what it changes.
+    pub fn step<T>(
+        &mut self,
+        ctx: &mut Context<'_>,
+        path: &str,
+        plan: impl FnOnce(&mut Context<'_>, &MountTable, &mut Txn) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        ctx.view.spend(STEP_COST)?;
+        let mut txn = Txn::default();
+        let result = self.read(ctx, |ctx| {
+            let table = MountTable::load(ctx.view, ctx.barrier)?;
+            let result = plan(ctx, &table, &mut txn)?;
+            let (realm, path) = Realm::of(self.types, &table, path);
+            let (query, author) = (&Query::default(), self.author);
+            Tracker { realm, path, query, author, cause: VersionCause::Write }.track(ctx, &mut txn)?;
+            Ok(result)
+        })?;
+        append_step(&mut self.txn, txn);
+        Ok(result)
+    }
+
+    /// As [`Draft::step`], for a planner that returns a plan. Returns the data of its reply.
+    pub fn plan(
+        &mut self,
+        ctx: &mut Context<'_>,
+        path: &str,
+        plan: impl FnOnce(&mut Context<'_>, &MountTable) -> Result<Plan, Error>,
+    ) -> Result<Value, Error> {
+        self.step(ctx, path, |ctx, table, txn| {
+            let planned = plan(ctx, table)?;
+            txn.append(planned.txn);
+            let Some(data) = planned.reply.data else { return Ok(Value::Null) };
+            serde_json::from_slice(&data).map_err(|_| stored::unknown())
+        })
+    }
+
+    /// A request below `identity/`. `captured` is the ID or name in its path.
+    pub fn identity(
+        &mut self,
+        ctx: &mut Context<'_>,
+        request: IdentityRequest,
+        captured: &str,
+        body: &Value,
+    ) -> Result<Value, Error> {
+        let none = Map::new();
+        let body = body.as_object().unwrap_or(&none);
+        self.plan(ctx, "identity", |ctx, table| {
+            let mounts = AuthMounts::of(ctx.barrier, table);
+            identity::handle(ctx, request, &mounts, mfa::forget_entity, captured, body)
+        })
+    }
+
+    /// A request below a login mount, by its whole path. It must need no effect.
+    pub fn login_method(
+        &mut self,
+        ctx: &mut Context<'_>,
+        operation: Operation,
+        path: &str,
+        body: &Value,
+    ) -> Result<Value, Error> {
+        let (requester, query, none) = (self.author, Query::default(), Map::new());
+        self.plan(ctx, path, |ctx, table| {
+            let (mount, rest) = table.resolve(path).ok_or(Error::NotFound)?;
+            let method = METHODS.of(mount).ok_or(Error::NotFound)?;
+            let request = Request::new(operation, rest, &query, body.as_object().unwrap_or(&none));
+            let request = Request { full_path: path, requester, ..request };
+            match endpoint::route(method.endpoints(), ctx, mount, &request)? {
+                PlanOutcome::Ready(plan) => Ok(plan),
+                PlanOutcome::Denied(_, error) => Err(error),
+                PlanOutcome::Blocked(..) => Err(Error::Unsupported),
+            }
+        })
+    }
+
+    /// The mount at `path`, such as `secret/` or `auth/approle/`. A missing one is enabled with the caller's own rights.
+    ///
+    /// # Errors
+    /// [`Error::Refused`]: they lack these. [`Error::Invalid`]: the mount there has another type.
+    pub fn ensure_mount(
+        &mut self,
+        ctx: &mut Context<'_>,
+        actor: &Actor<'_>,
+        path: &str,
+        kind: &str,
+    ) -> Result<Mount, Error> {
+        let path = path.trim_end_matches('/');
+        self.step(ctx, "sys/mounts", |ctx, table, txn| {
+            txn.append(match table.find(path) {
+                Some(found) => found.guarded_txn(ctx),
+                None => enable(ctx, actor, table, path, kind)?.txn,
+            });
+            Ok(())
+        })?;
+        let table = self.read(ctx, |ctx| MountTable::load(ctx.view, ctx.barrier))?;
+        let fits = |found: &&Mount| found.engine_type() == kind || (kind == "kv-v2" && found.is_versioned());
+        let found = table.find(path).filter(fits).cloned();
+        found.ok_or_else(|| Error::invalid(format!("{path}/ is not of the type {kind}: name another mount")))
+    }
+
+    pub fn finish(self, mut reply: Reply) -> Plan {
+        reply.warnings.extend(self.warnings);
+        reply.show_warnings();
+        Plan { txn: self.txn, reply }
+    }
+}
+
+fn enable(
+    ctx: &mut Context<'_>,
+    actor: &Actor<'_>,
+    table: &MountTable,
+    path: &str,
+    kind: &str,
+) -> Result<Plan, Error> {
+    let login = path.strip_prefix(AUTH_PREFIX);
+    let (route, command) = if login.is_some() { ("auth", "auth") } else { ("mounts", "secrets") };
+    let name = login.unwrap_or(path);
+    let right = Right::new(Operation::Write, format!("sys/{route}/{name}")).with_sudo(login.is_some());
+    let permit = authorize(&actor.caller.identity, &right.access()).map_err(|_| {
+        Error::refused(format!(
+            "{path}/ is not enabled. Ask an administrator to run: conclave {command} enable -path={name} {kind}"
+        ))
+    })?;
+    let body = Map::from_iter([("type".to_owned(), kind.into())]);
+    match login {
+        Some(name) => mount::enable_auth(ctx, &permit, table, name, &body),
+        None => mount::enable(ctx, actor.types.engines, &permit, table, name, &body),
+    }
+}

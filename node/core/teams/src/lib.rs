@@ -1,0 +1,18 @@
+//! Projects, with their members and services, invitations, and requests for approval.
+//!
+//! None of this is a second model of rights. It writes ordinary policies, groups and roles by their own planners, which a [`Draft`]
+//! joins into one transaction.
+
+mod actor;
+pub mod change;
+mod draft;
+pub mod invitation;
+pub mod project;
+pub mod record_types;
+pub mod request;
+pub mod service;
+#[cfg(test)]
+mod testing;
+
+pub use actor::Actor;
+pub use draft::Draft;

@@ -1,0 +1,18 @@
+//! A project: folders of secrets by environment, and the policies and groups of its roles.
+
+pub mod api;
+mod generated;
+pub mod group;
+pub mod member;
+mod object;
+mod policies;
+mod record;
+mod settings;
+pub mod share;
+pub mod sponsor;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use self::generated::{begin, put};
+pub(crate) use self::object::RECORD_TYPES;
+pub use self::record::{Environment, Project, Role, Service, ServiceMethod, Shared, checked_name};

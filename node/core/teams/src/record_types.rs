@@ -1,0 +1,42 @@
+//! All record types of a server. A kind of the cluster's that has no row does not compile.
+
+use conclave_core::record_types::COMMON as OF_CORE;
+use conclave_kernel::backend::{Engines, RecordType, RecordTypes};
+use conclave_kernel::crypto::{Backup, Kind, Owner};
+use conclave_logins::METHODS;
+
+use crate::project;
+
+const COMMON: &[&[RecordType]] = &{
+    let mut all = [project::RECORD_TYPES; OF_CORE.len() + 1];
+    all.split_at_mut(OF_CORE.len()).0.copy_from_slice(OF_CORE);
+    all
+};
+
+pub const fn with_engines(engines: Engines) -> RecordTypes {
+    RecordTypes {
+        common: COMMON,
+        engines,
+        of_login_mount: |mount| METHODS.of(mount).map(|method| method.record_types()).unwrap_or_default(),
+    }
+}
+
+const _: () = {
+    let mut is_declared = [false; 256];
+    let mut lists = COMMON;
+    while let [list, later @ ..] = lists {
+        let mut rows = *list;
+        while let [row, rest @ ..] = rows {
+            is_declared[row.kind as usize] = true;
+            rows = rest;
+        }
+        lists = later;
+    }
+    let mut kinds = Kind::ALL;
+    while let [kind, rest @ ..] = kinds {
+        let lifecycle = kind.lifecycle();
+        let needs_row = matches!((lifecycle.owner, lifecycle.backup), (Owner::Cluster, Backup::Restored(_)));
+        assert!(!needs_row || is_declared[*kind as usize], "a kind that backups contain has no record type");
+        kinds = rest;
+    }
+};
