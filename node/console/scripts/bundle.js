@@ -1,17 +1,19 @@
 //! Makes `dist/console.js.gz`, which the crate embeds: one script with the styles in it.
 
-import { existsSync, readFileSync, writeFileSync } from "node:fs";
+import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 import { gunzipSync, gzipSync } from "node:zlib";
 import { build, transform } from "esbuild";
 
 const BYTES_MAX = 150_000;
-const STYLES = ["base", "layout", "parts", "views", "history"];
+/** The other sheets build on these. */
+const FIRST_STYLES = ["base.css", "layout.css", "parts.css", "views.css"];
 
 /** @param {string} path */
 const inConsole = (path) => fileURLToPath(new URL(`../${path}`, import.meta.url));
 
-const sheets = STYLES.map((name) => readFileSync(inConsole(`app/styles/${name}.css`), "utf8"));
+const names = new Set([...FIRST_STYLES, ...readdirSync(inConsole("app/styles")).toSorted()]);
+const sheets = [...names].filter((name) => name.endsWith(".css")).map((name) => readFileSync(inConsole(`app/styles/${name}`), "utf8"));
 const styles = await transform(sheets.join(""), { loader: "css", minify: true });
 const licence = readFileSync(inConsole("node_modules/preact/LICENSE"), "utf8");
 const { outputFiles } = await build({

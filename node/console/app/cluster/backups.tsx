@@ -23,6 +23,8 @@ type Schedule = { name: string; settings: Settings | null; status: Status | null
 
 const AUTO = "sys/storage/raft/snapshot-auto";
 
+export const scheduleNames = (): Promise<string[] | null> => listIfAllowed(`${AUTO}/config`);
+
 async function schedule(name: string): Promise<Schedule> {
   const part = <T,>(kind: string) => readIfAllowed<T>(`${AUTO}/${kind}/${name}`);
   const [settings, status] = await Promise.all([part<Settings>("config"), part<Status>("status")]);
@@ -34,7 +36,7 @@ async function save(): Promise<void> {
   download(`conclave-${new Date().toISOString().replace(/[-:]|\.\d+/g, "")}.snap`, await response.blob());
 }
 
-function add(): void {
+export function addSchedule(): void {
   prompt("New schedule", {
     inputs: {
       name: { label: "Name", value: "daily" },
@@ -80,14 +82,14 @@ function Last({ status }: { status: Status }) {
 
 export function Backups() {
   const { may } = me();
-  const loaded = useLoad("backups", async () => Promise.all(((await listIfAllowed(`${AUTO}/config`)) ?? []).map(schedule)), {
+  const loaded = useLoad("backups", async () => Promise.all(((await scheduleNames()) ?? []).map(schedule)), {
     everyMs: 5000,
   });
   const actions = (
     <>
       {may("sys/storage/raft/snapshot", "read") && <Button onClick={save}>Download a backup</Button>}
       {may(`${AUTO}/config/*`, "create", "update") && (
-        <Button icon="plus" onClick={add}>
+        <Button icon="plus" onClick={addSchedule}>
           New schedule
         </Button>
       )}

@@ -8,7 +8,20 @@ export type Mount = { path: string; type: string; description: string; options: 
 export type Self = { display_name: string; entity_id: string; policies: string[]; ttl: number; renewable: boolean };
 /** A rule of the caller's policies. A path that ends in `*` stands for all that begin so. */
 export type Rule = { path: string; capabilities: string[] };
-export type Session = { self: Self; engines: Mount[]; logins: Mount[]; rules: Rule[]; may: Rights };
+/** `shared` has the paths outside of the project that its readers may read. */
+export type Environment = { name: string; production: boolean; approve_changes: boolean; shared: string[] };
+export type Project = {
+  name: string;
+  description: string;
+  mount: string;
+  environments: Environment[];
+  emergency: "maintainers" | "developers" | "nobody";
+  role: "viewer" | "developer" | "maintainer" | "administrator" | null;
+  member_count: number;
+  service_count: number;
+};
+type Projects = { projects: Project[]; isAdministrator: boolean };
+export type Session = Projects & { self: Self; engines: Mount[]; logins: Mount[]; rules: Rule[]; may: Rights };
 
 type Mounts = Record<"secret" | "auth", Record<string, Omit<Mount, "path">>>;
 type Acl = { root: boolean } & Partial<Record<"exact_paths" | "glob_paths", Record<string, { capabilities: string[] }>>>;
@@ -43,6 +56,11 @@ export async function visibleMounts(sent = token.value): Promise<Pick<Session, "
   return { engines: listed("secret"), logins: listed("auth") };
 }
 
+export async function visibleProjects(): Promise<Projects> {
+  const listed = await read<{ key_info: Record<string, Project>; can_create: boolean }>("sys/projects");
+  return { projects: Object.values(listed.key_info), isAdministrator: listed.can_create };
+}
+
 function rulesOf(acl: Acl | null): Rule[] {
   if (!acl || acl.root) return [{ path: "*", capabilities: ["root"] }];
   const rules = (paths: Acl["exact_paths"], end: string) =>
@@ -58,15 +76,17 @@ function unlessOnlyDenied(error: unknown): Self {
 
 export async function refreshSession(): Promise<void> {
   const sent = token.value;
-  const [self, mounts, acl, may] = await Promise.all([
+  const [self, mounts, acl, may, projects] = await Promise.all([
     read<Self>("auth/token/lookup-self").catch(unlessOnlyDenied),
     visibleMounts(),
     read<Acl>("sys/internal/ui/resultant-acl").catch(unless(null, 403)),
     rightsOn(OFFERED),
+    // A node of an earlier release has none, and a damaged one must not lock operators out. The page of the projects shows the error.
+    visibleProjects().catch(unless({ projects: [], isAdministrator: false }, 400, 403, 404, 500)),
   ]);
   if (sent !== token.value) return;
   if (renewAt === Infinity && self.renewable) renewAt = Date.now() + self.ttl * 500;
-  session.set({ self, ...mounts, rules: rulesOf(acl), may });
+  session.set({ self, ...mounts, ...projects, rules: rulesOf(acl), may });
   expired.set(false);
 }
 
