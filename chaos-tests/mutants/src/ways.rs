@@ -106,6 +106,7 @@ pub fn ways(bug: Bug) -> Vec<Way> {
         | Bug::OwnEntryIgnored
         | Bug::JoinsBackupsCluster
         | Bug::UnknownFieldsTaken
+        | Bug::TargetRightsIgnored
         | Bug::AdministratorAssumed
         | Bug::RootWithoutData
         | Bug::RootRecoveryReplayed
@@ -237,6 +238,7 @@ fn owners(bug: Bug) -> Vec<Way> {
             vec![test("compat", "every_way_of_joining_works_after_every_way_of_restoring")]
         }
         Bug::UnknownFieldsTaken => vec![test("compat", "a_misspelled_first_request_can_be_corrected")],
+        Bug::TargetRightsIgnored => vec![test("compat", "references_follow_their_targets")],
         Bug::AdministratorAssumed => vec![test("compat", "taking_away_the_last_administrator_is_warned_of")],
         Bug::RootWithoutData | Bug::RootRecoveryReplayed => {
             vec![test("compat", "a_nodes_data_and_seal_give_a_root_token_and_less_does_not")]

@@ -512,6 +512,10 @@ bugs! {
         needs "a misspelled field in an initialize block"
         breaks "A request of an initialize block takes effect without its unknown fields."
         caught by Refusal;
+    TargetRightsIgnored "target-rights-ignored" on Cluster
+        needs "a reference to a secret that the caller may not read"
+        breaks "References are expanded without the right to read their targets."
+        caught by Refusal;
     AdministratorAssumed "administrator-assumed" on Cluster
         needs "a change that takes away the last administrator"
         breaks "An administrator who was found once is taken to remain after every change."

@@ -14,6 +14,8 @@ pub mod last_read;
 mod listing_tests;
 mod record_types;
 mod records;
+pub mod reference_syntax;
+pub mod references;
 mod rights;
 pub mod rollback;
 pub mod search;
@@ -157,7 +159,9 @@ impl Engine for V2 {
     }
 
     fn findings(&self, ctx: &Context<'_>, table: &MountTable, mount: &Mount) -> Result<Vec<Finding>, Error> {
-        stale_replicas::findings(ctx, table, mount)
+        let mut findings = stale_replicas::findings(ctx, table, mount)?;
+        findings.extend(references::findings(ctx, table, mount)?);
+        Ok(findings)
     }
 
     fn configure(&self, _: &str, options: &mut BTreeMap<String, String>) -> Result<&'static str, Error> {

@@ -30,6 +30,7 @@ pub(crate) const V2: &[RecordType] = &[
     TRASHED_VERSIONS,
     LAST_READS,
     RecordType::new(Kind::KvData, "versions of secrets", Class::Data(Merge::Backup)),
+    RecordType::new(Kind::KvReference, "references between secrets", Class::Derived(Merge::Backup)),
     RecordType::new(Kind::KvMeta, "secrets", Class::Data(Merge::With(destroyed::merge_metadata)))
         .with_references(references),
     RecordType::engine(

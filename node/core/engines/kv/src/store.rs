@@ -215,7 +215,9 @@ impl<'a> Secret<'a> {
 
     /// One of its stored versions. `details` are its own.
     pub(crate) fn value(&self, ctx: &Context<'_>, details: &Details, number: u64) -> Result<Value, Error> {
-        Ok(Value::from_stored(self.read(ctx, number)?, details.versions.get(&number)))
+        let has_references = self.meta.as_ref().is_some_and(|meta| meta.has_references(number));
+        Ok(Value::from_stored(self.read(ctx, number)?, details.versions.get(&number))
+            .with_references(has_references))
     }
 
     /// The JSON text of one of its stored versions.

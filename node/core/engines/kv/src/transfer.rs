@@ -307,6 +307,7 @@ impl<'a> Transfer<'a> {
             )));
         }
         rights::require_copy(self.caller, secret, (mount, &path), ctx.now_ms)?;
+        crate::references::check_copy(ctx, self.caller, secret, mount)?;
         // A backup must not show what the secret's present policy or tags deny.
         if self.backup.is_some()
             && let Some(present) = Secret::find(ctx, secret.mount, secret.path.clone())?

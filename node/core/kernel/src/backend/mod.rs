@@ -14,6 +14,7 @@ pub mod endpoint;
 mod engine;
 pub mod importable;
 pub mod mfa_codes;
+pub mod read_rights;
 mod record_type;
 mod registry;
 mod request;

@@ -7,6 +7,7 @@ use serde_json::{Map, Value};
 
 use super::Engines;
 use super::mfa_codes::Codes;
+use super::read_rights::ReadRights;
 use crate::effect::EffectResults;
 use crate::external_call::ExternalResponses;
 use crate::external_change::ChangeResult;
@@ -44,6 +45,8 @@ pub struct Request<'a> {
     pub results: &'a EffectResults,
     /// For an engine that reads from another engine's mount.
     pub engines: Engines,
+    /// For references between secrets. `None`: all are refused.
+    pub read_rights: Option<&'a dyn ReadRights>,
 }
 
 impl<'a> Request<'a> {
@@ -65,6 +68,7 @@ impl<'a> Request<'a> {
             codes: Codes::none(),
             results: EffectResults::none(),
             engines: Engines(&[]),
+            read_rights: None,
         }
     }
 

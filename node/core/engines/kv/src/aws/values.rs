@@ -43,20 +43,21 @@ pub(super) fn get(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, 
     let (id, label) = (input.text("VersionId", ID_CHARS)?, input.text("VersionStage", LABEL_CHARS)?);
     let secret = live(ctx, request)?;
     let version = requested(ctx, &secret, id, label)?;
-    let value = secret.value(ctx, &version)?;
-    let bytes = value.bytes()?;
-    let secret_string = str::from_utf8(&bytes).ok().filter(|_| !value.is_binary);
-    let mut json = JsonText::with_capacity(bytes.len() / 3 * 4 + READ_FRAME_BYTES);
-    json.push_json(&SecretValue {
-        arn: Arns::for_reader(ctx, &secret)?,
-        name: name_of(secret.path.as_str()),
-        version_id: version.id(),
-        secret_string,
-        secret_binary: secret_string.is_none().then(|| to_base64(&bytes)),
-        version_stages: stages::of(&secret, version.number),
-        created_date: seconds(version.created_ms),
-    });
-    Ok(with_version(json.reply(200).into(), Some(version.number)))
+    request.read(ctx, &secret, &version, |value| {
+        let bytes = value.bytes()?;
+        let secret_string = str::from_utf8(&bytes).ok().filter(|_| !value.is_binary);
+        let mut json = JsonText::with_capacity(bytes.len() / 3 * 4 + READ_FRAME_BYTES);
+        json.push_json(&SecretValue {
+            arn: Arns::for_reader(ctx, &secret)?,
+            name: name_of(secret.path.as_str()),
+            version_id: version.id(),
+            secret_string,
+            secret_binary: secret_string.is_none().then(|| to_base64(&bytes)),
+            version_stages: stages::of(&secret, version.number),
+            created_date: seconds(version.created_ms),
+        });
+        Ok(json.reply(200).into())
+    })
 }
 
 fn requested<'s>(

@@ -21,15 +21,16 @@ pub(super) fn get(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, 
     if version.state != State::Enabled {
         return Err(disabled());
     }
-    let (bytes, mut bundle) = (secret.value(ctx, &version)?.bytes()?, Bundle::of(request, &secret, &version));
-    let plan = match str::from_utf8(&bytes) {
-        Ok(text) => reply(Txn::default(), &with_value(bundle, text)),
-        Err(_) => {
-            bundle.content_type = Some(BINARY.to_owned());
-            reply(Txn::default(), &with_value(bundle, &to_base64(&bytes)))
-        }
-    };
-    Ok(with_version(plan, Some(version.number)))
+    request.read(ctx, &secret, &version, |value| {
+        let (bytes, mut bundle) = (value.bytes()?, Bundle::of(request, &secret, &version));
+        Ok(match str::from_utf8(&bytes) {
+            Ok(text) => reply(Txn::default(), &with_value(bundle, text)),
+            Err(_) => {
+                bundle.content_type = Some(BINARY.to_owned());
+                reply(Txn::default(), &with_value(bundle, &to_base64(&bytes)))
+            }
+        })
+    })
 }
 
 pub(super) fn set(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {

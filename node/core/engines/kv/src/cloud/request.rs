@@ -9,8 +9,9 @@ use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use serde::Serialize;
 
-use super::{Indexes, Secret};
+use super::{Indexes, Secret, Value, Version};
 use crate::rights::Place;
+use crate::v2::expansion::{self, Origin};
 use crate::v2::{Author, Meta};
 
 type Handler = fn(&mut Context<'_>, &Request<'_>) -> Result<Plan, Error>;
@@ -67,6 +68,26 @@ impl<'a> Request<'a> {
     /// A new secret, where [`Request::load`] has found none.
     pub(crate) fn create(&self, ctx: &Context<'_>) -> Result<Secret<'a>, Error> {
         Ok(Secret::new(self.mount, self.path()?, ctx.now_ms))
+    }
+
+    /// Answers a read. `answer` gets the version's value with its references expanded.
+    pub(crate) fn read(
+        &self,
+        ctx: &Context<'_>,
+        secret: &Secret<'_>,
+        version: &Version<'_>,
+        answer: impl FnOnce(&Value) -> Result<Plan, Error>,
+    ) -> Result<Plan, Error> {
+        let mut value = secret.value(ctx, version)?;
+        let origin = Origin {
+            mount: self.mount,
+            path: &secret.path,
+            is_current: version.number == secret.meta.current(),
+        };
+        let targets = expansion::read(ctx, self.inner.read_rights, origin, &mut value)?;
+        let mut plan = with_version(answer(&value)?, Some(version.number));
+        targets.add_to(&mut plan.reply);
+        Ok(plan)
     }
 
     pub(crate) fn author(&self) -> Author {

@@ -212,6 +212,7 @@ impl Secret<'_> {
             None => crate::store::Secret { mount: self.mount, path: self.path.clone(), meta: None }
                 .read(ctx, version.number)?,
         };
-        Ok(Value::from_stored(json, version.details))
+        Ok(Value::from_stored(json, version.details)
+            .with_references(self.meta.has_references(version.number)))
     }
 }

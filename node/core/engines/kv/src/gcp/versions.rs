@@ -33,11 +33,13 @@ pub(super) fn access(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
     if version.state != State::Enabled {
         return Err(in_wrong_state(request, &version));
     }
-    let data = std::mem::take(&mut *secret.value(ctx, &version)?.bytes()?);
-    let payload = SecretPayload { data_crc32c: Some(checksum(&data)), data };
-    let response =
-        AccessSecretVersionResponse { name: name(request, version.number), payload: Some(payload) };
-    Ok(with_version(reply(Txn::default(), &response), Some(version.number)))
+    request.read(ctx, &secret, &version, |value| {
+        let data = std::mem::take(&mut *value.bytes()?);
+        let payload = SecretPayload { data_crc32c: Some(checksum(&data)), data };
+        let response =
+            AccessSecretVersionResponse { name: name(request, version.number), payload: Some(payload) };
+        Ok(reply(Txn::default(), &response))
+    })
 }
 
 pub(super) fn add(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {

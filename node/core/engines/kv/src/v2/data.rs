@@ -1,14 +1,18 @@
 //! `data/`: reading a version and writing the next one. The hottest paths of the whole server.
 
+use std::collections::BTreeMap;
+
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::{Context, Error, Mount, Plan, Request, fields};
 use conclave_proto::path::SecretPath;
+use serde::Serialize;
 use serde_json::{Map, Value as Json};
 use zeroize::Zeroizing;
 
 use super::details::VersionDetails;
+use super::expansion::{self, Origin, Targets};
 use super::meta::{Meta, VersionJson};
-use super::schema::DATA;
+use super::schema::{DATA, RAW};
 use super::value::Value;
 use super::{Author, Slot};
 use crate::records;
@@ -16,6 +20,14 @@ use crate::records;
 /// Approximate size of a read's answer without the secret, in bytes: custom metadata has no fixed
 /// size.
 const READ_FRAME_BYTES: usize = 256;
+
+#[derive(Serialize)]
+struct WithTargets<'a> {
+    #[serde(flatten)]
+    version: VersionJson<'a>,
+    /// Their versions by their API paths, for caches.
+    targets: BTreeMap<&'a str, u64>,
+}
 
 pub(super) fn read(
     context: &Context<'_>,
@@ -28,16 +40,33 @@ pub(super) fn read(
     let meta = slot.meta.as_ref().ok_or(Error::NotFound)?;
     let version = requested_version(meta, asked)?;
     let readable = version.is_readable(context.now_ms);
-    let stored = if readable { Some(read_version(context, &slot, version.number)?) } else { None };
-    let data: &[u8] = stored.as_ref().map_or(b"null", |stored| &stored.payload);
+    let mut stored =
+        if readable { Some(read_version(context, &slot, version.number)?.payload) } else { None };
+    let expands =
+        meta.has_references(version.number) && fields::boolean(&request.query.fields(), "raw")? != Some(true);
+    let mut targets = Targets::default();
+    if let Some(json) = stored.take_if(|_| expands) {
+        let mut value = Value::from_fields(json).with_references(true);
+        let origin = Origin { mount, path, is_current: version.number == meta.current() };
+        targets = expansion::read(context, request.read_rights, origin, &mut value)?;
+        stored = Some(value.json);
+    }
+    let data: &[u8] = stored.as_ref().map_or(b"null", |stored| stored.as_slice());
     let mut text = JsonText::with_capacity(data.len() + READ_FRAME_BYTES);
     text.push(b"{\"data\":");
     text.push(data);
     text.push(b",\"metadata\":");
-    text.push_json(&VersionJson { meta, version });
+    let version = VersionJson { meta, version };
+    if targets.0.is_empty() {
+        text.push_json(&version);
+    } else {
+        let targets = targets.0.iter().map(|target| (target.data_path.as_str(), target.version.unwrap_or(0)));
+        text.push_json(&WithTargets { version, targets: targets.collect() });
+    }
     text.push(b"}");
     let mut reply = text.reply(if readable { 200 } else { 404 });
-    reply.warnings = fields::query_warnings(request.query, &[DATA]);
+    reply.warnings = fields::query_warnings(request.query, &[DATA, RAW]);
+    targets.add_to(&mut reply);
     Ok(reply.into())
 }
 
@@ -67,8 +96,12 @@ pub(crate) fn read_version(
 }
 
 pub(crate) fn read_value(context: &Context<'_>, slot: &Slot<'_>, number: u64) -> Result<Value, Error> {
-    let details = slot.meta.as_ref().ok_or(Error::NotFound)?.details()?;
-    Ok(Value::from_stored(read_version(context, slot, number)?.payload, details.versions.get(&number)))
+    let meta = slot.meta.as_ref().ok_or(Error::NotFound)?;
+    let value = Value::from_stored(
+        read_version(context, slot, number)?.payload,
+        meta.details()?.versions.get(&number),
+    );
+    Ok(value.with_references(meta.has_references(number)))
 }
 
 pub(super) fn write(
@@ -109,8 +142,21 @@ pub(crate) fn write_from(
         Some(earlier) if base.is_some() => earlier.with_fields(json),
         _ => Value::from_fields(json),
     };
+    // Not taken from `base`: a client that knows no references has read that expanded.
+    let asked = references_option(request.body)?;
+    let mut value = value.with_references(asked == Some(true));
+    let mut warnings =
+        expansion::check_write(context, request.read_rights, (slot.mount, slot.path), &mut value)?;
+    if let Some(meta) = meta.filter(|meta| asked.is_none() && meta.has_references(meta.current())) {
+        warnings.push(format!(
+            "Version {0} has references, and the new one has none: it no longer follows their targets. To undo that, \
+             use 'conclave kv rollback -version={0}'. 'conclave kv edit' and 'kv patch' keep references",
+            meta.current()
+        ));
+    }
     let (mut plan, _) = next_version(context, slot, &value, None, &Author::of(request.requester))?;
     plan.reply.warnings = body_warnings(request);
+    plan.reply.warnings.extend(warnings);
     plan.reply.warnings.extend(earlier.and_then(|earlier| form_warning(&earlier, &value)));
     Ok(plan)
 }
@@ -127,6 +173,11 @@ pub(crate) fn from_version(body: &Map<String, Json>) -> Result<Option<u64>, Erro
     const NAME: &str = "from_version";
     let Some(options) = fields::object(body, "options")? else { return Ok(None) };
     fields::integer(options, NAME)?.map(|given| fields::not_negative(NAME, given)).transpose()
+}
+
+/// Whether the fields that are sent have references, if the client says.
+pub(super) fn references_option(body: &Map<String, Json>) -> Result<Option<bool>, Error> {
+    fields::object(body, "options")?.map_or(Ok(None), |options| fields::boolean(options, "references"))
 }
 
 /// The field `data`: an object, or `null`, which is kept as it is.
@@ -175,6 +226,9 @@ pub(super) fn next_version(
     }
     meta.set_details(&details);
     let number = meta.push_version(context.now_ms, deletion_ms);
+    if value.has_references {
+        meta.note_references(&value.json)?;
+    }
     let dropped = meta.prune(meta.versions_to_keep(config));
     meta.set_author(number, author);
 

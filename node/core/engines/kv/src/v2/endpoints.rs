@@ -44,7 +44,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
         ],
     )
     .unchecked_fields(&[schema::DATA])
-    .parameters(&[schema::VERSION])
+    .parameters(&[schema::VERSION, schema::RAW])
     .returns_secret(),
     Endpoint::new(
         "metadata/{path}",

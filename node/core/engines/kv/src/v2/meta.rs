@@ -3,7 +3,7 @@
 //! Versions are consecutive, so the record keeps two packed lists of offsets in time and the few
 //! destroyed numbers: about seven bytes a version. It never holds a value.
 //!
-//! The fields from tag 16 on stay empty, and so unwritten, until a cloud's API changes the secret.
+//! The fields from tag 16 on stay empty, and so unwritten, until a cloud's API changes the secret or it gets references.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,6 +19,7 @@ use zeroize::Zeroizing;
 use super::VERSIONS_DEFAULT;
 use super::authors::{Author, Authors};
 use super::details::{Details, Form, KeptVersion};
+use super::referrers::Run;
 use super::replicas::Link;
 use super::value::Shape;
 
@@ -97,6 +98,9 @@ pub(crate) struct Meta {
     /// Who has planned its deletion last. Earlier releases drop the field.
     #[prost(string, tag = "26")]
     pub(crate) deleted_by: String,
+    /// The versions that have references. Since format 8.
+    #[prost(message, repeated, tag = "27")]
+    pub(crate) references: Vec<Run>,
     /// It is a replica, which only this secret changes.
     #[prost(message, optional, boxed, tag = "30")]
     pub(crate) primary: Option<Box<Link>>,
@@ -343,6 +347,7 @@ impl Meta {
         self.destroyed_versions.retain(stays);
         details.versions.retain(|number, _| stays(number));
         self.set_details(&details);
+        self.prune_references();
         self.show_oldest();
         dropped.iter().filter(|version| !version.destroyed).map(|version| version.number).collect()
     }
@@ -410,6 +415,9 @@ impl Serialize for VersionJson<'_> {
         json.serialize_field("custom_metadata", &self.meta.custom_metadata_shown())?;
         json.serialize_field("deletion_time", &self.version.deletion_text())?;
         json.serialize_field("destroyed", &self.version.destroyed)?;
+        if self.meta.has_references(self.version.number) {
+            json.serialize_field("references", &true)?;
+        }
         json.serialize_field("version", &self.version.number)?;
         json.end()
     }
@@ -458,6 +466,7 @@ impl Serialize for VersionsJson<'_> {
                 version,
                 authors.of(version.number),
                 details.as_ref().map(|details| (meta, details)),
+                meta.has_references(version.number),
             );
             json.serialize_entry(&version.number.to_string(), &state)?;
         }
@@ -465,7 +474,8 @@ impl Serialize for VersionsJson<'_> {
     }
 }
 
-struct VersionStateJson<'a>(Version, Option<&'a Author>, Option<(&'a Meta, &'a Details)>);
+/// The last field says whether it has references.
+struct VersionStateJson<'a>(Version, Option<&'a Author>, Option<(&'a Meta, &'a Details)>, bool);
 
 impl Serialize for VersionStateJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -476,6 +486,9 @@ impl Serialize for VersionStateJson<'_> {
         json.serialize_field("created_time", &time_text(self.0.created_ms))?;
         json.serialize_field("deletion_time", &self.0.deletion_text())?;
         json.serialize_field("destroyed", &self.0.destroyed)?;
+        if self.3 {
+            json.serialize_field("references", &true)?;
+        }
         let Some((meta, details)) = self.2 else { return json.end() };
         let stages: Vec<_> = meta
             .stages(details)

@@ -16,11 +16,13 @@ pub(crate) mod destroyed;
 pub(crate) mod details;
 mod endpoints;
 pub(crate) mod event;
+pub(crate) mod expansion;
 pub(crate) mod import;
 mod meta;
 mod metadata;
 mod metadata_fields;
 mod patch;
+pub(crate) mod referrers;
 pub(crate) mod removal;
 pub(crate) mod replicas;
 pub(crate) mod resource_policy;
@@ -59,6 +61,8 @@ pub(crate) struct Slot<'a> {
     /// 0: there is none.
     revision: u64,
     pub(crate) meta: Option<Meta>,
+    /// Some version has, as it is stored.
+    has_references: bool,
     /// The mount was upgraded from KV v1, and the secret is still stored in the old format. Its first change
     /// converts it, unless the background job has already done so.
     unversioned: Option<Unversioned>,
@@ -90,7 +94,8 @@ impl<'a> Slot<'a> {
             unversioned = Unversioned::load(context, mount, path)?;
             meta = unversioned.as_ref().map(|_| Meta::of_one(mount.upgraded_ms()));
         }
-        Ok(Self { mount, path, address, revision, meta, unversioned })
+        let has_references = meta.as_ref().is_some_and(|meta| !meta.references.is_empty());
+        Ok(Self { mount, path, address, revision, meta, has_references, unversioned })
     }
 
     /// The record of one version.
@@ -158,6 +163,7 @@ impl<'a> Slot<'a> {
 
     fn put_own_meta(&self, context: &mut Context<'_>, txn: &mut Txn, meta: &Meta) -> Result<(), Error> {
         self.check_approval(context, txn, meta)?;
+        referrers::reindex(context, txn, self, Some(meta))?;
         resource_policy::note(context, txn, self.mount, meta)?;
         records::put(context, txn, &self.address, &meta.to_payload())
     }

@@ -7,7 +7,8 @@ use conclave_proto::path::SecretPath;
 use serde_json::{Map, Value};
 
 use super::meta::{Meta, VersionJson};
-use super::{Slot, data, event};
+use super::{Slot, data, event, expansion, value};
+use crate::reference_syntax::escape;
 use crate::wiped::{WipedValue, wipe};
 
 pub(super) fn patch(
@@ -26,17 +27,31 @@ pub(super) fn patch(
         return Ok(JsonText::of(&VersionJson { meta, version: current }).reply(404).into());
     }
     let earlier = data::read_value(context, &slot, current.number)?;
-    let mut merged = WipedValue::parse(&earlier.json)?;
-    merge(&mut merged.0, patch);
-    let value = earlier.with_fields(JsonText::of(&merged.0).into_bytes());
+    let mut value = earlier.patched(patch, data::references_option(request.body)?)?;
+    let warnings = expansion::check_write(context, request.read_rights, (mount, path), &mut value)?;
     let warning = meta.is_used_by_clouds().then(|| data::form_warning(&earlier, &value)).flatten();
     let (mut plan, meta) =
         data::next_version(context, slot, &value, None, &super::Author::of(request.requester))?;
     let versions = (meta.current_version, meta.oldest_version);
     event::announce_patch(context, &mut plan.txn, mount, ("data", path), versions)?;
     plan.reply.warnings = data::body_warnings(request);
-    plan.reply.warnings.extend(warning);
+    plan.reply.warnings.extend(warnings.into_iter().chain(warning));
     Ok(plan)
+}
+
+impl value::Value {
+    /// `has_references` is about the patch; by default it has if this value has. What is text on one side stays text.
+    pub(crate) fn patched(&self, patch: &Value, has_references: Option<bool>) -> Result<Self, Error> {
+        let (mut merged, mut patch) = (WipedValue::parse(&self.json)?, WipedValue(patch.clone()));
+        match (self.has_references, has_references) {
+            (false, Some(true)) => escape(&mut merged.0),
+            (true, Some(false)) => escape(&mut patch.0),
+            _ => {}
+        }
+        merge(&mut merged.0, &patch.0);
+        let value = self.with_fields(JsonText::of(&merged.0).into_bytes());
+        Ok(value.with_references(self.has_references || has_references == Some(true)))
+    }
 }
 
 /// As deep as the request's body, which its parser has bounded.

@@ -8,12 +8,14 @@ pub const DATA: &[Field] = &[
     object("data", "The secret's fields. A patch merges them in, and `null` removes one.").required(),
     object(
         "options",
-        "With `cas`: write only if that is the current version; 0 for a new secret. With `from_version`: keep the form of that version for the clouds' clients.",
+        "With `cas`: write only if that is the current version; 0 for a new secret. With `from_version`: keep the form of that version for the clouds' clients. With `references`: readers get the value of each `${MOUNT/PATH#FIELD}`.",
     ),
     ignored("path version"),
 ];
 
 pub const VERSION: &[Field] = &[integer("version", "The version. Default: the current one.")];
+
+pub const RAW: &[Field] = &[boolean("raw", "Return references as they are written.")];
 
 pub const SUBKEYS: &[Field] =
     &[integer("depth", "How many levels of nested objects to show. Default: all."), ignored("path")];

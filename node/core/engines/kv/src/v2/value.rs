@@ -28,6 +28,8 @@ pub(crate) struct Value {
     form: Form,
     /// AWS's `SecretBinary`: its API returns bytes for it even if they are a text.
     pub(crate) is_binary: bool,
+    /// Its texts are expanded for readers.
+    pub(crate) has_references: bool,
     /// Those that describe the value, and not the version.
     properties: Properties,
 }
@@ -92,7 +94,13 @@ struct Lone<T> {
 impl Value {
     /// As Vault's API writes it.
     pub(crate) fn from_fields(json: Zeroizing<Vec<u8>>) -> Self {
-        Self { json, form: Form::Derived, is_binary: false, properties: Properties::default() }
+        Self {
+            json,
+            form: Form::Derived,
+            is_binary: false,
+            has_references: false,
+            properties: Properties::default(),
+        }
     }
 
     /// As a cloud's API writes it. Unless `is_binary`, bytes count as a text if they are UTF-8.
@@ -109,7 +117,11 @@ impl Value {
     pub(crate) fn from_stored(json: Zeroizing<Vec<u8>>, details: Option<&VersionDetails>) -> Self {
         let Some(details) = details else { return Self::from_fields(json) };
         let properties = Properties { updated_ms: None, tags: None, ..details.properties() };
-        Self { json, form: details.form(), is_binary: details.is_binary, properties }
+        Self { json, form: details.form(), is_binary: details.is_binary, has_references: false, properties }
+    }
+
+    pub(crate) fn with_references(self, has_references: bool) -> Self {
+        Self { has_references, ..self }
     }
 
     /// What must be stored beside its JSON text.
@@ -156,6 +168,7 @@ impl Value {
     /// Whether no reader can tell them apart.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         self.json == other.json
+            && self.has_references == other.has_references
             && self.shape() == other.shape()
             && self.properties == other.properties
             && self.bytes().ok() == other.bytes().ok()
@@ -174,14 +187,16 @@ impl Value {
             return self.clone();
         }
         let mut edited = Self { json, properties: self.properties.clone(), ..*self };
-        let Ok(bytes) = edited.bytes() else { return Self::from_fields(edited.json) };
+        let Ok(bytes) = edited.bytes() else {
+            return Self::from_fields(edited.json).with_references(self.has_references);
+        };
         edited.is_binary |= self.form == Form::Base64 && str::from_utf8(&bytes).is_ok();
         edited
     }
 
     /// As [`Value::with_fields`], for a new credential: the times of validity were those of the old one.
     pub(crate) fn rotated(&self, json: Zeroizing<Vec<u8>>) -> Self {
-        let mut next = self.with_fields(json);
+        let mut next = self.with_fields(json).with_references(false);
         (next.properties.nbf, next.properties.exp) = (None, None);
         next
     }

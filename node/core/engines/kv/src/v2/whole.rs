@@ -6,7 +6,7 @@ use conclave_kernel::{Context, Error, Mount};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 
-use super::{Author, Meta, Slot, data, removal, rotation};
+use super::{Author, Meta, Slot, data, referrers, removal, rotation};
 use crate::whole::WholeSecret;
 use crate::{last_read, records};
 
@@ -86,6 +86,7 @@ pub(super) fn remove_loaded(ctx: &mut Context<'_>, txn: &mut Txn, slot: &Slot<'_
     let mut own = slot.txn(ctx)?;
     own.delete(slot.address.key.clone());
     meta.stored_versions().for_each(|number| slot.delete_version(ctx, &mut own, number));
+    referrers::reindex(ctx, &mut own, slot, None)?;
     rotation::end(ctx, &mut own, mount, path)?;
     removal::reschedule(ctx, &mut own, (mount, path), meta.removal_ms(), None)?;
     last_read::forget(ctx, &mut own, mount, path)?;

@@ -16,6 +16,7 @@ use zeroize::Zeroizing;
 use super::settings::Settings;
 use super::webhook::{self, Message, Step, Verdict};
 use super::{AREA, Fields, Retiring, Rotation, Run, delete_record, following, load, put};
+use crate::v2::expansion::NOT_ROTATED;
 use crate::v2::value::Value;
 use crate::v2::{Author, Meta, Slot, data};
 
@@ -46,6 +47,9 @@ pub struct CurrentVersion {
 impl CurrentVersion {
     /// The value that has these fields. Nobody watches a rotation, so it must not change the form that the clouds' clients rely on.
     pub fn next(&self, fields: &[u8], is_by_aws: bool) -> Result<Value, String> {
+        if self.value.has_references {
+            return Err(NOT_ROTATED.to_owned());
+        }
         let next = self.value.rotated(fields.to_vec().into());
         match self.value.change_of_form(&next).filter(|_| is_by_aws || self.is_used_by_clouds) {
             None => Ok(next),

@@ -1,0 +1,291 @@
+//! Questions about references between secrets: what refers to a secret, whom its change reaches, and what a change would break.
+//!
+//! `v2/expansion.rs` reads and checks them, and `v2/referrers.rs` keeps the index.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow::{self, Break, Continue};
+
+use conclave_access::policy::{Access, Acl, Caller};
+use conclave_access::review::preview::Preview;
+use conclave_kernel::backend::read_rights::{ReadRights, TargetRead};
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::event::Announcement;
+use conclave_kernel::finding::Finding;
+use conclave_kernel::sorted_page::SortedPage;
+use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Reply, fields};
+use conclave_proto::log::Txn;
+use serde_json::{Map, Value, json};
+
+use crate::rights::{self, Place};
+use crate::statements;
+use crate::store::{Location, Secret};
+pub use crate::v2::expansion::require_targets;
+use crate::v2::expansion::{self, DEPTH_MAX, Origin};
+use crate::v2::referrers;
+
+/// Referrers that get an event of their own for one change.
+const EVENTS_MAX: usize = 5_000;
+/// Referrers that are tried for a warning, and those that it names.
+const TRIED_MAX: usize = 1_000;
+const NAMED_MAX: usize = 10;
+/// Of one mount.
+const FINDINGS_MAX: usize = 100;
+
+/// The rights of a caller whose names are looked up.
+pub struct Rights<'a> {
+    pub caller: &'a Caller,
+    pub table: &'a MountTable,
+}
+
+impl ReadRights for Rights<'_> {
+    fn mounts(&self) -> &MountTable {
+        self.table
+    }
+
+    fn may_read(&self, ctx: &Context<'_>, api_path: &str) -> Result<bool, Error> {
+        let read = Access::new(Operation::Read, api_path);
+        let scope = statements::scope(ctx, self.table, self.caller, &read, None)?;
+        Ok(self.caller.decide(&read, &scope).is_allowed())
+    }
+}
+
+/// Calls `visit` with each secret of these mounts whose readers get a value of `target`, and with the path that it names.
+fn each_referrer<'t>(
+    ctx: &Context<'_>,
+    mounts: &[&'t Mount],
+    target: (&str, bool),
+    mut visit: impl FnMut(Secret<'t>, &str) -> Result<ControlFlow<()>, Error>,
+) -> Result<(), Error> {
+    mounts.iter().try_for_each(|&mount| {
+        referrers::each(ctx, mount, target, |path, named| {
+            ctx.view.spend(4)?;
+            let found =
+                Secret::find(ctx, mount, path)?.filter(|found| found.readable_version(ctx.now_ms).is_some());
+            found.map_or(Ok(Continue(())), |found| visit(found, named))
+        })
+    })
+}
+
+fn may_know(caller: &Caller, place: Place<'_>) -> bool {
+    rights::may_name(caller, place) || rights::may_read(caller, place, "data")
+}
+
+/// `sys/secrets/references/PATH`.
+pub fn handle(
+    ctx: &Context<'_>,
+    &Rights { caller, table }: &Rights<'_>,
+    typed: &str,
+    request: &Map<String, Value>,
+) -> Result<Reply, Error> {
+    let (location, is_recursive) =
+        (Location::find(table, typed)?, fields::boolean(request, "recursive")? == Some(true));
+    let (mount, own) = (location.mount, find(ctx, table, typed)?);
+    let knows = |path| {
+        Ok::<_, Error>(may_know(
+            caller,
+            Place::of(mount, &path, Secret::find(ctx, mount, path.clone())?.as_ref()),
+        ))
+    };
+    if !knows(location.join(if is_recursive { "-" } else { "" })?)? {
+        return Err(Error::refused(format!(
+            "permission denied: this needs the right to list or read {}",
+            location.shown()
+        )));
+    }
+    let (mut page, mut hidden) = (SortedPage::of(request)?, 0_u64);
+    each_referrer(
+        ctx,
+        &referrers::mounts(ctx, table)?,
+        (&location.shown(), is_recursive),
+        |referrer, target| {
+            let below = crate::path_to_change(target.strip_prefix(mount.path()).unwrap_or(target))?;
+            if may_know(caller, (&referrer).into()) && knows(below)? {
+                page.add(
+                    format!("{} {target}", referrer.shown()),
+                    || json!({ "path": referrer.shown(), "target": target }),
+                );
+            } else {
+                hidden += 1;
+            }
+            Ok(Continue(()))
+        },
+    )?;
+    let readable =
+        own.filter(|own| own.readable_version(ctx.now_ms).is_some() && rights::may_read(caller, own, "data"));
+    let meta = readable.and_then(|own| own.meta);
+    let mut data = page.into_json("referrers");
+    data["refers_to"] = meta.iter().flat_map(|meta| meta.targets(meta.current())).collect();
+    data["hidden"] = hidden.into();
+    Ok(Reply::json(&data))
+}
+
+fn find<'t>(ctx: &Context<'_>, table: &'t MountTable, typed: &str) -> Result<Option<Secret<'t>>, Error> {
+    match Location::find(table, typed) {
+        Ok(Location { mount, path: Some(path) }) => Secret::find(ctx, mount, path),
+        _ => Ok(None),
+    }
+}
+
+/// The targets that a read uses, or why it is refused.
+pub type Trial = Result<Vec<TargetRead>, String>;
+
+fn try_secret(ctx: &Context<'_>, rights: &Rights<'_>, secret: &Secret<'_>) -> Result<Trial, Error> {
+    let has_references = |number: &u64| secret.meta.as_ref().is_some_and(|meta| meta.has_references(*number));
+    let Some(number) = secret.readable_version(ctx.now_ms).filter(has_references) else {
+        return Ok(Ok(Vec::new()));
+    };
+    let origin = Origin { mount: secret.mount, path: &secret.path, is_current: true };
+    match expansion::read(ctx, Some(rights), origin, &mut secret.value(ctx, &secret.details()?, number)?) {
+        Err(Error::Invalid(reason) | Error::Refused(reason)) => Ok(Err(reason)),
+        read => read.map(|targets| Ok(targets.0)),
+    }
+}
+
+/// Follows the references of the secret at `typed`, if there is one. The result is for those who may read that.
+pub fn try_read(ctx: &Context<'_>, rights: &Rights<'_>, typed: &str) -> Result<Trial, Error> {
+    find(ctx, rights.table, typed)?.map_or(Ok(Ok(Vec::new())), |secret| try_secret(ctx, rights, &secret))
+}
+
+/// The path that `kv get` takes, for the API path at which a secret is read.
+pub fn typed_path(table: &MountTable, data_path: &str) -> Option<String> {
+    let (mount, rest) = table.resolve(data_path).filter(|(mount, _)| mount.is_kv())?;
+    Some([mount.path(), if mount.is_versioned() { rest.strip_prefix("data/")? } else { rest }].concat())
+}
+
+/// The events for all secrets that a change of a target reaches, also through others. `None`: there are too many.
+///
+/// They do not name the target, which their watchers may have no right to know.
+pub fn events<'t>(
+    ctx: &Context<'_>,
+    table: &'t MountTable,
+    event_type: &str,
+    data_path: &str,
+) -> Result<Option<Vec<(&'t Mount, Announcement)>>, Error> {
+    let operation = event_type.split_once('/').unwrap_or_default().1;
+    // A patch is reported as a write too.
+    let Some(target) = typed_path(table, data_path).filter(|_| !operation.ends_with("-patch")) else {
+        return Ok(Some(Vec::new()));
+    };
+    let event_type = match operation {
+        "write" | "data-write" | "undelete" => "kv-v2/data-write".to_owned(),
+        // The referrer is not deleted, and no tool that mirrors it must think so.
+        _ => format!("kv-v2/reference-{operation}"),
+    };
+    let mounts = referrers::mounts(ctx, table)?;
+    let (mut seen, mut level, mut events) = (BTreeSet::from([target.clone()]), vec![target], Vec::new());
+    for _ in 0..DEPTH_MAX {
+        for target in std::mem::take(&mut level) {
+            each_referrer(ctx, &mounts, (&target, false), |referrer, _| {
+                if seen.insert(referrer.shown()) {
+                    level.push(referrer.shown());
+                    let (event_type, path) = (event_type.clone(), format!("data/{}", referrer.path.as_str()));
+                    let versions = referrer.meta.map(|meta| (meta.current(), meta.oldest_version));
+                    let event =
+                        Announcement { event_type, data_path: path.clone(), path, versions, name: None };
+                    events.push((referrer.mount, event));
+                }
+                Ok(if events.len() > EVENTS_MAX { Break(()) } else { Continue(()) })
+            })?;
+            if events.len() > EVENTS_MAX {
+                return Ok(None);
+            }
+        }
+    }
+    Ok(Some(events))
+}
+
+/// Names the secrets that refer to what `txn` changes, and cannot be read after it.
+pub fn warning(
+    ctx: &mut Context<'_>,
+    &Rights { caller, table }: &Rights<'_>,
+    txn: &Txn,
+) -> Result<Option<String>, Error> {
+    let preview = Preview::new(ctx.view, &txn.writes, None);
+    let (mut changed, mut new_table) = (Vec::new(), None);
+    for write in &txn.writes {
+        let is = |kind: Kind| write.key.first() == Some(&kind.byte());
+        if is(Kind::Mounts) {
+            let after = new_table.insert(MountTable::load(&preview, ctx.barrier)?);
+            let gone = table.iter().filter(|mount| mount.is_kv() && after.find(mount.path()).is_none());
+            changed.extend(gone.map(|mount| (mount.path().to_owned(), true)));
+        } else if (is(Kind::KvMeta) || is(Kind::KvV1))
+            && let Some(record) = ctx.view.get(&write.key)?
+            && let Some((uuid, path)) = ctx.barrier.open(&write.key, &record.sealed)?.path.split_once('/')
+            && let Some(mount) = table.iter().find(|mount| mount.uuid() == uuid)
+        {
+            changed.push(([mount.path(), path].concat(), false));
+        }
+    }
+    if changed.is_empty() {
+        return Ok(None);
+    }
+    let ctx = &Context { view: &preview, rng: &mut *ctx.rng, ..*ctx };
+    let root = Rights { caller: &Acl::root().into(), table: new_table.as_ref().unwrap_or(table) };
+    let mounts = referrers::mounts(ctx, root.table)?;
+    let (mut tried, mut named, mut count) = (BTreeSet::new(), BTreeSet::new(), 0);
+    for (target, is_recursive) in &changed {
+        each_referrer(ctx, &mounts, (target, *is_recursive), |referrer, _| {
+            if tried.len() == TRIED_MAX {
+                return Ok(Break(()));
+            }
+            if tried.insert(referrer.shown()) && try_secret(ctx, &root, &referrer)?.is_err() {
+                count += 1;
+                named.extend(may_know(caller, (&referrer).into()).then(|| referrer.shown()));
+            }
+            Ok(Continue(()))
+        })?;
+    }
+    let mut names: Vec<_> = named.into_iter().take(NAMED_MAX).collect();
+    names.extend((count > names.len()).then(|| format!("{} not named here", count - names.len())));
+    names.extend((tried.len() == TRIED_MAX).then(|| "perhaps more".to_owned()));
+    Ok((count > 0).then(|| {
+        format!(
+            "Secrets that refer to this cannot be read now: {}. Undo the change, or correct their references",
+            names.join(", ")
+        )
+    }))
+}
+
+/// A copy is a write, so its maker needs the targets of all its versions.
+pub(crate) fn check_copy(
+    ctx: &Context<'_>,
+    caller: &Caller,
+    secret: &Secret<'_>,
+    to: &Mount,
+) -> Result<(), Error> {
+    let Some(meta) = secret.meta.as_ref().filter(|meta| !meta.references.is_empty()) else { return Ok(()) };
+    if !to.is_versioned() && meta.has_references(meta.current()) {
+        return Err(Error::invalid(format!(
+            "{} has references, which need a mount with versions: choose another target",
+            secret.shown()
+        )));
+    }
+    let rights = Rights { caller, table: &MountTable::load(ctx.view, ctx.barrier)? };
+    let targets: BTreeSet<_> = meta.stored_versions().flat_map(|number| meta.targets(number)).collect();
+    targets.into_iter().try_for_each(|target| match expansion::locate(ctx, &rights, target) {
+        // Its mount may be restored next.
+        Err(Error::Invalid(_)) => Ok(()),
+        located => located.map(drop),
+    })
+}
+
+/// The secrets of a mount that nobody can read.
+pub(crate) fn findings(ctx: &Context<'_>, table: &MountTable, mount: &Mount) -> Result<Vec<Finding>, Error> {
+    let (root, mut findings) = (Rights { caller: &Acl::root().into(), table }, Vec::new());
+    if referrers::mounts(ctx, table)?.iter().all(|other| other.uuid() != mount.uuid()) {
+        return Ok(findings);
+    }
+    Location { mount, path: None }.each(ctx, None, |secret| {
+        if try_secret(ctx, &root, &secret)?.is_err() {
+            let problem = format!("{} cannot be read, because one of its references is broken", secret.shown());
+            let remedy = "'conclave kv get' names the reference. Restore its target, or correct it with 'conclave kv edit'";
+            let finding = Finding::new("broken-reference", problem, remedy);
+            findings.push(finding.about(format!("{}metadata/{}", mount.path(), secret.path.as_str())));
+        }
+        Ok(if findings.len() < FINDINGS_MAX { Continue(()) } else { Break(()) })
+    })?;
+    Ok(findings)
+}
+
+#[cfg(test)]
+mod tests;

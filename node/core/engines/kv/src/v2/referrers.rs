@@ -1,0 +1,136 @@
+//! Which secrets a version refers to, and the index for the opposite question.
+//!
+//! ```text
+//! KvReference [referrer's mount, target's path..., "", referrer's path]  for each target of a current version
+//! ```
+//!
+//! An entry is in the referrer's mount, so it goes to the trash and into backups with that. It changes with the referrer's metadata.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use conclave_kernel::crypto::{Kind, after_prefix, child_key, plain_key};
+use conclave_kernel::scan::scan;
+use conclave_kernel::{Context, Error, Mount, MountTable, stored};
+use conclave_proto::log::Txn;
+use conclave_proto::path::SecretPath;
+use prost::Message;
+
+use super::{Meta, Slot};
+use crate::records::{self, Address};
+use crate::reference_syntax;
+use crate::wiped::WipedValue;
+
+/// Versions in a row that have references to the same secrets.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Run {
+    #[prost(uint64, tag = "1")]
+    first: u64,
+    #[prost(uint64, tag = "2")]
+    last: u64,
+    /// A path a line.
+    #[prost(string, tag = "3")]
+    targets: String,
+}
+
+impl Meta {
+    fn run(&self, number: u64) -> Option<&Run> {
+        self.references.iter().rfind(|run| (run.first..=run.last).contains(&number))
+    }
+
+    pub(crate) fn has_references(&self, number: u64) -> bool {
+        self.run(number).is_some()
+    }
+
+    /// The secrets that a version names by their paths.
+    pub(crate) fn targets(&self, number: u64) -> impl Iterator<Item = &str> {
+        self.run(number).into_iter().flat_map(|run| run.targets.lines())
+    }
+
+    /// Notes that the newest version, with these fields, has references.
+    pub(super) fn note_references(&mut self, json: &[u8]) -> Result<(), Error> {
+        let (fields, number) = (WipedValue::parse(json)?, self.current_version);
+        let Some(mut paths) = reference_syntax::targets(&fields.0)? else { return Ok(()) };
+        paths.remove("");
+        let targets = Vec::from_iter(paths).join("\n");
+        match self.references.last_mut() {
+            Some(run) if run.last + 1 == number && run.targets == targets => run.last = number,
+            _ => self.references.push(Run { first: number, last: number, targets }),
+        }
+        Ok(())
+    }
+
+    pub(super) fn prune_references(&mut self) {
+        let mut runs = std::mem::take(&mut self.references);
+        runs.retain(|run| {
+            let older = self.numbers().take_while(|number| *number <= run.last);
+            self.own_version(run.last).is_some() || older.last() >= Some(run.first)
+        });
+        self.references = runs;
+    }
+}
+
+/// Belongs into every transaction that writes or deletes a metadata record.
+pub(super) fn reindex(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    slot: &Slot<'_>,
+    after: Option<&Meta>,
+) -> Result<(), Error> {
+    fn targets(meta: Option<&Meta>) -> BTreeSet<&str> {
+        meta.into_iter().flat_map(|meta| meta.targets(meta.current())).collect()
+    }
+    if !slot.has_references && after.is_none_or(|meta| meta.references.is_empty()) {
+        return Ok(());
+    }
+    let (before, barrier) = (Slot::load(ctx, slot.mount, slot.path)?.meta, ctx.barrier);
+    let key = |target: &str| {
+        let segments = [slot.mount.uuid()].into_iter().chain(target.split('/'));
+        barrier.key(Kind::KvReference, segments.chain(["", slot.path.as_str()]))
+    };
+    let (old, new) = (targets(before.as_ref()), targets(after));
+    for target in old.difference(&new) {
+        txn.delete(key(target));
+    }
+    // A new replica may replace a secret whose entries the same transaction deletes.
+    let is_replica = after.is_some_and(|meta| meta.primary.is_some());
+    for target in new.iter().filter(|target| is_replica || !old.contains(*target)) {
+        let address = Address { key: key(target), path: slot.address.path.clone() };
+        records::put(ctx, txn, &address, target.as_bytes())?;
+    }
+    Ok(())
+}
+
+/// The mounts that have entries. In a cluster without references, this is one seek.
+pub(crate) fn mounts<'t>(ctx: &Context<'_>, table: &'t MountTable) -> Result<Vec<&'t Mount>, Error> {
+    let kind = plain_key(Kind::KvReference);
+    let (mut cursor, mut from, mut mounts) = (ctx.view.cursor_below(&kind), Some(kind.clone()), Vec::new());
+    while let Some(start) = from
+        && let Some((key, record)) = cursor.seek(&start)?
+        && let Some(of_mount) = child_key(&kind, &key)
+    {
+        let opened = ctx.barrier.open(&key, &record.sealed)?;
+        mounts.extend(table.iter().find(|mount| opened.path.split('/').next() == Some(mount.uuid())));
+        from = after_prefix(of_mount);
+    }
+    Ok(mounts)
+}
+
+/// Calls `visit` with each secret of `mount` that refers to `typed`, or to anything below it, and with that target.
+pub(crate) fn each(
+    ctx: &Context<'_>,
+    mount: &Mount,
+    (typed, is_recursive): (&str, bool),
+    mut visit: impl FnMut(SecretPath, &str) -> Result<ControlFlow<()>, Error>,
+) -> Result<(), Error> {
+    let segments = [mount.uuid()].into_iter().chain(typed.trim_end_matches('/').split('/'));
+    let prefix = ctx.barrier.key(Kind::KvReference, segments.chain((!is_recursive).then_some("")));
+    let scanned = scan(ctx.view, &prefix, None, |key, record| {
+        let opened = ctx.barrier.open(key, &record.sealed)?;
+        visit(
+            records::secret_path(&opened.path)?,
+            str::from_utf8(&opened.payload).map_err(|_| stored::unknown())?,
+        )
+    });
+    scanned.map(drop)
+}
