@@ -9,6 +9,7 @@ pub(super) mod review;
 mod secrets;
 mod statements;
 mod system;
+mod timed_access;
 mod trace;
 mod warnings;
 mod watching;
@@ -310,7 +311,7 @@ impl Decision<'_> {
         if self.route.is(Special::ListsVisibleMounts) && self.call.headers.token.is_none() {
             let table = mounts(ctx.view, self.unsealed, self.loaded_mounts)?;
             self.trace(None, &table, &Target::default());
-            return Ok(envelope(Reply::json(&sys::mounts::visible_to_all(&table)).into()));
+            return Ok(envelope(Reply::json(&sys::mounts::visible_to_all(&table, &self.call.query)).into()));
         }
         if let (Handler::Ceremony(step, form), None) = (self.route.handler, &self.call.headers.token) {
             return self.authorize_by_key_share(ctx, step, form);
@@ -338,7 +339,7 @@ impl Decision<'_> {
             identified => identified.inspect_err(|failure| self.trace_unauthenticated(failure))?,
         };
         let table = table.map_or_else(|| load_mounts(ctx.view), Ok)?;
-        let mut decided = match self.allowed(ctx, &identified, &table) {
+        let mut decided = match self.allowed_and_recorded(ctx, &identified, &table) {
             // A token with limited uses loses one even if the request is refused, so the refusal must be
             // committed.
             Err(refusal) if identified.entry.uses_left > 0 && !refusal.is_fault() => {

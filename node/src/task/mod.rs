@@ -23,6 +23,7 @@ mod last_reads;
 mod leader;
 mod mount_defaults;
 mod replica;
+mod request_notices;
 mod seals;
 mod service_registration;
 mod unseal;
@@ -80,6 +81,7 @@ fn begin(service: &Arc<Service>, cluster: Arc<Cluster>) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     tasks.spawn(activity::run(Arc::clone(&node), Arc::clone(&cluster)));
     tasks.spawn(alerts::run(Arc::clone(&node), Arc::clone(&cluster)));
+    tasks.spawn(request_notices::run(Arc::clone(&cluster)));
     tasks.spawn(autopilot::run(Arc::clone(&cluster)));
     tasks.spawn(unseal::run(Arc::clone(&node), Arc::clone(&cluster)));
     tasks.spawn(leader::run(Arc::clone(&cluster)));

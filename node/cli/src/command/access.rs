@@ -8,7 +8,7 @@ use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
 use super::pages::{Pages, cell, counted, items};
-use super::{audit_query, trimmed};
+use super::{access_request, audit_query, trimmed};
 use crate::input;
 use crate::output::{Report, table};
 
@@ -27,10 +27,13 @@ pub enum Access {
         #[arg(long)]
         secrets: bool,
     },
+    #[command(flatten)]
+    Requests(access_request::Requests),
 }
 
 pub async fn run(access: Access, client: &Client) -> Result<Report, Failure> {
     match access {
+        Access::Requests(command) => access_request::run(command, client).await,
         Access::Who { path } => {
             let path = format!("sys/access/who/{}", trimmed(&path));
             let answer = Pages::ask(client, (Method::Get, &path), json!({}), "principals").await?;

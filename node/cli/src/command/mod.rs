@@ -2,6 +2,7 @@
 
 pub mod access;
 pub mod access_key;
+pub mod access_request;
 mod activate;
 mod alerts;
 pub mod audit;

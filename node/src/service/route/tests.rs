@@ -100,6 +100,7 @@ fn only_these_routes_need_no_policy() {
         "sys/internal/ui/mounts Read",
         "sys/internal/ui/mounts/{path} Read",
         "sys/projects Read List",
+        "sys/requests Read",
     ];
     assert_eq!(
         selected(|route| matches!(route.handler, Handler::AnyToken(_) | Handler::Personal(_))),

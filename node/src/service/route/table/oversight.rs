@@ -234,8 +234,8 @@ const SILENCE: &[Field] = &[
     text("comment", "Why these alerts are expected."),
     ignored("name"),
 ];
-const WEBHOOK: &[Field] = &[
-    text("url", "Where alerts are posted. A new webhook needs it."),
+pub(super) const WEBHOOK: &[Field] = &[
+    text("url", "Where messages are posted. A new webhook needs it."),
     text("ca_cert", "The CAs to trust for it, as PEM."),
     secret("secret_key", "The key that signs the requests. Default: the server makes one and returns it."),
 ];

@@ -1,0 +1,178 @@
+//! Who counts as somebody else: the one rule for approving requests and for confirming members.
+
+use std::collections::BTreeSet;
+
+use conclave_access::identity::{Entity, ResolvedEntity, former};
+use conclave_access::token::Method;
+use conclave_kernel::{Context, Error};
+use conclave_proto::log::Txn;
+
+use super::record::Request;
+use crate::actor::Actor;
+use crate::project::member::{self, display_name};
+use crate::project::{Project, Role, sponsor};
+
+/// Whether they see, refuse and cancel the requests of all members.
+pub(super) fn manages(actor: &Actor<'_>, project: &Project) -> bool {
+    project.role_of(actor.policies()) == Some(Role::Maintainer) || actor.is_administrator()
+}
+
+/// The caller, if their token is that of a person's login. Other tokens are made to be handed to programs or other people.
+pub(super) fn person<'a>(actor: &Actor<'a>, action: &str) -> Result<&'a ResolvedEntity, Error> {
+    let entry = &actor.caller.entry;
+    let is_person = entry.login.as_ref().is_some_and(|login| match login.method {
+        Method::Userpass | Method::Ldap | Method::Github => true,
+        // Programs show a JWT at `login`; people come back from their provider.
+        Method::Jwt | Method::Oidc => {
+            ["/oidc/callback", "/oidc/poll"].iter().any(|end| entry.path.ends_with(end))
+        }
+        Method::AppRole | Method::Cert | Method::Aws | Method::Kubernetes | Method::Gcp | Method::Azure => {
+            false
+        }
+    });
+    actor.caller.resolved.as_deref().filter(|_| is_person).ok_or_else(|| {
+        Error::refused(format!(
+            "permission denied: only a person can {action}, with the token of their own login by password, OIDC, LDAP or GitHub. \
+             Root tokens, created tokens and services cannot: log in as yourself"
+        ))
+    })
+}
+
+/// Returns the requester. `txn` comes to require all that the verdict depends on.
+pub(super) fn check(
+    ctx: &Context<'_>,
+    txn: &mut Txn,
+    actor: &Actor<'_>,
+    project: &Project,
+    request: &Request,
+) -> Result<ResolvedEntity, Error> {
+    if !manages(actor, project) {
+        return Err(Error::refused(format!(
+            "permission denied: only a maintainer of {} can approve",
+            project.name
+        )));
+    }
+    let approver = person(actor, "approve")?;
+    let has_role =
+        |person: &ResolvedEntity| project.role_of(person.policies.iter().map(String::as_str)).is_some();
+    let requester =
+        request.person(ctx)?.filter(|person| !request.is_of_member || has_role(person)).ok_or_else(|| {
+            Error::refused(format!(
+                "{} is no longer a member of {}: refuse the request",
+                request.requester, project.name
+            ))
+        })?;
+    compare(ctx, txn, project, approver, &requester, request.is_change())?;
+    Ok(requester)
+}
+
+/// Checks that the caller is a person who has nothing in common with `member`: neither owes anything to the other, nor both to a third.
+pub fn check_independent(
+    ctx: &Context<'_>,
+    txn: &mut Txn,
+    actor: &Actor<'_>,
+    project: &Project,
+    member: &ResolvedEntity,
+) -> Result<(), Error> {
+    compare(ctx, txn, project, person(actor, "confirm a member")?, member, true)
+}
+
+/// The names of the maintainers who could approve. Administrators are not known by name.
+pub(super) fn candidates(
+    ctx: &Context<'_>,
+    project: &Project,
+    request: &Request,
+) -> Result<Vec<String>, Error> {
+    let (requester, mut names) = (request.person(ctx)?, Vec::new());
+    for found in member::all(ctx, project)? {
+        if found.role != Role::Maintainer || found.person.entity.disabled {
+            continue;
+        }
+        let verdict = requester.as_ref().map_or(Ok(()), |requester| {
+            compare(ctx, &mut Txn::default(), project, &found.person, requester, request.is_change())
+        });
+        match verdict {
+            Ok(()) => names.push(display_name(&found.person.entity).to_owned()),
+            Err(Error::Refused(_)) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    names.sort_unstable();
+    names.dedup();
+    Ok(names)
+}
+
+/// `is_mutual`: the other's sponsors count too. For access they do not: a maintainer who approves an account of their own making
+/// gains nothing, since they can read already.
+fn compare(
+    ctx: &Context<'_>,
+    txn: &mut Txn,
+    project: &Project,
+    approver: &ResolvedEntity,
+    other: &ResolvedEntity,
+    is_mutual: bool,
+) -> Result<(), Error> {
+    txn.preconditions.extend(other.preconditions.iter().cloned());
+    let (you, they, name) = (&approver.entity, &other.entity, display_name(&other.entity));
+    if is_same_person(you, they) {
+        let why = if you.id == they.id { "" } else { " (the other login has your name or e-mail address)" };
+        return Err(Error::refused(format!(
+            "permission denied: you cannot approve yourself{why}. Ask another maintainer"
+        )));
+    }
+    let yours = sponsors(ctx, txn, project, approver)?;
+    let theirs = if is_mutual { sponsors(ctx, txn, project, other)? } else { Vec::new() };
+    let has = |sponsors: &[Entity], person: &Entity| sponsors.iter().any(|one| is_same_person(one, person));
+    let (tie, unconfirmed) = if has(&yours, they) {
+        (format!("you got your account or role through {name}"), "you")
+    } else if has(&theirs, you) {
+        (format!("{name} got their account or role through you"), name)
+    } else if let Some(common) = yours.iter().find(|sponsor| has(&theirs, sponsor)) {
+        (format!("you and {name} both got an account or role through {}", display_name(common)), "you")
+    } else {
+        return Ok(());
+    };
+    Err(Error::refused(format!(
+        "permission denied: {tie}, so you could be one person. Ask another maintainer, or have an administrator confirm \
+         {unconfirmed} with 'conclave project member confirm'"
+    )))
+}
+
+fn sponsors(
+    ctx: &Context<'_>,
+    txn: &mut Txn,
+    project: &Project,
+    person: &ResolvedEntity,
+) -> Result<Vec<Entity>, Error> {
+    let load = |id: String| match ResolvedEntity::load(ctx.view, ctx.barrier, &id)? {
+        Some(found) => Ok(found.entity),
+        None => {
+            Ok(former::load(ctx.view, ctx.barrier, &id)?.unwrap_or_else(|| Entity::new(id.clone(), id, 0)))
+        }
+    };
+    sponsor::of(ctx, txn, project, person)?.into_iter().map(load).collect()
+}
+
+/// `ann` and `ann@example.com` count as one person; `ann@example.com` and `ann@example.org` do not.
+fn is_same_person(one: &Entity, other: &Entity) -> bool {
+    let (own, others) = (login_names(one), login_names(other));
+    let has_address_of = |addresses: &BTreeSet<String>, names: &BTreeSet<String>| {
+        addresses.iter().any(|address| address.split_once('@').is_some_and(|(name, _)| names.contains(name)))
+    };
+    one.id == other.id
+        || !own.is_disjoint(&others)
+        || has_address_of(&own, &others)
+        || has_address_of(&others, &own)
+}
+
+fn login_names(entity: &Entity) -> BTreeSet<String> {
+    let metadata = entity
+        .aliases
+        .iter()
+        .flat_map(|alias| [&alias.metadata, &alias.custom_metadata])
+        .chain([&entity.metadata]);
+    let told = metadata
+        .flat_map(|metadata| ["email", "username", "preferred_username"].map(|field| metadata.get(field)));
+    let names = entity.aliases.iter().map(|alias| &alias.name).chain(told.flatten());
+    names.map(|name| name.trim().to_lowercase()).filter(|name| !name.is_empty()).collect()
+}

@@ -1,0 +1,21 @@
+//! Requests for access to an environment, or for a change of its secrets, which somebody else decides once.
+//!
+//! ```text
+//! pending -> active -> ended      access        An emergency begins at the second step, and raises an alert.
+//!         -> applied              a change
+//!         -> refused | cancelled | expired
+//! ```
+//!
+//! A decision, its effect, its alert and its message to the webhook are one transaction.
+
+pub mod approver;
+pub mod notice;
+pub mod reads;
+mod record;
+mod report;
+mod steps;
+#[cfg(test)]
+mod tests;
+
+pub use self::report::{list, pending_proposal, show};
+pub use self::steps::{Asked, Opened, Verdict, ask_for_access, decide, open};

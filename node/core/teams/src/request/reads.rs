@@ -1,0 +1,173 @@
+//! What was read with access for a time. The first read of each version commits a record before it is answered, so the list is
+//! complete without an audit device, and after any failover.
+//!
+//! Values leave by many routes: four APIs, references, diffs, copies. So no route reports its reads. Instead, a decision for such
+//! a caller runs on a view that notes which stored values it loads.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use conclave_access::identity::timed::{self, TimedAccess};
+use conclave_access::token::Identified;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::time::time_text;
+use conclave_kernel::view::{Cursor, Folder, OpenValue, ReadFolder, Record, Stamp, Value, ViewError};
+use conclave_kernel::{Context, Error, MountTable, Operation, Plan, View, stored};
+use conclave_proto::duration::format_short_s;
+use conclave_proto::wire::WARNING_ACCESS_ENDS;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::record::{KEPT_MS, below};
+
+/// Versions that one request may read for the first time.
+const NEW_READS_MAX: usize = 2_000;
+
+#[derive(Serialize, Deserialize)]
+struct Read {
+    path: String,
+    /// `None`: the mount keeps no versions.
+    version: Option<u64>,
+    time_ms: u64,
+    /// The API path of the request.
+    via: String,
+}
+
+/// A view that notes the keys of the values that are loaded from it.
+pub struct RecordingView<'a> {
+    view: &'a dyn View,
+    caller: &'a Identified,
+    active: Vec<&'a TimedAccess>,
+    loaded: RefCell<BTreeSet<Vec<u8>>>,
+}
+
+impl<'a> RecordingView<'a> {
+    /// `None`: the caller has no access for a time.
+    #[inline]
+    pub fn of(view: &'a dyn View, caller: &'a Identified, now_ms: u64) -> Option<Self> {
+        let timed = &caller.resolved.as_ref()?.timed;
+        let active: Vec<_> = timed.iter().filter(|access| now_ms < access.ends_ms).collect();
+        (!active.is_empty()).then(|| Self { view, caller, active, loaded: RefCell::default() })
+    }
+
+    /// Adds the new reads to the plan of a request to `via`, and the warning from which caches learn when the access ends.
+    pub fn record(
+        self,
+        ctx: &mut Context<'_>,
+        mounts: &MountTable,
+        via: &str,
+        plan: &mut Plan,
+    ) -> Result<(), Error> {
+        let (mut first_end_ms, mut count) = (None::<u64>, 0);
+        for key in self.loaded.take() {
+            let Some((read, data_path)) = describe(ctx, mounts, &key, via)? else { continue };
+            let Some(rule) = self.caller.identity.acl().find(&data_path, Operation::Read) else { continue };
+            let used = self
+                .active
+                .iter()
+                .filter(|access| rule.sources.iter().any(|source| *source.policy == *access.policy));
+            let last_end_ms = used.clone().map(|access| access.ends_ms).max();
+            first_end_ms = first_end_ms.into_iter().chain(last_end_ms).min();
+            for access in used {
+                // The answer must not leave if the access was ended meanwhile.
+                let granted = timed::key(ctx.barrier, &access.id);
+                let revision = ctx.view.stamp(&granted)?.ok_or(Error::Denied)?.revision;
+                let name = format!("{}/{}", read.path, read.version.unwrap_or_default());
+                let noted = ctx.barrier.key(Kind::TimedAccess, [access.id.as_str(), "reads", &name]);
+                if ctx.view.stamp(&noted)?.is_none() {
+                    count += 1;
+                    stored::put(ctx, &mut plan.txn, &noted, &access.id, &read, access.ends_ms + KEPT_MS)?;
+                }
+                if !plan.txn.is_empty() {
+                    plan.txn.require(granted, revision);
+                }
+            }
+            if count > NEW_READS_MAX {
+                return Err(Error::TooLarge(format!(
+                    "with requested access, one request reads at most {NEW_READS_MAX} versions: name a smaller folder"
+                )));
+            }
+        }
+        if let Some(ends_ms) = first_end_ms {
+            let left_s = i64::try_from((ends_ms - ctx.now_ms).div_ceil(1_000)).unwrap_or_default();
+            plan.reply.warnings.push(format!("{WARNING_ACCESS_ENDS}{}", format_short_s(left_s)));
+        }
+        Ok(())
+    }
+
+    fn note(&self, key: &[u8]) {
+        if key.first().is_some_and(|kind| [Kind::KvData.byte(), Kind::KvV1.byte()].contains(kind)) {
+            self.loaded.borrow_mut().insert(key.to_vec());
+        }
+    }
+}
+
+/// The read of the value at `key`, and the API path by which policies allow it.
+fn describe(
+    ctx: &Context<'_>,
+    mounts: &MountTable,
+    key: &[u8],
+    via: &str,
+) -> Result<Option<(Read, String)>, Error> {
+    let Some(record) = ctx.view.get(key)? else { return Ok(None) };
+    let sealed_path = ctx.barrier.open(key, &record.sealed)?.path;
+    let (uuid, rest) = sealed_path.split_once('/').ok_or_else(stored::unknown)?;
+    let Some(mount) = mounts.iter().find(|mount| mount.uuid() == uuid) else { return Ok(None) };
+    let (name, version) = match rest.rsplit_once('/') {
+        Some((name, version)) if key[0] == Kind::KvData.byte() => (name, version.parse().ok()),
+        _ => (rest, None),
+    };
+    let (top, data) = (mount.path(), if mount.is_versioned() { "data/" } else { "" });
+    let read = Read { path: format!("{top}{name}"), version, time_ms: ctx.now_ms, via: via.to_owned() };
+    Ok(Some((read, format!("{top}{data}{name}"))))
+}
+
+/// The reads of a request, the oldest first.
+pub(super) fn list(ctx: &Context<'_>, id: &str) -> Result<Vec<serde_json::Value>, Error> {
+    let mut reads = Vec::new();
+    below(ctx, &ctx.barrier.key(Kind::TimedAccess, [id, "reads"]), |read: Read| {
+        reads.push(read);
+        Ok(())
+    })?;
+    reads.sort_by_cached_key(|read| (read.time_ms, read.path.clone(), read.version));
+    let row = |read: Read| json!({ "path": read.path, "version": read.version, "time": time_text(read.time_ms), "via": read.via });
+    Ok(reads.into_iter().map(row).collect())
+}
+
+/// Cursors are not watched: lists walk over values for their names alone.
+impl View for RecordingView<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Record>, ViewError> {
+        self.note(key);
+        self.view.get(key)
+    }
+
+    fn opened(&self, key: &[u8], open: &mut OpenValue<'_>) -> Result<Option<Value>, Error> {
+        self.note(key);
+        self.view.opened(key, open)
+    }
+
+    fn stamp(&self, key: &[u8]) -> Result<Option<Stamp>, ViewError> {
+        self.view.stamp(key)
+    }
+
+    fn format(&self) -> u32 {
+        self.view.format()
+    }
+
+    fn cursor(&self) -> Box<dyn Cursor + '_> {
+        self.view.cursor()
+    }
+
+    fn cursor_below(&self, prefix: &[u8]) -> Box<dyn Cursor + '_> {
+        self.view.cursor_below(prefix)
+    }
+
+    fn spend(&self, steps: usize) -> Result<(), ViewError> {
+        self.view.spend(steps)
+    }
+
+    fn folder(&self, parent: &[u8], read: &mut ReadFolder<'_>) -> Result<Arc<Folder>, Error> {
+        self.view.folder(parent, read)
+    }
+}

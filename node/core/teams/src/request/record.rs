@@ -1,0 +1,237 @@
+//! The record of a request. No backup has it, so a restore neither reopens a request nor forgets one.
+
+use std::ops::ControlFlow;
+
+use conclave_access::identity::ResolvedEntity;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::scan::scan;
+use conclave_kernel::time::time_text;
+use conclave_kernel::{Context, Error, stored};
+use conclave_kv::proposal::Proposal;
+use conclave_proto::log::Txn;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::actor::Actor;
+use crate::project::Project;
+
+pub const DAY_MS: u64 = 86_400_000;
+/// How long a request waits for a decision.
+const PENDING_MS: u64 = 7 * DAY_MS;
+pub const KEPT_MS: u64 = 90 * DAY_MS;
+
+#[derive(Serialize, Deserialize)]
+pub struct Request {
+    /// The project's name, a hyphen, and random characters.
+    pub id: String,
+    pub project: String,
+    pub environment: String,
+    pub subject: Subject,
+    pub reason: String,
+    pub is_emergency: bool,
+    pub requester: String,
+    /// Empty: an emergency change by a token without an entity.
+    pub requester_id: String,
+    /// The requester had a role, and must still have one to be approved.
+    pub is_of_member: bool,
+    pub created_ms: u64,
+    /// As it was last written: see [`Request::state`].
+    pub written_state: State,
+    pub decided: Option<Step>,
+    /// Of access that was ended early.
+    pub ended: Option<Step>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Subject {
+    Access {
+        ttl_s: u32,
+    },
+    /// The proposal has a record of its own, which lists need not open, and which expires with the chance to approve it.
+    Change {
+        secrets: Vec<String>,
+    },
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct Step {
+    pub by: String,
+    pub at_ms: u64,
+    pub comment: String,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum State {
+    Pending,
+    Active,
+    Ended,
+    Applied,
+    Refused,
+    Cancelled,
+    Expired,
+}
+
+impl State {
+    pub const ALL: [Self; 7] = [
+        Self::Pending,
+        Self::Active,
+        Self::Ended,
+        Self::Applied,
+        Self::Refused,
+        Self::Cancelled,
+        Self::Expired,
+    ];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Pending => "pending",
+            Self::Active => "active",
+            Self::Ended => "ended",
+            Self::Applied => "applied",
+            Self::Refused => "refused",
+            Self::Cancelled => "cancelled",
+            Self::Expired => "expired",
+        }
+    }
+}
+
+impl Request {
+    pub fn key(ctx: &Context<'_>, project: &Project, id: &str) -> Vec<u8> {
+        ctx.barrier.key(Kind::Request, [project.id.as_str(), id])
+    }
+
+    /// In arbitrary order.
+    pub fn each(
+        ctx: &Context<'_>,
+        project: &Project,
+        visit: impl FnMut(Self) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        below(ctx, &ctx.barrier.key(Kind::Request, [project.id.as_str()]), visit)
+    }
+
+    pub fn put(&self, ctx: &mut Context<'_>, txn: &mut Txn, project: &Project) -> Result<(), Error> {
+        let key = Self::key(ctx, project, &self.id);
+        stored::put(ctx, txn, &key, &self.id, self, self.created_ms + KEPT_MS)
+    }
+
+    /// `None`: it asks for access, or has expired.
+    pub fn proposal(&self, ctx: &Context<'_>) -> Result<Option<Proposal>, Error> {
+        let key = ctx.barrier.key(Kind::Proposal, [self.id.as_str()]);
+        Ok(stored::load(ctx.view, ctx.barrier, &key, ctx.now_ms)?.map(|found| found.value))
+    }
+
+    pub fn put_proposal(
+        &self,
+        ctx: &mut Context<'_>,
+        txn: &mut Txn,
+        proposal: &Proposal,
+    ) -> Result<(), Error> {
+        let key = ctx.barrier.key(Kind::Proposal, [self.id.as_str()]);
+        let kept_ms = if self.written_state == State::Pending { PENDING_MS } else { KEPT_MS };
+        stored::put(ctx, txn, &key, &self.id, proposal, self.created_ms + kept_ms)
+    }
+
+    /// Its path in the API.
+    pub fn path(&self) -> String {
+        format!("sys/projects/{}/requests/{}", self.project, self.id)
+    }
+
+    pub fn is_change(&self) -> bool {
+        matches!(self.subject, Subject::Change { .. })
+    }
+
+    pub fn is_of(&self, actor: &Actor<'_>) -> bool {
+        actor.entity().is_some_and(|entity| entity.ids().any(|id| *id == self.requester_id))
+    }
+
+    /// `None`: they were deleted or are disabled.
+    pub fn person(&self, ctx: &Context<'_>) -> Result<Option<ResolvedEntity>, Error> {
+        Ok(ResolvedEntity::load(ctx.view, ctx.barrier, &self.requester_id)?
+            .filter(|person| !person.entity.disabled))
+    }
+
+    pub fn is_pending(&self, now_ms: u64) -> bool {
+        self.written_state == State::Pending && now_ms < self.created_ms + PENDING_MS
+    }
+
+    /// The end of access that was granted, and that nobody has cancelled.
+    pub fn granted_until_ms(&self) -> Option<u64> {
+        match (&self.subject, self.written_state, &self.decided) {
+            (Subject::Access { ttl_s }, State::Active, Some(step)) => {
+                Some(step.at_ms + u64::from(*ttl_s) * 1_000)
+            }
+            _ => None,
+        }
+    }
+
+    /// Also while the access is only suspended, as that of a disabled entity is.
+    pub fn can_be_cancelled(&self, now_ms: u64) -> bool {
+        self.is_pending(now_ms) || self.granted_until_ms() > Some(now_ms)
+    }
+
+    /// Access is active only while the requester's tokens have it.
+    pub fn state(&self, ctx: &Context<'_>) -> Result<State, Error> {
+        let has_it = |person: ResolvedEntity| person.timed.iter().any(|access| access.id == self.id);
+        Ok(match self.written_state {
+            State::Pending if !self.is_pending(ctx.now_ms) => State::Expired,
+            State::Active
+                if self.granted_until_ms() <= Some(ctx.now_ms) || !self.person(ctx)?.is_some_and(has_it) =>
+            {
+                State::Ended
+            }
+            state => state,
+        })
+    }
+
+    /// What is the same for all readers.
+    pub fn to_json(&self, state: State, now_ms: u64) -> Value {
+        let (kind, ttl_s, secrets) = match &self.subject {
+            Subject::Access { ttl_s } => ("access", Some(ttl_s), &[][..]),
+            Subject::Change { secrets } => ("change", None, &secrets[..]),
+        };
+        let (decided, ended) = (self.decided.as_ref(), self.ended.as_ref());
+        // When access has ended with a membership, the time is not known.
+        let planned_ms =
+            self.granted_until_ms().filter(|ends_ms| state == State::Active || *ends_ms <= now_ms);
+        json!({
+            "id": self.id,
+            "project": self.project,
+            "environment": self.environment,
+            "kind": kind,
+            "state": state.name(),
+            "reason": self.reason,
+            "emergency": self.is_emergency,
+            "requester": self.requester,
+            "requester_id": self.requester_id,
+            "creation_time": time_text(self.created_ms),
+            "ttl": ttl_s,
+            "secrets": secrets,
+            "expire_time": (state == State::Pending).then(|| time_text(self.created_ms + PENDING_MS)),
+            "decided_by": decided.map(|step| &step.by),
+            "decision_time": decided.map(|step| time_text(step.at_ms)),
+            "comment": decided.map_or("", |step| &step.comment),
+            "end_time": ended.map(|step| step.at_ms).or(planned_ms).map(time_text),
+            "ended_by": ended.map(|step| &step.by),
+            "end_comment": ended.map_or("", |step| &step.comment),
+        })
+    }
+}
+
+/// Visits the records below a key that have not expired.
+pub fn below<T: DeserializeOwned>(
+    ctx: &Context<'_>,
+    prefix: &[u8],
+    mut visit: impl FnMut(T) -> Result<(), Error>,
+) -> Result<(), Error> {
+    scan(ctx.view, prefix, None, |key, record| {
+        if !stored::has_expired(record.expires_at_ms, ctx.now_ms) {
+            let opened = ctx.barrier.open(key, &record.sealed)?;
+            visit(serde_json::from_slice(&opened.payload).map_err(|_| stored::unknown())?)?;
+        }
+        Ok(ControlFlow::Continue(()))
+    })
+    .map(drop)
+}

@@ -1,0 +1,156 @@
+//! Shows requests: members see their own, and those who manage a project see all of it.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use conclave_access::policy::Right;
+use conclave_kernel::{Context, Error, Operation, Reply, fields, stored};
+use conclave_kv::proposal::Proposal;
+use conclave_proto::log::Txn;
+use serde_json::{Map, Value, json};
+
+use super::approver::{self, manages};
+use super::reads;
+use super::record::{Request, State};
+use crate::actor::Actor;
+use crate::project::Project;
+
+const LISTED_MAX: usize = 1_000;
+
+/// Loads a request that the caller may see, and makes `txn` require that it stays as it is.
+pub(super) fn require(
+    ctx: &Context<'_>,
+    txn: &mut Txn,
+    actor: &Actor<'_>,
+    project: &Project,
+    id: &str,
+) -> Result<Request, Error> {
+    let key = Request::key(ctx, project, id);
+    let found = stored::load::<Request>(ctx.view, ctx.barrier, &key, ctx.now_ms)?;
+    let found = found.filter(|found| found.value.is_of(actor) || manages(actor, project)).ok_or_else(|| {
+        Error::invalid("there is no such request, or it is not for you to see: 'conclave access requests' lists yours")
+    })?;
+    txn.require(key, found.revision);
+    Ok(found.value)
+}
+
+/// The refusal of what needs a request that is still open.
+pub(super) fn closed(request: &Request, state: State) -> Error {
+    let by = request.decided.as_ref().map(|step| format!(", decided by {}", step.by)).unwrap_or_default();
+    Error::invalid(format!("this request is no longer pending: it is {}{by}", state.name()))
+}
+
+pub fn pending_proposal(
+    ctx: &Context<'_>,
+    actor: &Actor<'_>,
+    project: &Project,
+    id: &str,
+) -> Result<Proposal, Error> {
+    let request = require(ctx, &mut Txn::default(), actor, project, id)?;
+    if !request.is_pending(ctx.now_ms) {
+        return Err(closed(&request, request.state(ctx)?));
+    }
+    request.proposal(ctx)?.ok_or_else(|| Error::invalid("this request asks for access, and has no values"))
+}
+
+pub fn show(ctx: &Context<'_>, actor: &Actor<'_>, project: &str, id: &str) -> Result<Reply, Error> {
+    let project = Project::require(ctx, &mut Txn::default(), project)?;
+    let request = require(ctx, &mut Txn::default(), actor, &project, id)?;
+    Ok(Reply::json(&details(
+        ctx,
+        actor,
+        &project,
+        &request,
+        request.state(ctx)?,
+        request.proposal(ctx)?.as_ref(),
+    )?))
+}
+
+/// Those of one project, or of all whose requests the caller may list. The pending ones come first, then the newest.
+pub fn list(
+    ctx: &Context<'_>,
+    actor: &Actor<'_>,
+    project: Option<&str>,
+    query: &Map<String, Value>,
+) -> Result<Reply, Error> {
+    let wanted = fields::text(query, "state")?.unwrap_or_default().to_lowercase();
+    let states = State::ALL.map(State::name);
+    if !wanted.is_empty() && !states.contains(&wanted.as_str()) {
+        return Err(Error::invalid(format!("state must be one of {}", states.join(", "))));
+    }
+    let mut projects = Vec::new();
+    match project {
+        Some(name) => projects.push(Project::require(ctx, &mut Txn::default(), name)?),
+        None => Project::each(ctx, |project| {
+            if actor.acl().holds(&Right::new(Operation::Read, format!("{}/requests", project.path()))) {
+                projects.push(project);
+            }
+            Ok(())
+        })?,
+    }
+    let (mut first, mut is_truncated) = (BTreeMap::new(), false);
+    for project in &projects {
+        let sees_all = manages(actor, project);
+        Request::each(ctx, project, |request| {
+            if !sees_all && !request.is_of(actor) {
+                return Ok(());
+            }
+            let state = request.state(ctx)?;
+            if wanted.is_empty() || wanted == state.name() {
+                let rank = (state != State::Pending, Reverse(request.created_ms), request.id.clone());
+                first.insert(rank, (project, request, state));
+                is_truncated |= first.len() > LISTED_MAX && first.pop_last().is_some();
+            }
+            Ok(())
+        })?;
+    }
+    // A row may load the requester and all sponsors.
+    ctx.view.spend(first.len() * 10)?;
+    let rows = first.values().map(|(project, request, state)| row(ctx, actor, project, request, *state));
+    let rows = rows.collect::<Result<Vec<_>, _>>()?;
+    Ok(Reply::json(&json!({ "requests": rows, "truncated": is_truncated })))
+}
+
+fn row(
+    ctx: &Context<'_>,
+    actor: &Actor<'_>,
+    project: &Project,
+    request: &Request,
+    state: State,
+) -> Result<Value, Error> {
+    let is_pending = state == State::Pending;
+    let obstacle =
+        match is_pending.then(|| approver::check(ctx, &mut Txn::default(), actor, project, request)) {
+            Some(Err(Error::Refused(why))) => Some(why.trim_start_matches("permission denied: ").to_owned()),
+            Some(Err(error)) => return Err(error),
+            Some(Ok(_)) | None => None,
+        };
+    let mut row = request.to_json(state, ctx.now_ms);
+    row["is_mine"] = request.is_of(actor).into();
+    row["can_approve"] = (is_pending && obstacle.is_none()).into();
+    row["cannot_approve"] = obstacle.into();
+    row["can_refuse"] = (is_pending && !request.is_of(actor) && manages(actor, project)).into();
+    row["can_cancel"] = request.can_be_cancelled(ctx.now_ms).into();
+    Ok(row)
+}
+
+pub(super) fn details(
+    ctx: &Context<'_>,
+    actor: &Actor<'_>,
+    project: &Project,
+    request: &Request,
+    state: State,
+    proposal: Option<&Proposal>,
+) -> Result<Value, Error> {
+    let mut shown = row(ctx, actor, project, request, state)?;
+    if state == State::Pending {
+        shown["approvers"] = approver::candidates(ctx, project, request)?.into();
+    }
+    if let Some(proposal) = proposal {
+        shown["changes"] = proposal.rows(ctx, actor.mounts, state == State::Pending)?.into();
+    }
+    if !request.is_change() {
+        shown["reads"] = reads::list(ctx, &request.id)?.into();
+    }
+    Ok(shown)
+}

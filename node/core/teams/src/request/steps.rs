@@ -1,0 +1,302 @@
+//! Opens and decides requests.
+
+use conclave_access::identity::ResolvedEntity;
+use conclave_access::identity::timed::{self, TimedAccess};
+use conclave_access::policy::Caller;
+use conclave_core::alert::{self, Client};
+use conclave_kernel::{Context, Error, Plan, Reply, base62, fields};
+use conclave_kv::proposal::Proposal;
+use conclave_proto::log::Txn;
+use serde_json::{Map, Value, json};
+
+use super::record::{Request, State, Step, Subject};
+use super::{approver, notice, report};
+use crate::actor::Actor;
+use crate::project::{Project, Role, member};
+
+const TTL_S: u64 = 3_600;
+const TTL_S_MAX: u32 = 24 * 3_600;
+const TEXT_BYTES_MAX: usize = 500;
+const ID_CHARACTERS: usize = 8;
+/// Of one person in one project: those that wait, and all that are kept.
+const PENDING_MAX: usize = 20;
+const KEPT_MAX: usize = 2_000;
+
+pub enum Asked<'a> {
+    Access {
+        ttl_s: u32,
+    },
+    /// With the rights of the caller, for an emergency.
+    Change(Proposal, &'a Caller),
+}
+
+pub struct Opened {
+    pub txn: Txn,
+    /// The request, as a read of it will answer.
+    pub shown: Value,
+    pub warnings: Vec<String>,
+}
+
+#[derive(Clone, Copy)]
+pub enum Verdict<'a> {
+    /// With the rights of the caller, for a change.
+    Approve(&'a Caller),
+    Refuse,
+    /// Withdraws a pending request, or ends access.
+    Cancel,
+}
+
+pub fn ask_for_access(
+    ctx: &mut Context<'_>,
+    actor: &Actor<'_>,
+    project: &str,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    let mut txn = Txn::default();
+    let project = Project::require(ctx, &mut txn, project)?;
+    let environment = project.environment(&fields::text(body, "environment")?.unwrap_or_default())?;
+    let ttl_s = u32::try_from(fields::seconds(body, "ttl")?.unwrap_or(TTL_S)).unwrap_or_default();
+    if !(1..=TTL_S_MAX).contains(&ttl_s) {
+        return Err(Error::invalid("access lasts between 1s and 24h: ask for a time such as 30m"));
+    }
+    let role = own_role(actor, &project).ok_or_else(|| {
+        Error::refused(format!(
+            "permission denied: only a member of {} can ask for access. Log in as one",
+            project.name
+        ))
+    })?;
+    if role == Role::Maintainer || !environment.production {
+        let (role, folder) = (role.name(), project.folder(&environment.name));
+        return Err(Error::invalid(format!("a {role} can read {folder} without a request")));
+    }
+    let opened = open(ctx, actor, &project, &environment.name, Asked::Access { ttl_s }, body)?;
+    txn.append(opened.txn);
+    Ok(Plan { txn, reply: Reply { warnings: opened.warnings, ..Reply::json(&opened.shown) } })
+}
+
+/// `body` has `reason` and `emergency`.
+pub fn open(
+    ctx: &mut Context<'_>,
+    actor: &Actor<'_>,
+    project: &Project,
+    environment: &str,
+    asked: Asked<'_>,
+    body: &Map<String, Value>,
+) -> Result<Opened, Error> {
+    let (subject, mut change) = match asked {
+        Asked::Access { ttl_s } => (Subject::Access { ttl_s }, None),
+        Asked::Change(proposal, rights) => {
+            (Subject::Change { secrets: proposal.secrets() }, Some((proposal, rights)))
+        }
+    };
+    let mut request = Request {
+        id: format!("{}-{}", project.name, base62::random(ID_CHARACTERS, ctx.rng).to_lowercase()),
+        project: project.name.clone(),
+        environment: environment.to_owned(),
+        subject,
+        reason: line(body, "reason")?,
+        is_emergency: fields::boolean(body, "emergency")?.unwrap_or_default(),
+        requester: name_of(actor),
+        requester_id: actor.entity().map(|entity| entity.id.clone()).unwrap_or_default(),
+        is_of_member: own_role(actor, project).is_some(),
+        created_ms: ctx.now_ms,
+        written_state: State::Pending,
+        decided: None,
+        ended: None,
+    };
+    admit(ctx, actor, project, &request)?;
+    let (mut txn, mut warnings) = (Txn::default(), Vec::new());
+    txn.require(Request::key(ctx, project, &request.id), 0);
+    if request.is_emergency {
+        request.decided = Some(Step { by: name_of(actor), at_ms: ctx.now_ms, comment: String::new() });
+        match &mut change {
+            Some((proposal, rights)) => txn.append(apply(ctx, actor, rights, &mut request, proposal)?),
+            None => grant(
+                ctx,
+                &mut txn,
+                project,
+                &mut request,
+                actor.caller.resolved.as_deref().ok_or(Error::Denied)?,
+            )?,
+        }
+        let client = Client {
+            entity_id: request.requester_id.clone(),
+            accessor: actor.caller.entry.accessor.clone(),
+            display_name: request.requester.clone(),
+            network: String::new(),
+        };
+        alert::queue::plan_emergency(ctx, &mut txn, client, &request.path())?;
+    }
+    let shown = save(ctx, &mut txn, actor, project, &request, change.as_ref().map(|(proposal, _)| proposal))?;
+    if shown["approvers"] == json!([]) {
+        warnings.push(format!(
+            "No maintainer of {} can approve this request: it needs an administrator",
+            project.name
+        ));
+    }
+    Ok(Opened { txn, shown, warnings })
+}
+
+/// Checks that the caller may open it.
+fn admit(ctx: &Context<'_>, actor: &Actor<'_>, project: &Project, new: &Request) -> Result<(), Error> {
+    if new.reason.is_empty() {
+        return Err(Error::invalid("a request needs a reason, which the maintainers will read"));
+    }
+    if new.is_emergency {
+        let role = project.role_of(actor.policies());
+        if project.emergency_role.is_none_or(|lowest| role < Some(lowest)) && !actor.is_administrator() {
+            let who = project.emergency_role.map_or("administrator", Role::name);
+            return Err(Error::refused(format!(
+                "permission denied: in {}, emergencies are for {who}s. Ask for an approval instead",
+                project.name
+            )));
+        }
+    } else if new.is_change() {
+        // Else a maintainer could propose as a service or as root, and approve as themselves.
+        approver::person(actor, "propose a change")?;
+    }
+    let (mut pending, mut kept) = (0, 0);
+    Request::each(ctx, project, |other| {
+        if other.requester_id != new.requester_id {
+            return Ok(());
+        }
+        kept += 1;
+        if other.is_pending(ctx.now_ms) && !new.is_emergency {
+            pending += 1;
+            if !new.is_change() && !other.is_change() && other.environment == new.environment {
+                return Err(Error::invalid(format!(
+                    "your request {} for this access is still pending: wait for it, or cancel it",
+                    other.id
+                )));
+            }
+        }
+        Ok(())
+    })?;
+    if pending >= PENDING_MAX {
+        return Err(Error::invalid(format!(
+            "you have {PENDING_MAX} pending requests in this project: cancel some first"
+        )));
+    }
+    if kept >= KEPT_MAX {
+        return Err(Error::invalid(format!(
+            "you have made {KEPT_MAX} requests in this project within 90 days, which is the limit: ask a colleague"
+        )));
+    }
+    Ok(())
+}
+
+/// `body` has `comment`.
+pub fn decide(
+    ctx: &mut Context<'_>,
+    actor: &Actor<'_>,
+    (project, id): (&str, &str),
+    verdict: Verdict<'_>,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    let mut txn = Txn::default();
+    let project = Project::require(ctx, &mut txn, project)?;
+    let mut request = report::require(ctx, &mut txn, actor, &project, id)?;
+    let mut proposal = request.proposal(ctx)?;
+    let step = Some(Step { by: name_of(actor), at_ms: ctx.now_ms, comment: line(body, "comment")? });
+    match (verdict, request.is_pending(ctx.now_ms)) {
+        (Verdict::Approve(rights), true) => {
+            let requester = approver::check(ctx, &mut txn, actor, &project, &request)?;
+            project.environment(&request.environment)?;
+            request.decided = step;
+            match &mut proposal {
+                Some(proposal) => txn.append(apply(ctx, actor, rights, &mut request, proposal)?),
+                None => grant(ctx, &mut txn, &project, &mut request, &requester)?,
+            }
+        }
+        (Verdict::Refuse, true) => (request.written_state, request.decided) = (State::Refused, step),
+        (Verdict::Cancel, true) => (request.written_state, request.decided) = (State::Cancelled, step),
+        (Verdict::Cancel, false) if request.can_be_cancelled(ctx.now_ms) => {
+            txn.delete(timed::key(ctx.barrier, &request.id));
+            (request.written_state, request.ended) = (State::Ended, step);
+        }
+        (_, false) => return Err(report::closed(&request, request.state(ctx)?)),
+    }
+    if let Some(proposal) = &mut proposal {
+        proposal.forget_values();
+    }
+    let shown = save(ctx, &mut txn, actor, &project, &request, proposal.as_ref())?;
+    Ok(Plan { txn, reply: Reply::json(&shown) })
+}
+
+fn grant(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    project: &Project,
+    request: &mut Request,
+    person: &ResolvedEntity,
+) -> Result<(), Error> {
+    request.written_state = State::Active;
+    let mut group_ids = Vec::new();
+    for role in Role::ALL {
+        group_ids.push(member::role_group(ctx, project, role)?.id);
+    }
+    if !person.direct_group_ids.iter().chain(&person.inherited_group_ids).any(|id| group_ids.contains(id)) {
+        return Err(Error::invalid(format!(
+            "{} is not a member of {}: add them first",
+            request.requester, project.name
+        )));
+    }
+    let access = TimedAccess {
+        id: request.id.clone(),
+        policy: project.reader_policy(&request.environment),
+        group_ids,
+        ends_ms: request.granted_until_ms().ok_or(Error::NotFound)?,
+    };
+    timed::plan_grant(ctx, txn, &person.entity.id, &access)
+}
+
+fn apply(
+    ctx: &mut Context<'_>,
+    actor: &Actor<'_>,
+    rights: &Caller,
+    request: &mut Request,
+    proposal: &mut Proposal,
+) -> Result<Txn, Error> {
+    request.written_state = State::Applied;
+    let author = match request.is_emergency {
+        true => format!("{}, in an emergency", request.requester),
+        false => format!("{}, approved by {}", request.requester, name_of(actor)),
+    };
+    proposal.apply(ctx, actor.mounts, rights, &author, &request.requester_id)
+}
+
+/// Writes it and tells the webhook. Returns it as the caller sees it.
+fn save(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    actor: &Actor<'_>,
+    project: &Project,
+    request: &Request,
+    proposal: Option<&Proposal>,
+) -> Result<Value, Error> {
+    request.put(ctx, txn, project)?;
+    if let Some(proposal) = proposal {
+        request.put_proposal(ctx, txn, proposal)?;
+    }
+    notice::plan(ctx, txn, project, request)?;
+    report::details(ctx, actor, project, request, request.written_state, proposal)
+}
+
+/// The role of the caller's entity, whatever policies the token has itself.
+fn own_role(actor: &Actor<'_>, project: &Project) -> Option<Role> {
+    project.role_of(actor.caller.resolved.as_ref()?.policies.iter().map(String::as_str))
+}
+
+fn name_of(actor: &Actor<'_>) -> String {
+    actor
+        .entity()
+        .map_or_else(|| actor.caller.requester("").name(), |entity| member::display_name(entity).to_owned())
+}
+
+/// A text for other people, in one line.
+fn line(body: &Map<String, Value>, field: &str) -> Result<String, Error> {
+    let text = fields::bounded_text(body, field, TEXT_BYTES_MAX)?;
+    let words =
+        text.split(|sign: char| sign.is_whitespace() || sign.is_control()).filter(|word| !word.is_empty());
+    Ok(words.collect::<Vec<_>>().join(" "))
+}

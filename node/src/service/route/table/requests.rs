@@ -1,0 +1,103 @@
+//! Requests for access and for changes, and their webhook.
+
+use conclave_core::alert::api::{AlertRequest, handle_webhook};
+use conclave_kernel::backend::schema::{Field, boolean, choice, duration, text};
+use conclave_kernel::format::TEAMS;
+use conclave_kernel::operation::Operation::{Delete, Read, Write};
+use conclave_kernel::{Context, Error, Plan};
+use conclave_teams::request::{self as requests, Verdict};
+
+use super::super::Label::Sys;
+use super::super::row::Format::Since;
+use super::super::row::{Route, route};
+use super::oversight::WEBHOOK;
+use crate::service::plan::Permitted;
+
+pub(super) const ROUTES: &[Route] = &[
+    route(Sys, &[Read], "sys/requests", "List your own requests, and those of the projects that you manage.")
+        .personal(Since(TEAMS), |ctx, actor, fields| Ok(requests::list(ctx, actor, None, fields)?.into()))
+        .parameters(&[FILTER]),
+    route(
+        Sys,
+        &[Read],
+        "sys/requests/webhook",
+        "Read the webhook that is told of requests, without its key.",
+    )
+    .plan(Since(TEAMS), |ctx, request| webhook(ctx, request, AlertRequest::WebhookRead))
+    .sudo(),
+    route(Sys, &[Write], "sys/requests/webhook", "Have the requests of all projects sent to a webhook.")
+        .plan(Since(TEAMS), |ctx, request| webhook(ctx, request, AlertRequest::WebhookWrite))
+        .unchecked_fields(&[WEBHOOK])
+        .sudo(),
+    route(Sys, &[Delete], "sys/requests/webhook", "Send no more requests to the webhook.")
+        .plan(Since(TEAMS), |ctx, request| webhook(ctx, request, AlertRequest::WebhookDelete))
+        .sudo(),
+    route(Sys, &[Read], "sys/projects/{project}/requests", "List the requests of a project.")
+        .reply(|ctx, request| {
+            requests::list(ctx, &request.actor(), Some(request.param("project")), request.fields)
+        })
+        .parameters(&[FILTER]),
+    route(Sys, &[Write], "sys/projects/{project}/requests", "Ask to read an environment for a time.")
+        .plan(Since(TEAMS), |ctx, request| {
+            requests::ask_for_access(ctx, &request.actor(), request.param("project"), request.fields)
+        })
+        .fields(&[ACCESS]),
+    route(
+        Sys,
+        &[Read],
+        "sys/projects/{project}/requests/{id}",
+        "Read a request, with what was read or what it changes.",
+    )
+    .reply(|ctx, request| {
+        requests::show(ctx, &request.actor(), request.param("project"), request.param("id"))
+    }),
+    route(
+        Sys,
+        &[Write],
+        "sys/projects/{project}/requests/{id}/approve",
+        "Grant the access, or write the change.",
+    )
+    .plan(Since(TEAMS), |ctx, request| {
+        let rights = request.rights(ctx)?;
+        decide(ctx, request, Verdict::Approve(rights))
+    })
+    .fields(&[COMMENT]),
+    route(Sys, &[Write], "sys/projects/{project}/requests/{id}/refuse", "Refuse a request.")
+        .plan(Since(TEAMS), |ctx, request| decide(ctx, request, Verdict::Refuse))
+        .fields(&[COMMENT]),
+    route(
+        Sys,
+        &[Write],
+        "sys/projects/{project}/requests/{id}/cancel",
+        "Withdraw a request, or end its access now.",
+    )
+    .plan(Since(TEAMS), |ctx, request| decide(ctx, request, Verdict::Cancel))
+    .fields(&[COMMENT]),
+];
+
+fn decide(ctx: &mut Context<'_>, request: &Permitted<'_>, verdict: Verdict<'_>) -> Result<Plan, Error> {
+    requests::decide(
+        ctx,
+        &request.actor(),
+        (request.param("project"), request.param("id")),
+        verdict,
+        request.fields,
+    )
+}
+
+fn webhook(ctx: &mut Context<'_>, request: &Permitted<'_>, kind: AlertRequest) -> Result<Plan, Error> {
+    handle_webhook(ctx, kind, |settings| &mut settings.request_webhook, request.fields)
+}
+
+const FILTER: &[Field] = &[choice(
+    "state",
+    "pending active ended applied refused cancelled expired",
+    "Only the requests in this state.",
+)];
+const ACCESS: &[Field] = &[
+    text("environment", "The production environment to read.").required(),
+    text("reason", "Why the access is needed. The maintainers and the webhook get it.").required(),
+    duration("ttl", "How long it lasts from its approval on, at most 24h. Default: 1h."),
+    boolean("emergency", "Get the access at once, and raise an alert."),
+];
+const COMMENT: &[Field] = &[text("comment", "A note that the request keeps.")];
