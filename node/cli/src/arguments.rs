@@ -114,7 +114,7 @@ pub enum Command {
     /// Manage access policies
     #[command(subcommand)]
     Policy(Policy),
-    /// Show who may reach a path, and what somebody may reach
+    /// Request and approve access, and show who may reach what
     #[command(subcommand)]
     Access(Access),
     /// Create, list and revoke the keys of clients that speak AWS's or Google's API

@@ -110,10 +110,7 @@ pub async fn run(command: Requests, client: &Client) -> Result<Report, Failure> 
 
 /// `who` explains a refusal by the caller's role.
 async fn send(client: &Client, request: Request, who: &str) -> Result<Answer, Failure> {
-    client.send(request).await.map_err(|error| {
-        let is_denied = error.refusal().is_some_and(|refusal| refusal.status() == 403);
-        if is_denied { Failure::from(error).with_hint(who) } else { error.into() }
-    })
+    client.send(request).await.map_err(|error| Failure::with_permission_hint(error, who))
 }
 
 fn path_of(id: &str) -> Result<String, Failure> {
@@ -145,7 +142,7 @@ async fn ask(asked: Ask, client: &Client) -> Result<Report, Failure> {
             answer = client
                 .send(Request::get(path_of(&id)?))
                 .await
-                .map_err(|error| Failure::from(error).with_hint(hint))?;
+                .map_err(|error| Failure::from(error).with_hint(&hint))?;
         }
     }
     let is_denied = asked.wait && answer.data()["state"] != "active";

@@ -181,6 +181,7 @@ fn only_these_routes_need_sudo() {
         "sys/plugins/catalog/{path} List Read",
         "sys/protected/{path} Delete",
         "sys/remount Write",
+        "sys/requests/webhook Read Write Delete",
         "sys/revoke-force/{path} Write",
         "sys/revoke-prefix/{path} Write",
         "sys/rotate Write",
