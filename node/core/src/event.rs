@@ -57,7 +57,7 @@ impl Event {
         if change.key.first() == Some(&(Kind::EngineMoment as u8)) {
             let Some(after) = after.as_ref().filter(|_| path == ANNOUNCEMENTS) else { return Ok(None) };
             let event = serde_json::from_slice(&after.payload).map_err(|_| stored::unknown())?;
-            return Ok(Some(Self::new(mount, event, change.time_ms, cluster, id)));
+            return Ok(Some(Self::new(mount, event, None, change.time_ms, (cluster, id))));
         }
         let kind = if change.key.first() == Some(&(Kind::KvV1 as u8)) { Kind::KvV1 } else { Kind::KvMeta };
         fn payload(opened: &Option<Opened>) -> Option<&[u8]> {
@@ -66,8 +66,10 @@ impl Event {
         let record = ChangedRecord { kind, path, before: payload(&before), after: payload(&after) };
         let event = engines.of(mount)?.event_for_change(mount, &record)?;
         let metadata = after.or(before).filter(|_| kind == Kind::KvMeta).map(|opened| opened.payload);
-        Ok(event
-            .map(|event| Self { metadata, ..Self::new(mount, event.into(), change.time_ms, cluster, id) }))
+        Ok(event.map(|event| Self {
+            metadata,
+            ..Self::new(mount, event.into(), None, change.time_ms, (cluster, id))
+        }))
     }
 
     /// A new alert; `None`: only the count of an already reported alert has changed.
@@ -104,7 +106,14 @@ impl Event {
         Ok(Some(Self { event_type, data_path, has_resource_policies: false, metadata: None, text }))
     }
 
-    fn new(mount: &Mount, told: Announcement, time_ms: u64, cluster: &str, id: &str) -> Self {
+    /// `cause` is for an event about a secret that no request has changed.
+    pub fn new(
+        mount: &Mount,
+        told: Announcement,
+        cause: Option<&str>,
+        time_ms: u64,
+        (cluster, id): (&str, &str),
+    ) -> Self {
         let Announcement { event_type, path, data_path, versions, name } = told;
         let data_path = format!("{}{data_path}", mount.path());
         let operation = event_type.split_once('/').map_or(event_type.as_str(), |(_, operation)| operation);
@@ -115,6 +124,7 @@ impl Event {
         metadata.insert("operation".to_owned(), operation.into());
         metadata.insert("modified".to_owned(), "true".into());
         metadata.extend(name.map(|name| ("name".to_owned(), name.into())));
+        metadata.extend(cause.map(|cause| ("cause".to_owned(), cause.into())));
         if let Some((current, oldest)) = versions {
             metadata.insert("current_version".to_owned(), current.to_string().into());
             metadata.insert("oldest_version".to_owned(), oldest.to_string().into());

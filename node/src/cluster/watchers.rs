@@ -46,7 +46,18 @@ pub struct Filter {
 
 impl Filter {
     fn wants(&self, notification: &Notification) -> bool {
-        let Notification::Event(event) = notification else { return true };
+        let Notification::Event { event, of_referrers } = notification else { return true };
+        self.matches(event) || self.among(of_referrers).next().is_some()
+    }
+
+    /// Those that it matches, of events in the order of their paths.
+    pub fn among<'e>(&'e self, events: &'e [Event]) -> impl Iterator<Item = &'e Event> {
+        let path = self.path.as_deref().unwrap_or_default();
+        let later = events[events.partition_point(|event| event.data_path.as_str() < path)..].iter();
+        later.take_while(move |event| event.data_path.starts_with(path)).filter(|event| self.matches(event))
+    }
+
+    pub fn matches(&self, event: &Event) -> bool {
         let is_at = |path: &String| {
             let rest = event.data_path.strip_prefix(path.as_str());
             rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/') || path.ends_with('/'))
@@ -56,9 +67,13 @@ impl Filter {
 }
 
 pub enum Notification {
-    Event(Event),
-    /// Any secret may have changed: a backup was restored.
-    All,
+    Event {
+        event: Event,
+        /// For the secrets that refer to the changed one, in the order of their paths.
+        of_referrers: Vec<Event>,
+    },
+    /// Any secret may have changed, for this reason.
+    All(&'static str),
 }
 
 pub type Message = (Position, Arc<Notification>);

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
+use conclave_kernel::backend::read_rights::TARGETS_HEADER;
 use conclave_proto::wire;
 use futures::StreamExt as _;
 use http_body_util::{BodyExt, Either, Full, StreamBody};
@@ -42,7 +43,7 @@ pub fn write(answer: Answer, head: bool, request_id: &str, node_name: &str) -> R
         Cow::Borrowed(text) => drop(headers.insert(CONTENT_TYPE, HeaderValue::from_static(text))),
         Cow::Owned(text) => insert(headers, CONTENT_TYPE, &text),
     }
-    for (name, value) in answer.headers {
+    for (name, value) in answer.headers.into_iter().filter(|(name, _)| name != TARGETS_HEADER) {
         if let Ok(name) = HeaderName::try_from(name) {
             insert(headers, name, &value);
         }

@@ -5,6 +5,7 @@ pub(super) mod access_review;
 mod logins;
 mod objects;
 mod probes;
+mod references;
 pub(super) mod review;
 mod secrets;
 mod statements;
@@ -516,6 +517,7 @@ impl Decision<'_> {
         self.track_objects(ctx, caller, table, &mut outcome)?;
         self.warn_of_lock_out(ctx, caller, table, &mut outcome)?;
         self.follow_names(ctx, caller, table, &mut outcome)?;
+        self.warn_of_broken_references(ctx, caller, table, &mut outcome)?;
         self.warn(ctx, caller.identity.acl(), table, body, &mut outcome)?;
         self.completed(ctx, permit, caller, outcome)
     }

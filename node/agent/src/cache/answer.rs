@@ -68,9 +68,14 @@ impl Answer {
             || (data["keys"].is_array() && path.contains("/metadata/"))
             // KV version 1 sets `lease_duration` as a refresh hint.
             || response["lease_duration"].as_u64().is_some_and(|advised| advised > 0);
+        // Of references, as Vault's API names them, and as the route for AWS's agent does.
+        let targets =
+            data["metadata"]["targets"].as_object().into_iter().flatten().map(|(path, _)| path.as_str());
+        let for_aws =
+            response["targets"].as_array().into_iter().flatten().filter_map(|one| one["data_path"].as_str());
         Self {
             body,
-            paths: vec![path.to_owned()],
+            paths: std::iter::once(path).chain(targets).chain(for_aws).map(str::to_owned).collect(),
             kind: match (&lease, is_kv) {
                 (Some(_), _) => Kind::Issued,
                 (None, true) => Kind::Watched,

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::hashes::LogSalts;
 use super::paths::Paths;
 use super::query::{Issuing, Query, time_text};
-use super::record::{Record, Subject, is_created, quick_path};
+use super::record::{Record, Subject, is_created, may_have_references, quick_path};
 use super::spelling::{marks, named_object};
 
 /// Records that are kept for each row of the answer: two for a request, and some to spare.
@@ -98,7 +98,9 @@ impl<'q> Findings<'q> {
     pub fn add(&mut self, log: usize, line: &[u8]) {
         self.salts.learn(log, line);
         let may_be_object = |path| !self.query.objects.is_empty() && named_object(path).is_some();
-        if quick_path(line).is_some_and(|path| !self.paths.may_select(path) && !may_be_object(path)) {
+        if quick_path(line).is_some_and(|path| !self.paths.may_select(path) && !may_be_object(path))
+            && !may_have_references(line)
+        {
             return;
         }
         let Some(record) = Record::parse(line) else {
@@ -110,6 +112,9 @@ impl<'q> Findings<'q> {
             return;
         }
         let subject = record.subject(query.unversioned.contains(&*record.request.mount_accessor));
+        if self.has_operation(&record, &subject) {
+            self.add_targets(log, &record);
+        }
         let mut paths = self.selected_paths(log, &record, &subject);
         if paths.is_empty() || !self.has_operation(&record, &subject) {
             return;
@@ -136,6 +141,34 @@ impl<'q> Findings<'q> {
             paths.drain(..).for_each(|path| self.count(log, access(path), &record));
         } else {
             self.keep(&record, access(record.request.path.to_string()));
+        }
+    }
+
+    /// A read through a reference is a read of its target. A list has one row for the request, with the path that was asked for.
+    fn add_targets(&mut self, log: usize, record: &Record<'_>) {
+        let query = self.query;
+        for target in &record.references {
+            let is_selected = self.paths.selects(&target.path) || self.paths.selects(&target.data_path);
+            let versions = target.version.zip(query.versions.get(&target.path));
+            if !is_selected || versions.is_some_and(|(one, all)| !all.contains(&one)) {
+                continue;
+            }
+            let access = Access {
+                path: target.path.clone(),
+                version: target.version,
+                who: record.auth.who(),
+                entity_id: record.auth.entity_id.clone(),
+                advice: None,
+                effect: query.by_effect.then(|| "read".to_owned()),
+            };
+            if query.summary {
+                self.count(log, access, record);
+            } else {
+                self.keep(
+                    record,
+                    Access { path: record.request.path.to_string(), version: record.version(), ..access },
+                );
+            }
         }
     }
 

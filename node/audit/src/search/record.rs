@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 use conclave_access::token::live::ACCESS_KEY_PREFIX;
 use conclave_core::audit::{RETENTION, Salt, members};
 use conclave_kernel::backend::endpoint;
+use conclave_kernel::backend::read_rights::TargetRead;
 use memchr::memmem::Finder;
 use serde::Deserialize;
 use serde_json::Value;
@@ -48,6 +49,7 @@ pub(super) struct Record<'l> {
     status: Option<u16>,
     /// Of a request to a cloud's API.
     secret_version: Option<u64>,
+    pub references: Vec<TargetRead>,
 }
 
 #[derive(Default, Deserialize)]
@@ -112,6 +114,12 @@ pub(super) fn quick_path(line: &[u8]) -> Option<&str> {
     let end =
         memchr::memchr2(b'"', b'\\', rest).filter(|end| rest[*end] == b'"' && line.ends_with(b"}\n"))?;
     str::from_utf8(&rest[..end]).ok()
+}
+
+/// Whether a line may be about further paths than that of its request.
+pub(super) fn may_have_references(line: &[u8]) -> bool {
+    static FINDER: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(br#","references":[{"#));
+    FINDER.find(line).is_some()
 }
 
 impl<'l> Record<'l> {

@@ -18,7 +18,7 @@ pub const PLACEHOLDER: &str =
 const PATHS_MAX: usize = 10_000;
 
 /// The rules of the default policy of every Vault, OpenBao and Conclave.
-const DEFAULT_RULES: [(&str, &str); 13] = [
+const DEFAULT_RULES: [(&str, &str); 14] = [
     ("auth/token/lookup-self", "read"),
     ("auth/token/renew-self", "update"),
     ("auth/token/revoke-self", "update"),
@@ -34,8 +34,9 @@ const DEFAULT_RULES: [(&str, &str); 13] = [
     ("sys/wrapping/wrap", "update"),
 ];
 /// Those that only some of them have.
-const OPTIONAL_DEFAULT_RULES: [(&str, &str); 12] = [
+const OPTIONAL_DEFAULT_RULES: [(&str, &str); 13] = [
     ("auth/+/change-password", "update"),
+    ("auth/+/second-factor", "read update"),
     ("sys/control-group/request", "update"),
     ("sys/internal/ui/resultant-acl", "read"),
     ("sys/policies/explain", "update"),
@@ -43,6 +44,7 @@ const OPTIONAL_DEFAULT_RULES: [(&str, &str); 12] = [
     ("sys/secrets/copy/*", "update"),
     ("sys/secrets/diff/*", "read"),
     ("sys/secrets/move/*", "update"),
+    ("sys/secrets/references/*", "read"),
     ("sys/secrets/report", "read"),
     ("sys/secrets/search", "read"),
     ("sys/tools/hash", "update"),

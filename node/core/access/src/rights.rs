@@ -39,6 +39,9 @@ pub struct PathProperties {
 /// Returns the scope of an access for a caller, as Vault's request or as the named action of AWS.
 pub type ScopeResolver<'a> = &'a dyn Fn(&Caller, &Access<'_>, Option<Action>) -> Result<Scope, Error>;
 
+/// Returns the API paths that the references of the secret at an API path lead to.
+pub type TargetResolver<'a> = &'a dyn Fn(&str) -> Result<Vec<String>, Error>;
+
 /// Translates an action of AWS on a secret, with the members of its request.
 pub type ActionResolver<'a> = &'a dyn Fn(Action, &str, &Map<String, Value>) -> Result<Equivalent, Error>;
 
@@ -57,6 +60,7 @@ pub struct Paths<'a> {
     pub place_of: &'a dyn Fn(Operation, &str) -> PathProperties,
     pub equivalent: ActionResolver<'a>,
     pub scope: ScopeResolver<'a>,
+    pub targets: TargetResolver<'a>,
 }
 
 /// Handles a request. The caller must already be permitted to make it.
@@ -180,6 +184,12 @@ fn explain(
             Ok::<_, Error>(caller.explain(&Access { parameters, ..access }, &scope))
         };
         let first = explain(access)?;
+        if first.allowed
+            && operation == Operation::Read
+            && fields::boolean(parameters, "raw") != Ok(Some(true))
+        {
+            return Ok(refused_target(caller, access.path, paths)?.unwrap_or(first));
+        }
         // The answer must not reveal whether the path exists, so both create and update must be
         // allowed.
         let further = first.allowed && asked == "write" && distinguishes_create;
@@ -194,4 +204,19 @@ fn explain(
         }
     };
     Ok(Reply::json(&Explanation { path: api_path, ..explanation }).into())
+}
+
+/// Explains the first reference of a secret that the caller may not follow.
+fn refused_target(caller: &Caller, path: &str, paths: Paths<'_>) -> Result<Option<Explanation>, Error> {
+    for target in (paths.targets)(path)? {
+        let read = Access::new(Operation::Read, &target);
+        let found = caller.explain(&read, &(paths.scope)(caller, &read, None)?);
+        if !found.allowed {
+            return Ok(Some(Explanation {
+                reason: format!("it refers to {target}, and there {}", found.reason),
+                ..found
+            }));
+        }
+    }
+    Ok(None)
 }

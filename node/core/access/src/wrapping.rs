@@ -5,6 +5,7 @@
 //! one client gets the response, even if several ask different nodes at the same time.
 
 use conclave_faults::{Bug, planted};
+use conclave_kernel::backend::read_rights::TARGETS_HEADER;
 use conclave_kernel::credential::Maker;
 use conclave_kernel::plan::ReplyLease;
 use conclave_kernel::time::time_text;
@@ -142,7 +143,9 @@ pub fn wrap(
         wrapped_accessor,
     };
     let granted = plan.reply.granted.take();
-    plan.reply = Reply { granted, ..put(ctx, &mut plan.txn, Wrapped { response, info }, &holder, maker)? };
+    let headers = plan.reply.headers.extract_if(.., |(name, _)| name == TARGETS_HEADER).collect();
+    plan.reply =
+        Reply { granted, headers, ..put(ctx, &mut plan.txn, Wrapped { response, info }, &holder, maker)? };
     Ok(())
 }
 

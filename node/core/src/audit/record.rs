@@ -86,6 +86,8 @@ pub struct AuditedResponse<'a> {
     pub index: Option<u64>,
     /// The version of a secret that a cloud's API has read or written. Vault's API has it in the data.
     pub secret_version: Option<u64>,
+    /// The secrets that were read through references, as JSON.
+    pub references: Option<&'a str>,
     /// The answer's data as JSON.
     pub data: Option<&'a [u8]>,
     /// The token that the answer hands out, as JSON; also if the answer is wrapped.
@@ -269,6 +271,9 @@ impl Record {
         }
         if let Some(version) = answered.secret_version {
             member("secret_version", &version, out);
+        }
+        if let Some(targets) = answered.references {
+            raw("references", targets.as_bytes(), out);
         }
         if answered.refusal.is_some() {
             member("error", error_of(answered.status), out);

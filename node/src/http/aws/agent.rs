@@ -1,6 +1,6 @@
 //! `GET /secretsmanager/get`: `GetSecretValue` for the agent's listener, with a token in place of a signature.
 //!
-//! AWS's JSON is in `data`. Beside it is what the agent's cache needs: the secret's `path`, or Vault's status and `errors`.
+//! AWS's JSON is in `data`. Beside it is what the agent's cache needs: the secret's `path` and `targets`, or Vault's status and `errors`.
 
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::mount::with_slash;
@@ -44,6 +44,10 @@ pub async fn answer(exchange: &Exchange) -> Result<Vec<u8>, AwsError> {
     let mut body = JsonText::with_capacity(value.len() + 2 * request.path.len() + 32);
     body.push(b"{\"path\":");
     body.push_json(&request.path);
+    if let Some(targets) = &request.targets {
+        body.push(b",\"targets\":");
+        body.push(targets.as_bytes());
+    }
     [b",\"data\":".as_slice(), &value, b"}"].into_iter().for_each(|piece| body.push(piece));
     Ok(std::mem::take(&mut *body.into_bytes()))
 }

@@ -1,5 +1,6 @@
 //! Turns an action of Secrets Manager into a call on the secret's path, in the mount of its region.
 
+use conclave_kernel::backend::read_rights::targets_json;
 use conclave_kernel::{Context, Error, MountTable};
 use conclave_kv::aws::{self, Target};
 use serde_json::{Map, Value, json};
@@ -27,6 +28,8 @@ pub struct Signed<'a> {
     pub own_mount: Option<String>,
     /// That of the last call that has succeeded.
     pub path: String,
+    /// What that call has read through references, as JSON.
+    pub targets: Option<String>,
 }
 
 pub fn fields(body: &Body) -> Result<&Map<String, Value>, AwsError> {
@@ -42,7 +45,7 @@ pub fn render_error(code: &str, message: &str) -> Vec<u8> {
 
 impl<'a> Signed<'a> {
     pub fn new(exchange: &'a Exchange, body: &'a Body, caller: Caller) -> Self {
-        Self { exchange, body, caller, is_batch: false, own_mount: None, path: String::new() }
+        Self { exchange, body, caller, is_batch: false, own_mount: None, path: String::new(), targets: None }
     }
 
     /// Also returns the name of the action.
@@ -161,6 +164,7 @@ impl<'a> Signed<'a> {
             AwsError::from(failure).recorded()
         })?;
         self.path = std::mem::take(&mut call.path);
+        self.targets = targets_json(&reply.headers).map(str::to_owned);
         Ok(reply.data.as_deref_mut().map_or_else(|| b"{}".to_vec(), std::mem::take))
     }
 

@@ -2,6 +2,7 @@
 
 use conclave_core::audit::{self, AuditedResponse, Record, Salt};
 use conclave_kernel::Reply;
+use conclave_kernel::backend::read_rights::targets_json;
 use conclave_kernel::cloud_apis::VERSION_HEADER;
 use conclave_runtime::clock::wall_clock_ns;
 
@@ -48,6 +49,7 @@ impl<'a> Response<'a> {
             status: self.answer.status,
             index: self.answer.index,
             secret_version: version.and_then(|(_, number)| number.parse().ok()),
+            references: targets_json(&self.answer.headers),
             data: *data,
             // An answer that is a repeat has only the parts that its receiver gets.
             auth: self.answer.granted.as_deref().or(*auth),

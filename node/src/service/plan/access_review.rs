@@ -7,6 +7,7 @@ use conclave_access::token;
 use conclave_core::cloud_api::access_key::AccessKey;
 use conclave_kernel::{Context, Error, MountTable, Reply, fields};
 use conclave_kv::Location;
+use conclave_kv::references::{self, Rights};
 use conclave_kv::search::{Scope, may_name};
 use serde_json::{Map, json};
 
@@ -33,12 +34,56 @@ pub fn who_reaches(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Rep
         ));
         all.push(Probe { verb: "read-replica", ..read });
     }
+    warnings.extend(follow_references(ctx, &Rights { caller: rights, table: mounts }, captured, &mut all)?);
     let mut reply = who::answer(ctx, review(request), &all, fields)?;
     match no_secret_warning(ctx, mounts, rights, captured)? {
         Some(warning) => reply.warnings.push(warning),
         None => reply.warnings.extend(warnings),
     }
     Ok(reply)
+}
+
+/// Makes reading depend on the secret's targets. Returns notes about these, and about the secrets that refer to it.
+fn follow_references(
+    ctx: &Context<'_>,
+    rights: &Rights<'_>,
+    typed: &str,
+    all: &mut [Probe],
+) -> Result<Vec<String>, Error> {
+    let (&Rights { caller, table }, mut notes) = (rights, Vec::new());
+    let targets = references::targets(ctx, table, typed)?;
+    notes.extend(
+        targets.is_none().then(|| "One of its references is broken, so reads fail at present".to_owned()),
+    );
+    for target in targets.unwrap_or_default() {
+        for read in all.iter_mut().filter(|probe| matches!(probe.verb, "read" | "read-replica")) {
+            read.targets.extend(
+                probes::of(ctx, &target.path, table, caller)?.into_iter().find(|probe| probe.verb == "read"),
+            );
+        }
+        let name = if may_name(ctx, caller, table, &target.data_path) {
+            target.path.as_str()
+        } else {
+            "a secret that you may not list"
+        };
+        notes.push(format!("It refers to {name}: who may change that changes it too, and who may not read that has only read-raw"));
+    }
+    let listed =
+        match references::list(ctx, rights, typed, &Map::from_iter([("limit".to_owned(), 10.into())])) {
+            // It is no secret, or none that the caller may know.
+            Err(Error::Invalid(_) | Error::Refused(_)) => return Ok(notes),
+            listed => listed?,
+        };
+    let names: Vec<_> =
+        listed["referrers"].as_array().into_iter().flatten().filter_map(|row| row["path"].as_str()).collect();
+    if !names.is_empty() {
+        let more = if listed["next"].is_null() && listed["hidden"] == 0 { "" } else { " and more" };
+        notes.push(format!(
+            "Its readers, and nobody else, can also get its values through {}{more}",
+            names.join(", ")
+        ));
+    }
+    Ok(notes)
 }
 
 fn replicas(ctx: &Context<'_>, table: &MountTable, typed: &str) -> Result<Vec<String>, Error> {

@@ -84,7 +84,7 @@ pub(super) fn of(
     }
     let scoped = probes.into_iter().map(|(verb, right, cloud)| {
         let lookup = Lookup::new(ctx, table, None, right.operation, &right.path)?;
-        Ok(Probe { verb, scope: lookup.into_scope(ctx, &right.access(), cloud)?, right })
+        Ok(Probe { verb, scope: lookup.into_scope(ctx, &right.access(), cloud)?, right, targets: Vec::new() })
     });
     scoped.collect()
 }

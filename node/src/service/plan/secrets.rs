@@ -6,12 +6,14 @@ use conclave_access::policy::{Permit, Scope};
 use conclave_access::token::Identified;
 use conclave_core::{cubbyhole, dispatch};
 use conclave_kernel::backend::Endpoint;
+use conclave_kernel::backend::read_rights::ReadRights as _;
 use conclave_kernel::{Context, Error, MountTable, Operation, PlanOutcome, Request};
 use conclave_kv::{dialects, rollback, statements};
 use serde_json::{Map, Value};
 
 use super::super::access::{self, Target, permit_read, requester};
 use super::super::decided::Decided;
+use super::references::Reader;
 use super::{Decision, not_wrappable};
 use crate::envelope::Shape;
 use crate::failure::Failure;
@@ -53,9 +55,15 @@ impl Decision<'_> {
                 .map_err(|_| Error::refused(format!("permission denied: {what} needs sudo")))?;
         }
         let hash = caller.hash();
+        let reader = Reader { decision: self, caller, table };
         let endpoint = ENGINES.endpoint(table, self.call.operation, &self.call.path);
         self.with_request(endpoint, rest, body, |request| {
-            let request = Request { query: &query, requester: requester(caller, &hash), ..request };
+            let request = Request {
+                query: &query,
+                requester: requester(caller, &hash),
+                read_rights: Some(&reader),
+                ..request
+            };
             let outcome = if let Some(cloud) = self.call.cloud {
                 let rights = self.caller_at(ctx, caller, table, mount)?;
                 dialects::handle(ctx, cloud, permit, rights, table, &self.unsealed.caches.listings, &request)?
@@ -81,7 +89,7 @@ impl Decision<'_> {
                 if let (Some(path), PlanOutcome::Ready(plan)) = (path, &outcome)
                     && plan.reply.status == 200
                 {
-                    self.cluster.last_reads.note(mount.uuid(), path, ctx.now_ms);
+                    reader.note_read(ctx, mount, path);
                 }
             }
             Ok(outcome)

@@ -6,7 +6,7 @@ use conclave_access::principals;
 use conclave_access::rights::{self, Paths, RightsRequest};
 use conclave_access::token::Identified;
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, PlanOutcome, Reply};
-use conclave_kv::statements;
+use conclave_kv::{references, statements};
 use serde_json::{Map, Value};
 
 use super::super::access::{caller_of, place_of};
@@ -59,6 +59,14 @@ impl Decision<'_> {
             place_of: &|operation, path| place_of(ctx, operation, path, table, caller),
             equivalent: &|action, path, members| statements::equivalent(table, action, path, members),
             scope: &|caller, access, action| statements::scope(ctx, table, caller, access, action),
+            targets: &|path| {
+                let Some(typed) = references::typed_path(table, path) else { return Ok(Vec::new()) };
+                Ok(references::targets(ctx, table, &typed)?
+                    .into_iter()
+                    .flatten()
+                    .map(|target| target.data_path)
+                    .collect())
+            },
         };
         rights::handle(ctx, request, caller, body, paths)
     }

@@ -4,12 +4,14 @@ use conclave_access::policy::Scope;
 use conclave_core::event::{Event, SealedChange};
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::{MountTable, Operation, View};
-use conclave_kv::statements;
+use conclave_kv::{references, statements};
+use conclave_runtime::blocking::run_blocking;
 use conclave_storage::Change;
 
 use super::{LoadedMounts, identify_token, mounts, with_fresh_keys};
 use crate::backup::slot::RestoreMarker;
 use crate::cluster::Cluster;
+use crate::cluster::long_read::{STEPS_MAX, StepLimitedView};
 use crate::cluster::watchers::Notification;
 use crate::failure::Failure;
 use crate::registry::ENGINES;
@@ -23,8 +25,10 @@ use crate::service::sys::subscribe::{Subscriber, event_id};
 /// The node is sealed, or the change cannot be read.
 pub fn notification(cluster: &Cluster, change: &Change) -> Result<Option<Notification>, Failure> {
     if change.key.first() == Some(&(Kind::RestoreMarker as u8)) {
-        return Ok((change.key == plain_key(Kind::RestoreMarker)).then_some(Notification::All));
+        return Ok((change.key == plain_key(Kind::RestoreMarker))
+            .then_some(Notification::All("a backup was restored")));
     }
+    let (name, id) = (cluster.name(), event_id(change.at));
     with_mounts(cluster, |view, unsealed, table| {
         let Some(key) = RestoreMarker::load(view)?.slot.key_at(&change.key) else { return Ok(None) };
         let sealed = SealedChange {
@@ -33,8 +37,36 @@ pub fn notification(cluster: &Cluster, change: &Change) -> Result<Option<Notific
             after: change.after.as_deref(),
             time_ms: change.time_ms,
         };
-        let origin = (&*cluster.name(), &*event_id(change.at));
-        Ok(Event::of(&unsealed.barrier, ENGINES, table, &sealed, origin)?.map(Notification::Event))
+        let Some(event) = Event::of(&unsealed.barrier, ENGINES, table, &sealed, (&*name, &*id))? else {
+            return Ok(None);
+        };
+        let follow = |view: &dyn View| {
+            let found = cluster.plan_on(view, change.time_ms, &unsealed.barrier, |ctx| {
+                references::events(ctx, table, &event.event_type, &event.data_path)
+            })?;
+            let Some(found) = found else { return Ok(None) };
+            let events = found.into_iter().enumerate().map(|(number, (mount, told))| {
+                Event::new(
+                    mount,
+                    told,
+                    Some("reference"),
+                    change.time_ms,
+                    (&*name, &format!("{id}-{number}")),
+                )
+            });
+            let mut events: Vec<_> = events.collect();
+            events.sort_unstable_by(|one, other| one.data_path.cmp(&other.data_path));
+            Ok::<_, Failure>(Some(events))
+        };
+        let limited = StepLimitedView::new(view, STEPS_MAX);
+        let followed = match follow(&limited) {
+            Err(_) if limited.excess().is_some() => run_blocking(|| follow(view)),
+            followed => followed,
+        };
+        Ok(Some(match followed? {
+            Some(of_referrers) => Notification::Event { event, of_referrers },
+            None => Notification::All("a secret has changed that very many refer to"),
+        }))
     })
 }
 

@@ -81,12 +81,21 @@ pub fn subscribe(cluster: &Arc<Cluster>, call: &Call, pattern: &str) -> Result<A
     Ok(answer)
 }
 
-/// `1234.5`, the id of an event, or `1234`, an index: behind all of that.
+/// `1234.5`, the id of an event, or `1234`, an index: behind all of that. `1234.5-6`, that of a referrer's event: before its change.
 fn position(text: &str) -> Option<Position> {
+    if let Some((change, number)) = text.split_once('-') {
+        return number.parse::<u32>().ok().and(position(change)).map(before);
+    }
     let Some((index, write)) = text.split_once('.') else {
         return Some(Position::end_of(text.parse().ok()?));
     };
     Some(Position { index: index.parse().ok()?, write: write.parse().ok()? })
+}
+
+fn before(at: Position) -> Position {
+    at.write
+        .checked_sub(1)
+        .map_or(Position::end_of(at.index.saturating_sub(1)), |write| Position { write, ..at })
 }
 
 struct Subscription {
@@ -167,11 +176,23 @@ impl Subscription {
     }
 
     async fn deliver(&mut self, (at, notification): Message) -> Result<(), Ended> {
-        let Notification::Event(event) = &*notification else {
-            return self.list_again("a backup was restored").await.and(Err(Ended));
+        let (event, of_referrers) = match &*notification {
+            Notification::Event { event, of_referrers } => (event, of_referrers),
+            Notification::All(reason) => return self.list_again(reason).await.and(Err(Ended)),
         };
-        if self.may_see(Some(event))? {
+        let (wanted, mut has_sent): (Vec<_>, _) = (self.filter.among(of_referrers).collect(), false);
+        for event in wanted {
+            tokio::task::consume_budget().await;
+            if self.may_see(Some(event))? {
+                // A stream that breaks among the events of one change must resume before all of them.
+                self.send(before(at), event.text.clone()).await?;
+                has_sent = true;
+            }
+        }
+        if self.filter.matches(event) && self.may_see(Some(event))? {
             self.send(at, event.text.clone()).await?;
+        } else if has_sent {
+            self.send(at, Bytes::new()).await?;
         }
         self.position = at;
         Ok(())
@@ -211,6 +232,7 @@ mod tests {
             assert_eq!(position(&event_id(at)), Some(at));
         }
         assert_eq!(position("9"), Some(Position::end_of(9)));
+        assert_eq!((position("9.0-4"), position("9.2-0")), (position("8"), position("9.1")));
         for text in ["", "x", "1.", ".1", "1.2.3", "-1", "1 "] {
             assert_eq!(position(text), None, "{text}");
         }

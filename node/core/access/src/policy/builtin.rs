@@ -46,9 +46,11 @@ path "sys/secrets/report" { capabilities = ["read"] }
 path "sys/secrets/diff/*" { capabilities = ["read"] }
 path "sys/secrets/copy/*" { capabilities = ["update"] }
 path "sys/secrets/move/*" { capabilities = ["update"] }
+path "sys/secrets/references/*" { capabilities = ["read"] }
 
-# Allow users to change their own password, if they know the current one.
+# Allow users to change their own password and second factor, if they know the current ones.
 path "auth/+/change-password" { capabilities = ["update"] }
+path "auth/+/second-factor"   { capabilities = ["read", "update"] }
 
 # Allow tokens to log in to other services through this cluster's OpenID providers.
 path "identity/oidc/provider/+/authorize" { capabilities = ["read", "update"] }

@@ -18,6 +18,8 @@ pub struct Probe {
     pub verb: &'static str,
     pub right: Right,
     pub scope: Scope,
+    /// The reads that its references lead to. Who lacks one gets the secret only as it is written.
+    pub targets: Vec<Probe>,
 }
 
 pub fn answer(
@@ -27,14 +29,12 @@ pub fn answer(
     request: &Map<String, Value>,
 ) -> Result<Reply, Error> {
     let mut page = SortedPage::of(request)?;
-    let paths: Vec<String> = probes.iter().map(|probe| probe.right.path.to_lowercase()).collect();
+    let all = || probes.iter().chain(probes.iter().flat_map(|probe| &probe.targets));
+    let paths: Vec<String> = all().map(|probe| probe.right.path.to_lowercase()).collect();
     let policies = PolicySet::load(ctx, |policy| policy.document.is_some() || may_matter(policy, &paths))?;
     let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
     let has_statements = policies.has_statements()
-        || probes
-            .iter()
-            .filter_map(|probe| probe.scope.question())
-            .any(|asked| asked.resource.policy.is_some());
+        || all().filter_map(|probe| probe.scope.question()).any(|asked| asked.resource.policy.is_some());
     let mut verdicts = Memo::new();
     let hidden = review.each_principal(ctx, &PrincipalKind::ALL, &mut |principal| {
         if principal.is_disabled() {
@@ -80,7 +80,7 @@ fn row(
     let (mut may, mut may_if_template_fits, mut sources) = (Vec::new(), Vec::new(), Vec::new());
     let (mut is_denied, mut has_conditions) = (false, false);
     let (acl, mut statements) = (caller.acl(), Vec::new());
-    for Probe { verb, right, scope } in probes {
+    for Probe { verb, right, scope, targets } in probes {
         let verdict = caller.decide(&right.access(), scope);
         let (is_granted, grant) = (verdict.is_by_rule(), verdict.grant);
         for cited in &verdict.statements.cited {
@@ -96,7 +96,11 @@ fn row(
         }
         let denies = grant.is_some_and(|grant| grant.capabilities.denies());
         if verdict.is_possible() {
-            push_new(&mut may, *verb);
+            let may_follow = |target: &Probe| {
+                caller.decide(&target.right.access(), &target.scope).is_possible()
+                    || (stands_for_many && acl.void().iter().any(|source| would_grant(source, &target.right)))
+            };
+            push_new(&mut may, if targets.iter().all(may_follow) { *verb } else { "read-raw" });
             has_conditions |= !verdict.is_allowed();
         }
         is_denied |= denies;

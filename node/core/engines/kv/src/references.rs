@@ -12,7 +12,7 @@ use conclave_kernel::crypto::Kind;
 use conclave_kernel::event::Announcement;
 use conclave_kernel::finding::Finding;
 use conclave_kernel::sorted_page::SortedPage;
-use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Reply, fields};
+use conclave_kernel::{Context, Error, Mount, MountTable, Operation, fields};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
 
@@ -71,12 +71,12 @@ fn may_know(caller: &Caller, place: Place<'_>) -> bool {
 }
 
 /// `sys/secrets/references/PATH`.
-pub fn handle(
+pub fn list(
     ctx: &Context<'_>,
     &Rights { caller, table }: &Rights<'_>,
     typed: &str,
     request: &Map<String, Value>,
-) -> Result<Reply, Error> {
+) -> Result<Value, Error> {
     let (location, is_recursive) =
         (Location::find(table, typed)?, fields::boolean(request, "recursive")? == Some(true));
     let (mount, own) = (location.mount, find(ctx, table, typed)?);
@@ -116,7 +116,7 @@ pub fn handle(
     let mut data = page.into_json("referrers");
     data["refers_to"] = meta.iter().flat_map(|meta| meta.targets(meta.current())).collect();
     data["hidden"] = hidden.into();
-    Ok(Reply::json(&data))
+    Ok(data)
 }
 
 fn find<'t>(ctx: &Context<'_>, table: &'t MountTable, typed: &str) -> Result<Option<Secret<'t>>, Error> {
@@ -126,24 +126,25 @@ fn find<'t>(ctx: &Context<'_>, table: &'t MountTable, typed: &str) -> Result<Opt
     }
 }
 
-/// The targets that a read uses, or why it is refused.
-pub type Trial = Result<Vec<TargetRead>, String>;
+/// The targets that a read uses. `None`: a reference is broken.
+pub type Trial = Option<Vec<TargetRead>>;
 
 fn try_secret(ctx: &Context<'_>, rights: &Rights<'_>, secret: &Secret<'_>) -> Result<Trial, Error> {
     let has_references = |number: &u64| secret.meta.as_ref().is_some_and(|meta| meta.has_references(*number));
     let Some(number) = secret.readable_version(ctx.now_ms).filter(has_references) else {
-        return Ok(Ok(Vec::new()));
+        return Ok(Some(Vec::new()));
     };
     let origin = Origin { mount: secret.mount, path: &secret.path, is_current: true };
     match expansion::read(ctx, Some(rights), origin, &mut secret.value(ctx, &secret.details()?, number)?) {
-        Err(Error::Invalid(reason) | Error::Refused(reason)) => Ok(Err(reason)),
-        read => read.map(|targets| Ok(targets.0)),
+        Err(Error::Invalid(_)) => Ok(None),
+        read => read.map(|targets| Some(targets.0)),
     }
 }
 
-/// Follows the references of the secret at `typed`, if there is one. The result is for those who may read that.
-pub fn try_read(ctx: &Context<'_>, rights: &Rights<'_>, typed: &str) -> Result<Trial, Error> {
-    find(ctx, rights.table, typed)?.map_or(Ok(Ok(Vec::new())), |secret| try_secret(ctx, rights, &secret))
+/// What a read of `typed` needs, in the order in which it meets them, whoever asks.
+pub fn targets(ctx: &Context<'_>, table: &MountTable, typed: &str) -> Result<Trial, Error> {
+    let Some(secret) = find(ctx, table, typed)? else { return Ok(Some(Vec::new())) };
+    try_secret(ctx, &Rights { caller: &Acl::root().into(), table }, &secret)
 }
 
 /// The path that `kv get` takes, for the API path at which a secret is read.
@@ -228,7 +229,7 @@ pub fn warning(
             if tried.len() == TRIED_MAX {
                 return Ok(Break(()));
             }
-            if tried.insert(referrer.shown()) && try_secret(ctx, &root, &referrer)?.is_err() {
+            if tried.insert(referrer.shown()) && try_secret(ctx, &root, &referrer)?.is_none() {
                 count += 1;
                 named.extend(may_know(caller, (&referrer).into()).then(|| referrer.shown()));
             }
@@ -276,7 +277,7 @@ pub(crate) fn findings(ctx: &Context<'_>, table: &MountTable, mount: &Mount) -> 
         return Ok(findings);
     }
     Location { mount, path: None }.each(ctx, None, |secret| {
-        if try_secret(ctx, &root, &secret)?.is_err() {
+        if try_secret(ctx, &root, &secret)?.is_none() {
             let problem = format!("{} cannot be read, because one of its references is broken", secret.shown());
             let remedy = "'conclave kv get' names the reference. Restore its target, or correct it with 'conclave kv edit'";
             let finding = Finding::new("broken-reference", problem, remedy);

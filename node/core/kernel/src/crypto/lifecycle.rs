@@ -49,7 +49,7 @@ impl Kind {
     #[rustfmt::skip]
     const fn owner(self) -> Owner {
         match self {
-            Self::KvV1 | Self::KvMeta | Self::KvData | Self::KvLastRead | Self::TrashedSecret
+            Self::KvV1 | Self::KvMeta | Self::KvData | Self::KvReference | Self::KvLastRead | Self::TrashedSecret
             | Self::TrashedVersion | Self::ParkedDue | Self::ObjectVersion | Self::TrashedObject
             | Self::EngineRecord | Self::EngineMoment | Self::UserpassUser | Self::UserpassFailures
             | Self::AppRole | Self::AppRoleId | Self::SecretId | Self::SecretIdAccessor
@@ -105,7 +105,7 @@ impl Kind {
             | Self::EntityName | Self::EntityAlias | Self::EntityAliasId | Self::GroupName
             | Self::GroupAlias | Self::GroupAliasId | Self::GroupMember | Self::GroupEpoch
             | Self::GroupClearing | Self::TokenClearing | Self::LeaseRevoking | Self::LeaseOfRole
-            | Self::LeaseOwner | Self::Due | Self::ParkedDue | Self::KvLastRead
+            | Self::LeaseOwner | Self::Due | Self::ParkedDue | Self::KvLastRead | Self::KvReference
             | Self::TrashedVersion | Self::ObjectVersion | Self::TrashedObject | Self::Lineage
             | Self::RolledBack | Self::Revocation | Self::FormerEntity | Self::PrincipalName
             | Self::CertificateStatus | Self::PurgedRecord | Self::TokenShared | Self::TokenChild

@@ -6,7 +6,8 @@ use conclave_core::mount::trash::{plan_config, read_config};
 use conclave_kernel::backend::schema::{Field, boolean, duration, integer, secret, text};
 use conclave_kernel::operation::Operation::{Delete, Read, Write};
 use conclave_kernel::trash::SINCE_FORMAT;
-use conclave_kernel::{Context, Error, Plan};
+use conclave_kernel::{Context, Error, Plan, Reply};
+use conclave_kv::references::{self, Rights};
 use conclave_kv::search::Scope;
 use conclave_kv::{diff, transfer};
 
@@ -52,6 +53,12 @@ pub(super) const ROUTES: &[Route] = &[
     .plan(Since(SINCE_FORMAT), diff)
     .parameters(&[DIFF, SORTED_PAGE])
     .scanning(),
+    route(Sys, &[Read], "sys/secrets/references/{path}", "List the references from and to a secret.")
+        .plan(Since(SINCE_FORMAT), |ctx, request| {
+            let rights = Rights { caller: request.rights(ctx)?, table: request.mounts };
+            Ok(Reply::json(&references::list(ctx, &rights, request.captured, request.fields)?).into())
+        })
+        .parameters(&[REFERENCES, SORTED_PAGE]),
     route(Sys, &[Write], "sys/secrets/copy/{path}", "Copy a secret or a folder, with versions and metadata.")
         .plan(Since(SINCE_FORMAT), |ctx, request| transfer(ctx, request, false))
         .fields(&[TRANSFER, SELECTION, CURSOR])
@@ -123,6 +130,8 @@ const DIFF: &[Field] = &[
         "With `recursive`: also list equal secrets and fields, secrets that may not be read, and the one at the path itself.",
     ),
 ];
+const REFERENCES: &[Field] =
+    &[boolean("recursive", "Also list the references to all secrets below the path.")];
 const TRANSFER: &[Field] = &[
     text("to", "The new path, with its mount.").required(),
     boolean("folder_only", "With `recursive`: leave out the secret that has the folder's own name."),

@@ -1,0 +1,57 @@
+//! Gives the KV engine the caller's rights at the targets of references.
+
+use conclave_access::token::Identified;
+use conclave_kernel::backend::read_rights::ReadRights;
+use conclave_kernel::{Context, Error, Mount, MountTable, PlanOutcome};
+use conclave_kv::references::{self, Rights};
+
+use super::Decision;
+
+/// Costs nothing until a reference is met.
+pub(super) struct Reader<'a> {
+    pub decision: &'a Decision<'a>,
+    pub caller: &'a Identified,
+    pub table: &'a MountTable,
+}
+
+impl ReadRights for Reader<'_> {
+    fn mounts(&self) -> &MountTable {
+        self.table
+    }
+
+    fn may_read(&self, ctx: &Context<'_>, api_path: &str) -> Result<bool, Error> {
+        let caller = match self.table.resolve(api_path) {
+            Some((mount, _)) => self.decision.caller_at(ctx, self.caller, self.table, mount)?,
+            None => self.caller.identity.plain_caller(),
+        };
+        Rights { caller, table: self.table }.may_read(ctx, api_path)
+    }
+
+    fn note_read(&self, ctx: &Context<'_>, mount: &Mount, path: &str) {
+        self.decision.cluster.last_reads.note(mount.uuid(), path, ctx.now_ms);
+    }
+}
+
+impl Decision<'_> {
+    /// Only for clients that ask for all warnings: the writes of programs must not pay for the search.
+    pub(super) fn warn_of_broken_references(
+        &self,
+        ctx: &mut Context<'_>,
+        caller: &Identified,
+        table: &MountTable,
+        outcome: &mut PlanOutcome,
+    ) -> Result<(), Error> {
+        if let PlanOutcome::Ready(plan) = outcome
+            && self.call.headers.all_warnings
+            && !plan.txn.is_empty()
+        {
+            let rights = Rights { caller: self.caller(ctx, caller, table)?, table };
+            match references::warning(ctx, &rights, &plan.txn) {
+                // A damaged secret must not hold up the change of another.
+                Err(Error::Corrupt(_)) => {}
+                warning => plan.reply.warnings.extend(warning?),
+            }
+        }
+        Ok(())
+    }
+}
