@@ -6,8 +6,8 @@ use conclave_proto::duration::format_short_s;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::mount::Location;
 
-use super::kv_delete;
 use super::pages::counted;
+use super::{kv_delete, kv_references};
 use crate::terminal::{self, printable};
 
 pub const FINAL: &str = "This cannot be undone.";
@@ -81,6 +81,9 @@ impl Deletion {
             (None, Some("kv" | "generic" | "transit" | "totp")) => String::new(),
             (None, _) => ", and revoke its leases for good".to_owned(),
         };
+        if matches!(text("type"), Some("kv" | "generic")) {
+            kv_references::warn(path, true, client).await;
+        }
         let contents = contents.unwrap_or_else(|| "everything in it".to_owned());
         self.confirm(&format!("Disable {path}/ with {contents}{revoked}"), client).await
     }

@@ -10,6 +10,7 @@ use super::deletion::{Deletion, FINAL};
 use super::kv_diff::{self, Diff};
 use super::kv_metadata::Metadata;
 use super::kv_patch::{self, Patch};
+use super::kv_references::{self, References, check_taken, has_references, marked, read_raw};
 use super::kv_search::{self, AgeReport, FindValue, Search};
 use super::kv_transfer::{self, Transfer};
 use super::pages::counted;
@@ -28,7 +29,7 @@ pub enum Kv {
     /// Update some fields of a secret
     Patch(Patch),
     /// Change a secret in $VISUAL or $EDITOR, with check-and-set; nothing is written to a disk
-    Edit(SecretPath),
+    Edit(kv_edit::Edit),
     /// Delete the newest version of a secret, or the given ones; undelete restores them
     Delete(Delete),
     /// Restore deleted versions
@@ -49,6 +50,8 @@ pub enum Kv {
     Mv(Transfer),
     /// Show which fields differ between two versions, two secrets or two folders
     Diff(Diff),
+    /// List what a secret refers to, and what refers to it
+    References(References),
     /// Find secrets in all mounts by their names, field names and custom metadata
     Search(Search),
     /// List secrets with their age and their last read
@@ -88,6 +91,9 @@ pub struct Get {
     /// The version to read [default: the newest]
     #[arg(long, value_name = "NUMBER")]
     version: Option<u64>,
+    /// Show references as they are written
+    #[arg(long)]
+    raw: bool,
 }
 
 #[derive(Args)]
@@ -100,6 +106,9 @@ pub struct Put {
     /// Encrypt the data on the client, with a key of the transit engine: NAME or MOUNT/NAME
     #[arg(long, value_name = "KEY")]
     encrypt: Option<String>,
+    /// Readers get the value of each ${MOUNT/PATH#FIELD} in the data; use single quotes in a shell
+    #[arg(long, conflicts_with = "encrypt")]
+    references: bool,
     /// Fields to write: key=value, key=@file, key=-, @file or -
     #[arg(value_name = "DATA")]
     data: Vec<String>,
@@ -168,7 +177,8 @@ pub async fn run(kv: Kv, session: &Session) -> Result<Report, Failure> {
         Kv::Put(args) => put(args, client).await,
         Kv::Patch(args) => kv_patch::run(args, session.flags().previews(), client).await,
         Kv::Delete(args) => delete(args, client).await,
-        Kv::Edit(target) => kv_edit::run(target, client).await,
+        Kv::Edit(args) => kv_edit::run(args, client).await,
+        Kv::References(args) => kv_references::run(args, client).await,
         Kv::Undelete(args) if args.recursive => kv_delete::undelete_folder(&args.target, client).await,
         Kv::Undelete(args) => change_versions(&args.target, &args.versions, Kind::Undelete, client).await,
         Kv::Destroy(args) => destroy(args, client).await,
@@ -235,6 +245,9 @@ async fn get(args: Get, for_person: bool, client: &Client) -> Result<Report, Fai
     let mut request = Request::get(&path);
     if let Some(version) = args.version {
         request = request.query("version", version.to_string());
+    }
+    if args.raw && location.version() == Version::Two {
+        request = request.query("raw", "true");
     }
     let answer = client.send(request).await;
     if let Some(report) = answer.as_ref().ok().and_then(logical::wrapped) {
@@ -314,6 +327,9 @@ fn secret(path: &str, answer: &Answer, author: Option<(String, Value)>) -> Repor
 
 async fn put(args: Put, client: &Client) -> Result<Report, Failure> {
     let mut data = input::some_data(&args.data)?;
+    if args.references {
+        kv_references::require_some(&data)?;
+    }
     let location = args.target.find_key(client).await?;
     if let Some(key) = &args.encrypt {
         let stored = client.encrypt_data(key, location.key(), &data).await;
@@ -333,13 +349,17 @@ async fn put(args: Put, client: &Client) -> Result<Report, Failure> {
         Version::One if args.cas.is_some() => Err(Failure::usage(
             "--cas requires key-value version 2: this mount has version 1, which keeps no versions",
         )),
+        Version::One if args.references => Err(Failure::usage(
+            "-references requires key-value version 2: 'conclave kv enable-versioning' upgrades this mount",
+        )),
         Version::One => {
-            client.send(Request::put(&path, Value::Object(data))).await?;
-            Ok(Report::done(format!("Success! Data written to: {path}")))
+            let answer = change::send(client, Request::put(&path, Value::Object(data))).await?;
+            Ok(change::done(&answer, &format!("Success! Data written to: {path}")))
         }
         Version::Two => {
-            let answer = client.send(Request::put(&path, versioned_body(data, args.cas))).await?;
-            Ok(written(&path, &answer))
+            let body = marked(versioned_body(data, args.cas), args.references);
+            let answer = change::send(client, Request::put(&path, body)).await?;
+            Ok(check_taken(&answer, args.references, written(&path, &answer)))
         }
     }
 }
@@ -430,7 +450,7 @@ async fn rollback(args: Rollback, client: &Client) -> Result<Report, Failure> {
     let path = args.target.find_key(client).await?.versioned()?.path(Kind::Data);
     let newest = newest_version(client, &path).await?;
     let request = Request::get(&path).query("version", args.version.to_string());
-    let old = client.send(request).await.map_err(|error| match error.refusal() {
+    let old = read_raw(client, request).await.map_err(|error| match error.refusal() {
         Some(refusal) if refusal.answer().data()["metadata"].is_object() => {
             Failure::refused(format!("version {} at {path} is deleted: undelete it first", args.version))
         }
@@ -438,14 +458,15 @@ async fn rollback(args: Rollback, client: &Client) -> Result<Report, Failure> {
     })?;
     let data = object(&old.data()["data"]).clone();
     let from_version = if args.version == 0 { newest } else { args.version };
-    let answer = client.send(Request::put(&path, derived_body(data, newest, from_version))).await?;
+    let body = marked(derived_body(data, newest, from_version), has_references(old.data()));
+    let answer = change::send(client, Request::put(&path, body)).await?;
     Ok(Report::answer(&answer, table::map(object(answer.data()))))
 }
 
 /// The number of the newest version, deleted or not: check-and-set then protects concurrent writes.
 async fn newest_version(client: &Client, path: &str) -> Result<u64, Failure> {
     let number = |answer: &Answer| answer.data()["metadata"]["version"].as_u64();
-    let found = match client.send(Request::get(path)).await {
+    let found = match read_raw(client, Request::get(path)).await {
         Ok(answer) => number(&answer),
         Err(error) => match error.refusal().and_then(|refusal| number(refusal.answer())) {
             Some(version) => Some(version),

@@ -10,7 +10,7 @@ use serde_json::json;
 use super::deletion::Deletion;
 use super::kv::{SecretPath, object, versions_body};
 use super::pages::counted;
-use super::{change, protect};
+use super::{change, kv_references, protect};
 use crate::output::Report;
 use crate::terminal::{self, Progress, printable, quoted};
 
@@ -72,6 +72,7 @@ async fn confirm_one(location: &Location, deletion: &Deletion, client: &Client) 
             Err(_) => what.push_str(" with all its versions"),
         }
     }
+    kv_references::warn(&location.shown(), false, client).await;
     deletion.confirm(&what, client).await
 }
 
@@ -124,6 +125,9 @@ impl Folder {
         let mut what = format!("{} in {shown}/", counted(found, "secret"));
         if self.with_own {
             what.push_str(", and a secret of that name if there is one");
+        }
+        if found > 0 {
+            kv_references::warn(&shown, true, client).await;
         }
         if only_hides && found > 0 {
             terminal::confirm(&printable(&format!("Delete the newest version of {what}?")), deletion.yes)?;

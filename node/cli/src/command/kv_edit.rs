@@ -1,5 +1,6 @@
 //! `conclave kv edit`: changes a secret in an editor, and overwrites nothing that another has written meanwhile.
 
+use clap::Args;
 use conclave_client::{Client, Request, is_encrypted};
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::mount::{Kind, Location, Version};
@@ -7,24 +8,41 @@ use serde_json::{Map, Value};
 
 use super::change;
 use super::kv::{SecretPath, derived_body, object, versioned_body, written};
+use super::kv_references::{has_references, marked, read_raw};
 use crate::editor::Editor;
 use crate::output::Report;
 use crate::{input, terminal};
 
 type Fields = Map<String, Value>;
 
+#[derive(Args)]
+pub struct Edit {
+    #[command(flatten)]
+    target: SecretPath,
+    /// Readers get the value of each ${MOUNT/PATH#FIELD}; a secret that has references keeps them anyway
+    #[arg(long)]
+    references: bool,
+}
+
 /// A secret as it was read. One that is new or deleted has no fields.
 #[derive(PartialEq)]
 struct Stored {
     fields: Fields,
     version: u64,
+    has_references: bool,
     /// The transit key with which a client has encrypted it.
     transit_key: Option<String>,
 }
 
-pub async fn run(target: SecretPath, client: &Client) -> Result<Report, Failure> {
-    let location = target.find_key(client).await?;
+pub async fn run(args: Edit, client: &Client) -> Result<Report, Failure> {
+    let location = args.target.find_key(client).await?;
     let mut stored = read(&location, client).await?;
+    if args.references && (location.version() == Version::One || stored.transit_key.is_some()) {
+        return Err(Failure::usage(
+            "-references requires key-value version 2, and a secret that no client has encrypted",
+        ));
+    }
+    stored.has_references |= args.references;
     let (mut editor, mut text) = (Editor::new()?, pretty(&stored.fields));
     loop {
         text = editor.edit(&text).await?;
@@ -78,7 +96,7 @@ async fn save(
                 true => versioned_body(data, Some(stored.version)),
                 false => derived_body(data, stored.version, stored.version),
             };
-            match client.send(Request::put(&path, body)).await {
+            match change::send(client, Request::put(&path, marked(body, stored.has_references))).await {
                 Ok(answer) => return Ok(written(&path, &answer)),
                 Err(error)
                     if ["check-and-set", "from_version"]
@@ -92,7 +110,7 @@ async fn save(
         }
     };
     *text = pretty(&rebased(&stored.fields, edited, newer.fields.clone()));
-    *stored = newer;
+    *stored = Stored { has_references: stored.has_references || newer.has_references, ..newer };
     Err(Failure::refused(format!(
         "Error: {} was changed while you edited it, so nothing was written (check-and-set)",
         location.shown()
@@ -100,7 +118,7 @@ async fn save(
 }
 
 async fn read(location: &Location, client: &Client) -> Result<Stored, Failure> {
-    let answer = client.send(Request::get(location.path(Kind::Data))).await;
+    let answer = read_raw(client, Request::get(location.path(Kind::Data))).await;
     // The 404 of a deleted version has its number.
     let missing =
         answer.as_ref().err().and_then(|error| error.refusal()).filter(|refusal| refusal.status() == 404);
@@ -116,7 +134,12 @@ async fn read(location: &Location, client: &Client) -> Result<Stored, Failure> {
     };
     let transit_key = fields.get("transit_key").and_then(Value::as_str).filter(|_| is_encrypted(fields));
     let opened = client.decrypt_data(location.key(), fields).await?;
-    Ok(Stored { fields: opened, version, transit_key: transit_key.map(str::to_owned) })
+    Ok(Stored {
+        fields: opened,
+        version,
+        has_references: has_references(&data),
+        transit_key: transit_key.map(str::to_owned),
+    })
 }
 
 /// `newer` with the changes that lead from `old` to `edited`.

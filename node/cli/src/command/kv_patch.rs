@@ -6,7 +6,9 @@ use conclave_toolkit::failure::Failure;
 use conclave_toolkit::mount::Kind;
 use serde_json::{Map, Value};
 
+use super::change;
 use super::kv::{SecretPath, derived_body, object, versioned_body, written};
+use super::kv_references::{check_taken, has_references, marked, may_have, read_raw, require_some};
 use crate::input;
 use crate::output::Report;
 
@@ -23,6 +25,9 @@ pub struct Patch {
     /// Field to remove; can be repeated
     #[arg(long, value_name = "FIELD")]
     remove_data: Vec<String>,
+    /// Readers get the value of each ${MOUNT/PATH#FIELD} in the data; use single quotes in a shell
+    #[arg(long)]
+    references: bool,
     /// Fields to write: key=value, key=@file, key=-, @file or -
     #[arg(value_name = "DATA")]
     data: Vec<String>,
@@ -42,6 +47,9 @@ pub async fn run(args: Patch, is_preview: bool, client: &Client) -> Result<Repor
         true => input::some_data(&args.data)?,
         false => input::data(&args.data)?,
     };
+    if args.references {
+        require_some(&changes)?;
+    }
     for field in args.remove_data {
         changes.insert(field, Value::Null);
     }
@@ -57,29 +65,37 @@ pub async fn run(args: Patch, is_preview: bool, client: &Client) -> Result<Repor
         ));
     }
     if !matches!(args.method, Some(PatchMethod::Rw)) {
-        match client.send(Request::patch(&path, versioned_body(changes.clone(), args.cas))).await {
-            Ok(answer) => return Ok(written(&path, &answer)),
+        let body = marked(versioned_body(changes.clone(), args.cas), args.references);
+        match change::send(client, Request::patch(&path, body)).await {
+            Ok(answer) => return Ok(check_taken(&answer, args.references, written(&path, &answer))),
             Err(error) if args.method.is_none() && matches!(error.status(), Some(403 | 405)) => {}
             Err(error) => return Err(Failure::at(&path, error)),
         }
     }
-    read_and_write(&path, changes, args.cas, client).await
+    read_and_write(&path, changes, args.cas, args.references, client).await
 }
 
 async fn read_and_write(
     path: &str,
     changes: Map<String, Value>,
     cas: Option<u64>,
+    adds_references: bool,
     client: &Client,
 ) -> Result<Report, Failure> {
-    let answer = client.send(Request::get(path)).await.map_err(|error| Failure::at(path, error))?;
+    let answer = read_raw(client, Request::get(path)).await.map_err(|error| Failure::at(path, error))?;
     let version = answer.data()["metadata"]["version"].as_u64().ok_or_else(|| {
         Failure::refused(format!("the server did not say which version is the newest at {path}"))
     })?;
-    let merged = merge(object(&answer.data()["data"]).clone(), changes);
+    let (fields, had_references) = (object(&answer.data()["data"]), has_references(answer.data()));
+    if adds_references && !had_references && may_have(fields) {
+        return Err(Failure::refused(format!(
+            "{path} has text that could become a reference too: look at it with 'conclave kv edit -references'"
+        )));
+    }
+    let body = derived_body(merge(fields.clone(), changes), cas.unwrap_or(version), version);
     let answer =
-        client.send(Request::put(path, derived_body(merged, cas.unwrap_or(version), version))).await?;
-    Ok(written(path, &answer))
+        change::send(client, Request::put(path, marked(body, adds_references || had_references))).await?;
+    Ok(check_taken(&answer, adds_references, written(path, &answer)))
 }
 
 /// A merge patch (RFC 7386): null removes, objects are merged, all else replaces.

@@ -1,5 +1,7 @@
 //! `conclave kv cp` and `mv`: has the server copy or move secrets, one batch after the other.
 
+use std::collections::BTreeSet;
+
 use clap::Args;
 use conclave_client::{Client, Request};
 use conclave_toolkit::failure::Failure;
@@ -52,14 +54,20 @@ pub async fn run(args: Transfer, (verb, done): Verb, client: &Client) -> Result<
         )),
     };
     let progress = Progress::start("Checking the secrets");
-    let first = client.send(request(&body)).await.map_err(|error| stopped(error.into(), 0))?;
+    let first = change::send(client, request(&body)).await.map_err(|error| stopped(error.into(), 0))?;
+    let mut warnings: BTreeSet<_> = change::warnings(&first).map(str::to_owned).collect();
+    if args.dry_run && verb == MOVE.0 {
+        warnings.extend(super::kv_references::warning(&source, args.recursive, client).await);
+    }
     let survey = first.data();
     let (mut written, total, unchanged) =
         (count(&survey["written"]), count(&survey["total"]), count(&survey["unchanged"]));
     body["after"] = survey["next"].clone();
     while !body["after"].is_null() {
         progress.set(format!("{done} {written} of {}", counted(total, "secret")));
-        let batch = client.send(request(&body)).await.map_err(|error| stopped(error.into(), written))?;
+        let batch =
+            change::send(client, request(&body)).await.map_err(|error| stopped(error.into(), written))?;
+        warnings.extend(change::warnings(&batch).map(str::to_owned));
         written += count(&batch.data()["written"]);
         body["after"] = batch.data()["next"].clone();
     }
@@ -85,7 +93,7 @@ pub async fn run(args: Transfer, (verb, done): Verb, client: &Client) -> Result<
         ));
     }
     let mut report = Report::new(shown, &data);
-    change::warnings(&first).for_each(|warning| report.warn(warning));
+    warnings.into_iter().for_each(|warning| report.warn(warning));
     Ok(report)
 }
 

@@ -12,6 +12,7 @@ use conclave_toolkit::mount::{Kind, Location, Version};
 
 use super::read;
 use super::summary::Outcome;
+use crate::command::kv_references::has_references;
 
 const FOLDER_MODE: u32 = 0o700;
 
@@ -57,7 +58,9 @@ impl Files {
                 _ => Failure::local(format!("cannot write {}: {error}", file.display())),
             })?;
         }
-        Ok(Outcome::Written(Vec::new()))
+        let note = has_references(&data)
+            .then(|| "exported with the present values in place of its references".to_owned());
+        Ok(Outcome::Written(Vec::from_iter(note)))
     }
 }
 

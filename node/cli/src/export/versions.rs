@@ -25,7 +25,15 @@ async fn fields(client: &Client, secret: &Location, metadata: &Value, number: u6
         return Ok(Value::Null);
     }
     let request = Request::get(secret.path(Kind::Data)).query("version", number.to_string());
-    Ok(read(client, request).await?.unwrap_or_default()["data"].clone())
+    match read(client, request).await {
+        // The target of an old version may be gone for good.
+        Err(failure)
+            if metadata["current_version"] != number && failure.to_string().contains("the reference ${") =>
+        {
+            Ok(Value::Null)
+        }
+        found => Ok(found?.unwrap_or_default()["data"].clone()),
+    }
 }
 
 /// What can be written of a secret's metadata. Vault refuses empty values, which the clouds' tags can have.
@@ -69,9 +77,12 @@ impl Vault {
         if (is_behind || last != value) && (written + 1..=written + REPLAYED_MAX).contains(&current) {
             for number in written + 1..=current {
                 let found = fields(&self.here, secret, &ours, number).await?;
-                if found.is_null() && ours["versions"][number.to_string()]["destroyed"] == false {
+                let state = &ours["versions"][number.to_string()];
+                if found.is_null() && state["destroyed"] == false {
+                    let cause =
+                        if state["deletion_time"] == "" { "has a broken reference" } else { "is deleted" };
                     notes.push(format!(
-                        "version {number} is deleted and cannot be read, so it is destroyed there"
+                        "version {number} {cause} and cannot be read, so it is destroyed there"
                     ));
                 }
                 self.add(secret, number, &found).await?;
@@ -108,6 +119,10 @@ fn losses(metadata: &Value) -> Vec<String> {
         (
             object(&metadata["custom_metadata"]).values().any(|value| *value == ""),
             "its tags that have no value",
+        ),
+        (
+            object(&metadata["versions"]).values().any(|version| version["references"] == true),
+            "its references: it has their present values",
         ),
         (!metadata["removal_time"].is_null(), "its expiry"),
         (
