@@ -36,6 +36,8 @@ const PATHS = {
   shield: "M12 3.5l7.5 2.7V12q0 5.8-7.5 8.5Q4.5 17.8 4.5 12V6.2z",
   inbox: "M3.5 13.5L6 5h12l2.5 8.5V19h-17zM3.5 13.5h5l1.5 2.5h4l1.5-2.5h5",
   next: "M9.5 6l6 6-6 6",
+  download: "M12 4v11M8 11l4 4 4-4M5 19.5h14",
+  link: "M9.5 14.5l5-5M11 6.5l1.5-1.5a4.2 4.2 0 0 1 6.5 6.5L17.5 13M13 17.5L11.5 19A4.2 4.2 0 0 1 5 12.5L6.5 11",
 };
 
 export type IconName = keyof typeof PATHS;
