@@ -87,7 +87,12 @@ fn render(difference: &Value) -> String {
             cell(was)
         ));
     }
-    let mut lines = Vec::new();
+    text + &field_lines(difference, &old["values"], &new["values"])
+}
+
+/// A line for each field that differs, or for each of its values that `old` and `new` have.
+pub fn field_lines(difference: &Value, old: &Value, new: &Value) -> String {
+    let (mut text, mut lines) = (String::new(), Vec::new());
     for (list, sign) in [("removed", '-'), ("added", '+'), ("changed", '~')] {
         lines.extend(items(&difference[list]).iter().filter_map(|name| Some((name.as_str()?, sign))));
     }
@@ -95,7 +100,7 @@ fn render(difference: &Value) -> String {
     for (name, sign) in lines {
         let values = [('-', old), ('+', new)].into_iter();
         let values: Vec<_> =
-            values.filter_map(|(sign, side)| Some((sign, object(&side["values"]).get(name)?))).collect();
+            values.filter_map(|(sign, side)| Some((sign, object(side).get(name)?))).collect();
         if values.is_empty() {
             text.push_str(&format!("{sign} {}\n", printable(name)));
         }

@@ -20,11 +20,14 @@ pub struct Transfer {
     mount: Option<String>,
     /// The secret or folder, such as secret/payment
     source: String,
-    /// The new path, in any key-value mount; it must be free
+    /// The new path, in any key-value mount; it must be free, unless -overwrite is given
     target: String,
     /// SOURCE is a folder: TARGET gets every secret in it
     #[arg(long, short)]
     recursive: bool,
+    /// For a copy: a secret that exists gets the current value as a new version, and keeps its history
+    #[arg(long)]
+    overwrite: bool,
     /// Only check, and list the paths that would be written
     #[arg(long)]
     dry_run: bool,
@@ -44,6 +47,9 @@ pub async fn run(args: Transfer, (verb, done): Verb, client: &Client) -> Result<
         "folder_only": typed.names_a_folder(),
         "dry_run": args.dry_run,
     });
+    if args.overwrite {
+        body["overwrite"] = true.into();
+    }
     let request =
         |body: &Value| Request::post(format!("sys/secrets/{verb}/{source}"), body.clone()).long_running();
     let stopped = |failure: Failure, written: u64| match written {
@@ -88,8 +94,9 @@ pub async fn run(args: Transfer, (verb, done): Verb, client: &Client) -> Result<
     };
     if unchanged > 0 {
         shown.push_str(&format!(
-            "The target has {} already, with the same versions\n",
-            counted(unchanged, "secret")
+            "The target has {} already, with the same {}\n",
+            counted(unchanged, "secret"),
+            if args.overwrite { "values" } else { "versions" }
         ));
     }
     let mut report = Report::new(shown, &data);

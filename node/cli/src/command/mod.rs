@@ -47,6 +47,7 @@ pub mod pki;
 pub mod plugin;
 pub mod policy;
 pub mod print;
+mod project_change;
 pub mod protect;
 mod quorum;
 mod raft;

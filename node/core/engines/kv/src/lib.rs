@@ -12,6 +12,7 @@ pub mod import;
 pub mod last_read;
 #[cfg(test)]
 mod listing_tests;
+pub mod proposal;
 mod record_types;
 mod records;
 pub mod reference_syntax;

@@ -60,6 +60,11 @@ impl<'a> Place<'a> {
         caller.decide(&right.access(), &self.scope(caller, right, folder)).is_allowed()
     }
 
+    /// Whether a rule or statement denies the right, which is more than not granting it.
+    pub(crate) fn denies(self, caller: &Caller, right: &Right, folder: &'a str) -> bool {
+        caller.decide(&right.access(), &self.scope(caller, right, folder)).is_denied()
+    }
+
     pub(crate) fn require(self, caller: &Caller, right: &Right, folder: &'a str) -> Result<(), Error> {
         caller.require(right, &self.scope(caller, right, folder))
     }

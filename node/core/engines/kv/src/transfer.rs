@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 use conclave_access::policy::Caller;
 use conclave_access::policy::iam::Action;
 use conclave_kernel::plan::Requester;
-use conclave_kernel::{Context, Error, MountTable, Plan, Reply, View, fields};
+use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Reply, View, fields};
 use conclave_proto::duration;
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
@@ -17,9 +17,10 @@ use serde::Serialize;
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value, json};
 
+use crate::references::Rights;
 use crate::rights::Place;
 use crate::store::{Location, Secret};
-use crate::v2::{self, Author, Meta};
+use crate::v2::{self, Author, Meta, Slot, data, expansion};
 use crate::{last_read, rights};
 
 /// A batch ends with so many secrets, or with the one that brings it to so many bytes.
@@ -49,6 +50,14 @@ pub struct Transfer<'a> {
     pub target: Location<'a>,
     pub selection: Selection,
     pub moves: bool,
+    /// A secret that the target has gets the source's current value as its next version.
+    pub overwrites: bool,
+}
+
+/// What a secret's transfer writes, at its new path.
+enum Step {
+    Whole(SecretPath),
+    NextVersion(SecretPath, v2::value::Value),
 }
 
 /// What a transfer would do.
@@ -98,7 +107,13 @@ pub fn handle(
         target.path = Some(target.join(source.join("")?.segments().last().unwrap_or_default())?);
     }
     let shown_target = target.shown();
-    let transfer = Transfer { caller, requester, source, backup: None, target, selection, moves };
+    let overwrites = flag("overwrite")?;
+    if overwrites && (moves || !target.mount.is_versioned()) {
+        return Err(Error::invalid(
+            "only a copy into a mount with versions can overwrite, since that loses nothing",
+        ));
+    }
+    let transfer = Transfer { caller, requester, source, backup: None, target, selection, moves, overwrites };
     let from = fields::cursor(request)?;
     let survey = from.is_none().then(|| transfer.survey(ctx)).transpose()?;
     let mut data = survey.as_ref().map_or_else(|| json!({}), |survey| json!(survey));
@@ -115,7 +130,7 @@ pub fn handle(
 }
 
 /// Whether the newest version has the fields of the client library's encryption, which binds it to its path below the mount.
-fn is_client_encrypted(ctx: &Context<'_>, secret: &Secret<'_>) -> Result<bool, Error> {
+pub(crate) fn is_client_encrypted(ctx: &Context<'_>, secret: &Secret<'_>) -> Result<bool, Error> {
     let Some(newest) = secret.stored_versions().pop() else { return Ok(false) };
     let names: BTreeMap<String, IgnoredAny> =
         serde_json::from_slice(&secret.read(ctx, newest)?).unwrap_or_default();
@@ -129,10 +144,15 @@ impl<'a> Transfer<'a> {
         loop {
             let (secrets, next) = self.sources(ctx, from.as_deref(), BATCH_SECRETS)?;
             for secret in &secrets {
-                let Some(path) = self.check(ctx, secret, &mut survey.warnings)? else {
-                    survey.unchanged += 1;
-                    continue;
+                let (path, versions) = match self.check(ctx, secret, &mut survey.warnings)? {
+                    Some(Step::Whole(path)) => (path, secret.stored_versions().len()),
+                    Some(Step::NextVersion(path, _)) => (path, 1),
+                    None => {
+                        survey.unchanged += 1;
+                        continue;
+                    }
                 };
+                self.target.mount.check_changeable(path.as_str())?;
                 if survey.warnings.len() < WARNINGS_MAX {
                     survey.warnings.extend(self.at_source(ctx, |ctx| self.loss(ctx, secret))?);
                     if let (Some(_), Some(meta)) = (self.backup, &secret.meta)
@@ -145,7 +165,7 @@ impl<'a> Transfer<'a> {
                     }
                 }
                 survey.total += 1;
-                survey.versions += secret.stored_versions().len() as u64;
+                survey.versions += versions as u64;
                 if survey.paths.len() < NAMED_MAX {
                     survey.paths.push(format!("{}{}", self.target.mount.path(), path.as_str()));
                 }
@@ -171,7 +191,17 @@ impl<'a> Transfer<'a> {
                 next = self.sources(ctx, from, done)?.1;
                 break;
             }
-            let Some(path) = self.check(ctx, secret, &mut Vec::new())? else { continue };
+            let path = match self.check(ctx, secret, &mut Vec::new())? {
+                Some(Step::Whole(path)) => path,
+                Some(Step::NextVersion(path, value)) => {
+                    let slot = Slot::load(ctx, self.target.mount, &path)?;
+                    txn.append(data::next_version(ctx, slot, &value, None, &author)?.0.txn);
+                    secret.require(ctx, &mut txn)?;
+                    (written, bytes) = (written + 1, bytes + value.json.len());
+                    continue;
+                }
+                None => continue,
+            };
             let mut whole = self.at_source(ctx, |ctx| secret.export(ctx))?;
             if self.moves {
                 secret.note_move(&mut whole);
@@ -287,13 +317,13 @@ impl<'a> Transfer<'a> {
         Ok((secrets, next))
     }
 
-    /// The new path of a secret; `None`: the target has it already.
+    /// `None`: the target has the secret already.
     fn check(
         &self,
         ctx: &mut Context<'_>,
         secret: &Secret<'_>,
         warnings: &mut Vec<String>,
-    ) -> Result<Option<SecretPath>, Error> {
+    ) -> Result<Option<Step>, Error> {
         let mount = self.target.mount;
         let path = self.target.join(self.source.relative(&secret.path).unwrap_or_default())?;
         let is_inside = match self.selection {
@@ -305,6 +335,10 @@ impl<'a> Transfer<'a> {
                 "{} cannot go into itself: choose another target",
                 self.source.shown()
             )));
+        }
+        let existing = Secret::find(ctx, mount, path.clone())?;
+        if let Some(existing) = existing.as_ref().filter(|_| self.overwrites) {
+            return self.check_overwrite(ctx, secret, existing);
         }
         rights::require_copy(self.caller, secret, (mount, &path), ctx.now_ms)?;
         crate::references::check_copy(ctx, self.caller, secret, mount)?;
@@ -321,7 +355,7 @@ impl<'a> Transfer<'a> {
         if self.moves {
             self.check_move(ctx, secret, &path)?;
         }
-        let Some(existing) = Secret::find(ctx, mount, path.clone())? else { return Ok(Some(path)) };
+        let Some(existing) = existing else { return Ok(Some(Step::Whole(path))) };
         let mut differences = String::new();
         if !self.moves && rights::may_read(self.caller, &existing, "data") {
             let is_for_clouds = secret.meta.iter().chain(&existing.meta).any(Meta::is_used_by_clouds);
@@ -340,15 +374,63 @@ impl<'a> Transfer<'a> {
                 found => differences = format!(". It differs in its {}", found.join(", ")),
             }
         }
+        let can_overwrite = !self.moves && self.backup.is_none() && mount.is_versioned();
+        let remedy =
+            if can_overwrite { "add -overwrite to give it a new version" } else { "delete it first" };
         Err(Error::invalid(format!(
-            "{} exists already, and nothing is overwritten: delete it first, or choose another target{differences}",
+            "{} exists already, and nothing is overwritten: {remedy}, or choose another target{differences}",
             existing.shown()
         )))
+    }
+
+    fn check_overwrite(
+        &self,
+        ctx: &Context<'_>,
+        secret: &Secret<'_>,
+        existing: &Secret<'_>,
+    ) -> Result<Option<Step>, Error> {
+        let (caller, place) = (self.caller, Place::from(existing));
+        rights::require_read(caller, secret.into())?;
+        if !place.holds(caller, &place.right(Operation::Write, "data"), "data") {
+            // A caller without any right there gets the same refusal as for a free path.
+            rights::require_copy(caller, secret, (place.mount, place.path), ctx.now_ms)?;
+            place.require(caller, &place.right(Operation::Write, "data"), "data")?;
+        }
+        let current = |secret: &Secret<'_>| {
+            let number = secret.readable_version(ctx.now_ms);
+            number.map(|number| secret.value(ctx, &secret.details()?, number)).transpose()
+        };
+        let refusal =
+            |reason| Err(Error::invalid(format!("{} cannot be overwritten: {reason}", existing.shown())));
+        let mut value = match (current(secret)?, current(existing)?) {
+            (None, None) => return Ok(None),
+            (None, Some(_)) => return refusal("its source is deleted. Undelete that, or delete both"),
+            // Else the answer would confirm a guess to a caller who may only write.
+            (Some(new), Some(old)) if rights::may_read(caller, place, "data") && new.is_same(&old) => {
+                return Ok(None);
+            }
+            (Some(new), _) => new,
+        };
+        if data::cas_is_required(place.mount, place.meta) {
+            return refusal("it requires check-and-set. Use 'conclave kv put -cas'");
+        }
+        if existing.path != secret.path && is_client_encrypted(ctx, secret)? {
+            return refusal(
+                "its source is encrypted by a client, for that path. Use 'conclave kv put -encrypt'",
+            );
+        }
+        place.meta.map_or(Ok(()), |meta| meta.check_not_deleted().and(meta.check_not_replica()))?;
+        if value.has_references {
+            let rights = Rights { caller, table: &MountTable::load(ctx.view, ctx.barrier)? };
+            expansion::check_write(ctx, Some(&rights), (place.mount, place.path), &mut value)?;
+        }
+        Ok(Some(Step::NextVersion(existing.path.clone(), value)))
     }
 
     fn check_move(&self, ctx: &Context<'_>, secret: &Secret<'_>, new_path: &SecretPath) -> Result<(), Error> {
         rights::require_delete(self.caller, secret.into())?;
         secret.mount.check_deletable(secret.path.as_str())?;
+        secret.mount.check_changeable(secret.path.as_str())?;
         if *new_path != secret.path && is_client_encrypted(ctx, secret)? {
             return Err(Error::invalid(format!(
                 "{} is encrypted by its client, and cannot be decrypted under another name: write it there with \

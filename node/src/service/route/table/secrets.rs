@@ -134,6 +134,10 @@ const REFERENCES: &[Field] =
     &[boolean("recursive", "Also list the references to all secrets below the path.")];
 const TRANSFER: &[Field] = &[
     text("to", "The new path, with its mount.").required(),
+    boolean(
+        "overwrite",
+        "For a copy: a secret that exists gets the source's current value as a new version.",
+    ),
     boolean("folder_only", "With `recursive`: leave out the secret that has the folder's own name."),
 ];
 const SELECTION: &[Field] = &[

@@ -302,6 +302,7 @@ impl Part<'_> {
             target,
             selection: Selection::Tree,
             moves: false,
+            overwrites: false,
         })
     }
 

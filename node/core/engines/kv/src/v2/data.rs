@@ -199,7 +199,7 @@ pub(crate) fn cas_of(body: &Map<String, Json>) -> Result<Option<i64>, Error> {
     Ok(Some(cas))
 }
 
-pub(super) fn cas_is_required(mount: &Mount, meta: Option<&Meta>) -> bool {
+pub(crate) fn cas_is_required(mount: &Mount, meta: Option<&Meta>) -> bool {
     mount.kv_config().cas_required || meta.is_some_and(|meta| meta.cas_required)
 }
 
@@ -208,7 +208,7 @@ pub(super) fn body_warnings(request: &Request<'_>) -> Vec<String> {
 }
 
 /// Adds the next version, under `id` unless one has that, and drops the oldest beyond the limit. Also returns the new metadata.
-pub(super) fn next_version(
+pub(crate) fn next_version(
     context: &mut Context<'_>,
     mut slot: Slot<'_>,
     value: &Value,

@@ -31,7 +31,7 @@ pub(crate) mod rule_warnings;
 mod schema;
 mod subkeys;
 pub(crate) mod value;
-mod versions;
+pub(crate) mod versions;
 pub(crate) mod whole;
 
 use conclave_faults::{Bug, planted};
@@ -154,7 +154,8 @@ impl<'a> Slot<'a> {
         let Err(refusal) = self.mount.check_changeable(self.path.as_str()) else { return Ok(()) };
         let Some(before) = Slot::load(context, self.mount, self.path)?.meta else { return Err(refusal) };
         // An import can bring other values with the same metadata.
-        let writes_values = txn.writes.iter().any(|write| write.key.first() == Some(&Kind::KvData.byte()));
+        let versions = Address::of(context.barrier, Kind::KvData, self.mount.uuid(), self.path).key;
+        let writes_values = txn.writes.iter().any(|write| write.key.starts_with(&versions));
         if writes_values || meta.without_annotations()? != before.without_annotations()? {
             return Err(refusal);
         }

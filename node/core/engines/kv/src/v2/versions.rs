@@ -9,7 +9,7 @@ use super::meta::Meta;
 use super::{Slot, VERSIONS_MAX, destroyed, removal};
 
 /// `DELETE data/`: soft deletion of the current version.
-pub(super) fn delete_current(
+pub(crate) fn delete_current(
     context: &mut Context<'_>,
     mount: &Mount,
     path: &SecretPath,
@@ -68,10 +68,18 @@ pub(super) fn destroy(
     path: &SecretPath,
     request: &Request<'_>,
 ) -> Result<Plan, Error> {
-    let numbers = versions_named(request, "no version number provided")?;
+    destroy_numbers(context, mount, path, &versions_named(request, "no version number provided")?)
+}
+
+pub(crate) fn destroy_numbers(
+    context: &mut Context<'_>,
+    mount: &Mount,
+    path: &SecretPath,
+    numbers: &[u64],
+) -> Result<Plan, Error> {
     let slot = Slot::load(context, mount, path)?;
     mount.check_deletable(path.as_str())?;
-    let mut plan = change_each(context, slot, &numbers, Meta::destroy)?;
+    let mut plan = change_each(context, slot, numbers, Meta::destroy)?;
     if !plan.txn.is_empty() {
         plan.reply.warnings.extend(kept_state_warning(context)?);
     }
