@@ -57,6 +57,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "pki_formats", run: engine::pki_formats },
     Target { name: "policy", run: policy::rules },
     Target { name: "record", run: storage::record },
+    Target { name: "reference", run: engine::reference },
     Target { name: "seal_config", run: seal::config },
     Target { name: "sealed_record", run: seal::record },
     Target { name: "snapshot_file", run: snapshot::file },

@@ -66,6 +66,18 @@ pub fn secrets(input: &[u8]) {
     run(input, |line| !line.contains("sys/"));
 }
 
+/// A text with references. Once it is escaped, readers must get it as it is.
+pub fn reference(input: &[u8]) {
+    use conclave_kv::reference_syntax::{Piece, escape, pieces};
+    let text = String::from_utf8_lossy(input);
+    assert!(pieces(&text).count() <= text.len());
+    let mut escaped = Value::from(&*text);
+    escape(&mut escaped);
+    let read = pieces(escaped.as_str().unwrap_or_default())
+        .map(|piece| if let Piece::Text(text) = piece { Some(text) } else { None });
+    assert_eq!(read.collect::<Option<String>>().as_deref(), Some(&*text));
+}
+
 /// Bytes for each parser of the PKI engine: CSRs, certificates, CRLs, OCSP requests and names.
 pub fn pki_formats(input: &[u8]) {
     conclave_pki::fuzzing::parse(&Script::new(State::default(), 2).context(), input);

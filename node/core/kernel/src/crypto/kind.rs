@@ -111,6 +111,8 @@ kinds! {
     TrashedObject = 0x2b,
     /// What a purged mount knew of its credentials and revocations.
     PurgedRecord = 0x2c,
+    /// That a secret refers to another, under the path of that.
+    KvReference = 0x2d,
     /// A user of a userpass mount.
     UserpassUser = 0x40,
     /// The recent failed logins of a user name.
@@ -327,6 +329,7 @@ mod tests {
         (Kind::ObjectVersion, 0x2a),
         (Kind::TrashedObject, 0x2b),
         (Kind::PurgedRecord, 0x2c),
+        (Kind::KvReference, 0x2d),
         (Kind::UserpassUser, 0x40),
         (Kind::UserpassFailures, 0x41),
         (Kind::AppRole, 0x42),

@@ -37,6 +37,7 @@ fn explained(
 ) -> Result<Plan, Error> {
     let mounts = &MountTable::load(ctx.view, ctx.barrier)?;
     let paths = Paths {
+        targets: &|_| Ok(Vec::new()),
         mounts,
         place_of,
         equivalent: &|_, _, _| Err(Error::Unsupported),

@@ -50,7 +50,7 @@ pub(super) fn rotate(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
     }
     let is_now = input.flag("RotateImmediately")?.unwrap_or(true);
     let secret = live(ctx, request)?;
-    secret.meta.check_not_replica()?;
+    secret.meta.check_rotatable()?;
     let before = status(ctx, request, &secret)?;
     let mut json = named(ctx, &secret)?;
     if is_now {

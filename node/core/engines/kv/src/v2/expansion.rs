@@ -29,6 +29,14 @@ const BYTES_PER_STEP: usize = 256;
 pub(crate) const NOT_ROTATED: &str =
     "a secret cannot both have references and be rotated: rotate a secret of its own, and refer to that";
 
+impl Meta {
+    /// A rotator has no rights at the targets, so it would get references as text.
+    pub(crate) fn check_rotatable(&self) -> Result<(), Error> {
+        self.check_not_replica()?;
+        if self.has_references(self.current()) { Err(Error::invalid(NOT_ROTATED)) } else { Ok(()) }
+    }
+}
+
 /// The version that is read or written.
 #[derive(Clone, Copy)]
 pub(crate) struct Origin<'a> {

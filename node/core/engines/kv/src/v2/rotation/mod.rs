@@ -436,11 +436,8 @@ pub(super) fn write(
     request: &Request<'_>,
 ) -> Result<Plan, Error> {
     let slot = Slot::load(ctx, mount, path)?;
-    slot.meta.as_ref().ok_or_else(|| Error::invalid(NOT_THERE))?.check_not_replica()?;
+    slot.meta.as_ref().ok_or_else(|| Error::invalid(NOT_THERE))?.check_rotatable()?;
     check_configurable(mount, path.as_str())?;
-    if slot.meta.as_ref().is_some_and(|meta| meta.has_references(meta.current())) {
-        return Err(Error::invalid(super::expansion::NOT_ROTATED));
-    }
     if let Some(plan) = following::write(ctx, mount, path, request)? {
         return Ok(plan);
     }
