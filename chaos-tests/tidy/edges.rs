@@ -44,6 +44,7 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
     ("conclave-ssh", ENGINE, &["conclave-core"]),
     ("conclave-cloud", &["conclave-proto conclave-runtime"], &[]),
     ("conclave-kms", &["conclave-cloud", "conclave-proto"], &[]),
+    ("conclave-scan", &[], &[]),
     ("conclave-vault-storage", &[], &[]),
     ("conclave-toolkit", &["conclave-client conclave-cloud conclave-proto conclave-vault-storage"], &[]),
     (
@@ -60,7 +61,7 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
         "conclave-cli",
         &[
             "conclave-agent",
-            "conclave-toolkit",
+            "conclave-scan conclave-toolkit",
             "conclave-client conclave-cloud conclave-hcl conclave-vault-storage",
             "conclave-proto",
         ],
@@ -126,6 +127,7 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
             FLOORS,
             LEAVES,
             "conclave-core conclave-drivers conclave-tls conclave-vault-storage",
+            "conclave-scan conclave-toolkit",
             "conclave-node",
         ],
         &[],

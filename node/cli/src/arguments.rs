@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::sync::LazyLock;
 
 use clap::{ArgAction, CommandFactory as _, Parser, Subcommand};
-use conclave_agent::{Agent, Run};
+use conclave_agent::Agent;
 
 use crate::command::access::Access;
 use crate::command::access_key::AccessKey;
@@ -16,6 +16,7 @@ use crate::command::debug::Debug;
 use crate::command::doctor::Doctor;
 use crate::command::history::History;
 use crate::command::identity::Identity;
+use crate::command::invitation::Invitation;
 use crate::command::kv::Kv;
 use crate::command::leak::Leaked;
 use crate::command::lease::Lease;
@@ -29,7 +30,9 @@ use crate::command::plugin::Plugin;
 use crate::command::policy::Policy;
 use crate::command::print::Print;
 use crate::command::protect::{Protect, Unprotect};
+use crate::command::run::Run;
 use crate::command::secrets::Secrets;
+use crate::command::setup::Setup;
 use crate::command::ssh::Ssh;
 use crate::command::token::Token;
 use crate::command::transit::Transit;
@@ -38,6 +41,7 @@ use crate::command::watch::Watch;
 use crate::dev::Dev;
 use crate::export::Export;
 use crate::import::Import;
+use crate::scan::Scan;
 use crate::session::Global;
 
 /// A distributed, replicated secrets cluster.
@@ -120,9 +124,12 @@ pub enum Command {
     /// Create, list and revoke the keys of clients that speak AWS's or Google's API
     #[command(subcommand)]
     AccessKey(AccessKey),
-    /// End all access of a person who leaves
+    /// Change the members of groups, and end all access of a person who leaves
     #[command(subcommand)]
     Identity(Identity),
+    /// Accept, list and revoke invitations
+    #[command(subcommand)]
+    Invitation(Invitation),
     /// Print the current token, shell completions or manual pages
     #[command(subcommand)]
     Print(Print),
@@ -165,6 +172,10 @@ pub enum Command {
     Agent(Agent),
     /// Run a command with the fields of secrets as environment variables
     Run(Run),
+    /// Write a project file for this folder, with which login and run need no flags
+    Setup(Setup),
+    /// Find your secrets and Conclave's tokens in files or in git (exit code 2: found)
+    Scan(Scan),
     /// Print each change of the secrets below a path, as it happens
     Watch(Watch),
     /// Show the help for a path of the API

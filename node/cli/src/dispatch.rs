@@ -4,7 +4,7 @@ use conclave_proto::wire::API_VERSION;
 use conclave_toolkit::failure::Failure;
 
 use crate::arguments::Command;
-use crate::command::{access, access_key, debug, identity, leak, logout, monitor};
+use crate::command::{access, access_key, debug, identity, invitation, leak, logout, monitor};
 use crate::command::{
     audit, auth, cluster, doctor, history, kv, lease, logical, login, operator, policy, print, protect,
     secrets, status, token, trash, watch,
@@ -48,11 +48,12 @@ pub async fn run(command: Command, session: &Session, local: &Local) -> Result<R
         Command::Access(access) => access::run(access, &session.client()?).await,
         Command::AccessKey(command) => access_key::run(command, &session.client()?).await,
         Command::Identity(identity) => identity::run(identity, &session.client()?).await,
+        Command::Invitation(command) => invitation::run(command, session).await,
         Command::Token(token) => token::run(token, &session.client()?).await,
         Command::Lease(lease) => lease::run(lease, &session.client()?).await,
         Command::Policy(policy) => policy::run(policy, session, local.policy_format).await,
         Command::Operator(operator) => operator::run(operator, session, local).await,
-        Command::Print(print) => print::run(&print, help::command),
+        Command::Print(print) => print::run(&print, session, help::command),
         Command::Unwrap(args) => logical::unwrap(args, session).await,
         Command::Patch(patch) => logical::patch(patch, &session.client()?).await,
         Command::Version => Ok(Report::text(version(local))),
@@ -76,9 +77,9 @@ pub async fn run(command: Command, session: &Session, local: &Local) -> Result<R
             conclave_agent::run_agent(agent, session.environment()?).await?;
             Ok(Report::text(""))
         }
-        Command::Run(run) => {
-            match conclave_agent::run_command(run, &session.client()?, Session::token()?).await? {}
-        }
+        Command::Run(args) => match crate::command::run::run(args, session).await? {},
+        Command::Setup(args) => crate::command::setup::run(args, session).await,
+        Command::Scan(args) => crate::scan::run(args, session).await,
         Command::Watch(watch) => watch::run(watch, session).await,
         Command::PathHelp(path) => logical::path_help(path, &session.client()?).await,
     }

@@ -86,6 +86,10 @@ access who secret/shop/db
 access of -secrets ann
 access-key create -policy=shop -ttl=720h
 identity offboard -dry-run ann
+identity group add devs ann ldap/bo
+project invite -role=viewer orders,billing ann bo
+invitation create -administrator lea
+invitation revoke ann
 operator init -key-shares=5 -key-threshold=3
 operator unseal -address=https://n1.example:8200
 operator snapshot save backup.snap
@@ -104,7 +108,14 @@ list -detailed identity/entity/id
 patch pki/roles/default ttl=24h
 delete auth/approle/role/shop
 agent -config=agent.hcl
+run -- npm start
+run -env=staging -- npm test
 run -path=secret/shop/db -- ./shop
+setup orders
+setup -secret=app -secret=worker -login-method=oidc orders
+scan
+scan -history -only=secret/orders
+scan -install-hook
 watch secret/shop
 path-help auth/approle/role/shop
 unwrap WRAPPING_TOKEN";

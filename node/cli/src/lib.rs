@@ -15,6 +15,7 @@ mod dev;
 mod dispatch;
 mod editor;
 mod export;
+mod git;
 mod help;
 mod import;
 mod input;
@@ -22,11 +23,13 @@ mod local;
 mod output;
 pub mod ports;
 mod preview;
+mod scan;
 mod session;
 mod terminal;
 #[cfg(test)]
 mod tests;
 mod token_file;
+mod trust;
 
 use std::ffi::OsString;
 use std::io::Write as _;

@@ -8,9 +8,10 @@ use std::time::Duration;
 use clap::Args;
 use conclave_client::{Builder, Client, Environment, Method, Outgoing, Secret, Staleness};
 use conclave_toolkit::failure::{Failure, with_flags};
+use conclave_toolkit::project_file::{self, Cluster, Nearest};
 
 use crate::output::Format;
-use crate::{input, token_file};
+use crate::{input, token_file, trust};
 
 /// Variables for the output format, in order of precedence.
 const FORMAT_VARIABLES: [&str; 3] = ["CONCLAVE_FORMAT", "VAULT_FORMAT", "BAO_FORMAT"];
@@ -25,7 +26,7 @@ const MFA_VARIABLES: [&str; 3] = ["CONCLAVE_MFA", "VAULT_MFA", "BAO_MFA"];
 #[derive(Args, Clone)]
 pub struct Global {
     /// Address of a node, or a comma-separated list of addresses to try in turn
-    /// [env: CONCLAVE_ADDR, VAULT_ADDR, BAO_ADDR] [default: https://127.0.0.1:8200]
+    /// [env: CONCLAVE_ADDR, VAULT_ADDR, BAO_ADDR] [default: that of the project file, or https://127.0.0.1:8200]
     #[arg(
         long,
         global = true,
@@ -126,6 +127,7 @@ pub struct Session {
     global: Global,
     /// The first request that was not sent: see `preview.rs`.
     held_back: Arc<OnceLock<Outgoing>>,
+    project_files: OnceLock<Result<Nearest, String>>,
 }
 
 impl Session {
@@ -144,7 +146,7 @@ impl Session {
             None => format_from(variable)?,
         };
         let field = global.field.take().filter(|_| !global.previews());
-        Ok(Self { format, field, global, held_back: Arc::default() })
+        Ok(Self { format, field, global, held_back: Arc::default(), project_files: OnceLock::new() })
     }
 
     pub fn flags(&self) -> &Global {
@@ -171,15 +173,56 @@ impl Session {
 
     /// A client with the settings from the flags, and from the environment for all others.
     pub fn client(&self) -> Result<Client, Failure> {
-        self.client_with(Self::token()?)
+        self.client_with(self.token()?)
     }
 
     /// The current token: from the environment, or else from the last login.
-    pub fn token() -> Result<Option<Secret<String>>, Failure> {
+    pub fn token(&self) -> Result<Option<Secret<String>>, Failure> {
         match Environment::read()?.token {
             Some(token) => Ok(Some(token)),
-            None => token_file::read(),
+            None => token_file::read(self.token_path()?.as_deref()),
         }
+    }
+
+    /// Where a login stores its token.
+    pub fn token_path(&self) -> Result<Option<PathBuf>, Failure> {
+        match self.project_cluster()? {
+            Some((_, cluster)) => trust::token_path(cluster).map(Some),
+            None => Ok(token_file::path()),
+        }
+    }
+
+    pub fn store_token(&self, token: &str) -> Result<(), Failure> {
+        match self.token_path()? {
+            Some(path) => token_file::store_at(&path, token),
+            None => token_file::store(token),
+        }
+    }
+
+    /// What the project files of the current folder say. They are read once, and only if needed.
+    pub fn project_files(&self) -> Result<&Nearest, Failure> {
+        let find =
+            || Nearest::find(std::env::current_dir().iter().flat_map(|here| project_file::folders(here)));
+        self.project_files.get_or_init(find).as_ref().map_err(Failure::usage)
+    }
+
+    /// The project file and its cluster, unless a flag or a variable names an address.
+    pub fn project_cluster(&self) -> Result<Option<&(PathBuf, Cluster)>, Failure> {
+        if self.has_address_flag() || !Environment::read()?.addresses.is_empty() {
+            return Ok(None);
+        }
+        Ok(self.project_files()?.cluster.as_ref())
+    }
+
+    /// Adds that cluster, or fails if the user has not agreed to it. Its CA never vouches for another address.
+    pub fn with_project_cluster(&self, mut environment: Environment) -> Result<Environment, Failure> {
+        if let Some((file, cluster)) = self.project_cluster()? {
+            trust::require(file, cluster)?;
+            environment.addresses.clone_from(&cluster.addresses);
+            environment.ca_cert_pem = environment.ca_cert_pem.or_else(|| cluster.ca_cert.clone());
+            environment.server_name = environment.server_name.or_else(|| cluster.tls_server_name.clone());
+        }
+        Ok(environment)
     }
 
     pub fn has_token_in_environment() -> Result<bool, Failure> {
@@ -188,7 +231,7 @@ impl Session {
 
     /// As [`Session::client`], but with this token or none.
     pub fn client_with(&self, token: Option<Secret<String>>) -> Result<Client, Failure> {
-        let environment = Environment { token, ..Environment::read()? };
+        let environment = self.with_project_cluster(Environment { token, ..Environment::read()? })?;
         Ok(self.holding_back(self.build(self.builder()?, environment)?))
     }
 
@@ -204,7 +247,7 @@ impl Session {
     pub fn sending_client(&self) -> Result<Client, Failure> {
         self.build(
             self.builder()?.rounds_max(1),
-            Environment { token: Self::token()?, ..Environment::read()? },
+            self.with_project_cluster(Environment { token: self.token()?, ..Environment::read()? })?,
         )
     }
 

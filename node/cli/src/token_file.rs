@@ -1,5 +1,5 @@
 //! Stores the token of a login for later commands: in `~/.vault-token`, like Vault's own CLI, readable only
-//! by its owner.
+//! by its owner. The cluster of a project file has another path: see `trust.rs`.
 
 use std::fs::File;
 use std::io::{ErrorKind, Read as _, Write as _};
@@ -13,13 +13,13 @@ const NAME: &str = ".vault-token";
 /// Maximum number of bytes to read from the file.
 const BYTES_MAX: u64 = 4_096;
 
-fn path() -> Option<PathBuf> {
+pub fn path() -> Option<PathBuf> {
     std::env::var_os("HOME").filter(|home| !home.is_empty()).map(|home| PathBuf::from(home).join(NAME))
 }
 
 /// The stored token, if there is one.
-pub fn read() -> Result<Option<Secret<String>>, Failure> {
-    path().map_or(Ok(None), |path| read_at(&path))
+pub fn read(path: Option<&Path>) -> Result<Option<Secret<String>>, Failure> {
+    path.map_or(Ok(None), read_at)
 }
 
 /// Stores a token.
@@ -30,9 +30,9 @@ pub fn store(token: &str) -> Result<(), Failure> {
 }
 
 /// Forgets the stored token.
-pub fn remove() -> Result<(), Failure> {
-    let Some(path) = path() else { return Ok(()) };
-    std::fs::remove_file(&path)
+pub fn remove(path: Option<&Path>) -> Result<(), Failure> {
+    let Some(path) = path else { return Ok(()) };
+    std::fs::remove_file(path)
         .map_err(|error| Failure::local(format!("cannot remove {}: {error}", path.display())))
 }
 
@@ -49,7 +49,7 @@ fn read_at(path: &Path) -> Result<Option<Secret<String>>, Failure> {
 }
 
 /// Replaces the old file atomically: no other command reads half a token.
-fn store_at(path: &Path, token: &str) -> Result<(), Failure> {
+pub fn store_at(path: &Path, token: &str) -> Result<(), Failure> {
     if token.is_empty() {
         return Err(Failure::local("there is no token to store: the old one was kept"));
     }

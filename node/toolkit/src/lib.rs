@@ -9,6 +9,7 @@ pub mod failure;
 pub mod login;
 pub mod mount;
 pub mod platform_login;
+pub mod project_file;
 pub mod service_manager;
 pub mod text_file;
 pub mod yaml;

@@ -2,6 +2,7 @@
 
 pub mod aws;
 pub mod aws_engine;
+pub mod clone;
 pub mod configuration;
 pub mod engine;
 pub mod google_azure;

@@ -27,9 +27,6 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Args)]
 pub struct Run {
-    /// A secret whose fields become variables, such as secret/shop; can be repeated: the last one counts
-    #[arg(long, required = true, value_name = "PATH")]
-    path: Vec<String>,
     /// File that names the variables, such as .env.example: the values in it are defaults
     #[arg(long, value_name = "FILE")]
     env_file: Option<PathBuf>,
@@ -48,8 +45,11 @@ pub struct Run {
 }
 
 /// Returns only if the command cannot be started: otherwise this process exits as the command does. `token`: that of `client`.
+/// `overrides` are set whatever the secrets at `paths` have.
 pub async fn run_command(
     args: Run,
+    paths: &[String],
+    overrides: &Map<String, Value>,
     client: &Client,
     token: Option<Secret<String>>,
 ) -> Result<Infallible, Failure> {
@@ -57,9 +57,10 @@ pub async fn run_command(
         .map_err(|_| Failure::usage("--offline-max must be a duration, such as 24h, or 0"))?;
     let template = args.env_file.as_deref().map(env_file::read).transpose()?;
     let purpose = if args.watch { Purpose::Delivery } else { Purpose::Once };
-    let mut values = Values::open(client, token, &args.path, offline_max, purpose);
+    let mut values = Values::open(client, token, paths, offline_max, purpose);
     let (fields, is_from_the_cluster) = values.first().await?;
-    let mut current = variables(&fields, template.as_ref())?;
+    let variables = |fields: &Map<String, Value>| variables(fields, template.as_ref(), overrides);
+    let mut current = variables(&fields)?;
     let mut command = Command::new(&args.command[0]);
     command.args(&args.command[1..]);
     if args.without_token {
@@ -79,7 +80,7 @@ pub async fn run_command(
         let mut child = started.map_err(|error| not_started(&args.command[0], &error))?;
         current = tokio::select! {
             code = child.wait() => std::process::exit(code),
-            changed = changed_variables(&mut values, &current, template.as_ref()) => changed,
+            changed = changed_variables(&mut values, &current, variables) => changed,
         };
         eprintln!("The values have changed: restarting the command");
         if let Some(code) = child.stop(STOP_SIGNAL).await {
@@ -100,13 +101,13 @@ async fn is_root(client: &Client) -> bool {
 async fn changed_variables(
     values: &mut Values,
     current: &[(String, String)],
-    template: Option<&EnvFile>,
+    variables: impl Fn(&Map<String, Value>) -> Result<Vec<(String, String)>, Failure>,
 ) -> Vec<(String, String)> {
     let mut last_warning = None;
     loop {
         values.changed().await;
         tokio::time::sleep(CHANGES_SETTLE).await;
-        match values.current().map_err(Failure::from).and_then(|fields| variables(&fields, template)) {
+        match values.current().map_err(Failure::from).and_then(|fields| variables(&fields)) {
             Ok(changed) if changed != current => return changed,
             Ok(_) => last_warning = None,
             Err(failure) => {
@@ -127,6 +128,7 @@ fn not_started(program: &OsString, error: &std::io::Error) -> Failure {
 fn variables(
     fields: &Map<String, Value>,
     template: Option<&EnvFile>,
+    overrides: &Map<String, Value>,
 ) -> Result<Vec<(String, String)>, Failure> {
     let text = |value: &Value| match value {
         Value::String(text) => text.clone(),
@@ -152,6 +154,9 @@ fn variables(
             }
         }
     }
+    missing.retain(|name| !overrides.contains_key(*name));
+    variables.retain(|(name, _)| !overrides.contains_key(name));
+    variables.extend(overrides.iter().map(|(name, value)| (name.clone(), text(value))));
     if !missing.is_empty() {
         return Err(Failure::refused(format!(
             "no value for {}: add it to the secret (conclave kv patch), or a default to the file (NAME=\"\" for an empty one)",
@@ -178,8 +183,9 @@ mod tests {
     #[test]
     fn variables_are_those_of_the_file_with_the_secrets_values() {
         let fields = json!({"DB_URL": "u", "api-key": "k", "port": 5432, "a": "1", "A": "2", "other": "x"});
-        let named =
-            |file: &str| variables(fields.as_object().unwrap(), Some(&env_file::parse(file).unwrap()));
+        let named = |file: &str| {
+            variables(fields.as_object().unwrap(), Some(&env_file::parse(file).unwrap()), &Map::new())
+        };
         let expected = [("DB_URL", "u"), ("API_KEY", "k"), ("PORT", "5432"), ("LEVEL", "info"), ("a", "1")];
         let expected: Vec<_> = expected.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
         let mut found = named("DB_URL=\nAPI_KEY=\nPORT=1\nLEVEL=info\na=\n").unwrap();
@@ -193,7 +199,7 @@ mod tests {
     #[test]
     fn what_cannot_be_a_variable_is_refused_without_its_value() {
         for fields in [json!({"a": "canary\u{0}"}), json!({"a=b": "canary"}), json!({"": "canary"})] {
-            let failure = variables(fields.as_object().unwrap(), None).unwrap_err().to_string();
+            let failure = variables(fields.as_object().unwrap(), None, &Map::new()).unwrap_err().to_string();
             assert!(!failure.contains("canary"), "{failure}");
         }
     }

@@ -150,7 +150,7 @@ pub async fn path_help(args: Path, client: &Client) -> Result<Report, Failure> {
 /// token also authenticates the request: that is how a machine gets its first token.
 pub async fn unwrap(args: Unwrap, session: &Session) -> Result<Report, Failure> {
     let given = args.token.map(|token| Secret::new(token.trim().to_owned()));
-    let (client, body) = match (Session::token()?, given) {
+    let (client, body) = match (session.token()?, given) {
         (None, Some(given)) => (session.client_with(Some(given))?, json!({})),
         (_, Some(given)) => (session.client()?, json!({ "token": given.expose() })),
         (_, None) => (session.client()?, json!({})),

@@ -27,14 +27,15 @@ pub struct Logout {
 }
 
 pub async fn run(args: Logout, session: &Session) -> Result<Report, Failure> {
-    let mut report = match token_file::read()? {
+    let path = session.token_path()?;
+    let mut report = match token_file::read(path.as_deref())? {
         None => change::nothing("Nothing was done: no token is stored"),
         Some(token) => {
             let not_revoked = match args.no_revoke {
                 true => Some("it was not revoked"),
                 false => revoke(&session.client_with(Some(token))?, args.yes).await?,
             };
-            token_file::remove()?;
+            token_file::remove(path.as_deref())?;
             let message = not_revoked.map_or_else(
                 || "Success! Revoked and forgot the stored token\n".to_owned(),
                 |reason| format!("Forgot the stored token: {reason}\n"),

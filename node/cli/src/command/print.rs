@@ -25,9 +25,9 @@ pub enum Print {
 }
 
 /// `program` describes the whole command line.
-pub fn run(print: &Print, program: fn() -> clap::Command) -> Result<Report, Failure> {
+pub fn run(print: &Print, session: &Session, program: fn() -> clap::Command) -> Result<Report, Failure> {
     match print {
-        Print::Token => match Session::token()? {
+        Print::Token => match session.token()? {
             Some(token) => Ok(Report::text(format!("{}\n", token.expose()))),
             None => Err(Failure::refused("no token found: log in, or set CONCLAVE_TOKEN")),
         },

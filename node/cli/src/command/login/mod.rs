@@ -18,10 +18,9 @@ use serde_json::json;
 
 use self::options::Options;
 use super::{logical, trimmed};
-use crate::input;
 use crate::output::Report;
 use crate::session::Session;
-use crate::token_file;
+use crate::{input, terminal, trust};
 
 const STORED: &str = "\
 Success! You are now authenticated. The token information displayed below is
@@ -61,9 +60,12 @@ All but token also take mount= (same as --path) and passcode=, the code of a sec
 #[derive(Args)]
 #[command(after_help = METHODS)]
 pub struct Login {
-    /// Login method: see below
-    #[arg(long, value_name = "METHOD", default_value = "token")]
-    method: String,
+    /// Login method: see below [default: that of the project file, or token]
+    #[arg(long, value_name = "METHOD")]
+    method: Option<String>,
+    /// Agree to the cluster that the project file names, without being asked
+    #[arg(long)]
+    trust: bool,
     /// Where the method is mounted [default: its name]
     #[arg(long)]
     path: Option<String>,
@@ -85,16 +87,22 @@ pub struct Login {
 /// The login succeeded and its token was printed, but it could not be stored.
 const CODE_NOT_STORED: u8 = 2;
 
-pub async fn run(login: Login, session: &Session) -> Result<Report, Failure> {
-    let (token, mut report) = match login.method.as_str() {
-        "token" => by_token(&login, session).await?,
-        _ => by_method(&login, session).await?,
+pub async fn run(mut login: Login, session: &Session) -> Result<Report, Failure> {
+    if let Some((file, cluster)) = session.project_cluster()? {
+        trust::ask(file, cluster, login.trust)?;
+        // The user may have agreed to several clusters.
+        eprintln!("Logging in at {}", cluster.addresses.join(", "));
+    }
+    follow_project_file(&mut login, session)?;
+    let (token, mut report) = match login.method.as_deref() {
+        None | Some("token") => by_token(&login, session).await?,
+        Some(method) => by_method(method, &login, session).await?,
     };
     if login.token_only {
         return Ok(Report::text(token.expose().clone()));
     }
     let is_overridden = !login.no_store && Session::has_token_in_environment()?;
-    let stored = if login.no_store { Ok(()) } else { token_file::store(token.expose()) };
+    let stored = if login.no_store { Ok(()) } else { session.store_token(token.expose()) };
     if login.no_print {
         // A token that is neither printed nor stored would be lost.
         stored?;
@@ -111,6 +119,34 @@ pub async fn run(login: Login, session: &Session) -> Result<Report, Failure> {
         report.warn(OVERRIDDEN);
     }
     Ok(report)
+}
+
+/// Takes the way to log in from the project file, unless the command line has a method or a token.
+fn follow_project_file(login: &mut Login, session: &Session) -> Result<(), Failure> {
+    let has = |data: &[String], prefix: &str| data.iter().any(|word| word.starts_with(prefix));
+    if login.method.is_some()
+        || has(&login.data, "token=")
+        || login.data.iter().any(|word| !word.contains('='))
+    {
+        return Ok(());
+    }
+    let Some((_, cluster)) = &session.project_files()?.cluster else { return Ok(()) };
+    login.method.clone_from(&cluster.login_method);
+    login.path = login.path.take().or_else(|| cluster.login_path.clone());
+    match login.method.as_deref() {
+        None | Some("token") => return Ok(()),
+        Some("oidc") if !has(&login.data, "role=") => {
+            login.data.extend(cluster.login_role.iter().map(|role| format!("role={role}")));
+        }
+        Some("userpass" | "ldap") if !has(&login.data, "username=") && terminal::has_keyboard() => {
+            eprint!("User name: ");
+            login.data.push(format!("username={}", input::line(std::io::stdin().lock())?));
+        }
+        Some(_) => {}
+    }
+    // Nobody needs to see a token that is stored for them.
+    login.no_print |= !login.no_store && session.shows_tables_to_a_person();
+    Ok(())
 }
 
 /// Verifies a token by looking it up.
@@ -131,14 +167,18 @@ async fn by_token(login: &Login, session: &Session) -> Result<(Secret<String>, R
 }
 
 /// Logs in by any method but a token.
-async fn by_method(login: &Login, session: &Session) -> Result<(Secret<String>, Report), Failure> {
+async fn by_method(
+    method: &str,
+    login: &Login,
+    session: &Session,
+) -> Result<(Secret<String>, Report), Failure> {
     let mut options = Options::read(&login.data)?;
     let passcode = options.text("passcode");
     let mount = options.text("mount").or_else(|| login.path.clone());
-    let mount = trimmed(mount.as_deref().unwrap_or(&login.method));
+    let mount = trimmed(mount.as_deref().unwrap_or(method));
     // A login request carries no token.
     let client = session.client_with(None)?;
-    let answer = match login.method.as_str() {
+    let answer = match method {
         "userpass" => client.send(by_password("userpass", mount, options)?).await?,
         "ldap" => {
             options.or_environment("username", &["LOGNAME", "USER"]);
@@ -235,6 +275,6 @@ fn by_azure(mut options: Options) -> Result<platform_login::Azure, Failure> {
 }
 
 fn read_hidden(prompt: &str, remedy: &str) -> Result<String, Failure> {
-    crate::terminal::prompt_hidden(prompt)
+    terminal::prompt_hidden(prompt)
         .map_err(|error| Failure::usage(format!("cannot prompt on this terminal: {error}: {remedy}")))
 }

@@ -1,0 +1,21 @@
+//! What comes with a cloned repository: its project file, and the files that are scanned.
+
+use conclave_scan::Matcher;
+use conclave_toolkit::project_file::ProjectFile;
+use conclave_toolkit::text_file;
+
+pub fn project_file(input: &[u8]) {
+    if let Ok(file) = text_file::decode(input).and_then(|text| ProjectFile::parse(&text)) {
+        assert_eq!(ProjectFile::parse(&file.print()), Ok(file));
+    }
+}
+
+/// The first line is a stored value, the rest a file. Nothing around a value hides it.
+pub fn scan(input: &[u8]) {
+    const PLANTED: &str = "Zq7k2Lw9";
+    let (value, file) = super::first_line(input);
+    let mut matcher = Matcher::default();
+    matcher.add(0, "password", &String::from_utf8_lossy(value).into());
+    matcher.add(1, "password", &PLANTED.into());
+    assert!(matcher.is_match(&[file, PLANTED.as_bytes(), file].concat()));
+}

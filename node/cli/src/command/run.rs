@@ -1,0 +1,88 @@
+//! `conclave run`: finds out which secrets the command gets, by flags or by the project file. `conclave-agent` runs it.
+
+use std::convert::Infallible;
+use std::path::Path;
+
+use clap::Args;
+use conclave_toolkit::failure::Failure;
+use conclave_toolkit::{env_file, project_file};
+use serde_json::{Map, Value};
+
+use crate::git;
+use crate::session::Session;
+use crate::terminal::{printable, quoted};
+
+/// Files of personal overrides, with the environment in place of the star.
+pub const OVERRIDES: &str = ".conclave.*.local";
+
+#[derive(Args)]
+#[group(skip)]
+pub struct Run {
+    /// A secret whose fields become variables, such as secret/shop; can be repeated: the last one counts
+    /// [default: those of the project file]
+    #[arg(long, value_name = "PATH")]
+    path: Vec<String>,
+    /// Environment of the project, such as staging [env: CONCLAVE_ENV] [default: that of the project file]
+    #[arg(long, value_name = "NAME", conflicts_with = "path")]
+    env: Option<String>,
+    #[command(flatten)]
+    process: conclave_agent::Run,
+}
+
+pub async fn run(args: Run, session: &Session) -> Result<Infallible, Failure> {
+    let (client, token) = (session.client()?, session.token()?);
+    if !args.path.is_empty() {
+        return conclave_agent::run_command(args.process, &args.path, &Map::new(), &client, token).await;
+    }
+    let nearest = session.project_files()?;
+    let (file, project) = nearest.project.as_ref().ok_or_else(|| {
+        Failure::usage("name a secret with -path, or write a project file: conclave setup PROJECT")
+    })?;
+    let environment = args.env.or_else(|| std::env::var("CONCLAVE_ENV").ok().filter(|name| !name.is_empty()));
+    let environment = environment.as_ref().unwrap_or(&project.environment);
+    let paths = project.paths(environment).map_err(Failure::usage)?;
+    let overrides = overrides(file, environment)?;
+
+    // A pull can change what the file selects, so that is never silent.
+    let mut notice = format!("Using {}", paths.join(", "));
+    let addresses = client.addresses();
+    let is_used = |address: &String| addresses.contains(&address.trim_end_matches('/'));
+    if nearest.cluster.as_ref().is_some_and(|(_, cluster)| !cluster.addresses.iter().any(is_used)) {
+        notice += &format!(" at {}", addresses.join(", "));
+    }
+    if !overrides.is_empty() {
+        notice += &format!(", and your own {}", overrides.keys().cloned().collect::<Vec<_>>().join(", "));
+    }
+    eprintln!("{}", printable(&notice));
+
+    let Err(failure) = conclave_agent::run_command(args.process, &paths, &overrides, &client, token).await;
+    let (message, name) = (failure.to_string(), &project.name);
+    let hint = if message.contains("invalid token") || message.contains("has no token") {
+        "Log in: conclave login".to_owned()
+    } else if message.contains("(status 403") {
+        format!("To ask for access: conclave access request {name}/{environment} -for=1h -reason=...")
+    } else if message.starts_with("No value found") {
+        format!("To fill it: conclave import .env {}", quoted(&paths[0]))
+    } else {
+        return Err(failure);
+    };
+    Err(failure.with_hint(&hint))
+}
+
+/// The variables of the user's own file beside the project file.
+fn overrides(file: &Path, environment: &str) -> Result<Map<String, Value>, Failure> {
+    let name = OVERRIDES.replace('*', environment);
+    let path = file.with_file_name(&name);
+    let refuse = |reason: String| Failure::usage(format!("{}: {reason}", path.display()));
+    if !project_file::is_present(&path).map_err(refuse)? {
+        return Ok(Map::new());
+    }
+    // One that came with a clone could set LD_PRELOAD, or send a password to another host.
+    let tracked = git::output(file.parent().unwrap_or(file), &["ls-files", "--", &format!(":(icase){name}")]);
+    if tracked.is_ok_and(|names| !names.is_empty()) {
+        return Err(refuse(format!(
+            "personal overrides must not be in git. If they are yours: git rm --cached {name}"
+        )));
+    }
+    Ok(env_file::read(&path)?.values)
+}

@@ -1,0 +1,28 @@
+//! Runs the user's `git`, which knows their repository's formats and settings.
+
+use std::ffi::OsStr;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use conclave_toolkit::failure::Failure;
+
+pub fn command(folder: &Path) -> Command {
+    let mut git = Command::new("git");
+    // An unpacked archive can name any program as its monitor.
+    git.args(["-c", "core.fsmonitor=false", "--no-replace-objects"]).current_dir(folder).stdin(Stdio::null());
+    git
+}
+
+/// Its standard output, without the last line end.
+pub fn output(folder: &Path, args: &[impl AsRef<OsStr>]) -> Result<Vec<u8>, Failure> {
+    let mut output = command(folder).args(args).output().map_err(failed)?;
+    if !output.status.success() {
+        return Err(failed(String::from_utf8_lossy(&output.stderr).trim()));
+    }
+    output.stdout.pop_if(|last| *last == b'\n');
+    Ok(output.stdout)
+}
+
+pub fn failed(reason: impl std::fmt::Display) -> Failure {
+    Failure::local(format!("git failed: {reason}"))
+}

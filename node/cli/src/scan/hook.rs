@@ -1,0 +1,44 @@
+//! Installs git's `pre-commit` hook.
+
+use std::ffi::OsString;
+use std::fs::{self, Permissions};
+use std::os::unix::ffi::OsStringExt as _;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use conclave_toolkit::failure::Failure;
+use serde_json::json;
+
+use crate::git;
+use crate::output::Report;
+use crate::terminal::quoted;
+
+const HEAD: &str = "#!/bin/sh\n# Written by 'conclave scan -install-hook'. To remove it, delete this file.\n";
+
+/// `is_strict`: no commit passes while the cluster cannot be asked.
+pub fn install(only: &[String], is_strict: bool) -> Result<Report, Failure> {
+    let ask = |args: &[&str]| git::output(Path::new("."), args).map(OsString::from_vec);
+    let folder = PathBuf::from(ask(&["rev-parse", "--git-path", "hooks"])?);
+    let path = folder.join("pre-commit");
+    let fault = |error: std::io::Error| Failure::local(format!("cannot write {}: {error}", path.display()));
+    let mut command = format!("conclave scan -staged -offline={}", if is_strict { "fail" } else { "warn" });
+    command.extend(only.iter().map(|path| format!(" -only={}", quoted(path))));
+
+    // Graphical clients of git have a short PATH. In a monorepo, the project file may be in this folder alone.
+    let program = std::env::current_exe().map_err(fault)?;
+    let programs = quoted(&program.parent().unwrap_or(&program).to_string_lossy());
+    let here = quoted(&format!("./{}", ask(&["rev-parse", "--show-prefix"])?.display()));
+    let script = format!("{HEAD}PATH=\"$PATH\":{programs}\ncd {here} 2>/dev/null\nexec {command}\n");
+
+    let is_untouched = |old: String| old.starts_with(HEAD) && old.lines().count() == script.lines().count();
+    if path.symlink_metadata().is_ok() && !fs::read_to_string(&path).is_ok_and(is_untouched) {
+        return Err(Failure::local(format!(
+            "{} exists, and was left as it is. Add this line to it, or to the tool that writes it:\n  {command} || exit",
+            path.display()
+        )));
+    }
+    fs::create_dir_all(&folder).and_then(|()| fs::write(&path, script)).map_err(fault)?;
+    fs::set_permissions(&path, Permissions::from_mode(0o755)).map_err(fault)?;
+    let shown = format!("Installed {}, which runs: {command}\n", path.display());
+    Ok(Report::new(shown, &json!({ "hook": path.to_string_lossy(), "command": command })))
+}

@@ -1,0 +1,203 @@
+//! Finds and reads the key-value secrets that the caller may read.
+//!
+//! It asks for its rights first: refused reads would look like an attack in the audit log.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use conclave_client::{Client, Error, Method, Request};
+use conclave_scan::Matcher;
+use conclave_toolkit::failure::Failure;
+use futures::StreamExt as _;
+use serde_json::{Map, Value, json};
+
+use super::some_of;
+use crate::command::pages::{Pages, items};
+use crate::session::Session;
+
+/// A commit waits so long for the first answer, unless `-timeout` is given.
+const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+const READS_AT_ONCE: usize = 32;
+/// The server's maximum for one question about rights.
+const PATHS_AT_ONCE: usize = 1_000;
+const SECRETS_MAX: usize = 100_000;
+/// Custom metadata of a secret: its fields that are not secret, or `*`.
+const IGNORE_LABEL: &str = "scan-ignore";
+
+/// It has no `Debug`, since it holds values.
+#[derive(Default)]
+pub struct Known {
+    pub matcher: Matcher,
+    /// The secret and the field for each of the matcher's numbers.
+    pub fields: Vec<(String, String)>,
+    pub secrets: u64,
+    pub ordinary: u64,
+    pub warnings: Vec<String>,
+}
+
+/// The key-value mounts, and whether each has versions.
+struct Mounts(BTreeMap<String, bool>);
+
+/// A secret or folder.
+struct Place<'a> {
+    mount: &'a str,
+    key: &'a str,
+    is_versioned: bool,
+}
+
+impl Known {
+    /// After a failure it has what was read until then.
+    pub async fn read(&mut self, session: &Session, only: &[String]) -> Result<(), Failure> {
+        let client = session.client()?.with_fast_failover();
+        let limit = session.environment()?.timeout.unwrap_or(FIRST_ANSWER_TIMEOUT);
+        let mounts = tokio::time::timeout(limit, Mounts::read(&client)).await.map_err(|_| {
+            Failure::refused(format!("No answer within {} s: -timeout allows more", limit.as_secs()))
+        })??;
+        let paths = self.paths(&client, &mounts, only).await?;
+        let places = paths.iter().filter_map(|path| mounts.place(path)).collect();
+        let (readable, _) = by_right(&client, places, "data", "read").await?;
+        if readable.len() > SECRETS_MAX {
+            return Err(Failure::usage(format!(
+                "you may read more than {SECRETS_MAX} secrets: choose some with -only"
+            )));
+        }
+        let client = &client;
+        let reads = readable.iter().map(|place| async move { (place.shown(), place.fields(client).await) });
+        let (mut reads, mut refused) = (futures::stream::iter(reads).buffered(READS_AT_ONCE), Vec::new());
+        while let Some((path, fields)) = reads.next().await {
+            match fields {
+                Ok(fields) => self.add(&path, &fields),
+                Err(error) if error.status() == Some(404) => {}
+                Err(error) if concerns_one_secret(&error) => refused.push(path),
+                Err(error) => return Err(error.into()),
+            }
+        }
+        if !refused.is_empty() {
+            self.warnings
+                .push(format!("not looked for, since they could not be read: {}", some_of(&refused)));
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, path: &str, fields: &Map<String, Value>) {
+        self.secrets += 1;
+        for (name, value) in fields {
+            match self.matcher.add(self.fields.len(), name, value) {
+                true => self.fields.push((path.to_owned(), name.clone())),
+                false => self.ordinary += 1,
+            }
+        }
+    }
+
+    /// The secrets that the caller may list, and those that their policies or `only` spell out.
+    async fn paths(
+        &mut self,
+        client: &Client,
+        mounts: &Mounts,
+        only: &[String],
+    ) -> Result<BTreeSet<String>, Failure> {
+        let only: Vec<&str> = only.iter().map(|path| path.trim_matches('/')).collect();
+        let mut paths = BTreeSet::new();
+        for folder in if only.is_empty() { &[""][..] } else { &only[..] } {
+            let question = (Method::Get, "sys/secrets/report");
+            let listed = Pages::ask(client, question, json!({ "path": folder }), "secrets").await?;
+            let live = listed.rows().iter().filter(|row| row["deleted"] != true);
+            paths.extend(live.filter_map(|row| row["path"].as_str().map(str::to_owned)));
+            paths.extend(listed.rows().is_empty().then(|| (*folder).to_owned()));
+        }
+        let rules = client.send(Request::get("sys/internal/ui/resultant-acl")).await?;
+        let is_wanted = |place: &Place<'_>| {
+            only.is_empty() || only.iter().any(|top| (place.shown() + "/").starts_with(&format!("{top}/")))
+        };
+        let readable = |kind: &str| -> Vec<Place<'_>> {
+            let rules = rules.data()[kind].as_object().into_iter().flatten();
+            let rules = rules.filter(|(_, rule)| items(&rule["capabilities"]).contains(&json!("read")));
+            rules.filter_map(|(path, _)| mounts.place_of_rule(path)).filter(is_wanted).collect()
+        };
+        paths.extend(readable("exact_paths").iter().map(Place::shown));
+        paths.retain(|path| !path.ends_with('/'));
+        let (_, unlisted) = by_right(client, readable("glob_paths"), "metadata", "list").await?;
+        if !unlisted.is_empty() {
+            let folders: Vec<_> = unlisted.iter().map(|place| place.shown() + "*").collect();
+            self.warnings.push(format!(
+                "not looked for, since you may read but not list them: {}. -only can name each secret",
+                some_of(&folders)
+            ));
+        }
+        Ok(paths)
+    }
+}
+
+/// Splits places into those where the caller has a capability, and the others.
+async fn by_right<'a>(
+    client: &Client,
+    places: Vec<Place<'a>>,
+    folder: &str,
+    capability: &str,
+) -> Result<(Vec<Place<'a>>, Vec<Place<'a>>), Failure> {
+    let mut allowed = BTreeSet::new();
+    for some in places.chunks(PATHS_AT_ONCE) {
+        let paths: Vec<_> = some.iter().map(|place| place.api_path(folder)).collect();
+        let answer = client.send(Request::post("sys/capabilities-self", json!({ "paths": paths }))).await?;
+        let allows =
+            |path: &String| items(&answer.data()[path]).iter().any(|has| has == capability || has == "root");
+        allowed.extend(paths.into_iter().filter(allows));
+    }
+    Ok(places.into_iter().partition(|place| allowed.contains(&place.api_path(folder))))
+}
+
+fn concerns_one_secret(error: &Error) -> bool {
+    match error.refusal() {
+        Some(refusal) => {
+            matches!(refusal.status(), 400 | 403)
+                && !refusal.errors().iter().any(|text| text.contains("invalid token"))
+        }
+        None => matches!(error, Error::Configuration(_)),
+    }
+}
+
+impl Mounts {
+    async fn read(client: &Client) -> Result<Self, Failure> {
+        let answer = client.send(Request::get("sys/internal/ui/mounts")).await?;
+        let mounts = answer.data()["secret"].as_object().into_iter().flatten();
+        let mounts = mounts.filter(|(_, mount)| mount["type"] == "kv" || mount["type"] == "generic");
+        Ok(Self(mounts.map(|(path, mount)| (path.clone(), mount["options"]["version"] == "2")).collect()))
+    }
+
+    fn place<'a>(&'a self, path: &'a str) -> Option<Place<'a>> {
+        self.0.iter().find_map(|(mount, &is_versioned)| {
+            Some(Place { mount, key: path.strip_prefix(mount)?, is_versioned })
+        })
+    }
+
+    fn place_of_rule<'a>(&'a self, path: &'a str) -> Option<Place<'a>> {
+        let place = self.place(path)?;
+        let has_folder = place.is_versioned && !place.key.is_empty();
+        Some(Place { key: if has_folder { place.key.strip_prefix("data/")? } else { place.key }, ..place })
+    }
+}
+
+impl Place<'_> {
+    fn shown(&self) -> String {
+        format!("{}{}", self.mount, self.key)
+    }
+
+    fn api_path(&self, folder: &str) -> String {
+        if self.is_versioned { format!("{}{folder}/{}", self.mount, self.key) } else { self.shown() }
+    }
+
+    async fn fields(&self, client: &Client) -> Result<Map<String, Value>, Error> {
+        let request = || Request::get(self.api_path("data"));
+        let answer = match client.send(request()).await {
+            // A reference is broken. The other fields are still secret.
+            Err(error) if concerns_one_secret(&error) => client.send(request().query("raw", "true")).await?,
+            answer => answer?,
+        };
+        let data = if self.is_versioned { &answer.data()["data"] } else { answer.data() };
+        let mut fields = client.decrypt_data(self.key, data.as_object().unwrap_or(&Map::new())).await?;
+        if let Some(ignored) = answer.data()["metadata"]["custom_metadata"][IGNORE_LABEL].as_str() {
+            fields.retain(|name, _| !ignored.split([',', ' ']).any(|one| one == name || one == "*"));
+        }
+        Ok(fields)
+    }
+}

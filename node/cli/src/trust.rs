@@ -1,0 +1,74 @@
+//! Which clusters of project files the user has agreed to. Until then, nothing is sent to one.
+//!
+//! Each has a folder below `~/.config/conclave/clusters`, with the token of its login. Its name is a hash of all that decides who
+//! answers. So a file with another address or CA names another cluster, which has no token.
+
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+
+use aws_lc_rs::digest::{SHA256, digest};
+use conclave_toolkit::failure::Failure;
+use conclave_toolkit::project_file::Cluster;
+use serde_json::json;
+
+use crate::terminal;
+
+fn folder(cluster: &Cluster) -> Result<PathBuf, Failure> {
+    // A relative path would lead into the clone.
+    let variable = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
+    let base = variable("XDG_CONFIG_HOME").or_else(|| Some(variable("HOME")?.join(".config")));
+    let base = base.ok_or_else(|| Failure::local("HOME is not set: set it, or CONCLAVE_ADDR"))?;
+    let mut addresses = cluster.addresses.clone();
+    addresses.sort();
+    let identity = json!([addresses, cluster.tls_server_name, cluster.ca_cert]).to_string();
+    Ok(base.join("conclave/clusters").join(hex::encode(digest(&SHA256, identity.as_bytes()))))
+}
+
+pub fn token_path(cluster: &Cluster) -> Result<PathBuf, Failure> {
+    Ok(folder(cluster)?.join("token"))
+}
+
+pub fn grant(cluster: &Cluster) -> Result<(), Failure> {
+    let folder = folder(cluster)?;
+    let made = DirBuilder::new().recursive(true).mode(0o700).create(&folder);
+    made.map_err(|error| Failure::local(format!("cannot create {}: {error}", folder.display())))
+}
+
+/// `file` is the one that names the cluster.
+pub fn require(file: &Path, cluster: &Cluster) -> Result<(), Failure> {
+    if folder(cluster)?.is_dir() {
+        return Ok(());
+    }
+    Err(Failure::usage(format!(
+        "{}\nNothing was sent to it. If it is yours, run 'conclave login' (without a terminal: with -trust), or set CONCLAVE_ADDR",
+        description(file, cluster)
+    )))
+}
+
+/// Asks a person at a terminal, if the cluster is new. `agreed`: the flag `-trust`.
+pub fn ask(file: &Path, cluster: &Cluster, agreed: bool) -> Result<(), Failure> {
+    if !agreed {
+        if !terminal::has_keyboard() || folder(cluster)?.is_dir() {
+            return require(file, cluster);
+        }
+        let question =
+            format!("{}\nIt will get your password or token. Is it yours?", description(file, cluster));
+        terminal::ask(&question, std::io::stdin().lock())?;
+    }
+    grant(cluster)
+}
+
+fn description(file: &Path, cluster: &Cluster) -> String {
+    let file = terminal::printable(&file.to_string_lossy());
+    let mut lines = vec![format!("{file} names a cluster that is new on this machine, or has changed:")];
+    for address in &cluster.addresses {
+        lines
+            .push(format!("{address}{}", if address.starts_with("http:") { " (not encrypted)" } else { "" }));
+    }
+    lines.extend(cluster.tls_server_name.iter().map(|name| format!("with a certificate for {name}")));
+    if let Some(pem) = &cluster.ca_cert {
+        lines.push(format!("with a CA of its own, SHA-256 {}", hex::encode(digest(&SHA256, pem.as_bytes()))));
+    }
+    lines.join("\n  ")
+}

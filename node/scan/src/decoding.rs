@@ -1,0 +1,124 @@
+//! Undoes the encodings in which values get into files. Encoders differ in what they escape and where they wrap, so the file is decoded,
+//! and not the value encoded.
+
+const NOT_BASE64: u8 = 64;
+/// The value of each digit of both alphabets.
+const DIGITS: [u8; 256] = {
+    let alphabet = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+    let (mut digits, mut value) = ([NOT_BASE64; 256], 0);
+    while value < NOT_BASE64 {
+        digits[alphabet[value as usize] as usize] = value;
+        value += 1;
+    }
+    (digits[b'-' as usize], digits[b'_' as usize]) = (62, 63);
+    digits
+};
+
+/// Takes all digits of Base64 in `text` for one stream of bits, so that line ends, indentation and quotes do not matter.
+///
+/// A byte can begin at any second bit. `visit` gets each of the four readings, after the number of bits that it skips.
+pub fn base64_readings(text: &[u8], mut visit: impl FnMut(usize, &[u8])) {
+    let (mut digits, mut count) = (vec![0; text.len() + 4], 0);
+    for &byte in text {
+        let digit = DIGITS[usize::from(byte)];
+        digits[count] = digit;
+        count += usize::from(digit != NOT_BASE64);
+    }
+    digits[count] = 0;
+    let mut bytes = vec![0; count.div_ceil(4) * 3 + 1];
+    for (three, four) in bytes.as_chunks_mut::<3>().0.iter_mut().zip(digits.as_chunks::<4>().0) {
+        *three = [four[0] << 2 | four[1] >> 4, four[1] << 4 | four[2] >> 2, four[2] << 6 | four[3]];
+    }
+    for skipped in [0, 2, 4, 6] {
+        for ((byte, high), low) in digits.iter_mut().zip(&bytes).zip(&bytes[1..]) {
+            *byte = high << skipped | (low >> 1) >> (7 - skipped);
+        }
+        visit(skipped, &digits[..(count * 6).saturating_sub(skipped) / 8]);
+    }
+}
+
+/// The offset of each digit of Base64 in `text`.
+pub fn base64_offsets(text: &[u8]) -> Vec<usize> {
+    (0..text.len()).filter(|at| DIGITS[usize::from(text[*at])] != NOT_BASE64).collect()
+}
+
+/// The lines of a text that have escapes, decoded.
+#[derive(Default)]
+pub struct Unescaped {
+    pub text: Vec<u8>,
+    /// Where each line begins here, and in the original.
+    lines: Vec<(usize, usize)>,
+}
+
+impl Unescaped {
+    pub fn of_url(text: &[u8]) -> Self {
+        Self::of(text, b'%', |rest, decoded| {
+            decoded.push(u8::try_from(hexadecimal(rest.get(..2)?)?).ok()?);
+            Some(2)
+        })
+    }
+
+    /// Also reads the escapes of quotes and `$` in shells and `.env` files.
+    pub fn of_json(text: &[u8]) -> Self {
+        Self::of(text, b'\\', |rest, decoded| {
+            let (character, length) = match *rest.first()? {
+                b'n' => ('\n', 1),
+                b'r' => ('\r', 1),
+                b't' => ('\t', 1),
+                b'b' => ('\x08', 1),
+                b'f' => ('\x0c', 1),
+                same @ (b'"' | b'\\' | b'/' | b'\'' | b'$' | b'`') => (char::from(same), 1),
+                b'u' => {
+                    let unit = |at: usize| u16::try_from(hexadecimal(rest.get(at..at + 4)?)?).ok();
+                    let low = unit(7).filter(|_| rest[5..].starts_with(b"\\u"));
+                    let character = char::decode_utf16([unit(1)?, low.unwrap_or(0)]).next()?.ok()?;
+                    (character, character.len_utf16() * 6 - 1)
+                }
+                _ => return None,
+            };
+            decoded.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
+            Some(length)
+        })
+    }
+
+    /// `decode` gets what follows a `mark`, appends its meaning, and returns its length.
+    fn of(text: &[u8], mark: u8, decode: impl Fn(&[u8], &mut Vec<u8>) -> Option<usize>) -> Self {
+        let (mut own, mut done) = (Self::default(), 0);
+        while let Some(at) = memchr::memchr(mark, &text[done..]) {
+            let line = line_at(text, done + at);
+            let (mut rest, start) = (&text[line.clone()], own.text.len());
+            while let Some(at) = memchr::memchr(mark, rest) {
+                own.text.extend_from_slice(&rest[..at]);
+                rest = &rest[at + 1..];
+                match decode(rest, &mut own.text) {
+                    Some(length) => rest = &rest[length..],
+                    None => own.text.push(mark),
+                }
+            }
+            own.text.extend_from_slice(rest);
+            // Every escape is longer than its meaning.
+            if own.text.len() - start < line.len() {
+                own.lines.push((start, line.start));
+            } else {
+                own.text.truncate(start);
+            }
+            done = line.end;
+        }
+        own
+    }
+
+    /// Where the line with this offset begins in the original.
+    pub fn origin(&self, at: usize) -> usize {
+        self.lines[self.lines.partition_point(|(start, _)| *start <= at) - 1].1
+    }
+}
+
+fn hexadecimal(digits: &[u8]) -> Option<u32> {
+    digits.iter().try_fold(0, |number, digit| Some(number * 16 + char::from(*digit).to_digit(16)?))
+}
+
+/// The line with this offset, with its end.
+pub fn line_at(text: &[u8], at: usize) -> std::ops::Range<usize> {
+    let start = memchr::memrchr(b'\n', &text[..at]).map_or(0, |end| end + 1);
+    start..memchr::memchr(b'\n', &text[at..]).map_or(text.len(), |end| at + end + 1)
+}

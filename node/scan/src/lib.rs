@@ -1,0 +1,22 @@
+//! Finds known values, and credentials in Conclave's formats, in streams of bytes: the search of `conclave scan`.
+//!
+//! ```text
+//! a field -> needles (what in it is secret) -> index --.
+//! a file  -> stream (windows, threads) -> decoding -> matcher -> finds
+//!                                            formats --'
+//! ```
+//!
+//! It is a crate of its own because it is optimised in every build. It opens no file and no connection, and no result has a value.
+
+mod decoding;
+mod formats;
+mod index;
+mod matcher;
+mod needles;
+mod ordinary;
+mod stream;
+#[cfg(test)]
+mod tests;
+
+pub use self::matcher::{Encoding, Matcher, What};
+pub use self::stream::{FINDS_MAX, Feed, Find, Results, Source, search};

@@ -1,0 +1,79 @@
+//! Searches one piece of text for all values and formats, in all encodings.
+
+use std::cell::LazyCell;
+
+use serde_json::Value;
+
+use crate::decoding::{Unescaped, base64_offsets, base64_readings};
+use crate::index::Index;
+use crate::{formats, needles};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum What {
+    /// The number that [`Matcher::add`] was given.
+    Value(usize),
+    /// Its name, such as "batch token".
+    Credential(&'static str),
+}
+
+/// If several apply, the first is reported.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Encoding {
+    Plain,
+    Json,
+    Url,
+    Base64,
+}
+
+/// It has no `Debug`, since it holds values.
+#[derive(Default)]
+pub struct Matcher {
+    index: Index,
+}
+
+impl Matcher {
+    /// Adds the value of the field `name`. False: it is too short or ordinary to be searched for.
+    pub fn add(&mut self, number: usize, name: &str, value: &Value) -> bool {
+        let needles = needles::of(name, value);
+        needles.iter().for_each(|needle| self.index.add(needle, number));
+        !needles.is_empty()
+    }
+
+    pub fn is_match(&self, text: &[u8]) -> bool {
+        let mut is_match = false;
+        self.search(text, &mut |_, _, _| is_match = true);
+        is_match
+    }
+
+    /// Calls `found` with an offset in the line where each thing begins.
+    pub(crate) fn search(&self, text: &[u8], found: &mut dyn FnMut(usize, What, Encoding)) {
+        self.search_with_base64(text, Encoding::Plain, found);
+        for (encoding, lines) in
+            [(Encoding::Json, Unescaped::of_json(text)), (Encoding::Url, Unescaped::of_url(text))]
+        {
+            self.search_with_base64(&lines.text, encoding, &mut |at, what, encoding| {
+                found(lines.origin(at), what, encoding);
+            });
+        }
+    }
+
+    fn search_with_base64(
+        &self,
+        text: &[u8],
+        encoding: Encoding,
+        found: &mut dyn FnMut(usize, What, Encoding),
+    ) {
+        self.search_bytes(text, &mut |at, what| found(at, what, encoding));
+        let offsets = LazyCell::new(|| base64_offsets(text));
+        base64_readings(text, |skipped, bytes| {
+            self.search_bytes(bytes, &mut |at, what| {
+                found(offsets[(skipped + at * 8) / 6], what, Encoding::Base64)
+            });
+        });
+    }
+
+    fn search_bytes(&self, bytes: &[u8], found: &mut dyn FnMut(usize, What)) {
+        self.index.search(bytes, |at, number| found(at, What::Value(number)));
+        formats::search(bytes, |at, name| found(at, What::Credential(name)));
+    }
+}

@@ -1,0 +1,118 @@
+//! What to search for, given a field: its text, and the parts of it that leak by themselves, such as the password in a URL.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use percent_encoding::percent_decode_str;
+use serde_json::Value;
+use zeroize::Zeroizing;
+
+use crate::ordinary::{is_ordinary, is_varied};
+
+/// How often a text is unpacked, as JSON in Base64 is twice.
+const DEPTH_MAX: usize = 4;
+/// A shorter text is not taken for Base64.
+const BASE64_BYTES_MIN: usize = 24;
+const PEM_BEGIN: &str = "-----BEGIN ";
+
+/// None, if the value is short or ordinary.
+pub fn of(name: &str, value: &Value) -> Vec<Zeroizing<Vec<u8>>> {
+    let mut needles = Needles(Vec::new());
+    needles.add_value(name, value, 0);
+    needles.0.sort_unstable_by(|one, other| one[..].cmp(&other[..]));
+    needles.0.dedup();
+    needles.0
+}
+
+struct Needles(Vec<Zeroizing<Vec<u8>>>);
+
+impl Needles {
+    fn add(&mut self, bytes: impl Into<Vec<u8>>) {
+        self.0.extend(Some(Zeroizing::new(bytes.into())).filter(|bytes| is_varied(bytes)));
+    }
+
+    fn add_value(&mut self, name: &str, value: &Value, depth: usize) {
+        match value {
+            Value::String(text) => self.add_text(name, text, depth),
+            Value::Number(number) => self.add_text(name, &number.to_string(), depth),
+            Value::Array(items) => items.iter().for_each(|item| self.add_value(name, item, depth)),
+            Value::Object(members) => {
+                members.iter().for_each(|(name, item)| self.add_value(name, item, depth))
+            }
+            Value::Null | Value::Bool(_) => {}
+        }
+    }
+
+    fn add_text(&mut self, name: &str, text: &str, depth: usize) {
+        let text = text.trim();
+        if depth > DEPTH_MAX {
+            return;
+        }
+        if let Ok(nested @ (Value::Object(_) | Value::Array(_))) = serde_json::from_str::<Value>(text) {
+            self.add_value(name, &nested, depth + 1);
+        } else if text.contains('\n') || text.starts_with(PEM_BEGIN) {
+            self.add_lines(name, text, depth);
+        } else {
+            self.add_line(name, text, depth);
+        }
+    }
+
+    /// A file is indented or changed when it is pasted, so its keys and settings count one by one.
+    fn add_lines(&mut self, name: &str, text: &str, depth: usize) {
+        let mut parts = text.split(PEM_BEGIN);
+        let mut outside = Vec::from_iter(parts.next());
+        if !text.contains(PEM_BEGIN) && !is_ordinary(name, text) {
+            self.add(text);
+        }
+        for part in parts {
+            let (block, after) = part.split_once("-----END ").unwrap_or((part, ""));
+            outside.extend(after.split_once("-----").map(|(_, rest)| rest));
+            let (label, body) = block.split_once("-----").unwrap_or_default();
+            if !label.contains("CERTIFICATE") && !label.contains("PUBLIC") && !label.contains("PARAMETERS") {
+                self.add(body.trim());
+                // Not line by line: the first lines of different keys can be the same.
+                let lines = Zeroizing::new(body.replace("\\n", "\n"));
+                let lines = lines.lines().filter(|line| !line.contains(':') && !line.starts_with('='));
+                let digits = Zeroizing::new(lines.flat_map(str::split_whitespace).collect::<String>());
+                self.add(STANDARD.decode(&*digits).unwrap_or_default());
+            }
+        }
+        for line in outside.into_iter().flat_map(str::lines) {
+            let setting = line.split_once(": ").or_else(|| line.split_once('='));
+            let (name, value) = setting.filter(|(_, value)| value.len() > 1).unwrap_or(("", line));
+            self.add_text(name, value.trim().trim_matches(['"', '\'', ',']), depth + 1);
+        }
+    }
+
+    fn add_line(&mut self, name: &str, text: &str, depth: usize) {
+        // As `user:password@host` and `?password=` in a URL, and `;Password=` in a connection string.
+        let user = text.split_once("://").and_then(|(_, rest)| rest.rsplit_once('@'));
+        let password =
+            user.and_then(|(user, _)| user.split_once(':')).map(|(_, password)| ("password", password));
+        let parameters = text.split(['?', '&', ';', ' ']).skip(1).filter_map(|pair| pair.split_once('='));
+        for (name, part) in password.into_iter().chain(parameters) {
+            self.add_text(name, &percent_decode_str(part).decode_utf8_lossy(), depth + 1);
+        }
+        // With its user and host, a weak password is worth a find, unless that host is the developer's own.
+        let is_remote =
+            |host: &str| host.contains('.') && !host.starts_with("127.") && !host.starts_with("localhost");
+        let is_login = password.is_some_and(|(_, password)| !password.contains("${"))
+            && user.is_some_and(|(_, host)| is_remote(host));
+        if !is_login && is_ordinary(name, text) {
+            return;
+        }
+        if text.len() >= BASE64_BYTES_MIN
+            && let Ok(bytes) = STANDARD.decode(text).map(Zeroizing::new)
+        {
+            match str::from_utf8(&bytes) {
+                Ok(pem) if pem.starts_with(PEM_BEGIN) => return self.add_text(name, pem, depth + 1),
+                Ok(decoded) => self.add_text(name, decoded, depth + 1),
+                Err(_) => self.add(&bytes[..]),
+            }
+        }
+        self.add(text);
+        // As in a form. A `+` cannot be decoded in the file, where it may be itself.
+        self.add(text.replace(' ', "+"));
+        // For JSON inside Base64, and inside JSON.
+        self.add(text.replace('\\', "\\\\").replace('"', "\\\""));
+    }
+}

@@ -1,0 +1,90 @@
+//! Tells secret values from the settings that are stored beside them, such as hosts and log levels, which code may well repeat.
+
+use crate::index::NEEDLE_BYTES_MIN;
+
+/// A field whose name ends in one of these words is a setting.
+const SETTINGS: &str = "algorithm arn audience bucket database dir domain email env environment file host hostname \
+    issuer level name path port region scope scopes timezone type user username version";
+/// A field whose name has one of these parts is meant to be secret. The clouds' APIs store a text as `value`.
+const SECRETS: [&str; 10] =
+    ["pass", "pw", "secret", "token", "key", "credential", "salt", "pepper", "seed", "value"];
+/// A value that consists of these words is a placeholder.
+const COMMON: &str = "a admin api change changeit changeme db default dev development dummy example fake here in \
+    insecure key local localhost me my mysecretpassword mysql not pass password placeholder postgres prod production \
+    qwerty redis replace root sample secret set staging test testing this token unused user value your";
+/// A shorter word or number may be in any text.
+const WORD_BYTES_MIN: usize = 14;
+/// A longer text with letters and digits is hardly a name.
+const PHRASE_BYTES_MIN: usize = 20;
+
+/// Whether finding this text, which has one line, would mean nothing. `name`: that of its field.
+pub fn is_ordinary(name: &str, text: &str) -> bool {
+    let is_template = [("${", '}'), ("{{", '}'), ("<", '>')]
+        .iter()
+        .any(|(open, close)| text.starts_with(open) && text.ends_with(*close));
+    let is_public_key = ["ssh-rsa ", "ssh-ed25519 ", "ecdsa-sha2-"].iter().any(|kind| text.starts_with(kind));
+    if !is_varied(text.as_bytes()) || is_template || is_public_key || is_placeholder(text) || is_setting(name)
+    {
+        return true;
+    }
+    if words(text).any(is_random) {
+        return false;
+    }
+    if text.contains("://") || text.starts_with('/') {
+        return true;
+    }
+    let has = |class: fn(&u8) -> bool| text.as_bytes().iter().any(class);
+    let name = name.to_ascii_lowercase();
+    if SECRETS.iter().any(|part| name.contains(part)) {
+        let is_word = text.bytes().all(|byte| byte.is_ascii_alphabetic());
+        let is_number = text.bytes().all(|byte| byte.is_ascii_digit() || b".:-".contains(&byte));
+        let is_name =
+            name == "value" && !has(|byte| !matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.'));
+        return text.len() < WORD_BYTES_MIN && (is_word || is_number || is_name);
+    }
+    let is_mixed = has(u8::is_ascii_alphabetic) && has(u8::is_ascii_digit) && !text.contains(' ');
+    let is_phrase = text.len() >= PHRASE_BYTES_MIN && !text.contains(['.', '/', ':', ',']);
+    !(is_mixed && (is_phrase || text.contains(['!', '#', '$', '%', '^', '&', '*'])))
+}
+
+/// Whether it is long enough, and more than a few bytes repeated.
+pub fn is_varied(bytes: &[u8]) -> bool {
+    let mut seen = [false; 256];
+    let mut distinct = bytes.iter().filter(|byte| !std::mem::replace(&mut seen[usize::from(**byte)], true));
+    bytes.len() >= NEEDLE_BYTES_MIN && distinct.nth(3).is_some()
+}
+
+fn words(text: &str) -> impl DoubleEndedIterator<Item = &str> {
+    text.split(|sign: char| !sign.is_alphanumeric()).filter(|word| !word.is_empty())
+}
+
+fn is_in(list: &str, word: &str) -> bool {
+    list.split(' ').any(|listed| listed.eq_ignore_ascii_case(word))
+}
+
+fn is_setting(name: &str) -> bool {
+    let last = words(name).next_back().unwrap_or_default();
+    let says_secret = words(name).any(|word| is_in("secret password pass token key private", word));
+    words(name).any(|word| is_in("public publishable", word))
+        || (!says_secret && (is_in(SETTINGS, last) || is_in("id", last)))
+}
+
+fn is_placeholder(text: &str) -> bool {
+    let is_common = |word: &str| {
+        let (letters, digits) =
+            word.split_at(word.trim_end_matches(|sign: char| sign.is_ascii_digit()).len());
+        (letters.is_empty() || is_in(COMMON, letters)) && "1234567890".starts_with(digits)
+    };
+    text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_ .!".contains(&byte))
+        && words(text).all(is_common)
+}
+
+/// Whether a word is very long, or changes between letters and digits, or to capitals, more often than names do.
+fn is_random(word: &str) -> bool {
+    let changes = word.as_bytes().windows(2).filter(|pair| {
+        pair[0].is_ascii_digit() != pair[1].is_ascii_digit()
+            || (pair[0].is_ascii_lowercase() && pair[1].is_ascii_uppercase())
+    });
+    word.is_ascii()
+        && (word.len() >= PHRASE_BYTES_MIN || (word.len() >= NEEDLE_BYTES_MIN && changes.count() >= 3))
+}

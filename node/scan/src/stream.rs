@@ -1,0 +1,175 @@
+//! Searches streams of any size on all processors, in bounded memory, and gives each find its line.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Read};
+use std::ops::Range;
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use memchr::{memchr_iter, memmem};
+
+use crate::decoding::line_at;
+use crate::index::NEEDLE_BYTES_MAX;
+use crate::matcher::{Encoding, Matcher, What};
+
+pub(crate) const BLOCK_BYTES: usize = 512 * 1024;
+/// What a window has before and after its own part: enough for the longest needle, encoded.
+pub(crate) const MARGIN_BYTES: usize = 3 * NEEDLE_BYTES_MAX;
+const THREADS_MAX: usize = 8;
+const WINDOWS_WAITING_MAX: usize = 32;
+/// Further finds are dropped.
+pub const FINDS_MAX: usize = 10_000;
+/// A line with one of these is meant to have what it has.
+const MARKS: [&[u8]; 2] = [b"conclave:allow", b"gitleaks:allow"];
+
+pub struct Source {
+    pub name: String,
+    /// Tells sources of one name apart. A thing is reported only in the first of them that has it.
+    pub commit: Option<String>,
+}
+
+pub struct Find {
+    pub source: Arc<Source>,
+    pub line: usize,
+    pub what: What,
+    pub encoding: Encoding,
+}
+
+pub struct Results {
+    /// In the order of their sources and lines.
+    pub finds: Vec<Find>,
+    pub is_truncated: bool,
+    pub sources: u64,
+    pub bytes: u64,
+}
+
+struct Window {
+    source: Arc<Source>,
+    /// The number of the source.
+    order: u64,
+    text: Vec<u8>,
+    first_line: usize,
+    /// Lines outside of it are left to the neighbours, which see more of them.
+    own: Range<usize>,
+}
+
+#[derive(Default)]
+struct Found {
+    /// By name and thing: the number of the first source, and its finds by line.
+    places: BTreeMap<(String, What), (u64, BTreeMap<usize, Find>)>,
+    count: usize,
+    is_truncated: bool,
+}
+
+pub struct Feed {
+    windows: SyncSender<Window>,
+    sources: u64,
+    bytes: u64,
+}
+
+/// Searches all that `produce` adds to the feed.
+pub fn search(matcher: &Matcher, produce: &mut dyn FnMut(&mut Feed)) -> Results {
+    let (windows, waiting) = sync_channel::<Window>(WINDOWS_WAITING_MAX);
+    let found = Mutex::new(Found::default());
+    let threads = std::thread::available_parallelism().map_or(1, usize::from).min(THREADS_MAX);
+    let (sources, bytes) = std::thread::scope(|scope| {
+        for waiting in std::iter::repeat_n(Arc::new(Mutex::new(waiting)), threads) {
+            let (found, next) = (&found, move || waiting.lock().ok()?.recv().ok());
+            scope.spawn(move || std::iter::from_fn(next).for_each(|window| window.search(matcher, found)));
+        }
+        let mut feed = Feed { windows, sources: 0, bytes: 0 };
+        produce(&mut feed);
+        (feed.sources, feed.bytes)
+    });
+    let Found { places, is_truncated, .. } = found.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let finds =
+        places.into_values().flat_map(|(order, lines)| lines.into_values().map(move |find| (order, find)));
+    let mut finds: Vec<_> = finds.collect();
+    finds.sort_by_key(|(order, find)| (*order, find.line));
+    Results { finds: finds.into_iter().map(|(_, find)| find).collect(), is_truncated, sources, bytes }
+}
+
+impl Feed {
+    /// Reads `content` to its end.
+    pub fn add(&mut self, source: Source, content: &mut dyn Read) -> io::Result<()> {
+        self.sources += 1;
+        let (source, order) = (Arc::new(source), self.sources);
+        let (mut text, mut first_line, mut start, mut utf16) = (Vec::with_capacity(8 * 1024), 1, 0, None);
+        loop {
+            let kept = text.len();
+            let count = Read::take(&mut *content, BLOCK_BYTES as u64).read_to_end(&mut text)?;
+            self.bytes += count as u64;
+            if let Some(unit) = *utf16.get_or_insert_with(|| byte_order(&text)) {
+                let units: Vec<u16> = text.split_off(kept).as_chunks().0.iter().copied().map(unit).collect();
+                text.extend_from_slice(String::from_utf16_lossy(&units).as_bytes());
+            }
+            let own = start..text.len();
+            let mut window = Window { source: Arc::clone(&source), order, text, first_line, own };
+            if count < BLOCK_BYTES {
+                return self.send(window);
+            }
+            window.own.end -= MARGIN_BYTES;
+            let (done, shared) = window.text.split_at(window.own.end - MARGIN_BYTES);
+            first_line += memchr_iter(b'\n', done).count();
+            (text, start) = (Vec::with_capacity(shared.len() + BLOCK_BYTES), MARGIN_BYTES);
+            text.extend_from_slice(shared);
+            self.send(window)?;
+        }
+    }
+
+    fn send(&self, window: Window) -> io::Result<()> {
+        self.windows.send(window).map_err(|_| io::Error::other("the search has stopped"))
+    }
+}
+
+/// If this begins as UTF-16 does: with its mark, or with some characters of ASCII.
+fn byte_order(text: &[u8]) -> Option<fn([u8; 2]) -> u16> {
+    let pairs = text.get(..16)?.as_chunks::<2>().0;
+    let orders: [fn([u8; 2]) -> u16; 2] = [u16::from_le_bytes, u16::from_be_bytes];
+    orders.into_iter().find(|unit| {
+        unit(pairs[0]) == 0xfeff || pairs.iter().all(|pair| matches!(unit(*pair), 9..=13 | 32..=126))
+    })
+}
+
+impl Window {
+    fn search(&self, matcher: &Matcher, found: &Mutex<Found>) {
+        let (mut hits, mut is_truncated) = (BTreeSet::new(), false);
+        matcher.search(&self.text, &mut |at, what, encoding| match hits.len() {
+            ..BLOCK_BYTES => _ = hits.insert((at, what, encoding)),
+            _ => is_truncated = true,
+        });
+        let mut found = found.lock().unwrap_or_else(PoisonError::into_inner);
+        found.is_truncated |= is_truncated;
+        let (mut range, mut line, mut counts) = (0..0, self.first_line, false);
+        for (at, what, encoding) in hits {
+            if !range.contains(&at) {
+                line += memchr_iter(b'\n', &self.text[range.start..at]).count();
+                range = line_at(&self.text, at);
+                counts = range.start < self.own.end
+                    && range.end > self.own.start
+                    && MARKS.iter().all(|mark| memmem::find(&self.text[range.clone()], mark).is_none());
+            }
+            if counts {
+                found.add(self.order, Find { source: Arc::clone(&self.source), line, what, encoding });
+            }
+        }
+    }
+}
+
+impl Found {
+    fn add(&mut self, order: u64, find: Find) {
+        if self.count >= FINDS_MAX {
+            self.is_truncated = true;
+            return;
+        }
+        let place = self.places.entry((find.source.name.clone(), find.what));
+        let (first, lines) = place.or_insert((order, BTreeMap::new()));
+        if order < *first {
+            *first = order;
+            self.count -= std::mem::take(lines).len();
+        }
+        if order == *first && lines.get(&find.line).is_none_or(|known| find.encoding < known.encoding) {
+            self.count += usize::from(lines.insert(find.line, find).is_none());
+        }
+    }
+}

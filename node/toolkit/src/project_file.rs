@@ -1,0 +1,218 @@
+//! `.conclave.toml`, which says for a folder of code where its secrets are.
+//!
+//! It comes with a clone, so it is a stranger's text. It can name no file, command or variable, and cannot turn a check off.
+
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use conclave_proto::path::SecretPath;
+use serde::{Deserialize, Serialize};
+
+use crate::text_file;
+
+pub const NAME: &str = ".conclave.toml";
+/// The methods by which people log in.
+pub const LOGIN_METHODS: [&str; 6] = ["userpass", "oidc", "ldap", "github", "cert", "token"];
+pub const SECRET_DEFAULT: &str = "app";
+/// Stands for a secret at the path of the environment itself.
+pub const SECRET_ITSELF: &str = ".";
+const BYTES_MAX: u64 = 512 * 1024;
+/// Of addresses, and of secrets.
+const ITEMS_MAX: usize = 32;
+const STICKY: u32 = 0o1000;
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ProjectFile {
+    pub project: Option<Project>,
+    pub cluster: Option<Cluster>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Project {
+    pub name: String,
+    pub mount: String,
+    pub environment: String,
+    pub secrets: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Cluster {
+    pub addresses: Vec<String>,
+    pub login_method: Option<String>,
+    pub login_path: Option<String>,
+    pub login_role: Option<String>,
+    pub tls_server_name: Option<String>,
+    /// PEM.
+    pub ca_cert: Option<String>,
+}
+
+/// Each table of the nearest file that has it, after the path of that file.
+#[derive(Default)]
+pub struct Nearest {
+    pub project: Option<(PathBuf, Project)>,
+    pub cluster: Option<(PathBuf, Cluster)>,
+}
+
+/// `folder` and those above it, up to the top of its git repository.
+pub fn folders(folder: &Path) -> impl Iterator<Item = &Path> {
+    std::iter::successors(Some(folder), |folder| folder.parent().filter(|_| !folder.join(".git").exists()))
+}
+
+impl Nearest {
+    pub fn find<'a>(folders: impl Iterator<Item = &'a Path>) -> Result<Self, String> {
+        let mut nearest = Self::default();
+        for folder in folders {
+            let path = folder.join(NAME);
+            let file = ProjectFile::read(&path).map_err(|reason| format!("{}: {reason}", path.display()))?;
+            nearest.project = nearest.project.or(file.project.map(|project| (path.clone(), project)));
+            nearest.cluster = nearest.cluster.or(file.cluster.map(|cluster| (path, cluster)));
+            if nearest.project.is_some() && nearest.cluster.is_some() {
+                break;
+            }
+        }
+        Ok(nearest)
+    }
+}
+
+/// Whether there is a file to obey. That of another user in a folder such as `/tmp` does not count.
+pub fn is_present(path: &Path) -> Result<bool, String> {
+    let Ok(file) = path.symlink_metadata() else { return Ok(false) };
+    let folder = path.parent().and_then(|folder| folder.metadata().ok());
+    if file.uid() != rustix::process::geteuid().as_raw()
+        && folder.is_some_and(|folder| folder.mode() & STICKY != 0)
+    {
+        return Ok(false);
+    }
+    if !file.is_file() || file.len() > BYTES_MAX {
+        return Err(format!("it must be a file of at most {BYTES_MAX} bytes, and not a link"));
+    }
+    Ok(true)
+}
+
+impl ProjectFile {
+    fn read(path: &Path) -> Result<Self, String> {
+        if is_present(path)? { Self::parse(&text_file::read(path)?) } else { Ok(Self::default()) }
+    }
+
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let file: Self = toml::from_str(text).map_err(|error| {
+            let before = text.bytes().take(error.span().map_or(0, |span| span.start));
+            format!("line {}: {}", before.filter(|byte| *byte == b'\n').count() + 1, error.message())
+        })?;
+        file.project.iter().try_for_each(|project| project.paths(&project.environment).map(drop))?;
+        file.cluster.iter().try_for_each(Cluster::check)?;
+        Ok(file)
+    }
+
+    pub fn print(&self) -> String {
+        let tables = toml::to_string(self).expect("texts and lists become TOML");
+        format!("# For `conclave login` and `conclave run`. It has no secrets: commit it.\n\n{tables}")
+    }
+}
+
+impl Default for Project {
+    fn default() -> Self {
+        Self {
+            name: String::new(),
+            mount: "secret".into(),
+            environment: "dev".into(),
+            secrets: vec![SECRET_DEFAULT.into()],
+        }
+    }
+}
+
+impl Project {
+    /// Those of its secrets in an environment, as `kv get` takes them.
+    pub fn paths(&self, environment: &str) -> Result<Vec<String>, String> {
+        let is_name = |name: &str| !name.is_empty() && consists_of(name, "-_");
+        if !is_name(&self.name) || !is_name(environment) {
+            return Err("a project and an environment need a name of letters, digits, - and _".into());
+        }
+        if !(1..=ITEMS_MAX).contains(&self.secrets.len()) {
+            return Err(format!("name 1 to {ITEMS_MAX} secrets"));
+        }
+        let folder = format!("{}/{}/{environment}", self.mount.trim_matches('/'), self.name);
+        let path = |secret: &String| {
+            let path = if secret == SECRET_ITSELF { folder.clone() } else { format!("{folder}/{secret}") };
+            SecretPath::parse(&path).map_err(|error| format!("the mount or a secret is invalid: {error}"))?;
+            Ok(path)
+        };
+        self.secrets.iter().map(path).collect()
+    }
+}
+
+impl Cluster {
+    fn check(&self) -> Result<(), String> {
+        // A person decides by reading it, so nothing in it may make one host look like another.
+        let is_plain = |address: &String| {
+            let rest = address.strip_prefix("https://").or_else(|| address.strip_prefix("http://"));
+            rest.is_some_and(|rest| (1..256).contains(&rest.len()) && consists_of(rest, "-_.:[]/"))
+        };
+        if !(1..=ITEMS_MAX).contains(&self.addresses.len()) || !self.addresses.iter().all(is_plain) {
+            return Err(format!(
+                "addresses must be 1 to {ITEMS_MAX} URLs in ASCII, such as \"https://n1.example:8200\""
+            ));
+        }
+        if self.login_method.as_deref().is_some_and(|method| !LOGIN_METHODS.contains(&method)) {
+            return Err(format!("login_method must be one of {}", LOGIN_METHODS.join(", ")));
+        }
+        let mut names = [&self.login_path, &self.login_role, &self.tls_server_name].into_iter().flatten();
+        if !names.all(|name| name.len() < 256 && consists_of(name, "-_./")) {
+            return Err(
+                "login_path, login_role and tls_server_name can have letters, digits and - _ . /".into()
+            );
+        }
+        Ok(())
+    }
+}
+
+fn consists_of(text: &str, signs: &str) -> bool {
+    text.chars().all(|sign| sign.is_ascii_alphanumeric() || signs.contains(sign))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_strangers_file_is_refused_with_the_cause() {
+        for (text, cause) in [
+            ("cluster.addresses = ['https://ours.example@theirs.example']", "addresses must"),
+            ("cluster.addresses = ['https://ours.example,https://theirs.example']", "addresses must"),
+            ("cluster.addresses = ['https://\u{43e}urs.example']", "addresses must"),
+            ("cluster.addresses = []", "addresses must"),
+            ("[cluster]\naddresses = ['https://a']\ntls_skip_verify = true", "line 3: unknown field"),
+            ("cluster = { addresses = ['https://a'], login_method = 'aws' }", "login_method must"),
+            ("cluster = { addresses = ['https://a'], login_role = '@/etc/shadow' }", "login_role"),
+            ("project = { name = 'a', environment = '../b' }", "need a name"),
+            ("project = { name = 'a', secrets = ['../prod/app'] }", "a secret is invalid"),
+            ("[project]", "need a name"),
+        ] {
+            assert!(ProjectFile::parse(text).unwrap_err().contains(cause), "{text}");
+        }
+    }
+
+    #[test]
+    fn each_table_comes_from_the_nearest_file_in_the_repository() {
+        let top = tempfile::tempdir().unwrap();
+        let (service, below) = (top.path().join("b"), top.path().join("b/src"));
+        std::fs::create_dir_all(&below).unwrap();
+        std::fs::write(top.path().join(NAME), "project.name = 'a'\ncluster.addresses = ['https://a']")
+            .unwrap();
+        std::fs::write(service.join(NAME), "\u{feff}[project]\r\nname = 'b'\r\nsecrets = ['.', 'db']")
+            .unwrap();
+        let find = || Nearest::find(folders(&below));
+        assert_eq!(
+            find().unwrap().project.unwrap().1.paths("qa").unwrap(),
+            ["secret/b/qa", "secret/b/qa/db"]
+        );
+        assert!(find().unwrap().cluster.is_some());
+        std::fs::create_dir(service.join(".git")).unwrap();
+        assert!(find().unwrap().cluster.is_none());
+        std::os::unix::fs::symlink("/dev/zero", below.join(NAME)).unwrap();
+        assert!(find().err().unwrap().contains("not a link"));
+    }
+}
