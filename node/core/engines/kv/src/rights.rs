@@ -62,7 +62,8 @@ impl<'a> Place<'a> {
 
     /// Whether a rule or statement denies the right, which is more than not granting it.
     pub(crate) fn denies(self, caller: &Caller, right: &Right, folder: &'a str) -> bool {
-        caller.decide(&right.access(), &self.scope(caller, right, folder)).is_denied()
+        caller.acl().denies(&right.path, right.operation)
+            || caller.decide(&right.access(), &self.scope(caller, right, folder)).is_denied()
     }
 
     pub(crate) fn require(self, caller: &Caller, right: &Right, folder: &'a str) -> Result<(), Error> {

@@ -3,6 +3,7 @@
 
 mod auth;
 mod backup;
+mod changes;
 mod cloud_api;
 mod cluster;
 mod engine_import;
@@ -56,6 +57,7 @@ pub fn routes() -> impl Iterator<Item = &'static Route> {
         projects::ROUTES,
         invitations::ROUTES,
         requests::ROUTES,
+        changes::ROUTES,
     ];
     TABLES.iter().copied().flatten()
 }

@@ -91,7 +91,7 @@ impl Drafter<'_> {
     }
 
     fn edit(&self, ctx: &Context<'_>, change: &Map<String, Json>) -> Result<Edit, Error> {
-        let (action, name) = (action_of(change)?, fields::text(change, "secret")?);
+        let (action, name) = (action_of(change)?, optional(change, "secret", fields::text)?);
         let name = name.as_deref().map_or(DEFAULT_SECRET, |name| if name == "." { "" } else { name });
         let (mount, path) = (self.target.mount, self.target.join(name)?);
         let found = Secret::find(ctx, mount, path.clone())?;
@@ -214,7 +214,8 @@ impl Edit {
         }
         require_keys(&self.path, &removed, &entries(&WipedValue::parse(&old.json)?))?;
         let is_put = self.action == Action::Put;
-        let has_references = fields::boolean(change, "references")?.unwrap_or(old.has_references && !is_put);
+        let has_references =
+            optional(change, "references", fields::boolean)?.unwrap_or(old.has_references && !is_put);
         let new = Value::from_fields(JsonText::of(set).into_bytes()).with_references(has_references);
         self.compare(old, &new, |key| is_put || removed.contains(key))
     }
@@ -265,8 +266,17 @@ fn action_of(change: &Map<String, Json>) -> Result<Action, Error> {
     Ok(action)
 }
 
+/// Here `null` means that the field is absent, and not 0, false or the empty text.
+fn optional<T>(
+    change: &Map<String, Json>,
+    name: &str,
+    parse: impl Fn(&Map<String, Json>, &str) -> Result<Option<T>, Error>,
+) -> Result<Option<T>, Error> {
+    if change.get(name).is_some_and(Json::is_null) { Ok(None) } else { parse(change, name) }
+}
+
 fn number(change: &Map<String, Json>, name: &str) -> Result<Option<u64>, Error> {
-    fields::integer(change, name)?.map(|given| fields::not_negative(name, given)).transpose()
+    optional(change, name, fields::integer)?.map(|given| fields::not_negative(name, given)).transpose()
 }
 
 /// Exactly as they are sent: a key may have commas and spaces.
