@@ -34,6 +34,11 @@ fn the_sdks_of_google_and_azure_keep_secrets_at_a_follower_and_share_them_with_a
 }
 
 #[test]
+fn references_follow_their_targets() {
+    run_on_one_node(&["team_refs.py"]);
+}
+
+#[test]
 fn bao_makes_root_tokens_replaces_keys_and_unwraps() {
     run(&["bao_roots.py"]);
 }
