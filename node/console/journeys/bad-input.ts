@@ -83,7 +83,7 @@ async function fewRights(): Promise<void> {
   const page = await visit("/ui/", await logIn("ben"));
   const refused: string[] = [];
   page.on("response", (response) => response.status() === 403 && refused.push(response.url()));
-  await see(page, "You may not list this folder");
+  await see(page, "What you have access to");
   await inspect(page, "few-rights");
   assert.deepEqual(await page.getByRole("navigation", { name: "Main" }).getByRole("link").allInnerTexts(), [
     "Secrets",
@@ -100,6 +100,8 @@ async function fewRights(): Promise<void> {
   );
   await turnTo(page, "/ui/secrets/secret/shop/production/database");
   await see(page, "You may not read this secret");
+  await see(page, "See why");
+  assert.equal(await page.locator(".card").count(), 1);
   await page.keyboard.press("/");
   await page.keyboard.type("payments");
   await see(page, "secret/shop/staging/payments");

@@ -9,6 +9,9 @@ import { HISTORY } from "./history.ts";
 import { measure } from "./measure.ts";
 import { OPERATING } from "./operating.ts";
 import { options } from "./options.ts";
+import { REFERENCES } from "./references.ts";
+import { REQUESTS } from "./requests.ts";
+import { RIGHTS } from "./rights.ts";
 import { SECRETS } from "./secrets.ts";
 import { seed } from "./seed.ts";
 import { TEXTS } from "./texts.ts";
@@ -16,7 +19,7 @@ import { VALUES } from "./values.ts";
 
 const all: Journey[] = options.measure
   ? [["measurements", measure]]
-  : [...TEXTS, ...ENTRY, ...SECRETS, ...BAD_INPUT, ...EDGES, ...VALUES, ...HISTORY, ...OPERATING];
+  : [...TEXTS, ...ENTRY, ...SECRETS, ...BAD_INPUT, ...EDGES, ...VALUES, ...HISTORY, ...RIGHTS, ...REFERENCES, ...REQUESTS, ...OPERATING];
 const journeys = all.filter(([name]) => new RegExp(options.only).test(name));
 if (journeys.length === 0) throw new Error(`No journey has ${options.only} in its name.`);
 

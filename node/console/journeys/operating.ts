@@ -24,6 +24,7 @@ import {
 } from "./browser.ts";
 import { api, cluster, eventually, folder, freePort, launch, leader, put, ROOT, serveFrom, statusOf, stored } from "./cluster.ts";
 import { options } from "./options.ts";
+import { prepareApproval } from "./requests.ts";
 import { logIn, PASSWORD } from "./seed.ts";
 
 async function people(): Promise<void> {
@@ -79,7 +80,7 @@ async function policy(): Promise<void> {
   await see(page, "line 2: invalid capability");
   await fill(page, { "Text of the policy": 'path "secret/shop/*" {\n  capabilities = ["read"]\n}' });
   await press(page, "Grant secrets");
-  await submit(page, "Add the rules", { Folder: "secret/work" });
+  await submit(page, "Add the rules", { "Secret or folder": "secret/work/" });
   await see(page, "is a KV v2 mount");
   await see(page.getByRole("row", { name: /^ben/ }), "secret/data/work/*");
   await see(page, "loses read");
@@ -327,11 +328,11 @@ async function outages(): Promise<void> {
   const [own, third] = cluster.nodes.filter((node) => node !== first);
   assert(own && third);
   await serveFrom(own);
+  const approve = await prepareApproval();
   const page = await visit("/ui/secrets/secret/work/outage?tab=edit", ROOT);
   await fill(page, { "Value of a": `one-${CANARY}` });
   process.kill(first.pid, "SIGKILL");
-  await save(page);
-  await see(page, "Saved as version 2");
+  await Promise.all([approve(), save(page).then(() => see(page, "Saved as version 2"))]);
   await follow(page, "Cluster");
   await see(page, "2 of 3 nodes serving");
   await inspect(page, "nodes-one-dead");

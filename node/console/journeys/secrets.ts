@@ -147,8 +147,8 @@ async function sharing(): Promise<void> {
 
 async function comparing(): Promise<void> {
   const page = await visit("/ui/compare?path=secret/shop/staging/", ROOT);
-  await fill(page, { "Folder to add": "secret/shop/production" });
-  await press(page, "Add folder");
+  await fill(page, { "Folder or secret to add": "secret/shop/production" });
+  await press(page, "Add");
   await see(page, "4 secrets: 1 missing somewhere, 2 different");
   assert.match(await page.getByRole("row", { name: "webhook_key" }).innerText(), /present\s+missing/);
   await press(page, "Show the values of database");

@@ -4,16 +4,18 @@ import { useState } from "preact/hooks";
 import { HistoryButton } from "../history/history.tsx";
 import { call, hasStatus, list, read, remove, unless } from "../lib/api.ts";
 import { counted, messageOf } from "../lib/format.ts";
-import { placeOf, stores } from "../lib/kv.ts";
+import { stores } from "../lib/kv.ts";
 import { POLLED, useAction, useLoad, useRights, useSettled } from "../lib/load.ts";
 import { go, link, useUnsaved } from "../lib/router.ts";
 import { me, refreshSession } from "../lib/session.ts";
-import { Await, Badges, Button, Card, Copyable, Empty, Failure, Menu, Notice, PRIVATE, tell, Time, Warnings } from "../ui/basics.tsx";
+import { Await, Badges, Button, Card, Copyable, Empty, Failure, Menu, Notice, tell, Time, Warnings } from "../ui/basics.tsx";
 import { confirmThen, prompt } from "../ui/dialog.tsx";
 import { Page } from "../ui/page.tsx";
 import { Table } from "../ui/table.tsx";
 import { ExplainBeside } from "./explain.tsx";
+import { askForRules, type Reach } from "./grant.ts";
 import { folded, Named, PolicyLink, type Principal } from "./principals.tsx";
+import { Source } from "./source.tsx";
 
 /** The version of a new policy is -1, which is what check-and-set takes for it. */
 type Stored = { policy: string; version: number; cas_required?: boolean; expiration?: string };
@@ -57,35 +59,6 @@ export function PolicyList() {
   );
 }
 
-/** Rules for secrets need `data/` and `metadata/`, which people forget. */
-function askForRules(add: (text: string) => void): void {
-  prompt("Grant access to secrets", {
-    inputs: {
-      path: { label: "Folder", value: stores()[0]?.path },
-      level: {
-        label: "They may",
-        options: [
-          ["read", "list and read"],
-          ["write", "list, read, write and delete"],
-        ],
-      },
-    },
-    verb: "Add the rules",
-    submit: ({ path, level }) => {
-      const place = placeOf(path.trim().replace(/\/?$/, "/"));
-      const data = level === "read" ? ["read"] : ["read", "create", "update", "patch", "delete"];
-      const versioned = { data, metadata: ["list", "read"], "detailed-metadata": ["list"], subkeys: ["read"] };
-      const rule = ([endpoint, granted]: [string, string[]]) =>
-        `path ${JSON.stringify(`${place.api(endpoint)}*`)} {\n  capabilities = ${JSON.stringify(granted).replaceAll(",", ", ")}\n}\n`;
-      add(
-        Object.entries(place.isVersioned ? versioned : { data: ["list", ...data] })
-          .map(rule)
-          .join(""),
-      );
-    },
-  });
-}
-
 function Effects({ trial }: { trial: Trial }) {
   const rows = folded(trial.principals);
   const none = (
@@ -117,46 +90,13 @@ function Effects({ trial }: { trial: Trial }) {
   );
 }
 
-function Source({
-  text,
-  marked,
-  isReadOnly,
-  change,
-}: {
-  text: string;
-  marked: number[];
-  isReadOnly: boolean;
-  change: (text: string) => void;
-}) {
-  const lines = text.split("\n");
-  return (
-    <div class="code">
-      <div aria-hidden="true">
-        {lines.map((_, at) => (
-          <div key={at} class={marked.includes(at + 1) ? "marked" : ""}>
-            {at + 1}
-          </div>
-        ))}
-      </div>
-      <textarea
-        {...PRIVATE}
-        aria-label="Text of the policy"
-        wrap="off"
-        rows={Math.max(14, lines.length + 1)}
-        readOnly={isReadOnly}
-        value={text}
-        onInput={(event) => change(event.currentTarget.value)}
-      />
-    </div>
-  );
-}
-
 function Editor({ name, first }: { name: string; first: Stored }) {
   const [path, dryRun] = [`sys/policies/acl/${name}`, `sys/policies/dry-run/${name}`];
   const may = useRights(path, dryRun);
   const [stored, setStored] = useState(first);
   const [text, setText] = useState(first.policy);
   const [theirs, setTheirs] = useState<string | null>(null);
+  const [reach, setReach] = useState<Reach | null>(null);
   const action = useAction();
   useUnsaved(text !== stored.policy);
   const tried = useSettled(text, 400);
@@ -190,10 +130,14 @@ function Editor({ name, first }: { name: string; first: Stored }) {
       () => remove(path).then(() => go(link("access/policies"))),
       `Deleted ${name}`,
     );
+  const grant = (rules: string, reached: Reach) => {
+    setText(text ? `${text.trimEnd()}\n\n${rules}` : rules);
+    setReach(reached);
+  };
   const actions = (
     <>
       {mayWrite && stores().length > 0 && (
-        <Button icon="plus" onClick={() => askForRules((rules) => setText(text ? `${text.trimEnd()}\n\n${rules}` : rules))}>
+        <Button icon="plus" onClick={() => askForRules(grant)}>
           Grant secrets
         </Button>
       )}
@@ -223,22 +167,18 @@ function Editor({ name, first }: { name: string; first: Stored }) {
           <Copyable name="their text" text={theirs} />
         </Notice>
       )}
+      {reach && text !== stored.policy && <Notice tone={reach.isUseful ? "plain" : "warn"}>{reach.text}</Notice>}
+      <Card title={text === stored.policy ? "Rules" : "Rules, not saved"} actions={actions}>
+        <Source text={text} isReadOnly={!mayWrite} change={setText} marked={findings.map((one) => Number(/line (\d+)/i.exec(one)?.[1]))} />
+      </Card>
+      <div class={trial.error ? "stack pinned" : "stack"}>
+        <Failure error={trial.error} />
+        <Warnings texts={trial.data?.warnings} />
+        {trial.data && findings.length === 0 && <Notice tone="good">The check finds no mistake.</Notice>}
+      </div>
       <div class="split even">
-        <Card title={text === stored.policy ? "Rules" : "Rules, not saved"} actions={actions}>
-          <Source
-            text={text}
-            isReadOnly={!mayWrite}
-            change={setText}
-            marked={findings.map((one) => Number(/line (\d+)/i.exec(one)?.[1]))}
-          />
-        </Card>
-        <div class="stack">
-          <Failure error={trial.error} />
-          <Warnings texts={trial.data?.warnings} />
-          {trial.data && findings.length === 0 && <Notice tone="good">The check finds no mistake.</Notice>}
-          {trial.data && <Effects trial={trial.data.data} />}
-          {me().may("sys/policies/explain", "update") && <ExplainBeside />}
-        </div>
+        {trial.data && <Effects trial={trial.data.data} />}
+        {me().may("sys/policies/explain", "update") && <ExplainBeside />}
       </div>
     </>
   );

@@ -18,6 +18,10 @@ import { Help, KnownFields } from "./known.tsx";
 
 type Result = { status: number; text: string };
 
+/** The endpoints at which a write stops the service, or ends or replaces something, by a word of their path. */
+const DRASTIC =
+  /\b(sys\/seal$|step-down|leave|remove|revoke|destroy|purge|trim|offboard|merge|remount|rotate-root|delete(?!-)|snapshot(-force|-undo)?$)\b/;
+
 async function perform(request: Request): Promise<Result> {
   const { method, path, fields } = request;
   const headers: Record<string, string> = method === "PATCH" ? { "Content-Type": "application/merge-patch+json" } : {};
@@ -66,6 +70,10 @@ function RequestForm({ endpoint }: { endpoint: Endpoint }) {
       if (lacking) throw new Error(`Fill in the ${lacking}.`);
       if (method === "DELETE")
         confirmThen(`Delete ${asked.path}`, "This may not be undoable.", "Delete", () => perform(asked).then(setResult));
+      else if (hasBody(method) && DRASTIC.test(endpoint.path))
+        confirmThen(`Send ${asked.path}`, `${endpoint.methods.get(method)} This takes effect at once.`, "Send", () =>
+          perform(asked).then(setResult),
+        );
       else setResult(await perform(asked));
     });
   return (

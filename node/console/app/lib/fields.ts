@@ -1,6 +1,6 @@
 //! The fields of a secret: as JSON and `.env` text, their differences, and the merge of two edits.
 
-import { isObject, type Json, parse, plain, repeatedName, stringify, typeOf } from "./json.ts";
+import { isObject, type Json, type JsonObject, parse, plain, repeatedName, stringify, typeOf } from "./json.ts";
 
 /** A map, since a field may be named `__proto__` or `constructor`. */
 export type Fields = Map<string, Json>;
@@ -16,6 +16,8 @@ const ENV_ENTRY =
   /(?:export[ \t]+)?([^\s=#"']+)[ \t]*=(?:[ \t]*(?:"((?:[^"\\]|\\[^])*)"|('[^']*'|`[^`]*`))[ \t]*(?:#[^\n]*)?|(?![ \t]*["'])([^\n]*))(?=\n|$)/y;
 const SPACE_AT_AN_END = /^[^\S\r\n]|[^\S\r\n]$/;
 const INVISIBLE = /[\u00a0\u00ad\u200b\u200e\u200f\u2060\ufeff]/;
+/** The start of what the server takes for a reference, in a version that asks for them. */
+const REFERENCE = /(?<!\$)\$\{(#|[^{}$#:%\s/]*\/)/;
 const ESCAPES: Record<string, string> = { n: "\n", r: "\r", t: "\t", '"': '"', "\\": "\\", $: "$", "`": "`" };
 
 export function fromJson(text: string): Fields {
@@ -129,8 +131,20 @@ export function changes(before: Fields, after: Fields): Change[] {
   return all.filter((change) => !same(change.before, change.after));
 }
 
+export const hasReference = (value: Json): boolean => REFERENCE.test(plain(value));
+
+/** The JSON merge patch that leads from one set of fields to the other. */
+export function mergePatch(from: Fields, to: Fields): JsonObject {
+  const entries = changes(from, to).map(({ name, before, after }): [string, Json] => {
+    if (after === null) throw new Error(`You may only patch this secret, and a patch cannot set ${name} to null.`);
+    if (!isObject(after)) return [name, after ?? null];
+    return [name, mergePatch(new Map(Object.entries(isObject(before) ? before : {})), new Map(Object.entries(after)))];
+  });
+  return Object.fromEntries(entries);
+}
+
 /** What a person should know of a change whose values are hidden, or look the same. */
-export function notesOn({ name, before, after }: Change): string[] {
+export function notesOn({ name, before, after }: Change, expands = false): string[] {
   if (after === undefined) return [];
   const notes = [];
   if (before !== undefined && typeOf(before) !== typeOf(after)) notes.push(`Was ${typeOf(before)}, and is now ${typeOf(after)}.`);
@@ -145,7 +159,8 @@ export function notesOn({ name, before, after }: Change): string[] {
   if (typeof before === "string" && before.includes("\r") && !after.includes("\r")) {
     notes.push("Loses its carriage returns (CRLF). Edit it as JSON to keep them.");
   }
-  if (after.includes("${")) notes.push("Has ${…}, which is stored as it is, and not expanded.");
+  if (expands && hasReference(after)) notes.push("Has a reference, which is expanded for readers.");
+  else if (after.includes("${")) notes.push("Has ${…}, which is stored as it is, and not expanded.");
   return notes;
 }
 

@@ -1,7 +1,7 @@
 //! Secrets in both versions of the key-value engine, by the paths that people use: `secret/shop/db`, without `data/`.
 
-import { call, hasStatus, list, read, unless } from "./api.ts";
-import type { Fields } from "./fields.ts";
+import { type Answer, call, hasStatus, list, type Query, read, unless } from "./api.ts";
+import { type Fields, mergePatch } from "./fields.ts";
 import type { JsonObject } from "./json.ts";
 import { ifAllowed } from "./rights.ts";
 import { link } from "./router.ts";
@@ -19,6 +19,7 @@ export type Version = {
   encoding?: "base64";
   content_type?: string;
   stages?: string[];
+  references?: boolean;
 };
 export type Metadata = {
   current_version: number;
@@ -35,7 +36,7 @@ export type Metadata = {
   versions: Record<string, Version>;
 };
 /** `version` is for check-and-set: 0 if the secret is new, and missing if it is not known. */
-export type Snapshot = { fields: Fields; version: number | undefined };
+export type Snapshot = { fields: Fields; version: number | undefined; references?: boolean };
 /** `version` is the new one, if the engine has versions. */
 export type Written = { version: number | undefined; warnings: string[] };
 
@@ -62,27 +63,58 @@ export function placeOf(path: string): Place {
   return place;
 }
 
-export async function readSecret(place: Place, version?: number): Promise<Snapshot> {
-  if (!place.isVersioned) return { fields: new Map(Object.entries(await read<JsonObject>(place.path))), version: undefined };
-  const { data, metadata } = await read<{ data: JsonObject; metadata: { version: number } }>(place.api("data"), { version });
-  return { fields: new Map(Object.entries(data)), version: metadata.version };
+type Stored = { data: JsonObject | null; metadata: { version: number; references?: boolean } };
+
+const snapshotOf = (stored: Stored | undefined): Snapshot => ({
+  fields: new Map(Object.entries(stored?.data ?? {})),
+  version: stored?.metadata.version ?? 0,
+  references: stored?.metadata.references ?? false,
+});
+
+async function readVersion(place: Place, query: Query): Promise<Snapshot> {
+  if (place.isVersioned) return snapshotOf(await read<Stored>(place.api("data"), query));
+  return { fields: new Map(Object.entries(await read<JsonObject>(place.path))), version: undefined };
 }
 
-/** What a write would replace. That has no fields if the secret is new, or its newest version deleted. */
+/** As programs get it, with its references expanded. Never write this back. */
+export const readSecret = (place: Place, version?: number): Promise<Snapshot> => readVersion(place, { version });
+/** As it was written. */
+export const readRaw = (place: Place, version?: number): Promise<Snapshot> => readVersion(place, { version, raw: true });
+
+/** What a write would replace, as it was written. That has no fields if the secret is new, or its newest version deleted. */
 export async function readNewest(place: Place): Promise<Snapshot> {
-  if (!place.isVersioned) return readSecret(place).catch(unless({ fields: new Map(), version: undefined }, 404));
+  if (!place.isVersioned) return readRaw(place).catch(unless({ fields: new Map(), version: undefined }, 404));
   // The answer 404 for a deleted version has its number.
-  type Found = { data: JsonObject | null; metadata: { version: number } } | undefined;
-  const { data } = await call<Found>("GET", place.api("data"), { accepts: 404 });
-  return { fields: new Map(Object.entries(data?.data ?? {})), version: data?.metadata.version ?? 0 };
+  return snapshotOf((await call<Stored | undefined>("GET", place.api("data"), { query: { raw: true }, accepts: 404 })).data);
 }
 
-/** `from` is the version that the fields were made from: the new one keeps its form for the clouds' clients. */
-export async function writeSecret(place: Place, fields: Fields, cas: number | undefined, from: number | undefined): Promise<Written> {
+/** The names of its fields, which is no read of the secret. */
+export async function readNames(place: Place, version?: number): Promise<string[]> {
+  return Object.keys((await read<{ subkeys: object }>(place.api("subkeys"), { version, depth: 1 })).subkeys);
+}
+
+const writtenOf = ({ data, warnings }: Answer<{ version: number } | undefined>): Written => ({
+  version: data?.version,
+  warnings: warnings ?? [],
+});
+
+/** `from` is the version that the fields were made from: the new one keeps its form for the clouds' clients, but not its `references`. */
+export async function writeSecret(
+  place: Place,
+  fields: Fields,
+  cas: number | undefined,
+  from: number | undefined,
+  references?: boolean,
+): Promise<Written> {
   const data = Object.fromEntries(fields);
-  const body = place.isVersioned ? { data, options: { cas, from_version: from } } : data;
-  const answer = await call<{ version: number } | undefined>("POST", place.api("data"), { body });
-  return { version: answer.data?.version, warnings: answer.warnings ?? [] };
+  const body = place.isVersioned ? { data, options: { cas, from_version: from, references } } : data;
+  return writtenOf(await call("POST", place.api("data"), { body }));
+}
+
+/** For a caller who has `patch`, but not `update`. */
+export async function patchSecret(place: Place, base: Snapshot, fields: Fields, references?: boolean): Promise<Written> {
+  const body = { data: mergePatch(base.fields, fields), options: { cas: base.version, references } };
+  return writtenOf(await call("PATCH", place.api("data"), { body, headers: { "Content-Type": "application/merge-patch+json" } }));
 }
 
 /** What the clouds' clients would get instead, if these fields do not fit the form of the version that they were made from. */

@@ -7,7 +7,9 @@ import { listFolder, type Metadata, nameOf, parentOf, type Place, placeOf, readS
 import { go } from "../lib/router.ts";
 import { me } from "../lib/session.ts";
 import { Copyable, Notice } from "../ui/basics.tsx";
-import { confirmThen, prompt } from "../ui/dialog.tsx";
+import { DialogForm, prompt, show } from "../ui/dialog.tsx";
+import { confirmChange } from "./environment.tsx";
+import { referrerWarning } from "./references.tsx";
 
 const withoutSlash = (path: string) => path.replace(/\/$/, "");
 
@@ -27,18 +29,22 @@ export function transferTo(verb: "move" | "copy", from: string, to: string): Pro
   );
 }
 
-export function transfer(verb: "move" | "copy", { path }: Place): void {
+export async function transfer(verb: "move" | "copy", place: Place): Promise<void> {
+  const { path } = place;
   const [word, done] = verb === "move" ? ["Move", "Moved"] : ["Copy", "Copied"];
-  prompt(`${word} ${path}`, {
-    inputs: { to: { label: "New path", value: path, hint: "Versions, authors and labels come along. Nothing is overwritten." } },
-    verb: word,
-    submit: async (typed) => {
-      const to = destination(path, typed.to);
-      const count = await transferTo(verb, path, to);
-      go(secretLink(to));
-      return `${done} ${counted(count, "secret")}`;
-    },
-  });
+  const inputs = { to: { label: "New path", value: path, hint: "Versions, authors and labels come along. Nothing is overwritten." } };
+  const submit = async (typed: { to: string }) => {
+    const to = destination(path, typed.to);
+    const count = await transferTo(verb, path, to);
+    go(secretLink(to));
+    return `${done} ${counted(count, "secret")}`;
+  };
+  const form = (
+    <DialogForm inputs={inputs} verb={word} submit={submit}>
+      {verb === "move" && (await referrerWarning(place, "move"))}
+    </DialogForm>
+  );
+  show(`${word} ${path}`, form);
 }
 
 async function secretsIn(place: Place): Promise<Place[]> {
@@ -58,7 +64,7 @@ export async function discard(place: Place): Promise<void> {
       : seconds > 0
         ? `The trash keeps them for ${duration(seconds)}.`
         : "The trash is off: this is final.";
-  confirmThen(`Delete ${place.path}`, `This deletes ${what}, with all versions. ${undo}`, "Delete", async () => {
+  const run = async () => {
     for (const [done, secret] of secrets.entries()) {
       await remove(secret.api("metadata")).catch((error: Error) => {
         throw done === 0 ? error : new Error(`Stopped at ${secret.path}, after ${counted(done, "secret")}: ${error.message}`);
@@ -66,16 +72,25 @@ export async function discard(place: Place): Promise<void> {
     }
     go(secretLink(parentOf(place.path)));
     return `Deleted ${counted(secrets.length, "secret")}`;
-  });
+  };
+  const text = `This deletes ${what}, with all versions. ${undo}`;
+  confirmChange(
+    place,
+    { title: `Delete ${place.path}`, verb: "Delete", isDanger: true, run },
+    text,
+    await referrerWarning(place, "delete"),
+  );
 }
 
-export function discardNewest(place: Place): void {
+export async function discardNewest(place: Place): Promise<void> {
   const text = "This deletes the newest version. Nobody can read it until it is undeleted. Older versions and the name stay.";
-  confirmThen(`Delete ${place.path}`, text, "Delete", async () => {
+  const run = async () => {
     await remove(place.api("data"));
     go(secretLink(parentOf(place.path)));
     return "Deleted the newest version";
-  });
+  };
+  const change = { title: `Delete ${place.path}`, verb: "Delete", isDanger: true, run, proposed: { action: "delete" } } as const;
+  confirmChange(place, change, text, await referrerWarning(place, "delete"));
 }
 
 /** A line that was not changed stays the label of `old` that it was, even with a `=` in its name or a space at its end. */

@@ -23,32 +23,33 @@ export function Value({ of, isShown }: { of: Json; isShown: boolean }) {
   return of === "" ? <em class="muted">empty</em> : <pre>{plain(of)}</pre>;
 }
 
-function Entry({ change, isShown }: { change: Change; isShown: boolean }) {
+const TONES = { added: "good", removed: "bad", changed: "warn" } as const;
+
+/** `change` may lack a side that its `kind` has: that value is not known. */
+type EntryProps = { kind: keyof typeof TONES; change: Change; isShown: boolean; expands: boolean };
+
+export function ChangeEntry({ kind, change, isShown, expands }: EntryProps) {
   const { name, before, after } = change;
-  const notes = notesOn(change);
-  const [word, tone] =
-    before === undefined
-      ? (["added", "good"] as const)
-      : after === undefined
-        ? (["removed", "bad"] as const)
-        : (["changed", "warn"] as const);
+  const notes = notesOn(change, expands);
   // The number 1 and the text "1" would look the same.
   const isRetyped = before !== undefined && after !== undefined && plain(before) === plain(after);
-  const shown = (value: Json) => <Value of={isRetyped ? stringify(value) : value} isShown />;
+  const shown = (value: Json | undefined) =>
+    value === undefined ? <em class="muted">cannot be read</em> : <Value of={isRetyped ? stringify(value) : value} isShown />;
   return (
     <li>
       <div>
         <code>{name}</code>
-        <Badge tone={tone}>{word}</Badge>
+        <Badge tone={TONES[kind]}>{kind}</Badge>
       </div>
       {notes.length > 0 && <small>{notes.join(" ")}</small>}
-      {isShown && before !== undefined && <del>{shown(before)}</del>}
-      {isShown && after !== undefined && <ins>{shown(after)}</ins>}
+      {isShown && kind !== "added" && <del>{shown(before)}</del>}
+      {isShown && kind !== "removed" && <ins>{shown(after)}</ins>}
     </li>
   );
 }
 
-export function Changes({ changes }: { changes: Change[] }) {
+/** `expands`: the new version has references. `isBlind`: of the old fields only the names are known. */
+export function Changes({ changes, expands = false, isBlind }: { changes: Change[]; expands?: boolean | undefined; isBlind?: boolean }) {
   const [isShown, setShown] = useState(false);
   if (changes.length === 0) return <p class="muted">No field differs.</p>;
   return (
@@ -61,7 +62,13 @@ export function Changes({ changes }: { changes: Change[] }) {
       </div>
       <ul>
         {changes.map((change) => (
-          <Entry key={change.name} change={change} isShown={isShown} />
+          <ChangeEntry
+            key={change.name}
+            kind={change.before === undefined ? "added" : change.after === undefined ? "removed" : "changed"}
+            change={isBlind ? { ...change, before: undefined } : change}
+            isShown={isShown}
+            expands={expands}
+          />
         ))}
       </ul>
     </div>

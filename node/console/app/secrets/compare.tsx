@@ -1,18 +1,19 @@
-//! Folders side by side, such as staging and production, with what is missing or differs.
+//! Folders or secrets side by side, such as staging and production, with what is missing or differs.
 
 import { useLayoutEffect, useState } from "preact/hooks";
 import type { Fields } from "../lib/fields.ts";
 import { counted } from "../lib/format.ts";
-import { findPlace, listIfPossible, namedByRules, parentOf, placeOf, readSecret, secretLink, stores } from "../lib/kv.ts";
+import { findPlace, listIfPossible, namedByRules, parentOf, placeOf, readRaw, secretLink, stores } from "../lib/kv.ts";
 import { changed } from "../lib/live.ts";
 import { useLoad, useRights } from "../lib/load.ts";
+import { environmentOf } from "../lib/projects.ts";
 import { go, link } from "../lib/router.ts";
 import { Await, Badge, Button, Card, Check, Empty, PRIVATE, type Tone, Warnings } from "../ui/basics.tsx";
 import { prompt } from "../ui/dialog.tsx";
 import { Page } from "../ui/page.tsx";
 import { transferTo } from "./actions.tsx";
 import { Value } from "./changes.tsx";
-import { type Compared, compareFolders, isReadable, type Standing } from "./matrix.ts";
+import { type Compared, compareFolders, isReadable, pathIn, type Standing } from "./matrix.ts";
 
 const TONES: Record<Standing, Tone> = {
   present: "plain",
@@ -25,6 +26,7 @@ const TONES: Record<Standing, Tone> = {
 const FOLDERS_MAX = 4;
 const STEP = 200;
 
+const differs = ({ cells }: { cells: Standing[] }) => cells.slice(1).some((cell) => cell !== "same");
 const showFolders = (folders: string[]) => go(`${link("compare")}?${new URLSearchParams(folders.map((folder) => ["path", folder]))}`);
 
 function AddFolder({ folders }: { folders: string[] }) {
@@ -35,7 +37,7 @@ function AddFolder({ folders }: { folders: string[] }) {
     const names = place ? ((await listIfPossible(place)) ?? namedByRules(place)) : [];
     return [
       ...names
-        .filter((name) => name.endsWith("/"))
+        .toSorted((one, other) => Number(other.endsWith("/")) - Number(one.endsWith("/")))
         .slice(0, 100)
         .map((name) => parent + name),
       ...stores().map((store) => store.path),
@@ -51,7 +53,7 @@ function AddFolder({ folders }: { folders: string[] }) {
         {...PRIVATE}
         required
         list="folders"
-        aria-label="Folder to add"
+        aria-label="Folder or secret to add"
         value={text}
         onInput={(event) => setText(event.currentTarget.value)}
       />
@@ -63,15 +65,18 @@ function AddFolder({ folders }: { folders: string[] }) {
           ))}
       </datalist>
       <Button submits icon="plus">
-        Add folder
+        Add
       </Button>
     </form>
   );
 }
 
-function Rows({ row, folders, mayFill }: { row: Compared; folders: string[]; mayFill: boolean[] }) {
+function Rows({ row, folders, hidesSame }: { row: Compared; folders: string[]; hidesSame: boolean }) {
   const [values, setValues] = useState<(Fields | null)[] | null>(null);
-  const paths = folders.map((folder) => folder + row.name);
+  const paths = folders.map((folder) => pathIn(folder, row.name));
+  const title = row.name || "the secret itself";
+  const targets = paths.map((path) => placeOf(path).api("data"));
+  const may = useRights(...(differs(row) ? targets : []));
   // Shown values are hidden once they are known to be old.
   const written = JSON.stringify(row.reports.map((report) => [report?.version, report?.written_time]));
   useLayoutEffect(() => {
@@ -81,7 +86,7 @@ function Rows({ row, folders, mayFill }: { row: Compared; folders: string[]; may
     return changed.subscribe((path) => path && unreported.includes(path) && setValues(null));
   }, [written]);
   const source = paths[row.cells.findIndex(isReadable)] ?? "";
-  const fieldsAt = async (path: string, at: number) => (isReadable(row.cells[at]) ? (await readSecret(placeOf(path))).fields : null);
+  const fieldsAt = async (path: string, at: number) => (isReadable(row.cells[at]) ? (await readRaw(placeOf(path))).fields : null);
   const toggle = async () => setValues(values ? null : await Promise.all(paths.map(fieldsAt)));
   const fill = (to: string) =>
     prompt("Copy the missing secret", {
@@ -93,12 +98,12 @@ function Rows({ row, folders, mayFill }: { row: Compared; folders: string[]; may
     <tbody>
       <tr>
         <th scope="rowgroup">
-          {row.name}
+          {row.name || <em>{title}</em>}
           {row.fields.length > 0 && (
             <Button
               kind="quiet"
               icon={values ? "hide" : "show"}
-              label={`${values ? "Hide" : "Show"} the values of ${row.name}`}
+              label={`${values ? "Hide" : "Show"} the values of ${title}`}
               onClick={toggle}
             />
           )}
@@ -116,46 +121,58 @@ function Rows({ row, folders, mayFill }: { row: Compared; folders: string[]; may
                   {badge}
                 </a>
               )}
-              {cell === "missing" && mayFill[at] && source && (
+              {cell === "missing" && may(targets[at] ?? "", "create") && !environmentOf(path)?.environment.approve_changes && source && (
                 <Button kind="quiet" icon="plus" label={`Copy to ${path}`} onClick={() => fill(path)} />
               )}
             </td>
           );
         })}
       </tr>
-      {row.fields.map(({ name, cells }) => (
-        <tr key={name} class="field">
-          <th scope="row">
-            <code>{name}</code>
-          </th>
-          {cells.map((cell, at) => {
-            const value = values?.[at]?.get(name);
-            return (
-              <td key={folders[at]}>
-                {value === undefined ? <span class={`standing ${TONES[cell]}`}>{cell}</span> : <Value of={value} isShown />}
-              </td>
-            );
-          })}
-        </tr>
-      ))}
+      {row.fields
+        .filter((one) => !hidesSame || differs(one))
+        .map(({ name, cells }) => (
+          <tr key={name} class="field">
+            <th scope="row">
+              <code>{name}</code>
+            </th>
+            {cells.map((cell, at) => {
+              const value = values?.[at]?.get(name);
+              return (
+                <td key={folders[at]}>
+                  {value === undefined ? <span class={`standing ${TONES[cell]}`}>{cell}</span> : <Value of={value} isShown />}
+                  {cell === "missing" && isReadable(row.cells[at]) && may(targets[at] ?? "", "update", "patch") && (
+                    <Button
+                      kind="quiet"
+                      icon="plus"
+                      label={`Add ${name} to ${paths[at]}`}
+                      href={secretLink(paths[at] ?? "", { tab: "edit", add: name })}
+                    />
+                  )}
+                </td>
+              );
+            })}
+          </tr>
+        ))}
     </tbody>
   );
 }
 
+/** Without its slash, if only single secrets are compared. */
+const shownPath = (folder: string, rows: Compared[] = []) => (rows.length === 1 && rows[0]?.name === "" ? pathIn(folder, "") : folder);
+
 function Matrix({ folders, rows }: { folders: string[]; rows: Compared[] }) {
   const [hidesSame, setHidesSame] = useState(false);
   const [limit, setLimit] = useState(STEP);
-  const targets = folders.map((folder) => `${placeOf(folder).api("data")}*`);
-  const may = useRights(...targets);
   const having = (standing: Standing) => rows.filter((row) => row.cells.includes(standing)).length;
-  const shown = rows.filter((row) => !hidesSame || row.cells.slice(1).some((cell) => cell !== "same"));
+  const shown = rows.filter((row) => !hidesSame || differs(row));
   const open = rows.filter((row) => row.cells.includes("no access") || row.cells.includes("not compared")).length;
   if (rows.length === 0) return <Empty icon="folder" title="These folders have no secrets that you may compare" />;
   return (
     <>
       <div class="toolbar">
         <output>
-          {counted(rows.length, "secret")}: {having("missing")} missing somewhere, {having("differs")} different from {folders[0]}
+          {counted(rows.length, "secret")}: {having("missing")} missing somewhere, {having("differs")} different from{" "}
+          {shownPath(folders[0] ?? "", rows)}
           {open > 0 && `, ${open} not compared everywhere`}
         </output>
         <Check checked={hidesSame} onChange={setHidesSame}>
@@ -168,19 +185,16 @@ function Matrix({ folders, rows }: { folders: string[]; rows: Compared[] }) {
             <tr>
               <th scope="col">Secret</th>
               {folders.map((folder) => (
-                <th key={folder} scope="col">
-                  {folder.split(/(?<=\/)/).map((part, at) => [part, <wbr key={at} />])}
+                <th key={folder} scope="col" class={environmentOf(folder)?.environment.production ? "production" : ""}>
+                  {shownPath(folder, rows)
+                    .split(/(?<=\/)/)
+                    .map((part, at) => [part, <wbr key={at} />])}
                 </th>
               ))}
             </tr>
           </thead>
           {shown.slice(0, limit).map((row) => (
-            <Rows
-              key={JSON.stringify([folders, row.name, row.cells, row.fields])}
-              row={row}
-              folders={folders}
-              mayFill={targets.map((target) => may(target, "create"))}
-            />
+            <Rows key={JSON.stringify([folders, row.name, row.cells, row.fields])} row={row} folders={folders} hidesSame={hidesSame} />
           ))}
         </table>
       </div>
@@ -199,7 +213,7 @@ export function Compare({ query }: { query: URLSearchParams }) {
     watch: "",
   });
   const start = (
-    <Empty icon="compare" title={folders.length > 0 ? "Add a second folder" : "Compare folders"}>
+    <Empty icon="compare" title={folders.length > 0 ? "Add a second folder or secret" : "Compare folders or secrets"}>
       See what staging has and production lacks, and which fields differ. No value is fetched until you ask.
     </Empty>
   );
@@ -208,7 +222,7 @@ export function Compare({ query }: { query: URLSearchParams }) {
       <div class="chips">
         {folders.map((folder) => (
           <span key={folder} class="chip">
-            <a href={secretLink(folder)}>{folder}</a>
+            <a href={secretLink(shownPath(folder, loaded.data?.rows))}>{shownPath(folder, loaded.data?.rows)}</a>
             <Button
               kind="quiet"
               icon="close"

@@ -2,24 +2,21 @@
 
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { type Fields, fromFiles } from "../lib/fields.ts";
-import { Button, complain } from "../ui/basics.tsx";
+import { Button, type Children, complain } from "../ui/basics.tsx";
 
 /** What a folder hands to the editor of a new secret. In memory, since values go into no address. */
 export const handed: { name: string; fields: Fields | null } = { name: "", fields: null };
 
 export function Import({ take }: { take: (fields: Fields, fileNames: string[]) => void }) {
+  const namesOf = (files: File[]) => files.map((file) => file.name);
+  return <ChooseFiles take={async (files) => take(await fromFiles(files), namesOf(files))}>Import</ChooseFiles>;
+}
+
+/** A failure of `take` is shown as a toast. */
+export function ChooseFiles({ take, children }: Children & { take: (files: File[]) => unknown }) {
   const [isOver, setOver] = useState(false);
   const chooser = useRef<HTMLInputElement>(null);
-  const open = (files: File[]) =>
-    files.length > 0 &&
-    fromFiles(files)
-      .then((fields) =>
-        take(
-          fields,
-          files.map((file) => file.name),
-        ),
-      )
-      .catch(complain);
+  const open = (files: File[]) => files.length > 0 && Promise.resolve(files).then(take).catch(complain);
   useLayoutEffect(() => {
     const follow = (event: DragEvent) => {
       if (!event.dataTransfer?.types.includes("Files")) return;
@@ -38,7 +35,7 @@ export function Import({ take }: { take: (fields: Fields, fileNames: string[]) =
   return (
     <>
       <Button icon="file" onClick={() => chooser.current?.click()}>
-        Import
+        {children}
       </Button>
       <input ref={chooser} type="file" multiple hidden onChange={choose} />
       {isOver && <div class="drop">Drop a .env or JSON file. You see its fields before anything is saved.</div>}

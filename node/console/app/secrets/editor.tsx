@@ -2,15 +2,18 @@
 
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { read, unless } from "../lib/api.ts";
-import { changes, type Fields, fromPasted, randomPassword } from "../lib/fields.ts";
+import { changes, type Fields, fromPasted, hasReference, randomPassword } from "../lib/fields.ts";
 import { counted } from "../lib/format.ts";
-import { isListed, type Metadata, type Place, placeOf, readNewest, secretLink, type Snapshot, type Written } from "../lib/kv.ts";
+import { isListed, type Metadata, type Place, placeOf, readNames, readNewest, secretLink, type Snapshot, type Written } from "../lib/kv.ts";
 import { useAction, useLoad } from "../lib/load.ts";
+import { ifAllowed, rightsOn } from "../lib/rights.ts";
 import { go, useUnsaved } from "../lib/router.ts";
+import { proposalTarget } from "../requests/ask.ts";
 import { Await, Button, Card, Check, Choice, complain, Failure, Notice, PRIVATE, tell } from "../ui/basics.tsx";
 import { report } from "./changes.tsx";
 import { type Draft, draftOf, fieldsOf, type Mode, MODES, newRow, type Row } from "./draft.ts";
 import { handed, Import } from "./drop.tsx";
+import { askForReference } from "./references.tsx";
 import { type Edit, Review, taken } from "./review.tsx";
 
 type RowProps = { row: Row; number: number; isShown: boolean; change: (row: Row | null) => void; paste: (fields: Fields) => void };
@@ -131,16 +134,74 @@ export function DraftInput({ draft, change, isOpen = false }: { draft: Draft; ch
   );
 }
 
-type Props = { place: Place; start: Snapshot; isBlind?: boolean; newest?: number | undefined; versions?: Metadata["versions"] };
+type Props = {
+  /** The secret, or the folder of a new one. */
+  place: Place;
+  start: Snapshot;
+  isBlind?: boolean;
+  /** The edit will be proposed. */
+  proposes?: boolean;
+  /** The name of a field to add. */
+  adds?: string | null;
+  newest?: number | undefined;
+  versions?: Metadata["versions"];
+};
 
-/** `place` is the secret, or the folder of a new one. */
-export function Editor({ place, start, isBlind = false, newest, versions }: Props) {
+/** Completes the edit of a secret that is to be made in the folder `edit.place`. */
+async function asNew(edit: Edit, name: string): Promise<Edit> {
+  if (name === "") throw new Error("Give the secret a name, such as db or shop/db.");
+  if (name.split("/").includes("")) throw new Error("A name cannot begin or end with a slash, or have two in a row.");
+  const place = placeOf(edit.place.path + name);
+  const data = place.api("data");
+  const [may, there] = await Promise.all([rightsOn([data]), ifAllowed(data, "read", () => readNewest(place))]);
+  const target = proposalTarget(place, may(data, "create"));
+  // Without the right to read, check-and-set guards a secret that exists. Version 1 has none, but a listing may tell.
+  const exists = there ? there.fields.size > 0 : (!place.isVersioned || !!target) && (await isListed(place));
+  if (exists) throw taken(place);
+  return { ...edit, place, target, base: there ?? edit.base, isBlind: exists === null };
+}
+
+function checked(edit: Edit): Edit {
+  const edited = changes(edit.base.fields, edit.mine);
+  if (edited.length === 0 && edit.references === undefined) throw new Error("Nothing has changed yet.");
+  const empty = edit.isBlind && edit.target && edited.find(({ after }) => after === "");
+  if (empty) throw new Error(`Give ${empty.name} a value. A field that you cannot read does not keep its value under a new name.`);
+  return edit;
+}
+
+function BlindNotice({ proposes }: { proposes: boolean }) {
+  if (proposes)
+    return <Notice>You may not read these values. Fill in those that should change: a field that stays empty keeps its value.</Notice>;
+  return <Notice tone="warn">You may write this secret, but not read it. What you save replaces all its fields.</Notice>;
+}
+
+/** Offered as soon as the draft has something that looks like a reference. */
+function Expansion({ draft, checked: isOn, onChange }: { draft: Draft; checked: boolean; onChange: (isOn: boolean) => void }) {
+  const isOffered = useRef(false);
+  isOffered.current ||= isOn || hasReference(draft.text) || draft.rows.some((row) => hasReference(row.text));
+  if (!isOffered.current) return null;
+  return (
+    <div class="toolbar below">
+      <Check checked={isOn} onChange={onChange}>
+        Expand references
+      </Check>
+      <small>
+        Readers then get the value of <code>{"${secret/shared/db#password}"}</code>. Write <code>{"$${…}"}</code> for the text itself.
+      </small>
+    </div>
+  );
+}
+
+export function Editor({ place, start, isBlind = false, proposes = false, adds, newest, versions }: Props) {
   const isNew = place.path.endsWith("/");
   const [given] = useState(() => ({ ...handed }));
   useLayoutEffect(() => void Object.assign(handed, { name: "", fields: null }), []);
   const [base, setBase] = useState(start);
   const [name, setName] = useState(given.name);
-  const [draft, setDraft] = useState(() => draftOf(given.fields ?? start.fields, "Fields"));
+  const [draft, setDraft] = useState(() =>
+    draftOf(given.fields ?? (adds ? new Map([[adds, ""], ...start.fields]) : start.fields), "Fields"),
+  );
+  const [expands, setExpands] = useState(!!start.references);
   const [isTouched, setTouched] = useState(given.fields !== null);
   const [edit, setEdit] = useState<Edit | null>(null);
   const action = useAction();
@@ -151,22 +212,19 @@ export function Editor({ place, start, isBlind = false, newest, versions }: Prop
   };
   const review = () =>
     action.run(async () => {
-      const mine = fieldsOf(draft);
-      if (isNew && name.trim() === "") throw new Error("Give the secret a name, such as db or shop/db.");
-      if (isNew && name.trim().split("/").includes("")) throw new Error("A name cannot begin or end with a slash, or have two in a row.");
-      if (mine.size === 0) throw new Error("A secret needs at least one field.");
-      if (!isNew && changes(base.fields, mine).length === 0) throw new Error("Nothing has changed yet.");
-      const target = isNew ? placeOf(place.path + name.trim()) : place;
-      const there = isNew ? await readNewest(target).catch(unless(null, 403)) : base;
-      // Without the right to read, check-and-set guards a secret that exists. Version 1 has none, but a listing may tell.
-      const exists = isNew && (there ? there.fields.size > 0 : !target.isVersioned && (await isListed(target)));
-      if (exists) throw taken(target);
-      setEdit({ place: target, base: there ?? start, mine, isBlind: isBlind || exists === null });
+      const made = { place, base, mine: fieldsOf(draft), isBlind, references: expands === !!base.references ? undefined : expands };
+      if (made.mine.size === 0) throw new Error("A secret needs at least one field.");
+      setEdit(isNew ? await asNew(made, name.trim()) : checked({ ...made, target: proposalTarget(place, !proposes) }));
     });
+  const refer = (field: string, text: string) => {
+    change(draftOf(fieldsOf(draft).set(field, text), draft.mode));
+    setExpands(true);
+  };
   const closeReview = (rebased: Edit | null) => {
     setEdit(null);
     if (!rebased || isNew) return;
     setBase(rebased.base);
+    setExpands(rebased.references ?? !!rebased.base.references);
     setDraft(draftOf(rebased.mine, "Fields"));
   };
   const saved = ({ version, warnings }: Written) => {
@@ -180,8 +238,8 @@ export function Editor({ place, start, isBlind = false, newest, versions }: Prop
   const switchTo = (mode: Mode) => action.run(() => setDraft(draftOf(fieldsOf(draft), mode)));
   return (
     <>
-      {isBlind && <Notice tone="warn">You may write this secret, but not read it. What you save replaces all its fields.</Notice>}
-      {(newest ?? 0) > (base.version ?? Infinity) && !edit && (
+      {isBlind && <BlindNotice proposes={proposes} />}
+      {(newest ?? 0) > (base.version ?? Infinity) && !edit && !isBlind && (
         <Notice>Somebody has saved version {newest} meanwhile. Go on: both edits are merged when you save.</Notice>
       )}
       {isNew && (
@@ -198,15 +256,23 @@ export function Editor({ place, start, isBlind = false, newest, versions }: Prop
       <Card>
         <div class="toolbar">
           <Choice label="Edit as" options={MODES} value={draft.mode} onChange={switchTo} />
-          <Import take={take} />
+          <div class="actions">
+            {place.isVersioned && (
+              <Button icon="link" onClick={() => askForReference(refer)}>
+                Add a reference
+              </Button>
+            )}
+            <Import take={take} />
+          </div>
         </div>
         <DraftInput draft={draft} change={change} />
+        {place.isVersioned && <Expansion draft={draft} checked={expands} onChange={setExpands} />}
       </Card>
       <Failure error={action.error} />
       <div class="actions">
         <Button href={secretLink(place.path)}>Cancel</Button>
         <Button kind="primary" onClick={review}>
-          Review and save
+          {proposes ? "Review and propose" : "Review and save"}
         </Button>
       </div>
       {edit && <Review edit={edit} versions={versions} onSaved={saved} onClose={closeReview} />}
@@ -214,17 +280,27 @@ export function Editor({ place, start, isBlind = false, newest, versions }: Prop
   );
 }
 
+/** What an edit starts from if the secret may not be read. A proposal changes single fields, so it gets their names. */
+async function withoutValues(place: Place, proposes: boolean): Promise<Snapshot> {
+  const metadata = place.isVersioned
+    ? await read<Metadata>(place.api("metadata")).catch(unless(null, 404)).catch(unless(undefined, 403))
+    : undefined;
+  const version = metadata === null ? 0 : metadata?.current_version;
+  const names = proposes ? await readNames(place, version).catch(unless([], 403, 404)) : [];
+  return {
+    fields: new Map(names.map((name) => [name, ""])),
+    version,
+    references: names.length > 0 && !!metadata?.versions[version ?? 0]?.references,
+  };
+}
+
 /** `asked` is the version that was on the screen before. */
-export function EditExisting({ place, asked, ...known }: Omit<Props, "start" | "isBlind"> & { asked: number | undefined }) {
+export function EditExisting({ place, asked, ...known }: Omit<Props, "start" | "isBlind" | "proposes"> & { asked: number | undefined }) {
   const load = async () => {
-    const start = await readNewest(place).catch(unless(null, 403));
-    if (start) return { start, isBlind: false };
-    const metadata = place.isVersioned
-      ? await read<Metadata>(place.api("metadata"))
-          .catch(unless({ current_version: 0 }, 404))
-          .catch(unless(null, 403))
-      : null;
-    return { start: { fields: new Map(), version: metadata?.current_version }, isBlind: true };
+    const data = place.api("data");
+    const [may, start] = await Promise.all([rightsOn([data]), ifAllowed(data, "read", () => readNewest(place))]);
+    const proposes = !!proposalTarget(place, may(data, "update", "patch"));
+    return { start: start ?? (await withoutValues(place, proposes)), isBlind: !start, proposes };
   };
   const origin = ({ fields, version }: Snapshot) => {
     if (!version) return null;

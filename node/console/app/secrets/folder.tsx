@@ -7,7 +7,8 @@ import { listIfPossible, namedByRules, nameOf, parentOf, type Place, secretLink,
 import { useLoad, useRights } from "../lib/load.ts";
 import { go, link } from "../lib/router.ts";
 import { me } from "../lib/session.ts";
-import { Await, Badge, Button, Card, Empty, Filter, Menu, Notice } from "../ui/basics.tsx";
+import { proposalTarget } from "../requests/ask.ts";
+import { Await, Badge, Button, Card, Empty, Filter, Menu } from "../ui/basics.tsx";
 import { Form } from "../ui/form.tsx";
 import { Icon } from "../ui/icon.tsx";
 import { Enable } from "../ui/mounts.tsx";
@@ -15,6 +16,7 @@ import { type Link, Page } from "../ui/page.tsx";
 import { discard, transfer } from "./actions.tsx";
 import { handed, Import } from "./drop.tsx";
 import { Editor } from "./editor.tsx";
+import { EnvironmentBand, isOnRequest } from "./environment.tsx";
 import { Names } from "./names.tsx";
 
 /** The last part of a path, and the links to the folders above it. */
@@ -45,7 +47,13 @@ export function Stores() {
           <ul class="names">{rows}</ul>
         ) : (
           <Empty icon="lock" title="No store of secrets yet">
-            The cluster has none, or your policies name none. An operator can make one, or give you access.
+            {me().isAdministrator ? (
+              <>
+                <a href={link("")}>A new project</a> makes one for you. Or choose “New store”.
+              </>
+            ) : (
+              "You have access to none so far. A maintainer can add you to their project."
+            )}
           </Empty>
         )}
       </Card>
@@ -57,7 +65,12 @@ export function NewSecret({ place }: { place: Place }) {
   const { title, above } = headOf(place);
   return (
     <Page title="New secret" above={[...above, { name: title, href: secretLink(place.path) }]}>
-      <Editor place={place} start={{ fields: new Map(), version: place.isVersioned ? 0 : undefined }} />
+      <EnvironmentBand path={place.path} />
+      <Editor
+        place={place}
+        proposes={!!proposalTarget(place, !isOnRequest(place.path))}
+        start={{ fields: new Map(), version: place.isVersioned ? 0 : undefined }}
+      />
     </Page>
   );
 }
@@ -92,15 +105,18 @@ function Unlisted({ place }: { place: Place }) {
   const named = useMemo(() => namedByRules(place), [place.path]);
   return (
     <>
-      <Notice>
-        You may not list this folder.{" "}
-        {named.length > 0
-          ? "These are the names that your policies mention."
-          : "If you know the name of a secret in it, you can open that."}
-      </Notice>
-      {named.length > 0 && (
-        <Card>
+      {named.length > 0 ? (
+        <Card title="What you have access to">
           <Names place={place} all={named} names={named} hasDetails={false} />
+        </Card>
+      ) : (
+        <Card>
+          <Empty icon="folder" title="The names in this folder are hidden from you">
+            You can open a secret or a folder whose path you know, such as orders/dev/.{" "}
+            {me().may("sys/policies/explain", "update") && (
+              <a href={link("access/explain", { path: place.api("metadata"), operation: "list" })}>See why</a>
+            )}
+          </Empty>
         </Card>
       )}
       <Form
@@ -122,6 +138,7 @@ export function Folder({ place }: { place: Place }) {
   // A rule may allow only some names in this folder, such as app-*.
   const mayAdd =
     may(data, "create") ||
+    !!proposalTarget(place, false) ||
     me().rules.some(({ path, capabilities }) => parentOf(path) === place.api("data") && capabilities.includes("create"));
   const add = link(`new/${place.path}`);
   const take = (fields: Fields, [fileName = ""]: string[]) => {
@@ -130,7 +147,7 @@ export function Folder({ place }: { place: Place }) {
   };
   const isFilled = !!names.data?.length;
   const mayTake = isFilled && place.name !== "" && may(data, "read");
-  const mayDelete = isFilled && place.name !== "" && may(metadata, "delete");
+  const mayDelete = isFilled && place.name !== "" && !proposalTarget(place) && may(metadata, "delete");
   const actions = (
     <>
       {mayAdd && <Import take={take} />}
@@ -158,6 +175,7 @@ export function Folder({ place }: { place: Place }) {
   );
   return (
     <Page {...headOf(place)} actions={actions}>
+      <EnvironmentBand path={place.path} offersAccess />
       <Await of={names}>
         {(all) =>
           all === null ? (

@@ -7,7 +7,7 @@ import { parentOf, placeOf } from "../lib/kv.ts";
 import { rightsOn } from "../lib/rights.ts";
 
 export type Standing = "present" | "same" | "differs" | "missing" | "no access" | "not compared";
-/** Each list has one entry for each folder. `fields` are only those that are not the same everywhere. */
+/** Each list has one entry for each folder. An empty `name` stands for the secret at the folder's own path. */
 export type Compared = { name: string; cells: Standing[]; fields: { name: string; cells: Standing[] }[]; reports: (Report | undefined)[] };
 type Report = { path: string; deleted: boolean; version: number | null; written_time: string | null };
 type Side = { path: string } | null;
@@ -21,8 +21,10 @@ type Pair = {
   added?: string[];
   removed?: string[];
   changed?: string[];
+  unchanged?: string[];
 };
 
+export const pathIn = (folder: string, name: string): string => (name ? folder + name : folder.slice(0, -1));
 export const isReadable = (cell: Standing | undefined): boolean => cell === "present" || cell === "same" || cell === "differs";
 
 function standing(pair: Pair, side: 0 | 1): Standing {
@@ -33,7 +35,9 @@ function standing(pair: Pair, side: 0 | 1): Standing {
 
 function fieldsOf(pairs: (Pair | undefined)[], cells: Standing[]): Compared["fields"] {
   const compared = cells.filter(isReadable).length > 1 ? pairs.filter((pair) => pair?.to) : [];
-  const names = new Set(compared.flatMap((pair) => [pair?.added, pair?.removed, pair?.changed].flatMap((list) => list ?? [])));
+  const names = new Set(
+    compared.flatMap((pair) => [pair?.added, pair?.removed, pair?.changed, pair?.unchanged].flatMap((list) => list ?? [])),
+  );
   return [...names].toSorted().map((name) => {
     const isNew = pairs.some((pair) => pair?.added?.includes(name));
     const ofField = (cell: Standing, at: number): Standing => {
@@ -71,10 +75,11 @@ export async function compareFolders(folders: string[]): Promise<{ rows: Compare
     const cell = async (folder: string, at: number) => {
       const pair = at === 0 ? pairs.find(Boolean) : pairs[at - 1];
       if (pair) return standing(pair, at === 0 ? 0 : 1);
-      return answers[at - 1]?.warnings.length || reports.get(folder + name)?.deleted === false ? "not compared" : absent(folder + name);
+      const path = pathIn(folder, name);
+      return answers[at - 1]?.warnings.length || reports.get(path)?.deleted === false ? "not compared" : absent(path);
     };
     const cells = await Promise.all(folders.map(cell));
-    return { name, cells, fields: fieldsOf(pairs, cells), reports: folders.map((folder) => reports.get(folder + name)) };
+    return { name, cells, fields: fieldsOf(pairs, cells), reports: folders.map((folder) => reports.get(pathIn(folder, name))) };
   };
   const names = new Set(byName.flatMap((found) => [...found.keys()]));
   return { rows: await Promise.all([...names].toSorted().map(row)), warnings: [...new Set(answers.flatMap((answer) => answer.warnings))] };

@@ -2,15 +2,39 @@
 
 import { useState } from "preact/hooks";
 import { unless } from "../lib/api.ts";
-import { assign, changes, type Fields, merge } from "../lib/fields.ts";
-import { changeOfForm, isConflict, type Metadata, type Place, readNewest, type Snapshot, writeSecret, type Written } from "../lib/kv.ts";
+import { assign, changes, type Fields, hasReference, merge } from "../lib/fields.ts";
+import {
+  changeOfForm,
+  isConflict,
+  type Metadata,
+  patchSecret,
+  type Place,
+  readNewest,
+  type Snapshot,
+  writeSecret,
+  type Written,
+} from "../lib/kv.ts";
+import { useLoad } from "../lib/load.ts";
+import { rightsOn } from "../lib/rights.ts";
+import { type Grounds, propose, reasonInputs, type Target } from "../requests/ask.ts";
 import { Button, Check, Masked, Notice } from "../ui/basics.tsx";
 import { Dialog } from "../ui/dialog.tsx";
 import { Form } from "../ui/form.tsx";
 import { Changes, Value } from "./changes.tsx";
+import { EnvironmentBand } from "./environment.tsx";
+import { referrerWarning } from "./references.tsx";
 
-/** `isBlind`: the caller may not read the secret, so `base` has no fields. */
-export type Edit = { place: Place; base: Snapshot; mine: Fields; isBlind: boolean };
+export type Edit = {
+  place: Place;
+  base: Snapshot;
+  mine: Fields;
+  /** The caller may not read the secret. `base` then has no fields or, for a proposal, their names with empty values. */
+  isBlind: boolean;
+  /** Whether to expand references, if the caller has changed that. */
+  references?: boolean | undefined;
+  /** The edit is proposed there, and not written. */
+  target?: Target | null;
+};
 type Props = {
   edit: Edit;
   versions: Metadata["versions"] | undefined;
@@ -21,17 +45,55 @@ type Side = "mine" | "theirs";
 
 export const taken = ({ path }: Place): Error => new Error(`${path} exists already. Choose another name, or edit that secret.`);
 
-/** Returns the version that has the edit, or what another writer has made of the secret. */
-async function attempt({ place, base, mine, isBlind }: Edit): Promise<Written | { theirs: Snapshot }> {
+/** The fields that the edit leaves alone, and whose text becomes a reference by it. Somebody else may have written them. */
+function awakened({ base, mine, references }: Edit): string[] {
+  if (!references || base.references) return [];
+  const edited = new Set(changes(base.fields, mine).map(({ name }) => name));
+  return [...mine].flatMap(([name, value]) => (hasReference(value) && !edited.has(name) ? name : []));
+}
+
+function TurnedReferences({ edit }: { edit: Edit }) {
+  if (edit.references === false) return <Notice tone="warn">References are no longer expanded: readers get them as text.</Notice>;
+  const names = awakened(edit);
+  if (names.length === 0) return null;
+  return (
+    <Notice tone="warn">You have not changed {names.join(", ")}, but the text there becomes a reference. Check where it leads.</Notice>
+  );
+}
+
+/** `null`: it was proposed. */
+async function send(edit: Edit, grounds: Grounds): Promise<Written | null> {
+  const { place, base, mine, references, target } = edit;
+  // A patch that turns references on keeps the fields that it does not name as text.
+  const fields = new Map(base.fields);
+  for (const name of awakened(edit)) fields.delete(name);
+  if (target) {
+    const edited = changes(fields, mine);
+    const set = Object.fromEntries(edited.flatMap(({ name, after }) => (after === undefined ? [] : [[name, after]])));
+    const remove = edited.filter(({ after }) => after === undefined).map(({ name }) => name);
+    await propose(target, [{ secret: target.secret, set, remove, base_version: base.version, references }], grounds);
+    return null;
+  }
+  const [data, exists] = [place.api("data"), place.isVersioned && base.fields.size > 0];
+  const may = await rightsOn(exists ? [data] : []);
+  if (may(data, "patch") && !may(data, "update")) return patchSecret(place, { ...base, fields }, mine, references);
+  return writeSecret(place, mine, base.version, exists ? base.version : undefined, references ?? (base.references || undefined));
+}
+
+/** Returns what `send` does, or what another writer has made of the secret. */
+async function attempt(edit: Edit, grounds: Grounds): Promise<Written | null | { theirs: Snapshot }> {
+  const { place, base, mine, isBlind, references } = edit;
   const look = async () => (isBlind ? null : readNewest(place).catch(unless(null, 403)));
   // If the secret is as it should be, an earlier attempt has arrived, and only its answer was lost.
   const outcome = (theirs: Snapshot) =>
-    theirs.fields.size > 0 && changes(theirs.fields, mine).length === 0 ? { version: theirs.version, warnings: [] } : { theirs };
+    theirs.fields.size > 0 && changes(theirs.fields, mine).length === 0 && (references ?? theirs.references) === theirs.references
+      ? { version: theirs.version, warnings: [] }
+      : { theirs };
   // KV version 1 has no check-and-set. That of version 2 misses a deleted version, and a secret made anew up to the same number.
   const before = base.version === 0 ? null : await look();
-  if (before && changes(base.fields, before.fields).length > 0) return outcome(before);
+  if (before && (before.version !== base.version || changes(base.fields, before.fields).length > 0)) return outcome(before);
   try {
-    return await writeSecret(place, mine, base.version, base.fields.size > 0 ? base.version : undefined);
+    return await send(edit, grounds);
   } catch (error) {
     if (String(error).includes("check-and-set parameter required")) {
       const text = `A write here must name the version that it replaces. Ask for read on ${place.api("metadata")}, which shows no values.`;
@@ -91,21 +153,35 @@ export function Review({ edit: first, versions, onSaved, onClose }: Props) {
   const mine = new Map(edit.mine);
   for (const [name, side] of chosen) if (side === "theirs") assign(mine, name, edit.base.fields.get(name));
   const newForm = changeOfForm(versions?.[edit.base.version ?? 0], edit.base.fields, mine);
-  const submit = async () => {
-    const outcome = await attempt({ ...edit, mine });
-    if ("version" in outcome) return onSaved(newForm ? { ...outcome, warnings: [] } : outcome);
+  const { place, target, references } = edit;
+  const edited = changes(edit.base.fields, mine);
+  const effect = edited.some(({ after }) => after === undefined) ? "remove" : "edit";
+  const referrers = useLoad(effect, async () => edit.base.fields.size > 0 && referrerWarning(place, effect), { once: true });
+  const submit = async (grounds: Grounds) => {
+    const outcome = await attempt({ ...edit, mine }, grounds);
+    if (!outcome) return;
+    const isNews = (warning: string) => !newForm || !warning.includes("instead of");
+    if ("version" in outcome) return onSaved({ ...outcome, warnings: outcome.warnings.filter(isNews) });
     // A merge with a secret that is gone would leave only the changed fields.
     const result = outcome.theirs.fields.size > 0 ? merge(edit.base.fields, mine, outcome.theirs.fields) : { merged: mine, conflicts: [] };
     setChosen(new Map());
-    setMerged({ edit: { ...edit, base: outcome.theirs, mine: result.merged }, conflicts: result.conflicts });
+    // My references stay references, also if their version has none, or is gone.
+    const expands = references ?? ((edit.base.references && !outcome.theirs.references) || undefined);
+    setMerged({ edit: { ...edit, base: outcome.theirs, mine: result.merged, references: expands }, conflicts: result.conflicts });
   };
   // With a conflict still open the editor keeps its old base, so that the next attempt asks again.
   const close = () => onClose(edit !== first && conflicts.every((name) => chosen.has(name)) ? { ...edit, mine } : null);
   const isGone = edit !== first && edit.base.fields.size === 0;
   return (
-    <Dialog title={`Save ${edit.place.path}`} kind="wide" onClose={close}>
-      <Form verb={isGone ? "Save all fields here" : "Save"} submit={submit} beside={<Button onClick={close}>Keep editing</Button>}>
-        {edit.isBlind && edit.base.version !== 0 && (
+    <Dialog title={`${target ? "Propose a change of" : "Save"} ${place.path}`} kind="wide" onClose={close}>
+      <Form
+        inputs={target ? reasonInputs(target.project) : {}}
+        verb={target ? "Propose" : isGone ? "Save all fields here" : "Save"}
+        submit={submit}
+        beside={<Button onClick={close}>Keep editing</Button>}
+      >
+        <EnvironmentBand path={place.path} />
+        {edit.isBlind && !target && edit.base.version !== 0 && (
           <Notice tone="warn">You may not read this path. If a secret is there, this replaces all its fields.</Notice>
         )}
         {isGone && (
@@ -123,7 +199,9 @@ export function Review({ edit: first, versions, onSaved, onClose }: Props) {
         {conflicts.length > 0 && (
           <Conflicts edit={edit} names={conflicts} chosen={chosen} choose={(name, side) => setChosen(new Map(chosen).set(name, side))} />
         )}
-        <Changes changes={changes(edit.base.fields, mine)} />
+        <TurnedReferences edit={{ ...edit, mine }} />
+        <Changes changes={edited} expands={references ?? edit.base.references} isBlind={edit.isBlind} />
+        {referrers.data}
       </Form>
     </Dialog>
   );

@@ -7,16 +7,19 @@ import { ask, read, unless } from "../lib/api.ts";
 import { shellWord } from "../lib/format.ts";
 import { isListed, type Metadata, nameOf, parentOf, type Place, secretLink } from "../lib/kv.ts";
 import { changed } from "../lib/live.ts";
-import { useLoad } from "../lib/load.ts";
+import { POLLED, useLoad } from "../lib/load.ts";
 import { type Rights, rightsOn } from "../lib/rights.ts";
 import { go, link } from "../lib/router.ts";
 import { me } from "../lib/session.ts";
+import { proposalTarget } from "../requests/ask.ts";
 import { Await, Badge, Badges, Button, Card, Copyable, CopyButton, Empty, Facts, Menu, Notice, Time } from "../ui/basics.tsx";
 import { Page } from "../ui/page.tsx";
 import { discard, discardNewest, editLabels, transfer } from "./actions.tsx";
 import { handed } from "./drop.tsx";
 import { EditExisting } from "./editor.tsx";
+import { EnvironmentBand, isOnRequest } from "./environment.tsx";
 import { headOf } from "./folder.tsx";
+import { References } from "./references.tsx";
 import { SecretRotation } from "./rotation.tsx";
 import { Values } from "./values.tsx";
 import { formOf, isPending, isReadable, rollBack, undelete, Versions } from "./versions.tsx";
@@ -66,7 +69,7 @@ function Missing({ place, may }: { place: Place; may: Rights }) {
     handed.name = nameOf(place.path);
     go(link(`new/${parentOf(place.path)}`));
   };
-  const action = may(place.api("data"), "create") && (
+  const action = (may(place.api("data"), "create") || proposalTarget(place, false)) && (
     <Button kind="primary" icon="plus" onClick={create}>
       Create it
     </Button>
@@ -129,12 +132,17 @@ function Overview({ place, known, asked }: { place: Place; known: Known; asked: 
   const { may, metadata, report } = known;
   const newest = newestOf(known);
   const version = place.isVersioned ? (asked ?? newest) : undefined;
-  // Without a version's number, only an event tells that the values on the screen are old.
-  const [writes, setWrites] = useState(0);
-  useEffect(() => changed.subscribe((path) => !version && path === place.path && setWrites((count) => count + 1)), [place.path, version]);
   const state = version ? metadata?.versions[version] : undefined;
+  // Without a version's number, or with references, only an event tells that the values on the screen are old.
+  const followsEvents = !version || !!state?.references;
+  const [writes, setWrites] = useState(0);
+  useEffect(
+    () => changed.subscribe((path) => followsEvents && path === place.path && setWrites((count) => count + 1)),
+    [place.path, followsEvents],
+  );
   const isGone = metadata ? !state || !isReadable(state) : !asked && report?.deleted;
   const mayRead = may(place.api("data"), "read");
+  const hasFacts = mayRead || !!(metadata ?? report);
   const undo = version && state && !state.destroyed && may(place.api("undelete"), "update") && (
     <Button onClick={() => undelete(place, version)}>Undelete</Button>
   );
@@ -161,7 +169,7 @@ function Overview({ place, known, asked }: { place: Place; known: Known; asked: 
           )}
         </Notice>
       )}
-      <div class="split">
+      <div class={hasFacts ? "split" : ""}>
         {place.isVersioned && (metadata ?? report) && !version ? (
           <Card>
             <Empty icon="key" title="This secret has no version yet">
@@ -178,7 +186,8 @@ function Overview({ place, known, asked }: { place: Place; known: Known; asked: 
           </Card>
         ) : (
           <Values
-            key={`${version} ${state?.created_time ?? report?.written_time} ${writes}`}
+            key={`${version} ${state?.created_time ?? report?.written_time} ${writes} ${mayRead}`}
+            state={state}
             place={place}
             version={version}
             mayRead={mayRead}
@@ -186,22 +195,30 @@ function Overview({ place, known, asked }: { place: Place; known: Known; asked: 
             missing={known.exists || asked ? null : <Missing place={place} may={may} />}
           />
         )}
-        <About place={place} known={known} version={version} />
+        {hasFacts && (
+          <div class="stack">
+            <About place={place} known={known} version={version} />
+            {(mayRead || report) && <References place={place} />}
+          </div>
+        )}
       </div>
     </>
   );
 }
 
 function Actions({ place, known: { may, metadata }, asked }: { place: Place; known: Known; asked: number | undefined }) {
-  const [mayRead, mayDelete] = [may(place.api("data"), "read"), may(place.api("metadata"), "delete")];
+  const mayRead = may(place.api("data"), "read");
+  const mayEdit = may(place.api("data"), "update") || (mayRead && place.isVersioned && may(place.api("data"), "patch"));
+  const proposes = !metadata?.replica_of && !!proposalTarget(place, mayEdit);
+  const mayDelete = !proposes && may(place.api("metadata"), "delete");
   const mayCreate = me().rules.some(
     ({ path, capabilities }) => !path.startsWith("cubbyhole/") && capabilities.some((one) => ["create", "root"].includes(one)),
   );
   return (
     <>
-      {may(place.api("data"), "update") && (
+      {(mayEdit || proposes) && (
         <Button kind="primary" icon="edit" href={secretLink(place.path, { tab: "edit", version: asked })}>
-          Edit
+          {proposes ? "Propose a change" : "Edit"}
         </Button>
       )}
       <Menu
@@ -220,7 +237,7 @@ function Actions({ place, known: { may, metadata }, asked }: { place: Place; kno
 
 export function Secret({ place, query }: { place: Place; query: URLSearchParams }) {
   const isEditing = query.get("tab") === "edit";
-  const loaded = useLoad([place.path, isEditing], () => learn(place), { watch: place.path });
+  const loaded = useLoad([place.path, isEditing], () => learn(place), { watch: place.path, ...(isOnRequest(place.path) && POLLED) });
   const known = loaded.data;
   const newest = known && newestOf(known);
   const asked = Number(query.get("version")) || undefined;
@@ -251,8 +268,9 @@ export function Secret({ place, query }: { place: Place; query: URLSearchParams 
       tab={tab}
       actions={known && view && <Actions place={place} known={known} asked={asked} />}
     >
+      <EnvironmentBand path={place.path} offersAccess={!isEditing} />
       {isEditing ? (
-        <EditExisting place={place} versions={known?.metadata?.versions ?? {}} newest={newest} asked={asked} />
+        <EditExisting place={place} versions={known?.metadata?.versions ?? {}} newest={newest} asked={asked} adds={query.get("add")} />
       ) : (
         <Await of={loaded}>{({ may }) => view ?? <Missing place={place} may={may} />}</Await>
       )}

@@ -2,36 +2,99 @@
 
 import type { VNode } from "preact";
 import { useState } from "preact/hooks";
-import { hasStatus, read, unless } from "../lib/api.ts";
+import { hasStatus, unless } from "../lib/api.ts";
 import { envWarnings, type Fields, toEnv, toJson } from "../lib/fields.ts";
 import { counted } from "../lib/format.ts";
-import { plain } from "../lib/json.ts";
-import { type Place, readSecret } from "../lib/kv.ts";
+import { type Json, plain } from "../lib/json.ts";
+import { type Place, readNames, readRaw, readSecret, type Version } from "../lib/kv.ts";
 import { useLoad } from "../lib/load.ts";
+import { link } from "../lib/router.ts";
 import { me } from "../lib/session.ts";
-import { copy } from "../lib/transfer.ts";
-import { Await, Button, Card, CopyButton, Empty, Menu } from "../ui/basics.tsx";
+import { copy, download } from "../lib/transfer.ts";
+import { Await, Button, Card, Check, complain, CopyButton, Empty, Menu } from "../ui/basics.tsx";
 import { share } from "./actions.tsx";
 import { report, Value } from "./changes.tsx";
+import { isOnRequest } from "./environment.tsx";
 
 /** `missing` is shown if a read finds no secret. It is given only where nothing has told yet that there is one. */
-type Props = { place: Place; version: number | undefined; mayRead: boolean; mayName: boolean; missing: VNode | null };
+type Props = {
+  place: Place;
+  version: number | undefined;
+  state: Version | undefined;
+  mayRead: boolean;
+  mayName: boolean;
+  missing: VNode | null;
+};
+type RowProps = {
+  name: string;
+  value: Json | undefined;
+  mayRead: boolean;
+  isBinary: boolean;
+  toggle: () => unknown;
+  fetch: () => Promise<Json>;
+};
 
-export function Values({ place, version, mayRead, mayName, missing }: Props) {
-  const loadNames = async () => {
-    const found = mayName && (await read<{ subkeys: object }>(place.api("subkeys"), { version, depth: 1 }).catch(unless(null, 403)));
-    return found ? Object.keys(found.subkeys) : null;
+function Row({ name, value, mayRead, isBinary, toggle, fetch }: RowProps) {
+  const isShown = value !== undefined;
+  const save = async () => {
+    const text = plain(await fetch());
+    const content = isBinary ? Uint8Array.from(atob(text), (sign) => sign.charCodeAt(0)) : text;
+    // With any other type, browsers add an extension to the name.
+    download(name, new Blob([content], { type: "application/octet-stream" }));
   };
+  return (
+    <li>
+      <code>{name}</code>
+      <Value of={value ?? null} isShown={isShown} />
+      {mayRead && (
+        <div class="actions">
+          <Button kind="quiet" icon={isShown ? "hide" : "show"} label={`${isShown ? "Hide" : "Show"} ${name}`} onClick={toggle} />
+          <CopyButton label={`Copy ${name}`} text={async () => plain(await fetch())} />
+          <Button kind="quiet" icon="download" label={`Download ${name}`} onClick={save} />
+        </div>
+      )}
+    </li>
+  );
+}
+
+function CopyAll({ fetch }: { fetch: () => Promise<Fields> }) {
+  const copyAs = (form: string, write: (fields: Fields) => string, warn?: typeof envWarnings) => ({
+    name: `Copy as ${form}`,
+    run: async () => {
+      const fields = fetch();
+      await copy(fields.then(write));
+      report(`Copied as ${form}`, warn?.(await fields) ?? []);
+    },
+  });
+  return <Menu label="Copy all fields" items={[copyAs(".env", toEnv, envWarnings), copyAs("JSON", toJson)]} />;
+}
+
+function Why({ place }: { place: Place }) {
+  if (isOnRequest(place.path)) return <>Your role shows no values of production.</>;
+  return (
+    <>
+      Your policies give no access to its values.{" "}
+      {me().may("sys/policies/explain", "update") && <a href={link("access/explain", { path: place.path })}>See why</a>}
+    </>
+  );
+}
+
+export function Values({ place, version, state, mayRead, mayName, missing }: Props) {
+  const loadNames = async () => (mayName ? readNames(place, version).catch(unless(null, 403)) : null);
   const listed = useLoad([place.path, version], loadNames, version ? {} : { watch: place.path });
   const [seen, setSeen] = useState<string[] | null>(null);
   const [shown, setShown] = useState<Fields>(new Map());
   const [isAbsent, setAbsent] = useState(false);
-  const fetched = async () => {
-    const { fields } = await readSecret(place, version).catch((error: unknown) => {
+  const [hasReferences, setReferences] = useState(!!state?.references);
+  const [isRaw, setRaw] = useState(false);
+  const fetched = async (raw = isRaw) => {
+    const { fields, references } = await (raw ? readRaw : readSecret)(place, version).catch((error: unknown) => {
+      if (String(error).includes("the reference")) setReferences(true);
       setAbsent(hasStatus(error, 404));
       setShown(new Map());
       throw error;
     });
+    setReferences(!!references);
     setSeen([...fields.keys()]);
     // What is on the screen must be what is copied.
     setShown((old) => new Map([...fields].filter(([name]) => old.has(name))));
@@ -46,14 +109,6 @@ export function Values({ place, version, mayRead, mayName, missing }: Props) {
     const value = shown.has(name) ? undefined : await valueOf(name);
     setShown((old) => new Map(value === undefined ? [...old].filter(([one]) => one !== name) : [...old, [name, value]]));
   };
-  const copyAs = (form: string, write: (fields: Fields) => string, warn?: typeof envWarnings) => ({
-    name: `Copy as ${form}`,
-    run: async () => {
-      const fields = fetched();
-      await copy(fields.then(write));
-      report(`Copied as ${form}`, warn?.(await fields) ?? []);
-    },
-  });
   if (missing && (isAbsent || hasStatus(listed.error, 404))) return missing;
   const names = listed.data ?? seen;
   const actions = mayRead && (
@@ -66,7 +121,7 @@ export function Values({ place, version, mayRead, mayName, missing }: Props) {
           Share
         </Button>
       )}
-      <Menu label="Copy all fields" items={[copyAs(".env", toEnv, envWarnings), copyAs("JSON", toJson)]} />
+      <CopyAll fetch={fetched} />
     </>
   );
   const closed = mayRead ? (
@@ -74,7 +129,7 @@ export function Values({ place, version, mayRead, mayName, missing }: Props) {
       icon="lock"
       title="Nothing was fetched yet"
       action={
-        <Button kind="primary" onClick={fetched}>
+        <Button kind="primary" onClick={() => fetched()}>
           List the fields
         </Button>
       }
@@ -82,28 +137,42 @@ export function Values({ place, version, mayRead, mayName, missing }: Props) {
       This counts as a read of the secret. Its values stay hidden.{missing && " Only a read tells you whether it exists."}
     </Empty>
   ) : (
-    <Empty icon="lock" title="You may not read this secret" />
+    <Empty icon="lock" title="You may not read this secret">
+      <Why place={place} />
+    </Empty>
   );
   const row = (name: string) => (
-    <li key={name}>
-      <code>{name}</code>
-      <Value of={shown.get(name) ?? null} isShown={shown.has(name)} />
-      {mayRead && (
-        <div class="actions">
-          <Button
-            kind="quiet"
-            icon={shown.has(name) ? "hide" : "show"}
-            label={`${shown.has(name) ? "Hide" : "Show"} ${name}`}
-            onClick={() => toggle(name)}
-          />
-          <CopyButton label={`Copy ${name}`} text={async () => plain(await valueOf(name))} />
-        </div>
-      )}
-    </li>
+    <Row
+      key={name}
+      name={name}
+      value={shown.get(name)}
+      mayRead={mayRead}
+      isBinary={name === "value" && !!state?.encoding}
+      toggle={() => toggle(name)}
+      fetch={() => valueOf(name)}
+    />
   );
+  const turn = (raw: boolean) => {
+    setRaw(raw);
+    if (shown.size > 0) fetched(raw).catch(complain);
+  };
   return (
     <Card title={names ? counted(names.length, "field") : "Fields"} actions={actions}>
       <Await of={listed}>{() => (names ? <ul class="values">{names.map(row)}</ul> : closed)}</Await>
+      {!mayRead && names && (
+        <div class="toolbar below">
+          <p class="muted">
+            <Why place={place} />
+          </p>
+        </div>
+      )}
+      {mayRead && hasReferences && (
+        <div class="toolbar below">
+          <Check checked={isRaw} onChange={turn}>
+            Show references as they are written
+          </Check>
+        </div>
+      )}
     </Card>
   );
 }

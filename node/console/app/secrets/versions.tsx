@@ -2,22 +2,15 @@
 
 import { write } from "../lib/api.ts";
 import { changes } from "../lib/fields.ts";
-import {
-  isConflict,
-  isDeleted,
-  type Metadata,
-  type Place,
-  readNewest,
-  readSecret,
-  secretLink,
-  type Version,
-  writeSecret,
-} from "../lib/kv.ts";
+import { isConflict, isDeleted, type Metadata, type Place, readNewest, readRaw, secretLink, type Version, writeSecret } from "../lib/kv.ts";
 import type { Rights } from "../lib/rights.ts";
+import { proposalTarget } from "../requests/ask.ts";
 import { Badge, Badges, Button, Card, Menu, Time } from "../ui/basics.tsx";
-import { confirmThen, DialogForm, show, succeed } from "../ui/dialog.tsx";
+import { show, succeed } from "../ui/dialog.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
 import { Changes } from "./changes.tsx";
+import { confirmChange } from "./environment.tsx";
+import { referrerWarning } from "./references.tsx";
 
 type Numbered = Version & { number: number };
 
@@ -33,36 +26,38 @@ export function formOf({ form, encoding, content_type }: Version): string[] {
 }
 
 export async function undelete(place: Place, number: number): Promise<void> {
-  await write(place.api("undelete"), { versions: [number] });
-  succeed(`Version ${number} is back`);
+  const run = () => write(place.api("undelete"), { versions: [number] }).then(() => succeed(`Version ${number} is back`));
+  if (!proposalTarget(place)) return run();
+  const change = { title: `Undelete version ${number}`, verb: "Undelete", run, proposed: { action: "rollback", version: number } } as const;
+  confirmChange(place, change, "Its values come back as the newest version, which readers then get.");
 }
 
 async function compare(place: Place, older: number, newer: number): Promise<void> {
-  const [before, after] = await Promise.all([readSecret(place, older), readSecret(place, newer)]);
+  const [before, after] = await Promise.all([readRaw(place, older), readRaw(place, newer)]);
   show(
     `From version ${older} to ${newer}`,
     <div class="form">
-      <Changes changes={changes(before.fields, after.fields)} />
+      <Changes changes={changes(before.fields, after.fields)} expands={after.references} />
     </div>,
     "wide",
   );
 }
 
 export async function rollBack(place: Place, number: number): Promise<void> {
-  const [old, newest] = await Promise.all([readSecret(place, number), readNewest(place)]);
-  const submit = async () => {
-    const { version } = await writeSecret(place, old.fields, newest.version, number).catch((error: unknown) => {
+  const [old, newest] = await Promise.all([readRaw(place, number), readNewest(place)]);
+  const run = async () => {
+    const { version } = await writeSecret(place, old.fields, newest.version, number, old.references).catch((error: unknown) => {
       throw isConflict(error) ? new Error("There is a newer version by now. Close this, and look at it first.") : error;
     });
     return `Version ${version} has the fields of version ${number}`;
   };
-  const form = (
-    <DialogForm verb="Roll back" submit={submit}>
-      <p>This writes its exact value as a new version. The history stays.</p>
-      <Changes changes={changes(newest.fields, old.fields)} />
-    </DialogForm>
+  const proposed = { action: "rollback", version: number, base_version: newest.version } as const;
+  confirmChange(
+    place,
+    { title: `Roll back to version ${number}`, verb: "Roll back", run, proposed },
+    "This writes its exact value as a new version. The history stays.",
+    <Changes changes={changes(newest.fields, old.fields)} expands={old.references} />,
   );
-  show(`Roll back to version ${number}`, form, "wide");
 }
 
 export function Versions({ place, metadata, may }: { place: Place; metadata: Metadata; may: Rights }) {
@@ -78,22 +73,17 @@ export function Versions({ place, metadata, may }: { place: Place; metadata: Met
     const { number } = version;
     const older = versions.find((one) => one.number < number && isReadable(one));
     const isOpen = mayRead && isReadable(version);
-    const ending = (endpoint: string, verb: string, text: string, done: string) =>
-      may(place.api(endpoint), "update") && {
-        name: `${verb}…`,
-        isDanger: true,
-        run: () =>
-          confirmThen(
-            `${verb} version ${number}`,
-            text,
-            verb,
-            () => write(place.api(endpoint), { versions: [number] }),
-            `${done} version ${number}`,
-          ),
-      };
+    const isCurrent = number === metadata.current_version;
+    const ending = (action: "delete" | "destroy", verb: string, text: string, done: string) => {
+      const run = () => write(place.api(action), { versions: [number] }).then(() => `${done} version ${number}`);
+      const proposed = action === "destroy" ? { action, version: number } : { action, base_version: number };
+      const change = { title: `${verb} version ${number}`, verb, isDanger: true, run, proposed };
+      const ask = async () => confirmChange(place, change, text, isCurrent && (await referrerWarning(place, "delete")));
+      return may(place.api(action), "update") && { name: `${verb}…`, isDanger: true, run: ask };
+    };
     return (
       <>
-        {isOpen && number !== metadata.current_version && !isPending(version) && may(place.api("data"), "update") && (
+        {isOpen && !isCurrent && !isPending(version) && may(place.api("data"), "update") && (
           <Button label={`Roll back to version ${number}`} onClick={() => rollBack(place, number)}>
             Roll back
           </Button>
@@ -109,7 +99,10 @@ export function Versions({ place, metadata, may }: { place: Place; metadata: Met
         <Menu
           label={`More for version ${number}`}
           items={[
-            isReadable(version) && ending("delete", "Delete", "Nobody can read it until it is undeleted.", "Deleted"),
+            // A proposal can delete only the current version.
+            isReadable(version) &&
+              (isCurrent || !proposalTarget(place)) &&
+              ending("delete", "Delete", "Nobody can read it until it is undeleted.", "Deleted"),
             !version.destroyed && ending("destroy", "Destroy", "Its values are erased. This cannot be undone.", "Destroyed"),
           ]}
         />

@@ -1,0 +1,203 @@
+//! The page of one request: what is asked, the decision, and what has come of it.
+
+import { useState } from "preact/hooks";
+import { call, read } from "../lib/api.ts";
+import { counted, messageOf } from "../lib/format.ts";
+import { secretLink } from "../lib/kv.ts";
+import { changed } from "../lib/live.ts";
+import { useAction, useLoad } from "../lib/load.ts";
+import { projectLink } from "../lib/projects.ts";
+import { link } from "../lib/router.ts";
+import { me } from "../lib/session.ts";
+import { report } from "../secrets/changes.tsx";
+import { Await, Badge, Button, Card, CopyButton, Empty, Facts, Failure, Notice, PRIVATE, Time, type Tone } from "../ui/basics.tsx";
+import { EnvironmentBadge } from "../ui/environment.tsx";
+import { Page } from "../ui/page.tsx";
+import { Table } from "../ui/table.tsx";
+import { type Request, requestLink, requestPath, type State } from "./api.ts";
+import { Proposal } from "./proposal.tsx";
+
+type Of = { of: Request };
+
+const REFRESH_MS = 5000;
+const TONES: Partial<Record<State, Tone>> = { pending: "warn", active: "accent", applied: "good", refused: "bad" };
+
+/** Not rounded: this is what an approver grants. */
+export function exactDuration(seconds: number): string {
+  const parts = { hour: Math.floor(seconds / 3600), minute: Math.floor(seconds / 60) % 60, second: seconds % 60 };
+  return Object.entries(parts)
+    .flatMap(([unit, count]) => (count > 0 ? counted(count, unit) : []))
+    .join(" ");
+}
+
+export const StateBadge = ({ of }: Of) => (
+  <span class="badges">
+    <Badge tone={TONES[of.state] ?? "plain"}>{of.state}</Badge>
+    {of.emergency && <Badge tone="bad">emergency</Badge>}
+  </span>
+);
+
+export function Where({ of }: Of) {
+  const environment = me()
+    .projects.find(({ name }) => name === of.project)
+    ?.environments.find(({ name }) => name === of.environment);
+  return (
+    <>
+      <a href={projectLink(of.project)}>{of.project}</a> {environment ? <EnvironmentBadge of={environment} /> : of.environment}
+    </>
+  );
+}
+
+const isStale = ({ state, changes = [] }: Request) => state === "pending" && changes.some((one) => one.stale);
+
+/** What happens next, and who can make it happen. */
+function Standing({ of }: Of) {
+  if (of.state === "active")
+    return (
+      <Notice tone="accent">
+        {of.is_mine ? "You" : of.requester} can read{" "}
+        <a href={projectLink(of.project)}>
+          {of.project}/{of.environment}
+        </a>{" "}
+        now. The access ends <Time at={of.end_time} />.
+      </Notice>
+    );
+  if (of.state === "expired") return <Notice>Nobody has decided in time. Ask again if it is still needed.</Notice>;
+  if (isStale(of))
+    return <Notice tone="warn">A secret has changed since this was proposed, so it cannot be approved. It must be proposed anew.</Notice>;
+  if (of.state !== "pending" || of.can_approve) return null;
+  return (
+    <Notice tone={of.approvers?.length ? "plain" : "warn"}>
+      {of.approvers?.length
+        ? `This waits for ${new Intl.ListFormat("en", { type: "disjunction" }).format(of.approvers)}.`
+        : "No maintainer of this project can approve this. Send its link to an administrator."}{" "}
+      {!of.is_mine && of.cannot_approve && `${messageOf(of.cannot_approve)}.`}
+    </Notice>
+  );
+}
+
+function Decision({ of }: Of) {
+  const [comment, setComment] = useState("");
+  const action = useAction();
+  const decide = (verb: string) => () =>
+    action.run(async () => {
+      // Also after a failure: somebody else may have been faster, or only the answer was lost.
+      const answer = await call<Request>("POST", `${requestPath(of.id)}/${verb}`, { body: { comment } }).finally(() => changed.set(null));
+      setComment("");
+      report(`The request is ${answer.data.state}`, answer.warnings ?? []);
+    });
+  const decides = of.state === "pending" && of.can_refuse && !of.is_mine;
+  return (
+    <>
+      <Failure error={action.error} />
+      {decides && (
+        <div class="decision">
+          <input
+            {...PRIVATE}
+            aria-label="Comment"
+            placeholder="Comment (optional)"
+            value={comment}
+            onInput={(event) => setComment(event.currentTarget.value)}
+          />
+          <Button onClick={decide("refuse")}>Refuse</Button>
+          {of.can_approve && !isStale(of) && (
+            <Button kind="primary" icon="check" onClick={decide("approve")}>
+              {of.kind === "change" ? "Approve and write" : "Approve"}
+            </Button>
+          )}
+        </div>
+      )}
+      {!decides && of.can_cancel && (
+        <div class="actions">
+          <Button onClick={decide("cancel")}>{of.state === "active" ? "End the access now" : "Cancel the request"}</Button>
+        </div>
+      )}
+    </>
+  );
+}
+
+function Reads({ of: { reads, state } }: Of) {
+  if (!reads) return <Notice tone="warn">What was read is not known.</Notice>;
+  return (
+    <Card title="What was read">
+      <Table
+        rows={reads}
+        textOf={({ path }) => path}
+        empty={<Empty icon="hide" title={state === "active" ? "Nothing so far" : "Nothing"} />}
+        columns={[
+          ["Secret", ({ path, version }) => <a href={secretLink(path, { version: version || null })}>{path}</a>],
+          ["Version", ({ version }) => version || "–"],
+          ["First read", ({ time }) => new Date(time).toLocaleString()],
+        ]}
+      />
+    </Card>
+  );
+}
+
+function Course({ of }: Of) {
+  const step = (at: string | null, by: string | null) => (
+    <>
+      <Time at={at} />
+      {by && ` by ${by}`}
+    </>
+  );
+  const decided = of.state === "refused" ? "Refused" : of.state === "cancelled" ? "Cancelled" : "Approved";
+  return (
+    <Card>
+      <Facts
+        of={[
+          ["Where", <Where key="where" of={of} />],
+          ["Asked", step(of.creation_time, of.requester)],
+          of.state === "pending" && ["Expires if nobody decides", step(of.expire_time, null)],
+          !!of.decision_time && !of.emergency && [decided, step(of.decision_time, of.decided_by)],
+          !!of.comment && ["Comment", of.comment],
+          !!of.end_time && [of.state === "active" ? "Ends" : "Ended", step(of.end_time, of.ended_by)],
+          ["ID", <code key="id">{of.id}</code>],
+        ]}
+      />
+    </Card>
+  );
+}
+
+function Details({ of }: Of) {
+  const wish =
+    of.kind === "access" ? `read all its secrets for ${exactDuration(of.ttl ?? 0)}` : `change ${counted(of.secrets.length, "secret")}`;
+  return (
+    <>
+      {of.emergency && <Notice tone="warn">This was an emergency: it took effect without an approval, and raised an alert.</Notice>}
+      <Standing of={of} />
+      <div class="split">
+        <div class="stack">
+          <div class="card padded">
+            <strong>{of.requester}</strong> {of.state === "pending" ? "asks" : "asked"} to {wish}:
+            <blockquote class="reason">{of.reason}</blockquote>
+          </div>
+          {of.kind === "change" && <Proposal key={of.state} of={of} />}
+          {(of.state === "active" || of.state === "ended") && <Reads of={of} />}
+          <Decision of={of} />
+        </div>
+        <Course of={of} />
+      </div>
+    </>
+  );
+}
+
+export function RequestPage({ id }: { id: string }) {
+  const loaded = useLoad(id, () => read<Request>(requestPath(id)), { everyMs: REFRESH_MS });
+  const found = loaded.data;
+  const beside = found && (
+    <>
+      <StateBadge of={found} />
+      <CopyButton label="Copy the link to this request" text={location.origin + requestLink(id)} />
+    </>
+  );
+  return (
+    <Page
+      title={found ? `${found.kind === "access" ? "Access to" : "Change in"} ${found.project}/${found.environment}` : "Request"}
+      above={[{ name: "Requests", href: link("requests") }]}
+      beside={beside}
+    >
+      <Await of={loaded}>{(request) => <Details of={request} />}</Await>
+    </Page>
+  );
+}

@@ -1,0 +1,76 @@
+//! What a secret or a folder owes to its environment: the look of production, the way to ask for access, and approval of changes.
+
+import type { ComponentChildren } from "preact";
+import type { Place } from "../lib/kv.ts";
+import { POLLED, useLoad } from "../lib/load.ts";
+import { environmentOf, manages, projectLink } from "../lib/projects.ts";
+import { listRequests, requestLink } from "../requests/api.ts";
+import { askForAccess, proposalTarget, propose, type Proposed, reasonInputs } from "../requests/ask.ts";
+import { Button, Time } from "../ui/basics.tsx";
+import { DialogForm, show } from "../ui/dialog.tsx";
+import { Icon } from "../ui/icon.tsx";
+
+/** Whether the caller reads here only on request, so that their rights come and go. */
+export function isOnRequest(path: string): boolean {
+  const found = environmentOf(path);
+  return !!found?.project.role && found.environment.production && !manages(found.project);
+}
+
+export function EnvironmentBand({ path, offersAccess = false }: { path: string; offersAccess?: boolean }) {
+  const found = environmentOf(path);
+  const asks = offersAccess && isOnRequest(path);
+  const requests = useLoad([path, asks], async () => (asks ? (await listRequests(found?.project.name)).requests : null), POLLED).data;
+  if (!found || !(found.environment.production || found.environment.approve_changes)) return null;
+  const { project, environment } = found;
+  const [active, pending] = ["active", "pending"].map((state) =>
+    requests?.find((one) => one.is_mine && one.kind === "access" && one.environment === environment.name && one.state === state),
+  );
+  const access = active ? (
+    <a href={requestLink(active.id)}>
+      Your access ends <Time at={active.end_time} />
+    </a>
+  ) : pending ? (
+    <a href={requestLink(pending.id)}>Your request for access is waiting</a>
+  ) : (
+    requests && <Button onClick={() => askForAccess(project, environment.name)}>Ask for access</Button>
+  );
+  return (
+    <div class={environment.production ? "band production" : "band plain"}>
+      <Icon name={environment.production ? "shield" : "info"} />
+      <p>
+        <strong>{environment.production ? "Production" : environment.name}</strong> of{" "}
+        <a href={projectLink(project.name)}>{project.name}</a>.{environment.approve_changes && " Changes need approval."}
+      </p>
+      {access}
+    </div>
+  );
+}
+
+/** `run` makes the change directly. Where it needs approval, `proposed` is asked for instead. */
+type Change = { title: string; verb: string; isDanger?: boolean; run: () => Promise<unknown>; proposed?: Omit<Proposed, "secret"> };
+
+export function confirmChange(
+  place: Place,
+  { title, verb, isDanger = false, run, proposed }: Change,
+  ...content: ComponentChildren[]
+): void {
+  const target = proposed && proposalTarget(place);
+  const body = [
+    <EnvironmentBand key="band" path={place.path} />,
+    ...content.map((part) => (typeof part === "string" ? <p key={part}>{part}</p> : part)),
+  ];
+  const form = target ? (
+    <DialogForm
+      verb="Propose"
+      inputs={reasonInputs(target.project)}
+      submit={(grounds) => propose(target, [{ ...proposed, secret: target.secret }], grounds)}
+    >
+      {body}
+    </DialogForm>
+  ) : (
+    <DialogForm verb={verb} isDanger={isDanger} submit={run}>
+      {body}
+    </DialogForm>
+  );
+  show(title, form, isDanger ? undefined : "wide");
+}

@@ -1,0 +1,101 @@
+//! References between secrets: what refers to one, the warning before it goes away, and the help to write one.
+
+import type { VNode } from "preact";
+import { read, unless } from "../lib/api.ts";
+import { counted } from "../lib/format.ts";
+import { type Place, placeOf, secretLink } from "../lib/kv.ts";
+import { useLoad } from "../lib/load.ts";
+import { ifAllowed } from "../lib/rights.ts";
+import { Card, Facts, Failure, Notice } from "../ui/basics.tsx";
+import { prompt } from "../ui/dialog.tsx";
+
+/** `hidden` counts the references from secrets that the caller may not list. */
+type Links = { refers_to: string[]; referrers: { path: string; target: string }[]; total: number; hidden: number };
+
+const PATHS_SHOWN = 8;
+
+/** `null`: the caller may not ask, or the node is of a release without references. */
+function linksOf({ path }: Place): Promise<Links | null> {
+  const question = `sys/secrets/references/${path.replace(/\/$/, "")}`;
+  return ifAllowed(question, "read", () => read<Links>(question, { recursive: path.endsWith("/"), limit: 1000 }).catch(unless(null, 404)));
+}
+
+function Paths({ paths }: { paths: string[] }) {
+  const rows = [...new Set(paths)].map((path) => (
+    <li key={path}>
+      <a href={secretLink(path)}>{path}</a>
+    </li>
+  ));
+  return (
+    <>
+      <ul class="paths">{rows.slice(0, PATHS_SHOWN)}</ul>
+      {rows.length > PATHS_SHOWN && (
+        <details>
+          <summary>{rows.length - PATHS_SHOWN} more</summary>
+          <ul class="paths">{rows.slice(PATHS_SHOWN)}</ul>
+        </details>
+      )}
+    </>
+  );
+}
+
+/** `null` if there are none. */
+function referrersIn({ referrers, total, hidden }: Links, shown = referrers): VNode | null {
+  const cut = total - referrers.length;
+  if (shown.length + cut + hidden === 0) return null;
+  return (
+    <>
+      <Paths paths={shown.map(({ path }) => path)} />
+      {cut > 0 && <small>{counted(cut, "further reference")}</small>}
+      {hidden > 0 && <small>{counted(hidden, "reference")} from secrets that you may not list</small>}
+    </>
+  );
+}
+
+export function References({ place }: { place: Place }) {
+  const { data: links, error } = useLoad(place.path, () => linksOf(place), { watch: place.path });
+  if (!links) return <Failure error={error} />;
+  const [referrers, targets] = [referrersIn(links), links.refers_to.length > 0 && <Paths paths={links.refers_to} />];
+  if (!referrers && !targets) return null;
+  return (
+    <Card>
+      <Facts of={[targets && ["Refers to", targets], referrers && ["Referred to by", referrers]]} />
+    </Card>
+  );
+}
+
+const CONSEQUENCES = {
+  delete: "and cannot be read once it is gone",
+  move: "and cannot be read until their references have the new path",
+  edit: "and get the new values at once",
+  remove: "and cannot be read if they use a field that you remove",
+};
+
+/** What a change of this secret or folder does to those that refer to it. */
+export async function referrerWarning(place: Place, change: keyof typeof CONSEQUENCES): Promise<VNode | null> {
+  const links = await linksOf(place);
+  if (!links) return change === "edit" ? null : <small>You cannot see whether other secrets refer to this.</small>;
+  const isInside = (path: string) => (place.path.endsWith("/") ? path.startsWith(place.path) : path === place.path);
+  const broken = links.referrers.filter(({ path, target }) => isInside(target) && (change === "move" || !isInside(path)));
+  const referrers = referrersIn(links, broken);
+  return (
+    referrers && (
+      <Notice tone={change === "edit" ? "plain" : "warn"}>
+        These secrets refer to it, {CONSEQUENCES[change]}:{referrers}
+      </Notice>
+    )
+  );
+}
+
+export function askForReference(add: (name: string, text: string) => void): void {
+  prompt("Refer to another secret", {
+    text: "The value stays in one place, and this secret follows it. Readers of this secret must be allowed to read the other.",
+    inputs: {
+      path: { label: "Secret", placeholder: "secret/shared/smtp" },
+      field: { label: "Its field", placeholder: "password" },
+      name: { label: "Name here", optional: true, placeholder: "the same" },
+    },
+    verb: "Add",
+    submit: ({ path, field, name }) => add(name.trim() || field.trim(), `\${${placeOf(path.trim()).path}#${field.trim()}}`),
+  });
+}
