@@ -49,8 +49,21 @@ impl Fetched {
         }
     }
 
-    /// For a KV secret or a static role: the path for usage reports, and the version that was read.
-    pub fn version(&self, query: &Query) -> Option<(String, u64)> {
+    /// The paths for usage reports, with the versions that were read: also those of the targets of references.
+    pub fn versions(&self, query: &Query) -> Vec<(String, u64)> {
+        let targets = self.response["data"]["metadata"]["targets"].as_object().into_iter().flatten();
+        // In KV version 1, `metadata` would be a field that any writer can choose.
+        let targets =
+            targets.filter(|_| self.secret_path.path.ends_with(&format!("/data/{}", self.secret_path.key)));
+        let targets = targets.filter_map(|(path, version)| {
+            let (mount, name) = path.split_once("/data/")?;
+            Some((format!("{mount}/consumers/{name}"), version.as_u64().filter(|version| *version > 0)?))
+        });
+        self.version(query).into_iter().chain(targets).collect()
+    }
+
+    /// Of a KV secret or a static role.
+    fn version(&self, query: &Query) -> Option<(String, u64)> {
         // A template that pins a version is not reported as a consumer of the newest one.
         if !matches!(query, Query::Read { path } if !path.contains('?')) {
             return None;

@@ -21,8 +21,8 @@ pub const FALLBACK_DELAY: Duration = Duration::from_secs(2);
 /// The cached body that a secret was decoded from.
 struct Origin {
     body: Bytes,
-    /// For a rotated secret: the path for usage reports, and its version.
-    version: Option<(String, u64)>,
+    /// For rotated secrets: the paths for usage reports, and their versions.
+    versions: Vec<(String, u64)>,
 }
 
 pub struct Secrets {
@@ -96,7 +96,7 @@ impl Secrets {
         }
         let fetched = Fetched::decode(&body);
         Arc::make_mut(&mut self.known).insert(query.clone(), Some(fetched.template_data(query)));
-        self.origins.insert(query.clone(), Origin { body, version: fetched.version(query) });
+        self.origins.insert(query.clone(), Origin { body, versions: fetched.versions(query) });
     }
 
     /// Takes over the cache's current answers. Secrets that may no longer be used are removed.
@@ -146,7 +146,10 @@ impl Secrets {
         else {
             return;
         };
-        let used = self.origins.values().filter_map(|origin| origin.version.clone()).collect();
+        let mut used: Vec<_> = self.origins.values().flat_map(|origin| origin.versions.clone()).collect();
+        // Of a secret that is read in several ways, the oldest version in use counts.
+        used.sort_unstable();
+        used.dedup_by(|later, earlier| later.0 == earlier.0);
         tokio::select! {
             biased;
             () = self.upstream.connectivity.lost() => {}

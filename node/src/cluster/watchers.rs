@@ -47,7 +47,7 @@ pub struct Filter {
 impl Filter {
     fn wants(&self, notification: &Notification) -> bool {
         let Notification::Event { event, of_referrers } = notification else { return true };
-        self.matches(event) || self.among(of_referrers).next().is_some()
+        self.matches(event) || of_referrers.as_ref().is_none_or(|events| self.among(events).next().is_some())
     }
 
     /// Those that it matches, of events in the order of their paths.
@@ -69,11 +69,11 @@ impl Filter {
 pub enum Notification {
     Event {
         event: Event,
-        /// For the secrets that refer to the changed one, in the order of their paths.
-        of_referrers: Vec<Event>,
+        /// For the secrets that refer to the changed one, in the order of their paths. `None`: they are too many.
+        of_referrers: Option<Vec<Event>>,
     },
-    /// Any secret may have changed, for this reason.
-    All(&'static str),
+    /// Any secret may have changed: a backup was restored.
+    All,
 }
 
 pub type Message = (Position, Arc<Notification>);

@@ -215,3 +215,8 @@ fn a_real_kubernetes_takes_the_labels_of_pods() {
 fn access_to_mysql_and_to_a_replica_set_of_mongodb_ends_with_its_lease() {
     run(&["database_access.py mysql replicas"]);
 }
+
+#[test]
+fn references_are_written_and_followed_while_the_leader_is_killed() {
+    run_with_faults(&["team_refs.py failover"]);
+}

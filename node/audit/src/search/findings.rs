@@ -112,7 +112,7 @@ impl<'q> Findings<'q> {
             return;
         }
         let subject = record.subject(query.unversioned.contains(&*record.request.mount_accessor));
-        if self.has_operation(&record, &subject) {
+        if query.operation.as_deref().is_none_or(|wanted| wanted == "read") {
             self.add_targets(log, &record);
         }
         let mut paths = self.selected_paths(log, &record, &subject);

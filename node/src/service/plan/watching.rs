@@ -25,8 +25,7 @@ use crate::service::sys::subscribe::{Subscriber, event_id};
 /// The node is sealed, or the change cannot be read.
 pub fn notification(cluster: &Cluster, change: &Change) -> Result<Option<Notification>, Failure> {
     if change.key.first() == Some(&(Kind::RestoreMarker as u8)) {
-        return Ok((change.key == plain_key(Kind::RestoreMarker))
-            .then_some(Notification::All("a backup was restored")));
+        return Ok((change.key == plain_key(Kind::RestoreMarker)).then_some(Notification::All));
     }
     let (name, id) = (cluster.name(), event_id(change.at));
     with_mounts(cluster, |view, unsealed, table| {
@@ -63,10 +62,7 @@ pub fn notification(cluster: &Cluster, change: &Change) -> Result<Option<Notific
             Err(_) if limited.excess().is_some() => run_blocking(|| follow(view)),
             followed => followed,
         };
-        Ok(Some(match followed? {
-            Some(of_referrers) => Notification::Event { event, of_referrers },
-            None => Notification::All("a secret has changed that very many refer to"),
-        }))
+        Ok(Some(Notification::Event { event, of_referrers: followed? }))
     })
 }
 

@@ -176,10 +176,14 @@ impl Subscription {
     }
 
     async fn deliver(&mut self, (at, notification): Message) -> Result<(), Ended> {
-        let (event, of_referrers) = match &*notification {
-            Notification::Event { event, of_referrers } => (event, of_referrers),
-            Notification::All(reason) => return self.list_again(reason).await.and(Err(Ended)),
+        let Notification::Event { event, of_referrers } = &*notification else {
+            return self.list_again("a backup was restored").await.and(Err(Ended));
         };
+        // Only the target's readers can have its values.
+        if of_referrers.is_none() && self.may_see(Some(event))? {
+            return self.list_again("a secret has changed that very many refer to").await.and(Err(Ended));
+        }
+        let of_referrers = of_referrers.as_deref().unwrap_or_default();
         let (wanted, mut has_sent): (Vec<_>, _) = (self.filter.among(of_referrers).collect(), false);
         for event in wanted {
             tokio::task::consume_budget().await;

@@ -247,7 +247,7 @@ pub fn warning(
     }))
 }
 
-/// A copy is a write, so its maker needs the targets of all its versions.
+/// A copy is a write, so its maker needs the targets of all its versions, and theirs.
 pub(crate) fn check_copy(
     ctx: &Context<'_>,
     caller: &Caller,
@@ -262,12 +262,29 @@ pub(crate) fn check_copy(
         )));
     }
     let rights = Rights { caller, table: &MountTable::load(ctx.view, ctx.barrier)? };
-    let targets: BTreeSet<_> = meta.stored_versions().flat_map(|number| meta.targets(number)).collect();
-    targets.into_iter().try_for_each(|target| match expansion::locate(ctx, &rights, target) {
-        // Its mount may be restored next.
-        Err(Error::Invalid(_)) => Ok(()),
-        located => located.map(drop),
-    })
+    let named = meta.stored_versions().flat_map(|number| meta.targets(number));
+    let mut seen: BTreeSet<_> = named.map(str::to_owned).collect();
+    let mut open = Vec::from_iter(seen.clone());
+    while let Some(target) = open.pop() {
+        let (mount, path, _) = match expansion::locate(ctx, &rights, &target) {
+            // Its mount may be restored next.
+            Err(Error::Invalid(_)) => continue,
+            located => located?,
+        };
+        if let Some(meta) = Secret::find(ctx, mount, path)?.and_then(|found| found.meta) {
+            open.extend(
+                meta.targets(meta.current()).map(str::to_owned).filter(|next| seen.insert(next.clone())),
+            );
+        }
+    }
+    Ok(())
+}
+
+/// For a copy that keeps reading from the folder that is copied.
+pub(crate) fn copy_warning(secret: &Secret<'_>, source: &Location<'_>) -> Option<String> {
+    let (meta, folder) = (secret.meta.as_ref()?, format!("{}/", source.shown().trim_end_matches('/')));
+    let target = meta.targets(meta.current()).find(|target| format!("{target}/").starts_with(&folder))?;
+    Some(format!("The copy of {} still refers to {target}, and not to the copy of that", secret.shown()))
 }
 
 /// The secrets of a mount that nobody can read.

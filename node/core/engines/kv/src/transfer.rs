@@ -155,6 +155,9 @@ impl<'a> Transfer<'a> {
                 self.target.mount.check_changeable(path.as_str())?;
                 if survey.warnings.len() < WARNINGS_MAX {
                     survey.warnings.extend(self.at_source(ctx, |ctx| self.loss(ctx, secret))?);
+                    if !self.moves && self.source.shown() != self.target.shown() {
+                        survey.warnings.extend(crate::references::copy_warning(secret, &self.source));
+                    }
                     if let (Some(_), Some(meta)) = (self.backup, &secret.meta)
                         && v2::destroyed::has_any(ctx, secret.mount, &secret.path, meta)?
                     {

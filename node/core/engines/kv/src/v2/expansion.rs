@@ -105,9 +105,8 @@ pub(crate) fn check_write(
     let (rights, own) = (rights.ok_or(Error::Denied)?, [mount.path(), path.as_str()].concat());
     require_targets(ctx, rights, &own, &fields.0)?;
     let (_, targets) = expand(ctx, rights, Origin { mount, path, is_current: true }, fields)?;
-    let needs_approval = |typed: &str| {
-        rights.mounts().resolve(typed).is_some_and(|(mount, path)| mount.check_changeable(path).is_err())
-    };
+    let needs_approval =
+        |typed: &str| rights.mounts().resolve(typed).is_some_and(|(mount, path)| mount.needs_approval(path));
     let unguarded = targets.0.iter().filter(|target| needs_approval(&own) && !needs_approval(&target.path));
     Ok(unguarded
         .map(|target| format!("Changes of {} need no approval, and reach {own} by a reference", target.path))
