@@ -267,6 +267,12 @@ fn commands_run_with_secrets_as_variables_also_without_any_node() {
     run_with_faults(&["running.py"]);
 }
 
+/// It kills the leader.
+#[test]
+fn a_clone_runs_with_its_project_file_and_keeps_secrets_out_of_git() {
+    run_with_faults(&["team_dev.py"]);
+}
+
 /// The documentation's webhook is one of those that it calls. It kills the leader.
 #[test]
 fn secrets_are_rotated_through_webhooks_without_a_failed_request() {

@@ -191,7 +191,7 @@ def run_page(page: Path) -> bool:
 
 
 def main() -> int:
-    missing = [program for program in ("bash", "curl", "jq", "openssl") if not shutil.which(program)]
+    missing = [program for program in ("bash", "curl", "git", "jq", "openssl") if not shutil.which(program)]
     if missing:
         sys.exit(f"FAILED: the guides use programs that are not installed: {', '.join(missing)}")
     pages = [Path(name).resolve() for name in sys.argv[1:]] or [TUTORIAL, *sorted(set(DOCS.glob("guides/*.md")) - {MOVING})]

@@ -72,6 +72,10 @@ impl Known {
                 Err(error) => return Err(error.into()),
             }
         }
+        for top in only.iter().filter(|top| !self.fields.iter().any(|(path, _)| is_below(path, top))) {
+            self.warnings
+                .push(format!("there is nothing to look for at {top}: check the path and your rights"));
+        }
         if !refused.is_empty() {
             self.warnings
                 .push(format!("not looked for, since they could not be read: {}", some_of(&refused)));
@@ -106,9 +110,8 @@ impl Known {
             paths.extend(listed.rows().is_empty().then(|| (*folder).to_owned()));
         }
         let rules = client.send(Request::get("sys/internal/ui/resultant-acl")).await?;
-        let is_wanted = |place: &Place<'_>| {
-            only.is_empty() || only.iter().any(|top| (place.shown() + "/").starts_with(&format!("{top}/")))
-        };
+        let is_wanted =
+            |place: &Place<'_>| only.is_empty() || only.iter().any(|top| is_below(&place.shown(), top));
         let readable = |kind: &str| -> Vec<Place<'_>> {
             let rules = rules.data()[kind].as_object().into_iter().flatten();
             let rules = rules.filter(|(_, rule)| items(&rule["capabilities"]).contains(&json!("read")));
@@ -126,6 +129,10 @@ impl Known {
         }
         Ok(paths)
     }
+}
+
+fn is_below(path: &str, top: &str) -> bool {
+    path.strip_prefix(top.trim_matches('/')).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 /// Splits places into those where the caller has a capability, and the others.
