@@ -206,6 +206,12 @@ fn service_accounts_of_a_real_kubernetes_live_as_long_as_their_leases() {
     run_with_faults(&["kubernetes_engine.py"]);
 }
 
+/// It restores backups, and kills the leader.
+#[test]
+fn a_request_is_decided_once_and_announced_through_restores_and_a_failover() {
+    run_with_faults(&["team_requests.py losses"]);
+}
+
 #[test]
 fn a_real_kubernetes_takes_the_labels_of_pods() {
     run_with_faults(&["pod_labels.py real"]);

@@ -204,7 +204,10 @@ pub fn decide(
             project.environment(&request.environment)?;
             request.decided = step;
             match &mut proposal {
-                Some(proposal) => txn.append(apply(ctx, actor, rights, &mut request, proposal)?),
+                Some(proposal) => {
+                    proposal.require_rights(ctx, actor.mounts, rights)?;
+                    txn.append(apply(ctx, actor, rights, &mut request, proposal)?);
+                }
                 None => grant(ctx, &mut txn, &project, &mut request, &requester)?,
             }
         }
