@@ -226,3 +226,9 @@ fn access_to_mysql_and_to_a_replica_set_of_mongodb_ends_with_its_lease() {
 fn references_are_written_and_followed_while_the_leader_is_killed() {
     run_with_faults(&["team_refs.py failover"]);
 }
+
+/// It restores a backup, and kills the leader.
+#[test]
+fn an_approved_change_is_written_once_through_a_restore_and_a_failover() {
+    run_with_faults(&["team_changes.py faults"]);
+}
