@@ -12,6 +12,7 @@ export type ChangedSecret = {
   action: Action;
   base_version: number;
   from: string | null;
+  from_version: number | null;
   version: number | null;
   written_version: number | null;
   added: string[];

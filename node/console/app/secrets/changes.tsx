@@ -26,9 +26,16 @@ export function Value({ of, isShown }: { of: Json; isShown: boolean }) {
 const TONES = { added: "good", removed: "bad", changed: "warn" } as const;
 
 /** `change` may lack a side that its `kind` has: that value is not known. */
-type EntryProps = { kind: keyof typeof TONES; change: Change; isShown: boolean; expands: boolean };
+type EntryProps = {
+  kind: keyof typeof TONES;
+  change: Change;
+  isShown: boolean;
+  expands: boolean;
+  /** Lets the user leave this change out. */
+  pick?: { checked: boolean; onChange: (isPicked: boolean) => void };
+};
 
-export function ChangeEntry({ kind, change, isShown, expands }: EntryProps) {
+export function ChangeEntry({ kind, change, isShown, expands, pick }: EntryProps) {
   const { name, before, after } = change;
   const notes = notesOn(change, expands);
   // The number 1 and the text "1" would look the same.
@@ -38,7 +45,13 @@ export function ChangeEntry({ kind, change, isShown, expands }: EntryProps) {
   return (
     <li>
       <div>
-        <code>{name}</code>
+        {pick ? (
+          <Check {...pick}>
+            <code>{name}</code>
+          </Check>
+        ) : (
+          <code>{name}</code>
+        )}
         <Badge tone={TONES[kind]}>{kind}</Badge>
       </div>
       {notes.length > 0 && <small>{notes.join(" ")}</small>}
