@@ -29,6 +29,7 @@ use crate::command::pki::Pki;
 use crate::command::plugin::Plugin;
 use crate::command::policy::Policy;
 use crate::command::print::Print;
+use crate::command::project::Project;
 use crate::command::protect::{Protect, Unprotect};
 use crate::command::run::Run;
 use crate::command::secrets::Secrets;
@@ -70,6 +71,9 @@ pub enum Command {
     },
     /// Run a whole cluster on this machine, for development
     Dev(Dev),
+    /// Set up projects, with their environments, members and services
+    #[command(subcommand)]
+    Project(Project),
     /// Read and write secrets in a key-value engine
     #[command(subcommand)]
     Kv(Kv),

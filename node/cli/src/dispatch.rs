@@ -9,7 +9,7 @@ use crate::command::{
     audit, auth, cluster, doctor, history, kv, lease, logical, login, operator, policy, print, protect,
     secrets, status, token, trash, watch,
 };
-use crate::command::{pki, plugin, ssh, transit};
+use crate::command::{pki, plugin, project, ssh, transit};
 use crate::local::Local;
 use crate::output::Report;
 use crate::session::Session;
@@ -31,6 +31,7 @@ pub async fn run(command: Command, session: &Session, local: &Local) -> Result<R
             local.require_server()?;
             dev::run(dev, session.format).await
         }
+        Command::Project(command) => project::run(command, &session.client()?).await,
         Command::Kv(kv) => kv::run(kv, session).await,
         Command::History(args) => history::run(args, &session.client()?).await,
         Command::Trash(args) => trash::run(args, &session.client()?).await,

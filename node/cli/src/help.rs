@@ -12,6 +12,15 @@ const EXAMPLES: &str = "\
 dev
 dev -detach -dir=cluster
 dev -stop=cluster
+project create orders
+project adopt -dry-run secret/shop
+project update -environments=dev,qa,staging,prod -approve-changes=prod orders
+project member add -role=maintainer orders ann
+project group add -role=developer orders oidc engineers
+project service add orders/prod api
+project service add -kubernetes=shop/orders orders/prod worker
+project service add -github=acme/orders -branch=main orders/prod deploy
+project share orders/prod secret/shared/smtp
 kv get secret/shop/db
 kv get -field=password -version=1 secret/shop/db
 kv put secret/shop/db user=shop password=-

@@ -156,6 +156,19 @@ impl<'a> Draft<'a> {
     }
 }
 
+/// Adds what is planned on the writes of `txn`, for objects that history and trash shall see as one change.
+pub fn append_planned(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    plan: impl FnOnce(&mut Context<'_>) -> Result<Txn, Error>,
+) -> Result<(), Error> {
+    ctx.view.spend(STEP_COST)?;
+    let preview = Preview::new(ctx.view, &txn.writes, None);
+    let step = plan(&mut on_view(ctx, &preview))?;
+    append_step(txn, step);
+    Ok(())
+}
+
 fn enable(
     ctx: &mut Context<'_>,
     actor: &Actor<'_>,

@@ -91,7 +91,9 @@ pub fn of_state(
     let (caller, may_name_secret) =
         (&caller_of(ctx, caller, mounts, Origin::default())?, conclave_kv::search::may_name);
     let examiner = Examiner { types: RECORD_TYPES, review, caller, place_of, may_name_secret };
-    Ok(Reply::json(&Findings { findings: examine(ctx, &examiner, cluster.backup.as_ref())? }))
+    let mut findings = examine(ctx, &examiner, cluster.backup.as_ref())?;
+    findings.extend(conclave_teams::project::drift::finding(ctx, review.acl, mounts)?);
+    Ok(Reply::json(&Findings { findings }))
 }
 
 async fn of_members(service: &Arc<Service>, cluster: &Cluster) -> Findings {

@@ -182,10 +182,27 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
             warnings.push(message);
         }
     }
+    Ok(put(ctx, mount, found.map_or(0, |found| found.revision), &config, warnings)?)
+}
+
+/// The first settings of a mount, for a well-known issuer. It is not asked before the first login.
+pub fn trust_issuer(ctx: &mut Context<'_>, mount: &Mount, url: &str) -> Result<Plan, Error> {
+    let body =
+        Map::from_iter(["oidc_discovery_url", "bound_issuer"].map(|field| (field.to_owned(), url.into())));
+    put(ctx, mount, 0, &Config::of(&body, None, &mut Vec::new())?, Vec::new())
+}
+
+fn put(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    revision: u64,
+    config: &Config,
+    warnings: Vec<String>,
+) -> Result<Plan, Error> {
     let mut txn = mount.guarded_txn(ctx);
     let key = key(ctx.barrier, mount.uuid());
-    txn.require(key.clone(), found.map_or(0, |found| found.revision));
-    stored::put(ctx, &mut txn, &key, mount.uuid(), &config, 0)?;
+    txn.require(key.clone(), revision);
+    stored::put(ctx, &mut txn, &key, mount.uuid(), config, 0)?;
     let status = if warnings.is_empty() { 204 } else { 200 };
     Ok(Plan { txn, reply: Reply { warnings, ..Reply::empty(status) } })
 }

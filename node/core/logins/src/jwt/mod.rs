@@ -28,7 +28,7 @@ use conclave_kernel::reference::Reference;
 use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error, Mount, MountTable, PlanOutcome, Request};
 
-pub use self::config::since_format;
+pub use self::config::{since_format, trust_issuer};
 pub use self::device::is_pending;
 use self::role::Role;
 use crate::outcome::LoginOutcome;

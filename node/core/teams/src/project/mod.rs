@@ -1,6 +1,7 @@
 //! A project: folders of secrets by environment, and the policies and groups of its roles.
 
 pub mod api;
+pub mod drift;
 mod generated;
 pub mod group;
 pub mod member;
@@ -15,4 +16,5 @@ mod tests;
 
 pub(crate) use self::generated::{begin, put};
 pub(crate) use self::object::RECORD_TYPES;
+pub(crate) use self::policies::check_literal;
 pub use self::record::{Environment, Project, Role, Service, ServiceMethod, Shared, checked_name};

@@ -5,9 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::{Barrier, Context, Error, MountTable, Stored, stored};
+use conclave_kernel::time::time_text;
+use conclave_kernel::{Barrier, Context, Error, Mount, MountTable, Stored, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 /// Longest name of a project, environment or service, in bytes.
 const NAME_BYTES_MAX: usize = 48;
@@ -89,6 +91,52 @@ pub enum ServiceMethod {
     AppRole,
     Kubernetes,
     GitHub,
+}
+
+impl Shared {
+    /// As people type it.
+    pub fn shown(&self) -> String {
+        format!("{}{}", self.mount, self.path)
+    }
+}
+
+impl Service {
+    pub fn mount<'m>(&self, mounts: &'m MountTable) -> Option<&'m Mount> {
+        mounts.iter().find(|mount| mount.accessor() == self.mount_accessor)
+    }
+
+    pub fn show(&self, mount: Option<&Mount>, project: &Project) -> Value {
+        json!({
+            "name": self.name,
+            "environment": self.environment,
+            "method": self.method,
+            "login_path": mount.map(|mount| format!("{}login", mount.path())),
+            "role": project.service_role(self),
+            "bound": self.bound,
+            "created_by": self.created_by,
+            "creation_time": time_text(self.created_ms),
+        })
+    }
+}
+
+impl ServiceMethod {
+    /// Its path and its type.
+    pub fn default_mount(self) -> (&'static str, &'static str) {
+        match self {
+            Self::AppRole => ("auth/approle/", "approle"),
+            Self::Kubernetes => ("auth/kubernetes/", "kubernetes"),
+            Self::GitHub => ("auth/github-actions/", "jwt"),
+        }
+    }
+
+    pub fn has_role(self, ctx: &Context<'_>, mount: &Mount, role: &str) -> Result<bool, Error> {
+        let kind = match self {
+            Self::AppRole => Kind::AppRole,
+            Self::Kubernetes => Kind::KubernetesRole,
+            Self::GitHub => Kind::JwtRole,
+        };
+        Ok(ctx.view.stamp(&ctx.barrier.key(kind, [mount.uuid(), role]))?.is_some())
+    }
 }
 
 impl Project {

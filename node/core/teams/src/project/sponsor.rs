@@ -33,7 +33,12 @@ fn load(ctx: &Context<'_>, txn: &mut Txn, id: &str) -> Result<Record, Error> {
     Ok(found.map(|found| found.value).unwrap_or_default())
 }
 
-fn update(ctx: &mut Context<'_>, txn: &mut Txn, id: &str, change: impl FnOnce(&mut Record)) -> Result<(), Error> {
+fn update(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    id: &str,
+    change: impl FnOnce(&mut Record),
+) -> Result<(), Error> {
     let mut record = load(ctx, txn, id)?;
     change(&mut record);
     let key = ctx.barrier.key(Kind::Sponsors, [id]);
@@ -41,7 +46,12 @@ fn update(ctx: &mut Context<'_>, txn: &mut Txn, id: &str, change: impl FnOnce(&m
 }
 
 /// All to whom a person owes their account or their role in a project. `txn` comes to require that this stays so.
-pub fn of(ctx: &Context<'_>, txn: &mut Txn, project: &Project, person: &ResolvedEntity) -> Result<Sponsors, Error> {
+pub fn of(
+    ctx: &Context<'_>,
+    txn: &mut Txn,
+    project: &Project,
+    person: &ResolvedEntity,
+) -> Result<Sponsors, Error> {
     let (mut all, mut cleared) = (Sponsors::new(), Sponsors::new());
     for id in person.entity.ids().chain(&person.direct_group_ids) {
         let mut record = load(ctx, txn, id)?;
@@ -59,7 +69,9 @@ pub fn given_by(ctx: &Context<'_>, actor: &Actor<'_>, project: &Project) -> Resu
         return Ok(Sponsors::new());
     }
     let person = actor.caller.resolved.as_deref().ok_or_else(|| {
-        Error::refused("permission denied: this token belongs to nobody. Log in as yourself to let somebody in")
+        Error::refused(
+            "permission denied: this token belongs to nobody. Log in as yourself to let somebody in",
+        )
     })?;
     let mut sponsors = of(ctx, &mut Txn::default(), project, person)?;
     sponsors.insert(person.entity.id.clone());
@@ -67,7 +79,12 @@ pub fn given_by(ctx: &Context<'_>, actor: &Actor<'_>, project: &Project) -> Resu
 }
 
 /// Notes who has invited a new entity. It counts in all projects.
-pub fn put_account(ctx: &mut Context<'_>, txn: &mut Txn, entity_id: &str, sponsors: &Sponsors) -> Result<(), Error> {
+pub fn put_account(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    entity_id: &str,
+    sponsors: &Sponsors,
+) -> Result<(), Error> {
     if sponsors.is_empty() {
         return Ok(());
     }
@@ -100,5 +117,7 @@ pub fn confirm(
     member: &ResolvedEntity,
 ) -> Result<(), Error> {
     let owed = of(ctx, txn, project, member)?;
-    update(ctx, txn, &member.entity.id, |record| record.cleared.entry(project.id.clone()).or_default().extend(owed))
+    update(ctx, txn, &member.entity.id, |record| {
+        record.cleared.entry(project.id.clone()).or_default().extend(owed)
+    })
 }

@@ -1,0 +1,216 @@
+//! `sys/projects`: lists, shows, creates, adopts, updates and deletes projects.
+
+use conclave_access::policy::Right;
+use conclave_kernel::context::new_uuid;
+use conclave_kernel::mount::with_slash;
+use conclave_kernel::time::time_text;
+use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply, fields};
+use conclave_kv::approval;
+use conclave_proto::log::Txn;
+use serde_json::{Map, Value, json};
+
+use super::record::{Project, Role, ServiceMethod, checked_name};
+use super::{drift, generated, group, member, policies, settings};
+use crate::actor::Actor;
+use crate::draft::Draft;
+
+const MOUNT_DEFAULT: &str = "secret/";
+/// Names in one warning.
+const NAMED_MAX: usize = 10;
+
+/// Only those that the caller may read.
+pub fn list(ctx: &Context<'_>, actor: &Actor<'_>) -> Result<Reply, Error> {
+    let mut all = Map::new();
+    Project::each(ctx, |project| {
+        if actor.acl().holds(&Right::new(Operation::Read, project.path())) {
+            all.insert(project.name.clone(), summary(ctx, actor, &project)?);
+        }
+        Ok(())
+    })?;
+    let mut keys = Vec::from_iter(all.keys());
+    keys.sort_unstable();
+    Ok(Reply::json(&json!({ "keys": keys, "key_info": all, "can_create": actor.is_administrator() })))
+}
+
+fn summary(ctx: &Context<'_>, actor: &Actor<'_>, project: &Project) -> Result<Value, Error> {
+    let mut shown = settings::show(project);
+    for (at, one) in project.environments.iter().enumerate() {
+        shown["environments"][at]["approve_changes"] =
+            project.approves_changes(actor.mounts, &one.name).into();
+    }
+    let role = project.role_of(actor.policies()).map(Role::name);
+    shown["role"] = json!(actor.is_administrator().then_some("administrator").or(role));
+    shown["member_count"] = member::roster(ctx, project)?.by_id.len().into();
+    shown["service_count"] = project.services.len().into();
+    shown["creation_time"] = time_text(project.created_ms).into();
+    Ok(shown)
+}
+
+pub fn read(ctx: &Context<'_>, actor: &Actor<'_>, name: &str) -> Result<Reply, Error> {
+    let (project, mounts) = (Project::find(ctx, name)?.ok_or(Error::NotFound)?.value, actor.mounts);
+    let mut shown = summary(ctx, actor, &project)?;
+    let members = member::all(ctx, &project)?;
+    shown["members"] = members.iter().map(|one| one.show(ctx, mounts, &project)).collect::<Result<_, _>>()?;
+    shown["groups"] = group::show_all(ctx, mounts, &project)?;
+    shown["services"] = project.services.iter().map(|one| one.show(one.mount(mounts), &project)).collect();
+    shown["drift"] = drift::of(ctx, mounts, &project)?.into_iter().map(|(problem, _)| problem).collect();
+    let is_cut = member::roster(ctx, &project)?.is_cut;
+    let warning = is_cut.then(|| format!("Only {} members of each group are shown", member::MEMBERS_MAX));
+    Ok(Reply { warnings: Vec::from_iter(warning), ..Reply::json(&shown) })
+}
+
+pub fn write(
+    ctx: &mut Context<'_>,
+    actor: &Actor<'_>,
+    name: &str,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    let before = Project::find(ctx, checked_name("project", name)?)?.map(|found| found.value);
+    let mode = fields::text(body, "mode")?.unwrap_or_default();
+    let mut project = match (mode.as_str(), &before) {
+        ("update", _) | ("", Some(_)) => Project::require(ctx, &mut Txn::default(), name)?,
+        ("" | "create" | "adopt", None) => fresh(ctx, name),
+        ("create" | "adopt", Some(_)) => {
+            return Err(Error::invalid(format!(
+                "the project {name} exists: update it, or choose another name"
+            )));
+        }
+        _ => return Err(Error::invalid("mode must be create, adopt or update")),
+    };
+    if let Some(mount) = fields::text(body, "mount")?.filter(|mount| !mount.is_empty()) {
+        policies::check_literal(&mount)?;
+        project.mount = with_slash(mount.trim_matches('/'));
+    }
+    let repairs = before.is_some() && fields::boolean(body, "repair")? == Some(true);
+    let grants_anew = repairs || before.as_ref().is_none_or(|before| before.mount != project.mount);
+    if grants_anew {
+        actor.require_administrator("create, adopt, move or repair a project")?;
+    }
+    let (mut draft, adopts) = (Draft::of(actor), mode == "adopt");
+    let mount = mount_of(ctx, actor, &mut draft, &project, before.is_none() && !adopts)?;
+    let mut names = fields::texts(body, "environments")?;
+    if before.is_none() {
+        names = Some(first_environments(ctx, actor, &mut draft, (&mount, name), names, adopts)?);
+        // A maintainer could not enable it. If this caller cannot either, the first service is told.
+        let (path, kind) = ServiceMethod::AppRole.default_mount();
+        match draft.ensure_mount(ctx, actor, path, kind) {
+            Ok(_) | Err(Error::Refused(_) | Error::Invalid(_)) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    names.map_or(Ok(()), |names| settings::set_environments(ctx, &mount, &mut project, &names))?;
+    settings::apply(&mut project, body)?;
+    before.as_ref().map_or(Ok(()), |before| settings::check_change(ctx, actor, &mount, before, &project))?;
+    if grants_anew {
+        let mut rights =
+            generated::paths(&project).into_iter().map(|path| Right::new(Operation::Write, path));
+        rights.try_for_each(|right| actor.acl().require(&right))?;
+    }
+    draft.step(ctx, &project.path(), |ctx, mounts, txn| {
+        generated::plan_write(ctx, mounts, txn, &project, repairs)
+    })?;
+    if let Some(names) = settings::environments_in(&project, body, "approve_changes")? {
+        set_approvals(ctx, actor, &mut draft, &project, &names)?;
+    }
+    let reply = draft.read(ctx, |ctx| {
+        let mounts = MountTable::load(ctx.view, ctx.barrier)?;
+        read(ctx, &Actor { mounts: &mounts, ..*actor }, name)
+    })?;
+    let plan = draft.finish(reply);
+    Ok(if fields::boolean(body, "dry_run")? == Some(true) { plan.reply.into() } else { plan })
+}
+
+fn fresh(ctx: &mut Context<'_>, name: &str) -> Project {
+    Project {
+        id: new_uuid(ctx),
+        name: name.to_owned(),
+        description: String::new(),
+        mount: MOUNT_DEFAULT.to_owned(),
+        environments: Vec::new(),
+        emergency_role: Some(Role::Maintainer),
+        services: Vec::new(),
+        created_ms: ctx.now_ms,
+    }
+}
+
+fn mount_of(
+    ctx: &mut Context<'_>,
+    actor: &Actor<'_>,
+    draft: &mut Draft<'_>,
+    project: &Project,
+    may_enable: bool,
+) -> Result<Mount, Error> {
+    let path = &project.mount;
+    match actor.mounts.find(path) {
+        None if !may_enable => {
+            Err(Error::invalid(format!("there is no mount {path}: name the one that has the secrets")))
+        }
+        Some(found) if found.is_kv() && !found.is_versioned() => Err(Error::invalid(format!(
+            "{path} keeps no versions, which a project needs: name another mount, or see 'conclave kv enable-versioning'"
+        ))),
+        _ => draft.ensure_mount(ctx, actor, path, "kv-v2"),
+    }
+}
+
+/// Secrets that exist get new readers only if the caller says that they adopt them.
+fn first_environments(
+    ctx: &mut Context<'_>,
+    actor: &Actor<'_>,
+    draft: &mut Draft<'_>,
+    (mount, name): (&Mount, &str),
+    given: Option<Vec<String>>,
+    adopts: bool,
+) -> Result<Vec<String>, Error> {
+    let (found, folder) =
+        (settings::names_in_folder(ctx, actor, mount, name)?, format!("{}{name}/", mount.path()));
+    if found.is_empty() == adopts {
+        return Err(Error::invalid(match adopts {
+            true => format!(
+                "{folder} has no secrets to adopt: check the name and the mount, or create the project"
+            ),
+            false => format!("{folder} has secrets already: adopt the folder, or choose another name"),
+        }));
+    }
+    let names = given.unwrap_or_else(|| match adopts {
+        true => found.iter().filter(|name| checked_name("environment", name).is_ok()).cloned().collect(),
+        false => settings::ENVIRONMENTS_DEFAULT.map(str::to_owned).into(),
+    });
+    let outside = Vec::from_iter(found.into_iter().filter(|name| !names.contains(name)));
+    if !outside.is_empty() {
+        let (count, first) = (outside.len(), outside[..outside.len().min(NAMED_MAX)].join(", "));
+        draft.warnings.push(format!(
+            "Names in {folder} that belong to no environment, so that no member can read them ({count}): {first}"
+        ));
+    }
+    Ok(names)
+}
+
+fn set_approvals(
+    ctx: &mut Context<'_>,
+    actor: &Actor<'_>,
+    draft: &mut Draft<'_>,
+    project: &Project,
+    wanted: &[String],
+) -> Result<(), Error> {
+    for name in project.environments.iter().map(|one| &one.name) {
+        let is_wanted = wanted.contains(name);
+        if !is_wanted && project.approves_changes(actor.mounts, name) {
+            actor.require_administrator("turn off the approval of changes")?;
+        }
+        draft.step(ctx, &project.path(), |ctx, mounts, txn| {
+            let mount = mounts.find(&project.mount).ok_or(Error::NotFound)?;
+            txn.append(approval::plan_set(ctx, mounts, mount, &project.folder(name), is_wanted)?);
+            Ok(())
+        })?;
+    }
+    Ok(())
+}
+
+/// Its secrets stay. With its policies and groups it is one deletion in the trash.
+pub fn delete(ctx: &mut Context<'_>, actor: &Actor<'_>, name: &str) -> Result<Plan, Error> {
+    actor.require_administrator("delete a project")?;
+    let mut txn = Txn::default();
+    let project = Project::require(ctx, &mut txn, name)?;
+    generated::plan_delete(ctx, actor.mounts, &mut txn, &project)?;
+    Ok(Plan { txn, reply: Reply::no_content() })
+}

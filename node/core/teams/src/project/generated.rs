@@ -1,0 +1,147 @@
+//! Writes a project together with the policies and groups that follow from it.
+
+use conclave_access::identity::{self, AuthMounts, IdentityRequest};
+use conclave_access::mfa;
+use conclave_access::policy::store;
+use conclave_access::policy::terms::Terms;
+use conclave_kernel::{Context, Error, MountTable, stored};
+use conclave_proto::log::Txn;
+use serde_json::{Map, json};
+
+use super::policies;
+use super::record::{Project, Role};
+use crate::actor::Actor;
+use crate::draft::{Draft, append_planned};
+
+/// A draft that requires the project to stay as it is.
+pub fn begin<'a>(
+    ctx: &mut Context<'_>,
+    actor: &Actor<'a>,
+    name: &str,
+) -> Result<(Draft<'a>, Project), Error> {
+    let mut draft = Draft::of(actor);
+    let project = draft.step(ctx, "sys/projects", |ctx, _, txn| Project::require(ctx, txn, name))?;
+    Ok((draft, project))
+}
+
+pub fn put(ctx: &mut Context<'_>, draft: &mut Draft<'_>, project: &Project) -> Result<(), Error> {
+    draft.step(ctx, &project.path(), |ctx, mounts, txn| plan_write(ctx, mounts, txn, project, false))
+}
+
+/// The API paths of its policies and groups.
+pub fn paths(project: &Project) -> Vec<String> {
+    let policies = policies::of(project).into_keys().map(|name| format!("sys/policies/acl/{name}"));
+    policies.chain(Role::ALL.map(|role| format!("identity/group/name/{}", project.role_name(role)))).collect()
+}
+
+/// Unless it `repairs`, it overwrites nothing that somebody else has written: an administrator may have restricted a role on purpose.
+pub fn plan_write(
+    ctx: &mut Context<'_>,
+    mounts: &MountTable,
+    txn: &mut Txn,
+    project: &Project,
+    repairs: bool,
+) -> Result<(), Error> {
+    let (key, before) = (Project::key(ctx.barrier, &project.name), Project::find(ctx, &project.name)?);
+    txn.require(key.clone(), before.as_ref().map_or(0, |before| before.revision));
+    let before = before.map(|before| before.value);
+    if let Some(before) = &before {
+        check_removals(mounts, before, Some(project))?;
+    }
+    if before.as_ref() != Some(project) {
+        stored::put(ctx, txn, &key, &project.name, project, 0)?;
+    }
+    let mut earlier = before.as_ref().map(policies::of).unwrap_or_default();
+    for (name, text) in policies::of(project) {
+        let (expected, present) =
+            (earlier.remove(&name), store::text(ctx.view, ctx.barrier, ctx.now_ms, &name)?);
+        if (if repairs { &present } else { &expected }).as_ref() == Some(&text) {
+            continue;
+        }
+        if !repairs && present != expected {
+            return Err(if expected.is_some() {
+                needs_repair(project, "policy", &name)
+            } else {
+                taken("policy", &name)
+            });
+        }
+        append_planned(ctx, txn, |ctx| Ok(store::plan_write(ctx, &name, &text, &Terms::default())?.1))?;
+    }
+    earlier.keys().try_for_each(|name| append_planned(ctx, txn, |ctx| store::plan_delete(ctx, name)))?;
+    for name in
+        Role::ALL.map(|role| project.role_name(role)).into_iter().filter(|_| repairs || before.is_none())
+    {
+        let mut attached = match identity::group_by_name(ctx, &name)? {
+            Some(_) if !repairs => return Err(taken("group", &name)),
+            found => found.map(|found| found.value.policies).unwrap_or_default(),
+        };
+        if !attached.contains(&name) {
+            attached.push(name.clone());
+            plan_group(ctx, mounts, txn, IdentityRequest::GroupWriteByName, &name, &attached)?;
+        }
+    }
+    Ok(())
+}
+
+pub fn plan_delete(
+    ctx: &mut Context<'_>,
+    mounts: &MountTable,
+    txn: &mut Txn,
+    project: &Project,
+) -> Result<(), Error> {
+    check_removals(mounts, project, None)?;
+    txn.delete(Project::key(ctx.barrier, &project.name));
+    for role in Role::ALL {
+        plan_group(ctx, mounts, txn, IdentityRequest::GroupDeleteByName, &project.role_name(role), &[])?;
+    }
+    policies::of(project)
+        .keys()
+        .try_for_each(|name| append_planned(ctx, txn, |ctx| store::plan_delete(ctx, name)))
+}
+
+fn plan_group(
+    ctx: &mut Context<'_>,
+    mounts: &MountTable,
+    txn: &mut Txn,
+    request: IdentityRequest,
+    name: &str,
+    attached: &[String],
+) -> Result<(), Error> {
+    let (mounts, body) =
+        (AuthMounts::of(ctx.barrier, mounts), Map::from_iter([("policies".to_owned(), json!(attached))]));
+    append_planned(ctx, txn, |ctx| {
+        Ok(identity::handle(ctx, request, &mounts, mfa::forget_entity, name, &body)?.txn)
+    })
+}
+
+/// No running service loses its secrets by the way, and no folder is left with nobody to approve its changes.
+fn check_removals(mounts: &MountTable, before: &Project, after: Option<&Project>) -> Result<(), Error> {
+    for name in before.environments.iter().map(|one| &one.name) {
+        let (kept, folder) = (after.filter(|after| after.environment(name).is_ok()), before.folder(name));
+        if let Some(service) = before.services.iter().find(|one| kept.is_none() && one.environment == *name) {
+            return Err(Error::invalid(format!(
+                "{folder} still has services. Remove each first: conclave project service remove {folder} {}",
+                service.name
+            )));
+        }
+        if kept.is_none_or(|after| after.mount != before.mount) && before.approves_changes(mounts, name) {
+            return Err(Error::invalid(format!(
+                "{folder} demands the approval of changes: first take it out of -approve-changes with 'conclave project update'"
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn taken(noun: &str, name: &str) -> Error {
+    Error::invalid(format!(
+        "the {noun} {name} exists, and is not the project's: delete it, or choose another name"
+    ))
+}
+
+pub fn needs_repair(project: &Project, noun: &str, name: &str) -> Error {
+    Error::invalid(format!(
+        "the {noun} {name} was changed or deleted outside the project. An administrator can put it back: conclave project update {} -repair",
+        project.name
+    ))
+}

@@ -1,0 +1,133 @@
+//! Gives a role to a group of another system. Its external group goes into the role's group, and is not changed otherwise: so it
+//! can serve several projects, and none of its policies reaches the project's members.
+
+use conclave_access::identity::{self, Entity, Group, IdentityRequest, ResolvedEntity};
+use conclave_access::token::Method;
+use conclave_kernel::mount::AUTH_PREFIX;
+use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, fields};
+use serde_json::{Map, Value, json};
+
+use super::record::{Project, Role};
+use super::{generated, member, sponsor};
+use crate::actor::Actor;
+use crate::draft::Draft;
+
+/// Of one role.
+const GROUPS_MAX: usize = 32;
+const NAME_BYTES_MAX: usize = 400;
+/// What the names of the external groups begin with that projects create.
+const PREFIX: &str = "project-group.";
+
+fn show(mounts: &MountTable, group: &Group, role: Role) -> Value {
+    let [mount, name] = member::origin(mounts, group);
+    json!({ "mount": mount.trim_end_matches('/'), "name": name, "role": role })
+}
+
+pub(super) fn show_all(ctx: &Context<'_>, mounts: &MountTable, project: &Project) -> Result<Value, Error> {
+    let mut all = Vec::new();
+    for role in Role::ALL {
+        let own = identity::group_by_name(ctx, &project.role_name(role))?;
+        for id in own.iter().flat_map(|own| &own.value.member_group_ids) {
+            all.extend(
+                identity::group_by_id(ctx.view, ctx.barrier, id)?
+                    .map(|found| show(mounts, &found.value, role)),
+            );
+        }
+    }
+    Ok(all.into())
+}
+
+pub fn write(
+    ctx: &mut Context<'_>,
+    actor: &Actor<'_>,
+    project: &str,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    let (mut draft, project) = generated::begin(ctx, actor, project)?;
+    let role = fields::text(body, "role")?.unwrap_or_default();
+    let wanted = (role != "none").then(|| Role::parse(&role)).transpose()?;
+    let mount = mount_of(actor.mounts, &fields::text(body, "mount")?.unwrap_or_default())?;
+    let name = fields::bounded_text(body, "name", NAME_BYTES_MAX)?;
+    let group = find_or_create(ctx, &mut draft, mount, name.trim())?;
+    let before = set(ctx, &mut draft, &project, &group.id, wanted)?;
+    let Some(role) = wanted else {
+        if before.is_none() {
+            return Err(Error::invalid(format!("the group {name:?} has no role in {}", project.name)));
+        }
+        return Ok(draft.finish(Reply::no_content()));
+    };
+    let mut anybody = Entity::new(String::new(), String::new(), 0);
+    anybody.group_ids.push(group.id.clone());
+    let policies = ResolvedEntity::after_login(ctx.view, ctx.barrier, anybody)?.policies;
+    member::check_narrowing(ctx, actor, &mut draft, &policies)?;
+    if wanted > before {
+        let sponsors = sponsor::given_by(ctx, actor, &project)?;
+        draft.step(ctx, &project.path(), |ctx, _, txn| {
+            sponsor::put_role(ctx, txn, &project, &group.id, &sponsors)
+        })?;
+    }
+    Ok(draft.finish(Reply::json(&show(actor.mounts, &group, role))))
+}
+
+fn mount_of<'a>(mounts: &'a MountTable, typed: &str) -> Result<&'a Mount, Error> {
+    let path = [AUTH_PREFIX, typed.trim_matches('/').trim_start_matches(AUTH_PREFIX)].concat();
+    let has_groups = |mount: &&Mount| {
+        matches!(Method::of(mount), Some(Method::Oidc | Method::Jwt | Method::Ldap | Method::Github))
+    };
+    mounts.find(&path).filter(has_groups).ok_or_else(|| {
+        Error::invalid(format!(
+            "there is no OIDC, LDAP or GitHub login at {typed:?}: name its path, or ask an administrator to set one up"
+        ))
+    })
+}
+
+fn find_or_create(
+    ctx: &mut Context<'_>,
+    draft: &mut Draft<'_>,
+    mount: &Mount,
+    name: &str,
+) -> Result<Group, Error> {
+    if name.is_empty() {
+        return Err(Error::invalid("name the group, as the login method reports it"));
+    }
+    let accessor = mount.accessor();
+    if let Some(found) = identity::group_by_alias(ctx, accessor, name)? {
+        return Ok(found.value);
+    }
+    let own = format!("{PREFIX}{accessor}.{name}");
+    if identity::group_by_name(ctx, &own)?.is_some() {
+        return Err(Error::invalid(format!(
+            "the group {own:?} stands for another one: ask an administrator to rename it"
+        )));
+    }
+    let made =
+        draft.identity(ctx, IdentityRequest::GroupWriteByName, &own, &json!({ "type": "external" }))?;
+    let alias = json!({ "name": name, "mount_accessor": accessor, "canonical_id": made["id"] });
+    draft.identity(ctx, IdentityRequest::GroupAliasCreate, "", &alias)?;
+    Ok(draft.read(ctx, |ctx| identity::group_by_name(ctx, &own))?.ok_or(Error::NotFound)?.value)
+}
+
+/// Returns the role that it had.
+fn set(
+    ctx: &mut Context<'_>,
+    draft: &mut Draft<'_>,
+    project: &Project,
+    id: &String,
+    wanted: Option<Role>,
+) -> Result<Option<Role>, Error> {
+    let mut before = None;
+    for role in Role::ALL {
+        let mut own = member::role_group(ctx, project, role)?;
+        let is_in = own.member_group_ids.contains(id);
+        before = before.max(is_in.then_some(role));
+        match (is_in, wanted == Some(role)) {
+            (true, false) => own.member_group_ids.retain(|other| other != id),
+            (false, true) if own.member_group_ids.len() < GROUPS_MAX => own.member_group_ids.push(id.clone()),
+            (false, true) => return Err(Error::invalid(format!("a role has at most {GROUPS_MAX} groups"))),
+            _ => continue,
+        }
+        let body = json!({ "member_group_ids": own.member_group_ids });
+        draft.identity(ctx, IdentityRequest::GroupWriteById, &own.id, &body)?;
+    }
+    Ok(before)
+}

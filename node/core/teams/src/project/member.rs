@@ -1,0 +1,255 @@
+//! A project's members: the entities in the groups of its roles, and in the groups within those.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use conclave_access::identity::person::{self, Match};
+use conclave_access::identity::{self, Entity, Group, IdentityRequest, ResolvedEntity, former, timed};
+use conclave_access::policy::{Acl, Subject, store};
+use conclave_access::review::lock_out;
+use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, fields};
+use conclave_proto::log::Txn;
+use serde_json::{Map, Value, json};
+
+use super::generated;
+use super::record::{Project, Role};
+use super::sponsor::{self, Sponsors};
+use crate::actor::Actor;
+use crate::draft::Draft;
+
+/// That can be added to one role, and that are shown of one group.
+pub(super) const MEMBERS_MAX: usize = 1_000;
+
+pub struct Member {
+    pub person: ResolvedEntity,
+    /// The highest that they have.
+    pub role: Role,
+    /// The group that gives it to them; `None`: they were added by name.
+    pub via: Option<Group>,
+}
+
+#[derive(Default)]
+pub(super) struct Roster {
+    pub by_id: BTreeMap<String, (Role, Option<Group>)>,
+    /// A group has more than [`MEMBERS_MAX`].
+    pub is_cut: bool,
+}
+
+pub(super) fn roster(ctx: &Context<'_>, project: &Project) -> Result<Roster, Error> {
+    let (mut roster, mut seen) = (Roster::default(), BTreeSet::new());
+    for role in Role::ALL.into_iter().rev() {
+        let Some(own) = identity::group_by_name(ctx, &project.role_name(role))? else { continue };
+        let mut open = vec![own.value.clone()];
+        while let Some(group) = open.pop() {
+            let ids = identity::member_ids(ctx, &group.id, MEMBERS_MAX)?;
+            roster.is_cut |= ids.len() > MEMBERS_MAX;
+            for id in ids.into_iter().take(MEMBERS_MAX) {
+                roster
+                    .by_id
+                    .entry(id)
+                    .or_insert_with(|| (role, (group.id != own.value.id).then(|| group.clone())));
+            }
+            for id in group.member_group_ids.iter().filter(|id| seen.insert((*id).clone())) {
+                open.extend(identity::group_by_id(ctx.view, ctx.barrier, id)?.map(|found| found.value));
+            }
+        }
+    }
+    Ok(roster)
+}
+
+/// In the order of their names.
+pub fn all(ctx: &Context<'_>, project: &Project) -> Result<Vec<Member>, Error> {
+    let mut members = Vec::new();
+    for (id, (role, via)) in roster(ctx, project)?.by_id {
+        members.extend(ResolvedEntity::load(ctx.view, ctx.barrier, &id)?.map(|person| Member {
+            person,
+            role,
+            via,
+        }));
+    }
+    members.sort_by_cached_key(|one| display_name(&one.person.entity).to_lowercase());
+    Ok(members)
+}
+
+fn by_id(ctx: &Context<'_>, project: &Project, id: &str) -> Result<Option<Member>, Error> {
+    let found = roster(ctx, project)?.by_id.remove(id).zip(ResolvedEntity::load(ctx.view, ctx.barrier, id)?);
+    Ok(found.map(|((role, via), person)| Member { person, role, via }))
+}
+
+fn by_name(ctx: &Context<'_>, mounts: &MountTable, project: &Project, name: &str) -> Result<Member, Error> {
+    let found = match person::find(ctx, mounts, name)? {
+        Match::Entity(entity) => by_id(ctx, project, &entity.id)?,
+        Match::Login(..) => None,
+    };
+    found.ok_or_else(|| Error::invalid(format!("{name:?} is no member of {}", project.name)))
+}
+
+/// An entity that a login has made has a random name, so the login's stands for it.
+pub fn display_name(entity: &Entity) -> &str {
+    entity
+        .aliases
+        .first()
+        .filter(|_| entity.name.starts_with("entity_"))
+        .map_or(&entity.name, |alias| &alias.name)
+}
+
+/// The login mount at which a group is known, with its slash, and its name there. An internal group has no mount.
+pub(super) fn origin<'a>(mounts: &'a MountTable, group: &'a Group) -> [&'a str; 2] {
+    let Some(alias) = &group.alias else { return ["", &group.name] };
+    [
+        mounts.iter().find(|mount| mount.accessor() == alias.mount_accessor).map_or("", Mount::own_path),
+        &alias.name,
+    ]
+}
+
+impl Member {
+    pub(super) fn show(
+        &self,
+        ctx: &Context<'_>,
+        mounts: &MountTable,
+        project: &Project,
+    ) -> Result<Value, Error> {
+        let mut sponsors = BTreeSet::new();
+        for id in sponsor::of(ctx, &mut Txn::default(), project, &self.person)? {
+            let known = identity::entity(ctx, &id)?.map(|found| found.value).or(former::load(
+                ctx.view,
+                ctx.barrier,
+                &id,
+            )?);
+            sponsors.insert(known.map_or(id, |known| display_name(&known).to_owned()));
+        }
+        let entity = &self.person.entity;
+        Ok(json!({
+            "name": display_name(entity),
+            "entity_id": entity.id,
+            "role": self.role,
+            "disabled": entity.disabled,
+            "sponsors": sponsors,
+            "via": self.via.as_ref().map(|group| origin(mounts, group).concat()),
+        }))
+    }
+}
+
+pub fn role_group(ctx: &Context<'_>, project: &Project, role: Role) -> Result<Group, Error> {
+    let name = project.role_name(role);
+    let found = identity::group_by_name(ctx, &name)?.map(|found| found.value);
+    found.ok_or_else(|| generated::needs_repair(project, "group", &name))
+}
+
+/// Gives an entity one role in the place of its others, or none.
+pub fn set(
+    ctx: &mut Context<'_>,
+    draft: &mut Draft<'_>,
+    project: &Project,
+    entity_id: &str,
+    wanted: Option<Role>,
+    sponsors: &Sponsors,
+) -> Result<(), Error> {
+    let entity = draft.read(ctx, |ctx| identity::entity(ctx, entity_id))?.ok_or(Error::NotFound)?.value;
+    let mut before = None;
+    for role in Role::ALL {
+        let group = draft.read(ctx, |ctx| role_group(ctx, project, role))?;
+        let is_in = entity.group_ids.contains(&group.id);
+        before = before.max(is_in.then_some(role));
+        if is_in == (wanted == Some(role)) {
+            continue;
+        }
+        if !is_in && identity::member_ids(ctx, &group.id, MEMBERS_MAX)?.len() >= MEMBERS_MAX {
+            return Err(Error::invalid(format!(
+                "a role has at most {MEMBERS_MAX} members by name: map a group instead"
+            )));
+        }
+        let field = if is_in { "remove_member_entity_ids" } else { "add_member_entity_ids" };
+        draft.identity(ctx, IdentityRequest::GroupWriteById, &group.id, &json!({ field: [entity_id] }))?;
+        if wanted.is_none() {
+            draft.step(ctx, &project.path(), |ctx, _, txn| timed::plan_end(ctx, txn, &entity, &group.id))?;
+        }
+    }
+    if wanted > before {
+        draft.step(ctx, &project.path(), |ctx, _, txn| {
+            sponsor::put_role(ctx, txn, project, entity_id, sponsors)
+        })?;
+    }
+    Ok(())
+}
+
+/// The rules of a role are more specific than those of an administrator, and so take their place. No maintainer may cause that.
+pub(super) fn check_narrowing(
+    ctx: &Context<'_>,
+    actor: &Actor<'_>,
+    draft: &mut Draft<'_>,
+    policies: &[String],
+) -> Result<(), Error> {
+    let mut named = Vec::new();
+    for name in policies.iter().filter(|name| !name.starts_with("project.")) {
+        named.extend(store::named(ctx.view, ctx.barrier, name)?);
+    }
+    let acl = Acl::compile(&named, &Subject::default(), ctx.now_ms)?;
+    if lock_out::administers(&acl, policies.iter().map(String::as_str)) {
+        actor.require_administrator("give a role to an administrator, who needs none")?;
+        let warning = "An administrator needs no role. With one, they can do no more in this project than the role allows";
+        draft.warnings.push(warning.to_owned());
+    }
+    Ok(())
+}
+
+pub fn write(
+    ctx: &mut Context<'_>,
+    actor: &Actor<'_>,
+    project: &str,
+    name: &str,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    let role = Role::parse(&fields::text(body, "role")?.unwrap_or_default())?;
+    let (mut draft, project) = generated::begin(ctx, actor, project)?;
+    let entity =
+        draft.step(ctx, "identity", |ctx, mounts, txn| person::find_or_create(ctx, txn, mounts, name))?;
+    if entity.disabled {
+        return Err(Error::invalid(format!(
+            "{name:?} is disabled or has left, and cannot log in: ask an administrator"
+        )));
+    }
+    let sponsors = sponsor::given_by(ctx, actor, &project)?;
+    set(ctx, &mut draft, &project, &entity.id, Some(role), &sponsors)?;
+    let member = draft.read(ctx, |ctx| by_id(ctx, &project, &entity.id))?.ok_or(Error::NotFound)?;
+    check_narrowing(ctx, actor, &mut draft, &member.person.policies)?;
+    draft.warnings.extend(by_group(actor.mounts, &member));
+    let shown = draft.read(ctx, |ctx| member.show(ctx, actor.mounts, &project))?;
+    Ok(draft.finish(Reply::json(&shown)))
+}
+
+pub fn delete(ctx: &mut Context<'_>, actor: &Actor<'_>, project: &str, name: &str) -> Result<Plan, Error> {
+    let (mut draft, project) = generated::begin(ctx, actor, project)?;
+    let id = by_name(ctx, actor.mounts, &project, name)?.person.entity.id;
+    set(ctx, &mut draft, &project, &id, None, &Sponsors::new())?;
+    let left = draft.read(ctx, |ctx| by_id(ctx, &project, &id))?;
+    draft.warnings.extend(left.and_then(|member| by_group(actor.mounts, &member)));
+    let plan = draft.finish(Reply::no_content());
+    if plan.txn.is_empty() { Err(Error::invalid(plan.reply.warnings.concat())) } else { Ok(plan) }
+}
+
+fn by_group(mounts: &MountTable, member: &Member) -> Option<String> {
+    Some(format!(
+        "{:?} stays a {} through the group {:?}: take them out of it at its source, or take its role away",
+        display_name(&member.person.entity),
+        member.role.name(),
+        origin(mounts, member.via.as_ref()?).concat()
+    ))
+}
+
+/// Says that a member is another person than their sponsors. `check` decides whether the caller can know that.
+pub fn confirm(
+    ctx: &mut Context<'_>,
+    actor: &Actor<'_>,
+    project: &str,
+    name: &str,
+    check: impl FnOnce(&Context<'_>, &mut Txn, &Project, &ResolvedEntity) -> Result<(), Error>,
+) -> Result<Plan, Error> {
+    let (mut draft, project) = generated::begin(ctx, actor, project)?;
+    let member = by_name(ctx, actor.mounts, &project, name)?;
+    draft.step(ctx, &project.path(), |ctx, _, txn| {
+        check(ctx, txn, &project, &member.person)?;
+        sponsor::confirm(ctx, txn, &project, &member.person)
+    })?;
+    let shown = draft.read(ctx, |ctx| member.show(ctx, actor.mounts, &project))?;
+    Ok(draft.finish(Reply::json(&shown)))
+}

@@ -1,0 +1,143 @@
+//! The texts of a project's policies.
+//!
+//! Of all rules that match a path only the most specific counts, and rules with the same pattern add up. So all policies use the same
+//! patterns: a second role, or access for a time, never takes a right away.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
+
+use conclave_kernel::Error;
+
+use super::record::{Environment, Project, Role, Shared};
+
+/// Longest path of a mount or a shared secret, in bytes.
+const PATH_BYTES_MAX: usize = 200;
+
+/// All of them, by name.
+pub fn of(project: &Project) -> BTreeMap<String, String> {
+    let roles = Role::ALL.map(|role| (project.role_name(role), of_role(project, role)));
+    let readers =
+        project.environments.iter().map(|one| (project.reader_policy(&one.name), of_reader(project, one)));
+    roles.into_iter().chain(readers).collect()
+}
+
+/// Refuses a path that a policy would not take literally.
+pub fn check_literal(path: &str) -> Result<(), Error> {
+    let is_literal = |sign: char| sign.is_alphanumeric() || "/-_.@=: ".contains(sign);
+    if path.len() <= PATH_BYTES_MAX && path.chars().all(is_literal) {
+        return Ok(());
+    }
+    Err(Error::invalid(format!(
+        "a project can only use paths of up to {PATH_BYTES_MAX} letters, digits, spaces and /-_.@=:"
+    )))
+}
+
+fn of_role(project: &Project, role: Role) -> String {
+    let (mut rules, own, maintains) = (Rules::new(project), project.path(), role == Role::Maintainer);
+    for one in &project.environments {
+        rules.allow_names(one);
+        if maintains || !one.production {
+            rules.allow_values(one);
+        }
+        if maintains || (role == Role::Developer && !one.production) {
+            rules.allow_secrets(one, "data", "create update patch delete");
+            rules.allow_secrets(one, "delete undelete", "update");
+        }
+        if maintains {
+            rules.allow_secrets(one, "metadata", "create update patch delete");
+            rules.allow_secrets(one, "destroy rotate confirm-rotation", "update");
+            rules.allow_folder(&format!("sys/trash/restore/{}", project.mount), one, "update");
+        }
+    }
+    rules.allow(format!("{}metadata/{}/", project.mount, project.name), "list");
+    for (below, capabilities) in [
+        ("", "read"),
+        ("/changes", "update"),
+        ("/requests", "read update"),
+        ("/requests/+", "read"),
+        ("/requests/+/cancel", "update"),
+        ("/requests/+/values", "read"),
+    ] {
+        rules.allow(format!("{own}{below}"), capabilities);
+    }
+    if maintains {
+        rules.allow(format!("{own}/*"), "read update delete");
+        rules.allow(own, "update");
+        // These answer by the caller's other rights.
+        rules.allow("sys/invitations", "read update");
+        rules.allow("sys/invitations/*", "delete");
+        rules.allow("sys/trash", "read");
+    }
+    rules.text()
+}
+
+fn of_reader(project: &Project, environment: &Environment) -> String {
+    let mut rules = Rules::new(project);
+    rules.allow_names(environment);
+    rules.allow_values(environment);
+    rules.allow_secrets(environment, "consumers", "update");
+    rules.text()
+}
+
+/// Lists of folders and of capabilities have spaces between their words.
+struct Rules<'a> {
+    project: &'a Project,
+    by_pattern: BTreeMap<String, BTreeSet<&'static str>>,
+}
+
+impl<'a> Rules<'a> {
+    fn new(project: &'a Project) -> Self {
+        let mut rules = Self { project, by_pattern: BTreeMap::new() };
+        // These answer by the caller's other rights. A `default` policy of an earlier release lacks them.
+        for path in [
+            "events/subscribe/*",
+            "secrets/diff/*",
+            "secrets/references/*",
+            "secrets/report",
+            "secrets/search",
+        ] {
+            rules.allow(format!("sys/{path}"), "read");
+        }
+        rules
+    }
+
+    fn allow(&mut self, pattern: impl Into<String>, capabilities: &'static str) {
+        self.by_pattern.entry(pattern.into()).or_default().extend(capabilities.split(' '));
+    }
+
+    fn allow_folder(&mut self, prefix: &str, environment: &Environment, capabilities: &'static str) {
+        let folder = [prefix, &self.project.folder(&environment.name)].concat();
+        self.allow(format!("{folder}/*"), capabilities);
+        self.allow(folder, capabilities);
+    }
+
+    fn allow_secrets(&mut self, environment: &Environment, endpoints: &str, capabilities: &'static str) {
+        for endpoint in endpoints.split(' ') {
+            self.allow_folder(&format!("{}{endpoint}/", self.project.mount), environment, capabilities);
+        }
+    }
+
+    fn allow_names(&mut self, environment: &Environment) {
+        self.allow_secrets(environment, "metadata subkeys", "read");
+        self.allow_secrets(environment, "metadata detailed-metadata", "list scan");
+    }
+
+    fn allow_values(&mut self, environment: &Environment) {
+        self.allow_secrets(environment, "data", "read");
+        for Shared { mount, path } in &environment.shared {
+            // With `data` in the place of `+`, this would outrank the rules by which the secret's owners write it.
+            self.allow(format!("{mount}+/{path}{}", if path.ends_with('/') { "*" } else { "" }), "read");
+        }
+    }
+
+    fn text(self) -> String {
+        let name = &self.project.name;
+        let mut text = format!("# Generated for the project {name}. To grant more, attach another policy.\n");
+        for (pattern, capabilities) in self.by_pattern {
+            let capabilities = Vec::from_iter(capabilities).join("\", \"");
+            writeln!(text, "path \"{pattern}\" {{ capabilities = [\"{capabilities}\"] }}")
+                .expect("it is in memory");
+        }
+        text
+    }
+}

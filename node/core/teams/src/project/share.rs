@@ -1,0 +1,93 @@
+//! Lets all who read an environment read a secret elsewhere too, as references to it demand.
+
+use conclave_kernel::{Context, Error, Plan, Reply, fields};
+use conclave_kv::Location;
+use conclave_proto::log::Txn;
+use serde_json::{Map, Value, json};
+
+use super::record::{Environment, Project, Role, Shared};
+use super::{generated, policies};
+use crate::actor::Actor;
+
+/// Of one environment.
+const SHARED_MAX: usize = 32;
+
+pub fn write(
+    ctx: &mut Context<'_>,
+    actor: &Actor<'_>,
+    project: &str,
+    environment: &str,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    let (mut draft, mut project) = generated::begin(ctx, actor, project)?;
+    let (folder, mut changed) = (project.folder(environment), project.environment(environment)?.clone());
+    let typed = fields::text(body, "path")?.unwrap_or_default();
+    let typed = typed.trim_start_matches('/');
+    policies::check_literal(typed)?;
+    if fields::boolean(body, "remove")? == Some(true) {
+        let found = changed.shared.iter().find(|one| one.shown() == typed).cloned();
+        changed
+            .shared
+            .remove(&found.ok_or_else(|| Error::invalid(format!("{typed} is not shared with {folder}")))?);
+    } else {
+        let location = Location::find(actor.mounts, typed)?;
+        let shared = shared_at(&location, typed.ends_with('/'))?;
+        let source =
+            draft.step(ctx, &project.path(), |ctx, _, txn| check_source(ctx, txn, actor, &shared))?;
+        if source.is_some_and(|source| source.production) && !changed.production {
+            actor.require_administrator(
+                "share a production secret with an environment that all members read",
+            )?;
+            draft.warnings.push(format!(
+                "{typed} is in production, and all members of {} can read it now",
+                project.name
+            ));
+        }
+        if !location.has_secrets(ctx)? {
+            draft.warnings.push(format!("There is no secret at {typed} yet"));
+        }
+        changed.shared.insert(shared);
+        if changed.shared.len() > SHARED_MAX {
+            return Err(Error::invalid(format!(
+                "at most {SHARED_MAX} paths can be shared with an environment: share a folder"
+            )));
+        }
+    }
+    let reply = Reply::json(&json!({ "shared": Vec::from_iter(changed.shared.iter().map(Shared::shown)) }));
+    project
+        .environments
+        .iter_mut()
+        .filter(|one| one.name == environment)
+        .for_each(|one| one.clone_from(&changed));
+    generated::put(ctx, &mut draft, &project)?;
+    Ok(draft.finish(reply))
+}
+
+fn shared_at(location: &Location<'_>, is_folder: bool) -> Result<Shared, Error> {
+    let path = location.path.as_ref().filter(|_| location.mount.is_versioned());
+    let path =
+        path.ok_or_else(|| Error::invalid("name a secret or a folder in a mount that keeps versions"))?;
+    Ok(Shared {
+        mount: location.mount.path().to_owned(),
+        path: [path.as_str(), if is_folder { "/" } else { "" }].concat(),
+    })
+}
+
+/// To read a secret is not enough to pass it on. Returns the environment that has it.
+fn check_source(
+    ctx: &Context<'_>,
+    txn: &mut Txn,
+    actor: &Actor<'_>,
+    shared: &Shared,
+) -> Result<Option<Environment>, Error> {
+    let mut segments = shared.path.split('/');
+    let (name, environment) = (segments.next().unwrap_or_default(), segments.next().unwrap_or_default());
+    let found = Project::find(ctx, name)?;
+    txn.require(Project::key(ctx.barrier, name), found.as_ref().map_or(0, |found| found.revision));
+    let owner = found.map(|found| found.value).filter(|owner| owner.mount == shared.mount);
+    let source = owner.as_ref().and_then(|owner| owner.environment(environment).ok()).cloned();
+    if source.is_none() || owner.and_then(|owner| owner.role_of(actor.policies())) != Some(Role::Maintainer) {
+        actor.require_administrator("share a secret that is in no project which you maintain")?;
+    }
+    Ok(source)
+}

@@ -1,0 +1,152 @@
+//! Where a service logs in, and the role that admits it.
+
+use std::collections::BTreeMap;
+
+use conclave_access::policy::Right;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::mount::AUTH_PREFIX;
+use conclave_kernel::{Context, Error, Mount, Operation, fields};
+use serde_json::{Map, Value, json};
+
+use crate::actor::Actor;
+use crate::draft::Draft;
+use crate::project::{Environment, Project, Service, ServiceMethod, check_literal};
+
+const GITHUB_ISSUER: &str = "https://token.actions.githubusercontent.com";
+const BOUND_BYTES_MAX: usize = 253;
+/// The fields that say who may log in, each with its method and the signs that it may have besides letters and digits.
+const BOUND: [(&str, ServiceMethod, &str); 5] = [
+    ("namespace", ServiceMethod::Kubernetes, "-"),
+    ("service_account", ServiceMethod::Kubernetes, "-."),
+    ("repository", ServiceMethod::GitHub, "-._/"),
+    ("branch", ServiceMethod::GitHub, "-._/"),
+    ("github_environment", ServiceMethod::GitHub, "-._/ "),
+];
+
+pub fn method(body: &Map<String, Value>) -> Result<ServiceMethod, Error> {
+    match fields::text(body, "method")?.unwrap_or_default().to_lowercase().as_str() {
+        "" | "approle" => Ok(ServiceMethod::AppRole),
+        "kubernetes" => Ok(ServiceMethod::Kubernetes),
+        "github" | "github-actions" => Ok(ServiceMethod::GitHub),
+        _ => Err(Error::invalid("the method must be approle, kubernetes or github")),
+    }
+}
+
+pub fn bound(
+    method: ServiceMethod,
+    environment: &Environment,
+    name: &str,
+    body: &Map<String, Value>,
+) -> Result<BTreeMap<String, String>, Error> {
+    let mut bound = BTreeMap::new();
+    for (field, owner, signs) in BOUND {
+        let text = fields::bounded_text(body, field, BOUND_BYTES_MAX)?.trim().to_owned();
+        if text.is_empty() {
+            continue;
+        } else if owner != method {
+            return Err(Error::invalid(format!("{field} is only for the method {}", json!(owner))));
+        } else if !text.chars().all(|sign| sign.is_ascii_alphanumeric() || signs.contains(sign)) {
+            return Err(Error::invalid(format!(
+                "{field} must be one name, of letters, digits and {signs:?}"
+            )));
+        }
+        bound.insert(field.to_owned(), text);
+    }
+    let is_repository = |text: &String| text.split('/').map(str::is_empty).eq([false, false]);
+    Err(Error::invalid(match method {
+        ServiceMethod::Kubernetes if !bound.contains_key("namespace") => {
+            "name the namespace that the service runs in"
+        }
+        ServiceMethod::Kubernetes => {
+            bound.entry("service_account".to_owned()).or_insert_with(|| name.replace('_', "-"));
+            return Ok(bound);
+        }
+        ServiceMethod::GitHub if !bound.get("repository").is_some_and(is_repository) => {
+            "name the repository as OWNER/NAME"
+        }
+        ServiceMethod::GitHub if environment.production && bound.len() == 1 => {
+            "name a branch or a GitHub environment: else everybody who can push a branch could read production"
+        }
+        _ => return Ok(bound),
+    }))
+}
+
+/// A maintainer may use the usual mount, and those that an administrator has chosen for another service of the project.
+pub fn mount(
+    ctx: &mut Context<'_>,
+    actor: &Actor<'_>,
+    draft: &mut Draft<'_>,
+    project: &Project,
+    method: ServiceMethod,
+    body: &Map<String, Value>,
+) -> Result<Mount, Error> {
+    let ((usual, kind), given) = (method.default_mount(), fields::text(body, "mount")?.unwrap_or_default());
+    check_literal(&given)?;
+    let path = match given.trim_matches('/').trim_start_matches(AUTH_PREFIX) {
+        "" => usual.to_owned(),
+        name => format!("{AUTH_PREFIX}{name}/"),
+    };
+    let is_chosen = |other: &Service| other.mount(actor.mounts).is_some_and(|mount| mount.path() == path);
+    if path != usual && !project.services.iter().any(is_chosen) {
+        actor.require_administrator(&format!("add a project's first service at {path}"))?;
+    }
+    let has = |settings| match actor.mounts.find(&path) {
+        Some(mount) => {
+            ctx.view.stamp(&ctx.barrier.key(settings, [mount.uuid()])).map(|found| found.is_some())
+        }
+        None => Ok(false),
+    };
+    if method == ServiceMethod::Kubernetes && !has(Kind::KubernetesConfig)? {
+        return Err(Error::invalid(format!(
+            "no Kubernetes cluster is connected at {path}. An administrator does that once: 'conclave auth enable kubernetes', \
+             then 'conclave write {path}config kubernetes_host=URL'"
+        )));
+    }
+    let (config, lacks_issuer) =
+        (format!("{path}config"), method == ServiceMethod::GitHub && !has(Kind::JwtConfig)?);
+    if lacks_issuer {
+        actor.require_administrator(
+            "add the first service of GitHub Actions, which makes the cluster trust GitHub",
+        )?;
+        actor.acl().require(&Right::new(Operation::Write, &config))?;
+    }
+    let mount = draft.ensure_mount(ctx, actor, &path, kind)?;
+    if lacks_issuer {
+        draft.plan(ctx, &config, |ctx, _| conclave_logins::trust_issuer(ctx, &mount, GITHUB_ISSUER))?;
+    }
+    if mount.token_type() == "batch" {
+        return Err(Error::invalid(format!(
+            "{path} issues only batch tokens, which would outlive the service: name another mount"
+        )));
+    }
+    Ok(mount)
+}
+
+/// The role's name is also the audience of the platform's tokens. So no token that was issued for another purpose logs in by it, and
+/// gets the rights of its entity.
+pub fn role(project: &Project, service: &Service) -> Value {
+    let (audience, bound) = (project.service_role(service), |field: &str| service.bound.get(field).cloned());
+    let mut role = match service.method {
+        ServiceMethod::AppRole => json!({}),
+        ServiceMethod::Kubernetes => json!({
+            "bound_service_account_names": [bound("service_account")],
+            "bound_service_account_namespaces": [bound("namespace")],
+            "audience": audience,
+        }),
+        ServiceMethod::GitHub => {
+            let branch =
+                bound("branch").map(|name| format!("refs/heads/{}", name.trim_start_matches("refs/heads/")));
+            let mut claims = BTreeMap::from([
+                ("repository", bound("repository")),
+                ("ref", branch),
+                ("environment", bound("github_environment")),
+            ]);
+            claims.retain(|_, value| value.is_some());
+            json!({ "role_type": "jwt", "user_claim": "sub", "bound_audiences": [audience], "bound_claims": claims })
+        }
+    };
+    role["token_policies"] = json!([project.reader_policy(&service.environment)]);
+    role["token_type"] = "service".into();
+    role["token_ttl"] = "1h".into();
+    role
+}

@@ -1,0 +1,222 @@
+//! A project's services. Each is a role at a login mount, with the policy that reads one environment.
+
+mod instructions;
+mod login;
+#[cfg(test)]
+mod tests;
+
+use std::ops::ControlFlow;
+
+use conclave_access::token::{self, live};
+use conclave_kernel::Operation::{Delete, List, Read, Write};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, fields};
+use serde_json::{Map, Value, json};
+
+use self::instructions::Instructions;
+use crate::actor::Actor;
+use crate::draft::Draft;
+use crate::project::{self, Project, Service, ServiceMethod, checked_name};
+
+/// Of one project.
+const SERVICES_MAX: usize = 256;
+/// Of one service at a time.
+const SECRET_IDS_MAX: usize = 16;
+/// That one transaction ends.
+const TOKENS_MAX: usize = 2_048;
+
+/// A request about one service.
+pub struct ServiceRequest<'a> {
+    pub actor: Actor<'a>,
+    pub project: &'a str,
+    pub environment: &'a str,
+    pub name: &'a str,
+    pub fields: &'a Map<String, Value>,
+}
+
+impl ServiceRequest<'_> {
+    pub fn add(&self, ctx: &mut Context<'_>) -> Result<Plan, Error> {
+        let (mut draft, mut project) = project::begin(ctx, &self.actor, self.project)?;
+        let (environment, name) =
+            (project.environment(self.environment)?, checked_name("service", self.name)?);
+        if self.find(&project).is_ok() {
+            return Err(Error::invalid(format!(
+                "{} has a service {name}: give it a new secret, remove it, or choose another name",
+                project.folder(self.environment)
+            )));
+        }
+        if project.services.len() >= SERVICES_MAX {
+            return Err(Error::invalid(format!("a project has at most {SERVICES_MAX} services")));
+        }
+        let method = login::method(self.fields)?;
+        let bound = login::bound(method, environment, name, self.fields)?;
+        let mount = login::mount(ctx, &self.actor, &mut draft, &project, method, self.fields)?;
+        let service = Service {
+            environment: environment.name.clone(),
+            name: name.to_owned(),
+            method,
+            mount_accessor: mount.accessor().to_owned(),
+            bound,
+            created_by: self.actor.caller.requester("").name(),
+            created_ms: ctx.now_ms,
+        };
+        let path = role_path(&mount, &project, &service);
+        if method.has_role(ctx, &mount, &project.service_role(&service))? {
+            return Err(Error::invalid(format!(
+                "{path} exists, and is not the project's: choose another name"
+            )));
+        }
+        draft.login_method(ctx, Write, &path, &login::role(&project, &service))?;
+        project.services.push(service);
+        project.services.sort_by(|one, other| one.name.cmp(&other.name));
+        project::put(ctx, &mut draft, &project)?;
+        self.answer(ctx, draft, &mount, &project, true)
+    }
+
+    pub fn read(&self, ctx: &mut Context<'_>) -> Result<Reply, Error> {
+        let (draft, project) = project::begin(ctx, &self.actor, self.project)?;
+        let mount = self.working_mount(ctx, &project)?;
+        Ok(self.answer(ctx, draft, mount, &project, false)?.reply)
+    }
+
+    /// The earlier secrets end first, then their tokens: so no login slips through in between.
+    pub fn renew_secret(&self, ctx: &mut Context<'_>) -> Result<Plan, Error> {
+        let (mut draft, project) = project::begin(ctx, &self.actor, self.project)?;
+        let (service, mount) = (self.find(&project)?, self.working_mount(ctx, &project)?);
+        if service.method != ServiceMethod::AppRole {
+            return Err(Error::invalid("this service has no secret: its platform proves who it is"));
+        }
+        instructions::address(self.fields)?;
+        let path = role_path(mount, &project, service);
+        let listed = match draft.login_method(ctx, List, &format!("{path}/secret-id"), &Value::Null) {
+            Err(Error::NotFound) => Value::Null,
+            listed => listed?,
+        };
+        let earlier = listed["keys"].as_array().map_or(&[][..], Vec::as_slice);
+        if fields::boolean(self.fields, "keep_old")? != Some(true) {
+            for accessor in earlier.iter().take(SECRET_IDS_MAX) {
+                let body = json!({ "secret_id_accessor": accessor });
+                draft.login_method(ctx, Write, &format!("{path}/secret-id-accessor/destroy"), &body)?;
+            }
+            if !earlier.is_empty() || end_tokens(ctx, &mut draft, mount, &project.service_role(service))? {
+                return Ok(unfinished(draft));
+            }
+        } else if earlier.len() >= SECRET_IDS_MAX {
+            return Err(Error::invalid(format!(
+                "a service has at most {SECRET_IDS_MAX} secrets: replace them all"
+            )));
+        }
+        self.answer(ctx, draft, mount, &project, true)
+    }
+
+    /// The role goes first, then its tokens. The project lists the service until both are gone.
+    pub fn remove(&self, ctx: &mut Context<'_>) -> Result<Plan, Error> {
+        let (mut draft, mut project) = project::begin(ctx, &self.actor, self.project)?;
+        let (service, mounts) = (self.find(&project)?.clone(), self.actor.mounts);
+        let role = project.service_role(&service);
+        if let Some(mount) = service.mount(mounts) {
+            if service.method.has_role(ctx, mount, &role)? {
+                draft.login_method(ctx, Delete, &role_path(mount, &project, &service), &Value::Null)?;
+                return Ok(unfinished(draft));
+            }
+            if end_tokens(ctx, &mut draft, mount, &role)? {
+                return Ok(unfinished(draft));
+            }
+        } else if let Some(trashed) =
+            mounts.trashed.iter().find(|one| one.record.accessor == service.mount_accessor)
+        {
+            return Err(Error::invalid(format!(
+                "the service would come back with {}, which is in the trash: ask an administrator to restore or purge that first",
+                trashed.record.path
+            )));
+        }
+        project.services.retain(|other| *other != service);
+        project::put(ctx, &mut draft, &project)?;
+        Ok(draft.finish(Reply::no_content()))
+    }
+
+    fn find<'p>(&self, project: &'p Project) -> Result<&'p Service, Error> {
+        let folder = project.folder(&project.environment(self.environment)?.name);
+        let found =
+            project.services.iter().find(|one| one.environment == self.environment && one.name == self.name);
+        found.ok_or_else(|| {
+            Error::invalid(format!(
+                "{folder} has no such service: 'conclave project show {}' lists them",
+                project.name
+            ))
+        })
+    }
+
+    fn working_mount(&self, ctx: &Context<'_>, project: &Project) -> Result<&Mount, Error> {
+        let service = self.find(project)?;
+        match service.mount(self.actor.mounts) {
+            Some(mount) if service.method.has_role(ctx, mount, &project.service_role(service))? => Ok(mount),
+            _ => Err(Error::invalid("this service cannot log in any more: remove it, and add it again")),
+        }
+    }
+
+    fn answer(
+        &self,
+        ctx: &mut Context<'_>,
+        mut draft: Draft<'_>,
+        mount: &Mount,
+        project: &Project,
+        with_secret: bool,
+    ) -> Result<Plan, Error> {
+        let service = self.find(project)?;
+        let (mut shown, path) = (service.show(Some(mount), project), role_path(mount, project, service));
+        if service.method == ServiceMethod::AppRole {
+            let mut ask = |operation, below| {
+                draft.login_method(ctx, operation, &format!("{path}/{below}"), &Value::Null)
+            };
+            shown["role_id"] = ask(Read, "role-id")?["role_id"].take();
+            if with_secret {
+                shown["secret_id"] = ask(Write, "secret-id")?["secret_id"].take();
+            }
+        }
+        let instructions = Instructions {
+            project,
+            service,
+            login_mount: mount.own_path().trim_end_matches('/'),
+            address: &instructions::address(self.fields)?,
+            secret: &instructions::main_secret(ctx, self.actor.mounts, project, self.environment)?,
+            role_id: shown["role_id"].as_str().unwrap_or_default(),
+            secret_id: shown["secret_id"].as_str(),
+        };
+        shown["instructions"] = instructions.all();
+        Ok(draft.finish(Reply::json(&shown)))
+    }
+}
+
+fn role_path(mount: &Mount, project: &Project, service: &Service) -> String {
+    format!("{}role/{}", mount.path(), project.service_role(service))
+}
+
+/// Returns whether the role had any.
+fn end_tokens(
+    ctx: &mut Context<'_>,
+    draft: &mut Draft<'_>,
+    mount: &Mount,
+    role: &str,
+) -> Result<bool, Error> {
+    let mut found = Vec::new();
+    live::each(ctx, None, |token| {
+        if token
+            .entry
+            .login
+            .as_ref()
+            .is_some_and(|login| login.mount_uuid == mount.uuid() && login.subject == role)
+        {
+            found.push(token);
+        }
+        Ok(if found.len() < TOKENS_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+    })?;
+    let tokens = found.iter().map(|token| (token.hash.as_str(), &token.entry));
+    draft.step(ctx, "auth/token", |ctx, _, txn| token::end_all(ctx, txn, tokens))?;
+    Ok(!found.is_empty())
+}
+
+/// The server goes on by itself. This is the answer only if its time runs out.
+fn unfinished(draft: Draft<'_>) -> Plan {
+    let warnings = vec!["Not all of the service's tokens have ended yet: repeat this request".to_owned()];
+    draft.finish(Reply { has_more_steps: true, warnings, ..Reply::empty(202) })
+}
