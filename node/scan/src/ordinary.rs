@@ -64,9 +64,9 @@ fn is_in(list: &str, word: &str) -> bool {
 
 fn is_setting(name: &str) -> bool {
     let last = words(name).next_back().unwrap_or_default();
-    let says_secret = words(name).any(|word| is_in("secret password pass token key private", word));
-    words(name).any(|word| is_in("public publishable", word))
-        || (!says_secret && (is_in(SETTINGS, last) || is_in("id", last)))
+    let says = |list: &str| words(name).any(|word| is_in(list, word));
+    let is_plain = !says("token key webhook") && (is_in(SETTINGS, last) || is_in("id", last));
+    !says("secret password pass private") && (is_plain || says("public publishable"))
 }
 
 fn is_placeholder(text: &str) -> bool {

@@ -86,7 +86,7 @@ fn only_what_is_secret_raises_an_alarm() {
     assert_eq!(ordinary.split('|').filter(is_found).collect::<Vec<_>>(), [""; 0]);
     let secret = "a=k3J9x0Qz|a=Summer2026!|password=hunter22|DB_PASS=correct horse battery|a=sk_live_51HxAbC9dE|\
         secret_id=0e6c1b3a-7f52-4d19-9a0b-5c2e8f7d6a41|a=https://hooks.example.com/T0/a8Fk2LmQ9xZ|value=blue-canary-sings|\
-        a=postgres://shop:pw@db.example.com/orders|PASSWORD_USER=k3J9x0Qz|a=blue-canary-sings-0042";
+        a=postgres://shop:pw@db.example.com/orders|PASSWORD_USER=k3J9x0Qz|PUBLIC_API_SECRET=k3J9x0Qz|a=blue-canary-sings-0042";
     assert_eq!(secret.split('|').filter(|row| !is_found(row)).collect::<Vec<_>>(), [""; 0]);
 }
 

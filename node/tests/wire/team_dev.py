@@ -117,6 +117,7 @@ def in_git(lead: Person, dana: Person) -> None:
     equal([(find["file"], find["line"], find["secret"]) for find in dana.finds("")], [("a b", 3, "secret/till/dev/app")], "a developer's finds")
     equal(len(lead.finds("-only=secret/till -ignored ../../dana/code")), 3, "an administrator's finds")
     dana.sh("cd m; conclave scan -install-hook; conclave scan -install-hook")
+    dana.sh(f"git worktree add -q ../linked; cd ../linked; echo {DEV} >> .gitignore; git commit -am b", ".gitignore:2: KEY", code=1)
     dana.sh("git add 'a b'; echo > 'a b'; git commit -m b", "a b:3: KEY of secret/till/dev/app", code=1)
     dana.sh("git checkout -qb side; VAULT_TOKEN=expired git commit -m b", "NOT looked for")
     first = dana.sh("git rev-parse HEAD").strip()

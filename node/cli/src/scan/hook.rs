@@ -14,6 +14,7 @@ use crate::output::Report;
 use crate::terminal::quoted;
 
 const HEAD: &str = "#!/bin/sh\n# Written by 'conclave scan -install-hook'. To remove it, delete this file.\n";
+const READS_ALL: &str = "Each commit now reads all your secrets, which the audit log and its alerts see. -only=PATH narrows that.";
 
 /// `is_strict`: no commit passes while the cluster cannot be asked.
 pub fn install(only: &[String], is_strict: bool) -> Result<Report, Failure> {
@@ -31,14 +32,18 @@ pub fn install(only: &[String], is_strict: bool) -> Result<Report, Failure> {
     let script = format!("{HEAD}PATH=\"$PATH\":{programs}\ncd {here} 2>/dev/null\nexec {command}\n");
 
     let is_untouched = |old: String| old.starts_with(HEAD) && old.lines().count() == script.lines().count();
-    if path.symlink_metadata().is_ok() && !fs::read_to_string(&path).is_ok_and(is_untouched) {
+    // Such a folder may be committed, or serve all repositories.
+    let is_shared = ask(&["config", "core.hooksPath"]).is_ok();
+    if is_shared || (path.symlink_metadata().is_ok() && !fs::read_to_string(&path).is_ok_and(is_untouched)) {
+        let reason = if is_shared { "is in a folder that core.hooksPath names" } else { "exists" };
         return Err(Failure::local(format!(
-            "{} exists, and was left as it is. Add this line to it, or to the tool that writes it:\n  {command} || exit",
+            "{} {reason}, and was left as it is. Add this line to it, or to the tool that writes it:\n  {command} || exit",
             path.display()
         )));
     }
     fs::create_dir_all(&folder).and_then(|()| fs::write(&path, script)).map_err(fault)?;
     fs::set_permissions(&path, Permissions::from_mode(0o755)).map_err(fault)?;
     let shown = format!("Installed {}, which runs: {command}\n", path.display());
-    Ok(Report::new(shown, &json!({ "hook": path.to_string_lossy(), "command": command })))
+    let report = Report::new(shown, &json!({ "hook": path.to_string_lossy(), "command": command }));
+    Ok(if only.is_empty() { report.with_hint(READS_ALL) } else { report })
 }

@@ -194,6 +194,7 @@ impl Place<'_> {
     }
 
     async fn fields(&self, client: &Client) -> Result<Map<String, Value>, Error> {
+        // Expanded: the targets of references may be shared with the caller, who cannot list them.
         let request = || Request::get(self.api_path("data"));
         let answer = match client.send(request()).await {
             // A reference is broken. The other fields are still secret.
