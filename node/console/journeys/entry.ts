@@ -1,13 +1,14 @@
 //! The ways in: a new cluster, passwords with a second factor, OIDC, tokens that end, and old bookmarks.
 
 import assert from "node:assert/strict";
-import { createHmac, createSign, generateKeyPairSync } from "node:crypto";
+import { createSign, generateKeyPairSync } from "node:crypto";
 import { once } from "node:events";
 import { createServer } from "node:http";
 import { join } from "node:path";
 import { CANARY, clipboard, field, fill, inspect, type Journey, press, see, visit } from "./browser.ts";
 import { api, cluster, eventually, folder, freePort, launch, originOf, put, ROOT, statusOf, stored } from "./cluster.ts";
 import { options } from "./options.ts";
+import { passcode } from "./people.ts";
 import { addUser, logIn, PASSWORD } from "./seed.ts";
 
 async function startNode(name: string, ...more: string[]): Promise<string> {
@@ -60,17 +61,6 @@ async function newCluster(): Promise<void> {
   await see(page, "with versions");
 }
 
-function passcode(url: string): string {
-  const secret = new URL(url).searchParams.get("secret") ?? "";
-  const bits = secret.replace(/./g, (sign) => "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567".indexOf(sign).toString(2).padStart(5, "0"));
-  const counter = Buffer.alloc(8);
-  counter.writeUInt32BE(Math.floor(Date.now() / 30_000), 4);
-  const mac = createHmac("sha1", Buffer.from((bits.match(/.{8}/g) ?? []).map((byte) => parseInt(byte, 2))))
-    .update(counter)
-    .digest();
-  return String((mac.readUInt32BE(mac.readUInt8(19) & 15) & 0x7fffffff) % 1e6).padStart(6, "0");
-}
-
 async function password(): Promise<void> {
   await addUser("cai", "shop");
   const { entity_id: entity } = (await api("POST", "auth/userpass/login/cai", { password: PASSWORD }, "")).auth;
@@ -87,7 +77,7 @@ async function password(): Promise<void> {
   await press(page, "Log in");
   await field(page, "Code").waitFor();
   await inspect(page, "second-factor");
-  await fill(page, { Code: passcode(url) });
+  await fill(page, { Code: passcode(new URL(url).searchParams.get("secret") ?? "") });
   await press(page, "Verify");
   await see(page, "Version 2");
   await page.reload();

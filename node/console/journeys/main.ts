@@ -9,6 +9,7 @@ import { HISTORY } from "./history.ts";
 import { measure } from "./measure.ts";
 import { OPERATING } from "./operating.ts";
 import { options } from "./options.ts";
+import { PEOPLE } from "./people.ts";
 import { REFERENCES } from "./references.ts";
 import { REQUESTS } from "./requests.ts";
 import { RIGHTS } from "./rights.ts";
@@ -19,7 +20,7 @@ import { VALUES } from "./values.ts";
 
 const all: Journey[] = options.measure
   ? [["measurements", measure]]
-  : [...TEXTS, ...ENTRY, ...SECRETS, ...BAD_INPUT, ...EDGES, ...VALUES, ...HISTORY, ...RIGHTS, ...REFERENCES, ...REQUESTS, ...OPERATING];
+  : [...TEXTS, ...ENTRY, ...SECRETS, ...BAD_INPUT, ...EDGES, ...VALUES, ...HISTORY, ...PEOPLE, ...RIGHTS, ...REFERENCES, ...REQUESTS, ...OPERATING];
 const journeys = all.filter(([name]) => new RegExp(options.only).test(name));
 if (journeys.length === 0) throw new Error(`No journey has ${options.only} in its name.`);
 

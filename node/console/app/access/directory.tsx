@@ -7,11 +7,9 @@ import { POLLED, useLoad, useRights } from "../lib/load.ts";
 import { ifAllowed, listIfAllowed, readIfAllowed } from "../lib/rights.ts";
 import { me } from "../lib/session.ts";
 import { Await, Button, Card, Empty } from "../ui/basics.tsx";
-import { create } from "../ui/create.ts";
-import { prompt } from "../ui/dialog.tsx";
-import { optionsOf } from "../ui/form.tsx";
 import { Enable } from "../ui/mounts.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
+import { Edit, newGroup, newRole, newUser } from "./edit.tsx";
 import { Offboard } from "./offboard.tsx";
 import { Policies, ReachLink } from "./principals.tsx";
 
@@ -28,11 +26,10 @@ const MAPPED: Record<string, { users: string; groups: string }> = {
 const ROLE_LISTS: Record<string, string> = { token: "roles", cert: "certs" };
 /** The aliases at these are services, which stand among the roles. */
 const OF_SERVICES = ["approle", "kubernetes", "aws", "cert", "token"];
-const POLICIES = { label: "Policies", optional: true, hint: "Names, with commas between them." };
 
-const userMounts = () =>
+const mountsOf = (type: string) =>
   me()
-    .logins.filter((mount) => mount.type === "userpass")
+    .logins.filter((mount) => mount.type === type)
     .map((mount) => `auth/${mount.path}`);
 
 async function entriesAt(at: string, below: string): Promise<Entry[]> {
@@ -52,7 +49,7 @@ async function described<T>(path: string): Promise<[string, T][]> {
 }
 
 export async function people(): Promise<Entry[]> {
-  const users = (await Promise.all([...userMounts().map((at) => entriesAt(at, "users")), mapped("users")])).flat();
+  const users = (await Promise.all([...mountsOf("userpass").map((at) => entriesAt(at, "users")), mapped("users")])).flat();
   const others = (await described<Entity>("identity/entity/id")).flatMap(([id, { name, aliases }]) => {
     const path = `identity/entity/id/${id}`;
     if (!aliases?.length) return [{ name, at: "", path }];
@@ -70,36 +67,34 @@ function OwnPolicies({ path }: { path: string }) {
   return data ? <Policies names={data.token_policies ?? data.policies ?? data.allowed_policies ?? items(data.value ?? "")} /> : null;
 }
 
-function AddUser() {
-  const mounts = userMounts();
-  const may = useRights(...mounts.map((at) => `${at}users/*`));
-  const allowed = mounts.filter((at) => may(`${at}users/*`, "create"));
-  if (mounts.length === 0) return <Enable table="auth" type="userpass" path="userpass" name="Enable passwords" />;
-  const open = () =>
-    prompt("New user", {
-      inputs: {
-        name: { label: "Username" },
-        password: { label: "Password", type: "password", autocomplete: "new-password" },
-        policies: POLICIES,
-        at: { label: "Login method", options: optionsOf(allowed) },
-      },
-      verb: "Create",
-      submit: async ({ name, password, policies, at }) => {
-        await create(`${at}users`, name.trim(), { password, token_policies: items(policies) });
-        return `Created ${name}`;
-      },
-    });
+const NEW = {
+  userpass: { folder: "users", name: "New user", enable: "Enable passwords", open: newUser },
+  approle: { folder: "role", name: "New role", enable: "Enable AppRole", open: newRole },
+};
+
+function New({ type }: { type: keyof typeof NEW }) {
+  const [mounts, { folder, name, enable, open }] = [mountsOf(type), NEW[type]];
+  const may = useRights(...mounts.map((at) => `${at}${folder}/*`));
+  const allowed = mounts.filter((at) => may(`${at}${folder}/*`, "create"));
+  if (mounts.length === 0) return <Enable table="auth" type={type} path={type} name={enable} />;
   return allowed.length > 0 ? (
-    <Button icon="plus" onClick={open}>
-      New user
+    <Button icon="plus" onClick={() => open(allowed)}>
+      {name}
     </Button>
   ) : null;
 }
 
+const actionsOf = ({ path, name }: { path: string; name: string }) => (
+  <>
+    <HistoryButton path={path} name={name} />
+    <Edit path={path} name={name} />
+  </>
+);
+
 export function People() {
-  const loaded = useLoad(["people", userMounts()], people, POLLED);
+  const loaded = useLoad(["people", mountsOf("userpass")], people, POLLED);
   return (
-    <Card title="People" actions={<AddUser />}>
+    <Card title="People" actions={<New type="userpass" />}>
       <Await of={loaded}>
         {(rows) => (
           <Table
@@ -115,7 +110,15 @@ export function People() {
               ["Name", (row) => <ReachLink name={row.name} />],
               ["Logs in at", (row) => row.at || <span class="muted">no login yet</span>],
               ["Own policies", (row) => <OwnPolicies path={row.path} />],
-              me().may("identity/offboard/*", "sudo") && [ACTIONS, (row) => <Offboard name={row.name} mount={row.at} />],
+              [
+                ACTIONS,
+                (row) => (
+                  <>
+                    {me().may("identity/offboard/*", "sudo") && <Offboard name={row.name} mount={row.at} />}
+                    <Edit path={row.path} name={row.name} />
+                  </>
+                ),
+              ],
             ]}
           />
         )}
@@ -129,7 +132,7 @@ export function Roles() {
   const load = async () =>
     (await Promise.all(mounts.map(({ path, type }) => entriesAt(`auth/${path}`, ROLE_LISTS[type] ?? "role")))).flat();
   return (
-    <Card title="Roles">
+    <Card title="Roles" actions={<New type="approle" />}>
       <Await of={useLoad("roles", load, POLLED)}>
         {(rows) => (
           <Table
@@ -145,7 +148,7 @@ export function Roles() {
               ["Name", (row) => <ReachLink name={row.name} />],
               ["Login method", (row) => row.at],
               ["Policies", (row) => <OwnPolicies path={row.path} />],
-              [ACTIONS, (row) => <HistoryButton path={row.path} name={row.name} />],
+              [ACTIONS, actionsOf],
             ]}
           />
         )}
@@ -164,8 +167,18 @@ export function Groups() {
     ...(await mapped("groups")).map(({ name, path, at }) => ({ name, path, members: `by ${at}` })),
   ];
   const loaded = useLoad("groups", load, POLLED);
+  const mayCreate = useRights("identity/group/name/*")("identity/group/name/*", "update");
   return (
-    <Card title="Groups">
+    <Card
+      title="Groups"
+      actions={
+        mayCreate && (
+          <Button icon="plus" onClick={newGroup}>
+            New group
+          </Button>
+        )
+      }
+    >
       <Await of={loaded}>
         {(rows) => (
           <Table
@@ -181,7 +194,7 @@ export function Groups() {
               ["Name", (group) => <ReachLink name={group.name} />],
               ["Members", (group) => group.members],
               ["Policies", ({ path }) => <OwnPolicies path={path} />],
-              [ACTIONS, ({ path, name }) => <HistoryButton path={path} name={name} />],
+              [ACTIONS, actionsOf],
             ]}
           />
         )}

@@ -10,6 +10,7 @@ import { me } from "../lib/session.ts";
 import { Await, Badge, Badges, Button, Card, Check, Empty, Facts, Warnings } from "../ui/basics.tsx";
 import { Page } from "../ui/page.tsx";
 import { Table } from "../ui/table.tsx";
+import { Edit } from "./edit.tsx";
 import { Offboard } from "./offboard.tsx";
 import { Policies, type PolicyRule, type Principal, Rules } from "./principals.tsx";
 
@@ -20,6 +21,7 @@ type Answer = { principals: Holder[]; secrets: string[]; total: number };
 function Paths({ holder }: { holder: Holder }) {
   const [showsDefault, setShowsDefault] = useState(false);
   const rows = holder.paths.filter((row) => showsDefault || row.rules.some((rule) => rule.policy !== "default"));
+  const folder = holder.mount ? `${holder.mount}${holder.kind === "user" ? "users" : "role"}` : `identity/${holder.kind}/name`;
   const title = (
     <>
       The {holder.kind} {holder.name}
@@ -30,11 +32,14 @@ function Paths({ holder }: { holder: Holder }) {
     <Card
       title={title}
       actions={
-        holder.policies.includes("default") && (
-          <Check checked={showsDefault} onChange={setShowsDefault}>
-            Rules of the default policy
-          </Check>
-        )
+        <>
+          {holder.policies.includes("default") && (
+            <Check checked={showsDefault} onChange={setShowsDefault}>
+              Rules of the default policy
+            </Check>
+          )}
+          {!holder.kind.startsWith("token") && <Edit path={`${folder}/${holder.name}`} name={holder.name} />}
+        </>
       }
     >
       <Facts

@@ -3,11 +3,13 @@
 import { ask, call, write } from "../lib/api.ts";
 import { counted, items } from "../lib/format.ts";
 import { POLLED, useLoad } from "../lib/load.ts";
+import { rightsOn } from "../lib/rights.ts";
 import { go, link } from "../lib/router.ts";
 import { me } from "../lib/session.ts";
 import { Await, Badge, Button, Card, Copyable, Empty, Menu, Time, Warnings } from "../ui/basics.tsx";
 import { confirmThen, prompt } from "../ui/dialog.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
+import { policyPicker } from "./edit.tsx";
 import { Policies } from "./principals.tsx";
 
 type Token = {
@@ -20,21 +22,28 @@ type Token = {
   suspended: boolean;
 };
 
-function create(): void {
+async function create(): Promise<void> {
+  const [{ input, picked }, may] = await Promise.all([policyPicker(), rightsOn(["auth/token/create-orphan"])]);
+  const options: [string, string][] = [["create", "The token ends too"]];
+  if (may("auth/token/create-orphan", "update")) options.push(["create-orphan", "The token stays valid"]);
   prompt("New token", {
     inputs: {
       name: { label: "Name", hint: "The audit log shows it." },
-      policies: { label: "Policies", hint: "Names, with commas between them." },
-      ttl: { label: "Valid for", value: "24h", hint: "It also ends when your own token does." },
+      policies: { ...input, optional: false },
+      ttl: { label: "Valid for", value: "24h" },
+      route: { label: "When your session ends", options, hint: "For a service, prefer a role, with which it can log in again." },
     },
     verb: "Create",
-    submit: async ({ name, policies, ttl }) => {
+    submit: async ({ name, policies, ttl, route }) => {
       // Without any, the token would get all policies of its parent.
       if (items(policies).length === 0) throw new Error("Name at least one policy.");
-      const { auth, warnings } = await call("POST", "auth/token/create", { body: { display_name: name, policies: items(policies), ttl } });
+      const { auth, warnings } = await call("POST", `auth/token/${route}`, {
+        body: { display_name: name, policies: picked(policies), ttl },
+      });
+      if (route === "create") sessionStorage.setItem("children", "yes");
       return (
         <>
-          <p>It is shown only now.</p>
+          <p>It is shown only now.{route === "create" && " It ends with your session's token."}</p>
           <Copyable secret name="token" text={auth.client_token} />
           <Warnings texts={warnings} />
         </>

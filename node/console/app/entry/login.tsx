@@ -27,7 +27,7 @@ function mountInput(method: Method, listed: Mount[], types: string[]): Input {
   return { label: "Login method's path", value: trimmed(value) };
 }
 
-function remember(method: Method, mount = ""): void {
+export function remember(method: Method, mount = ""): void {
   localStorage.setItem("method", method);
   if (mount) localStorage.setItem(`mount ${method}`, mount);
 }

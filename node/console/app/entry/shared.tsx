@@ -1,12 +1,12 @@
 //! The page that a link for sharing opens. It needs no login, and takes the secret only on a click, so previews do not use it up.
 
-import { useEffect, useState } from "preact/hooks";
+import { useState } from "preact/hooks";
 import { call, unless } from "../lib/api.ts";
 import { type JsonObject, plain } from "../lib/json.ts";
 import { useLoad } from "../lib/load.ts";
 import { Await, Copyable, Facts, Notice, Time } from "../ui/basics.tsx";
 import { Form } from "../ui/form.tsx";
-import { Frame } from "./frame.tsx";
+import { Frame, useFragment } from "./frame.tsx";
 
 type Wrapping = { creation_path: string; creation_time: string; creation_ttl: number };
 
@@ -44,17 +44,7 @@ function Wrapped({ token }: { token: string }) {
 }
 
 export function Shared() {
-  const [token, setToken] = useState(location.hash.slice(1));
-  useEffect(() => {
-    // Browsers send no fragment to any server. This takes it out of the address bar too.
-    const take = () => {
-      if (location.hash) setToken(location.hash.slice(1));
-      history.replaceState(null, "", location.pathname);
-    };
-    take();
-    addEventListener("hashchange", take);
-    return () => removeEventListener("hashchange", take);
-  }, []);
+  const token = useFragment();
   return (
     <Frame title="A secret was shared with you">
       <Wrapped key={token} token={token} />

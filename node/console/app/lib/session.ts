@@ -5,7 +5,7 @@ import { type Rights, rightsOn } from "./rights.ts";
 import { Store } from "./store.ts";
 
 export type Mount = { path: string; type: string; description: string; options: { version?: string } | null };
-export type Self = { display_name: string; entity_id: string; policies: string[]; ttl: number; renewable: boolean };
+export type Self = { display_name: string; entity_id: string; policies: string[]; ttl: number; renewable: boolean; path?: string };
 /** A rule of the caller's policies. A path that ends in `*` stands for all that begin so. */
 export type Rule = { path: string; capabilities: string[] };
 /** `shared` has the paths outside of the project that its readers may read. */
@@ -51,7 +51,7 @@ export function me(): Session {
 export const isResuming = (): boolean => token.value !== "" && token.value === sessionStorage.getItem("token");
 
 export async function visibleMounts(sent = token.value): Promise<Pick<Session, "engines" | "logins">> {
-  const { data } = await call<Mounts>("GET", "sys/internal/ui/mounts", { token: sent });
+  const { data } = await call<Mounts>("GET", "sys/internal/ui/mounts", { token: sent, query: sent ? {} : { userpass: true } });
   const listed = (kind: keyof Mounts) => Object.entries(data[kind]).map(([path, mount]) => Object.assign(mount, { path }));
   return { engines: listed("secret"), logins: listed("auth") };
 }
@@ -101,6 +101,12 @@ export async function logIn(value: string, isOwn: boolean): Promise<void> {
   sessionStorage.setItem("token", value);
   sessionStorage.setItem("own", isOwn ? "yes" : "");
 }
+
+/** Logging out revokes the session's token, and with it those that were made from it in this tab. */
+export const mayLogOut = (): boolean =>
+  !sessionStorage.getItem("own") ||
+  !sessionStorage.getItem("children") ||
+  confirm("Tokens that you have made end with your session. Log out?");
 
 export async function logOut(): Promise<void> {
   const revoked = sessionStorage.getItem("own") ? write("auth/token/revoke-self") : null;

@@ -2,6 +2,7 @@
 
 import { useLayoutEffect } from "preact/hooks";
 import { Frame } from "../entry/frame.tsx";
+import { Invitation } from "../entry/invitation.tsx";
 import { Login } from "../entry/login.tsx";
 import { Initialise, NewKeys, newKeys, Unseal } from "../entry/seal.tsx";
 import { Shared } from "../entry/shared.tsx";
@@ -33,6 +34,7 @@ function useFront() {
   // A node that is starting, or healing its data, is not initialised either, but is no new one.
   if (status && isNew(status)) return <Initialise status={status} />;
   if (path === "shared") return <Shared />;
+  if (path === "invite") return <Invitation />;
   if (status?.initialized && status.sealed) return <Unseal status={status} />;
   if (current && !hasExpired) return null;
   return !current && isResuming() ? <Frame title="Connecting">{error ? <Failure error={error} /> : <Loading />}</Frame> : <Login />;

@@ -1,10 +1,10 @@
 //! For the forms named “New …”, whose endpoints would also replace what exists.
 
-import { write } from "../lib/api.ts";
+import { call } from "../lib/api.ts";
 import { listIfAllowed, readIfAllowed, rightsOn } from "../lib/rights.ts";
 
-/** Writes `name` in `folder`, unless it is there. A caller who cannot find that out is asked. */
-export async function create(folder: string, name: string, body: object): Promise<void> {
+/** Writes `name` in `folder`, unless it is there, and returns the server's warnings. A caller who cannot find that out is asked. */
+export async function create(folder: string, name: string, body: object): Promise<string[]> {
   const path = `${folder}/${name}`;
   const may = await rightsOn([path]);
   // Some engines keep names in lower case.
@@ -14,5 +14,5 @@ export async function create(folder: string, name: string, body: object): Promis
   if (isTaken) throw new Error(`${name} exists already. Choose another name.`);
   if (isTaken === undefined && may(path, "update") && !confirm(`You may not see whether ${name} exists. Replace it if it does?`))
     throw new Error("Nothing was written.");
-  await write(path, body);
+  return (await call("POST", path, { body })).warnings ?? [];
 }

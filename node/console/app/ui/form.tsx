@@ -1,7 +1,8 @@
 //! Forms, from a description of their inputs.
 
 import type { ComponentChildren } from "preact";
-import { useId, useLayoutEffect, useRef } from "preact/hooks";
+import { useId, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { items } from "../lib/format.ts";
 import { useAction } from "../lib/load.ts";
 import { Button, type Children, Failure, PRIVATE } from "./basics.tsx";
 
@@ -15,6 +16,9 @@ export type Input = {
   options?: [string, string][];
   optional?: boolean;
   autocomplete?: string;
+  /** For a list with commas: the items that can be picked. */
+  suggestions?: string[];
+  above?: ComponentChildren;
 };
 export type FormProps<Name extends string> = Children & {
   inputs?: Record<Name, Input>;
@@ -25,6 +29,32 @@ export type FormProps<Name extends string> = Children & {
 type Layout = { isRow?: boolean; focuses?: boolean; clears?: boolean; beside?: ComponentChildren };
 
 export const optionsOf = (values: string[]): [string, string][] => values.map((value) => [value, value]);
+
+const SUGGESTED_MAX = 12;
+
+function Picker({ all, ...attributes }: { all: string[]; defaultValue: string }) {
+  const [text, setText] = useState(attributes.defaultValue);
+  const input = useRef<HTMLInputElement>(null);
+  const chosen = items(text);
+  const begun = /,\s*$/.test(text) || text === attributes.defaultValue ? "" : (chosen.pop() ?? "");
+  const offered = all.filter((one) => one.includes(begun.toLowerCase()) && !chosen.includes(one)).slice(0, SUGGESTED_MAX);
+  const pick = (one: string) => {
+    setText([...chosen, one, ""].join(", "));
+    input.current?.focus();
+  };
+  return (
+    <>
+      <input {...attributes} ref={input} type="text" value={text} onInput={(event) => setText(event.currentTarget.value)} />
+      <div class="suggestions">
+        {offered.map((one) => (
+          <button key={one} type="button" class="badge accent" aria-label={`Add ${one}`} onClick={() => pick(one)}>
+            {one}
+          </button>
+        ))}
+      </div>
+    </>
+  );
+}
 
 function Control({ name, input }: { name: string; input: Input }) {
   const id = useId();
@@ -37,6 +67,7 @@ function Control({ name, input }: { name: string; input: Input }) {
   }, [value]);
   return (
     <div class="control">
+      {input.above}
       <label for={id}>{label}</label>
       {options && (
         <select {...shared} ref={select}>
@@ -50,7 +81,7 @@ function Control({ name, input }: { name: string; input: Input }) {
       {type === "lines" && <textarea {...typed} rows={4} />}
       {type === "password" && <input {...typed} type="password" />}
       {type === "number" && <input {...typed} type="number" min={0} />}
-      {!options && !type && <input {...typed} type="text" />}
+      {!options && !type && (input.suggestions?.length ? <Picker {...typed} all={input.suggestions} /> : <input {...typed} type="text" />)}
       {hint && <small id={`${id}-hint`}>{hint}</small>}
     </div>
   );

@@ -1,0 +1,72 @@
+//! The page that an invitation's link opens. Looking at it changes nothing, so previews do not use the link up.
+
+import { call } from "../lib/api.ts";
+import { useLoad } from "../lib/load.ts";
+import { go, link } from "../lib/router.ts";
+import { logIn, logOut } from "../lib/session.ts";
+import { Authenticator, NEW_PASSWORD, type Offer, PASSCODE, requireSame } from "../ui/authenticator.tsx";
+import { Button, complain, Failure, Loading, Notice, tell } from "../ui/basics.tsx";
+import { Form } from "../ui/form.tsx";
+import { Frame, useFragment } from "./frame.tsx";
+import { remember } from "./login.tsx";
+
+type Invited = { name: string; role: string; projects: string[]; invited_by: string; totp: Offer };
+
+const post = <T,>(path: string, body: object) => call<T>("POST", path, { body, token: "" });
+
+async function firstLogin(path: string, password: string, passcode: string): Promise<void> {
+  const needed = (await post(path, { password })).auth.mfa_requirement;
+  const codes = Object.values(needed?.mfa_constraints ?? {}).map(({ any }) => [any[0]?.id, [passcode.replace(/\s/g, "")]]);
+  const { auth } = await post("sys/mfa/validate", { mfa_request_id: needed?.mfa_request_id, mfa_payload: Object.fromEntries(codes) });
+  await logIn(auth.client_token, true);
+}
+
+function Join({ code, invited: { name, role, projects, invited_by, totp } }: { code: string; invited: Invited }) {
+  const inputs = {
+    password: { ...NEW_PASSWORD, label: "Password", hint: "At least 12 characters." },
+    again: { ...NEW_PASSWORD, label: "Password again" },
+    passcode: { ...PASSCODE, above: <Authenticator offer={totp} /> },
+  };
+  const submit = async ({ password, again, passcode }: Record<keyof typeof inputs, string>) => {
+    requireSame(password, again);
+    const { data } = await post<{ login_path: string }>("sys/invitation/accept", { code, password, passcode, totp_secret: totp.secret });
+    remember("Password", data.login_path.replace(/^auth\/|\/login\/[^/]+$/g, ""));
+    // The sender may be logged in in this tab.
+    await logOut().catch(() => null);
+    await firstLogin(data.login_path, password, passcode).then(
+      () => tell(`Welcome, ${name}`),
+      () => complain(`Your account was made, but the first login failed. Log in as ${name}.`),
+    );
+    go(link(""), true);
+  };
+  return (
+    <Form focuses inputs={inputs} verb="Join" submit={submit}>
+      <p>
+        {invited_by} invites you as{" "}
+        {projects.length > 0 ? `a ${role} of ${new Intl.ListFormat("en").format(projects)}` : "an administrator"}. Your username is{" "}
+        <strong>{name}</strong>.
+      </p>
+      {/* Password managers store it with the password. */}
+      <input hidden readOnly autocomplete="username" value={name} />
+    </Form>
+  );
+}
+
+export function Invitation() {
+  const code = useFragment();
+  const lookUp = async () => (code ? (await post<Invited>("sys/invitation/lookup", { code })).data : null);
+  const { data, error, reload } = useLoad(code, lookUp, { once: true });
+  return (
+    <Frame title="Your invitation">
+      {data && <Join key={code} code={code} invited={data} />}
+      {data === null && <Notice>Open the whole link that you were sent. This page does not keep it through a reload.</Notice>}
+      {data === undefined && (error ? <Failure error={error} /> : <Loading />)}
+      {(data === null || !!error) && (
+        <div class="actions">
+          <Button href={link("")}>Go to the login</Button>
+          {!!error && <Button onClick={reload}>Try again</Button>}
+        </div>
+      )}
+    </Frame>
+  );
+}

@@ -1,0 +1,126 @@
+//! An invited person's account, and an operator's users, groups and roles.
+
+import assert from "node:assert/strict";
+import { createHmac } from "node:crypto";
+import type { Page } from "playwright-core";
+import { field, fill, follow, inspect, type Journey, press, see, submit, turnTo, visit } from "./browser.ts";
+import { api, request, ROOT, statusOf } from "./cluster.ts";
+import { logIn, PASSWORD } from "./seed.ts";
+
+/** A code works once, so a second one at the same time must be that of the next period. */
+export function passcode(secret: string, periodsAhead = 0): string {
+  const bits = secret.replace(/./g, (sign) => "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567".indexOf(sign).toString(2).padStart(5, "0"));
+  const counter = Buffer.alloc(8);
+  counter.writeUInt32BE(Math.floor(Date.now() / 30_000) + periodsAhead, 4);
+  const mac = createHmac("sha1", Buffer.from((bits.match(/.{8}/g) ?? []).map((byte) => parseInt(byte, 2))))
+    .update(counter)
+    .digest();
+  return String((mac.readUInt32BE(mac.readUInt8(19) & 15) & 0x7fffffff) % 1e6).padStart(6, "0");
+}
+
+async function reveal(page: Page, name: string): Promise<string> {
+  await press(page, `Show ${name}`);
+  return page
+    .locator(".copyable", { has: page.getByLabel(`Hide ${name}`) })
+    .locator("pre")
+    .innerText();
+}
+
+/** Ends logged in, and returns the secret of the second factor. */
+export async function accept(page: Page, link: string, password: string): Promise<string> {
+  await page.goto(new URL(link, page.url()).href);
+  const secret = await reveal(page, "key");
+  await fill(page, { Password: password, "Password again": password, Passcode: passcode(secret) });
+  await press(page, "Join");
+  await see(page, /^Welcome, /);
+  return secret;
+}
+
+async function invited(): Promise<void> {
+  await api("POST", "sys/projects/atlas", {});
+  const made = await api<{ invitations: [{ link: string }] }>("POST", "sys/invitations", { names: "ida", projects: "atlas" });
+  const [{ link }] = made.data.invitations;
+  const page = await visit(link);
+  await see(page, "a developer of atlas");
+  assert(!page.url().includes("#"));
+  await inspect(page, "invitation");
+  await fill(page, { Password: PASSWORD, "Password again": PASSWORD, Passcode: "1" });
+  await press(page, "Join");
+  await see(page, "The passcode is wrong");
+  const old = await accept(page, link, PASSWORD);
+
+  await turnTo(page, "/ui/account");
+  await see(page, "Your logins need a passcode");
+  await inspect(page, "account");
+  const password = `${PASSWORD}-2`;
+  await press(page, "Change password");
+  await submit(page, "Change", { "Current password": PASSWORD, "New password": password, "New password again": password });
+  await press(page, "Move to a new device");
+  const secret = await reveal(page, "key");
+  await inspect(page, "new-device");
+  await submit(page, "Save", { "Current password": password, "Passcode of the old device": passcode(old, 1), Passcode: passcode(secret) });
+  await press(page, "Log out");
+
+  await page.evaluate(() => localStorage.clear());
+  await page.goto(new URL(link, page.url()).href);
+  await see(page, "already used");
+  await follow(page, "Go to the login");
+  await fill(page, { Username: "ida", Password: password });
+  await press(page, "Log in");
+  await fill(page, { Code: passcode(secret) });
+  await press(page, "Verify");
+  await see(page, "atlas");
+  await api("DELETE", "sys/projects/atlas");
+}
+
+async function directory(): Promise<void> {
+  const page = await visit("/ui/access", ROOT);
+  const mail = "secret/data/shop/staging/mail";
+  await press(page, "New user");
+  await submit(page, "Create", { Username: "uma@example.com", Password: PASSWORD, Policies: "supp" });
+  await see(page, "the part before the @");
+  await submit(page, "Create", { Username: "uma" });
+  await see(page, "There is no policy named supp.");
+  await inspect(page, "new-user");
+  await press(page, "Add support");
+  assert.equal(await field(page, "Policies").inputValue(), "support, ");
+  await submit(page, "Create");
+  await follow(page, "uma");
+  await see(page, "The user uma");
+  await press(page, "Change uma");
+  await press(page, "Policies…");
+  await submit(page, "Save", { Policies: "" });
+  await see(page, "Saved the policies");
+
+  await turnTo(page, "/ui/access/groups");
+  await press(page, "New group");
+  await submit(page, "Create", { Name: "desk", Policies: "support", Members: "uma" });
+  await press(page, "Change desk");
+  await press(page, "Members…");
+  await see(page.getByRole("dialog"), "uma");
+  await inspect(page, "group-members");
+  const token = await logIn("uma");
+  assert.equal(await statusOf(mail, token), 200);
+  await submit(page, "Remove");
+  await see(page, "No members yet");
+  assert.equal(await statusOf(mail, token), 403);
+  await submit(page, "Close");
+
+  await turnTo(page, "/ui/access/roles");
+  await press(page, "New role");
+  await submit(page, "Create", { Name: "mailer", Policies: "support" });
+  const ids = { secret_id: await reveal(page, "secret ID"), role_id: await page.getByRole("dialog").locator("pre").first().innerText() };
+  assert.equal((await request("POST", "auth/approle/login", ids, "")).status, 200);
+  await submit(page, "Done");
+
+  await turnTo(page, "/ui/access/tokens");
+  await press(page, "New token");
+  await field(page, "When your session ends").selectOption("create-orphan");
+  await submit(page, "Create", { Name: "cron", Policies: "default" });
+  assert((await api("GET", "auth/token/lookup-self", undefined, await reveal(page, "token"))).data.orphan);
+}
+
+export const PEOPLE: Journey[] = [
+  ["an invited person joins, and changes their password and device", invited],
+  ["users, groups and roles are made and changed by their names", directory],
+];
