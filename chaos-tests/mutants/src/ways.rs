@@ -132,6 +132,7 @@ pub fn ways(bug: Bug) -> Vec<Way> {
         | Bug::LeaseLimitUnguarded
         | Bug::TokensLeftBehind
         | Bug::CodeUnguarded
+        | Bug::InviterNotRechecked
         | Bug::SignerUnguarded
         | Bug::OldVersionForgotten
         | Bug::OpenedKeyRemembered
@@ -299,6 +300,9 @@ fn rights(bug: Bug) -> Vec<Way> {
             CORE,
             "lease::tests::a_prefix_is_revoked_whole_segments_at_a_time_and_in_pieces_if_it_is_large",
         ),
+        Bug::InviterNotRechecked => {
+            vec![test("conclave_teams", "invitation::tests::it_works_only_while_its_maker_could_make_it")]
+        }
         Bug::CodeUnguarded => both(LOGINS, "tests::mfa::of_two_who_show_one_code_at_once_one_comes_in"),
         // A node applies the new key within milliseconds, and chaos hardly ever logs in before that.
         Bug::SignerUnguarded => vec![test(LOGINS, "jwt::tests::a_login_falls_with_what_it_was_decided_from")],

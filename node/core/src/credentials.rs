@@ -19,12 +19,14 @@ use conclave_proto::log::Txn;
 use serde_json::{Value, json};
 
 use crate::cloud_api::record_types::{ACCESS_KEY, STS_SESSION};
+use crate::invitation::INVITATION;
 use crate::lease::credential::LEASE;
 
 /// Credentials that a [`Tally`] names.
 const NAMED_MAX: usize = 4_096;
 /// Tokens come after all that can log in, so that they are ended when no new ones can come.
-const OWN: &[CredentialType] = &[ACCESS_KEY, STS_SESSION, WRAPPING_TOKEN, BATCH_TOKEN, TOKEN, LEASE];
+const OWN: &[CredentialType] =
+    &[INVITATION, ACCESS_KEY, STS_SESSION, WRAPPING_TOKEN, BATCH_TOKEN, TOKEN, LEASE];
 
 /// Their paths are whole.
 pub fn own_types() -> impl Iterator<Item = &'static CredentialType> {

@@ -14,6 +14,7 @@ pub mod due;
 pub mod event;
 pub mod hold;
 pub mod import;
+pub mod invitation;
 pub mod leak;
 pub mod lease;
 pub mod mount;

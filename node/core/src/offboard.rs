@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 
 use crate::cloud_api::record_types::ACCESS_KEY;
 use crate::credentials::{self, Credentials, Survey};
+use crate::invitation::INVITATION;
 use crate::lease::credential::LEASE;
 
 pub fn selection(person: &Person<'_>) -> Selection {
@@ -127,7 +128,8 @@ impl<'a> Ended<'a> {
             } else {
                 // Requests and logins look the entity up.
                 is_held
-                    && ([TOKEN.name, ACCESS_KEY.name].contains(&kind.name) || all.methods.of(mount).is_some())
+                    && ([TOKEN.name, ACCESS_KEY.name, INVITATION.name].contains(&kind.name)
+                        || all.methods.of(mount).is_some())
             };
             if !ends {
                 *counts.entry(kind.name).or_default() += 1;

@@ -9,8 +9,8 @@ use conclave_kernel::restore::{Difference, Merge};
 use conclave_kernel::{Context, Error};
 use conclave_proto::log::Txn;
 
-use crate::cloud_api;
 use crate::quota::references::{of_lease_quotas, of_rate_limits};
+use crate::{cloud_api, invitation};
 
 pub const COMMON: &[&[RecordType]] = &[
     token::RECORD_TYPES,
@@ -31,6 +31,7 @@ const OWN: &[RecordType] = &[
         Configuration(&PASSWORD_POLICY, Merge::Backup),
     ),
     principals::RECORDS,
+    invitation::RECORDS,
     RecordType::new(Kind::Quotas, "rate limits", Data(Merge::Backup)).with_references(of_rate_limits),
     RecordType::new(Kind::LeaseQuotas, "lease quotas", Data(Merge::Backup)).with_references(of_lease_quotas),
     RecordType::new(Kind::Cors, "CORS settings", Data(Merge::Backup)),

@@ -232,3 +232,8 @@ fn references_are_written_and_followed_while_the_leader_is_killed() {
 fn an_approved_change_is_written_once_through_a_restore_and_a_failover() {
     run_with_faults(&["team_changes.py faults"]);
 }
+
+#[test]
+fn an_invitation_is_accepted_once_while_the_leader_is_killed() {
+    run_with_faults(&["team_people.py failover"]);
+}

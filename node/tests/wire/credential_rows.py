@@ -436,6 +436,13 @@ def exported_ca_key(person: Person) -> Credential:
     return Credential(lambda: login_by_certificate("auth/cert", pem), lambda: write(f"pki/issuer/{made['issuer_id']}/revoke"), path)
 
 
+@row("invitation", Bond.SESSION)
+def invitation(person: Person) -> Credential:
+    [made] = person.post("sys/invitations", names=f"guest-of-{person.name}", administrator=True)["data"]["invitations"]
+    return Credential(lambda: call("POST", "sys/invitation/lookup", {"code": made["code"]}, token=""),
+                      lambda: call("DELETE", f"sys/invitations/{made['id']}"), made["id"], URL + made["link"])
+
+
 @row("totp-seed", Bond.KNOWN)
 def totp_seed(person: Person) -> Credential:
     path = f"totp/keys/{person.name}"

@@ -558,6 +558,10 @@ bugs! {
         needs "an offboarding while a mount is in the trash"
         breaks "Offboarding ends no credential of a mount that is in the trash."
         caught by NeverRevived;
+    InviterNotRechecked "inviter-not-rechecked" on Cluster
+        needs "an invitation whose maker has lost the right to it"
+        breaks "An invitation is accepted without a look at its maker's present rights."
+        caught by Revocation;
     ObjectsUnprotected "objects-unprotected" on Cluster
         needs "the deletion of a key in a protected mount"
         breaks "Protection does not cover keys, roles and other objects."

@@ -8,6 +8,8 @@ use crate::input;
 use crate::output::Report;
 use crate::terminal::printable;
 
+const IN_SCRIPTS: &str = "give current_password=@FILE password=-";
+
 #[derive(Args)]
 pub struct ChangePassword {
     /// current_password= and password=, each with a value, @file or -; the command prompts for those that are missing
@@ -27,14 +29,10 @@ pub async fn run(args: ChangePassword, client: &Client) -> Result<Report, Failur
         ));
     };
     if !data.contains_key("current_password") {
-        data.insert("current_password".to_owned(), prompt("Current password")?.into());
+        data.insert("current_password".to_owned(), prompt("Current password", IN_SCRIPTS)?.into());
     }
     if !data.contains_key("password") {
-        let password = prompt("New password")?;
-        if password != prompt("New password again")? {
-            return Err(Failure::usage("the two new passwords differ: nothing was changed"));
-        }
-        data.insert("password".to_owned(), password.into());
+        data.insert("password".to_owned(), prompt_new(IN_SCRIPTS)?.into());
     }
     let path = format!("{mount}/change-password");
     let hint = format!("Either the user is locked out, or their policies lack update on {path}");
@@ -43,10 +41,15 @@ pub async fn run(args: ChangePassword, client: &Client) -> Result<Report, Failur
     Ok(Report::done(format!("Success! Changed the password of {}", printable(user))))
 }
 
-fn prompt(what: &str) -> Result<String, Failure> {
-    crate::terminal::prompt_hidden(&format!("{what} (will be hidden): ")).map_err(|error| {
-        Failure::usage(format!(
-            "cannot prompt on this terminal: {error}: give current_password=@FILE password=-"
-        ))
-    })
+pub fn prompt_new(remedy: &str) -> Result<String, Failure> {
+    let password = prompt("New password", remedy)?;
+    if password != prompt("New password again", remedy)? {
+        return Err(Failure::usage("the two new passwords differ: nothing was changed"));
+    }
+    Ok(password)
+}
+
+pub fn prompt(what: &str, remedy: &str) -> Result<String, Failure> {
+    crate::terminal::prompt_hidden(&format!("{what} (will be hidden): "))
+        .map_err(|error| Failure::usage(format!("cannot prompt on this terminal: {error}: {remedy}")))
 }

@@ -11,7 +11,7 @@ use super::access::principal_name;
 use super::kv::object;
 use super::lock_out::{self, Guard};
 use super::pages::{Pages, cell, items, time_cell};
-use super::{audit_query, trimmed};
+use super::{audit_query, group, trimmed};
 use crate::output::{Report, table};
 use crate::terminal::{self, Progress};
 
@@ -24,6 +24,9 @@ const SHOWN_MAX: usize = 200;
 pub enum Identity {
     /// End a person's logins, credentials and entity, and list what they made for others and what to rotate (needs sudo)
     Offboard(Offboard),
+    /// Add people to a group or remove them, by their names
+    #[command(subcommand)]
+    Group(group::Group),
 }
 
 #[derive(Args)]
@@ -44,7 +47,11 @@ pub struct Offboard {
     yes: bool,
 }
 
-pub async fn run(Identity::Offboard(args): Identity, client: &Client) -> Result<Report, Failure> {
+pub async fn run(command: Identity, client: &Client) -> Result<Report, Failure> {
+    let args = match command {
+        Identity::Offboard(args) => args,
+        Identity::Group(command) => return group::run(command, client).await,
+    };
     let name = trimmed(&args.name);
     let (path, mut fields) = (format!("identity/offboard/{name}"), json!({ "dry_run": true }));
     if let Some(mount) = &args.mount {

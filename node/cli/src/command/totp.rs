@@ -74,15 +74,19 @@ pub async fn run(args: Totp, client: &Client) -> Result<Report, Failure> {
             "{user} already has a second factor: remove it with -remove, then set up another"
         )));
     };
-    let picture =
-        QrCode::new(url).map_err(|error| Failure::local(format!("cannot draw the QR code: {error}")))?;
-    let picture = picture.render::<Dense1x2>().build();
+    let picture = qr_code(url)?;
     let shown = format!(
         "{picture}\n\n{url}\n\nLet {user} scan this QR code with an authenticator app now: it is shown only \
          once. From now \
          on logins as {user} at {path}/ require a code from the app.\n"
     );
     Ok(Report::new(shown, &json!({ "url": url, "method_id": method, "entity_id": entity })))
+}
+
+pub fn qr_code(url: &str) -> Result<String, Failure> {
+    let code =
+        QrCode::new(url).map_err(|error| Failure::local(format!("cannot draw the QR code: {error}")))?;
+    Ok(code.render::<Dense1x2>().build())
 }
 
 /// The entity of the user, if there is one.

@@ -112,6 +112,27 @@ pub fn follow(
     Ok(warnings)
 }
 
+/// Begins new generations for the names of a new user and their entity, so that no earlier resource policy means them, not even one
+/// that was written for somebody who did not exist yet.
+pub fn detach_names(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    mounts: &MountTable,
+    mount: &Mount,
+    user: &str,
+) -> Result<(), Error> {
+    if !binding::is_in_use(mounts) {
+        return Ok(());
+    }
+    for name in [Name::Entity(user.to_owned()), Name::Subject(format!("{}/{user}", mount.uuid()))] {
+        let mut generations = name.generations(ctx)?;
+        generations.releases = generations.releases.saturating_add(1);
+        generations.since = generations.releases;
+        put(ctx, txn, &name.key(), &generations)?;
+    }
+    Ok(())
+}
+
 /// Writes the generations. Returns a warning if a name has passed to somebody else.
 fn note<'n>(
     ctx: &mut Context<'_>,

@@ -81,6 +81,8 @@ fn only_these_routes_need_no_token() {
         "sys/health Read",
         "sys/init Read Write",
         "sys/internal/ui/mounts Read",
+        "sys/invitation/accept Write",
+        "sys/invitation/lookup Write",
         "sys/leader Read",
         "sys/mfa/validate Write",
         "sys/recover-root/challenge Write",

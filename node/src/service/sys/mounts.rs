@@ -1,7 +1,7 @@
 //! `sys/internal/ui/mounts`: the mounts as callers see them before they ask for a secret.
 
 use conclave_access::policy::{Access, Caller, Identity, authorize};
-use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Reply, mount};
+use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Query, Reply, mount};
 use conclave_kv::statements::reaches;
 use serde_json::{Map, Value, json};
 
@@ -9,17 +9,27 @@ use crate::failure::Failure;
 use crate::service::plan::Permitted;
 
 /// The mounts that are listed for callers without a token, with few details.
-pub fn visible_to_all(table: &MountTable) -> Value {
+pub fn visible_to_all(table: &MountTable, query: &Query) -> Value {
     let few = |mount: Value| json!({ "description": mount["description"], "options": mount["options"], "type": mount["type"] });
     let mounts: Map<_, _> = mount::list_json(table, mount::Mount::is_listed_for_all)
         .into_iter()
         .map(|(path, mount)| (path, few(mount)))
         .collect();
+    // Anybody can find that out by trying to log in there.
+    let is_usual = |mount: &mount::Mount| {
+        query.first("userpass") == Some("true")
+            && mount.path() == "auth/userpass/"
+            && mount.record.listing_visibility.is_empty()
+    };
     let auth_mounts: Map<_, _> = mount::list_auth(table, mount::Mount::is_listed_for_all)
         .into_iter()
         .map(|(path, mount)| (path, few(mount)))
         .collect();
-    json!({ "auth": auth_mounts, "secret": mounts })
+    let mut visible = json!({ "auth": auth_mounts, "secret": mounts });
+    if let Some(mount) = table.iter().find(|mount| is_usual(mount)) {
+        visible["auth"][mount.own_path()] = json!({ "type": mount.engine_type() });
+    }
+    visible
 }
 
 /// The mounts in which the caller's policies reach anything.

@@ -78,6 +78,34 @@ pub fn write(ctx: &mut Context<'_>, which: Selector<'_>, body: &Map<String, Valu
     Ok(Plan { txn, reply: Reply { warnings, ..reply } })
 }
 
+/// Adds an entity to the group of this name, which is made if it is missing, and returns the group's ID. No policy has allowed it,
+/// so the group must grant nothing.
+pub fn join_group_without_rights(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    name: &str,
+    entity_id: &str,
+) -> Result<String, Error> {
+    let group = if let Some(found) = store::group_by_name(ctx, name)? {
+        txn.require(store::group_key(ctx.barrier, &found.value.id), found.revision);
+        found.value
+    } else {
+        let group = fresh(ctx, Some(name), GroupKind::Internal);
+        store::put_group(ctx, txn, None, &group)?;
+        store::begin_group_epoch(ctx, txn)?;
+        group
+    };
+    if group.kind == GroupKind::External || !group.policies.is_empty() || !group.parent_group_ids.is_empty() {
+        return Err(Error::invalid(format!(
+            "people join the group {name} by themselves, so it must be internal, have no policies and be in no other \
+             group: ask an administrator to change or rename it"
+        )));
+    }
+    let entity = store::entity(ctx, entity_id)?.ok_or(Error::Denied)?;
+    member::join(ctx, txn, &entity, &group.id)?;
+    Ok(group.id)
+}
+
 /// A group that is not stored yet.
 pub fn fresh(ctx: &mut Context<'_>, given_name: Option<&str>, kind: GroupKind) -> Group {
     let name = given_name.map_or_else(|| name::generated(ctx, "group"), str::to_owned);

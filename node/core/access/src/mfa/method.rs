@@ -43,7 +43,7 @@ const NAME_IN_USE: &str = "a login MFA method configuration with this method nam
 impl Method {
     /// Reads a method from a request. Missing fields get their defaults, also in an update, as in
     /// Vault.
-    fn of_body(id: String, name: String, body: &Map<String, Value>) -> Result<Self, Error> {
+    pub(super) fn of_body(id: String, name: String, body: &Map<String, Value>) -> Result<Self, Error> {
         let number = |field, default| Ok::<_, Error>(fields::integer(body, field)?.unwrap_or(default));
         let scheme = scheme_in(body)?;
         let key_bytes = number("key_size", KEY_BYTES_DEFAULT)?;

@@ -17,6 +17,7 @@ mod check;
 pub mod clear;
 mod enforce;
 mod enforcement;
+pub mod enrolment;
 mod method;
 mod pending_login;
 mod record_types;

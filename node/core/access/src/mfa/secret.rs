@@ -89,23 +89,39 @@ pub fn generate(ctx: &mut Context<'_>, entity: &str, body: &Map<String, Value>) 
         let message = format!("Entity already has a secret for MFA method {:?}", method.name);
         return Ok(Reply { warnings: vec![message], ..Reply::empty(200) }.into());
     }
-    let mut secret =
-        Secret { version: VERSION, bytes: vec![0; method.key_bytes], scheme: method.scheme, used_step: 0 };
-    ctx.rng.fill_bytes(&mut secret.bytes);
-    let url = otpauth::write(&method.issuer, entity, &method.scheme, &secret.bytes);
-    let picture = match method.barcode_pixels {
-        0 => Zeroizing::new(String::new()),
-        pixels => Zeroizing::new(BASE64.encode(barcode::png(&url, pixels)?.as_slice())),
-    };
+    let mut bytes = Zeroizing::new(vec![0; method.key_bytes]);
+    ctx.rng.fill_bytes(&mut bytes);
+    let reply = Reply::json(&show(method, entity, &bytes)?);
     let mut txn = Txn::default();
     table.require(&mut txn);
     txn.preconditions.extend(resolved.preconditions.iter().cloned());
-    let key = key(ctx.barrier, &method.id, entity);
-    txn.require(key.clone(), 0);
-    stored::put(ctx, &mut txn, &key, &format!("{}/{entity}", method.id), &secret, 0)?;
+    replace(ctx, &mut txn, (&method.id, entity), method.scheme, &bytes)?;
     let warnings = fields::unknown_warning(body.keys().map(String::as_str), &["method_id", "entity_id"]);
-    let reply = Reply::json(&json!({ "barcode": picture.as_str(), "url": url.as_str() }));
     Ok(Plan { txn, reply: Reply { warnings, ..reply } })
+}
+
+/// A secret as authenticator apps read it.
+pub fn show(method: &Method, account: &str, bytes: &[u8]) -> Result<Value, Error> {
+    let url = otpauth::write(&method.issuer, account, &method.scheme, bytes);
+    let picture = match method.barcode_pixels {
+        0 => String::new(),
+        pixels => BASE64.encode(barcode::png(&url, pixels)?.as_slice()),
+    };
+    Ok(json!({ "barcode": Zeroizing::new(picture).as_str(), "url": url.as_str() }))
+}
+
+/// Stores a secret in place of the one in the view, if there is one.
+pub fn replace(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    (method, entity): (&str, &str),
+    scheme: Scheme,
+    bytes: &[u8],
+) -> Result<(), Error> {
+    let key = key(ctx.barrier, method, entity);
+    txn.require(key.clone(), ctx.view.stamp(&key)?.map_or(0, |stamp| stamp.revision));
+    let secret = Secret { version: VERSION, bytes: bytes.to_vec(), scheme, used_step: 0 };
+    stored::put(ctx, txn, &key, &format!("{method}/{entity}"), &secret, 0)
 }
 
 /// The secret that a device shares with another server. Its mark is a keyed hash of it.

@@ -46,7 +46,7 @@ pub struct Method {
 }
 
 /// A rule that the selected logins need one of these methods.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Enforcement {
     pub id: String,
     pub name: String,

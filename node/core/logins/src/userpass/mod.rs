@@ -3,12 +3,14 @@
 mod login;
 mod record_types;
 mod schema;
+mod second_factor;
 #[cfg(test)]
 mod tests;
 mod user;
 
 use conclave_access::login::policies_of;
 use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubject};
+use conclave_access::mfa::enrolment;
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
 use conclave_kernel::backend::endpoint::{on, with_effects};
 use conclave_kernel::backend::schema::PAGE;
@@ -18,6 +20,7 @@ use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::{Context, Error, Mount};
 
 use self::user::User;
+pub use self::user::create_user;
 use crate::named;
 use crate::schema::{OLD_CIDRS, OLD_TTLS, TOKEN};
 
@@ -39,6 +42,12 @@ const ENDPOINTS: &[Endpoint] = &[
         &[with_effects(Write, user::change_own_password)],
     )
     .fields(&[schema::CHANGE]),
+    Endpoint::new(
+        "second-factor",
+        "Get a new TOTP secret, or make one the caller's own second factor.",
+        &[on(Read, second_factor::offer), with_effects(Write, second_factor::set)],
+    )
+    .fields(&[schema::PRESENT_FACTORS, enrolment::FIELDS]),
     Endpoint::new(
         "users",
         "List users.",

@@ -9,6 +9,11 @@ pub const CHANGE: &[Field] = &[
     secret("password", "The new password.").required(),
 ];
 
+pub const PRESENT_FACTORS: &[Field] = &[
+    secret("current_password", "The caller's password.").required(),
+    secret("current_passcode", "A code of the device so far, if logins require one."),
+];
+
 pub const PASSWORD: &[Field] = &[
     secret("password", "The new password."),
     secret("password_hash", "A bcrypt hash, in place of `password`."),

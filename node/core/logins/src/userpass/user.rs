@@ -40,6 +40,17 @@ impl Named for User {
 }
 
 impl User {
+    fn new(hash: StoredHash, created_ms: u64) -> Self {
+        Self {
+            version: Self::VERSION,
+            hash,
+            maker: Maker::default(),
+            created_ms,
+            params: TokenParams::default(),
+            old_names: OldNames::default(),
+        }
+    }
+
     /// Without the password.
     pub fn show(&self) -> Map<String, Value> {
         let mut shown = Map::new();
@@ -98,14 +109,7 @@ pub fn write(
     let old = match (&found, &given) {
         (Some(found), _) => found.value.clone(),
         (None, PasswordInput::Nothing) => return Err(no_password()),
-        (None, PasswordInput::Hash(hash)) => User {
-            version: User::VERSION,
-            hash: hash.clone(),
-            maker: Maker::default(),
-            created_ms: ctx.now_ms,
-            params: TokenParams::default(),
-            old_names: OldNames::default(),
-        },
+        (None, PasswordInput::Hash(hash)) => User::new(hash.clone(), ctx.now_ms),
         // Other errors are reported before anything is hashed.
         (None, PasswordInput::Work(work)) => {
             TokenParams::default().apply(request.body)?;
@@ -155,14 +159,9 @@ pub fn change_own_password(
     mount: &Mount,
     request: &Request<'_>,
 ) -> Result<PlanOutcome, Error> {
-    let name = request.requester.login.filter(|(uuid, _)| *uuid == mount.uuid()).map(|(_, name)| name);
-    let name =
-        name.ok_or_else(|| Error::invalid("this needs the token of a login at this mount: log in first"))?;
-    let field = |field: &str| {
-        let text = fields::text(request.body, field)?.map(Zeroizing::new).filter(|text| !text.is_empty());
-        text.ok_or_else(|| Error::invalid(format!("missing {field}")))
-    };
-    let (current, new) = (field("current_password")?, field("password")?);
+    let name = own_name(mount, request)?;
+    let current = required_secret(request, "current_password")?;
+    let new = required_secret(request, "password")?;
     let counted = failures::load(ctx, mount, name)?;
     if counted.is_locked {
         return Err(Error::Denied);
@@ -182,6 +181,31 @@ pub fn change_own_password(
     let mut txn = put(ctx, mount, name, found.revision, &User { hash, maker, ..found.value })?;
     failures::forget(ctx, mount, name, &counted, &mut txn);
     Ok(done(txn, Vec::new()))
+}
+
+/// The user whose login has made the caller's token.
+pub fn own_name<'a>(mount: &Mount, request: &Request<'a>) -> Result<&'a str, Error> {
+    let name = request.requester.login.filter(|(uuid, _)| *uuid == mount.uuid()).map(|(_, name)| name);
+    name.ok_or_else(|| Error::invalid("this needs the token of a login at this mount: log in first"))
+}
+
+pub fn required_secret(request: &Request<'_>, field: &str) -> Result<Zeroizing<String>, Error> {
+    let text = fields::text(request.body, field)?.map(Zeroizing::new).filter(|text| !text.is_empty());
+    text.ok_or_else(|| Error::invalid(format!("missing {field}")))
+}
+
+/// Creates a user without policies. The transaction conflicts if the name is taken.
+pub fn create_user(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    hash: StoredHash,
+    maker: Maker,
+) -> Result<Txn, Error> {
+    let user = User { maker, ..User::new(hash, ctx.now_ms) };
+    let mut txn = put(ctx, mount, name, 0, &user)?;
+    txn.delete(failures::key(ctx.barrier, mount.uuid(), name));
+    Ok(txn)
 }
 
 /// Changes a user's policies.

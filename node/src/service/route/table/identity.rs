@@ -42,6 +42,9 @@ pub(super) const ROUTES: &[Route] = &[
     route(Identity, &[Delete], "identity/entity/name/{path}", "Delete an entity by name.")
         .plan(Any, |ctx, request| identity(ctx, request, I::EntityDeleteByName))
         .in_lower_case(),
+    route(Identity, &[Write], "identity/person", "Find a person's entity by any of their names.")
+        .plan(Any, |ctx, request| identity::person::handle(ctx, request.mounts, request.fields))
+        .fields(&[PERSON]),
     route(Identity, &[Write], "identity/lookup/entity", "Look up an entity by its ID, its name or an alias.")
         .plan(Any, |ctx, request| identity(ctx, request, I::EntityLookup))
         .unchecked_fields(&[LOOKUP]),
@@ -146,6 +149,10 @@ const MERGE: &[Field] = &[
     ignored("force"),
 ];
 const BATCH: &[Field] = &[texts("entity_ids", "The entities to delete.")];
+const PERSON: &[Field] = &[
+    text("name", "A login name, `MOUNT/NAME`, or the name or ID of an entity.").required(),
+    boolean("create", "Create the entity of somebody who has never logged in."),
+];
 const LOOKUP: &[Field] = &[
     text("id", "Look up by ID."),
     text("name", "Look up by name."),

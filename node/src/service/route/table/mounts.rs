@@ -78,6 +78,10 @@ pub(super) const ROUTES: &[Route] = &[
         .any_token(mounts::serving),
     route(Sys, &[Read], "sys/internal/ui/mounts", "List the mounts that are visible to the caller.")
         .any_token(|table, caller, _| Ok(Reply::json(&mounts::visible(table, caller))))
+        .parameters(&[&[boolean(
+            "userpass",
+            "Without a token, list `auth/userpass/` too unless it is `hidden`.",
+        )]])
         .special(Special::ListsVisibleMounts)
         .open(),
     route(Sys, &[Read], "sys/auth", "List all auth mounts.")

@@ -39,6 +39,7 @@ use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
 
 pub use self::records::{CREDENTIAL_TYPES, RECORD_TYPES};
+pub use self::scope::scope_with_name;
 
 /// The storage format of releases that know these records.
 pub const SINCE_FORMAT: u32 = 5;

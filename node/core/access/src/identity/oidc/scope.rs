@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 
 use super::provider::Provider;
 use super::refusal::{Code, Refusal};
-use super::table::{Loaded, Table};
+use super::table::{ALLOW_ALL, Loaded, Table};
 use super::{OidcCall, check_name, claims, names};
 use crate::policy::Subject;
 
@@ -52,6 +52,24 @@ pub fn claims_of(
         }
     }
     Ok(all)
+}
+
+/// A scope that tells other services a name of `subject`, if a client admits everybody.
+pub fn scope_with_name(ctx: &Context<'_>, subject: &Subject) -> Result<Option<String>, Error> {
+    let (loaded, mut nameless) = (Loaded::load(ctx)?, subject.clone());
+    if let Some(entity) = &mut nameless.entity {
+        entity.name.clear();
+        entity.aliases.iter_mut().for_each(|alias| alias.name.clear());
+    }
+    let is_open =
+        loaded.table.clients.values().flat_map(|client| &client.assignments).any(|name| name == ALLOW_ALL);
+    let filled = |scope: &Scope, subject| claims::filled(&scope.template, subject, 0).unwrap_or_default();
+    let found = loaded
+        .table
+        .scopes
+        .iter()
+        .find(|(_, scope)| is_open && filled(scope, subject) != filled(scope, &nameless));
+    Ok(found.map(|(name, _)| name.clone()))
 }
 
 pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {

@@ -1,0 +1,122 @@
+//! Finds a person's entity by the name that colleagues know, also before the first login.
+
+use std::collections::BTreeMap;
+
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, fields, stored};
+use conclave_proto::log::Txn;
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use super::record::{Alias, Entity};
+use super::{entity, name, store};
+use crate::params::TokenParams;
+use crate::token::Method;
+
+/// Somebody whom a name stands for.
+pub enum Match<'a> {
+    Entity(Box<Entity>),
+    /// A name at a login mount, which has no entity yet.
+    Login(&'a Mount, String),
+}
+
+fn is_for_people(mount: &Mount) -> bool {
+    Method::of(mount)
+        .is_some_and(|method| !method.has_roles() || matches!(method, Method::Oidc | Method::Jwt))
+}
+
+/// The settings of a user with a password.
+fn user(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Option<TokenParams>, Error> {
+    #[derive(Deserialize)]
+    struct User {
+        params: TokenParams,
+    }
+    let key = ctx.barrier.key(Kind::UserpassUser, [mount.uuid(), name.to_ascii_lowercase().as_str()]);
+    Ok(stored::load::<User>(ctx.view, ctx.barrier, &key, 0)?.map(|found| found.value.params))
+}
+
+/// All whom `typed` stands for: the ID or name of an entity, a login name, or `MOUNT/NAME`. Each is under a text that means only them.
+pub fn matches<'a>(
+    ctx: &Context<'_>,
+    mounts: &'a MountTable,
+    typed: &str,
+) -> Result<BTreeMap<String, Match<'a>>, Error> {
+    let known = |entity: Entity| (entity.id.clone(), Match::Entity(Box::new(entity)));
+    if let Some(found) = store::entity(ctx, name::checked(typed)?)? {
+        return Ok(BTreeMap::from([known(found.value)]));
+    }
+    let mut all = BTreeMap::new();
+    all.extend(store::entity_by_name(ctx, typed)?.map(|found| known(found.value)));
+    for mount in mounts.iter().filter(|mount| is_for_people(mount)) {
+        let below = typed.strip_prefix(mount.path()).or_else(|| typed.strip_prefix(mount.own_path()));
+        let login = name::checked(below.unwrap_or(typed))?;
+        let has_users = Method::of(mount) == Some(Method::Userpass);
+        if let Some(found) = store::entity_by_alias(ctx, mount.accessor(), login)? {
+            all.extend([known(found.value)]);
+        } else if (has_users && user(ctx, mount, login)?.is_some()) || (!has_users && below.is_some()) {
+            let login = if has_users { login.to_ascii_lowercase() } else { login.to_owned() };
+            all.insert(format!("{}{login}", mount.own_path()), Match::Login(mount, login));
+        }
+    }
+    Ok(all)
+}
+
+/// The one whom `typed` stands for.
+pub fn find<'a>(ctx: &Context<'_>, mounts: &'a MountTable, typed: &str) -> Result<Match<'a>, Error> {
+    let mut all = matches(ctx, mounts, typed)?;
+    if all.len() > 1 {
+        return Err(Error::invalid(format!(
+            "{typed:?} stands for several people: put the login method before it, as in userpass/NAME, or give one of {}",
+            Vec::from_iter(all.into_keys()).join(", ")
+        )));
+    }
+    all.pop_first().map(|(_, found)| found).ok_or_else(|| {
+        Error::invalid(format!(
+            "nobody is named {typed:?}: invite them, or, for somebody of LDAP or OIDC who has never logged in, put the \
+             login method before the name, as in ldap/NAME"
+        ))
+    })
+}
+
+/// As [`find`]. Somebody without an entity gets the one that their first login would make.
+pub fn find_or_create(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    mounts: &MountTable,
+    typed: &str,
+) -> Result<Entity, Error> {
+    match find(ctx, mounts, typed)? {
+        Match::Entity(entity) => Ok(*entity),
+        Match::Login(mount, login) => create(ctx, txn, mount, &login, None),
+    }
+}
+
+/// Creates an entity with one alias.
+pub fn create(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    mount: &Mount,
+    login: &str,
+    entity_name: Option<&str>,
+) -> Result<Entity, Error> {
+    let mut alias = Alias::new(name::new_id(ctx), mount.accessor(), login, ctx.now_ms);
+    alias.custom_metadata = user(ctx, mount, login)?.unwrap_or_default().alias_metadata;
+    let entity = Entity { aliases: vec![alias], ..entity::fresh(ctx, entity_name)? };
+    txn.append(mount.guarded_txn(ctx));
+    super::offboard::require_no_entity(ctx, txn, mount.accessor(), login);
+    store::put_entity(ctx, txn, None, &entity)?;
+    Ok(entity)
+}
+
+/// `identity/person`.
+pub fn handle(ctx: &mut Context<'_>, mounts: &MountTable, body: &Map<String, Value>) -> Result<Plan, Error> {
+    let (typed, mut txn) = (fields::text(body, "name")?.unwrap_or_default(), Txn::default());
+    let entity = find_or_create(ctx, &mut txn, mounts, &typed)?;
+    if !txn.is_empty() && fields::boolean(body, "create")? != Some(true) {
+        return Err(Error::invalid(format!(
+            "{typed:?} has never logged in, and so has no entity and is in no group"
+        )));
+    }
+    let reply = Reply::json(&json!({ "id": entity.id, "name": entity.name, "created": !txn.is_empty() }));
+    Ok(Plan { txn, reply })
+}

@@ -1,0 +1,54 @@
+//! A user's own second factor. A stolen token must not take the account from its owner, so a change needs all that a login does.
+
+use conclave_access::mfa::enrolment::{Enrolment, passcode_in};
+use conclave_kernel::password_hash::{PasswordDone, PasswordWork};
+use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request};
+use serde_json::json;
+
+use super::user::{self, User};
+use crate::lockout::failures;
+use crate::named;
+
+pub fn offer(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    let name = user::own_name(mount, request)?;
+    let enrolment = Enrolment::of(ctx, mount, request.requester.entity_id)?;
+    Ok(Reply::json(&json!({ "required": enrolment.is_required(), "totp": enrolment.offer(ctx, name)? }))
+        .into())
+}
+
+pub fn set(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
+    let name = user::own_name(mount, request)?;
+    let password = user::required_secret(request, "current_password")?;
+    let counted = failures::load(ctx, mount, name)?;
+    if counted.is_locked {
+        return Err(Error::Denied);
+    }
+    let enrolment = Enrolment::of(ctx, mount, request.requester.entity_id)?;
+    let enrolled = enrolment.plan(ctx, request.body)?;
+    let found = named::load::<User>(ctx, mount.uuid(), name)?.ok_or(Error::Denied)?;
+    let hash = Some(found.value.hash);
+    let matches = match request.password() {
+        Some(PasswordDone::Verified { against, matches }) if *against == hash => *matches,
+        _ => return Ok(PlanOutcome::needs(PasswordWork::verify(password, hash))),
+    };
+    let mut txn = mount.guarded_txn(ctx);
+    if !matches {
+        failures::add(ctx, mount, name, &counted, &mut txn)?;
+        return Ok(PlanOutcome::Denied(txn, Error::invalid("the current password is wrong")));
+    }
+    if enrolment.is_required() {
+        let (checked, is_right) =
+            enrolment.check_present(ctx, &passcode_in(request.body, "current_passcode")?)?;
+        if !is_right {
+            let message = "the passcode of your present device is wrong or used: wait for its next code. If the device \
+                           is lost, ask an administrator";
+            return Ok(PlanOutcome::Denied(checked, Error::invalid(message)));
+        }
+        // The old secret is replaced, so its code needs no mark.
+        txn.preconditions.extend(checked.preconditions);
+    }
+    txn.append(enrolled);
+    txn.require(named::key::<User>(ctx, mount.uuid(), name), found.revision);
+    failures::forget(ctx, mount, name, &counted, &mut txn);
+    Ok(Plan { txn, reply: Reply::no_content() }.into())
+}

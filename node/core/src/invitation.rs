@@ -1,0 +1,116 @@
+//! The record of an invitation, and how restores, offboarding and the answer to a leak treat it. `conclave-teams` has the rest.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use conclave_access::token::TokenEntry;
+use conclave_kernel::backend::{Class, RecordType};
+use conclave_kernel::credential::{Credential, CredentialType, Maker, Tracking, Visit};
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::restore::{Merge, end_rolled_back};
+use conclave_kernel::{Barrier, Context, Error, Mount, Operation, Stored, stored};
+use conclave_proto::log::Txn;
+use serde::{Deserialize, Serialize};
+
+/// Scanners know codes by it.
+pub const CODE_PREFIX: &str = "cvi.";
+const ID_CHARS: usize = 32;
+/// How long the record outlasts the link, to tell a late visitor what has become of it.
+const KEPT_MS: u64 = 7 * 86_400_000;
+
+pub const RECORDS: RecordType =
+    RecordType::new(Kind::Invitation, "invitations", Class::Credential(None, Merge::Intersection));
+
+pub const INVITATION: CredentialType = CredentialType {
+    name: "invitation",
+    issued_at: &[(Operation::Write, "sys/invitations")],
+    tracking: Tracking::Stored {
+        each: |ctx, _, _, visit| {
+            Invitation::each(
+                ctx,
+                |one| if one.is_pending(ctx.now_ms) { visit(one.describe(ctx)) } else { Ok(()) },
+            )
+        },
+        find,
+        end: |ctx, txn, _, all| all.iter().try_for_each(|one| Invitation::delete(ctx, txn, &one.id)),
+    },
+};
+
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Invitation {
+    /// A keyed hash of the code, which is not stored.
+    pub id: String,
+    /// Of the user and the entity to be made.
+    pub name: String,
+    /// Of the login mount.
+    pub mount_uuid: String,
+    /// Their IDs by their names. An administrator is invited to none.
+    pub projects: BTreeMap<String, String>,
+    pub role: String,
+    /// The entities to whom the person will owe their account; empty: an administrator has invited them.
+    pub sponsors: BTreeSet<String>,
+    pub maker: Maker,
+    /// The maker's token and its keyed hash, from which their present rights are worked out.
+    pub token: TokenEntry,
+    pub token_hash: String,
+    /// Unix milliseconds of the cluster's time.
+    pub created_ms: u64,
+    pub expires_ms: u64,
+    pub accepted_ms: Option<u64>,
+}
+
+impl Invitation {
+    pub fn id_of(barrier: &Barrier, code: &str) -> String {
+        barrier.token_hash(code.as_bytes()).chars().take(ID_CHARS).collect()
+    }
+
+    pub fn key(barrier: &Barrier, id: &str) -> Vec<u8> {
+        barrier.key(Kind::Invitation, [id])
+    }
+
+    pub fn load(ctx: &Context<'_>, id: &str) -> Result<Option<Stored<Self>>, Error> {
+        stored::load(ctx.view, ctx.barrier, &Self::key(ctx.barrier, id), ctx.now_ms)
+    }
+
+    pub fn each(ctx: &Context<'_>, visit: impl FnMut(Self) -> Result<(), Error>) -> Result<(), Error> {
+        stored::each(ctx.view, ctx.barrier, Kind::Invitation, ctx.now_ms, visit)
+    }
+
+    pub fn put(&self, ctx: &mut Context<'_>, txn: &mut Txn) -> Result<(), Error> {
+        let key = Self::key(ctx.barrier, &self.id);
+        stored::put(ctx, txn, &key, &self.id, self, self.expires_ms + KEPT_MS)
+    }
+
+    /// The transaction conflicts if it is accepted meanwhile.
+    pub fn delete(ctx: &Context<'_>, txn: &mut Txn, id: &str) -> Result<(), Error> {
+        let key = Self::key(ctx.barrier, id);
+        txn.require(key.clone(), ctx.view.stamp(&key)?.map_or(0, |stamp| stamp.revision));
+        end_rolled_back(ctx.view, txn, &key)?;
+        txn.delete(key);
+        Ok(())
+    }
+
+    pub fn is_pending(&self, now_ms: u64) -> bool {
+        self.accepted_ms.is_none() && now_ms < self.expires_ms
+    }
+
+    /// Its maker is its holder too: they know the link, so it ends with their offboarding.
+    fn describe(&self, ctx: &Context<'_>) -> Credential {
+        Credential {
+            id: self.id.clone(),
+            description: format!("{} as {}", self.name, self.role),
+            holder: self.token.entity_id.clone(),
+            maker: self.maker.clone(),
+            issued_ms: self.created_ms,
+            expires_ms: self.expires_ms,
+            is_revoked: !self.is_pending(ctx.now_ms),
+            ..Credential::default()
+        }
+    }
+}
+
+fn find(ctx: &Context<'_>, _: &Mount, text: &str, visit: Visit<'_>) -> Result<(), Error> {
+    let id =
+        if text.starts_with(CODE_PREFIX) { Invitation::id_of(ctx.barrier, text) } else { text.to_owned() };
+    let found = if id.len() == ID_CHARS { Invitation::load(ctx, &id)? } else { None };
+    found.map_or(Ok(()), |found| visit(found.value.describe(ctx)))
+}

@@ -1,0 +1,98 @@
+//! The requests of the invited person, who has no token: the code is their credential.
+
+use conclave_access::mfa::enrolment::Enrolment;
+use conclave_core::invitation::Invitation;
+use conclave_kernel::backend::RecordTypes;
+use conclave_kernel::password_hash::{PasswordDone, PasswordWork};
+use conclave_kernel::plan::Requester;
+use conclave_kernel::time::time_text;
+use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, fields};
+use serde_json::{Map, Value};
+use zeroize::Zeroizing;
+
+use super::account;
+use super::standing::{self, State};
+use crate::Draft;
+
+const PASSWORD_CHARS_MIN: usize = 12;
+
+struct Opened {
+    invitation: Invitation,
+    mount: Mount,
+    draft: Draft<'static>,
+    enrolment: Enrolment,
+}
+
+pub fn look_up(ctx: &mut Context<'_>, types: RecordTypes, body: &Map<String, Value>) -> Result<Plan, Error> {
+    let Opened { invitation, enrolment, .. } = open(ctx, types, body)?;
+    let mut shown = standing::show(&invitation, State::Open);
+    shown["totp"] = enrolment.offer(ctx, &invitation.name)?;
+    Ok(Reply::json(&shown).into())
+}
+
+/// Asks for the hash of the password only when all else is right.
+pub fn accept(
+    ctx: &mut Context<'_>,
+    types: RecordTypes,
+    body: &Map<String, Value>,
+    hashed: Option<&PasswordDone>,
+) -> Result<PlanOutcome, Error> {
+    let Opened { mut invitation, mount, mut draft, enrolment } = open(ctx, types, body)?;
+    let password = Zeroizing::new(fields::text(body, "password")?.unwrap_or_default());
+    if password.chars().count() < PASSWORD_CHARS_MIN {
+        return Err(Error::invalid(format!(
+            "the password must have at least {PASSWORD_CHARS_MIN} characters"
+        )));
+    }
+    draft
+        .step(ctx, "identity", |ctx, _, txn| enrolment.plan(ctx, body).map(|planned| txn.append(planned)))?;
+    let Some(PasswordDone::Hashed(hash)) = hashed else {
+        return Ok(PlanOutcome::needs(PasswordWork::hash(password)));
+    };
+    invitation.accepted_ms = Some(ctx.now_ms);
+    // So the answer to a leak of the link, or of its maker's token, finds the password.
+    let (name, maker) = (&invitation.name, invitation.maker.through(&invitation.id));
+    draft.step(ctx, &format!("{}users/{name}", mount.path()), |ctx, _, txn| {
+        txn.append(conclave_logins::create_user(ctx, &mount, name, hash.clone(), maker)?);
+        invitation.put(ctx, txn)
+    })?;
+    let mut shown = standing::show(&invitation, State::Accepted);
+    shown["login_path"] = format!("{}login/{name}", mount.path()).into();
+    // They are for those who manage the projects.
+    draft.warnings.clear();
+    Ok(draft.finish(Reply::json(&shown)).into())
+}
+
+fn open(ctx: &mut Context<'_>, types: RecordTypes, body: &Map<String, Value>) -> Result<Opened, Error> {
+    let code = Zeroizing::new(fields::text(body, "code")?.unwrap_or_default());
+    let found = Invitation::load(ctx, &Invitation::id_of(ctx.barrier, code.trim()))?.ok_or_else(|| {
+        Error::refused(
+            "this invitation is not known: the link is incomplete, old, or was revoked. Ask for a new one",
+        )
+    })?;
+    let invitation = found.value;
+    let mut draft = Draft::new(types, Requester { display_name: "invitation", ..Requester::default() });
+    let mount = draft.step(ctx, "sys/invitations", |ctx, mounts, txn| {
+        txn.require(Invitation::key(ctx.barrier, &invitation.id), found.revision);
+        require_open(&invitation, standing::state(ctx, txn, mounts, &invitation)?)?;
+        let mount = mounts.iter().find(|mount| mount.uuid() == invitation.mount_uuid).cloned();
+        mount.ok_or_else(|| Error::refused("logins with a password were disabled: ask for a new invitation"))
+    })?;
+    let enrolment = account::plan(ctx, &mut draft, &mount, &invitation)?;
+    Ok(Opened { invitation, mount, draft, enrolment })
+}
+
+fn require_open(invitation: &Invitation, state: State) -> Result<(), Error> {
+    let ended_ms = invitation.accepted_ms.unwrap_or(invitation.expires_ms);
+    let (name, time) = (&invitation.name, time_text(ended_ms - ended_ms % 1_000));
+    Err(Error::refused(match state {
+        State::Open => return Ok(()),
+        State::Accepted => format!(
+            "this invitation was already used at {time}. If that was you, log in as {name}. If not, tell the sender at once"
+        ),
+        State::Expired => format!("this invitation expired at {time}: ask for a new one"),
+        State::Suspended => {
+            "the sender of this invitation can no longer invite you, or its project is gone: ask for a new one".to_owned()
+        }
+    }))
+}

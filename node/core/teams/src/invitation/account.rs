@@ -1,0 +1,87 @@
+//! The entity and the memberships of an invited person. The maker chooses the name and can use the link themselves, so the name
+//! must bring nothing with it.
+
+use conclave_access::identity::{IdentityRequest, ResolvedEntity, former, oidc, person};
+use conclave_access::mfa::enrolment::Enrolment;
+use conclave_access::policy::{self, Rule};
+use conclave_access::principals;
+use conclave_core::invitation::Invitation;
+use conclave_kernel::{Context, Error, Mount, MountTable};
+use serde_json::json;
+
+use super::standing::ADMINISTRATOR;
+use crate::Draft;
+use crate::project::{Project, Role, member, sponsor};
+
+/// A rule of `default`, which leads to nothing but the caller's own entity.
+const OWN_ENTITY: &str = "identity/entity/name/{{identity.entity.name}}";
+
+/// Adds all but the password and the second factor to `draft`.
+pub fn plan(
+    ctx: &mut Context<'_>,
+    draft: &mut Draft<'_>,
+    mount: &Mount,
+    invitation: &Invitation,
+) -> Result<Enrolment, Error> {
+    let Invitation { name, sponsors, .. } = invitation;
+    let id = draft.step(ctx, "identity", |ctx, mounts, txn| {
+        require_free(ctx, mounts, name)?;
+        principals::detach_names(ctx, txn, mounts, mount, name)?;
+        let entity = person::create(ctx, txn, mount, name, Some(name))?;
+        sponsor::put_account(ctx, txn, &entity.id, sponsors)?;
+        Ok(entity.id)
+    })?;
+    if invitation.projects.is_empty() {
+        draft.identity(
+            ctx,
+            IdentityRequest::EntityWriteById,
+            &id,
+            &json!({ "policies": [ADMINISTRATOR] }),
+        )?;
+    }
+    for project in invitation.projects.keys() {
+        let project = draft.step(ctx, "sys/projects", |ctx, _, txn| Project::require(ctx, txn, project))?;
+        member::set(ctx, draft, &project, &id, Some(Role::parse(&invitation.role)?), sponsors)?;
+    }
+    draft.read(ctx, |ctx| {
+        if !sponsors.is_empty()
+            && let Some(reason) = meaning_of_name(ctx, name, &id)?
+        {
+            return Err(Error::refused(format!("only an administrator can invite {name}: {reason}")));
+        }
+        Enrolment::of(ctx, mount, &id)
+    })
+}
+
+fn require_free(ctx: &Context<'_>, mounts: &MountTable, name: &str) -> Result<(), Error> {
+    if person::matches(ctx, mounts, name)?.is_empty() {
+        return Ok(());
+    }
+    Err(Error::invalid(format!(
+        "somebody has the name {name} already. If that is the same person, they need no invitation and can be added as a \
+         member; else the invitation needs another name"
+    )))
+}
+
+/// What the holder of a free name might get by the name alone.
+fn meaning_of_name(ctx: &Context<'_>, name: &str, entity_id: &str) -> Result<Option<String>, Error> {
+    if !former::named(ctx, name, None)?.is_empty() {
+        return Ok(Some("somebody else has had this name".to_owned()));
+    }
+    let who = ResolvedEntity::load(ctx.view, ctx.barrier, entity_id)?.ok_or(Error::NotFound)?;
+    let uses_name = |rule: &Rule| {
+        !rule.capabilities.denies()
+            && rule.path.text() != OWN_ENTITY
+            && rule.path.variables().any(|variable| variable.value(&who.subject) == Ok(name))
+    };
+    for held in who.policies.iter().map(String::as_str).chain([policy::name::DEFAULT]) {
+        let found = policy::store::named(ctx.view, ctx.barrier, held)?;
+        if found
+            .is_some_and(|found| found.policy.document.is_some() || found.policy.rules.iter().any(uses_name))
+        {
+            return Ok(Some(format!("the policy {held} can give rights by a person's name")));
+        }
+    }
+    let scope = oidc::scope_with_name(ctx, &who.subject)?;
+    Ok(scope.map(|scope| format!("other services log people in by their name here (OIDC scope {scope})")))
+}

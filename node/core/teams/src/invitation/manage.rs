@@ -1,0 +1,232 @@
+//! `sys/invitations`: makes, lists and revokes invitations, by the caller's right to add members to their projects.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use conclave_access::method;
+use conclave_access::policy::terms::Terms;
+use conclave_access::policy::{self, Acl, Subject};
+use conclave_access::review::lock_out;
+use conclave_core::invitation::{CODE_PREFIX, Invitation};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, base62, fields};
+use conclave_proto::log::Txn;
+use serde_json::{Map, Value, json};
+use zeroize::Zeroizing;
+
+use super::account;
+use super::standing::{self, ADMINISTRATOR, State};
+use crate::project::{Project, Role, checked_name, sponsor};
+use crate::{Actor, Draft};
+
+const CODE_CHARS: usize = 32;
+const DAY_S: u64 = 86_400;
+const TTL_S_DEFAULT: u64 = 7 * DAY_S;
+const TTL_S_MAX: u64 = 30 * DAY_S;
+/// People, and projects, of one request.
+const LISTED_MAX: usize = 50;
+/// Stored invitations, used and expired ones too: in all, and those that go back to one maintainer.
+const STORED_MAX: usize = 5_000;
+const STORED_BY_SPONSOR_MAX: usize = 200;
+
+const ADMINISTRATOR_POLICY: &str = r#"# Invited administrators have this policy.
+path "*" {
+  capabilities          = ["create", "read", "update", "patch", "delete", "list", "scan", "subscribe", "sudo"]
+  subscribe_event_types = ["*"]
+}
+"#;
+
+pub fn create(ctx: &mut Context<'_>, actor: &Actor<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
+    let names =
+        listed(body, "names")?.iter().map(|name| user_name(name)).collect::<Result<BTreeSet<_>, _>>()?;
+    let first = names.first().ok_or_else(|| Error::invalid("name at least one person to invite"))?;
+    let mut draft = Draft::of(actor);
+    let (common, mount) = requested(ctx, actor, &mut draft, first, body)?;
+    let earlier = pending_within_limits(ctx, &common, &names)?;
+    let mut rows = Vec::new();
+    for name in &names {
+        let code = Zeroizing::new(format!("{CODE_PREFIX}{}", base62::random(CODE_CHARS, ctx.rng)));
+        let invitation =
+            Invitation { id: Invitation::id_of(ctx.barrier, &code), name: name.clone(), ..common.clone() };
+        standing::rights(&invitation).iter().try_for_each(|right| actor.acl().require(right))?;
+        for old in earlier.iter().filter(|old| old.name == *name) {
+            replace(ctx, actor, &mut draft, old, &invitation)?;
+        }
+        draft.step(ctx, "sys/invitations", |ctx, _, txn| {
+            let mut rehearsal = Draft::of(actor);
+            let enrolment = account::plan(ctx, &mut rehearsal, &mount, &invitation)?;
+            rehearsal.read(ctx, |ctx| enrolment.enforce(ctx))?;
+            invitation.put(ctx, txn)
+        })?;
+        let mut row = standing::show(&invitation, State::Open);
+        (row["code"], row["link"]) = (code.as_str().into(), format!("/ui/invite#{}", code.as_str()).into());
+        rows.push(row);
+    }
+    if standing::state(ctx, &mut Txn::default(), actor.mounts, &common)? != State::Open {
+        return Err(Error::invalid(
+            "the rights of this token cannot be checked again later: log in as yourself to invite",
+        ));
+    }
+    if !standing::outlasts_token(ctx, &mut Txn::default(), actor.mounts, &common)? {
+        let warning = "Your right to invite comes with this token alone, so the links end when it expires or you log out";
+        draft.warnings.push(warning.to_owned());
+    }
+    Ok(draft.finish(Reply::json(&json!({ "invitations": rows }))))
+}
+
+fn listed(body: &Map<String, Value>, field: &str) -> Result<Vec<String>, Error> {
+    let all = Some(fields::texts(body, field)?.unwrap_or_default()).filter(|all| all.len() <= LISTED_MAX);
+    all.ok_or_else(|| Error::invalid(format!("give at most {LISTED_MAX} {field} at a time")))
+}
+
+fn user_name(typed: &str) -> Result<String, Error> {
+    method::subject(typed.trim()).map_err(|_| {
+        Error::invalid(format!(
+            "{:?} cannot be a username: use letters (a-z), digits and _, with . or - between them. Of an e-mail address, \
+             take the part before the @",
+            typed.chars().take(64).collect::<String>()
+        ))
+    })
+}
+
+/// The invitation of one of the people, without an ID. Adds what all of them need to `draft`.
+fn requested(
+    ctx: &mut Context<'_>,
+    actor: &Actor<'_>,
+    draft: &mut Draft<'_>,
+    name: &str,
+    body: &Map<String, Value>,
+) -> Result<(Invitation, Mount), Error> {
+    let ttl_s = fields::seconds(body, "ttl")?.unwrap_or(TTL_S_DEFAULT);
+    if !(1..=TTL_S_MAX).contains(&ttl_s) {
+        return Err(Error::invalid(format!("ttl must be between 1 second and {} days", TTL_S_MAX / DAY_S)));
+    }
+    let (named, role) = (listed(body, "projects")?, fields::text(body, "role")?);
+    let role = match (fields::boolean(body, ADMINISTRATOR)? == Some(true), named.is_empty()) {
+        (true, true) if role.is_none() => {
+            ensure_administrator_policy(ctx, actor, draft).map(|()| ADMINISTRATOR)?
+        }
+        (true, _) => {
+            return Err(Error::invalid("an administrator manages all projects: name no project and no role"));
+        }
+        (false, true) => return Err(Error::invalid("name at least one project, or invite an administrator")),
+        (false, false) => role.as_deref().map_or(Ok(Role::Developer), Role::parse)?.name(),
+    };
+    let (mut projects, mut sponsors) = (BTreeMap::new(), BTreeSet::new());
+    for project in &named {
+        // First, so that the refusal does not tell which projects exist.
+        if !actor.acl().holds(&standing::right_to_add(checked_name("project", project)?, name)) {
+            return Err(Error::refused(format!(
+                "permission denied: only a maintainer of {project} can invite to it"
+            )));
+        }
+        let project = draft.step(ctx, "sys/projects", |ctx, _, txn| Project::require(ctx, txn, project))?;
+        sponsors.extend(sponsor::given_by(ctx, actor, &project)?);
+        projects.insert(project.name, project.id);
+    }
+    let mount = draft.ensure_mount(ctx, actor, "auth/userpass/", "userpass")?;
+    let invitation = Invitation {
+        id: String::new(),
+        name: name.to_owned(),
+        mount_uuid: mount.uuid().to_owned(),
+        projects,
+        role: role.to_owned(),
+        sponsors,
+        maker: actor.caller.maker(),
+        token: (*actor.caller.entry).clone(),
+        token_hash: actor.caller.hash(),
+        created_ms: ctx.now_ms,
+        expires_ms: ctx.now_ms + ttl_s * 1_000,
+        accepted_ms: None,
+    };
+    Ok((invitation, mount))
+}
+
+/// A policy of this name that exists is left as it is.
+fn ensure_administrator_policy(
+    ctx: &mut Context<'_>,
+    actor: &Actor<'_>,
+    draft: &mut Draft<'_>,
+) -> Result<(), Error> {
+    actor.require_administrator("invite an administrator")?;
+    draft.step(ctx, &format!("sys/policies/acl/{ADMINISTRATOR}"), |ctx, _, txn| {
+        let Some(present) = policy::store::named(ctx.view, ctx.barrier, ADMINISTRATOR)? else {
+            txn.append(policy::store::plan_write(ctx, ADMINISTRATOR, ADMINISTRATOR_POLICY, &Terms::default())?.1);
+            return Ok(());
+        };
+        let acl = Acl::compile(&[present], &Subject::default(), ctx.now_ms)?;
+        lock_out::administers(&acl, [ADMINISTRATOR].into_iter()).then_some(()).ok_or_else(|| {
+            Error::invalid(format!(
+                "a policy named {ADMINISTRATOR} exists, and does not let its holders write policies: widen or delete it"
+            ))
+        })
+    })
+}
+
+/// The pending invitations of these people, if there is room for new ones.
+fn pending_within_limits(
+    ctx: &Context<'_>,
+    new: &Invitation,
+    names: &BTreeSet<String>,
+) -> Result<Vec<Invitation>, Error> {
+    let (mut pending, mut all, mut own) = (Vec::new(), names.len(), names.len());
+    Invitation::each(ctx, |old| {
+        all += 1;
+        own += usize::from(!old.sponsors.is_disjoint(&new.sponsors));
+        pending.extend(Some(old).filter(|old| old.is_pending(ctx.now_ms) && names.contains(&old.name)));
+        Ok(())
+    })?;
+    if all > STORED_MAX || own > STORED_BY_SPONSOR_MAX {
+        return Err(Error::invalid(format!(
+            "a cluster keeps at most {STORED_MAX} recent invitations, and {STORED_BY_SPONSOR_MAX} of a maintainer: revoke \
+             some, or map a group of OIDC or LDAP to the role"
+        )));
+    }
+    Ok(pending)
+}
+
+/// Only one link can make the account, so the new one must give all that the old one would have.
+fn replace(
+    ctx: &mut Context<'_>,
+    actor: &Actor<'_>,
+    draft: &mut Draft<'_>,
+    old: &Invitation,
+    new: &Invitation,
+) -> Result<(), Error> {
+    let (name, is_wider) = (&old.name, old.projects.keys().all(|project| new.projects.contains_key(project)));
+    let is_covered = new.projects.is_empty() || (is_wider && !old.projects.is_empty());
+    if !is_covered && standing::state(ctx, &mut Txn::default(), actor.mounts, old)? == State::Open {
+        return Err(Error::invalid(format!(
+            "{name} has an open invitation to other projects: add them as a member once they have accepted it, or invite \
+             them to all projects at once"
+        )));
+    }
+    draft.warnings.push(format!("The earlier link for {name} no longer works"));
+    draft.step(ctx, "sys/invitations", |ctx, _, txn| Invitation::delete(ctx, txn, &old.id))
+}
+
+pub fn list(ctx: &Context<'_>, actor: &Actor<'_>, query: &Map<String, Value>) -> Result<Reply, Error> {
+    let (project, mut rows) = (fields::text(query, "project")?, BTreeMap::new());
+    Invitation::each(ctx, |one| {
+        let is_meant = project.as_ref().is_none_or(|project| one.projects.contains_key(project));
+        if is_meant && standing::is_managed_by(actor.acl(), &one) {
+            let row = standing::show(&one, standing::state(ctx, &mut Txn::default(), actor.mounts, &one)?);
+            rows.insert((one.name, one.created_ms, one.id), row);
+        }
+        Ok(())
+    })?;
+    Ok(Reply::json(&json!({ "invitations": Vec::from_iter(rows.values()) })))
+}
+
+pub fn revoke(ctx: &Context<'_>, actor: &Actor<'_>, id: &str) -> Result<Plan, Error> {
+    let found = Invitation::load(ctx, id)?.filter(|found| standing::is_managed_by(actor.acl(), &found.value));
+    let invitation = found.ok_or(Error::NotFound)?.value;
+    if invitation.accepted_ms.is_some() {
+        let name = invitation.name;
+        return Err(Error::invalid(format!(
+            "this invitation was already used: remove the member {name}, or end the account with 'conclave identity \
+             offboard {name}'"
+        )));
+    }
+    let mut txn = Txn::default();
+    Invitation::delete(ctx, &mut txn, id)?;
+    Ok(Plan { txn, reply: Reply::no_content() })
+}

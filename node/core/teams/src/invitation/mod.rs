@@ -1,0 +1,19 @@
+//! Invitations: a link with which a person makes their own account, once.
+//!
+//! ```text
+//! create    stores a name and a role under the hash of a code; nothing else exists yet
+//! look_up   shows them to whoever has the code, and offers a secret for a second factor
+//! accept    one transaction: user, entity, memberships, second factor, and the mark that the code is used
+//! ```
+//!
+//! All three plan the account (`account`), so whatever would refuse it shows as early as it can.
+
+mod accept;
+mod account;
+mod manage;
+mod standing;
+#[cfg(test)]
+mod tests;
+
+pub use self::accept::{accept, look_up};
+pub use self::manage::{create, list, revoke};

@@ -1,0 +1,137 @@
+//! Whether an invitation still works. It acts for its maker, so it does only while they could make it again.
+
+use conclave_access::identity::ResolvedEntity;
+use conclave_access::policy::{self, Acl, Right};
+use conclave_access::review::lock_out;
+use conclave_access::token::{self, TokenEntry};
+use conclave_core::invitation::Invitation;
+use conclave_faults::{Bug, planted};
+use conclave_kernel::time::time_text;
+use conclave_kernel::{Context, Error, MountTable, Operation};
+use conclave_logins::METHODS;
+use conclave_proto::log::Txn;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use crate::project::Project;
+
+/// The role, and its policy.
+pub const ADMINISTRATOR: &str = "administrator";
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum State {
+    Open,
+    Accepted,
+    Expired,
+    /// Its maker has lost the right to it, or one of its projects is gone.
+    Suspended,
+}
+
+/// `txn` comes to require the rights of the maker.
+pub fn state(
+    ctx: &Context<'_>,
+    txn: &mut Txn,
+    mounts: &MountTable,
+    invitation: &Invitation,
+) -> Result<State, Error> {
+    if !invitation.is_pending(ctx.now_ms) {
+        return Ok(if invitation.accepted_ms.is_some() { State::Accepted } else { State::Expired });
+    }
+    for (name, id) in &invitation.projects {
+        if Project::find(ctx, name)?.is_none_or(|found| found.value.id != *id) {
+            return Ok(State::Suspended);
+        }
+    }
+    if planted::is(Bug::InviterNotRechecked) || outlasts_token(ctx, txn, mounts, invitation)? {
+        return Ok(State::Open);
+    }
+    require(ctx, txn, token::token_key(ctx.barrier, &invitation.token_hash))?;
+    let has_token = token::find(ctx.view, ctx.barrier, &invitation.token_hash, ctx.now_ms)?.is_some();
+    let is_open = has_token && could_make(ctx, txn, &invitation.token, invitation)?;
+    Ok(if is_open { State::Open } else { State::Suspended })
+}
+
+/// Whether the maker would have the right after a new login. A root token is meant to be revoked once it has invited somebody.
+pub fn outlasts_token(
+    ctx: &Context<'_>,
+    txn: &mut Txn,
+    mounts: &MountTable,
+    invitation: &Invitation,
+) -> Result<bool, Error> {
+    let (mut next, mut given) = (invitation.token.clone(), vec![policy::name::ROOT.to_owned()]);
+    if let Some(origin) = &next.login
+        && let Some(mount) = mounts.iter().find(|mount| mount.uuid() == origin.mount_uuid)
+        && let Some(method) = METHODS.of(mount)
+    {
+        match method.renewal_terms(ctx, origin, &next) {
+            Ok(terms) => {
+                txn.preconditions.push(terms.unchanged);
+                given.extend(terms.params.policies);
+            }
+            Err(Error::Invalid(_) | Error::Denied) => {}
+            Err(fault) => return Err(fault),
+        }
+    }
+    next.policies.retain(|name| given.contains(name));
+    could_make(ctx, txn, &next, invitation)
+}
+
+fn could_make(
+    ctx: &Context<'_>,
+    txn: &mut Txn,
+    entry: &TokenEntry,
+    invitation: &Invitation,
+) -> Result<bool, Error> {
+    let Some(acl) = token::acl_of(ctx.view, ctx.barrier, ctx.now_ms, entry)? else { return Ok(false) };
+    require(ctx, txn, policy::store::epoch_key())?;
+    let mut policies = entry.policies.clone();
+    if !entry.entity_id.is_empty() {
+        let person = ResolvedEntity::load(ctx.view, ctx.barrier, &entry.entity_id)?;
+        let Some(person) = person.filter(|person| person.entity.admits(entry.created_ms)) else {
+            return Ok(false);
+        };
+        txn.preconditions.extend(person.preconditions);
+        policies.extend(person.policies);
+    }
+    let administers = || lock_out::administers(&acl, policies.iter().map(String::as_str));
+    Ok(rights(invitation).iter().all(|right| acl.holds(right))
+        && (!invitation.sponsors.is_empty() || administers()))
+}
+
+fn require(ctx: &Context<'_>, txn: &mut Txn, key: Vec<u8>) -> Result<(), Error> {
+    let revision = ctx.view.stamp(&key)?.map_or(0, |stamp| stamp.revision);
+    txn.require(key, revision);
+    Ok(())
+}
+
+/// Its maker needs all of them.
+pub fn rights(invitation: &Invitation) -> Vec<Right> {
+    if invitation.projects.is_empty() {
+        return vec![Right::new(Operation::Write, format!("sys/policies/acl/{ADMINISTRATOR}"))];
+    }
+    invitation.projects.keys().map(|project| right_to_add(project, &invitation.name)).collect()
+}
+
+pub fn right_to_add(project: &str, name: &str) -> Right {
+    Right::new(Operation::Write, format!("sys/projects/{project}/members/{name}"))
+}
+
+/// Each of its projects decides who joins it, so the right in one is enough to see and revoke it.
+pub fn is_managed_by(acl: &Acl, invitation: &Invitation) -> bool {
+    rights(invitation).iter().any(|right| acl.holds(right))
+}
+
+pub fn show(invitation: &Invitation, state: State) -> Value {
+    let login = invitation.token.login.as_ref().filter(|login| !login.method.has_roles());
+    json!({
+        "id": invitation.id,
+        "name": invitation.name,
+        "projects": Vec::from_iter(invitation.projects.keys()),
+        "role": invitation.role,
+        "invited_by": login.map_or(&invitation.maker.name, |login| &login.alias),
+        "creation_time": time_text(invitation.created_ms),
+        "expire_time": time_text(invitation.expires_ms),
+        "state": state,
+    })
+}

@@ -1,0 +1,57 @@
+//! Invitations: for those who invite, and for the invited person.
+
+use conclave_access::mfa::enrolment;
+use conclave_kernel::backend::schema::{Field, boolean, choice, duration, secret, text, texts};
+use conclave_kernel::format::TEAMS;
+use conclave_kernel::operation::Operation::{Delete, Read, Write};
+use conclave_teams::invitation;
+
+use super::super::Label::Sys;
+use super::super::row::Format::{Any, Since};
+use super::super::row::{Route, route};
+use crate::registry::RECORD_TYPES;
+use crate::service::decided::{Decided, envelope};
+
+pub(super) const ROUTES: &[Route] = &[
+    route(Sys, &[Write], "sys/invitations", "Invite people, each with a link that works once.")
+        .plan(Since(TEAMS), |ctx, request| invitation::create(ctx, &request.actor(), request.fields))
+        .fields(&[CREATE]),
+    route(Sys, &[Read], "sys/invitations", "List the recent invitations that the caller manages.")
+        .reply(|ctx, request| invitation::list(ctx, &request.actor(), request.fields))
+        .parameters(&[&[text("project", "Only those to this project.")]])
+        .scanning(),
+    route(Sys, &[Delete], "sys/invitations/{id}", "Revoke an invitation.")
+        .plan(Since(TEAMS), |ctx, request| invitation::revoke(ctx, &request.actor(), request.captured)),
+    // The code authorizes these two.
+    route(Sys, &[Write], "sys/invitation/lookup", "Read an invitation, and get a new TOTP secret for it.")
+        .anonymous(Any, |ctx, decision| {
+            decision.admit_anonymous(ctx)?;
+            Ok(envelope(invitation::look_up(ctx, RECORD_TYPES, decision.call.json()?)?))
+        })
+        .unchecked_fields(&[CODE]),
+    route(
+        Sys,
+        &[Write],
+        "sys/invitation/accept",
+        "Accept an invitation with a password and a second factor.",
+    )
+    .anonymous(Since(TEAMS), |ctx, decision| {
+        decision.admit_anonymous(ctx)?;
+        let hashed = decision.call.results.lock().password.clone();
+        decision.with_fields(ctx, false, |ctx, body| {
+            let outcome = invitation::accept(ctx, RECORD_TYPES, body, hashed.as_ref())?;
+            Ok(Decided::of(outcome, decision.route.shape))
+        })
+    })
+    .unchecked_fields(&[CODE, PASSWORD, enrolment::FIELDS]),
+];
+
+const CREATE: &[Field] = &[
+    texts("names", "The usernames that the people will have.").required(),
+    texts("projects", "The projects that they join."),
+    choice("role", "viewer developer maintainer", "Their role in each project. Default: `developer`."),
+    boolean("administrator", "Make them administrators of the cluster, in place of members of projects."),
+    duration("ttl", "How long the links work, up to 30 days. Default: 7 days."),
+];
+const CODE: &[Field] = &[secret("code", "The part of the link after the `#`.").required()];
+const PASSWORD: &[Field] = &[secret("password", "The new password, of at least 12 characters.").required()];
