@@ -249,5 +249,9 @@ fn heading(row: &Value) -> String {
         (row["stale"] == true, "CHANGED SINCE: this cannot be approved"),
     ];
     notes.extend(flags.into_iter().filter(|(applies, _)| *applies).map(|(_, note)| note.to_owned()));
-    format!("{} ({})\n", cell(&row["path"]), notes.join(", "))
+    let unguarded = items(&row["unguarded_targets"]).iter();
+    let unguarded: Vec<_> = unguarded
+        .map(|path| format!("! It will follow {}, whose changes need no approval\n", cell(path)))
+        .collect();
+    format!("{} ({})\n{}", cell(&row["path"]), notes.join(", "), unguarded.concat())
 }

@@ -147,6 +147,12 @@ fn promoted_references_lead_into_the_new_environment_and_text_stays_text() {
     let alone = json!([{ "action": "promote" }]);
     assert!(refusal(cluster.draft(&root(), "prod", alone.clone())).contains("missing or deleted"));
     assert!(refusal(cluster.draft(&developer(), "prod", alone)).contains("permission denied"));
+    cluster.demand_approval();
+    let (table, all) = (cluster.0.table(), cluster.draft(&root(), "prod", Json::Null).unwrap());
+    assert_eq!(
+        all.rows(&cluster.0.context(), &table, true).unwrap()[0]["unguarded_targets"],
+        json!(["v2/p/staging2"])
+    );
     cluster.change("prod", Json::Null);
     assert_eq!(cluster.raw(), json!({ "kept": "$${a/b#c}", "url": url("prod") }));
     assert!(cluster.draft(&root(), "prod", Json::Null).unwrap().is_empty());
