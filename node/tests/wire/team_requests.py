@@ -190,6 +190,8 @@ def main() -> None:
     server = HTTPServer(("127.0.0.1", 0), Webhook)
     threading.Thread(target=server.serve_forever, daemon=True).start()
     call("sys/requests/webhook", {"url": f"http://127.0.0.1:{server.server_port}/", "secret_key": base64.b64encode(KEY).decode()})
+    if "userpass/" not in call("sys/auth"):
+        call("sys/auth/userpass", {"type": "userpass"})
     call("sys/projects/till", {"emergency": "developers"})
     call("sys/policies/acl/till-extras", {"policy": 'path "auth/token/create*" { capabilities = ["update"] }'})
     for secret in ("app", "by-aws", "linked", "copied", "unread"):

@@ -9,6 +9,7 @@ use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
 use super::pages::{cell, items, time_cell};
+use super::project_api::{self, Environment};
 use super::{project_change, trimmed};
 use crate::output::{Report, table};
 use crate::terminal::{self, Progress};
@@ -54,7 +55,7 @@ pub enum Requests {
 pub struct Ask {
     /// Such as orders/prod
     #[arg(value_name = "PROJECT/ENV")]
-    environment: String,
+    environment: Environment,
     /// How long the access lasts from its approval on, at most 24h
     #[arg(long = "for", alias = "ttl", value_name = "DURATION", default_value = "1h")]
     ttl: String,
@@ -126,9 +127,7 @@ fn path_of(id: &str) -> Result<String, Failure> {
 }
 
 async fn ask(asked: Ask, client: &Client) -> Result<Report, Failure> {
-    let [project, environment] = trimmed(&asked.environment).split('/').collect::<Vec<_>>()[..] else {
-        return Err(Failure::usage("name a project and one of its environments, such as orders/prod"));
-    };
+    let Environment { project, name: environment } = asked.environment;
     let body = json!({ "environment": environment, "ttl": asked.ttl, "reason": asked.reason, "emergency": asked.emergency });
     let request = Request::post(format!("sys/projects/{project}/requests"), body);
     let mut answer = send(client, request, "'conclave project list' shows your projects and roles").await?;
@@ -170,7 +169,7 @@ async fn list(client: &Client, project: Option<String>, state: Option<String>) -
         true => "There are no requests.\n".to_owned(),
         false => table::columns(["ID", "State", "Requester", "Asks to", "Asked at", "Reason"], &rows),
     };
-    let mut report = Report::answer(&answer, shown);
+    let mut report = project_api::report(&answer, shown);
     if answer.data()["truncated"] == true {
         report.warn("Older requests are left out: name a project or a state");
     }
@@ -197,7 +196,7 @@ fn subject(request: &Value) -> String {
 async fn report(client: &Client, answer: &Answer, show_values: bool) -> Result<Report, Failure> {
     let request = answer.data();
     let (report, id) =
-        (Report::answer(answer, describe(client, request, show_values).await?), cell(&request["id"]));
+        (project_api::report(answer, describe(client, request, show_values).await?), cell(&request["id"]));
     let hint = match request["state"].as_str() {
         Some("pending") if request["can_approve"] == true => {
             format!("To approve it: conclave access approve {id}")

@@ -173,6 +173,6 @@ fn login_names(entity: &Entity) -> BTreeSet<String> {
         .chain([&entity.metadata]);
     let told = metadata
         .flat_map(|metadata| ["email", "username", "preferred_username"].map(|field| metadata.get(field)));
-    let names = entity.aliases.iter().map(|alias| &alias.name).chain(told.flatten());
+    let names = entity.aliases.iter().map(|alias| &alias.name).chain(told.flatten()).chain([&entity.name]);
     names.map(|name| name.trim().to_lowercase()).filter(|name| !name.is_empty()).collect()
 }

@@ -147,7 +147,8 @@ fn admit(ctx: &Context<'_>, actor: &Actor<'_>, project: &Project, new: &Request)
         if project.emergency_role.is_none_or(|lowest| role < Some(lowest)) && !actor.is_administrator() {
             let who = project.emergency_role.map_or("administrator", Role::name);
             return Err(Error::refused(format!(
-                "permission denied: in {}, emergencies are for {who}s. Ask for an approval instead",
+                "permission denied: in {0}, emergencies are for {who}s. Ask for an approval instead. An \
+                 administrator can change that with 'conclave project update {0} -emergency=developers'",
                 project.name
             )));
         }
@@ -177,7 +178,7 @@ fn admit(ctx: &Context<'_>, actor: &Actor<'_>, project: &Project, new: &Request)
             "you have {PENDING_MAX} pending requests in this project: cancel some first"
         )));
     }
-    if kept >= KEPT_MAX {
+    if kept >= KEPT_MAX && !actor.is_administrator() {
         return Err(Error::invalid(format!(
             "you have made {KEPT_MAX} requests in this project within 90 days, which is the limit: ask a colleague"
         )));
