@@ -102,6 +102,27 @@ export async function serveFrom(node: Node): Promise<void> {
   Object.assign(cluster, { node, origin: await originOf(node.api_addr) });
 }
 
+/** A node that belongs to no cluster. Returns its address. */
+export async function startNode(name: string, ...more: string[]): Promise<string> {
+  const [listen, peers] = [`127.0.0.1:${await freePort()}`, `127.0.0.1:${await freePort()}`];
+  launch(options.program, [
+    "server",
+    "--node-name",
+    name,
+    "--data-dir",
+    join(folder, name),
+    "--api-listen",
+    listen,
+    "--cluster-listen",
+    peers,
+    "--tls-disable",
+    "true",
+    ...more,
+  ]);
+  await eventually(() => fetch(`http://${listen}/v1/sys/health`));
+  return `http://${listen}`;
+}
+
 export async function startCluster(): Promise<void> {
   const dir = join(folder, "cluster");
   const words = [

@@ -4,32 +4,10 @@ import assert from "node:assert/strict";
 import { createSign, generateKeyPairSync } from "node:crypto";
 import { once } from "node:events";
 import { createServer } from "node:http";
-import { join } from "node:path";
-import { CANARY, clipboard, field, fill, inspect, type Journey, press, see, visit } from "./browser.ts";
-import { api, cluster, eventually, folder, freePort, launch, originOf, put, ROOT, statusOf, stored } from "./cluster.ts";
-import { options } from "./options.ts";
+import { CANARY, clipboard, field, fill, follow, inspect, type Journey, press, see, visit } from "./browser.ts";
+import { api, cluster, eventually, freePort, originOf, put, ROOT, startNode, statusOf, stored } from "./cluster.ts";
 import { passcode } from "./people.ts";
 import { addUser, logIn, PASSWORD } from "./seed.ts";
-
-async function startNode(name: string, ...more: string[]): Promise<string> {
-  const [listen, peers] = [`127.0.0.1:${await freePort()}`, `127.0.0.1:${await freePort()}`];
-  launch(options.program, [
-    "server",
-    "--node-name",
-    name,
-    "--data-dir",
-    join(folder, name),
-    "--api-listen",
-    listen,
-    "--cluster-listen",
-    peers,
-    "--tls-disable",
-    "true",
-    ...more,
-  ]);
-  await eventually(() => fetch(`http://${listen}/v1/sys/health`));
-  return `http://${listen}`;
-}
 
 async function newCluster(): Promise<void> {
   const address = await startNode("new");
@@ -54,6 +32,7 @@ async function newCluster(): Promise<void> {
   }
   await fill(page, { Token: keys[2] ?? "" });
   await press(page, "Log in");
+  await follow(page, "Secrets");
   await see(page, "No store of secrets yet");
   await inspect(page, "stores");
   await press(page, "New store");
@@ -214,8 +193,8 @@ async function bookmarks(): Promise<void> {
     "policy/acl/shop": "access/policies/shop",
     "auth?with=token&redirect_to=%2Fvault%2Fsecrets%2Fsecret%2Fkv%2Fshop%252Fstaging%252Fmail%3Fversion%3D1":
       "secrets/secret/shop/staging/mail?version=1",
-    "auth?redirect_to=%2Fvault%2Fsecrets%2Fsecret%2Fshow%2F..%2F..%2F..%2Fv1": "secrets/secret/",
-    "auth?redirect_to=%2Fv1%2Fsys%2Fhealth": "secrets/secret/",
+    "auth?redirect_to=%2Fvault%2Fsecrets%2Fsecret%2Fshow%2F..%2F..%2F..%2Fv1": "projects",
+    "auth?redirect_to=%2Fv1%2Fsys%2Fhealth": "projects",
   };
   for (const [old, now] of Object.entries(targets)) {
     await page.goto(`${cluster.origin}/ui/vault/${old}`);

@@ -6,10 +6,12 @@ import { startCluster } from "./cluster.ts";
 import { EDGES } from "./edges.ts";
 import { ENTRY } from "./entry.ts";
 import { HISTORY } from "./history.ts";
+import { LEAD } from "./lead.ts";
 import { measure } from "./measure.ts";
 import { OPERATING } from "./operating.ts";
 import { options } from "./options.ts";
 import { PEOPLE } from "./people.ts";
+import { PROJECTS } from "./projects.ts";
 import { REFERENCES } from "./references.ts";
 import { REQUESTS } from "./requests.ts";
 import { RIGHTS } from "./rights.ts";
@@ -20,7 +22,22 @@ import { VALUES } from "./values.ts";
 
 const all: Journey[] = options.measure
   ? [["measurements", measure]]
-  : [...TEXTS, ...ENTRY, ...SECRETS, ...BAD_INPUT, ...EDGES, ...VALUES, ...HISTORY, ...PEOPLE, ...RIGHTS, ...REFERENCES, ...REQUESTS, ...OPERATING];
+  : [
+      ...TEXTS,
+      ...ENTRY,
+      ...SECRETS,
+      ...BAD_INPUT,
+      ...EDGES,
+      ...VALUES,
+      ...HISTORY,
+      ...PEOPLE,
+      ...RIGHTS,
+      ...REFERENCES,
+      ...REQUESTS,
+      ...PROJECTS,
+      ...LEAD,
+      ...OPERATING,
+    ];
 const journeys = all.filter(([name]) => new RegExp(options.only).test(name));
 if (journeys.length === 0) throw new Error(`No journey has ${options.only} in its name.`);
 

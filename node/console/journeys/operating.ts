@@ -24,6 +24,7 @@ import {
 } from "./browser.ts";
 import { api, cluster, eventually, folder, freePort, launch, leader, put, ROOT, serveFrom, statusOf, stored } from "./cluster.ts";
 import { options } from "./options.ts";
+import { preparePromotion } from "./projects.ts";
 import { prepareApproval } from "./requests.ts";
 import { logIn, PASSWORD } from "./seed.ts";
 
@@ -329,10 +330,11 @@ async function outages(): Promise<void> {
   assert(own && third);
   await serveFrom(own);
   const approve = await prepareApproval();
+  const promote = await preparePromotion();
   const page = await visit("/ui/secrets/secret/work/outage?tab=edit", ROOT);
   await fill(page, { "Value of a": `one-${CANARY}` });
   process.kill(first.pid, "SIGKILL");
-  await Promise.all([approve(), save(page).then(() => see(page, "Saved as version 2"))]);
+  await Promise.all([approve(), promote(), save(page).then(() => see(page, "Saved as version 2"))]);
   await follow(page, "Cluster");
   await see(page, "2 of 3 nodes serving");
   await inspect(page, "nodes-one-dead");

@@ -3,7 +3,7 @@
 import { ACCESS } from "../access/section.tsx";
 import { CLUSTER } from "../cluster/section.tsx";
 import { CREDENTIALS } from "../credentials/section.tsx";
-import { stores } from "../lib/kv.ts";
+import { secretLink, stores } from "../lib/kv.ts";
 import { link } from "../lib/router.ts";
 import { me } from "../lib/session.ts";
 import type { IconName } from "../ui/icon.tsx";
@@ -12,12 +12,18 @@ import { linksOf, type Section } from "../ui/section.tsx";
 
 export type Part = Link & { icon: IconName; tabs: Link[] };
 
+/** If not, the caller has secrets by policies alone, and starts at those. */
+export const usesProjects = (): boolean => me().isAdministrator || me().projects.length > 0 || stores().length === 0;
+export const secretsHome = (): string => secretLink(stores().length === 1 ? (stores()[0]?.path ?? "") : "");
+
 export function parts(): Part[] {
   const { may } = me();
   const page = (name: string, icon: IconName, isOffered: boolean, tabs: Link[] = []) =>
     isOffered ? [{ name, icon, tabs, href: link(name.toLowerCase()) }] : [];
   const section = (one: Section, icon: IconName) => page(one.name, icon, linksOf(one).length > 0, linksOf(one));
   return [
+    ...page("Projects", "grid", usesProjects()),
+    ...page("Requests", "inbox", me().projects.length > 0),
     ...page("Secrets", "key", true),
     ...page("Compare", "compare", stores().length > 0 && may("sys/secrets/diff/*", "read")),
     ...page("Trash", "trash", may("sys/trash", "read")),

@@ -1,10 +1,11 @@
-//! The search through everything, from the keyboard: secrets by names, fields and labels, pages, policies and people.
+//! The search through everything, from the keyboard: secrets by names, fields and labels, projects, pages, policies and people.
 
 import { useEffect, useState } from "preact/hooks";
 import { people } from "../access/directory.tsx";
 import { ask, list } from "../lib/api.ts";
 import { findPlace, secretLink, stores } from "../lib/kv.ts";
 import { useLoad, useSettled } from "../lib/load.ts";
+import { projectLink } from "../lib/projects.ts";
 import { go, link, mayLeave } from "../lib/router.ts";
 import { me } from "../lib/session.ts";
 import { Failure, PRIVATE } from "../ui/basics.tsx";
@@ -22,7 +23,8 @@ function pages(): Hit[] {
     { name, href, icon, note: "" },
     ...tabs.map((tab) => Object.assign({ icon, note: name }, tab)),
   ]);
-  return [...stores().map(({ path }): Hit => ({ name: path, href: secretLink(path), icon: "lock", note: "store" })), ...fixed];
+  const projects = me().projects.map(({ name }): Hit => ({ name, href: projectLink(name), icon: "grid", note: "project" }));
+  return [...projects, ...stores().map(({ path }): Hit => ({ name: path, href: secretLink(path), icon: "lock", note: "store" })), ...fixed];
 }
 
 async function names(): Promise<Hit[]> {
@@ -46,7 +48,7 @@ async function names(): Promise<Hit[]> {
 
 async function secrets(text: string): Promise<{ hits: Hit[]; total: number }> {
   if (!text || !me().may("sys/secrets/search", "read")) return { hits: [], total: 0 };
-  const { rows, total } = await ask<Match>("sys/secrets/search", "secrets", { text, limit: SECRETS_SHOWN });
+  const { rows, total } = await ask<Match>("sys/secrets/search", "secrets", { text, words: true, limit: SECRETS_SHOWN });
   const noteOf = ({ fields, custom_metadata: labels }: Match) =>
     [...fields, ...Object.entries(labels).map((label) => label.join(": "))].join(", ");
   return { hits: rows.map((row) => ({ name: row.path, href: secretLink(row.path), icon: "key", note: noteOf(row) })), total };
@@ -102,7 +104,7 @@ function Search() {
         aria-expanded
         aria-controls="hits"
         aria-activedescendant={hits[at] && `hit-${at}`}
-        placeholder="Secrets, fields, labels, people, policies, pages"
+        placeholder="Projects, secrets, fields, labels, people, policies, pages"
         value={typed}
         onInput={onInput}
         onKeyDown={onKeyDown}

@@ -4,18 +4,21 @@ import { useEffect, useErrorBoundary, useState } from "preact/hooks";
 import { cutOff } from "../lib/api.ts";
 import { secretLink, stores } from "../lib/kv.ts";
 import { health } from "../lib/live.ts";
-import { mayLeave, route, type Route } from "../lib/router.ts";
-import { logOut, me, session } from "../lib/session.ts";
+import { projectLink } from "../lib/projects.ts";
+import { link, mayLeave, route, type Route } from "../lib/router.ts";
+import { logOut, mayLogOut, me, session } from "../lib/session.ts";
 import { useStore } from "../lib/store.ts";
-import { Button, Failure } from "../ui/basics.tsx";
+import { useWaiting } from "../requests/inbox.tsx";
+import { Badge, Button, Failure } from "../ui/basics.tsx";
 import { closeDialog, covered, dialog } from "../ui/dialog.tsx";
 import { Icon } from "../ui/icon.tsx";
 import { Page } from "../ui/page.tsx";
-import { parts } from "./places.ts";
+import { parts, secretsHome } from "./places.ts";
 import { openSearch } from "./search.tsx";
 import { View } from "./view.tsx";
 
 const STORES_SHOWN = 8;
+const PROJECTS_SHOWN = 12;
 
 /** The system's scheme counts until somebody chooses the other. */
 function switchTheme(): void {
@@ -65,13 +68,33 @@ function Navigation({ current }: { current: Route }) {
       {path}
     </a>
   ));
+  const projects = me()
+    .projects.slice(0, PROJECTS_SHOWN)
+    .map(({ name }) => (
+      <a
+        key={name}
+        class="below"
+        href={projectLink(name)}
+        aria-current={`${current.path}/`.startsWith(`projects/${name}/`) ? "location" : undefined}
+      >
+        {name}
+      </a>
+    ));
+  const waiting = useWaiting();
   return (
     <nav aria-label="Main">
       {parts().map(({ name, href: target, icon }) => [
-        <a key={name} href={name === "Secrets" ? "/ui/" : target} aria-current={at(target)}>
+        <a key={name} href={name === "Secrets" ? secretsHome() : target} aria-current={at(target)}>
           <Icon name={icon} />
           {name}
+          {name === "Requests" && waiting > 0 && (
+            <Badge tone="accent">
+              {waiting}
+              <span class="unseen"> waiting</span>
+            </Badge>
+          )}
         </a>,
+        name === "Projects" && at(target) && projects,
         name === "Secrets" && below,
       ])}
     </nav>
@@ -129,14 +152,16 @@ export function Shell() {
         <Navigation current={current} />
         <div class="caller">
           <div>
-            <strong>{me().self.display_name.replace(/^(userpass|oidc)-/, "")}</strong>
+            <a href={link("account")} title="Your account">
+              <strong>{me().self.display_name.replace(/^(userpass|oidc)-/, "")}</strong>
+            </a>
             <small>
               <i class={isUp ? "dot good" : "dot bad"} />
               {isUp ? `at ${node}` : isCutOff ? "read-only" : "no service"}
             </small>
           </div>
           <Button kind="quiet" icon="theme" label="Switch between light and dark" onClick={switchTheme} />
-          <Button kind="quiet" icon="leave" label="Log out" onClick={() => mayLeave() && logOut()} />
+          <Button kind="quiet" icon="leave" label="Log out" onClick={() => mayLeave() && mayLogOut() && logOut()} />
         </div>
       </header>
       <main id="view" class="view">

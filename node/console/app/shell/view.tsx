@@ -1,6 +1,7 @@
 //! From an address to its view.
 
 import { useLayoutEffect } from "preact/hooks";
+import { Account } from "../access/account.tsx";
 import { Policy } from "../access/policy.tsx";
 import { Reach } from "../access/reach.tsx";
 import { ACCESS } from "../access/section.tsx";
@@ -8,13 +9,18 @@ import { CLUSTER } from "../cluster/section.tsx";
 import { CREDENTIALS } from "../credentials/section.tsx";
 import { Explorer } from "../explorer/explorer.tsx";
 import { FindHistory, History } from "../history/history.tsx";
-import { findPlace, secretLink, stores } from "../lib/kv.ts";
-import { go, type Route } from "../lib/router.ts";
+import { findPlace, secretLink } from "../lib/kv.ts";
+import { go, link, type Route } from "../lib/router.ts";
+import { Home } from "../projects/home.tsx";
+import { ProjectPage } from "../projects/project.tsx";
+import { Inbox } from "../requests/inbox.tsx";
+import { RequestPage } from "../requests/request.tsx";
 import { Compare } from "../secrets/compare.tsx";
 import { Folder, NewSecret, Stores } from "../secrets/folder.tsx";
 import { Secret } from "../secrets/secret.tsx";
 import { Trash } from "../secrets/trash.tsx";
 import { NotFound, SectionPage } from "../ui/section.tsx";
+import { secretsHome, usesProjects } from "./places.ts";
 
 function Redirect({ to }: { to: string }) {
   useLayoutEffect(() => go(to, true), [to]);
@@ -24,7 +30,13 @@ function Redirect({ to }: { to: string }) {
 export function View({ route: { path, query } }: { route: Route }) {
   const [, first = "", below = ""] = /^([^/]*)\/?([^]*)/.exec(path) ?? [];
   const place = findPlace(below);
-  if (first === "") return <Redirect to={secretLink(stores().length === 1 ? (stores()[0]?.path ?? "") : "")} />;
+  if (first === "") return <Redirect to={usesProjects() ? link("projects") : secretsHome()} />;
+  if (first === "projects") {
+    const [project, ...tab] = below.split("/").filter(Boolean);
+    return project ? <ProjectPage name={project} below={tab.join("/")} /> : <Home />;
+  }
+  if (first === "requests") return below ? <RequestPage id={below} /> : <Inbox />;
+  if (first === "account") return <Account />;
   if (first === "secrets" && below === "") return <Stores />;
   if (first === "secrets" && place) return below.endsWith("/") ? <Folder place={place} /> : <Secret place={place} query={query} />;
   if (first === "secrets" && findPlace(`${below}/`)) return <Redirect to={secretLink(`${below}/`)} />;

@@ -1,0 +1,129 @@
+//! Inviting people, and the invitations that were not accepted yet.
+
+import { useState } from "preact/hooks";
+import { type Answer, read, remove } from "../lib/api.ts";
+import { POLLED, useLoad } from "../lib/load.ts";
+import { manages } from "../lib/projects.ts";
+import { ifAllowed } from "../lib/rights.ts";
+import { go } from "../lib/router.ts";
+import { me } from "../lib/session.ts";
+import { Await, Badge, Button, Card, Copyable, Facts, Notice, Time, Warnings } from "../ui/basics.tsx";
+import { closeDialog, confirmThen, DialogForm, prompt, show } from "../ui/dialog.tsx";
+import { ACTIONS, Table } from "../ui/table.tsx";
+import { post, ROLES } from "./api.ts";
+import { namesIn, PickSome } from "./parts.tsx";
+
+type Invitation = { id: string; name: string; projects: string[]; role: string; invited_by: string; expire_time: string; state: string };
+type Made = { invitations: (Invitation & { link: string })[] };
+
+const PATH = "sys/invitations";
+
+export const invitations = (project?: string): Promise<Invitation[] | null> =>
+  ifAllowed(PATH, "read", async () => (await read<{ invitations: Invitation[] }>(PATH, { project })).invitations);
+
+function Links({ answer: { data, warnings } }: { answer: Answer<Made> }) {
+  return (
+    <>
+      <Notice tone="warn">
+        Send each link to its person only: anybody who has it can join. It is shown only now, works once, and expires{" "}
+        <Time at={data.invitations[0]?.expire_time} />.
+      </Notice>
+      <Warnings texts={warnings} />
+      <div class="links">
+        <Facts
+          of={data.invitations.map(({ name, link }) => [
+            name,
+            <Copyable key={name} secret name={`the link for ${name}`} text={location.origin + link} />,
+          ])}
+        />
+      </div>
+    </>
+  );
+}
+
+function Invite({ first }: { first: string[] }) {
+  const [projects, choose] = useState(first);
+  const managed = me().projects.flatMap((project) => (manages(project) ? project.name : []));
+  const roles: typeof ROLES = me().isAdministrator ? [...ROLES, ["administrator", "Administrator: all projects, and the cluster"]] : ROLES;
+  const inputs = {
+    names: {
+      label: "User names",
+      placeholder: "ann, ben, cai",
+      hint: "Each person gets a link, and sets their own password and second factor.",
+    },
+    role: { label: "Role", options: roles, value: "developer" },
+  };
+  const submit = async ({ names, role }: Record<keyof typeof inputs, string>) => {
+    if (role !== "administrator" && projects.length === 0) throw new Error("Choose at least one project.");
+    const rights = role === "administrator" ? { administrator: true } : { projects, role };
+    return <Links answer={await post<Made>(PATH, { names: namesIn(names), ...rights })} />;
+  };
+  return (
+    <DialogForm inputs={inputs} verb="Invite" submit={submit}>
+      <PickSome label="Projects" names={managed} chosen={projects} choose={choose} />
+    </DialogForm>
+  );
+}
+
+export const invite = (...projects: string[]): void => show("Invite people", <Invite first={projects} />);
+
+/** An invitation to oneself, which is opened at once. */
+export function makeOwnAccount(): void {
+  prompt("Your own account", {
+    text: "You become an administrator, and choose a password and a second factor on the next page. Have your authenticator app at hand.",
+    inputs: { name: { label: "User name", placeholder: "lea" } },
+    verb: "Continue",
+    submit: async ({ name }) => {
+      const { data } = await post<Made>(PATH, { names: [name.trim()], administrator: true, ttl: "1h" });
+      closeDialog();
+      for (const { link } of data.invitations) go(link);
+    },
+  });
+}
+
+function revoke({ id, name }: Invitation): void {
+  confirmThen(
+    `Revoke the invitation of ${name}`,
+    "The link stops working, for all its projects.",
+    "Revoke",
+    () => remove(`${PATH}/${id}`),
+    "Revoked",
+  );
+}
+
+export function Invitations({ project }: { project?: string }) {
+  const loaded = useLoad([project], async () => (await invitations(project))?.filter(({ state }) => state !== "accepted") ?? [], POLLED);
+  if (!loaded.error && !loaded.data?.length) return null;
+  return (
+    <Card title="Invitations">
+      <Await of={loaded}>
+        {(rows) => (
+          <Table
+            rows={rows}
+            keyOf={({ id }) => id}
+            columns={[
+              ["Name", ({ name }) => name],
+              ["Role", ({ role }) => <Badge>{role}</Badge>],
+              [
+                "Projects",
+                ({ projects: all }) => (
+                  <span title={all.join(", ")}>{all.length > 3 ? `${all.length} projects` : all.join(", ") || "all"}</span>
+                ),
+              ],
+              ["Invited by", (row) => row.invited_by],
+              ["Expires", (row) => (row.state === "open" ? <Time at={row.expire_time} /> : <Badge tone="warn">{row.state}</Badge>)],
+              [
+                ACTIONS,
+                (row) => (
+                  <Button label={`Revoke the invitation of ${row.name}`} onClick={() => revoke(row)}>
+                    Revoke
+                  </Button>
+                ),
+              ],
+            ]}
+          />
+        )}
+      </Await>
+    </Card>
+  );
+}

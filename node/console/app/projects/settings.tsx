@@ -1,0 +1,187 @@
+//! The environments of a project, what they demand and what is shared with them, and the project's end.
+
+import { remove } from "../lib/api.ts";
+import type { Environment, Project } from "../lib/projects.ts";
+import { go, link } from "../lib/router.ts";
+import { me, refreshSession } from "../lib/session.ts";
+import { Badge, Button, Card, Facts, Menu, Notice } from "../ui/basics.tsx";
+import { confirmThen, prompt } from "../ui/dialog.tsx";
+import { EnvironmentBadge } from "../ui/environment.tsx";
+import { optionsOf } from "../ui/form.tsx";
+import { ACTIONS, Table } from "../ui/table.tsx";
+import { type Details, loadProject, post, projectPath } from "./api.ts";
+import { outcomeOf } from "./parts.tsx";
+
+type List = "environments" | "production" | "approve_changes";
+
+const EMERGENCY = { nobody: "Nobody", maintainers: "Maintainers", developers: "Maintainers and developers" };
+
+async function update(project: string, body: object) {
+  const answer = await post(projectPath(project), { mode: "update", ...body });
+  await refreshSession();
+  return outcomeOf("Saved", answer);
+}
+
+/** The server takes whole lists. They are made from its newest state, since the screen may lack a colleague's change. */
+async function setListed(project: string, list: List, environment: string, isListed: boolean) {
+  const names = new Set((await loadProject(project)).environments.flatMap((one) => (list === "environments" || one[list] ? one.name : [])));
+  names[isListed ? "add" : "delete"](environment);
+  return update(project, { [list]: [...names] });
+}
+
+function EnvironmentMenu({ project, environment }: { project: string; environment: Environment }) {
+  const { name, production, approve_changes: needsApproval, shared } = environment;
+  // Only administrators take a protection away.
+  const item = (verb: string, list: List, isListed: boolean, text: string) =>
+    (isListed || me().isAdministrator) && {
+      name: `${verb}…`,
+      isDanger: !isListed,
+      run: () => prompt(`${project}/${name}`, { text, verb, isDanger: !isListed, submit: () => setListed(project, list, name, isListed) }),
+    };
+  const setShared = async (path: string, isRemoved: boolean) =>
+    outcomeOf("Saved", await post(projectPath(project, "shared", name), { path: path.trim(), remove: isRemoved }));
+  const share = () =>
+    prompt(`Share with ${project}/${name}`, {
+      text: `All members and services that read ${name} can then read this too, so that its secrets can refer to it. You must manage the source.`,
+      inputs: { path: { label: "Secret or folder", placeholder: "secret/shared/smtp", hint: "A folder ends in a slash." } },
+      verb: "Share",
+      submit: ({ path }) => setShared(path, false),
+    });
+  const unshare = () =>
+    prompt(`Stop sharing with ${project}/${name}`, {
+      text: "Its members and services can then no longer read the secrets that refer to this.",
+      inputs: { path: { label: "Secret or folder", options: optionsOf(shared) } },
+      verb: "Stop sharing",
+      isDanger: true,
+      submit: ({ path }) => setShared(path, true),
+    });
+  const items = [
+    { name: "Share a secret with it…", run: share },
+    shared.length > 0 && { name: "Stop sharing…", run: unshare },
+    needsApproval
+      ? item("Stop requiring approval", "approve_changes", false, "All who may write here can then do so alone.")
+      : item(
+          "Require approval",
+          "approve_changes",
+          true,
+          "Every change then needs a second person, also one by an administrator or a script. Only an administrator can undo this.",
+        ),
+    production
+      ? item(
+          "Unmark as production",
+          "production",
+          false,
+          "Viewers and developers can then read its values, and developers can change them.",
+        )
+      : item(
+          "Mark as production",
+          "production",
+          true,
+          "Viewers and developers then see only its keys, and ask for access to its values. Only an administrator can undo this.",
+        ),
+    item("Remove", "environments", false, "Its secrets stay where they are, but are no longer part of the project."),
+  ];
+  return <Menu label={`More for ${name}`} items={items} />;
+}
+
+function addEnvironment(project: string): void {
+  prompt("Add an environment", {
+    inputs: { name: { label: "Name", placeholder: "qa" } },
+    verb: "Add",
+    submit: ({ name }) => setListed(project, "environments", name.trim(), true),
+  });
+}
+
+function edit({ name, description, emergency }: Project): void {
+  prompt(`Edit ${name}`, {
+    inputs: {
+      description: { label: "Description", value: description, optional: true },
+      emergency: {
+        label: "May skip approval in an emergency",
+        value: emergency,
+        options: Object.entries(EMERGENCY),
+        hint: "Each use raises an alert. Only an administrator can allow it to more people.",
+      },
+    },
+    verb: "Save",
+    submit: (values) =>
+      update(name, { description: values.description, ...(values.emergency !== emergency && { emergency: values.emergency }) }),
+  });
+}
+
+function discard({ name, mount }: Project): void {
+  prompt(`Delete ${name}`, {
+    text: `Its members lose their access at once. Remove its services first. The secrets stay in ${mount}${name}/.`,
+    inputs: { typed: { label: "The project's name" } },
+    verb: "Delete",
+    isDanger: true,
+    submit: async ({ typed }) => {
+      if (typed.trim() !== name) throw new Error(`Type ${name} to delete it.`);
+      const answer = await remove(projectPath(name));
+      go(link("projects"));
+      await refreshSession();
+      return outcomeOf(`Deleted ${name}`, answer);
+    },
+  });
+}
+
+export function Drift({ project: { name, drift } }: { project: Details }) {
+  const repair = () =>
+    confirmThen(`Repair ${name}`, "Its roles get their standard rights again. Changes made by hand are replaced.", "Repair", () =>
+      update(name, { repair: true }),
+    );
+  if (drift.length === 0) return null;
+  return (
+    <Notice tone="warn">
+      The rights in this project were changed by hand: {drift.join("; ")}.{" "}
+      {me().isAdministrator ? <Button onClick={repair}>Repair</Button> : "An administrator can repair that."}
+    </Notice>
+  );
+}
+
+export function Settings({ project }: { project: Details }) {
+  const actions = (
+    <>
+      <Button icon="edit" onClick={() => edit(project)}>
+        Edit
+      </Button>
+      <Menu
+        label="More actions"
+        items={[me().isAdministrator && { name: "Delete the project…", isDanger: true, run: () => discard(project) }]}
+      />
+    </>
+  );
+  return (
+    <>
+      <Card
+        title="Environments"
+        actions={
+          <Button icon="plus" onClick={() => addEnvironment(project.name)}>
+            Add an environment
+          </Button>
+        }
+      >
+        <Table
+          rows={project.environments}
+          keyOf={({ name }) => name}
+          columns={[
+            ["Name", (one) => <EnvironmentBadge of={one} />],
+            ["Values for", (one) => (one.production ? "maintainers; others on request" : "all members")],
+            ["Changes", (one) => (one.approve_changes ? <Badge tone="accent">need approval</Badge> : "are saved at once")],
+            ["Also reads", ({ shared }) => (shared.length > 0 ? <pre>{shared.join("\n")}</pre> : "–")],
+            [ACTIONS, (one) => <EnvironmentMenu project={project.name} environment={one} />],
+          ]}
+        />
+      </Card>
+      <Card title="Project" actions={actions}>
+        <Facts
+          of={[
+            ["Description", project.description || "–"],
+            ["Its secrets are in", <code key="folder">{`${project.mount}${project.name}/`}</code>],
+            ["May skip approval in an emergency", EMERGENCY[project.emergency]],
+          ]}
+        />
+      </Card>
+    </>
+  );
+}
