@@ -34,6 +34,11 @@ fn the_sdks_of_google_and_azure_keep_secrets_at_a_follower_and_share_them_with_a
 }
 
 #[test]
+fn a_team_works_with_projects_invitations_and_approvals() {
+    run(&["team_projects.py", "team_requests.py", "team_changes.py", "team_people.py"]);
+}
+
+#[test]
 fn references_follow_their_targets() {
     run_on_one_node(&["team_refs.py"]);
 }

@@ -234,6 +234,11 @@ fn an_approved_change_is_written_once_through_a_restore_and_a_failover() {
 }
 
 #[test]
+fn projects_and_services_stay_whole_through_a_restore_and_a_failover() {
+    run_with_faults(&["team_projects.py faults"]);
+}
+
+#[test]
 fn an_invitation_is_accepted_once_while_the_leader_is_killed() {
     run_with_faults(&["team_people.py failover"]);
 }

@@ -124,6 +124,9 @@ def access() -> None:
     add("", "identity/group/name/team", {"policies": "team", "member_entity_ids": [member]}, {"member_entity_ids": [person("other")[0]]},
         lambda: read("secret/data/shop", sign_on()["client_token"])["data"])
     ROWS[-1].aliases = [f"identity/group/id/{read(ROWS[-1].path)['id']}"]
+    viewer = write("auth/token/create", policies=["project.orders.viewer"])["client_token"]
+    add("", "sys/projects/orders", {"production": "prod"}, {"production": "dev,prod"}, lambda: read("secret/data/orders/dev/app", viewer)["data"])
+    write("secret/data/orders/dev/app", data={"key": "value"})
 
 
 def clouds() -> None:

@@ -159,6 +159,9 @@ pub struct Share {
     /// Stop sharing it
     #[arg(long)]
     remove: bool,
+    /// Do so as a maintainer of this project, which has the secret
+    #[arg(long, value_name = "PROJECT", requires = "remove", value_parser = project_api::name)]
+    owner: Option<String>,
 }
 
 pub async fn run(command: Project, client: &Client) -> Result<Report, Failure> {
@@ -267,7 +270,11 @@ fn overview(answer: &Answer) -> Report {
             let bound = object(&one["bound"]).values().cloned().collect();
             [&one["name"], &one["environment"], &one["method"], &one["created_by"], &bound].map(cell)
         });
-    let sections = Vec::from_iter([environments, members(project), groups, services].into_iter().flatten());
+    let shared = section(["Shared secret", "Read by"], &project["shared_with"], |one| {
+        [&one["path"], &one["environment"]].map(cell)
+    });
+    let sections =
+        Vec::from_iter([environments, members(project), groups, services, shared].into_iter().flatten());
     let mut report = report(answer, sections.join("\n"));
     for problem in items(&project["drift"]) {
         report.warn(format!("{}: 'conclave doctor' names the remedy", cell(problem)));
@@ -333,7 +340,15 @@ impl ExternalGroup {
     }
 }
 
-async fn share(Share { environment, path, remove }: Share, client: &Client) -> Result<Report, Failure> {
+async fn share(
+    Share { environment, path, remove, owner }: Share,
+    client: &Client,
+) -> Result<Report, Failure> {
+    if let Some(owner) = owner {
+        let body = json!({ "path": path, "environment": environment.to_string() });
+        let answer = client.send(Request::post(format!("{API}/{owner}/unshare"), body)).await?;
+        return Ok(report(&answer, format!("Success! {environment} no longer reads {}\n", printable(&path))));
+    }
     let body = json!({ "path": path, "remove": remove });
     let answer = client.send(Request::post(environment.path("shared"), body)).await?;
     let shown = match cell(&answer.data()["shared"]).as_str() {

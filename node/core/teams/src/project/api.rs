@@ -10,7 +10,7 @@ use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
 
 use super::record::{Project, Role, ServiceMethod, checked_name};
-use super::{drift, generated, group, member, policies, settings};
+use super::{drift, generated, group, member, policies, settings, share};
 use crate::actor::Actor;
 use crate::draft::Draft;
 
@@ -53,6 +53,7 @@ pub fn read(ctx: &Context<'_>, actor: &Actor<'_>, name: &str) -> Result<Reply, E
     shown["members"] = members.iter().map(|one| one.show(ctx, mounts, &project)).collect::<Result<_, _>>()?;
     shown["groups"] = group::show_all(ctx, mounts, &project)?;
     shown["services"] = project.services.iter().map(|one| one.show(one.mount(mounts), &project)).collect();
+    shown["shared_with"] = json!(share::outgoing(ctx, &project)?);
     shown["drift"] = drift::of(ctx, mounts, &project)?.into_iter().map(|(problem, _)| problem).collect();
     let is_cut = member::roster(ctx, &project)?.is_cut;
     let warning = is_cut.then(|| format!("Only {} members of each group are shown", member::MEMBERS_MAX));

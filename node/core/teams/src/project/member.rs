@@ -6,13 +6,14 @@ use conclave_access::identity::person::{self, Match};
 use conclave_access::identity::{self, Entity, Group, IdentityRequest, ResolvedEntity, former, timed};
 use conclave_access::policy::{Acl, Subject, store};
 use conclave_access::review::lock_out;
+use conclave_access::token::Method;
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, fields};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
 
-use super::generated;
 use super::record::{Project, Role};
 use super::sponsor::{self, Sponsors};
+use super::{generated, share};
 use crate::actor::Actor;
 use crate::draft::Draft;
 
@@ -164,12 +165,26 @@ pub fn set(
             draft.step(ctx, &project.path(), |ctx, _, txn| timed::plan_end(ctx, txn, &entity, &group.id))?;
         }
     }
+    if before == Some(Role::Maintainer) && wanted < before {
+        draft.warnings.extend(left_open(ctx, project)?);
+    }
     if wanted > before {
         draft.step(ctx, &project.path(), |ctx, _, txn| {
             sponsor::put_role(ctx, txn, project, entity_id, sponsors)
         })?;
     }
     Ok(())
+}
+
+/// How a former maintainer may still read the project's secrets.
+fn left_open(ctx: &Context<'_>, project: &Project) -> Result<Option<String>, Error> {
+    let (services, shared) = (project.services.len(), share::outgoing(ctx, project)?.len());
+    Ok((services + shared > 0).then(|| {
+        format!(
+            "What a maintainer has set up keeps working (services: {services}, shared secrets: {shared}). Review both, and give \
+             a new secret to each service whose secret they have seen"
+        )
+    }))
 }
 
 /// The rules of a role are more specific than those of an administrator, and so take their place. No maintainer may cause that.
@@ -207,6 +222,20 @@ pub fn write(
         return Err(Error::invalid(format!(
             "{name:?} is disabled or has left, and cannot log in: ask an administrator"
         )));
+    }
+    let is_for_programs = |mount: &&Mount| {
+        matches!(
+            Method::of(mount),
+            Some(Method::AppRole | Method::Kubernetes | Method::Aws | Method::Gcp | Method::Azure)
+        )
+    };
+    if actor.mounts.iter().filter(is_for_programs).any(|mount| entity.alias_at(mount.accessor()).is_some()) {
+        actor.require_administrator("make a member of a program: add a service instead")?;
+    }
+    if sponsor::is_invited_by_other(ctx, actor, &entity.id)? && by_id(ctx, &project, &entity.id)?.is_none() {
+        draft.warnings.push(format!(
+            "Another maintainer has invited {name:?} and chosen that name: check that it is whom you mean"
+        ));
     }
     let sponsors = sponsor::given_by(ctx, actor, &project)?;
     set(ctx, &mut draft, &project, &entity.id, Some(role), &sponsors)?;

@@ -23,12 +23,12 @@ pub fn of(project: &Project) -> BTreeMap<String, String> {
 
 /// Refuses a path that a policy would not take literally.
 pub fn check_literal(path: &str) -> Result<(), Error> {
-    let is_literal = |sign: char| sign.is_alphanumeric() || "/-_.@=: ".contains(sign);
+    let is_literal = |sign: char| sign.is_alphanumeric() || "/-_.@=:".contains(sign);
     if path.len() <= PATH_BYTES_MAX && path.chars().all(is_literal) {
         return Ok(());
     }
     Err(Error::invalid(format!(
-        "a project can only use paths of up to {PATH_BYTES_MAX} letters, digits, spaces and /-_.@=:"
+        "a project can only use paths of up to {PATH_BYTES_MAX} letters, digits and /-_.@=:"
     )))
 }
 
@@ -50,6 +50,7 @@ fn of_role(project: &Project, role: Role) -> String {
         }
     }
     rules.allow(format!("{}metadata/{}/", project.mount, project.name), "list");
+    rules.allow("auth/+/second-factor", "read update");
     for (below, capabilities) in [
         ("", "read"),
         ("/changes", "update"),

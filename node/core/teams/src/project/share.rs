@@ -1,8 +1,11 @@
 //! Lets all who read an environment read a secret elsewhere too, as references to it demand.
 
+use std::collections::BTreeSet;
+
 use conclave_kernel::{Context, Error, Plan, Reply, fields};
 use conclave_kv::Location;
 use conclave_proto::log::Txn;
+use serde::Serialize;
 use serde_json::{Map, Value, json};
 
 use super::record::{Environment, Project, Role, Shared};
@@ -61,6 +64,51 @@ pub fn write(
         .for_each(|one| one.clone_from(&changed));
     generated::put(ctx, &mut draft, &project)?;
     Ok(draft.finish(reply))
+}
+
+/// The reverse of `write`, for the maintainers of the project that has the secret.
+pub fn withdraw(
+    ctx: &mut Context<'_>,
+    actor: &Actor<'_>,
+    owner: &str,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    let (mut txn, text) = (Txn::default(), |field| fields::text(body, field).map(Option::unwrap_or_default));
+    let (owner, wanted) = (
+        Project::require(ctx, &mut txn, owner)?,
+        Outgoing { environment: text("environment")?, path: text("path")? },
+    );
+    let is_shared = outgoing(ctx, &owner)?.contains(&wanted);
+    let (project, environment) =
+        wanted.environment.split_once('/').filter(|_| is_shared).ok_or_else(|| {
+            Error::invalid(format!(
+                "that is not among what 'conclave project show {}' lists as shared",
+                owner.name
+            ))
+        })?;
+    let body = Map::from_iter([("path".to_owned(), json!(wanted.path)), ("remove".to_owned(), true.into())]);
+    txn.append(write(ctx, actor, project, environment, &body)?.txn);
+    Ok(Plan { txn, reply: Reply::no_content() })
+}
+
+/// A secret of a project that the readers of an environment get.
+#[derive(PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub(super) struct Outgoing {
+    path: String,
+    /// With its project.
+    environment: String,
+}
+
+pub(super) fn outgoing(ctx: &Context<'_>, owner: &Project) -> Result<BTreeSet<Outgoing>, Error> {
+    let (folder, mut all) = (format!("{}{}/", owner.mount, owner.name), BTreeSet::new());
+    Project::each(ctx, |other| {
+        for one in &other.environments {
+            let paths = one.shared.iter().map(Shared::shown).filter(|path| path.starts_with(&folder));
+            all.extend(paths.map(|path| Outgoing { path, environment: other.folder(&one.name) }));
+        }
+        Ok(())
+    })?;
+    Ok(all)
 }
 
 fn shared_at(location: &Location<'_>, is_folder: bool) -> Result<Shared, Error> {

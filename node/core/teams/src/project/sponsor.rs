@@ -78,6 +78,16 @@ pub fn given_by(ctx: &Context<'_>, actor: &Actor<'_>, project: &Project) -> Resu
     Ok(sponsors)
 }
 
+/// Whether a maintainer other than the caller has invited an entity, and so has chosen its name.
+pub(super) fn is_invited_by_other(
+    ctx: &Context<'_>,
+    actor: &Actor<'_>,
+    entity_id: &str,
+) -> Result<bool, Error> {
+    let inviters = load(ctx, &mut Txn::default(), entity_id)?.account;
+    Ok(!inviters.is_empty() && actor.entity().is_none_or(|own| !inviters.contains(&own.id)))
+}
+
 /// Notes who has invited a new entity. It counts in all projects.
 pub fn put_account(
     ctx: &mut Context<'_>,

@@ -74,6 +74,7 @@ impl Instructions<'_> {
     fn start(&self, method: &str, proof: &str) -> String {
         format!(
             "export CONCLAVE_ADDR={}\n\
+             # For a cluster with its own certificate authority: export CONCLAVE_CACERT=FILE\n\
              token=$(conclave login -token-only -method={method} -path={} {proof}) &&\n  \
              CONCLAVE_TOKEN=$token {}conclave run -without-token -path={} -- YOUR_COMMAND",
             quoted(self.address),
@@ -130,6 +131,7 @@ steps:
   - uses: hashicorp/vault-action@v3
     with:
       url: {url}
+      # For a cluster with its own certificate authority: caCertificate, its PEM in Base64
       method: jwt
       path: {path}
       role: {role}

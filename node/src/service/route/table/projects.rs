@@ -63,6 +63,16 @@ pub(super) const ROUTES: &[Route] = &[
         share::write(ctx, &request.actor(), request.param("project"), request.captured, request.fields)
     })
     .fields(&[SHARED]),
+    route(
+        Sys,
+        &[Write],
+        "sys/projects/{project}/unshare",
+        "Stop sharing a secret of this project with another one.",
+    )
+    .plan(Since(TEAMS), |ctx, request| {
+        share::withdraw(ctx, &request.actor(), request.captured, request.fields)
+    })
+    .fields(&[UNSHARE]),
     route(Sys, &[Read], SERVICE_PATH, "Read a service, with the lines that start it.")
         .reply(|ctx, request| service(request).read(ctx))
         .parameters(&[ADDRESS]),
@@ -106,6 +116,10 @@ const GROUP: &[Field] = &[
 const SHARED: &[Field] = &[
     text("path", "A secret with its mount, or a folder with a slash at its end.").required(),
     boolean("remove", "Stop sharing it."),
+];
+const UNSHARE: &[Field] = &[
+    text("path", "The secret or folder, as `shared_with` has it.").required(),
+    text("environment", "Who reads it, as `PROJECT/ENV`.").required(),
 ];
 const SERVICE: &[Field] = &[
     choice("method", "approle kubernetes github", "How it logs in. Default: `approle`."),
