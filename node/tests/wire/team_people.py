@@ -12,6 +12,7 @@ import time
 from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
 from typing import Any
 
+from tables import secrets_manager
 from wire import NODES, TOKEN, check, conclave, equal, eventually, request
 
 PASSWORD = "long enough to pass"
@@ -95,7 +96,9 @@ def names(maintainer: str) -> None:
     users = [f"arn:aws:iam::{account}:user/{name}" for name in ("crew-max", "crew-kim", "userpass/crew-kim")]
     statement = {"Effect": "Allow", "Principal": {"AWS": users}, "Action": "secretsmanager:GetSecretValue", "Resource": "*"}
     call("POST", "secret/data/crew-outside", data={"key": "value"})
-    call("POST", "secret/metadata/crew-outside", resource_policy=json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
+    call("POST", "auth/token/roles/crew", allowed_policies="administrator", orphan=True)
+    key, policy = call("POST", "sys/access-keys", role="crew"), json.dumps({"Version": "2012-10-17", "Statement": [statement]})
+    secrets_manager((key["access_key_id"], key["secret_access_key"]), "PutResourcePolicy", SecretId="crew-outside", ResourcePolicy=policy)
     call("GET", "secret/data/crew-outside", maintainer)
     call("GET", "secret/data/crew-outside", join(invite("crew-kim", maintainer)), "permission denied")
 

@@ -7,6 +7,7 @@ use conclave_access::policy::terms::Terms;
 use conclave_access::policy::{self, Acl, Subject};
 use conclave_access::review::lock_out;
 use conclave_core::invitation::{CODE_PREFIX, Invitation};
+use conclave_kernel::restore::end_rolled_back;
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, base62, fields};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
@@ -23,6 +24,8 @@ const TTL_S_DEFAULT: u64 = 7 * DAY_S;
 const TTL_S_MAX: u64 = 30 * DAY_S;
 /// People, and projects, of one request.
 const LISTED_MAX: usize = 50;
+/// People times projects.
+const MEMBERSHIPS_MAX: usize = 500;
 /// Stored invitations, used and expired ones too: in all, and those that go back to one maintainer.
 const STORED_MAX: usize = 5_000;
 const STORED_BY_SPONSOR_MAX: usize = 200;
@@ -40,6 +43,11 @@ pub fn create(ctx: &mut Context<'_>, actor: &Actor<'_>, body: &Map<String, Value
     let first = names.first().ok_or_else(|| Error::invalid("name at least one person to invite"))?;
     let mut draft = Draft::of(actor);
     let (common, mount) = requested(ctx, actor, &mut draft, first, body)?;
+    if names.len() * common.projects.len() > MEMBERSHIPS_MAX {
+        return Err(Error::invalid(format!(
+            "people times projects can be at most {MEMBERSHIPS_MAX}: invite fewer at a time"
+        )));
+    }
     let earlier = pending_within_limits(ctx, &common, &names)?;
     let mut rows = Vec::new();
     for name in &names {
@@ -195,8 +203,8 @@ fn replace(
     let is_covered = new.projects.is_empty() || (is_wider && !old.projects.is_empty());
     if !is_covered && standing::state(ctx, &mut Txn::default(), actor.mounts, old)? == State::Open {
         return Err(Error::invalid(format!(
-            "{name} has an open invitation to other projects: add them as a member once they have accepted it, or invite \
-             them to all projects at once"
+            "{name} has an open invitation to other projects: add them as a member once they have accepted it, invite \
+             them to all projects at once, or have it revoked ('conclave invitation revoke {name}')"
         )));
     }
     draft.warnings.push(format!("The earlier link for {name} no longer works"));
@@ -217,6 +225,12 @@ pub fn list(ctx: &Context<'_>, actor: &Actor<'_>, query: &Map<String, Value>) ->
 }
 
 pub fn revoke(ctx: &Context<'_>, actor: &Actor<'_>, id: &str) -> Result<Plan, Error> {
+    let mut txn = Txn::default();
+    // A restore may have removed it as newer than its backup, and an undo would bring it back.
+    end_rolled_back(ctx.view, &mut txn, &Invitation::key(ctx.barrier, id))?;
+    if !txn.is_empty() && Invitation::load(ctx, id)?.is_none() {
+        return Ok(Plan { txn, reply: Reply::no_content() });
+    }
     let found = Invitation::load(ctx, id)?.filter(|found| standing::is_managed_by(actor.acl(), &found.value));
     let invitation = found.ok_or(Error::NotFound)?.value;
     if invitation.accepted_ms.is_some() {
@@ -226,7 +240,6 @@ pub fn revoke(ctx: &Context<'_>, actor: &Actor<'_>, id: &str) -> Result<Plan, Er
              offboard {name}'"
         )));
     }
-    let mut txn = Txn::default();
     Invitation::delete(ctx, &mut txn, id)?;
     Ok(Plan { txn, reply: Reply::no_content() })
 }
