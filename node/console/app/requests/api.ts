@@ -21,6 +21,8 @@ export type ChangedSecret = {
   references: boolean;
   /** If not, its author could not read the secret, and a changed key may get the value that it has. */
   compared: boolean;
+  /** What its references lead to, and can be changed without approval. */
+  unguarded_targets: string[];
   stale: boolean;
 };
 export type Request = {

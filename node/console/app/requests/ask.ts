@@ -65,14 +65,15 @@ export function proposalTarget({ path, isVersioned }: Place, mayWrite = true): T
   return { project, environment, secret: path.slice(environmentPath(project, environment).length + 1) };
 }
 
-/** Makes one request for all changes, and opens its page. */
+/** Makes one request for all changes, and opens its page. Returns the server's warnings. */
 export async function propose(
   { project, environment }: Omit<Target, "secret">,
   changes: Proposed[],
   { reason, when }: Grounds,
-): Promise<void> {
+): Promise<string[]> {
   const body = { environment, changes, reason, [when === "emergency" ? "emergency" : "propose"]: true };
-  const { data } = await call<{ request: Request | null }>("POST", `sys/projects/${project.name}/changes`, { body });
+  const { data, warnings } = await call<{ request: Request | null }>("POST", `sys/projects/${project.name}/changes`, { body });
   if (!data.request) throw new Error("This would change nothing, so no request was made.");
   go(requestLink(data.request.id));
+  return warnings ?? [];
 }

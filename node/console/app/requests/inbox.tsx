@@ -1,5 +1,6 @@
 //! The requests that wait for the caller, those that are open, and the earlier ones.
 
+import { cutOff } from "../lib/api.ts";
 import { counted } from "../lib/format.ts";
 import { POLLED, useLoad } from "../lib/load.ts";
 import { manages, type Project } from "../lib/projects.ts";
@@ -10,6 +11,7 @@ import { Table } from "../ui/table.tsx";
 import { listRequests, type Request, requestLink } from "./api.ts";
 import { askForAccess } from "./ask.ts";
 import { exactDuration, StateBadge, Where } from "./request.tsx";
+import { Webhook } from "./webhook.tsx";
 
 const COUNT_MS = 30_000;
 
@@ -76,7 +78,7 @@ function Group({ title, requests }: { title: string; requests: Request[] }) {
 export function Requests({ project }: { project?: Project }) {
   const loaded = useLoad(["requests", project?.name], () => listRequests(project?.name), POLLED);
   const offers = (project ? [project] : me().projects)
-    .filter((one) => one.role && !manages(one))
+    .filter((one) => one.role && !manages(one) && !cutOff.value)
     .flatMap((one) =>
       one.environments
         .filter(({ production }) => production)
@@ -121,5 +123,6 @@ export function Requests({ project }: { project?: Project }) {
 export const Inbox = () => (
   <Page title="Requests">
     <Requests />
+    <Webhook />
   </Page>
 );

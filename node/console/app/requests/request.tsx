@@ -37,10 +37,13 @@ export const StateBadge = ({ of }: Of) => (
   </span>
 );
 
-export function Where({ of }: Of) {
-  const environment = me()
+const environmentIn = (of: Request) =>
+  me()
     .projects.find(({ name }) => name === of.project)
     ?.environments.find(({ name }) => name === of.environment);
+
+export function Where({ of }: Of) {
+  const environment = environmentIn(of);
   return (
     <>
       <a href={projectLink(of.project)}>{of.project}</a> {environment ? <EnvironmentBadge of={environment} /> : of.environment}
@@ -99,9 +102,11 @@ function Decision({ of }: Of) {
             value={comment}
             onInput={(event) => setComment(event.currentTarget.value)}
           />
-          <Button onClick={decide("refuse")}>Refuse</Button>
+          <Button busy={action.busy} onClick={decide("refuse")}>
+            Refuse
+          </Button>
           {of.can_approve && !isStale(of) && (
-            <Button kind="primary" icon="check" onClick={decide("approve")}>
+            <Button kind="primary" icon="check" busy={action.busy} onClick={decide("approve")}>
               {of.kind === "change" ? "Approve and write" : "Approve"}
             </Button>
           )}
@@ -141,12 +146,14 @@ function Course({ of }: Of) {
       {by && ` by ${by}`}
     </>
   );
+  const shared = (of.kind === "access" && ["pending", "active"].includes(of.state) && environmentIn(of)?.shared) || [];
   const decided = of.state === "refused" ? "Refused" : of.state === "cancelled" ? "Cancelled" : "Approved";
   return (
     <Card>
       <Facts
         of={[
           ["Where", <Where key="where" of={of} />],
+          shared.length > 0 && ["Also opens", <pre key="shared">{shared.join("\n")}</pre>],
           ["Asked", step(of.creation_time, of.requester)],
           of.state === "pending" && ["Expires if nobody decides", step(of.expire_time, null)],
           !!of.decision_time && !of.emergency && [decided, step(of.decision_time, of.decided_by)],

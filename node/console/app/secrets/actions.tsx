@@ -82,14 +82,20 @@ export async function discard(place: Place): Promise<void> {
   );
 }
 
-export async function discardNewest(place: Place): Promise<void> {
+export async function discardNewest(place: Place, newest: number | undefined): Promise<void> {
   const text = "This deletes the newest version. Nobody can read it until it is undeleted. Older versions and the name stay.";
   const run = async () => {
     await remove(place.api("data"));
     go(secretLink(parentOf(place.path)));
     return "Deleted the newest version";
   };
-  const change = { title: `Delete ${place.path}`, verb: "Delete", isDanger: true, run, proposed: { action: "delete" } } as const;
+  const change = {
+    title: `Delete ${place.path}`,
+    verb: "Delete",
+    isDanger: true,
+    run,
+    proposed: { action: "delete", base_version: newest },
+  } as const;
   confirmChange(place, change, text, await referrerWarning(place, "delete"));
 }
 

@@ -217,6 +217,7 @@ export function Editor({ place, start, isBlind = false, proposes = false, adds, 
       setEdit(isNew ? await asNew(made, name.trim()) : checked({ ...made, target: proposalTarget(place, !proposes) }));
     });
   const refer = (field: string, text: string) => {
+    if (fieldsOf(draft).get(field)) throw new Error(`${field} has a value here. Choose another name, or empty that field first.`);
     change(draftOf(fieldsOf(draft).set(field, text), draft.mode));
     setExpands(true);
   };
@@ -266,7 +267,7 @@ export function Editor({ place, start, isBlind = false, proposes = false, adds, 
           </div>
         </div>
         <DraftInput draft={draft} change={change} />
-        {place.isVersioned && <Expansion draft={draft} checked={expands} onChange={setExpands} />}
+        {place.isVersioned && !(isBlind && base.references) && <Expansion draft={draft} checked={expands} onChange={setExpands} />}
       </Card>
       <Failure error={action.error} />
       <div class="actions">

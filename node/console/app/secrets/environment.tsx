@@ -1,12 +1,13 @@
 //! What a secret or a folder owes to its environment: the look of production, the way to ask for access, and approval of changes.
 
 import type { ComponentChildren } from "preact";
+import { cutOff } from "../lib/api.ts";
 import type { Place } from "../lib/kv.ts";
 import { POLLED, useLoad } from "../lib/load.ts";
-import { environmentOf, manages, projectLink } from "../lib/projects.ts";
+import { environmentOf, manages, type Project, projectLink } from "../lib/projects.ts";
 import { listRequests, requestLink } from "../requests/api.ts";
 import { askForAccess, proposalTarget, propose, type Proposed, reasonInputs } from "../requests/ask.ts";
-import { Button, Time } from "../ui/basics.tsx";
+import { Button, Time, Warnings } from "../ui/basics.tsx";
 import { DialogForm, show } from "../ui/dialog.tsx";
 import { Icon } from "../ui/icon.tsx";
 
@@ -16,24 +17,26 @@ export function isOnRequest(path: string): boolean {
   return !!found?.project.role && found.environment.production && !manages(found.project);
 }
 
+/** The caller's access for a time, their request for it, or the button to ask. */
+export function Access({ project, environment }: { project: Project; environment: string }) {
+  const { data, error } = useLoad(project.name, () => listRequests(project.name), POLLED);
+  const [active, pending] = ["active", "pending"].map((state) =>
+    data?.requests.find((one) => one.is_mine && one.kind === "access" && one.environment === environment && one.state === state),
+  );
+  if (active)
+    return (
+      <a href={requestLink(active.id)}>
+        Your access ends <Time at={active.end_time} />
+      </a>
+    );
+  if (pending) return <a href={requestLink(pending.id)}>Your request for access is waiting</a>;
+  return (data || error) && !cutOff.value ? <Button onClick={() => askForAccess(project, environment)}>Ask for access</Button> : null;
+}
+
 export function EnvironmentBand({ path, offersAccess = false }: { path: string; offersAccess?: boolean }) {
   const found = environmentOf(path);
-  const asks = offersAccess && isOnRequest(path);
-  const requests = useLoad([path, asks], async () => (asks ? (await listRequests(found?.project.name)).requests : null), POLLED).data;
   if (!found || !(found.environment.production || found.environment.approve_changes)) return null;
   const { project, environment } = found;
-  const [active, pending] = ["active", "pending"].map((state) =>
-    requests?.find((one) => one.is_mine && one.kind === "access" && one.environment === environment.name && one.state === state),
-  );
-  const access = active ? (
-    <a href={requestLink(active.id)}>
-      Your access ends <Time at={active.end_time} />
-    </a>
-  ) : pending ? (
-    <a href={requestLink(pending.id)}>Your request for access is waiting</a>
-  ) : (
-    requests && <Button onClick={() => askForAccess(project, environment.name)}>Ask for access</Button>
-  );
   return (
     <div class={environment.production ? "band production" : "band plain"}>
       <Icon name={environment.production ? "shield" : "info"} />
@@ -41,7 +44,7 @@ export function EnvironmentBand({ path, offersAccess = false }: { path: string; 
         <strong>{environment.production ? "Production" : environment.name}</strong> of{" "}
         <a href={projectLink(project.name)}>{project.name}</a>.{environment.approve_changes && " Changes need approval."}
       </p>
-      {access}
+      {offersAccess && isOnRequest(path) && <Access project={project} environment={environment.name} />}
     </div>
   );
 }
@@ -63,7 +66,9 @@ export function confirmChange(
     <DialogForm
       verb="Propose"
       inputs={reasonInputs(target.project)}
-      submit={(grounds) => propose(target, [{ ...proposed, secret: target.secret }], grounds)}
+      submit={(grounds) =>
+        propose(target, [{ ...proposed, secret: target.secret }], grounds).then((texts) => texts.length > 0 && <Warnings texts={texts} />)
+      }
     >
       {body}
     </DialogForm>

@@ -20,7 +20,7 @@ import { type Grounds, propose, reasonInputs, type Target } from "../requests/as
 import { Button, Check, Masked, Notice } from "../ui/basics.tsx";
 import { Dialog } from "../ui/dialog.tsx";
 import { Form } from "../ui/form.tsx";
-import { Changes, Value } from "./changes.tsx";
+import { Changes, report, Value } from "./changes.tsx";
 import { EnvironmentBand } from "./environment.tsx";
 import { referrerWarning } from "./references.tsx";
 
@@ -45,16 +45,16 @@ type Side = "mine" | "theirs";
 
 export const taken = ({ path }: Place): Error => new Error(`${path} exists already. Choose another name, or edit that secret.`);
 
-/** The fields that the edit leaves alone, and whose text becomes a reference by it. Somebody else may have written them. */
-function awakened({ base, mine, references }: Edit): string[] {
-  if (!references || base.references) return [];
+/** The fields that the edit leaves alone, and whose text begins or ceases to be a reference by it. Somebody else may have written them. */
+function turned({ base, mine, references }: Edit): string[] {
+  if (references === undefined || references === !!base.references) return [];
   const edited = new Set(changes(base.fields, mine).map(({ name }) => name));
   return [...mine].flatMap(([name, value]) => (hasReference(value) && !edited.has(name) ? name : []));
 }
 
 function TurnedReferences({ edit }: { edit: Edit }) {
   if (edit.references === false) return <Notice tone="warn">References are no longer expanded: readers get them as text.</Notice>;
-  const names = awakened(edit);
+  const names = turned(edit);
   if (names.length === 0) return null;
   return (
     <Notice tone="warn">You have not changed {names.join(", ")}, but the text there becomes a reference. Check where it leads.</Notice>
@@ -64,14 +64,15 @@ function TurnedReferences({ edit }: { edit: Edit }) {
 /** `null`: it was proposed. */
 async function send(edit: Edit, grounds: Grounds): Promise<Written | null> {
   const { place, base, mine, references, target } = edit;
-  // A patch that turns references on keeps the fields that it does not name as text.
+  // A patch that turns references on or off keeps the meaning of the fields that it does not name.
   const fields = new Map(base.fields);
-  for (const name of awakened(edit)) fields.delete(name);
+  for (const name of turned(edit)) fields.delete(name);
   if (target) {
     const edited = changes(fields, mine);
     const set = Object.fromEntries(edited.flatMap(({ name, after }) => (after === undefined ? [] : [[name, after]])));
     const remove = edited.filter(({ after }) => after === undefined).map(({ name }) => name);
-    await propose(target, [{ secret: target.secret, set, remove, base_version: base.version, references }], grounds);
+    const warnings = await propose(target, [{ secret: target.secret, set, remove, base_version: base.version, references }], grounds);
+    report("The request is made", warnings);
     return null;
   }
   const [data, exists] = [place.api("data"), place.isVersioned && base.fields.size > 0];

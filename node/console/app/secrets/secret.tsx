@@ -228,7 +228,12 @@ function Actions({ place, known: { may, metadata }, asked }: { place: Place; kno
           mayRead && (mayCreate || may(place.api("data"), "create")) && { name: "Copy to…", run: () => transfer("copy", place) },
           mayRead && mayDelete && { name: "Move or rename…", run: () => transfer("move", place) },
           mayDelete && { name: "Delete…", isDanger: true, run: () => discard(place) },
-          !mayDelete && may(place.api("data"), "delete") && { name: "Delete…", isDanger: true, run: () => discardNewest(place) },
+          !mayDelete &&
+            may(place.api("data"), "delete") && {
+              name: "Delete…",
+              isDanger: true,
+              run: () => discardNewest(place, metadata?.current_version),
+            },
         ]}
       />
     </>

@@ -1,0 +1,57 @@
+//! The webhook that tells the approvers of all projects about requests.
+
+import { read, remove, unless, write } from "../lib/api.ts";
+import { useLoad, useRights } from "../lib/load.ts";
+import { Await, Button, Card, Copyable } from "../ui/basics.tsx";
+import { confirmThen, prompt } from "../ui/dialog.tsx";
+
+type Settings = { url: string; ca_cert: string };
+
+const PATH = "sys/requests/webhook";
+
+function edit(old: Settings | null): void {
+  prompt("Webhook", {
+    inputs: {
+      url: { label: "Address", value: old?.url, placeholder: "https://chat.example/hooks/…" },
+      ca_cert: { label: "Its CA, as PEM", value: old?.ca_cert, type: "lines", optional: true, hint: "Only for a private CA." },
+    },
+    verb: "Save",
+    submit: async ({ url, ca_cert }) => {
+      const made = await write<{ secret_key?: string } | undefined>(PATH, { url: url.trim(), ca_cert });
+      if (!made?.secret_key) return "Saved the webhook";
+      return (
+        <>
+          <p>The receiver can check the signatures of messages with this key. It is shown only now.</p>
+          <Copyable secret name="key" text={made.secret_key} />
+        </>
+      );
+    },
+  });
+}
+
+const discard = () =>
+  confirmThen("Remove the webhook", "Nobody is then told of requests.", "Remove", () => remove(PATH), "Removed the webhook");
+
+export function Webhook() {
+  const may = useRights(PATH);
+  const mayRead = may(PATH, "sudo") && may(PATH, "read");
+  const loaded = useLoad(mayRead, async () => (mayRead ? read<Settings>(PATH).catch(unless(null, 404)) : null));
+  const { data } = loaded;
+  if (!mayRead) return null;
+  const actions = data !== undefined && may(PATH, "update") && (
+    <>
+      {data && <Button onClick={discard}>Remove</Button>}
+      <Button onClick={() => edit(data)}>{data ? "Edit" : "Set up"}</Button>
+    </>
+  );
+  // The path of a chat's webhook is its password.
+  const text = (found: Settings | null) =>
+    found
+      ? `Requests and decisions are sent to ${new URL(found.url).host}.`
+      : "There is none, so approvers learn of a request only when they look.";
+  return (
+    <Card title="Webhook" actions={actions}>
+      <Await of={loaded}>{(found) => <p class="padded muted">{text(found)}</p>}</Await>
+    </Card>
+  );
+}
