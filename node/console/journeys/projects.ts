@@ -70,6 +70,8 @@ async function developer(): Promise<void> {
   assert.equal(await field(page, "Value of URL").inputValue(), "${#DATABASE_URL}/a");
   await inspect(page, "edit-key");
   await submit(page, "Review", { "Value of URL": "${#DATABASE_URL}/b" });
+  const asked = page.waitForEvent("dialog").then((question) => question.dismiss());
+  await Promise.all([asked, page.keyboard.press("Escape")]);
   await submit(page, "Save");
   await page.getByRole("dialog").waitFor({ state: "hidden" });
   assert.deepEqual(await stored("checkout/staging/app"), { ...usual("staging"), URL: `pg://staging-${CANARY}/b` });
@@ -100,6 +102,7 @@ async function promoting(page: Page): Promise<void> {
   await put("depot/prod/app", { ...(await stored("depot/prod/app")), HOTFIX: "on" });
   await submit(page, "Save");
   await see(page, "unseen");
+  await see(page.getByRole("alert"), "depot/");
   assert.equal((await stored("depot/prod/app")).TIMEOUT, "10s");
   await submit(page, "Save");
   await see(page, "3 keys saved in prod");

@@ -33,8 +33,8 @@ export function projectPath(...names: string[]): string {
 
 export async function loadProject(name: string): Promise<Details> {
   const project = await read<Details>(projectPath(name));
-  // The caller has joined it since the session was loaded.
-  if (!findPlace(project.mount) || !me().projects.some((one) => one.name === name)) await refreshSession();
+  // The caller has joined it, or has got another role, since the session was loaded.
+  if (!findPlace(project.mount) || !me().projects.some((one) => one.name === name && one.role === project.role)) await refreshSession();
   return project;
 }
 

@@ -14,7 +14,7 @@ import { EnvironmentBadge } from "../ui/environment.tsx";
 import { type Input, optionsOf } from "../ui/form.tsx";
 import { Table } from "../ui/table.tsx";
 import { type Details, post, projectPath } from "./api.ts";
-import { namesIn, outcomeOf, PickSome } from "./parts.tsx";
+import { done, namesIn, PickSome, warningsOf } from "./parts.tsx";
 
 const AT_ONCE_MAX = 50;
 const DEFAULT_STORE = "secret/";
@@ -39,7 +39,7 @@ async function make(verb: string, names: string[], body: Record<string, unknown>
   const answers = await writeEach(names, body).finally(() => changed.set(null));
   await refreshSession();
   if (answers.length === 1) go(projectLink(answers[0]?.data.name ?? ""));
-  return outcomeOf(`${verb} ${counted(answers.length, "project")}`, ...answers);
+  return done(`${verb} ${counted(answers.length, "project")}`, ...answers);
 }
 
 export function newProjects(): void {
@@ -92,7 +92,7 @@ function Folders({ mount, names }: { mount: string; names: string[] }) {
                 ["Environments", environments],
               ]}
             />
-            <Warnings texts={[...new Set(answers.flatMap(({ warnings }) => warnings ?? []))]} />
+            <Warnings texts={warningsOf(answers)} />
           </>
         )}
       </Await>

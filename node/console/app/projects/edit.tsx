@@ -1,16 +1,17 @@
 //! The ways to change the grid: typing keys, importing files, and promoting an environment.
 
+import type { VNode } from "preact";
 import { useState } from "preact/hooks";
 import { changes, type Fields, fromFiles } from "../lib/fields.ts";
 import { messageOf } from "../lib/format.ts";
 import { readNewest } from "../lib/kv.ts";
 import { useLoad, useSettled } from "../lib/load.ts";
 import type { Project } from "../lib/projects.ts";
-import { useUnsaved } from "../lib/router.ts";
+import { mayLeave, useUnsaved } from "../lib/router.ts";
 import { draftOf, fieldsOf } from "../secrets/draft.ts";
 import { DraftInput } from "../secrets/editor.tsx";
 import { Await, Button, Card, Notice, PRIVATE } from "../ui/basics.tsx";
-import { closeDialog, show } from "../ui/dialog.tsx";
+import { closeDialog, Dialog, dialog, show } from "../ui/dialog.tsx";
 import { Form } from "../ui/form.tsx";
 import { environmentsOfFiles } from "./file-names.ts";
 import type { Held } from "./keys.ts";
@@ -19,6 +20,16 @@ import { type Batch, Review } from "./review.tsx";
 
 /** One key in one environment. `sources` are the other environments in which the caller can read it. */
 export type Spot = { project: Project; secret: string; name: string; held: Held; sources: string[] };
+
+/** Escape asks before it discards what was typed. */
+function showEditor(title: string, content: VNode): void {
+  const close = (event?: Event) => (mayLeave() ? closeDialog() : event?.preventDefault());
+  dialog.set(
+    <Dialog key={title} title={title} kind="wide" onClose={close}>
+      {content}
+    </Dialog>,
+  );
+}
 
 function SecretName({ value, onChange }: { value: string; onChange: (value: string) => void }) {
   return (
@@ -40,8 +51,7 @@ function AddKeys({ project, first }: { project: Project; first: string }) {
     if (fields.size === 0 || environments.length === 0) throw new Error("Give at least one key, and choose at least one environment.");
     setBatches(environments.map((environment) => ({ environment, changes: [{ secret: secret.trim(), set: Object.fromEntries(fields) }] })));
   };
-  if (batches)
-    return <Review project={project} batches={batches} beside={<Button onClick={() => setBatches(null)}>Keep editing</Button>} />;
+  if (batches) return <Review project={project} batches={batches} back={() => setBatches(null)} />;
   return (
     <Form verb="Review" submit={submit} beside={<Button onClick={closeDialog}>Cancel</Button>}>
       <p class="muted">You can paste lines of NAME=value into a name.</p>
@@ -54,7 +64,7 @@ function AddKeys({ project, first }: { project: Project; first: string }) {
   );
 }
 
-export const addKeys = (project: Project, secret: string): void => show("Add keys", <AddKeys project={project} first={secret} />, "wide");
+export const addKeys = (project: Project, secret: string): void => showEditor("Add keys", <AddKeys project={project} first={secret} />);
 
 /** Only this key, as it was written. Empty if it is missing, or the caller may not read it. */
 async function present({ held, name }: Spot): Promise<Fields> {
@@ -81,7 +91,7 @@ function EditKey({ spot, start }: { spot: Spot; start: Fields }) {
     return (
       <div class="form">
         {isOvertaken && <Notice tone="warn">Somebody else has changed {name} while you typed. Saving replaces their value.</Notice>}
-        <Review project={project} batches={[batch]} beside={<Button onClick={() => setBatch(null)}>Keep editing</Button>} />
+        <Review project={project} batches={[batch]} back={() => setBatch(null)} />
       </div>
     );
   return (
@@ -107,7 +117,7 @@ function EditKey({ spot, start }: { spot: Spot; start: Fields }) {
 }
 
 export async function editKey(spot: Spot): Promise<void> {
-  show(spot.name, <EditKey spot={spot} start={await present(spot)} />, "wide");
+  showEditor(spot.name, <EditKey spot={spot} start={await present(spot)} />);
   requestAnimationFrame(() => document.querySelector<HTMLElement>("dialog textarea")?.focus());
 }
 

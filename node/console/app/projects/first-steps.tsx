@@ -13,11 +13,11 @@ import { Icon } from "../ui/icon.tsx";
 import { post } from "./api.ts";
 import { newProjects } from "./create.tsx";
 import { invitations, invite, makeOwnAccount } from "./invitations.tsx";
-import { outcomeOf } from "./parts.tsx";
+import { done } from "./parts.tsx";
 import { addService } from "./services.tsx";
 
 /** `isDone` is `null` if the caller may not find out. `run` is missing while an earlier step is needed. */
-type Step = { title: string; text: string; verb: string; isDone: boolean | null; run: (() => void) | undefined };
+type Step = { title: string; text: string; afterwards?: string; verb: string; isDone: boolean | null; run: (() => void) | undefined };
 
 const HIDDEN = "first steps hidden";
 
@@ -26,7 +26,7 @@ function enableAudit(): void {
   prompt("Turn on the audit log", {
     text: "Each node records every request in the file audit.log of its audit folder, without values, and keeps about 1 GB. A node that cannot write the file stops answering.",
     verb: "Turn on",
-    submit: async () => outcomeOf("The audit log is on", await post("sys/audit/file", { type: "file", options })),
+    submit: async () => done("The audit log is on", await post("sys/audit/file", { type: "file", options })),
   });
 }
 
@@ -45,7 +45,8 @@ function stepsOf(projects: Project[], { devices, schedules, invited }: Awaited<R
   return [
     {
       title: "Work under your own name",
-      text: "Then put the root token away: it has no second factor, and cannot approve requests.",
+      text: "The root token has no second factor, and cannot approve requests.",
+      afterwards: "If the root token is still valid, end it: conclave token revoke TOKEN",
       verb: "Create my account",
       isDone: me().self.entity_id !== "",
       run: makeOwnAccount,
@@ -110,14 +111,15 @@ export function FirstSteps({ projects }: { projects: Project[] }) {
   return (
     <Card title="First steps" actions={actions}>
       <ol class="first-steps">
-        {steps.map(({ title, text, verb, isDone, run }, at) => (
+        {steps.map(({ title, text, afterwards, verb, isDone, run }, at) => (
           <li key={title} class={isDone ? "good" : "plain"}>
             <span class="mark" aria-hidden="true">
               {isDone ? <Icon name="check" /> : at + 1}
             </span>
             <div>
               <strong>{title}</strong>
-              {isDone ? <span class="unseen">: done</span> : <small>{text}</small>}
+              {isDone && <span class="unseen">: done</span>}
+              <small>{isDone ? afterwards : text}</small>
             </div>
             {!isDone && (
               <Button kind={title === open[0]?.title ? "primary" : undefined} disabled={!run} onClick={run}>

@@ -2,16 +2,16 @@
 
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { cutOff } from "../lib/api.ts";
-import { counted, shellWord } from "../lib/format.ts";
+import { counted } from "../lib/format.ts";
 import { type Json, plain } from "../lib/json.ts";
 import { placeOf, readSecret, secretLink } from "../lib/kv.ts";
 import { changed } from "../lib/live.ts";
 import { POLLED, useLoad } from "../lib/load.ts";
 import { environmentPath, type Project } from "../lib/projects.ts";
 import { rightsOn } from "../lib/rights.ts";
-import { askForAccess } from "../requests/ask.ts";
 import { Value } from "../secrets/changes.tsx";
 import { ChooseFiles } from "../secrets/drop.tsx";
+import { Access, isOnRequest } from "../secrets/environment.tsx";
 import { Await, Badge, Button, Card, Check, Copyable, CopyButton, Empty, Facts, Filter, Warnings } from "../ui/basics.tsx";
 import { EnvironmentBadge } from "../ui/environment.tsx";
 import { Icon } from "../ui/icon.tsx";
@@ -152,11 +152,7 @@ function Heads({ project, keys: { secrets, names }, readable }: { project: Proje
             Promote to {next.name} <Icon name="next" />
           </Button>
         )}
-        {mayChange(project) && !readable[at] && (
-          <Button icon="lock" onClick={() => askForAccess(project, environment.name)}>
-            Ask for access
-          </Button>
-        )}
+        {isOnRequest(environmentPath(project, environment.name)) && <Access project={project} environment={environment.name} />}
         {environment.approve_changes && <small>Changes need approval</small>}
       </th>
     );
@@ -255,11 +251,11 @@ export function Grid({ project }: { project: Project }) {
           <Facts
             of={[
               [
-                "Once, in the repository. Commit the file that it writes",
+                "Once in the repository, logged in at the command line",
                 <Copyable
                   key="setup"
                   name="the setup command"
-                  text={`export CONCLAVE_ADDR=${shellWord(location.origin)}\nconclave login -method=userpass username=NAME\nconclave setup ${project.name}`}
+                  text={`conclave setup ${project.name}\ngit add .conclave.toml .gitignore`}
                 />,
               ],
               ["After a clone", <Copyable key="run" name="the commands" text={"conclave login\nconclave run -- npm start"} />],

@@ -5,7 +5,7 @@ import { cutOff } from "../lib/api.ts";
 import { counted } from "../lib/format.ts";
 import { POLLED, useLoad } from "../lib/load.ts";
 import { manages, type Project, projectLink } from "../lib/projects.ts";
-import { me, visibleProjects } from "../lib/session.ts";
+import { me, refreshSession, visibleProjects } from "../lib/session.ts";
 import { Await, Button, Card, Empty, Filter } from "../ui/basics.tsx";
 import { EnvironmentBadge } from "../ui/environment.tsx";
 import { Page } from "../ui/page.tsx";
@@ -68,8 +68,15 @@ function Tiles({ projects }: { projects: Project[] }) {
   );
 }
 
+async function load() {
+  const listed = await visibleProjects();
+  // The navigation and the dialogs go by the session.
+  if (JSON.stringify(listed.projects) !== JSON.stringify(me().projects)) await refreshSession();
+  return listed;
+}
+
 export function Home() {
-  const loaded = useLoad("projects", visibleProjects, POLLED);
+  const loaded = useLoad("projects", load, POLLED);
   const mayCreate = me().isAdministrator && !cutOff.value;
   const mayInvite = me().projects.some(manages) && !cutOff.value;
   const actions = (

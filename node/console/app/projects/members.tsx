@@ -8,14 +8,14 @@ import { confirmThen, prompt } from "../ui/dialog.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
 import { type Details, type Group, type Member, post, projectPath, ROLES } from "./api.ts";
 import { Invitations } from "./invitations.tsx";
-import { outcomeOf } from "./parts.tsx";
+import { done } from "./parts.tsx";
 
 const roleInput = (value = "developer") => ({ label: "Role", options: ROLES, value });
 const roleOf = ({ role }: { role: string }) => <Badge tone={role === "maintainer" ? "accent" : "plain"}>{role}</Badge>;
 
 async function setRole(project: string, name: string, role: string) {
   const answer = await post<Member>(`${projectPath(project, "members")}/${name}`, { role });
-  return outcomeOf(`${answer.data.name} is a ${answer.data.role}`, answer);
+  return done(`${answer.data.name} is a ${answer.data.role}`, answer);
 }
 
 function addMember(project: string): void {
@@ -39,11 +39,11 @@ function MemberMenu({ project, member }: { project: string; member: Member }) {
     prompt(`Confirm ${name}`, {
       text: `${name} was brought in by ${sponsors.join(", ")}, and cannot approve their requests. Confirm only if you know that this is another person.`,
       verb: "Confirm",
-      submit: async () => outcomeOf(`Confirmed ${name}`, await post(projectPath(project, "confirm", id))),
+      submit: async () => done(`Confirmed ${name}`, await post(projectPath(project, "confirm", id))),
     });
   const discard = () =>
     confirmThen(`Remove ${name}`, `They lose their role in ${project} at once, and keep their account.`, "Remove", async () =>
-      outcomeOf(`Removed ${name}`, await remove(projectPath(project, "members", id))),
+      done(`Removed ${name}`, await remove(projectPath(project, "members", id))),
     );
   return (
     <Menu
@@ -69,14 +69,14 @@ function mapGroup(project: string): void {
     verb: "Save",
     submit: async ({ name, mount, role }) => {
       const answer = await post<Group>(projectPath(project, "groups"), { name: name.trim(), mount: mount.trim(), role });
-      return outcomeOf(`${answer.data.name} has the role ${answer.data.role}`, answer);
+      return done(`${answer.data.name} has the role ${answer.data.role}`, answer);
     },
   });
 }
 
 function unmapGroup(project: string, { name, mount }: Group): void {
   confirmThen(`Remove the group ${name}`, `Its people lose the role that it gives them in ${project}.`, "Remove", async () =>
-    outcomeOf(`Removed ${name}`, await post(projectPath(project, "groups"), { name, mount, role: "none" })),
+    done(`Removed ${name}`, await post(projectPath(project, "groups"), { name, mount, role: "none" })),
   );
 }
 

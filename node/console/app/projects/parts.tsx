@@ -1,9 +1,10 @@
 //! What the dialogs of projects share.
 
 import type { VNode } from "preact";
+import { outcomeOf } from "../history/part.tsx";
 import type { Answer } from "../lib/api.ts";
 import type { Project } from "../lib/projects.ts";
-import { Check, Notice, Warnings } from "../ui/basics.tsx";
+import { Check } from "../ui/basics.tsx";
 import { EnvironmentBadge } from "../ui/environment.tsx";
 
 type PickProps = { label: string; names: string[]; chosen: string[]; choose: (names: string[]) => void; show?: (name: string) => VNode };
@@ -11,17 +12,9 @@ type PickProps = { label: string; names: string[]; chosen: string[]; choose: (na
 /** The names in a text that has spaces, commas or line breaks between them. */
 export const namesIn = (text: string): string[] => [...new Set(text.split(/[\s,;]+/).filter(Boolean))];
 
-/** The outcome of a dialog: the server's warnings stay until they are closed. */
-export function outcomeOf(done: string, ...answers: Pick<Answer<unknown>, "warnings">[]): string | VNode {
-  const warnings = [...new Set(answers.flatMap((answer) => answer.warnings ?? []))];
-  if (warnings.length === 0) return done;
-  return (
-    <>
-      <Notice tone="good">{done}</Notice>
-      <Warnings texts={warnings} />
-    </>
-  );
-}
+export const warningsOf = (answers: Answer<unknown>[]): string[] => [...new Set(answers.flatMap(({ warnings }) => warnings ?? []))];
+/** The outcome of a dialog that has made these requests. */
+export const done = (text: string, ...answers: Answer<unknown>[]): string | VNode => outcomeOf(text, warningsOf(answers));
 
 export function Named({ project, environment }: { project: Project; environment: string }) {
   return (

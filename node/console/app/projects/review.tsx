@@ -2,7 +2,6 @@
 //!
 //! The write names the versions of the diff, so nothing is saved that was not shown. Each environment is one transaction.
 
-import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import type { Answer } from "../lib/api.ts";
 import { type Fields, hasReference } from "../lib/fields.ts";
@@ -28,7 +27,7 @@ export type Batch = { environment: string; from?: string; changes?: (Proposed & 
 type Result = { outcome: string; needs_approval: boolean; changes: ChangedSecret[]; request: Request | null };
 type Preview = Result & { batch: Batch; warnings: string[] };
 type Picking = { isPicked: (row: ChangedSecret, key: string) => boolean; flip: (row: ChangedSecret, key: string) => void };
-type Props = { project: Project; batches: Batch[]; beside?: ComponentChildren };
+type Props = { project: Project; batches: Batch[]; back?: () => void };
 
 const KINDS = ["added", "changed", "removed"] as const;
 
@@ -47,6 +46,7 @@ function SecretDiff({ batch, row, isShown, picking }: { batch: Batch; row: Chang
   const effect = row.removed.length > 0 ? "remove" : "edit";
   const referrers = useLoad(row, async () => !!replaced && referrerWarning(placeOf(row.path), effect), { once: true });
   const after = sides?.[1] ?? new Map(Object.entries(changeOf(batch, row)?.set ?? {}));
+  const empty = keysOf(row).filter((name) => after.get(name) === "");
   return (
     <>
       <Failure error={error ?? referrers.error} />
@@ -72,6 +72,7 @@ function SecretDiff({ batch, row, isShown, picking }: { batch: Batch; row: Chang
       {row.unguarded_targets.length > 0 && (
         <Notice tone="warn">It will follow {row.unguarded_targets.join(", ")}, whose changes need no approval.</Notice>
       )}
+      {empty.length > 0 && <Notice tone="warn">The new value is empty: {empty.join(", ")}</Notice>}
       {referrers.data}
       {!row.compared && row.changed.length > 0 && <small>You may not read the present values, so a “changed” one may be the same.</small>}
     </>
@@ -103,7 +104,7 @@ function summaryOf(sent: Map<string, Answer<Result>>): string {
   return parts.join(", ");
 }
 
-export function Review({ project, batches, beside = <Button onClick={closeDialog}>Cancel</Button> }: Props) {
+export function Review({ project, batches, back }: Props) {
   const [isShown, setShown] = useState(false);
   const [expands, setExpands] = useState(false);
   const [sent] = useState(new Map<string, Answer<Result>>());
@@ -139,6 +140,8 @@ export function Review({ project, batches, beside = <Button onClick={closeDialog
       [...sent.values()].flatMap((answer) => answer.warnings ?? []).filter((text) => !warnings.includes(text)),
     );
   };
+  // Once a part is sent, a second round would propose it again.
+  const beside = back && sent.size === 0 ? <Button onClick={back}>Keep editing</Button> : <Button onClick={closeDialog}>Cancel</Button>;
   const asking = open.filter((one) => one.needs_approval).length;
   const verb = asking === 0 ? "Save" : asking === open.length ? "Ask for approval" : "Save and ask for approval";
   const refers = batches.some(({ changes }) => changes?.some(({ set = {} }) => Object.values(set).some(hasReference)));

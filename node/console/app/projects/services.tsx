@@ -11,7 +11,7 @@ import { confirmThen, DialogForm, Outcome, prompt, show } from "../ui/dialog.tsx
 import type { Input } from "../ui/form.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
 import { type Details, post, projectPath, type Service } from "./api.ts";
-import { Named, outcomeOf, PickEnvironments } from "./parts.tsx";
+import { done, Named, PickEnvironments, warningsOf } from "./parts.tsx";
 
 type Setup = Service & { secret_id?: string; instructions: { title: string; text: string }[] };
 type Method = Service["method"];
@@ -42,10 +42,11 @@ function Lines({ project, answers }: { project: string; answers: Answer<Setup>[]
     <>
       {secret && (
         <Notice tone="warn">
-          The secret in these lines is shown only now{all.length > 1 && ", and each environment has its own"}. Keep it out of git.
+          The secret in these lines is shown only now
+          {all.length > 1 && ". The download has those of all these environments: give it to no developer"}. Keep it out of git.
         </Notice>
       )}
-      <Warnings texts={[...new Set(answers.flatMap(({ warnings }) => warnings ?? []))]} />
+      <Warnings texts={warningsOf(answers)} />
       <div class="spread">
         <Choice label="Environment" options={all.map((one) => one.environment)} value={environment} onChange={setEnvironment} />
         {secret && (
@@ -158,7 +159,7 @@ function ServiceMenu({ project, service: { name, environment, method } }: { proj
     });
   const discard = () =>
     confirmThen(`Remove ${title}`, "It loses its access at once, also where it is running.", "Remove", async () =>
-      outcomeOf(`Removed ${title}`, finished(await remove(path))),
+      done(`Removed ${title}`, finished(await remove(path))),
     );
   return (
     <Menu

@@ -10,7 +10,7 @@ import { EnvironmentBadge } from "../ui/environment.tsx";
 import { optionsOf } from "../ui/form.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
 import { type Details, loadProject, post, projectPath } from "./api.ts";
-import { outcomeOf } from "./parts.tsx";
+import { done } from "./parts.tsx";
 
 type List = "environments" | "production" | "approve_changes";
 
@@ -19,7 +19,7 @@ const EMERGENCY = { nobody: "Nobody", maintainers: "Maintainers", developers: "M
 async function update(project: string, body: object) {
   const answer = await post(projectPath(project), { mode: "update", ...body });
   await refreshSession();
-  return outcomeOf("Saved", answer);
+  return done("Saved", answer);
 }
 
 /** The server takes whole lists. They are made from its newest state, since the screen may lack a colleague's change. */
@@ -39,7 +39,7 @@ function EnvironmentMenu({ project, environment }: { project: string; environmen
       run: () => prompt(`${project}/${name}`, { text, verb, isDanger: !isListed, submit: () => setListed(project, list, name, isListed) }),
     };
   const setShared = async (path: string, isRemoved: boolean) =>
-    outcomeOf("Saved", await post(projectPath(project, "shared", name), { path: path.trim(), remove: isRemoved }));
+    done("Saved", await post(projectPath(project, "shared", name), { path: path.trim(), remove: isRemoved }));
   const share = () =>
     prompt(`Share with ${project}/${name}`, {
       text: `All members and services that read ${name} can then read this too, so that its secrets can refer to it. You must manage the source.`,
@@ -120,7 +120,7 @@ function discard({ name, mount }: Project): void {
       const answer = await remove(projectPath(name));
       go(link("projects"));
       await refreshSession();
-      return outcomeOf(`Deleted ${name}`, answer);
+      return done(`Deleted ${name}`, answer);
     },
   });
 }
