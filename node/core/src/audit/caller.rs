@@ -174,6 +174,7 @@ mod tests {
     fn resolved(policy: &str) -> Arc<ResolvedEntity> {
         let entity = json!({ "version": 1, "id": "e-1", "name": "bob", "created_ms": 0, "updated_ms": 0 });
         Arc::new(ResolvedEntity {
+            timed: Vec::new(),
             entity: serde_json::from_value(entity).unwrap(),
             direct_group_ids: Vec::new(),
             inherited_group_ids: Vec::new(),

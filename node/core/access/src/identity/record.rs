@@ -13,6 +13,7 @@ const VERSION: u32 = 1;
 /// The record at the ID of an entity.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
+#[expect(clippy::large_enum_variant, reason = "nearly all records are of the large variant")]
 pub(super) enum EntityRecord {
     Known(Entity),
     /// The entity was merged: its tokens belong to another one.
