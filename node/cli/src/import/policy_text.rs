@@ -18,7 +18,7 @@ pub const PLACEHOLDER: &str =
 const PATHS_MAX: usize = 10_000;
 
 /// The rules of the default policy of every Vault, OpenBao and Conclave.
-const DEFAULT_RULES: [(&str, &str); 14] = [
+const DEFAULT_RULES: [(&str, &str); 13] = [
     ("auth/token/lookup-self", "read"),
     ("auth/token/renew-self", "update"),
     ("auth/token/revoke-self", "update"),
@@ -34,7 +34,7 @@ const DEFAULT_RULES: [(&str, &str); 14] = [
     ("sys/wrapping/wrap", "update"),
 ];
 /// Those that only some of them have.
-const OPTIONAL_DEFAULT_RULES: [(&str, &str); 13] = [
+const OPTIONAL_DEFAULT_RULES: [(&str, &str); 14] = [
     ("auth/+/change-password", "update"),
     ("auth/+/second-factor", "read update"),
     ("sys/control-group/request", "update"),
