@@ -31,7 +31,11 @@ pub fn put(ctx: &mut Context<'_>, draft: &mut Draft<'_>, project: &Project) -> R
 /// The API paths of its policies and groups.
 pub fn paths(project: &Project) -> Vec<String> {
     let policies = policies::of(project).into_keys().map(|name| format!("sys/policies/acl/{name}"));
-    policies.chain(Role::ALL.map(|role| format!("identity/group/name/{}", project.role_name(role)))).collect()
+    policies.chain(group_paths(project)).collect()
+}
+
+pub fn group_paths(project: &Project) -> [String; 3] {
+    Role::ALL.map(|role| format!("identity/group/name/{}", project.role_name(role)))
 }
 
 /// Unless it `repairs`, it overwrites nothing that somebody else has written: an administrator may have restricted a role on purpose.

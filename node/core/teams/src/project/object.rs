@@ -18,7 +18,9 @@ const PROJECT: ObjectType = ObjectType {
     patterns: &["sys/projects/{project}"],
     read: |_, source| {
         let project = Project { services: Vec::new(), ..source.parse()? };
-        Ok(vec![Object::new("project", project.path(), &project, settings::show(&project))])
+        let object = Object::new("project", project.path(), &project, settings::show(&project));
+        // So it comes back from a backup with its members.
+        Ok(vec![Object { requires: generated::group_paths(&project).into(), ..object }])
     },
     put_back,
 };
