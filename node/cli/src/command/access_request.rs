@@ -21,7 +21,8 @@ pub enum Requests {
     /// Ask to read a production environment for a time
     Request(Ask),
     /// List your requests, and those of the projects that you maintain
-    Requests {
+    #[command(name = "requests")]
+    List {
         /// Only those of this project
         project: Option<String>,
         /// Only those that are pending, active, ended, applied, refused, cancelled or expired
@@ -82,7 +83,7 @@ pub struct Decision {
 pub async fn run(command: Requests, client: &Client) -> Result<Report, Failure> {
     let (verb, Decision { id, comment }) = match command {
         Requests::Request(asked) => return ask(asked, client).await,
-        Requests::Requests { project, state } => return list(client, project, state).await,
+        Requests::List { project, state } => return list(client, project, state).await,
         Requests::Show { id, show_values } => {
             return report(client, &client.send(Request::get(path_of(&id)?)).await?, show_values).await;
         }
