@@ -145,6 +145,10 @@ impl Project {
 }
 
 impl Cluster {
+    pub fn has_any(&self, addresses: &[&str]) -> bool {
+        self.addresses.iter().any(|own| addresses.contains(&own.trim_end_matches('/')))
+    }
+
     fn check(&self) -> Result<(), String> {
         // A person decides by reading it, so nothing in it may make one host look like another.
         let is_plain = |address: &String| {

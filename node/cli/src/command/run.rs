@@ -46,8 +46,7 @@ pub async fn run(args: Run, session: &Session) -> Result<Infallible, Failure> {
     // A pull can change what the file selects, so that is never silent.
     let mut notice = format!("Using {}", paths.join(", "));
     let addresses = client.addresses();
-    let is_used = |address: &String| addresses.contains(&address.trim_end_matches('/'));
-    if nearest.cluster.as_ref().is_some_and(|(_, cluster)| !cluster.addresses.iter().any(is_used)) {
+    if nearest.cluster.as_ref().is_some_and(|(_, cluster)| !cluster.has_any(&addresses)) {
         notice += &format!(" at {}", addresses.join(", "));
     }
     if !overrides.is_empty() {

@@ -17,7 +17,7 @@ use super::run::OVERRIDES;
 use super::trimmed;
 use crate::output::Report;
 use crate::session::Session;
-use crate::trust;
+use crate::{token_file, trust};
 
 #[derive(Args)]
 pub struct Setup {
@@ -56,6 +56,10 @@ pub async fn run(args: Setup, session: &Session) -> Result<Report, Failure> {
         ProjectFile { project: Some(project), cluster: (!is_inherited).then(|| cluster.clone()) }.print();
     ProjectFile::parse(&text).map_err(Failure::usage)?;
     trust::grant(&cluster)?;
+    // The login that has just served must go on serving in this folder.
+    if let (false, Some(token)) = (Session::has_token_in_environment()?, session.token()?) {
+        token_file::store_at(&trust::token_path(&cluster)?, token.expose())?;
+    }
     std::fs::write(&path, text).map_err(|error| Failure::local(format!("cannot write {NAME}: {error}")))?;
 
     let shown = format!("Wrote {NAME} for {}. It has no secrets: commit it.\n", paths.join(", "));
@@ -68,7 +72,10 @@ pub async fn run(args: Setup, session: &Session) -> Result<Report, Failure> {
             "a project file cannot turn the verification of certificates off: name the CA with -ca-cert",
         );
     }
-    Ok(report.with_hint("After a clone: conclave login, then conclave run -- COMMAND"))
+    let method = cluster.login_method.unwrap_or_default();
+    Ok(report.with_hint(format!(
+        "After a clone: conclave login (by {method}: see -login-method), then conclave run -- COMMAND"
+    )))
 }
 
 async fn project(

@@ -130,7 +130,12 @@ fn follow_project_file(login: &mut Login, session: &Session) -> Result<(), Failu
     {
         return Ok(());
     }
-    let Some((_, cluster)) = &session.project_files()?.cluster else { return Ok(()) };
+    // A file has no say at another cluster than its own.
+    let client = session.client_with(None)?;
+    let named = session.project_files().ok().and_then(|nearest| nearest.cluster.as_ref());
+    let Some((_, cluster)) = named.filter(|(_, cluster)| cluster.has_any(&client.addresses())) else {
+        return Ok(());
+    };
     login.method.clone_from(&cluster.login_method);
     login.path = login.path.take().or_else(|| cluster.login_path.clone());
     match login.method.as_deref() {
