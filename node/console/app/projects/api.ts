@@ -16,7 +16,9 @@ export type Service = {
   created_by: string;
   creation_time: string;
 };
-export type Details = Project & { members: Member[]; groups: Group[]; services: Service[]; drift: string[] };
+/** A secret or folder of this project that `environment`, which is another project's, may read. */
+export type Share = { path: string; environment: string };
+export type Details = Project & { members: Member[]; groups: Group[]; services: Service[]; shared_with: Share[]; drift: string[] };
 
 export const ROLES: [string, string][] = [
   ["viewer", "Viewer: reads all but production"],

@@ -9,7 +9,7 @@ import { confirmThen, prompt } from "../ui/dialog.tsx";
 import { EnvironmentBadge } from "../ui/environment.tsx";
 import { optionsOf } from "../ui/form.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
-import { type Details, loadProject, post, projectPath } from "./api.ts";
+import { type Details, loadProject, post, projectPath, type Share } from "./api.ts";
 import { done } from "./parts.tsx";
 
 type List = "environments" | "production" | "approve_changes";
@@ -139,6 +139,29 @@ export function Drift({ project: { name, drift } }: { project: Details }) {
   );
 }
 
+function Shares({ project: { name, shared_with: shares } }: { project: Details }) {
+  const stop = (share: Share) =>
+    confirmThen(
+      `Stop sharing with ${share.environment}`,
+      `Its members and services can then read neither ${share.path} nor the secrets that refer to it.`,
+      "Stop sharing",
+      async () => done("Saved", await post(projectPath(name, "unshare"), share)),
+    );
+  if (shares.length === 0) return null;
+  return (
+    <Card title="Shared with others">
+      <Table
+        rows={shares}
+        columns={[
+          ["Secret or folder", ({ path }) => <code>{path}</code>],
+          ["Read by", ({ environment }) => environment],
+          [ACTIONS, (share) => <Button onClick={() => stop(share)}>Stop sharing</Button>],
+        ]}
+      />
+    </Card>
+  );
+}
+
 export function Settings({ project }: { project: Details }) {
   const actions = (
     <>
@@ -173,6 +196,7 @@ export function Settings({ project }: { project: Details }) {
           ]}
         />
       </Card>
+      <Shares project={project} />
       <Card title="Project" actions={actions}>
         <Facts
           of={[
