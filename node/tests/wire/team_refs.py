@@ -170,9 +170,12 @@ def speed() -> None:
         check("Non-2xx" not in output, output)
         return float(re.findall(r"Requests/sec: +(\S+)", output)[0])
 
-    turns = [(rate("plain"), rate("five")) for _ in range(7)]
-    plain, five = (statistics.median(rates) for rates in zip(*turns, strict=True))
-    print(f"plain: {plain:.0f} /s; references to five secrets: {five:.0f} /s; ratio: {statistics.median(b / a for a, b in turns):.2f}")
+    for has_log in (False, True):
+        if has_log:
+            conclave("audit", "enable", "file", "file_path=speed.log")
+        turns = [(rate("plain"), rate("five")) for _ in range(7)]
+        plain, five = (statistics.median(rates) for rates in zip(*turns, strict=True))
+        print(f"audit log: {has_log}; plain: {plain:.0f} /s; references to five secrets: {five:.0f} /s; ratio: {statistics.median(b / a for a, b in turns):.2f}")
 
 
 put("db", password="one")
