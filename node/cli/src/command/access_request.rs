@@ -219,7 +219,7 @@ async fn describe(client: &Client, request: &Value, show_values: bool) -> Result
         ["asks to".to_owned(), subject(request)],
     ];
     let fields = "requester reason creation_time approvers expire_time decided_by decision_time comment end_time ended_by end_comment";
-    for name in fields.split(' ').filter(|name| !request[name].is_null()) {
+    for name in fields.split(' ').filter(|name| !request[name].is_null() && request[name] != "") {
         let text = if name.ends_with("_time") { time_cell(&request[name]) } else { cell(&request[name]) };
         rows.extend((!text.is_empty()).then(|| [name.to_owned(), text]));
     }
