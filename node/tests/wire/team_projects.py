@@ -144,6 +144,16 @@ def a_moved_mount_is_reported_and_followed() -> None:
     equal(project("update", "-mount=after", "moved")["drift"], [], "what is left")
 
 
+def a_deleted_project_comes_back_with_its_members() -> None:
+    api("POST", "sys/projects/moved/members/ida", {"role": "viewer"})
+    saved = request(FIRST, "GET", "/v1/sys/storage/raft/snapshot").body
+    for query, route, body in (("", "trash/restore", {}), ("?purge=true", "storage/raft/snapshot-part", saved)):
+        api("DELETE", f"sys/projects/moved{query}")
+        api("POST", f"sys/{route}/sys/projects/moved", body)
+        shown = api("GET", "sys/projects/moved")
+        equal([[one["name"] for one in shown["members"]], shown["drift"]], [["ida"], []], route)
+
+
 def a_restore_revives_no_service() -> None:
     project("create", "kept")
     put("kept/dev/app")
@@ -209,6 +219,7 @@ def main() -> None:
     a_service_outlives_its_maker(maintainer)
     platforms_prove_their_services()
     a_moved_mount_is_reported_and_followed()
+    a_deleted_project_comes_back_with_its_members()
 
 
 main()

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::deletion::Deletion;
 use super::kv::object;
 use super::pages::{cell, items};
-use super::project_api::{self, API, Environment, report, without_nulls};
+use super::project_api::{self, API, Environment, report, send, without_nulls};
 use super::{change, invitation, project_change, project_service};
 use crate::output::{Report, table};
 use crate::terminal::printable;
@@ -175,7 +175,9 @@ pub async fn run(command: Project, client: &Client) -> Result<Report, Failure> {
             deletion
                 .confirm(&format!("Delete the project {project}, and end its members' access"), client)
                 .await?;
-            let answer = change::send(client, deletion.request(format!("{API}/{project}"))).await?;
+            let answer = change::send(client, deletion.request(format!("{API}/{project}")))
+                .await
+                .map_err(project_api::with_roles)?;
             Ok(change::done(&answer, &format!("Success! Deleted the project {project}. Its secrets stay")))
         }
         Project::Invite(args) => invitation::invite(args, client).await,
@@ -211,7 +213,7 @@ async fn write(
         "dry_run": args.dry_run,
     });
     let mut report =
-        overview(&client.send(Request::post(format!("{API}/{name}"), without_nulls(body))).await?);
+        overview(&send(client, Request::post(format!("{API}/{name}"), without_nulls(body))).await?);
     report.lead(&match args.dry_run {
         true => format!("Nothing was changed. The project {name} would have:\n\n"),
         false => format!("Success! {done} the project {name}\n\n"),
@@ -245,7 +247,7 @@ impl Named {
             Some(NOT_FOUND) => {
                 Failure::refused(format!("there is no project {name}: 'conclave project list' shows yours"))
             }
-            _ => error.into(),
+            _ => project_api::with_roles(error),
         })
     }
 }
@@ -319,7 +321,7 @@ async fn member(command: Member, client: &Client) -> Result<Report, Failure> {
         }
         Member::Remove(person) => (person, Request::delete(path(person, "members")), "was removed from"),
     };
-    let answer = client.send(request).await?;
+    let answer = send(client, request).await?;
     let role = answer.data()["role"].as_str().map(|role| format!(" a {role} of")).unwrap_or_default();
     Ok(report(
         &answer,
@@ -331,7 +333,7 @@ impl ExternalGroup {
     async fn set(&self, role: &str, client: &Client) -> Result<Report, Failure> {
         let (project, name) = (&self.named.project, printable(&self.name));
         let body = json!({ "mount": self.login, "name": self.name, "role": role });
-        let answer = client.send(Request::post(format!("{API}/{project}/groups"), body)).await?;
+        let answer = send(client, Request::post(format!("{API}/{project}/groups"), body)).await?;
         let shown = match answer.data()["role"].as_str() {
             Some(role) => format!("Success! All in {name} are {role}s of {project}, by their next login\n"),
             None => format!("Success! {name} has no role in {project} any more\n"),
@@ -346,11 +348,11 @@ async fn share(
 ) -> Result<Report, Failure> {
     if let Some(owner) = owner {
         let body = json!({ "path": path, "environment": environment.to_string() });
-        let answer = client.send(Request::post(format!("{API}/{owner}/unshare"), body)).await?;
+        let answer = send(client, Request::post(format!("{API}/{owner}/unshare"), body)).await?;
         return Ok(report(&answer, format!("Success! {environment} no longer reads {}\n", printable(&path))));
     }
     let body = json!({ "path": path, "remove": remove });
-    let answer = client.send(Request::post(environment.path("shared"), body)).await?;
+    let answer = send(client, Request::post(environment.path("shared"), body)).await?;
     let shown = match cell(&answer.data()["shared"]).as_str() {
         "" => format!("Success! Nothing is shared with {environment} any more\n"),
         shared => format!("Success! All who read {environment} also read: {shared}\n"),

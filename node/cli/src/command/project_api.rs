@@ -3,7 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
-use conclave_client::Answer;
+use conclave_client::{Answer, Client, Error, Request};
+use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
 use super::kv::object;
@@ -49,6 +50,17 @@ impl fmt::Display for Environment {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{}/{}", self.project, self.name)
     }
+}
+
+pub async fn send(client: &Client, request: Request) -> Result<Answer, Failure> {
+    client.send(request).await.map_err(with_roles)
+}
+
+/// The server's refusal speaks of policies, which members need not know.
+pub fn with_roles(error: Error) -> Failure {
+    let hint = "Members see a project, maintainers change it, and administrators create and delete it. \
+                'conclave project list' shows your roles";
+    Failure::with_permission_hint(error, hint)
 }
 
 /// A flag that was not given changes nothing, while the API takes `null` for empty.

@@ -6,7 +6,7 @@ use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
 use super::pages::{cell, items};
-use super::project_api::{self, Environment, report, without_nulls};
+use super::project_api::{self, Environment, report, send, without_nulls};
 use crate::output::Report;
 use crate::terminal::{self, printable_lines};
 
@@ -123,7 +123,7 @@ pub async fn run(command: Service, client: &Client) -> Result<Report, Failure> {
             (Request::delete(named.path()).long_running(), format!("Success! Removed {}", named.shown()))
         }
     };
-    let answer = client.send(request).await?;
+    let answer = send(client, request).await?;
     if answer.status() == UNFINISHED {
         return Err(Failure::refused(answer.warnings().join("\n")));
     }

@@ -75,6 +75,10 @@ pub async fn restore_part(
     }
     // The keys of due work do not show their mount, and a group is read with its members.
     wanted.push(plain_key(if realm.mount.is_some() { Kind::Due } else { Kind::GroupMember }));
+    // A project comes back with the groups of its roles.
+    if wanted.contains(&plain_key(Kind::Project)) {
+        wanted.push(plain_key(Kind::Group));
+    }
     let records = run_blocking(|| records_of(file, &wanted, scratch()?))?;
     let mount = realm.mount.unwrap_or(mounts.token_mount());
     let part =
