@@ -89,6 +89,8 @@ def commands_keep_references() -> None:
     says("secret/app cannot be read", "doctor")
     aws("GetSecretValue", SecretId="app", succeeds=False)
     conclave("kv", "mv", "secret/moved", "secret/db")
+    says("cannot be read now: moved/app", "secrets", "move", "secret", "moved")
+    conclave("secrets", "move", "moved", "secret")
     with tempfile.TemporaryDirectory() as folder:
         says("in place of its references", "export", "files", f"-to={folder}", "-only=secret/app")
 
@@ -167,7 +169,7 @@ def speed() -> None:
 
     def rate(name: str) -> float:
         output = subprocess.check_output(["wrk", "-t1", "-c16", "-d1s", "-H", f"X-Vault-Token: {token}", f"{ADDRESS}/v1/secret/data/shop/{name}"], text=True)
-        check("Non-2xx" not in output, output)
+        check("Non-2xx" not in output and " 0 requests" not in output, f"reads failed, or the machine is busy: {output}")
         return float(re.findall(r"Requests/sec: +(\S+)", output)[0])
 
     for has_log in (False, True):

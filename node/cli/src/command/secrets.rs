@@ -309,7 +309,7 @@ pub(super) async fn relocate(
     success: String,
     client: &Client,
 ) -> Result<Report, Failure> {
-    let answer = client.send(Request::post("sys/remount", json!({"from": from, "to": to}))).await?;
+    let answer = change::send(client, Request::post("sys/remount", json!({"from": from, "to": to}))).await?;
     if let Some(id) = answer.data()["migration_id"].as_str() {
         wait_for_move(id, client).await?;
     }

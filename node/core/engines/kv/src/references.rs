@@ -141,7 +141,7 @@ fn try_secret(ctx: &Context<'_>, rights: &Rights<'_>, secret: &Secret<'_>) -> Re
     }
 }
 
-/// What a read of `typed` needs, in the order in which it meets them, whoever asks.
+/// What a read of `typed` needs, in the order in which it meets them. No rights are checked.
 pub fn targets(ctx: &Context<'_>, table: &MountTable, typed: &str) -> Result<Trial, Error> {
     let Some(secret) = find(ctx, table, typed)? else { return Ok(Some(Vec::new())) };
     try_secret(ctx, &Rights { caller: &Acl::root().into(), table }, &secret)

@@ -148,7 +148,7 @@ pub(crate) fn locate<'r>(
     match found.map(|(mount, rest)| (mount, SecretPath::parse(rest))) {
         Some((mount, Ok(path))) => Ok((mount, path, api_path)),
         _ => Err(Error::invalid(format!(
-            "the reference to {typed} names no secret of a key-value mount: begin its path with the mount"
+            "the reference to {typed} names no secret of a key-value mount: begin its path with the mount, or restore that"
         ))),
     }
 }
