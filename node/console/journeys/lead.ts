@@ -26,7 +26,7 @@ function startTally(): void {
   const count = ({ type, target }: Event) => {
     if (type === "input" && target instanceof HTMLInputElement && target.type === "checkbox") return;
     tally.steps++;
-    for (const view of document.querySelectorAll<HTMLElement>("#view, dialog")) {
+    for (const view of document.querySelectorAll<HTMLElement>(".shell:not([hidden]) :is(#view, dialog)")) {
       // Lines to paste are for programs.
       tally.texts.push([...view.querySelectorAll("pre")].reduce((text, lines) => text.replace(lines.innerText, ""), view.innerText));
     }

@@ -3,7 +3,7 @@
 import { ask, unless } from "../lib/api.ts";
 import { messageOf } from "../lib/format.ts";
 import { parentOf, type Place, placeOf, readNames } from "../lib/kv.ts";
-import { type Environment, environmentPath, type Project } from "../lib/projects.ts";
+import { type Environment, environmentPath, manages, type Project } from "../lib/projects.ts";
 import { rightsOn } from "../lib/rights.ts";
 
 /** A secret in one environment. */
@@ -56,6 +56,8 @@ async function heldAt(
 }
 
 async function markShared(project: Project, secrets: Secret[], remember: Remember): Promise<void> {
+  // Access for a time is for what its holder asks to see.
+  if (!manages(project)) return;
   const columns = project.environments.map(({ name, production }, at) => {
     const readable = secrets.flatMap(({ held: { [at]: one } }) => (one?.mayRead && one.keys?.length ? one : []));
     return { name, production, readable, path: environmentPath(project, name) };

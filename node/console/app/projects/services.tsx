@@ -72,7 +72,8 @@ function inputsOf(project: Project, method: Method, environments: string[]): Rec
   if (method === "github") {
     inputs.repository = { label: "Repository", placeholder: "owner/name" };
     for (const one of environments) {
-      inputs[`branch ${one}`] = { label: `Branch for ${one}`, optional: true, placeholder: "any" };
+      const value = project.environments.some(({ name, production }) => name === one && production) ? "main" : "";
+      inputs[`branch ${one}`] = { label: `Branch for ${one}`, value, optional: true, placeholder: "any" };
       inputs[`github_environment ${one}`] = { label: `GitHub environment for ${one}`, optional: true, placeholder: "any" };
     }
   }
