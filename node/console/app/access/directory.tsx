@@ -182,7 +182,7 @@ export function Groups() {
       <Await of={loaded}>
         {(rows) => (
           <Table
-            rows={rows}
+            rows={rows.toSorted((one, other) => one.name.localeCompare(other.name))}
             keyOf={(group) => group.path}
             textOf={(group) => group.name}
             empty={

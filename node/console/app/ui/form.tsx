@@ -93,7 +93,7 @@ export function Form<Name extends string>(props: FormProps<Name> & Layout) {
   const action = useAction();
   const form = useRef<HTMLFormElement>(null);
   useLayoutEffect(() => {
-    if (focuses) form.current?.querySelector<HTMLElement>("input, select, textarea")?.focus();
+    if (focuses) form.current?.querySelector<HTMLElement>("input:not([hidden]), select, textarea")?.focus();
   }, [focuses]);
   const onSubmit = (event: Event & { currentTarget: HTMLFormElement }) => {
     event.preventDefault();
