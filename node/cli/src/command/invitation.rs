@@ -106,7 +106,7 @@ async fn create(people: People, mut body: Value, client: &Client) -> Result<Repo
     let first = rows.first().unwrap_or(&Value::Null);
     let links: Vec<_> = rows.iter().map(|row| [cell(&row["name"]), cell(&row["link"])]).collect();
     let shown = format!(
-        "{}\nSend each link to its person alone: whoever opens it first becomes {}.\nIt is shown only now, and works \
+        "{}\nSend each link to its person alone: the first to use it becomes {}.\nIt is shown only now, and works \
          once, until {}.\n",
         table::columns(["Name", "Link"], &links),
         role(first),

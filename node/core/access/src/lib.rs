@@ -7,6 +7,7 @@ pub mod method;
 pub mod mfa;
 pub mod old_names;
 pub mod params;
+pub mod person;
 pub mod policy;
 pub mod principals;
 pub mod review;

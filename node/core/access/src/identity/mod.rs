@@ -26,10 +26,9 @@ mod lookup;
 mod member;
 mod merge;
 pub mod mounts;
-mod name;
+pub(crate) mod name;
 pub(crate) mod offboard;
 pub mod oidc;
-pub mod person;
 mod policies;
 mod record;
 mod record_types;
@@ -39,7 +38,7 @@ pub mod timed;
 
 pub use api::{IdentityRequest, handle};
 pub use entity::OnDelete;
-pub(crate) use entity::each as each_entity;
+pub(crate) use entity::{each as each_entity, fresh as fresh_entity};
 pub(crate) use group::{each as each_group, join_group_without_rights};
 pub use login::{LoggedIn, LoginAlias, plan_login};
 pub use lookup::{entity_ids, ids_of_entity};
@@ -49,6 +48,7 @@ pub(crate) use name::{imported_id, new_id};
 pub use record::{Alias, Entity, Group, GroupKind};
 pub use record_types::RECORD_TYPES;
 pub use resolved_entity::{EntityCache, ResolvedEntity};
+pub(crate) use store::put_entity;
 pub use store::{
     entity, entity_by_alias, entity_by_name, group as group_by_id, group_by_alias, group_by_name, is_entity,
     is_group,

@@ -1,7 +1,7 @@
 //! A person sets up their own second factor.
 //!
 //! The secret that is offered is not stored. The client sends it back with a passcode, so a factor is required only once the device is
-//! known to work, and whoever has seen an earlier offer has learnt nothing.
+//! known to work, and an earlier offer reveals nothing.
 
 use conclave_kernel::backend::mfa_codes::Codes;
 use conclave_kernel::backend::schema::{self, Field};

@@ -1,10 +1,10 @@
 //! The entity and the memberships of an invited person. The maker chooses the name and can use the link themselves, so the name
 //! must bring nothing with it.
 
-use conclave_access::identity::{IdentityRequest, ResolvedEntity, former, oidc, person};
+use conclave_access::identity::{IdentityRequest, ResolvedEntity, former, oidc};
 use conclave_access::mfa::enrolment::Enrolment;
 use conclave_access::policy::{self, Rule};
-use conclave_access::principals;
+use conclave_access::{person, principals};
 use conclave_core::invitation::Invitation;
 use conclave_kernel::{Context, Error, Mount, MountTable};
 use serde_json::json;

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! create    stores a name and a role under the hash of a code; nothing else exists yet
-//! look_up   shows them to whoever has the code, and offers a secret for a second factor
+//! look_up   shows them to the holder of the code, and offers a secret for a second factor
 //! accept    one transaction: user, entity, memberships, second factor, and the mark that the code is used
 //! ```
 //!

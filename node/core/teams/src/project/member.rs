@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use conclave_access::identity::person::{self, Match};
 use conclave_access::identity::{self, Entity, Group, IdentityRequest, ResolvedEntity, former, timed};
+use conclave_access::person::{self, Match};
 use conclave_access::policy::{Acl, Subject, store};
 use conclave_access::review::lock_out;
 use conclave_access::token::Method;

@@ -1,7 +1,7 @@
 //! Entities, aliases and groups.
 
 use conclave_access::identity::{self, AuthMounts, IdentityRequest as I};
-use conclave_access::mfa;
+use conclave_access::{mfa, person};
 use conclave_kernel::backend::schema::{Field, boolean, choice, ignored, pairs, text, texts, time};
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::{Context, Error, Plan};
@@ -43,7 +43,7 @@ pub(super) const ROUTES: &[Route] = &[
         .plan(Any, |ctx, request| identity(ctx, request, I::EntityDeleteByName))
         .in_lower_case(),
     route(Identity, &[Write], "identity/person", "Find a person's entity by any of their names.")
-        .plan(Any, |ctx, request| identity::person::handle(ctx, request.mounts, request.fields))
+        .plan(Any, |ctx, request| person::handle(ctx, request.mounts, request.fields))
         .fields(&[PERSON]),
     route(Identity, &[Write], "identity/lookup/entity", "Look up an entity by its ID, its name or an alias.")
         .plan(Any, |ctx, request| identity(ctx, request, I::EntityLookup))

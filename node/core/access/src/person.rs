@@ -8,8 +8,7 @@ use conclave_proto::log::Txn;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::record::{Alias, Entity};
-use super::{entity, name, store};
+use crate::identity::{self, Alias, Entity, name};
 use crate::params::TokenParams;
 use crate::token::Method;
 
@@ -42,16 +41,16 @@ pub fn matches<'a>(
     typed: &str,
 ) -> Result<BTreeMap<String, Match<'a>>, Error> {
     let known = |entity: Entity| (entity.id.clone(), Match::Entity(Box::new(entity)));
-    if let Some(found) = store::entity(ctx, name::checked(typed)?)? {
+    if let Some(found) = identity::entity(ctx, name::checked(typed)?)? {
         return Ok(BTreeMap::from([known(found.value)]));
     }
     let mut all = BTreeMap::new();
-    all.extend(store::entity_by_name(ctx, typed)?.map(|found| known(found.value)));
+    all.extend(identity::entity_by_name(ctx, typed)?.map(|found| known(found.value)));
     for mount in mounts.iter().filter(|mount| is_for_people(mount)) {
         let below = typed.strip_prefix(mount.path()).or_else(|| typed.strip_prefix(mount.own_path()));
         let login = name::checked(below.unwrap_or(typed))?;
         let has_users = Method::of(mount) == Some(Method::Userpass);
-        if let Some(found) = store::entity_by_alias(ctx, mount.accessor(), login)? {
+        if let Some(found) = identity::entity_by_alias(ctx, mount.accessor(), login)? {
             all.extend([known(found.value)]);
         } else if (has_users && user(ctx, mount, login)?.is_some()) || (!has_users && below.is_some()) {
             let login = if has_users { login.to_ascii_lowercase() } else { login.to_owned() };
@@ -101,10 +100,10 @@ pub fn create(
 ) -> Result<Entity, Error> {
     let mut alias = Alias::new(name::new_id(ctx), mount.accessor(), login, ctx.now_ms);
     alias.custom_metadata = user(ctx, mount, login)?.unwrap_or_default().alias_metadata;
-    let entity = Entity { aliases: vec![alias], ..entity::fresh(ctx, entity_name)? };
+    let entity = Entity { aliases: vec![alias], ..identity::fresh_entity(ctx, entity_name)? };
     txn.append(mount.guarded_txn(ctx));
-    super::offboard::require_no_entity(ctx, txn, mount.accessor(), login);
-    store::put_entity(ctx, txn, None, &entity)?;
+    identity::offboard::require_no_entity(ctx, txn, mount.accessor(), login);
+    identity::put_entity(ctx, txn, None, &entity)?;
     Ok(entity)
 }
 
