@@ -1,6 +1,8 @@
 //! Undoes the encodings in which values get into files. Encoders differ in what they escape and where they wrap, so the file is decoded,
 //! and not the value encoded.
 
+use std::hint::select_unpredictable;
+
 const NOT_BASE64: u8 = 64;
 /// The value of each digit of both alphabets.
 const DIGITS: [u8; 256] = {
@@ -18,22 +20,30 @@ const DIGITS: [u8; 256] = {
 ///
 /// A byte can begin at any second bit. `visit` gets each of the four readings, after the number of bits that it skips.
 pub fn base64_readings(text: &[u8], mut visit: impl FnMut(usize, &[u8])) {
-    let (mut digits, mut count) = (vec![0; text.len() + 4], 0);
-    for &byte in text {
-        let digit = DIGITS[usize::from(byte)];
-        digits[count] = digit;
-        count += usize::from(digit != NOT_BASE64);
-    }
-    digits[count] = 0;
-    let mut bytes = vec![0; count.div_ceil(4) * 3 + 1];
-    for (three, four) in bytes.as_chunks_mut::<3>().0.iter_mut().zip(digits.as_chunks::<4>().0) {
-        *three = [four[0] << 2 | four[1] >> 4, four[1] << 4 | four[2] >> 2, four[2] << 6 | four[3]];
-    }
-    for skipped in [0, 2, 4, 6] {
-        for ((byte, high), low) in digits.iter_mut().zip(&bytes).zip(&bytes[1..]) {
-            *byte = high << skipped | (low >> 1) >> (7 - skipped);
+    let mut bytes = vec![0; text.len() / 8 * 6 + 16];
+    let (groups, rest) = text.as_chunks::<8>();
+    let mut last = [b' '; 8];
+    last[..rest.len()].copy_from_slice(rest);
+    // The newest 64 bits, and the number of all. One store for eight digits, and no branch: both would stall the processor.
+    let (mut newest, mut bits) = (0_u64, 0_usize);
+    for groups in [groups, &[last]] {
+        for group in groups {
+            let (at, mut count) = (bits / 8, 8_usize);
+            for digit in group.iter().map(|byte| DIGITS[usize::from(*byte)]) {
+                newest = select_unpredictable(digit == NOT_BASE64, newest, newest << 6 | u64::from(digit));
+                count = count.wrapping_sub(usize::from(digit / NOT_BASE64));
+            }
+            bits += count * 6;
+            bytes[at..at + 8].copy_from_slice(&(newest << 1 << (63 - (bits - at * 8))).to_be_bytes());
         }
-        visit(skipped, &digits[..(count * 6).saturating_sub(skipped) / 8]);
+    }
+    visit(0, &bytes[..bits / 8]);
+    let mut shifted = vec![0; bits / 8];
+    for skipped in [2, 4, 6] {
+        for ((byte, high), low) in shifted.iter_mut().zip(&bytes).zip(&bytes[1..]) {
+            *byte = high << skipped | low >> (8 - skipped);
+        }
+        visit(skipped, &shifted[..bits.saturating_sub(skipped) / 8]);
     }
 }
 

@@ -1,7 +1,7 @@
 //! Searches for many byte strings at once, at a speed that hardly depends on their number.
 //!
 //! Each needle has an *anchor* of eight bytes, which is four overlapping *grams* of five. Wherever the needle stands, one of them begins at
-//! a multiple of four. So only every fourth position is looked up, in a bit filter. An automaton for thousands of long needles would not
+//! a multiple of four. So only every fourth position is looked up, in bit filters. An automaton for thousands of long needles would not
 //! fit into the processor's cache.
 
 use std::collections::HashMap;
@@ -15,8 +15,9 @@ pub const NEEDLE_BYTES_MIN: usize = GRAM_BYTES + STRIDE - 1;
 pub const NEEDLE_BYTES_MAX: usize = 8 * 1024;
 /// So many anchors are compared for a needle.
 const ANCHORS_MAX: usize = 64;
-/// The filter has 2 to the power of this many words, which is 256 KiB.
-const FILTER_BITS: u32 = 15;
+/// The filters have 2 to the power of these many bits: one for the first level of the cache, and one for the second.
+const COARSE: u32 = 18;
+const FINE: u32 = 23;
 
 struct Needle {
     bytes: Zeroizing<Vec<u8>>,
@@ -24,7 +25,8 @@ struct Needle {
 }
 
 pub struct Index {
-    filter: Vec<u64>,
+    coarse: Vec<u64>,
+    fine: Vec<u64>,
     /// By the hash of a gram: the needles that have it in their anchor, and its offset in each.
     grams: HashMap<u64, Vec<(usize, usize)>>,
     needles: Vec<Needle>,
@@ -32,7 +34,12 @@ pub struct Index {
 
 impl Default for Index {
     fn default() -> Self {
-        Self { filter: vec![0; 1 << FILTER_BITS], grams: HashMap::new(), needles: Vec::new() }
+        Self {
+            coarse: vec![0; 1 << (COARSE - 6)],
+            fine: vec![0; 1 << (FINE - 6)],
+            grams: HashMap::new(),
+            needles: Vec::new(),
+        }
     }
 }
 
@@ -42,51 +49,68 @@ impl Index {
         let needle = &needle[..needle.len().min(NEEDLE_BYTES_MAX)];
         // Keys often share a prefix, and files are full of words and of repeated bytes.
         let cost = |anchor: &[u8]| {
-            let shared = anchor.windows(GRAM_BYTES).filter(|gram| self.may_have(hash(gram))).count();
+            let shared = anchor.windows(GRAM_BYTES).filter(|gram| has(&self.fine, FINE, hash(gram))).count();
             let repeated = anchor.windows(2).filter(|pair| pair[0] == pair[1]).count();
             (shared + repeated, anchor.iter().filter(|byte| byte.is_ascii_lowercase()).count())
         };
         let anchors = needle.windows(NEEDLE_BYTES_MIN).enumerate().step_by(needle.len() / ANCHORS_MAX + 1);
         let Some((start, anchor)) = anchors.min_by_key(|(_, anchor)| cost(anchor)) else { return };
         for (offset, gram) in anchor.windows(GRAM_BYTES).map(hash).enumerate() {
-            let (word, bits) = filter_bits(gram);
-            self.filter[word] |= bits;
+            for (filter, size) in [(&mut self.coarse, COARSE), (&mut self.fine, FINE)] {
+                let bit = (gram >> (64 - size)) as usize;
+                filter[bit / 64] |= 1 << (bit % 64);
+            }
             self.grams.entry(gram).or_default().push((self.needles.len(), start + offset));
         }
         self.needles.push(Needle { bytes: needle.to_vec().into(), owner });
     }
 
-    #[inline]
-    fn may_have(&self, gram: u64) -> bool {
-        let (word, bits) = filter_bits(gram);
-        self.filter[word] & bits == bits
-    }
-
     /// Calls `found` with the offset and the owner of each needle in `text`.
     pub fn search(&self, text: &[u8], mut found: impl FnMut(usize, usize)) {
         let mut at = 0;
-        while let Some(gram) = text.get(at..at + GRAM_BYTES).map(hash) {
-            if self.may_have(gram) {
-                for &(number, offset) in self.grams.get(&gram).into_iter().flatten() {
-                    let needle = &self.needles[number];
-                    if at >= offset && text[at - offset..].starts_with(&needle.bytes) {
-                        found(at - offset, needle.owner);
-                    }
+        while let Some(rest) = text.get(at..) {
+            at += self.skip(rest);
+            let Some(gram) = text.get(at..at + GRAM_BYTES) else { return };
+            for &(number, offset) in self.grams.get(&hash(gram)).into_iter().flatten() {
+                let needle = &self.needles[number];
+                if at >= offset && text[at - offset..].starts_with(&needle.bytes) {
+                    found(at - offset, needle.owner);
                 }
             }
             at += STRIDE;
         }
     }
+
+    /// How many bytes the filters rule out. Most time is spent here; apart from its caller, the loop stays in registers.
+    #[inline(never)]
+    fn skip(&self, text: &[u8]) -> usize {
+        let (coarse, fine) = (&self.coarse[..1 << (COARSE - 6)], &self.fine[..1 << (FINE - 6)]);
+        let mut rest = text;
+        while let Some(word) = rest.first_chunk() {
+            let gram = hash_of_word(*word);
+            if has(coarse, COARSE, gram) && has(fine, FINE, gram) {
+                break;
+            }
+            rest = &rest[STRIDE..];
+        }
+        text.len() - rest.len()
+    }
 }
 
-#[inline]
 fn hash(gram: &[u8]) -> u64 {
-    let low = u32::from_le_bytes([gram[0], gram[1], gram[2], gram[3]]);
-    (u64::from(low) | u64::from(gram[4]) << 32).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+    let mut word = [0; 8];
+    word[..GRAM_BYTES].copy_from_slice(gram);
+    hash_of_word(word)
 }
 
-/// Two bits in one word.
+/// The factor ends in three zero bytes, so only the first five bytes count.
 #[inline]
-fn filter_bits(hash: u64) -> (usize, u64) {
-    ((hash >> (64 - FILTER_BITS)) as usize, 1 << (hash >> 43 & 63) | 1 << (hash >> 37 & 63))
+fn hash_of_word(word: [u8; 8]) -> u64 {
+    u64::from_le_bytes(word).wrapping_mul(0x9e37_79b9_7f00_0000)
+}
+
+#[inline]
+fn has(filter: &[u64], size: u32, hash: u64) -> bool {
+    let bit = (hash >> (64 - size)) as usize;
+    filter[bit / 64] & (1 << (bit % 64)) != 0
 }

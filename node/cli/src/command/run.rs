@@ -58,10 +58,13 @@ pub async fn run(args: Run, session: &Session) -> Result<Infallible, Failure> {
     let (message, name) = (failure.to_string(), &project.name);
     let hint = if message.contains("invalid token") || message.contains("has no token") {
         "Log in: conclave login".to_owned()
-    } else if message.contains("(status 403") && !message.contains("the reference") {
+    } else if message.contains("(status 403")
+        && !message.contains("the reference")
+        && !message.contains("no engine is mounted")
+    {
         format!("To ask for access: conclave access request {name}/{environment} -for=1h -reason=...")
     } else if message.starts_with("No value found") {
-        format!("To fill it: conclave import .env {}", quoted(&paths[0]))
+        format!("If {name} has this environment, fill it: conclave import .env {}", quoted(&paths[0]))
     } else {
         return Err(failure);
     };
