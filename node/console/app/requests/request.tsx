@@ -168,7 +168,9 @@ function Course({ of }: Of) {
 
 function Details({ of }: Of) {
   const wish =
-    of.kind === "access" ? `read all its secrets for ${exactDuration(of.ttl ?? 0)}` : `change ${counted(of.secrets.length, "secret")}`;
+    of.kind === "access"
+      ? `read all secrets of ${of.environment} for ${exactDuration(of.ttl ?? 0)}`
+      : `change ${counted(of.secrets.length, "secret")}`;
   return (
     <>
       {of.emergency && <Notice tone="warn">This was an emergency: it took effect without an approval, and raised an alert.</Notice>}

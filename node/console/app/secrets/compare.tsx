@@ -26,6 +26,7 @@ const TONES: Record<Standing, Tone> = {
 const FOLDERS_MAX = 4;
 const STEP = 200;
 
+const isProduction = (path: string) => !!environmentOf(path)?.environment.production;
 const differs = ({ cells }: { cells: Standing[] }) => cells.slice(1).some((cell) => cell !== "same");
 const showFolders = (folders: string[]) => go(`${link("compare")}?${new URLSearchParams(folders.map((folder) => ["path", folder]))}`);
 
@@ -88,6 +89,8 @@ function Rows({ row, folders, hidesSame }: { row: Compared; folders: string[]; h
   const source = paths[row.cells.findIndex(isReadable)] ?? "";
   const fieldsAt = async (path: string, at: number) => (isReadable(row.cells[at]) ? (await readRaw(placeOf(path))).fields : null);
   const toggle = async () => setValues(values ? null : await Promise.all(paths.map(fieldsAt)));
+  // Values of production are not offered for a place that developers read.
+  const fits = (to: string) => !environmentOf(to)?.environment.approve_changes && (isProduction(to) || !isProduction(source));
   const fill = (to: string) =>
     prompt("Copy the missing secret", {
       text: `${source} is copied to ${to}, with its values and versions.`,
@@ -121,7 +124,7 @@ function Rows({ row, folders, hidesSame }: { row: Compared; folders: string[]; h
                   {badge}
                 </a>
               )}
-              {cell === "missing" && may(targets[at] ?? "", "create") && !environmentOf(path)?.environment.approve_changes && source && (
+              {cell === "missing" && may(targets[at] ?? "", "create") && fits(path) && source && (
                 <Button kind="quiet" icon="plus" label={`Copy to ${path}`} onClick={() => fill(path)} />
               )}
             </td>
@@ -185,7 +188,7 @@ function Matrix({ folders, rows }: { folders: string[]; rows: Compared[] }) {
             <tr>
               <th scope="col">Secret</th>
               {folders.map((folder) => (
-                <th key={folder} scope="col" class={environmentOf(folder)?.environment.production ? "production" : ""}>
+                <th key={folder} scope="col" class={isProduction(folder) ? "production" : ""}>
                   {shownPath(folder, rows)
                     .split(/(?<=\/)/)
                     .map((part, at) => [part, <wbr key={at} />])}

@@ -186,7 +186,7 @@ function Expansion({ draft, checked: isOn, onChange }: { draft: Draft; checked: 
         Expand references
       </Check>
       <small>
-        Readers then get the value of <code>{"${secret/shared/db#password}"}</code>. Write <code>{"$${…}"}</code> for the text itself.
+        A reference looks like <code>{"${secret/shared/db#password}"}</code>. Write <code>{"$${…}"}</code> for the text itself.
       </small>
     </div>
   );

@@ -42,7 +42,8 @@ export function EnvironmentBand({ path, offersAccess = false }: { path: string; 
       <Icon name={environment.production ? "shield" : "info"} />
       <p>
         <strong>{environment.production ? "Production" : environment.name}</strong> of{" "}
-        <a href={projectLink(project.name)}>{project.name}</a>.{environment.approve_changes && " Changes need approval."}
+        {offersAccess ? <a href={projectLink(project.name)}>{project.name}</a> : project.name}.
+        {environment.approve_changes && " Changes need approval."}
       </p>
       {offersAccess && isOnRequest(path) && <Access project={project} environment={environment.name} />}
     </div>

@@ -20,11 +20,10 @@ function linksOf({ path }: Place): Promise<Links | null> {
   return ifAllowed(question, "read", () => read<Links>(question, { recursive: path.endsWith("/"), limit: 1000 }).catch(unless(null, 404)));
 }
 
-function Paths({ paths }: { paths: string[] }) {
+/** A dialog has no links: it would stay open over the other page. */
+function Paths({ paths, isLinked }: { paths: string[]; isLinked: boolean }) {
   const rows = [...new Set(paths)].map((path) => (
-    <li key={path}>
-      <a href={secretLink(path)}>{path}</a>
-    </li>
+    <li key={path}>{isLinked ? <a href={secretLink(path)}>{path}</a> : <code>{path}</code>}</li>
   ));
   return (
     <>
@@ -40,12 +39,12 @@ function Paths({ paths }: { paths: string[] }) {
 }
 
 /** `null` if there are none. */
-function referrersIn({ referrers, total, hidden }: Links, shown = referrers): VNode | null {
+function referrersIn({ referrers, total, hidden }: Links, isLinked: boolean, shown = referrers): VNode | null {
   const cut = total - referrers.length;
   if (shown.length + cut + hidden === 0) return null;
   return (
     <>
-      <Paths paths={shown.map(({ path }) => path)} />
+      <Paths isLinked={isLinked} paths={shown.map(({ path }) => path)} />
       {cut > 0 && <small>{counted(cut, "further reference")}</small>}
       {hidden > 0 && <small>{counted(hidden, "reference")} from secrets that you may not list</small>}
     </>
@@ -55,7 +54,7 @@ function referrersIn({ referrers, total, hidden }: Links, shown = referrers): VN
 export function References({ place }: { place: Place }) {
   const { data: links, error } = useLoad(place.path, () => linksOf(place), { watch: place.path });
   if (!links) return <Failure error={error} />;
-  const [referrers, targets] = [referrersIn(links), links.refers_to.length > 0 && <Paths paths={links.refers_to} />];
+  const [referrers, targets] = [referrersIn(links, true), links.refers_to.length > 0 && <Paths isLinked paths={links.refers_to} />];
   if (!referrers && !targets) return null;
   return (
     <Card>
@@ -77,7 +76,7 @@ export async function referrerWarning(place: Place, change: keyof typeof CONSEQU
   if (!links) return change === "edit" ? null : <small>You cannot see whether other secrets refer to this.</small>;
   const isInside = (path: string) => (place.path.endsWith("/") ? path.startsWith(place.path) : path === place.path);
   const broken = links.referrers.filter(({ path, target }) => isInside(target) && (change === "move" || !isInside(path)));
-  const referrers = referrersIn(links, broken);
+  const referrers = referrersIn(links, false, broken);
   return (
     referrers && (
       <Notice tone={change === "edit" ? "plain" : "warn"}>

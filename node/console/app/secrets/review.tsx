@@ -72,7 +72,7 @@ async function send(edit: Edit, grounds: Grounds): Promise<Written | null> {
     const set = Object.fromEntries(edited.flatMap(({ name, after }) => (after === undefined ? [] : [[name, after]])));
     const remove = edited.filter(({ after }) => after === undefined).map(({ name }) => name);
     const warnings = await propose(target, [{ secret: target.secret, set, remove, base_version: base.version, references }], grounds);
-    report("The request is made", warnings);
+    report(grounds.when === "emergency" ? "Saved, as an emergency" : "Proposed", warnings);
     return null;
   }
   const [data, exists] = [place.api("data"), place.isVersioned && base.fields.size > 0];
