@@ -132,9 +132,11 @@ function ImportFiles({ project, files, first }: { project: Project; files: File[
   const secret = useSettled(typed.trim(), 300);
   const batchOf = async (environment: string): Promise<Batch> => {
     const own = files.filter((_, at) => targets[at] === environment);
+    const names = own.map(({ name }) => name).join(", ");
     const fields = await fromFiles(own).catch((error: unknown) => {
-      throw new Error(`${own.map(({ name }) => name).join(", ")}: ${messageOf(error)}`, { cause: error });
+      throw new Error(`${names}: ${messageOf(error)}`, { cause: error });
     });
+    if (fields.size === 0) throw new Error(`There are no keys in ${names}. Choose “leave out” for it.`);
     return { environment, changes: [{ secret, set: Object.fromEntries(fields) }] };
   };
   const used = project.environments.flatMap(({ name }) => (targets.includes(name) ? name : []));
