@@ -74,6 +74,10 @@ def no_way_round(backup: str) -> None:
     vault("DELETE", f"secret/metadata/{PROD}/trashed")
     aws("CreateSecret", region=EU, Name=f"{PROD}/replica", SecretString="x", AddReplicaRegions=[{"Region": REGION}])
     vault("POST", "secret/rotators/billing", {"type": "function", "url": "http://127.0.0.1:1/"})
+    function = f"arn:aws:lambda:{REGION}:{aws('DescribeSecret', SecretId=APP)['ARN'].split(':')[4]}:function:billing"
+    aws("RotateSecret", SecretId=APP, RotationLambdaARN=function, RotationRules={"AutomaticallyAfterDays": 30}, RotateImmediately=False)
+    says(vault("POST", API, {"approve_changes": ["prod"]}, succeeds=False), "uses a function")
+    vault("DELETE", f"secret/rotation/{APP}")
     history = {"metadata": vault("GET", f"secret/metadata/{APP}")["data"], "data": {"1": {}, "2": {"K": "v"}}}
     vault("POST", f"secret/import/{PROD}/imported", history)
     vault("POST", API, {"approve_changes": ["prod"]})
@@ -98,7 +102,6 @@ def no_way_round(backup: str) -> None:
     ]:
         says((path, vault(method, path, body, succeeds=False)), REFUSAL)
     ids = {stages[0]: version for version, stages in aws("DescribeSecret", SecretId=APP)["VersionIdsToStages"].items()}
-    function = f"arn:aws:lambda:{REGION}:{aws('DescribeSecret', SecretId=APP)['ARN'].split(':')[4]}:function:billing"
     for action, members in [
         ("PutSecretValue", {"SecretString": "x", "VersionStages": ["AWSPENDING"]}),
         ("UpdateSecret", {"SecretString": "x"}),

@@ -104,7 +104,10 @@ pub fn field_lines(difference: &Value, old: &Value, new: &Value) -> String {
         if values.is_empty() {
             text.push_str(&format!("{sign} {}\n", printable(name)));
         }
-        for (sign, value) in values {
+        // With only one of its values, a changed field would look added or removed.
+        let has_both = values.len() == 2;
+        for (side, value) in values {
+            let sign = if has_both { side } else { sign };
             text.push_str(&(printable(&format!("{sign} {name}: {value}")) + "\n"));
         }
     }

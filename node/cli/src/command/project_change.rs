@@ -173,7 +173,7 @@ fn report(answer: &Answer, diff: &str) -> Report {
     let (secrets, id) =
         (counted(items(&data["changes"]).len() as u64, "secret"), cell(&data["request"]["id"]));
     let result = match data["outcome"].as_str() {
-        _ if items(&data["changes"]).is_empty() => "No differences: nothing was changed".to_owned(),
+        _ if items(&data["changes"]).is_empty() => "There is nothing to change".to_owned(),
         Some("proposed") => {
             format!("Proposed as {id}. It is written when a maintainer runs: conclave access approve {id}")
         }

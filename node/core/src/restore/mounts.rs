@@ -279,7 +279,7 @@ fn keep_safeguards(table: &mut MountTable, present: &MountTable, report: &mut Re
             if let Err(at) = mount.record.approval_folders.binary_search(folder) {
                 mount.record.approval_folders.insert(at, folder.clone());
                 report.warn(format!(
-                    "Changes in {}{folder} still need approval. If its project is newer than the backup, adopt it again",
+                    "Changes in {}{folder} still need approval. If its project is newer than the backup, create or adopt it again",
                     mount.path()
                 ));
             }

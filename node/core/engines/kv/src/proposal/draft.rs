@@ -209,8 +209,8 @@ impl Edit {
         if set.is_empty() && removed.is_empty() {
             return Err(Error::invalid(format!("name the keys to set or to remove in {}", self.path)));
         }
-        if let Some(key) = removed.iter().find(|key| set.contains_key(*key)) {
-            return Err(Error::invalid(format!("the key {key:?} is both set and removed")));
+        if let Some(name) = removed.iter().find(|key| set.contains_key(*key)) {
+            return Err(Error::invalid(format!("the key {name:?} is both set and removed")));
         }
         require_keys(&self.path, &removed, &entries(&WipedValue::parse(&old.json)?))?;
         let is_put = self.action == Action::Put;
@@ -291,7 +291,7 @@ fn require_keys<'k>(
     present: &BTreeMap<&str, &Json>,
 ) -> Result<(), Error> {
     match keys.into_iter().find(|key| !present.contains_key(key.as_str())) {
-        Some(key) => Err(Error::invalid(format!("{path} has no key {key:?}"))),
+        Some(name) => Err(Error::invalid(format!("{path} has no key {name:?}"))),
         None => Ok(()),
     }
 }

@@ -404,7 +404,7 @@ pub(super) fn read(
     Ok(Reply::json(&Value::Object(data)).into())
 }
 
-/// Rotations write without approval, and whoever chooses the rotator chooses the values.
+/// Rotations write without approval, and a caller who chooses the rotator chooses the values.
 fn check_configurable(mount: &Mount, path: &str) -> Result<(), Error> {
     mount.check_no_approval(Some(path), "a rotation is configured")
 }
