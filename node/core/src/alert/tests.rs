@@ -355,7 +355,7 @@ fn settings_are_kept_shown_and_reset() {
 fn bad_input_is_refused_with_what_would_do() {
     let mut leader = Leader::new();
     for (request, named, body, words) in [
-        (AlertRequest::RuleWrite, "first_read", json!({}), "the rules are audit-changed, first-read"),
+        (AlertRequest::RuleWrite, "first_read", json!({}), "the rules are audit-changed, emergency"),
         (
             AlertRequest::RuleWrite,
             "refusals",
