@@ -22,7 +22,7 @@ use crate::actor::Actor;
 /// What one step is announced as, so that a draft with many leaves the threads that answer.
 const STEP_COST: usize = 100;
 
-/// Only [`Draft::ensure_mount`] checks rights: whoever adds a step has decided that the caller may cause it.
+/// Only [`Draft::ensure_mount`] checks rights: the code that adds a step has decided that the caller may cause it.
 pub struct Draft<'a> {
     txn: Txn,
     types: RecordTypes,
