@@ -65,6 +65,8 @@ async function invited(): Promise<void> {
   await page.goto(new URL(link, page.url()).href);
   await see(page, "already used");
   await follow(page, "Go to the login");
+  // If another journey has listed OIDC, the login opens on that.
+  await press(page, "Password");
   await fill(page, { Username: "ida", Password: password });
   await press(page, "Log in");
   await fill(page, { Code: passcode(secret) });
