@@ -106,18 +106,25 @@ async fn no_route_does_anything_for_a_client_without_the_right_to_it() {
     {
         cluster.call_as(0, &elsewhere, "POST", path, body).await.expect(204);
     }
+    let project = cluster.call(0, "POST", "sys/projects/orders", json!({})).await.expect(200);
+    assert!(project.text.contains("orders"));
     for Way { method, path, takes_key_share, .. } in ways().into_iter().filter(|way| !way.open) {
         // A wrapping token authorises itself, and a used one is refused like an unknown one.
         let by_itself = path.starts_with("sys/wrapping/");
         // A path's possible operations are no secret to a client with a token.
         let is_help = path.starts_with("sys/internal/path-help/");
+        // Any token may list its own projects and requests.
+        let is_personal = ["sys/projects", "sys/requests"].contains(&path.trim_end_matches('/'));
         for token in ["", "s.wrong", "b.wrong", &service, &batch, &elsewhere] {
             let headers = [("X-Vault-Token", token)];
             let answer = cluster.try_call(0, method, &path, json!({}), &headers).await.unwrap();
             let told = format!("{method} {path} with {token:?}: {} {}", answer.status, answer.text);
+            let is_valid = [&service, &batch, &elsewhere].contains(&&token.to_owned());
             if by_itself || (takes_key_share && token.is_empty()) {
                 assert!((400..=403).contains(&answer.status), "{told}");
-            } else if is_help && [&service, &batch, &elsewhere].contains(&&token.to_owned()) {
+            } else if is_personal && is_valid {
+                assert!([200, 404].contains(&answer.status) && !answer.text.contains("orders"), "{told}");
+            } else if is_help && is_valid {
                 assert_eq!(answer.status, 404, "{told}");
             } else {
                 assert_eq!(answer.status, 403, "{told}");
