@@ -21,6 +21,7 @@ pub(crate) mod views;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use conclave_access::method::LoginMethods;
+use conclave_access::review::preview::Lookahead;
 use conclave_kernel::backend::{RecordIndex, RecordTypes};
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::restore::Merge;
@@ -34,7 +35,7 @@ use self::administrator::{Administrators, Step};
 pub use self::lineage::{Lineage, Recovery};
 use self::mounts::{Fate, Mounts};
 pub use self::report::Report;
-use self::views::{Lookahead, Pending};
+use self::views::Pending;
 use crate::undo::on_view;
 
 /// A batch ends after this many records, or bytes to write.
@@ -278,7 +279,7 @@ impl Merger {
         mut from: Vec<u8>,
         records_left: &mut usize,
     ) -> Result<(), Error> {
-        let mut cursors = [ctx.view, present.view].map(Lookahead::new);
+        let mut cursors = [ctx.view, present.view].map(|view| Lookahead::new(view.cursor()));
         while self.has_room(*records_left) {
             *records_left -= 1;
             let [one, other] = &mut cursors;

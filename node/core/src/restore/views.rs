@@ -1,17 +1,14 @@
 //! The views of a merge. None uses a cache of decoded records: what is not committed has no revision.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound::{Included, Unbounded};
+use std::collections::BTreeSet;
 
+use conclave_access::review::preview::{Preview, Writes};
 use conclave_kernel::View;
 use conclave_kernel::crypto::{Backup, Kind};
 use conclave_kernel::restore::rolled_back_key;
-use conclave_kernel::scan::right_after;
 use conclave_kernel::view::{Cursor, Record, ViewError};
 use conclave_proto::log::Txn;
-
-type Entry = (Vec<u8>, Record);
 
 /// Stands for the content of a rolled-back record that must not linger: a secret or a key.
 pub const WITHHELD: &[u8] = &[0];
@@ -21,7 +18,7 @@ const WRITE_BYTES: usize = 64;
 /// Writes to the restored state that are not committed yet.
 #[derive(Default)]
 pub struct Pending {
-    writes: BTreeMap<Vec<u8>, Option<Record>>,
+    writes: Writes,
     pub bytes: usize,
 }
 
@@ -59,72 +56,8 @@ impl Pending {
         txn
     }
 
-    pub fn over<'a>(&'a self, base: &'a dyn View) -> Overlay<'a> {
-        Overlay { base, pending: self }
-    }
-}
-
-pub struct Overlay<'a> {
-    base: &'a dyn View,
-    pending: &'a Pending,
-}
-
-impl View for Overlay<'_> {
-    fn format(&self) -> u32 {
-        self.base.format()
-    }
-
-    fn get(&self, key: &[u8]) -> Result<Option<Record>, ViewError> {
-        self.pending.get(key).map_or_else(|| self.base.get(key), |record| Ok(record.cloned()))
-    }
-
-    fn cursor(&self) -> Box<dyn Cursor + '_> {
-        Box::new(OverlayCursor(self.pending, Lookahead::new(self.base)))
-    }
-
-    fn cursor_below(&self, prefix: &[u8]) -> Box<dyn Cursor + '_> {
-        let cursor = self.base.cursor_below(prefix);
-        Box::new(OverlayCursor(self.pending, Lookahead { cursor, from: None, found: None }))
-    }
-}
-
-struct OverlayCursor<'a>(&'a Pending, Lookahead<'a>);
-
-impl Cursor for OverlayCursor<'_> {
-    fn seek(&mut self, from: &[u8]) -> Result<Option<Entry>, ViewError> {
-        let mut from = from.to_vec();
-        loop {
-            let stored = self.1.peek(&from)?;
-            let written = self.0.writes.range::<[u8], _>((Included(from.as_slice()), Unbounded)).next();
-            match written.filter(|(key, _)| stored.is_none_or(|(at, _)| *key <= at)) {
-                None => return Ok(stored.cloned()),
-                Some((key, Some(record))) => return Ok(Some((key.clone(), record.clone()))),
-                Some((key, None)) => from = right_after(key),
-            }
-        }
-    }
-}
-
-/// A cursor that does not seek again for a record that it has found already.
-pub struct Lookahead<'a> {
-    cursor: Box<dyn Cursor + 'a>,
-    from: Option<Vec<u8>>,
-    found: Option<Entry>,
-}
-
-impl<'a> Lookahead<'a> {
-    pub fn new(view: &'a dyn View) -> Self {
-        Self { cursor: view.cursor(), from: None, found: None }
-    }
-
-    pub fn peek(&mut self, from: &[u8]) -> Result<Option<&Entry>, ViewError> {
-        let is_found = self.from.as_deref().is_some_and(|last| last <= from)
-            && self.found.as_ref().is_none_or(|(key, _)| from <= key.as_slice());
-        if !is_found {
-            self.found = self.cursor.seek(from)?;
-            from.clone_into(self.from.get_or_insert_default());
-        }
-        Ok(self.found.as_ref())
+    pub fn over<'a>(&'a self, base: &'a dyn View) -> Preview<'a> {
+        Preview::over(base, &self.writes)
     }
 }
 

@@ -1,5 +1,6 @@
 //! The state as it would be after some writes, for a search that can be ended, and repeated on a few records alone.
 
+use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Included, Unbounded};
@@ -10,12 +11,14 @@ use conclave_kernel::view::{Cursor, Record, ViewError};
 use conclave_proto::log::{Txn, Write};
 
 pub type Keys = BTreeSet<Vec<u8>>;
-type Found = Option<(Vec<u8>, Record)>;
+/// `None`: the record is deleted.
+pub type Writes = BTreeMap<Vec<u8>, Option<Record>>;
+type Entry = (Vec<u8>, Record);
 
 /// It uses none of the view's caches: what is written here has no revision yet.
 pub struct Preview<'a> {
     view: &'a dyn View,
-    writes: BTreeMap<&'a [u8], &'a Write>,
+    writes: Cow<'a, Writes>,
     /// Scans find only these records. All can still be read by their keys.
     only: Option<&'a Keys>,
     position: RefCell<Vec<u8>>,
@@ -24,8 +27,13 @@ pub struct Preview<'a> {
 
 impl<'a> Preview<'a> {
     pub fn new(view: &'a dyn View, writes: &'a [Write], only: Option<&'a Keys>) -> Self {
-        let writes = writes.iter().map(|write| (&write.key[..], write)).collect();
+        let writes = Cow::Owned(writes.iter().map(|write| (write.key.clone(), record_of(write))).collect());
         Self { view, writes, only, position: RefCell::default(), has_ended: Cell::new(false) }
+    }
+
+    /// As [`Preview::new`], without sorting the writes again: for many previews of a growing set.
+    pub fn over(view: &'a dyn View, writes: &'a Writes) -> Self {
+        Self { writes: Cow::Borrowed(writes), ..Self::new(view, &[], None) }
     }
 
     /// The key of the record that a scan has found last.
@@ -63,7 +71,7 @@ impl View for Preview<'_> {
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Record>, ViewError> {
-        self.writes.get(key).map_or_else(|| self.view.get(key), |write| Ok(record_of(write)))
+        self.writes.get(key).map_or_else(|| self.view.get(key), |record| Ok(record.clone()))
     }
 
     fn cursor(&self) -> Box<dyn Cursor + '_> {
@@ -71,18 +79,18 @@ impl View for Preview<'_> {
     }
 
     fn cursor_below(&self, prefix: &[u8]) -> Box<dyn Cursor + '_> {
-        let stored = self.only.is_none().then(|| self.view.cursor_below(prefix));
+        let stored = self.only.is_none().then(|| Lookahead::new(self.view.cursor_below(prefix)));
         Box::new(PreviewCursor { preview: self, stored })
     }
 }
 
 struct PreviewCursor<'a> {
     preview: &'a Preview<'a>,
-    stored: Option<Box<dyn Cursor + 'a>>,
+    stored: Option<Lookahead<'a>>,
 }
 
 impl PreviewCursor<'_> {
-    fn first_of(&self, keys: &Keys, from: &[u8]) -> Result<Found, ViewError> {
+    fn first_of(&self, keys: &Keys, from: &[u8]) -> Result<Option<Entry>, ViewError> {
         for key in keys.range::<[u8], _>((Included(from), Unbounded)) {
             if let Some(record) = self.preview.get(key)? {
                 return Ok(Some((key.clone(), record)));
@@ -91,21 +99,24 @@ impl PreviewCursor<'_> {
         Ok(None)
     }
 
-    fn first(&mut self, from: &[u8]) -> Result<Found, ViewError> {
+    fn first(&mut self, from: &[u8]) -> Result<Option<Entry>, ViewError> {
         let preview = self.preview;
-        let cursor = self.stored.get_or_insert_with(|| preview.view.cursor());
-        let mut stored = cursor.seek(from)?;
-        while let Some((key, _)) = stored.take_if(|(key, _)| preview.writes.contains_key(key.as_slice())) {
-            stored = cursor.seek(&right_after(&key))?;
+        let cursor = self.stored.get_or_insert_with(|| Lookahead::new(preview.view.cursor()));
+        let mut from = from.to_vec();
+        loop {
+            let stored = cursor.peek(&from)?;
+            let written = preview.writes.range::<[u8], _>((Included(from.as_slice()), Unbounded)).next();
+            match written.filter(|(key, _)| stored.is_none_or(|(at, _)| *key <= at)) {
+                None => return Ok(stored.cloned()),
+                Some((key, Some(record))) => return Ok(Some((key.clone(), record.clone()))),
+                Some((key, None)) => from = right_after(key),
+            }
         }
-        let mut later = preview.writes.range::<[u8], _>((Included(from), Unbounded));
-        let written = later.find_map(|(key, write)| Some((key.to_vec(), record_of(write)?)));
-        Ok(stored.into_iter().chain(written).min_by(|one, other| one.0.cmp(&other.0)))
     }
 }
 
 impl Cursor for PreviewCursor<'_> {
-    fn seek(&mut self, from: &[u8]) -> Result<Found, ViewError> {
+    fn seek(&mut self, from: &[u8]) -> Result<Option<Entry>, ViewError> {
         let found = match self.preview.only {
             _ if self.preview.has_ended.get() => None,
             Some(keys) => self.first_of(keys, from)?,
@@ -115,5 +126,28 @@ impl Cursor for PreviewCursor<'_> {
             self.preview.position.borrow_mut().clone_from(key);
         }
         Ok(found)
+    }
+}
+
+/// A cursor that does not seek again for a record that it has found already.
+pub struct Lookahead<'a> {
+    cursor: Box<dyn Cursor + 'a>,
+    from: Option<Vec<u8>>,
+    found: Option<Entry>,
+}
+
+impl<'a> Lookahead<'a> {
+    pub fn new(cursor: Box<dyn Cursor + 'a>) -> Self {
+        Self { cursor, from: None, found: None }
+    }
+
+    pub fn peek(&mut self, from: &[u8]) -> Result<Option<&Entry>, ViewError> {
+        let is_found = self.from.as_deref().is_some_and(|last| last <= from)
+            && self.found.as_ref().is_none_or(|(key, _)| from <= key.as_slice());
+        if !is_found {
+            self.found = self.cursor.seek(from)?;
+            from.clone_into(self.from.get_or_insert_default());
+        }
+        Ok(self.found.as_ref())
     }
 }
