@@ -13,11 +13,11 @@ use conclave_kernel::failing::{self, Work};
 pub use conclave_kernel::finding::{Finding, shown};
 use conclave_kernel::hold::Hold;
 pub use conclave_kernel::shell::quoted;
+use conclave_kernel::time::DAY_MS;
 use conclave_kernel::{Context, Error, MountTable, Operation};
 
 use crate::backup_schedule::{CONFIGURED, Schedule, Schedules, status};
 
-const DAY_MS: u64 = 86_400_000;
 /// How long before its end a certificate is a finding.
 const CERTIFICATE_WARNING_MS: u64 = 14 * DAY_MS;
 /// The same for a token, if it was made to last at least four times as long: its holder does not seem to renew it.

@@ -7,6 +7,7 @@ use conclave_kernel::backend::{Class, RecordType};
 use conclave_kernel::credential::{Credential, CredentialType, Maker, Tracking, Visit};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::restore::{Merge, end_rolled_back};
+use conclave_kernel::time::DAY_MS;
 use conclave_kernel::{Barrier, Context, Error, Mount, Operation, Stored, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
@@ -15,7 +16,7 @@ use serde::{Deserialize, Serialize};
 pub const CODE_PREFIX: &str = "cvi.";
 const ID_CHARS: usize = 32;
 /// How long the record outlasts the link, to tell a late visitor what has become of it.
-const KEPT_MS: u64 = 7 * 86_400_000;
+const KEPT_MS: u64 = 7 * DAY_MS;
 
 pub const RECORDS: RecordType =
     RecordType::new(Kind::Invitation, "invitations", Class::Credential(None, Merge::Intersection));

@@ -27,6 +27,11 @@ pub fn scan(
     Ok(None)
 }
 
+/// Whether any record's key begins with `prefix`. One that has expired counts until storage drops it.
+pub fn any_below(view: &dyn View, prefix: &[u8]) -> Result<bool, Error> {
+    Ok(view.cursor_below(prefix).seek(prefix)?.is_some_and(|(key, _)| key.starts_with(prefix)))
+}
+
 /// Deletes the records whose keys begin with one of `prefixes`, until `txn` has `writes_max`
 /// writes. Returns whether all of them are in it.
 pub fn delete_below(

@@ -128,18 +128,18 @@ pub fn each<T: DeserializeOwned>(
     now_ms: u64,
     mut visit: impl FnMut(T) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    each_named(view, barrier, kind, now_ms, |_, value| visit(value))
+    each_below(view, barrier, &plain_key(kind), now_ms, |_, value| visit(value))
 }
 
-/// As [`each`], with the paths that the records were sealed with.
-pub fn each_named<T: DeserializeOwned>(
+/// As [`each`], for the records whose keys begin with `prefix`, and with the paths that they were sealed with.
+pub fn each_below<T: DeserializeOwned>(
     view: &dyn View,
     barrier: &Barrier,
-    kind: Kind,
+    prefix: &[u8],
     now_ms: u64,
     mut visit: impl FnMut(&str, T) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    scan(view, &plain_key(kind), None, |key, record| {
+    scan(view, prefix, None, |key, record| {
         if !has_expired(record.expires_at_ms, now_ms) {
             let opened = barrier.open(key, &record.sealed)?;
             visit(&opened.path, serde_json::from_slice(&opened.payload).map_err(|_| unknown())?)?;

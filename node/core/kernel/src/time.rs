@@ -2,6 +2,8 @@
 
 use crate::context::Context;
 
+pub const DAY_MS: u64 = 86_400_000;
+
 /// A moment of the cluster's time as Go prints it: RFC 3339 in UTC, as many decimals as it needs.
 pub fn time_text(unix_ms: u64) -> String {
     i64::try_from(unix_ms)

@@ -5,6 +5,7 @@ use std::hash::Hasher as _;
 
 use conclave_access::token;
 use conclave_kernel::crypto::Kind;
+use conclave_kernel::time::DAY_MS;
 use conclave_kernel::{Barrier, Context, Error, View, job_queue, stored};
 use conclave_proto::log::Txn;
 use conclave_proto::peer::{Act, Activity};
@@ -28,7 +29,7 @@ const MINUTE_MS: u64 = 60_000;
 /// How often new baseline entries and alert counts are written to the state.
 const USUAL_PAUSE_MS: u64 = 10_000;
 const COUNTS_PAUSE_MS: u64 = 30_000;
-const FORGET_PAUSE_MS: u64 = 86_400_000;
+const FORGET_PAUSE_MS: u64 = DAY_MS;
 
 /// Numbers of requests by their time.
 #[derive(Default)]

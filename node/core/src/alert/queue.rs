@@ -1,7 +1,8 @@
 //! Alerts about emergencies. Each is queued by the transaction that uses the emergency, so it needs no audit device, and no failover
 //! loses it. The leader's detector takes it from there.
 
-use conclave_kernel::crypto::Kind;
+use conclave_kernel::crypto::{Kind, plain_key};
+use conclave_kernel::scan::any_below;
 use conclave_kernel::{Context, Error, stored};
 use conclave_proto::log::Txn;
 
@@ -25,6 +26,5 @@ pub fn plan_emergency(ctx: &mut Context<'_>, txn: &mut Txn, client: Client, path
 }
 
 pub fn is_empty(ctx: &Context<'_>) -> Result<bool, Error> {
-    let queue = conclave_kernel::crypto::plain_key(Kind::QueuedAlert);
-    Ok(ctx.view.cursor_below(&queue).seek(&queue)?.is_none_or(|(key, _)| !key.starts_with(&queue)))
+    Ok(!any_below(ctx.view, &plain_key(Kind::QueuedAlert))?)
 }

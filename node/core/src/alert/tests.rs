@@ -3,6 +3,7 @@ use std::collections::BTreeMap;
 use conclave_kernel::View as _;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::testing::START_MS;
+use conclave_kernel::time::DAY_MS;
 use conclave_proto::peer::{Act, Activity};
 use serde_json::{Map, Value, json};
 
@@ -12,7 +13,6 @@ use crate::event::{Event, SealedChange};
 use crate::testing::engines::Harness;
 
 const MINUTE_MS: u64 = 60_000;
-const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
 
 /// A leader that judges, and its state.
 struct Leader {

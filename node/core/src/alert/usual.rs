@@ -263,10 +263,10 @@ fn each_batch(
 
 #[cfg(test)]
 mod tests {
+    use conclave_kernel::time::DAY_MS;
+
     use super::*;
     use crate::testing::engines::Harness;
-
-    const DAY_MS: u64 = 86_400_000;
 
     fn write(harness: &mut Harness, usual: &mut Usual) -> usize {
         let mut txn = Txn::default();

@@ -178,7 +178,7 @@ pub fn load(view: &dyn View, barrier: &Barrier, name: &str) -> Result<(Option<St
 
 /// Calls `visit` with each schedule's name and its status.
 pub fn each(view: &dyn View, barrier: &Barrier, mut visit: impl FnMut(&str, Status)) -> Result<(), Error> {
-    stored::each_named(view, barrier, Kind::BackupStatus, 0, |name, status| {
+    stored::each_below(view, barrier, &plain_key(Kind::BackupStatus), 0, |name, status| {
         visit(name, status);
         Ok(())
     })

@@ -15,11 +15,12 @@ use conclave_access::review::preview::Preview;
 use conclave_kernel::backend::{Class, Engines, RecordType};
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::credential::{CredentialType, ENDED_MAX, Selection, Tracking, revocation};
-use conclave_kernel::crypto::Kind;
+use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::lease::secret;
 use conclave_kernel::mount::KV_TYPE;
 use conclave_kernel::restore::{Difference, Merge};
 use conclave_kernel::scan::scan;
+use conclave_kernel::time::DAY_MS;
 use conclave_kernel::view::Record;
 use conclave_kernel::{Context, Error, Mount, MountTable, View as _, format, stored};
 use conclave_proto::log::Txn;
@@ -28,7 +29,7 @@ use serde::de::IgnoredAny;
 use crate::undo::on_view;
 
 /// After that, no credential of the mount comes back. A revocation is kept until it expires.
-const KEPT_MS: u64 = 90 * 86_400_000;
+const KEPT_MS: u64 = 90 * DAY_MS;
 /// Of one transaction, about.
 const BATCH_WRITES: usize = 512;
 const BATCH_BYTES: usize = 1024 * 1024;
@@ -208,7 +209,8 @@ pub fn end_revoked(
 ) -> Result<usize, Error> {
     let Tracking::Stored { each, end, .. } = kind.tracking else { return Ok(0) };
     let mut names = BTreeSet::new();
-    stored::each_named(ctx.view, ctx.barrier, Kind::Revocation, ctx.now_ms, |id, _: IgnoredAny| {
+    let prefix = plain_key(Kind::Revocation);
+    stored::each_below(ctx.view, ctx.barrier, &prefix, ctx.now_ms, |id, _: IgnoredAny| {
         let entity = former::load(ctx.view, ctx.barrier, id)?;
         names.extend(entity.and_then(|entity| Some(entity.alias_at(mount.accessor())?.name.to_lowercase())));
         Ok(())

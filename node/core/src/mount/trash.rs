@@ -8,7 +8,7 @@ use conclave_kernel::mount::record::{MountRecord, TrashedMount};
 use conclave_kernel::mount::{DROPPED_MAX, with_slash};
 use conclave_kernel::restore::kept_state_warning;
 use conclave_kernel::sorted_page::SortedPage;
-use conclave_kernel::time::time_text;
+use conclave_kernel::time::{DAY_MS, time_text};
 use conclave_kernel::trash::{Deletion, undo_hint};
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply, due, fields};
 use conclave_proto::log::Txn;
@@ -20,7 +20,7 @@ use super::change::{is_reserved, mount_path, plan_insert};
 const TRASHED_MAX: usize = 256;
 const RETENTION_S_MAX: u64 = 366 * 86_400;
 /// How long the records of a mount stay whose restore from a backup was interrupted.
-const INCOMPLETE_MS: u64 = 86_400_000;
+const INCOMPLETE_MS: u64 = DAY_MS;
 
 /// Puts a mount that was taken out of the table into the trash, or has its records deleted. Returns what the client should know.
 pub(super) fn dispose(

@@ -8,6 +8,7 @@ use conclave_access::policy::iam::Origin;
 use conclave_access::review::Review;
 use conclave_access::token::Identified;
 use conclave_core::doctor::{Examiner, Finding, examine, quoted, shown};
+use conclave_kernel::time::DAY_MS;
 use conclave_kernel::{Context, Error, MountTable, Reply};
 use conclave_runtime::clock::wall_clock_ms;
 use serde::{Deserialize, Serialize};
@@ -33,7 +34,6 @@ use crate::service::{Service, plan};
 /// How long the members may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The thresholds of the alert rules that are shipped.
-const DAY_MS: u64 = 86_400_000;
 const NODE_CERTIFICATE_MS: u64 = 7 * DAY_MS;
 const AUTHORITY_CERTIFICATE_MS: u64 = 90 * DAY_MS;
 const FREE_PERCENT_MIN: u64 = 10;

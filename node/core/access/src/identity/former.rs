@@ -6,6 +6,7 @@ use conclave_kernel::credential::revocation;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::restore::rolled_back_key;
 use conclave_kernel::scan::scan;
+use conclave_kernel::time::DAY_MS;
 use conclave_kernel::{Barrier, Context, Error, View, format, stored};
 use conclave_proto::log::Txn;
 
@@ -13,7 +14,7 @@ use super::name::normal;
 use super::record::{Entity, EntityRecord};
 
 /// After a year, only the ID finds what is left.
-const KEPT_MS: u64 = 366 * 86_400_000;
+const KEPT_MS: u64 = 366 * DAY_MS;
 /// That one search finds at most.
 const FOUND_MAX: usize = 10_000;
 

@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::lease::{record as lease, secret};
-use conclave_kernel::scan::scan;
+use conclave_kernel::scan::{any_below, scan};
 use conclave_kernel::{Barrier, Context, Error, View, job_queue, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
@@ -60,7 +60,7 @@ fn put_job(ctx: &mut Context<'_>, txn: &mut Txn, job: &Job) -> Result<(), Error>
 /// Whether this token still has children in the index.
 pub fn has_children(view: &dyn View, barrier: &Barrier, hash: &str) -> Result<bool, Error> {
     let prefix = barrier.key(Kind::TokenChild, [hash]);
-    Ok(scan(view, &prefix, None, |_, _| Ok(ControlFlow::Break(())))?.is_some())
+    any_below(view, &prefix)
 }
 
 /// Deletes the remaining children of an earlier token with this hash, since a new token with the

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use conclave_kernel::crypto::Kind;
+use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::{Barrier, Context, Error, Stored, View, stored};
 use conclave_proto::log::{Precondition, Txn};
 use serde::{Deserialize, Serialize};
@@ -269,7 +269,7 @@ pub fn delete_index(barrier: &Barrier, txn: &mut Txn, hash: &str, entry: &TokenE
 /// [`Error::TooLarge`]: there are more than one response can list.
 pub fn accessors(view: &dyn View, barrier: &Barrier, now_ms: u64) -> Result<Vec<String>, Error> {
     let mut accessors = Vec::new();
-    stored::each_named::<TokenEntry>(view, barrier, Kind::Token, now_ms, |hash, entry| {
+    stored::each_below::<TokenEntry>(view, barrier, &plain_key(Kind::Token), now_ms, |hash, entry| {
         if !entry.released {
             accessors.push(accessor_in(barrier, hash, &entry));
         }

@@ -8,6 +8,7 @@ use conclave_core::mount::{protection, trash as mount_trash};
 use conclave_core::testing::engines::Harness;
 use conclave_kernel::plan::Requester;
 use conclave_kernel::sorted_page::SortedPage;
+use conclave_kernel::time::DAY_MS;
 use conclave_kernel::{Context, Error, MountTable, Plan, Reply};
 use proptest::prelude::*;
 use serde_json::{Map, Value, json};
@@ -16,8 +17,6 @@ use crate::last_read::{self, Read};
 use crate::search::Scope;
 use crate::trash::{self, Selection};
 use crate::{Location, diff, transfer};
-
-const DAY_MS: u64 = 86_400_000;
 
 /// `v1/`, `v2/` and `other/`, a trash of a week, and a caller.
 struct Cluster {

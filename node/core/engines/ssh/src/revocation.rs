@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use conclave_access::identity::ids_of_entity;
 use conclave_kernel::Operation::Write;
 use conclave_kernel::credential::{Credential, CredentialType, Maker, Selection, Tracking, Visit};
-use conclave_kernel::scan::scan;
+use conclave_kernel::scan::{any_below, scan};
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, paging, stored};
 use conclave_proto::log::Txn;
@@ -180,9 +180,7 @@ fn presented(ctx: &Context<'_>, mount: &Mount, text: &str) -> Result<Issued, Err
 fn holders(ctx: &Context<'_>, mount_uuid: &str, entity: &str) -> Result<Vec<String>, Error> {
     let mut ids = ids_of_entity(ctx, entity)?;
     let folder = records::key(ctx, mount_uuid, &[HOLDERS, entity]);
-    if ids.iter().all(|id| id != entity)
-        && scan(ctx.view, &folder, None, |_, _| Ok(ControlFlow::Break(())))?.is_some()
-    {
+    if ids.iter().all(|id| id != entity) && any_below(ctx.view, &folder)? {
         ids.push(entity.to_owned());
     }
     if ids.is_empty() {

@@ -29,7 +29,7 @@ use crate::failing::{self, Failure, Work};
 use crate::maker::Maker;
 use crate::mount::Mount;
 use crate::plan::{ReplyLease, Requester};
-use crate::scan::scan;
+use crate::scan::{any_below, scan};
 use crate::stored::{self, Stored};
 use crate::view::View;
 
@@ -422,7 +422,7 @@ pub fn has_any(
     group: Option<&str>,
 ) -> Result<bool, Error> {
     let prefix = barrier.key(Kind::LeaseOwner, std::iter::once(mount_uuid).chain(group));
-    Ok(scan(view, &prefix, None, |_, _| Ok(ControlFlow::Break(())))?.is_some())
+    any_below(view, &prefix)
 }
 
 /// Calls `visit` with all leases of a token or of a mount.

@@ -7,14 +7,14 @@ use conclave_core::alert::Settings;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::external_call::ExternalRequest;
 use conclave_kernel::scan::scan;
-use conclave_kernel::time::time_text;
+use conclave_kernel::time::{DAY_MS, time_text};
 use conclave_kernel::{Context, Error, stored};
 use conclave_proto::duration::format_short_s;
 use conclave_proto::log::Txn;
 use serde_json::json;
 
 use super::approver;
-use super::record::{DAY_MS, Request, State, Subject};
+use super::record::{Request, State, Subject};
 use crate::project::Project;
 
 pub(super) fn plan(

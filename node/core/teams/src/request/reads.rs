@@ -19,7 +19,7 @@ use conclave_proto::wire::WARNING_ACCESS_ENDS;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::record::{KEPT_MS, below};
+use super::record::KEPT_MS;
 
 /// Versions that one request may read for the first time.
 const NEW_READS_MAX: usize = 2_000;
@@ -126,7 +126,8 @@ fn describe(
 /// The reads of a request, the oldest first.
 pub(super) fn list(ctx: &Context<'_>, id: &str) -> Result<Vec<serde_json::Value>, Error> {
     let mut reads = Vec::new();
-    below(ctx, &ctx.barrier.key(Kind::TimedAccess, [id, "reads"]), |read: Read| {
+    let prefix = ctx.barrier.key(Kind::TimedAccess, [id, "reads"]);
+    stored::each_below(ctx.view, ctx.barrier, &prefix, ctx.now_ms, |_, read: Read| {
         reads.push(read);
         Ok(())
     })?;

@@ -1,22 +1,17 @@
 //! The record of a request. No backup has it, so a restore neither reopens a request nor forgets one.
 
-use std::ops::ControlFlow;
-
 use conclave_access::identity::ResolvedEntity;
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::scan::scan;
-use conclave_kernel::time::time_text;
+use conclave_kernel::time::{DAY_MS, time_text};
 use conclave_kernel::{Context, Error, stored};
 use conclave_kv::proposal::Proposal;
 use conclave_proto::log::Txn;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::actor::Actor;
 use crate::project::Project;
 
-pub const DAY_MS: u64 = 86_400_000;
 /// How long a request waits for a decision.
 const PENDING_MS: u64 = 7 * DAY_MS;
 pub const KEPT_MS: u64 = 90 * DAY_MS;
@@ -107,9 +102,10 @@ impl Request {
     pub fn each(
         ctx: &Context<'_>,
         project: &Project,
-        visit: impl FnMut(Self) -> Result<(), Error>,
+        mut visit: impl FnMut(Self) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        below(ctx, &ctx.barrier.key(Kind::Request, [project.id.as_str()]), visit)
+        let prefix = ctx.barrier.key(Kind::Request, [project.id.as_str()]);
+        stored::each_below(ctx.view, ctx.barrier, &prefix, ctx.now_ms, |_, request| visit(request))
     }
 
     pub fn put(&self, ctx: &mut Context<'_>, txn: &mut Txn, project: &Project) -> Result<(), Error> {
@@ -218,20 +214,4 @@ impl Request {
             "end_comment": ended.map_or("", |step| &step.comment),
         })
     }
-}
-
-/// Visits the records below a key that have not expired.
-pub fn below<T: DeserializeOwned>(
-    ctx: &Context<'_>,
-    prefix: &[u8],
-    mut visit: impl FnMut(T) -> Result<(), Error>,
-) -> Result<(), Error> {
-    scan(ctx.view, prefix, None, |key, record| {
-        if !stored::has_expired(record.expires_at_ms, ctx.now_ms) {
-            let opened = ctx.barrier.open(key, &record.sealed)?;
-            visit(serde_json::from_slice(&opened.payload).map_err(|_| stored::unknown())?)?;
-        }
-        Ok(ControlFlow::Continue(()))
-    })
-    .map(drop)
 }

@@ -1,11 +1,11 @@
 //! The rules of requests. `node/tests/wire/team_requests.py` has what needs a server: reads, caches, the webhook and failover.
 
 use conclave_access::identity::IdentityRequest;
+use conclave_kernel::time::DAY_MS;
 use conclave_kernel::{Error, Operation, Plan, Reply};
 use conclave_kv::proposal::Proposal;
 use serde_json::{Map, Value, json};
 
-use super::record::DAY_MS;
 use super::{Asked, Verdict, approver, ask_for_access, decide, list, open, show};
 use crate::draft::Draft;
 use crate::project::{Project, member};

@@ -2,6 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use conclave_kernel::time::DAY_MS;
 use conclave_keys::jose::KeySet;
 use conclave_keys::key_type::KeyType;
 use conclave_keys::material::Material;
@@ -15,7 +16,6 @@ use crate::identity::testing::{UP, World};
 const ADDRESS: &str = "https://node:8200";
 const CALLBACK: &str = "https://app.example/callback";
 const VERIFIER: &str = "a-verifier-that-has-as-many-signs-as-the-standard-wants";
-const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
 struct Test {
     world: World,

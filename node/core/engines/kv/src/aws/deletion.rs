@@ -2,6 +2,7 @@
 
 use std::ops::RangeInclusive;
 
+use conclave_kernel::time::DAY_MS;
 use conclave_kernel::{Context, Error, Plan};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
@@ -13,7 +14,6 @@ use crate::cloud::{Request, Secret, State, reply};
 
 /// The longest is the default.
 const WINDOW_DAYS: RangeInclusive<i64> = 7..=30;
-const DAY_MS: u64 = 86_400_000;
 
 pub(super) fn delete(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
     let input = Input::of(request)?;

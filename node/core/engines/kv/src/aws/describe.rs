@@ -1,6 +1,7 @@
 //! The operations that show metadata: `DescribeSecret`, `ListSecrets` and `ListSecretVersionIds`.
 
 use conclave_kernel::cloud_apis::CloudApis;
+use conclave_kernel::time::DAY_MS;
 use conclave_kernel::{Context, Error, Plan};
 use conclave_proto::log::Txn;
 use serde::Serialize;
@@ -14,7 +15,6 @@ use crate::cloud::{Listed, Listing, Order, Request, Secret, State, reply};
 
 /// Also the default.
 const PAGE_MAX: u16 = 100;
-const DAY_MS: u64 = 86_400_000;
 
 pub(super) fn secret(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
     let secret = existing(ctx, request)?;

@@ -8,6 +8,7 @@ use conclave_core::mount::{protection, trash as mount_trash};
 use conclave_core::testing::engines::Harness;
 use conclave_kernel::due;
 use conclave_kernel::plan::Requester;
+use conclave_kernel::time::DAY_MS;
 use conclave_kernel::view::testing::CountedView;
 use conclave_kernel::{Context, Error, MountTable, Plan, Request};
 use serde_json::{Map, Value, json};
@@ -15,8 +16,6 @@ use serde_json::{Map, Value, json};
 use crate::cloud::Indexes;
 use crate::trash::Selection;
 use crate::{Location, dialects, transfer};
-
-const DAY_MS: u64 = 86_400_000;
 
 /// `secret/` and a trash of 60 days.
 struct Cluster {

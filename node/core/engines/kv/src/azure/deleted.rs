@@ -1,5 +1,6 @@
 //! Soft deletion. It is the planned deletion that AWS's API has too.
 
+use conclave_kernel::time::DAY_MS;
 use conclave_kernel::{Context, Error, Plan, Reply};
 use conclave_proto::log::Txn;
 
@@ -7,8 +8,6 @@ use super::bundle::RECOVERABLE_DAYS;
 use super::errors::not_deleted;
 use super::secrets::{changed, existing};
 use crate::cloud::{Request, Secret, reply};
-
-const DAY_MS: u64 = 24 * 3_600_000;
 
 pub(super) fn delete(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
     let mut secret = existing(ctx, request)?;

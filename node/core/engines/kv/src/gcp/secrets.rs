@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use conclave_kernel::time::DAY_MS;
 use conclave_kernel::{Context, Error, Operation, Plan};
 use conclave_proto::log::Txn;
 use serde::de::DeserializeOwned;
@@ -23,7 +24,7 @@ const PAGE_SIZE_MAX: usize = 1_000;
 const KEY_CHARS_MAX: usize = 63;
 const ANNOTATIONS_BYTES_MAX: usize = 16 * 1024;
 const TTL_MS_MIN: u64 = 60_000;
-const TTL_MS_MAX: u64 = 100 * 366 * 24 * 3_600_000;
+const TTL_MS_MAX: u64 = 100 * 366 * DAY_MS;
 const FIELDS: Fields = &["name", "labels."];
 
 #[derive(Default, PartialEq, Serialize, Deserialize)]

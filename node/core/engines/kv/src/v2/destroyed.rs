@@ -13,6 +13,7 @@ use conclave_kernel::context::new_uuid;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::restore::{Difference, Outcome};
 use conclave_kernel::scan::scan;
+use conclave_kernel::time::DAY_MS;
 use conclave_kernel::{Context, Error, Mount, MountTable, format, stored};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
@@ -23,7 +24,7 @@ use crate::{records, trashed};
 
 pub(crate) const AREA: &str = "destroyed";
 /// How long a tombstone is kept: longer than a year of backups.
-const KEPT_MS: u64 = 400 * 86_400_000;
+const KEPT_MS: u64 = 400 * DAY_MS;
 
 #[derive(Serialize, Deserialize)]
 struct Tombstone {

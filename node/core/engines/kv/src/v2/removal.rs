@@ -6,6 +6,7 @@ use conclave_kernel::backend::Engine as _;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::due::{self, Entry, Item, Step};
 use conclave_kernel::scan::scan;
+use conclave_kernel::time::DAY_MS;
 use conclave_kernel::{Context, Error, Mount, MountTable};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
@@ -15,7 +16,6 @@ use crate::V2;
 
 /// Begins the names of these entries in the index of due work.
 const PREFIX: &str = "removal/";
-const DAY_MS: u64 = 86_400_000;
 /// How long a secret stays that comes back from the trash or a backup after its time.
 const REPRIEVE_MS: u64 = 7 * DAY_MS;
 

@@ -16,7 +16,7 @@ use std::sync::{Arc, OnceLock};
 
 use conclave_faults::{Bug, planted};
 use conclave_kernel::due::{self, Item};
-use conclave_kernel::scan::scan;
+use conclave_kernel::scan::{any_below, scan};
 use conclave_kernel::{Context, Error, restore, stored};
 use conclave_keys::hash::HashAlgorithm;
 use conclave_proto::log::Txn;
@@ -213,7 +213,7 @@ impl<'a> Crl<'a> {
     }
 
     pub fn has_queue(&self, ctx: &Context<'_>) -> Result<bool, Error> {
-        Ok(scan(ctx.view, &self.queue_key(ctx), None, |_, _| Ok(ControlFlow::Break(())))?.is_some())
+        any_below(ctx.view, &self.queue_key(ctx))
     }
 
     /// Whether revocations are queued that due work should have published by now: a restore or a hold may have lost its entry.

@@ -13,6 +13,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use conclave_core::testing::engines::{Answer, Harness, settle_with};
 use conclave_kernel::backend::Engines;
 use conclave_kernel::plan::Requester;
+use conclave_kernel::time::DAY_MS;
 use conclave_keys::hash::HashAlgorithm;
 use conclave_keys::key_type::KeyType;
 use conclave_keys::material::Material;
@@ -30,7 +31,6 @@ use crate::x509::signature::{Algorithm, PrivateKey};
 
 const ENGINES: Engines = Engines(&[&Pki]);
 const HOUR_MS: u64 = 3_600_000;
-const DAY_MS: u64 = 24 * HOUR_MS;
 
 struct World(Harness);
 

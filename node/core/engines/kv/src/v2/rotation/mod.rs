@@ -40,7 +40,7 @@ use conclave_kernel::failing::{self, Failure, Work};
 use conclave_kernel::listing::{Listing, keys_reply};
 use conclave_kernel::paging::Page;
 use conclave_kernel::reference::Reference;
-use conclave_kernel::scan::scan;
+use conclave_kernel::scan::{any_below, scan};
 use conclave_kernel::time::agreed_time_text;
 use conclave_kernel::{
     Barrier, Context, Error, Mount, MountTable, Plan, Reply, Request, Stored, fields, object, stored,
@@ -341,8 +341,7 @@ pub(crate) fn is_about(path: &str) -> bool {
 
 /// Whether any secret of a mount is rotated.
 pub(crate) fn is_used(ctx: &Context<'_>, mount: &Mount) -> Result<bool, Error> {
-    let prefix = record_key(ctx.barrier, mount.uuid(), AREA);
-    Ok(ctx.view.cursor_below(&prefix).seek(&prefix)?.is_some_and(|(key, _)| key.starts_with(&prefix)))
+    any_below(ctx.view, &record_key(ctx.barrier, mount.uuid(), AREA))
 }
 
 /// Whether a secret's rotation is configured, for policies that distinguish `create`.
