@@ -8,6 +8,7 @@ use conclave_kernel::{Error, Operation};
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The text that clients look for in a refusal of status 403.
 const DENIED: &str = "permission denied";
+const NOT_ALLOWED: &str = "the token's policies do not allow this";
 /// Status of a node that was removed from its cluster, as Vault's clients know it.
 pub const STATUS_REMOVED: u16 = 530;
 
@@ -28,6 +29,8 @@ pub enum Failure {
     NotAllowed {
         operation: Operation,
         path: String,
+        /// What to do, in the terms of the caller's project.
+        advice: Option<String>,
     },
     NoRoute {
         path: String,
@@ -35,6 +38,7 @@ pub enum Failure {
     /// No mount serves the path. The response is the same as for a caller who may not see the mount.
     NoMountToSee {
         path: String,
+        advice: Option<String>,
     },
     Unsupported,
     TooLarge(String),
@@ -193,10 +197,13 @@ impl Failure {
                  try again in a moment"
             ),
             Self::NoRoute { path } => format!("no handler for route \"{path}\". route entry not found."),
-            Self::NoMountToSee { path } => format!(
-                "preflight capability check returned 403, please ensure client's policies grant access to path \
+            Self::NoMountToSee { path, advice } => {
+                let refusal = format!(
+                    "preflight capability check returned 403, please ensure client's policies grant access to path \
                  \"{path}/\""
-            ),
+                );
+                return std::iter::once(refusal).chain(advice.clone()).collect();
+            }
             Self::Unsupported => "unsupported operation".to_owned(),
             Self::TooLarge(message)
             | Self::UnsupportedMediaType(message)
@@ -285,7 +292,8 @@ impl Failure {
                 // Vault Agent logs in again only when it finds the first two words.
                 "invalid token: it has expired, was revoked, or is not valid here: log in again".to_owned()
             }
-            Self::NotAllowed { operation, path } => {
+            Self::NotAllowed { advice: Some(advice), .. } => format!("{NOT_ALLOWED}: {advice}"),
+            Self::NotAllowed { operation, path, advice: None } => {
                 let flag = match operation {
                     Operation::Read => "",
                     // A flag that tells create from update would reveal whether there is a record.
@@ -297,10 +305,7 @@ impl Failure {
                 };
                 let is_plain = |c: char| c.is_ascii_alphanumeric() || "/-_.:@+,=".contains(c);
                 let path = if path.chars().all(is_plain) { path } else { "PATH" };
-                format!(
-                    "the token's policies do not allow this: 'conclave policy explain{flag} {path}' shows \
-                     why"
-                )
+                format!("{NOT_ALLOWED}: 'conclave policy explain{flag} {path}' shows why")
             }
             _ => String::new(),
         }
@@ -370,7 +375,8 @@ mod tests {
 
     #[test]
     fn a_denial_keeps_the_words_that_clients_look_for_and_says_what_to_do() {
-        let not_allowed = |operation, path: &str| Failure::NotAllowed { operation, path: path.to_owned() };
+        let not_allowed =
+            |operation, path: &str| Failure::NotAllowed { operation, path: path.to_owned(), advice: None };
         for (failure, help) in [
             (Failure::NoToken, "conclave login"),
             (Failure::TokenNotValid, "log in again"),

@@ -2,6 +2,7 @@
 //! Everything here is synchronous and reads nothing but the view; a plan names the records it was decided from (I7).
 
 pub(super) mod access_review;
+mod advice;
 mod logins;
 mod objects;
 mod probes;
@@ -340,7 +341,10 @@ impl Decision<'_> {
             identified => identified.inspect_err(|failure| self.trace_unauthenticated(failure))?,
         };
         let table = table.map_or_else(|| load_mounts(ctx.view), Ok)?;
-        let mut decided = match self.allowed_and_recorded(ctx, &identified, &table) {
+        let decided = self
+            .allowed_and_recorded(ctx, &identified, &table)
+            .map_err(|failure| advice::advised(ctx, &system::actor(&identified, &table), failure));
+        let mut decided = match decided {
             // A token with limited uses loses one even if the request is refused, so the refusal must be
             // committed.
             Err(refusal) if identified.entry.uses_left > 0 && !refusal.is_fault() => {
@@ -518,7 +522,7 @@ impl Decision<'_> {
         self.warn_of_lock_out(ctx, caller, table, &mut outcome)?;
         self.follow_names(ctx, caller, table, &mut outcome)?;
         self.warn_of_broken_references(ctx, caller, table, &mut outcome)?;
-        self.warn(ctx, caller.identity.acl(), table, body, &mut outcome)?;
+        self.warn(ctx, caller, table, body, &mut outcome)?;
         self.completed(ctx, permit, caller, outcome)
     }
 

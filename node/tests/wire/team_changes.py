@@ -9,6 +9,7 @@ import sys
 import tempfile
 import uuid
 from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
+from pathlib import Path
 from typing import Any
 
 from basics import check, equal, eventually
@@ -125,6 +126,33 @@ def no_way_round(backup: str) -> None:
     aws("ReplicateSecretToRegions", SecretId=APP, AddReplicaRegions=[{"Region": EU}])
 
 
+def slips(developer: str, folder: str) -> None:
+    for flag in ("-approve-changes", "-production", "-environments"):
+        kept, left_out = ("dev,prod", "staging") if flag == "-environments" else ("staging", "prod")
+        says(conclave("project", "update", PROJECT, f"{flag}={kept}", code=1), f"{flag} leaves out {left_out}")
+    equal([(one["production"], one["approve_changes"]) for one in vault("GET", API)["data"]["environments"]], [(False, False)] * 2 + [(True, True)], "the settings")
+    stranger = vault("POST", "auth/token/create", {"policies": ["default"]})["auth"]["client_token"]
+    for line, advice in [
+        (f"read secret/data/{APP}", f"conclave access request {PROD} "),
+        (f"write secret/data/{APP} K=x", f"conclave project propose {APP} KEY=VALUE"),
+        (f"kv patch secret/{APP} K=x", f"conclave project propose {APP} KEY=VALUE"),
+        (f"read secret/data/{PROJECT}/prdo/app", "it has dev, staging, prod"),
+        (f"kv get {APP}", f"try secret/{APP}"),
+    ]:
+        says(conclave(*line.split(), BAO_TOKEN=developer, code=2), advice)
+        check(advice not in conclave(*line.split(), BAO_TOKEN=stranger, code=2), f"a stranger learns of the project by: {line}")
+    says(conclave("kv", "put", "-format=json", f"secret/{PROJECT}/prdo/app", "K=x"), "it has dev, staging, prod")
+    says(conclave("project", "propose", f"secret/{APP}", "K=x", "-dry-run", BAO_TOKEN=developer), f"secret/{APP} (version")
+    conclave("project", "propose", f"eu/{APP}", "K=x", "-dry-run", BAO_TOKEN=developer, code=2)
+
+    conclave("kv", "put", "-references", f"secret/{PROJECT}/dev/app", "HOST=old", "URL=${#HOST}")
+    Path(folder, ".env").write_text("HOST=new\n")
+    conclave("import", f"{folder}/.env", f"secret/{PROJECT}/dev/app")
+    equal(get(f"{PROJECT}/dev/app")["URL"], "new", "a reference after the import of a file")
+    conclave("project", "share", f"{PROJECT}/dev", f"secret/{STAGING}/app")
+    says(vault("POST", API, {"production": ["staging", "prod"], "dry_run": True})["warnings"], "is still shared")
+
+
 def approvals(maintainer: str, developer: str) -> None:
     vault("POST", API, {"approve_changes": []}, maintainer, succeeds=False)
     first = conclave("project", "propose", PROD, "PASSWORD=canary-new", "-remove=FLAG", "-reason=leaked", "-field=id", BAO_TOKEN=developer).strip()
@@ -138,6 +166,7 @@ def approvals(maintainer: str, developer: str) -> None:
     says(vault("POST", f"{path}/approve", {}, maintainer, succeeds=False), "no longer pending")
     vault("GET", f"{path}/values", token=maintainer, succeeds=False)
     equal([row["stale"] for row in vault("GET", second)["data"]["changes"]], [True, False], "stale secrets")
+    says(conclave("access", "requests", BAO_TOKEN=maintainer), "pending (outdated)")
     says(vault("POST", f"{second}/approve", {}, maintainer, succeeds=False), "has changed since")
     vault("GET", f"secret/data/{PROD}/other", succeeds=False)
     equal(get(), {"HOST": "prod", "PASSWORD": "canary-new"}, "production after an approval")
@@ -155,7 +184,7 @@ def approvals(maintainer: str, developer: str) -> None:
     urgent = conclave(*emergency, "-field=id", BAO_TOKEN=maintainer).strip()
     equal(get()["PASSWORD"], "canary-old", "production after an emergency")
     eventually(lambda: urgent in str(vault("GET", "sys/alerts")), "an emergency raises no alert")
-    vault("POST", API, {"approve_changes": []})
+    conclave("project", "update", PROJECT, "-approve-changes=", "-yes")
     put(APP, K="free again")
 
 
@@ -201,6 +230,7 @@ def main() -> None:
         else:
             copies_and_promotions(maintainer)
             no_way_round(f"{folder}/backup")
+            slips(developer, folder)
             approvals(maintainer, developer)
 
 

@@ -57,7 +57,11 @@ impl Location {
         }
         let request = Request::get(format!("sys/internal/ui/mounts/{requested}")).unwrapped();
         let answer = client.send(request).await;
-        let answer = answer.map_err(|error| Failure::with_permission_hint(error, &no_engine(requested)))?;
+        let answer = answer.map_err(|error| match error.refusal() {
+            // The server has added advice of its own.
+            Some(refusal) if refusal.errors().len() > 1 => error.into(),
+            _ => Failure::with_permission_hint(error, &no_engine(requested)),
+        })?;
         Self::from_answer(answer.data(), requested, mount.map(|_| path))
     }
 

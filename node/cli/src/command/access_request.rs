@@ -181,6 +181,7 @@ fn state_of(request: &Value) -> String {
     let note = match (request["emergency"] == true, request["can_approve"] == true) {
         (true, _) => " (emergency)",
         (_, true) => " (waits for you)",
+        _ if request["stale"] == true => " (outdated)",
         _ => "",
     };
     cell(&request["state"]) + note
@@ -199,6 +200,9 @@ async fn report(client: &Client, answer: &Answer, show_values: bool) -> Result<R
     let (report, id) =
         (project_api::report(answer, describe(client, request, show_values).await?), cell(&request["id"]));
     let hint = match request["state"].as_str() {
+        Some("pending") if request["stale"] == true => {
+            format!("It must be proposed again. To close this one: conclave access cancel {id}")
+        }
         Some("pending") if request["can_approve"] == true => {
             format!("To approve it: conclave access approve {id}")
         }

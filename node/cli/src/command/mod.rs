@@ -11,7 +11,7 @@ pub mod auth;
 mod autopilot;
 mod backup_now;
 mod backup_source;
-mod change;
+pub mod change;
 mod change_password;
 pub mod cluster;
 pub mod debug;

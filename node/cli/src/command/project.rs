@@ -11,7 +11,7 @@ use super::pages::{cell, items};
 use super::project_api::{self, API, Environment, report, send, without_nulls};
 use super::{change, invitation, project_change, project_service};
 use crate::output::{Report, table};
-use crate::terminal::printable;
+use crate::terminal::{self, printable};
 
 const ROLES: [&str; 3] = ["viewer", "developer", "maintainer"];
 const NOT_FOUND: u16 = 404;
@@ -33,6 +33,9 @@ pub enum Project {
         /// Generate its policies and groups again, also those that were edited
         #[arg(long)]
         repair: bool,
+        /// Agree that environments which a list leaves out lose that setting
+        #[arg(long, short)]
+        yes: bool,
     },
     /// Delete a project, which ends its members' access; its secrets stay
     Delete {
@@ -77,10 +80,10 @@ pub struct Settings {
     /// All its environments, with commas, in the order of promotion
     #[arg(long, value_name = "NAMES")]
     environments: Option<String>,
-    /// The environments whose values only maintainers read [default: by their names]
+    /// All environments whose values only maintainers read [default: by their names]
     #[arg(long, value_name = "NAMES")]
     production: Option<String>,
-    /// The environments in which changes need approval; empty for none
+    /// All environments in which changes need approval; empty for none
     #[arg(long, value_name = "NAMES")]
     approve_changes: Option<String>,
     /// Who may skip an approval, which raises an alert [default: maintainers]
@@ -166,9 +169,11 @@ pub struct Share {
 
 pub async fn run(command: Project, client: &Client) -> Result<Report, Failure> {
     match command {
-        Project::Create(settings) => write(&settings, ["create", "Created"], false, client).await,
-        Project::Adopt(settings) => write(&settings, ["adopt", "Adopted"], false, client).await,
-        Project::Update { settings, repair } => write(&settings, ["update", "Updated"], repair, client).await,
+        Project::Create(settings) => write(&settings, ["create", "Created"], false, false, client).await,
+        Project::Adopt(settings) => write(&settings, ["adopt", "Adopted"], false, false, client).await,
+        Project::Update { settings, repair, yes } => {
+            write(&settings, ["update", "Updated"], repair, !yes, client).await
+        }
         Project::List => list(client).await,
         Project::Show(named) => Ok(overview(&named.read(client).await?)),
         Project::Delete { named: Named { project }, deletion } => {
@@ -195,6 +200,7 @@ async fn write(
     args: &Settings,
     [mode, done]: [&str; 2],
     repair: bool,
+    confirms: bool,
     client: &Client,
 ) -> Result<Report, Failure> {
     let typed = args.project.trim_matches('/');
@@ -212,13 +218,42 @@ async fn write(
         "repair": repair,
         "dry_run": args.dry_run,
     });
-    let mut report =
-        overview(&send(client, Request::post(format!("{API}/{name}"), without_nulls(body))).await?);
+    let (path, body) = (format!("{API}/{name}"), without_nulls(body));
+    if confirms && !args.dry_run {
+        confirm_losses(&path, body.clone(), client).await?;
+    }
+    let mut report = overview(&send(client, Request::post(path, body)).await?);
     report.lead(&match args.dry_run {
         true => format!("Nothing was changed. The project {name} would have:\n\n"),
         false => format!("Success! {done} the project {name}\n\n"),
     });
     Ok(report)
+}
+
+/// A list replaces the earlier one, though it is easily taken for an addition. So a script must agree too.
+async fn confirm_losses(path: &str, mut body: Value, client: &Client) -> Result<(), Failure> {
+    body["dry_run"] = true.into();
+    let after = send(client, Request::post(path, body)).await?;
+    let before = send(client, Request::get(path)).await?;
+    let mut losses = Vec::new();
+    for old in items(&before.data()["environments"]) {
+        let new = items(&after.data()["environments"]).iter().find(|new| new["name"] == old["name"]);
+        let loses = |field: &str| old[field] == true && new.is_some_and(|new| new[field] != true);
+        for (is_lost, flag, effect) in [
+            (new.is_none(), "environments", "members would lose their access to it"),
+            (loses("production"), "production", "all members could read its values"),
+            (loses("approve_changes"), "approve-changes", "its changes would need no approval"),
+        ] {
+            losses.extend(is_lost.then(|| format!("-{flag} leaves out {}: {effect}.\n", cell(&old["name"]))));
+        }
+    }
+    match losses.concat().as_str() {
+        "" => Ok(()),
+        losses if terminal::asks(false) => terminal::confirm(&format!("{losses}Update the project?"), false),
+        losses => {
+            Err(Failure::usage(format!("{losses}Nothing was changed. Give the whole list, or add -yes")))
+        }
+    }
 }
 
 async fn list(client: &Client) -> Result<Report, Failure> {

@@ -9,7 +9,7 @@ use conclave_toolkit::mount::{Kind, Location};
 use serde_json::{Value, json};
 
 use super::pages::{cell, counted, items};
-use super::{kv_diff, trimmed};
+use super::{kv_diff, project_api, trimmed};
 use crate::input;
 use crate::output::Report;
 use crate::terminal::{self, printable};
@@ -85,7 +85,7 @@ struct Options {
 }
 
 pub async fn propose(args: Propose, client: &Client) -> Result<Report, Failure> {
-    let (project, environment, secret) = split(&args.target)?;
+    let (project, environment, secret) = split(without_mount(client, &args.target).await?)?;
     let Options { reason, emergency, dry_run } = args.options;
     if reason.is_none() && !dry_run {
         return Err(Failure::usage("tell the approvers why: add -reason=TEXT"));
@@ -115,8 +115,8 @@ pub async fn propose(args: Propose, client: &Client) -> Result<Report, Failure> 
 }
 
 pub async fn promote(args: Promote, client: &Client) -> Result<Report, Failure> {
-    let (project, from, secret) = split(&args.source)?;
-    let (to, secret) = (trimmed(&args.to), args.secret.as_deref().or(secret));
+    let (project, from, secret) = split(without_mount(client, &args.source).await?)?;
+    let (to, secret) = (without_mount(client, &args.to).await?, args.secret.as_deref().or(secret));
     let to = to.split_once('/').filter(|(named, _)| *named == project).map_or(to, |(_, to)| to);
     let keys = Some(&args.keys).filter(|keys| !keys.is_empty());
     let mut body = json!({ "environment": to, "from": from, "missing_only": args.missing, "dry_run": true });
@@ -154,6 +154,23 @@ pub async fn promote(args: Promote, client: &Client) -> Result<Report, Failure> 
     (body["propose"], body["emergency"], body["reason"]) =
         (is_proposed.into(), emergency.into(), reason.into());
     Ok(report(&client.send(request(project, body)).await?, &shown))
+}
+
+/// Takes a path as `kv` has it too, if it begins with the mount of the project that it names.
+async fn without_mount<'t>(client: &Client, typed: &'t str) -> Result<&'t str, Failure> {
+    let typed = trimmed(typed);
+    let [first, second, _] = typed.splitn(3, '/').collect::<Vec<_>>()[..] else { return Ok(typed) };
+    let answer = client.send(Request::get(project_api::API)).await?;
+    let projects = &answer.data()["key_info"];
+    // A project may have the name of a mount.
+    if items(&projects[first]["environments"]).iter().any(|one| one["name"] == second) {
+        return Ok(typed);
+    }
+    let below = super::kv::object(projects).iter().find_map(|(name, project)| {
+        let rest = typed.strip_prefix(project["mount"].as_str()?)?;
+        (rest.split('/').next() == Some(name)).then_some(rest)
+    });
+    Ok(below.unwrap_or(typed))
 }
 
 fn split(target: &str) -> Result<(&str, &str, Option<&str>), Failure> {

@@ -61,7 +61,9 @@ use self::importer::Importer;
 use self::journal::Journal;
 use self::selection::Selection;
 use self::storage::StorageArgs;
+use crate::command::change;
 use crate::command::kv::{object, versioned_body, written};
+use crate::command::kv_references::{has_references, marked, may_have, read_raw};
 use crate::local::Local;
 use crate::output::{Format, Report};
 use crate::session::Session;
@@ -385,7 +387,14 @@ async fn file(path: &str, key: &str, client: &Client) -> Result<Report, Failure>
     }
     let location = Location::find(client, None, key).await?.with_key()?;
     let path = location.path(Kind::Data);
-    let (before, version) = match client.send(Request::get(&path)).await {
+    let present = read_raw(client, Request::get(&path)).await;
+    let refers = present.as_ref().is_ok_and(|answer| has_references(answer.data()));
+    if refers && may_have(&fields) {
+        return Err(Failure::refused(format!(
+            "{path} has references, and the file has text that could become one: use 'conclave kv edit'"
+        )));
+    }
+    let (before, version) = match present {
         Ok(answer) if location.version() == Version::One => (object(answer.data()).clone(), 0),
         Ok(answer) => {
             let version = answer.data()["metadata"]["version"].as_u64().unwrap_or_default();
@@ -407,7 +416,8 @@ async fn file(path: &str, key: &str, client: &Client) -> Result<Report, Failure>
             Ok(Report::done(format!("Success! Data written to: {path}")))
         }
         Version::Two => {
-            let answer = client.send(Request::put(&path, versioned_body(merged, Some(version)))).await?;
+            let body = marked(versioned_body(merged, Some(version)), refers);
+            let answer = change::send(client, Request::put(&path, body)).await?;
             Ok(written(&path, &answer))
         }
     }

@@ -1,6 +1,6 @@
 //! Adds the warnings that all requests to change something have in common.
 
-use conclave_access::policy::{Acl, Right};
+use conclave_access::policy::Right;
 use conclave_access::review::{Review, lock_out, tokens};
 use conclave_access::token::Identified;
 use conclave_core::credentials::Credentials;
@@ -15,10 +15,12 @@ use conclave_proto::log::Txn;
 use conclave_proto::wire::{
     REFUSE_LOCK_OUT, REFUSE_UNKNOWN_FIELDS, WARNING_LOCK_OUT, WARNING_NOTHING_CHANGED,
 };
+use conclave_teams::project::advice;
 use serde_json::{Map, Value};
 
 use super::super::route::Special;
 use super::Decision;
+use super::system::actor;
 use crate::cluster::long_read::StepLimitedView;
 use crate::failure::Failure;
 use crate::registry::{ENGINES, METHODS};
@@ -32,7 +34,7 @@ impl Decision<'_> {
     pub(super) fn warn(
         &self,
         ctx: &mut Context<'_>,
-        acl: &Acl,
+        caller: &Identified,
         table: &MountTable,
         body: &Map<String, Value>,
         outcome: &mut PlanOutcome,
@@ -52,11 +54,14 @@ impl Decision<'_> {
         {
             known_fields::warn_of_unknown(&mut plan.reply, body, known);
             if wants_all {
-                let may_list = acl.holds(&Right::new(Operation::List, "sys/policies/acl/"));
+                let may_list = caller.identity.acl().holds(&Right::new(Operation::List, "sys/policies/acl/"));
                 warnings::of_policies(ctx, &mut plan.reply, body, known, may_list)?;
             }
         }
         if wants_all {
+            if self.call.operation != Operation::Delete {
+                plan.reply.warnings.extend(advice::written(ctx, &actor(caller, table), &self.call.path));
+            }
             plan.reply.warnings.extend(self.survivors_warning(ctx, table)?);
             plan.reply.warnings.extend(self.credentials_warning(ctx, table, &plan.txn)?);
             plan.reply.show_warnings();

@@ -42,7 +42,7 @@ pub fn visible(table: &MountTable, caller: &Caller) -> Value {
 /// learn the mount's version.
 pub fn serving(table: &MountTable, caller: &Caller, path: &str) -> Result<Reply, Failure> {
     let reply = mount::ui_mount(table, path, |mount| reaches(caller, mount));
-    reply.ok_or_else(|| Failure::NoMountToSee { path: path.to_owned() })
+    reply.ok_or_else(|| Failure::NoMountToSee { path: path.to_owned(), advice: None })
 }
 
 /// `sys/mounts/PATH/tune`.

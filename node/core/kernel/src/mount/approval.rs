@@ -7,6 +7,12 @@ use super::{Mount, is_at_or_below};
 use crate::error::Error;
 use crate::shell::quoted;
 
+/// The command that proposes `change` for the secret at `path` in an environment's `folder`, both below the mount.
+pub fn propose_command(folder: &str, path: &str, change: &str) -> String {
+    let secret = quoted(&if path == folder { format!("{path}/.") } else { path.to_owned() });
+    format!("conclave project propose {secret} {change} -reason=TEXT")
+}
+
 impl Mount {
     fn approval_folder(&self, path: &str) -> Option<&str> {
         self.record.approval_folders.iter().map(String::as_str).find(|folder| is_at_or_below(path, folder))
@@ -20,8 +26,8 @@ impl Mount {
     pub fn check_changeable(&self, path: &str) -> Result<(), Error> {
         let Some(folder) = self.approval_folder(path) else { return Ok(()) };
         Err(Error::refused(format!(
-            "changes need approval in {folder}. To ask for it, run: conclave project propose {} KEY=VALUE -reason=TEXT",
-            quoted(&if path == folder { format!("{path}/.") } else { path.to_owned() })
+            "changes need approval in {folder}. To ask for it, run: {}",
+            propose_command(folder, path, "KEY=VALUE")
         )))
     }
 

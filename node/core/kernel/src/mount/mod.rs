@@ -19,6 +19,7 @@ use conclave_proto::log::Txn;
 use prost::Message;
 use zeroize::Zeroizing;
 
+pub use self::approval::propose_command;
 pub use self::auth::{AUTH_PREFIX, list_auth, read_auth, token_accessor};
 pub use self::json::{RUNNING_VERSION, list, list_json, read, read_tune, remount_status, ui_mount};
 pub use self::protection::is_at_or_below;

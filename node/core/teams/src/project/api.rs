@@ -196,7 +196,9 @@ fn set_approvals(
     for name in project.environments.iter().map(|one| &one.name) {
         let is_wanted = wanted.contains(name);
         if !is_wanted && project.approves_changes(actor.mounts, name) {
-            actor.require_administrator("turn off the approval of changes")?;
+            actor.require_administrator(&format!(
+                "turn off the approval of changes: keep {name} in the list"
+            ))?;
         }
         draft.step(ctx, &project.path(), |ctx, mounts, txn| {
             let mount = mounts.find(&project.mount).ok_or(Error::NotFound)?;

@@ -1,5 +1,6 @@
 //! A project: folders of secrets by environment, and the policies and groups of its roles.
 
+pub mod advice;
 pub mod api;
 pub mod drift;
 mod generated;

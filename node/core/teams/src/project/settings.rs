@@ -1,11 +1,10 @@
 //! A project's settings as requests and answers have them, and which changes are for administrators alone.
 
 use std::collections::BTreeSet;
-use std::ops::ControlFlow;
 
 use conclave_kernel::backend::endpoint;
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::scan::scan;
+use conclave_kernel::scan::any_below;
 use conclave_kernel::{Context, Error, Mount, Operation, PlanOutcome, Query, Request, fields, stored};
 use serde_json::{Map, Value, json};
 
@@ -105,10 +104,15 @@ pub fn check_change(
         actor.require_administrator("let more members skip approvals")?;
     }
     for one in &before.environments {
-        match after.environment(&one.name) {
-            Err(_) => actor.require_administrator("remove an environment")?,
+        let name = &one.name;
+        match after.environment(name) {
+            Err(_) => {
+                actor.require_administrator(&format!("remove an environment: keep {name} in the list"))?
+            }
             Ok(now) if one.production && !now.production => {
-                actor.require_administrator("open a production environment to all members")?;
+                actor.require_administrator(&format!(
+                    "open a production environment to all members: keep {name} in the list"
+                ))?;
             }
             Ok(_) => {}
         }
@@ -125,7 +129,7 @@ pub fn check_change(
 pub fn is_in_use(ctx: &Context<'_>, mount: &Mount, folder: &str) -> Result<bool, Error> {
     for kind in [Kind::KvMeta, Kind::KvV1, Kind::TrashedSecret] {
         let prefix = ctx.barrier.key(kind, std::iter::once(mount.uuid()).chain(folder.split('/')));
-        if scan(ctx.view, &prefix, None, |_, _| Ok(ControlFlow::Break(())))?.is_some() {
+        if any_below(ctx.view, &prefix)? {
             return Ok(true);
         }
     }

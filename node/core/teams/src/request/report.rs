@@ -119,13 +119,16 @@ fn row(
     state: State,
 ) -> Result<Value, Error> {
     let is_pending = state == State::Pending;
+    let proposal = if is_pending && request.is_change() { request.proposal(ctx)? } else { None };
+    let is_stale = proposal.map_or(Ok(false), |proposal| proposal.is_stale(ctx, actor.mounts))?;
     let obstacle =
         match is_pending.then(|| approver::check(ctx, &mut Txn::default(), actor, project, request)) {
             Some(Err(Error::Refused(why))) => Some(why.trim_start_matches("permission denied: ").to_owned()),
             Some(Err(error)) => return Err(error),
-            Some(Ok(_)) | None => None,
+            Some(Ok(_)) | None => is_stale.then(|| "a secret has changed since this was proposed".to_owned()),
         };
     let mut row = request.to_json(state, ctx.now_ms);
+    row["stale"] = is_stale.into();
     row["is_mine"] = request.is_of(actor).into();
     row["can_approve"] = (is_pending && obstacle.is_none()).into();
     row["cannot_approve"] = obstacle.into();

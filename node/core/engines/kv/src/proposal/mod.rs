@@ -107,6 +107,14 @@ impl Proposal {
         self.edits.iter().map(|edit| edit.secret.clone()).collect()
     }
 
+    /// Whether a secret has changed since, so that this cannot be written.
+    pub fn is_stale(&self, ctx: &Context<'_>, table: &MountTable) -> Result<bool, Error> {
+        // Lists load many proposals to ask this.
+        ctx.view.spend(self.edits.iter().map(|edit| edit.fields.len()).sum::<usize>() / BYTES_PER_STEP)?;
+        let Ok(mount) = self.mount(table) else { return Ok(true) };
+        self.edits.iter().try_fold(false, |found, edit| Ok(found || edit.is_stale(ctx, mount)?))
+    }
+
     /// The diff, without values.
     pub fn rows(&self, ctx: &Context<'_>, table: &MountTable, is_pending: bool) -> Result<Vec<Json>, Error> {
         let row = |edit: &Edit| {

@@ -1,0 +1,78 @@
+//! What to tell a caller whose request for a secret has gone astray in a project. It says only what they could read in the project's
+//! settings, and nothing of which secrets exist.
+
+use conclave_access::policy::Right;
+use conclave_kernel::mount::propose_command;
+use conclave_kernel::shell::quoted;
+use conclave_kernel::{Context, Operation};
+
+use super::record::{Project, Role};
+use crate::actor::Actor;
+
+/// A path of KV v2 in a project's folder.
+struct Place<'a> {
+    project: Project,
+    /// Such as `data`.
+    endpoint: &'a str,
+    /// Below the mount.
+    secret: &'a str,
+    environment: &'a str,
+}
+
+impl<'a> Place<'a> {
+    fn find(ctx: &Context<'_>, actor: &Actor<'a>, api_path: &'a str) -> Option<Self> {
+        let (mount, rest) = actor.mounts.resolve(api_path).filter(|(mount, _)| mount.is_versioned())?;
+        let (endpoint, secret) = rest.trim_end_matches('/').split_once('/')?;
+        let environment = secret.split('/').nth(1)?;
+        let project = project_of(ctx, actor, secret).filter(|project| project.mount == mount.path())?;
+        Some(Self { project, endpoint, secret, environment })
+    }
+}
+
+/// The project with whose name a path begins. A damaged one gives no advice, and so changes no answer.
+fn project_of(ctx: &Context<'_>, actor: &Actor<'_>, path: &str) -> Option<Project> {
+    let project = Project::find(ctx, path.split('/').next()?).ok()??.value;
+    actor.acl().holds(&Right::new(Operation::Read, project.path())).then_some(project)
+}
+
+/// For a path that no mount serves.
+pub fn without_mount(ctx: &Context<'_>, actor: &Actor<'_>, path: &str) -> Option<String> {
+    let mount = project_of(ctx, actor, path)?.mount;
+    Some(format!("a path begins with its mount: try {}", quoted(&format!("{mount}{path}"))))
+}
+
+/// For a write that has succeeded.
+pub fn written(ctx: &Context<'_>, actor: &Actor<'_>, api_path: &str) -> Option<String> {
+    let Place { project, endpoint, environment, .. } = Place::find(ctx, actor, api_path)?;
+    let unknown = project.environment(environment).err().filter(|_| endpoint == "data")?;
+    Some(format!("No role or service reads {}, since {unknown}", quoted(&project.folder(environment))))
+}
+
+/// For a request that policies have refused; `None` if the caller's role does not explain that.
+pub fn refused(ctx: &Context<'_>, actor: &Actor<'_>, operation: Operation, api_path: &str) -> Option<String> {
+    let Place { project, endpoint, secret, environment } = Place::find(ctx, actor, api_path)?;
+    let is_production = match project.environment(environment) {
+        Ok(found) => found.production,
+        Err(unknown) => return Some(unknown.to_string()),
+    };
+    let role = project.role_of(actor.policies()).filter(|role| *role != Role::Maintainer)?;
+    let folder = project.folder(environment);
+    let change = match (operation, endpoint) {
+        // Clients also read in order to patch or edit.
+        (Operation::Read, "data") if is_production => {
+            return Some(format!(
+                "{folder} is production. Ask to read it with 'conclave access request {folder} -for=1h \
+                 -reason=TEXT', or for a change with: {}",
+                propose_command(&folder, secret, "KEY=VALUE")
+            ));
+        }
+        (Operation::Write, "destroy") => "-destroy=VERSION",
+        _ if role == Role::Developer && !is_production => return None,
+        (Operation::Write | Operation::Patch, "data") => "KEY=VALUE",
+        (Operation::Delete, "data") | (Operation::Write, "delete") => "-delete",
+        (Operation::Write, "undelete") => "-rollback=VERSION",
+        _ => return None,
+    };
+    let command = propose_command(&folder, secret, change);
+    Some(format!("a {} needs approval for it. To ask for that, run: {command}", role.name()))
+}
