@@ -112,11 +112,9 @@ impl<'q> Findings<'q> {
             return;
         }
         let subject = record.subject(query.unversioned.contains(&*record.request.mount_accessor));
-        if query.operation.as_deref().is_none_or(|wanted| wanted == "read") {
-            self.add_targets(log, &record);
-        }
+        self.add_targets(log, &record);
         let mut paths = self.selected_paths(log, &record, &subject);
-        if paths.is_empty() || !self.has_operation(&record, &subject) {
+        if paths.is_empty() || !self.has_operation(&record.request.operation, subject.reads) {
             return;
         }
         let advice = record.advice(&query.issuing).filter(|_| record.has_succeeded());
@@ -144,10 +142,17 @@ impl<'q> Findings<'q> {
         }
     }
 
-    /// A read through a reference is a read of its target. A list has one row for the request, with the path that was asked for.
+    /// A read through a reference is a read of its target, and a project's change is one of each of its secrets.
+    /// A list has one row for the request, with the path that was asked for.
     fn add_targets(&mut self, log: usize, record: &Record<'_>) {
         let query = self.query;
         for target in &record.references {
+            let reads = target.operation.is_none();
+            if (query.reads && !reads)
+                || !self.has_operation(target.operation.as_deref().unwrap_or("read"), reads)
+            {
+                continue;
+            }
             let is_selected = self.paths.selects(&target.path) || self.paths.selects(&target.data_path);
             let versions = target.version.zip(query.versions.get(&target.path));
             if !is_selected || versions.is_some_and(|(one, all)| !all.contains(&one)) {
@@ -159,15 +164,13 @@ impl<'q> Findings<'q> {
                 who: record.auth.who(),
                 entity_id: record.auth.entity_id.clone(),
                 advice: None,
-                effect: query.by_effect.then(|| "read".to_owned()),
+                effect: query.by_effect.then(|| if reads { "read" } else { "wrote" }.to_owned()),
             };
             if query.summary {
                 self.count(log, access, record);
             } else {
-                self.keep(
-                    record,
-                    Access { path: record.request.path.to_string(), version: record.version(), ..access },
-                );
+                let version = if reads { record.version() } else { target.version };
+                self.keep(record, Access { path: record.request.path.to_string(), version, ..access });
             }
         }
     }
@@ -220,11 +223,10 @@ impl<'q> Findings<'q> {
         within
     }
 
-    fn has_operation(&self, record: &Record<'_>, subject: &Subject<'_>) -> bool {
-        let done = &*record.request.operation;
+    fn has_operation(&self, done: &str, reads: bool) -> bool {
         let is_it = |wanted: &str| match wanted {
             "write" => done == "create" || done == "update",
-            "read" => done == "read" || subject.reads,
+            "read" => done == "read" || reads,
             _ => done == wanted,
         };
         self.query.operation.as_deref().is_none_or(is_it)

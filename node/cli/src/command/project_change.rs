@@ -267,8 +267,9 @@ fn heading(row: &Value) -> String {
     ];
     notes.extend(flags.into_iter().filter(|(applies, _)| *applies).map(|(_, note)| note.to_owned()));
     let unguarded = items(&row["unguarded_targets"]).iter();
-    let unguarded: Vec<_> = unguarded
+    let warnings: Vec<_> = unguarded
         .map(|path| format!("! It will follow {}, whose changes need no approval\n", cell(path)))
+        .chain(items(&row["warnings"]).iter().map(|warning| format!("! {}\n", cell(warning))))
         .collect();
-    format!("{} ({})\n{}", cell(&row["path"]), notes.join(", "), unguarded.concat())
+    format!("{} ({})\n{}", cell(&row["path"]), notes.join(", "), warnings.concat())
 }

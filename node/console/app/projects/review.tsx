@@ -72,6 +72,7 @@ function SecretDiff({ batch, row, isShown, picking }: { batch: Batch; row: Chang
       {row.unguarded_targets.length > 0 && (
         <Notice tone="warn">It will follow {row.unguarded_targets.join(", ")}, whose changes need no approval.</Notice>
       )}
+      <Warnings texts={row.warnings} />
       {empty.length > 0 && <Notice tone="warn">The new value is empty: {empty.join(", ")}</Notice>}
       {referrers.data}
       {!row.compared && row.changed.length > 0 && <small>You may not read the present values, so a “changed” one may be the same.</small>}

@@ -23,6 +23,8 @@ export type ChangedSecret = {
   compared: boolean;
   /** What its references lead to, and can be changed without approval. */
   unguarded_targets: string[];
+  /** About targets that are not shared with the environment. */
+  warnings: string[];
   stale: boolean;
 };
 export type Request = {

@@ -7,7 +7,7 @@ import type { JsonObject } from "../lib/json.ts";
 import { findPlace, placeOf, readRaw, secretLink } from "../lib/kv.ts";
 import { useRights } from "../lib/load.ts";
 import { ChangeEntry } from "../secrets/changes.tsx";
-import { Badge, Button, Card, Notice } from "../ui/basics.tsx";
+import { Badge, Button, Card, Notice, Warnings } from "../ui/basics.tsx";
 import { type ChangedSecret, type Request, requestPath } from "./api.ts";
 
 /** `null`: that version cannot be read any more, or not yet. */
@@ -56,6 +56,7 @@ function Secret({ of, sides }: { of: ChangedSecret; sides: Sides | undefined }) 
         )}
       </div>
       {entries.length > 0 && <ul>{entries}</ul>}
+      <Warnings texts={of.warnings} />
       {of.unguarded_targets.length > 0 && (
         <Notice tone="warn">With this change it follows {of.unguarded_targets.join(", ")}, whose changes need no approval.</Notice>
       )}

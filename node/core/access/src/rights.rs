@@ -195,7 +195,7 @@ fn explain(
         let further = first.allowed && asked == "write" && distinguishes_create;
         if further { explain(Access { creates: true, ..access }) } else { Ok(first) }
     };
-    let explanation = match fields::text(body, "accessor")?.filter(|accessor| !accessor.is_empty()) {
+    let mut explanation = match fields::text(body, "accessor")?.filter(|accessor| !accessor.is_empty()) {
         None => explain_for(caller)?,
         Some(_) if !caller.acl().may_sudo("sys/policies/explain") => return Err(Error::Denied),
         Some(accessor) => {
@@ -203,7 +203,19 @@ fn explain(
             explain_for(&holder(ctx, paths, &found.ok_or_else(|| Error::invalid("invalid accessor"))?)?)?
         }
     };
+    note_approval(&mut explanation, &access, paths.mounts);
     Ok(Reply::json(&Explanation { path: api_path, ..explanation }).into())
+}
+
+/// Only for those whom policies allow the change: others must not learn of the folder.
+fn note_approval(explanation: &mut Explanation, access: &Access<'_>, mounts: &MountTable) {
+    if explanation.allowed
+        && access.operation.changes()
+        && let Some((mount, rest)) = mounts.resolve(access.path)
+        && let Some(note) = rest.split_once('/').and_then(|(_, secret)| mount.approval_note(secret))
+    {
+        explanation.reason = format!("{}, but {note}", explanation.reason);
+    }
 }
 
 /// Explains the first reference of a secret that the caller may not follow.

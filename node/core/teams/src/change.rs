@@ -1,6 +1,7 @@
 //! `sys/projects/NAME/changes`: shows, writes or proposes a change of the secrets of one environment.
 
 use conclave_access::policy::Caller;
+use conclave_kernel::backend::read_rights;
 use conclave_kernel::plan::Requester;
 use conclave_kernel::{Context, Error, Plan, Reply, fields};
 use conclave_kv::Location;
@@ -10,7 +11,7 @@ use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
 
 use crate::actor::Actor;
-use crate::project::Project;
+use crate::project::{Project, unshared};
 use crate::request::{self, Asked};
 
 pub fn handle(
@@ -54,7 +55,7 @@ pub fn handle(
     } else if flag("propose")? || flag("emergency")? {
         let warnings = proposal.check(ctx, rights)?;
         let made =
-            request::open(ctx, actor, &project, &environment, Asked::Change(proposal.clone(), caller), body)?;
+            request::open(ctx, actor, &project, &environment, Asked::Change(&mut proposal, caller), body)?;
         txn.append(made.txn);
         opened = made.shown;
         (if flag("emergency")? { "written" } else { "proposed" }, [warnings, made.warnings].concat())
@@ -65,12 +66,14 @@ pub fn handle(
     };
     let changes = match opened.get("changes") {
         Some(rows) => rows.clone(),
-        None => proposal.rows(ctx, table, false)?.into(),
+        None => unshared::diff(ctx, table, (&project, &environment), &proposal, false)?.into(),
     };
     let data = json!({ "outcome": outcome, "needs_approval": needs_approval, "changes": changes, "request": opened });
     let mut reply = Reply { warnings, ..Reply::json(&data) };
+    reply.warnings.extend(proposal.text_warnings());
     if !txn.is_empty() {
-        proposal.report_sources(&mut reply);
+        let writes = if outcome == "written" { proposal.writes() } else { Vec::new() };
+        read_rights::report(&mut reply, &[proposal.sources(), writes].concat());
     }
     Ok(Plan { txn, reply })
 }

@@ -40,6 +40,12 @@ pub fn who_reaches(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Rep
         Some(warning) => reply.warnings.push(warning),
         None => reply.warnings.extend(warnings),
     }
+    if let Some((mount, path)) = mounts.resolve(captured)
+        && let Some(note) = mount.approval_note(path)
+        && may_name(ctx, rights, mounts, &format!("{}data/{path}", mount.path()))
+    {
+        reply.warnings.push(format!("Also for those who may write, {note}"));
+    }
     Ok(reply)
 }
 

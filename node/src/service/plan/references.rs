@@ -4,6 +4,7 @@ use conclave_access::token::Identified;
 use conclave_kernel::backend::read_rights::ReadRights;
 use conclave_kernel::{Context, Error, Mount, MountTable, PlanOutcome};
 use conclave_kv::references::{self, Rights};
+use conclave_teams::project::unshared;
 
 use super::Decision;
 
@@ -33,7 +34,7 @@ impl ReadRights for Reader<'_> {
 }
 
 impl Decision<'_> {
-    /// Only for clients that ask for all warnings: the writes of programs must not pay for the search.
+    /// Only for clients that ask for all warnings, and for new references: the other writes of programs must not pay for the search.
     pub(super) fn warn_of_broken_references(
         &self,
         ctx: &mut Context<'_>,
@@ -42,14 +43,17 @@ impl Decision<'_> {
         outcome: &mut PlanOutcome,
     ) -> Result<(), Error> {
         if let PlanOutcome::Ready(plan) = outcome
-            && self.call.headers.all_warnings
+            && (self.call.headers.all_warnings || references::adds_target(&plan.txn))
             && !plan.txn.is_empty()
         {
             let rights = Rights { caller: self.caller(ctx, caller, table)?, table };
-            match references::warning(ctx, &rights, &plan.txn) {
-                // A damaged secret must not hold up the change of another.
-                Err(Error::Corrupt(_)) => {}
-                warning => plan.reply.warnings.extend(warning?),
+            let broken = references::warning(ctx, &rights, &plan.txn).map(Vec::from_iter);
+            for found in [broken, unshared::warnings(ctx, &rights, &plan.txn)] {
+                match found {
+                    // A damaged secret must not hold up the change of another.
+                    Err(Error::Corrupt(_)) => {}
+                    warnings => plan.reply.warnings.extend(warnings?),
+                }
             }
         }
         Ok(())

@@ -93,6 +93,7 @@ pub fn of_state(
     let examiner = Examiner { types: RECORD_TYPES, review, caller, place_of, may_name_secret };
     let mut findings = examine(ctx, &examiner, cluster.backup.as_ref())?;
     findings.extend(conclave_teams::project::drift::finding(ctx, review.acl, mounts)?);
+    findings.extend(conclave_teams::project::unshared::finding(ctx, caller, mounts)?);
     Ok(Reply::json(&Findings { findings }))
 }
 

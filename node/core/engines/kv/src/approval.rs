@@ -32,7 +32,7 @@ pub fn plan_set(
 
 fn check_possible(ctx: &Context<'_>, mount: &Mount, folder: &str) -> Result<(), Error> {
     require_versions(mount)?;
-    if ctx.view.format() < format::HISTORY {
+    if ctx.view.format() < format::TEAMS {
         return Err(Error::invalid("changes cannot need approval until all nodes are upgraded"));
     }
     if mount.record.approval_folders.len() >= FOLDERS_MAX {

@@ -26,7 +26,7 @@ impl Address {
     pub(crate) fn of(barrier: &Barrier, kind: Kind, mount_uuid: &str, path: &SecretPath) -> Self {
         Self {
             key: barrier.key(kind, std::iter::once(mount_uuid).chain(path.segments())),
-            path: format!("{mount_uuid}/{}", path.as_str()),
+            path: [mount_uuid, "/", path.as_str()].concat(),
         }
     }
 
@@ -37,7 +37,7 @@ impl Address {
             std::iter::once(mount_uuid).chain(path.segments()).chain(std::iter::once(number.as_str()));
         Self {
             key: barrier.key(Kind::KvData, segments),
-            path: format!("{mount_uuid}/{}/{number}", path.as_str()),
+            path: [mount_uuid, "/", path.as_str(), "/", &number].concat(),
         }
     }
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use conclave_kernel::Error;
 use conclave_proto::path::SecretPath;
-use serde_json::Value as Json;
+use serde_json::{Map, Value as Json};
 use zeroize::Zeroize as _;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -105,6 +105,32 @@ pub(crate) fn targets(fields: &Json) -> Result<Option<BTreeSet<&str>>, Error> {
     Ok(found)
 }
 
+/// For fields that are stored as text, because their writer has not said whether they have references.
+pub(crate) fn text_warning(fields: &Map<String, Json>) -> Option<String> {
+    let (name, _) = fields.iter().find(|(_, value)| seems_to_refer(value))?;
+    Some(format!(
+        "The field {name:?} looks like a reference, but readers get it as text. To give them its target's value, write it with -references"
+    ))
+}
+
+/// As deep as a request's body may be.
+fn seems_to_refer(value: &Json) -> bool {
+    match value {
+        Json::String(text) if text.contains("${") => {
+            // There `${#NAME}` is a length.
+            let may_be_script = text.trim_end().contains('\n');
+            pieces(text).any(|piece| match piece {
+                Piece::Reference(Reference { path: "", .. }) => !may_be_script,
+                Piece::Reference(Reference { path, .. }) => SecretPath::parse(path).is_ok(),
+                _ => false,
+            })
+        }
+        Json::Array(items) => items.iter().any(seems_to_refer),
+        Json::Object(members) => members.values().any(seems_to_refer),
+        _ => false,
+    }
+}
+
 /// The text may be a password, so the message does not repeat it.
 fn malformed(field: &str) -> Error {
     Error::invalid(format!(
@@ -142,6 +168,16 @@ mod tests {
         }
         for text in ["", "$", "${", "$${HOME}/a", "${DIR:-/tmp}", "${file##*/}", "pa$$word"] {
             assert_eq!(parsed(text), text);
+        }
+    }
+
+    #[test]
+    fn a_shell_script_is_no_forgotten_reference() {
+        for text in ["pg://${s/a#p}@h", "${#p}\n", "a: 1\nb: ${s/a#p}"] {
+            assert!(seems_to_refer(&serde_json::json!({ "in": [text] })), "{text}");
+        }
+        for text in ["${HOME}", "$${s/a#p}", "${name/a/b}", "${name/#a/b}", "set -e\necho ${#name}"] {
+            assert!(!seems_to_refer(&text.into()), "{text}");
         }
     }
 

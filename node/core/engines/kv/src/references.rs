@@ -70,6 +70,11 @@ fn may_know(caller: &Caller, place: Place<'_>) -> bool {
     rights::may_name(caller, place) || rights::may_read(caller, place, "data")
 }
 
+/// Whether the secret exists, and an answer may name it.
+pub fn is_known(ctx: &Context<'_>, rights: &Rights<'_>, typed: &str) -> Result<bool, Error> {
+    Ok(find(ctx, rights.table, typed)?.is_some_and(|found| may_know(rights.caller, (&found).into())))
+}
+
 /// `sys/secrets/references/PATH`.
 pub fn list(
     ctx: &Context<'_>,
@@ -209,12 +214,8 @@ pub fn warning(
             let after = new_table.insert(MountTable::load(&preview, ctx.barrier)?);
             let gone = table.iter().filter(|mount| mount.is_kv() && after.find(mount.path()).is_none());
             changed.extend(gone.map(|mount| (mount.path().to_owned(), true)));
-        } else if (is(Kind::KvMeta) || is(Kind::KvV1))
-            && let Some(record) = ctx.view.get(&write.key)?
-            && let Some((uuid, path)) = ctx.barrier.open(&write.key, &record.sealed)?.path.split_once('/')
-            && let Some(mount) = table.iter().find(|mount| mount.uuid() == uuid)
-        {
-            changed.push(([mount.path(), path].concat(), false));
+        } else if is(Kind::KvMeta) || is(Kind::KvV1) {
+            changed.extend(typed_at(ctx, table, &write.key)?.map(|typed| (typed, false)));
         }
     }
     if changed.is_empty() {
@@ -245,6 +246,73 @@ pub fn warning(
             names.join(", ")
         )
     }))
+}
+
+fn has_targets(secret: &Secret<'_>) -> bool {
+    secret.meta.as_ref().is_some_and(|meta| meta.targets(meta.current()).next().is_some())
+}
+
+/// Whether a secret gets a target that it did not have. This opens no record.
+pub fn adds_target(txn: &Txn) -> bool {
+    txn.writes
+        .iter()
+        .any(|write| write.value.is_some() && write.key.first() == Some(&Kind::KvReference.byte()))
+}
+
+/// The secrets with targets that `txn` writes, and those that lead to them; at most `TRIED_MAX`. `ctx` has the state after it.
+pub fn written_referrers(
+    ctx: &Context<'_>,
+    table: &MountTable,
+    txn: &Txn,
+) -> Result<BTreeSet<String>, Error> {
+    let mut seen = BTreeSet::new();
+    for write in txn.writes.iter().filter(|write| write.key.first() == Some(&Kind::KvMeta.byte())) {
+        if let Some(typed) = typed_at(ctx, table, &write.key)?
+            && seen.len() < TRIED_MAX
+            && find(ctx, table, &typed)?.is_some_and(|found| has_targets(&found))
+        {
+            seen.insert(typed);
+        }
+    }
+    if seen.is_empty() {
+        return Ok(seen);
+    }
+    let (mounts, mut open) = (referrers::mounts(ctx, table)?, Vec::from_iter(seen.clone()));
+    while let Some(target) = open.pop() {
+        each_referrer(ctx, &mounts, (&target, false), |referrer, _| {
+            if seen.len() == TRIED_MAX {
+                return Ok(Break(()));
+            }
+            open.extend(seen.insert(referrer.shown()).then(|| referrer.shown()));
+            Ok(Continue(()))
+        })?;
+    }
+    Ok(seen)
+}
+
+/// Calls `visit` with each secret at or below `typed` that has targets.
+pub fn each_with_targets(
+    ctx: &Context<'_>,
+    table: &MountTable,
+    typed: &str,
+    mut visit: impl FnMut(&str) -> Result<(), Error>,
+) -> Result<(), Error> {
+    let Ok(folder) = Location::find(table, typed) else { return Ok(()) };
+    let visited = folder.each(ctx, None, |secret| {
+        if has_targets(&secret) {
+            visit(&secret.shown())?;
+        }
+        Ok(Continue(()))
+    });
+    visited.map(drop)
+}
+
+/// The secret whose record is stored at `key`.
+fn typed_at(ctx: &Context<'_>, table: &MountTable, key: &[u8]) -> Result<Option<String>, Error> {
+    let Some(record) = ctx.view.get(key)? else { return Ok(None) };
+    let sealed_path = ctx.barrier.open(key, &record.sealed)?.path;
+    let (uuid, path) = sealed_path.split_once('/').unwrap_or_default();
+    Ok(table.iter().find(|mount| mount.uuid() == uuid).map(|mount| [mount.path(), path].concat()))
 }
 
 /// A copy is a write, so its maker needs the targets of all its versions, and theirs.

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::context::Context;
 use crate::error::Error;
 use crate::mount::{Mount, MountTable};
+use crate::plan::Reply;
 
 /// Has a reply's [`TargetRead`]s as JSON, for the node that writes the audit record. No client gets it.
 pub const TARGETS_HEADER: &str = "x-conclave-targets";
@@ -20,7 +21,7 @@ pub trait ReadRights {
     fn note_read(&self, _ctx: &Context<'_>, _mount: &Mount, _path: &str) {}
 }
 
-/// A secret that was read because another refers to it.
+/// A secret that a request has used, and that its path does not name: the target of a reference, or a part of a project's change.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct TargetRead {
     /// As `kv get` takes it.
@@ -28,6 +29,17 @@ pub struct TargetRead {
     pub data_path: String,
     /// `None`: its mount keeps no versions.
     pub version: Option<u64>,
+    /// `create`, `update` or `delete`. `None`: it was only read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub operation: Option<String>,
+}
+
+/// Names them to the audit log. Once for a reply.
+pub fn report(reply: &mut Reply, targets: &[TargetRead]) {
+    if !targets.is_empty() {
+        let json = serde_json::to_string(targets).expect("text and numbers always become JSON");
+        reply.headers.push((TARGETS_HEADER.to_owned(), json));
+    }
 }
 
 /// The value of [`TARGETS_HEADER`].

@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde_json::{Map, Value, json};
 
 use super::record::{Environment, Project, Role, Shared};
-use super::{generated, policies};
+use super::{generated, policies, unshared};
 use crate::actor::Actor;
 
 /// Of one environment.
@@ -29,9 +29,9 @@ pub fn write(
     policies::check_literal(typed)?;
     if fields::boolean(body, "remove")? == Some(true) {
         let found = changed.shared.iter().find(|one| one.shown() == typed).cloned();
-        changed
-            .shared
-            .remove(&found.ok_or_else(|| Error::invalid(format!("{typed} is not shared with {folder}")))?);
+        let found = found.ok_or_else(|| Error::invalid(format!("{typed} is not shared with {folder}")))?;
+        changed.shared.remove(&found);
+        draft.warnings.extend(unshared::removal_warning(ctx, actor.mounts, (&project, &changed), &found)?);
     } else {
         let location = Location::find(actor.mounts, typed)?;
         let shared = shared_at(&location, typed.ends_with('/'))?;
@@ -87,8 +87,11 @@ pub fn withdraw(
             ))
         })?;
     let body = Map::from_iter([("path".to_owned(), json!(wanted.path)), ("remove".to_owned(), true.into())]);
-    txn.append(write(ctx, actor, project, environment, &body)?.txn);
-    Ok(Plan { txn, reply: Reply::no_content() })
+    let removal = write(ctx, actor, project, environment, &body)?;
+    txn.append(removal.txn);
+    let mut reply = Reply { warnings: removal.reply.warnings, ..Reply::no_content() };
+    reply.show_warnings();
+    Ok(Plan { txn, reply })
 }
 
 /// A secret of a project that the readers of an environment get.

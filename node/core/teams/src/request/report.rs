@@ -13,7 +13,7 @@ use super::approver::{self, manages};
 use super::reads;
 use super::record::{Request, State};
 use crate::actor::Actor;
-use crate::project::Project;
+use crate::project::{Project, unshared};
 
 const LISTED_MAX: usize = 1_000;
 
@@ -150,7 +150,9 @@ pub(super) fn details(
         shown["approvers"] = approver::candidates(ctx, project, request)?.into();
     }
     if let Some(proposal) = proposal {
-        shown["changes"] = proposal.rows(ctx, actor.mounts, state == State::Pending)?.into();
+        let place = (project, request.environment.as_str());
+        shown["changes"] =
+            unshared::diff(ctx, actor.mounts, place, proposal, state == State::Pending)?.into();
     }
     if !request.is_change() {
         shown["reads"] = reads::list(ctx, &request.id)?.into();

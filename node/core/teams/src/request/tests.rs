@@ -32,7 +32,8 @@ fn ask(team: &mut Team, token: &str, more: Value) -> Result<String, Error> {
 fn propose(team: &mut Team, token: &str) -> Result<String, Error> {
     let asked = team.act(token, |ctx, actor| {
         let project = Project::find(ctx, "shop")?.unwrap().value;
-        let asked = Asked::Change(Proposal::default(), actor.caller.identity.plain_caller());
+        let mut proposal = Proposal::default();
+        let asked = Asked::Change(&mut proposal, actor.caller.identity.plain_caller());
         let opened =
             open(ctx, actor, &project, "prod", asked, json!({ "reason": "a key" }).as_object().unwrap())?;
         Ok(Plan { txn: opened.txn, reply: Reply::json(&opened.shown) })

@@ -169,7 +169,8 @@ impl Drafter<'_> {
             .ok_or_else(|| Error::invalid(format!("{} does not exist, or is deleted", path.as_str())))?;
         check_version(path.as_str(), number(change, "from_version")?, version)?;
         let data_path = place.right(Operation::Read, "data").path;
-        edit.source = Some(TargetRead { path: found.shown(), data_path, version: Some(version) });
+        edit.source =
+            Some(TargetRead { path: found.shown(), data_path, version: Some(version), operation: None });
 
         let new = read_plain(ctx, found, version)?;
         let (mut offered, present) = (WipedValue::parse(&new.json)?, WipedValue::parse(&old.json)?);
@@ -214,8 +215,11 @@ impl Edit {
         }
         require_keys(&self.path, &removed, &entries(&WipedValue::parse(&old.json)?))?;
         let is_put = self.action == Action::Put;
-        let has_references =
-            optional(change, "references", fields::boolean)?.unwrap_or(old.has_references && !is_put);
+        let asked = optional(change, "references", fields::boolean)?;
+        let has_references = asked.unwrap_or(old.has_references && !is_put);
+        if asked.is_none() && !has_references {
+            self.text_warning = reference_syntax::text_warning(set);
+        }
         let new = Value::from_fields(JsonText::of(set).into_bytes()).with_references(has_references);
         self.compare(old, &new, |key| is_put || removed.contains(key))
     }

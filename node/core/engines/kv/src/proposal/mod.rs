@@ -9,7 +9,7 @@ mod tests;
 
 use conclave_access::policy::{Caller, Right};
 use conclave_access::review::preview::Preview;
-use conclave_kernel::backend::read_rights::TargetRead;
+use conclave_kernel::backend::read_rights::{self, TargetRead};
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::plan::Requester;
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Reply, stored};
@@ -23,7 +23,7 @@ pub use self::draft::Drafter;
 use crate::references::{self, Rights};
 use crate::rights::{self, Place};
 use crate::v2::details::VersionDetails;
-use crate::v2::expansion::{self, Targets};
+use crate::v2::expansion;
 use crate::v2::value::Value;
 use crate::v2::{self, Author, Meta, Slot, data, versions};
 use crate::wiped::WipedValue;
@@ -73,6 +73,11 @@ struct Edit {
     /// The JSON object of the keys to set; empty if there is none, or no longer.
     fields: Zeroizing<String>,
     has_references: bool,
+    /// What readers of the new version will need, as far as its author may know that.
+    #[serde(default)]
+    targets: Vec<String>,
+    #[serde(skip)]
+    text_warning: Option<String>,
     /// Encoded [`VersionDetails`]: `fields` is the whole value, with this form for the clouds' clients.
     form: Option<Vec<u8>>,
     written_version: Option<u64>,
@@ -113,6 +118,16 @@ impl Proposal {
         ctx.view.spend(self.edits.iter().map(|edit| edit.fields.len()).sum::<usize>() / BYTES_PER_STEP)?;
         let Ok(mount) = self.mount(table) else { return Ok(true) };
         self.edits.iter().try_fold(false, |found, edit| Ok(found || edit.is_stale(ctx, mount)?))
+    }
+
+    /// For each of its rows: the secrets that readers will need. They are known from [`Self::check`] until it is decided.
+    pub fn targets(&self) -> impl Iterator<Item = &[String]> {
+        self.edits.iter().map(|edit| edit.targets.as_slice())
+    }
+
+    /// For its author, about values that look like references and are none.
+    pub fn text_warnings(&self) -> impl Iterator<Item = String> {
+        self.edits.iter().filter_map(|edit| edit.text_warning.clone())
     }
 
     /// The diff, without values.
@@ -172,17 +187,35 @@ impl Proposal {
             Ok(())
         })?;
         let mut reply = JsonText::of(&values.0).reply(200);
-        self.report_sources(&mut reply);
+        read_rights::report(&mut reply, &self.sources());
         Ok(reply)
     }
 
-    /// Names the promoted secrets to the audit log, as read.
-    pub fn report_sources(&self, reply: &mut Reply) {
-        Targets(self.edits.iter().filter_map(|edit| edit.source.clone()).collect()).add_to(reply);
+    /// For the audit log: the promoted secrets, which count as read.
+    pub fn sources(&self) -> Vec<TargetRead> {
+        self.edits.iter().filter_map(|edit| edit.source.clone()).collect()
+    }
+
+    /// For the audit log, once it is written: each secret, with the operation of the single request that would do the same.
+    pub fn writes(&self) -> Vec<TargetRead> {
+        let write = |edit: &Edit| {
+            let operation = match edit.action {
+                Action::Delete => "delete",
+                _ if edit.base.version == 0 => "create",
+                _ => "update",
+            };
+            TargetRead {
+                path: format!("{}{}", self.mount, edit.path),
+                data_path: format!("{}data/{}", self.mount, edit.path),
+                version: edit.written_version.or(edit.version).or(Some(edit.base.version)),
+                operation: Some(operation.to_owned()),
+            }
+        };
+        self.edits.iter().map(write).collect()
     }
 
     pub fn forget_values(&mut self) {
-        self.edits.iter_mut().for_each(|edit| edit.fields = Zeroizing::default());
+        self.edits.iter_mut().for_each(|edit| (edit.fields, edit.targets) = Default::default());
     }
 
     /// Requires the rights of the single requests that would do the same.
@@ -208,16 +241,23 @@ impl Proposal {
     }
 
     /// Refuses now what could not be written later, as far as its author may know that. Returns warnings.
-    pub fn check(&self, ctx: &mut Context<'_>, rights: &Rights<'_>) -> Result<Vec<String>, Error> {
-        for edit in self.edits.iter().filter(|edit| edit.has_references && !edit.fields.is_empty()) {
+    pub fn check(&mut self, ctx: &mut Context<'_>, rights: &Rights<'_>) -> Result<Vec<String>, Error> {
+        for edit in self.edits.iter_mut().filter(|edit| edit.has_references && !edit.fields.is_empty()) {
             let fields = WipedValue::parse(edit.fields.as_bytes())?;
             references::require_targets(ctx, rights, &format!("{}{}", self.mount, edit.path), &fields.0)?;
+            let named = reference_syntax::targets(&fields.0)?.into_iter().flatten();
+            edit.targets = named.filter(|path| !path.is_empty()).map(str::to_owned).collect();
         }
         if self.edits.iter().any(|edit| !edit.is_compared) {
             return Ok(Vec::new());
         }
         let mount = self.mount(rights.table)?.approved();
-        Ok(self.clone().plan(ctx, rights, &mount, &Author::default())?.1)
+        let mut trial = self.clone();
+        let (_, warnings) = trial.plan(ctx, rights, &mount, &Author::default())?;
+        for (edit, tried) in self.edits.iter_mut().zip(trial.edits) {
+            edit.targets = tried.targets;
+        }
+        Ok(warnings)
     }
 
     /// Writes it as the caller's own change, which is refused where changes need approval.
@@ -239,6 +279,7 @@ impl Proposal {
         })?;
         self.require_rights(ctx, rights.table, rights.caller)?;
         self.plan(ctx, rights, self.mount(rights.table)?, &Author::of(requester))
+            .inspect(|_| self.forget_values())
     }
 
     /// Writes it, because `caller` has approved it or declared an emergency. An approver must also pass [`Self::require_rights`].
@@ -252,7 +293,9 @@ impl Proposal {
     ) -> Result<Txn, Error> {
         self.refuse_denied(ctx, table, caller)?;
         let author = Author { actor: author.to_owned(), entity_id: entity_id.to_owned() };
-        Ok(self.plan(ctx, &Rights { caller, table }, &self.mount(table)?.approved(), &author)?.0)
+        let (txn, _) = self.plan(ctx, &Rights { caller, table }, &self.mount(table)?.approved(), &author)?;
+        self.forget_values();
+        Ok(txn)
     }
 
     fn plan(
@@ -281,7 +324,7 @@ impl Proposal {
                     ctx.view.spend(value.json.len() / BYTES_PER_STEP)?;
                     let (plan, meta) = data::next_version(ctx, slot, &value, None, author)?;
                     edit.written_version = Some(meta.current());
-                    written.push((path, value));
+                    written.push((edit, path, value));
                     plan
                 }
             };
@@ -296,10 +339,11 @@ impl Proposal {
         // On the state afterwards, since one of these secrets may refer to another.
         let (preview, mut warnings) = (Preview::new(ctx.view, &txn.writes, None), Vec::new());
         let after = Context { view: &preview, rng: &mut *ctx.rng, ..*ctx };
-        for (path, mut value) in written {
-            warnings.extend(expansion::check_write(&after, Some(rights), (mount, &path), &mut value)?);
+        for (edit, path, mut value) in written {
+            let (found, targets) = expansion::check_write(&after, Some(rights), (mount, &path), &mut value)?;
+            warnings.extend(found);
+            edit.targets = targets.0.into_iter().map(|target| target.path).collect();
         }
-        self.forget_values();
         Ok((txn, warnings))
     }
 

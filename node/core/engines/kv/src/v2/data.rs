@@ -15,11 +15,13 @@ use super::meta::{Meta, VersionJson};
 use super::schema::{DATA, RAW};
 use super::value::Value;
 use super::{Author, Slot};
-use crate::records;
+use crate::{records, reference_syntax};
 
 /// Approximate size of a read's answer without the secret, in bytes: custom metadata has no fixed
 /// size.
 const READ_FRAME_BYTES: usize = 256;
+/// The same for each target, without its path.
+const TARGET_FRAME_BYTES: usize = 8;
 
 #[derive(Serialize)]
 struct WithTargets<'a> {
@@ -52,7 +54,8 @@ pub(super) fn read(
         stored = Some(value.json);
     }
     let data: &[u8] = stored.as_ref().map_or(b"null", |stored| stored.as_slice());
-    let mut text = JsonText::with_capacity(data.len() + READ_FRAME_BYTES);
+    let named_bytes: usize = targets.0.iter().map(|target| target.data_path.len() + TARGET_FRAME_BYTES).sum();
+    let mut text = JsonText::with_capacity(data.len() + named_bytes + READ_FRAME_BYTES);
     text.push(b"{\"data\":");
     text.push(data);
     text.push(b",\"metadata\":");
@@ -145,8 +148,11 @@ pub(crate) fn write_from(
     // Not taken from `base`: a client that knows no references has read that expanded.
     let asked = references_option(request.body)?;
     let mut value = value.with_references(asked == Some(true));
-    let mut warnings =
+    let (mut warnings, _) =
         expansion::check_write(context, request.read_rights, (slot.mount, slot.path), &mut value)?;
+    if asked.is_none() {
+        warnings.extend(data_of(request.body)?.as_object().and_then(reference_syntax::text_warning));
+    }
     if let Some(meta) = meta.filter(|meta| asked.is_none() && meta.has_references(meta.current())) {
         warnings.push(format!(
             "Version {0} has references, and the new one has none: it no longer follows their targets. To undo that, \

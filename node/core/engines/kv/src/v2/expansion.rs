@@ -5,7 +5,7 @@
 use std::rc::Rc;
 
 use conclave_faults::{Bug, planted};
-use conclave_kernel::backend::read_rights::{ReadRights, TARGETS_HEADER, TargetRead};
+use conclave_kernel::backend::read_rights::{self, ReadRights, TargetRead};
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::{Context, Error, Mount, Reply, format};
 use conclave_proto::path::SecretPath;
@@ -23,6 +23,8 @@ pub(crate) const DEPTH_MAX: usize = 8;
 /// Secrets, and references, that one read follows.
 const TARGETS_MAX: usize = 64;
 const REFERENCES_MAX: usize = 1_024;
+/// So many fit into the lists of a read as they are first allocated.
+const TARGETS_EXPECTED: usize = 8;
 /// Bytes that take as long to decrypt, parse or copy as a record takes to read.
 const BYTES_PER_STEP: usize = 256;
 
@@ -53,10 +55,7 @@ pub(crate) struct Targets(pub(crate) Vec<TargetRead>);
 impl Targets {
     /// Names them to the audit log.
     pub(crate) fn add_to(&self, reply: &mut Reply) {
-        if !self.0.is_empty() {
-            let json = serde_json::to_string(&self.0).expect("text and numbers always become JSON");
-            reply.headers.push((TARGETS_HEADER.to_owned(), json));
-        }
+        read_rights::report(reply, &self.0);
     }
 }
 
@@ -79,7 +78,7 @@ pub(crate) fn read(
     Ok(targets)
 }
 
-/// Refuses a new version that its writer could not read, and clears the flag of one that needs none. Returns warnings.
+/// Refuses a new version that its writer could not read, and clears the flag of one that needs none. Returns warnings, and its targets.
 ///
 /// Else a writer could have a service with more rights send a target anywhere, as a part of a URL.
 pub(crate) fn check_write(
@@ -87,16 +86,16 @@ pub(crate) fn check_write(
     rights: Option<&dyn ReadRights>,
     (mount, path): (&Mount, &SecretPath),
     value: &mut Value,
-) -> Result<Vec<String>, Error> {
+) -> Result<(Vec<String>, Targets), Error> {
     if !value.has_references {
-        return Ok(Vec::new());
+        return Ok(Default::default());
     }
     let fields = WipedValue::parse(&value.json)?;
     if reference_syntax::targets(&fields.0)?.is_none() {
         value.has_references = false;
-        return Ok(Vec::new());
+        return Ok(Default::default());
     }
-    if ctx.view.format() < format::HISTORY {
+    if ctx.view.format() < format::TEAMS {
         return Err(Error::invalid("secrets cannot have references until all nodes are upgraded"));
     }
     if whole::is_rotated(ctx, mount, path)? {
@@ -108,9 +107,10 @@ pub(crate) fn check_write(
     let needs_approval =
         |typed: &str| rights.mounts().resolve(typed).is_some_and(|(mount, path)| mount.needs_approval(path));
     let unguarded = targets.0.iter().filter(|target| needs_approval(&own) && !needs_approval(&target.path));
-    Ok(unguarded
+    let warnings = unguarded
         .map(|target| format!("Changes of {} need no approval, and reach {own} by a reference", target.path))
-        .collect())
+        .collect();
+    Ok((warnings, targets))
 }
 
 /// Checks the syntax of fields for the secret at `own`, and the right to read what they name. It tells nothing of what exists.
@@ -160,12 +160,14 @@ fn expand(
     fields: WipedValue,
 ) -> Result<(JsonText, Targets), Error> {
     let own = Rc::new(Source { fields, has_references: true });
+    let mut sources = Vec::with_capacity(TARGETS_EXPECTED + 1);
+    sources.push(Rc::clone(&own));
     let mut expansion = Expansion {
         ctx,
         rights,
         origin,
-        sources: vec![Rc::clone(&own)],
-        targets: Vec::new(),
+        sources,
+        targets: Vec::with_capacity(TARGETS_EXPECTED),
         references_left: REFERENCES_MAX,
         bytes_left: RECORD_BYTES_MAX,
     };
@@ -323,7 +325,12 @@ impl Expansion<'_, '_> {
         };
         ctx.view.spend(json.len() / BYTES_PER_STEP)?;
         self.sources.push(Rc::new(Source { fields: WipedValue::parse(&json)?, has_references }));
-        self.targets.push(TargetRead { path: reference.path.to_owned(), data_path, version });
+        self.targets.push(TargetRead {
+            path: reference.path.to_owned(),
+            data_path,
+            version,
+            operation: None,
+        });
         Ok(self.targets.len())
     }
 

@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 
 use super::meta::{Meta, VersionJson};
 use super::{Slot, data, event, expansion, value};
-use crate::reference_syntax::escape;
+use crate::reference_syntax::{escape, text_warning};
 use crate::wiped::{WipedValue, wipe};
 
 pub(super) fn patch(
@@ -27,8 +27,12 @@ pub(super) fn patch(
         return Ok(JsonText::of(&VersionJson { meta, version: current }).reply(404).into());
     }
     let earlier = data::read_value(context, &slot, current.number)?;
-    let mut value = earlier.patched(patch, data::references_option(request.body)?)?;
-    let warnings = expansion::check_write(context, request.read_rights, (mount, path), &mut value)?;
+    let asked = data::references_option(request.body)?;
+    let mut value = earlier.patched(patch, asked)?;
+    let (mut warnings, _) = expansion::check_write(context, request.read_rights, (mount, path), &mut value)?;
+    if asked.is_none() && !earlier.has_references {
+        warnings.extend(patch.as_object().and_then(text_warning));
+    }
     let warning = meta.is_used_by_clouds().then(|| data::form_warning(&earlier, &value)).flatten();
     let (mut plan, meta) =
         data::next_version(context, slot, &value, None, &super::Author::of(request.requester))?;

@@ -1,0 +1,190 @@
+//! Finds references that lead out of what an environment's readers may read. Each locks them out of the whole secret.
+//!
+//! Only what the project grants is known here, and not what other policies add.
+
+use std::collections::BTreeSet;
+
+use conclave_access::policy::Caller;
+use conclave_access::review::preview::Preview;
+use conclave_core::undo::on_view;
+use conclave_kernel::finding::Finding;
+use conclave_kernel::mount::is_at_or_below;
+use conclave_kernel::shell::quoted;
+use conclave_kernel::{Context, Error, MountTable};
+use conclave_kv::proposal::Proposal;
+use conclave_kv::references::{self, Rights};
+use conclave_proto::log::Txn;
+use serde_json::Value;
+
+use super::record::{Environment, Project, Shared};
+
+/// References that one answer names.
+const NAMED_MAX: usize = 5;
+
+type Place<'a> = (&'a Project, &'a Environment);
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Unshared {
+    secret: String,
+    target: String,
+    /// `PROJECT/ENV`.
+    folder: String,
+}
+
+impl Unshared {
+    /// `None`: the environment's readers may read the target.
+    fn of(place: Place<'_>, secret: &str, target: &str) -> Option<Self> {
+        let (project, environment) = place;
+        let is_readable = is_at_or_below(target, &typed_folder(place))
+            || environment.shared.iter().any(|one| covers(one, target));
+        let folder = project.folder(&environment.name);
+        (!is_readable).then(|| Self { secret: secret.to_owned(), target: target.to_owned(), folder })
+    }
+
+    /// Those of a stored secret, also through other secrets.
+    fn all(
+        ctx: &Context<'_>,
+        table: &MountTable,
+        place: Place<'_>,
+        secret: &str,
+    ) -> Result<Vec<Self>, Error> {
+        let targets = references::targets(ctx, table, secret)?.unwrap_or_default();
+        Ok(targets.iter().filter_map(|target| Self::of(place, secret, &target.path)).collect())
+    }
+
+    fn warning(&self) -> String {
+        let Self { secret, target, folder } = self;
+        format!(
+            "Services and members of {folder} cannot read {secret} unless they may read {target}, which it refers to. To let them: {}",
+            command(folder, target)
+        )
+    }
+}
+
+/// What the caller may not know is only counted.
+#[derive(Default)]
+struct Tally {
+    count: usize,
+    named: BTreeSet<Unshared>,
+}
+
+impl Tally {
+    fn add(
+        &mut self,
+        ctx: &Context<'_>,
+        rights: &Rights<'_>,
+        place: Place<'_>,
+        secret: &str,
+    ) -> Result<(), Error> {
+        for one in Unshared::all(ctx, rights.table, place, secret)? {
+            self.count += 1;
+            if self.named.len() < NAMED_MAX
+                && references::is_known(ctx, rights, secret)?
+                && references::is_known(ctx, rights, &one.target)?
+            {
+                self.named.insert(one);
+            }
+        }
+        Ok(())
+    }
+}
+
+fn typed_folder((project, environment): Place<'_>) -> String {
+    format!("{}{}", project.mount, project.folder(&environment.name))
+}
+
+fn covers(shared: &Shared, target: &str) -> bool {
+    target.strip_prefix(&shared.shown()).is_some_and(|rest| rest.is_empty() || shared.path.ends_with('/'))
+}
+
+fn command(folder: &str, target: &str) -> String {
+    format!("conclave project share {folder} {}", quoted(target))
+}
+
+/// For any write: about the secrets in `txn`, and those that refer to them.
+pub fn warnings(ctx: &mut Context<'_>, rights: &Rights<'_>, txn: &Txn) -> Result<Vec<String>, Error> {
+    let (preview, mut tally) = (Preview::new(ctx.view, &txn.writes, None), Tally::default());
+    let ctx = &on_view(ctx, &preview);
+    for secret in references::written_referrers(ctx, rights.table, txn)? {
+        if let Some((name, _)) = rights.table.resolve(&secret).and_then(|(_, path)| path.split_once('/'))
+            && let Some(project) = Project::find(ctx, name)?.map(|found| found.value)
+            && let Some(environment) = project
+                .environments
+                .iter()
+                .find(|one| is_at_or_below(&secret, &typed_folder((&project, one))))
+        {
+            tally.add(ctx, rights, (&project, environment), &secret)?;
+        }
+    }
+    let unnamed = tally.count - tally.named.len();
+    let rest = (unnamed > 0).then(|| {
+        format!("References that are not named here lock out a project's services until 'conclave project share' gives them the target: {unnamed}. 'conclave doctor' finds them")
+    });
+    Ok(tally.named.iter().map(Unshared::warning).chain(rest).collect())
+}
+
+/// The rows of a proposal for an environment, each with its `warnings`.
+pub(crate) fn diff(
+    ctx: &Context<'_>,
+    table: &MountTable,
+    (project, environment): (&Project, &str),
+    proposal: &Proposal,
+    is_pending: bool,
+) -> Result<Vec<Value>, Error> {
+    let (mut rows, environment) =
+        (proposal.rows(ctx, table, is_pending)?, project.environment(environment).ok());
+    for (row, targets) in rows.iter_mut().zip(proposal.targets()) {
+        ctx.view.spend(targets.len())?;
+        let secret = row["path"].as_str().unwrap_or_default();
+        let found = targets.iter().filter_map(|target| Unshared::of((project, environment?), secret, target));
+        row["warnings"] = found.take(NAMED_MAX).map(|one| one.warning()).collect();
+    }
+    Ok(rows)
+}
+
+/// `place` no longer has `removed`. It names no secret: the caller may belong to another project.
+pub(super) fn removal_warning(
+    ctx: &Context<'_>,
+    table: &MountTable,
+    place: Place<'_>,
+    removed: &Shared,
+) -> Result<Option<String>, Error> {
+    let mut is_needed = false;
+    let searched = references::each_with_targets(ctx, table, &typed_folder(place), |secret| {
+        is_needed = is_needed
+            || Unshared::all(ctx, table, place, secret)?.iter().any(|one| covers(removed, &one.target));
+        Ok(())
+    });
+    // A damaged secret must not keep a right alive.
+    if !matches!(searched, Err(Error::Corrupt(_))) {
+        searched?;
+    }
+    let (folder, path) = (place.0.folder(&place.1.name), removed.shown());
+    Ok(is_needed.then(|| {
+        format!(
+            "Secrets of {folder} still refer to {path}, so its services and members lose these too. To undo that: {}",
+            command(&folder, &path)
+        )
+    }))
+}
+
+/// For `doctor`.
+pub fn finding(ctx: &Context<'_>, caller: &Caller, table: &MountTable) -> Result<Option<Finding>, Error> {
+    let (rights, mut tally) = (Rights { caller, table }, Tally::default());
+    Project::each(ctx, |project| {
+        project.environments.iter().try_for_each(|environment| {
+            let place = (&project, environment);
+            references::each_with_targets(ctx, table, &typed_folder(place), |secret| {
+                tally.add(ctx, &rights, place, secret)
+            })
+        })
+    })?;
+    let Tally { count, named } = tally;
+    let mut problems =
+        vec![format!("References lock out the services and members of an environment: {count}")];
+    problems.extend(named.iter().map(|one| format!("{} refers to {}", one.secret, one.target)));
+    let commands: BTreeSet<_> = named.iter().map(|one| command(&one.folder, &one.target)).collect();
+    let remedy = "Share each target with the environment, or change the reference";
+    let finding = Finding::new("unshared-reference", problems.join("; "), remedy);
+    Ok((count > 0).then(|| commands.into_iter().fold(finding, Finding::with_command)))
+}
