@@ -250,7 +250,7 @@ kinds! {
     Project = 0xc0,
     /// To whom an entity or a group owes its account and its roles in projects.
     Sponsors = 0xc1,
-    /// An invitation that was not used yet.
+    /// An invitation, also for a while after its use.
     Invitation = 0xc2,
     /// A request for access or for a change.
     Request = 0xc3,
