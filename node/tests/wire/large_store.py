@@ -24,6 +24,7 @@ from pathlib import Path
 
 from basics import equal
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+from measured_cluster import Cluster, temporary_cluster
 
 # The share, the root key and the keyring's key in one: nothing here is secret.
 KEY = bytes(range(32))
@@ -157,11 +158,8 @@ def start(program: str, snapshot: Path, variables: dict[str, str]) -> subprocess
         return subprocess.Popen(command, env=variables, stdin=shares, stdout=subprocess.PIPE, text=True)
 
 
-def measure(program: str, folder: Path, count: int) -> None:
-    cluster = json.loads((folder / "cluster/cluster.json").read_text())
-    variables = {"VAULT_ADDR": cluster["nodes"][0]["api_addr"], "VAULT_TOKEN": cluster["root_token"], "VAULT_CACERT": cluster["ca_cert"],
-                 "HOME": str(folder), "TMPDIR": str(folder)}
-    snapshot = folder / "large.snap"
+def measure(program: str, cluster: Cluster, count: int) -> None:
+    snapshot, variables = cluster.folder / "large.snap", cluster.variables
     for is_later in (False, True):
         # In a process of its own: the peak memory of a child includes that of its parent.
         maker = multiprocessing.get_context("fork").Process(target=write, args=(snapshot, count), kwargs={"is_later": is_later})
@@ -184,10 +182,9 @@ def measure(program: str, folder: Path, count: int) -> None:
             read = subprocess.run([program, "kv", "get", "-field=password", f"{MOUNT}/{path_of(1)}"], capture_output=True, text=True,
                                   env={**variables, "VAULT_TOKEN": token_of(number)}, timeout=60, check=False)
             equal(read.stdout.strip(), password_of(1) * is_here, f"a read with token {number}")
-        node_kib = max(int(Path(f"/proc/{node['pid']}/status").read_text().split("VmHWM:")[1].split()[0]) for node in cluster["nodes"])
         print(f"{'difference' if is_later else 'first import'} of {count} secrets and as many tokens ({snapshot.stat().st_size >> 20} MiB): "
               f"{seconds:.1f} s; importer {usage.ru_utime + usage.ru_stime:.1f} s of processor, {usage.ru_maxrss >> 10} MiB; "
-              f"largest node {node_kib >> 10} MiB", flush=True)
+              f"largest node {cluster.peak_mib()} MiB", flush=True)
 
 
 def main() -> None:
@@ -199,13 +196,8 @@ def main() -> None:
     if arguments.count not in range(100, COUNT_MAX + 1, 100):
         parser.error(f"--count must be a multiple of 100, and at most {COUNT_MAX}")
     program = str(Path(arguments.program).resolve())
-    with tempfile.TemporaryDirectory(prefix="conclave-large-") as folder:
-        flags = ["-detach", "-base-port=0", f"-nodes={arguments.nodes}", f"-dir={folder}/cluster"]
-        subprocess.run([program, "dev", *flags], stdout=subprocess.DEVNULL, timeout=120, check=True)
-        try:
-            measure(program, Path(folder), arguments.count)
-        finally:
-            subprocess.run([program, "dev", f"-stop={folder}/cluster"], stdout=subprocess.DEVNULL, timeout=120, check=False)
+    with temporary_cluster(program, arguments.nodes) as cluster:
+        measure(program, cluster, arguments.count)
 
 
 if __name__ == "__main__":
