@@ -119,3 +119,12 @@ pub fn handle(ctx: &mut Context<'_>, mounts: &MountTable, body: &Map<String, Val
     let reply = Reply::json(&json!({ "id": entity.id, "name": entity.name, "created": !txn.is_empty() }));
     Ok(Plan { txn, reply })
 }
+
+/// An entity that a login has made has a random name, so the login's stands for it.
+pub fn display_name(entity: &Entity) -> &str {
+    entity
+        .aliases
+        .first()
+        .filter(|_| entity.name.starts_with("entity_"))
+        .map_or(&entity.name, |alias| &alias.name)
+}

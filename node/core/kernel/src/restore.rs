@@ -132,6 +132,16 @@ impl Difference<'_> {
     }
 }
 
+/// Joins names for a warning, and counts those that do not fit.
+pub fn listed(mut names: Vec<String>) -> String {
+    const NAMES_MAX: usize = 100;
+    names.sort_unstable();
+    match names.len().saturating_sub(NAMES_MAX) {
+        0 => names.join(", "),
+        more => format!("{} and {more} more", names[..NAMES_MAX].join(", ")),
+    }
+}
+
 /// Names the last restore; 0: there was none. It changes at the switch, after the merge.
 pub fn marker(ctx: &Context<'_>) -> Result<u64, Error> {
     Ok(ctx.view.stamp(&plain_key(Kind::RestoreMarker))?.map_or(0, |stamp| stamp.revision))

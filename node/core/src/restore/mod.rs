@@ -98,6 +98,7 @@ enum Task {
     Leavers(Box<Mount>),
     MountTable,
     Administrator(Step),
+    Warnings,
 }
 
 impl Task {
@@ -161,6 +162,7 @@ impl Merger {
             report: Report::default(),
         };
         merger.follow(None);
+        merger.tasks.extend((mode.is_known && mode.served_since == 0).then_some(Task::Warnings));
         Ok(merger)
     }
 
@@ -215,6 +217,7 @@ impl Merger {
                 Task::Leavers(mount) => self.end_leavers(ctx, mount)?,
                 Task::MountTable => self.write_mount_table(ctx, &present)?,
                 Task::Administrator(step) => self.keep_administrator(ctx, &present, step)?,
+                Task::Warnings => self.add_warnings(ctx, view)?,
             }
         }
         if !self.mode.is_dry_run {
@@ -224,6 +227,16 @@ impl Merger {
             (self.pending, self.is_approximate) = (Pending::default(), true);
         }
         Ok(Txn::default())
+    }
+
+    fn add_warnings(&mut self, ctx: &mut Context<'_>, present: &dyn View) -> Result<(), Error> {
+        let restored = self.pending.over(ctx.view);
+        for warnings in self.types.rows(None).filter_map(|row| row.restore_warnings) {
+            for warning in warnings(&mut on_view(ctx, &restored), present)? {
+                self.report.warn(warning);
+            }
+        }
+        Ok(())
     }
 
     fn has_room(&self, records_left: usize) -> bool {

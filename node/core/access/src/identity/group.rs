@@ -78,6 +78,9 @@ pub fn write(ctx: &mut Context<'_>, which: Selector<'_>, body: &Map<String, Valu
     Ok(Plan { txn, reply: Reply { warnings, ..reply } })
 }
 
+/// The group that people join when they set up a second factor. `conclave auth totp` uses the same.
+pub const SECOND_FACTOR_GROUP: &str = "totp";
+
 /// Adds an entity to the group of this name, which is made if it is missing, and returns the group's ID. No policy has allowed it,
 /// so the group must grant nothing.
 pub fn join_group_without_rights(
@@ -95,7 +98,7 @@ pub fn join_group_without_rights(
         store::begin_group_epoch(ctx, txn)?;
         group
     };
-    if group.kind == GroupKind::External || !group.policies.is_empty() || !group.parent_group_ids.is_empty() {
+    if !group.is_without_rights() {
         return Err(Error::invalid(format!(
             "people join the group {name} by themselves, so it must be internal, have no policies and be in no other \
              group: ask an administrator to change or rename it"

@@ -102,7 +102,15 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
     let body = Map::from_iter([("member_group_ids".to_owned(), json!(groups))]);
     group::change_members(ctx, &mut plan.txn, before.as_ref(), &mut after, &body)?;
     match members {
-        Some(members) => set_members(ctx, &mut plan, &after.id, &members, before.is_none())?,
+        Some(mut members) => {
+            if before
+                .as_ref()
+                .is_some_and(|before| name::normal(&before.value.name) == group::SECOND_FACTOR_GROUP)
+            {
+                keep_second_factors(ctx, &mut plan, &after, &mut members)?;
+            }
+            set_members(ctx, &mut plan, &after.id, &members, before.is_none())?;
+        }
         None if after.kind == GroupKind::Internal => {
             plan.warnings
                 .push(format!("The group had more than {MEMBERS_KEPT_MAX} members, so they were not kept"));
@@ -115,6 +123,29 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
     store::put_group(ctx, &mut plan.txn, before.as_ref(), &after)?;
     store::begin_group_epoch(ctx, &mut plan.txn)?;
     Ok(plan)
+}
+
+/// Those who have joined since stay, unless they would gain rights by that.
+fn keep_second_factors(
+    ctx: &Context<'_>,
+    plan: &mut PutBack,
+    group: &Group,
+    members: &mut Vec<String>,
+) -> Result<(), Error> {
+    let mut later = member::ids(ctx, &group.id, member::SHOWN_MAX)?;
+    later.retain(|id| members.binary_search(id).is_err());
+    let count = later.len();
+    if count > 0 && group.is_without_rights() {
+        members.extend(later);
+        plan.warnings.push(format!(
+            "Later members ({count}) stay, so that they still need their second factor. To take one out: conclave identity group remove"
+        ));
+    } else if count > 0 {
+        plan.warnings.push(format!(
+            "Later members ({count}) are taken out, since this version grants rights. The group no longer demands their second factor"
+        ));
+    }
+    Ok(())
 }
 
 fn set_members(

@@ -182,6 +182,11 @@ impl Alias {
 }
 
 impl Group {
+    /// Whether somebody can be added to it, and gains nothing by that.
+    pub fn is_without_rights(&self) -> bool {
+        self.kind == GroupKind::Internal && self.policies.is_empty() && self.parent_group_ids.is_empty()
+    }
+
     pub fn new(id: String, name: String, kind: GroupKind, now_ms: u64) -> Self {
         Self {
             version: VERSION,

@@ -15,8 +15,8 @@ use super::table::{Enforcement, Method, Table};
 use super::{check, secret};
 use crate::identity::{self, ResolvedEntity, new_id};
 
-/// Of the method, the group and the enforcement. `conclave auth totp` uses the same.
-const NAME: &str = "totp";
+/// Of the method, the group and the enforcement.
+const NAME: &str = identity::SECOND_FACTOR_GROUP;
 
 pub const FIELDS: &[Field] = &[
     schema::secret("totp_secret", "The secret that was offered, which the authenticator app now has.")

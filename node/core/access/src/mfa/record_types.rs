@@ -4,14 +4,15 @@ use conclave_kernel::backend::{Class, RecordType};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::object::{Earlier, Object, ObjectType, PutBack, Source};
 use conclave_kernel::reference::Reference;
-use conclave_kernel::restore::{Difference, Merge, Outcome};
-use conclave_kernel::{Context, Error, MountTable, stored};
+use conclave_kernel::restore::{Difference, Merge, Outcome, listed};
+use conclave_kernel::{Context, Error, MountTable, View, stored};
 use conclave_proto::log::Txn;
 
 use super::clear;
 use super::secret::Secret;
 use super::table::{Enforcement, Method, Table};
-use crate::identity::{self, former};
+use crate::identity::{self, MEMBERS_SHOWN_MAX, SECOND_FACTOR_GROUP, former};
+use crate::person::display_name;
 
 const METHODS: &str = "identity/mfa/method/totp/";
 const ENFORCEMENTS: &str = "identity/mfa/login-enforcement/";
@@ -20,7 +21,8 @@ const SECRETS: &str = "second factors";
 pub const RECORD_TYPES: &[RecordType] = &[
     RecordType::new(Kind::LoginMfa, "settings of login MFA", Class::Configuration(&SETTINGS, Merge::Backup))
         .with_references(references),
-    RecordType::new(Kind::TotpSecret, SECRETS, Class::Credential(None, Merge::With(merge_secret))),
+    RecordType::new(Kind::TotpSecret, SECRETS, Class::Credential(None, Merge::With(merge_secret)))
+        .with_restore_warnings(lifted),
     RecordType::new(Kind::TotpClearing, "jobs to delete second factors", Class::Derived(Merge::Backup)),
 ];
 
@@ -106,8 +108,51 @@ fn merge_secret(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Differenc
         _ => return Ok(()),
     };
     difference.take_present(txn);
+    if difference.present.is_some() && difference.is_present_newer {
+        keep_required(ctx, txn, difference.present_view, entity)?;
+    }
     if let Some(outcome) = outcome {
         difference.count(outcome, SECRETS, 1);
     }
     Ok(())
+}
+
+/// A device that is kept stays required.
+fn keep_required(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    present: &dyn View,
+    entity: &str,
+) -> Result<(), Error> {
+    let found = identity::group_by_name(ctx, SECOND_FACTOR_GROUP)?.map(|found| found.value);
+    let Some(group) = found.filter(identity::Group::is_without_rights) else { return Ok(()) };
+    let is_member = |ctx: &Context<'_>| {
+        Ok::<_, Error>(identity::entity(ctx, entity)?.map(|found| found.value.group_ids.contains(&group.id)))
+    };
+    if is_member(ctx)? == Some(false)
+        && is_member(&Context { view: present, rng: &mut *ctx.rng, ..*ctx })? == Some(true)
+    {
+        identity::join_group_without_rights(ctx, txn, SECOND_FACTOR_GROUP, entity)?;
+    }
+    Ok(())
+}
+
+/// Names those whose device cannot stay required, because the backup lacks their entity, the method or the group.
+fn lifted(ctx: &mut Context<'_>, present: &dyn View) -> Result<Vec<String>, Error> {
+    let members = |ctx: &Context<'_>| match identity::group_by_name(ctx, SECOND_FACTOR_GROUP)? {
+        Some(group) => identity::member_ids(ctx, &group.value.id, MEMBERS_SHOWN_MAX),
+        None => Ok(Vec::new()),
+    };
+    let (restored, mut names) = (members(ctx)?, Vec::new());
+    let present = Context { view: present, rng: &mut *ctx.rng, ..*ctx };
+    for id in members(&present)?.iter().filter(|id| restored.binary_search(id).is_err()) {
+        names
+            .extend(identity::entity(&present, id)?.map(|found| format!("{:?}", display_name(&found.value))));
+    }
+    Ok(Vec::from_iter((!names.is_empty()).then(|| {
+        format!(
+            "The group {SECOND_FACTOR_GROUP} no longer demands a second factor of: {}. Those who still have a login after the restore must set theirs up again",
+            listed(names)
+        )
+    })))
 }

@@ -11,6 +11,7 @@ use crate::mount::{Mount, MountTable};
 use crate::object::{ObjectType, Source};
 use crate::reference::Reference;
 use crate::restore::{Merge, MergeFn};
+use crate::view::View;
 
 /// One row. Only records that a backup contains need one.
 #[derive(Clone, Copy)]
@@ -22,12 +23,17 @@ pub struct RecordType {
     pub name: &'static str,
     pub class: Class,
     pub references: Option<ReferencesFn>,
+    pub restore_warnings: Option<RestoreWarningsFn>,
     /// It mirrors what another system has, which no restore turns back. So even an exact restore merges it.
     pub is_always_merged: bool,
 }
 
 /// What a record needs to work, each with the API path of that which needs it.
 pub type ReferencesFn = fn(&Context<'_>, &MountTable, &Source<'_>) -> Result<Vec<(String, Reference)>, Error>;
+
+/// What a restore opens by turning these records back. It is called once, after the merge: `ctx.view` is the restored state, and the
+/// other view the present one.
+pub type RestoreWarningsFn = fn(&mut Context<'_>, &dyn View) -> Result<Vec<String>, Error>;
 
 #[derive(Clone, Copy)]
 pub enum Class {
@@ -48,7 +54,15 @@ pub enum Class {
 impl RecordType {
     /// All records of a kind.
     pub const fn new(kind: Kind, name: &'static str, class: Class) -> Self {
-        Self { kind, area: &[], name, class, references: None, is_always_merged: false }
+        Self {
+            kind,
+            area: &[],
+            name,
+            class,
+            references: None,
+            restore_warnings: None,
+            is_always_merged: false,
+        }
     }
 
     /// The records of [`Kind::EngineRecord`] in one area of a mount.
@@ -59,6 +73,11 @@ impl RecordType {
     #[must_use]
     pub const fn with_references(self, references: ReferencesFn) -> Self {
         Self { references: Some(references), ..self }
+    }
+
+    #[must_use]
+    pub const fn with_restore_warnings(self, warnings: RestoreWarningsFn) -> Self {
+        Self { restore_warnings: Some(warnings), ..self }
     }
 
     #[must_use]
