@@ -83,7 +83,7 @@ pub struct Source {
 
 impl Grant {
     /// Whether it decides where another matches too.
-    fn outranks(&self, other: &Self) -> bool {
+    pub(crate) fn outranks(&self, other: &Self) -> bool {
         let rank = |pattern: &Pattern| (pattern.is_exact(), pattern.head().len(), priority(pattern));
         rank(&self.pattern) > rank(&other.pattern)
     }

@@ -6,7 +6,7 @@
 pub mod dry_run;
 pub mod lock_out;
 pub mod offboard;
-mod overlap;
+pub mod overlap;
 mod policy_set;
 pub mod preview;
 pub mod principal;

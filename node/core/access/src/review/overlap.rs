@@ -1,6 +1,8 @@
 //! The paths that two patterns have in common, and an example of them.
 
-use crate::policy::{Pattern, Segment};
+use conclave_kernel::Operation;
+
+use crate::policy::{Acl, Grant, Pattern, Segment, name};
 
 /// Stands for a wildcard in examples. No rule can name it, since it is a control character.
 const FILLER: &str = "\u{1}";
@@ -62,6 +64,21 @@ impl<'a> PathSet<'a> {
         };
         self.0.iter().map(text).collect::<Vec<_>>().join("/")
     }
+}
+
+/// Some paths that `own` denies, and that a more specific rule of `added` would open. What `default` denies is aimed at nobody in
+/// particular, and does not count.
+pub fn lifted_denial(own: &Acl, added: &Acl) -> Option<String> {
+    let denies = |grant: &&Grant| {
+        grant.sources.iter().any(|source| source.capabilities.denies() && &*source.policy != name::DEFAULT)
+    };
+    own.grants().iter().filter(denies).find_map(|denial| {
+        added.grants().iter().filter(|grant| !grant.capabilities.denies()).find_map(|grant| {
+            let paths = PathSet::of(&denial.pattern).intersection(&PathSet::of(&grant.pattern))?;
+            let deciding = own.find(&paths.example(), Operation::Read).filter(denies)?;
+            grant.outranks(deciding).then(|| paths.text())
+        })
+    })
 }
 
 fn common<'a>(one: Part<'a>, other: Part<'a>) -> Option<Part<'a>> {

@@ -206,7 +206,7 @@ impl Review<'_> {
 
     /// The users and roles that an entity logs in with, each with the entity's own rights: what it may do even when it has no token.
     /// Adds a warning for each login mount at which they are not known.
-    pub(super) fn logins_of(
+    pub fn logins_of(
         &self,
         ctx: &Context<'_>,
         identity: &Arc<ResolvedEntity>,

@@ -5,10 +5,11 @@ use conclave_access::identity::{self, Entity, Group, IdentityRequest, ResolvedEn
 use conclave_access::token::Method;
 use conclave_kernel::mount::AUTH_PREFIX;
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, fields};
+use conclave_logins::METHODS;
 use serde_json::{Map, Value, json};
 
 use super::record::{Project, Role};
-use super::{generated, member, sponsor};
+use super::{generated, member, precedence, sponsor};
 use crate::actor::Actor;
 use crate::draft::Draft;
 
@@ -24,17 +25,19 @@ fn show(mounts: &MountTable, group: &Group, role: Role) -> Value {
 }
 
 pub(super) fn show_all(ctx: &Context<'_>, mounts: &MountTable, project: &Project) -> Result<Value, Error> {
+    Ok(all(ctx, project)?.iter().map(|(group, role)| show(mounts, group, *role)).collect())
+}
+
+/// From the lowest role to the highest.
+pub(super) fn all(ctx: &Context<'_>, project: &Project) -> Result<Vec<(Group, Role)>, Error> {
     let mut all = Vec::new();
     for role in Role::ALL {
         let own = identity::group_by_name(ctx, &project.role_name(role))?;
         for id in own.iter().flat_map(|own| &own.value.member_group_ids) {
-            all.extend(
-                identity::group_by_id(ctx.view, ctx.barrier, id)?
-                    .map(|found| show(mounts, &found.value, role)),
-            );
+            all.extend(identity::group_by_id(ctx.view, ctx.barrier, id)?.map(|found| (found.value, role)));
         }
     }
-    Ok(all.into())
+    Ok(all)
 }
 
 pub fn write(
@@ -56,10 +59,9 @@ pub fn write(
         }
         return Ok(draft.finish(Reply::no_content()));
     };
-    let mut anybody = Entity::new(String::new(), String::new(), 0);
-    anybody.group_ids.push(group.id.clone());
-    let policies = ResolvedEntity::after_login(ctx.view, ctx.barrier, anybody)?.policies;
-    member::check_narrowing(ctx, actor, &mut draft, &policies)?;
+    let raised = (wanted > before).then(|| project.role_name(role));
+    let anybody = any_member(ctx, mount, &group.id, name.trim())?;
+    draft.warnings.extend(precedence::check_role(ctx, actor, anybody, raised.as_deref())?);
     if wanted > before {
         let sponsors = sponsor::given_by(ctx, actor, &project)?;
         draft.step(ctx, &project.path(), |ctx, _, txn| {
@@ -67,6 +69,21 @@ pub fn write(
         })?;
     }
     Ok(draft.finish(Reply::json(&show(actor.mounts, &group, role))))
+}
+
+/// With the policies that the external group and the login method give to all in a group.
+fn any_member(ctx: &Context<'_>, mount: &Mount, id: &str, name: &str) -> Result<ResolvedEntity, Error> {
+    let mut anybody = Entity::new(String::new(), String::new(), 0);
+    anybody.group_ids.push(id.to_owned());
+    if let Some(method) = METHODS.of(mount) {
+        method.each_subject(ctx, mount, &mut |subject| {
+            if subject.is_group && subject.name.to_lowercase() == name.to_lowercase() {
+                anybody.policies.extend(subject.params.policies);
+            }
+            Ok(())
+        })?;
+    }
+    ResolvedEntity::after_login(ctx.view, ctx.barrier, anybody)
 }
 
 fn mount_of<'a>(mounts: &'a MountTable, typed: &str) -> Result<&'a Mount, Error> {

@@ -2,10 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use conclave_access::identity::{self, Entity, Group, IdentityRequest, ResolvedEntity, former, timed};
+use conclave_access::identity::{self, Group, IdentityRequest, ResolvedEntity, former, timed};
+pub use conclave_access::person::display_name;
 use conclave_access::person::{self, Match};
-use conclave_access::policy::{Acl, Subject, store};
-use conclave_access::review::lock_out;
 use conclave_access::token::Method;
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, fields};
 use conclave_proto::log::Txn;
@@ -13,7 +12,7 @@ use serde_json::{Map, Value, json};
 
 use super::record::{Project, Role};
 use super::sponsor::{self, Sponsors};
-use super::{generated, share};
+use super::{generated, precedence, share};
 use crate::actor::Actor;
 use crate::draft::Draft;
 
@@ -82,15 +81,6 @@ fn by_name(ctx: &Context<'_>, mounts: &MountTable, project: &Project, name: &str
         Match::Login(..) => None,
     };
     found.ok_or_else(|| Error::invalid(format!("{name:?} is no member of {}", project.name)))
-}
-
-/// An entity that a login has made has a random name, so the login's stands for it.
-pub fn display_name(entity: &Entity) -> &str {
-    entity
-        .aliases
-        .first()
-        .filter(|_| entity.name.starts_with("entity_"))
-        .map_or(&entity.name, |alias| &alias.name)
 }
 
 /// The login mount at which a group is known, with its slash, and its name there. An internal group has no mount.
@@ -187,26 +177,6 @@ fn left_open(ctx: &Context<'_>, project: &Project) -> Result<Option<String>, Err
     }))
 }
 
-/// The rules of a role are more specific than those of an administrator, and so take their place. No maintainer may cause that.
-pub(super) fn check_narrowing(
-    ctx: &Context<'_>,
-    actor: &Actor<'_>,
-    draft: &mut Draft<'_>,
-    policies: &[String],
-) -> Result<(), Error> {
-    let mut named = Vec::new();
-    for name in policies.iter().filter(|name| !name.starts_with("project.")) {
-        named.extend(store::named(ctx.view, ctx.barrier, name)?);
-    }
-    let acl = Acl::compile(&named, &Subject::default(), ctx.now_ms)?;
-    if lock_out::administers(&acl, policies.iter().map(String::as_str)) {
-        actor.require_administrator("give a role to an administrator, who needs none")?;
-        let warning = "An administrator needs no role. With one, they can do no more in this project than the role allows";
-        draft.warnings.push(warning.to_owned());
-    }
-    Ok(())
-}
-
 pub fn write(
     ctx: &mut Context<'_>,
     actor: &Actor<'_>,
@@ -232,7 +202,8 @@ pub fn write(
     if actor.mounts.iter().filter(is_for_programs).any(|mount| entity.alias_at(mount.accessor()).is_some()) {
         actor.require_administrator("make a member of a program: add a service instead")?;
     }
-    if sponsor::is_invited_by_other(ctx, actor, &entity.id)? && by_id(ctx, &project, &entity.id)?.is_none() {
+    let before = by_id(ctx, &project, &entity.id)?.map(|member| member.role);
+    if sponsor::is_invited_by_other(ctx, actor, &entity.id)? && before.is_none() {
         draft.warnings.push(format!(
             "Another maintainer has invited {name:?} and chosen that name: check that it is whom you mean"
         ));
@@ -240,9 +211,10 @@ pub fn write(
     let sponsors = sponsor::given_by(ctx, actor, &project)?;
     set(ctx, &mut draft, &project, &entity.id, Some(role), &sponsors)?;
     let member = draft.read(ctx, |ctx| by_id(ctx, &project, &entity.id))?.ok_or(Error::NotFound)?;
-    check_narrowing(ctx, actor, &mut draft, &member.person.policies)?;
     draft.warnings.extend(by_group(actor.mounts, &member));
     let shown = draft.read(ctx, |ctx| member.show(ctx, actor.mounts, &project))?;
+    let raised = (Some(role) > before).then(|| project.role_name(role));
+    draft.warnings.extend(precedence::check_role(ctx, actor, member.person, raised.as_deref())?);
     Ok(draft.finish(Reply::json(&shown)))
 }
 

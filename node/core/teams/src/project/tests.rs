@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use super::{api, group, member, share};
 use crate::draft::Draft;
+use crate::request::ask_for_access;
 use crate::testing::Team;
 
 fn orders() -> (Team, String) {
@@ -204,6 +205,9 @@ fn a_maintainer_cannot_narrow_administrators_by_a_role() {
     write_policy(&mut team, "all", r#"path "*" { capabilities = ["read", "update"] }"#);
     write_group(&mut team, "admins", json!({ "policies": "all", "member_entity_ids": [id] }));
     assert_refused(team.give_role(&mia, "orders", "ann", "viewer"), "who needs none");
+    team.person("bo");
+    team.world.write("userpass/users/bo", json!({ "token_policies": "all" })).unwrap();
+    assert_refused(team.give_role(&mia, "orders", "bo", "viewer"), "who needs none");
     let map = |team: &mut Team, role: &str| {
         let body = json!({ "mount": "oidc", "name": "ops", "role": role });
         team.act(&mia, |ctx, actor| group::write(ctx, actor, "orders", body.as_object().unwrap()))
@@ -212,6 +216,30 @@ fn a_maintainer_cannot_narrow_administrators_by_a_role() {
     map(&mut team, "none").unwrap();
     write_group(&mut team, &format!("project-group.{accessor}.ops"), json!({ "policies": "all" }));
     assert_refused(map(&mut team, "viewer"), "who needs none");
+}
+
+#[test]
+fn only_an_administrator_lifts_a_deny_by_a_role() {
+    let (mut team, mia) = orders();
+    let (root, ann) = (team.root.clone(), team.person("ann"));
+    let id = team.world.identify(&ann).unwrap().entry.entity_id.clone();
+    write_group(&mut team, "contractors", json!({ "policies": "barred", "member_entity_ids": [id] }));
+    let asked = json!({ "environment": "prod", "reason": "an outage" });
+    for (denied, is_lifted) in [
+        ("secret/data/mail/*", false),
+        ("secret/data/orders/prod/*", false),
+        ("secret/data/orders/prod/app", false),
+        ("secret/data/+/prod/app", true),
+        ("secret/*", true),
+    ] {
+        write_policy(&mut team, "barred", &format!(r#"path "{denied}" {{ capabilities = ["deny"] }}"#));
+        assert_eq!(team.give_role(&mia, "orders", "ann", "maintainer").is_err(), is_lifted, "{denied}");
+        team.give_role(&root, "orders", "ann", "maintainer").unwrap();
+        team.give_role(&mia, "orders", "ann", "viewer").unwrap();
+        let request =
+            team.plan(&ann, |ctx, actor| ask_for_access(ctx, actor, "orders", asked.as_object().unwrap()));
+        assert_eq!(request.is_err(), is_lifted, "{denied}");
+    }
 }
 
 #[test]

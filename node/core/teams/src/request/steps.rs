@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 use super::record::{Request, State, Step, Subject};
 use super::{approver, notice, report};
 use crate::actor::Actor;
-use crate::project::{Project, Role, member};
+use crate::project::{Project, Role, member, precedence};
 
 const TTL_S: u64 = 3_600;
 const TTL_S_MAX: u32 = 24 * 3_600;
@@ -69,6 +69,7 @@ pub fn ask_for_access(
         let (role, folder) = (role.name(), project.folder(&environment.name));
         return Err(Error::invalid(format!("a {role} can read {folder} without a request")));
     }
+    precedence::check_access(ctx, actor, &project, &environment.name)?;
     let opened = open(ctx, actor, &project, &environment.name, Asked::Access { ttl_s }, body)?;
     txn.append(opened.txn);
     Ok(Plan { txn, reply: Reply { warnings: opened.warnings, ..Reply::json(&opened.shown) } })

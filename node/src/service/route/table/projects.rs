@@ -36,7 +36,8 @@ pub(super) const ROUTES: &[Route] = &[
         .plan(Since(TEAMS), |ctx, request| {
             member::write(ctx, &request.actor(), request.param("project"), request.captured, request.fields)
         })
-        .fields(&[MEMBER]),
+        .fields(&[MEMBER])
+        .scanning(),
     route(Sys, &[Delete], MEMBER_PATH, "Remove a member.").plan(Since(TEAMS), |ctx, request| {
         member::delete(ctx, &request.actor(), request.param("project"), request.captured)
     }),
@@ -52,7 +53,8 @@ pub(super) const ROUTES: &[Route] = &[
         .plan(Since(TEAMS), |ctx, request| {
             group::write(ctx, &request.actor(), request.captured, request.fields)
         })
-        .fields(&[GROUP]),
+        .fields(&[GROUP])
+        .scanning(),
     route(
         Sys,
         &[Write],
