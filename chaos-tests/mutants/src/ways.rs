@@ -133,6 +133,9 @@ pub fn ways(bug: Bug) -> Vec<Way> {
         | Bug::TokensLeftBehind
         | Bug::CodeUnguarded
         | Bug::InviterNotRechecked
+        | Bug::MaintainerUnlimited
+        | Bug::SecondLoginApproves
+        | Bug::ApprovalSkipped
         | Bug::SignerUnguarded
         | Bug::OldVersionForgotten
         | Bug::OpenedKeyRemembered
@@ -303,6 +306,17 @@ fn rights(bug: Bug) -> Vec<Way> {
         Bug::InviterNotRechecked => {
             vec![test("conclave_teams", "invitation::tests::it_works_only_while_its_maker_could_make_it")]
         }
+        Bug::MaintainerUnlimited => {
+            vec![test("conclave_teams", "project::tests::a_maintainer_tightens_settings_and_loosens_none")]
+        }
+        Bug::SecondLoginApproves => vec![test(
+            "conclave_teams",
+            "request::tests::nobody_approves_themselves_by_another_login_a_service_or_a_merge",
+        )],
+        Bug::ApprovalSkipped => vec![test(
+            "conclave_kv",
+            "proposal::tests::a_write_that_was_planned_before_approval_was_demanded_conflicts",
+        )],
         Bug::CodeUnguarded => both(LOGINS, "tests::mfa::of_two_who_show_one_code_at_once_one_comes_in"),
         // A node applies the new key within milliseconds, and chaos hardly ever logs in before that.
         Bug::SignerUnguarded => vec![test(LOGINS, "jwt::tests::a_login_falls_with_what_it_was_decided_from")],

@@ -108,6 +108,19 @@ async fn no_route_does_anything_for_a_client_without_the_right_to_it() {
     }
     let project = cluster.call(0, "POST", "sys/projects/orders", json!({})).await.expect(200);
     assert!(project.text.contains("orders"));
+    let role = json!({ "role": "viewer" });
+    cluster.call(0, "POST", "sys/projects/orders/members/elsewhere/x", role).await.expect(200);
+    let login = cluster
+        .call(0, "POST", "auth/elsewhere/login/x", json!({ "password": "x" }))
+        .await
+        .expect(200)
+        .json();
+    let member = login["auth"]["client_token"].as_str().unwrap();
+    let asked = json!({ "environment": "prod", "reason": "an outage" });
+    cluster.call_as(0, member, "POST", "sys/projects/orders/requests", asked).await.expect(200);
+    for path in ["sys/projects", "sys/requests"] {
+        assert!(cluster.call_as(0, member, "GET", path, json!({})).await.expect(200).text.contains("orders"));
+    }
     for Way { method, path, takes_key_share, .. } in ways().into_iter().filter(|way| !way.open) {
         // A wrapping token authorises itself, and a used one is refused like an unknown one.
         let by_itself = path.starts_with("sys/wrapping/");

@@ -562,6 +562,18 @@ bugs! {
         needs "an invitation whose maker has lost the right to it"
         breaks "An invitation is accepted without a look at its maker's present rights."
         caught by Revocation;
+    MaintainerUnlimited "maintainer-unlimited" on Cluster
+        needs "a maintainer who loosens a setting of their project"
+        breaks "A maintainer may do in a project what only administrators may."
+        caught by Refusal;
+    SecondLoginApproves "second-login-approves" on Cluster
+        needs "a requester with a second login"
+        breaks "An approver counts as somebody else if their entity is another."
+        caught by Refusal;
+    ApprovalSkipped "approval-skipped" on Cluster
+        needs "a write to an environment that demands approval"
+        breaks "Secrets change without the approval that their environment demands."
+        caught by Refusal;
     ObjectsUnprotected "objects-unprotected" on Cluster
         needs "the deletion of a key in a protected mount"
         breaks "Protection does not cover keys, roles and other objects."

@@ -4,6 +4,7 @@ use conclave_access::identity::Entity;
 use conclave_access::policy::Acl;
 use conclave_access::review::lock_out;
 use conclave_access::token::Identified;
+use conclave_faults::{Bug, planted};
 use conclave_kernel::backend::RecordTypes;
 use conclave_kernel::{Error, MountTable};
 
@@ -37,7 +38,7 @@ impl<'a> Actor<'a> {
 
     /// `action` completes "only an administrator can".
     pub fn require_administrator(&self, action: &str) -> Result<(), Error> {
-        match self.is_administrator() {
+        match self.is_administrator() || planted::is(Bug::MaintainerUnlimited) {
             true => Ok(()),
             false => Err(Error::refused(format!("permission denied: only an administrator can {action}"))),
         }

@@ -3,6 +3,8 @@
 
 use std::borrow::Cow;
 
+use conclave_faults::{Bug, planted};
+
 use super::{Mount, is_at_or_below};
 use crate::error::Error;
 use crate::shell::quoted;
@@ -24,7 +26,8 @@ impl Mount {
 
     /// Refuses to change the values of a secret without approval.
     pub fn check_changeable(&self, path: &str) -> Result<(), Error> {
-        let Some(folder) = self.approval_folder(path) else { return Ok(()) };
+        let folder = self.approval_folder(path).filter(|_| !planted::is(Bug::ApprovalSkipped));
+        let Some(folder) = folder else { return Ok(()) };
         Err(Error::refused(format!(
             "changes need approval in {folder}. To ask for it, run: {}",
             propose_command(folder, path, "KEY=VALUE")

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use conclave_access::identity::{Entity, ResolvedEntity, former};
 use conclave_access::token::Method;
+use conclave_faults::{Bug, planted};
 use conclave_kernel::{Context, Error};
 use conclave_proto::log::Txn;
 
@@ -114,7 +115,9 @@ fn compare(
 ) -> Result<(), Error> {
     txn.preconditions.extend(other.preconditions.iter().cloned());
     let (you, they, name) = (&approver.entity, &other.entity, display_name(&other.entity));
-    if is_same_person(you, they) {
+    let is_same =
+        if planted::is(Bug::SecondLoginApproves) { you.id == they.id } else { is_same_person(you, they) };
+    if is_same {
         let why = if you.id == they.id { "" } else { " (the other login has your name or e-mail address)" };
         return Err(Error::refused(format!(
             "permission denied: you cannot approve yourself{why}. Ask another maintainer"

@@ -135,6 +135,8 @@ fn a_write_that_was_planned_before_approval_was_demanded_conflicts() {
     let (txn, _) = proposal.write(&mut cluster.0.context(), &rights, Requester::default()).unwrap();
     cluster.demand_approval();
     assert!(cluster.0.view.apply(&txn).is_err());
+    let again = cluster.0.send(&format!(r#"POST {PROD} {{"data":{{"b":2}}}}"#));
+    assert!(again.error.contains("changes need approval"));
 }
 
 #[test]
