@@ -239,7 +239,7 @@ fn owners(bug: Bug) -> Vec<Way> {
             vec![test("compat", "nodes_take_their_addresses_from_the_list_and_wait_for_the_cluster_ports")]
         }
         Bug::JoinsBackupsCluster => {
-            vec![test("compat", "every_way_of_joining_works_after_every_way_of_restoring")]
+            vec![test("compat", "every_way_of_joining_works_after_a_restore_elsewhere")]
         }
         Bug::UnknownFieldsTaken => vec![test("compat", "a_misspelled_first_request_can_be_corrected")],
         Bug::TargetRightsIgnored => vec![test("compat", "references_follow_their_targets")],
