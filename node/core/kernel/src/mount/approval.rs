@@ -24,6 +24,14 @@ impl Mount {
         self.approval_folder(path).is_some()
     }
 
+    /// For reports of rights, which would else promise a write that is refused.
+    pub fn approval_note(&self, path: &str) -> Option<String> {
+        let folder = self.approval_folder(path)?;
+        Some(format!(
+            "changes of values need approval in {folder}: ask for it with 'conclave project propose'"
+        ))
+    }
+
     /// Refuses to change the values of a secret without approval.
     pub fn check_changeable(&self, path: &str) -> Result<(), Error> {
         let folder = self.approval_folder(path).filter(|_| !planted::is(Bug::ApprovalSkipped));

@@ -16,6 +16,7 @@ pub mod share;
 pub mod sponsor;
 #[cfg(test)]
 mod tests;
+pub mod unshared;
 
 pub(crate) use self::generated::{begin, put};
 pub(crate) use self::object::RECORD_TYPES;

@@ -4,6 +4,7 @@ use conclave_access::identity::ResolvedEntity;
 use conclave_access::identity::timed::{self, TimedAccess};
 use conclave_access::policy::Caller;
 use conclave_core::alert::{self, Client};
+use conclave_kernel::backend::read_rights;
 use conclave_kernel::{Context, Error, Plan, Reply, base62, fields};
 use conclave_kv::proposal::Proposal;
 use conclave_proto::log::Txn;
@@ -27,7 +28,7 @@ pub enum Asked<'a> {
         ttl_s: u32,
     },
     /// With the rights of the caller, for an emergency.
-    Change(Proposal, &'a Caller),
+    Change(&'a mut Proposal, &'a Caller),
 }
 
 pub struct Opened {
@@ -128,7 +129,7 @@ pub fn open(
         };
         alert::queue::plan_emergency(ctx, &mut txn, client, &request.path())?;
     }
-    let shown = save(ctx, &mut txn, actor, project, &request, change.as_ref().map(|(proposal, _)| proposal))?;
+    let shown = save(ctx, &mut txn, actor, project, &request, change.map(|(proposal, _)| &*proposal))?;
     if shown["approvers"] == json!([]) {
         warnings.push(format!(
             "No maintainer of {} can approve this request: it needs an administrator",
@@ -225,7 +226,11 @@ pub fn decide(
         proposal.forget_values();
     }
     let shown = save(ctx, &mut txn, actor, &project, &request, proposal.as_ref())?;
-    Ok(Plan { txn, reply: Reply::json(&shown) })
+    let mut reply = Reply::json(&shown);
+    if let (Verdict::Approve(_), Some(proposal)) = (verdict, &proposal) {
+        read_rights::report(&mut reply, &proposal.writes());
+    }
+    Ok(Plan { txn, reply })
 }
 
 fn grant(

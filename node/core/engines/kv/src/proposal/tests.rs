@@ -54,7 +54,7 @@ impl Cluster {
             Location::find(table, "v2/p/staging").ok(),
         );
         let drafter = Drafter { caller, target, source, is_missing_only: false };
-        let proposal = drafter.draft(&self.0.context(), Some(&changes))?;
+        let mut proposal = drafter.draft(&self.0.context(), Some(&changes))?;
         proposal.check(&mut self.0.context(), &Rights { caller, table })?;
         Ok(proposal)
     }
