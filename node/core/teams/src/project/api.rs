@@ -113,6 +113,7 @@ pub fn write(
     if let Some(names) = settings::environments_in(&project, body, "approve_changes")? {
         set_approvals(ctx, actor, &mut draft, &project, &names)?;
     }
+    draft.warnings.extend(share::earlier_warning(ctx, before.as_ref(), &project)?);
     let reply = draft.read(ctx, |ctx| {
         let mounts = MountTable::load(ctx.view, ctx.barrier)?;
         read(ctx, &Actor { mounts: &mounts, ..*actor }, name)

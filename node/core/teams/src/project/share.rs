@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use conclave_kernel::mount::is_at_or_below;
 use conclave_kernel::{Context, Error, Plan, Reply, fields};
 use conclave_kv::Location;
 use conclave_proto::log::Txn;
@@ -112,6 +113,29 @@ pub(super) fn outgoing(ctx: &Context<'_>, owner: &Project) -> Result<BTreeSet<Ou
         Ok(())
     })?;
     Ok(all)
+}
+
+/// Shares go by path, so they can be older than an environment, or than its being production.
+pub(super) fn earlier_warning(
+    ctx: &Context<'_>,
+    before: Option<&Project>,
+    after: &Project,
+) -> Result<Option<String>, Error> {
+    let is_new = |one: &&Environment| {
+        let old = before.and_then(|before| before.environment(&one.name).ok());
+        old.is_none_or(|old| one.production && !old.production)
+    };
+    let all = outgoing(ctx, after)?;
+    Ok(after.environments.iter().filter(is_new).find_map(|one| {
+        let folder = format!("{}{}", after.mount, after.folder(&one.name));
+        let overlaps = |path: &str| is_at_or_below(path, &folder) || is_at_or_below(&folder, path);
+        let Outgoing { path, environment } =
+            all.iter().find(|one| overlaps(one.path.trim_end_matches('/')))?;
+        Some(format!(
+            "{path} is still shared with {environment}: 'conclave project show {}' lists all that is shared",
+            after.name
+        ))
+    }))
 }
 
 fn shared_at(location: &Location<'_>, is_folder: bool) -> Result<Shared, Error> {
