@@ -140,6 +140,50 @@ def agents_follow_and_obey_the_target() -> None:
     eventually(lambda: cached().status == 403, "the proxy obeys the target's policy")
 
 
+def a_project_is_warned_and_audited() -> None:
+    api, app, share = "sys/projects/mail", "secret/mail/prod/app", "conclave project share mail/prod secret/relay"
+    vault("POST", api, {"mode": "create"})
+    vault("POST", "sys/auth/mail", {"type": "userpass"})
+    tokens = {}
+    for name in ("lea", "max"):
+        vault("POST", f"auth/mail/users/{name}", {"password": "long enough password"})
+        auth = vault("POST", f"auth/mail/login/{name}", {"password": "long enough password"})["auth"]
+        vault("POST", f"{api}/members/{auth['entity_id']}", {"role": "maintainer"})
+        tokens[name] = auth["client_token"]
+    for name in ("relay", "relay2", "mail/dev/db"):
+        put(name, k="v")
+    value = "K=${secret/relay#k}"
+    for command in ("kv put secret/mail/staging/app", "kv patch secret/mail/staging/app", "project propose -dry-run mail/staging"):
+        says("write it with -references", *command.split(), value)
+    says("project share mail/staging secret/relay", "kv", "put", "-references", "secret/mail/staging/app", value)
+    says(share, "project", "promote", "mail/staging", "prod", "-dry-run")
+    says(share, "project", "promote", "mail/staging", "prod")
+    conclave(*share.split()[1:])
+    check(share not in str(vault("GET", "sys/doctor")), "doctor names a target that is shared")
+    says(f"{share}2", "kv", "put", "-references", "secret/relay", "k=${secret/relay2#k}")
+    put("relay", k="v")
+    says("still refer to secret/relay", *share.split()[1:], "-remove")
+    says(share, "doctor")
+
+    vault("POST", api, {"approve_changes": ["prod"]})
+    says("need approval in mail/prod", "access", "who", app)
+    for operation in ("read", "update"):
+        reason = vault("POST", "sys/policies/explain", {"path": app, "operation": operation})["data"]["reason"]
+        equal("need approval" in reason, operation == "update", reason)
+    proposal = ("project", "propose", "mail/prod", "-reason=test", "-field=id")
+    asked = conclave(*proposal, "K=${secret/mail/dev/db#k}", BAO_TOKEN=tokens["lea"]).strip()
+    says("project share mail/prod secret/mail/dev/db", "access", "show", asked)
+    vault("POST", f"{api}/requests/{asked}/approve", {}, tokens["max"])
+    conclave(*proposal, "K=plain", "-emergency", BAO_TOKEN=tokens["lea"])
+    conclave(*proposal, "-delete", "-emergency")
+
+    def logged(**query: object) -> list[tuple[str, int]]:
+        return [(row["who"], row["version"]) for row in vault("POST", "sys/audit-query", {"paths": [app], **query})["data"]["requests"]]
+
+    equal(logged(operation="write"), [("root", 1), ("mail-max", 2), ("mail-lea", 3)], "a promotion, an approval and an emergency")
+    equal((logged(operation="delete"), logged(reads=True)), ([("root", 3)], []), "deletions and reads")
+
+
 def failover() -> None:
     leader = next(node for node in NODES if request(node["api_addr"], "GET", "/v1/sys/leader").json["is_self"])
     others = [node for node in NODES if node is not leader]
@@ -190,3 +234,4 @@ else:
     commands_keep_references()
     the_index_comes_back_with_its_secrets()
     agents_follow_and_obey_the_target()
+    a_project_is_warned_and_audited()

@@ -135,9 +135,12 @@ impl Proposal {
         let row = |edit: &Edit| {
             let is_stale =
                 is_pending && self.mount(table).map_or(Ok(true), |mount| edit.is_stale(ctx, mount))?;
+            let path = format!("{}{}", self.mount, edit.path);
+            let unguarded: Vec<_> =
+                edit.targets.iter().filter(|target| expansion::is_unguarded(table, &path, target)).collect();
             Ok(json!({
                 "secret": edit.secret,
-                "path": format!("{}{}", self.mount, edit.path),
+                "path": path,
                 "data_path": format!("{}data/{}", self.mount, edit.path),
                 "action": edit.action,
                 "base_version": edit.base.version,
@@ -148,32 +151,13 @@ impl Proposal {
                 "changed": edit.changed,
                 "removed": edit.removed,
                 "references": edit.has_references,
-                "unguarded_targets": self.unguarded_targets(table, edit)?,
+                "unguarded_targets": unguarded,
                 "compared": edit.is_compared,
                 "stale": is_stale,
                 "written_version": edit.written_version,
             }))
         };
         self.edits.iter().map(row).collect()
-    }
-
-    /// The secrets that the new values refer to, and through which they could later be changed without approval.
-    fn unguarded_targets(&self, table: &MountTable, edit: &Edit) -> Result<Vec<String>, Error> {
-        let is_guarded =
-            |typed: &str| table.resolve(typed).is_some_and(|(mount, path)| mount.needs_approval(path));
-        if !edit.has_references
-            || edit.fields.is_empty()
-            || !is_guarded(&format!("{}{}", self.mount, edit.path))
-        {
-            return Ok(Vec::new());
-        }
-        let fields = WipedValue::parse(edit.fields.as_bytes())?;
-        let targets = reference_syntax::targets(&fields.0)?.unwrap_or_default();
-        Ok(targets
-            .into_iter()
-            .filter(|path| !path.is_empty() && !is_guarded(path))
-            .map(str::to_owned)
-            .collect())
     }
 
     /// The new values, for a caller who could read them once they are written.

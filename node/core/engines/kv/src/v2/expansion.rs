@@ -7,7 +7,7 @@ use std::rc::Rc;
 use conclave_faults::{Bug, planted};
 use conclave_kernel::backend::read_rights::{self, ReadRights, TargetRead};
 use conclave_kernel::json_text::JsonText;
-use conclave_kernel::{Context, Error, Mount, Reply, format};
+use conclave_kernel::{Context, Error, Mount, MountTable, Reply, format};
 use conclave_proto::path::SecretPath;
 use conclave_proto::wire::RECORD_BYTES_MAX;
 use serde_json::Value as Json;
@@ -104,13 +104,18 @@ pub(crate) fn check_write(
     let (rights, own) = (rights.ok_or(Error::Denied)?, [mount.path(), path.as_str()].concat());
     require_targets(ctx, rights, &own, &fields.0)?;
     let (_, targets) = expand(ctx, rights, Origin { mount, path, is_current: true }, fields)?;
-    let needs_approval =
-        |typed: &str| rights.mounts().resolve(typed).is_some_and(|(mount, path)| mount.needs_approval(path));
-    let unguarded = targets.0.iter().filter(|target| needs_approval(&own) && !needs_approval(&target.path));
+    let unguarded = targets.0.iter().filter(|target| is_unguarded(rights.mounts(), &own, &target.path));
     let warnings = unguarded
         .map(|target| format!("Changes of {} need no approval, and reach {own} by a reference", target.path))
         .collect();
     Ok((warnings, targets))
+}
+
+/// Whether changes of `own` need approval, and those of its target do not.
+pub(crate) fn is_unguarded(table: &MountTable, own: &str, target: &str) -> bool {
+    let needs_approval =
+        |typed: &str| table.resolve(typed).is_some_and(|(mount, path)| mount.needs_approval(path));
+    needs_approval(own) && !needs_approval(target)
 }
 
 /// Checks the syntax of fields for the secret at `own`, and the right to read what they name. It tells nothing of what exists.
