@@ -27,7 +27,7 @@ pub struct Preview<'a> {
 
 impl<'a> Preview<'a> {
     pub fn new(view: &'a dyn View, writes: &'a [Write], only: Option<&'a Keys>) -> Self {
-        let writes = Cow::Owned(writes.iter().map(|write| (write.key.clone(), record_of(write))).collect());
+        let writes = Cow::Owned(writes.iter().map(|write| (write.key.to_vec(), record_of(write))).collect());
         Self { view, writes, only, position: RefCell::default(), has_ended: Cell::new(false) }
     }
 
