@@ -43,11 +43,6 @@ fn references_follow_their_targets() {
     run_on_one_node(&["team_refs.py"]);
 }
 
-#[test]
-fn bao_makes_root_tokens_replaces_keys_and_unwraps() {
-    run(&["bao_roots.py"]);
-}
-
 /// The KMS is the transit engine of a real OpenBao, and of another cluster.
 #[test]
 fn seals_in_a_kms_unseal_and_are_changed_while_it_fails() {
@@ -57,11 +52,6 @@ fn seals_in_a_kms_unseal_and_are_changed_while_it_fails() {
 #[test]
 fn nodes_with_one_configuration_form_a_cluster_that_grows_shrinks_and_heals() {
     run(&["forming.py grows_and_heals is_marked names_mistakes"]);
-}
-
-#[test]
-fn founding_is_resumed_after_crashes_and_strangers_are_not_admitted() {
-    run(&["forming.py resumes refuses_and_waits"]);
 }
 
 #[test]
@@ -75,8 +65,8 @@ fn nodes_take_their_addresses_from_the_list_and_wait_for_the_cluster_ports() {
 }
 
 #[test]
-fn every_way_of_joining_works_after_every_way_of_restoring() {
-    run_alone("joining_restored.py");
+fn every_way_of_joining_works_after_a_restore_elsewhere() {
+    run_alone("joining_restored.py 3 4");
 }
 
 #[test]
@@ -97,11 +87,6 @@ fn a_nodes_data_and_seal_give_a_root_token_and_less_does_not() {
 #[test]
 fn the_end_of_a_transit_seals_token_is_warned_of() {
     run_alone("seal_tokens.py");
-}
-
-#[test]
-fn everything_readable_in_a_running_openbao_is_imported() {
-    run(&["moving_in.py"]);
 }
 
 #[test]
@@ -145,16 +130,6 @@ fn bao_agent_writes_files_for_applications_as_documented() {
     run(&["agent.py"]);
 }
 
-/// Where `make setup` cannot install Terraform, this says so and checks nothing.
-#[test]
-fn terraform_keeps_engines_policies_logins_and_identities() {
-    if venv().join("terraform/wanted").exists() {
-        run(&["terraform.py"]);
-    } else {
-        println!("SKIPPED: `make setup` installs Terraform with micromamba, which is not on this machine");
-    }
-}
-
 #[test]
 fn workloads_log_in_with_identities_of_google_and_azure() {
     run(&["platform_logins.py"]);
@@ -172,12 +147,6 @@ fn seals_in_an_hsm_and_in_clouds_need_the_right_key_and_requests_use_the_proxy()
 
 /// Against moto, which creates AWS keys and checks signatures.
 #[test]
-fn each_source_of_aws_credentials_serves_seal_backup_and_login() {
-    run(&["cloud_credentials.py"]);
-}
-
-/// Against moto, which creates AWS keys and checks signatures.
-#[test]
 fn backups_go_to_a_bucket_that_checks_signatures_and_come_back() {
     run(&["backups.py"]);
 }
@@ -186,11 +155,6 @@ fn backups_go_to_a_bucket_that_checks_signatures_and_come_back() {
 #[test]
 fn bao_hvac_and_conclave_log_in_by_aws_iam_at_every_node() {
     run(&["aws_logins.py"]);
-}
-
-#[test]
-fn the_clients_of_aws_see_at_a_follower_what_they_see_at_moto_but_for_the_listed_differences() {
-    run(&["aws_rounds.py"]);
 }
 
 #[test]
@@ -221,22 +185,12 @@ fn access_decisions_are_those_of_openbao_but_for_the_listed_reasons() {
 
 #[test]
 fn openssl_pkilint_and_sshd_accept_certificates_until_they_are_revoked() {
-    run(&["pki.py", "ssh.py"]);
-}
-
-#[test]
-fn consul_and_cert_manager_get_certificates_and_authorities_are_set_up_and_imported() {
-    run(&["pki_clients.py"]);
+    run(&["pki.py p256", "ssh.py"]);
 }
 
 #[test]
 fn services_talk_mutual_tls_through_ten_renewals_and_agents_replace_what_is_revoked() {
     run(&["pki_agent.py"]);
-}
-
-#[test]
-fn certbot_gets_renews_and_revokes_through_a_balancer_while_the_leader_is_killed() {
-    run_alone("acme_server.py certbot");
 }
 
 #[test]
@@ -278,18 +232,6 @@ fn a_clone_runs_with_its_project_file_and_keeps_secrets_out_of_git() {
     run_with_faults(&["team_dev.py"]);
 }
 
-/// The documentation's webhook is one of those that it calls. It kills the leader.
-#[test]
-fn secrets_are_rotated_through_webhooks_without_a_failed_request() {
-    run_with_faults(&["rotation.py"]);
-}
-
-/// Against moto, which creates AWS keys and checks signatures.
-#[test]
-fn users_and_sessions_of_aws_live_as_long_as_their_leases() {
-    run(&["aws_engine.py"]);
-}
-
 #[test]
 fn the_agent_writes_files_and_runs_commands_as_that_of_vault() {
     run(&["agent_files.py"]);
@@ -321,8 +263,8 @@ fn commands_that_change_nothing_say_so() {
 }
 
 #[test]
-fn key_shares_and_root_tokens_are_encrypted_to_keys_of_gpg() {
-    run(&["pgp.py"]);
+fn the_first_key_shares_and_root_token_are_encrypted_to_keys_of_gpg() {
+    run_on_one_node(&["pgp.py init"]);
 }
 
 #[test]
@@ -353,8 +295,8 @@ fn nodes_keep_the_labels_of_their_pods_current() {
 }
 
 #[test]
-fn each_kind_of_certificate_is_accepted_or_refused_at_every_place() {
-    run_alone("trust.py CONCLAVE");
+fn each_kind_of_certificate_is_accepted_or_refused_by_commands_logins_and_databases() {
+    run_alone("trust.py CONCLAVE command oidc postgresql");
 }
 
 /// The script fails for a type that has no row in its table.

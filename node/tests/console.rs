@@ -5,6 +5,16 @@ use std::process::Command;
 
 #[test]
 fn people_do_their_daily_work_in_the_console() {
+    run(&["--daily"]);
+}
+
+/// `make test-all` runs it in place of the other.
+#[test]
+fn every_journey_works() {
+    run(&[]);
+}
+
+fn run(options: &[&str]) {
     let folders = std::env::var_os("PATH").unwrap_or_default();
     if !std::env::split_paths(&folders).any(|folder| folder.join("chromium").exists()) {
         println!("SKIPPED: chromium is not on this machine");
@@ -14,6 +24,7 @@ fn people_do_their_daily_work_in_the_console() {
     let output = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/console"))
         .args(["journeys", env!("CARGO_BIN_EXE_conclave"), "--valkey"])
         .arg(valkey)
+        .args(options)
         .output()
         .expect("the script runs");
     let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));

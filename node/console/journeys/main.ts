@@ -38,7 +38,8 @@ const all: Journey[] = options.measure
       ...LEAD,
       ...OPERATING,
     ];
-const journeys = all.filter(([name]) => new RegExp(options.only).test(name));
+const leftOut = options.daily ? [...EDGES, ...VALUES, ...RIGHTS, ...OPERATING] : [];
+const journeys = all.filter((one) => !leftOut.includes(one) && new RegExp(options.only).test(one[0]));
 if (journeys.length === 0) throw new Error(`No journey has ${options.only} in its name.`);
 
 await Promise.all([startBrowser(), startCluster().then(seed)]);

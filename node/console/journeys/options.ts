@@ -8,6 +8,7 @@ const { values, positionals } = parseArgs({
     // Serves `dist/` in front of the nodes, in place of the console that the program has in it.
     proxy: { type: "boolean", default: false },
     measure: { type: "boolean", default: false },
+    daily: { type: "boolean", default: false },
     only: { type: "string", default: "" },
     nodes: { type: "string", default: "3" },
     // Seconds that a step may take.

@@ -1,6 +1,6 @@
 //! Only `make test-all` runs these, and installs what they need (`.config/nextest.toml`).
 
-use super::{run, run_alone, run_alone_with, run_on_one_node, run_with_faults};
+use super::{run, run_alone, run_alone_with, run_on_one_node, run_with_faults, venv};
 
 const OPENAPI_PYTHON: &str = "../databases/openapi-venv/bin/python";
 
@@ -241,4 +241,82 @@ fn projects_and_services_stay_whole_through_a_restore_and_a_failover() {
 #[test]
 fn an_invitation_is_accepted_once_while_the_leader_is_killed() {
     run_with_faults(&["team_people.py failover"]);
+}
+
+#[test]
+fn bao_makes_root_tokens_replaces_keys_and_unwraps() {
+    run(&["bao_roots.py"]);
+}
+
+#[test]
+fn founding_is_resumed_after_crashes_and_strangers_are_not_admitted() {
+    run(&["forming.py resumes refuses_and_waits"]);
+}
+
+#[test]
+fn everything_readable_in_a_running_openbao_is_imported() {
+    run(&["moving_in.py"]);
+}
+
+/// Where `make test-all` cannot install Terraform, this says so and checks nothing.
+#[test]
+fn terraform_keeps_engines_policies_logins_and_identities() {
+    if venv().join("terraform/wanted").exists() {
+        run(&["terraform.py"]);
+    } else {
+        println!("SKIPPED: `make test-all` installs Terraform with micromamba, which is not on this machine");
+    }
+}
+
+/// Against moto, which creates AWS keys and checks signatures.
+#[test]
+fn each_source_of_aws_credentials_serves_seal_backup_and_login() {
+    run(&["cloud_credentials.py"]);
+}
+
+#[test]
+fn the_clients_of_aws_see_at_a_follower_what_they_see_at_moto_but_for_the_listed_differences() {
+    run(&["aws_rounds.py"]);
+}
+
+#[test]
+fn consul_and_cert_manager_get_certificates_and_authorities_are_set_up_and_imported() {
+    run(&["pki_clients.py"]);
+}
+
+#[test]
+fn certbot_gets_renews_and_revokes_through_a_balancer_while_the_leader_is_killed() {
+    run_alone("acme_server.py certbot");
+}
+
+/// The documentation's webhook is one of those that it calls. It kills the leader.
+#[test]
+fn secrets_are_rotated_through_webhooks_without_a_failed_request() {
+    run_with_faults(&["rotation.py"]);
+}
+
+/// Against moto, which creates AWS keys and checks signatures.
+#[test]
+fn users_and_sessions_of_aws_live_as_long_as_their_leases() {
+    run(&["aws_engine.py"]);
+}
+
+#[test]
+fn every_way_of_joining_works_after_every_way_of_restoring() {
+    run_alone("joining_restored.py");
+}
+
+#[test]
+fn each_kind_of_certificate_is_accepted_or_refused_at_every_place() {
+    run_alone("trust.py CONCLAVE");
+}
+
+#[test]
+fn key_shares_and_root_tokens_are_encrypted_to_keys_of_gpg() {
+    run(&["pgp.py"]);
+}
+
+#[test]
+fn openssl_and_pkilint_accept_certificates_of_every_kind_of_key() {
+    run(&["pki.py"]);
 }

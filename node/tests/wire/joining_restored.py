@@ -1,6 +1,6 @@
-"""Every way of joining works after every way of restoring."""
+"""Every way of joining works after every way of restoring. Arguments: the numbers of some rows of `RESTORES`, from 1."""
 
-import itertools
+import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -96,13 +96,13 @@ def joins_after(way: str, old_seal: str, seal: str) -> None:
         host.stop()
 
 
-def run_row(number: int, row: tuple[str, str, str]) -> None:
+def run_row(number: int) -> None:
     try:
-        joins_after(*row)
+        joins_after(*RESTORES[number - 1])
     except BaseException:
         print(f"in row {number} of RESTORES")
         raise
 
 
 with ThreadPoolExecutor(3) as pool:
-    list(pool.map(run_row, itertools.count(1), RESTORES))
+    list(pool.map(run_row, map(int, sys.argv[1:] or range(1, len(RESTORES) + 1))))

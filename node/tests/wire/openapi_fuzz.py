@@ -79,6 +79,7 @@ RECORDS: dict[str, dict[str, Any]] = {
     "auth/token/roles/x": {},
     "identity/entity/name/x": {},
     "identity/group/name/x": {},
+    "sys/projects/x": {"environments": [NAME]},
 }
 # One bad field hides all others, so few generated bodies get far. Each field is also sent with each extreme of its type, in a
 # body that is otherwise that of the record, or has these values.

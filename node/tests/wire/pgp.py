@@ -1,9 +1,13 @@
-"""Key shares and root tokens that are encrypted to PGP keys: a real `gpg` makes the keys, and decrypts what it is sent."""
+"""Key shares and root tokens that are encrypted to PGP keys: a real `gpg` makes the keys, and decrypts what it is sent.
+
+With the argument `init`, only those of new clusters.
+"""
 
 import base64
 import json
 import os
 import subprocess
+import sys
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -81,13 +85,15 @@ def main() -> None:
         try:
             for name, (primary, subkey) in KINDS.items():
                 keyring.make(name, primary, subkey)
+            initialised(keyring)
+            initialised_with_recovery_keys(keyring)
+            if sys.argv[1:] == ["init"]:
+                return
             refused(keyring)
             shares = rekeyed(keyring, CLUSTER["unseal_keys"][:3])
             root_tokens(keyring, shares)
             for command in ("rotate-keys", "rekey"):
                 shares = verified_by_bao(keyring, command, shares)
-            initialised(keyring)
-            initialised_with_recovery_keys(keyring)
         finally:
             subprocess.run(["gpgconf", "--homedir", folder, "--kill", "gpg-agent"], check=False)
 

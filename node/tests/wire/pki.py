@@ -7,6 +7,7 @@ import importlib
 import json
 import pathlib
 import subprocess
+import sys
 import tempfile
 import urllib.parse
 from datetime import UTC, datetime
@@ -141,8 +142,8 @@ def clients_work() -> None:
 def main() -> None:
     with tempfile.TemporaryDirectory() as folder:
         judges = Judges(folder)
-        for name, kind in KINDS.items():
-            set_up(judges, name, kind)
+        for name in sys.argv[1:] or KINDS:
+            set_up(judges, name, KINDS[name])
             revocation_arrives(judges, name)
             all_is_clean(judges, name)
     clients_work()

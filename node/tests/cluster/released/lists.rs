@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
-use std::sync::Mutex;
+use std::sync::{LazyLock, Mutex};
 
 use serde_json::Value;
 
@@ -17,12 +17,13 @@ const BY_CHANCE: &str = "conclave_background_failures_total";
 
 /// All lists, by the names of their files.
 pub async fn all(cluster: &Cluster) -> Vec<(&'static str, List)> {
-    let commands = commands();
+    // It starts the program once for each command.
+    static COMMANDS: LazyLock<Vec<(String, String)>> = LazyLock::new(commands);
     vec![
         ("routes.txt", routes(cluster).await),
         ("settings.txt", settings(cluster.dir.path())),
-        ("variables.txt", variables(&commands)),
-        ("commands.txt", commands.into_iter().map(|(line, _)| line).collect()),
+        ("variables.txt", variables(&COMMANDS)),
+        ("commands.txt", COMMANDS.iter().map(|(line, _)| line.clone()).collect()),
         ("metrics.txt", metrics(cluster).await),
         ("client.txt", client()),
     ]
