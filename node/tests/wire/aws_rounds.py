@@ -138,7 +138,7 @@ def caching_round(url: str, key: Key) -> Seen:
 
 def javascript_round(url: str, key: Key) -> Seen:
     packages = TARGET / "aws-sdk"
-    check((packages / "node_modules").exists(), f"{packages} is missing: run `make setup`")
+    check((packages / "node_modules").exists(), f"{packages} is missing: run `make test-all`")
     # From standard input, a module finds its packages in the working directory.
     done = subprocess.run([shutil.which("node", path=TARGET / "node/bin") or "node", "--input-type=module"], cwd=packages,
                           input=(Path(__file__).parent / "aws_sdk/round.js").read_text(), env=variables(url, key),
