@@ -30,7 +30,7 @@ pub enum Failure {
         operation: Operation,
         path: String,
         /// What to do, in the terms of the caller's project.
-        advice: Option<String>,
+        advice: Option<Box<str>>,
     },
     NoRoute {
         path: String,
@@ -38,7 +38,7 @@ pub enum Failure {
     /// No mount serves the path. The response is the same as for a caller who may not see the mount.
     NoMountToSee {
         path: String,
-        advice: Option<String>,
+        advice: Option<Box<str>>,
     },
     Unsupported,
     TooLarge(String),
@@ -202,7 +202,7 @@ impl Failure {
                     "preflight capability check returned 403, please ensure client's policies grant access to path \
                  \"{path}/\""
                 );
-                return std::iter::once(refusal).chain(advice.clone()).collect();
+                return std::iter::once(refusal).chain(advice.as_deref().map(str::to_owned)).collect();
             }
             Self::Unsupported => "unsupported operation".to_owned(),
             Self::TooLarge(message)

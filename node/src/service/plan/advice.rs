@@ -8,8 +8,10 @@ use crate::failure::Failure;
 
 pub(super) fn advised(ctx: &Context<'_>, actor: &Actor<'_>, mut failure: Failure) -> Failure {
     match &mut failure {
-        Failure::NotAllowed { operation, path, advice } => *advice = refused(ctx, actor, *operation, path),
-        Failure::NoMountToSee { path, advice } => *advice = without_mount(ctx, actor, path),
+        Failure::NotAllowed { operation, path, advice } => {
+            *advice = refused(ctx, actor, *operation, path).map(Box::from);
+        }
+        Failure::NoMountToSee { path, advice } => *advice = without_mount(ctx, actor, path).map(Box::from),
         _ => {}
     }
     failure
