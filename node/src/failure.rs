@@ -28,7 +28,7 @@ pub enum Failure {
     /// path.
     NotAllowed {
         operation: Operation,
-        path: String,
+        path: Box<str>,
         /// What to do, in the terms of the caller's project.
         advice: Option<Box<str>>,
     },
@@ -304,7 +304,7 @@ impl Failure {
                     Operation::Scan => " -operation=scan",
                 };
                 let is_plain = |c: char| c.is_ascii_alphanumeric() || "/-_.:@+,=".contains(c);
-                let path = if path.chars().all(is_plain) { path } else { "PATH" };
+                let path = if path.chars().all(is_plain) { &**path } else { "PATH" };
                 format!("{NOT_ALLOWED}: 'conclave policy explain{flag} {path}' shows why")
             }
             _ => String::new(),
@@ -376,7 +376,7 @@ mod tests {
     #[test]
     fn a_denial_keeps_the_words_that_clients_look_for_and_says_what_to_do() {
         let not_allowed =
-            |operation, path: &str| Failure::NotAllowed { operation, path: path.to_owned(), advice: None };
+            |operation, path: &str| Failure::NotAllowed { operation, path: path.into(), advice: None };
         for (failure, help) in [
             (Failure::NoToken, "conclave login"),
             (Failure::TokenNotValid, "log in again"),

@@ -196,7 +196,8 @@ pub fn permit(identity: &Identity, call: &Call, target: &Target) -> Result<Permi
     let root_protected = target.root_protected || route.is_some_and(|route| route.sudo);
     let access = Access { root_protected, ..target.access(call) };
     let caller = target.caller.as_ref().unwrap_or(identity.plain_caller());
-    let refused = || Failure::NotAllowed { operation: call.operation, path: call.path.clone(), advice: None };
+    let refused =
+        || Failure::NotAllowed { operation: call.operation, path: call.path.as_str().into(), advice: None };
     let verdict = caller.decide(&access, &target.scope);
     if !verdict.is_possible() {
         return Err(refused());
@@ -224,7 +225,7 @@ pub fn permit(identity: &Identity, call: &Call, target: &Target) -> Result<Permi
 pub fn permit_read(identity: &Identity, path: &str, scope: &Scope) -> Result<(), Failure> {
     match identity.plain_caller().decide(&Access::new(Operation::Read, path), scope).is_allowed() {
         true => Ok(()),
-        false => Err(Failure::NotAllowed { operation: Operation::Read, path: path.to_owned(), advice: None }),
+        false => Err(Failure::NotAllowed { operation: Operation::Read, path: path.into(), advice: None }),
     }
 }
 

@@ -150,7 +150,7 @@ fn lease(ctx: &mut Context<'_>, permitted: &Permitted<'_>, kind: L) -> Result<Pl
         if acl.find(&path, Write).is_some_and(|rule| rule.capabilities.denies())
             && !acl.denies(&call.path, Write)
         {
-            return Err(Failure::NotAllowed { operation: Write, path, advice: None });
+            return Err(Failure::NotAllowed { operation: Write, path: path.into(), advice: None });
         }
     }
     let query = call.query.paged(permit.page());
