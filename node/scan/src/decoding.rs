@@ -56,6 +56,8 @@ pub fn base64_offsets(text: &[u8]) -> Vec<usize> {
 #[derive(Default)]
 pub struct Unescaped {
     pub text: Vec<u8>,
+    /// False if only marks were dropped, as in `\"`: read as Base64, the lines are then the same as before.
+    pub has_other_digits: bool,
     /// Where each line begins here, and in the original.
     lines: Vec<(usize, usize)>,
 }
@@ -101,7 +103,10 @@ impl Unescaped {
                 own.text.extend_from_slice(&rest[..at]);
                 rest = &rest[at + 1..];
                 match decode(rest, &mut own.text) {
-                    Some(length) => rest = &rest[length..],
+                    Some(length) => {
+                        own.has_other_digits |= length > 1 || own.text.last() != rest.first();
+                        rest = &rest[length..];
+                    }
                     None => own.text.push(mark),
                 }
             }

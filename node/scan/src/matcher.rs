@@ -47,28 +47,24 @@ impl Matcher {
 
     /// Calls `found` with an offset in the line where each thing begins.
     pub(crate) fn search(&self, text: &[u8], found: &mut dyn FnMut(usize, What, Encoding)) {
-        self.search_with_base64(text, Encoding::Plain, found);
+        self.search_bytes(text, &mut |at, what| found(at, what, Encoding::Plain));
+        self.search_base64(text, &mut |at, what| found(at, what, Encoding::Base64));
         for (encoding, lines) in
             [(Encoding::Json, Unescaped::of_json(text)), (Encoding::Url, Unescaped::of_url(text))]
         {
-            self.search_with_base64(&lines.text, encoding, &mut |at, what, encoding| {
-                found(lines.origin(at), what, encoding);
-            });
+            self.search_bytes(&lines.text, &mut |at, what| found(lines.origin(at), what, encoding));
+            if lines.has_other_digits {
+                self.search_base64(&lines.text, &mut |at, what| {
+                    found(lines.origin(at), what, Encoding::Base64)
+                });
+            }
         }
     }
 
-    fn search_with_base64(
-        &self,
-        text: &[u8],
-        encoding: Encoding,
-        found: &mut dyn FnMut(usize, What, Encoding),
-    ) {
-        self.search_bytes(text, &mut |at, what| found(at, what, encoding));
+    fn search_base64(&self, text: &[u8], found: &mut dyn FnMut(usize, What)) {
         let offsets = LazyCell::new(|| base64_offsets(text));
         base64_readings(text, |skipped, bytes| {
-            self.search_bytes(bytes, &mut |at, what| {
-                found(offsets[(skipped + at * 8) / 6], what, Encoding::Base64)
-            });
+            self.search_bytes(bytes, &mut |at, what| found(offsets[(skipped + at * 8) / 6], what));
         });
     }
 

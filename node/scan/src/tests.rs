@@ -48,6 +48,12 @@ fn a_value_is_found_in_each_encoding_at_each_offset() {
         }
         assert_eq!(finds("k3J9x0Qz", format!("{before}k3J9x0Qz")), [(1, Plain)]);
         assert_eq!(finds("k3J9x0Qz", format!("{before}k3J9x0Q")), []);
+        for between in ["\\\"", "\\n", "%20"] {
+            assert_eq!(
+                finds(VALUE, wrapped(&STANDARD.encode(before.clone() + VALUE), 10, between)),
+                [(1, Base64)]
+            );
+        }
     }
     for mark in ["", "\u{feff}"] {
         for order in [u16::to_le_bytes, u16::to_be_bytes] {
