@@ -125,6 +125,11 @@ impl Default for Project {
 }
 
 impl Project {
+    /// Where its environments are.
+    pub fn folder(&self) -> String {
+        format!("{}/{}", self.mount.trim_matches('/'), self.name)
+    }
+
     /// Those of its secrets in an environment, as `kv get` takes them.
     pub fn paths(&self, environment: &str) -> Result<Vec<String>, String> {
         let is_name = |name: &str| !name.is_empty() && consists_of(name, "-_");
@@ -134,7 +139,7 @@ impl Project {
         if !(1..=ITEMS_MAX).contains(&self.secrets.len()) {
             return Err(format!("name 1 to {ITEMS_MAX} secrets"));
         }
-        let folder = format!("{}/{}/{environment}", self.mount.trim_matches('/'), self.name);
+        let folder = format!("{}/{environment}", self.folder());
         let path = |secret: &String| {
             let path = if secret == SECRET_ITSELF { folder.clone() } else { format!("{folder}/{secret}") };
             SecretPath::parse(&path).map_err(|error| format!("the mount or a secret is invalid: {error}"))?;

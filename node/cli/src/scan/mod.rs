@@ -40,9 +40,12 @@ pub struct Scan {
     /// Also scan the files that git ignores
     #[arg(long, group = "mode")]
     ignored: bool,
-    /// Read only the secrets in this mount or folder; can be repeated [default: all that you may read]
+    /// Read only the secrets in this mount or folder; can be repeated [default: /, all that you may read]
     #[arg(long, value_name = "PATH")]
     only: Vec<String>,
+    /// Read only the secrets of the projects that this repository's project files name, if it has any [default: in the hook]
+    #[arg(long, conflicts_with = "only")]
+    projects: bool,
     /// If the cluster cannot be asked: fail, or warn and look for credentials alone [default: fail; in the hook: warn]
     #[arg(long, value_name = "ACTION")]
     offline: Option<Offline>,
@@ -74,13 +77,34 @@ pub async fn run(args: Scan, session: &Session) -> Result<Report, Failure> {
         Some(Scanner::Kingfisher) => {
             return Ok(Report::text(include_str!("../../../../deploy/scanners/kingfisher.yml")));
         }
-        None if args.install_hook => return hook::install(&args.only, args.offline == Some(Offline::Fail)),
         None => {}
+    }
+    let (mut known, mut gaps) = (Known::default(), Gaps::default());
+    if args.install_hook {
+        if !args.only.is_empty() {
+            let read = known.read(session, &args.only).await;
+            read.map_err(|failure| {
+                failure.with_hint("-only could not be checked, so no hook was installed")
+            })?;
+            known.require(&args.only)?;
+        }
+        return hook::install(&args.only, args.offline == Some(Offline::Fail));
     }
     // Before any secret is read: the command line may be wrong.
     let source = sources::open(args.paths, args.staged, args.history, args.ignored)?;
-    let (mut known, mut gaps) = (Known::default(), Gaps::default());
-    let unasked = known.read(session, &args.only).await.err();
+    let tops = if args.projects { hook::projects() } else { Ok(args.only.clone()) };
+    let tops = tops.unwrap_or_else(|failure| {
+        gaps.warnings.push(format!("all your secrets are read, since the projects are unknown: {failure}"));
+        Vec::new()
+    });
+    let unasked = known.read(session, &tops).await.err();
+    if unasked.is_none() {
+        known.require(&args.only)?;
+        // No error: a project may be new, or that of a colleague.
+        if known.secrets.is_empty() && !tops.is_empty() {
+            gaps.warnings.push(format!("there is no secret that you may read in {}", some_of(&tops)));
+        }
+    }
     let (progress, mut outcome) = (Progress::start("Scanning"), Ok(()));
     let results = conclave_scan::search(&known.matcher, &mut |feed| outcome = source.read(feed, &mut gaps));
     drop(progress);
@@ -90,13 +114,14 @@ pub async fn run(args: Scan, session: &Session) -> Result<Report, Failure> {
         && gaps.unreadable.is_empty()
         && gaps.warnings.is_empty()
         && known.warnings.is_empty();
-    let mut report = report(&results, &known, gaps.ignored, is_complete && !results.is_truncated);
+    let mut report = report(&results, &known, &tops, gaps.ignored, is_complete && !results.is_truncated);
     known.warnings.iter().chain(&gaps.warnings).for_each(|warning| report.warn(warning));
     if !gaps.unreadable.is_empty() {
         report.warn(format!("not scanned: {}", some_of(&gaps.unreadable)));
     }
     if let Some(failure) = &unasked {
-        let lacking = if known.secrets == 0 { "your secrets were" } else { "some of your secrets were" };
+        let lacking =
+            if known.secrets.is_empty() { "your secrets were" } else { "some of your secrets were" };
         report.warn(format!("the cluster could not be asked, so {lacking} NOT looked for.\n{failure}"));
     }
     Ok(match unasked.filter(|_| args.offline != Some(Offline::Warn)) {
@@ -107,7 +132,7 @@ pub async fn run(args: Scan, session: &Session) -> Result<Report, Failure> {
     })
 }
 
-fn report(results: &Results, known: &Known, ignored: u64, is_complete: bool) -> Report {
+fn report(results: &Results, known: &Known, tops: &[String], ignored: u64, is_complete: bool) -> Report {
     let (mut shown, finds): (String, Vec<Value>) =
         results.finds.iter().map(|find| describe(find, known)).unzip();
     shown += &format!(
@@ -115,8 +140,11 @@ fn report(results: &Results, known: &Known, ignored: u64, is_complete: bool) -> 
         counted(finds.len() as u64, "find"),
         counted(results.sources, "file"),
         counted(known.fields.len() as u64, "value"),
-        counted(known.secrets, "secret"),
+        counted(known.secrets.len() as u64, "secret"),
     );
+    if !tops.is_empty() {
+        shown += &printable(&format!(" in {}", some_of(tops)));
+    }
     if known.ordinary > 0 {
         shown += &format!("; left out as short or ordinary: {}", known.ordinary);
     }
@@ -125,7 +153,7 @@ fn report(results: &Results, known: &Known, ignored: u64, is_complete: bool) -> 
     }
     let json = json!({
         "finds": finds, "complete": is_complete, "files": results.sources, "bytes": results.bytes, "ignored": ignored,
-        "secrets": known.secrets, "values": known.fields.len(), "ordinary_values": known.ordinary,
+        "secrets": known.secrets.len(), "values": known.fields.len(), "ordinary_values": known.ordinary,
     });
     let mut report = Report::new(shown + ".\n", &json);
     if results.is_truncated {

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use conclave_client::{Client, Error, Method, Request};
+use conclave_proto::path::SecretPath;
 use conclave_scan::Matcher;
 use conclave_toolkit::failure::Failure;
 use futures::StreamExt as _;
@@ -14,6 +15,7 @@ use serde_json::{Map, Value, json};
 use super::some_of;
 use crate::command::pages::{Pages, items};
 use crate::session::Session;
+use crate::terminal::quoted;
 
 /// A commit waits so long for the first answer, unless `-timeout` is given.
 const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -30,7 +32,8 @@ pub struct Known {
     pub matcher: Matcher,
     /// The secret and the field for each of the matcher's numbers.
     pub fields: Vec<(String, String)>,
-    pub secrets: u64,
+    /// The paths of all that were read.
+    pub secrets: Vec<String>,
     pub ordinary: u64,
     pub warnings: Vec<String>,
 }
@@ -72,10 +75,6 @@ impl Known {
                 Err(error) => return Err(error.into()),
             }
         }
-        for top in only.iter().filter(|top| !self.fields.iter().any(|(path, _)| is_below(path, top))) {
-            self.warnings
-                .push(format!("there is nothing to look for at {top}: check the path and your rights"));
-        }
         if !refused.is_empty() {
             self.warnings
                 .push(format!("not looked for, since they could not be read: {}", some_of(&refused)));
@@ -83,8 +82,17 @@ impl Known {
         Ok(())
     }
 
+    /// With a mistyped `-only`, every file would seem clean.
+    pub fn require(&self, only: &[String]) -> Result<(), Failure> {
+        let is_read = |top: &str| top == "/" || self.secrets.iter().any(|path| is_below(path, top));
+        let Some(top) = only.iter().find(|top| !is_read(top)) else { return Ok(()) };
+        Err(Failure::usage(format!("-only={} has no secret that you may read", quoted(top))).with_hint(
+            "Give the path with its mount, as in secret/PROJECT/dev. To change a hook: conclave scan -install-hook",
+        ))
+    }
+
     fn add(&mut self, path: &str, fields: &Map<String, Value>) {
-        self.secrets += 1;
+        self.secrets.push(path.to_owned());
         for (name, value) in fields {
             match self.matcher.add(self.fields.len(), name, value) {
                 true => self.fields.push((path.to_owned(), name.clone())),
@@ -103,6 +111,10 @@ impl Known {
         let only: Vec<&str> = only.iter().map(|path| path.trim_matches('/')).collect();
         let mut paths = BTreeSet::new();
         for folder in if only.is_empty() { &[""][..] } else { &only[..] } {
+            let is_valid = SecretPath::parse(folder).is_ok() && mounts.place(&format!("{folder}/")).is_some();
+            if !is_valid && !folder.is_empty() {
+                continue;
+            }
             let question = (Method::Get, "sys/secrets/report");
             let listed = Pages::ask(client, question, json!({ "path": folder }), "secrets").await?;
             let live = listed.rows().iter().filter(|row| row["deleted"] != true);
@@ -132,7 +144,8 @@ impl Known {
 }
 
 fn is_below(path: &str, top: &str) -> bool {
-    path.strip_prefix(top.trim_matches('/')).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    let top = top.trim_matches('/');
+    top.is_empty() || path.strip_prefix(top).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 /// Splits places into those where the caller has a capability, and the others.
