@@ -91,6 +91,10 @@ def after_a_clone(lead: Person, dana: Person) -> None:
     equal((dana.home / ".vault-token").read_text().strip(), TOKEN, "the other token")
     equal(dana.sh("conclave run -- printenv KEY; cd m; conclave run -- printenv KEY").split(), [DEV, "mail"], "each folder's secret")
     dana.sh("conclave run -env=prod -- true", "conclave access request till/prod", code=2)
+    dana.sh("conclave access request till/prod -reason=a; conclave run -env=prod -- true", "still waits", "access show till-", code=2)
+    for person in (lead, dana):
+        person.sh("conclave run -env=production -- true", "dev, staging, prod", code=2)
+    dana.sh("conclave run -- 'echo $KEY'", "sh -c", code=1)
 
     dana.sh("echo KEY=mine > .conclave.dev.local; git check-ignore .conclave.dev.local")
     equal(dana.sh("conclave run -- printenv KEY; CONCLAVE_ENV=staging conclave run -- printenv KEY").split(), ["mine", "staged"], "overrides")
@@ -116,8 +120,14 @@ def in_git(lead: Person, dana: Person) -> None:
     dana.sh(f"printf '%s\\n' development {PROD} {DEV} > 'a b'; echo {DEV} > .conclave.qa.local")
     equal([(find["file"], find["line"], find["secret"]) for find in dana.finds("")], [("a b", 3, "secret/till/dev/app")], "a developer's finds")
     equal(len(lead.finds("-only=secret/till -ignored ../../dana/code")), 3, "an administrator's finds")
-    dana.sh("cd m; conclave scan -install-hook; conclave scan -install-hook")
-    dana.sh(f"git worktree add -q ../linked; cd ../linked; echo {DEV} >> .gitignore; git commit -am b", ".gitignore:2: KEY", code=1)
+    for flags in ("-only=secret/till -only=secret/til", "-only=till/dev -offline=warn", "-only=secret/till/prod -install-hook"):
+        dana.sh(f"conclave scan {flags}", "has no secret that you may read", code=1)
+    check(not (dana.home / "code/.git/hooks/pre-commit").exists(), "a hook that looks for nothing")
+    api("secret/data/till-other", data={"KEY": "other-5Hd2m8Qa"})
+    lead.sh("echo other-5Hd2m8Qa > other; git add other; conclave scan -install-hook -only=/; git commit -m b", "other:1", code=1)
+    lead.sh("conclave scan -install-hook; git commit -m b", "of 4 secrets in secret/mailer, secret/till")
+    dana.sh("cd m; conclave scan -install-hook", "now in secret/mailer, secret/till")
+    dana.sh(f"git worktree add -q ../linked; cd ../linked; echo {DEV} >> .gitignore; git commit -am b", ".gitignore:2: KEY", "in secret/mailer, secret/till", code=1)
     dana.sh("git add 'a b'; echo > 'a b'; git commit -m b", "a b:3: KEY of secret/till/dev/app", code=1)
     dana.sh("git checkout -qb side; VAULT_TOKEN=expired git commit -m b", "NOT looked for")
     first = dana.sh("git rev-parse HEAD").strip()
@@ -131,6 +141,7 @@ def in_git(lead: Person, dana: Person) -> None:
 
     with socket.create_server(("127.0.0.1", 0)) as silent:
         dana.sh(f"conclave scan -timeout=1 -address=http://127.0.0.1:{silent.getsockname()[1]}", "NOT looked for", code=2)
+        dana.sh(f"conclave run -timeout=1 -address=http://127.0.0.1:{silent.getsockname()[1]} -- true", "no earlier values", code=2)
     api("sys/policies/acl/till-blind", policy="".join(f'path "secret/data/till/{end}" {{ capabilities = ["read"] }}\n' for end in ("dev/app", "prod/*")))
     blind = api("auth/token/create", policies=["till-blind"])["auth"]["client_token"]
     dana.sh(f"VAULT_TOKEN={blind} conclave scan", "merged:1", "not list them: secret/till/prod/*", code=2)

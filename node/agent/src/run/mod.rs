@@ -121,7 +121,14 @@ async fn changed_variables(
 }
 
 fn not_started(program: &OsString, error: &std::io::Error) -> Failure {
-    Failure::local(format!("cannot run {}: {error}", program.display()))
+    let name = program.to_string_lossy();
+    let failure = Failure::local(format!("cannot run {name}: {error}"));
+    if error.kind() == std::io::ErrorKind::NotFound && name.contains([' ', '|', ';', '&', '$', '=', '<', '>'])
+    {
+        return failure
+            .with_hint("No shell reads the command. For a shell line: conclave run -- sh -c 'LINE'");
+    }
+    failure
 }
 
 /// The variables for the command. `template`: their names, and their defaults.

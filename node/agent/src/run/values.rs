@@ -21,6 +21,8 @@ use crate::cache::{
 
 /// How long a start waits for the cluster if there are earlier values.
 const FALLBACK_DELAY: Duration = Duration::from_millis(2_300);
+const NOTHING_KEPT: &str = "\n  There are no earlier values to start with: these come from a run with the same login and \
+    secrets, within -offline-max. Check the connection: conclave status";
 
 /// One of the secrets of a command.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -108,7 +110,13 @@ impl Values {
                 Err(fault) if fault.cause == Cause::Outage => self.cache.settled(query).await,
                 result => return result,
             }
-            self.cache.current(query)
+            self.cache.current(query).map_err(|mut fault| {
+                // The cache itself speaks of values that are too old.
+                if fault.cause == Cause::Outage && !fault.message.contains("(offline max)") {
+                    fault.message += NOTHING_KEPT;
+                }
+                fault
+            })
         });
         let hits = futures::future::try_join_all(read).await?;
         let age = hits.iter().filter(|one| one.is_stale).map(|one| one.age).max();

@@ -2,18 +2,24 @@
 
 use std::convert::Infallible;
 use std::path::Path;
+use std::time::Duration;
 
 use clap::Args;
+use conclave_client::{Client, Request};
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::{env_file, project_file};
 use serde_json::{Map, Value};
 
+use super::pages::items;
+use super::project_api::API;
 use crate::git;
 use crate::session::Session;
 use crate::terminal::{printable, quoted};
 
 /// Files of personal overrides, with the environment in place of the star.
 pub const OVERRIDES: &str = ".conclave.*.local";
+/// For a question that only improves an error message.
+const HINT_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Args)]
 #[group(skip)]
@@ -55,20 +61,47 @@ pub async fn run(args: Run, session: &Session) -> Result<Infallible, Failure> {
     eprintln!("{}", printable(&notice));
 
     let Err(failure) = conclave_agent::run_command(args.process, &paths, &overrides, &client, token).await;
-    let (message, name) = (failure.to_string(), &project.name);
-    let hint = if message.contains("invalid token") || message.contains("has no token") {
-        "Log in: conclave login".to_owned()
-    } else if message.contains("(status 403")
-        && !message.contains("the reference")
-        && !message.contains("no engine is mounted")
-    {
-        format!("To ask for access: conclave access request {name}/{environment} -for=1h -reason=...")
-    } else if message.starts_with("No value found") {
-        format!("If {name} has this environment, fill it: conclave import .env {}", quoted(&paths[0]))
-    } else {
-        return Err(failure);
-    };
-    Err(failure.with_hint(&hint))
+    Err(explain(failure, &client, &project.name, environment, &paths[0]).await)
+}
+
+/// Adds what the server's answer leaves open. `path`: that of the first secret.
+async fn explain(failure: Failure, client: &Client, name: &str, environment: &str, path: &str) -> Failure {
+    let message = failure.to_string();
+    if message.contains("invalid token") || message.contains("has no token") {
+        return failure.with_hint("Log in: conclave login");
+    }
+    if message.starts_with("No value found") {
+        let project = ask(client, &format!("{API}/{name}")).await.unwrap_or_default();
+        let all: Vec<_> =
+            items(&project["environments"]).iter().filter_map(|one| one["name"].as_str()).collect();
+        return failure.with_hint(&if all.is_empty() || all.contains(&environment) {
+            format!("To fill it: conclave import .env {}", quoted(path))
+        } else {
+            printable(&format!(
+                "{name} has no environment {environment}. Choose one with -env: {}",
+                all.join(", ")
+            ))
+        });
+    }
+    if message.contains("conclave access request") {
+        let requests = ask(client, &format!("{API}/{name}/requests")).await.unwrap_or_default();
+        let mut own = items(&requests["requests"])
+            .iter()
+            .filter(|one| one["is_mine"] == true && one["kind"] == "access");
+        let pending = own.find(|one| one["environment"] == environment && one["state"] == "pending");
+        if let Some(id) = pending.and_then(|one| one["id"].as_str()) {
+            return Failure::refused(format!(
+                "Error: permission denied: your request for {name}/{environment} still waits for approval"
+            ))
+            .with_hint(&format!("To see who can give it: conclave access show {}", printable(id)));
+        }
+    }
+    failure
+}
+
+async fn ask(client: &Client, path: &str) -> Option<Value> {
+    let answer = tokio::time::timeout(HINT_TIMEOUT, client.send(Request::get(path))).await;
+    Some(answer.ok()?.ok()?.data().clone())
 }
 
 /// The variables of the user's own file beside the project file.
