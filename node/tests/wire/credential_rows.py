@@ -42,6 +42,7 @@ from tables import (
 MOUNTS = [*ENGINES, "pki", "ssh", "transit", "totp", "auth/userpass", "auth/approle", "auth/jwt", "auth/cert"]
 ACME = f"{URL}/v1/pki/acme"
 DAY_MS = 24 * 3600 * 1000
+PRODUCTION = "secret/data/orders/prod/app"
 PLAINTEXT = "c2VjcmV0"
 
 
@@ -141,6 +142,12 @@ def prepare() -> None:
     write("identity/oidc/key/app", algorithm="ES256", allowed_client_ids="*")
     write("identity/oidc/role/app", key="app")
     write("identity/oidc/provider/app", allowed_client_ids="*")
+    write("sys/projects/orders")
+    write(PRODUCTION, data={"key": "value"})
+    # It outranks `all`, and yields to the project's rules.
+    write("sys/policies/acl/member", policy='path "secret/data/orders/*" { capabilities = ["list"] }')
+    write("auth/jwt/role/member", role_type="jwt", user_claim="sub", bound_audiences="conclave", token_policies="member")
+    write("auth/userpass/users/approver", password="first", token_policies="all")
 
 
 def token(auth: Any) -> Credential:
@@ -441,6 +448,24 @@ def invitation(person: Person) -> Credential:
     [made] = person.post("sys/invitations", names=f"guest-of-{person.name}", administrator=True)["data"]["invitations"]
     return Credential(lambda: call("POST", "sys/invitation/lookup", {"code": made["code"]}, token=""),
                       lambda: call("DELETE", f"sys/invitations/{made['id']}"), made["id"], URL + made["link"])
+
+
+@row("token", Bond.SESSION)
+def access_for_a_time(person: Person) -> Credential:
+    """Each use logs in anew, so the end of a token does not pass for that of the access."""
+    write(f"sys/projects/orders/members/{person.name}", role="viewer")
+    asked = person.post("sys/projects/orders/requests", environment="prod", reason="an incident")["data"]
+    path = f"sys/projects/orders/requests/{asked['id']}"
+    call("POST", f"{path}/approve", {}, login("auth/userpass/login/approver", password="first")["client_token"])
+    return Credential(lambda: read(PRODUCTION, person.sign_on("member")["client_token"]), lambda: write(f"{path}/cancel"))
+
+
+@row("secret-id", Bond.MADE)
+def service_of_a_project(person: Person) -> Credential:
+    path = f"sys/projects/orders/services/prod/{person.name}"
+    made = person.post(path)["data"]
+    return Credential(lambda: read(PRODUCTION, login(made["login_path"], role_id=made["role_id"], secret_id=made["secret_id"])["client_token"]),
+                      lambda: call("DELETE", path), made["role"], made["secret_id"])
 
 
 @row("totp-seed", Bond.KNOWN)

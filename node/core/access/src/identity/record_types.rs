@@ -73,6 +73,9 @@ fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) 
     let mut merged = restored.value.clone();
     (merged.disabled, merged.restored_ms) =
         (merged.disabled || disabled, merged.restored_ms.max(restored_ms));
+    if merged.restored_ms != restored.value.restored_ms {
+        merged.timed_ids.clear();
+    }
     if merged == restored.value {
         return Ok(());
     }
