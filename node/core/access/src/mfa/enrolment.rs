@@ -5,7 +5,7 @@
 
 use conclave_kernel::backend::mfa_codes::Codes;
 use conclave_kernel::backend::schema::{self, Field};
-use conclave_kernel::{Context, Error, Mount, fields};
+use conclave_kernel::{Context, Error, Mount, MountTable, fields};
 use conclave_keys::totp::otpauth;
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
@@ -93,12 +93,30 @@ impl Enrolment {
                 "the passcode is wrong: scan the QR code that was shown last, check your device's clock, and enter a new code",
             ));
         }
+        self.check_other_logins(ctx)?;
         let mut txn = self.enforce(ctx)?;
         txn.preconditions.extend(self.who.preconditions.iter().cloned());
         for method in &self.methods {
             secret::replace(ctx, &mut txn, (&method.id, &self.who.entity.id), scheme, &bytes)?;
         }
         Ok(txn)
+    }
+
+    /// A device serves all logins of an entity. One that needs no code must not replace what guards another.
+    fn check_other_logins(&self, ctx: &Context<'_>) -> Result<(), Error> {
+        let (entity, mounts) = (&self.who.entity, MountTable::load(ctx.view, ctx.barrier)?);
+        let mut logins = mounts.iter().filter(|mount| entity.alias_at(mount.accessor()).is_some());
+        if self.is_required() || logins.all(|mount| self.table.matching(mount, &self.who).is_empty()) {
+            return Ok(());
+        }
+        for method in &self.methods {
+            if secret::load(ctx, &method.id, &entity.id)?.is_some() {
+                return Err(Error::invalid(
+                    "your second factor guards another login: ask an administrator to replace it",
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Puts the entity into the group whose logins need a code, unless they need one already.
