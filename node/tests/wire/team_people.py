@@ -127,8 +127,33 @@ def groups_and_own_factor() -> None:
     enrol(OTHER_SEED, current_passcode=passcode(SEED))
     log_in("crew-uma", passcode(SEED, 1), "failed to validate")
     log_in("crew-uma", passcode(OTHER_SEED))
+    call("POST", "sys/auth/crew-corp", type="userpass")
+    other, entity = call("GET", "sys/auth/crew-corp")["accessor"], call("GET", "auth/token/lookup-self", uma)["entity_id"]
+    call("POST", "identity/entity-alias", name="crew-uma", mount_accessor=other, canonical_id=entity)
+    methods = call("GET", "identity/mfa/login-enforcement/totp")["mfa_method_ids"]
+    call("POST", "identity/mfa/login-enforcement/crew", mfa_method_ids=methods, auth_method_accessors=other)
+    conclave("identity", "group", "remove", "totp", "crew-uma")
+    enrol(SEED, "guards another login")
+    conclave("identity", "group", "add", "totp", "crew-uma")
     conclave("auth", "totp", "-remove", "crew-uma")
     check(call("POST", "auth/userpass/login/crew-uma", "", password=PASSWORD)["client_token"], "a login after the loss of a device")
+
+
+def a_second_factor_outlasts_a_rollback_and_a_restore() -> None:
+    def enrol(name: str) -> None:
+        token = call("POST", f"auth/userpass/login/{name}", "", password=PASSWORD)["client_token"]
+        call("POST", "auth/userpass/second-factor", token, current_password=PASSWORD, totp_secret=SEED, passcode=passcode(SEED))
+
+    call("POST", "auth/userpass/users/crew-new", password=PASSWORD)
+    saved = request(NODES[-1]["api_addr"], "GET", "/v1/sys/storage/raft/snapshot").body
+    for name in ("crew-uma", "crew-new"):
+        enrol(name)
+    conclave("history", "rollback", "-version=1", "identity/group/name/totp")
+    log_in("crew-new", passcode(SEED))
+    warnings = request(NODES[-1]["api_addr"], "POST", "/v1/sys/storage/raft/snapshot?dry_run=true", saved).json["data"]["warnings"]
+    check(any('second factor of: "crew-new".' in warning for warning in warnings), f"only one has no entity in the backup: {warnings}")
+    equal(request(NODES[-1]["api_addr"], "POST", "/v1/sys/storage/raft/snapshot", saved).status // 100, 2, "the restore")
+    log_in("crew-uma", passcode(SEED))
 
 
 def failover() -> None:
@@ -170,3 +195,4 @@ if __name__ == "__main__":
     else:
         names(from_root_to_a_developer())
         groups_and_own_factor()
+        a_second_factor_outlasts_a_rollback_and_a_restore()

@@ -168,6 +168,22 @@ def a_restore_revives_no_service() -> None:
     equal([reads(token, "kept/dev/app") for token in tokens], [False, False, True], "the tokens")
 
 
+def a_restore_names_who_gets_access_back() -> None:
+    project("create", "dock")
+    for name in ("removed", "demoted", "promoted", "offboarded"):
+        api("POST", f"sys/projects/dock/members/staff/{name}", {"role": "developer"})
+    project("group", "add", "dock", "staff", "ops")
+    project("service", "add", "-mount=staff", "-github=acme/dock", "dock/dev", "job")
+    saved = request(FIRST, "GET", "/v1/sys/storage/raft/snapshot").body
+    for line in ("member remove dock removed", "member add -role=viewer dock demoted", "member add -role=maintainer dock promoted",
+                 "group remove dock staff ops", "service remove dock/dev job"):
+        project(*line.split())
+    api("POST", "identity/offboard/offboarded", {})
+    report = api("POST", "sys/storage/raft/snapshot?dry_run=true", saved)
+    named = '"demoted" as developer, "removed" as developer, the group "staff/ops" as developer, the service job of dev'
+    equal([warning.partition(". ")[0] for warning in report["warnings"]], [f"The project dock gets back: {named}"], "the warnings")
+
+
 def a_failover_leaves_no_half() -> None:
     leader = request(FIRST, "GET", "/v1/sys/leader").json["leader_address"]
     others = [node["api_addr"] for node in NODES if node["api_addr"] != leader]
@@ -220,6 +236,7 @@ def main() -> None:
     platforms_prove_their_services()
     a_moved_mount_is_reported_and_followed()
     a_deleted_project_comes_back_with_its_members()
+    a_restore_names_who_gets_access_back()
 
 
 main()

@@ -153,7 +153,7 @@ def a_project_is_warned_and_audited() -> None:
     for name in ("relay", "relay2", "mail/dev/db"):
         put(name, k="v")
     value = "K=${secret/relay#k}"
-    for command in ("kv put secret/mail/staging/app", "kv patch secret/mail/staging/app", "project propose -dry-run mail/staging"):
+    for command in ("kv put secret/mail/staging/app", "kv patch secret/mail/staging/app", "project propose -dry-run mail/dev"):
         says("write it with -references", *command.split(), value)
     says("project share mail/staging secret/relay", "kv", "put", "-references", "secret/mail/staging/app", value)
     says(share, "project", "promote", "mail/staging", "prod", "-dry-run")
