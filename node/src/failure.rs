@@ -197,13 +197,7 @@ impl Failure {
                  try again in a moment"
             ),
             Self::NoRoute { path } => format!("no handler for route \"{path}\". route entry not found."),
-            Self::NoMountToSee { path, advice } => {
-                let refusal = format!(
-                    "preflight capability check returned 403, please ensure client's policies grant access to path \
-                 \"{path}/\""
-                );
-                return std::iter::once(refusal).chain(advice.as_deref().map(str::to_owned)).collect();
-            }
+            Self::NoMountToSee { path, advice } => return preflight_messages(path, advice.as_deref()),
             Self::Unsupported => "unsupported operation".to_owned(),
             Self::TooLarge(message)
             | Self::UnsupportedMediaType(message)
@@ -355,6 +349,14 @@ impl From<conclave_kernel::view::ViewError> for Failure {
     fn from(error: conclave_kernel::view::ViewError) -> Self {
         Self::Rule(Error::View(error))
     }
+}
+
+/// Vault's words for a mount that the caller cannot see, and any advice of ours.
+fn preflight_messages(path: &str, advice: Option<&str>) -> Vec<String> {
+    let refusal = format!(
+        "preflight capability check returned 403, please ensure client's policies grant access to path \"{path}/\""
+    );
+    std::iter::once(refusal).chain(advice.map(str::to_owned)).collect()
 }
 
 #[cfg(test)]
