@@ -32,7 +32,9 @@ fn ask(team: &mut Team, token: &str, more: Value) -> Result<String, Error> {
 fn propose(team: &mut Team, token: &str) -> Result<String, Error> {
     let asked = team.act(token, |ctx, actor| {
         let project = Project::find(ctx, "shop")?.unwrap().value;
-        let mut proposal = Proposal::default();
+        let mount = actor.mounts.find(&project.mount).unwrap();
+        let empty = json!({ "mount": mount.path(), "mount_uuid": mount.uuid(), "edits": [] });
+        let mut proposal: Proposal = serde_json::from_value(empty).unwrap();
         let asked = Asked::Change(&mut proposal, actor.caller.identity.plain_caller());
         let opened =
             open(ctx, actor, &project, "prod", asked, json!({ "reason": "a key" }).as_object().unwrap())?;
