@@ -1,6 +1,6 @@
 //! Lists, restores and purges the secrets in the trash.
 //!
-//! Those that a cloud's API has scheduled for deletion count too. They stay at their paths, and have the ID [`SCHEDULED`].
+//! Those that a cloud's API has scheduled for deletion count too. They stay at their paths, and have the ID `SCHEDULED`.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
