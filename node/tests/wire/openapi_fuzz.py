@@ -36,8 +36,11 @@ LEFT_OUT = {
     "POST /sys/audit/{id}",
     "POST /sys/storage/raft/snapshot-auto/config/{name}",
 }
-# Vault answers a reference to nothing with 500, and its clients depend on that (`Error::Unresolved`).
-AS_IN_VAULT = re.compile(r"unable to find PKI (issuer|key) for reference|no default (issuer|key) currently configured")
+# Vault answers these refusals with 500, and its clients depend on that (`Error::Unresolved`). Matched against the path and the answer.
+AS_IN_VAULT = re.compile(
+    r"unable to find PKI (issuer|key) for reference|no default (issuer|key) currently configured"
+    r"|^/\{transit_mount_path\}/(backup|restore)\S* .*(not found|must be base64-encoded|not a backup of a key)"
+)
 AWS = dict.fromkeys(["iam_endpoint", "sts_endpoint"], f"http://{NOWHERE}")
 # Fields that replace the generated ones.
 FIXED = {
@@ -143,7 +146,7 @@ def fuzz(node: Node, operation: Any, fields: dict[str, Any], examples: int, stat
         unknown = re.search(r"unrecognized parameters: \[(.*?)\]", answer.text)
         # At these paths, it depends on the request which fields count.
         is_disowned = unknown and fields.keys() & unknown[1].split() and not operation.path.endswith(("{field}", "/rotation/{path}"))
-        if (answer.status_code == 500 and not AS_IN_VAULT.search(answer.text)) or is_disowned:
+        if (answer.status_code == 500 and not AS_IN_VAULT.search(f"{operation.path} {answer.text}")) or is_disowned:
             faults.append(f"{answer.text.strip()}: {shown}")
 
     usual = {name: USUAL[name] for name in USUAL if name in fields} | RECORDS.get(operation.path[1:].format(**names), {})
