@@ -285,3 +285,6 @@ def misbehaviour(folder, ca_cert):
 
 if __name__ == "__main__":
     main()
+    # Webhooks may still be inside OpenSSL, whose memory an ordinary exit frees under them.
+    sys.stdout.flush()
+    os._exit(0)
