@@ -137,7 +137,7 @@ def rekeyed(keyring: Keyring, old: list[str]) -> list[str]:
     return [keyring.decrypt(share, name) for name, share in zip(KINDS, made["keys_base64"], strict=True)]
 
 
-def expect_root(token: str, address: str = NODES[1]["api_addr"]) -> None:
+def expect_root(token: str, address: str = NODES[-1]["api_addr"]) -> None:
     equal(request(address, "GET", "/v1/auth/token/lookup-self", token=token).json["data"]["policies"], ["root"], "the token's policies")
 
 
