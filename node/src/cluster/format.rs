@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use conclave_proto::peer::StatusResponse;
 use conclave_storage::{blocking, format};
 use tokio::sync::{Mutex, OnceCell};
 use tokio::time::Instant;
@@ -79,6 +80,11 @@ impl Cluster {
         self.all_support_format(NEWEST).await && self.format.get() == NEWEST
     }
 
+    /// Whether a member has yet to learn that all read the newest format. It could not do so after the loss of those who know.
+    pub fn lags_in_format(&self, status: &StatusResponse) -> bool {
+        self.format.get() == NEWEST && status.adopted_format < NEWEST
+    }
+
     /// A new data directory has the oldest format. Without this, its node's first writes would be planned as during an upgrade.
     pub async fn learn_format(&self) {
         if self.format.get() == OLDEST {
@@ -93,7 +99,9 @@ impl Cluster {
     async fn inquire_format(&self) -> u32 {
         let mut members = self.members();
         members.sort_by_cached_key(|member| Some(member.node_id) != self.leader());
-        let mut common = if members.is_empty() { OLDEST } else { NEWEST };
+        // A node that joins first reads memberships from before its time, which may lack a node of an earlier release.
+        let is_current = members.iter().any(|member| member.node_id == self.node_id);
+        let mut common = if is_current { NEWEST } else { OLDEST };
         for member in &members {
             let status = self.status_of(member.node_id, Instant::now() + TIMEOUT).await.unwrap_or_default();
             // That member has heard from all, so none has to be reached again.

@@ -62,7 +62,7 @@ async fn is_healthy(cluster: &Cluster, settings: &Settings, member: &Member) -> 
     }
     let last_index = cluster.raft_metrics().last_log_index.unwrap_or(0);
     let status = cluster.status_of(member.node_id, Instant::now() + STATUS_TIMEOUT).await;
-    settings.is_healthy(member, status.as_ref(), last_index)
+    settings.is_healthy(member, status.as_ref().filter(|status| !cluster.lags_in_format(status)), last_index)
 }
 
 fn is_overdue(settings: &Settings, silent: Duration, led: Duration) -> bool {

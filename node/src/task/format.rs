@@ -7,11 +7,14 @@ use std::time::Duration;
 
 use crate::cluster::Cluster;
 
-/// Pause between rounds in which all members are asked.
-const PAUSE: Duration = Duration::from_secs(2);
+/// Pause between rounds in which all members are asked. It begins short, since a new node gets no vote before it has their answer.
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 pub async fn run(cluster: Arc<Cluster>) {
+    let mut pause = PAUSE_MIN;
     while cluster.fence.is_fenced() || !cluster.adopt_newest_format().await {
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(pause).await;
+        pause = PAUSE_MAX.min(pause * 3 / 2);
     }
 }

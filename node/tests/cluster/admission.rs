@@ -76,6 +76,11 @@ async fn a_node_of_an_earlier_release_does_not_join_once_all_members_run_this_on
 }
 
 #[tokio::test]
+async fn a_new_voter_knows_that_all_members_run_this_release() {
+    assert!(Cluster::start(3).has_newest_format());
+}
+
+#[tokio::test]
 async fn a_node_that_was_removed_does_not_come_back_with_its_old_token() {
     let cluster = Cluster::start(1);
     let (token, key) = (join_token(&cluster).await, NodeKey::generate().unwrap());

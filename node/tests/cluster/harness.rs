@@ -401,11 +401,15 @@ impl Cluster {
 
     /// Until a node knows that all run this release, it refuses what is new in it while one of them is away.
     pub async fn wait_for_newest_format(&self) {
+        eventually("the data is marked as this release's", async || self.has_newest_format()).await;
+    }
+
+    pub fn has_newest_format(&self) -> bool {
         let newest = format!("storage {}", conclave_storage::format::READ.end());
         let is_marked = |node: &Node| {
             std::fs::read_to_string(node.data_dir.join("FORMAT")).is_ok_and(|text| text.contains(&newest))
         };
-        eventually("the data is marked as this release's", async || self.nodes.iter().all(is_marked)).await;
+        self.nodes.iter().all(is_marked)
     }
 
     /// The node's log, for a failing test and for looking for what must not be in it.

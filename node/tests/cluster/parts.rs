@@ -109,7 +109,6 @@ async fn a_restore_of_a_large_mount_survives_the_leader_and_reads_stay_off_the_l
         cluster.put(node, &format!("s{number}"), &value(number)).await.expect(200);
     }
     let file = backup(&cluster);
-    cluster.wait_for_newest_format().await;
     cluster.call(node, "DELETE", "sys/mounts/secret?purge=true", Value::Null).await.expect(204);
     let kill_when_begun = async {
         eventually("the restore has begun", async || {

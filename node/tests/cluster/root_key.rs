@@ -111,7 +111,6 @@ async fn old_shares_with_an_old_backup_open_nothing_that_is_written_afterwards()
 #[tokio::test]
 async fn running_nodes_serve_on_and_one_that_was_down_gets_the_new_key() {
     let mut cluster = Cluster::start(3);
-    cluster.wait_for_newest_format().await;
     // Nothing but the announcement can give this one the key.
     cluster.stop(1).await;
     cluster.restart_with(1, &["--peer-unseal", "false"]);

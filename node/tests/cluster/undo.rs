@@ -318,7 +318,6 @@ async fn a_move_loses_nothing_when_the_leader_dies() {
         cluster.call(leader, "POST", "sys/secrets/copy/secret/seed", request).await.expect(200);
     }
     let all = root.json("conclave kv scan secret/from").await;
-    cluster.wait_for_newest_format().await;
     let line = "conclave kv mv -recursive secret/from secret/to";
     let kill = async {
         let has_begun = async || {
