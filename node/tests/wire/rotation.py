@@ -1,5 +1,6 @@
 """Secrets that are rotated through a webhook: the one that the documentation shows, and some that misbehave."""
 
+import atexit
 import http.client
 import http.server
 import json
@@ -286,5 +287,6 @@ def misbehaviour(folder, ca_cert):
 if __name__ == "__main__":
     main()
     # Webhooks may still be inside OpenSSL, whose memory an ordinary exit frees under them.
+    atexit._run_exitfuncs()
     sys.stdout.flush()
     os._exit(0)
