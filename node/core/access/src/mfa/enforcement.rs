@@ -64,7 +64,7 @@ pub fn write(
     Ok(plan)
 }
 
-/// As [`write()`], but what it selects need not exist: that may be gone from the other server, or come with a later import.
+/// As a write, but what it selects need not exist: that may be gone from the other server, or come with a later import.
 pub fn import(ctx: &mut Context<'_>, name: &str, body: &Map<String, Value>) -> Result<Plan, Error> {
     method::subject(name)?;
     let mut table = Table::load(ctx)?;
