@@ -39,7 +39,7 @@ LEFT_OUT = {
 # Vault answers these refusals with 500, and its clients depend on that (`Error::Unresolved`). Matched against the path and the answer.
 AS_IN_VAULT = re.compile(
     r"unable to find PKI (issuer|key) for reference|no default (issuer|key) currently configured"
-    r"|^/\{transit_mount_path\}/(backup|restore)\S* .*(not found|must be base64-encoded|not a backup of a key)"
+    r"|^/\{transit_mount_path\}/(backup|restore)\S* .*(not found|base64-encoded|not a backup of a key)"
 )
 AWS = dict.fromkeys(["iam_endpoint", "sts_endpoint"], f"http://{NOWHERE}")
 # Fields that replace the generated ones.
