@@ -10,7 +10,8 @@ use conclave_proto::log;
 use openraft::vote::RaftLeaderId as _;
 
 use crate::types::{
-    Batch, Entry, EntryPayload, LeaderId, LogId, Membership, Node, SnapshotMeta, StoredMembership, Vote,
+    Batch, Entry, EntryPayload, LeaderId, LogId, Membership, Node, SnapshotMeta, StoredMembership, Suffrage,
+    Vote,
 };
 
 /// An invalid message, which no correct node writes.
@@ -42,15 +43,29 @@ pub fn vote_from_proto(vote: &log::Vote) -> Vote {
 }
 
 pub fn node_to_proto(node: &Node) -> log::Node {
+    let suffrage = match node.suffrage {
+        Suffrage::Voter => log::Suffrage::Voter,
+        Suffrage::NonVoter => log::Suffrage::NonVoter,
+        Suffrage::Spare => log::Suffrage::Spare,
+    };
     log::Node {
         name: node.name.clone(),
         api_addr: node.api_addr.clone(),
         cluster_addr: node.cluster_addr.clone(),
+        zone: node.zone.clone(),
+        suffrage: suffrage.into(),
     }
 }
 
-pub fn node_from_proto(node: log::Node) -> Node {
-    Node { name: node.name, api_addr: node.api_addr, cluster_addr: node.cluster_addr }
+pub fn node_from_proto(node: log::Node) -> Result<Node, ConvertError> {
+    let log::Node { name, api_addr, cluster_addr, zone, suffrage } = node;
+    let suffrage = match log::Suffrage::try_from(suffrage) {
+        Ok(log::Suffrage::Voter) => Suffrage::Voter,
+        Ok(log::Suffrage::NonVoter) => Suffrage::NonVoter,
+        Ok(log::Suffrage::Spare) => Suffrage::Spare,
+        Err(_) => return Err(ConvertError::Membership(format!("the suffrage {suffrage} is unknown"))),
+    };
+    Ok(Node { name, api_addr, cluster_addr, zone, suffrage })
 }
 
 pub fn membership_to_proto(membership: &Membership) -> log::Membership {
@@ -67,8 +82,8 @@ pub fn membership_from_proto(membership: log::Membership) -> Result<Membership, 
         return Err(ConvertError::Membership("a configuration has no voters".to_owned()));
     }
     let configs = membership.configs.into_iter().map(|config| config.voters.into_iter().collect()).collect();
-    let nodes: BTreeMap<u64, Node> =
-        membership.nodes.into_iter().map(|(id, node)| (id, node_from_proto(node))).collect();
+    let nodes = membership.nodes.into_iter().map(|(id, node)| Ok((id, node_from_proto(node)?)));
+    let nodes = nodes.collect::<Result<BTreeMap<u64, Node>, ConvertError>>()?;
     Membership::new(configs, nodes).map_err(|error| ConvertError::Membership(error.to_string()))
 }
 
@@ -142,11 +157,11 @@ mod tests {
     }
 
     fn memberships() -> impl Strategy<Value = Membership> {
-        let node = any::<(String, String, String)>().prop_map(|(name, api_addr, cluster_addr)| Node {
-            name,
-            api_addr,
-            cluster_addr,
-        });
+        let suffrage = proptest::sample::select(vec![Suffrage::Voter, Suffrage::NonVoter, Suffrage::Spare]);
+        let node =
+            (any::<[String; 4]>(), suffrage).prop_map(|([name, api_addr, cluster_addr, zone], suffrage)| {
+                Node { name, api_addr, cluster_addr, zone, suffrage }
+            });
         let nodes = btree_map(any::<u64>(), node, 0..5);
         let configs = vec(btree_set(0..9_u64, 1..4), 0..3);
         (configs, nodes).prop_map(|(configs, mut nodes)| {

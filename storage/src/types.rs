@@ -67,7 +67,7 @@ pub struct Response {
     pub revision: u64,
 }
 
-/// The addresses of a member.
+/// Where a member is, and what it is meant to be.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Node {
     pub name: String,
@@ -75,6 +75,37 @@ pub struct Node {
     pub api_addr: String,
     /// The address for other nodes, as `host:port`.
     pub cluster_addr: String,
+    /// Names the nodes that may be lost together; empty if it has none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub zone: String,
+    #[serde(default, skip_serializing_if = "Suffrage::is_voter")]
+    pub suffrage: Suffrage,
+}
+
+/// Whether a member is meant to vote. The leader changes Raft's voters until they agree with this.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Suffrage {
+    #[default]
+    Voter,
+    /// Votes only if an operator says so.
+    NonVoter,
+    /// Takes the place of a voter that has died.
+    Spare,
+}
+
+impl Suffrage {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Voter => "voter",
+            Self::NonVoter => "non-voter",
+            Self::Spare => "spare",
+        }
+    }
+
+    pub fn is_voter(&self) -> bool {
+        *self == Self::Voter
+    }
 }
 
 /// Serialises outcomes, for openraft only: `None` means applied, and a number is the precondition

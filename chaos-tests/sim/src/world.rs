@@ -261,6 +261,7 @@ impl World {
                 name: name(node_id),
                 api_addr: format!("http://{}", name(node_id)),
                 cluster_addr: format!("{}:1", name(node_id)),
+                ..Address::default()
             };
             self.admit(node_id, &address)?;
         }

@@ -237,6 +237,7 @@ impl Cluster {
             name: format!("n{node_id}"),
             api_addr: format!("https://{address}"),
             cluster_addr: address.to_string(),
+            ..Node::default()
         }
     }
 
