@@ -2,12 +2,14 @@
 
 pub mod contacts;
 mod format;
+pub mod lag;
 pub mod last_reads;
 pub mod long_read;
 pub mod reported;
 pub mod slowness;
 pub mod sweep;
 pub mod watchers;
+pub mod zones;
 
 use std::borrow::Cow;
 use std::cell::Cell;

@@ -84,6 +84,7 @@ fn observe_members(cluster: &Cluster) {
     gauge!("conclave_members").set(members.len() as f64);
     let reached = members.iter().filter(|member| reaches(member.node_id)).count();
     gauge!("conclave_members_reachable").set(reached as f64);
+    let remote = cluster.remote_from(cluster.node_id);
     for member in members {
         let seconds = |took: Option<Duration>| took.map_or(f64::NAN, |took| took.as_secs_f64());
         gauge!("conclave_member_sync_seconds", "member" => member.node.name.clone())
@@ -92,6 +93,11 @@ fn observe_members(cluster: &Cluster) {
             gauge!("conclave_member_round_trip_seconds", "member" => member.node.name.clone())
                 .set(seconds(contact.round_trip()));
         }
+        let (name, lag) = (&member.node.name, cluster.lag_of(member.node_id));
+        gauge!("conclave_member_lag_seconds", "member" => name.clone()).set(seconds(lag.map(|lag| lag.time)));
+        gauge!("conclave_member_lag_entries", "member" => name.clone())
+            .set(lag.map_or(f64::NAN, |lag| lag.entries as f64));
+        gauge!("conclave_member_remote", "member" => name.clone()).set(flag(remote.contains(name)));
         let reached = flag(reaches(member.node_id));
         gauge!("conclave_member_reachable", "member" => member.node.name).set(reached);
     }

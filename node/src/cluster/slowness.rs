@@ -1,12 +1,15 @@
-//! What makes a member slow without keeping it from serving: its disk, and its links to the others.
+//! What makes a member slow without keeping it from serving: its disk, its links to the others, and its lag.
 
 use std::time::Duration;
 
 use super::Cluster;
+use super::lag::Lag;
 use crate::raft::membership::guard::{SYNC_HUNG, SYNC_SLOW};
 
 /// A link with such round trips is long. The alert rules that are shipped have the same threshold.
 const ROUND_TRIP_LONG: Duration = Duration::from_millis(50);
+/// The same for lag.
+const LAG_LONG: Duration = Duration::from_secs(10);
 
 pub struct Warning {
     pub code: &'static str,
@@ -40,7 +43,12 @@ impl Cluster {
 
     pub fn warnings_of(&self, node_id: u64) -> Vec<Warning> {
         let disk = self.sync_latency_of(node_id).and_then(of_disk);
-        disk.into_iter().chain(of_links(&self.round_trips_of(node_id))).collect()
+        // Between zones, distance is intended.
+        let (mut links, remote) = (self.round_trips_of(node_id), self.remote_from(node_id));
+        links.retain(|(name, _)| !remote.contains(name));
+        let answers = node_id == self.node_id || self.contacts.is_reached(node_id);
+        let lag = self.lag_of(node_id).filter(|_| answers).and_then(of_lag);
+        [disk, of_links(&links), lag].into_iter().flatten().collect()
     }
 }
 
@@ -65,6 +73,14 @@ fn of_links(round_trips: &[(String, Duration)]) -> Option<Warning> {
     (!long.is_empty()).then(|| Warning {
         code: "long_link",
         message: format!("long link: a round trip takes {}", long.join(", ")),
-        remedy: "Check the network: requests wait for round trips. If the distance is intended, ignore this finding",
+        remedy: "Check the network: requests wait for round trips. If the distance is intended, give the nodes zones",
+    })
+}
+
+fn of_lag(lag: Lag) -> Option<Warning> {
+    (lag.time >= LAG_LONG).then(|| Warning {
+        code: "lag",
+        message: format!("lag of {} s", lag.time.as_secs()),
+        remedy: "Check its disk and its link to the leader. Reads at this node wait until it has caught up",
     })
 }

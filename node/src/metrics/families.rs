@@ -64,6 +64,12 @@ const GAUGES: &[(&str, &str)] = &[
         "conclave_member_round_trip_seconds",
         "The quickest of the last five round trips from this node to the member. NaN: not known.",
     ),
+    ("conclave_member_remote", "1 if the member is in another zone than this node."),
+    ("conclave_member_lag_entries", "Committed entries that the member lacks. NaN: not known."),
+    (
+        "conclave_member_lag_seconds",
+        "Age of the oldest committed entry that the member lacks. NaN: not known.",
+    ),
     ("conclave_foreign_peers", "Nodes in this node's retry_join that belong to another cluster."),
     ("conclave_disk_free_bytes", "Free space for this node on the disk of its data directory."),
     ("conclave_disk_size_bytes", "Size of the disk of the data directory."),

@@ -37,10 +37,11 @@ async fn probe_members(cluster: &Cluster) {
     let members = cluster.members().into_iter().map(|member| member.node_id);
     let others: Vec<u64> = members.filter(|node_id| *node_id != cluster.node_id).collect();
     cluster.contacts.keep(&others);
-    let deadline = Instant::now() + TIMEOUT;
+    let round = Instant::now();
+    let deadline = round + TIMEOUT;
     // All at the same time, so that one that hangs does not make the others look dead.
-    futures::future::join_all(others.into_iter().map(|node_id| cluster.probe_member(node_id, deadline)))
-        .await;
+    futures::future::join_all(others.iter().map(|node_id| cluster.probe_member(*node_id, deadline))).await;
+    cluster.measure_lags(round, &others);
 }
 
 /// What was last logged, so that only changes are.

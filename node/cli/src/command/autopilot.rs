@@ -96,6 +96,9 @@ fn state(state: &Value) -> String {
         let names =
             "name address status node_status healthy last_contact last_term last_index version node_type";
         text.extend(names.split(' ').map(|name| format!("      {}", line(name, &server[name], 19))));
+        text.extend(
+            server.get("redundancy_zone").map(|zone| format!("      {}", line("redundancy_zone", zone, 19))),
+        );
     }
     text
 }
@@ -104,9 +107,9 @@ fn state(state: &Value) -> String {
 fn with_go_names(fields: &Value) -> Value {
     let renamed = |(name, value): (&String, &Value)| match name.as_str() {
         "id" => ("ID".to_owned(), value.clone()),
-        "servers" => {
-            let servers = object(value).iter().map(|(id, server)| (id.clone(), with_go_names(server)));
-            ("Servers".to_owned(), servers.collect())
+        "servers" | "redundancy_zones" if value.is_object() => {
+            let named = object(value).iter().map(|(id, one)| (id.clone(), with_go_names(one)));
+            (title(name, ""), named.collect())
         }
         _ => (title(name, ""), value.clone()),
     };

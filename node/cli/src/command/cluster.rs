@@ -87,7 +87,26 @@ fn render(members: &Value) -> String {
             [id, api, cluster, role, notes.join("; ")]
         })
         .collect();
-    table::columns(["Node", "API Address", "Cluster Address", "Role", "Status"], &rows)
+    // Scripts read the columns of a cluster that has neither zones nor non-voters.
+    if items(members).iter().all(|member| zone(member).is_none() && without_vote(member).is_none()) {
+        return table::columns(["Node", "API Address", "Cluster Address", "Role", "Status"], &rows);
+    }
+    let widened = |([id, api, cluster, role, status], member): ([String; 5], &Value)| {
+        let role = without_vote(member).filter(|_| role == "learner").map_or(role, str::to_owned);
+        let lag = member["lag_ms"].as_u64().map_or("n/a".to_owned(), |ms| format!("{}s", ms / 1000));
+        [id, api, cluster, role, zone(member).unwrap_or("n/a").to_owned(), lag, status]
+    };
+    let rows: Vec<_> = rows.into_iter().zip(items(members)).map(widened).collect();
+    table::columns(["Node", "API Address", "Cluster Address", "Role", "Zone", "Lag", "Status"], &rows)
+}
+
+fn zone(member: &Value) -> Option<&str> {
+    member["zone"].as_str().filter(|zone| !zone.is_empty())
+}
+
+/// "non-voter" or "spare", if the member is meant to be one.
+fn without_vote(member: &Value) -> Option<&str> {
+    member["suffrage"].as_str().filter(|suffrage| *suffrage != "voter")
 }
 
 fn status(member: &Value) -> String {
@@ -164,6 +183,28 @@ pub async fn leave(client: &Client) -> Result<Report, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn zones_bring_their_columns_and_a_role_is_what_a_node_does_now() {
+        let member = |role: &str, suffrage: &str, zone: &str, lag_ms: Option<u64>| {
+            json!({"id": "n", "api_addr": "A", "cluster_addr": "C", "status": "alive",
+                   "role": role, "suffrage": suffrage, "zone": zone, "lag_ms": lag_ms})
+        };
+        let members = json!([
+            member("leader", "non-voter", "a", Some(0)),
+            member("learner", "voter", "b", Some(12_003)),
+            member("learner", "spare", "", None),
+        ]);
+        let expect = "\
+Node    API Address    Cluster Address    Role       Zone    Lag    Status
+----    -----------    ---------------    ----       ----    ---    ------
+n       A              C                  leader     a       0s     alive
+n       A              C                  learner    b       12s    alive
+n       A              C                  spare      n/a     n/a    alive
+";
+        assert_eq!(render(&members), expect);
+        assert!(!render(&json!([member("leader", "voter", "", Some(0))])).contains("Zone"));
+    }
 
     #[test]
     fn members_are_listed_with_their_role() {

@@ -7,11 +7,12 @@ use std::time::Duration;
 use conclave_kernel::{Context, Error, Plan, Reply, fields};
 use conclave_proto::duration::format_s;
 use conclave_proto::peer::StatusResponse;
+use conclave_storage::types::Suffrage;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use tokio::time::Instant;
 
-use super::membership::role_name;
+use super::membership::{role_name, with_zone};
 use super::registry::Registry;
 use crate::cluster::Cluster;
 use crate::envelope::Shape;
@@ -140,9 +141,9 @@ pub async fn state(cluster: &Cluster) -> Result<Answer, Error> {
         if member.role == Role::Leader {
             leader = Some(name.clone());
         }
-        servers.insert(name, server_state(&member, status.as_ref(), healthy));
+        servers.insert(name, with_zone(server_state(&member, status.as_ref(), healthy), &member));
     }
-    let data = json!({
+    let mut data = json!({
         "healthy": healthy_voters.len() == voters.len(),
         "failure_tolerance": failure_tolerance(&cluster.membership.quorum_sets(), &healthy_voters),
         "leader": leader,
@@ -150,6 +151,10 @@ pub async fn state(cluster: &Cluster) -> Result<Answer, Error> {
         "non_voters": non_voters,
         "servers": servers,
     });
+    for zone in cluster.zones() {
+        let all: BTreeSet<_> = zone.voters.iter().chain(&zone.non_voters).collect();
+        data["redundancy_zones"][&zone.name] = json!({ "servers": all, "voters": zone.voters });
+    }
     Ok(Answer::data(&data, Shape::Envelope))
 }
 
@@ -173,7 +178,12 @@ fn server_state(member: &Member, status: Option<&StatusResponse>, healthy: bool)
         "healthy": healthy,
         "status": if votes { role_name(member.role) } else { "non-voter" },
         "version": status.map_or("", |status| status.version.as_str()),
-        "node_type": if votes { "voter" } else { "non-voter" },
+        "node_type": match member.node.suffrage {
+            _ if votes => "voter",
+            Suffrage::Voter => "non-voter",
+            Suffrage::NonVoter => "read-replica",
+            Suffrage::Spare => "zone-standby",
+        },
     })
 }
 

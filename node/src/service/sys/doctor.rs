@@ -1,5 +1,7 @@
 //! `sys/doctor`: adds what the members know about themselves to the findings from the state ([`conclave_core::doctor`]).
 
+mod placement;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
@@ -101,6 +103,7 @@ async fn of_members(service: &Arc<Service>, cluster: &Cluster) -> Findings {
     let members = cluster.members();
     let voters = members.iter().filter(|member| member.role != Role::Learner).count();
     let mut all = Findings { findings: Vec::from_iter(of_voters(voters)) };
+    all.findings.extend(placement::examine(cluster));
     for (name, answer) in service.ask_members(cluster, &Question::Doctor, ANSWER_TIMEOUT).await {
         let Some(member) = members.iter().find(|member| member.node.name == name) else { continue };
         match answer.and_then(|answer| Findings::deserialize(answer).map_err(|error| error.to_string())) {

@@ -250,7 +250,7 @@ pub fn ha_status(cluster: &Cluster) -> Value {
         // During an upgrade, the members' versions differ.
         let version = heard.map(|contact| contact.version.as_str()).filter(|version| !version.is_empty());
         let version = version.unwrap_or(VERSION);
-        json!({
+        let described = json!({
             "hostname": member.node.name,
             "api_address": member.node.api_addr,
             "cluster_address": format!("https://{}", member.node.cluster_addr),
@@ -258,10 +258,19 @@ pub fn ha_status(cluster: &Cluster) -> Value {
             "last_echo": heard.map(|contact| time_of(cluster, contact)),
             "version": version,
             "upgrade_version": version,
-        })
+        });
+        with_zone(described, &member)
     };
     let nodes: Vec<_> = members_now(cluster).into_iter().map(node).collect();
     json!({ "nodes": nodes })
+}
+
+/// Adds a member's zone under Vault's name for it, if it has one.
+pub(super) fn with_zone(mut described: Value, member: &Member) -> Value {
+    if !member.node.zone.is_empty() {
+        described["redundancy_zone"] = member.node.zone.as_str().into();
+    }
+    described
 }
 
 /// `sys/cluster/members`: as `raft/configuration`, with the figures that operators need first.
@@ -295,12 +304,17 @@ pub fn members(cluster: &Cluster) -> Value {
         let warnings: Value =
             warnings.map(|why| json!({ "code": why.code, "message": why.message })).collect();
         let pending = cluster.membership.pending().filter(|(node_id, _)| *node_id == member.node_id);
+        let lag = cluster.lag_of(member.node_id);
         json!({
             "id": member.node.name,
             "raft_id": member.node_id,
             "api_addr": member.node.api_addr,
             "cluster_addr": member.node.cluster_addr,
             "role": role_name(member.role),
+            "zone": member.node.zone,
+            "suffrage": member.node.suffrage.name(),
+            "lag_entries": lag.map(|lag| lag.entries),
+            "lag_ms": lag.map(|lag| lag.time.as_millis() as u64),
             "heavy_callers": cluster.heavy_callers_of(member.node_id),
             "status": if dead.is_some() { "dead" } else { "alive" },
             "dead_since": dead.map(|contact| time_of(cluster, contact)),
@@ -314,7 +328,7 @@ pub fn members(cluster: &Cluster) -> Value {
         })
     };
     let members: Vec<_> = members_now(cluster).into_iter().map(describe).collect();
-    json!({ "members": members })
+    json!({ "members": members, "zones": cluster.zones() })
 }
 
 /// When a member was heard from last, by the cluster's time, in whole seconds.

@@ -1,0 +1,132 @@
+//! How far each member is behind, from the rounds in which this node asks all for their status (`task/contact.rs`).
+//!
+//! A member is compared with what was committed in *earlier* rounds. So entries that are on their way are no lag, and no two
+//! clocks are compared.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::Cluster;
+
+/// Beyond this many marks, the older ones are thinned out.
+const MARKS_MAX: usize = 1024;
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Lag {
+    /// Committed entries that the member has not applied.
+    pub entries: u64,
+    /// How long this node has known of the oldest of them.
+    pub time: Duration,
+}
+
+#[derive(Default)]
+pub struct Lags {
+    /// Committed indexes, rising, each with the round that saw it first.
+    marks: Vec<(u64, Instant)>,
+    /// Each member's applied index, and its lag with that.
+    members: BTreeMap<u64, (u64, Lag)>,
+}
+
+impl Lags {
+    fn measure(&mut self, round: Instant, node_id: u64, applied: u64) {
+        let lacking = &self.marks[self.marks.partition_point(|(index, _)| *index <= applied)..];
+        let lag = lacking.first().zip(lacking.last()).map(|((_, since), (newest, _))| Lag {
+            entries: newest - applied,
+            time: round.duration_since(*since),
+        });
+        self.members.insert(node_id, (applied, lag.unwrap_or_default()));
+    }
+
+    fn mark(&mut self, round: Instant, committed: u64) {
+        // A promoted site goes on from an earlier index.
+        self.marks.retain(|(index, _)| *index <= committed);
+        if self.marks.last().is_none_or(|(index, _)| *index < committed) {
+            self.marks.push((committed, round));
+        }
+        if self.marks.len() > MARKS_MAX {
+            // The first mark that a member lacks stays, so the lag of one that stands still keeps growing.
+            let is_needed = |at: usize| {
+                let before = self.marks[at - 1].0..self.marks[at].0;
+                self.members.values().any(|(applied, _)| before.contains(applied))
+            };
+            let is_kept = |at: &usize| at.is_multiple_of(2) || *at > MARKS_MAX / 2 || is_needed(*at);
+            self.marks = (0..self.marks.len()).filter(is_kept).map(|at| self.marks[at]).collect();
+        }
+    }
+}
+
+impl Cluster {
+    /// To be called when all `others` have been asked, in a round that began at `round`.
+    pub fn measure_lags(&self, round: Instant, others: &[u64]) {
+        let mut committed = self.reader.durable_index();
+        let mut lags = self.contacts.lags.lock();
+        lags.members.retain(|node_id, _| others.contains(node_id));
+        lags.measure(round, self.node_id, committed);
+        for &node_id in others {
+            let Some(contact) = self.contacts.of(node_id) else { continue };
+            let Some(applied) = contact.applied_index else { continue };
+            if contact.is_reached() {
+                committed = committed.max(applied);
+            }
+            if !contact.missed || contact.is_dead() {
+                lags.measure(round, node_id, applied);
+            } else if !contact.is_reached() {
+                // Others hear it, so it may well follow.
+                lags.members.remove(&node_id);
+            }
+        }
+        lags.mark(round, committed);
+    }
+
+    /// Of a dead member, by its last answer. `None` if it has given this node none, or if this node is cut off and so cannot
+    /// know what is committed.
+    pub fn lag_of(&self, node_id: u64) -> Option<Lag> {
+        let (_, lag) = *self.contacts.lags.lock().members.get(&node_id)?;
+        (!self.is_cut_off()).then_some(lag)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// One round a second, each with the committed index and that of a member. Returns its last lag in entries and seconds.
+    fn after(rounds: impl IntoIterator<Item = (u64, u64)>) -> (u64, u64) {
+        let (mut lags, mut round) = (Lags::default(), Instant::now());
+        for (committed, applied) in rounds {
+            round += Duration::from_secs(1);
+            lags.measure(round, 2, applied);
+            lags.mark(round, committed);
+            assert!(lags.marks.len() <= MARKS_MAX);
+        }
+        let (_, lag) = lags.members[&2];
+        (lag.entries, lag.time.as_secs())
+    }
+
+    #[test]
+    fn entries_on_their_way_are_no_lag() {
+        assert_eq!(after([(100, 90), (200, 190), (300, 290)]), (0, 0));
+    }
+
+    #[test]
+    fn lag_counts_from_the_first_missing_entry_not_from_the_last_applied_one() {
+        assert_eq!(after([(5, 5); 600].into_iter().chain([(6, 5); 3])), (1, 2));
+        assert_eq!(after([(10, 0), (20, 0), (30, 0), (30, 15)]), (15, 2));
+        assert_eq!(after([(10, 0), (20, 0), (20, 20)]), (0, 0));
+    }
+
+    #[test]
+    fn the_lag_of_a_member_that_stands_still_outlasts_the_thinning() {
+        for stuck in [0, 7, 8] {
+            let rounds = (1..=5_000).map(|index: u64| (index, index.min(stuck)));
+            assert_eq!(after(rounds), (4_999 - stuck, 4_999 - stuck));
+        }
+    }
+
+    #[test]
+    fn entries_that_a_promotion_left_behind_are_not_waited_for() {
+        assert_eq!(after([(100, 50), (52, 52), (52, 52)]), (0, 0));
+    }
+}

@@ -1,0 +1,110 @@
+//! The findings about zones.
+
+use conclave_core::doctor::{Finding, quoted};
+
+use crate::cluster::Cluster;
+use crate::cluster::zones::Zone;
+use crate::service::sys::autopilot::Settings;
+
+pub fn examine(cluster: &Cluster) -> Vec<Finding> {
+    let zones = cluster.zones();
+    let mut findings: Vec<_> = zones.iter().filter_map(|zone| of_loss(zone, &zones)).collect();
+    let unplaced = cluster.members().into_iter().filter(|member| member.node.zone.is_empty());
+    let nodes: Vec<_> = unplaced.map(|member| member.node.name).collect();
+    if !zones.is_empty() && !nodes.is_empty() {
+        let problem = "The node has no zone, though others have: it is counted as surviving the loss of each";
+        let remedy = "Set zone in its configuration, and restart it";
+        findings.push(Finding { nodes, ..Finding::new("zone-missing", problem, remedy) });
+    }
+    findings.extend(of_spelling(&zones));
+    findings.extend(match Settings::of(cluster) {
+        Ok(settings) => of_leader_zone(&settings.leader_zone, &zones),
+        Err(error) => Some(Finding::new(
+            "incomplete",
+            format!("The leader zone was not examined: {error}"),
+            "Ask again",
+        )),
+    });
+    findings
+}
+
+/// Two sites are a choice, so they have a code of their own: ignoring it hides no other layout's trouble.
+fn of_loss(zone: &Zone, all: &[Zone]) -> Option<Finding> {
+    if zone.survives_loss {
+        return None;
+    }
+    let problem = format!("The cluster would not survive the loss of zone {}", zone.name);
+    let second = all.iter().filter(|other| other.name != zone.name && other.voters.is_empty());
+    let has_all_votes = all.iter().all(|other| other.name == zone.name || other.voters.is_empty());
+    Some(match second.max_by_key(|other| other.non_voters.len()).filter(|_| has_all_votes) {
+        Some(second) => Finding::new(
+            "two-sites",
+            format!("{problem} by itself: an operator would have to promote zone {}", second.name),
+            "Spread the voters over three zones. If two sites are intended, ignore this finding",
+        ),
+        None => Finding::new(
+            "zone-loss",
+            format!("{problem}: the voters that work elsewhere are no majority"),
+            "Repair voters that are down, and spread all over three zones, so that each has fewer than half",
+        )
+        .with_command("conclave members"),
+    })
+}
+
+/// One site under two names would pass for two that fail apart.
+fn of_spelling(zones: &[Zone]) -> Option<Finding> {
+    let letters = |zone: &Zone| zone.name.to_lowercase().replace(|sign: char| !sign.is_alphanumeric(), "");
+    zones.iter().enumerate().find_map(|(at, zone)| {
+        let twin = zones[..at].iter().find(|other| letters(other) == letters(zone))?;
+        let problem = format!("The zones {} and {} count as two, but look like one", twin.name, zone.name);
+        Some(Finding::new(
+            "zone-spelling",
+            problem,
+            "Correct zone in the nodes' configuration, and restart them",
+        ))
+    })
+}
+
+fn of_leader_zone(wanted: &str, zones: &[Zone]) -> Option<Finding> {
+    let voting = || zones.iter().filter(|zone| !zone.voters.is_empty());
+    if wanted.is_empty() || voting().any(|zone| zone.name == wanted) {
+        return None;
+    }
+    let largest = voting().max_by_key(|zone| zone.voters.len()).map_or("", |zone| zone.name.as_str());
+    let problem = format!("The leader is to be in zone {wanted}, which has no voter");
+    let command = format!("conclave operator raft autopilot set-config -leader-zone={}", quoted(largest));
+    Some(Finding::new("leader-zone", problem, "Name a zone that has one, or none").with_command(command))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn zone(name: &str, voters: usize, survives_loss: bool) -> Zone {
+        let (voters, non_voters) = (vec![String::new(); voters], vec![String::new()]);
+        Zone { name: name.to_owned(), voters, non_voters, survives_loss }
+    }
+
+    #[test]
+    fn a_second_site_is_told_from_voters_that_are_badly_spread() {
+        let codes = |all: &[Zone]| -> Vec<_> {
+            all.iter().filter_map(|zone| Some(of_loss(zone, all)?.code)).collect()
+        };
+        assert_eq!(codes(&[zone("a", 3, false), zone("b", 0, true)]), ["two-sites"]);
+        assert_eq!(codes(&[zone("a", 2, false), zone("b", 1, true), zone("c", 0, true)]), ["zone-loss"]);
+        assert_eq!(codes(&[zone("a", 3, false)]), ["zone-loss"]);
+    }
+
+    #[test]
+    fn names_that_differ_only_in_case_and_signs_are_a_finding() {
+        let is_finding = |other| of_spelling(&[zone("eu-west-1", 1, true), zone(other, 1, true)]).is_some();
+        assert!(is_finding("EU_west1") && !is_finding("eu-west-2"));
+    }
+
+    #[test]
+    fn the_leader_zone_needs_a_voter() {
+        let zones = [zone("a", 0, true), zone("b", 3, false)];
+        assert!(of_leader_zone("", &zones).or(of_leader_zone("b", &zones)).is_none());
+        assert!(of_leader_zone("a", &zones).unwrap().commands[0].ends_with("-leader-zone=b"));
+    }
+}
