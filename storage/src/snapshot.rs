@@ -9,7 +9,7 @@
 //! was received from another node is stored with a manifest, until the next one is made.
 
 use std::fs::File;
-use std::io::{self, Read as _};
+use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -24,6 +24,7 @@ use sha2::{Digest as _, Sha256};
 use crate::error::StorageError;
 use crate::files::{self, Directory};
 use crate::manifest::{Manifest, is_immutable, is_snapshot_file};
+use crate::partial::Partial;
 use crate::state::StateDb;
 use crate::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig};
 
@@ -44,7 +45,15 @@ struct Inner {
     files: OnceLock<Vec<SnapshotFile>>,
     /// Held while checksums are computed, so that concurrent callers read the files once.
     reading: Mutex<()>,
+    /// Each [`SnapshotHold`] has a clone.
+    holds: Arc<()>,
     directory: Directory,
+}
+
+/// While it lives, no newer snapshot is made. So this one is offered again, and the log after it is not purged.
+pub struct SnapshotHold {
+    _counted: Arc<()>,
+    _snapshot: SnapshotData,
 }
 
 /// A piece of one file, as it goes over the network.
@@ -59,13 +68,21 @@ pub struct SnapshotChunk {
 impl SnapshotData {
     pub(crate) fn new(manifest: Manifest, directory: Directory) -> Self {
         let Manifest { meta, id, files } = manifest;
-        Self(Arc::new(Inner { meta, id, files: files.into(), reading: Mutex::default(), directory }))
+        Self::of(meta, id, files.into(), directory)
     }
 
     /// A snapshot from a checkpoint, without checksums.
     fn of_checkpoint(meta: SnapshotMeta, directory: Directory) -> Self {
-        let (id, files) = (snapshot_id(&meta), OnceLock::new());
-        Self(Arc::new(Inner { meta, id, files, reading: Mutex::default(), directory }))
+        let id = snapshot_id(&meta);
+        Self::of(meta, id, OnceLock::new(), directory)
+    }
+
+    fn of(meta: SnapshotMeta, id: String, files: OnceLock<Vec<SnapshotFile>>, directory: Directory) -> Self {
+        Self(Arc::new(Inner { meta, id, files, reading: Mutex::default(), holds: Arc::default(), directory }))
+    }
+
+    pub fn hold(&self) -> SnapshotHold {
+        SnapshotHold { _counted: self.0.holds.clone(), _snapshot: self.clone() }
     }
 
     pub fn meta(&self) -> &SnapshotMeta {
@@ -92,7 +109,26 @@ impl SnapshotData {
         &self,
         chunk_bytes_max: usize,
     ) -> impl Iterator<Item = io::Result<SnapshotChunk>> + Send + use<> {
-        Chunks { snapshot: self.clone(), chunk_bytes_max, file: 0, offset: 0, open: None, failed: false }
+        self.chunks_from(Vec::new(), chunk_bytes_max)
+    }
+
+    /// As [`SnapshotData::chunks`], but each file begins at its offset, if it has one.
+    pub fn chunks_from(
+        &self,
+        offsets: Vec<u64>,
+        chunk_bytes_max: usize,
+    ) -> impl Iterator<Item = io::Result<SnapshotChunk>> + Send + use<> {
+        let mut offsets = offsets.into_iter();
+        let offset = offsets.next().unwrap_or(0);
+        Chunks {
+            snapshot: self.clone(),
+            chunk_bytes_max,
+            file: 0,
+            offset,
+            offsets,
+            open: None,
+            failed: false,
+        }
     }
 
     pub fn into_snapshot(self) -> Snapshot {
@@ -117,6 +153,8 @@ struct Chunks {
     chunk_bytes_max: usize,
     file: usize,
     offset: u64,
+    /// Where the following files begin.
+    offsets: std::vec::IntoIter<u64>,
     open: Option<File>,
     failed: bool,
 }
@@ -138,10 +176,10 @@ impl Chunks {
     fn read(&mut self) -> io::Result<Option<SnapshotChunk>> {
         loop {
             let Some(file) = self.snapshot.files()?.get(self.file) else { return Ok(None) };
-            let left = file.bytes - self.offset;
+            let left = file.bytes.saturating_sub(self.offset);
             if left == 0 {
                 self.file += 1;
-                self.offset = 0;
+                self.offset = self.offsets.next().unwrap_or(0);
                 self.open = None;
                 continue;
             }
@@ -152,6 +190,7 @@ impl Chunks {
             let bytes =
                 usize::try_from(left).map_or(self.chunk_bytes_max, |left| left.min(self.chunk_bytes_max));
             let mut data = vec![0; bytes];
+            open.seek(SeekFrom::Start(self.offset))?;
             open.read_exact(&mut data)?;
             self.open = Some(open);
             let number = u32::try_from(self.file).map_err(io::Error::other)?;
@@ -170,16 +209,14 @@ pub struct SnapshotStore {
     next_number: AtomicU64,
     /// Whether a snapshot is being received. Only one can be at a time.
     pub(crate) receiving: AtomicBool,
+    pub(crate) partial: Partial,
 }
 
 impl SnapshotStore {
-    /// Finds the newest complete snapshot and removes everything else.
+    /// Finds the newest complete snapshot and what has arrived of another, and removes everything else.
     pub fn open(folder: PathBuf, incoming: PathBuf) -> Result<Self, StorageError> {
         files::create_directory(&folder)?;
-        files::create_directory(&incoming)?;
-        for name in files::names_in(&incoming)? {
-            files::remove_directory(&incoming.join(name))?;
-        }
+        let partial = Partial::open(incoming.clone())?;
         let mut newest: Option<(u64, Manifest)> = None;
         for name in files::names_in(&folder)? {
             let path = folder.join(&name);
@@ -204,11 +241,17 @@ impl SnapshotStore {
             current: Mutex::new(current),
             next_number: AtomicU64::new(next_number),
             receiving: AtomicBool::new(false),
+            partial,
         })
     }
 
     pub fn current(&self) -> Option<SnapshotData> {
         self.current.lock().clone()
+    }
+
+    /// Whether the current snapshot has a [`SnapshotHold`].
+    pub fn is_held(&self) -> bool {
+        self.current.lock().as_ref().is_some_and(|current| Arc::strong_count(&current.0.holds) > 1)
     }
 
     /// Creates an empty folder for an incoming snapshot, which is removed after its last use.
@@ -272,18 +315,19 @@ impl SnapshotStore {
 
     /// Releases the stored snapshot if it is older than `last`, because the log may be purged beyond it.
     pub fn forget_before(&self, last: Option<&LogId>) {
-        let mut current = self.current.lock();
-        if let Some(older) = current.take_if(|current| current.meta().last_log_id.as_ref() < last) {
+        // Removing gigabytes takes a while, and Raft's thread must not wait for the lock meanwhile.
+        let older = self.current.lock().take_if(|current| current.meta().last_log_id.as_ref() < last);
+        if let Some(older) = older {
             older.retire();
         }
     }
 
     /// Releases a checkpoint that is no longer in use. Returns whether one is left.
     pub fn forget_unused(&self) -> bool {
-        let mut current = self.current.lock();
         let is_used = |data: &Arc<Inner>| data.directory.is_kept() || Arc::strong_count(data) > 1;
-        drop(current.take_if(|current| !is_used(&current.0)));
-        current.as_ref().is_some_and(|current| !current.0.directory.is_kept())
+        let unused = self.current.lock().take_if(|current| !is_used(&current.0));
+        drop(unused);
+        self.current.lock().as_ref().is_some_and(|current| !current.0.directory.is_kept())
     }
 
     /// Durably stores a complete snapshot from another folder, without making it the current one yet.
@@ -367,14 +411,15 @@ fn describe_files(folder: &Path) -> Result<Vec<SnapshotFile>, StorageError> {
     for name in names {
         let path = folder.join(&name);
         if is_snapshot_file(&name) {
-            let (bytes, sha256) = digest_file(&path)?;
-            described.push(SnapshotFile { name, bytes, sha256: sha256.into() });
+            let (bytes, hasher) = digest_file(&path)?;
+            described.push(SnapshotFile { name, bytes, sha256: hasher.finalize().to_vec().into() });
         }
     }
     Ok(described)
 }
 
-fn digest_file(path: &Path) -> Result<(u64, Vec<u8>), StorageError> {
+/// The length of a file, and a hasher that has read it.
+pub(crate) fn digest_file(path: &Path) -> Result<(u64, Sha256), StorageError> {
     let mut file = File::open(path).map_err(StorageError::io("open", path))?;
     let mut hasher = Sha256::new();
     let mut buffer = vec![0; READ_BUFFER_BYTES];
@@ -382,7 +427,7 @@ fn digest_file(path: &Path) -> Result<(u64, Vec<u8>), StorageError> {
     loop {
         let read = file.read(&mut buffer).map_err(StorageError::io("read", path))?;
         if read == 0 {
-            return Ok((bytes, hasher.finalize().to_vec()));
+            return Ok((bytes, hasher));
         }
         hasher.update(&buffer[..read]);
         bytes += read as u64;

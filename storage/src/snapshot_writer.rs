@@ -1,11 +1,12 @@
 //! Receives a snapshot from the leader in a separate folder, and validates all of it.
 //!
 //! Names, sizes, order and checksums are verified before it can be installed. Only one snapshot is
-//! received at a time, and an incomplete one is removed.
+//! received at a time, and an incomplete one can be resumed (`partial.rs`).
 
-use std::collections::BTreeSet;
-use std::fs::File;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
 use std::io::Write as _;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -17,9 +18,11 @@ use sha2::{Digest as _, Sha256};
 
 use crate::convert::snapshot_meta_from_proto;
 use crate::error::StorageError;
-use crate::files::{self, Directory};
+use crate::files;
 use crate::manifest::{Manifest, is_snapshot_file};
-use crate::snapshot::{SnapshotData, SnapshotStore};
+use crate::partial::{unverified_path, verified_path};
+use crate::snapshot::{SnapshotData, SnapshotStore, digest_file};
+use crate::types::LogId;
 
 /// Maximum size of a chunk, in bytes.
 pub const SNAPSHOT_CHUNK_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -49,32 +52,64 @@ impl SnapshotInbox {
         meta: log::SnapshotMeta,
         files: Vec<SnapshotFile>,
     ) -> Result<SnapshotWriter, StorageError> {
+        self.resume(meta, files, Vec::new())
+    }
+
+    /// The bytes that have arrived of each file, by [`crate::snapshot_file_id`]. Blocks on the disk.
+    ///
+    /// # Errors
+    /// [`StorageError::Snapshot`]: a snapshot is being received.
+    pub fn received(&self) -> Result<BTreeMap<String, u64>, StorageError> {
+        let _slot = Slot::take(self.store.clone())?;
+        self.store.partial.lengths()
+    }
+
+    /// As [`SnapshotInbox::begin`], but each file goes on at its offset, if it has one. That must be what
+    /// [`SnapshotInbox::received`] says, or zero.
+    pub fn resume(
+        &self,
+        meta: log::SnapshotMeta,
+        files: Vec<SnapshotFile>,
+        mut offsets: Vec<u64>,
+    ) -> Result<SnapshotWriter, StorageError> {
         check_announcement(&files)?;
+        offsets.resize(files.len(), 0);
         let (meta, id) = snapshot_meta_from_proto(meta)?;
         let slot = Slot::take(self.store.clone())?;
-        let directory = self.store.incoming_folder()?;
+        let continued = files.iter().zip(&offsets).filter(|(_, offset)| **offset > 0).map(|(file, _)| file);
+        let folder =
+            self.store.partial.prepare(meta.last_log_id.as_ref().map_or(0, LogId::index), continued)?;
         hit(Point::IncomingBegin);
-        let mut writer = SnapshotWriter {
-            manifest: Manifest { meta, id, files },
-            position: 0,
-            open: None,
-            directory,
-            _slot: slot,
-        };
+        let manifest = Manifest { meta, id, files };
+        let mut writer = SnapshotWriter { manifest, offsets, position: 0, open: None, folder, slot };
         writer.open_next()?;
         Ok(writer)
     }
+
+    /// Removes what has arrived of a snapshot before the entry `applied`. Installing it is not enough: if that answer is lost, it is
+    /// sent again.
+    pub async fn forget_before(&self, applied: u64) {
+        let is_old = || self.store.partial.index().is_some_and(|index| index < applied);
+        // Asked again with the slot, because a newer one may have come meanwhile.
+        if is_old()
+            && let Ok(slot) = Slot::take(self.store.clone())
+            && is_old()
+        {
+            let _stopping = crate::blocking(move || slot.remove_partial()).await;
+        }
+    }
 }
 
-/// An incoming snapshot. Dropping it before [`SnapshotWriter::finish`] removes all received data.
+/// An incoming snapshot. If it is dropped before [`SnapshotWriter::finish`], the received data stays.
 pub struct SnapshotWriter {
     manifest: Manifest,
+    /// The bytes that each file had before.
+    offsets: Vec<u64>,
     /// Which file is being written, in the order of the announcement.
     position: usize,
     open: Option<OpenFile>,
-    // Dropped before the slot: the folder must be removed before the next snapshot may begin.
-    directory: Directory,
-    _slot: Slot,
+    folder: PathBuf,
+    slot: Slot,
 }
 
 struct OpenFile {
@@ -103,9 +138,11 @@ impl SnapshotWriter {
         if data.len() as u64 > announced.bytes - open.written {
             return Err(StorageError::snapshot("a file is larger than was announced"));
         }
-        let path = self.directory.path().join(&announced.name);
+        let path = unverified_path(&self.folder, announced);
         hit(Point::IncomingChunk);
-        open.file.write_all(data).map_err(StorageError::io("write", &path))?;
+        // A full disk must not stay full.
+        let written = open.file.write_all(data).inspect_err(|_| self.slot.remove_partial());
+        written.map_err(StorageError::io("write", &path))?;
         hit(Point::IncomingChunkWritten);
         open.hasher.update(data);
         open.written += data.len() as u64;
@@ -124,21 +161,40 @@ impl SnapshotWriter {
         if self.open.is_some() {
             return Err(StorageError::snapshot("it ended before all announced data had come"));
         }
-        files::sync_directory(self.directory.path())?;
+        let directory = self.slot.0.incoming_folder()?;
+        for file in &self.manifest.files {
+            files::link_or_copy(&verified_path(&self.folder, file), &directory.path().join(&file.name))?;
+        }
+        files::sync_directory(directory.path())?;
         hit(Point::IncomingFinish);
-        self.manifest.write(self.directory.path())?;
+        self.manifest.write(directory.path())?;
         hit(Point::IncomingFinished);
-        Ok(SnapshotData::new(self.manifest, self.directory))
+        Ok(SnapshotData::new(self.manifest, directory))
     }
 
-    /// Opens the next file with content. Empty files are complete as soon as they exist.
+    /// Opens the next file that lacks content, and completes those before it.
     fn open_next(&mut self) -> Result<(), StorageError> {
         while let Some(announced) = self.manifest.files.get(self.position) {
-            let path = self.directory.path().join(&announced.name);
-            let file = File::create_new(&path).map_err(StorageError::io("create", &path))?;
-            let empty = announced.bytes == 0;
-            self.open = Some(OpenFile { file, hasher: Sha256::new(), written: 0 });
-            if !empty {
+            let (offset, bytes) = (self.offsets[self.position], announced.bytes);
+            let mismatch = || StorageError::snapshot("a file does not go on where it ends here");
+            if let Ok(verified) = verified_path(&self.folder, announced).metadata() {
+                if (verified.len(), offset) != (bytes, bytes) {
+                    files::remove_all(&verified_path(&self.folder, announced))?;
+                    return Err(mismatch());
+                }
+                self.position += 1;
+                continue;
+            }
+            let path = unverified_path(&self.folder, announced);
+            let file = File::options().create(true).append(true).open(&path);
+            let file = file.map_err(StorageError::io("create", &path))?;
+            // From the disk, so that the checksum covers what a power loss has left.
+            let (written, hasher) = digest_file(&path)?;
+            if written != offset || written > bytes {
+                return Err(mismatch());
+            }
+            self.open = Some(OpenFile { file, hasher, written });
+            if written < bytes {
                 return Ok(());
             }
             self.close_file()?;
@@ -148,14 +204,19 @@ impl SnapshotWriter {
 
     fn close_file(&mut self) -> Result<(), StorageError> {
         let announced = &self.manifest.files[self.position];
-        let path = self.directory.path().join(&announced.name);
+        let path = unverified_path(&self.folder, announced);
         let open = self.open.take().expect("only an open file is closed");
-        open.file.sync_all().map_err(StorageError::io("sync", &path))?;
+        // A failed sync is not retried (I12).
+        let synced = open.file.sync_all().inspect_err(|_| self.slot.remove_partial());
+        synced.map_err(StorageError::io("sync", &path))?;
         hit(Point::IncomingFileSynced);
         let is_whole = open.hasher.finalize().as_slice() == announced.sha256;
         if !is_whole && !planted::is(Bug::SnapshotUnchecked) {
+            files::remove_all(&path)?;
             return Err(StorageError::snapshot("the checksum of a file is wrong"));
         }
+        fs::rename(&path, verified_path(&self.folder, announced))
+            .map_err(StorageError::io("rename", &path))?;
         self.position += 1;
         Ok(())
     }
@@ -195,6 +256,12 @@ impl Slot {
         }
         Ok(Self(store))
     }
+
+    fn remove_partial(&self) {
+        if let Err(error) = self.0.partial.remove() {
+            tracing::warn!(%error, "the received files of a snapshot cannot be removed");
+        }
+    }
 }
 
 impl Drop for Slot {
@@ -208,15 +275,18 @@ mod tests {
     use super::*;
 
     struct Fixture {
-        _directory: tempfile::TempDir,
+        directory: tempfile::TempDir,
         inbox: SnapshotInbox,
     }
 
     fn fixture() -> Fixture {
-        let directory = tempfile::tempdir().unwrap();
+        open(tempfile::tempdir().unwrap())
+    }
+
+    fn open(directory: tempfile::TempDir) -> Fixture {
         let path = directory.path();
         let store = SnapshotStore::open(path.join("snapshots"), path.join("incoming")).unwrap();
-        Fixture { _directory: directory, inbox: SnapshotInbox::new(Arc::new(store)) }
+        Fixture { directory, inbox: SnapshotInbox::new(Arc::new(store)) }
     }
 
     fn meta() -> log::SnapshotMeta {
@@ -268,6 +338,70 @@ mod tests {
     }
 
     use crate::snapshot::SnapshotChunk;
+
+    fn offsets(inbox: &SnapshotInbox, files: &[SnapshotFile]) -> Vec<u64> {
+        let received = inbox.received().unwrap();
+        files.iter().map(|file| received.get(&crate::snapshot_file_id(file)).copied().unwrap_or(0)).collect()
+    }
+
+    /// A restarted node that has the first of these files, and half of the second.
+    fn interrupted() -> (Fixture, Vec<SnapshotFile>) {
+        let fixture = fixture();
+        let files = vec![file("1.sst", b"abcd"), file("2.sst", b"efgh"), file("CURRENT", b"i")];
+        let mut writer = fixture.inbox.begin(meta(), files.clone()).unwrap();
+        writer.write(0, 0, b"abcd").unwrap();
+        writer.write(1, 0, b"ef").unwrap();
+        (open(fixture.directory), files)
+    }
+
+    #[tokio::test]
+    async fn a_snapshot_goes_on_where_it_broke_off_and_stays_until_the_log_goes_on() {
+        let (fixture, files) = interrupted();
+        let inbox = &fixture.inbox;
+        assert_eq!(offsets(inbox, &files), [4, 2, 0]);
+        let mut writer = inbox.resume(meta(), files.clone(), vec![4, 2, 0]).unwrap();
+        writer.write(1, 2, b"gh").unwrap();
+        writer.write(2, 0, b"i").unwrap();
+        drop(writer.finish().unwrap());
+        inbox.forget_before(0).await;
+        let again = inbox.resume(meta(), files, vec![4, 4, 1]).unwrap().finish().unwrap();
+        inbox.forget_before(1).await;
+        assert!(inbox.received().unwrap().is_empty());
+        let from = |offsets| {
+            again.chunks_from(offsets, 3).flat_map(|chunk| chunk.unwrap().data).collect::<Vec<u8>>()
+        };
+        assert_eq!(from(Vec::new()), b"abcdefghi");
+        assert_eq!(from(vec![4, 2, 0]), b"ghi");
+    }
+
+    #[test]
+    fn another_snapshot_keeps_only_the_files_with_the_same_content() {
+        let (fixture, mut files) = interrupted();
+        files[1] = file("2.sst", b"EFGH");
+        assert_eq!(offsets(&fixture.inbox, &files), [4, 0, 0]);
+        drop(fixture.inbox.resume(meta(), files.clone(), vec![4]).unwrap());
+        assert_eq!(fixture.inbox.received().unwrap().values().sum::<u64>(), 4);
+        // As a sender of an earlier release does.
+        fixture.inbox.begin(meta(), files).unwrap().write(0, 0, b"abcd").unwrap();
+    }
+
+    #[test]
+    fn a_file_that_was_damaged_meanwhile_is_sent_again() {
+        let (fixture, files) = interrupted();
+        let folder = fixture.directory.path().join("incoming/partial-0");
+        fs::write(unverified_path(&folder, &files[1]), [0; 2]).unwrap();
+        let resumed = fixture.inbox.resume(meta(), files.clone(), vec![4, 2]);
+        refused(resumed.unwrap().write(1, 2, b"gh"), "checksum of a file is wrong");
+        assert_eq!(offsets(&fixture.inbox, &files), [4, 0, 0]);
+    }
+
+    #[test]
+    fn offsets_that_leave_a_gap_or_overlap_are_refused() {
+        for wrong in [[4, 1], [4, 3], [4, 4], [3, 2], [u64::MAX, 2]] {
+            let (fixture, files) = interrupted();
+            refused(fixture.inbox.resume(meta(), files, wrong.to_vec()), "does not go on");
+        }
+    }
 
     #[test]
     fn bad_announcements_are_refused() {

@@ -198,6 +198,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         if force {
             return Some(self.get_snapshot_builder().await);
         }
+        if self.snapshots.is_held() {
+            return None;
+        }
         let draft = self.snapshots.without_files(self.shared.state());
         Some(SnapshotBuilder { snapshots: self.snapshots.clone(), draft: Some(draft) })
     }

@@ -257,7 +257,7 @@ async fn a_crash_between_keeping_a_snapshot_and_switching_to_it_is_finished_at_s
 }
 
 #[tokio::test]
-async fn one_snapshot_is_received_at_a_time_and_what_is_given_up_leaves_nothing() {
+async fn one_snapshot_is_received_at_a_time_and_what_the_log_has_passed_leaves_nothing() {
     let directory = tempfile::tempdir().unwrap();
     let mut source = leader(&directory.path().join("a"), 3).await;
     let snapshot = build(&mut source.state_machine).await;
@@ -272,6 +272,7 @@ async fn one_snapshot_is_received_at_a_time_and_what_is_given_up_leaves_nothing(
     writer.write(chunk.file, chunk.offset, &chunk.data).unwrap();
     assert!(matches!(begin(), Err(StorageError::Snapshot(_))));
     drop(writer);
+    target.inbox.forget_before(5).await;
     assert!(folders(&directory.path().join("b/incoming")).is_empty());
     assert!(begin().is_ok());
 }

@@ -34,6 +34,8 @@ const REFUSAL_TIMEOUT: Duration = Duration::from_millis(50);
 /// packets are dropped, is noticed after both.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(500);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
+/// On a narrow link, the probe waits behind a whole window of chunks.
+const SNAPSHOT_KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Bytes that may be under way unacknowledged, per stream and per connection.
 pub(super) const STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
 pub(super) const CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
@@ -143,9 +145,11 @@ impl Dialer {
                 connected.map(TokioIo::new).map_err(|source| DialError { node_id, source })
             }
         });
+        let timeout =
+            if purpose == Purpose::Snapshot { SNAPSHOT_KEEPALIVE_TIMEOUT } else { KEEPALIVE_TIMEOUT };
         let endpoint = Endpoint::from_static(ORIGIN)
             .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
-            .keep_alive_timeout(KEEPALIVE_TIMEOUT)
+            .keep_alive_timeout(timeout)
             .keep_alive_while_idle(true)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES);

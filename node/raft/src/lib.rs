@@ -13,6 +13,7 @@
 //! known is reported as such (I5).
 
 pub mod agreement;
+mod catch_up;
 pub mod channel;
 pub mod clock;
 mod clock_check;

@@ -54,9 +54,13 @@ fn purgeable(size: &LogSize, metrics: &RaftMetrics, kept_bytes: u64, state_bytes
     // Only a leader knows how far the others are.
     let behind = metrics.replication.iter().flatten().map(|(_, matched)| index(*matched)).min();
     let needed_by_none = behind.map_or(Some(old), |behind| behind.map(|behind| behind.min(old)));
-    needed_by_none.max(size.last_before_newest(KEPT_FOR_MEMBERS_BYTES.max(state_bytes)))
+    needed_by_none.max(size.last_before_newest(kept_for_members(state_bytes)))
 }
 
-fn index(log_id: Option<LogId>) -> Option<u64> {
+pub(super) fn kept_for_members(state_bytes: u64) -> u64 {
+    KEPT_FOR_MEMBERS_BYTES.max(state_bytes)
+}
+
+pub(super) fn index(log_id: Option<LogId>) -> Option<u64> {
     log_id.map(|log_id| log_id.index())
 }

@@ -28,6 +28,7 @@ use openraft::network::{
 use tokio::sync::watch;
 use tonic::{Code, Status, Streaming};
 
+use super::catch_up::CatchUps;
 use super::channel::PeerChannel;
 use super::clock::ClusterClock;
 use super::dial::{DialError, Dialer, Purpose};
@@ -57,6 +58,7 @@ pub struct Network {
     dialer: Dialer,
     fence: Arc<Fence>,
     announced: AnnouncedCommit,
+    pub(super) catch_ups: CatchUps,
     clock: Arc<ClusterClock>,
     promise: Arc<Promise>,
     read_lease: Option<Duration>,
@@ -72,7 +74,8 @@ impl Network {
         promise: Arc<Promise>,
         read_lease: Option<Duration>,
     ) -> Self {
-        Self { node_id, dialer, fence, announced: AnnouncedCommit::default(), clock, promise, read_lease }
+        let (announced, catch_ups) = (AnnouncedCommit::default(), CatchUps::default());
+        Self { node_id, dialer, fence, announced, catch_ups, clock, promise, read_lease }
     }
 
     pub fn announced(&self) -> AnnouncedCommit {
@@ -175,6 +178,31 @@ impl PeerClient {
         self.network.client(self.target, Purpose::Heartbeat).client
     }
 
+    async fn send_snapshot(
+        &self,
+        vote: &Vote,
+        snapshot: SnapshotData,
+        option: &RPCOption,
+    ) -> Result<peer::SnapshotResponse, RpcError> {
+        let ask = async {
+            match self.urgent().snapshot_progress(peer::SnapshotProgressRequest {}).await {
+                // An earlier release keeps nothing.
+                Err(status) if status.code() == Code::Unimplemented => {
+                    Ok(tonic::Response::new(peer::SnapshotProgressResponse::default()))
+                }
+                answer => answer,
+            }
+        };
+        let progress = self.call(RPCTypes::InstallSnapshot, &RPCOption::new(ANSWER_TIMEOUT), ask).await?;
+        let (catch_ups, member) = (self.network.catch_ups.clone(), self.target);
+        catch_ups.begin(member, &snapshot);
+        let parts = transfer::parts(vote, snapshot, progress).map(move |part| {
+            catch_ups.note_progress(member);
+            part
+        });
+        self.call(RPCTypes::InstallSnapshot, option, self.client.clone().snapshot(parts.boxed())).await
+    }
+
     fn malformed(error: impl std::error::Error) -> RpcError {
         Unreachable::from_string(format!("the peer's answer is malformed: {error}")).into()
     }
@@ -230,12 +258,9 @@ impl NetSnapshot<TypeConfig> for PeerClient {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse, StreamingError> {
-        let parts = transfer::parts(&vote, snapshot.snapshot);
-        let mut client = self.client.clone();
-        let call = client.snapshot(parts);
         let answered = tokio::select! {
             closed = cancel => return Err(closed.into()),
-            answered = self.call(RPCTypes::InstallSnapshot, &option, call) => answered?,
+            answered = self.send_snapshot(&vote, snapshot.snapshot, &option) => answered?,
         };
         let vote = wire::required_vote(answered.vote.as_ref(), "snapshot_response.vote");
         Ok(SnapshotResponse::new(vote.map_err(Self::malformed)?))

@@ -231,6 +231,7 @@ impl RaftNode {
             roster.publish_changes(metrics).await;
             drop(ended);
         });
+        self.spawn(network.catch_ups.clone().run(self.raft.clone(), self.reader.clone(), self.inbox.clone()));
         let (election, dialer, gate) =
             (self.election.clone(), self.dialer.clone(), self.startup_gate.clone());
         self.spawn(async move {

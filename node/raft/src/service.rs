@@ -15,9 +15,9 @@ use conclave_proto::peer::{
     ForwardRequest, ForwardResponse, KnownAddresses, PingRequest, PingResponse, ProposeRequest,
     ProposeResponse, ReadIndexRequest, ReadIndexResponse, RecallRequest, RecallResponse, RejoinRequest,
     RejoinResponse, RenewCertificateRequest, RenewCertificateResponse, ReportActivityRequest,
-    ReportActivityResponse, SnapshotPart, SnapshotResponse, StatusRequest, StatusResponse,
-    TransferLeaderRequest, TransferLeaderResponse, UnsealRequest, UnsealResponse, UpdateAddressRequest,
-    UpdateAddressResponse, VoteRequest, VoteResponse,
+    ReportActivityResponse, SnapshotPart, SnapshotProgressRequest, SnapshotProgressResponse,
+    SnapshotResponse, StatusRequest, StatusResponse, TransferLeaderRequest, TransferLeaderResponse,
+    UnsealRequest, UnsealResponse, UpdateAddressRequest, UpdateAddressResponse, VoteRequest, VoteResponse,
 };
 use conclave_storage::convert::{stored_membership_to_proto, vote_to_proto};
 use conclave_storage::types::AppendEntriesRequest;
@@ -205,6 +205,14 @@ impl RaftRpc for PeerService {
         let message = wire::vote_request_from_proto(request.get_ref()).map_err(malformed)?;
         let answer = self.election.pre_vote(message).await.map_err(stopped)?;
         Ok(Response::new(self.with_time(wire::vote_response_to_proto(&answer))))
+    }
+
+    async fn snapshot_progress(
+        &self,
+        request: Request<SnapshotProgressRequest>,
+    ) -> Result<Response<SnapshotProgressResponse>, Status> {
+        self.raft_caller(&request)?;
+        Ok(Response::new(transfer::progress(self.inbox.clone()).await?))
     }
 
     async fn snapshot(

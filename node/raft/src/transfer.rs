@@ -1,4 +1,5 @@
-//! Snapshots on their way between two nodes: a header, then the files in chunks.
+//! Snapshots on their way between two nodes: a header, then the files in chunks. The sender asks first what an earlier
+//! attempt has left at the receiver, and sends only the rest.
 //!
 //! The disk is read and written on threads that may block, a few chunks ahead of the network and no more.
 //! Arriving chunks are checked by the storage's writer before Raft hears of it.
@@ -6,10 +7,12 @@
 use std::time::Duration;
 
 use conclave_proto::log;
-use conclave_proto::peer::{FileChunk, SnapshotHeader, SnapshotPart, snapshot_part::Part};
+use conclave_proto::peer::{
+    FileChunk, SnapshotFile, SnapshotHeader, SnapshotPart, SnapshotProgressResponse, snapshot_part::Part,
+};
 use conclave_storage::convert::{snapshot_meta_to_proto, vote_to_proto};
 use conclave_storage::types::{SnapshotResponse, Vote};
-use conclave_storage::{Raft, SnapshotData, SnapshotInbox, SnapshotWriter, StorageError};
+use conclave_storage::{Raft, SnapshotData, SnapshotInbox, SnapshotWriter, StorageError, snapshot_file_id};
 use futures::{Stream, StreamExt as _, stream};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -27,16 +30,24 @@ const PART_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long it may take until the first: the sender reads all of its state for the checksums.
 const HEADER_TIMEOUT: Duration = Duration::from_millis(SNAPSHOT_TRANSFER_MS_MAX);
 
-/// The snapshot as messages. Ends early, without its last chunks, if the disk fails: the receiver then refuses it.
+/// What the receiver lacks of the snapshot, as messages. Ends early, without its last chunks, if the disk fails: the receiver then refuses it.
 ///
 /// Nothing is read before the first message is asked for, which takes a connection: Raft tries again and again to send to a
 /// member that is away.
-pub fn parts(vote: &Vote, snapshot: SnapshotData) -> impl Stream<Item = SnapshotPart> + Send + 'static {
+pub fn parts(
+    vote: &Vote,
+    snapshot: SnapshotData,
+    progress: SnapshotProgressResponse,
+) -> impl Stream<Item = SnapshotPart> + Send + 'static {
     let vote = vote_to_proto(vote);
-    stream::once(async move { read(vote, snapshot) }).flatten()
+    stream::once(async move { read(vote, snapshot, progress) }).flatten()
 }
 
-fn read(vote: log::Vote, snapshot: SnapshotData) -> ReceiverStream<SnapshotPart> {
+fn read(
+    vote: log::Vote,
+    snapshot: SnapshotData,
+    progress: SnapshotProgressResponse,
+) -> ReceiverStream<SnapshotPart> {
     let (sender, receiver) = mpsc::channel(CHUNKS_AHEAD);
     tokio::spawn(async move {
         let listed = snapshot.clone();
@@ -50,11 +61,16 @@ fn read(vote: log::Vote, snapshot: SnapshotData) -> ReceiverStream<SnapshotPart>
             Err(_) => return,
         };
         let meta = snapshot_meta_to_proto(snapshot.meta(), snapshot.id());
-        let header = SnapshotHeader { vote: Some(vote), meta: Some(meta), files };
+        let offset = |file: &SnapshotFile| {
+            let received = progress.received.get(&snapshot_file_id(file)).copied();
+            received.filter(|bytes| *bytes <= file.bytes).unwrap_or(0)
+        };
+        let offsets: Vec<u64> = files.iter().map(offset).collect();
+        let header = SnapshotHeader { vote: Some(vote), meta: Some(meta), files, offsets: offsets.clone() };
         if sender.send(SnapshotPart { part: Some(Part::Header(header)) }).await.is_err() {
             return;
         }
-        let mut chunks = snapshot.chunks(CHUNK_BYTES);
+        let mut chunks = snapshot.chunks_from(offsets, CHUNK_BYTES);
         loop {
             let read = conclave_storage::blocking(move || (chunks.next(), chunks)).await;
             let Ok((chunk, rest)) = read else { return };
@@ -77,6 +93,11 @@ fn read(vote: log::Vote, snapshot: SnapshotData) -> ReceiverStream<SnapshotPart>
     ReceiverStream::new(receiver)
 }
 
+/// What has arrived here in earlier attempts.
+pub async fn progress(inbox: SnapshotInbox) -> Result<SnapshotProgressResponse, Status> {
+    Ok(SnapshotProgressResponse { received: blocking(move || inbox.received()).await? })
+}
+
 /// Receives a snapshot from `sender` and installs it.
 ///
 /// `allowed` is asked about the leader's vote, and before each further part: a sender that is removed meanwhile is cut off.
@@ -94,7 +115,10 @@ pub async fn receive(
     let vote = wire::required_vote(header.vote.as_ref(), "snapshot.vote").map_err(invalid)?;
     allowed(header.vote.as_ref())?;
     let meta = header.meta.ok_or_else(|| Status::invalid_argument("the snapshot has no metadata"))?;
-    let writer = blocking(move || inbox.begin(meta, header.files)).await?;
+    let bytes = header.files.iter().map(|file| file.bytes).fold(0, u64::saturating_add);
+    let bytes_present = header.offsets.iter().copied().fold(0, u64::saturating_add);
+    let writer = blocking(move || inbox.resume(meta, header.files, header.offsets)).await?;
+    tracing::info!(bytes, bytes_present, "receiving a snapshot");
 
     let (pieces, queue) = mpsc::channel(CHUNKS_AHEAD);
     let writing = tokio::spawn(write_all(writer, queue));
@@ -130,7 +154,7 @@ enum Piece {
     End,
 }
 
-/// Writes until the end. `None`: the sender went away before it; the written part is dropped.
+/// Writes until the end. `None`: the sender went away before it; the written part stays for its next attempt.
 async fn write_all(
     mut writer: SnapshotWriter,
     mut queue: mpsc::Receiver<Piece>,

@@ -96,7 +96,7 @@ pub fn parts(mut input: &[u8]) {
         Err(error) => panic!("the sender is to blame: {error}"),
     }
     let left = folder.path().join("incoming").read_dir().expect("it is there").count();
-    assert_eq!(left, 0, "something of a snapshot that was not installed stays behind");
+    assert!(left <= 1, "more stays behind than the folder to resume from");
     let outside = folder.path().read_dir().expect("it is there").count();
     assert!(outside <= 2, "a file was written outside the folder");
 }
@@ -107,7 +107,7 @@ fn receive(
     chunks: impl Iterator<Item = FileChunk>,
 ) -> Result<(), StorageError> {
     let announced = header.files.clone();
-    let mut writer = inbox.begin(header.meta.unwrap_or_default(), header.files)?;
+    let mut writer = inbox.resume(header.meta.unwrap_or_default(), header.files, header.offsets)?;
     let mut content: Vec<Vec<u8>> = vec![Vec::new(); announced.len()];
     for chunk in chunks {
         writer.write(chunk.file, chunk.offset, &chunk.data)?;

@@ -1,6 +1,7 @@
 //! A cluster of real nodes in one process: real TLS sockets, real storage, real time. Killing a node drops it whole.
 
 mod authorisation;
+mod broken_links;
 mod consensus;
 mod follower_leases;
 mod members;

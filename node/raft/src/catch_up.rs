@@ -1,0 +1,127 @@
+//! A leader keeps a snapshot, and the log after it, for each member that catches up by it.
+//!
+//! Sending a large state can take longer than a busy cluster needs to purge its log. The member would then get one snapshot after the
+//! other. The leader's disk pays for what it keeps, so that is bounded in time and bytes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use conclave_storage::{Raft, SnapshotData, SnapshotHold, SnapshotInbox, StateReader};
+use openraft::async_runtime::WatchReceiver as _;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::log_bound::{index, kept_for_members};
+
+const INTERVAL: Duration = Duration::from_millis(500);
+/// How long a link may stay broken.
+const STALLED_MAX: Duration = Duration::from_secs(15 * 60);
+/// A member that lacks no more entries has caught up.
+const LAG_ENTRIES_MAX: u64 = 1024;
+
+/// By member. Cheap to clone.
+#[derive(Clone, Default)]
+pub struct CatchUps(Arc<Mutex<BTreeMap<u64, (Progress, SnapshotHold)>>>);
+
+struct Progress {
+    /// The snapshot's last entry.
+    snapshot: Option<u64>,
+    /// The member's last entry.
+    matched: Option<u64>,
+    advanced: Instant,
+}
+
+impl Progress {
+    /// Takes note of the last entries of the member and the leader.
+    fn is_over(&mut self, matched: Option<u64>, last: u64) -> bool {
+        if matched > self.matched {
+            (self.matched, self.advanced) = (matched, Instant::now());
+        }
+        let goal = self.snapshot.max(last.checked_sub(LAG_ENTRIES_MAX));
+        matched >= goal || self.advanced.elapsed() > STALLED_MAX
+    }
+}
+
+impl CatchUps {
+    /// Call it only for a member that has just answered: Raft also tries to send to one that is gone for good.
+    pub fn begin(&self, member: u64, snapshot: &SnapshotData) {
+        let progress = Progress {
+            snapshot: index(snapshot.meta().last_log_id),
+            matched: None,
+            advanced: Instant::now(),
+        };
+        self.0.lock().insert(member, (progress, snapshot.hold()));
+    }
+
+    pub fn note_progress(&self, member: u64) {
+        if let Some((progress, _)) = self.0.lock().get_mut(&member) {
+            progress.advanced = Instant::now();
+        }
+    }
+
+    /// Releases what is no longer needed, at the sender and at the receiver.
+    pub async fn run(self, raft: Raft, reader: StateReader, inbox: SnapshotInbox) {
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            inbox.forget_before(reader.applied_index()).await;
+            if self.0.lock().is_empty() {
+                continue;
+            }
+            // Twice, because the log may have had that much for the member when the snapshot was made.
+            let is_too_long = reader.log_size().bytes() > 2 * kept_for_members(reader.state_files_bytes());
+            let ended = self.take_ended(&raft, is_too_long);
+            if !ended.is_empty() {
+                // The last user of a snapshot removes its files.
+                let _stopping = conclave_storage::blocking(move || drop(ended)).await;
+            }
+            if is_too_long {
+                tracing::warn!(
+                    "the cluster writes faster than a member catches up, so that member will need another \
+                     snapshot: give it a faster link or disk, or add it while less is written"
+                );
+                // At once, before the next attempt to send holds the old one again.
+                let _stopping = raft.trigger().snapshot().await;
+            }
+        }
+    }
+
+    fn take_ended(&self, raft: &Raft, is_too_long: bool) -> Vec<SnapshotHold> {
+        let metrics = raft.metrics().borrow_watched().clone();
+        let last = metrics.last_log_index.unwrap_or(0);
+        let mut all = self.0.lock();
+        let ended = all.extract_if(.., |member, (progress, _)| {
+            // There is none if the member was removed, or another node leads.
+            let matched = metrics.replication.as_ref().and_then(|members| members.get(member));
+            is_too_long || matched.is_none_or(|matched| progress.is_over(index(*matched), last))
+        });
+        ended.map(|(_, (_, hold))| hold).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn progress() -> Progress {
+        Progress { snapshot: Some(100), matched: None, advanced: Instant::now() }
+    }
+
+    #[test]
+    fn a_member_has_caught_up_with_the_snapshot_and_most_of_the_log_after_it() {
+        assert!(!progress().is_over(None, 100));
+        assert!(!progress().is_over(Some(99), 100));
+        assert!(progress().is_over(Some(100), 100));
+        assert!(!progress().is_over(Some(100), 50_000));
+        assert!(progress().is_over(Some(49_000), 50_000));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_member_is_waited_for_while_it_advances() {
+        let mut progress = progress();
+        for (matched, is_over) in [(100, false), (101, false), (101, false), (101, true)] {
+            tokio::time::advance(STALLED_MAX).await;
+            assert_eq!(progress.is_over(Some(matched), 50_000), is_over);
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! What has arrived of a snapshot. It outlasts a broken link and a restart, so that the sender need not start over.
+//!
+//! The folder is named after the snapshot's last entry, and each file after its checksum. So a later snapshot of the same sender finds
+//! the files that have not changed. A file loses the suffix `.part` once it is synced and verified, and is never written again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use conclave_proto::peer::SnapshotFile;
+use parking_lot::Mutex;
+
+use crate::error::StorageError;
+use crate::files;
+
+const FOLDER_PREFIX: &str = "partial-";
+const UNVERIFIED_SUFFIX: &str = ".part";
+
+/// Names a file together with its content. Sender and receiver must agree on it.
+pub fn snapshot_file_id(file: &SnapshotFile) -> String {
+    file.sha256.iter().fold(format!("{}-", file.name), |mut id, byte| {
+        write!(id, "{byte:02x}").expect("a string takes every write");
+        id
+    })
+}
+
+pub fn verified_path(folder: &Path, file: &SnapshotFile) -> PathBuf {
+    folder.join(snapshot_file_id(file))
+}
+
+pub fn unverified_path(folder: &Path, file: &SnapshotFile) -> PathBuf {
+    folder.join(snapshot_file_id(file) + UNVERIFIED_SUFFIX)
+}
+
+/// Only the one that has the right to receive a snapshot may change it.
+pub struct Partial {
+    incoming: PathBuf,
+    /// Of the snapshot's last entry. `None`: there is no folder.
+    index: Mutex<Option<u64>>,
+}
+
+impl Partial {
+    /// Removes everything else from `incoming`.
+    pub fn open(incoming: PathBuf) -> Result<Self, StorageError> {
+        files::create_directory(&incoming)?;
+        let names = files::names_in(&incoming)?;
+        let index = names.iter().filter_map(|name| name.strip_prefix(FOLDER_PREFIX)?.parse().ok()).max();
+        let partial = Self { incoming, index: Mutex::new(index) };
+        for path in names.iter().map(|name| partial.incoming.join(name)) {
+            if Some(&path) != partial.folder().as_ref() {
+                files::remove_all(&path)?;
+            }
+        }
+        Ok(partial)
+    }
+
+    pub fn index(&self) -> Option<u64> {
+        *self.index.lock()
+    }
+
+    /// The bytes that each file has, by [`snapshot_file_id`].
+    pub fn lengths(&self) -> Result<BTreeMap<String, u64>, StorageError> {
+        let Some(folder) = self.folder() else { return Ok(BTreeMap::new()) };
+        let length = |name: &String| {
+            let path = folder.join(name);
+            Ok((id_of(name).to_owned(), path.metadata().map_err(StorageError::io("examine", &path))?.len()))
+        };
+        files::names_in(&folder)?.iter().map(length).collect()
+    }
+
+    /// Returns the folder for a snapshot up to `index`. Of earlier files it has only the `continued` ones.
+    pub fn prepare<'f>(
+        &self,
+        index: u64,
+        continued: impl Iterator<Item = &'f SnapshotFile>,
+    ) -> Result<PathBuf, StorageError> {
+        let folder = self.folder_of(index);
+        match self.folder() {
+            Some(earlier) => fs::rename(earlier, &folder).map_err(StorageError::io("rename to", &folder))?,
+            None => files::create_directory(&folder)?,
+        }
+        *self.index.lock() = Some(index);
+        let continued: BTreeSet<String> = continued.map(snapshot_file_id).collect();
+        for name in files::names_in(&folder)? {
+            if !continued.contains(id_of(&name)) {
+                files::remove_all(&folder.join(name))?;
+            }
+        }
+        Ok(folder)
+    }
+
+    /// A folder that cannot be removed now is found again at the next start.
+    pub fn remove(&self) -> Result<(), StorageError> {
+        let index = self.index.lock().take();
+        index.map_or(Ok(()), |index| files::remove_all(&self.folder_of(index)))
+    }
+
+    /// An operator may have deleted it to free the disk.
+    fn folder(&self) -> Option<PathBuf> {
+        self.index().map(|index| self.folder_of(index)).filter(|folder| folder.is_dir())
+    }
+
+    fn folder_of(&self, index: u64) -> PathBuf {
+        self.incoming.join(format!("{FOLDER_PREFIX}{index}"))
+    }
+}
+
+fn id_of(name: &str) -> &str {
+    name.strip_suffix(UNVERIFIED_SUFFIX).unwrap_or(name)
+}
