@@ -46,12 +46,20 @@ groups:
           description: "The node stores nothing, so it does not count for the majority."
 
       - alert: ConclaveLongLink
-        expr: conclave_member_round_trip_seconds >= 0.05
+        expr: conclave_member_round_trip_seconds >= 0.05 unless conclave_member_remote == 1
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: the link from {{ $labels.instance }} to {{ $labels.member }} is long"
           description: "Its round trips take 50 ms or more. Requests wait for them."
+
+      - alert: ConclaveMemberLags
+        expr: max by (job, member) (conclave_member_lag_seconds and conclave_member_reachable == 1) >= 10
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: {{ $labels.member }} is {{ $value | humanizeDuration }} behind"
+          description: "Reads at this node wait. If its whole site lags, a promotion of that site would lose as much."
 
       - alert: ConclaveForeignPeer
         expr: conclave_foreign_peers > 0

@@ -145,6 +145,9 @@ tests:
       - {series: 'conclave_member_sync_seconds{job="conclave", instance="n1", member="n4"}', values: NaN+0x30}
       - {series: 'conclave_member_round_trip_seconds{job="conclave", instance="n1", member="n2"}', values: 0.002x30}
       - {series: 'conclave_member_round_trip_seconds{job="conclave", instance="n1", member="n3"}', values: 0.2x30}
+      - {series: 'conclave_member_remote{job="conclave", instance="n1", member="n3"}', values: 0x30}
+      - {series: 'conclave_member_round_trip_seconds{job="conclave", instance="n1", member="n4"}', values: 0.2x30}
+      - {series: 'conclave_member_remote{job="conclave", instance="n1", member="n4"}', values: 1x30}
     alert_rule_test:
       - eval_time: 15m
         alertname: ConclaveDiskSlow
@@ -167,6 +170,26 @@ tests:
             exp_annotations:
               summary: "conclave: the link from n1 to n3 is long"
               description: "Its round trips take 50 ms or more. Requests wait for them."
+
+  - name: one member lags for long, one for a moment, and one is down
+    interval: 30s
+    input_series:
+      - {series: 'conclave_member_lag_seconds{job="conclave", instance="n1", member="n2"}', values: 45x10}
+      - {series: 'conclave_member_reachable{job="conclave", instance="n1", member="n2"}', values: 1x10}
+      - {series: 'conclave_member_lag_seconds{job="conclave", instance="n2", member="n2"}', values: NaN+0x10}
+      - {series: 'conclave_member_reachable{job="conclave", instance="n2", member="n2"}', values: 1x10}
+      - {series: 'conclave_member_lag_seconds{job="conclave", instance="n1", member="n3"}', values: 0x8 20 20}
+      - {series: 'conclave_member_reachable{job="conclave", instance="n1", member="n3"}', values: 1x10}
+      - {series: 'conclave_member_lag_seconds{job="conclave", instance="n1", member="n4"}', values: 0+30x10}
+      - {series: 'conclave_member_reachable{job="conclave", instance="n1", member="n4"}', values: 0x10}
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: ConclaveMemberLags
+        exp_alerts:
+          - exp_labels: {severity: warning, job: conclave, member: n2}
+            exp_annotations:
+              summary: "conclave: n2 is 45s behind"
+              description: "Reads at this node wait. If its whole site lags, a promotion of that site would lose as much."
 
   - name: a listed node is of another cluster
     interval: 30s
