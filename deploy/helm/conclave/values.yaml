@@ -21,6 +21,16 @@ image:
 
 # 1, 3, 5 or 7. Change it by `helm upgrade`, which removes members before their pods go. `kubectl scale` does not.
 replicas: 3
+# Their pods run only in these zones (the label topology.kubernetes.io/zone), and tell the cluster in which.
+# More than one needs Kubernetes 1.35. Empty: anywhere, and the nodes have no zone.
+zones: []
+
+# More nodes, which serve everything and do not vote: near far clients, or as a second site.
+nonVoters:
+  # 0 to 7.
+  replicas: 0
+  # As above.
+  zones: []
 
 # What unseals the nodes. By default, a random key in the Secret NAME-seal, which is drawn once and never deleted.
 seal:

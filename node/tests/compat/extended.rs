@@ -181,7 +181,7 @@ fn the_charts_pods_lose_volumes_and_their_network_and_never_found_a_second_clust
 
 #[test]
 fn the_charts_pods_fit_into_ipv6_a_quota_and_a_given_certificate() {
-    run_alone("in_pods.py fitting ipv6");
+    run_alone("in_pods.py fitting non_voters ipv6");
 }
 
 #[test]

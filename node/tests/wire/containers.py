@@ -133,7 +133,24 @@ def the_chart_fits_in() -> None:
         equal(route["backend"]["service"], {"name": "vault", "port": {"number": given}}, "where the Ingress leads")
     # `helm upgrade --reuse-values` from an earlier chart lacks these.
     later = ("nameOverride", "fullnameOverride", "commonLabels", "tls", "ingress", "trustedProxies", "hook", "extraContainers")
-    equal(rendered(dict.fromkeys(later)), rendered({}), "the chart without its later values")
+    equal(rendered(dict.fromkeys([*later, "zones", "nonVoters"])), rendered({}), "the chart without its later values")
+
+
+def the_chart_in_zones() -> None:
+    second, required = "StatefulSet/conclave-non-voter", "requiredDuringSchedulingIgnoredDuringExecution"
+    pools = [{"key": "pool", "operator": "In", "values": [pool]} for pool in ("old", "new")]
+    affinity = {"nodeAffinity": {required: {"nodeSelectorTerms": [{"matchExpressions": [pool]} for pool in pools]}}}
+    values = {"zones": ["a", "b", "no"], "nonVoters": {"replicas": 2, "zones": [1]}, "affinity": affinity}
+    objects = rendered(values, "--kube-version=1.35.0")
+    for name, zones in (("StatefulSet/conclave", ["a", "b", "no"]), (second, ["1"])):
+        in_zones = {"key": "topology.kubernetes.io/zone", "operator": "In", "values": zones}
+        terms = pod_of(objects, name)["spec"]["affinity"]["nodeAffinity"][required]["nodeSelectorTerms"]
+        equal(terms, [{"matchExpressions": [pool, in_zones]} for pool in pools], f"the machines of {name}")
+    equal([variables(objects, second)[name] for name in ("CONCLAVE_ZONE", "CONCLAVE_NON_VOTER")], ["1", "true"], "a non-voter's settings")
+    check("CONCLAVE_NON_VOTER" not in variables(objects), "the first set votes")
+    equal(pod_of(rendered({"nonVoters": {"replicas": 1}})), pod_of(rendered({})), "non-voters restart no voter")
+    check("needs Kubernetes 1.35" in template(values, "--kube-version=1.34.3").stderr, "pods that would not know their zones are refused")
+    check("42 characters" in template({"fullnameOverride": "x" * 43, "nonVoters": {"replicas": 1}}).stderr, "so is a name that is too long")
 
 
 def the_chart_as_a_dependency(parent: Path) -> None:
@@ -161,6 +178,7 @@ with tempfile.TemporaryDirectory() as scratch:
 if (INSTALLED / "helm/wanted").exists():
     the_chart()
     the_chart_fits_in()
+    the_chart_in_zones()
     with tempfile.TemporaryDirectory() as scratch:
         the_chart_as_a_dependency(Path(scratch))
     the_examples()

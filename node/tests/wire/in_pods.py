@@ -203,6 +203,27 @@ def fitting() -> None:
         release.until_whole(1)
 
 
+def non_voters() -> None:
+    run("kubectl", "label", "nodes", "--all", "--overwrite", "topology.kubernetes.io/zone=east")
+    with Release("non-voters", replicas=1, zones=["east"]) as release:
+
+        def members() -> dict[str, tuple[str, str]]:
+            return {one["id"]: (one["zone"], one["suffrage"]) for one in release.ask("GET", "sys/cluster/members")["data"]["members"]}
+
+        pod, first = "conclave-non-voter-0", {"conclave-0": ("east", "voter")}
+        release.helm()
+        release.connect()
+        release.helm("--wait", nonVoters={"replicas": 1, "zones": ["east"]})
+        until(lambda: members() == first | {pod: ("east", "non-voter")}, "the new pod is a non-voter in its zone")
+        release.ask("POST", "sys/storage/raft/promote", {"server_id": pod})
+        shrunk = attempt("helm", "upgrade", "conclave", CHART, "-n", release.name, "--reuse-values", "--set=nonVoters.replicas=0")
+        check(shrunk.returncode != 0 and "has a vote now" in release.log("job/conclave-hook"), "the hook keeps a pod that votes")
+        release.ask("POST", "sys/storage/raft/demote", {"server_id": pod})
+        with release.working_client("the non-voter goes"):
+            release.helm(nonVoters={"replicas": 0})
+        equal(members(), first, "the members afterwards")
+
+
 def cut(match: str) -> None:
     """Drops what matches between pods, in place of what was dropped before."""
     rule = f"{match} tcp dport {{ 8200, 8201 }} drop" if match else ""
@@ -283,7 +304,7 @@ def losses() -> None:
         release.connect()
 
 
-SCENARIOS = {scenario.__name__: scenario for scenario in (install, serving, fitting, losses, image, compose)}
+SCENARIOS = {scenario.__name__: scenario for scenario in (install, serving, fitting, non_voters, losses, image, compose)}
 
 
 def main() -> None:

@@ -51,7 +51,7 @@ storage "raft" {
 
 founding {
   kubernetes_config_map = "{{ $name }}-cluster"
-  admit_api_addrs       = ["https://{{ $name }}-*.{{ $domain }}:8200"]
+  admit_api_addrs       = ["https://{{ $name }}-*.{{ $domain }}:8200", "https://{{ $name }}-non-voter-*.{{ $domain }}:8200"]
 }
 
 initialize "chart" {

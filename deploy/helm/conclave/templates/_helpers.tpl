@@ -134,6 +134,21 @@ tolerations: {{ toJson . }}
 {{- end }}
 {{- end }}
 
+{{/* Takes a list: the owner's affinity, and zones. Any one of its terms admits a machine, so each gets the zones. */}}
+{{- define "conclave.affinity" -}}
+{{- $affinity := first . | default dict | deepCopy }}
+{{- with last . }}
+{{- $inZones := dict "key" "topology.kubernetes.io/zone" "operator" "In" "values" . }}
+{{- $terms := (($affinity.nodeAffinity).requiredDuringSchedulingIgnoredDuringExecution).nodeSelectorTerms | default (list dict) }}
+{{- range $terms }}
+{{- $_ := set . "matchExpressions" (append (.matchExpressions | default list) $inZones) }}
+{{- end }}
+{{- $required := dict "requiredDuringSchedulingIgnoredDuringExecution" (dict "nodeSelectorTerms" $terms) }}
+{{- $_ := mergeOverwrite $affinity (dict "nodeAffinity" $required) }}
+{{- end }}
+{{- toJson $affinity }}
+{{- end }}
+
 {{/* What all containers have. */}}
 {{- define "conclave.container" -}}
 image: {{ printf "%s:%s" .Values.image.repository (include "conclave.text" .Values.image.tag | default .Chart.AppVersion) | quote }}

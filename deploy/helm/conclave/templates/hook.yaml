@@ -10,6 +10,7 @@ annotations:
   helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 {{- end -}}
 {{- $name := include "conclave.name" . -}}
+{{- $nonVoters := int (.Values.nonVoters).replicas -}}
 {{- $drawn := .Values.seal.existingSecret | empty | ternary (include "conclave.sealSecret" .) "" -}}
 apiVersion: v1
 kind: ServiceAccount
@@ -21,9 +22,12 @@ kind: Role
 metadata:
   {{- include "conclave.hookMetadata" (list . 0) | nindent 2 }}
 rules:
-  - {apiGroups: [apps], resources: [statefulsets], verbs: [get], resourceNames: [{{ $name }}]}
+  - {apiGroups: [apps], resources: [statefulsets], verbs: [get], resourceNames: [{{ $name }}, {{ $name }}-non-voter]}
   {{- range untilStep (int .Values.replicas) 7 1 }}
   - {apiGroups: [""], resources: [pods], verbs: [get, patch], resourceNames: [{{ $name }}-{{ . }}]}
+  {{- end }}
+  {{- range untilStep $nonVoters 7 1 }}
+  - {apiGroups: [""], resources: [pods], verbs: [get, patch], resourceNames: [{{ $name }}-non-voter-{{ . }}]}
   {{- end }}
   {{- if $drawn }}
   - {apiGroups: [""], resources: [secrets], verbs: [create]}
@@ -65,6 +69,7 @@ spec:
             - {name: NAME, value: {{ $name }}}
             - {name: DOMAIN, value: {{ include "conclave.domain" . }}}
             - {name: REPLICAS, value: {{ .Values.replicas | quote }}}
+            - {name: NON_VOTERS, value: {{ $nonVoters | quote }}}
             - {name: SEAL_SECRET, value: {{ $drawn | quote }}}
           resources: {{ include "conclave.resources" (list . .Values.hook) }}
           volumeMounts:

@@ -4,11 +4,13 @@
 {{- $sealSecret := include "conclave.sealSecret" . -}}
 {{- $backup := .Values.backup -}}
 {{- $certificate := (.Values.tls).existingSecret -}}
-{{- range ((lookup "apps/v1" "StatefulSet" .Release.Namespace $name).spec).volumeClaimTemplates }}
-{{- $size := .spec.resources.requests.storage }}
-{{- if and (eq .metadata.name "data") (ne (include "conclave.bytes" $size) (include "conclave.bytes" $.Values.storage.size)) }}
-{{- fail (printf "storage.size is %s, and Kubernetes lets no upgrade change that. Enlarge the claims data-%s-*, run `kubectl -n %s delete statefulset %s --cascade=orphan`, which leaves the pods running, and upgrade again with the same replicas" $size $name $.Release.Namespace $name) }}
+{{- $nonVoters := int (.Values.nonVoters).replicas -}}
+{{- $sets := list (dict "suffix" "" "replicas" .Values.replicas "zones" .Values.zones "labels" dict) -}}
+{{- if $nonVoters }}
+{{- if gt (len $name) 42 }}
+{{- fail (printf "nonVoters needs a name of at most 42 characters, and %s has %d" $name (len $name)) }}
 {{- end }}
+{{- $sets = append $sets (dict "suffix" "-non-voter" "replicas" $nonVoters "zones" .Values.nonVoters.zones "labels" (dict "conclave-non-voter" "true")) }}
 {{- end }}
 {{- if and $backup.existingClaim $backup.s3.bucket }}
 {{- fail "set only one of backup.existingClaim and backup.s3.bucket" }}
@@ -25,13 +27,27 @@ data:
     {{- include "conclave.serverConfig" . | trim | nindent 4 }}
   formation.hcl: |
     {{- include "conclave.formationConfig" . | nindent 4 }}
+{{- range $set := $sets }}
+{{- with $ }}
+{{- $setName := print $name $set.suffix }}
+{{- $zones := $set.zones | default list | toStrings }}
+{{- $isSpread := gt (len $zones) 1 }}
+{{- if and $isSpread (semverCompare "<1.35.0-0" .Capabilities.KubeVersion.Version) }}
+{{- fail "a list of several zones needs Kubernetes 1.35, which tells a pod its zone. Name one zone, or none: the pods then spread over all" }}
+{{- end }}
+{{- range ((lookup "apps/v1" "StatefulSet" .Release.Namespace $setName).spec).volumeClaimTemplates }}
+{{- $size := .spec.resources.requests.storage }}
+{{- if and (eq .metadata.name "data") (ne (include "conclave.bytes" $size) (include "conclave.bytes" $.Values.storage.size)) }}
+{{- fail (printf "storage.size is %s, and Kubernetes lets no upgrade change that. Enlarge the claims data-%s-*, run `kubectl -n %s delete statefulset %s --cascade=orphan`, which leaves the pods running, and upgrade again with the same replicas" $size $setName $.Release.Namespace $setName) }}
+{{- end }}
+{{- end }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  {{- include "conclave.metadata" (list . "server" "") | nindent 2 }}
+  {{- include "conclave.metadata" (list . "server" $set.suffix) | nindent 2 }}
 spec:
-  replicas: {{ .Values.replicas }}
+  replicas: {{ $set.replicas }}
   serviceName: {{ $name }}-internal
   # Founding needs all pods, and after a full stop none is ready without the others.
   podManagementPolicy: Parallel
@@ -40,25 +56,28 @@ spec:
   selector:
     matchLabels:
       {{- include "conclave.selector" (list . "server") | nindent 6 }}
+      {{- with $set.labels }}
+      {{- toYaml . | nindent 6 }}
+      {{- end }}
   template:
     metadata:
       {{- $checksum := dict "checksum/config" (include "conclave.serverConfig" . | sha256sum) }}
-      {{- include "conclave.podMetadata" (list . "server" (dict "conclave-takes-clients" "true") $checksum) | nindent 6 }}
+      {{- include "conclave.podMetadata" (list . "server" (merge (dict "conclave-takes-clients" "true") $set.labels) $checksum) | nindent 6 }}
     spec:
       {{- include "conclave.unprivilegedPod" . | nindent 6 }}
       serviceAccountName: {{ $name }}
       {{- with .Values.priorityClassName }}
       priorityClassName: {{ . | quote }}
       {{- end }}
-      {{- with .Values.affinity }}
-      affinity: {{ toJson . }}
+      {{- if or .Values.affinity $zones }}
+      affinity: {{ include "conclave.affinity" (list .Values.affinity $zones) }}
       {{- end }}
       {{- with .Values.topologySpreadConstraints }}
       topologySpreadConstraints: {{ toJson . }}
       {{- else }}
       # Unlike anti-affinity, this also fits a Kubernetes with fewer machines than pods.
       topologySpreadConstraints:
-        {{- range $key, $otherwise := dict "kubernetes.io/hostname" "DoNotSchedule" "topology.kubernetes.io/zone" "ScheduleAnyway" }}
+        {{- range $key, $otherwise := dict "kubernetes.io/hostname" "DoNotSchedule" "topology.kubernetes.io/zone" ($isSpread | ternary "DoNotSchedule" "ScheduleAnyway") }}
         - topologyKey: {{ $key }}
           maxSkew: 1
           whenUnsatisfiable: {{ $otherwise }}
@@ -66,6 +85,7 @@ spec:
           labelSelector:
             matchLabels:
               {{- include "conclave.selector" (list $ "server") | nindent 14 }}
+            matchExpressions: [{key: conclave-non-voter, operator: {{ empty $set.suffix | ternary "DoesNotExist" "Exists" }}}]
         {{- end }}
       {{- end }}
       {{- with .Values.extraInitContainers }}
@@ -80,6 +100,15 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - {name: CONCLAVE_API_ADDR, value: "https://$(CONCLAVE_NODE_NAME).{{ $domain }}:8200"}
             - {name: CONCLAVE_CLUSTER_ADDR, value: "$(CONCLAVE_NODE_NAME).{{ $domain }}:8201"}
+            {{- if $isSpread }}
+            - name: CONCLAVE_ZONE
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
+            {{- else if $zones }}
+            - {name: CONCLAVE_ZONE, value: {{ first $zones | quote }}}
+            {{- end }}
+            {{- if $set.suffix }}
+            - {name: CONCLAVE_NON_VOTER, value: "true"}
+            {{- end }}
             {{- $names := list $name (printf "%s.%s" $name .Release.Namespace) $host (printf "%s.%s" $host .Values.clusterDomain) "localhost" "127.0.0.1" }}
             {{- if (.Values.ingress).enabled }}
             {{- $names = concat $names (.Values.ingress.hosts | default list) }}
@@ -192,7 +221,9 @@ spec:
         {{- with .Values.storage.className }}
         storageClassName: {{ . | quote }}
         {{- end }}
-{{- if gt (int .Values.replicas) 1 }}
+{{- end }}
+{{- end }}
+{{- if gt (add .Values.replicas $nonVoters) 1 }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
