@@ -61,6 +61,15 @@ impl Deadlines {
         }
     }
 
+    /// Whether neither a leader nor a majority answers this node, so that waiting for an election is of no use.
+    pub fn is_isolated(&self) -> bool {
+        let reached = self.roster.health.reached();
+        self.roster.leader().is_none_or(|leader| !reached.contains_key(&leader))
+            && !is_quorum(&self.roster.effective(), |voter| {
+                voter == self.node_id || reached.contains_key(&voter)
+            })
+    }
+
     /// What syncs take at the quickest majority; zero if none answers.
     pub(super) fn quorum_sync(&self) -> Duration {
         let (syncs, membership) = (self.syncs(), self.roster.effective());
@@ -85,7 +94,7 @@ impl Deadlines {
         if self.is_fixed || !is_worth_waiting || planted::is(Bug::DeadlinesFixed) {
             return Duration::ZERO;
         }
-        self.roster.health.slowest_sync() * SYNCS + self.roster.health.call_grace() * CALLS
+        self.roster.health.slowest_sync() * SYNCS + self.roster.health.member_call_grace() * CALLS
     }
 }
 

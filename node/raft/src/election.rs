@@ -178,7 +178,9 @@ impl Election {
             return Some(rand::random_range(timeouts.clone()));
         }
         let (lost, syncs) = (self.silence.leader().map(|leader| leader.node_id), roster.health.syncs());
-        let before = voters.range(..node_id).filter(|voter| Some(**voter) != lost).count() as u32;
+        // The leader's whole site may be gone.
+        let may_stand = |voter: &&u64| Some(**voter) != lost && !roster.health.is_overdue(**voter);
+        let before = voters.range(..node_id).filter(may_stand).count() as u32;
         let turns = AGREEMENT + (TURN + 2 * roster.health.longest_round_trip()) * before;
         let own = reader.disk_latency().sustained();
         let is_quicker = |voter| syncs.get(&voter).is_some_and(|theirs| is_much_slower(own, *theirs));

@@ -4,7 +4,7 @@
 //! `election_timeout_max` from then on; a node that restarts keeps the promise that it may have made before
 //! ([`super::promise`]). So from the moment a message was *sent* that a quorum has answered, no other node can have
 //! been elected for at least that long. The lease is the shorter `election_timeout_min`, so that clocks that
-//! run at different speeds do no harm.
+//! run at different speeds do no harm. Over long links both grow ([`super::lease_length`]).
 //!
 //! Its assumptions, and the events that end it early:
 //! - Clocks that measure time spans alike, within the distance of the two timeouts. Wall clocks are never asked.
@@ -28,6 +28,7 @@ use openraft::async_runtime::instant::Instant as _;
 use openraft::type_config::alias::WatchReceiverOf;
 use rustix::time::{ClockId, clock_gettime};
 
+use super::lease_length::LeaseLength;
 use super::roster::is_quorum;
 
 /// Raft's whole state of the moment.
@@ -43,8 +44,8 @@ const NO_TERM: u64 = u64::MAX;
 /// Whether this node may read as the leader. Asking it costs no more than a look at the clocks.
 pub struct LeaderLease {
     metrics: MetricsWatch,
-    /// From the sending of a message that a quorum answered. `None`: every read asks a quorum.
-    length: Option<Duration>,
+    /// From the sending of a message that a quorum answered.
+    pub(super) length: Arc<LeaseLength>,
     reader: StateReader,
     announced: AnnouncedCommit,
     /// Leases of terms up to this one were given up.
@@ -58,7 +59,7 @@ impl LeaderLease {
     pub fn new(
         metrics: MetricsWatch,
         reader: StateReader,
-        length: Option<Duration>,
+        length: Arc<LeaseLength>,
         announced: AnnouncedCommit,
         sleeps: bool,
     ) -> Self {
@@ -69,8 +70,10 @@ impl LeaderLease {
     /// If this node leads at this moment and knows all that earlier leaders acknowledged: for how long that has been
     /// proven.
     pub fn proven_for(&self) -> Option<Duration> {
-        let length = self.length?;
-        let age = {
+        if !self.is_used() {
+            return None;
+        }
+        let (length, age) = {
             let raft = self.metrics.borrow_watched();
             let term = raft.current_term;
             let given_up = term <= self.given_up.load(Ordering::Acquire);
@@ -88,7 +91,7 @@ impl LeaderLease {
                 return None;
             }
             // The clocks are read last: a pause before this line makes the proof older, never younger.
-            quorum_age(&raft)?
+            (self.length.promised(), quorum_age(&raft)?)
         };
         let awake = match &self.sleep {
             Some(sleep) => sleep.awake_for(Clocks::read()?),
@@ -100,7 +103,7 @@ impl LeaderLease {
 
     /// Whether this node reads by leases at all.
     pub fn is_used(&self) -> bool {
-        self.length.is_some()
+        !self.length.least().is_zero()
     }
 
     /// Whether a follower's lease may rest on this one, which has been proven for `age`, and last for `length`.
@@ -110,7 +113,7 @@ impl LeaderLease {
         let is_all_applied = raft.last_log_index == raft.last_applied.as_ref().map(LogId::index);
         // A sole voter leads again as soon as it has restarted, and has forgotten what it granted.
         let others_vote = raft.membership_config.membership().voter_ids().any(|voter| voter != raft.id);
-        is_all_applied && others_vote && self.length.is_some_and(|own| age + length < own)
+        is_all_applied && others_vote && age + length < self.length.least()
     }
 
     /// With the lease proven: the index up to which this node must have applied before it may read.

@@ -28,6 +28,7 @@ pub mod handler;
 mod handshakes;
 mod leader_check;
 pub mod leader_lease;
+pub mod lease_length;
 pub mod log_bound;
 pub mod membership;
 pub mod network;

@@ -34,6 +34,7 @@ use super::clock::ClusterClock;
 use super::dial::{DialError, Dialer, Purpose};
 use super::fence::Fence;
 use super::leader_lease::AnnouncedCommit;
+use super::lease_length::LeaseLength;
 use super::promise::Promise;
 use super::{refusal, transfer, wire};
 
@@ -61,7 +62,7 @@ pub struct Network {
     pub(super) catch_ups: CatchUps,
     clock: Arc<ClusterClock>,
     promise: Arc<Promise>,
-    read_lease: Option<Duration>,
+    read_lease: Arc<LeaseLength>,
 }
 
 impl Network {
@@ -72,7 +73,7 @@ impl Network {
         fence: Arc<Fence>,
         clock: Arc<ClusterClock>,
         promise: Arc<Promise>,
-        read_lease: Option<Duration>,
+        read_lease: Arc<LeaseLength>,
     ) -> Self {
         let (announced, catch_ups) = (AnnouncedCommit::default(), CatchUps::default());
         Self { node_id, dialer, fence, announced, catch_ups, clock, promise, read_lease }
@@ -258,10 +259,13 @@ impl NetSnapshot<TypeConfig> for PeerClient {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse, StreamingError> {
+        // Raft takes the answer for that to a heartbeat, but it promises nothing. So it is held back until it can prove no lease.
+        let lease_over = tokio::time::sleep(self.network.read_lease.stated());
         let answered = tokio::select! {
             closed = cancel => return Err(closed.into()),
             answered = self.send_snapshot(&vote, snapshot.snapshot, &option) => answered?,
         };
+        lease_over.await;
         let vote = wire::required_vote(answered.vote.as_ref(), "snapshot_response.vote");
         Ok(SnapshotResponse::new(vote.map_err(Self::malformed)?))
     }
@@ -280,9 +284,10 @@ impl NetStreamAppend<TypeConfig> for PeerClient {
     {
         let unanswered = watch::Sender::new(0);
         let announced = self.network.announced.clone();
-        let lease_ms = self.network.read_lease.unwrap_or_default().as_millis() as u32;
+        let read_lease = self.network.read_lease.clone();
         let requests = Box::pin(limited(input, unanswered.clone()).map(move |request| {
             announced.note(request.leader_commit.as_ref().map_or(0, LogId::index));
+            let lease_ms = read_lease.stated().as_millis() as u32;
             peer::AppendRequest { read_lease_ms: Some(lease_ms), ..wire::append_to_proto(request) }
         }));
         Box::pin(async move {

@@ -27,6 +27,7 @@ use super::fence::{Fence, FenceError};
 use super::follower_lease::Grants;
 use super::handler::ClusterHandler;
 use super::leader_lease::LeaderLease;
+use super::lease_length::LeaseLength;
 use super::log_bound;
 use super::membership::Membership;
 use super::network::Network;
@@ -139,13 +140,14 @@ impl RaftNode {
         let clock = Arc::new(ClusterClock::new(clock, steady));
         let promise = Arc::new(Promise::new(options.lease_promise()));
         let silence = Arc::new(Silence::new(options.set_timeouts, promise.clone(), roster.health.clone()));
+        let lease_length = Arc::new(LeaseLength::new(&options));
         let network = Network::new(
             node_id,
             dialer.clone(),
             fence.clone(),
             clock.clone(),
             promise.clone(),
-            options.read_lease(),
+            lease_length.clone(),
         );
         let announced = network.announced();
         let own = rollback_check::LocalProgress::of(&storage);
@@ -168,13 +170,8 @@ impl RaftNode {
         }
         let newcomer = (!fence.was_member()).then_some(node_id);
         roster.follow(raft.server_metrics(), at_start, newcomer);
-        let lease = Arc::new(LeaderLease::new(
-            raft.metrics(),
-            reader.clone(),
-            options.read_lease(),
-            announced,
-            is_real,
-        ));
+        let lease =
+            Arc::new(LeaderLease::new(raft.metrics(), reader.clone(), lease_length, announced, is_real));
         let peers = Peers::new(dialer.clone(), fence.clone());
         let grants = Arc::new(Grants::new(thresholds.quiet));
         let disk = reader.disk_latency().clone();
@@ -240,6 +237,7 @@ impl RaftNode {
         });
         let dependencies = &self.election.dependencies;
         self.spawn(ping::run(dependencies.clone()));
+        self.spawn(ping::keep_connected(dependencies.clone()));
         self.spawn(leader_check::resign_without_quorum(self.election.clone(), options.lease_promise()));
         self.spawn(leader_check::hand_over_to_better(dependencies.clone(), self.membership.clone()));
         self.spawn(follow_membership(dependencies.clone(), self.dialer.clone(), self.book.clone()));

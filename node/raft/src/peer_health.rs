@@ -1,8 +1,8 @@
 //! What this node has measured of the links to the other members, and what they report of themselves (`ping.rs`).
 //!
-//! Timeouts and the choice of a leader follow from it. Nothing's safety does.
+//! Timeouts and the choice of a leader follow from it. Nothing's safety rests on a measurement.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use conclave_faults::{Bug, planted};
@@ -17,6 +17,12 @@ const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
 const ROUND_TRIP_MIN: Duration = Duration::from_millis(15);
 /// Round trips that a call may take: two to connect, its own, and those of a proof at the other end.
 const ROUND_TRIPS_OF_A_CALL: u32 = 6;
+/// The pause between two pings of a member.
+pub const PING_INTERVAL: Duration = Duration::from_millis(250);
+/// How late an answer to a ping may be before it is overdue.
+const PING_SLACK: Duration = Duration::from_millis(50);
+/// A member is far away only if so many pings in a row were slow.
+const PINGS_KEPT: usize = 8;
 /// A member is reached for so long after an answer, and two round trips.
 const REACHED_FOR: Duration = Duration::from_millis(750);
 /// Measurements count for so long.
@@ -31,10 +37,14 @@ pub struct PeerHealth {
     peers: Mutex<BTreeMap<u64, Peer>>,
     /// Of all members, this one too, with the time of the report.
     slow_syncs: Mutex<Vec<(Duration, Instant)>>,
+    /// The members whose links play no part in elections and commits.
+    non_voters: Mutex<BTreeSet<u64>>,
+    quorum_distance: Mutex<Duration>,
 }
 
 struct Peer {
-    round_trips: [Duration; 3],
+    /// The newest first; zero where there is none yet.
+    round_trips: [Duration; PINGS_KEPT],
     answered: Instant,
     /// `None`: it is of an earlier release, or has only shaken hands so far.
     report: Option<PingResponse>,
@@ -42,20 +52,31 @@ struct Peer {
 
 impl Peer {
     fn new(round_trip: Duration) -> Self {
-        Self { round_trips: [round_trip; 3], answered: Instant::now(), report: None }
+        let mut round_trips = [Duration::ZERO; PINGS_KEPT];
+        round_trips[..3].fill(round_trip);
+        Self { round_trips, answered: Instant::now(), report: None }
     }
 
-    /// The median, so that one pause at either end is no long link.
+    /// The median of the last three, so that one pause at either end is no long link.
     fn round_trip(&self) -> Duration {
-        let mut sorted = self.round_trips;
+        let [first, second, third, ..] = self.round_trips;
+        let mut sorted = [first, second, third];
         sorted.sort_unstable();
-        let is_short = sorted[1] < ROUND_TRIP_MIN || planted::is(Bug::LinksUnmeasured);
-        if is_short { Duration::ZERO } else { sorted[1].min(ROUND_TRIP_MAX) }
+        if_long(sorted[1])
+    }
+
+    fn distance(&self) -> Duration {
+        if_long(self.round_trips.into_iter().min().unwrap_or_default())
     }
 
     fn is_recent(&self) -> bool {
         self.answered.elapsed() < MEMORY
     }
+}
+
+fn if_long(round_trip: Duration) -> Duration {
+    let is_short = round_trip < ROUND_TRIP_MIN || planted::is(Bug::LinksUnmeasured);
+    if is_short { Duration::ZERO } else { round_trip.min(ROUND_TRIP_MAX) }
 }
 
 impl PeerHealth {
@@ -93,20 +114,56 @@ impl PeerHealth {
         self.peers.lock().get(&node_id).map(Peer::round_trip).unwrap_or_default()
     }
 
-    /// Of the links that have worked lately.
-    pub fn longest_round_trip(&self) -> Duration {
-        self.peers
-            .lock()
-            .values()
-            .filter(|peer| peer.is_recent())
-            .map(Peer::round_trip)
-            .max()
-            .unwrap_or_default()
+    /// The quickest of the last round trips to a member, which a busy moment does not lengthen. Zero for a short link. `None`: it has
+    /// not answered lately.
+    pub fn distance(&self, node_id: u64) -> Option<Duration> {
+        self.peers.lock().get(&node_id).filter(|peer| peer.is_recent()).map(Peer::distance)
     }
 
-    /// How much longer a call to a member may take than over a short link.
+    /// The distance within which a majority answered last.
+    pub fn quorum_distance(&self) -> Duration {
+        *self.quorum_distance.lock()
+    }
+
+    pub fn set_quorum_distance(&self, distance: Duration) {
+        *self.quorum_distance.lock() = distance;
+    }
+
+    pub fn set_non_voters(&self, non_voters: BTreeSet<u64>) {
+        *self.non_voters.lock() = non_voters;
+    }
+
+    /// Whether a member's last answer had a report, as none of an earlier release has. `None`: it was never heard.
+    pub fn reports(&self, node_id: u64) -> Option<bool> {
+        self.peers.lock().get(&node_id).map(|peer| peer.report.is_some())
+    }
+
+    /// Whether a member that used to answer has missed a ping.
+    pub fn is_overdue(&self, node_id: u64) -> bool {
+        let is_late = |peer: &Peer| peer.answered.elapsed() > PING_INTERVAL + PING_SLACK + peer.round_trip();
+        self.peers.lock().get(&node_id).is_some_and(is_late)
+    }
+
+    /// Of the links to voters that have worked lately.
+    pub fn longest_round_trip(&self) -> Duration {
+        let non_voters = self.non_voters.lock();
+        self.longest_of(|node_id| !non_voters.contains(&node_id))
+    }
+
+    /// How much longer a call to a voter may take than over a short link.
     pub fn call_grace(&self) -> Duration {
         self.longest_round_trip() * ROUND_TRIPS_OF_A_CALL
+    }
+
+    /// The same for any member. For how long an answer may take, never for when to act.
+    pub fn member_call_grace(&self) -> Duration {
+        self.longest_of(|_| true) * ROUND_TRIPS_OF_A_CALL
+    }
+
+    fn longest_of(&self, counts: impl Fn(u64) -> bool) -> Duration {
+        let peers = self.peers.lock();
+        let counted = peers.iter().filter(|(node_id, peer)| peer.is_recent() && counts(**node_id));
+        counted.map(|(_, peer)| peer.round_trip()).max().unwrap_or_default()
     }
 
     /// The members that have answered lately, with what their syncs take.
@@ -136,6 +193,32 @@ pub fn sync_of(report: &PingResponse) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    #[tokio::test(start_paused = true)]
+    async fn a_far_non_voter_gets_time_to_answer_and_delays_no_election() {
+        let health = PeerHealth::default();
+        health.hear(2, MS, None);
+        health.hear(3, 300 * MS, None);
+        assert_eq!(health.longest_round_trip(), 300 * MS);
+        health.set_non_voters([3].into());
+        assert_eq!((health.call_grace(), health.member_call_grace()), (Duration::ZERO, 1800 * MS));
+        tokio::time::advance(500 * MS).await;
+        assert_eq!([2, 3, 4].map(|node_id| health.is_overdue(node_id)), [true, false, false]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_busy_member_is_not_far_away() {
+        let health = PeerHealth::default();
+        let after = |count: usize, round_trip: Duration| {
+            (0..count).for_each(|_| health.hear(2, round_trip, None));
+            health.distance(2).unwrap()
+        };
+        assert_eq!(after(1, 100 * MS), Duration::ZERO, "the first ping also connects");
+        assert_eq!(after(PINGS_KEPT, 100 * MS), 100 * MS);
+        assert_eq!([after(1, MS), after(PINGS_KEPT - 1, 100 * MS)], [Duration::ZERO; 2]);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_sync_counts_for_a_while_after_the_disk_has_recovered() {

@@ -102,6 +102,12 @@ impl Peers {
         self.answer(node_id, deadline, call).await
     }
 
+    /// Opens the connection for `purpose`, unless it is open or the node cannot be reached.
+    pub async fn connect(&self, node_id: u64, purpose: Purpose, deadline: Instant) {
+        let mut client = self.client(node_id, purpose);
+        drop(self.answer(node_id, deadline, client.ping(PingRequest::default())).await);
+    }
+
     pub async fn unseal(&self, node_id: u64, deadline: Instant) -> Result<UnsealResponse, PeerError> {
         let mut client = self.client(node_id, Purpose::Calls);
         Ok(self.answer(node_id, deadline, client.unseal(UnsealRequest {})).await?.into_inner())
@@ -214,7 +220,7 @@ impl Peers {
         deadline: Instant,
         call: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, PeerError> {
-        let grace = || self.dialer.roster().health.call_grace();
+        let grace = || self.dialer.roster().health.member_call_grace();
         self.judge(node_id, timeout_with_grace(deadline, grace, call).await)
     }
 

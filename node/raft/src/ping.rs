@@ -10,8 +10,12 @@ use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::dependencies::Dependencies;
+use super::dial::Purpose;
+use super::peer_health::PING_INTERVAL;
+use super::roster::is_quorum;
 
-const INTERVAL: Duration = Duration::from_millis(250);
+/// How often the other connections over long links are checked.
+const CONNECT_INTERVAL: Duration = Duration::from_secs(3);
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Keeps [`super::peer_health`] up to date, with at most one ping under way to each member.
@@ -24,18 +28,60 @@ pub async fn run(dependencies: Dependencies) {
         }
         peer
     };
-    let mut ticks = tokio::time::interval(INTERVAL);
+    let mut ticks = tokio::time::interval(PING_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut asked, mut under_way) = (BTreeSet::new(), FuturesUnordered::new());
     while !fence.is_fenced() {
         tokio::select! {
             _ = ticks.tick() => {
                 roster.health.record_sync(reader.disk_latency().peak());
+                follow_voters(&dependencies);
                 let members = roster.effective();
                 let members = members.membership().nodes().map(|(peer, _)| *peer);
                 under_way.extend(members.filter(|peer| peer != node_id && asked.insert(*peer)).map(ping));
             }
             Some(peer) = under_way.next() => drop(asked.remove(&peer)),
         }
+    }
+}
+
+/// Draws the conclusions that depend on which members vote.
+fn follow_voters(dependencies: &Dependencies) {
+    let Dependencies { node_id, roster, lease, .. } = dependencies;
+    let (health, effective) = (&roster.health, roster.effective());
+    let members = effective.membership();
+    health.set_non_voters(members.learner_ids().collect());
+    let distance = |voter: u64| if voter == *node_id { Some(Duration::ZERO) } else { health.distance(voter) };
+    let is_enough =
+        |limit: &Duration| is_quorum(&effective, |voter| distance(voter).is_some_and(|own| own <= *limit));
+    if let Some(nearest) = members.voter_ids().filter_map(distance).filter(is_enough).min() {
+        health.set_quorum_distance(nearest);
+    }
+    // The first release ignores the lease that a leader states.
+    let all_promise =
+        members.voter_ids().all(|voter| voter == *node_id || health.reports(voter) == Some(true))
+            && members.learner_ids().all(|learner| health.reports(learner) != Some(false));
+    lease.length.follow(if all_promise { health.quorum_distance() } else { Duration::ZERO });
+}
+
+/// Keeps the connections open that a change of leader needs over long links, where each would take two round trips to open.
+pub async fn keep_connected(dependencies: Dependencies) {
+    let Dependencies { node_id, roster, peers, fence, .. } = &dependencies;
+    while !fence.is_fenced() {
+        let (effective, deadline) = (roster.effective(), Instant::now() + TIMEOUT);
+        let voters: BTreeSet<u64> = effective.membership().voter_ids().collect();
+        let mut calls = Vec::new();
+        for (peer, _) in effective.membership().nodes() {
+            let is_far = roster.health.distance(*peer).is_some_and(|distance| !distance.is_zero());
+            for (purpose, leader) in
+                [(Purpose::Replication, node_id), (Purpose::Proposals, peer), (Purpose::ReadIndex, peer)]
+            {
+                if is_far && voters.contains(leader) {
+                    calls.push(peers.connect(*peer, purpose, deadline));
+                }
+            }
+        }
+        futures::future::join_all(calls).await;
+        tokio::time::sleep(CONNECT_INTERVAL).await;
     }
 }

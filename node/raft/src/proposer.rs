@@ -47,6 +47,8 @@ pub const TXN_BYTES_MAX: usize = 32 * 1024 * 1024;
 const ENTRIES_IN_FLIGHT_MAX: usize = 3;
 /// An entry counts as one of these for so long at most. On slow disks and long links, a write would else wait for others' commits first.
 const IN_FLIGHT_TIME_MAX: Duration = Duration::from_millis(250);
+/// Over a long link it counts for this part of a round trip, which is then the longest that a write waits for others.
+const PARTS_OF_A_ROUND_TRIP: u32 = 10;
 /// How often a batch of this node's clients lets other tasks run before it is made up: clients that were answered together
 /// are back together.
 const GATHERING_YIELDS: usize = 4;
@@ -109,7 +111,14 @@ impl Proposer {
         let (accepted, to_accept) = mpsc::channel(QUEUE_MAX);
         let (forward, to_forward) = mpsc::channel(QUEUE_MAX);
         let metrics = raft.metrics();
-        let appender = Appender { node_id, raft, reader: reader.clone(), clock: clock.clone(), grants };
+        let appender = Appender {
+            node_id,
+            raft,
+            reader: reader.clone(),
+            clock: clock.clone(),
+            grants,
+            roster: roster.clone(),
+        };
         let forwarder = Forwarder { peers, roster, reader: reader.clone(), clock: clock.clone() };
         // Proposals are gathered on the threads where they arrive: to wake another thread for each would cost more than all
         // else about it, and entries would be small.
@@ -275,6 +284,7 @@ struct Appender {
     reader: StateReader,
     clock: Arc<ClusterClock>,
     grants: Arc<Grants>,
+    roster: Arc<Roster>,
 }
 
 async fn append_all(appender: Appender, mut batches: mpsc::Receiver<Gathered>) {
@@ -294,20 +304,17 @@ impl Appender {
         // Only a leader's entry is ever applied, so only then does its time count.
         let leads = leader.node_id == self.node_id && self.raft.is_leader();
         let time_ms = if leads { self.clock.lead_ms(state_ms) } else { self.clock.now_ms(state_ms) };
-        let (responder, mut applied) = ProgressResponder::complete_only();
+        let (responder, applied) = ProgressResponder::complete_only();
         let written = self.raft.write(Batch::from(log::Batch { time_ms, txns })).with_leader(leader);
         if written.responder(responder).await.is_err() {
             // Raft has stopped; whether it had appended is not known, and the waiting callers run out of time.
             return;
         }
         let reader = self.reader.clone();
+        let held =
+            far_in_flight_time(self.roster.health.quorum_distance(), &reader).unwrap_or(IN_FLIGHT_TIME_MAX);
         tokio::spawn(async move {
-            let in_time = tokio::time::timeout(IN_FLIGHT_TIME_MAX, &mut applied).await;
-            drop(permit);
-            let applied = match in_time {
-                Ok(applied) => applied,
-                Err(_) => applied.await,
-            };
+            let applied = holding(permit, held, applied).await;
             // Only a refusal is certain here. Any other outcome shows in the applied entries, even those of
             // another leader.
             if let Ok(Err(ClientWriteError::ForwardToLeader(_))) = applied {
@@ -333,7 +340,9 @@ async fn forward_all(forwarder: Forwarder, mut batches: mpsc::Receiver<Gathered>
             continue;
         };
         let Forwarder { peers, roster, reader, clock } = forwarder.clone();
-        tokio::spawn(async move {
+        let distance = roster.health.distance(leader.node_id).unwrap_or_default();
+        let held = far_in_flight_time(distance, &reader).unwrap_or(FORWARD_TIMEOUT);
+        tokio::spawn(holding(permit, held, async move {
             let names: Vec<TxnId> = txns.iter().map(TxnId::from).collect();
             let time_ms = clock.led_ms().unwrap_or_default();
             let request = ProposeRequest { term: leader.term, txns, time_ms };
@@ -350,8 +359,25 @@ async fn forward_all(forwarder: Forwarder, mut batches: mpsc::Receiver<Gathered>
                 Ok(_) => applied_soon(&reader, &names).await,
                 Err(PeerError::Unknown(_)) => {}
             }
-            drop(permit);
-        });
+        }));
+    }
+}
+
+/// How long a batch counts as in flight that has to cross a link of this round trip. `None`: the link is short.
+fn far_in_flight_time(distance: Duration, reader: &StateReader) -> Option<Duration> {
+    // More entries than a disk can sync would only queue there.
+    let time = || (distance / PARTS_OF_A_ROUND_TRIP).max(reader.disk_latency().sustained());
+    (!distance.is_zero()).then(|| time().clamp(UNDER_WAY_MAX, IN_FLIGHT_TIME_MAX))
+}
+
+/// Runs `work` to its end, and holds the permit meanwhile, but no longer than `limit`.
+async fn holding<F: Future>(permit: OwnedSemaphorePermit, limit: Duration, work: F) -> F::Output {
+    let mut work = std::pin::pin!(work);
+    let in_time = tokio::time::timeout(limit, &mut work).await;
+    drop(permit);
+    match in_time {
+        Ok(done) => done,
+        Err(_) => work.await,
     }
 }
 

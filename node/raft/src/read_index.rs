@@ -4,6 +4,7 @@
 //! proof that began after the question. So one proof at a time serves any number of readers. The leader proves
 //! itself by its lease, and without one by a round of heartbeats; a follower asks the leader, unless the last answer
 //! came with a lease that still holds ([`super::follower_lease`]). Then the reader waits until this node has applied that far.
+//! Far from the leader, proofs overlap, so that a reader waits for one round trip and not for two.
 //! Nothing here trusts a belief about which node leads.
 
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use conclave_storage::types::{LinearizableReadError, RaftError};
 use openraft::{LinearizerOption, ReadPolicy};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -27,6 +29,10 @@ use super::peers::{PeerError, ReadIndexChannel};
 const READERS_MAX: usize = 65_536;
 /// How often a proof lets other tasks run before it begins; measured.
 const GATHERING_YIELDS: usize = 4;
+/// Proofs that begin within one round trip to a far leader, at most.
+const PROOFS_PER_ROUND_TRIP: u32 = 32;
+/// Proofs under way at most. A leader without a lease needs two more round trips for each.
+const PROOFS_MAX: usize = 3 * PROOFS_PER_ROUND_TRIP as usize;
 /// How long one proof may take before it is retried.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause before the next try when there is no leader.
@@ -57,8 +63,10 @@ pub enum ReadIndexError {
 #[derive(Clone)]
 pub struct ReadIndexService {
     inner: Arc<Inner>,
-    waiting: mpsc::Sender<oneshot::Sender<Result<Proof, ReadIndexError>>>,
+    waiting: mpsc::Sender<Reader>,
 }
+
+type Reader = oneshot::Sender<Result<Proof, ReadIndexError>>;
 
 struct Inner {
     dependencies: Dependencies,
@@ -175,14 +183,19 @@ impl ReadIndexService {
     }
 }
 
-/// One proof after the other, each for all readers that asked before it began.
-async fn prove_for_all(
-    inner: Arc<Inner>,
-    mut readers: mpsc::Receiver<oneshot::Sender<Result<Proof, ReadIndexError>>>,
-) {
+/// Begins one proof after the other, each for all readers that asked before it began.
+async fn prove_for_all(inner: Arc<Inner>, mut readers: mpsc::Receiver<Reader>) {
     let mut line = ReadIndexChannel::new(inner.dependencies.peers.clone());
-    let mut asking = Vec::new();
+    let (mut asking, mut overlapping) = (Vec::new(), JoinSet::new());
     while readers.recv_many(&mut asking, READERS_MAX).await > 0 {
+        let distance = inner.leader_distance();
+        if !distance.is_zero() {
+            prove_beside(&mut overlapping, &inner, std::mem::take(&mut asking)).await;
+            tokio::time::sleep(distance / PROOFS_PER_ROUND_TRIP).await;
+            continue;
+        }
+        // Closes the streams to a leader that was far away.
+        while overlapping.try_join_next().is_some() {}
         // Readers that came during the last round need no round of their own if it brought a lease.
         let proof = match inner.by_follower_lease() {
             Some(proof) => Ok(proof),
@@ -203,14 +216,38 @@ async fn prove_for_all(
         {
             asking.push(late);
         }
-        for reader in asking.drain(..) {
-            // A reader that ran out of time has gone.
-            let _gone = reader.send(proof);
-        }
+        tell(&mut asking, proof);
+    }
+}
+
+/// Begins a proof beside those under way. Each has a stream to itself, so that no answer can pass for another's, and leaves it for the next.
+async fn prove_beside(proofs: &mut JoinSet<ReadIndexChannel>, inner: &Arc<Inner>, mut asking: Vec<Reader>) {
+    let ended = if proofs.len() < PROOFS_MAX { proofs.try_join_next() } else { proofs.join_next().await };
+    let mut line =
+        ended.and_then(Result::ok).unwrap_or_else(|| ReadIndexChannel::new(inner.dependencies.peers.clone()));
+    let inner = Arc::clone(inner);
+    proofs.spawn(async move {
+        let begun = Instant::now();
+        let proof = inner.prove(&mut line, begun).await.map(|point| Proof { point, begun });
+        tell(&mut asking, proof);
+        line
+    });
+}
+
+fn tell(asking: &mut Vec<Reader>, proof: Result<Proof, ReadIndexError>) {
+    for reader in asking.drain(..) {
+        // A reader that ran out of time has gone.
+        let _gone = reader.send(proof);
     }
 }
 
 impl Inner {
+    /// Zero unless another node leads, far away.
+    fn leader_distance(&self) -> Duration {
+        let roster = &self.dependencies.roster;
+        roster.leader().and_then(|leader| roster.health.distance(leader)).unwrap_or_default()
+    }
+
     fn by_follower_lease(&self) -> Option<Proof> {
         let Dependencies { fence, clock, .. } = &self.dependencies;
         self.follower_lease.lock().proof(clock.moment()).filter(|_| !fence.is_fenced())
@@ -273,8 +310,10 @@ impl Inner {
     ) -> Result<ReadIndex, ReadIndexError> {
         let Dependencies { clock, lease, .. } = &self.dependencies;
         let asked = clock.moment();
-        let question =
-            ReadIndexRequest { wants_lease: lease.is_used() && self.follower_lease.lock().ask(asked) };
+        // From far away a lease would arrive after its end, and only hold up writes.
+        let wants_lease =
+            lease.is_used() && self.follower_lease.lock().ask(asked) && self.leader_distance().is_zero();
+        let question = ReadIndexRequest { wants_lease };
         let answer = tokio::select! {
             answer = line.ask(leader, question, begun + ROUND_TIMEOUT) => answer,
             // A leader that hangs would cost the whole round, though its successor is known.
