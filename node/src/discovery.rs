@@ -16,7 +16,7 @@ use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::config::formation::Target;
 use crate::identity::LiveTls;
-use crate::identity::ca::fingerprint_of_pem;
+use crate::identity::tls::Dates;
 use crate::member_api::{self, MemberApiError};
 use crate::raft::PeerError;
 use crate::raft::roster::Access;
@@ -98,7 +98,7 @@ async fn round(config: &Config, tls: &LiveTls, cluster: &Cluster, own_addr: &str
 /// Learns the cluster address of the member whose API is at `url`.
 async fn find(config: &Config, tls: &LiveTls, cluster: &Cluster, url: &str) -> Result<(), String> {
     let (this_node, roster) = (cluster.node_id, cluster.raft().roster());
-    let found = ask(config, tls, url).await.map_err(|error| format!("{url}: {error}"))?;
+    let found = ask(config, tls, url, Dates::Ignored).await.map_err(|error| format!("{url}: {error}"))?;
     if found.node_id == this_node {
         return Err(format!(
             "{url} is this node itself: the others must find it, or join_addr must name one of them"
@@ -119,8 +119,13 @@ async fn find(config: &Config, tls: &LiveTls, cluster: &Cluster, url: &str) -> R
 ///
 /// # Errors
 /// `MemberApiError`: no node of this node's cluster answers there.
-pub async fn ask(config: &Config, tls: &LiveTls, address: &str) -> Result<MemberAddress, MemberApiError> {
-    let pin = fingerprint_of_pem(tls.identity().ca_pem())?;
-    let answer = member_api::ask(config, address, "sys/cluster/address", pin, None, TIMEOUT).await?;
+pub async fn ask(
+    config: &Config,
+    tls: &LiveTls,
+    address: &str,
+    dates: Dates,
+) -> Result<MemberAddress, MemberApiError> {
+    let tls = tls.api_client(dates)?;
+    let answer = member_api::ask(config, address, "sys/cluster/address", tls, None, TIMEOUT).await?;
     serde_json::from_value(answer).map_err(|error| MemberApiError::Unreachable(error.to_string()))
 }

@@ -2,7 +2,7 @@
 //! of that port.
 //!
 //! The member presents a certificate of the cluster's own authority, which is pinned, even if its API has
-//! another certificate for other clients: see [`tls::pinned_client`].
+//! another certificate for other clients: see [`crate::identity::tls::pinned_client`].
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::config::{ApiTls, Config};
-use crate::identity::{CaFingerprint, IdentityError, tls};
+use crate::identity::IdentityError;
 
 /// A member gave no answer that can be used.
 #[derive(Debug, thiserror::Error)]
@@ -31,7 +31,7 @@ pub async fn ask(
     config: &Config,
     address: &str,
     path: &str,
-    pin: CaFingerprint,
+    tls: rustls::ClientConfig,
     body: Option<Value>,
     timeout: Duration,
 ) -> Result<Value, MemberApiError> {
@@ -52,7 +52,7 @@ pub async fn ask(
         })
     };
     let settings = Settings { is_direct: true, ..Settings::default() };
-    let client = Client::new(tls::pinned_client(pin)?, settings).map_err(unreachable)?;
+    let client = Client::new(tls, settings).map_err(unreachable)?;
     let url = parse_url(&format!("{address}/v1/{path}")).map_err(unreachable)?;
     let request = match &body {
         Some(body) => Request::json("it", url, body),

@@ -31,6 +31,7 @@ use crate::config::{ApiTls, Config};
 use crate::discovery;
 use crate::fault::Faults;
 use crate::formation::FormationState;
+use crate::identity::ca::certificates_in;
 use crate::identity::{
     FileCertificate, Identity, IdentityError, IdentityStore, LiveTls, PeerIdentity, validity_of,
 };
@@ -202,10 +203,14 @@ impl Node {
             ApiTls::Cluster => Some(identity.certificate_pem().to_owned()),
             ApiTls::Files { certificate, .. } => std::fs::read_to_string(certificate).ok(),
         };
+        // Clients may still have the authority's earlier certificate.
+        let mut authorities = certificates_in(identity.ca_pem());
+        let clients_trust_it = matches!(self.config.tls, ApiTls::Cluster);
+        let authority = if clients_trust_it { authorities.last() } else { authorities.next() };
         let own = [
             ("api", api),
             ("node", Some(identity.certificate_pem().to_owned())),
-            ("authority", Some(identity.ca_pem().to_owned())),
+            ("authority", authority.map(str::to_owned)),
         ];
         own.into_iter().filter_map(|(name, pem)| Some((name, validity_of(&pem?).ok()?.1))).collect()
     }

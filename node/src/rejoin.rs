@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use crate::discovery;
 use crate::formation::patience;
+use crate::identity::tls::Dates;
 use crate::node::{Loss, Node, StartError};
 use crate::raft::dial::Dialer;
 use crate::raft::peer_book::PeerBook;
@@ -73,7 +74,7 @@ async fn ask_members(node: &Node, loss: &Loss) -> Result<Result<RejoinResponse, 
     let mut asked = BTreeSet::from([loss.node_id()]);
     let mut waiting: Vec<(u64, Address)> = members.into_iter().collect();
     if let Some(join) = &node.config.join
-        && let Ok(found) = discovery::ask(&node.config, &node.tls, &join.addr).await
+        && let Ok(found) = discovery::ask(&node.config, &node.tls, &join.addr, Dates::Checked).await
     {
         // Pushed last so that it is asked first; that member's old address is then skipped.
         let address =

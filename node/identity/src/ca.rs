@@ -2,7 +2,7 @@
 //!
 //! A request is asked for one thing only, the public key that its sender has proven to hold. Every name in the
 //! certificate comes from the issuer, so that a node can never give itself another node's name.
-//! The key lives sealed in the replicated state; it is in memory while the leader issues, and never on disk.
+//! The key lives sealed in the replicated state; it is never on disk in clear.
 
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -20,7 +20,7 @@ use sha2::{Digest, Sha256};
 use super::{ClusterId, IdentityError, PeerIdentity};
 
 const SECONDS_A_DAY: u64 = 24 * 60 * 60;
-/// How long an authority is valid.
+/// How long an authority's certificate is valid; renewed by the leader when half is over.
 pub const CA_VALIDITY: Duration = Duration::from_secs(3650 * SECONDS_A_DAY);
 /// How long a node certificate is valid; renewed by the cluster when two thirds are over.
 pub const NODE_VALIDITY: Duration = Duration::from_secs(30 * SECONDS_A_DAY);
@@ -77,14 +77,28 @@ impl ClusterCa {
     /// [`IdentityError::Certificate`] if the system's random source or signing fails.
     pub fn generate(cluster_id: ClusterId, now: SystemTime) -> Result<Self, IdentityError> {
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(certificate_error)?;
-        let mut params = CertificateParams::default();
-        params.distinguished_name = common_name(format!("Conclave cluster {cluster_id}"));
-        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        params.serial_number = Some(random_serial());
-        set_validity(&mut params, now, CA_VALIDITY);
-        let certificate_pem = params.self_signed(&key).map_err(certificate_error)?.pem();
+        let certificate_pem = self_signed(cluster_id, &key, now, CA_VALIDITY)?;
         Ok(Self { cluster_id, certificate_pem, key })
+    }
+
+    /// The authority with a new certificate, if that is due. Name and key stay, so whoever trusts any of its certificates
+    /// accepts all that it has issued or will issue.
+    ///
+    /// # Errors
+    /// [`IdentityError::Certificate`] if the present certificate does not parse, or signing fails.
+    pub fn renewed(self, now: SystemTime) -> Result<Option<Self>, IdentityError> {
+        let (from, until) = validity_of(&self.certificate_pem)?;
+        if now + CA_VALIDITY / 2 < until {
+            return Ok(None);
+        }
+        // It begins with the first one: a renewal by clocks that are far ahead must not lock clients out.
+        let founded = from + BACKDATE;
+        let validity = now.duration_since(founded).unwrap_or_default() + CA_VALIDITY;
+        let mut certificate_pem = self_signed(self.cluster_id, &self.key, founded, validity)?;
+        if now < until {
+            certificate_pem.extend(certificates_in(&self.certificate_pem).next());
+        }
+        Ok(Some(Self { certificate_pem, ..self }))
     }
 
     /// Takes the authority from its stored parts.
@@ -109,7 +123,7 @@ impl ClusterCa {
         self.cluster_id
     }
 
-    /// The authority's own certificate, which every member and client trusts.
+    /// The authority's own certificate, which every member and client trusts. After a renewal, the one before it follows.
     pub fn certificate_pem(&self) -> &str {
         &self.certificate_pem
     }
@@ -173,6 +187,26 @@ impl std::fmt::Debug for ClusterCa {
     }
 }
 
+fn self_signed(
+    cluster_id: ClusterId,
+    key: &KeyPair,
+    from: SystemTime,
+    validity: Duration,
+) -> Result<String, IdentityError> {
+    let mut params = CertificateParams::default();
+    params.distinguished_name = common_name(format!("Conclave cluster {cluster_id}"));
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    params.serial_number = Some(random_serial());
+    set_validity(&mut params, from, validity);
+    Ok(params.self_signed(key).map_err(certificate_error)?.pem())
+}
+
+/// The PEM of each certificate of [`ClusterCa::certificate_pem`], the newest first.
+pub fn certificates_in(pem: &str) -> impl Iterator<Item = &str> {
+    pem.split_inclusive("-----END CERTIFICATE-----\n")
+}
+
 /// The fingerprint of the first certificate in a PEM text.
 ///
 /// # Errors
@@ -211,8 +245,12 @@ pub fn certificate_der(pem: &str) -> Option<Vec<u8>> {
 /// # Errors
 /// [`IdentityError::Certificate`] if it does not parse.
 pub fn validity_of(pem: &str) -> Result<(SystemTime, SystemTime), IdentityError> {
-    let certificate = first_certificate(pem)?;
-    let (_, parsed) = x509_parser::parse_x509_certificate(&certificate)
+    validity_of_der(&first_certificate(pem)?)
+}
+
+/// As [`validity_of`].
+pub fn validity_of_der(certificate: &CertificateDer<'_>) -> Result<(SystemTime, SystemTime), IdentityError> {
+    let (_, parsed) = x509_parser::parse_x509_certificate(certificate)
         .map_err(|_| IdentityError::Certificate("it is not an X.509 certificate".into()))?;
     let time = |seconds: i64| UNIX_EPOCH + Duration::from_secs(u64::try_from(seconds).unwrap_or_default());
     let validity = parsed.validity();
@@ -321,6 +359,22 @@ mod tests {
         let foreign = authority().key_pem();
         let refused = ClusterCa::from_pem(ca.cluster_id(), ca.certificate_pem(), &foreign);
         assert!(matches!(refused, Err(IdentityError::KeyMismatch)));
+    }
+
+    #[test]
+    fn an_authority_is_renewed_at_half_of_its_life_and_keeps_its_begin_and_one_valid_predecessor() {
+        let founded = UNIX_EPOCH + Duration::from_secs(1_800_000_000);
+        let new = || ClusterCa::generate(ClusterId::random(), founded).unwrap();
+        let half = CA_VALIDITY / 2;
+        assert!(new().renewed(founded + half - Duration::from_secs(1)).unwrap().is_none());
+        let mut ca = new();
+        for (now, ends) in [(1, &[3, 2][..]), (2, &[4, 3]), (9, &[11])] {
+            ca = ca.renewed(founded + half * now).unwrap().unwrap();
+            let found: Vec<_> = certificates_in(ca.certificate_pem()).flat_map(validity_of).collect();
+            let expected: Vec<_> =
+                ends.iter().map(|end| (founded - BACKDATE, founded + half * *end)).collect();
+            assert_eq!(found, expected);
+        }
     }
 
     #[test]

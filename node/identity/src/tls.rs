@@ -5,26 +5,33 @@
 //! - Joining: no authority is known yet; the chain must end in the one whose fingerprint the join token carries.
 //!
 //! No configuration here ever skips verification, and none resumes a cluster session: a resumed session would skip
-//! the certificate check, so that an expired certificate would still open new connections.
+//! the certificate check.
+//!
+//! Between members the dates of a certificate do not count, so that nodes which were off for months find each other and can
+//! renew. Dates would lock nobody out there: a node keeps its key, and shows its newest certificate to anybody. They do
+//! count wherever no membership says who was removed.
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::UNIX_EPOCH;
 
 use arc_swap::ArcSwap;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{
     ClientHello, NoServerSessionStorage, ParsedCertificate, ResolvesServerCert, WebPkiClientVerifier,
 };
 use rustls::sign::CertifiedKey;
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, OtherError, RootCertStore, ServerConfig,
-    SignatureScheme,
+    CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, OtherError, RootCertStore,
+    ServerConfig, SignatureScheme,
 };
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 
+use super::ca::validity_of_der;
 use super::{CaFingerprint, Identity, IdentityError, PeerIdentity};
 
 const ALPN_HTTP2: &[u8] = b"h2";
@@ -61,6 +68,14 @@ impl Link {
             Self::Calls => ALPN_CALLS.to_vec(),
         }
     }
+}
+
+/// Whether a certificate must be valid now.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Dates {
+    Checked,
+    /// Only for a caller that checks the holder against the membership.
+    Ignored,
 }
 
 /// The TLS side of a node's identity, replaced while connections live (renewal, init, join).
@@ -108,7 +123,7 @@ impl LiveTls {
         self.current.load().identity.peer().ok_or(IdentityError::NotMember)
     }
 
-    /// For one incoming connection on the cluster port: TLS 1.3, a client certificate of this cluster.
+    /// For one incoming connection on the cluster port: TLS 1.3, a client certificate of this cluster, of any dates.
     ///
     /// # Errors
     /// [`IdentityError::NotMember`] before init or join.
@@ -139,6 +154,14 @@ impl LiveTls {
         config.enable_sni = false;
         config.resumption = Resumption::disabled();
         Ok(Arc::new(config))
+    }
+
+    /// For the API port of any node of this cluster, whichever of the authority's certificates that one has.
+    ///
+    /// # Errors
+    /// As [`pinned_client`].
+    pub fn api_client(&self, dates: Dates) -> Result<ClientConfig, IdentityError> {
+        api_client(AnyNode { roots: self.current.load().roots.clone(), dates })
     }
 
     /// For the API port, for ever: each handshake takes the certificate of the moment.
@@ -177,8 +200,11 @@ impl fmt::Debug for LiveTls {
 /// # Errors
 /// [`IdentityError::Tls`] if the provider lacks a protocol version.
 pub fn pinned_client(pin: CaFingerprint) -> Result<ClientConfig, IdentityError> {
+    api_client(AnyNodeOf(pin))
+}
+
+fn api_client(expectation: impl Expectation + 'static) -> Result<ClientConfig, IdentityError> {
     let provider = Arc::new(conclave_tls::provider());
-    let expectation = AnyNodeOf(pin);
     let verifier = Verifier { expectation, algorithms: provider.signature_verification_algorithms };
     let mut config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])?
@@ -222,12 +248,59 @@ fn cluster_server(
         .map_err(|error| IdentityError::Certificate(error.to_string()))?;
     let mut config = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[&rustls::version::TLS13])?
-        .with_client_cert_verifier(verifier)
+        .with_client_cert_verifier(Arc::new(OfAnyDates(verifier)))
         .with_cert_resolver(Arc::new(rustls::sign::SingleCertAndKey::from(certified.clone())));
     config.alpn_protocols = vec![Link::Raft.alpn(), Link::Calls.alpn()];
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(config)
+}
+
+/// A time at which the certificate's dates hold.
+fn begin_of(certificate: &CertificateDer<'_>) -> Result<UnixTime, rustls::Error> {
+    let (from, _) = validity_of_der(certificate).map_err(other)?;
+    Ok(UnixTime::since_unix_epoch(from.duration_since(UNIX_EPOCH).unwrap_or_default()))
+}
+
+/// Verifies all of a client's certificate but its dates.
+#[derive(Debug)]
+struct OfAnyDates(Arc<dyn ClientCertVerifier>);
+
+impl ClientCertVerifier for OfAnyDates {
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.0.root_hint_subjects()
+    }
+
+    fn verify_client_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        _now: UnixTime,
+    ) -> Result<ClientCertVerified, rustls::Error> {
+        self.0.verify_client_cert(end_entity, intermediates, begin_of(end_entity)?)
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.0.verify_tls12_signature(message, certificate, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.0.verify_tls13_signature(message, certificate, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_verify_schemes()
+    }
 }
 
 /// Serves the certificate in use at the moment of the handshake.
@@ -308,7 +381,7 @@ impl<E: Expectation> ServerCertVerifier for Verifier<E> {
     }
 }
 
-/// One node of one cluster.
+/// One member of one cluster.
 #[derive(Debug)]
 struct ThisNode {
     expected: PeerIdentity,
@@ -320,11 +393,10 @@ impl Expectation for ThisNode {
         &self,
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
-        now: UnixTime,
+        _now: UnixTime,
         algorithms: &WebPkiSupportedAlgorithms,
     ) -> Result<(), rustls::Error> {
-        verify_chain(end_entity, intermediates, &self.roots, now, algorithms)?;
-        let found = PeerIdentity::from_certificate(end_entity).map_err(other)?;
+        let found = holder(end_entity, intermediates, &self.roots, begin_of(end_entity)?, algorithms)?;
         if found != self.expected {
             return Err(other(IdentityError::WrongHolder {
                 expected: self.expected.to_string(),
@@ -332,6 +404,26 @@ impl Expectation for ThisNode {
             }));
         }
         Ok(())
+    }
+}
+
+/// Any node of this node's cluster.
+#[derive(Debug)]
+struct AnyNode {
+    roots: Arc<RootCertStore>,
+    dates: Dates,
+}
+
+impl Expectation for AnyNode {
+    fn check(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+        algorithms: &WebPkiSupportedAlgorithms,
+    ) -> Result<(), rustls::Error> {
+        let at = if self.dates == Dates::Checked { now } else { begin_of(end_entity)? };
+        holder(end_entity, intermediates, &self.roots, at, algorithms).map(drop)
     }
 }
 
@@ -353,23 +445,21 @@ impl Expectation for AnyNodeOf {
             .ok_or(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer))?;
         let mut roots = RootCertStore::empty();
         roots.add(pinned.clone().into_owned())?;
-        verify_chain(end_entity, intermediates, &roots, now, algorithms)?;
-        // The authority signs node certificates only; the server that answers must hold one of them.
-        PeerIdentity::from_certificate(end_entity).map_err(other)?;
-        Ok(())
+        holder(end_entity, intermediates, &roots, now, algorithms).map(drop)
     }
 }
 
-/// Signatures, validity in time and usage, up to one of `roots`.
-fn verify_chain(
+/// The node that a certificate names, if signatures, dates and usage hold up to one of `roots`.
+fn holder(
     end_entity: &CertificateDer<'_>,
     intermediates: &[CertificateDer<'_>],
     roots: &RootCertStore,
     now: UnixTime,
     algorithms: &WebPkiSupportedAlgorithms,
-) -> Result<(), rustls::Error> {
+) -> Result<PeerIdentity, rustls::Error> {
     let parsed = ParsedCertificate::try_from(end_entity)?;
-    verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, algorithms.all)
+    verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, algorithms.all)?;
+    PeerIdentity::from_certificate(end_entity).map_err(other)
 }
 
 fn other(error: IdentityError) -> rustls::Error {
@@ -452,17 +542,33 @@ mod tests {
         let foreign = LiveTls::new(member(&theirs, 1)).unwrap();
         shake(foreign.cluster_server().unwrap(), client_of(&one, 1)).await.unwrap_err();
         shake(one.cluster_server().unwrap(), client_of(&foreign, 1)).await.unwrap_err();
+        shake(foreign.api_server().unwrap(), one.api_client(Dates::Ignored).unwrap()).await.unwrap_err();
     }
 
     #[tokio::test]
-    async fn an_expired_node_is_refused_by_either_side() {
+    async fn an_expired_node_meets_members_but_nobody_joins_through_it() {
         let ca = authority();
         let long_ago = SystemTime::now() - std::time::Duration::from_secs(31 * 24 * 60 * 60);
         let expired = LiveTls::new(member_at(&ca, 2, long_ago)).unwrap();
         let valid = LiveTls::new(member(&ca, 1)).unwrap();
-        let refused = shake(expired.cluster_server().unwrap(), client_of(&valid, 2)).await.unwrap_err();
-        assert!(refused.contains("expired"), "{refused}");
-        shake(valid.cluster_server().unwrap(), client_of(&expired, 1)).await.unwrap_err();
+        shake(expired.cluster_server().unwrap(), client_of(&valid, 2)).await.unwrap();
+        shake(valid.cluster_server().unwrap(), client_of(&expired, 1)).await.unwrap();
+        shake(expired.api_server().unwrap(), valid.api_client(Dates::Ignored).unwrap()).await.unwrap();
+        for strict in [pinned_client(ca.fingerprint()), valid.api_client(Dates::Checked)] {
+            let refused = shake(expired.api_server().unwrap(), strict.unwrap()).await.unwrap_err();
+            assert!(refused.contains("expired"), "{refused}");
+        }
+    }
+
+    #[tokio::test]
+    async fn nodes_from_before_and_after_a_renewal_of_the_authority_meet() {
+        let founded = SystemTime::now() - crate::ca::CA_VALIDITY * 2;
+        let ca = ClusterCa::generate(ClusterId::random(), founded).unwrap();
+        let old = LiveTls::new(member_at(&ca, 1, founded)).unwrap();
+        let new = LiveTls::new(member(&ca.renewed(SystemTime::now()).unwrap().unwrap(), 2)).unwrap();
+        shake(new.cluster_server().unwrap(), client_of(&old, 2)).await.unwrap();
+        shake(old.cluster_server().unwrap(), client_of(&new, 1)).await.unwrap();
+        shake(new.api_server().unwrap(), old.api_client(Dates::Checked).unwrap()).await.unwrap();
     }
 
     #[tokio::test]
@@ -471,8 +577,7 @@ mod tests {
         let ca = ClusterCa::generate(ClusterId::random(), ahead).unwrap();
         let fresh = LiveTls::new(member_at(&ca, 2, ahead)).unwrap();
         let other = LiveTls::new(member(&ca, 1)).unwrap();
-        shake(fresh.cluster_server().unwrap(), client_of(&other, 2)).await.unwrap();
-        shake(other.cluster_server().unwrap(), client_of(&fresh, 1)).await.unwrap();
+        shake(fresh.api_server().unwrap(), other.api_client(Dates::Checked).unwrap()).await.unwrap();
     }
 
     #[tokio::test]

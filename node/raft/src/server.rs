@@ -7,7 +7,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use conclave_proto::peer::cluster_server::{ClusterServer, SERVICE_NAME as CLUSTER_SERVICE};
 use conclave_proto::peer::raft_server::{RaftServer, SERVICE_NAME as RAFT_SERVICE};
@@ -28,8 +28,10 @@ use tower::Service as _;
 use super::dial::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES, Socket, buffered};
 use super::handshakes::{Handshake, Handshakes};
 use super::network::APPEND_MESSAGE_BYTES_MAX;
+use super::roster::{Access, Roster};
 use super::service::{Caller, PeerService};
 use super::wire::CALL_MESSAGE_BYTES_MAX;
+use conclave_node_identity::ca::validity_of_der;
 use conclave_node_identity::{Link, LiveTls, PeerIdentity};
 
 /// Open connections of nodes of this cluster at most. A member uses five.
@@ -80,7 +82,11 @@ pub async fn serve(
         let (tls, services, stop) = (tls.clone(), services.clone(), stop.clone());
         let (raft, calls, slots) = (raft.clone(), calls.clone(), slots.clone());
         tokio::spawn(async move {
-            let Some((stream, caller, link)) = admit(&tls, stream, address, handshake).await else { return };
+            let Some((stream, caller, link)) =
+                admit(&tls, &services.roster, stream, address, handshake).await
+            else {
+                return;
+            };
             // Only after the handshake, so that unauthenticated connections cannot use up the members' slots.
             let Ok(slot) = slots.try_acquire_owned() else {
                 tracing::warn!(%address, "the cluster port has too many connections");
@@ -101,12 +107,13 @@ pub async fn serve(
 /// Completes the TLS handshake, unless it times out or must make room for newer connections.
 async fn admit(
     tls: &LiveTls,
+    roster: &Roster,
     stream: TcpStream,
     address: SocketAddr,
     waiting: Handshake,
 ) -> Option<(TlsStream<Socket>, Caller, Link)> {
     let done = tokio::select! {
-        done = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake(tls, stream, address)) => done,
+        done = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake(tls, roster, stream, address)) => done,
         () = waiting.pushed_out() => {
             tracing::debug!(%address, "closed a connection to the cluster port to make room for newer ones");
             return None;
@@ -131,6 +138,7 @@ async fn admit(
 /// Nothing: the caller only looked whether a process listens.
 async fn handshake(
     tls: &LiveTls,
+    roster: &Roster,
     stream: TcpStream,
     address: SocketAddr,
 ) -> Result<Option<(TlsStream<Socket>, Caller, Link)>, String> {
@@ -150,6 +158,11 @@ async fn handshake(
     // The authority is the cluster's own, so this says the same twice: on purpose.
     if peer.cluster_id != own.cluster_id {
         return Err("it belongs to another cluster".into());
+    }
+    // A new node cannot tell a member that was off from one that was removed long ago.
+    let (_, until) = validity_of_der(certificate).map_err(|error| error.to_string())?;
+    if until < SystemTime::now() && roster.access(peer.node_id) == Access::NothingKnown {
+        return Err("its certificate has expired by this node's clock".into());
     }
     Ok(Some((stream, Caller { node_id: peer.node_id, address }, link)))
 }
@@ -181,17 +194,19 @@ async fn serve_connection(stream: TlsStream<Socket>, caller: Caller, services: S
 pub struct Services {
     raft: RaftServer<PeerService>,
     cluster: ClusterServer<PeerService>,
+    roster: Arc<Roster>,
 }
 
 impl Services {
     pub(super) fn new(service: PeerService) -> Self {
+        let roster = Arc::clone(&service.roster);
         let raft = RaftServer::new(service.clone())
             .max_decoding_message_size(APPEND_MESSAGE_BYTES_MAX)
             .max_encoding_message_size(APPEND_MESSAGE_BYTES_MAX);
         let cluster = ClusterServer::new(service)
             .max_decoding_message_size(CALL_MESSAGE_BYTES_MAX)
             .max_encoding_message_size(CALL_MESSAGE_BYTES_MAX);
-        Self { raft, cluster }
+        Self { raft, cluster, roster }
     }
 
     /// Answers a call as one of `node_id`, without authenticating it: only for transports that outsiders

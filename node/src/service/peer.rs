@@ -192,9 +192,13 @@ pub fn sign(
     request: &RenewCertificateRequest,
 ) -> Result<RenewCertificateResponse, Failure> {
     let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
-    let ca = cluster.plan(&unsealed, |ctx: &mut Context<'_>| membership::load_ca(cluster, ctx))?;
+    let (ca, agreed_ms) = cluster.plan(&unsealed, |ctx: &mut Context<'_>| {
+        membership::load_ca(cluster, ctx).map(|ca| (ca, ctx.agreed_ms))
+    })?;
+    // Not by this node's own clock: if that is wrong, clients would refuse the certificate.
+    let now = SystemTime::UNIX_EPOCH + Duration::from_millis(agreed_ms);
     let certificate_pem = ca
-        .issue(&request.csr_pem, peer, &request.names, SystemTime::now())
+        .issue(&request.csr_pem, peer, &request.names, now)
         .map_err(|error| Failure::invalid(error.to_string()))?;
     Ok(RenewCertificateResponse { certificate_pem, ca_pem: ca.certificate_pem().to_owned() })
 }

@@ -31,10 +31,18 @@ pub enum Health {
 pub fn client(node: &Node, ca_cert: &Path, token: Option<&str>) -> Result<Client, Error> {
     let mut builder =
         Client::builder().address(&node.api_addr).ca_cert(ca_cert).timeout(REQUEST_TIMEOUT).rounds_max(1);
-    if let Some(token) = token {
-        builder = builder.token(token);
-    }
+    builder = match token {
+        Some(token) => builder.token(token),
+        // After weeks of rest, our own process on loopback gets a valid certificate only once it is unsealed.
+        None => builder.skip_verify(certificate_has_expired(node)),
+    };
     builder.build()
+}
+
+fn certificate_has_expired(node: &Node) -> bool {
+    let file = std::fs::read(authority_of(node).with_file_name("node.pem")).unwrap_or_default();
+    let Ok((_, pem)) = x509_parser::pem::parse_x509_pem(&file) else { return false };
+    pem.parse_x509().is_ok_and(|certificate| !certificate.validity().is_valid())
 }
 
 /// The path of a node's CA certificate.
@@ -45,7 +53,7 @@ pub fn authority_of(node: &Node) -> PathBuf {
 pub async fn health(node: &Node, ca_cert: &Path) -> Health {
     let Ok(client) = client(node, ca_cert, None) else { return Health::Unreachable };
     match client.send(Request::get("sys/health").any_status()).await.map(|answer| answer.status()) {
-        Ok(200 | 429) => Health::Serving,
+        Ok(200 | 429) if !certificate_has_expired(node) => Health::Serving,
         Ok(501) => Health::NotInitialized,
         Ok(503) => Health::Sealed,
         Ok(_) | Err(_) => Health::Unreachable,

@@ -302,9 +302,10 @@ fn of_own_certificate(purpose: &str, end_ms: u64, now_ms: u64) -> Option<Finding
             "The node's",
             "The leader renews it, and must be unsealed for that. The node's log says what fails",
         ),
-        ("authority", ..AUTHORITY_CERTIFICATE_MS) => {
-            ("The cluster's CA", "Start a new cluster, and restore a backup there")
-        }
+        ("authority", ..AUTHORITY_CERTIFICATE_MS) => (
+            "The cluster's oldest CA",
+            "Make sure that all clients have the present tls/ca.pem of a node's data directory, which has its successor",
+        ),
         _ => return None,
     };
     Some(Finding::new("certificate", format!("{whose} certificate expires at {}", shown(end_ms)), remedy))

@@ -9,7 +9,6 @@ use conclave_access::token::plan_root_token;
 use conclave_core::seal::handout::Handout;
 use conclave_core::seal::{self, Initialized, NewSlot, Parameters};
 use conclave_faults::failpoint::{Point, hit};
-use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Barrier, Context, Error, MountTable, trash};
 use conclave_keys::pgp::{self, Recipient};
 use conclave_proto::log::Txn;
@@ -28,6 +27,7 @@ use crate::node::{Bootstrap, Node};
 use crate::service::Service;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
+use crate::service::sys::membership::put_ca;
 use crate::service::sys::registry::Registry;
 use crate::service::sys::seals::refusal;
 
@@ -275,10 +275,7 @@ fn first_records(
         let mut txn = keys.txn();
         txn.preconditions.extend(root_txn.preconditions);
         txn.writes.extend(root_txn.writes);
-        let authority = json!({ "certificate": ca.certificate_pem(), "key": ca.key_pem().expose() });
-        let payload = zeroize::Zeroizing::new(authority.to_string());
-        let key = barrier.key(Kind::ClusterCa, []);
-        txn.put(key.clone(), barrier.seal(&key, "", payload.as_bytes(), ctx.rng)?);
+        put_ca(ctx, ca, &mut txn)?;
         Registry::new(FIRST_NODE_ID).put(ctx, &mut txn)?;
         // Only a new cluster begins with a trash: the users of an upgraded one rely on deletion being final.
         let mut mounts = MountTable::load(ctx.view, ctx.barrier)?;

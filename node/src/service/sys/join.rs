@@ -15,6 +15,8 @@ use super::admission::{JoinRequest, JoinResponse};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::formation::patience;
+use crate::identity::ca::certificates_in;
+use crate::identity::tls::pinned_client;
 use crate::identity::{CaFingerprint, Identity, PeerIdentity, certificate_der};
 use crate::member_api::{self, MemberApiError};
 use crate::node::Node;
@@ -72,10 +74,14 @@ async fn is_member_of_its_cluster(
     }
 }
 
+/// The authority may have been renewed since the token was made.
+fn is_pinned(ca_pem: &str, token: &JoinToken) -> bool {
+    certificates_in(ca_pem).filter_map(certificate_der).any(|der| token.pins(&der))
+}
+
 /// Refuses a token of another cluster than the one whose data this node holds.
 fn check_cluster(node: &Node, token: &JoinToken) -> Result<(), Failure> {
-    let own = certificate_der(node.tls.identity().ca_pem());
-    if own.is_some_and(|own| token.pins(&own)) {
+    if is_pinned(node.tls.identity().ca_pem(), token) {
         return Ok(());
     }
     Err(Failure::invalid(if node.has_left() {
@@ -105,8 +111,7 @@ pub async fn join_at(node: &Arc<Node>, addr: &str, token: &JoinToken) -> Result<
     hit(Point::JoinAsk);
     let response = ask(node, addr, token, &request).await?;
     hit(Point::JoinAnswered);
-    let ca_is_pinned = certificate_der(&response.ca).is_some_and(|der| token.pins(&der));
-    if !ca_is_pinned {
+    if !is_pinned(&response.ca, token) {
         return Err(Failure::invalid(
             "the member at leader_api_addr does not belong to the cluster that created this join token",
         ));
@@ -143,10 +148,10 @@ async fn ask(
     token: &JoinToken,
     request: &JoinRequest,
 ) -> Result<JoinResponse, Failure> {
-    let pin = CaFingerprint::new(*token.ca_sha256());
+    let tls = pinned_client(CaFingerprint::new(*token.ca_sha256())).map_err(Failure::internal)?;
     let body = serde_json::to_value(request).map_err(Failure::internal)?;
     let answer =
-        member_api::ask(&node.config, addr, "sys/cluster/join", pin, Some(body), patience::ADMISSION).await;
+        member_api::ask(&node.config, addr, "sys/cluster/join", tls, Some(body), patience::ADMISSION).await;
     let unreachable = |error: &dyn std::fmt::Display| {
         Failure::invalid(format!("the request to the member at leader_api_addr failed: {error}"))
     };

@@ -52,6 +52,16 @@ pub fn load_ca(cluster: &Cluster, ctx: &Context<'_>) -> Result<ClusterCa, Failur
         .map_err(|_| missing())
 }
 
+/// Stores the cluster's authority, in place of the one that `ctx` shows.
+pub fn put_ca(ctx: &mut Context<'_>, ca: &ClusterCa, txn: &mut Txn) -> Result<(), Error> {
+    let authority = json!({ "certificate": ca.certificate_pem(), "key": ca.key_pem().expose() });
+    let payload = zeroize::Zeroizing::new(authority.to_string());
+    let key = ctx.barrier.key(Kind::ClusterCa, []);
+    txn.require(key.clone(), ctx.view.get(&key)?.map_or(0, |record| record.revision));
+    txn.put(key.clone(), ctx.barrier.seal(&key, "", payload.as_bytes(), ctx.rng)?);
+    Ok(())
+}
+
 /// Makes a join token; the plan stores its hash.
 pub fn plan_join_token(
     cluster: &Cluster,
