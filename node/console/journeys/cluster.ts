@@ -123,24 +123,19 @@ export async function startNode(name: string, ...more: string[]): Promise<string
   return `http://${listen}`;
 }
 
+export function startDev(name: string, ...more: string[]): { nodes: Node[]; stop: () => void } {
+  const dir = join(folder, name);
+  execFileSync(options.program, ["dev", "--no-tls", "--detach", "--dir", dir, "--root-token", ROOT, ...more]);
+  const stop = () => {
+    endings.splice(endings.indexOf(stop), 1);
+    execFileSync(options.program, ["dev", "--stop", dir]);
+  };
+  endings.push(stop);
+  return { nodes: JSON.parse(readFileSync(join(dir, "cluster.json"), "utf8")).nodes, stop };
+}
+
 export async function startCluster(): Promise<void> {
-  const dir = join(folder, "cluster");
-  const words = [
-    "dev",
-    "--no-tls",
-    "--detach",
-    "--dir",
-    dir,
-    "--root-token",
-    ROOT,
-    "--nodes",
-    options.nodes,
-    "--base-port",
-    String(options.basePort),
-  ];
-  execFileSync(options.program, words);
-  endings.push(() => execFileSync(options.program, ["dev", "--stop", dir]));
-  cluster.nodes = JSON.parse(readFileSync(join(dir, "cluster.json"), "utf8")).nodes;
+  cluster.nodes = startDev("cluster", "--nodes", options.nodes, "--base-port", String(options.basePort)).nodes;
   assert(cluster.nodes[0]);
   await serveFrom(cluster.nodes[0]);
 }

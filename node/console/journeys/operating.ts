@@ -22,7 +22,22 @@ import {
   turnTo,
   visit,
 } from "./browser.ts";
-import { api, cluster, eventually, folder, freePort, launch, leader, put, ROOT, serveFrom, statusOf, stored } from "./cluster.ts";
+import {
+  api,
+  cluster,
+  eventually,
+  folder,
+  freePort,
+  launch,
+  leader,
+  originOf,
+  put,
+  ROOT,
+  serveFrom,
+  startDev,
+  statusOf,
+  stored,
+} from "./cluster.ts";
 import { options } from "./options.ts";
 import { preparePromotion } from "./projects.ts";
 import { prepareApproval } from "./requests.ts";
@@ -368,7 +383,26 @@ async function outages(): Promise<void> {
   assert.equal(await field(page, "Value of a").inputValue(), `three-${CANARY}`);
 }
 
+async function sites(): Promise<void> {
+  const { nodes, stop } = startDev("sites", "--base-port=0", "--zones=east,west,west", "--non-voters=west");
+  const [first, , last] = nodes;
+  assert(first && last);
+  const page = await visit("/ui/cluster", ROOT, await originOf(first.api_addr));
+  const row = page.getByRole("row", { name: last.id });
+  await see(page, "stops without east");
+  await see(page.locator(".zones > div", { hasText: "west" }), last.id);
+  await see(row, "non-voter");
+  await see(row, "none");
+  process.kill(last.pid, "SIGKILL");
+  await fetch(`${first.api_addr}/v1/auth/token/create`, { method: "POST", headers: { "X-Vault-Token": ROOT } });
+  await see(row, /\d+ entr(y|ies), \d+ s/);
+  await inspect(page, "sites");
+  await page.goto(new URL("/v1/sys/seal-status", page.url()).href);
+  stop();
+}
+
 export const OPERATING: Journey[] = [
+  ["two sites, and the lag of a dead non-voter", sites],
   ["a person is added, reviewed and offboarded, and a token is made and revoked", people],
   ["the policy editor lints, tells who gains or loses, and overwrites nobody", policy],
   ["transit encrypts, and TOTP gives a code", keys],

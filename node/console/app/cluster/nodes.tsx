@@ -9,6 +9,7 @@ import { useStore } from "../lib/store.ts";
 import { Await, Badge, Button, Card, Copyable, Facts, Menu, Notice, Time, type Tone, Warnings } from "../ui/basics.tsx";
 import { confirmThen, DialogForm, prompt, show } from "../ui/dialog.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
+import { Picture } from "./picture.tsx";
 import { Traffic } from "./traffic.tsx";
 
 type Member = {
@@ -19,29 +20,35 @@ type Member = {
   sealed: boolean | null;
   serving: boolean | null;
   reasons: Reason[];
-  /** Earlier releases have neither. */
+  /** Earlier releases have none of these. */
+  zone?: string;
+  suffrage?: string;
+  lag_entries?: number | null;
+  lag_ms?: number | null;
   warnings?: Reason[];
   pending?: string | null;
   dead_since: string | null;
 };
-type Progress = { leader: string; failure_tolerance: number; servers: Record<string, { last_index: number; version: string } | undefined> };
-type Node = Member & { lag: number | null; version: string; state: string; tone: Tone };
+type Zone = { name: string; survives_loss: boolean };
+type Progress = { failure_tolerance: number; servers: Record<string, { version: string } | undefined> };
+/** `title` is its role, but tells a learner that will vote from a non-voter and a spare. */
+type Node = Member & { title: string; version: string; state: string; tone: Tone };
 
-async function load(): Promise<{ nodes: Node[]; tolerance: number | undefined }> {
+async function load(): Promise<{ nodes: Node[]; zones: Zone[]; tolerance: number | undefined }> {
   const mayAsk = !cutOff.value && me().may("sys/storage/raft/autopilot/state", "read");
-  const [{ members }, progress] = await Promise.all([
-    read<{ members: Member[] }>("sys/cluster/members"),
+  const [{ members, zones = [] }, progress] = await Promise.all([
+    read<{ members: Member[]; zones?: Zone[] }>("sys/cluster/members"),
     mayAsk ? read<Progress>("sys/storage/raft/autopilot/state").catch(() => null) : null,
   ]);
-  const newest = progress?.servers[progress.leader]?.last_index;
   const nodes = members.map((member): Node => {
     const server = progress?.servers[member.id];
     const [state, tone] = stateOf(member);
-    const lag = server && newest !== undefined && member.status === "alive" ? Math.max(0, newest - server.last_index) : null;
-    return Object.assign({ lag, version: server?.version ?? "", state, tone }, member);
+    const { role, suffrage = "voter" } = member;
+    const title = role === "learner" && suffrage !== "voter" ? suffrage : role;
+    return Object.assign({ title, version: server?.version ?? "", state, tone }, member);
   });
   nodes.sort((one, other) => one.id.localeCompare(other.id, "en", { numeric: true }));
-  return { nodes, tolerance: progress?.failure_tolerance };
+  return { nodes, zones, tolerance: progress?.failure_tolerance };
 }
 
 function stateOf({ status, sealed, serving, warnings }: Member): [string, Tone] {
@@ -51,36 +58,19 @@ function stateOf({ status, sealed, serving, warnings }: Member): [string, Tone] 
   return serving ? ["serving", "good"] : ["not serving", "warn"];
 }
 
-function Picture({ nodes }: { nodes: Node[] }) {
-  const placed = nodes.map((node, at) => {
-    const angle = (2 * Math.PI * at) / nodes.length;
-    const radius = nodes.length > 1 ? 1 : 0;
-    return {
-      node,
-      x: 150 + radius * 105 * Math.sin(angle),
-      y: (nodes.length === 3 ? 135 : 115) - radius * (nodes.length === 3 ? 88 : 72) * Math.cos(angle),
-    };
-  });
-  const leader = placed.find(({ node }) => node.role === "leader");
-  return (
-    <svg class="picture" viewBox="0 0 300 240" aria-hidden="true">
-      {leader && placed.map(({ node, x, y }) => <line key={node.id} class={node.tone} x1={leader.x} y1={leader.y} x2={x} y2={y} />)}
-      {placed.map(({ node, x, y }) => (
-        <g key={node.id} class={`${node.tone} ${node.role}`} transform={`translate(${x} ${y})`}>
-          <circle r={27} />
-          <text y={node.role === "leader" || node.tone !== "good" ? 0 : 5}>{node.id.length > 7 ? `…${node.id.slice(-6)}` : node.id}</text>
-          <text y={12} class="role">
-            {node.tone === "good" ? node.role === "leader" && "leader" : node.state}
-          </text>
-        </g>
-      ))}
-    </svg>
-  );
+function lagOf({ lag_entries: entries, lag_ms: ms }: Member): string {
+  if (entries === 0) return "none";
+  return entries ? `${counted(entries, "entry", "entries")}, ${Math.floor((ms ?? 0) / 1000)} s` : "–";
+}
+
+function ZoneLoss({ zones }: { zones: Zone[] }) {
+  const needed = zones.filter((zone) => !zone.survives_loss).map((zone) => zone.name);
+  return needed.length > 0 ? <Badge tone="warn">stops without {needed.join(" or ")}</Badge> : <>any one may be lost</>;
 }
 
 function addNode(): void {
   prompt("Add a node", {
-    text: "A join token admits one node. The others unseal it, and it votes once it has caught up.",
+    text: "A join token admits one node. The others unseal it. Unless it is a non-voter, it votes once it has caught up.",
     verb: "Create a join token",
     submit: async () => {
       const made = await write<{ api_addr: string; token: string; expire_time: string }>("sys/cluster/join-token");
@@ -172,7 +162,7 @@ export function Nodes() {
     <>
       {may("sys/hold", "read") && <Hold />}
       <Await of={loaded}>
-        {({ nodes, tolerance }) => (
+        {({ nodes, zones, tolerance }) => (
           <>
             {!!loaded.error && <Notice tone="warn">This is the last picture that could be fetched.</Notice>}
             <Warnings texts={nodes.flatMap(({ id, warnings = [] }) => warnings.map(({ message }) => `The node ${id} has a ${message}.`))} />
@@ -202,6 +192,7 @@ export function Nodes() {
                         </Badge>
                       ),
                     ],
+                    zones.length > 0 && ["Zones", <ZoneLoss key="zones" zones={zones} />],
                     status && [
                       "Seal",
                       `${status.type === "shamir" ? "Key" : `${status.type}; recovery`} shares: ${status.t} of ${status.n} needed`,
@@ -223,11 +214,12 @@ export function Nodes() {
                       </>
                     ),
                   ],
+                  zones.length > 0 && ["Zone", (node) => node.zone || "–"],
                   [
                     "Role",
                     (node) => (
                       <>
-                        {node.role} {node.pending && <Badge tone="warn">{node.pending} pending</Badge>}
+                        {node.title} {node.pending && <Badge tone="warn">{node.pending} pending</Badge>}
                       </>
                     ),
                   ],
@@ -242,7 +234,7 @@ export function Nodes() {
                       </>
                     ),
                   ],
-                  ["Lag", (node) => (node.lag === null ? "–" : node.lag === 0 ? "none" : counted(node.lag, "entry", "entries"))],
+                  ["Lag", lagOf],
                   ["Release", (node) => node.version || "–"],
                   [ACTIONS, (node) => <Actions node={node} nodes={nodes} />],
                 ]}
