@@ -54,6 +54,7 @@ pub mod snapshot_writer;
 mod state;
 pub mod state_machine;
 pub mod store;
+pub mod superseded;
 mod synced;
 mod torn;
 pub mod types;

@@ -54,6 +54,10 @@ impl StateReader {
         Self { shared }
     }
 
+    pub(crate) fn shared(&self) -> &SharedState {
+        &self.shared
+    }
+
     /// Runs `read` on a consistent view, which includes at least all entries that were applied
     /// before this call.
     pub fn view<T>(&self, read: impl FnOnce(&StateView<'_>) -> T) -> T {

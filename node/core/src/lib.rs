@@ -17,6 +17,7 @@ pub mod import;
 pub mod invitation;
 pub mod leak;
 pub mod lease;
+pub mod lost;
 pub mod mount;
 pub mod offboard;
 pub mod quota;

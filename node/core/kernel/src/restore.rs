@@ -132,6 +132,24 @@ impl Difference<'_> {
     }
 }
 
+/// The opened record of a secret at a superseded site and in the present state. At least one has it.
+pub struct SecretPair<'a> {
+    pub kind: Kind,
+    pub sealed_path: &'a str,
+    pub old: Option<&'a [u8]>,
+    pub present: Option<&'a [u8]>,
+    /// Until then both had one history.
+    pub cut_ms: u64,
+}
+
+/// What the engine says about a [`SecretPair`].
+pub struct DivergedSecret {
+    /// Below the mount.
+    pub path: String,
+    pub change: String,
+    pub by: Option<String>,
+}
+
 /// Joins names for a warning, and counts those that do not fit.
 pub fn listed(mut names: Vec<String>) -> String {
     const NAMES_MAX: usize = 100;

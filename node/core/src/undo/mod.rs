@@ -7,6 +7,7 @@
 //! another server             -> import (the same rights) -> track
 //! ```
 
+mod authors;
 mod backup;
 mod entry;
 mod history;

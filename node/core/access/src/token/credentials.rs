@@ -79,6 +79,13 @@ fn each(ctx: &Context<'_>, _: &Mount, selection: &Selection, visit: Visit<'_>) -
     .map(drop)
 }
 
+/// The token with this hash, if it is one of those root tokens that [`TOKEN`] does not list.
+pub fn root_token(ctx: &Context<'_>, hash: &str) -> Result<Option<Credential>, Error> {
+    let found =
+        store::find(ctx.view, ctx.barrier, hash, ctx.now_ms)?.filter(|found| found.entry.path == ROOT_PATH);
+    Ok(found.map(|found| describe(hash, &found.entry, found.expires_at_ms)))
+}
+
 /// By their cubbyholes, of which there are far fewer than tokens.
 fn each_wrapping(ctx: &Context<'_>, _: &Mount, _: &Selection, visit: Visit<'_>) -> Result<(), Error> {
     scan(ctx.view, &plain_key(Kind::Cubbyhole), None, |key, record| {

@@ -14,6 +14,7 @@ mod config;
 pub(crate) mod data;
 pub(crate) mod destroyed;
 pub(crate) mod details;
+pub(crate) mod divergence;
 mod endpoints;
 pub(crate) mod event;
 pub(crate) mod expansion;

@@ -1,0 +1,90 @@
+//! Says how a secret of a superseded site differs from the present one. Both sites may have given one number to different versions.
+
+use conclave_kernel::Error;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::restore::{DivergedSecret, SecretPair};
+
+use super::Meta;
+use crate::records;
+
+/// `None`: the present secret has all of the old one.
+pub fn describe(pair: &SecretPair<'_>) -> Result<Option<DivergedSecret>, Error> {
+    let path = records::secret_path(pair.sealed_path)?.as_str().to_owned();
+    let (change, by) = match pair.old {
+        None => ("deleted".to_owned(), None),
+        Some(_) if pair.kind == Kind::KvV1 => ("written".to_owned(), None),
+        Some(old) => {
+            let present = pair.present.map(Meta::from_payload).transpose()?;
+            let Some(found) = of_versions(&Meta::from_payload(old)?, present.as_ref(), pair.cut_ms) else {
+                return Ok(None);
+            };
+            found
+        }
+    };
+    Ok(Some(DivergedSecret { path, change, by }))
+}
+
+/// The change, and the author of the newest lost version.
+fn of_versions(old: &Meta, present: Option<&Meta>, cut_ms: u64) -> Option<(String, Option<String>)> {
+    let [mut written, mut taken, mut destroyed, mut deleted, mut readable]: [Vec<u64>; 5] =
+        Default::default();
+    for version in old.versions() {
+        let is_pruned = present.is_some_and(|present| version.number < present.oldest_version);
+        let numbers = match present.and_then(|present| present.version(version.number)) {
+            None if is_pruned && version.created_ms <= cut_ms => continue,
+            None => &mut written,
+            Some(here) if here.created_ms != version.created_ms => &mut taken,
+            Some(here) if here.destroyed => continue,
+            Some(_) if version.destroyed => &mut destroyed,
+            Some(here) if here.deletion_ms.is_some() == version.deletion_ms.is_some() => continue,
+            Some(_) if version.deletion_ms.is_some() => &mut deleted,
+            Some(_) => &mut readable,
+        };
+        numbers.push(version.number);
+    }
+    let newest = written.last().max(taken.last());
+    let by = newest.and_then(|number| old.authors().of(*number).map(|author| author.actor.clone()));
+    let kinds = [
+        (taken, "written (not the same as here)"),
+        (written, "written"),
+        (destroyed, "destroyed"),
+        (deleted, "deleted"),
+        (readable, "not deleted"),
+    ];
+    let mut changes: Vec<_> =
+        kinds.iter().filter_map(|(numbers, what)| Some(format!("{} {what}", named(numbers)?))).collect();
+    if present.map_or(changes.is_empty(), |present| has_other_metadata(old, present)) {
+        changes.push("other metadata".to_owned());
+    }
+    (!changes.is_empty()).then(|| (changes.join("; "), by))
+}
+
+fn has_other_metadata(old: &Meta, present: &Meta) -> bool {
+    let settings = |meta: &Meta| {
+        (
+            meta.max_versions,
+            meta.cas_required,
+            meta.metadata_cas_required,
+            meta.delete_version_after_s,
+            meta.expires_ms,
+        )
+    };
+    let details = |meta: &Meta| {
+        meta.details().ok().map(|details| (details.labels, details.description, details.settings))
+    };
+    settings(old) != settings(present)
+        || details(old) != details(present)
+        || old.custom_metadata != present.custom_metadata
+        || old.resource_policy != present.resource_policy
+        || old.replicas != present.replicas
+        || (old.current() != old.current_version && old.current() != present.current())
+        || (old.current_version == present.current_version && old.current() != present.current())
+}
+
+fn named(numbers: &[u64]) -> Option<String> {
+    match numbers {
+        [] => None,
+        [only] => Some(format!("version {only}")),
+        [first, .., last] => Some(format!("{} versions from {first} to {last}", numbers.len())),
+    }
+}

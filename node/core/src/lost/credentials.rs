@@ -1,0 +1,157 @@
+//! The credentials that the old site has ended or issued. One can end without a change of its own record, as a token does with its
+//! parent, so each state is asked which are valid.
+
+use conclave_access::token::credentials::TOKEN;
+use conclave_kernel::backend::Class;
+use conclave_kernel::credential::{Credential, CredentialType, Selection};
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::scan::right_after;
+use conclave_kernel::shell::quoted;
+use conclave_kernel::view::{Cursor, Record, ViewError};
+use conclave_kernel::{Context, Error, Mount, MountTable, View};
+use rand::CryptoRng;
+
+use super::{Category, Comparison, Loss, Mounts, Visit};
+use crate::credentials::Credentials;
+use crate::lease::credential::LEASE;
+
+type IsFound<'a> = &'a dyn Fn(&[u8], &Record) -> Result<bool, ViewError>;
+
+impl Comparison<'_, '_, '_> {
+    pub(super) fn each_credential(
+        self,
+        mounts: &Mounts<'_>,
+        rng: &mut dyn CryptoRng,
+        visit: Visit<'_>,
+    ) -> Result<(), Error> {
+        let class = |key: &[u8]| mounts.index.find(key).map(|range| range.row.class);
+        // These are listed as objects.
+        let is_user = |key: &[u8]| matches!(class(key), Some(Class::Credential(Some(_), _)));
+        let is_settings = |key: &[u8]| {
+            let is_index = key.first() == Some(&Kind::LeaseOwner.byte());
+            !is_index && class(key).is_some_and(|class| !matches!(class, Class::Credential(..)))
+        };
+
+        // Eight bytes for each.
+        let mut valid = Vec::new();
+        self.each_valid(self.old, mounts.old, rng, &|_, _| Ok(true), &mut |kind, mount, one| {
+            valid.push(digest(kind, mount, &one))
+        })?;
+        valid.sort_unstable();
+
+        let was_there = |key: &[u8], record: &Record| {
+            Ok(!is_user(key) && (self.cut.was_deleted(key, record) || self.old.view.stamp(key)?.is_some()))
+        };
+        self.each_valid(self.present, mounts.present, rng, &was_there, &mut |kind, mount, one| {
+            if valid.binary_search(&digest(kind, mount, &one)).is_err() {
+                visit(ended(kind, one));
+            }
+        })?;
+
+        let is_new = |key: &[u8], record: &Record| {
+            Ok(is_settings(key)
+                || (record.revision > self.cut.index
+                    && !is_user(key)
+                    && self.present.view.stamp(key)?.is_none()))
+        };
+        self.each_valid(self.old, mounts.old, rng, &is_new, &mut |kind, _, one| {
+            // The user of a lease stays in its system, since nobody revokes it.
+            if kind.name == LEASE.name || one.expires_ms == 0 || one.expires_ms > self.present.now_ms {
+                visit(issued(kind, one));
+            }
+        })
+    }
+
+    fn each_valid(
+        self,
+        of: &Context<'_>,
+        mounts: &MountTable,
+        rng: &mut dyn CryptoRng,
+        is_found: IsFound<'_>,
+        visit: &mut dyn FnMut(&'static CredentialType, &Mount, Credential),
+    ) -> Result<(), Error> {
+        let view = Filtered { view: of.view, is_found };
+        let ctx =
+            Context { view: &view, barrier: of.barrier, now_ms: of.now_ms, agreed_ms: of.agreed_ms, rng };
+        let all = Credentials { engines: self.types.engines, methods: self.methods, mounts };
+        all.each(&ctx, &Selection { everything: true, ..Selection::default() }, &mut |kind, mount, one| {
+            visit(kind, mount, one);
+            Ok(())
+        })
+    }
+}
+
+fn digest(kind: &CredentialType, mount: &Mount, credential: &Credential) -> [u8; 8] {
+    let hash = blake3::hash([kind.name, mount.uuid(), &credential.id].join("\0").as_bytes());
+    *hash.as_bytes().first_chunk().expect("a hash is longer")
+}
+
+pub(super) fn ended(kind: &CredentialType, credential: Credential) -> Loss {
+    let command = match kind.name {
+        name if name == TOKEN.name => "token revoke -accessor",
+        name if name == LEASE.name => "lease revoke",
+        _ => "leaked -revoke",
+    };
+    let advice = format!("conclave {command} {}", quoted(&credential.id));
+    let change = format!("ended, and valid here: {}", credential.description);
+    Loss::new(Category::Revocation, kind.name, credential.id, change, advice)
+}
+
+fn issued(kind: &CredentialType, credential: Credential) -> Loss {
+    let (category, advice) = match kind.name == LEASE.name {
+        true => (Category::Lease, "delete its user; for a database, see 'conclave lease reconcile'"),
+        false => (Category::Credential, "this cluster has no record of it: issue another"),
+    };
+    Loss {
+        time_ms: Some(credential.issued_ms).filter(|issued_ms| *issued_ms > 0),
+        by: Some(credential.maker.name.clone()).filter(|name| !name.is_empty()),
+        ..Loss::new(category, kind.name, credential.id, format!("issued: {}", credential.description), advice)
+    }
+}
+
+/// Scans find only some records. All can be read by their keys, so what is found is judged as in the whole state.
+struct Filtered<'a> {
+    view: &'a dyn View,
+    is_found: IsFound<'a>,
+}
+
+impl View for Filtered<'_> {
+    fn format(&self) -> u32 {
+        self.view.format()
+    }
+
+    fn get(&self, key: &[u8]) -> Result<Option<Record>, ViewError> {
+        self.view.get(key)
+    }
+
+    fn cursor(&self) -> Box<dyn Cursor + '_> {
+        Box::new(FilteredCursor { cursor: self.view.cursor(), prefix: Vec::new(), is_found: self.is_found })
+    }
+
+    fn cursor_below(&self, prefix: &[u8]) -> Box<dyn Cursor + '_> {
+        Box::new(FilteredCursor {
+            cursor: self.view.cursor_below(prefix),
+            prefix: prefix.to_vec(),
+            is_found: self.is_found,
+        })
+    }
+}
+
+struct FilteredCursor<'a> {
+    cursor: Box<dyn Cursor + 'a>,
+    prefix: Vec<u8>,
+    is_found: IsFound<'a>,
+}
+
+impl Cursor for FilteredCursor<'_> {
+    fn seek(&mut self, from: &[u8]) -> Result<Option<(Vec<u8>, Record)>, ViewError> {
+        let mut next = self.cursor.seek(from)?;
+        while let Some((key, record)) = next.filter(|(key, _)| key.starts_with(&self.prefix)) {
+            if (self.is_found)(&key, &record)? {
+                return Ok(Some((key, record)));
+            }
+            next = self.cursor.seek(&right_after(&key))?;
+        }
+        Ok(None)
+    }
+}

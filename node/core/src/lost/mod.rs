@@ -1,0 +1,207 @@
+//! Lists what a superseded site has changed beyond the *cut*, the last entry that the promoted site had of it.
+//!
+//! Nobody has the state at the cut any more. But a record's revision says whether it was written since, and the old site's log says
+//! which records it deleted. A change that was fetched or repeated makes no difference any more, and leaves the list.
+
+mod credentials;
+mod records;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, HashMap};
+
+use conclave_access::method::LoginMethods;
+use conclave_kernel::backend::{RecordIndex, RecordTypes};
+use conclave_kernel::restore::{DivergedSecret, SecretPair};
+use conclave_kernel::shell::quoted;
+use conclave_kernel::time::time_text;
+use conclave_kernel::view::Record;
+use conclave_kernel::{Context, Error, Mount, MountTable};
+use serde_json::{Value, json};
+
+#[derive(Default)]
+pub struct Cut {
+    /// Both sites have the same entries up to this one.
+    pub index: u64,
+    /// Unix milliseconds of the cluster's time, as all times here.
+    pub time_ms: u64,
+    /// The keys that the old site's log deletes after it, each with the index of its entry.
+    pub deleted: HashMap<Vec<u8>, u64>,
+    /// The time of each of those entries that the log still has.
+    pub times_ms: BTreeMap<u64, u64>,
+}
+
+impl Cut {
+    /// Of a present record that the old state lacks: whether that site had it. If not, it is new here.
+    fn was_deleted(&self, key: &[u8], present: &Record) -> bool {
+        present.revision <= self.index || self.deleted.contains_key(key)
+    }
+
+    /// When the old site wrote or deleted a record.
+    fn time_of(&self, key: &[u8], old: Option<&Record>) -> Option<u64> {
+        let index = old.map(|old| &old.revision).or_else(|| self.deleted.get(key))?;
+        self.times_ms.get(index).copied()
+    }
+}
+
+/// The most urgent first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Category {
+    Revocation,
+    Key,
+    Mount,
+    Secret,
+    Object,
+    Lease,
+    Credential,
+}
+
+impl Category {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Revocation => "revocation",
+            Self::Key => "key",
+            Self::Mount => "mount",
+            Self::Secret => "secret",
+            Self::Object => "object",
+            Self::Lease => "lease",
+            Self::Credential => "credential",
+        }
+    }
+}
+
+/// One change. It has no value, and nothing that grants access.
+pub struct Loss {
+    pub category: Category,
+    /// For operators: "policy", "token".
+    pub noun: &'static str,
+    /// As commands take it; for a credential, its ID.
+    pub path: String,
+    /// Only callers who may know of this API path see the change.
+    pub guarded_by: Option<String>,
+    pub change: String,
+    pub time_ms: Option<u64>,
+    pub by: Option<String>,
+    /// The promoted site has written the same record since.
+    pub is_changed_here: bool,
+    pub advice: String,
+}
+
+impl Loss {
+    fn new(
+        category: Category,
+        noun: &'static str,
+        path: String,
+        change: impl Into<String>,
+        advice: impl Into<String>,
+    ) -> Self {
+        let (change, advice) = (change.into(), advice.into());
+        Self {
+            category,
+            noun,
+            path,
+            guarded_by: None,
+            change,
+            time_ms: None,
+            by: None,
+            is_changed_here: false,
+            advice,
+        }
+    }
+
+    pub fn to_json(&self) -> Value {
+        json!({
+            "class": self.category.name(),
+            "type": self.noun,
+            "path": self.path,
+            "change": self.change,
+            "time": self.time_ms.map(time_text),
+            "by": self.by,
+            "changed_here": self.is_changed_here,
+            "advice": self.advice,
+        })
+    }
+}
+
+/// Two states of one cluster. Their barriers make the same keys of paths, but may have different terms.
+#[derive(Clone, Copy)]
+pub struct Comparison<'a, 'o, 'p> {
+    /// At the time of its last entry.
+    pub old: &'a Context<'o>,
+    pub present: &'a Context<'p>,
+    pub cut: &'a Cut,
+    pub types: RecordTypes,
+    pub methods: LoginMethods,
+    pub describe_secret: fn(&SecretPair<'_>) -> Result<Option<DivergedSecret>, Error>,
+}
+
+type Visit<'v> = &'v mut dyn FnMut(Loss);
+
+struct Mounts<'a> {
+    old: &'a MountTable,
+    present: &'a MountTable,
+    /// Of the old site's mounts.
+    index: RecordIndex<'a>,
+}
+
+impl Comparison<'_, '_, '_> {
+    /// Reads both states from end to end.
+    pub fn each(self, rng: &mut dyn rand::CryptoRng, visit: &mut dyn FnMut(Loss)) -> Result<(), Error> {
+        let old = MountTable::load(self.old.view, self.old.barrier)?;
+        let present = MountTable::load(self.present.view, self.present.barrier)?;
+        let mounts =
+            Mounts { old: &old, present: &present, index: self.types.index(self.old.barrier, old.iter()) };
+        self.each_mount(&mounts, visit);
+        self.each_record(&mounts, visit)?;
+        self.each_setting(visit)?;
+        self.each_credential(&mounts, rng, visit)
+    }
+
+    /// The table is one record. If both sites have written it, it may not say which of them made a difference.
+    fn each_mount(self, &Mounts { old, present, .. }: &Mounts<'_>, visit: Visit<'_>) {
+        if old.revision() <= self.cut.index {
+            return;
+        }
+        let is_changed_here = present.revision() > self.cut.index;
+        let loss = |path: &str, change: &str, advice: &str| Loss {
+            is_changed_here,
+            ..Loss::new(Category::Mount, "mount", path.to_owned(), change, advice)
+        };
+        for mount in old.iter() {
+            match same_mount(present, mount) {
+                None => visit(loss(mount.path(), "enabled", &fetch(mount.path()))),
+                Some(here) if here.path() != mount.path() => {
+                    visit(loss(mount.path(), &format!("is at {} here", here.path()), REPEAT));
+                }
+                Some(here) if here.record != mount.record => {
+                    visit(loss(mount.path(), "other settings", REPEAT))
+                }
+                Some(_) => {}
+            }
+        }
+        for mount in present.iter().filter(|mount| same_mount(old, mount).is_none()) {
+            let trashed = old.trashed.iter().find(|trashed| trashed.record.uuid == mount.uuid());
+            let (time_ms, by) =
+                trashed.map(|trashed| (trashed.deleted_ms, trashed.deleted_by.clone())).unzip();
+            let change = if trashed.is_none() && is_changed_here {
+                "disabled, unless it is new here"
+            } else {
+                "disabled"
+            };
+            visit(Loss { time_ms, by, ..loss(mount.path(), change, REPEAT) });
+        }
+        if (&old.protected, old.trash_retention_s) != (&present.protected, present.trash_retention_s) {
+            visit(loss("sys/", "other protected objects, or another retention of the trash", REPEAT));
+        }
+    }
+}
+
+const REPEAT: &str = "repeat it here";
+
+fn same_mount<'t>(table: &'t MountTable, mount: &Mount) -> Option<&'t Mount> {
+    table.iter().find(|other| other.uuid() == mount.uuid())
+}
+
+fn fetch(path: &str) -> String {
+    format!("conclave operator snapshot restore -only={} FILE", quoted(path))
+}

@@ -1,0 +1,72 @@
+//! Reads the data that a node has set aside because another site was promoted.
+
+use std::path::Path;
+
+use crate::chunk::{Chunk, ExpiryFloor};
+use crate::error::StorageError;
+use crate::format;
+use crate::log_store::READ_BYTES_MAX;
+use crate::reader::StateReader;
+use crate::store::{Opened, Options, Store};
+use crate::types::{Entry, LogId};
+
+/// It is opened beside a running node's own data, and read from end to end.
+const BLOCK_CACHE_BYTES: usize = 8 * 1024 * 1024;
+
+/// The folder is locked until this is dropped. All functions block on the disk.
+pub struct SupersededStore(Opened);
+
+impl SupersededStore {
+    /// Applies the rest of the log: nothing says any more which entries were committed, and any may have been acknowledged.
+    pub fn open(folder: &Path) -> Result<Self, StorageError> {
+        if format::of(folder)?.is_none() {
+            return Err(StorageError::damaged("the file FORMAT is missing"));
+        }
+        let store = Self(Store::open(folder, &Options { block_cache_bytes: BLOCK_CACHE_BYTES })?);
+        let shared = store.0.reader.shared();
+        let (state, first) = (shared.state(), shared.applied_index() + 1);
+        if store.first_index() > first {
+            return Err(StorageError::Snapshot("the node was installing one when it stopped".into()));
+        }
+        store.each_entry(first, |entry| {
+            let mut chunk = Chunk::new(&state, state.progress()?, ExpiryFloor::default(), false);
+            chunk.apply(entry)?;
+            shared.announce(chunk.last_index());
+            shared.publish_applied(&chunk.commit()?.progress);
+            Ok(())
+        })?;
+        Ok(store)
+    }
+
+    pub fn reader(&self) -> &StateReader {
+        &self.0.reader
+    }
+
+    /// The last entry that the state has.
+    pub fn last(&self) -> Result<Option<LogId>, StorageError> {
+        Ok(self.0.reader.view(|view| view.progress())?.last_applied)
+    }
+
+    /// The entries before this one are purged.
+    pub fn first_index(&self) -> u64 {
+        self.0.log.purged().map_or(0, |purged| purged.index() + 1)
+    }
+
+    /// Visits the entries from the index `from` on that the log still has.
+    pub fn each_entry(
+        &self,
+        from: u64,
+        mut visit: impl FnMut(Entry) -> Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
+        let (mut next, end) =
+            (from.max(self.first_index()), self.0.log.last().map_or(0, |last| last.index() + 1));
+        while next < end {
+            let entries = self.0.log.read(next, end, READ_BYTES_MAX)?;
+            let last =
+                entries.last().ok_or_else(|| StorageError::damaged(format!("the log lacks entry {next}")))?;
+            next = last.log_id.index() + 1;
+            entries.into_iter().try_for_each(&mut visit)?;
+        }
+        Ok(())
+    }
+}
