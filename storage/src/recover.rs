@@ -14,7 +14,9 @@ use crate::error::StorageError;
 use crate::format;
 use crate::log_store::READ_BYTES_MAX;
 use crate::store::{Opened, Options, Store};
-use crate::types::{Entry, EntryPayload, LeaderId, LogId, Membership, NodeId, StoredMembership, Vote};
+use crate::types::{
+    Entry, EntryPayload, LeaderId, LogId, Membership, Node, NodeId, StoredMembership, Suffrage, Vote,
+};
 
 /// The data directory of a stopped member, locked until this is dropped.
 pub struct OfflineStore {
@@ -66,8 +68,11 @@ impl OfflineStore {
         let term = voted.max(last.map_or(0, |last| last.committed_leader_id().term)) + 1;
         let leader = LeaderId::new(term, node_id);
         let log_id = LogId::new(leader, last.map_or(0, |last| last.index() + 1));
-        let alone = Membership::new(vec![[node_id].into()], BTreeMap::from([(node_id, node)]))
-            .expect("the voter is among the nodes");
+        let alone = Membership::new(
+            vec![[node_id].into()],
+            BTreeMap::from([(node_id, Node { suffrage: Suffrage::Voter, ..node })]),
+        )
+        .expect("the voter is among the nodes");
         let entry = Entry { log_id, payload: EntryPayload::Membership(alone) };
         self.opened.log.write_offline(&Vote { leader_id: leader, committed: false }, &entry)?;
         Ok(log_id)

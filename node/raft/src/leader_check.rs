@@ -2,6 +2,7 @@
 //!
 //! Times are counted in checks, so that a pause of the leader's own process is no evidence of anything.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +21,8 @@ const INTERVAL: Duration = Duration::from_millis(100);
 const QUORUM_TIMEOUT: Duration = Duration::from_millis(1500);
 /// How long another node must have been better, beside the time for calls: longer than reports take to agree.
 const EVIDENCE: Duration = Duration::from_secs(1);
+/// The same for a node that is only in the better zone: that can wait until a link has stopped flapping, or a shutdown is over.
+const ZONE_EVIDENCE: Duration = Duration::from_secs(10);
 /// A successor is at most so many entries behind.
 const LAG_ENTRIES_MAX: u64 = 1_000;
 /// Pause after a handover, whether it succeeded or not.
@@ -52,12 +55,14 @@ pub async fn hand_over_to_better(dependencies: Dependencies, membership: Members
     let (mut newest, mut lasted) = (None, Duration::ZERO);
     loop {
         sleep(INTERVAL).await;
-        let better = survey(&dependencies).and_then(|survey| survey.better_leader());
+        let better =
+            survey(&dependencies, membership.preferred_leaders()).and_then(|survey| survey.better_leader());
         let reason = better.map(|(_, reason)| reason);
         lasted = if reason == newest { lasted + INTERVAL } else { Duration::ZERO };
         newest = reason;
+        let evidence = if reason == Some(Reason::Zone) { ZONE_EVIDENCE } else { EVIDENCE };
         let Some((successor, reason)) =
-            better.filter(|_| lasted >= EVIDENCE + dependencies.roster.health.call_grace())
+            better.filter(|_| lasted >= evidence + dependencies.roster.health.call_grace())
         else {
             continue;
         };
@@ -66,6 +71,7 @@ pub async fn hand_over_to_better(dependencies: Dependencies, membership: Members
             Reason::Disk => {
                 tracing::warn!(to, "transferring leadership, because this node's disk is slow or hangs")
             }
+            Reason::Zone => tracing::info!(to, "transferring leadership to the zone that should lead"),
             Reason::Links => {
                 tracing::warn!(to, "transferring leadership, because that node reaches more voters")
             }
@@ -79,7 +85,7 @@ pub async fn hand_over_to_better(dependencies: Dependencies, membership: Members
 }
 
 /// `None`: this node does not lead.
-fn survey(dependencies: &Dependencies) -> Option<Survey> {
+fn survey(dependencies: &Dependencies, preferred: BTreeSet<u64>) -> Option<Survey> {
     let Dependencies { node_id, raft, roster, reader, .. } = dependencies;
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
@@ -95,5 +101,6 @@ fn survey(dependencies: &Dependencies) -> Option<Survey> {
         voters: metrics.membership_config.membership().voter_ids().collect(),
         reached: roster.health.reached(),
         caught_up: caught_up.map(|(voter, _)| *voter).collect(),
+        preferred,
     })
 }

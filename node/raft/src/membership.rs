@@ -4,6 +4,7 @@
 //! died, completes it. A node id is never given to another node: it stands for one log.
 
 pub mod guard;
+pub mod placement;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -38,7 +39,7 @@ pub enum MembershipError {
     NotLeader,
     #[error("node {0} is not a member")]
     NotMember(u64),
-    #[error("this is the cluster's only voter: add another node first")]
+    #[error("this is the cluster's only voter: add another node first, or promote one")]
     LastVoter,
     #[error(
         "this would stop the cluster, so nothing was changed: only {living} of the {voters} remaining voters \
@@ -85,6 +86,18 @@ pub struct Member {
     pub last_contact: Option<Duration>,
 }
 
+impl Member {
+    /// It is meant to vote, and does not yet.
+    pub fn awaits_vote(&self) -> bool {
+        self.role == Role::Learner && self.node.suffrage.is_voter()
+    }
+
+    /// It votes, and is no longer meant to.
+    pub fn awaits_demotion(&self) -> bool {
+        self.role != Role::Learner && !self.node.suffrage.is_voter()
+    }
+}
+
 /// Lists and changes the members. Cheap to clone.
 #[derive(Clone)]
 pub struct Membership {
@@ -93,6 +106,7 @@ pub struct Membership {
     /// Held during a change: the next one begins when it is committed.
     changing: Arc<Mutex<()>>,
     handing_over: Arc<Mutex<()>>,
+    leader_zone: Arc<parking_lot::Mutex<String>>,
     lease: Arc<LeaderLease>,
     grants: Arc<Grants>,
     peers: Peers,
@@ -111,6 +125,7 @@ impl Membership {
             proposer,
             changing: Arc::default(),
             handing_over: Arc::default(),
+            leader_zone: Arc::default(),
         }
     }
 
@@ -168,13 +183,14 @@ impl Membership {
         self.quorum_sets().pop().unwrap_or_default()
     }
 
-    /// The member whose "removal" or "promotion" has begun, and is not complete.
+    /// The member whose "removal", "demotion" or "promotion" has begun, and is not complete.
     pub fn pending(&self) -> Option<(u64, &'static str)> {
         // Raft leaves out the joint configuration where all old and new majorities overlap.
         let committed = self.raft.metrics().borrow_watched().committed_membership_config.clone();
         let (before, after) = (committed.membership().get_joint_config().first()?, self.voters());
         let node_id = *before.symmetric_difference(&after).next()?;
-        Some((node_id, if before.contains(&node_id) { "removal" } else { "promotion" }))
+        let loss = if self.is_meant_to_vote(node_id) { "removal" } else { "demotion" };
+        Some((node_id, if before.contains(&node_id) { loss } else { "promotion" }))
     }
 
     /// [`Membership::pending`], for a message.
@@ -202,20 +218,19 @@ impl Membership {
     pub async fn add_learner(&self, node_id: u64, node: Node) -> Result<(), MembershipError> {
         let _one_at_a_time = self.begin().await?;
         match self.node(node_id) {
-            Some(known) if known == node => Ok(()),
-            Some(_) => self.change(ChangeMembers::SetNodes(BTreeMap::from([(node_id, node)]))).await,
+            Some(known) => self.relocate(node_id, &known, node).await,
             None => self.change(ChangeMembers::AddNodes(BTreeMap::from([(node_id, node)]))).await,
         }
     }
 
-    /// Makes a learner a voter, if it has caught up.
+    /// Makes a learner a voter, if it has caught up. Does nothing unless it is meant to vote.
     ///
     /// # Errors
     /// [`MembershipError::NotNow`], or as every change.
     pub async fn promote(&self, node_id: u64) -> Result<(), MembershipError> {
         let _one_at_a_time = self.begin().await?;
         let member = self.member(node_id).ok_or(MembershipError::NotMember(node_id))?;
-        if member.role != Role::Learner {
+        if !member.awaits_vote() {
             return Ok(());
         }
         let new = BTreeSet::from([node_id]);
@@ -270,14 +285,20 @@ impl Membership {
         Ok(self.change(change).await?)
     }
 
-    /// Writes a member's new addresses into the membership.
+    /// Writes a member's new addresses and zone into the membership.
     pub async fn update_address(&self, node_id: u64, node: Node) -> Result<(), MembershipError> {
         let _one_at_a_time = self.begin().await?;
-        match self.node(node_id) {
-            None => Err(MembershipError::NotMember(node_id)),
-            Some(known) if known == node => Ok(()),
-            Some(_) => self.change(ChangeMembers::SetNodes(BTreeMap::from([(node_id, node)]))).await,
+        let known = self.node(node_id).ok_or(MembershipError::NotMember(node_id))?;
+        self.relocate(node_id, &known, node).await
+    }
+
+    /// The suffrage stays: the caller may have read it before another change.
+    async fn relocate(&self, node_id: u64, known: &Node, node: Node) -> Result<(), MembershipError> {
+        let node = Node { suffrage: known.suffrage, ..node };
+        if node == *known {
+            return Ok(());
         }
+        self.change(ChangeMembers::SetNodes(BTreeMap::from([(node_id, node)]))).await
     }
 
     /// Hands leadership to a voter that answers, is unsealed and has the log, and waits until another node leads.
@@ -286,7 +307,7 @@ impl Membership {
     /// [`MembershipError::NoSuccessor`] if there is none; [`MembershipError::NotTakenOver`].
     pub async fn transfer_leadership(&self) -> Result<(), MembershipError> {
         self.lead()?;
-        self.transfer_leadership_to(self.successor().await?).await
+        self.transfer_leadership_to(self.successor(&self.voters()).await?).await
     }
 
     /// Hands leadership to `node_id`, and waits until this node no longer leads.
@@ -365,13 +386,21 @@ impl Membership {
         let guard = self.changing.lock().await;
         self.lead()?;
         if self.is_joint() {
+            let leaving =
+                self.quorum_sets().first().map(|before| before - &self.voters()).unwrap_or_default();
+            let is_demotion = leaving.iter().any(|voter| !self.is_meant_to_vote(*voter));
             // Any change ends a joint configuration; this one has no other effect.
-            self.change(ChangeMembers::AddVoterIds(BTreeSet::new())).await?;
+            self.change_and_retain(ChangeMembers::AddVoterIds(BTreeSet::new()), is_demotion).await?;
         }
         Ok(guard)
     }
 
     async fn change(&self, change: ChangeMembers) -> Result<(), MembershipError> {
+        self.change_and_retain(change, false).await
+    }
+
+    /// `retain`: whether nodes that lose their vote stay as learners.
+    async fn change_and_retain(&self, change: ChangeMembers, retain: bool) -> Result<(), MembershipError> {
         let _under_way = self.grants.begin_change().await;
         let deadline = Instant::now() + CHANGE_TIMEOUT;
         let pending = || {
@@ -379,8 +408,7 @@ impl Membership {
                 self.pending_text().unwrap_or_else(|| "a change of the membership".to_owned()),
             )
         };
-        // Removed voters do not stay as learners.
-        match timeout_at(deadline, self.raft.change_membership(change, false)).await {
+        match timeout_at(deadline, self.raft.change_membership(change, retain)).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(RaftError::APIError(error))) => Err(match error {
                 ClientWriteError::ForwardToLeader(_) => MembershipError::NotLeader,

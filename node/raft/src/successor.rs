@@ -20,6 +20,8 @@ pub enum Reason {
     Disk,
     /// The successor is connected to all voters that the leader is, and to more.
     Links,
+    /// The successor is in the zone that should lead, and as fit as the leader.
+    Zone,
 }
 
 /// What a leader knows of the voters.
@@ -30,6 +32,8 @@ pub struct Survey {
     /// The members that answer the leader.
     pub reached: BTreeMap<u64, Option<PingResponse>>,
     pub caught_up: BTreeSet<u64>,
+    /// Those of the zone that should lead.
+    pub preferred: BTreeSet<u64>,
 }
 
 impl Survey {
@@ -40,15 +44,28 @@ impl Survey {
         let own_links = self.links(self.leader);
         let able = self.reports().filter(|(voter, report)| !report.sealed && self.caught_up.contains(voter));
         let mut able: Vec<_> = able.filter(|(voter, _)| self.links(*voter).is_superset(&own_links)).collect();
-        able.sort_by_key(|(_, report)| report.sync_ms);
-        able.into_iter().find_map(|(voter, report)| {
+        able.sort_by_key(|(voter, report)| (!self.preferred.contains(voter), report.sync_ms));
+        let fitter = able.iter().find_map(|&(voter, report)| {
             if is_slow && is_quicker(report) && !planted::is(Bug::SlowLeaderStays) {
                 return Some((voter, Reason::Disk));
             }
             let is_better_linked =
                 self.links(voter).len() > own_links.len() && !planted::is(Bug::CutLinksIgnored);
             (is_better_linked && sync_of(report) < SYNC_HUNG).then_some((voter, Reason::Links))
-        })
+        });
+        if fitter.is_some() || self.preferred.contains(&self.leader) {
+            return fitter;
+        }
+        let preferred = able
+            .iter()
+            .find(|(voter, report)| self.preferred.contains(voter) && self.would_stay(sync_of(report)));
+        preferred.map(|(voter, _)| (*voter, Reason::Zone))
+    }
+
+    /// Whether a leader with such a disk would not hand over again.
+    fn would_stay(&self, sync: Duration) -> bool {
+        let all = self.reports().map(|(_, report)| sync_of(report)).chain([self.leaders_sync]);
+        sync < SYNC_HUNG && all.filter(|other| is_much_slower(sync, *other)).count() <= self.voters.len() / 2
     }
 
     fn reports(&self) -> impl Iterator<Item = (u64, &PingResponse)> {
@@ -91,7 +108,21 @@ mod tests {
                 .map(|(id, sync_ms, reached)| (*id, Some(report(*sync_ms, reached))))
                 .collect(),
             caught_up: [2, 3].into(),
+            preferred: BTreeSet::new(),
         }
+    }
+
+    #[test]
+    fn the_preferred_zone_leads_unless_it_would_hand_over_again() {
+        let better = |preferred: &[u64], sync_ms, reached: &[u64]| {
+            let preferred = preferred.iter().copied().collect();
+            Survey { preferred, ..survey(1, &[(2, 1, &[1, 3]), (3, sync_ms, reached)]) }.better_leader()
+        };
+        assert_eq!(better(&[3], 2, &[1, 2]), Some((3, Reason::Zone)));
+        assert_eq!(better(&[1, 3], 1, &[1, 2]), None, "the leader is there");
+        assert_eq!(better(&[3], 400, &[1, 2]), None, "a slow disk");
+        assert_eq!(better(&[3], 1, &[1]), None, "a cut link");
+        assert_eq!(better(&[4], 1, &[1, 2]), None, "no voter");
     }
 
     #[test]

@@ -14,7 +14,7 @@ use futures::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver as _;
 use tokio::time::{Instant, sleep};
 
-use super::{Membership, MembershipError, Role};
+use super::{Membership, MembershipError};
 use crate::ProposeError;
 pub use crate::peer_health::SYNC_HUNG;
 
@@ -110,10 +110,11 @@ impl Membership {
         Err(MembershipError::NoMajorityLeft { living: (goal & &living).len(), voters: goal.len(), unfit })
     }
 
-    /// The first other voter that shows that it can lead. Nothing is written, since this node's disk may hang.
-    pub(super) async fn successor(&self) -> Result<u64, MembershipError> {
+    /// The first of `candidates`, other than this node, that shows that it can lead. Nothing is written, since this node's disk
+    /// may hang.
+    pub(super) async fn successor(&self, candidates: &BTreeSet<u64>) -> Result<u64, MembershipError> {
         let mut voters = self.members();
-        voters.retain(|member| member.role == Role::Voter);
+        voters.retain(|member| member.node_id != self.node_id && candidates.contains(&member.node_id));
         // Equals take turns.
         voters.sort_by_key(|member| member.node_id < self.node_id);
         let furthest =

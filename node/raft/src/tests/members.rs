@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use conclave_storage::types::{self, EntryPayload};
+use conclave_storage::types::{self, EntryPayload, Suffrage};
 
 use super::*;
 use crate::{MembershipError, PeerError, ReadIndexError, Role};
@@ -174,6 +174,49 @@ async fn a_node_that_was_away_accepts_a_leader_it_never_heard_of() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_change_that_a_leader_left_half_made_is_completed_by_the_next() {
     let mut cluster = Cluster::start(3).await;
+    let joint = vec![BTreeSet::from([1, 2]), BTreeSet::from([1, 2, 3])];
+    let nodes: BTreeMap<u64, Node> = (1..=3).map(|node_id| (node_id, cluster.info(node_id))).collect();
+    restart_with(&mut cluster, types::Membership::new(joint, nodes).unwrap()).await;
+    assert_eq!(cluster.leader().await.membership.quorum_sets().len(), 2);
+    cluster.change(|membership| async move { membership.complete().await }).await;
+    assert_eq!(cluster.leader().await.membership.quorum_sets(), [BTreeSet::from([1, 2, 3])]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_demotion_that_a_leader_left_half_made_removes_nobody() {
+    let mut cluster = Cluster::start(3).await;
+    let mut nodes: BTreeMap<u64, Node> = (1..=3).map(|node_id| (node_id, cluster.info(node_id))).collect();
+    nodes.insert(4, Node { suffrage: Suffrage::NonVoter, ..Node::default() });
+    let joint = vec![BTreeSet::from([1, 2, 3, 4]), BTreeSet::from([1, 2, 3])];
+    restart_with(&mut cluster, types::Membership::new(joint, nodes).unwrap()).await;
+    cluster.change(|membership| async move { membership.complete().await }).await;
+    let leader = &cluster.leader().await.membership;
+    eventually("it is a learner", || leader.members().pop().filter(|last| last.role == Role::Learner)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn votes_follow_the_suffrages_and_are_given_before_they_are_taken() {
+    let mut cluster = Cluster::start(1).await;
+    cluster.boot(2).await;
+    let first = cluster.leader().await.membership.clone();
+    first.add_learner(2, Node { suffrage: Suffrage::NonVoter, ..cluster.info(2) }).await.unwrap();
+    first.update_address(2, cluster.info(2)).await.unwrap();
+    first.promote(2).await.unwrap();
+    let mut suffrages = BTreeMap::from([(1, Suffrage::NonVoter)]);
+    assert_eq!(first.set_suffrages(&suffrages).await, Err(MembershipError::LastVoter));
+    suffrages.insert(2, Suffrage::Voter);
+    first.set_suffrages(&suffrages).await.unwrap();
+    first.demote_due().await.unwrap();
+    assert_eq!(first.voters(), [1].into());
+    first.promote(2).await.unwrap();
+    cluster.change(|membership| async move { membership.demote_due().await }).await;
+    cluster.put("key", "v").await;
+    assert_eq!(cluster.node(1).read("key").await.as_deref(), Some("v"));
+    assert_eq!(cluster.node(2).membership.voters(), [2].into());
+}
+
+/// Restarts three nodes, each with this membership at the end of its log.
+async fn restart_with(cluster: &mut Cluster, membership: types::Membership) {
     let written = cluster.put("key", "v").await;
     eventually("all have all", || {
         cluster.running().all(|node| node.reader().applied_index() >= written).then_some(())
@@ -182,16 +225,10 @@ async fn a_change_that_a_leader_left_half_made_is_completed_by_the_next() {
     for node_id in 1..=3 {
         cluster.kill(node_id).await;
     }
-    let joint = vec![BTreeSet::from([1, 2]), BTreeSet::from([1, 2, 3])];
-    let nodes: BTreeMap<u64, Node> = (1..=3).map(|node_id| (node_id, cluster.info(node_id))).collect();
-    let membership = types::Membership::new(joint, nodes).unwrap();
     for node_id in 1..=3 {
         cluster.append(node_id, EntryPayload::Membership(membership.clone())).await;
     }
     for node_id in 1..=3 {
         cluster.restart(node_id).await;
     }
-    assert_eq!(cluster.leader().await.membership.quorum_sets().len(), 2);
-    cluster.change(|membership| async move { membership.complete().await }).await;
-    assert_eq!(cluster.leader().await.membership.quorum_sets(), [BTreeSet::from([1, 2, 3])]);
 }

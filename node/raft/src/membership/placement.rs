@@ -1,0 +1,168 @@
+//! Which members are meant to vote, and where the leader should be.
+//!
+//! One entry changes the suffrages of any number of members. Raft's voters then follow one at a time, promotions first. So any
+//! later leader can complete what was begun.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use conclave_storage::types::{ChangeMembers, Node, Suffrage};
+
+use super::{Member, Membership, MembershipError};
+
+impl Membership {
+    /// Records what these members are meant to be, if the cluster could work that way now. Nobody gains or loses a vote yet.
+    ///
+    /// # Errors
+    /// [`MembershipError::LastVoter`], [`MembershipError::NoSuccessor`], or as every change.
+    pub async fn set_suffrages(&self, suffrages: &BTreeMap<u64, Suffrage>) -> Result<(), MembershipError> {
+        let _one_at_a_time = self.begin().await?;
+        let (mut goal, mut changed) = (&self.voters() & &self.meant_voters(), BTreeMap::new());
+        for (&node_id, &suffrage) in suffrages {
+            let known = self.node(node_id).ok_or(MembershipError::NotMember(node_id))?;
+            if suffrage.is_voter() {
+                goal.insert(node_id);
+            } else {
+                goal.remove(&node_id);
+            }
+            if known.suffrage != suffrage {
+                changed.insert(node_id, Node { suffrage, ..known });
+            }
+        }
+        if changed.is_empty() {
+            return Ok(());
+        }
+        if goal.is_empty() {
+            return Err(MembershipError::LastVoter);
+        }
+        self.guard(&goal).await?;
+        if !goal.contains(&self.node_id) {
+            self.successor(&goal).await?;
+        }
+        self.change(ChangeMembers::SetNodes(changed)).await
+    }
+
+    /// Makes a voter a learner. Does nothing if it is meant to vote.
+    ///
+    /// # Errors
+    /// [`MembershipError::NotLeader`] also if it is this node, which then has handed over: repeat at the new leader.
+    pub async fn demote(&self, node_id: u64) -> Result<(), MembershipError> {
+        let one_at_a_time = self.begin().await?;
+        let mut goal = self.voters();
+        if self.is_meant_to_vote(node_id) || !goal.remove(&node_id) {
+            return Ok(());
+        }
+        if goal.is_empty() {
+            return Err(MembershipError::LastVoter);
+        }
+        self.guard(&goal).await?;
+        if node_id == self.node_id {
+            drop(one_at_a_time);
+            self.transfer_leadership().await?;
+            return Err(MembershipError::NotLeader);
+        }
+        self.change_and_retain(ChangeMembers::RemoveVoters([node_id].into()), true).await
+    }
+
+    /// Demotes all voters that are no longer meant to vote, once most of those that are meant to have their vote.
+    ///
+    /// # Errors
+    /// As [`Membership::demote`].
+    pub async fn demote_due(&self) -> Result<(), MembershipError> {
+        let (voters, meant) = (self.voters(), self.meant_voters());
+        if (&voters & &meant).len() <= meant.len() / 2 {
+            return Ok(());
+        }
+        let mut due = self.members();
+        due.retain(Member::awaits_demotion);
+        // The silent go first, since the majority may need the others until then. The leader goes last: one handover is enough.
+        due.sort_by_key(|member| {
+            (member.node_id == self.node_id, member.last_contact.map(std::cmp::Reverse))
+        });
+        for member in due {
+            self.demote(member.node_id).await?;
+        }
+        Ok(())
+    }
+
+    /// While this node leads outside `zone`, it hands over to a voter there that is as fit as itself. Empty: any zone will do.
+    pub fn prefer_leaders_in(&self, zone: &str) {
+        zone.clone_into(&mut self.leader_zone.lock());
+    }
+
+    pub(crate) fn preferred_leaders(&self) -> BTreeSet<u64> {
+        let zone = self.leader_zone.lock().clone();
+        if zone.is_empty() {
+            return BTreeSet::new();
+        }
+        self.ids_where(|node| node.zone == zone && node.suffrage.is_voter())
+    }
+
+    pub(super) fn is_meant_to_vote(&self, node_id: u64) -> bool {
+        self.meant_voters().contains(&node_id)
+    }
+
+    fn meant_voters(&self) -> BTreeSet<u64> {
+        self.ids_where(|node| node.suffrage.is_voter())
+    }
+
+    fn ids_where(&self, holds: impl Fn(&Node) -> bool) -> BTreeSet<u64> {
+        self.members().iter().filter(|member| holds(&member.node)).map(|member| member.node_id).collect()
+    }
+}
+
+/// The spare that should take the place of the voter `dead`: one of its zone, or else of the zone with the fewest voters.
+///
+/// Nothing undoes the exchange when the voter returns. So a vote never moves to a zone that the cluster could then not do
+/// without, nor to a second site: a zone with non-voters and no voter.
+pub fn spare_for(members: &[Member], dead: u64, healthy: &BTreeSet<u64>) -> Option<u64> {
+    let all = |suffrage: Suffrage| members.iter().filter(move |member| member.node.suffrage == suffrage);
+    let dead = all(Suffrage::Voter).find(|voter| voter.node_id == dead)?;
+    let rank = |spare: &Member| {
+        let beside = |suffrage| all(suffrage).filter(|other| other.node.zone == spare.node.zone).count();
+        let (voters, moves) = (beside(Suffrage::Voter), spare.node.zone != dead.node.zone);
+        let is_second_site = voters == 0 && beside(Suffrage::NonVoter) > 0;
+        let stays_minority = 2 * (voters + 1) < all(Suffrage::Voter).count();
+        (!moves || stays_minority && !is_second_site).then_some((moves, voters, spare.node_id))
+    };
+    let spares = all(Suffrage::Spare).filter(|spare| healthy.contains(&spare.node_id));
+    spares.filter_map(rank).min().map(|(_, _, node_id)| node_id)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Role;
+
+    /// Each letter is a node's zone. Returns that of the spare that replaces the first voter; spares in `x` are not healthy.
+    fn chosen(voters: &str, spares: &str, non_voters: &str) -> Option<char> {
+        let mut members = Vec::new();
+        for (zones, suffrage) in
+            [(voters, Suffrage::Voter), (spares, Suffrage::Spare), (non_voters, Suffrage::NonVoter)]
+        {
+            for zone in zones.chars() {
+                let node = Node { zone: zone.into(), suffrage, ..Node::default() };
+                let role = if suffrage.is_voter() { Role::Voter } else { Role::Learner };
+                let node_id = members.len() as u64;
+                members.push(Member { node_id, node, role, last_log_index: None, last_contact: None });
+            }
+        }
+        let healthy =
+            members.iter().filter(|member| member.node.zone != "x").map(|member| member.node_id).collect();
+        members[spare_for(&members, 0, &healthy)? as usize].node.zone.chars().next()
+    }
+
+    #[test]
+    fn a_spare_of_the_same_zone_goes_first_and_then_one_of_the_smallest() {
+        assert_eq!(chosen("aaa", "ba", ""), Some('a'));
+        assert_eq!(chosen("aabbc", "bc", ""), Some('c'));
+        assert_eq!(chosen("aabbc", "cd", ""), Some('d'));
+    }
+
+    #[test]
+    fn no_spare_is_taken_that_would_make_things_worse() {
+        assert_eq!(chosen("abc", "b", ""), None, "the loss of b would stop the cluster from then on");
+        assert_eq!(chosen("aaa", "b", "bbb"), None, "the second site");
+        assert_eq!(chosen("xxx", "x", ""), None, "not healthy");
+        assert_eq!(chosen("aaa", "", "a"), None, "a non-voter is no spare");
+    }
+}
