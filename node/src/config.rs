@@ -24,6 +24,7 @@ use std::time::Duration;
 use conclave_core::backup_schedule::Schedule;
 use conclave_kernel::mount::MountDefaults;
 use conclave_proto::secret::Secret;
+use conclave_storage::types::Suffrage;
 
 pub use self::block::{Block, ConfigError};
 use self::declared::Declared;
@@ -41,6 +42,8 @@ use crate::raft::{RaftOptions, ReadProof};
 
 /// Longest name of a node, in bytes.
 const NODE_NAME_BYTES_MAX: usize = 64;
+/// What [`is_zone`] requires.
+pub const ZONE_SYNTAX: &str = "zone must be at most 64 letters, digits, '-', '_' or '.'";
 /// How long a request waits for a leader, by default.
 const REQUEST_WAIT_MS: u64 = 5_000;
 /// Maximum age of stale reads, by default.
@@ -57,6 +60,10 @@ const VAULTS_DATA: [&str; 4] = ["vault.db", "raft/raft.db", "core/_keyring", "co
 #[derive(Debug)]
 pub struct Config {
     pub node_name: String,
+    /// Empty if the node has none.
+    pub zone: String,
+    /// What the node asks for when it first joins. From then on the membership has it.
+    pub suffrage: Suffrage,
     pub data_dir: PathBuf,
     /// All listeners of the API.
     pub listeners: Vec<ListenerSettings>,
@@ -257,10 +264,15 @@ impl Config {
         let formation = Formation {
             gives_api_addr: api_addr.is_none(),
             gives_cluster_addr: cluster_addr.is_none() && cluster_listen.ip().is_unspecified(),
-            ..formation::read(blocks, declared.non_voter, &mut warnings)?
+            ..formation::read(blocks, &mut warnings)?
         };
         let config = Self {
             node_name: settings.node_name.unwrap_or_else(|| host.clone()),
+            zone: settings.zone.unwrap_or_default().trim().to_owned(),
+            suffrage: suffrage(
+                settings.non_voter.unwrap_or(declared.non_voter),
+                settings.spare == Some(true),
+            )?,
             data_dir,
             audit,
             backup,
@@ -309,6 +321,9 @@ impl Config {
     fn check(&self) -> Result<(), ConfigError> {
         if !is_node_name(&self.node_name) {
             return Err(fault("node_name must be 1 to 64 letters, digits, '-', '_' or '.'"));
+        }
+        if !is_zone(&self.zone) {
+            return Err(fault(ZONE_SYNTAX));
         }
         if !self.api_addr.starts_with("http://") && !self.api_addr.starts_with("https://") {
             return Err(fault("api_addr must be a URL such as https://node1.example:8200"));
@@ -399,6 +414,22 @@ fn reachable(listen: SocketAddr, host: &str) -> String {
 pub fn is_node_name(name: &str) -> bool {
     (1..=NODE_NAME_BYTES_MAX).contains(&name.len())
         && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
+}
+
+/// Whether `zone` is the name of a zone, or empty for none.
+pub fn is_zone(zone: &str) -> bool {
+    zone.is_empty() || is_node_name(zone)
+}
+
+fn suffrage(non_voter: bool, spare: bool) -> Result<Suffrage, ConfigError> {
+    match (non_voter, spare) {
+        (false, false) => Ok(Suffrage::Voter),
+        (true, false) => Ok(Suffrage::NonVoter),
+        (false, true) => Ok(Suffrage::Spare),
+        (true, true) => {
+            Err(fault("a spare gets a vote by itself, and a non-voter never does: set only one of the two"))
+        }
+    }
 }
 
 #[cfg(test)]

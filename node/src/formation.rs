@@ -13,6 +13,7 @@ pub mod vote;
 use std::sync::{Arc, OnceLock};
 
 use conclave_core::seal::config::share_lock::Opening;
+use conclave_storage::types::Suffrage;
 use parking_lot::Mutex;
 
 use self::proof::Prover;
@@ -26,6 +27,8 @@ pub struct FormationState {
     pub findings: Mutex<Findings>,
     /// The member that `operator raft join -retry` has named.
     pub retried: Mutex<Option<Target>>,
+    /// What the last request to join has asked for, in place of the configuration.
+    pub suffrage: Mutex<Option<Suffrage>>,
     pub pending: Mutex<Option<PendingJoin>>,
     transport: OnceLock<Arc<dyn Transport>>,
 }

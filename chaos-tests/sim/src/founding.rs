@@ -119,7 +119,7 @@ fn formation(count: u64) -> Result<Formation> {
         initialize: file.blocks("initialize")?,
         founding: Vec::new(),
     };
-    Ok(formation::read(blocks, false, &mut Vec::new())?)
+    Ok(formation::read(blocks, &mut Vec::new())?)
 }
 
 impl FirstStart {

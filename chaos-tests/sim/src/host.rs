@@ -315,6 +315,8 @@ impl Host {
         let nowhere = SocketAddr::from(([127, 0, 0, 1], 0));
         Config {
             node_name: name(self.node_id),
+            zone: String::new(),
+            suffrage: conclave_storage::types::Suffrage::Voter,
             data_dir: self.directory.clone(),
             api_listen: nowhere,
             api_addr: format!("http://{}", name(self.node_id)),

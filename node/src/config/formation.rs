@@ -11,8 +11,6 @@ use super::block::{Block, ConfigError};
 /// Most `retry_join` blocks: each round asks all of them.
 pub const LISTED_MAX: usize = 32;
 
-pub const NO_NON_VOTERS: &str =
-    "permanent non-voters are not supported: every node gets a vote once it has caught up";
 pub const NO_AUTO_JOIN: &str = "nodes are not discovered through cloud providers: give each node's leader_api_addr, which may be a DNS name";
 
 /// The blocks of all configuration files, in their order.
@@ -67,10 +65,7 @@ fn matches(pattern: &str, url: &str) -> bool {
     number.is_some_and(|number| !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
-pub fn read(blocks: Blocks, non_voter: bool, warnings: &mut Vec<String>) -> Result<Formation, ConfigError> {
-    if non_voter {
-        return Err(ConfigError(format!("retry_join_as_non_voter: {NO_NON_VOTERS}")));
-    }
+pub fn read(blocks: Blocks, warnings: &mut Vec<String>) -> Result<Formation, ConfigError> {
     let founds = !blocks.founding.is_empty() || !blocks.initialize.is_empty();
     let steps = initialize::read(blocks.initialize)?;
     let mut formation = Formation { founds, steps, ..Formation::default() };

@@ -109,6 +109,15 @@ pub(super) struct Settings {
     /// This node's name, unique in the cluster [default: the host's name].
     #[arg(long, env = "CONCLAVE_NODE_NAME")]
     pub node_name: Option<String>,
+    /// The site or availability zone of this node: one name for all nodes that may be lost together.
+    #[arg(long, env = "CONCLAVE_ZONE")]
+    pub zone: Option<String>,
+    /// Join as a node that serves everything and does not vote. Later, 'operator raft promote' and 'demote' decide that.
+    #[arg(long, env = "CONCLAVE_NON_VOTER", num_args = 0..=1, default_missing_value = "true")]
+    pub non_voter: Option<bool>,
+    /// Join as a non-voter that takes the place of a voter that dies.
+    #[arg(long, env = "CONCLAVE_SPARE", num_args = 0..=1, default_missing_value = "true")]
+    pub spare: Option<bool>,
     /// Directory for the node's data.
     #[arg(long, env = "CONCLAVE_DATA_DIR")]
     pub data_dir: Option<PathBuf>,
@@ -231,6 +240,9 @@ impl Settings {
         }
         merge!(
             node_name,
+            zone,
+            non_voter,
+            spare,
             data_dir,
             api_listen,
             api_addr,

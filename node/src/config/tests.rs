@@ -272,3 +272,17 @@ fn every_spelling_of_an_audit_block_makes_a_device() {
         );
     }
 }
+
+#[test]
+fn zone_and_suffrage_are_read_by_our_names_and_by_vaults() {
+    let placed = |text, flags: &[&str]| with_file(text, flags).map(|config| (config.zone, config.suffrage));
+    let vaults = "storage \"raft\" {\npath = \"/d\"\nautopilot_redundancy_zone = \"b\"\nretry_join_as_non_voter = true\n}";
+    assert_eq!(placed(vaults, &[]).unwrap(), ("b".into(), Suffrage::NonVoter));
+    assert_eq!(placed(vaults, &["-zone=", "-non-voter=false"]).unwrap(), (String::new(), Suffrage::Voter));
+    assert_eq!(
+        placed("data_dir = '/d'\nzone = 'a'\nspare = true", &[]).unwrap(),
+        ("a".into(), Suffrage::Spare)
+    );
+    assert!(placed(vaults, &["-spare"]).unwrap_err().to_string().contains("only one"));
+    assert!(placed(vaults, &["-zone=a b"]).unwrap_err().to_string().contains(ZONE_SYNTAX));
+}

@@ -101,6 +101,8 @@ impl Variables<'_> {
             tls_disable: None,
             tls_cert_file: None,
             tls_key_file: None,
+            non_voter: None,
+            spare: None,
             join_addr: None,
             join_token: None,
             seal_key_file: None,

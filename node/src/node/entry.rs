@@ -60,6 +60,8 @@ impl OwnEntry {
         let (entry, formation) = (self.entry.lock(), &config.formation);
         Address {
             name: config.node_name.clone(),
+            zone: config.zone.clone(),
+            suffrage: config.suffrage,
             api_addr: match &*entry {
                 Some(entry) if formation.gives_api_addr => entry.url().to_owned(),
                 _ => config.api_addr.clone(),

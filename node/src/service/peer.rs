@@ -127,8 +127,8 @@ impl ClusterHandler for PeerService {
     ) -> Result<UpdateAddressResponse, Status> {
         let cluster = self.leading()?;
         let known = cluster.node(peer).ok_or_else(|| Status::permission_denied("not a member"))?;
-        let member =
-            Member { name: known.name, api_addr: request.api_addr, cluster_addr: request.cluster_addr };
+        let zone = request.zone.filter(|zone| crate::config::is_zone(zone)).unwrap_or(known.zone);
+        let member = Member { api_addr: request.api_addr, cluster_addr: request.cluster_addr, zone, ..known };
         cluster
             .membership
             .update_address(peer, member)

@@ -1,15 +1,18 @@
-//! The leader completes pending changes of the membership, promotes learners, and removes dead members if it is set to.
+//! The leader completes pending changes of the membership, gives and takes votes until they agree with the members' suffrages,
+//! replaces dead voters by spares, and removes dead members if it is set to.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_faults::{Bug, planted};
+use conclave_storage::types::Suffrage;
 use tokio::time::Instant;
 
 use crate::cluster::Cluster;
 use crate::raft::membership::guard::STATUS_TIMEOUT;
-use crate::raft::{Member, Role};
+use crate::raft::membership::placement::spare_for;
+use crate::raft::{Member, MembershipError, Role};
 use crate::service::sys::autopilot::Settings;
 use crate::service::sys::membership;
 use crate::service::write::AttemptError;
@@ -19,6 +22,8 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// A leader removes no member before it has led this long, unless the threshold is shorter: after a long outage, all nodes
 /// are overdue, and they come back one by one.
 const GRACE: Duration = Duration::from_secs(600);
+/// A leader that demotes itself hands over, and the request follows it. That should find something left to do, and report it.
+const REQUEST_HEAD_START: Duration = Duration::from_secs(2);
 
 pub async fn run(cluster: Arc<Cluster>) {
     let (mut leads_since, mut healthy_since) = (Instant::now(), BTreeMap::new());
@@ -26,26 +31,30 @@ pub async fn run(cluster: Arc<Cluster>) {
         tokio::time::sleep(PAUSE).await;
         if cluster.leader() != Some(cluster.node_id) || crate::health::lacks_majority(&cluster) {
             (leads_since, healthy_since) = (Instant::now(), BTreeMap::new());
+            cluster.membership.prefer_leaders_in("");
             continue;
         }
         if let Err(error) = cluster.membership.complete().await {
             tracing::debug!(%error, "a change of the membership is not completed yet");
         }
+        let settings = Settings::of(&cluster).unwrap_or_else(|error| {
+            tracing::debug!(%error, "autopilot's settings cannot be read: the defaults count");
+            Settings::default()
+        });
+        cluster.membership.prefer_leaders_in(&settings.leader_zone);
         for member in cluster.members() {
-            let dead = cluster.contacts.of(member.node_id).filter(|contact| contact.is_dead());
-            if dead.is_none() && member.role != Role::Learner {
-                continue;
-            }
-            let settings = Settings::of(&cluster).unwrap_or_else(|error| {
-                tracing::debug!(%error, "autopilot's settings cannot be read: the defaults count");
-                Settings::default()
-            });
             let since = healthy_since.remove(&member.node_id).unwrap_or_else(Instant::now);
-            if let Some(contact) = dead {
-                if is_overdue(&settings, contact.last.elapsed(), leads_since.elapsed()) {
+            if let Some(silent) = dead_for(&cluster, &member) {
+                let led = leads_since.elapsed();
+                if silent.min(led).as_secs() >= settings.spare_after_s
+                    && let Err(error) = replace_by_spare(&cluster, &settings, &member).await
+                {
+                    tracing::debug!(%error, "a dead voter is not replaced yet");
+                }
+                if is_overdue(&settings, silent, led) {
                     clean_up(&cluster, &settings, &member).await;
                 }
-            } else if is_healthy(&cluster, &settings, &member).await {
+            } else if member.awaits_vote() && is_healthy(&cluster, &settings, &member).await {
                 if since.elapsed().as_secs() < settings.stabilization_s {
                     healthy_since.insert(member.node_id, since);
                 } else if let Err(error) = cluster.membership.promote(member.node_id).await {
@@ -53,7 +62,71 @@ pub async fn run(cluster: Arc<Cluster>) {
                 }
             }
         }
+        if leads_since.elapsed() >= REQUEST_HEAD_START
+            && let Err(error) = complete_demotions(&cluster).await
+        {
+            tracing::debug!(%error, "a voter was not demoted yet");
+        }
     }
+}
+
+/// For how long a member has been silent, if it counts as dead.
+fn dead_for(cluster: &Cluster, member: &Member) -> Option<Duration> {
+    cluster
+        .contacts
+        .of(member.node_id)
+        .filter(|contact| contact.is_dead())
+        .map(|contact| contact.last.elapsed())
+}
+
+/// Promotions go first, as far as they can be made.
+async fn complete_demotions(cluster: &Cluster) -> Result<(), MembershipError> {
+    let Ok(_no_other_change) = cluster.admitting.try_lock() else { return Ok(()) };
+    if cluster.members().iter().any(|member| member.awaits_vote() && dead_for(cluster, member).is_none()) {
+        return Ok(());
+    }
+    cluster.membership.demote_due().await
+}
+
+/// The two exchange their suffrages, so the dead node is the spare when it returns.
+async fn replace_by_spare(
+    cluster: &Cluster,
+    settings: &Settings,
+    dead: &Member,
+) -> Result<(), MembershipError> {
+    let Ok(_no_other_change) = cluster.admitting.try_lock() else { return Ok(()) };
+    let (membership, members) = (&cluster.membership, cluster.members());
+    let living = members.iter().filter(|member| dead_for(cluster, member).is_none());
+    let mut candidates: BTreeSet<_> = living.map(|member| member.node_id).collect();
+    while let Some(spare) =
+        spare_for(&members, dead.node_id, &candidates).and_then(|spare| cluster.member(spare))
+    {
+        if is_healthy(cluster, settings, &spare).await {
+            membership
+                .set_suffrages(&[(spare.node_id, Suffrage::Voter), (dead.node_id, Suffrage::Spare)].into())
+                .await?;
+            tracing::warn!(
+                member = dead.node.name,
+                spare = spare.node.name,
+                "a spare takes a dead voter's place"
+            );
+            membership.promote(spare.node_id).await?;
+            return membership.demote(dead.node_id).await;
+        }
+        candidates.remove(&spare.node_id);
+    }
+    Ok(())
+}
+
+/// A second site that is silent as a whole is more likely cut off than gone, and must find its place again.
+fn is_of_silent_site(cluster: &Cluster, member: &Member) -> bool {
+    let zone = &member.node.zone;
+    !member.node.suffrage.is_voter()
+        && !zone.is_empty()
+        && cluster
+            .members()
+            .iter()
+            .all(|other| other.node.zone != *zone || dead_for(cluster, other).is_some())
 }
 
 async fn is_healthy(cluster: &Cluster, settings: &Settings, member: &Member) -> bool {
@@ -75,7 +148,10 @@ async fn clean_up(cluster: &Arc<Cluster>, settings: &Settings, member: &Member) 
     let is_kept = member.role != Role::Learner
         && cluster.membership.voters().len() as u64 <= settings.min_quorum
         && !planted::is(Bug::MinQuorumIgnored);
-    if is_kept || cluster.status_of(member.node_id, Instant::now() + STATUS_TIMEOUT).await.is_some() {
+    if is_kept
+        || is_of_silent_site(cluster, member)
+        || cluster.status_of(member.node_id, Instant::now() + STATUS_TIMEOUT).await.is_some()
+    {
         return;
     }
     let name = member.node.name.as_str();

@@ -1,4 +1,4 @@
-//! Every member reports a changed address to the leader, and compares its state with the others'.
+//! Every member reports a changed address or zone to the leader, and compares its state with the others'.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use crate::cluster::Cluster;
 use crate::node::Node;
+use crate::service::sys::autopilot::PLACEMENT_SINCE_FORMAT;
 
 /// Pause between rounds.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -41,20 +42,23 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
 /// A node whose address changed comes back by itself: it reaches the leader, and the leader learns where it is now.
 async fn report_address(node: &Node, cluster: &Cluster) -> Result<(), String> {
     let Some(known) = cluster.node(cluster.node_id) else { return Ok(()) };
-    let own = node.address();
-    if known.api_addr == own.api_addr && known.cluster_addr == own.cluster_addr {
-        return Ok(());
+    let mut own = conclave_storage::types::Node {
+        name: known.name.clone(),
+        suffrage: known.suffrage,
+        ..node.address()
+    };
+    if own.zone != known.zone && !cluster.all_support_format(PLACEMENT_SINCE_FORMAT).await {
+        own.zone.clone_from(&known.zone);
     }
-    let Some(leader) = cluster.leader() else { return Ok(()) };
-    let request = UpdateAddressRequest { api_addr: own.api_addr, cluster_addr: own.cluster_addr };
+    let Some(leader) = cluster.leader().filter(|_| own != known) else { return Ok(()) };
     let saved = if leader == cluster.node_id {
-        let member = conclave_storage::types::Node {
-            name: known.name,
-            api_addr: request.api_addr,
-            cluster_addr: request.cluster_addr,
-        };
-        cluster.membership.update_address(cluster.node_id, member).await.map_err(|error| error.to_string())
+        cluster.membership.update_address(cluster.node_id, own).await.map_err(|error| error.to_string())
     } else {
+        let request = UpdateAddressRequest {
+            api_addr: own.api_addr,
+            cluster_addr: own.cluster_addr,
+            zone: Some(own.zone),
+        };
         let deadline = Instant::now() + TIMEOUT;
         cluster
             .peers

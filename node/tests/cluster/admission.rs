@@ -35,6 +35,8 @@ async fn join_as(
         api_addr: format!("https://127.0.0.1:{}", free_port()),
         cluster_addr: format!("127.0.0.1:{}", free_port()),
         storage_format,
+        zone: String::new(),
+        suffrage: conclave_storage::types::Suffrage::Voter,
     };
     request.token = JoinToken::parse(token).unwrap().show(&request.sha256()).to_text();
     let body = serde_json::to_vec(&request).unwrap();

@@ -13,7 +13,7 @@ fn formation(text: &str) -> Result<Formation, String> {
             initialize: file.blocks("initialize")?,
             founding: file.blocks("founding")?,
         };
-        read(blocks, false, &mut Vec::new())
+        read(blocks, &mut Vec::new())
     };
     read_all().map_err(|error| error.to_string())
 }
@@ -67,7 +67,6 @@ fn mistakes_are_refused_with_their_line() {
         let error = formation(&text).unwrap_err();
         assert!(error.contains(expected) && !error.contains("hunter2"), "{text}: {error}");
     }
-    assert!(read(Blocks::default(), true, &mut Vec::new()).unwrap_err().to_string().contains("non-voters"));
 }
 
 #[test]

@@ -13,16 +13,17 @@ use conclave_kernel::{Context, Error};
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
 use conclave_storage::format;
-use conclave_storage::types::Node as Address;
+use conclave_storage::types::{Node as Address, Suffrage};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use tokio::time::Instant;
 
+use super::autopilot::PLACEMENT_SINCE_FORMAT;
 use super::membership::load_ca;
 use super::registry::{Registry, name_is_taken};
 use crate::cluster::Cluster;
-use crate::config::is_node_name;
+use crate::config::{ZONE_SYNTAX, is_node_name, is_zone};
 use crate::failure::Failure;
 use crate::formation::patience;
 use crate::identity::{ClusterCa, IdentityError, NodeKey, public_key_of_request};
@@ -54,12 +55,16 @@ pub struct JoinRequest {
     /// The newest storage format that the node reads; 0: it is of a release that did not say.
     #[serde(default)]
     pub storage_format: u32,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub zone: String,
+    #[serde(default, skip_serializing_if = "Suffrage::is_voter")]
+    pub suffrage: Suffrage,
 }
 
 impl JoinRequest {
     /// That of `node`, without a token.
     pub fn of(node: &Node, key: &NodeKey) -> Result<Self, IdentityError> {
-        let Address { name, api_addr, cluster_addr } = node.address();
+        let Address { name, api_addr, cluster_addr, zone, suffrage } = node.address();
         let (names, storage_format) = (node.certificate_names(), *format::READ.end());
         Ok(Self {
             token: String::new(),
@@ -69,6 +74,8 @@ impl JoinRequest {
             cluster_addr,
             names,
             storage_format,
+            zone,
+            suffrage: node.formation.suffrage.lock().unwrap_or(suffrage),
         })
     }
 
@@ -92,14 +99,32 @@ impl JoinRequest {
         if ![&request.api_addr, &request.cluster_addr].iter().all(|addr| address_is_bounded(addr)) {
             return Err(Failure::invalid(format!("an address has at most {ADDRESS_BYTES_MAX} bytes")));
         }
+        if !is_zone(&request.zone) {
+            return Err(Failure::invalid(ZONE_SYNTAX));
+        }
         Ok(request)
     }
 
-    /// The hash of all that it says of the node, but for its proof; the same in every release.
+    /// The hash of what it says of the node. A voter's is the same in every release; so it lacks the zone, which a member reports
+    /// again anyway. Earlier releases find the proof of any other node wrong, and so do not give it a vote.
     pub fn sha256(&self) -> [u8; 32] {
-        let Self { token: _, csr, name, api_addr, cluster_addr, names, storage_format: _ } = self;
-        let text = json!([csr, name, api_addr, cluster_addr, names]).to_string();
+        let Self { token: _, csr, name, api_addr, cluster_addr, names, storage_format: _, zone: _, suffrage } =
+            self;
+        let mut text = json!([csr, name, api_addr, cluster_addr, names]).to_string();
+        if !suffrage.is_voter() {
+            text += suffrage.name();
+        }
         Sha256::digest(text).into()
+    }
+
+    /// Refuses a node that is not to vote while a member would not know that.
+    pub(super) async fn check_suffrage(&self, cluster: &Cluster) -> Result<(), Failure> {
+        if self.suffrage.is_voter() { Ok(()) } else { cluster.require_format(PLACEMENT_SINCE_FORMAT).await }
+    }
+
+    pub(super) fn into_address(self) -> Address {
+        let Self { name, api_addr, cluster_addr, zone, suffrage, .. } = self;
+        Address { name, api_addr, cluster_addr, zone, suffrage }
     }
 
     /// Identifies the joining node, by its public key and its name.
@@ -131,6 +156,7 @@ pub async fn admit(cluster: &Arc<Cluster>, data_dir: &Path, call: &Call) -> Resu
     let request = JoinRequest::parse(&call.body)?;
     let token = JoinProof::parse(&request.token).map_err(|_| Failure::Denied)?;
     check_release(data_dir, &request)?;
+    request.check_suffrage(cluster).await?;
     let holder = request.holder()?;
     let unsealed = cluster.seal.unsealed().ok_or(AttemptError::NotLeader)?;
     forget_excluded(cluster, &unsealed, data_dir).await?;
@@ -143,16 +169,49 @@ pub async fn admit(cluster: &Arc<Cluster>, data_dir: &Path, call: &Call) -> Resu
     if !cluster.plan(&unsealed, |ctx| Ok::<_, Error>(Registry::load(ctx)?.0.has(node_id)))? {
         return Err(Failure::Denied.into());
     }
-    if let Some(lost) = replaced.filter(|lost| *lost != node_id) {
-        cluster.membership.remove(lost).await?;
-        tracing::info!(node_id = lost, "removed the node that is being replaced");
-    }
-    let address =
-        Address { name: request.name, api_addr: request.api_addr, cluster_addr: request.cluster_addr };
-    tracing::info!(node_id, name = %address.name, "admitting a node");
-    cluster.membership.add_learner(node_id, address).await?;
+    let replaced = replaced.filter(|lost| *lost != node_id);
+    tracing::info!(node_id, name = request.name, replaced, "admitting a node");
+    seat(cluster, node_id, request.into_address(), replaced.as_slice()).await?;
     hit(Point::AdmitAdded);
     Ok(Answer::bare(200, &json!({ "data": response })))
+}
+
+/// Adds a node as a learner. If it takes the place of `former_ids`, they are removed first, and it inherits their suffrage: its own
+/// configuration knows nothing of later promotions and demotions. The caller holds [`Cluster::admitting`].
+pub(super) async fn seat(
+    cluster: &Cluster,
+    node_id: u64,
+    mut address: Address,
+    former_ids: &[u64],
+) -> Result<(), AttemptError> {
+    if !address.zone.is_empty() && !cluster.all_support_format(PLACEMENT_SINCE_FORMAT).await {
+        // The node reports it after the upgrade.
+        address.zone.clear();
+    }
+    let name = address.name.clone();
+    if let Some(former) = former_ids.iter().find_map(|former| cluster.node(*former)) {
+        note_vacancy(cluster, &name, (former.suffrage != address.suffrage).then_some(former.suffrage))
+            .await?;
+        if address.zone.is_empty() {
+            address.zone = former.zone;
+        }
+    }
+    let unsealed = cluster.seal.unsealed().ok_or(AttemptError::NotLeader)?;
+    let (registry, _) = cluster.plan(&unsealed, |ctx| Registry::load(ctx))?;
+    address.suffrage = registry.vacancies.get(&name).copied().unwrap_or(address.suffrage);
+    for former in former_ids {
+        cluster.membership.remove(*former).await?;
+    }
+    cluster.membership.add_learner(node_id, address).await?;
+    note_vacancy(cluster, &name, None).await
+}
+
+async fn note_vacancy(cluster: &Cluster, name: &str, suffrage: Option<Suffrage>) -> Result<(), AttemptError> {
+    change_registry(cluster, |registry| match suffrage {
+        Some(suffrage) => registry.vacancies.insert(name.to_owned(), suffrage) != Some(suffrage),
+        None => registry.vacancies.remove(name).is_some(),
+    })
+    .await
 }
 
 /// Frees the names of the members that a recovery has left out. It could not: the register is encrypted. The recovered node is the
@@ -220,11 +279,20 @@ async fn lost_member(
 
 /// Takes back the admission of `name`, so that neither its join token nor a loss of its data can bring it in again.
 pub async fn revoke(cluster: &Arc<Cluster>, name: &str) -> Result<(), AttemptError> {
+    note_vacancy(cluster, name, None).await?;
+    change_registry(cluster, |registry| registry.forget(name)).await
+}
+
+/// Commits the register if `change` says that it has changed it.
+pub(super) async fn change_registry(
+    cluster: &Cluster,
+    change: impl Fn(&mut Registry) -> bool,
+) -> Result<(), AttemptError> {
     let unsealed = cluster.seal.unsealed().ok_or(AttemptError::NotLeader)?;
     commit(cluster, || {
         cluster.plan(&unsealed, |ctx| {
             let (mut registry, mut txn) = Registry::load(ctx)?;
-            if !registry.forget(name) {
+            if !change(&mut registry) {
                 return Ok((Txn::default(), ()));
             }
             registry.put(ctx, &mut txn)?;

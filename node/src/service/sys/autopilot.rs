@@ -1,4 +1,5 @@
-//! `sys/storage/raft/autopilot/`: when a member is healthy, when a new one votes, and when a dead one is removed.
+//! `sys/storage/raft/autopilot/`: when a member is healthy, when a new one votes, when a dead one is replaced or removed,
+//! and which zone leads.
 //! `task/autopilot.rs` acts on it.
 
 use std::collections::BTreeSet;
@@ -24,7 +25,12 @@ use crate::service::answer::Answer;
 const QUORUM_MIN: u64 = 3;
 const DEAD_AFTER_S_MIN: u64 = 60;
 
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+/// Longer than a restart takes.
+const SPARE_AFTER_S: u64 = 30;
+/// Earlier releases would drop zones, suffrages and the settings for them, and give every node a vote.
+pub const PLACEMENT_SINCE_FORMAT: u32 = 8;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Settings {
     pub cleanup_dead_servers: bool,
@@ -33,6 +39,9 @@ pub struct Settings {
     pub max_trailing_logs: u64,
     pub min_quorum: u64,
     pub stabilization_s: u64,
+    /// Empty: any.
+    pub leader_zone: String,
+    pub spare_after_s: u64,
 }
 
 impl Default for Settings {
@@ -44,6 +53,8 @@ impl Default for Settings {
             max_trailing_logs: 1_000,
             min_quorum: 0,
             stabilization_s: 0,
+            leader_zone: String::new(),
+            spare_after_s: SPARE_AFTER_S,
         }
     }
 }
@@ -68,7 +79,7 @@ impl Settings {
         })
     }
 
-    fn with(self, body: &Map<String, Value>) -> Result<Self, Error> {
+    fn with(&self, body: &Map<String, Value>) -> Result<Self, Error> {
         // Vault's client for Go sends 0 for what its caller has not set.
         let or = |given: Option<u64>, present| given.filter(|given| *given > 0).unwrap_or(present);
         let count =
@@ -83,6 +94,12 @@ impl Settings {
             min_quorum: or(count("min_quorum")?, self.min_quorum),
             // Here 0 is the default, to which there must be a way back.
             stabilization_s: seconds("server_stabilization_time")?.unwrap_or(self.stabilization_s),
+            leader_zone: fields::text(body, "leader_zone")?
+                .as_ref()
+                .unwrap_or(&self.leader_zone)
+                .trim()
+                .to_owned(),
+            spare_after_s: or(seconds("spare_promotion_threshold")?, self.spare_after_s),
         };
         if new.cleanup_dead_servers && new.min_quorum < QUORUM_MIN {
             return Err(Error::invalid(format!(
@@ -109,14 +126,50 @@ pub fn configuration(ctx: &Context<'_>) -> Result<Reply, Error> {
         "max_trailing_logs": settings.max_trailing_logs,
         "min_quorum": settings.min_quorum,
         "server_stabilization_time": format_s(settings.stabilization_s.cast_signed()),
+        "leader_zone": settings.leader_zone,
+        "spare_promotion_threshold": format_s(settings.spare_after_s.cast_signed()),
     })))
 }
 
-pub fn configure(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
+pub fn configure(cluster: &Cluster, ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
     let (mut registry, mut txn) = Registry::load(ctx)?;
-    registry.autopilot = Some(registry.autopilot.unwrap_or_default().with(body)?);
+    let old = registry.autopilot.take().unwrap_or_default();
+    let new = old.with(body)?;
+    if !new.leader_zone.is_empty() && new.leader_zone != old.leader_zone {
+        let there = members_in(cluster, &new.leader_zone)?;
+        if !there.iter().any(|member| member.node.suffrage.is_voter()) {
+            return Err(Error::invalid(
+                "no node of this zone votes, so none can lead: 'conclave operator site switch' moves the votes",
+            ));
+        }
+    }
+    if new.spare_after_s != old.spare_after_s && ctx.view.format() < PLACEMENT_SINCE_FORMAT {
+        return Err(Error::invalid(
+            "a member may run an earlier release, which has no spares: upgrade or start all nodes first",
+        ));
+    }
+    registry.autopilot = Some(new);
     registry.put(ctx, &mut txn)?;
     Ok(Plan { txn, reply: Reply::no_content() })
+}
+
+/// The members of a zone that an operator has named. The error lists the zones that exist.
+pub fn members_in(cluster: &Cluster, zone: &str) -> Result<Vec<Member>, Error> {
+    let placed = cluster.members().into_iter().filter(|member| !member.node.zone.is_empty());
+    let (there, others): (Vec<_>, Vec<_>) = placed.partition(|member| member.node.zone == zone);
+    if !there.is_empty() {
+        return Ok(there);
+    }
+    if others.is_empty() {
+        return Err(Error::invalid(
+            "no member has a zone: set 'zone' in each node's configuration, and restart it",
+        ));
+    }
+    let zones: BTreeSet<_> = others.into_iter().map(|member| member.node.zone).collect();
+    Err(Error::invalid(format!(
+        "no member is in such a zone. The zones are: {}",
+        Vec::from_iter(zones).join(", ")
+    )))
 }
 
 /// Asks every member how it is.

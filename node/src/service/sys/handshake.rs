@@ -48,6 +48,9 @@ pub struct Challenge {
     /// None of its seals opens the cluster, as after a restore of a backup that had others.
     #[serde(default)]
     pub needs_shares: bool,
+    /// Earlier releases make a voter of every node.
+    #[serde(default)]
+    pub knows_suffrage: bool,
 }
 
 /// Where the key of a MAC comes from.
@@ -240,6 +243,7 @@ pub async fn challenge(node: &Node) -> Answer {
         offers: offers.into_iter().flatten().collect(),
         share_lock: config.and_then(|config| config.share_lock()),
         needs_shares: are_tried && !enabled_seals(node).any(opens),
+        knows_suffrage: true,
     };
     Answer::bare(200, &challenge)
 }

@@ -103,7 +103,19 @@ fn check_is_new(node: &Node) -> Result<(), Failure> {
     if has_joined || node.cluster().is_some_and(|cluster| cluster.is_initialized()) {
         return Err(Failure::AlreadyInitialized);
     }
-    Ok(())
+    check_may_found(node).map_err(Failure::invalid)
+}
+
+/// A node that is meant to join another's cluster must not begin a second one.
+pub fn check_may_found(node: &Node) -> Result<(), String> {
+    if node.config.suffrage.is_voter() {
+        return Ok(());
+    }
+    Err(format!(
+        "this node is set to be a {}, and a cluster begins with a voter: initialize another node, or list a voter \
+         first in retry_join, or remove that setting",
+        node.config.suffrage.name()
+    ))
 }
 
 /// A slot of each enabled seal. All must work: nobody would notice that a cluster began without one.

@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use conclave_core::seal::join_token::JoinToken;
 use conclave_faults::failpoint::{Point, hit};
+use conclave_kernel::fields;
+use conclave_storage::types::Suffrage;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -39,6 +41,8 @@ pub async fn join(service: &Service, call: &Call) -> Result<Answer, Failure> {
     let addr = text("leader_api_addr").ok_or_else(|| {
         Failure::invalid("'leader_api_addr' must be the URL of a member, such as https://node1:8200")
     })?;
+    *node.formation.suffrage.lock() =
+        (fields::boolean(body, "non_voter")? == Some(true)).then_some(Suffrage::NonVoter);
     // Anybody may send this, so it takes a token to bring back a node that an operator has removed.
     if token.is_none() && node.tls.peer().is_err() {
         return super::seal_join::raft_join(node, addr, body).await;
@@ -155,9 +159,10 @@ async fn ask(
     let unreachable = |error: &dyn std::fmt::Display| {
         Failure::invalid(format!("the request to the member at leader_api_addr failed: {error}"))
     };
+    let hint = if request.suffrage.is_voter() { "" } else { ". Earlier releases admit only voters" };
     let mut answer = answer.map_err(|error| match error {
         MemberApiError::Refused { .. } => Failure::invalid(format!(
-            "the member refused this node {error}. A join token admits one node, and expires soon"
+            "the member refused this node {error}. A join token admits one node, and expires soon{hint}"
         )),
         error => unreachable(&error),
     })?;

@@ -22,6 +22,7 @@ pub mod monitor;
 pub mod mounts;
 pub mod openapi;
 pub mod path_help;
+pub mod placement;
 pub mod plugins;
 pub mod readmission;
 pub mod registry;

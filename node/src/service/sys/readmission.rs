@@ -13,13 +13,13 @@ use conclave_storage::types::Node as Address;
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::admission::{NAMES_MAX, address_is_bounded, commit};
+use super::admission::{NAMES_MAX, address_is_bounded, commit, seat};
 use super::membership::load_ca;
 use super::registry::Registry;
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::formation::patience;
-use crate::raft::{MembershipError, Role};
+use crate::raft::Role;
 use crate::seal::Unsealed;
 use crate::service::write::AttemptError;
 
@@ -52,12 +52,14 @@ pub async fn readmit(
     let granted = commit(cluster, || plan(cluster, &unsealed, caller, &request)).await.map_err(refusal)?;
     let Granted { response, name, former_ids } = granted;
     let node_id = response.node_id;
-    for former in former_ids {
-        cluster.membership.remove(former).await.map_err(change_failed)?;
-    }
     tracing::info!(former = caller, node_id, name, "readmitting a node that lost its data");
-    let address = Address { name, api_addr: request.api_addr, cluster_addr: request.cluster_addr };
-    cluster.membership.add_learner(node_id, address).await.map_err(change_failed)?;
+    let address = Address {
+        name,
+        api_addr: request.api_addr,
+        cluster_addr: request.cluster_addr,
+        ..Address::default()
+    };
+    seat(cluster, node_id, address, &former_ids).await.map_err(change_failed)?;
     Ok(response)
 }
 
@@ -130,6 +132,7 @@ fn refusal(attempt: AttemptError) -> Status {
     }
 }
 
-fn change_failed(error: MembershipError) -> Status {
-    Status::unavailable(error.to_string())
+/// Whatever stands in the way of the change may pass.
+fn change_failed(error: AttemptError) -> Status {
+    Status::unavailable(refusal(error).message())
 }

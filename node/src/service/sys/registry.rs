@@ -1,10 +1,11 @@
 //! Which Raft ids were given out, in the state: an id stands for one log, so none is ever given to a second.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Context, Error};
 use conclave_proto::log::Txn;
+use conclave_storage::types::Suffrage;
 use serde::{Deserialize, Serialize};
 
 use super::autopilot::Settings;
@@ -37,6 +38,9 @@ pub struct Registry {
     /// Release 0.3.0 ignores them, and drops them when it writes the register: then no member is removed by itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub autopilot: Option<Settings>,
+    /// By name, what a member was, from its removal until the node that takes its place is added.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub vacancies: BTreeMap<String, Suffrage>,
 }
 
 #[derive(Serialize, Deserialize)]

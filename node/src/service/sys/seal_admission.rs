@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use conclave_kernel::Operation;
 use conclave_proto::log::Txn;
-use conclave_storage::types::Node as Address;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
@@ -68,6 +67,7 @@ pub async fn admit(service: &Arc<Service>, call: &Call) -> Result<Answer, Failur
         }
         check_address(node, seal, &application, &request).await?;
     }
+    request.check_suffrage(&cluster).await?;
     let decided = match cluster.leader() {
         Some(leader) if leader == cluster.node_id => decide(node, application.request).await,
         Some(leader) => {
@@ -154,13 +154,8 @@ async fn replace_and_add(
         })
     };
     let response = commit(cluster, plan).await?;
-    if let Some(former) = former {
-        cluster.membership.remove(former).await?;
-    }
     tracing::info!(node_id = response.node_id, name, former, "admitting a node that has proven the seal");
-    let JoinRequest { name, api_addr, cluster_addr, .. } = request;
-    let address = Address { name, api_addr, cluster_addr };
-    cluster.membership.add_learner(response.node_id, address).await?;
+    admission::seat(cluster, response.node_id, request.into_address(), former.as_slice()).await?;
     Ok(response)
 }
 

@@ -14,7 +14,7 @@ use super::admission::{JoinRequest, JoinResponse};
 use super::handshake::{Basis, Challenge, Credential, enabled_seals, fetch_challenge};
 use super::seal_admission::{self, Application};
 use crate::cluster::Cluster;
-use crate::config::formation::{NO_AUTO_JOIN, NO_NON_VOTERS, Pem, Target};
+use crate::config::formation::{NO_AUTO_JOIN, Pem, Target};
 use crate::failure::Failure;
 use crate::formation::PendingJoin;
 use crate::formation::patience;
@@ -56,6 +56,12 @@ pub async fn apply(
     };
     let (name, key) = (&node.config.node_name, node.tls.identity().key().clone());
     let request = JoinRequest::of(node, &key).map_err(|error| error.to_string())?;
+    if !request.suffrage.is_voter() && !challenge.knows_suffrage {
+        return Err(
+            "it runs an earlier release, which would give this node a vote: upgrade all members first"
+                .to_owned(),
+        );
+    }
     let own_url = node.formation.findings.lock().own_url.clone();
     let instance = node.formation.prover.instance.clone();
     let application = Application { cluster_id, instance, own_url, request: json!(request) };
@@ -124,9 +130,6 @@ pub async fn raft_join(
 
 /// Refuses what Vault's clients may ask for and is not done here.
 pub fn check_options(body: &Map<String, Value>) -> Result<(), Failure> {
-    if body.get("non_voter") == Some(&Value::Bool(true)) {
-        return Err(Failure::invalid(NO_NON_VOTERS));
-    }
     match body.get("auto_join").and_then(Value::as_str) {
         Some(provider) if !provider.is_empty() => Err(Failure::invalid(NO_AUTO_JOIN)),
         _ => Ok(()),

@@ -17,7 +17,7 @@ use crate::formation::vote::Vote;
 use crate::identity::{ClusterId, PeerIdentity};
 use crate::node::Node;
 use crate::service::sys::handshake::{Peer, cast_vote, greet, try_ports};
-use crate::service::sys::init::{FIRST_NODE_ID, initialize_unattended};
+use crate::service::sys::init::{FIRST_NODE_ID, check_may_found, initialize_unattended};
 use crate::service::sys::seal_join::bound_by;
 
 /// `peers`: the listed nodes, of which none has proven to be a member. `vote`: this node's own.
@@ -40,6 +40,7 @@ pub async fn found(node: &Arc<Node>, peers: &[Peer], vote: Option<Vote>) -> Resu
     if let Some(vote) = vote.as_ref().filter(|vote| vote.founder != *name) {
         return Err(bound_by(vote));
     }
+    check_may_found(node)?;
     let resumed = vote.map(|vote| vote.cluster_id);
     // Nobody is bound to a founding that cannot succeed: `operator init` stays possible until now.
     all_agree(node, peers, resumed, false)?;

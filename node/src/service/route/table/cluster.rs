@@ -13,7 +13,7 @@ use super::super::row::Format::Any;
 use super::super::row::{Answering, Route, Special, ready, route};
 use crate::cluster::Cluster;
 use crate::envelope::Shape;
-use crate::service::sys::{admission, autopilot, handshake, join, membership, seal_admission};
+use crate::service::sys::{admission, autopilot, handshake, join, membership, placement, seal_admission};
 use crate::service::{Call, Service};
 
 pub(super) const ROUTES: &[Route] = &[
@@ -88,7 +88,22 @@ pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[Write], "sys/storage/raft/remove-peer", "Remove a node from the cluster permanently.")
         .at_leader(|_, cluster, call, _| Box::pin(membership::remove_peer(cluster, call)))
         .middleware(change_members)
-        .unchecked_fields(&[REMOVAL])
+        .unchecked_fields(&[SERVER])
+        .sudo(),
+    route(Sys, &[Write], "sys/storage/raft/promote", "Make a non-voter or a spare a voter.")
+        .at_leader(|_, cluster, call, _| Box::pin(placement::promote(cluster, call)))
+        .middleware(change_members)
+        .fields(&[SERVER])
+        .sudo(),
+    route(Sys, &[Write], "sys/storage/raft/demote", "Make a node a non-voter or a spare.")
+        .at_leader(|_, cluster, call, _| Box::pin(placement::demote(cluster, call)))
+        .middleware(change_members)
+        .fields(&[SERVER, DEMOTION])
+        .sudo(),
+    route(Sys, &[Write], "sys/cluster/switch", "Move all votes and the leadership to one zone.")
+        .at_leader(|_, cluster, call, _| Box::pin(placement::switch(cluster, call)))
+        .middleware(change_members)
+        .fields(&[SWITCH])
         .sudo(),
     route(Sys, &[Read], "sys/storage/raft/autopilot/state", "Report the health of all nodes.")
         .at_leader(|_, cluster, _, _| Box::pin(async move { Ok(autopilot::state(cluster).await?) })),
@@ -105,7 +120,7 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/storage/raft/autopilot/configuration",
         "Set when a new node becomes a voter, and when a dead one is removed.",
     )
-    .plan(Any, |ctx, request| autopilot::configure(ctx, request.fields))
+    .plan(Any, |ctx, request| autopilot::configure(request.decision.cluster, ctx, request.fields))
     .fields(&[AUTOPILOT]),
 ];
 
@@ -117,7 +132,8 @@ const JOIN: &[Field] = &[
     text("leader_client_cert", "Without a token: a client certificate to show the member, as PEM."),
     secret("leader_client_key", "The key of that certificate, as PEM."),
     boolean("retry", "Without a token: keep trying in the background if this attempt fails."),
-    ignored("auto_join non_voter"),
+    boolean("non_voter", "Join as a node that does not vote."),
+    ignored("auto_join"),
 ];
 const ADMISSION: &[Field] = &[
     secret("token", "The proof that the node has a join token, bound to this request.").required(),
@@ -127,6 +143,8 @@ const ADMISSION: &[Field] = &[
     text("cluster_addr", "The address at which members reach the node.").required(),
     texts("names", "The host names and addresses for its certificate.").required(),
     integer("storage_format", "The newest storage format that the node reads."),
+    text("zone", "The node's zone."),
+    text("suffrage", "`voter` (default), `non-voter` or `spare`."),
 ];
 const SIGNED: &[Field] = &[
     text("nonce", "The nonce of the receiver's challenge.").required(),
@@ -139,7 +157,12 @@ const JOIN_TOKEN: &[Field] = &[
     duration("ttl", "How long the token can be used. Default: 10 minutes."),
     text("replace", "The name of a lost member whose place the new node takes."),
 ];
-const REMOVAL: &[Field] = &[text("server_id", "The name of the node.").required()];
+const SERVER: &[Field] = &[text("server_id", "The name of the node.").required()];
+const DEMOTION: &[Field] = &[boolean("spare", "Let the node take the place of a voter that dies.")];
+const SWITCH: &[Field] = &[
+    text("zone", "The zone whose nodes become the voters.").required(),
+    boolean("force", "Go ahead even if fewer than three voters remain."),
+];
 const AUTOPILOT: &[Field] = &[
     boolean("cleanup_dead_servers", "Remove dead members automatically."),
     duration("dead_server_last_contact_threshold", "A member is dead after this silence. Default: 24h."),
@@ -147,6 +170,8 @@ const AUTOPILOT: &[Field] = &[
     integer("max_trailing_logs", "A member that lacks more log entries is unhealthy. Default: 1000."),
     integer("min_quorum", "The voters that a cleanup must leave. At least 3 if it is on."),
     duration("server_stabilization_time", "How long a new node must be healthy before it votes."),
+    text("leader_zone", "The zone that leads while it has a fit voter. Empty: any."),
+    duration("spare_promotion_threshold", "A spare replaces a voter after this silence. Default: 30s."),
     ignored("disable_upgrade_migration"),
 ];
 

@@ -1,0 +1,165 @@
+//! An operator moves votes: that of one member, or all to one zone.
+//!
+//! The request records what the members are meant to be, and then makes the changes. If it is interrupted after the first step,
+//! `task/autopilot.rs` does the rest.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use conclave_kernel::fields;
+use conclave_storage::types::Suffrage;
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+
+use super::admission::change_registry;
+use super::autopilot::{PLACEMENT_SINCE_FORMAT, members_in};
+use crate::cluster::Cluster;
+use crate::envelope::Shape;
+use crate::failure::Failure;
+use crate::raft::{Member, MembershipError, Role};
+use crate::service::answer::Answer;
+use crate::service::call::Call;
+use crate::service::write::AttemptError;
+
+/// With fewer voters, the loss of one stops the cluster.
+const TOLERANT_VOTERS: usize = 3;
+/// How long the last change may take to show in the membership.
+const READ_BACK_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL: Duration = Duration::from_millis(5);
+
+/// `POST sys/storage/raft/promote`.
+pub async fn promote(cluster: &Cluster, call: &Call) -> Result<Answer, AttemptError> {
+    set_suffrage(cluster, call, Suffrage::Voter).await
+}
+
+/// `POST sys/storage/raft/demote`.
+pub async fn demote(cluster: &Cluster, call: &Call) -> Result<Answer, AttemptError> {
+    let is_spare = fields::boolean(call.json()?, "spare")? == Some(true);
+    set_suffrage(cluster, call, if is_spare { Suffrage::Spare } else { Suffrage::NonVoter }).await
+}
+
+async fn set_suffrage(cluster: &Cluster, call: &Call, suffrage: Suffrage) -> Result<Answer, AttemptError> {
+    let name = fields::text(call.json()?, "server_id")?.filter(|name| !name.is_empty());
+    let name = name.ok_or_else(|| Failure::invalid("no server id provided"))?;
+    cluster.require_format(PLACEMENT_SINCE_FORMAT).await?;
+    let _no_other_change = cluster.admitting.lock().await;
+    let unknown = || Failure::invalid("no member has this name: 'conclave members' lists them");
+    let member = cluster.find_member(name.trim()).ok_or_else(unknown)?;
+    if is_settled(&member, suffrage) {
+        return Ok(Answer::unchanged(call));
+    }
+    let (membership, node_id) = (&cluster.membership, member.node_id);
+    let suffrages = BTreeMap::from([(node_id, suffrage)]);
+    membership.set_suffrages(&suffrages).await?;
+    let changed = if suffrage.is_voter() {
+        membership.promote(node_id).await
+    } else {
+        membership.demote(node_id).await
+    };
+    changed.map_err(interrupted)?;
+    read_back(cluster, &suffrages).await?;
+    tracing::info!(member = name, suffrage = suffrage.name(), "changed a member's suffrage");
+    Ok(Answer::no_content())
+}
+
+/// `POST sys/cluster/switch`: the nodes of a zone become the voters, and all others non-voters. Spares stay spares.
+pub async fn switch(cluster: &Cluster, call: &Call) -> Result<Answer, AttemptError> {
+    let zone = fields::text(call.json()?, "zone")?.unwrap_or_default();
+    let (zone, is_forced) = (zone.trim(), fields::boolean(call.json()?, "force")? == Some(true));
+    cluster.require_format(PLACEMENT_SINCE_FORMAT).await?;
+    let _no_other_change = cluster.admitting.lock().await;
+    let is_no_spare = |member: &Member| member.node.suffrage != Suffrage::Spare;
+    let voters: Vec<_> = members_in(cluster, zone)?.into_iter().filter(is_no_spare).collect();
+    let members: Vec<_> = cluster.members().into_iter().filter(is_no_spare).collect();
+    let before = members.iter().filter(|member| member.node.suffrage.is_voter()).count();
+    check_size(before, voters.len(), is_forced)?;
+    let mut suffrages: BTreeMap<_, _> =
+        members.iter().map(|member| (member.node_id, Suffrage::NonVoter)).collect();
+    suffrages.extend(voters.iter().map(|voter| (voter.node_id, Suffrage::Voter)));
+
+    cluster.membership.set_suffrages(&suffrages).await?;
+    move_leader_zone(cluster, zone).await?;
+    for voter in &voters {
+        cluster.membership.promote(voter.node_id).await.map_err(interrupted)?;
+    }
+    // A leader outside the zone ends here, by handing over. The request is then repeated at its successor.
+    cluster.membership.demote_due().await.map_err(interrupted)?;
+    let members = read_back(cluster, &suffrages).await?;
+
+    tracing::info!(zone, "all voters are in one zone now, as an operator has asked");
+    let names = |roles: &[Role]| -> Vec<&String> {
+        members.iter().filter(|member| roles.contains(&member.role)).map(|member| &member.node.name).collect()
+    };
+    let data = json!({
+        "zone": zone,
+        "leader": names(&[Role::Leader]).pop(),
+        "voters": names(&[Role::Leader, Role::Voter]),
+        "non_voters": names(&[Role::Learner]),
+    });
+    Ok(Answer::data(&data, Shape::Envelope))
+}
+
+/// Whoever has a voter in each of three zones, and wants another leader, must not end up with one voter.
+fn check_size(before: usize, after: usize, is_forced: bool) -> Result<(), Failure> {
+    if after == 0 {
+        return Err(Failure::invalid(
+            "this zone has only spares: make them non-voters first, with 'conclave operator raft demote'",
+        ));
+    }
+    if after < TOLERANT_VOTERS && before >= TOLERANT_VOTERS && !is_forced {
+        return Err(Failure::invalid(format!(
+            "the voters would go from {before} to {after}, and the loss of one node would stop the cluster. Add nodes \
+             to this zone, or accept that with -force. To move only the leader, use 'conclave operator raft \
+             autopilot set-config -leader-zone'"
+        )));
+    }
+    Ok(())
+}
+
+/// A preference for another zone could not be met any more.
+async fn move_leader_zone(cluster: &Cluster, zone: &str) -> Result<(), AttemptError> {
+    change_registry(cluster, |registry| match &mut registry.autopilot {
+        Some(settings) if !settings.leader_zone.is_empty() && settings.leader_zone != zone => {
+            zone.clone_into(&mut settings.leader_zone);
+            true
+        }
+        _ => false,
+    })
+    .await
+}
+
+fn is_settled(member: &Member, suffrage: Suffrage) -> bool {
+    member.node.suffrage == suffrage && !member.awaits_vote() && !member.awaits_demotion()
+}
+
+/// The members, once they are what was asked for.
+async fn read_back(
+    cluster: &Cluster,
+    suffrages: &BTreeMap<u64, Suffrage>,
+) -> Result<Vec<Member>, AttemptError> {
+    let deadline = Instant::now() + READ_BACK_TIMEOUT;
+    let is_done =
+        |member: &Member| suffrages.get(&member.node_id).is_none_or(|asked| is_settled(member, *asked));
+    while Instant::now() < deadline {
+        let members = cluster.members();
+        if members.iter().all(is_done) && cluster.membership.pending().is_none() {
+            return Ok(members);
+        }
+        sleep(POLL).await;
+    }
+    Err(MembershipError::Pending("the change of the voters".to_owned()).into())
+}
+
+/// Once the suffrages are recorded, no answer may say that nothing was changed.
+fn interrupted(error: MembershipError) -> AttemptError {
+    match error {
+        MembershipError::NotNow(unfit) | MembershipError::NoSuccessor(unfit) | MembershipError::NoMajorityLeft { unfit, .. } => {
+            Failure::Pending(format!(
+                "the change has begun, but {unfit}. It completes by itself when that is repaired, and the opposite \
+                 command takes it back: see 'conclave members'"
+            ))
+            .into()
+        }
+        error => error.into(),
+    }
+}
