@@ -46,6 +46,12 @@ pub struct Arguments {
     /// Number of secrets in the large cluster.
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1_000..=100_000_000))]
     pub secrets: u64,
+    /// Round trip to the far node, in the parts `far-node` and `million`.
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(10..=1_000))]
+    pub far_ms: u64,
+    /// The link to the node that joins the large cluster breaks whenever it has worked for so many seconds.
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(2..=86_400))]
+    pub link_seconds: u64,
     /// Number of stored certificates in the cluster that has many. A tenth of them are revoked.
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1_000..=10_000_000))]
     pub certificates: u64,
@@ -130,6 +136,8 @@ pub struct QuestionSizes {
 pub enum Part {
     /// The README's table: with TLS, an audit log and a mixed load, on shared cores, as the range of three runs.
     Summary,
+    /// Its reads and its mixed load with more turns and connections. Measured only if it is named.
+    Mixed,
     /// Each type of transit key with each operation, and identity tokens; with TLS and an audit log, on shared cores.
     Keys,
     /// Reads through the clouds' APIs beside the KV read, and ListSecrets beside LIST; with TLS and an audit log, on shared cores.
@@ -154,7 +162,9 @@ pub enum Part {
     Failover,
     /// What a modest client sees during long links, slow and hung disks, floods and the death of the leader.
     Availability,
-    /// A cluster with very many secrets: memory, restart, takeover.
+    /// Reads and writes at a node far from the leader, in round trips.
+    FarNode,
+    /// A cluster with very many secrets: memory, restart, takeover, and a join over a long link that breaks.
     Million,
     /// A cluster with very many certificates, and with none: restart, takeover, one more revocation.
     ManyCertificates,

@@ -22,6 +22,7 @@ mod database;
 mod database_leases;
 mod dev_mode;
 mod failover;
+mod far_node;
 mod growth;
 mod http;
 mod keys;
@@ -90,6 +91,9 @@ fn run(arguments: &Arguments) -> anyhow::Result<Report> {
     if arguments.measures(Part::Summary) {
         unless_stopped(summary::measure(arguments, &mut report))?;
     }
+    if arguments.only.contains(&Part::Mixed) {
+        unless_stopped(summary::measure_mixed(arguments, &mut report))?;
+    }
     if arguments.measures(Part::Keys) {
         unless_stopped(keys::measure(arguments, &mut report))?;
     }
@@ -135,6 +139,9 @@ async fn run_on_all_cores(arguments: &Arguments, report: &mut Report) -> anyhow:
     }
     if arguments.measures(Part::Availability) {
         availability::measure(arguments, report).await?;
+    }
+    if arguments.measures(Part::FarNode) {
+        far_node::measure(arguments, report).await?;
     }
     if arguments.measures(Part::Million) {
         million::measure(arguments, report).await?;

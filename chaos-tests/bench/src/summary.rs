@@ -64,6 +64,25 @@ async fn run(arguments: &Arguments) -> anyhow::Result<Run> {
     Ok(Run { figures, synced, agent })
 }
 
+/// The reads and the mixed load alone, with the default audit log, in one run of more turns.
+pub async fn measure_mixed(arguments: &Arguments, report: &mut Report) -> anyhow::Result<()> {
+    let figures: Vec<Figure> =
+        FIGURES.into_iter().filter(|figure| matches!(figure.work, Work::Read | Work::Mixed)).collect();
+    let [ours, theirs] = Cluster::both_as_deployed(arguments).await?;
+    let systems =
+        [System::of(&ours, &figures).await?, System::of(&theirs, &figures).await?.always_at_leader()];
+    ours.sync_audit_log().await?;
+    for &connections in &arguments.connections {
+        let all =
+            measure_figures(&systems, &figures, connections, arguments.seconds, Cores::divide(true)?).await?;
+        for (Figure { work, at }, measured) in figures.iter().zip(&all) {
+            report.key(connections, &format!("{work} {at}{}, audit synced", against(*at)), measured);
+        }
+    }
+    [ours, theirs].into_iter().for_each(Cluster::stop);
+    Ok(())
+}
+
 /// Each figure from its worst run to its best.
 pub fn add_rows(report: &mut Report, connections: u32, runs: &[Run]) {
     let mut range = |figure: &str, all: Vec<&Measured>| {

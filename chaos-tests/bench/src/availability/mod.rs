@@ -68,8 +68,7 @@ fn sync_delay(fault: Fault, sizes: &FaultSizes) -> Option<Duration> {
 
 async fn measure_one(arguments: &Arguments, fault: Fault, is_peer: bool) -> anyhow::Result<Seen> {
     let (sizes, folder) = (&arguments.faults, tempfile::tempdir()?);
-    let link =
-        Link { round_trip: Duration::from_millis(sizes.round_trip_ms), jitter_percent: sizes.jitter_percent };
+    let link = Link::new(Duration::from_millis(sizes.round_trip_ms), sizes.jitter_percent);
     let mut site = Site {
         link: (fault == Fault::LongLinks).then_some(link),
         syncs: sync_delay(fault, sizes).map(|_| Syncs::new(folder.path())).transpose()?,

@@ -218,9 +218,9 @@ impl Cluster {
 
     async fn wait_for_voters(&self) -> anyhow::Result<()> {
         let api = self.api(0);
-        eventually("three voters", async || {
+        eventually("all nodes vote", async || {
             let state = api.get("sys/storage/raft/autopilot/state").await?.json()?;
-            Ok(state["data"]["voters"].as_array().is_some_and(|voters| voters.len() == NODES))
+            Ok(state["data"]["voters"].as_array().is_some_and(|voters| voters.len() == self.nodes.len()))
         })
         .await
     }

@@ -24,7 +24,7 @@ pub struct Site {
 impl Site {
     /// The port at which other nodes reach a node's `port`.
     pub(super) async fn port_for_peers(&mut self, port: u16) -> anyhow::Result<u16> {
-        match self.link {
+        match self.link.clone() {
             Some(link) => link.relay(port, &mut self.relays).await,
             None => Ok(port),
         }
@@ -48,22 +48,38 @@ impl Cluster {
 
     /// The same for Conclave: one node is initialised, and the others join it.
     pub async fn conclave_at(program: &Path, site: &mut Site) -> anyhow::Result<Self> {
-        say("starting three Conclave nodes");
+        Self::voters_at(NODES, program, site).await
+    }
+
+    pub async fn voters_at(count: usize, program: &Path, site: &mut Site) -> anyhow::Result<Self> {
+        say(format_args!("starting Conclave's nodes: {count}"));
         let mut cluster = Self::empty("Conclave")?;
         cluster.add_conclave_node(program, site, &[]).await?;
         cluster.initialise().await?;
-        let member = format!("CONCLAVE_JOIN_ADDR={}", site.join_address(&cluster.nodes[0]).await?);
-        let mut tokens = Vec::new();
-        for _ in 1..NODES {
-            let answer = cluster.api(0).put("sys/cluster/join-token", &json!({})).await?.json()?;
-            let token = answer["data"]["token"].as_str().context("no join token in the answer")?;
-            tokens.push(format!("CONCLAVE_JOIN_TOKEN={token}"));
+        let mut invitations = Vec::new();
+        for _ in 1..count {
+            invitations.push(cluster.invitation(site).await?);
         }
-        for token in &tokens {
-            cluster.add_conclave_node(program, site, &[&member, token]).await?;
+        for [member, token] in &invitations {
+            cluster.add_conclave_node(program, site, &[member, token]).await?;
         }
         cluster.complete().await?;
         Ok(cluster)
+    }
+
+    /// Starts one more node, and returns its index before it has joined.
+    pub async fn add_non_voter(&mut self, program: &Path, site: &mut Site) -> anyhow::Result<usize> {
+        let [member, token] = self.invitation(site).await?;
+        self.add_conclave_node(program, site, &[&member, &token, "CONCLAVE_NON_VOTER=true"]).await?;
+        Ok(self.nodes.len() - 1)
+    }
+
+    /// The variables with which a node joins.
+    async fn invitation(&self, site: &mut Site) -> anyhow::Result<[String; 2]> {
+        let member = site.join_address(&self.nodes[0]).await?;
+        let answer = self.api(0).put("sys/cluster/join-token", &json!({})).await?.json()?;
+        let token = answer["data"]["token"].as_str().context("no join token in the answer")?;
+        Ok([format!("CONCLAVE_JOIN_ADDR={member}"), format!("CONCLAVE_JOIN_TOKEN={token}")])
     }
 
     async fn add_conclave_node(
