@@ -88,6 +88,8 @@ pub struct Config {
     pub is_request_wait_set: bool,
     /// Maximum age of a stale read, and of the permissions that it was checked against.
     pub stale_max: Duration,
+    /// The same for reads that name no consistency. Zero: they are never stale.
+    pub stale_fallback: Duration,
     pub read_proof: ReadProof,
     /// The metrics need no token, at any listener.
     pub unauthenticated_metrics_access: bool,
@@ -293,6 +295,7 @@ impl Config {
             request_wait: Duration::from_millis(settings.request_wait_ms.unwrap_or(REQUEST_WAIT_MS)),
             is_request_wait_set: settings.request_wait_ms.is_some(),
             stale_max: Duration::from_secs(settings.stale_max_s.unwrap_or(STALE_MAX_S)),
+            stale_fallback: Duration::from_secs(settings.stale_fallback_s.unwrap_or_default()),
             read_proof: settings.read_proof.unwrap_or_default(),
             unauthenticated_metrics_access: settings.unauthenticated_metrics_access.unwrap_or(false),
             heartbeat_ms: settings.heartbeat_ms,
@@ -330,6 +333,12 @@ impl Config {
         }
         if self.cluster_addr.contains("://") || !self.cluster_addr.contains(':') {
             return Err(fault("cluster_addr must be host:port or a URL, such as node1.example:8201"));
+        }
+        if self.stale_fallback > self.stale_max {
+            return Err(ConfigError(format!(
+                "stale_fallback_s is more than stale_max_s ({}): lower it, or raise the other",
+                self.stale_max.as_secs()
+            )));
         }
         if self.mount_defaults.default_lease_s > self.mount_defaults.effective_max_lease_s() {
             return Err(fault(

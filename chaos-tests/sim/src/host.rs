@@ -339,6 +339,7 @@ impl Host {
             request_wait: if settings.waits_as_default { DEFAULT_REQUEST_WAIT } else { REQUEST_WAIT },
             is_request_wait_set: !settings.waits_as_default,
             stale_max: Duration::MAX,
+            stale_fallback: Duration::ZERO,
             read_proof: ReadProof::Lease,
             unauthenticated_metrics_access: false,
             heartbeat_ms: None,

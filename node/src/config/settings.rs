@@ -175,6 +175,10 @@ pub(super) struct Settings {
     /// were revoked after it was disconnected. 0 disables stale reads [default: 3600].
     #[arg(long, env = "CONCLAVE_STALE_MAX_S")]
     pub stale_max_s: Option<u64>,
+    /// For so many seconds, a disconnected node also gives stale answers to clients that have not asked for them, such
+    /// as Vault's. At most `stale_max_s` [default: 0].
+    #[arg(long, env = "CONCLAVE_STALE_FALLBACK_S")]
+    pub stale_fallback_s: Option<u64>,
     /// How the leader confirms its leadership before a read: by its lease, or by asking a quorum [default:
     /// lease].
     #[arg(long, env = "CONCLAVE_READ_PROOF", value_enum)]
@@ -260,6 +264,7 @@ impl Settings {
             peer_unseal,
             request_wait_ms,
             stale_max_s,
+            stale_fallback_s,
             read_proof,
             unauthenticated_metrics_access,
             heartbeat_ms,

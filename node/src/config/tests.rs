@@ -35,6 +35,14 @@ fn a_flag_wins_over_the_file() {
 }
 
 #[test]
+fn stale_answers_for_all_clients_are_off_by_default_and_within_the_limit_of_stale_reads() {
+    assert_eq!(with_file("data_dir = '/d'", &[]).unwrap().stale_fallback, Duration::ZERO);
+    let text = "data_dir = '/d'\nstale_fallback_s = 7200";
+    assert!(with_file(text, &[]).is_err_and(|error| error.to_string().contains("stale_max_s (3600)")));
+    assert_eq!(with_file(text, &["--stale-max-s", "7200"]).unwrap().stale_fallback.as_secs(), 7200);
+}
+
+#[test]
 fn addresses_follow_from_where_the_node_listens() {
     let config = load(&["--data-dir", "/d", "--api-listen", "127.0.0.1:9000"]).unwrap();
     assert_eq!(config.api_addr, "https://127.0.0.1:9000");

@@ -46,6 +46,7 @@ pub fn sanitized(node: &Node) -> Value {
         "peer_unseal": config.peer_unseal,
         "read_proof": config.read_proof,
         "request_wait_ms": config.request_wait.as_millis(),
+        "stale_fallback_s": config.stale_fallback.as_secs(),
         "stale_max_s": config.stale_max.as_secs(),
     })
 }
