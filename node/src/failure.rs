@@ -10,7 +10,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 const DENIED: &str = "permission denied";
 const NOT_ALLOWED: &str = "the token's policies do not allow this";
 /// Status of a node that was removed from its cluster, as Vault's clients know it.
-pub const STATUS_REMOVED: u16 = 530;
+pub const STATUS_REMOVED: u16 = conclave_proto::wire::STATUS_REMOVED;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Failure {

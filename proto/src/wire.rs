@@ -15,12 +15,16 @@ pub const HEADER_REQUEST: &str = "x-vault-request";
 pub const HEADER_INDEX: &str = "x-conclave-index";
 /// The node that responded.
 pub const HEADER_NODE: &str = "x-conclave-node";
-/// `stale`: answer from this node's own state, without asking the leader.
+/// `stale`: answer from this node's own state if it is cut off. `linearizable`: never.
 pub const HEADER_CONSISTENCY: &str = "x-conclave-consistency";
 /// The maximum age of a stale response that the client accepts, as a duration (`30s`).
 pub const HEADER_MAX_STALE: &str = "x-conclave-max-stale";
 /// The maximum age of this stale response, in milliseconds with the unit (`120ms`).
 pub const HEADER_STALE_FOR: &str = "x-conclave-stale-for";
+/// The warning of a stale response is this, its maximum age in milliseconds, and ` ms old`.
+pub const WARNING_STALE: &str = "this answer is stale: it may be up to ";
+/// The status of a node that is no part of its cluster any more. It has done nothing.
+pub const STATUS_REMOVED: u16 = 530;
 /// Identifies a change, so that a retry is safe: it is applied once, and a retry gets the first response.
 pub const HEADER_IDEMPOTENCY_KEY: &str = "x-conclave-idempotency-key";
 /// With [`WARNINGS_ALL`]: answer a change with its warnings also where Vault answers without a body.

@@ -122,7 +122,7 @@ pub async fn answer(exchange: &Exchange, call: &mut Call, body: Vec<u8>) -> Resu
     if !body.is_empty() {
         call.body = Body::received(body.into(), exchange.service.body_budget())?;
     }
-    exchange.service.answer(call).await.into_reply().map_err(|failure| Refused::answered(&failure))
+    exchange.answer(call).await.map_err(|failure| Refused::answered(&failure))
 }
 
 /// The response that is a handler's JSON.

@@ -227,9 +227,10 @@ fn refuse_unfinished(namespace: Option<&str>, wrap_format: Option<&str>) -> Resu
     Ok(())
 }
 
-fn consistency(mode: Option<&str>, bound: Option<&str>) -> Result<Consistency, Failure> {
+pub(super) fn consistency(mode: Option<&str>, bound: Option<&str>) -> Result<Consistency, Failure> {
     match mode {
-        None | Some("" | "linearizable") => Ok(Consistency::Linearizable),
+        None | Some("") => Ok(Consistency::Unspecified),
+        Some("linearizable") => Ok(Consistency::Linearizable),
         Some("stale") => Ok(Consistency::Stale {
             bound: match bound {
                 // The node has a bound of its own.

@@ -3,15 +3,18 @@
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use conclave_core::audit;
 use conclave_core::cloud_api::access_key::AccessKey;
 use conclave_kernel::cloud_apis::CloudApis;
-use conclave_kernel::{Context, Error, Operation, Query};
+use conclave_kernel::{Context, Error, Operation, Query, Reply};
+use conclave_proto::wire::{HEADER_CONSISTENCY, HEADER_MAX_STALE};
 use hyper::body::Incoming;
 use hyper::http::request::Parts;
 use hyper::{Request, Response};
+use parking_lot::Mutex;
 
 use super::response::{self, Payload};
 use super::{body, client, request};
@@ -34,6 +37,8 @@ pub struct Exchange {
     malformed: Option<Failure>,
     body_bytes_max: usize,
     unread: Option<Unread>,
+    /// The age of the oldest stale answer to its calls.
+    stale_for: Mutex<Option<Duration>>,
 }
 
 impl Exchange {
@@ -54,6 +59,7 @@ impl Exchange {
             malformed: address.err().or_else(|| request::check_header_count(&head.headers).err()),
             body_bytes_max: settings.body_bytes_max,
             unread: Some(Unread::new(body, &head.headers)),
+            stale_for: Mutex::default(),
             head,
         }
     }
@@ -78,7 +84,7 @@ impl Exchange {
         self.malformed.clone().map_or(Ok(()), Err)
     }
 
-    /// A call of this client, for [`Service::answer`] once it has its token and body.
+    /// A call of this client, for [`Exchange::answer`] once it has its token and body.
     pub fn call(&self, operation: Operation, path: String, query: Query) -> Result<Call, Failure> {
         self.check()?;
         let mut call = Call::new(operation, path, query, self.request_id.clone())?;
@@ -86,7 +92,17 @@ impl Exchange {
         // No cloud's API logs in by a certificate, but policies can ask whether there is TLS.
         call.certificates = self.is_tls.then(Arc::default);
         call.headers.sent = self.head.headers.clone();
+        call.headers.consistency =
+            request::consistency(self.header(HEADER_CONSISTENCY), self.header(HEADER_MAX_STALE))?;
         Ok(call)
+    }
+
+    /// Has the service answer a call. If that answer is stale, the response will say so.
+    pub async fn answer(&self, call: &mut Call) -> Result<Reply, Failure> {
+        let answer = self.service.answer(call).await;
+        let mut oldest = self.stale_for.lock();
+        *oldest = (*oldest).max(answer.stale_for);
+        answer.into_reply()
     }
 
     /// Counts a request that becomes no call for the rate limits, and leaves its audit records, with `path` as its path. `Some`:
@@ -133,7 +149,8 @@ impl Exchange {
 
     /// With the headers that all answers of this node have.
     pub fn respond(&self, status: u16, content_type: &'static str, body: Bytes) -> Response<Payload> {
-        let answer = Answer { content_type: content_type.into(), ..Answer::new(status, body) };
+        let stale_for = *self.stale_for.lock();
+        let answer = Answer { content_type: content_type.into(), stale_for, ..Answer::new(status, body) };
         response::write(answer, false, &self.request_id, self.service.node_name())
     }
 }

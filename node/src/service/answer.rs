@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use conclave_kernel::Reply;
-use conclave_proto::wire::WARNING_NOTHING_CHANGED;
+use conclave_proto::wire::{WARNING_NOTHING_CHANGED, WARNING_STALE};
 use serde::Serialize;
 use serde_json::Value;
 use tokio::sync::mpsc;
@@ -108,8 +108,7 @@ impl Answer {
             if reply.status == 204 || reply.status == 202 && is_empty {
                 return answer;
             }
-            let warning =
-                |age: Duration| format!("this answer is stale: it may be up to {} ms old", age.as_millis());
+            let warning = |age: Duration| format!("{WARNING_STALE}{} ms old", age.as_millis());
             reply.warnings.extend(stale_for.map(warning));
         }
         Self { body: Body::Reply(Box::new(reply), shape), ..answer }

@@ -80,9 +80,11 @@ pub struct CallHeaders {
 /// How fresh an answer must be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Consistency {
-    /// As if there were one node: the default.
+    /// As if there were one node.
     #[default]
     Linearizable,
+    /// The client has not said: linearizable, unless this node is cut off and `stale_fallback_s` allows its own state.
+    Unspecified,
     /// This node's own state, if it is not older than this.
     Stale { bound: Duration },
 }

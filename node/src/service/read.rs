@@ -21,6 +21,13 @@ use crate::raft::read_index::{ReadIndex, ReadIndexError};
 const PATIENCE: Duration = Duration::from_secs(1);
 /// The wait once an earlier request has timed out.
 const CUT_OFF_PATIENCE: Duration = Duration::from_millis(100);
+/// How often a read that may fall back looks whether this node is cut off.
+const FALLBACK_INTERVAL: Duration = Duration::from_millis(100);
+/// A state that was confirmed this recently shows that the node is connected, whatever its pings say.
+const FALLBACK_AGE_MIN: Duration = Duration::from_millis(500);
+
+/// What a read is decided on: the log index, the cluster's time if a leader has confirmed it, and the age if it is stale.
+type Basis = (u64, Option<u64>, Option<Duration>);
 
 impl Service {
     pub(super) async fn read(
@@ -30,10 +37,10 @@ impl Service {
         call: &Call,
     ) -> Result<Answer, Failure> {
         let (index, time_ms, stale_for) = match call.headers.consistency {
-            Consistency::Linearizable if planted::is(Bug::ReadWithoutBarrier) => {
+            Consistency::Linearizable | Consistency::Unspecified if planted::is(Bug::ReadWithoutBarrier) => {
                 (cluster.reader.applied_index(), None, None)
             }
-            Consistency::Linearizable if route.is(Special::ListsMembers) => {
+            Consistency::Linearizable | Consistency::Unspecified if route.is(Special::ListsMembers) => {
                 match self.try_read_index(cluster).await? {
                     Some(point) => (point.index, Some(point.time_ms), None),
                     None => {
@@ -42,7 +49,10 @@ impl Service {
                     }
                 }
             }
-            Consistency::Linearizable => {
+            Consistency::Unspecified if !self.node.config.stale_fallback.is_zero() => {
+                Box::pin(self.confirm_or_fall_back(cluster)).await?
+            }
+            Consistency::Linearizable | Consistency::Unspecified => {
                 let point = self.read_index(cluster).await?;
                 (point.index, Some(point.time_ms), None)
             }
@@ -72,11 +82,39 @@ impl Service {
         Ok(Answer { index: Some(index), ..answer })
     }
 
+    /// Waits for a read index as any read does, also through an election, but only until this node turns out to be cut off.
+    async fn confirm_or_fall_back(&self, cluster: &Cluster) -> Result<Basis, Failure> {
+        let cut_off = async {
+            loop {
+                match self.fallback_age(cluster) {
+                    Some(age) => return age,
+                    None => tokio::time::sleep(FALLBACK_INTERVAL).await,
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            age = cut_off => Ok((cluster.reader.applied_index(), None, Some(age))),
+            point = self.read_index(cluster) => point.map(|point| (point.index, Some(point.time_ms), None)),
+        }
+    }
+
+    /// The age of this node's state, while it answers reads from it that name no consistency.
+    pub(super) fn fallback_age(&self, cluster: &Cluster) -> Option<Duration> {
+        let bound = Some(self.node.config.stale_fallback).filter(|bound| !bound.is_zero())?;
+        let age = age(cluster, bound).ok().filter(|age| *age >= FALLBACK_AGE_MIN)?;
+        let is_cut_off = cluster.is_cut_off() || cluster.deadlines.is_isolated();
+        (is_cut_off && !cluster.fence.is_fenced()).then_some(age)
+    }
+
     /// The read index for a caller that accepts stale reads; `None`: this node is disconnected, and may serve
     /// its own state. Only then, because stale reads are checked against stale policies: elsewhere, a client
     /// could use them to keep a permission that was revoked.
     pub(super) async fn try_read_index(&self, cluster: &Cluster) -> Result<Option<ReadIndex>, Failure> {
-        let patience = if self.cut_off.load(Ordering::Relaxed) { CUT_OFF_PATIENCE } else { PATIENCE };
+        // Over a long link no proof may fit into the shorter wait, so one that was made meanwhile counts too.
+        let is_cut_off = self.cut_off.load(Ordering::Relaxed)
+            && cluster.read_index.age().is_none_or(|age| age >= PATIENCE);
+        let patience = if is_cut_off { CUT_OFF_PATIENCE } else { PATIENCE };
         let point = match cluster.read_index.catch_up(Instant::now() + patience).await {
             Ok(point) => Some(point),
             Err(ReadIndexError::Fenced) => return Err(Failure::Fenced),

@@ -153,7 +153,7 @@ impl<'a> Signed<'a> {
         if call.changes() {
             call.body = Body::received(self.body.bytes().clone(), service.body_budget())?;
         }
-        let mut reply = service.answer(&mut call).await.into_reply().map_err(|failure| {
+        let mut reply = self.exchange.answer(&mut call).await.map_err(|failure| {
             // The engine says in AWS's terms that a secret is missing.
             let failure = match failure.status() {
                 404 | 405 => Failure::invalid(format!(

@@ -77,7 +77,7 @@ async fn caller_identity(exchange: &Exchange, body: &[u8]) -> Result<String, Aws
     let mut caller = Caller::verify(exchange, Api::Sts, body).await?;
     let mut call =
         caller.call(exchange, Operation::Read, "auth/token/lookup-self".to_owned(), Query::default())?;
-    match exchange.service.answer(&mut call).await.into_reply().map_err(AwsError::from) {
+    match exchange.answer(&mut call).await.map_err(AwsError::from) {
         // The token is valid, and AWS asks for no more than that.
         Ok(_) | Err(AwsError { reason: Reason::Denied, .. }) => {}
         Err(error) => return Err(error.recorded()),
@@ -102,7 +102,7 @@ async fn assume_role(exchange: &Exchange, form: &Query) -> Result<String, AwsErr
     let asked = WebIdentity::parse(form, &settings)?;
     let mut call = exchange.call(Operation::Write, asked.login_path.clone(), Query::default())?;
     call.body = json!({ "role": asked.role, "jwt": asked.jwt }).to_string().into();
-    let reply = exchange.service.answer(&mut call).await.into_reply().map_err(|failure| {
+    let reply = exchange.answer(&mut call).await.map_err(|failure| {
         let error = match failure.status() {
             400 | 403..=405 => AwsError::coded("InvalidIdentityToken", refusal_of_login(&failure, &asked)),
             // The provider of the JWT, or Kubernetes' API server.

@@ -45,7 +45,15 @@ pub fn health(service: &Service, call: &Call) -> Result<Answer, Failure> {
     let active = code("activecode", 200)?;
     let standby = code("standbycode", 429)?;
     let not_serving = code("haunhealthycode", STATUS_NOT_SERVING)?;
+    let stale = code("stalecode", if standby_ok { active } else { standby })?;
     let problems = health::problems(service.node());
+    let allows_reads = |problem: &Problem| {
+        matches!(problem, Problem::NoMajority { .. } | Problem::NoLeader { .. } | Problem::Waiting(_))
+    };
+    let stale_for = cluster
+        .as_ref()
+        .and_then(|cluster| service.fallback_age(cluster))
+        .filter(|_| problems.iter().all(allows_reads));
     let (rejoining, is_starting) = (service.node().rejoining(), service.node().is_starting());
     let is_starting = is_starting || super::seal_join::awaited_shares(service.node()).is_some();
     let status = match &cluster {
@@ -53,6 +61,7 @@ pub fn health(service: &Service, call: &Call) -> Result<Answer, Failure> {
         None => uninitialized,
         Some(_) if fenced => removed,
         Some(_) if sealed => sealed_code,
+        Some(_) if stale_for.is_some() => stale,
         Some(_) if !problems.is_empty() => not_serving,
         Some(_) if leads || standby_ok => active,
         Some(_) => standby,
@@ -69,6 +78,10 @@ pub fn health(service: &Service, call: &Call) -> Result<Answer, Failure> {
     });
     let fields = body.as_object_mut().expect("built as an object");
     add_problems(fields, &problems);
+    if let Some(age) = stale_for {
+        fields.insert("serving".to_owned(), json!(false));
+        fields.insert("stale_for_ms".to_owned(), json!(age.as_millis() as u64));
+    }
     add_warnings(fields, service);
     if let Some(cluster) = cluster.as_ref().filter(|_| !leads && !sealed && !fenced) {
         fields.insert("ha_connection_healthy".to_owned(), json!(!cluster.is_cut_off()));

@@ -129,6 +129,7 @@ const HEALTH: &[Field] = &[
     integer("activecode", "The status code of the leader. Default: 200."),
     integer("standbycode", "The status code of a follower. Default: 429."),
     integer("haunhealthycode", "The status code of an unsealed node that cannot serve. Default: 474."),
+    integer("stalecode", "The status code of a node that serves only stale reads. Default: a follower's."),
     integer("sealedcode", "The status code of a sealed or starting node. Default: 503."),
     integer("uninitcode", "The status code of a node without a cluster. Default: 501."),
     integer("removedcode", "The status code of a node that was removed. Default: 530."),

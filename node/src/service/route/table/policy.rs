@@ -177,6 +177,11 @@ fn allow_stale<'a>(
 ) -> Answering<'a> {
     match call.headers.consistency {
         Consistency::Stale { .. } => Box::pin(service.read(cluster, route, call)),
-        Consistency::Linearizable => Box::pin(service.write(cluster, route, call, None)),
+        Consistency::Unspecified if service.fallback_age(cluster).is_some() => {
+            Box::pin(service.read(cluster, route, call))
+        }
+        Consistency::Linearizable | Consistency::Unspecified => {
+            Box::pin(service.write(cluster, route, call, None))
+        }
     }
 }
