@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use conclave_proto::secret::Secret;
@@ -16,6 +15,7 @@ use crate::address::Address;
 use crate::client::Client;
 use crate::environment::{Environment, split_addresses};
 use crate::error::Error;
+use crate::nearest::Preference;
 use crate::offline::OfflineCache;
 use crate::retry;
 use crate::waiting::Listener;
@@ -288,7 +288,7 @@ impl Builder {
             http: http_client(verify, identity.as_ref(), local)?,
             headers: headers(self.token.as_ref(), self.stale, self.wrap_ttl.as_deref(), &self.codes)?,
             addresses: addresses.into(),
-            preferred: Arc::new(AtomicUsize::new(0)),
+            preferred: Preference::new(),
             timeout: self.timeout.unwrap_or(TIMEOUT),
             idempotency: self.idempotency,
             rounds_max: self.rounds_max,

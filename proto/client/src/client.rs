@@ -1,13 +1,12 @@
 //! Sends requests to any node of a cluster, and retries them where that is safe.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use bytes::Bytes;
 use conclave_proto::secret::Secret;
 use conclave_proto::wire::{
-    HEADER_IDEMPOTENCY_KEY, HEADER_TOKEN, HEADER_WRAP_TTL, IDEMPOTENCY_KEY_BYTES_MAX,
+    HEADER_CONSISTENCY, HEADER_IDEMPOTENCY_KEY, HEADER_TOKEN, HEADER_WRAP_TTL, IDEMPOTENCY_KEY_BYTES_MAX,
 };
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use tokio::time::timeout;
@@ -17,6 +16,7 @@ use crate::answer::Answer;
 use crate::attempt::{Attempt, Failure};
 use crate::error::Error;
 use crate::intercept::{Interceptor, Outgoing};
+use crate::nearest::Preference;
 use crate::offline::OfflineCache;
 use crate::request::{Method, Repeat, Request};
 use crate::round_robin::RoundRobin;
@@ -26,6 +26,7 @@ use crate::waiting::{Listener, report_while};
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a read waits, and then how long a health query does, before the offline cache answers.
 const OFFLINE_DELAY: Duration = Duration::from_secs(1);
+const LINEARIZABLE: &str = "linearizable";
 
 /// A client of a cluster. Cloning is cheap, and clones share their connections.
 #[derive(Clone)]
@@ -33,8 +34,7 @@ pub struct Client {
     pub(crate) http: reqwest::Client,
     pub(crate) headers: HeaderMap,
     pub(crate) addresses: Arc<[Address]>,
-    /// The node that responded last.
-    pub(crate) preferred: Arc<AtomicUsize>,
+    pub(crate) preferred: Arc<Preference>,
     pub(crate) timeout: Duration,
     pub(crate) idempotency: bool,
     pub(crate) rounds_max: usize,
@@ -67,11 +67,7 @@ impl Client {
     /// A copy of this client with the first node only, for requests that concern one node, such as to unseal it.
     #[must_use]
     pub fn first_node(&self) -> Self {
-        Self {
-            addresses: self.addresses[..1].into(),
-            preferred: Arc::new(AtomicUsize::new(0)),
-            ..self.clone()
-        }
+        Self { addresses: self.addresses[..1].into(), preferred: Preference::new(), ..self.clone() }
     }
 
     /// A copy of this client with another token.
@@ -88,6 +84,20 @@ impl Client {
     /// [`Error::Configuration`]: `ttl` has characters that are invalid in a header.
     pub fn with_wrap_ttl(&self, ttl: &str) -> Result<Self, Error> {
         self.with_header(HEADER_WRAP_TTL, ttl)
+    }
+
+    /// A copy of this client that gets no stale answers unless it has asked for them, whatever a node's `stale_fallback_s` allows.
+    #[must_use]
+    pub fn without_stale_fallback(&self) -> Self {
+        let mut client = self.clone();
+        client.headers.entry(HEADER_CONSISTENCY).or_insert(HeaderValue::from_static(LINEARIZABLE));
+        client
+    }
+
+    /// Undoes [`Client::without_stale_fallback`]. `None`: there is nothing to undo.
+    pub fn with_stale_fallback(&self) -> Option<Self> {
+        let mut client = self.clone();
+        (client.headers.remove(HEADER_CONSISTENCY)? == LINEARIZABLE).then_some(client)
     }
 
     /// A copy of this client that caches the answers to reads, and returns them while no node responds.
@@ -158,6 +168,12 @@ impl Client {
             answer = self.reporting_waits(self.send_prepared(request)) => answer,
             Some(last) = last => return Ok(last),
         };
+        if let (Ok(_), Some(age)) = (&answer, self.fallback_age(&answer)) {
+            // Not kept: it would pass for new, and might replace a newer value.
+            return cached_answer(&cache, &cache_key)
+                .filter(|last| last.offline_for < Some(age))
+                .map_or(answer, Ok);
+        }
         match &answer {
             // A failure to write the cache only matters in an outage, so it does not fail this read.
             Ok(answer) => drop(cache.keep(&cache_key, answer.body.to_string().as_bytes())),
@@ -198,7 +214,23 @@ impl Client {
 
     async fn send_prepared(&self, request: Prepared) -> Result<Answer, Error> {
         let repeatable = !request.method.changes() || request.idempotency_key.is_some();
-        self.hedged(repeatable, || self.send_with_retries(&request, repeatable)).await
+        let send = || self.send_with_retries(&request, repeatable);
+        let answer = self.hedged(repeatable, send).await;
+        let is_answered = !answer.as_ref().is_err_and(Error::is_outage);
+        if is_answered && self.leaves_cut_off_node(self.fallback_age(&answer).is_some()).await {
+            return Box::pin(self.hedged(repeatable, send)).await;
+        }
+        answer
+    }
+
+    /// The age of an answer or a refusal that is stale, although this client has not asked for that.
+    fn fallback_age(&self, result: &Result<Answer, Error>) -> Option<Duration> {
+        let answer = match result {
+            Ok(answer) => answer,
+            Err(error) => error.refusal()?.answer(),
+        };
+        let age = answer.stale_for().filter(|_| !self.headers.contains_key(HEADER_CONSISTENCY))?;
+        conclave_proto::duration::parse(age).ok()
     }
 
     async fn send_with_retries(&self, request: &Prepared, repeatable: bool) -> Result<Answer, Error> {
@@ -216,6 +248,7 @@ impl Client {
     }
 
     pub(crate) fn round_robin(&self, repeatable: bool) -> RoundRobin<'_> {
+        self.survey_if_due();
         RoundRobin::new(self.addresses.len(), &self.preferred, self.timeout, self.rounds_max, repeatable)
     }
 
@@ -318,8 +351,6 @@ impl std::fmt::Debug for Client {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::Ordering;
-
     use serde_json::json;
     use tokio::time::Instant;
 
@@ -396,7 +427,7 @@ mod tests {
         client.send(write().once()).await.unwrap();
         client.send(write()).await.unwrap();
         assert_eq!(up.seen().len(), 2);
-        assert_eq!(client.preferred.load(Ordering::Relaxed), 1);
+        assert_eq!(client.preferred_node(), 1);
     }
 
     #[tokio::test(start_paused = true)]
@@ -530,6 +561,20 @@ mod tests {
         let age = client.send(Request::get("long")).await.unwrap().offline_for().unwrap();
         assert!(age < Duration::from_secs(50), "it has waited for the request's time limit");
         assert!(client.offline().send(Request::get("short")).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn a_stale_answer_is_not_kept_and_hides_no_newer_one() {
+        let folder = tempfile::tempdir().unwrap();
+        let old =
+            || Reply::json(200, r#"{"data":{"a":"old"}}"#).with_header("x-conclave-stale-for: 900000ms\r\n");
+        let server = Server::start([old(), Reply::json(200, r#"{"data":{"a":"new"}}"#), old()]).await;
+        let client =
+            client(&[&server]).with_offline_cache(OfflineCache::new(folder.path(), Duration::from_secs(600)));
+        for (value, is_kept) in [("old", false), ("new", true), ("new", true)] {
+            assert_eq!(client.send(Request::get(PATH)).await.unwrap().data()["a"], value);
+            assert_eq!(client.offline().send(Request::get(PATH)).await.is_ok(), is_kept);
+        }
     }
 
     #[tokio::test]

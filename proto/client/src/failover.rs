@@ -29,6 +29,7 @@ impl Client {
     /// # Errors
     /// [`Error::Unreachable`]: none serves.
     pub async fn find_serving_node(&self) -> Result<(), Error> {
+        self.survey_if_due();
         let preferred = self.preferred_node();
         let mut queries = JoinSet::new();
         let query = |queries: &mut JoinSet<_>, node: usize| {
@@ -47,7 +48,7 @@ impl Client {
         loop {
             match result {
                 Some(Ok((node, None))) => {
-                    self.preferred.store(node, Ordering::Relaxed);
+                    self.preferred.node.store(node, Ordering::Relaxed);
                     return Ok(());
                 }
                 Some(Ok((node, Some(reason)))) => {
@@ -63,7 +64,7 @@ impl Client {
     }
 
     pub(crate) fn preferred_node(&self) -> usize {
-        self.preferred.load(Ordering::Relaxed)
+        self.preferred.node.load(Ordering::Relaxed)
     }
 
     /// Resolves once the client prefers another node than `node`. Never resolves without fast failover.

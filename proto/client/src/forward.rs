@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use conclave_proto::wire::{HEADER_IDEMPOTENCY_KEY, HEADER_REQUEST};
+use conclave_proto::wire::{HEADER_CONSISTENCY, HEADER_IDEMPOTENCY_KEY, HEADER_REQUEST, HEADER_STALE_FOR};
 use reqwest::header::{
     CONNECTION, CONTENT_LENGTH, HOST, HeaderMap, HeaderName, HeaderValue, TE, TRAILER, TRANSFER_ENCODING,
     UPGRADE,
@@ -64,7 +64,13 @@ impl Client {
                 }
             }
         };
-        self.hedged(repeatable, send).await
+        let answer = self.hedged(repeatable, send).await?;
+        let is_fallback =
+            answer.headers().contains_key(HEADER_STALE_FOR) && !headers.contains_key(HEADER_CONSISTENCY);
+        if self.leaves_cut_off_node(is_fallback).await {
+            return Box::pin(self.hedged(repeatable, send)).await;
+        }
+        Ok(answer)
     }
 
     async fn forward_to(

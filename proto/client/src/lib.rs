@@ -1,6 +1,6 @@
 //! The client library for Conclave clusters.
 //!
-//! A [`Client`] has the addresses of one or more nodes and uses any of them: every node answers linearizable
+//! A [`Client`] has the addresses of one or more nodes and prefers a near one: every node answers linearizable
 //! reads and accepts writes. It retries requests within limits, where that is safe: writes carry an
 //! idempotency key, so that a retry is not applied twice. A write without one is never sent again once a
 //! node may have received it: its outcome is then *unknown*, not failed ([`Error::Unknown`]).
@@ -73,6 +73,7 @@ mod failover;
 mod forward;
 mod intercept;
 mod kv;
+mod nearest;
 mod offline;
 mod renewal;
 mod request;

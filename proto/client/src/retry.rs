@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use backon::{BackoffBuilder as _, ExponentialBuilder};
+use conclave_proto::wire::STATUS_REMOVED;
 
 /// Default number of attempts at each node.
 pub(crate) const ROUNDS_MAX: usize = 6;
@@ -44,6 +45,7 @@ pub(crate) fn classify(outcome: &Outcome, repeatable: bool) -> Verdict {
         }
         // The status of a sealed node, which stays sealed: only another node can help.
         Outcome::Status { status: 503, retry_after: None } if repeatable => Verdict::OtherNodes,
+        Outcome::Status { status: STATUS_REMOVED, .. } if repeatable => Verdict::OtherNodes,
         Outcome::Status { status: 502 | 504, retry_after: None } if repeatable => {
             Verdict::Again { after: Duration::ZERO }
         }

@@ -1,18 +1,18 @@
 //! The order in which a request tries the nodes, and when it has failed.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use crate::attempt::Failure;
 use crate::error::{Error, NodeFailure};
+use crate::nearest::Preference;
 use crate::retry::{self, Outcome, Verdict};
 
 /// The attempts of one request: all nodes, then a pause, and all again, until the limits are reached.
 pub(crate) struct RoundRobin<'c> {
-    /// The node that responded last, which all requests of a client share.
-    preferred: &'c AtomicUsize,
+    preferred: &'c Preference,
     repeatable: bool,
     deadline: Instant,
     history: History,
@@ -28,7 +28,7 @@ pub(crate) struct RoundRobin<'c> {
 impl<'c> RoundRobin<'c> {
     pub fn new(
         nodes: usize,
-        preferred: &'c AtomicUsize,
+        preferred: &'c Preference,
         timeout: Duration,
         rounds_max: usize,
         repeatable: bool,
@@ -40,7 +40,7 @@ impl<'c> RoundRobin<'c> {
             history: History::default(),
             waits: Box::new(retry::waits(rounds_max)),
             sealed: vec![false; nodes],
-            first: preferred.load(Ordering::Relaxed),
+            first: preferred.node.load(Ordering::Relaxed),
             visited: 0,
             retry_after: None,
         }
@@ -73,16 +73,22 @@ impl<'c> RoundRobin<'c> {
         }
     }
 
-    /// The next request begins with this node.
+    /// The next request begins with this node, unless a better one was found meanwhile.
     pub fn succeeded(&self, node: usize) {
-        self.preferred.store(node, Ordering::Relaxed);
+        self.preferred.replace(self.first, node);
     }
 
     /// # Errors
     /// No other attempt can help.
     pub fn failed(&mut self, node: usize, failure: Failure) -> Result<(), Error> {
         match retry::classify(&failure.outcome, self.repeatable) {
-            Verdict::Final => return Err(std::mem::take(&mut self.history).conclude_with(failure)),
+            Verdict::Final => {
+                // A "not found" also shows which node answers.
+                if matches!(failure.outcome, Outcome::Status { status: 404, .. }) {
+                    self.succeeded(node);
+                }
+                return Err(std::mem::take(&mut self.history).conclude_with(failure));
+            }
             Verdict::OtherNodes => self.sealed[node] = true,
             Verdict::Again { after } => {
                 self.retry_after = Some(self.retry_after.map_or(after, |other| other.min(after)));

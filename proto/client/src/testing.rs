@@ -34,7 +34,7 @@ impl Reply {
         self.with_header(&format!("location: {url}\r\n"))
     }
 
-    fn with_header(self, line: &str) -> Self {
+    pub fn with_header(self, line: &str) -> Self {
         match self {
             Self::Json { status, body, headers } => Self::Json { status, body, headers: headers + line },
             other => other,
@@ -69,6 +69,11 @@ impl Server {
     /// Sends the replies in order, one for each request, each on its own connection. Then closes all further
     /// connections.
     pub async fn start(replies: impl IntoIterator<Item = Reply>) -> Self {
+        Self::start_far(Duration::ZERO, replies).await
+    }
+
+    /// The same, with a delay before each reply.
+    pub async fn start_far(delay: Duration, replies: impl IntoIterator<Item = Reply>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = format!("http://{}", listener.local_addr().unwrap());
         let seen = Arc::new(Mutex::new(Vec::new()));
@@ -79,6 +84,9 @@ impl Server {
             while let Ok((mut stream, _)) = listener.accept().await {
                 let Some(request) = read_request(&mut stream).await else { continue };
                 memory.lock().unwrap().push(request);
+                if !delay.is_zero() {
+                    tokio::time::sleep(delay).await;
+                }
                 match replies.pop_front() {
                     Some(Reply::Json { status, body, headers }) => {
                         let length = body.len();

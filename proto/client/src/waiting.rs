@@ -69,22 +69,28 @@ async fn health_problems(http: &reqwest::Client, addresses: &[Address]) -> Strin
     problems.into_iter().filter_map(|(_, problem)| problem).collect::<Vec<_>>().join("; ")
 }
 
+/// The status and the body of a node's answer to a health query, or why there is none.
+pub(crate) async fn health(
+    http: &reqwest::Client,
+    address: &Address,
+    limit: Duration,
+) -> Result<(u16, Value), String> {
+    let path = EncodedPath::parse(HEALTH).map_err(|error| error.to_string())?;
+    let response = http.get(address.endpoint(&path, &[])).timeout(limit).send().await.map_err(reason_of)?;
+    let status = response.status().as_u16();
+    Ok((status, serde_json::from_slice(&response.bytes().await.map_err(reason_of)?).unwrap_or_default()))
+}
+
 /// The reason why a node cannot serve; `None`: it can.
 pub(crate) async fn health_problem(
     http: &reqwest::Client,
     address: &Address,
     limit: Duration,
 ) -> Option<String> {
-    let url = address.endpoint(&EncodedPath::parse(HEALTH).ok()?, &[]);
-    let answered = async {
-        let response = http.get(url).timeout(limit).send().await?;
-        Ok((response.status().as_u16(), response.bytes().await?))
-    };
-    let (status, body) = match answered.await {
+    let (status, health) = match health(http, address, limit).await {
         Ok(answered) => answered,
-        Err(error) => return Some(reason_of(error)),
+        Err(reason) => return Some(reason),
     };
-    let health: Value = serde_json::from_slice(&body).unwrap_or_default();
     let reasons = health["reasons"].as_array().into_iter().flatten();
     let reasons: Vec<_> = reasons.filter_map(|reason| reason["message"].as_str()).collect();
     match (health["serving"].as_bool(), status) {
@@ -92,6 +98,7 @@ pub(crate) async fn health_problem(
         // A gateway that does not pass health queries on says nothing about the nodes behind it.
         (None, 401 | 403 | 404 | 412) => None,
         _ if !reasons.is_empty() => Some(reasons.join(", ")),
+        _ if health["stale_for_ms"].is_u64() => Some("it is cut off from its cluster".to_owned()),
         // Vault, OpenBao or an older release.
         _ if health["sealed"] == true => Some("it is sealed".to_owned()),
         _ => Some(format!("it cannot serve (health status {status})")),

@@ -1,6 +1,5 @@
 //! Watches secrets: a stream of events that resumes at another node when one fails, without a gap.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use reqwest::Response;
@@ -119,7 +118,7 @@ impl Watch {
                 () = client.failed_over(node) => None,
             };
             if client.has_fast_failover && self.stream.is_some() {
-                client.preferred.store(self.node, Ordering::Relaxed);
+                client.preferred.replace(node, self.node);
             }
         }
         Ok(())

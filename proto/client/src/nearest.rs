@@ -1,0 +1,203 @@
+//! Which node a client asks first: one that serves, and that is not much further away than the nearest.
+//!
+//! A client begins with the first address. While it is in use, it times health queries now and then, beside its requests.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
+
+use crate::address::Address;
+use crate::client::Client;
+use crate::waiting::health;
+
+/// A client that lives shorter would gain nothing by measuring.
+const FIRST_SURVEY: Duration = Duration::from_secs(2);
+const SURVEY_INTERVAL: Duration = Duration::from_secs(30);
+/// While only stale answers are to be had.
+const CUT_OFF_SURVEY_INTERVAL: Duration = Duration::from_secs(5);
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
+/// Health queries to each node, of which the quickest counts: the first may have to connect.
+const QUERIES: usize = 3;
+/// A node that answers within this time is near, and no other is looked for.
+const NEAR: Duration = Duration::from_millis(10);
+/// How long a stale answer is held back in search of a node that serves.
+const SEARCH_TIMEOUT: Duration = Duration::from_millis(1500);
+
+/// Shared by the clones of a client.
+pub(crate) struct Preference {
+    pub node: AtomicUsize,
+    created: Instant,
+    /// When the last survey began, after `created`. 0: none has.
+    surveyed_ms: AtomicU64,
+    /// The last answer was stale, and no other node was found.
+    is_cut_off: AtomicBool,
+}
+
+impl Preference {
+    pub fn new() -> Arc<Self> {
+        Arc::new(Self {
+            node: 0.into(),
+            created: Instant::now(),
+            surveyed_ms: 0.into(),
+            is_cut_off: false.into(),
+        })
+    }
+
+    /// Prefers `to`, unless another node than `from` was chosen meanwhile.
+    pub fn replace(&self, from: usize, to: usize) {
+        let _was_chosen = self.node.compare_exchange(from, to, Ordering::Relaxed, Ordering::Relaxed).is_ok();
+    }
+
+    /// True for one caller, when a survey is due.
+    fn claim_survey(&self) -> bool {
+        let (last_ms, now) = (self.surveyed_ms.load(Ordering::Relaxed), self.created.elapsed());
+        let pause = match last_ms {
+            0 => FIRST_SURVEY,
+            _ if self.is_cut_off.load(Ordering::Relaxed) => CUT_OFF_SURVEY_INTERVAL,
+            _ => SURVEY_INTERVAL,
+        };
+        let now_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
+        now >= Duration::from_millis(last_ms) + pause
+            && self.surveyed_ms.swap(now_ms, Ordering::Relaxed) == last_ms
+    }
+}
+
+impl Client {
+    /// Looks for a nearer node in the background, if it is time for that.
+    pub(crate) fn survey_if_due(&self) {
+        if self.addresses.len() > 1 && self.preferred.claim_survey() {
+            tokio::spawn(self.clone().survey());
+        }
+    }
+
+    async fn survey(self) {
+        let present = self.preferred_node();
+        let own = round_trip(&self.http, &self.addresses[present]).await;
+        if own.is_some_and(|own| own <= NEAR) {
+            return;
+        }
+        let mut queries = JoinSet::new();
+        for node in (0..self.addresses.len()).filter(|node| *node != present) {
+            let (http, address) = (self.http.clone(), self.addresses[node].clone());
+            queries.spawn(async move { Some((round_trip(&http, &address).await?, node)) });
+        }
+        // The nearest is done first.
+        while let Some(measured) = queries.join_next().await {
+            if let Ok(Some((other, node))) = measured
+                && own.is_none_or(|own| is_much_nearer(other, own))
+            {
+                return self.preferred.replace(present, node);
+            }
+        }
+    }
+
+    /// To be called with each answer. `is_fallback`: it is stale, which was not asked for. Returns whether a node that serves is
+    /// preferred now, where the request can be repeated: a stale answer has changed nothing.
+    pub(crate) async fn leaves_cut_off_node(&self, is_fallback: bool) -> bool {
+        let is_cut_off = &self.preferred.is_cut_off;
+        // After a search in vain, requests do not wait for another: the surveys go on with it.
+        let searches = is_fallback && self.addresses.len() > 1 && !is_cut_off.load(Ordering::Relaxed);
+        let has_left = searches
+            && matches!(timeout(SEARCH_TIMEOUT, Box::pin(self.find_serving_node())).await, Ok(Ok(())));
+        is_cut_off.store(is_fallback && !has_left, Ordering::Relaxed);
+        has_left
+    }
+}
+
+/// Nodes of one site are equally good, so clients do not gather at one of them, nor move back and forth.
+fn is_much_nearer(other: Duration, own: Duration) -> bool {
+    other * 2 < own && other + NEAR < own
+}
+
+/// `None`: the node does not say that it serves. A gateway's quick refusal must not attract requests.
+async fn round_trip(http: &reqwest::Client, address: &Address) -> Option<Duration> {
+    let mut quickest = Duration::MAX;
+    for _ in 0..QUERIES {
+        let began = Instant::now();
+        health(http, address, HEALTH_TIMEOUT).await.ok().filter(|(_, body)| body["serving"] == true)?;
+        quickest = quickest.min(began.elapsed());
+        if quickest <= NEAR {
+            break;
+        }
+    }
+    Some(quickest)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::builder::Staleness;
+    use crate::request::Request;
+    use crate::testing::{Reply, Server, drive_clock};
+
+    const MS: Duration = Duration::from_millis(1);
+
+    fn client(servers: &[&Server]) -> Client {
+        Client::builder().addresses(servers.iter().map(|server| server.address())).build().unwrap()
+    }
+
+    fn serving() -> Reply {
+        Reply::json(429, r#"{"serving":true}"#)
+    }
+
+    fn cut_off() -> Reply {
+        Reply::json(429, r#"{"serving":false,"stale_for_ms":5000}"#)
+    }
+
+    fn stale(status: u16) -> Reply {
+        Reply::json(status, "{}").with_header("x-conclave-stale-for: 5000ms\r\n")
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_moves_to_a_much_nearer_node_that_serves() {
+        drive_clock();
+        let at = |delay_ms: u32| Server::start_far(delay_ms * MS, (0..QUERIES).map(|_| serving()));
+        let (far, as_far, near) = (at(200).await, at(150).await, at(20).await);
+        let (gateway, alone) =
+            (Server::start([Reply::json(404, "")]).await, Server::start([cut_off()]).await);
+        let client = client(&[&far, &as_far, &gateway, &alone, &near]);
+        client.clone().survey().await;
+        assert_eq!(client.preferred_node(), 4);
+        assert!(!is_much_nearer(150 * MS, 200 * MS) && !is_much_nearer(2 * MS, 11 * MS));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn surveys_are_rare_and_none_is_made_for_a_short_command() {
+        let preference = Preference::new();
+        for (pause, is_due) in
+            [(MS, false), (FIRST_SURVEY, true), (FIRST_SURVEY, false), (SURVEY_INTERVAL, true)]
+        {
+            tokio::time::advance(pause).await;
+            assert_eq!(preference.claim_survey(), is_due);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_that_is_cut_off_or_fenced_is_left_for_one_that_serves() {
+        drive_clock();
+        for reply in [stale(200), stale(404), Reply::json(530, "{}")] {
+            let first = Server::start([reply, cut_off()]).await;
+            let second = Server::start((0..2).map(|_| Reply::json(200, r#"{"serving":true}"#))).await;
+            let client = client(&[&first, &second]);
+            assert_eq!(client.send(Request::get("a")).await.unwrap().stale_for(), None);
+            assert_eq!(client.preferred_node(), 1);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn while_all_are_cut_off_only_the_first_stale_answer_waits() {
+        drive_clock();
+        let first = Server::start([stale(200), cut_off(), stale(200), stale(200)]).await;
+        let second = Server::start([cut_off()]).await;
+        let plain = client(&[&first, &second]);
+        let asking =
+            Client::builder().addresses(plain.addresses()).stale(Staleness::Unbounded).build().unwrap();
+        for client in [&plain, &plain, &asking] {
+            assert_eq!(client.send(Request::get("a")).await.unwrap().stale_for(), Some("5000ms"));
+        }
+        assert_eq!(second.seen().len(), 1);
+    }
+}
