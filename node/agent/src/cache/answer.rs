@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 use aws_lc_rs::digest::{SHA256, digest};
 use bytes::Bytes;
 use conclave_client::Kept;
+use conclave_proto::wire::WARNING_STALE;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -56,6 +57,9 @@ pub struct Answer {
     pub digest: Vec<u8>,
     #[serde(skip)]
     pub revocable: Option<Revocable>,
+    /// How old the node said that it may be.
+    #[serde(skip)]
+    pub stale_for: Option<Duration>,
 }
 
 impl Answer {
@@ -91,6 +95,7 @@ impl Answer {
             refresh_after: if is_kv { refresh.interval } else { refresh.after(response, then) },
             digest: digest(&SHA256, data.to_string().as_bytes()).as_ref().to_vec(),
             revocable: None,
+            stale_for: response["warnings"].as_array().into_iter().flatten().find_map(stale_for),
         }
     }
 
@@ -135,6 +140,11 @@ impl Answer {
         let end = content.iter().position(|byte| *byte == b'\n')?;
         Some(Self { body: content.slice(end + 1..), ..serde_json::from_slice(&content[1..end]).ok()? })
     }
+}
+
+fn stale_for(warning: &Json) -> Option<Duration> {
+    let (age_ms, _) = warning.as_str()?.strip_prefix(WARNING_STALE)?.split_once(' ')?;
+    Some(Duration::from_millis(age_ms.parse().ok()?).min(DURATION_MAX))
 }
 
 /// Zero if that time has passed.

@@ -192,13 +192,19 @@ impl<Q: Query> Store<Q> {
             Some(entry) => entry.answer.clone().filter(|_| entry.fault.is_none() && entry.read_at.is_some()),
         };
         let mark = self.changes.lock().mark();
-        match query.fetch(caller, before.as_ref(), self.settings.refresh).await {
+        let lenient = self.accepting_stale(query, caller);
+        match query.fetch(lenient.as_ref().unwrap_or(caller), before.as_ref(), self.settings.refresh).await {
+            Ok(answer) if lenient.is_some() && answer.is_read() && answer.stale_for.is_some() => {
+                self.insert_stale(query, Answer { holder: Some(caller.holder.clone()), ..answer });
+            }
             Ok(answer) => {
                 self.connectivity.record_response();
                 self.insert(query, Answer { holder: Some(caller.holder.clone()), ..answer }, mark);
             }
             Err(fault) => {
-                if matches!(fault.cause, Cause::Refused | Cause::Forbidden | Cause::Denied) {
+                // A refusal that may be stale ends no outage.
+                let is_current = lenient.is_none() || self.connectivity.is_up();
+                if is_current && matches!(fault.cause, Cause::Refused | Cause::Forbidden | Cause::Denied) {
                     self.connectivity.record_response();
                 }
                 let is_outdated = !fault.paths.is_empty() && self.changes.lock().affect(mark, &fault.paths);
@@ -208,6 +214,13 @@ impl<Q: Query> Store<Q> {
                 }
             }
         }
+    }
+
+    /// The caller for a query that has never had an answer: only then can a cut-off node's not be older than what is known.
+    fn accepting_stale(&self, query: &Q, caller: &Caller) -> Option<Caller> {
+        self.entries.lock().get(query).filter(|entry| entry.answer.is_none() && entry.read_at.is_none())?;
+        let client = caller.client.with_stale_fallback()?;
+        Some(Caller { client, token: caller.token.clone(), holder: caller.holder.clone() })
     }
 
     /// Looks up the certificate of the cached answer. If that stays in use, the next check is scheduled.

@@ -94,9 +94,10 @@ pub struct Upstream {
     pub token: TokenState,
 }
 
-/// A client for an [`Upstream`]. It fails over to another node within about a second.
+/// A client for an [`Upstream`]. It fails over to another node within about a second. It gets no stale answers, which would pass
+/// for confirmations of tokens and secrets.
 pub fn connect(environment: Environment) -> Result<Client, Failure> {
-    Ok(Client::builder().environment(environment).build()?.with_fast_failover())
+    Ok(Client::builder().environment(environment).build()?.with_fast_failover().without_stale_fallback())
 }
 
 pub struct CacheHit {

@@ -192,6 +192,16 @@ impl<Q: Query> Store<Q> {
         self.updates.send_replace(());
     }
 
+    /// Stores the answer of a node that is cut off, as if it had been read before the outage.
+    pub fn insert_stale(&self, query: &Q, mut answer: Answer) {
+        answer.verified_at -= answer.stale_for.unwrap_or_default();
+        if let Some(entry) = self.entries.lock().get_mut(query) {
+            entry.answer = Some(answer);
+            self.save(query, entry);
+        }
+        self.fail(query, Fault::new(Cause::Outage, "the node that has answered is cut off from its cluster"));
+    }
+
     /// When the answer is next read again, or its lease renewed or looked up.
     pub fn next_check(&self, answer: &Answer) -> Instant {
         let of_proxy = || jittered(PROXY_CHECK_INTERVAL);

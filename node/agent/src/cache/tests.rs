@@ -8,6 +8,8 @@ use serde_json::{Value, json};
 use super::*;
 
 const MINUTE: Duration = Duration::from_secs(60);
+/// In the place of a status: the node is cut off, and gives a stale answer to those who accept one.
+const CUT_OFF: u16 = 1;
 
 /// Its path, and the status of its answer.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,13 +26,20 @@ impl Query for Stub {
 
     fn fetch<'a>(
         &'a self,
-        _: &'a Caller,
+        caller: &'a Caller,
         _: Option<&'a Answer>,
         _: Refresh,
     ) -> BoxFuture<'a, Result<Answer, Fault>> {
         Box::pin(async move {
             match self.1 {
                 0 => std::future::pending().await,
+                CUT_OFF if caller.client.with_stale_fallback().is_some() => {
+                    Err(Fault::new(Cause::Outage, "no leader"))
+                }
+                CUT_OFF => {
+                    let warning = format!("{}120000 ms old", conclave_proto::wire::WARNING_STALE);
+                    Ok(answer(self.0, &json!({"data": {"a": "old"}, "warnings": [warning]}), Duration::ZERO))
+                }
                 200 => Ok(answer(self.0, &json!({"data": {"a": "new"}}), Duration::ZERO)),
                 status => Err(Fault::new(Cause::of(status, "invalid token"), "no")),
             }
@@ -49,7 +58,7 @@ fn disk(folder: &Path) -> OfflineCache {
 /// As after a restart. Answers may be ten minutes old, and those below `pay/` not at all.
 fn open(folder: &Path) -> Cache<Stub> {
     let upstream = Upstream {
-        client: Client::builder().address("http://127.0.0.1:1").build().unwrap(),
+        client: Client::builder().address("http://127.0.0.1:1").build().unwrap().without_stale_fallback(),
         connectivity: Arc::new(Connectivity::new()),
         token: TokenState::new(Some(Secret::new("s.token".to_owned()))),
     };
@@ -119,4 +128,16 @@ async fn a_late_answer_does_not_replace_that_of_a_later_request() {
     cache.insert(&query, version(7), &token, cache.mark());
     cache.insert(&query, version(6), &token, earlier);
     assert_eq!(cache.last(&query).unwrap().body, version(7).body);
+}
+
+#[tokio::test]
+async fn the_answer_of_a_cut_off_node_keeps_its_age_and_replaces_none() {
+    let folder = tempfile::tempdir().unwrap();
+    let get = async |path, status| open(folder.path()).get(&Stub(path, status), MINUTE).await.ok();
+    let first = get("a", CUT_OFF).await.unwrap();
+    assert!(first.is_stale && first.age >= MINUTE * 2);
+    let current = get("a", 200).await.unwrap();
+    assert_ne!(current.body, first.body);
+    assert_eq!(get("a", CUT_OFF).await.unwrap().body, current.body);
+    assert!(get("pay/card", CUT_OFF).await.is_none(), "it must never be old");
 }

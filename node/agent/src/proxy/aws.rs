@@ -152,6 +152,7 @@ async fn unwrapped(response: Response<Payload>) -> Response<Payload> {
         RETRY_AFTER,
         HeaderName::from_static(HEADER_CACHE),
         HeaderName::from_static(HEADER_STALE),
+        HeaderName::from_static(conclave_proto::wire::HEADER_STALE_FOR),
     ] {
         response.headers_mut().extend(head.headers.get(&name).map(|value| (name.clone(), value.clone())));
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use conclave_client::{Body, Error, Secret};
-use conclave_proto::wire::HEADER_TOKEN;
+use conclave_proto::wire::{HEADER_CONSISTENCY, HEADER_STALE_FOR, HEADER_TOKEN};
 use http_body_util::{Either, Full};
 use hyper::header::{AUTHORIZATION, CONTENT_LENGTH, HeaderName, HeaderValue};
 use hyper::{Request, Response, StatusCode};
@@ -29,6 +29,10 @@ struct Read<'r> {
 
 fn count(counter: &AtomicU64) {
     counter.fetch_add(1, Ordering::Relaxed);
+}
+
+fn stale_for(response: &Response<Body>) -> Option<Duration> {
+    conclave_proto::duration::parse(response.headers().get(HEADER_STALE_FOR)?.to_str().ok()?).ok()
 }
 
 impl Proxy {
@@ -152,6 +156,7 @@ impl Proxy {
         {
             return (response, None);
         }
+        let names_consistency = request.headers().contains_key(HEADER_CONSISTENCY);
         let is_change = !matches!(request.method().as_str(), "GET" | "LIST" | "HEAD");
         let changed = is_change.then(|| request.uri().path().trim_start_matches("/v1/").to_owned());
         let mark = read.map(|read| read.answers.mark());
@@ -170,6 +175,9 @@ impl Proxy {
             caches.invalidate(&percent_encoding::percent_decode_str(&path).decode_utf8_lossy());
         }
         let error = match sent {
+            Ok(response) if !names_consistency && stale_for(&response).is_some() => {
+                return (self.newer_of(response, read), None);
+            }
             Ok(response) => match self.handle_response(response, read.zip(token).zip(mark)).await {
                 Some(handled) => return handled,
                 None => None,
@@ -182,6 +190,17 @@ impl Proxy {
         }
         count(&self.counters.failed);
         (failed(error), None)
+    }
+
+    /// The stale response of a node that is cut off, or the cached answer if that is newer. The cache stays as it is.
+    fn newer_of(&self, response: Response<Body>, read: Option<&Read<'_>>) -> Response<Payload> {
+        self.upstream.connectivity.record_failure();
+        let last = read.and_then(|read| read.answers.last(read.query));
+        if let Some(hit) = last.filter(|hit| Some(hit.age) < stale_for(&response)) {
+            return self.respond_from_cache(hit);
+        }
+        count(&self.counters.stale);
+        response.map(Either::Right)
     }
 
     /// Updates the cache from the cluster's response, and passes it on. `None`: its body was cut off.

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use conclave_proto::wire::{HEADER_MFA, HEADER_TOKEN, HEADER_WRAP_TTL};
+use conclave_proto::wire::{HEADER_CONSISTENCY, HEADER_MFA, HEADER_TOKEN, HEADER_WRAP_TTL};
 use futures::future::BoxFuture;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::header::{ACCEPT, HeaderValue, UPGRADE};
@@ -97,6 +97,7 @@ impl cache::Query for Query {
     ) -> BoxFuture<'a, Result<Answer, Fault>> {
         Box::pin(async move {
             let mut request = self.request();
+            request.headers_mut().insert(HEADER_CONSISTENCY, HeaderValue::from_static("linearizable"));
             if let Some(token) = secret_header(caller.token.expose()) {
                 request.headers_mut().insert(HEADER_TOKEN, token);
             }

@@ -83,7 +83,7 @@ impl Values {
         let owner = folder().zip(token.clone()).filter(|_| !offline_max.is_zero());
         let disk =
             owner.clone().map(|(folder, token)| OfflineCache::new(folder, Duration::MAX).for_owner(token));
-        let client = client.with_fast_failover();
+        let client = client.with_fast_failover().without_stale_fallback();
         // Requests are sent even without a token: an agent's proxy may add one.
         let token = TokenState::new(Some(token.unwrap_or_else(|| Secret::new(String::new()))));
         let upstream = Upstream { connectivity: Connectivity::open(client.clone()), client, token };
