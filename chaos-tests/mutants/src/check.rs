@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::process::{End, run};
 use crate::programs::Program;
-use crate::ways::Way;
+use crate::ways::{CALM, FEW, Way};
 
 /// A test that takes longer waits for an event that never comes, which is a failure too.
 const TEST_MAX: Duration = Duration::from_secs(180);
@@ -21,6 +21,8 @@ const RUNS: u32 = 3;
 const CHAOS_SHORT_SECONDS: u64 = 25;
 /// Each further run, with another seed. On a slow machine, clients need that long to lock a user out.
 const CHAOS_LONG_SECONDS: u64 = 100;
+/// Enough for some samples in each quarter.
+const SOAK_SECONDS: u64 = 200;
 /// Extra time for judging and healing.
 const CHAOS_EXTRA: Duration = Duration::from_secs(180);
 const CHAOS_NODES: &str = "3";
@@ -121,8 +123,9 @@ impl Harness {
         match way {
             Way::Test { program, name } => self.test(bug, program, name, &folder, run),
             Way::Chaos { faults, clients } => {
-                self.chaos(bug, faults, clients, &folder.join(file_name(faults)), run)
+                self.chaos(bug, way, faults, clients, &folder.join(file_name(faults)), run)
             }
+            Way::Soak => self.chaos(bug, way, CALM, FEW, &folder.join("soak"), run),
             Way::Sim => self.simulate(bug, &folder.join("sim")),
         }
     }
@@ -157,6 +160,7 @@ impl Harness {
     fn chaos(
         &self,
         bug: Option<&PlantedBug>,
+        way: Way,
         faults: &str,
         clients: u8,
         folder: &Path,
@@ -168,8 +172,13 @@ impl Harness {
         let seed = self.seed + u64::from(run_number);
         command.args(["--nodes", CHAOS_NODES, "--faults", faults, "--seed", &seed.to_string()]);
         command.args(["--clients", &clients.to_string()]);
-        let seconds = if run_number == 0 { CHAOS_SHORT_SECONDS } else { CHAOS_LONG_SECONDS };
-        command.args(["--seconds", &seconds.to_string(), "--run-seconds", &seconds.to_string()]);
+        let seconds = match (way, run_number) {
+            (Way::Soak, _) => SOAK_SECONDS,
+            (_, 0) => CHAOS_SHORT_SECONDS,
+            _ => CHAOS_LONG_SECONDS,
+        };
+        command.args(["--seconds", &seconds.to_string()]);
+        command.arg(if way == Way::Soak { "--soak".to_owned() } else { format!("--run-seconds={seconds}") });
         command.arg("--until-violation").env_remove(planted::VARIABLE);
         if let Some(row) = bug {
             command.args(["--env", &format!("{}={}", planted::VARIABLE, row.name)]);
@@ -229,6 +238,7 @@ pub fn describe(way: Way) -> String {
     match way {
         Way::Test { program, name } => format!("test {program} {name}"),
         Way::Chaos { faults, clients } => format!("chaos with {faults}, {clients} clients a node"),
+        Way::Soak => "a short soak".to_owned(),
         Way::Sim => "simulated clusters".to_owned(),
     }
 }

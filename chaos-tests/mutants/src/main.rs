@@ -94,7 +94,7 @@ fn mutants(arguments: &Arguments) -> anyhow::Result<bool> {
         for way in ways::ways(row.bug) {
             let kind = match way {
                 Way::Test { .. } => Only::Tests,
-                Way::Chaos { .. } => Only::Chaos,
+                Way::Chaos { .. } | Way::Soak => Only::Chaos,
                 Way::Sim => Only::Sim,
             };
             if arguments.only.is_some_and(|only| only != kind) {

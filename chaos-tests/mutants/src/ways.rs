@@ -13,15 +13,17 @@ pub enum Way {
     Test { program: &'static str, name: &'static str },
     /// A run of `conclave-chaos` ends with a violation, and without one if no node has the bug.
     Chaos { faults: &'static str, clients: u8 },
+    /// The same with `--soak`, and without faults.
+    Soak,
     /// Simulated clusters: some seed is not clean, and all are without the bug.
     Sim,
 }
 
 /// Only clients, and an operator that fetches snapshots now and then.
-const CALM: &str = "snapshot-save";
+pub const CALM: &str = "snapshot-save";
 
 /// Clients at each node.
-const FEW: u8 = 3;
+pub const FEW: u8 = 3;
 
 const STORAGE: &str = "conclave_storage";
 const KERNEL: &str = "conclave_kernel";
@@ -115,6 +117,7 @@ pub fn ways(bug: Bug) -> Vec<Way> {
         Bug::KeyVersionsRolledBack => vec![OBJECTS, chaos("restore")],
         Bug::LateChangesUnmerged => vec![chaos("restore")],
         Bug::OffboardingSkipsTrash => vec![CREDENTIALS],
+        Bug::MemoryLeaked => vec![Way::Soak],
         Bug::ObjectsUnprotected => vec![OBJECTS],
         Bug::CrlUnguarded => vec![test(PKI, "tests::invariants::a_crl_number_has_one_content")],
         Bug::RevocationsNotCarried => {

@@ -159,6 +159,9 @@ impl Service {
         if planted::is(Bug::PathInLog) {
             tracing::info!(path = %call.path, "asked");
         }
+        if planted::is(Bug::MemoryLeaked) {
+            std::hint::black_box(vec![1_u8; 16 * 1024].leak());
+        }
         let lookup = route::find(call.operation, &call.path);
         let _listed = lookup.as_ref().ok().map(|route| self.in_flight.add(route, call, began));
         let role_of = |cluster: &Cluster| quotas::role_of_login(cluster, call);

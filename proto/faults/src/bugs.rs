@@ -57,6 +57,8 @@ pub enum Checker {
     NeverRevived,
     /// No key is lost, and no credential that nobody has withdrawn, also by a restore.
     NeverLost,
+    /// Memory, disk, open files and latency do not grow without a cause.
+    Growth,
 }
 
 impl Checker {
@@ -89,6 +91,7 @@ impl Checker {
             Self::OneCluster => "one-cluster",
             Self::NeverRevived => "never-revived",
             Self::NeverLost => "never-lost",
+            Self::Growth => "growth",
         }
     }
 }
@@ -494,6 +497,10 @@ bugs! {
         needs "clients that give up while they wait"
         breaks "A request keeps its place in a queue after its client has gone."
         caught by AllServed;
+    MemoryLeaked "memory-leaked" on Cluster
+        needs "minutes of requests"
+        breaks "Each request leaves memory behind (I11)."
+        caught by Growth;
 
     // Founding, joining, and the way back in.
     FoundedWithoutPorts "founded-without-ports" on Cluster

@@ -132,19 +132,22 @@ async fn the_certificate_of_another_cluster_is_refused_in_the_handshake() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_expired_certificate_is_refused() {
-    let cluster = Cluster::start(2).await;
-    let key = NodeKey::generate().unwrap();
-    let long_ago = SystemTime::now() - Duration::from_secs(40 * 24 * 60 * 60);
-    let pem = cluster.ca.issue(&key.csr_pem().unwrap(), 2, &[], long_ago).unwrap();
-    let peer = PeerIdentity { cluster_id: cluster.ca.cluster_id(), node_id: 2 };
-    let expired = Identity::member("n2", peer, key, pem, cluster.ca.certificate_pem()).unwrap();
-    let (_dialer, channel) = dial(expired, cluster.member(1), 1, Purpose::Calls);
-    let refused = ClusterClient::new(channel).status(StatusRequest {}).await.unwrap_err();
-    assert!(std::error::Error::source(&refused).is_some(), "an expired certificate was let in: {refused}");
-    // The same caller with a certificate that is valid is let in.
-    let (_dialer, channel) = dial(cluster.identity(2), cluster.member(1), 1, Purpose::Calls);
-    ClusterClient::new(channel).status(StatusRequest {}).await.unwrap();
+async fn an_expired_certificate_counts_only_where_its_holder_is_known_as_a_member() {
+    let mut cluster = Cluster::start(2).await;
+    cluster.boot(3).await;
+    let ask = async |node_id: u64, to: u64| {
+        let key = NodeKey::generate().unwrap();
+        let long_ago = SystemTime::now() - Duration::from_secs(40 * 24 * 60 * 60);
+        let pem = cluster.ca.issue(&key.csr_pem().unwrap(), node_id, &[], long_ago).unwrap();
+        let peer = PeerIdentity { cluster_id: cluster.ca.cluster_id(), node_id };
+        let expired = Identity::member("n", peer, key, pem, cluster.ca.certificate_pem()).unwrap();
+        let (_dialer, channel) = dial(expired, cluster.member(to), to, Purpose::Calls);
+        ClusterClient::new(channel).status(StatusRequest {}).await
+    };
+    ask(2, 1).await.unwrap();
+    assert_eq!(ask(9, 1).await.unwrap_err().code(), Code::PermissionDenied);
+    let refused = ask(2, 3).await.unwrap_err();
+    assert!(std::error::Error::source(&refused).is_some(), "a new node took the connection: {refused}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
