@@ -27,7 +27,7 @@ PLATFORMS ?= macos arm64
 # The client needs no setup, so the ccache of .cargo/config.toml may be missing.
 PLAIN_CC = $(if $(shell command -v ccache),,CC="$(CC)" CXX="$(CXX)")
 
-.PHONY: help setup build-tools try client build optimised package image dist dist-client release-client cross demo quick verify test test-all fix bench fuzz chaos chaos-mutants chaos-crashes sim upgrade record audit
+.PHONY: help setup build-tools try client build optimised package image dist dist-client release-client cross demo quick verify test test-all fix bench fuzz chaos chaos-mutants chaos-crashes soak sim upgrade record audit
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):[^#]*## /\1\t/p' $(MAKEFILE_LIST) | awk -F '\t' '{ printf "  make %-13s %s\n", $$1, $$2 }'
@@ -124,6 +124,13 @@ chaos-crashes: setup ## HOURS (0.33) of nodes that end or lose their power at ev
 	cargo build --locked --bin conclave-chaos
 	@$(TARGET_DIR)/debug/conclave-chaos --conclave "$(UNFIT)/debug/conclave" --venv "$(VENV)" --out "$(TARGET_DIR)/crashes" \
 		--crash-points all --nodes $(or $(NODES),3) --hours $(HOURS) --seed $(SEED) --run-seconds 900 $(CHAOS_ARGS)
+
+soak: setup build ## one cluster of seven lives for HOURS (2) after an upgrade from FROM, and nothing may grow; needs root
+	cargo build --locked --release -p conclave-chaos
+	@from=$${CONCLAVE_FROM:-$$(deploy/release "$(FROM)" "$(TARGET_DIR)/releases")} && \
+		$(TARGET_DIR)/release/conclave-chaos --conclave "$(CONCLAVE)" --venv "$(VENV)" --out "$(TARGET_DIR)/soak" \
+		--soak --from "$$from" --nodes $(or $(NODES),7) --clients 1 --seed $(SEED) \
+		--hours $(if $(filter file,$(origin HOURS)),2,$(HOURS)) $(CHAOS_ARGS)
 
 sim: setup ## SEEDS (1000) clusters in simulated time, from SEED on; a seed that fails is repeated by its number
 	cargo build --locked --release -p conclave-sim

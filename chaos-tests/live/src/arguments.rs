@@ -9,6 +9,7 @@ use crate::cluster::{Variable, Way};
 use crate::crash;
 use crate::fault::Kind;
 use crate::run::Settings;
+use crate::soak;
 
 /// How nodes end at fail points by default.
 const WAYS: [Way; 2] = [Way::Abort, Way::PowerCut];
@@ -67,6 +68,12 @@ pub struct Arguments {
     /// Stop early once nodes have crashed this often at each fail point, in each way.
     #[arg(long)]
     pub crash_hits: Option<u64>,
+    /// Make one run for all the time, and fail if memory, disk, open files or latency grow without a cause.
+    #[arg(long, requires = "nodes", conflicts_with_all = ["crash_points", "run_seconds"])]
+    soak: bool,
+    /// Begin with this earlier server, and upgrade the cluster while clients work.
+    #[arg(long, requires = "soak")]
+    pub from: Option<PathBuf>,
     /// Directory for reports, and for all files of a run that failed.
     #[arg(long, default_value = "target/chaos")]
     pub out: PathBuf,
@@ -87,8 +94,11 @@ impl Arguments {
 
     /// `diskless` says why the nodes cannot have disks of their own, if they cannot.
     pub fn settings(&self, run: u64, left: Duration, diskless: Option<String>) -> anyhow::Result<Settings> {
-        let mut kinds =
-            if self.faults.is_empty() { Kind::value_variants().to_vec() } else { self.faults.clone() };
+        let possible = if self.soak { soak::KINDS } else { Kind::value_variants() };
+        if let Some(kind) = self.faults.iter().find(|kind| !possible.contains(kind)) {
+            anyhow::bail!("{} is no fault for a soak: leave it out of --faults", kind.name());
+        }
+        let mut kinds = if self.faults.is_empty() { possible.to_vec() } else { self.faults.clone() };
         kinds.retain(|kind| self.venv.is_some() || !kind.needs_database());
         let mut ways = if self.crash_ways.is_empty() { WAYS.to_vec() } else { self.crash_ways.clone() };
         if let Some(limit) = &diskless {
@@ -103,7 +113,9 @@ impl Arguments {
         );
         Ok(Settings {
             seed: self.seed.wrapping_add(run),
-            lasts: left.min(Duration::from_secs(self.run_seconds)),
+            lasts: if self.soak { left } else { left.min(Duration::from_secs(self.run_seconds)) },
+            is_soak: self.soak,
+            upgrade_to: self.from.is_some().then(|| self.conclave.clone()),
             clients_per_node: self.clients,
             kinds,
             heal_max: Duration::from_secs(self.heal_seconds),

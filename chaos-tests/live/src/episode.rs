@@ -81,7 +81,7 @@ pub async fn play(
     shared: &Arc<Shared>,
     events: &mut Vec<Event>,
 ) -> anyhow::Result<()> {
-    let held = Mutex::default();
+    let held = Mutex::new(cluster.kept_running());
     let first = events.len();
     let plays = episode.faults.iter().map(|planned| act(cluster, planned, &held, shared));
     for (planned, played) in episode.faults.iter().zip(futures::future::join_all(plays).await) {

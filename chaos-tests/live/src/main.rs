@@ -30,6 +30,7 @@ mod recorder;
 mod report;
 mod run;
 mod schedule;
+mod soak;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -104,7 +105,7 @@ fn chaos(arguments: &Arguments) -> anyhow::Result<Report> {
         sum.add(one(arguments, &settings, nodes, limits)?);
         sum.write(&arguments.out)?;
         let has_enough = arguments.crash_hits.is_some_and(|wanted| sum.crashes.fewest() >= wanted);
-        if has_enough || (arguments.until_violation && !sum.violations.is_empty()) {
+        if has_enough || settings.is_soak || (arguments.until_violation && !sum.violations.is_empty()) {
             break;
         }
     }
@@ -169,6 +170,8 @@ async fn broken(
     };
     let disks = match settings.diskless {
         Some(_) => Disks::plain(net.nodes(), folder)?,
+        // An image would keep the paths of deleted audit logs.
+        None if settings.is_soak => Disks::plain(net.nodes(), folder)?,
         None if settings.kinds.contains(&Kind::WriteFlood) => {
             Disks::of_size(net.run(), net.nodes(), folder, disk::LARGE_IMAGE_BYTES).await?
         }
@@ -183,7 +186,14 @@ async fn broken(
         heal_max: settings.heal_max,
         has_points: !settings.points.is_empty(),
     };
-    let cluster = Cluster::bootstrap(net, &arguments.conclave, folder, options).await?;
+    if settings.is_soak {
+        soak::rotate_audit_logs(folder)?;
+    }
+    let program = match &arguments.from {
+        Some(earlier) => soak::upgrade::install(earlier, folder)?,
+        None => arguments.conclave.clone(),
+    };
+    let cluster = Cluster::bootstrap(net, &program, folder, options).await?;
     client::create_mounts(&cluster.api(0)).await?;
     say("the cluster serves");
     run::run(&cluster, settings, folder, database).await

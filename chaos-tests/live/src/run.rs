@@ -1,6 +1,6 @@
 //! One run: load and faults for a while, then healing, then the questions whose answers are judged.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -32,6 +32,7 @@ use crate::recorder::Recorder;
 use crate::report::{Compared, Report};
 use crate::say;
 use crate::schedule::Schedule;
+use crate::soak::{self, Soak};
 
 /// Load before the first fault, and after the last.
 const SETTLE: Duration = Duration::from_secs(3);
@@ -40,6 +41,9 @@ const SETTLE: Duration = Duration::from_secs(3);
 pub struct Settings {
     pub seed: u64,
     pub lasts: Duration,
+    pub is_soak: bool,
+    /// The server under test, if the cluster begins with another.
+    pub upgrade_to: Option<PathBuf>,
     pub clients_per_node: usize,
     pub kinds: Vec<Kind>,
     /// How long the cluster may take to serve again after faults.
@@ -85,6 +89,10 @@ pub async fn run(
     let agents = Agents::start(cluster, database.as_ref()).await?;
     let users = Users::create(&cluster.url(0), &cluster.token()).await?;
     let shared = Arc::new(Shared::new(urls, cluster.token(), users, recorder, database, agents));
+    if let Some(program) = &settings.upgrade_to {
+        soak::upgrade::roll(cluster, &shared, program, settings.seed).await?;
+    }
+    let mut soak = settings.is_soak.then(|| Soak::begin(cluster, &shared));
     let watch = Watch::begin(shared.clone())?;
     let mut clients = start_clients(cluster, settings, &shared).await?;
     let modest = ModestClients::start(&shared, folder)?;
@@ -112,6 +120,9 @@ pub async fn run(
             break;
         }
         calm.rest(cluster, &planned, &shared.recorder).await;
+        if let Some(soak) = &mut soak {
+            soak.measure(cluster, &shared).await?;
+        }
     }
     tokio::time::sleep(SETTLE).await;
     shared.stop.store(true, Ordering::Relaxed);
@@ -147,6 +158,9 @@ pub async fn run(
     compared.transfers = shared.transfers.each_ref().map(|count| count.load(Ordering::Relaxed));
     violations.extend(found);
     violations.extend(unavailable);
+    if let Some(soak) = &soak {
+        violations.extend(soak.judge(folder)?);
+    }
     let crashed_us: Vec<u64> =
         cluster.crashed().into_iter().map(|moment| shared.recorder.at(moment)).collect();
     let about = (settings.seed, cluster.nodes(), began.elapsed());
@@ -175,6 +189,8 @@ async fn start_clients(
             let aws_key = (place == 1).then(|| aws_key.clone());
             clients.spawn(Client::new(id, home, shared.clone(), settings.seed)?.with_aws_key(aws_key).run());
         }
+    }
+    for home in if settings.is_soak { soak::WITNESSES } else { 0..cluster.nodes() } {
         clients.spawn(Holder::new(u32::try_from(home)?, shared.clone(), settings.seed)?.run());
         clients.spawn(KeyOwner::new(u32::try_from(home)?, shared.clone(), settings.seed)?.run());
         clients.spawn(Subscriber::new(u32::try_from(home)?, shared.clone(), settings.seed)?.run());

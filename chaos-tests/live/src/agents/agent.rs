@@ -157,6 +157,10 @@ template_config {{ static_secret_render_interval = "{interval}" }}
         Ok(ended.map(|status| status.to_string()))
     }
 
+    pub fn pid(&self) -> Option<u32> {
+        self.process.lock().as_ref().map(Process::id)
+    }
+
     pub async fn stop(&self) -> anyhow::Result<()> {
         let process = self.process.lock().take();
         if let Some(process) = process {

@@ -207,7 +207,7 @@ impl Api {
     }
 }
 
-fn metric_in(text: &str, name: &str) -> f64 {
+pub fn metric_in(text: &str, name: &str) -> f64 {
     let lines = text.lines().filter_map(|line| line.strip_prefix(name));
     let values = lines.filter(|rest| rest.starts_with([' ', '{']));
     values.filter_map(|rest| rest.rsplit(' ').next()?.parse::<f64>().ok()).sum()

@@ -13,6 +13,8 @@ const TAKEN_BACK: &str = "this node was readmitted";
 pub struct Condition {
     /// A fault holds its disk or its files: nothing else may start it.
     taken: bool,
+    /// Faults that hold a process go to other nodes.
+    kept_running: bool,
     /// Its data is damaged, old or gone. It counts until the cluster has healed.
     spoiled: Option<Spoiled>,
     /// From this offset in its log on, it may end by itself and report errors of its data.
@@ -41,6 +43,14 @@ impl Cluster {
 
     pub fn is_taken(&self, node: usize) -> bool {
         self.conditions[node].lock().taken
+    }
+
+    pub fn keep_running(&self, node: usize) {
+        self.conditions[node].lock().kept_running = true;
+    }
+
+    pub fn kept_running(&self) -> Vec<usize> {
+        (0..self.nodes()).filter(|node| self.conditions[*node].lock().kept_running).collect()
     }
 
     /// From now on and until the cluster has healed, the node's end and its log messages about its

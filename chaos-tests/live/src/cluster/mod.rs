@@ -27,7 +27,7 @@ use crate::node::name;
 use condition::{Condition, Spoiled};
 pub use process::Process;
 
-pub use api::{API_PORT, Api, Health, Probe, ROTATE_ROOT, SNAPSHOT};
+pub use api::{API_PORT, Api, Health, Probe, ROTATE_ROOT, SNAPSHOT, metric_in};
 pub use condition::minority;
 pub use crash::Way;
 pub use environment::Variable;
@@ -35,7 +35,9 @@ pub use environment::Variable;
 /// Port for the other nodes, in each node's namespace.
 const CLUSTER_PORT: u16 = 8201;
 /// Each node's audit log. A node that cannot write it answers no request.
-const AUDIT_LOG: &str = "audit.log";
+pub const AUDIT_LOG: &str = "audit.log";
+/// If the run's folder has this configuration, the audit log is as it says.
+pub const AUDIT_CONFIG: &str = "audit.toml";
 /// A node that is still sealed this long after its start is not unsealed by its peers: it needs the
 /// key shares. Joining may take as long.
 const PEERS_UNSEAL: Duration = Duration::from_secs(5);
@@ -188,7 +190,11 @@ impl Cluster {
         command.args(&line[1..]);
         command.args(["server", "--tls-disable", "--node-name", &name(node), "--data-dir"]);
         command.arg(self.data(node));
-        command.arg("--audit-dir").arg(self.disks.audit_dir(node)).args(["--audit-file", AUDIT_LOG]);
+        command.arg("--audit-dir").arg(self.disks.audit_dir(node));
+        match self.folder.join(AUDIT_CONFIG) {
+            config if config.exists() => command.arg("--config").arg(config),
+            _ => command.args(["--audit-file", AUDIT_LOG]),
+        };
         let (address, home) = (self.net.address(node), self.net.home(node));
         command.args(["--api-listen", &format!("{address}:{API_PORT}"), "--api-addr", &self.url(node)]);
         let cluster = format!("{home}:{CLUSTER_PORT}");
@@ -224,6 +230,18 @@ impl Cluster {
             Some(process) => process.kill().await,
             None => Ok(false),
         }
+    }
+
+    /// SIGTERM. An error unless the process ends in order.
+    pub async fn terminate(&self, node: usize) -> anyhow::Result<()> {
+        let process = self.processes[node].lock().take();
+        let status = process.with_context(|| format!("{} does not run", name(node)))?.terminate().await?;
+        anyhow::ensure!(status.success(), "{} did not stop in order ({status})", name(node));
+        Ok(())
+    }
+
+    pub fn pid(&self, node: usize) -> Option<u32> {
+        self.processes[node].lock().as_ref().map(Process::id)
     }
 
     /// SIGSTOP. Says whether the process stands still now.

@@ -39,21 +39,34 @@ impl Process {
         Ok(Self { child, paused: false })
     }
 
+    pub fn id(&self) -> u32 {
+        self.child.id()
+    }
+
     /// How it ended, if it has.
     pub fn ended(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().ok().flatten()
     }
 
     /// SIGKILL; returns when the process is gone, and whether it was this that ended it.
-    pub async fn kill(mut self) -> anyhow::Result<bool> {
+    pub async fn kill(self) -> anyhow::Result<bool> {
         use std::os::unix::process::ExitStatusExt as _;
-        self.send(Signal::KILL)?;
+        Ok(self.end(Signal::KILL).await?.signal() == Some(Signal::KILL.as_raw()))
+    }
+
+    /// SIGTERM; returns when the process is gone.
+    pub async fn terminate(self) -> anyhow::Result<ExitStatus> {
+        self.end(Signal::TERM).await
+    }
+
+    async fn end(mut self, signal: Signal) -> anyhow::Result<ExitStatus> {
+        self.send(signal)?;
         let deadline = Instant::now() + GONE;
         loop {
             if let Some(status) = self.ended() {
-                return Ok(status.signal() == Some(Signal::KILL.as_raw()));
+                return Ok(status);
             }
-            anyhow::ensure!(Instant::now() < deadline, "a killed server is not gone after {GONE:?}");
+            anyhow::ensure!(Instant::now() < deadline, "a server is not gone {GONE:?} after {signal:?}");
             tokio::time::sleep(POLL).await;
         }
     }

@@ -2,13 +2,14 @@
 //! chain heads that the cluster has recorded. The audit logs lie beside the nodes' data, on the
 //! same disks.
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use reqwest::Method;
 use serde_json::Value;
 
-use crate::cluster::Cluster;
+use crate::cluster::{AUDIT_LOG, Cluster};
 use crate::disk::zero_fill;
 use crate::node::name;
 
@@ -54,11 +55,22 @@ async fn audited(cluster: &Cluster, anchors: &Path, node: usize) -> anyhow::Resu
     command
         .args(["audit", "verify", "--format", "json", "--anchors"])
         .arg(anchors)
+        .args(rotated(cluster, node)?)
         .arg(cluster.audit_log(node));
     let output = tokio::task::spawn_blocking(move || command.output()).await??;
     let said = String::from_utf8_lossy(&output.stderr);
     serde_json::from_slice(&output.stdout)
         .map_err(|_| anyhow::anyhow!("the audit log of {} cannot be verified: {}", name(node), said.trim()))
+}
+
+/// The files before the present one, the oldest first.
+fn rotated(cluster: &Cluster, node: usize) -> std::io::Result<Vec<PathBuf>> {
+    let prefix = format!("{AUDIT_LOG}-");
+    let all = std::fs::read_dir(cluster.disks.audit_dir(node))?.flatten();
+    let named = all.filter(|file| file.file_name().to_string_lossy().starts_with(&prefix));
+    let mut files: Vec<_> = named.map(|file| file.path()).collect();
+    files.sort();
+    Ok(files)
 }
 
 impl Verified {
@@ -87,8 +99,11 @@ pub fn keep(cluster: &Cluster, folder: &Path) -> anyhow::Result<()> {
     for node in 0..cluster.nodes() {
         let log = cluster.audit_log(node);
         if log.is_file() {
-            std::fs::copy(&log, kept(folder, node))?;
-            zero_fill(&log)?;
+            let mut copy = File::create(kept(folder, node))?;
+            for file in rotated(cluster, node)?.into_iter().chain([log]) {
+                std::io::copy(&mut File::open(&file)?, &mut copy)?;
+                zero_fill(&file)?;
+            }
         }
     }
     Ok(())

@@ -1,0 +1,129 @@
+//! Tells growth from noise.
+//!
+//! The run's first quarter is for warming up. Each other quarter has a *level*, its lower quartile: peaks after faults and the
+//! teeth of compactions leave that alone, and a leak lifts it. Growth is a level that rises in both steps, and in all by more
+//! than its cause and a tolerance. A single step, such as that of a node's first time as the leader, is none.
+
+use conclave_faults::Checker;
+
+use super::sample::{Quantity, Sample, Series, end_s};
+
+/// In each quarter that is judged.
+const SAMPLES_MIN: usize = 3;
+/// The share of the tolerance that each of the two steps must exceed.
+const STEP_SHARE: f64 = 0.25;
+
+/// How far the level may rise from `first` without a cause. `None`: it is only shown.
+fn tolerance(quantity: Quantity, first: f64, is_lasting: bool) -> Option<f64> {
+    match quantity {
+        // The clients add to it all the time.
+        Quantity::State => None,
+        // Each new process warms up again.
+        Quantity::Memory | Quantity::Files | Quantity::Threads if !is_lasting => None,
+        Quantity::Memory => Some((first / 2.0).clamp(4.0, 24.0)),
+        Quantity::Disk => Some(48.0),
+        Quantity::Files => Some(24.0),
+        Quantity::Threads => Some(8.0),
+        Quantity::Read | Quantity::Write => Some(first.max(5.0)),
+    }
+}
+
+/// A table in Markdown, and the violations.
+pub fn judge(all: &[Series]) -> (String, Vec<String>) {
+    let mut rows = vec![
+        "| process | quantity | second quarter | third | fourth | rise allowed |\n|---|---|---|---|---|---|\n".to_owned(),
+    ];
+    let mut violations = Vec::new();
+    let quarter_s = end_s(all) / 4.0;
+    for Series { name, is_lasting, samples } in all {
+        let mut accuse =
+            |text: String| violations.push(format!("{}: {name}: {text}", Checker::Growth.name()));
+        let until = |quarter: f64| samples.partition_point(|sample| sample.at_s <= quarter * quarter_s);
+        let quarters = [1.0, 2.0, 3.0].map(|before| &samples[until(before)..until(before + 1.0)]);
+        if quarters.iter().any(|quarter| quarter.len() < SAMPLES_MIN) {
+            accuse(format!("undecided: a quarter of the run has fewer than {SAMPLES_MIN} samples"));
+            continue;
+        }
+        if *is_lasting && samples.iter().any(|sample| sample.pid != samples[0].pid) {
+            accuse("undecided: it was restarted, which hides leaks".to_owned());
+        }
+        for &quantity in samples[0].values.keys() {
+            let levels = quarters.map(|quarter| level(quarter, |sample| sample.values.get(&quantity)));
+            let causes = quarters.map(|quarter| level(quarter, |sample| sample.causes.get(&quantity)));
+            let ([first, second, third], title) = (levels, quantity.title());
+            let Some(tolerance) = tolerance(quantity, first, *is_lasting) else { continue };
+            let allowed = tolerance + (causes[2] - causes[0]).max(0.0);
+            rows.push(format!(
+                "| {name} | {title} | {first:.1} | {second:.1} | {third:.1} | {allowed:.1} |\n"
+            ));
+            if third - first > allowed && (second - first).min(third - second) > tolerance * STEP_SHARE {
+                accuse(format!(
+                    "{title} rose from {first:.1} over {second:.1} to {third:.1}; a rise of {allowed:.1} is allowed"
+                ));
+            }
+        }
+    }
+    (rows.concat(), violations)
+}
+
+/// The lower quartile; 0 if there is nothing.
+fn level(samples: &[Sample], of: impl Fn(&Sample) -> Option<&f64>) -> f64 {
+    let mut values: Vec<f64> = samples.iter().filter_map(of).copied().collect();
+    values.sort_by(f64::total_cmp);
+    values.get(values.len() / 4).copied().unwrap_or(0.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Value and cause by the minute, for two hours.
+    fn series(quantity: Quantity, value: fn(f64) -> f64, cause: fn(f64) -> f64) -> Series {
+        let sample = |minute: f64| Sample {
+            at_s: minute * 60.0,
+            pid: 1,
+            values: [(quantity, value(minute))].into(),
+            causes: [(quantity, cause(minute))].into(),
+        };
+        Series {
+            name: "n1".to_owned(),
+            is_lasting: true,
+            samples: (0..=120).map(f64::from).map(sample).collect(),
+        }
+    }
+
+    fn grows(quantity: Quantity, value: fn(f64) -> f64, cause: fn(f64) -> f64) -> bool {
+        judge(&[series(quantity, value, cause)]).1.concat().contains("rose")
+    }
+
+    #[test]
+    fn a_leak_is_found_in_each_quantity_also_below_teeth_and_beside_a_cause() {
+        for quantity in Quantity::ALL {
+            assert_eq!(
+                grows(quantity, |minute| minute, |_| 0.0),
+                quantity != Quantity::State,
+                "{quantity:?}"
+            );
+        }
+        assert!(grows(Quantity::Memory, |minute| minute + minute % 7.0 * 30.0, |_| 0.0));
+        assert!(grows(Quantity::Memory, |minute| 2.0 * minute, |minute| minute));
+    }
+
+    #[test]
+    fn warming_up_teeth_one_step_and_a_cause_are_no_leak() {
+        assert!(!grows(Quantity::Memory, |minute| 9.0 * minute.min(50.0), |_| 0.0));
+        assert!(!grows(Quantity::Memory, |minute| 100.0 + minute % 7.0 * 30.0, |_| 0.0));
+        assert!(!grows(Quantity::Memory, |minute| if minute < 70.0 { 100.0 } else { 300.0 }, |_| 0.0));
+        assert!(!grows(Quantity::Disk, |minute| 50.0 + 3.0 * minute, |minute| 3.0 * minute));
+    }
+
+    #[test]
+    fn a_restart_and_missing_samples_do_not_pass() {
+        let [good, mut restarted, mut silent] = [(); 3].map(|()| series(Quantity::Files, |_| 9.0, |_| 0.0));
+        restarted.samples[100].pid = 2;
+        silent.samples.truncate(90);
+        let (_, violations) = judge(&[good, restarted, silent]);
+        assert_eq!(violations.len(), 2, "{violations:?}");
+        assert!(violations[0].contains("restarted") && violations[1].contains("fewer than"));
+    }
+}

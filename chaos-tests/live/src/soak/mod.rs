@@ -1,0 +1,110 @@
+//! `make soak`: one long run, which begins with an upgrade, and in which nothing may grow without a cause.
+//!
+//! A restart hides every leak. So a minority of the nodes, and the agents, keep their processes from the upgrade to the end.
+
+mod growth;
+mod plot;
+mod sample;
+pub mod upgrade;
+
+use std::io::Write as _;
+use std::ops::Range;
+use std::path::Path;
+use std::time::Instant;
+
+use crate::client::Shared;
+use crate::cluster::{AUDIT_CONFIG, AUDIT_LOG, Cluster, minority};
+use crate::fault::Kind;
+use crate::node::name;
+use crate::say;
+use sample::{Sample, Series};
+
+/// Those that end no process but the one they are aimed at, and leave the load as it is.
+pub const KINDS: &[Kind] = &[
+    Kind::Kill,
+    Kind::Pause,
+    Kind::Throttle,
+    Kind::Seal,
+    Kind::Churn,
+    Kind::Leave,
+    Kind::Wipe,
+    Kind::Isolate,
+    Kind::Mute,
+    Kind::Deafen,
+    Kind::Bridge,
+    Kind::Ring,
+    Kind::CutLink,
+    Kind::OneWayLink,
+    Kind::Loss,
+    Kind::Slow,
+    Kind::Latency,
+    Kind::LongLinks,
+    Kind::SlowDisk,
+    Kind::HungDisk,
+    Kind::Rotate,
+    Kind::RotateRoot,
+    Kind::StepDown,
+    Kind::SnapshotSave,
+    Kind::DatabaseDown,
+    Kind::DatabaseHangs,
+    Kind::AgentToken,
+    Kind::AgentLease,
+];
+/// The numbers of the clients, of each kind, that ask all nodes. Number 0 would save backups all the time: a load that grows
+/// with the state.
+pub const WITNESSES: Range<usize> = 1..3;
+
+/// Hours of audit records would take gigabytes.
+pub fn rotate_audit_logs(folder: &Path) -> std::io::Result<()> {
+    let device = format!("[[audit]]\ntype = \"file\"\npath = \"{AUDIT_LOG}\"\n");
+    std::fs::write(folder.join(AUDIT_CONFIG), device + "rotate_bytes = 20_000_000\nrotate_max_files = 4\n")
+}
+
+pub struct Soak {
+    began: Instant,
+    /// The nodes, and then the agents.
+    series: Vec<Series>,
+}
+
+impl Soak {
+    pub fn begin(cluster: &Cluster, shared: &Shared) -> Self {
+        let lasting = minority(cluster.nodes());
+        (0..lasting).for_each(|node| cluster.keep_running(node));
+        let nodes = (0..cluster.nodes()).map(|node| (name(node), node < lasting));
+        let agents = shared.agents.all.iter().map(|observer| (observer.agent.profile.name.to_owned(), true));
+        let series =
+            nodes.chain(agents).map(|(name, is_lasting)| Series { name, is_lasting, samples: Vec::new() });
+        Self { began: Instant::now(), series: series.collect() }
+    }
+
+    /// To be called between two episodes. The files are written each time, so a run can be watched, or ended early.
+    pub async fn measure(&mut self, cluster: &Cluster, shared: &Shared) -> anyhow::Result<()> {
+        let at_s = self.began.elapsed().as_secs_f64();
+        let nodes = (0..cluster.nodes()).map(|node| Sample::of_node(cluster, node, at_s));
+        let nodes = futures::future::join_all(nodes).await;
+        let agents = shared.agents.all.iter().map(|observer| {
+            Sample::of_process(observer.agent.pid(), &observer.agent.folder().join("cache"), at_s)
+        });
+        let mut file =
+            std::fs::File::options().create(true).append(true).open(cluster.folder().join("growth.jsonl"))?;
+        for (series, sample) in self.series.iter_mut().zip(nodes.into_iter().chain(agents)) {
+            match sample {
+                Ok(sample) => {
+                    writeln!(file, "{}", serde_json::to_string(&(&series.name, &sample))?)?;
+                    series.samples.push(sample);
+                }
+                // The judge demands enough samples in each part of the run.
+                Err(error) => say(format_args!("{} was not measured: {error:#}", series.name)),
+            }
+        }
+        Ok(std::fs::write(cluster.folder().join("growth.svg"), plot::svg(&self.series)?)?)
+    }
+
+    /// Writes the table of growth, and returns the violations.
+    pub fn judge(&self, folder: &Path) -> anyhow::Result<Vec<String>> {
+        let (table, violations) = growth::judge(&self.series);
+        std::fs::write(folder.join("growth.md"), format!("![Growth](growth.svg)\n\n{table}"))?;
+        println!("{table}\nThe plots: {}", folder.join("growth.svg").display());
+        Ok(violations)
+    }
+}
