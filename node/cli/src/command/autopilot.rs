@@ -42,6 +42,12 @@ pub struct SetConfig {
     /// Time for which a new node must be healthy before it votes
     #[arg(long, value_name = "DURATION")]
     server_stabilization_time: Option<String>,
+    /// Zone that leads while it has a fit voter; empty: any
+    #[arg(long, value_name = "ZONE")]
+    leader_zone: Option<String>,
+    /// Silence after which a spare takes a voter's place
+    #[arg(long, value_name = "DURATION")]
+    spare_promotion_threshold: Option<String>,
 }
 
 pub async fn run(autopilot: Autopilot, client: &Client) -> Result<Report, Failure> {
@@ -58,6 +64,8 @@ pub async fn run(autopilot: Autopilot, client: &Client) -> Result<Report, Failur
                 ("last_contact_threshold", json!(args.last_contact_threshold)),
                 ("max_trailing_logs", json!(args.max_trailing_logs)),
                 ("server_stabilization_time", json!(args.server_stabilization_time)),
+                ("leader_zone", json!(args.leader_zone)),
+                ("spare_promotion_threshold", json!(args.spare_promotion_threshold)),
             ];
             let body: Value = fields.into_iter().filter(|(_, given)| !given.is_null()).collect();
             let answer = super::change::send(client, Request::post(CONFIGURATION, body)).await?;
@@ -72,6 +80,8 @@ pub async fn run(autopilot: Autopilot, client: &Client) -> Result<Report, Failur
                 "server_stabilization_time",
                 "min_quorum",
                 "max_trailing_logs",
+                "leader_zone",
+                "spare_promotion_threshold",
             ];
             let rows = names.map(|name| [title(name, " "), plain(&answer.data()[name])]);
             Ok(Report::new(table::columns(["Key", "Value"], &rows), answer.data()))

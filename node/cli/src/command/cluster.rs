@@ -27,6 +27,9 @@ pub struct Join {
     /// A join token of that cluster; "-": read it from standard input
     #[arg(long)]
     token: String,
+    /// Join as a node that serves everything and does not vote
+    #[arg(long)]
+    non_voter: bool,
 }
 
 pub async fn members(client: &Client) -> Result<Report, Failure> {
@@ -153,7 +156,10 @@ pub async fn join(args: Join, client: &Client) -> Result<Report, Failure> {
         "-" => crate::input::line(std::io::stdin().lock())?,
         _ => args.token,
     };
-    let body = json!({"leader_api_addr": trimmed(&args.addr), "token": token});
+    let mut body = json!({"leader_api_addr": trimmed(&args.addr), "token": token});
+    if args.non_voter {
+        body["non_voter"] = true.into();
+    }
     let answer = send_to_node(client, Method::Put, "sys/storage/raft/join", body).await;
     let answer = answer.map_err(|failure| {
         let reason = failure.to_string();

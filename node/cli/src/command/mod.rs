@@ -64,6 +64,7 @@ mod seals;
 pub mod secrets;
 mod service_account_key;
 pub mod setup;
+mod site;
 mod snapshot;
 mod snapshot_part;
 pub mod ssh;

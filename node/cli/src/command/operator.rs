@@ -16,6 +16,7 @@ use super::recover::{self, Recovery};
 use super::recover_root::{self, RootRecovery};
 use super::rekey::{self, Rekey};
 use super::seals::{self, Seals};
+use super::site::{self, SiteCommand};
 use super::snapshot::{self, Snapshot};
 use super::static_seal::{self, StaticSeal};
 use super::{cluster, pgp_keys, quorum, send_to_node, status};
@@ -78,6 +79,9 @@ pub enum Operator {
     /// List and remove nodes
     #[command(subcommand)]
     Raft(Raft),
+    /// Move the cluster to another zone: as planned, or after the loss of a site
+    #[command(subcommand)]
+    Site(SiteCommand),
     /// Recover from permanent loss of quorum: make a stopped node the only member of its cluster
     Recover(Recovery),
 }
@@ -183,6 +187,7 @@ pub async fn run(operator: Operator, session: &Session, local: &Local) -> Result
         }
         Operator::Snapshot(snapshot) => snapshot::run(snapshot, session, local).await,
         Operator::Raft(raft) => raft::run(raft, session, local).await,
+        Operator::Site(command) => site::run(command, session).await,
         Operator::RecoverRoot(args) => {
             recover_root::run(args, session, local.require_server()?.recover_root).await
         }

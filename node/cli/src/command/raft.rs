@@ -1,4 +1,4 @@
-//! `conclave operator raft`: lists and removes nodes, with Vault's command names and output.
+//! `conclave operator raft`: lists, promotes, demotes and removes nodes, with Vault's command names and output.
 
 use clap::{Args, Subcommand};
 use conclave_client::Request;
@@ -25,7 +25,17 @@ pub enum Raft {
     /// List the nodes that replicate the log
     ListPeers,
     /// Permanently remove a node from the cluster
-    RemovePeer(RemovePeer),
+    RemovePeer(Server),
+    /// Make a non-voter or a spare a voter
+    Promote(Server),
+    /// Make a node a non-voter: it serves everything, and no write waits for it
+    Demote {
+        #[command(flatten)]
+        server: Server,
+        /// Let it take the place of a voter that dies
+        #[arg(long)]
+        spare: bool,
+    },
     /// Show the health of the nodes, and set when they are promoted or removed
     #[command(subcommand)]
     Autopilot(Autopilot),
@@ -35,7 +45,7 @@ pub enum Raft {
 }
 
 #[derive(Args)]
-pub struct RemovePeer {
+pub struct Server {
     /// The node's name
     server_id: String,
 }
@@ -64,9 +74,22 @@ pub async fn run(raft: Raft, session: &Session, local: &Local) -> Result<Report,
                 "Nothing was removed: no member has this name",
             ))
         }
+        Raft::Promote(server) => {
+            set_suffrage(session, "promote", json!({ "server_id": server.server_id })).await
+        }
+        Raft::Demote { server, spare } => {
+            set_suffrage(session, "demote", json!({ "server_id": server.server_id, "spare": spare })).await
+        }
         Raft::Autopilot(command) => autopilot::run(command, &session.client()?).await,
         Raft::Snapshot(snapshot) => snapshot::run(snapshot, session, local).await,
     }
+}
+
+async fn set_suffrage(session: &Session, verb: &str, body: Value) -> Result<Report, Failure> {
+    let request = Request::post(format!("sys/storage/raft/{verb}"), body).long_running();
+    let answer = super::change::send(&session.client()?, request).await?;
+    let nothing = format!("Nothing was changed: this node is {verb}d already");
+    Ok(super::change::report(&answer, &format!("Server {verb}d successfully!"), &nothing))
 }
 
 fn peers(servers: &Value) -> String {

@@ -24,8 +24,8 @@ pub struct Join {
     /// If the node cannot join now, it keeps trying until it stops
     #[arg(long)]
     retry: bool,
-    /// Not supported: every node gets a vote
-    #[arg(long, hide = true)]
+    /// Join as a node that serves everything and does not vote
+    #[arg(long)]
     non_voter: bool,
 }
 

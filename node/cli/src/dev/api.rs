@@ -96,9 +96,11 @@ pub async fn unseal(client: &Client, keys: &[String]) -> Result<(), Failure> {
     Err(Failure::refused("the node is still sealed after all unseal keys"))
 }
 
-/// The number of voting members that this node knows.
-pub async fn voters(client: &Client) -> usize {
-    let Ok(answer) = client.send(Request::get("sys/storage/raft/configuration")).await else { return 0 };
-    let servers = answer.data()["config"]["servers"].as_array().cloned().unwrap_or_default();
-    servers.iter().filter(|server| server["voter"] == Value::Bool(true)).count()
+/// How many members vote or do not, as they are meant to.
+pub async fn settled_members(client: &Client) -> usize {
+    let Ok(answer) = client.send(Request::get("sys/cluster/members")).await else { return 0 };
+    let is_settled = |member: &&Value| {
+        (member["role"] == "learner") == member["suffrage"].as_str().is_some_and(|meant| meant != "voter")
+    };
+    answer.data()["members"].as_array().into_iter().flatten().filter(is_settled).count()
 }

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::api::{self, Health};
 use super::cluster_file::{AwsKey, ClusterFile, Node};
 use super::process::{FirstStart, Servers};
-use super::{Dev, cluster_file};
+use super::{Dev, NODES_MAX, cluster_file};
 use crate::ports;
 
 const NODES: u16 = 3;
@@ -38,7 +38,10 @@ pub async fn run(
         cluster_file::make_private_folder(&node.data_dir)?;
         created.push(node.data_dir.clone());
     }
-    servers.start(&mut nodes[0], &FirstStart { root_token: dev.root_token.as_deref(), join: None })?;
+    servers.start(
+        &mut nodes[0],
+        &FirstStart { root_token: dev.root_token.as_deref(), ..FirstStart::default() },
+    )?;
     let authority = api::authority_of(&nodes[0]);
     let first = nodes[0].clone();
     api::wait_until("the first node answers", &nodes, servers, async || {
@@ -63,7 +66,11 @@ pub async fn run(
     let client = api::client(&first, &ca_path, Some(&root_token))?;
     for node in &mut nodes[1..] {
         let token = join_token(&client).await?;
-        servers.start(node, &FirstStart { root_token: None, join: Some((&first.api_addr, &token)) })?;
+        let non_voter = node.zone.as_ref().is_some_and(|zone| dev.non_voters.contains(zone));
+        servers.start(
+            node,
+            &FirstStart { root_token: None, join: Some((&first.api_addr, &token)), non_voter },
+        )?;
     }
     await_members(&nodes, &ca_path, &client, servers).await?;
     enable_secrets(&client).await?;
@@ -73,18 +80,41 @@ pub async fn run(
 
 /// Names, ports and folders of the nodes.
 fn plan_nodes(dev: &Dev, folder: &Path) -> Result<Vec<Node>, Failure> {
-    let count = dev.nodes.unwrap_or(NODES);
+    let count = node_count(dev)?;
     let ports = if dev.base_port == 0 { unused_ports(count)? } else { ports_from(dev.base_port, count)? };
     let scheme = if dev.no_tls { "http" } else { "https" };
-    let nodes = ports.into_iter().zip(1..).map(|((api, cluster), number)| Node {
+    let nodes = ports.into_iter().zip(1_usize..).map(|((api, cluster), number)| Node {
         id: format!("n{number}"),
         api_addr: format!("{scheme}://127.0.0.1:{api}"),
         cluster_addr: format!("127.0.0.1:{cluster}"),
         pid: None,
         data_dir: folder.join(format!("n{number}")),
         log: folder.join(format!("n{number}.log")),
+        zone: dev.zones.get(number - 1).cloned(),
     });
     Ok(nodes.collect())
+}
+
+fn node_count(dev: &Dev) -> Result<u16, Failure> {
+    let Some(first) = dev.zones.first() else { return Ok(dev.nodes.unwrap_or(NODES)) };
+    if let Some(unknown) = dev.non_voters.iter().find(|zone| !dev.zones.contains(zone)) {
+        return Err(Failure::usage(format!(
+            "--non-voters takes zones, and '{unknown}' is not among --zones"
+        )));
+    }
+    if dev.non_voters.contains(first) {
+        return Err(Failure::usage(
+            "the first node begins the cluster: name a zone of voters first in --zones",
+        ));
+    }
+    let count = u16::try_from(dev.zones.len()).ok();
+    count.filter(|count| *count <= NODES_MAX && dev.nodes.is_none_or(|nodes| nodes == *count)).ok_or_else(
+        || {
+            Failure::usage(format!(
+                "--zones needs one zone for each node, at most {NODES_MAX}, such as a,a,a,b,b,b"
+            ))
+        },
+    )
 }
 
 /// API and cluster port of each node.
@@ -141,7 +171,7 @@ async fn join_token(client: &Client) -> Result<String, Failure> {
     token.ok_or_else(|| Failure::refused("the first node's response contains no join token"))
 }
 
-/// Waits until every node serves and votes.
+/// Waits until every node serves, and votes if it is meant to.
 pub async fn await_members(
     nodes: &[Node],
     ca_cert: &Path,
@@ -154,8 +184,10 @@ pub async fn await_members(
         })
         .await?;
     }
-    api::wait_until("every node votes", nodes, servers, async || api::voters(client).await == nodes.len())
-        .await
+    api::wait_until("every voter has its vote", nodes, servers, async || {
+        api::settled_members(client).await == nodes.len()
+    })
+    .await
 }
 
 async fn enable_secrets(client: &Client) -> Result<(), Failure> {

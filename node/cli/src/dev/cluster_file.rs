@@ -49,6 +49,8 @@ pub struct Node {
     pub pid: Option<u32>,
     pub data_dir: PathBuf,
     pub log: PathBuf,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
 }
 
 impl ClusterFile {
@@ -121,6 +123,7 @@ mod tests {
             root_token: "s.root".into(),
             unseal_keys: vec!["qg==".into()],
             nodes: vec![Node {
+                zone: None,
                 id: "n1".into(),
                 api_addr: "https://127.0.0.1:8200".into(),
                 cluster_addr: "127.0.0.1:8201".into(),

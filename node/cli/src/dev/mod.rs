@@ -25,6 +25,7 @@ use crate::output::{Format, Report};
 use cluster_file::ClusterFile;
 use process::Servers;
 
+const NODES_MAX: u16 = 9;
 /// Marks a temporary folder, which is removed with the cluster.
 const TEMPORARY_MARK: &str = ".temporary";
 /// How often a cluster in the foreground is checked.
@@ -33,8 +34,14 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 #[derive(Args)]
 pub struct Dev {
     /// Number of nodes to start [default: 3]
-    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(1..=9))]
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(1..=i64::from(NODES_MAX)))]
     nodes: Option<u16>,
+    /// The zone of each node, such as a,a,a,b,b,b. With --stop: stop only the nodes of these zones
+    #[arg(long, value_name = "ZONES", value_delimiter = ',')]
+    zones: Vec<String>,
+    /// Zones whose nodes join as non-voters
+    #[arg(long, value_name = "ZONES", value_delimiter = ',', requires = "zones", conflicts_with = "stop")]
+    non_voters: Vec<String>,
     /// Directory for the cluster's data; a stopped cluster there is restarted [default: a temporary folder]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
@@ -67,7 +74,7 @@ pub struct Dev {
 
 pub async fn run(dev: Dev, format: Format) -> Result<Report, Failure> {
     if let Some(dir) = &dev.stop {
-        return stop(dir).await;
+        return if dev.zones.is_empty() { stop(dir).await } else { stop_zones(dir, &dev.zones).await };
     }
     let folder = Folder::of(&dev)?;
     let format = if dev.json { Format::Json } else { format };
@@ -149,6 +156,20 @@ async fn stop(dir: &Path) -> Result<Report, Failure> {
         Some((stopped, all)) => Ok(Report::done(format!("Stopped {stopped} of {all} nodes"))),
         None => Err(Failure::usage(format!("there is no cluster in {}", dir.display()))),
     }
+}
+
+/// The folder stays, so that `--dir` can start them again.
+async fn stop_zones(dir: &Path, zones: &[String]) -> Result<Report, Failure> {
+    let mut part = ClusterFile::load(dir)?.unwrap_or_default();
+    let all = part.nodes.len();
+    if let Some(unknown) =
+        zones.iter().find(|zone| part.nodes.iter().all(|node| node.zone.as_ref() != Some(*zone)))
+    {
+        return Err(Failure::usage(format!("no node in {} has the zone '{unknown}'", dir.display())));
+    }
+    part.nodes.retain(|node| node.zone.as_ref().is_some_and(|zone| zones.contains(zone)));
+    let stopped = process::stop_all(&mut part).await;
+    Ok(Report::done(format!("Stopped {stopped} of {all} nodes")))
 }
 
 /// The folder of a cluster.

@@ -26,9 +26,12 @@ const LOG_TAIL_LINES: usize = 20;
 const LOG_TAIL_BYTES: usize = 16 * 1024;
 /// Environment variables that are not passed on: they configure other servers, and could make a node join
 /// another cluster or use another certificate. Others, such as the log level, are.
-const FOREIGN_SETTINGS: [&str; 12] = [
+const FOREIGN_SETTINGS: [&str; 15] = [
     "CONCLAVE_CONFIG",
     "CONCLAVE_NODE_NAME",
+    "CONCLAVE_ZONE",
+    "CONCLAVE_NON_VOTER",
+    "CONCLAVE_SPARE",
     "CONCLAVE_DATA_DIR",
     "CONCLAVE_TOKEN",
     "CONCLAVE_TLS_DISABLE",
@@ -47,6 +50,7 @@ pub struct FirstStart<'a> {
     pub root_token: Option<&'a str>,
     /// A member's address, and a join token of its cluster.
     pub join: Option<(&'a str, &'a str)>,
+    pub non_voter: bool,
 }
 
 /// The processes that this one has started. Dropping it kills them, unless they were released.
@@ -154,6 +158,12 @@ fn arguments(node: &Node, first: &FirstStart<'_>) -> Vec<String> {
     flag("--api-addr", &node.api_addr);
     flag("--cluster-listen", &node.cluster_addr);
     flag("--cluster-addr", &node.cluster_addr);
+    if let Some(zone) = &node.zone {
+        flag("--zone", zone);
+    }
+    if first.non_voter {
+        flag("--non-voter", "true");
+    }
     if let Some((address, _)) = first.join {
         flag("--join-addr", address);
     }
@@ -232,6 +242,7 @@ mod tests {
             pid: None,
             data_dir: "/d/n2".into(),
             log: "/d/n2.log".into(),
+            zone: None,
         }
     }
 

@@ -44,6 +44,9 @@ fn check_same(dev: &Dev, file: &ClusterFile) -> Result<(), Failure> {
     if dev.nodes.is_some_and(|nodes| usize::from(nodes) != file.nodes.len()) {
         return fault("number of nodes");
     }
+    if !dev.zones.is_empty() && !file.nodes.iter().filter_map(|node| node.zone.as_ref()).eq(&dev.zones) {
+        return fault("list of zones");
+    }
     if dev.root_token.as_ref().is_some_and(|token| *token != file.root_token) {
         return fault("root token");
     }

@@ -19,7 +19,13 @@ fn summary(folder: &Path, file: &ClusterFile) -> String {
         format!("A cluster of {} {noun} is running in {}:\n\n", file.nodes.len(), folder.display());
     for node in &file.nodes {
         let pid = node.pid.map_or_else(|| "-".to_owned(), |pid| pid.to_string());
-        text.push_str(&format!("  {}  {}  pid {pid}  log {}\n", node.id, node.api_addr, node.log.display()));
+        let zone = node.zone.as_ref().map(|zone| format!("  zone {zone}")).unwrap_or_default();
+        text.push_str(&format!(
+            "  {}  {}{zone}  pid {pid}  log {}\n",
+            node.id,
+            node.api_addr,
+            node.log.display()
+        ));
     }
     let first = file.nodes.first().map(|node| node.api_addr.as_str()).unwrap_or_default();
     text.push_str(&format!("\nIts console, where you log in with the token below: {first}/ui/\n"));
@@ -70,6 +76,7 @@ mod tests {
             pid: Some(7),
             data_dir: "/a b/n1".into(),
             log: "/a b/n1.log".into(),
+            zone: None,
         };
         let file = ClusterFile {
             ca_cert: Some("/a b/ca.pem".into()),

@@ -1,0 +1,41 @@
+//! `conclave operator site`: moves a cluster between its zones.
+
+use clap::{Args, Subcommand};
+use conclave_client::{Client, Request};
+use conclave_toolkit::failure::Failure;
+use serde_json::json;
+
+use super::pages::items;
+use crate::output::Report;
+use crate::output::value::plain;
+use crate::session::Session;
+
+#[derive(Subcommand)]
+pub enum SiteCommand {
+    /// Move all votes and the leadership to one zone, while the cluster works; nothing is lost
+    Switch(Switch),
+}
+
+#[derive(Args)]
+pub struct Switch {
+    /// The zone whose nodes become the voters
+    zone: String,
+    /// Go ahead even if fewer than three voters remain
+    #[arg(long)]
+    force: bool,
+}
+
+pub async fn run(command: SiteCommand, session: &Session) -> Result<Report, Failure> {
+    match command {
+        SiteCommand::Switch(args) => switch(args, &session.client()?).await,
+    }
+}
+
+async fn switch(args: Switch, client: &Client) -> Result<Report, Failure> {
+    let body = json!({ "zone": args.zone, "force": args.force });
+    let answer = client.send(Request::post("sys/cluster/switch", body).long_running()).await?;
+    let data = answer.data();
+    let voters = items(&data["voters"]).iter().map(plain).collect::<Vec<_>>().join(", ");
+    let (zone, leader) = (plain(&data["zone"]), plain(&data["leader"]));
+    Ok(Report::answer(&answer, format!("Success! The voters are in zone {zone}: {voters}. {leader} leads\n")))
+}
