@@ -118,17 +118,6 @@ async fn replace_by_spare(
     Ok(())
 }
 
-/// A second site that is silent as a whole is more likely cut off than gone, and must find its place again.
-fn is_of_silent_site(cluster: &Cluster, member: &Member) -> bool {
-    let zone = &member.node.zone;
-    !member.node.suffrage.is_voter()
-        && !zone.is_empty()
-        && cluster
-            .members()
-            .iter()
-            .all(|other| other.node.zone != *zone || dead_for(cluster, other).is_some())
-}
-
 async fn is_healthy(cluster: &Cluster, settings: &Settings, member: &Member) -> bool {
     if member.last_log_index.is_none() {
         return false;
@@ -145,13 +134,15 @@ fn is_overdue(settings: &Settings, silent: Duration, led: Duration) -> bool {
 
 async fn clean_up(cluster: &Arc<Cluster>, settings: &Settings, member: &Member) {
     let _no_other_change = cluster.admitting.lock().await;
+    // A silent non-voter may be of a second site that was promoted. This node would not believe that of a node that it has removed.
+    let Some(member) = &cluster.member(member.node_id).filter(|now| now.node.suffrage != Suffrage::NonVoter)
+    else {
+        return;
+    };
     let is_kept = member.role != Role::Learner
         && cluster.membership.voters().len() as u64 <= settings.min_quorum
         && !planted::is(Bug::MinQuorumIgnored);
-    if is_kept
-        || is_of_silent_site(cluster, member)
-        || cluster.status_of(member.node_id, Instant::now() + STATUS_TIMEOUT).await.is_some()
-    {
+    if is_kept || cluster.status_of(member.node_id, Instant::now() + STATUS_TIMEOUT).await.is_some() {
         return;
     }
     let name = member.node.name.as_str();

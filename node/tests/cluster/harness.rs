@@ -49,6 +49,7 @@ pub struct Node {
     pid: i32,
     pub data_dir: PathBuf,
     pub log: PathBuf,
+    pub zone: Option<String>,
     /// The program of this node, from its next start on.
     #[serde(skip, default = "under_test")]
     pub program: PathBuf,
@@ -109,11 +110,21 @@ impl Cluster {
 
     /// Started by another program than the one under test, and with it until the nodes name another.
     pub fn start_by(program: &Path, nodes: usize, environment: &[(&str, &str)]) -> Self {
+        Self::start_dev(program, &["--nodes", &nodes.to_string()], environment)
+    }
+
+    /// A node in each of `zones`, such as `a,a,b`. Those in the zones `non_voters` do not vote.
+    pub fn start_in_zones(zones: &str, non_voters: &str) -> Self {
+        Self::start_dev(CONCLAVE.as_ref(), &["--zones", zones, "--non-voters", non_voters], &[])
+    }
+
+    fn start_dev(program: &Path, flags: &[&str], environment: &[(&str, &str)]) -> Self {
         let dir = tempfile::tempdir().expect("a temporary folder");
         let folder = dir.path().join("c");
         let output = Command::new(program)
             .args(["dev", "--detach", "--json", "--base-port", "0"])
-            .args(["--nodes", &nodes.to_string(), "--dir"])
+            .args(flags)
+            .arg("--dir")
             .arg(&folder)
             .envs(environment.iter().copied())
             .output()
@@ -371,6 +382,7 @@ impl Cluster {
             api_addr: format!("https://127.0.0.1:{}", free_port()),
             cluster_addr: format!("127.0.0.1:{}", free_port()),
             pid: 0,
+            zone: None,
             data_dir: folder.join(id),
             log: folder.join(format!("{id}.log")),
             program: under_test(),
@@ -452,6 +464,7 @@ fn command(node: &Node, more: &[&str]) -> Command {
         .arg(&node.data_dir)
         .args(["--api-listen", listen, "--api-addr", &node.api_addr])
         .args(["--cluster-listen", &node.cluster_addr, "--cluster-addr", &node.cluster_addr])
+        .args(node.zone.iter().flat_map(|zone| ["--zone", zone.as_str()]))
         .args(more)
         .stdin(Stdio::null())
         .stdout(log.try_clone().expect("a file can be cloned"))

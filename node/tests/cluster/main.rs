@@ -59,3 +59,4 @@ mod unusual;
 mod upgrade;
 mod who_may;
 mod wrapping;
+mod zones;

@@ -313,13 +313,12 @@ def joins_by_shares(scheme: str) -> None:
     shares, token = made["keys_base64"], made["root_token"]
     for share in shares[:2]:
         n1.run(BAO, "operator", "unseal", share)
-    check("non-voters" in n2.run(BAO, "operator", "raft", "join", "-non-voter", n1.url, code=2), "a non-voter")
     trust = []
     if scheme == "https":
         wrong = n2.run(BAO, "operator", "raft", "join", f"-leader-ca-cert=@{n2.data}/tls/ca.pem", n1.url, code=2)
         check("certificate" in wrong, f"a member of another authority: {wrong}")
         trust = [f"-leader-ca-cert=@{n1.data}/tls/ca.pem"]
-    check(re.search(r"Joined +true", n2.run(BAO, "operator", "raft", "join", *trust, n1.url)), "bao joins")
+    check(re.search(r"Joined +true", n2.run(BAO, "operator", "raft", "join", "-non-voter", *trust, n1.url)), "bao joins")
     n4.says("run 'operator unseal' at this node")
     for host, program in ((n2, BAO), (n3, CONCLAVE), (n4, BAO)):
         host.until(lambda: host.status()["initialized"], "it does not wait for shares")  # noqa: B023
@@ -327,6 +326,10 @@ def joins_by_shares(scheme: str) -> None:
         check(re.search(r"Progress +1/2", host.run(program, "operator", "unseal", shares[2])), "the first share")
         equal(host.health(), 503, "the health of a node that waits for shares")
         check(re.search(r"Sealed +false", host.run(program, "operator", "unseal", shares[0])), "the last share")
+    members = n1.ask("GET", "sys/cluster/members", token=token)[1]["data"]["members"]
+    non_voters = [member for member in members if member["suffrage"] == "non-voter"]
+    equal([member["role"] for member in non_voters], ["learner"], "the node that joined with -non-voter")
+    n1.run(BAO, "operator", "raft", "promote", non_voters[0]["id"], token=token)
     n1.has_voters(4, token)
 
 

@@ -248,8 +248,11 @@ mod tests {
 
     #[test]
     fn a_server_gets_its_settings_as_flags_but_no_secret() {
-        let first =
-            FirstStart { root_token: Some("canary-root"), join: Some(("https://m:8200", "canary-join")) };
+        let first = FirstStart {
+            root_token: Some("canary-root"),
+            join: Some(("https://m:8200", "canary-join")),
+            non_voter: false,
+        };
         let line = arguments(&node("https://127.0.0.1:8210"), &first).join(" ");
         let expect = "server --node-name n2 --data-dir /d/n2 --api-listen 127.0.0.1:8210 \
             --api-addr https://127.0.0.1:8210 --cluster-listen 127.0.0.1:8211 --cluster-addr 127.0.0.1:8211 \
