@@ -23,8 +23,8 @@ const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
 const QUERIES: usize = 3;
 /// A node that answers within this time is near, and no other is looked for.
 const NEAR: Duration = Duration::from_millis(10);
-/// How long a stale answer is held back in search of a node that serves.
-const SEARCH_TIMEOUT: Duration = Duration::from_millis(1500);
+/// How long a stale answer is held back in search of a node that serves. Less than the agent's proxy waits in an outage.
+const SEARCH_TIMEOUT: Duration = Duration::from_millis(800);
 
 /// Shared by the clones of a client.
 pub(crate) struct Preference {
@@ -98,8 +98,8 @@ impl Client {
     /// preferred now, where the request can be repeated: a stale answer has changed nothing.
     pub(crate) async fn leaves_cut_off_node(&self, is_fallback: bool) -> bool {
         let is_cut_off = &self.preferred.is_cut_off;
-        // After a search in vain, requests do not wait for another: the surveys go on with it.
-        let searches = is_fallback && self.addresses.len() > 1 && !is_cut_off.load(Ordering::Relaxed);
+        // Only one request waits for the search. If that is in vain, the surveys go on with it.
+        let searches = is_fallback && self.addresses.len() > 1 && !is_cut_off.swap(true, Ordering::Relaxed);
         let has_left = searches
             && matches!(timeout(SEARCH_TIMEOUT, Box::pin(self.find_serving_node())).await, Ok(Ok(())));
         is_cut_off.store(is_fallback && !has_left, Ordering::Relaxed);
