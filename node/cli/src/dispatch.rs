@@ -68,10 +68,10 @@ pub async fn run(command: Command, session: &Session, local: &Local) -> Result<R
         Command::JoinToken(join_token) => cluster::join_token(join_token, &session.client()?).await,
         Command::Join(join) => cluster::join(join, &session.client_of_new_node()?).await,
         Command::Leave => cluster::leave(&session.client()?).await,
-        Command::Read(read) => logical::read(read, &session.client()?).await,
-        Command::Write(write) => logical::write(write, &session.client()?).await,
+        Command::Read(read) => logical::read(read, &session.client_allowing_stale()?).await,
+        Command::Write(write) => logical::write(write, &session.client_allowing_stale()?).await,
         Command::Delete(path) => logical::delete(path, &session.client()?).await,
-        Command::List(list) => logical::list(list, &session.client()?).await,
+        Command::List(list) => logical::list(list, &session.client_allowing_stale()?).await,
         Command::Import(import) => import::run(import, session, local).await,
         Command::Export(export) => crate::export::run(export, session).await,
         Command::Agent(agent) => {

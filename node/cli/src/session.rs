@@ -173,6 +173,11 @@ impl Session {
 
     /// A client with the settings from the flags, and from the environment for all others.
     pub fn client(&self) -> Result<Client, Failure> {
+        Ok(self.client_allowing_stale()?.without_stale_fallback())
+    }
+
+    /// For commands that show one answer with its warnings. Others would pass a stale answer off as current.
+    pub fn client_allowing_stale(&self) -> Result<Client, Failure> {
         self.client_with(self.token()?)
     }
 

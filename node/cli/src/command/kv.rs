@@ -171,7 +171,10 @@ pub struct Rollback {
 }
 
 pub async fn run(kv: Kv, session: &Session) -> Result<Report, Failure> {
-    let client = &session.client()?;
+    let client = &match kv {
+        Kv::Get(_) | Kv::List(_) => session.client_allowing_stale()?,
+        _ => session.client()?,
+    };
     match kv {
         Kv::Get(args) => get(args, session.shows_tables_to_a_person(), client).await,
         Kv::Put(args) => put(args, client).await,
