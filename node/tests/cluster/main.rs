@@ -53,6 +53,7 @@ mod roots;
 mod seal;
 mod secrecy;
 mod snapshot;
+mod stale_fallback;
 mod tokens;
 mod undo;
 mod unusual;

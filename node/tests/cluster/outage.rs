@@ -20,7 +20,7 @@ async fn get(cluster: &Cluster, node: usize, path: &str) -> Answer {
 }
 
 /// `conclave LINE`, asked of one node.
-fn conclave(cluster: &Cluster, node: usize, line: &str) -> Output {
+pub fn conclave(cluster: &Cluster, node: usize, line: &str) -> Output {
     Command::new(CONCLAVE)
         .args(line.split_whitespace())
         .env("CONCLAVE_ADDR", &cluster.nodes[node].api_addr)
