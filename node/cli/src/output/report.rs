@@ -1,6 +1,7 @@
 //! The result of a command: as a table, as JSON or YAML, and by field.
 
 use conclave_client::Answer;
+use conclave_proto::wire::WARNING_STALE;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::{env_file, yaml};
 use serde_json::{Map, Value, json};
@@ -69,7 +70,9 @@ impl Report {
     /// The names of a list.
     pub fn names(answer: &Answer) -> Self {
         let names = answer.keys();
-        Self { fields: Map::new(), ..Self::new(table::names(names.iter().copied()), &json!(names)) }
+        let stale = answer.warnings().into_iter().filter(|warning| warning.starts_with(WARNING_STALE));
+        let warnings = stale.map(str::to_owned).collect();
+        Self { fields: Map::new(), warnings, ..Self::new(table::names(names.iter().copied()), &json!(names)) }
     }
 
     /// Sets the fields for `--field`, instead of those of the data.
