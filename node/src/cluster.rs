@@ -1,6 +1,7 @@
 //! The running Raft node of a member: its replica, its peers, and how to read, propose and find the leader.
 
 pub mod contacts;
+pub mod cuts;
 mod format;
 pub mod lag;
 pub mod last_reads;
@@ -281,14 +282,21 @@ impl Cluster {
 
     /// Copies this node's present state into the folder `scratch`, for a backup. Blocks on the disk.
     pub fn draft_backup(&self, scratch: &Path) -> Result<Draft, DraftError> {
+        self.draft_with(|barrier| Draft::take(&self.reader, barrier, self.cluster_id.to_string(), scratch))
+    }
+
+    /// Calls `take` with this node's keys, and again if the root key was replaced meanwhile.
+    pub fn draft_with(
+        &self,
+        take: impl Fn(Arc<Barrier>) -> Result<Draft, DraftError>,
+    ) -> Result<Draft, DraftError> {
         let keys = || {
             self.refresh_keys().map_err(std::io::Error::other)?;
             self.seal.unsealed().ok_or(DraftError::Sealed)
         };
         loop {
             let before = keys()?;
-            let draft =
-                Draft::take(&self.reader, Arc::clone(&before.barrier), self.cluster_id.to_string(), scratch)?;
+            let draft = take(Arc::clone(&before.barrier))?;
             // The file must be signed with the keyring that it contains.
             if Arc::ptr_eq(&before.root_key, &keys()?.root_key) {
                 return Ok(draft);
@@ -618,7 +626,7 @@ impl Cursor for ReplicaCursor<'_> {
     }
 }
 
-fn record(stored: conclave_storage::StoredRecord) -> Record {
+pub fn record(stored: conclave_storage::StoredRecord) -> Record {
     Record { revision: stored.revision, expires_at_ms: stored.expires_at_ms, sealed: stored.sealed }
 }
 

@@ -240,6 +240,14 @@ impl Session {
         Ok(self.holding_back(self.build(self.builder()?, environment)?))
     }
 
+    /// As [`Session::client`], for one member, at the address that its cluster has named.
+    pub fn client_at(&self, address: &str) -> Result<Client, Failure> {
+        let environment =
+            self.with_project_cluster(Environment { token: self.token()?, ..Environment::read()? })?;
+        let global = Global { address: vec![address.to_owned()], ..self.global.clone() };
+        Ok(self.holding_back(self.build(Self::new(global, false)?.builder()?, environment)?))
+    }
+
     /// A client for a node that is not yet in a cluster. Its certificate is self-signed, and accepted without
     /// verification if the node is on this machine and no flag gives a CA certificate. Sends no API token.
     pub fn client_of_new_node(&self) -> Result<Client, Failure> {

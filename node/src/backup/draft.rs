@@ -14,6 +14,7 @@ use super::contents::part_of;
 use super::file::{self, Meta};
 use super::room;
 use super::slot::Slot;
+use crate::raft::epoch;
 
 /// The disk must have room for the copy, and for as much again.
 const COPIES: u64 = 2;
@@ -29,6 +30,17 @@ pub enum DraftError {
     Io(#[from] io::Error),
     #[error(transparent)]
     Storage(#[from] StorageError),
+}
+
+/// Takes a record's key, expiry and sealed value, if it belongs in a backup.
+pub type Keep<'k> = &'k mut dyn FnMut(&[u8], u64, &[u8]) -> Result<(), DraftError>;
+
+/// The last entry of a state.
+#[derive(Clone, Copy)]
+pub struct Moment {
+    pub epoch: u64,
+    pub index: u64,
+    pub time_ms: u64,
 }
 
 /// One consistent state, copied to an unnamed temporary file: a slow client that downloads the backup must
@@ -48,31 +60,49 @@ impl Draft {
         cluster_id: String,
         scratch: &Path,
     ) -> Result<Self, DraftError> {
+        Self::of(reader, barrier, cluster_id, scratch, |keep| {
+            reader.view(|view| {
+                let marker = view.get(&plain_key(Kind::RestoreMarker))?;
+                if marker.as_ref().is_some_and(|marker| marker.sealed.is_empty()) {
+                    return Err(DraftError::Restoring);
+                }
+                let slot = Slot::in_use(marker.as_ref().map(|marker| &marker.sealed[..]));
+                view.export(|stored_key, record| {
+                    slot.key_at(stored_key)
+                        .map_or(Ok(()), |key| keep(&key, record.expires_at_ms, &record.sealed))
+                })?;
+                let progress = view.progress()?;
+                let epoch = progress.leader().map_or(0, |leader| epoch::number_of(leader.term));
+                Ok(Moment { epoch, index: progress.index(), time_ms: view.time_ms() })
+            })
+        })
+    }
+
+    /// As [`Draft::take`], of the records that `fill` passes on in the order of their keys. `reader` tells their size.
+    pub fn of(
+        reader: &StateReader,
+        barrier: Arc<Barrier>,
+        cluster_id: String,
+        scratch: &Path,
+        fill: impl FnOnce(Keep<'_>) -> Result<Moment, DraftError>,
+    ) -> Result<Self, DraftError> {
         room::check(reader, scratch, COPIES)?;
         let mut out =
             Counted { inner: BufWriter::new(tempfile::tempfile_in(scratch)?), hash: Sha256::new(), bytes: 0 };
-        let (index, time_ms, records) = reader.view(|view| {
-            let marker = view.get(&plain_key(Kind::RestoreMarker))?;
-            if marker.as_ref().is_some_and(|marker| marker.sealed.is_empty()) {
-                return Err(DraftError::Restoring);
+        let mut records = 0;
+        let Moment { epoch, index, time_ms } = fill(&mut |key, expires_at_ms, sealed| {
+            if matches!(part_of(key), Some(Backup::Restored(_) | Backup::Keys))
+                && key[0] != Kind::RolledBack.byte()
+            {
+                records += 1;
+                file::write_record(&mut out, key, expires_at_ms, sealed)?;
             }
-            let slot = Slot::in_use(marker.as_ref().map(|marker| &marker.sealed[..]));
-            let mut kept = 0;
-            view.export(|stored_key, record| {
-                if matches!(part_of(stored_key), Some(Backup::Restored(_) | Backup::Keys))
-                    && stored_key[0] != Kind::RolledBack.byte()
-                    && let Some(key) = slot.key_at(stored_key)
-                {
-                    kept += 1;
-                    file::write_record(&mut out, &key, record.expires_at_ms, &record.sealed)?;
-                }
-                Ok::<(), DraftError>(())
-            })?;
-            Ok::<_, DraftError>((view.progress()?.index(), view.time_ms(), kept))
+            Ok(())
         })?;
         let mut state = out.inner.into_inner().map_err(|error| error.into_error())?;
         state.rewind()?;
         let mut meta = Meta::new(cluster_id, index, time_ms, records, out.bytes);
+        meta.epoch = (epoch > 0).then_some(epoch);
         meta.recipient = barrier.recipient().to_string();
         Ok(Self { meta, state, state_sha256: out.hash.finalize().into(), barrier })
     }

@@ -41,6 +41,9 @@ pub struct Meta {
     /// The log index whose state this is.
     #[serde(rename = "Index")]
     pub index: u64,
+    /// That of the entry at `index`; `None`: no site had been promoted.
+    #[serde(rename = "Epoch", default, skip_serializing_if = "Option::is_none")]
+    pub epoch: Option<u64>,
     /// Unix milliseconds of the cluster's time.
     #[serde(rename = "TimeMs")]
     pub time_ms: u64,
@@ -64,6 +67,7 @@ impl Meta {
             id: format!("conclave-{index}"),
             cluster_id,
             index,
+            epoch: None,
             time_ms,
             records,
             size,

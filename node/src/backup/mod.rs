@@ -21,7 +21,7 @@ pub mod room;
 pub mod slot;
 
 pub use contents::{Contents, part_of, verify};
-pub use draft::{Draft, DraftError};
+pub use draft::{Draft, DraftError, Keep, Moment};
 pub use excerpt::Excerpt;
 pub use file::{FormatError, Meta, Record, Signed, read, read_record, write, write_record};
 pub use report::run;

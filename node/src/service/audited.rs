@@ -149,7 +149,10 @@ impl Service {
             watched.iter_mut().for_each(|watched| watched.is_answered = true);
             return Answer::failure(&failure);
         }
-        let answer = self.decided(lookup, call).await;
+        let mut answer = self.decided(lookup, call).await;
+        if let (Some(index), Some(cluster)) = (&mut answer.index, &*self.node.borrow_cluster()) {
+            *index = crate::cluster::cuts::public_index(cluster.epoch_number(), *index);
+        }
         match watched {
             None => answer,
             Some(watched) => watched.record(answer).await,

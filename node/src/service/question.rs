@@ -53,6 +53,11 @@ pub enum Question {
     },
     /// The first term of the root key that the member uses, once it has caught up.
     RootKeyTerm,
+    /// What the member has set aside after promotions of another site.
+    SupersededFolders,
+    DeleteSuperseded {
+        folder: String,
+    },
 }
 
 impl Service {
@@ -95,6 +100,13 @@ impl Service {
                 self.searcher.provenance(self.audit_folder().await, self.audit_salts()?, *leads, time).await
             }
             Question::Admit(request) => sys::seal_admission::decide(&self.node, request).await,
+            Question::SupersededFolders => sys::lost::folders_here(&self.node.config.data_dir)
+                .map_err(|failure| failure.messages().concat()),
+            Question::DeleteSuperseded { folder } => {
+                sys::lost::delete_here(&self.node.config.data_dir, &folder)
+                    .map(|()| Value::Null)
+                    .map_err(|failure| failure.messages().concat())
+            }
             Question::Doctor => sys::doctor::examine_here(self).await,
             Question::NextRootKey { config, wrapped } => sys::root_key::prepare_here(self, &config, &wrapped)
                 .await

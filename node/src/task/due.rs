@@ -104,7 +104,7 @@ fn next(
     cluster.refresh_keys()?;
     let Some(unsealed) = cluster.seal.unsealed() else { return Ok(Vec::new()) };
     cluster.plan(&unsealed, |ctx| {
-        if !RestoreMarker::load(ctx.view)?.is_whole() {
+        if !RestoreMarker::load(ctx.view)?.is_whole() || !cluster.is_settled(ctx.view)? {
             return Ok(Vec::new());
         }
         queue.next(ctx, items, count)

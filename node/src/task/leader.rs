@@ -15,6 +15,7 @@ use crate::cluster::sweep::Sweep;
 use crate::raft::MembershipError;
 use crate::seal::Unsealed;
 use crate::service::sys::keys::Rotation;
+use crate::service::sys::promoted;
 
 /// Pause between rounds.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -47,6 +48,10 @@ pub async fn run(cluster: Arc<Cluster>) {
             // Unsealing makes a new barrier, whose count starts at zero.
             reserved = None;
             step_aside(&cluster).await;
+            continue;
+        }
+        if let Err(error) = promoted::settle(&cluster).await {
+            tracing::warn!(%error, "the promotion is not settled yet, and due work waits");
             continue;
         }
         if let Err(error) = cluster.refresh_keys() {

@@ -103,7 +103,7 @@ pub struct Restore {
 
 pub async fn run(snapshot: Snapshot, session: &Session, local: &Local) -> Result<Report, Failure> {
     match snapshot {
-        Snapshot::Save { file } => save(&file, &session.client()?).await,
+        Snapshot::Save { file } => download(PATH, &file, &session.client()?).await,
         Snapshot::Backup(args) => backup_now::run(args, &session.client()?).await,
         Snapshot::Verify { config, file } => {
             let verify = local.require_server()?.backup_verify;
@@ -183,7 +183,8 @@ fn capitalized(name: &str) -> String {
     letters.next().map_or_else(String::new, |first| first.to_uppercase().chain(letters).collect())
 }
 
-async fn save(path: &Path, client: &Client) -> Result<Report, Failure> {
+/// Saves the backup that the API has at `from`.
+pub async fn download(from: &str, path: &Path, client: &Client) -> Result<Report, Failure> {
     let fault = |doing: &str, error: std::io::Error| {
         Failure::local(format!("cannot {doing} {}: {error}", path.display()))
     };
@@ -198,7 +199,7 @@ async fn save(path: &Path, client: &Client) -> Result<Report, Failure> {
         .map_err(|error| fault("write", error))?;
     let copy = partial.as_file().try_clone().map_err(|error| fault("write", error))?;
     let mut sink = tokio::fs::File::from_std(copy);
-    let length_bytes = client.download(PATH, &mut sink).await?;
+    let length_bytes = client.download(from, &mut sink).await?;
     if length_bytes == 0 {
         return Err(Failure::refused("the server sent an empty backup: no file was written"));
     }

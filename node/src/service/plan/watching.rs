@@ -27,7 +27,7 @@ pub fn notification(cluster: &Cluster, change: &Change) -> Result<Option<Notific
     if change.key.first() == Some(&(Kind::RestoreMarker as u8)) {
         return Ok((change.key == plain_key(Kind::RestoreMarker)).then_some(Notification::All));
     }
-    let (name, id) = (cluster.name(), event_id(change.at));
+    let (name, id) = (cluster.name(), event_id(cluster.epoch_number(), change.at));
     with_mounts(cluster, |view, unsealed, table| {
         let Some(key) = RestoreMarker::load(view)?.slot.key_at(&change.key) else { return Ok(None) };
         let sealed = SealedChange {

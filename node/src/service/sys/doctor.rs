@@ -177,6 +177,9 @@ pub async fn examine_here(service: &Arc<Service>) -> Result<Value, String> {
         findings.extend(of_seals);
         findings.extend(of_audit(&node, &cluster).map_err(|failure| failure.messages().concat())?);
         findings.extend(of_certificates(&node));
+        findings.extend(
+            super::lost::finding(&node.config.data_dir).map_err(|failure| failure.messages().concat())?,
+        );
         findings.extend(cluster.queues.heavy.list().iter().map(of_heavy_caller));
         Ok(json!(Findings { findings }))
     };

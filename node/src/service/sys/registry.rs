@@ -207,6 +207,11 @@ impl Registry {
         to
     }
 
+    /// A superseded site may have given them out.
+    pub fn skip_ids_below(&mut self, first: u64) {
+        self.next_node_id = self.next_node_id.max(first);
+    }
+
     fn take_id(&mut self) -> u64 {
         let node_id = self.next_node_id;
         self.next_node_id += 1;

@@ -8,4 +8,4 @@ mod upload;
 
 pub use part::restore_part;
 pub use restore::{Variant, drop_kept_state, read_kept_state, restore, undo};
-pub use save::save;
+pub use save::{answer_with, save};

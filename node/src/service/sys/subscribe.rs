@@ -14,6 +14,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::cluster::Cluster;
+use crate::cluster::cuts::{public_index, split_index};
 use crate::cluster::watchers::{Filter, Message, Notification, Step, WATCHERS_MAX, Watchers};
 use crate::failure::Failure;
 use crate::service::answer::{Body, Streamed};
@@ -59,11 +60,13 @@ pub fn subscribe(cluster: &Arc<Cluster>, call: &Call, pattern: &str) -> Result<A
     let index = cluster.reader.applied_index();
     let resumed = call.headers.sent.get(LAST_EVENT_ID).and_then(|id| id.to_str().ok());
     let position = match call.query.first("since").or(resumed) {
-        None => Position::end_of(index),
+        None => Position::end_of(public_index(cluster.epoch_number(), index)),
         Some(text) => position(text).ok_or_else(|| {
             Failure::invalid("since must be the id of an event, or the index of an answer (X-Conclave-Index)")
         })?,
     };
+    let (epoch, resumed_index) = split_index(position.index);
+    let position = Position { index: resumed_index, ..position };
     let path = call.query.first("path").filter(|path| !path.is_empty());
     let path = path.map(|path| plan::watched_path(cluster, path.trim_start_matches('/'))).transpose()?;
     let filter = Filter { pattern: TypePattern::new(pattern), path };
@@ -73,7 +76,8 @@ pub fn subscribe(cluster: &Arc<Cluster>, call: &Call, pattern: &str) -> Result<A
         path: call.path.clone(),
     };
     let (sender, events) = mpsc::channel(SENDING);
-    let subscription = Subscription { cluster: Arc::clone(cluster), filter, subscriber, position, sender };
+    let subscription =
+        Subscription { cluster: Arc::clone(cluster), filter, subscriber, epoch, position, sender };
     tokio::spawn(subscription.run());
     let mut answer = Answer::new(200, Bytes::new());
     answer.body = Body::Events(events);
@@ -102,6 +106,8 @@ struct Subscription {
     cluster: Arc<Cluster>,
     filter: Filter,
     subscriber: Subscriber,
+    /// That of `position`.
+    epoch: u64,
     /// The client has everything up to it.
     position: Position,
     sender: mpsc::Sender<Streamed>,
@@ -116,6 +122,7 @@ impl Subscription {
     }
 
     async fn follow(&mut self) -> Result<(), Ended> {
+        self.check_epoch().await?;
         let mut events = loop {
             match Watchers::join(&self.cluster, &self.filter, self.position, plan::notification) {
                 Ok(Step::TooOld) => return self.list_again("older events are not kept").await,
@@ -140,6 +147,7 @@ impl Subscription {
                     if self.cluster.fence.is_fenced() {
                         return Err(Ended);
                     }
+                    self.check_epoch().await?;
                     checks += 1;
                     if checks % CHECKS_PER_PROOF == 0 {
                         self.prove(&events).await?;
@@ -155,6 +163,14 @@ impl Subscription {
                 None => return Err(Ended),
             }
         }
+    }
+
+    /// The client may have seen writes that a promotion has lost.
+    async fn check_epoch(&mut self) -> Result<(), Ended> {
+        if self.epoch == self.cluster.epoch_number() {
+            return Ok(());
+        }
+        self.list_again("another site was promoted").await.and(Err(Ended))
     }
 
     /// Ends the stream if other nodes may know of changes that this one does not.
@@ -176,6 +192,7 @@ impl Subscription {
     }
 
     async fn deliver(&mut self, (at, notification): Message) -> Result<(), Ended> {
+        self.check_epoch().await?;
         let Notification::Event { event, of_referrers } = &*notification else {
             return self.list_again("a backup was restored").await.and(Err(Ended));
         };
@@ -204,7 +221,7 @@ impl Subscription {
 
     async fn list_again(&mut self, reason: &str) -> Result<(), Ended> {
         let metadata = json!({"modified": "false", "path": "", "operation": "list-again", "reason": reason});
-        let id = format!("{}.{}", self.position.index, self.position.write);
+        let id = format!("{}.{}", public_index(self.epoch, self.position.index), self.position.write);
         let event = json!({
             "id": id, "source": format!("vault://{}", self.cluster.name()), "specversion": "1.0", "type": "*",
             "datacontenttype": "application/json",
@@ -212,17 +229,19 @@ impl Subscription {
         });
         // A client that resumes behind this one begins with what is now.
         let now = Position::end_of(self.cluster.reader.applied_index());
+        self.epoch = self.cluster.epoch_number();
         self.send(now, event.to_string().into()).await
     }
 
     async fn send(&self, at: Position, text: Bytes) -> Result<(), Ended> {
-        let streamed = Streamed { id: event_id(at), text };
+        let streamed = Streamed { id: event_id(self.epoch, at), text };
         self.sender.send(streamed).await.map_err(|_| Ended)
     }
 }
 
 /// An event has the same id at every node.
-pub fn event_id(at: Position) -> String {
+pub fn event_id(epoch: u64, at: Position) -> String {
+    let at = Position { index: public_index(epoch, at.index), ..at };
     if at == Position::end_of(at.index) { at.index.to_string() } else { format!("{}.{}", at.index, at.write) }
 }
 
@@ -233,7 +252,7 @@ mod tests {
     #[test]
     fn an_id_names_its_position_and_an_index_all_of_it() {
         for at in [Position { index: 7, write: 0 }, Position { index: 12, write: 31 }, Position::end_of(9)] {
-            assert_eq!(position(&event_id(at)), Some(at));
+            assert_eq!(position(&event_id(0, at)), Some(at));
         }
         assert_eq!(position("9"), Some(Position::end_of(9)));
         assert_eq!((position("9.0-4"), position("9.2-0")), (position("8"), position("9.1")));

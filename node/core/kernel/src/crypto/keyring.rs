@@ -149,10 +149,13 @@ impl Keyring {
         wrapped: Option<&[u8]>,
     ) -> Option<Self> {
         let Some(wrapped) = wrapped else { return Some(Self { retired: Vec::new(), ..self.clone() }) };
+        self.unwrap_related(root_key, cluster_id, wrapped).filter(|found| self.has_all_of(found))
+    }
+
+    /// Opens a keyring that the present root key or a retired one has wrapped. It may have terms that this one lacks.
+    pub fn unwrap_related(&self, root_key: &RootKey, cluster_id: &ClusterId, wrapped: &[u8]) -> Option<Self> {
         let retired = self.retired.iter().rev().map(|retired| &retired.root_key);
-        let found =
-            [root_key].into_iter().chain(retired).find_map(|key| Self::unwrap(key, cluster_id, wrapped).ok());
-        found.filter(|found| self.has_all_of(found))
+        [root_key].into_iter().chain(retired).find_map(|key| Self::unwrap(key, cluster_id, wrapped).ok())
     }
 
     /// The first term of the present root key; `None`: that was never replaced.

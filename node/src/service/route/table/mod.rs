@@ -15,6 +15,7 @@ mod import_logins;
 mod invitations;
 mod keys;
 mod lease;
+mod lost;
 mod mfa;
 mod mounts;
 mod node;
@@ -37,6 +38,7 @@ pub fn routes() -> impl Iterator<Item = &'static Route> {
         node::ROUTES,
         cluster::ROUTES,
         backup::ROUTES,
+        lost::ROUTES,
         cloud_api::ROUTES,
         engine_import::ROUTES,
         history::ROUTES,

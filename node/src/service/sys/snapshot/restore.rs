@@ -32,6 +32,7 @@ use super::import::{Import, kept_until_ms, next_batch, nothing_changed, unreadab
 use super::upload::{self, is_own, newest_keys};
 use crate::backup::slot::RestoreMarker;
 use crate::backup::{self, Contents, Excerpt, room};
+use crate::cluster::cuts::Cuts;
 use crate::cluster::{Cluster, long_read, sweep};
 use crate::envelope::Shape;
 use crate::failure::Failure;
@@ -40,6 +41,7 @@ use crate::registry::{METHODS, RECORD_TYPES};
 use crate::service::answer::Answer;
 use crate::service::call::Call;
 use crate::service::queueing::caller_of;
+use crate::service::sys::promoted;
 use crate::service::{Service, plan};
 
 const PATH: &str = "sys/storage/raft/snapshot";
@@ -84,6 +86,7 @@ pub async fn restore(
     // Checked again after the upload, unless this very request has used the token up.
     let was_allowed = is_still_authorized(cluster, call);
     let (file, contents) = upload::take(service, call).await?;
+    promoted::settle(cluster).await?;
     // The upload may have taken hours.
     service.read_index(cluster).await?;
     if was_allowed && !is_still_authorized(cluster, call) {
@@ -254,7 +257,11 @@ impl Job {
                     .max(self.cluster.reader.applied_index())
             || self.lineage.has_lost(meta.index, meta.time_ms)
             || ctx.view.get(&plain_key(Kind::SealCount))?.is_some_and(contradicts);
+        // Times say nothing about the backups of a superseded site, which may have gone on after the promotion.
+        let is_cut_off =
+            !self.is_foreign(contents) && Cuts::load(ctx.view)?.exclude(meta.epoch.unwrap_or(0), meta.index);
         self.mode.is_known = self.marker.is_whole()
+            && !is_cut_off
             && (!is_apart || self.lineage.has_restored(&meta.cluster_id, meta.time_ms));
         let is_refresh = !self.mode.is_known && self.lineage.restored_ms.contains_key(&meta.cluster_id);
         if is_refresh || self.lineage.exact_ms.is_some_and(|exact_ms| exact_ms < meta.time_ms) {

@@ -20,7 +20,11 @@ const PIECE_BYTES: usize = 64 * 1024;
 pub async fn save(service: &Service, cluster: &Arc<Cluster>) -> Result<Answer, Failure> {
     let (reader, scratch) = (Arc::clone(cluster), service.node().config.data_dir.clone());
     let draft = tokio::task::spawn_blocking(move || reader.draft_backup(&scratch)).await;
-    let draft = draft.map_err(Failure::internal)?.map_err(|error| match error {
+    answer_with(draft.map_err(Failure::internal)?)
+}
+
+pub fn answer_with(draft: Result<Draft, DraftError>) -> Result<Answer, Failure> {
+    let draft = draft.map_err(|error| match error {
         DraftError::Sealed => Failure::Sealed,
         DraftError::Restoring => Failure::Restoring,
         error => Failure::Internal(format!("the backup could not be created: {error}")),

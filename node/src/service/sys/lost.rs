@@ -1,0 +1,272 @@
+//! `sys/cluster/lost`: finds, compares, saves and deletes the data that the nodes of a superseded site have set aside.
+
+mod folder;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use conclave_core::doctor::Finding;
+use conclave_core::lost::{Comparison, Loss};
+use conclave_core::seal;
+use conclave_core::undo::may_name;
+use conclave_kernel::crypto::{Backup, Keyring, Kind, plain_key};
+use conclave_kernel::scan::right_after;
+use conclave_kernel::sorted_page::SortedPage;
+use conclave_kernel::{Barrier, Context, MountTable, Reply, View};
+use conclave_runtime::blocking::run_blocking;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use self::folder::Folder;
+use super::snapshot;
+use crate::auto_seal;
+use crate::backup::{Draft, DraftError, Keep, Moment, part_of};
+use crate::cluster::{Cluster, long_read};
+use crate::envelope::Shape;
+use crate::failure::Failure;
+use crate::fair::Resource;
+use crate::raft::epoch;
+use crate::registry::{METHODS, RECORD_TYPES};
+use crate::service::answer::Answer;
+use crate::service::call::Call;
+use crate::service::question::{Question, ask_peer};
+use crate::service::{Service, access, plan, queueing};
+
+/// How long a member may take to open or delete its folders.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(25);
+
+const LOG_IS_SHORT: &str = "The old site's log does not reach back to the cut. So some times are unknown, and the list may lack \
+    deletions and revocations of what was changed or renewed here since: see that site's audit log";
+const RESTORED_THERE: &str =
+    "The old site has restored a backup after the cut, so the list may have too much or too little";
+
+/// The folders of all members, the most advanced first.
+pub async fn overview(service: &Arc<Service>, cluster: &Cluster) -> Result<Answer, Failure> {
+    let (mut folders, mut unanswered) = (Vec::new(), Vec::new());
+    for (node, answer) in service.ask_members(cluster, &Question::SupersededFolders, ANSWER_TIMEOUT).await {
+        let api_addr = cluster.find_member(&node).map(|member| member.node.api_addr);
+        match answer
+            .and_then(|found| serde_json::from_value::<Vec<Value>>(found).map_err(|error| error.to_string()))
+        {
+            Ok(found) => folders.extend(found.into_iter().map(|mut folder| {
+                (folder["node"], folder["api_addr"]) = (json!(node), json!(api_addr));
+                folder
+            })),
+            Err(error) => unanswered.push(json!({ "node": node, "error": error })),
+        }
+    }
+    // Of equal ones this node's comes first, since the client is known to reach it.
+    folders.sort_by_key(|folder: &Value| {
+        std::cmp::Reverse((
+            folder["last_term"].as_u64(),
+            folder["last_index"].as_u64(),
+            folder["node"] == service.node_name(),
+        ))
+    });
+    Ok(Answer::data(&json!({ "folders": folders, "unanswered": unanswered }), Shape::Envelope))
+}
+
+/// This node's part of the overview.
+pub fn folders_here(data_dir: &Path) -> Result<Value, Failure> {
+    let describe = |name: String| {
+        let failed = |failure: Failure| json!({ "error": failure.messages().concat() });
+        let mut summary = Folder::open(data_dir, &name).map_or_else(failed, |folder| folder.summary());
+        summary["folder"] = name.into();
+        summary
+    };
+    run_blocking(|| Ok(folder::names(data_dir)?.into_iter().map(describe).collect()))
+}
+
+pub fn finding(data_dir: &Path) -> Result<Option<Finding>, Failure> {
+    let problem = "The node keeps its data from before another site was promoted, which may have lost writes and revocations";
+    let finding = Finding::new(
+        "lost-writes",
+        problem,
+        "Fetch or repeat what you need, and then delete the data with -drop",
+    );
+    Ok((!folder::names(data_dir)?.is_empty()).then(|| finding.with_command("conclave operator site lost")))
+}
+
+pub async fn delete(
+    service: &Service,
+    cluster: &Cluster,
+    call: &Call,
+    name: &str,
+) -> Result<Answer, Failure> {
+    let node = call.query.first("node").unwrap_or(service.node_name());
+    let member = cluster
+        .find_member(node)
+        .ok_or_else(|| Failure::invalid("no member has this name: see 'conclave members'"))?;
+    if member.node_id == cluster.node_id {
+        delete_here(&service.node().config.data_dir, name)?;
+    } else {
+        let question = Question::DeleteSuperseded { folder: name.to_owned() };
+        let answer = ask_peer(cluster, member.node_id, &question, Instant::now() + ANSWER_TIMEOUT).await;
+        answer.map_err(|why| Failure::invalid(format!("{node} has not confirmed the deletion: {why}")))?;
+    }
+    Ok(Answer::no_content())
+}
+
+pub fn delete_here(data_dir: &Path, name: &str) -> Result<(), Failure> {
+    run_blocking(|| folder::delete(data_dir, name))?;
+    tracing::warn!(folder = name, "deleted the data from before another site's promotion");
+    Ok(())
+}
+
+pub async fn changes(
+    service: &Service,
+    cluster: &Cluster,
+    call: &Call,
+    name: &str,
+) -> Result<Answer, Failure> {
+    let (folder, barrier) = open(service, cluster, name).await?;
+    let (cut, has_all_deletions) = run_blocking(|| folder.cut())?;
+    let listed = plan::as_caller(cluster, call, |present, caller, table| {
+        let (present, caller) = (&*present, access::caller_of(present, caller, table, call.origin())?);
+        let mut page = SortedPage::of(&call.query.fields())?;
+        let (mut counts, mut hidden) = (BTreeMap::<&str, u64>::new(), 0_u64);
+        let compare = |view: &dyn View| {
+            let old = &Context {
+                view,
+                barrier: &barrier,
+                now_ms: folder.time_ms,
+                agreed_ms: folder.time_ms,
+                rng: &mut rand::rng(),
+            };
+            let old_table = MountTable::load(view, &barrier)?;
+            let may_see = |path: &String| {
+                may_name(&caller, path)
+                    && conclave_kv::search::may_name(present, &caller, table, path)
+                    && conclave_kv::search::may_name(old, &caller, &old_table, path)
+            };
+            let describe_secret = conclave_kv::describe_divergence;
+            let comparison = Comparison {
+                old,
+                present,
+                cut: &cut,
+                types: RECORD_TYPES,
+                methods: METHODS,
+                describe_secret,
+            };
+            comparison.each(&mut rand::rng(), &mut |loss: Loss| {
+                if !loss.guarded_by.as_ref().is_none_or(may_see) {
+                    hidden += 1;
+                    return;
+                }
+                let count = counts.entry(loss.category.name()).or_default();
+                *count += 1;
+                // The count tells apart changes with one path.
+                page.add(format!("{} {} {count}", loss.category as u8, loss.path), || loss.to_json());
+            })
+        };
+        // A node that was behind lacks records without having deleted them.
+        if folder.index > folder.cut_index {
+            folder.view(compare)?;
+        }
+        let mut data = page.into_json("changes");
+        (data["counts"], data["hidden"]) = (json!(counts), hidden.into());
+        Ok(data)
+    });
+    let data = listed.await?;
+    let warnings = [(!has_all_deletions, LOG_IS_SHORT), (folder.marker.revision > cut.index, RESTORED_THERE)];
+    let warnings =
+        warnings.iter().filter(|(applies, _)| *applies).map(|(_, text)| (*text).to_owned()).collect();
+    run_blocking(|| drop(folder));
+    Ok(Answer::of(Reply { warnings, ..Reply::json(&data) }, Shape::Envelope, None))
+}
+
+/// A backup of the old site's records under this cluster's keys and seals, so that it restores here like any other.
+pub async fn save(service: &Service, cluster: &Cluster, call: &Call, name: &str) -> Result<Answer, Failure> {
+    let (folder, old_barrier) = open(service, cluster, name).await?;
+    let draft = move || {
+        let moment =
+            Moment { epoch: epoch::number_of(folder.term), index: folder.index, time_ms: folder.time_ms };
+        let scratch = &service.node().config.data_dir;
+        Ok(cluster.draft_with(|barrier| {
+            Draft::of(
+                folder.store.reader(),
+                Arc::clone(&barrier),
+                cluster.cluster_id.to_string(),
+                scratch,
+                |keep| {
+                    folder.view(|old| {
+                        cluster.view(|present| copy((old, &old_barrier), (present, &barrier), keep))
+                    })?;
+                    Ok(moment)
+                },
+            )
+        }))
+    };
+    let draft =
+        long_read::run(&cluster.queues, Resource::LongReads, queueing::caller_of(cluster, call), draft)
+            .await?;
+    // Its index is none of this history.
+    Ok(Answer { index: None, ..snapshot::answer_with(draft)? })
+}
+
+/// Both sites may have added a term of one number to the keyring. What the old site's has encrypted is encrypted again.
+fn copy(
+    (old, old_barrier): (&dyn View, &Barrier),
+    (present, barrier): (&dyn View, &Barrier),
+    keep: Keep<'_>,
+) -> Result<(), DraftError> {
+    let has_other_terms = !barrier.keyring().has_all_of(old_barrier.keyring());
+    for kind in 0..=u8::MAX {
+        let mut cursor = match part_of(&[kind]) {
+            Some(Backup::Restored(_)) => old.cursor(),
+            Some(Backup::Keys) => present.cursor(),
+            _ => continue,
+        };
+        let mut from = vec![kind];
+        while let Some((key, mut record)) =
+            cursor.seek(&from).map_err(io::Error::other)?.filter(|(key, _)| key[0] == kind)
+        {
+            if has_other_terms
+                && barrier.open(&key, &record.sealed).is_err()
+                && let Ok(opened) = old_barrier.open(&key, &record.sealed)
+            {
+                let sealed = barrier.seal(&key, &opened.path, &opened.payload, &mut rand::rng());
+                record.sealed = sealed.map_err(io::Error::other)?.into();
+            }
+            keep(&key, record.expires_at_ms, &record.sealed)?;
+            from = right_after(&key);
+        }
+    }
+    Ok(())
+}
+
+/// A folder with its own keys.
+async fn open(service: &Service, cluster: &Cluster, name: &str) -> Result<(Folder, Barrier), Failure> {
+    let folder = run_blocking(|| Folder::open(&service.node().config.data_dir, name))?;
+    cluster.refresh_keys()?;
+    let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
+    let cluster_id = unsealed.barrier.cluster_id();
+    let config = folder.view(seal::load_config)?.filter(|(config, _)| config.cluster_id == *cluster_id);
+    let (Some((config, _)), Some(wrapped)) =
+        (config, folder.view(|view| view.get(&plain_key(Kind::Keyring)))?)
+    else {
+        return Err(Failure::invalid(
+            "the data that was set aside has no keys in common with this cluster: one of the sites has restored another cluster's backup",
+        ));
+    };
+    let keyring = match unsealed.barrier.keyring().unwrap_related(
+        &unsealed.root_key,
+        cluster_id,
+        &wrapped.sealed,
+    ) {
+        Some(keyring) => keyring,
+        None => {
+            let (_, root_key) = auto_seal::open_any(&cluster.seal.configured, &config).await.map_err(|why| {
+                Failure::invalid(format!(
+                    "the old site has replaced its root key after the cut, and no seal of this node opens the new one ({why}): \
+                     configure the seal that it had, or restore its newest backup into a spare cluster"
+                ))
+            })?;
+            Keyring::unwrap(&root_key, cluster_id, &wrapped.sealed)?
+        }
+    };
+    Ok((folder, Barrier::new(*cluster_id, keyring)))
+}

@@ -1,0 +1,162 @@
+//! The data that this node has set aside when it learnt of another site's promotion. All of this blocks on the disk.
+
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
+
+use conclave_core::lost::Cut;
+use conclave_kernel::View;
+use conclave_kernel::time::time_text;
+use conclave_kernel::view::{Cursor, Record, ViewError};
+use conclave_storage::superseded::SupersededStore;
+use conclave_storage::types::EntryPayload;
+use conclave_storage::{StateView, StorageError, Store};
+use serde_json::{Value, json};
+
+use crate::backup::slot::{RestoreMarker, Slot};
+use crate::cluster::record;
+use crate::failure::Failure;
+use crate::node::SUPERSEDED_PREFIX;
+use crate::raft::epoch;
+
+/// Deleted keys of the log that are kept in memory.
+const DELETED_MAX: usize = 500_000;
+
+/// The names of the folders, the oldest first.
+pub fn names(data_dir: &Path) -> Result<Vec<String>, Failure> {
+    let mut names = Vec::new();
+    for entry in std::fs::read_dir(data_dir).map_err(Failure::internal)? {
+        let entry = entry.map_err(Failure::internal)?;
+        let name = entry.file_name().into_string().ok();
+        names.extend(name.filter(|name| name.starts_with(SUPERSEDED_PREFIX) && entry.path().is_dir()));
+    }
+    names.sort_unstable();
+    Ok(names)
+}
+
+/// `name` is a client's text, so it must be one of [`names`].
+fn path_of(data_dir: &Path, name: &str) -> Result<PathBuf, Failure> {
+    if !names(data_dir)?.iter().any(|known| known == name) {
+        return Err(Failure::invalid(
+            "this node has no such folder: sys/cluster/lost says which node has which",
+        ));
+    }
+    Ok(data_dir.join(name))
+}
+
+pub fn delete(data_dir: &Path, name: &str) -> Result<(), Failure> {
+    let path = path_of(data_dir, name)?;
+    Store::erase(&path).map_err(of_storage)?;
+    std::fs::remove_dir_all(&path).map_err(Failure::internal)
+}
+
+fn of_storage(error: StorageError) -> Failure {
+    match error {
+        StorageError::InUse(_) => Failure::Overloaded(
+            "another request is reading this folder: try again when it is done".to_owned(),
+        ),
+        error => unusable(error),
+    }
+}
+
+fn unusable(why: impl Display) -> Failure {
+    Failure::invalid(format!(
+        "the data that was set aside cannot be used, but that of another node may: {why}"
+    ))
+}
+
+pub struct Folder {
+    pub store: SupersededStore,
+    pub marker: RestoreMarker,
+    /// Of its last entry.
+    pub term: u64,
+    pub index: u64,
+    pub time_ms: u64,
+    /// The promoted history has its entries up to this one.
+    pub cut_index: u64,
+    cut_ms: u64,
+}
+
+impl Folder {
+    pub fn open(data_dir: &Path, name: &str) -> Result<Self, Failure> {
+        let path = path_of(data_dir, name)?;
+        let departure = epoch::departure_at(&path).map_err(unusable)?;
+        let departure = departure.ok_or_else(|| unusable("the note of its promotion is missing"))?;
+        let store = SupersededStore::open(&path).map_err(of_storage)?;
+        let marker = store
+            .reader()
+            .view(|view| RestoreMarker::load(&SlotView { view, slot: Slot::First }))
+            .map_err(unusable)?;
+        Ok(Self {
+            marker,
+            term: store.last().map_err(of_storage)?.map_or(0, |last| last.committed_leader_id().term),
+            index: store.reader().applied_index(),
+            time_ms: store.reader().applied_time_ms(),
+            cut_index: departure.shared_index,
+            cut_ms: departure.promotion.map_or(0, |promotion| promotion.complete_until_ms),
+            store,
+        })
+    }
+
+    pub fn summary(&self) -> Value {
+        json!({
+            "epoch": epoch::number_of(self.term),
+            "last_term": self.term,
+            "last_index": self.index,
+            "last_time": time_text(self.time_ms),
+            "cut_index": self.cut_index,
+        })
+    }
+
+    pub fn view<T>(&self, read: impl FnOnce(&dyn View) -> T) -> T {
+        self.store.reader().view(|view| read(&SlotView { view, slot: self.marker.slot }))
+    }
+
+    /// What the log says beyond the cut, and whether it has all deletions since.
+    pub fn cut(&self) -> Result<(Cut, bool), Failure> {
+        let mut cut = Cut { index: self.cut_index, time_ms: self.cut_ms, ..Cut::default() };
+        let read = self.store.each_entry(self.cut_index + 1, |entry| {
+            let (index, EntryPayload::Normal(batch)) = (entry.log_id.index(), &entry.payload) else {
+                return Ok(());
+            };
+            cut.times_ms.insert(index, batch.time_ms());
+            let deleted =
+                batch.txns().iter().flat_map(|txn| &txn.writes).filter(|write| write.value.is_none());
+            let keys = deleted.filter_map(|write| self.marker.slot.key_at(&write.key));
+            let room = DELETED_MAX - cut.deleted.len();
+            cut.deleted.extend(keys.take(room).map(|key| (key.into_owned(), index)));
+            Ok(())
+        });
+        read.map_err(of_storage)?;
+        let is_whole = self.store.first_index() <= self.cut_index + 1 && cut.deleted.len() < DELETED_MAX;
+        Ok((cut, is_whole))
+    }
+}
+
+/// Unlike the view of the running replica, it shares no cache, and damage does not stop the node.
+struct SlotView<'a> {
+    view: &'a StateView<'a>,
+    slot: Slot,
+}
+
+impl View for SlotView<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Record>, ViewError> {
+        let found = self.view.get(&self.slot.stored_key(key));
+        Ok(found.map_err(|error| ViewError(error.to_string()))?.map(record))
+    }
+
+    fn cursor(&self) -> Box<dyn Cursor + '_> {
+        Box::new(SlotCursor { cursor: self.view.cursor(), slot: self.slot })
+    }
+}
+
+struct SlotCursor<'a> {
+    cursor: conclave_storage::Cursor<'a>,
+    slot: Slot,
+}
+
+impl Cursor for SlotCursor<'_> {
+    fn seek(&mut self, from: &[u8]) -> Result<Option<(Vec<u8>, Record)>, ViewError> {
+        let found = self.slot.seek(from, |stored_key| self.cursor.seek(stored_key));
+        Ok(found.map_err(|error| ViewError(error.to_string()))?.map(|(key, stored)| (key, record(stored))))
+    }
+}

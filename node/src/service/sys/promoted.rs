@@ -1,0 +1,67 @@
+//! Settles a promotion: one transaction prepares the state for the case that the old site has gone on, or still does.
+
+use conclave_core::seal;
+use conclave_kernel::crypto::{Kind, plain_key};
+use conclave_kernel::hold::{Hold, Scope};
+use conclave_kernel::{Context, Error};
+use conclave_proto::log::Txn;
+
+use super::registry::Registry;
+use crate::cluster::Cluster;
+use crate::cluster::cuts::Cuts;
+use crate::failure::Failure;
+use crate::seal::Unsealed;
+
+/// Each epoch has a range of Raft ids of its own.
+const IDS_PER_EPOCH: u64 = 1_000_000;
+const TRIES_MAX: usize = 5;
+
+/// Returns once this node's state has the transaction. Any member may call it at any time; the leader does by itself.
+pub async fn settle(cluster: &Cluster) -> Result<(), Failure> {
+    for _ in 0..TRIES_MAX {
+        if cluster.optimistic_now(|view, _| cluster.is_settled(view))? {
+            return Ok(());
+        }
+        cluster.refresh_keys()?;
+        let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
+        if let Some(txn) = cluster.plan(&unsealed, |ctx| plan(cluster, ctx, &unsealed))? {
+            // Applied or not, the next round reads the result.
+            cluster.propose_with_retries(txn).await?;
+            cluster.refresh_keys()?;
+        }
+    }
+    Err(Failure::Overloaded("the promotion is still being completed: try again in a moment".to_owned()))
+}
+
+fn plan(cluster: &Cluster, ctx: &mut Context<'_>, unsealed: &Unsealed) -> Result<Option<Txn>, Error> {
+    let (epoch, mut cuts) = (cluster.epoch_number(), Cuts::load(ctx.view)?);
+    if cuts.epoch() >= epoch {
+        return Ok(None);
+    }
+    let (mut registry, mut txn) = Registry::load(ctx)?;
+    registry.skip_ids_below(epoch.saturating_mul(IDS_PER_EPOCH));
+    registry.put(ctx, &mut txn)?;
+
+    let promotion = cluster.raft().roster().epochs.promotion();
+    cuts.add(&mut txn, epoch, promotion.map_or(0, |promotion| promotion.cut_index()));
+
+    let earlier = Hold::load(ctx.view, ctx.barrier)?;
+    txn.require(plain_key(Kind::Hold), earlier.as_ref().map_or(0, |hold| hold.revision));
+    Hold { scope: Scope::Cluster, since_ms: ctx.now_ms, reason: reason(earlier), revision: 0 }
+        .put(ctx, &mut txn)?;
+
+    // Nobody can count what the old site encrypts with the active term, so this one takes a new one.
+    let (config, _) = seal::load_config(ctx.view)?.ok_or_else(|| Error::Corrupt("the seal".to_owned()))?;
+    txn.append(seal::plan_rotation(ctx.view, &config, &unsealed.root_key, ctx.now_ms, ctx.rng)?);
+    Ok(Some(txn))
+}
+
+/// An activation ends an earlier hold too, so the operator must still learn of it.
+fn reason(earlier: Option<Hold>) -> String {
+    const PROMOTED: &str = "a site was promoted, and the old one may still run";
+    match earlier {
+        None => PROMOTED.to_owned(),
+        Some(hold) if hold.reason.starts_with(PROMOTED) => hold.reason,
+        Some(hold) => format!("{PROMOTED}; held before that: {}", hold.reason),
+    }
+}
