@@ -92,7 +92,7 @@ pub async fn run(
     if let Some(program) = &settings.upgrade_to {
         soak::upgrade::roll(cluster, &shared, program, settings.seed).await?;
     }
-    let mut soak = settings.is_soak.then(|| Soak::begin(cluster, &shared));
+    let mut soak = if settings.is_soak { Some(Soak::begin(cluster, &shared).await?) } else { None };
     let watch = Watch::begin(shared.clone())?;
     let mut clients = start_clients(cluster, settings, &shared).await?;
     let modest = ModestClients::start(&shared, folder)?;

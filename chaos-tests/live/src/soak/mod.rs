@@ -12,6 +12,9 @@ use std::ops::Range;
 use std::path::Path;
 use std::time::Instant;
 
+use reqwest::Method;
+use serde_json::json;
+
 use crate::client::Shared;
 use crate::cluster::{AUDIT_CONFIG, AUDIT_LOG, Cluster, minority};
 use crate::fault::Kind;
@@ -67,14 +70,21 @@ pub struct Soak {
 }
 
 impl Soak {
-    pub fn begin(cluster: &Cluster, shared: &Shared) -> Self {
+    pub async fn begin(cluster: &Cluster, shared: &Shared) -> anyhow::Result<Self> {
+        // Else the CRL, and the work for it, would grow to the end.
+        for (path, body) in [
+            ("pki/roles/any", json!({"allow_any_name": true, "key_type": "ec", "ttl": "15m"})),
+            ("pki/config/auto-tidy", json!({"safety_buffer": "1m"})),
+        ] {
+            cluster.api(0).call(Method::POST, path, Some(&body)).await?;
+        }
         let lasting = minority(cluster.nodes());
         (0..lasting).for_each(|node| cluster.keep_running(node));
         let nodes = (0..cluster.nodes()).map(|node| (name(node), node < lasting));
         let agents = shared.agents.all.iter().map(|observer| (observer.agent.profile.name.to_owned(), true));
         let series =
             nodes.chain(agents).map(|(name, is_lasting)| Series { name, is_lasting, samples: Vec::new() });
-        Self { began: Instant::now(), series: series.collect() }
+        Ok(Self { began: Instant::now(), series: series.collect() })
     }
 
     /// To be called between two episodes. The files are written each time, so a run can be watched, or ended early.
