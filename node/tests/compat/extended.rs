@@ -320,3 +320,8 @@ fn key_shares_and_root_tokens_are_encrypted_to_keys_of_gpg() {
 fn openssl_and_pkilint_accept_certificates_of_every_kind_of_key() {
     run(&["pki.py"]);
 }
+
+#[test]
+fn certificates_keys_issuers_and_tokens_roll_over_for_years() {
+    run_alone("years.py");
+}

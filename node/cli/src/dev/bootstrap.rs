@@ -156,7 +156,7 @@ async fn initialize(dev: &Dev, first: &Node, authority: &Path) -> Result<(Vec<St
     Ok((keys, root_token))
 }
 
-fn copy_authority(authority: &Path, folder: &Path, no_tls: bool) -> Result<Option<PathBuf>, Failure> {
+pub fn copy_authority(authority: &Path, folder: &Path, no_tls: bool) -> Result<Option<PathBuf>, Failure> {
     let copy = folder.join(CA_FILE);
     match std::fs::copy(authority, &copy) {
         Ok(_) => Ok(Some(copy)),

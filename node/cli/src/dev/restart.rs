@@ -6,7 +6,7 @@ use conclave_toolkit::failure::Failure;
 
 use super::Dev;
 use super::api::{self, Health};
-use super::bootstrap::await_members;
+use super::bootstrap::{await_members, copy_authority};
 use super::cluster_file::{ClusterFile, Node};
 use super::process::{FirstStart, Servers};
 
@@ -24,11 +24,17 @@ pub async fn run(
     }
     // Saved now, so that `--stop` finds the processes even if the rest fails.
     file.save(folder)?;
-    let ca_cert = file.ca_cert.clone().unwrap_or_default();
     for node in &file.nodes {
-        unseal(node, &file, &ca_cert, servers).await?;
+        unseal(node, &file, &api::authority_of(node), servers).await?;
     }
     let first = file.nodes.first().ok_or_else(|| Failure::local("cluster.json lists no nodes"))?;
+    // The CA may have been renewed since it was copied, or be renewed now.
+    let ca_cert = api::authority_of(first);
+    api::wait_until(&format!("{} serves", first.id), &file.nodes, servers, async || {
+        api::health(first, &ca_cert).await == Health::Serving
+    })
+    .await?;
+    copy_authority(&ca_cert, folder, file.ca_cert.is_none())?;
     let client = api::client(first, &ca_cert, Some(&file.root_token))?;
     await_members(&file.nodes, &ca_cert, &client, servers).await?;
     Ok(file)
