@@ -65,6 +65,7 @@ pub mod secrets;
 mod service_account_key;
 pub mod setup;
 mod site;
+mod site_lost;
 mod snapshot;
 mod snapshot_part;
 pub mod ssh;

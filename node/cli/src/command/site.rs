@@ -6,6 +6,7 @@ use conclave_toolkit::failure::Failure;
 use serde_json::json;
 
 use super::pages::items;
+use super::site_lost;
 use crate::output::Report;
 use crate::output::value::plain;
 use crate::session::Session;
@@ -14,6 +15,8 @@ use crate::session::Session;
 pub enum SiteCommand {
     /// Move all votes and the leadership to one zone, while the cluster works; nothing is lost
     Switch(Switch),
+    /// List what the old site had beyond the promoted one, save it as a backup, or delete it (needs sudo)
+    Lost(site_lost::Lost),
 }
 
 #[derive(Args)]
@@ -27,6 +30,7 @@ pub struct Switch {
 
 pub async fn run(command: SiteCommand, session: &Session) -> Result<Report, Failure> {
     match command {
+        SiteCommand::Lost(args) => site_lost::run(args, session).await,
         SiteCommand::Switch(args) => switch(args, &session.client()?).await,
     }
 }

@@ -307,6 +307,8 @@ pub async fn commit<T>(
     cluster: &Cluster,
     plan: impl Fn() -> Result<(Txn, T), Failure>,
 ) -> Result<T, AttemptError> {
+    // Else an id could be given out that a superseded site has used.
+    super::promoted::settle(cluster).await?;
     for _ in 0..PLANS_MAX {
         let (txn, result) = plan()?;
         if txn.is_empty() {
