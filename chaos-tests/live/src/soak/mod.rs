@@ -74,7 +74,7 @@ impl Soak {
         // Else the CRL, and the work for it, would grow to the end.
         for (path, body) in [
             ("pki/roles/any", json!({"allow_any_name": true, "key_type": "ec", "ttl": "15m"})),
-            ("pki/config/auto-tidy", json!({"safety_buffer": "1m"})),
+            ("pki/config/auto-tidy", json!({"safety_buffer": "1m", "revoked_safety_buffer": "1m"})),
         ] {
             cluster.api(0).call(Method::POST, path, Some(&body)).await?;
         }
