@@ -50,6 +50,8 @@ const MEMTABLE_BLOOM_RATIO: f64 = 0.02;
 /// RocksDB's own text log: enough to diagnose, not enough to fill a disk.
 const INFO_LOG_BYTES_MAX: usize = 4 * MIB;
 const INFO_LOG_FILES_MAX: usize = 4;
+/// RocksDB's list of files grows with every flush until it is written anew: by default at 1 GiB. Each start reads it.
+const MANIFEST_BYTES_MAX: usize = 4 * MIB;
 /// The C library's message for ENOENT, which RocksDB repeats.
 const NO_SUCH_FILE: &str = "No such file or directory";
 /// Files are synced incrementally after this number of bytes, so that a flush does not delay the log's fsync.
@@ -114,6 +116,7 @@ fn database_options(create: bool) -> Options {
     options.set_max_total_wal_size(WAL_BYTES_MAX);
     options.set_bytes_per_sync(BYTES_PER_SYNC);
     options.set_max_background_jobs(2);
+    options.set_max_manifest_file_size(MANIFEST_BYTES_MAX);
     options.set_max_log_file_size(INFO_LOG_BYTES_MAX);
     options.set_keep_log_file_num(INFO_LOG_FILES_MAX);
     options.set_stats_dump_period_sec(0);
