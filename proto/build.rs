@@ -5,6 +5,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     tonic_prost_build::configure()
         .bytes(".")
         .btree_map(".")
+        .type_attribute(".conclave.peer.Epoch", "#[derive(PartialOrd, Ord)]")
         // A derived Debug would print bodies, keys and values; secrets.rs gives these types a safe one.
         .skip_debug([
             "conclave.log.Write",

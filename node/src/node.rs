@@ -22,8 +22,8 @@ use tokio::time::Instant;
 pub use self::disk::Disk;
 use self::entry::{OwnEntry, certificate_names};
 pub use self::error::StartError;
-pub use self::loss::Loss;
 use self::loss::{LOSS_FILE, may_rejoin, open_storage};
+pub use self::loss::{Loss, SUPERSEDED_PREFIX};
 use crate::audit::{Activities, AuditLog};
 use crate::cluster::Cluster;
 use crate::config::listener::ListenerSettings;
@@ -38,7 +38,7 @@ use crate::identity::{
 use crate::raft::fence::FENCE_FILE;
 use crate::raft::peer_book::{PEER_BOOK_FILE, PeerBook};
 use crate::raft::rollback_check::ROLLBACK_CHECK_WAIT;
-use crate::raft::{ClusterHandler, Environment};
+use crate::raft::{ClusterHandler, Environment, epoch};
 
 /// How long a node that moved may take to find another member, before it takes part without having asked any.
 const MOVED_PATIENCE: Duration = Duration::from_secs(8);
@@ -343,7 +343,9 @@ impl Node {
     ) -> Result<Arc<Cluster>, StartError> {
         if let Some(former) = self.cluster.swap(None) {
             self.joined.send_replace(false);
-            if let Err(error) = self.part(bootstrap, former).await {
+            if let Err(error) =
+                self.part(bootstrap, former, "it was removed from its cluster".to_owned()).await
+            {
                 // The node is now neither the old member nor the new one. After a restart it belongs to no
                 // cluster, and can join one.
                 self.faults.report(format!(
@@ -361,11 +363,41 @@ impl Node {
         Ok(cluster)
     }
 
+    /// Sets the data aside if a promotion has left this node behind. The caller is responsible for its readmission.
+    ///
+    /// # Errors
+    /// [`StartError`]: the node cannot go on. Its next start completes the step.
+    pub async fn depart(&self) -> Result<Option<Loss>, StartError> {
+        let mut bootstrap = self.lock_bootstrap().await;
+        let Some(former) = self.cluster() else { return Ok(None) };
+        let Some(departure) = former.raft().roster().epochs.departure() else { return Ok(None) };
+        self.set_rejoin_reason(NOT_ASKED_YET.to_owned());
+        self.cluster.store(None);
+        self.joined.send_replace(false);
+        former.watchers.close();
+        self.part(&mut bootstrap, former, departure.reason()).await.map(Some)
+    }
+
+    /// The number of the epoch that this node is in, or waits to rejoin.
+    pub fn epoch_number(&self) -> Result<u64, StartError> {
+        if let Some(cluster) = self.cluster() {
+            return Ok(cluster.raft().roster().epochs.current().number);
+        }
+        let data_dir = &self.config.data_dir;
+        let stored = epoch::record_at(data_dir).map_err(StartError::Rejoining)?.last_committed();
+        Ok(Loss::pending(data_dir)?.map_or(stored, |loss| loss.epoch()).number)
+    }
+
     /// Stops taking part as `former`, sets its data aside and gets ready to be another member.
-    async fn part(&self, bootstrap: &mut Bootstrap, former: Arc<Cluster>) -> Result<(), StartError> {
+    async fn part(
+        &self,
+        bootstrap: &mut Bootstrap,
+        former: Arc<Cluster>,
+        reason: String,
+    ) -> Result<Loss, StartError> {
         let data_dir = &self.config.data_dir;
         // Noted first: from here on nothing of it is opened for Raft again.
-        let loss = Loss::declare(data_dir, former.node_id, "it was removed from its cluster".to_owned())?;
+        let loss = Loss::declare(data_dir, former.node_id, reason)?;
         former.stop().await;
         drop(former);
         let deadline = Instant::now() + PARTING_TIMEOUT;
@@ -382,12 +414,13 @@ impl Node {
         }
         tracing::info!(
             kept = loss.aside(),
+            reason = loss.reason(),
             "set aside the data of the cluster that this node was removed from"
         );
         let options = Options { block_cache_bytes: self.config.block_cache_bytes };
         bootstrap.storage = Some(Store::open(data_dir, &options)?);
         bootstrap.cluster_port = Some(bind_cluster_port(&self.config)?);
-        Ok(())
+        Ok(loss)
     }
 
     /// Whether this node left its cluster, and has not been started since.

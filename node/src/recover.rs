@@ -21,8 +21,8 @@ use tokio::runtime::Builder;
 use tokio::time::Instant;
 
 use crate::identity::{Identity, IdentityStore, Link, LiveTls};
-use crate::raft::dial;
 use crate::raft::peer_book::PeerBook;
+use crate::raft::{dial, epoch};
 
 /// One line of JSON for each recovery of this directory, the newest last.
 pub const RECOVERIES_FILE: &str = "recoveries.jsonl";
@@ -78,6 +78,7 @@ pub fn run(data_dir: &Path, apply: bool) -> Result<Value, String> {
         // Recorded first, so that no recovery can go unrecorded.
         note(data_dir, &report).map_err(|error| format!("cannot write {RECOVERIES_FILE}: {error}"))?;
         let forced = remains.make_sole_member(own.node_id).map_err(|error| error.to_string())?;
+        epoch::settle_recovery(data_dir, forced).map_err(|error| error.to_string())?;
         report["last_term"] = forced.committed_leader_id().term.into();
         report["last_index"] = forced.index().into();
     }

@@ -20,6 +20,7 @@ use crate::identity::tls::Dates;
 use crate::node::{Loss, Node, StartError};
 use crate::raft::dial::Dialer;
 use crate::raft::peer_book::PeerBook;
+use crate::raft::promotion::SURVEY_TIMEOUT;
 use crate::raft::{Fence, Peers, Roster};
 
 /// Pause between rounds over all members.
@@ -51,11 +52,31 @@ pub async fn run(node: Arc<Node>, loss: Loss) -> Result<(), StartError> {
     Ok(())
 }
 
+/// Waits until a promotion has left this node behind, and sets its data aside.
+///
+/// # Errors
+/// As [`Node::depart`].
+pub async fn after_departure(node: &Node) -> Result<Loss, StartError> {
+    loop {
+        tokio::time::sleep(PAUSE).await;
+        let departed = node.cluster().filter(|cluster| cluster.raft().roster().epochs.departure().is_some());
+        let Some(cluster) = departed else { continue };
+        // The other nodes of its site may have no link to the promoted one.
+        cluster.raft().promotions.survey(SURVEY_TIMEOUT).await;
+        drop(cluster);
+        if let Some(loss) = node.depart().await? {
+            return Ok(loss);
+        }
+    }
+}
+
 /// Asks every member that is known, and the leader that they name. The message says why none took the node back.
 async fn ask_members(node: &Node, loss: &Loss) -> Result<Result<RejoinResponse, String>, StartError> {
     let data_dir = &node.config.data_dir;
     let own = node.tls.identity();
     let roster = Roster::new();
+    // Nodes of an old site that are not fenced yet must not take it back.
+    roster.epochs.assume(loss.epoch());
     let names = PeerBook::names_at(data_dir).map_err(StartError::Rejoining)?;
     let (tls, here) = (Arc::clone(&node.tls), Handle::current());
     let dialer = Dialer::new(tls, names, Arc::clone(&roster), here.clone(), here);

@@ -274,12 +274,15 @@ async fn reload_on_hangup(node: Arc<Node>, mut hangup: Signal) {
     }
 }
 
-/// If the node lost its data, has the cluster readmit it. Returns only if that is impossible.
+/// Whenever the node has lost its data or set it aside, has the cluster readmit it. Returns only if that is impossible.
 async fn readmit(node: Arc<Node>, loss: Option<Loss>) -> Result<std::convert::Infallible, StartError> {
     if let Some(loss) = loss {
-        rejoin::run(node, loss).await?;
+        rejoin::run(Arc::clone(&node), loss).await?;
     }
-    std::future::pending().await
+    loop {
+        let loss = rejoin::after_departure(&node).await?;
+        rejoin::run(Arc::clone(&node), loss).await?;
+    }
 }
 
 /// Ends a node whose storage failed. There is no clean shutdown, because nothing can be written.
@@ -361,7 +364,8 @@ async fn join_if_configured(node: Arc<Node>) {
 async fn is_removed(node: &Node) -> bool {
     let Some(cluster) = node.cluster() else { return false };
     let mut fenced = cluster.fence.watch();
-    tokio::time::timeout(REMOVAL_HEARD, fenced.wait_for(|fenced| *fenced)).await.is_ok()
+    let is_fenced = tokio::time::timeout(REMOVAL_HEARD, fenced.wait_for(|fenced| *fenced)).await.is_ok();
+    is_fenced && cluster.raft().roster().epochs.departure().is_none()
 }
 
 fn notify(state: State) {

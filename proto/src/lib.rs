@@ -18,6 +18,7 @@ pub mod aws_partition;
 pub mod aws_signature;
 pub mod counted;
 pub mod duration;
+mod epoch;
 pub mod path;
 pub mod secret;
 pub mod time_layout;

@@ -76,5 +76,5 @@ pub use record::{Stamp, StoredRecord};
 pub use snapshot::{Snapshot, SnapshotChunk, SnapshotData, SnapshotHold};
 pub use snapshot_writer::{SnapshotInbox, SnapshotWriter};
 pub use state_machine::{Raft, StateMachine};
-pub use store::{Opened, Options, Store};
+pub use store::{EPOCH_FILE, Opened, Options, Store};
 pub use watched::PrefixWatch;

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `LOCK` | held while a process has the directory open |
 //! | `FORMAT` | which version of these formats ([`crate::format`]); written last when a directory is made |
+//! | `EPOCH` | after the promotion of a site: which history the log belongs to |
 //! | `log/` | RocksDB: entries and vote, synced |
 //! | `state/` | `ACTIVE` names the folder with the current RocksDB state |
 //! | `snapshots/` | a snapshot that came from another node, and checkpoints that are being read |
@@ -46,9 +47,12 @@ impl Default for Options {
     }
 }
 
-/// The files and folders that [`Store::open`] creates. The format is removed first: a directory
+/// The node writes this file. It describes the log, so it is moved and erased with that.
+pub const EPOCH_FILE: &str = "EPOCH";
+
+/// The files and folders of the store. The format is removed first: a directory
 /// with data but without a format is refused, so that a crash during the removal is noticed.
-const OWN_NAMES: [&str; 5] = [format::FILE, "log", "state", "snapshots", "incoming"];
+const OWN_NAMES: [&str; 6] = [format::FILE, "log", "state", "snapshots", "incoming", EPOCH_FILE];
 
 /// Opens data directories.
 pub struct Store;

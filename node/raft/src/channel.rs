@@ -10,6 +10,8 @@ use tonic::body::Body;
 use tonic::transport::Channel;
 use tower_service::Service;
 
+use super::epoch::Epochs;
+
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The purpose of a channel. Each has a connection of its own.
@@ -51,9 +53,15 @@ pub trait Transport: Send + Sync {
     ) -> BoxFuture<'static, Result<Response<Body>, BoxError>>;
 }
 
-/// Carries the calls for one purpose to one node. Cheap to clone.
+/// Carries the calls for one purpose to one node, and labels each with this node's epoch. Cheap to clone.
 #[derive(Clone)]
-pub enum PeerChannel {
+pub struct PeerChannel {
+    pub(super) carrier: Carrier,
+    pub(super) epochs: Arc<Epochs>,
+}
+
+#[derive(Clone)]
+pub(super) enum Carrier {
     Tls(Channel),
     Given { transport: Arc<dyn Transport>, node_id: u64, purpose: Purpose },
 }
@@ -66,16 +74,19 @@ impl Service<Request<Body>> for PeerChannel {
     type Future = Either<Tls, BoxFuture<'static, Result<Response<Body>, BoxError>>>;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
-        match self {
-            Self::Tls(channel) => channel.poll_ready(context).map_err(BoxError::from),
-            Self::Given { .. } => Poll::Ready(Ok(())),
+        match &mut self.carrier {
+            Carrier::Tls(channel) => channel.poll_ready(context).map_err(BoxError::from),
+            Carrier::Given { .. } => Poll::Ready(Ok(())),
         }
     }
 
-    fn call(&mut self, request: Request<Body>) -> Self::Future {
-        match self {
-            Self::Tls(channel) => channel.call(request).map_err(BoxError::from as fn(_) -> _).left_future(),
-            Self::Given { transport, node_id, purpose } => {
+    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+        self.epochs.label(request.headers_mut());
+        match &mut self.carrier {
+            Carrier::Tls(channel) => {
+                channel.call(request).map_err(BoxError::from as fn(_) -> _).left_future()
+            }
+            Carrier::Given { transport, node_id, purpose } => {
                 transport.call(*node_id, *purpose, request).right_future()
             }
         }

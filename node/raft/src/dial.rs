@@ -22,7 +22,7 @@ use tokio_rustls::client::TlsStream;
 use tonic::transport::Endpoint;
 
 pub use super::channel::Purpose;
-use super::channel::{PeerChannel, Transport};
+use super::channel::{Carrier, PeerChannel, Transport};
 use super::roster::Roster;
 use conclave_node_identity::{Link, LiveTls};
 
@@ -68,7 +68,7 @@ pub struct Dialer {
 struct Inner {
     connectivity: Connectivity,
     roster: Arc<Roster>,
-    channels: Mutex<HashMap<(u64, Purpose), PeerChannel>>,
+    channels: Mutex<HashMap<(u64, Purpose), Carrier>>,
 }
 
 /// How other nodes are reached.
@@ -106,7 +106,9 @@ impl Dialer {
     /// The channel to `node_id` for `purpose`. Does not connect yet.
     pub fn channel(&self, node_id: u64, purpose: Purpose) -> PeerChannel {
         let mut channels = self.inner.channels.lock();
-        channels.entry((node_id, purpose)).or_insert_with(|| self.open(node_id, purpose)).clone()
+        let carrier =
+            channels.entry((node_id, purpose)).or_insert_with(|| self.open(node_id, purpose)).clone();
+        PeerChannel { carrier, epochs: Arc::clone(&self.inner.roster.epochs) }
     }
 
     /// Forgets the channels to nodes that are no longer members.
@@ -124,11 +126,11 @@ impl Dialer {
         !refused.is_empty() && refused.into_iter().all(|refused| refused)
     }
 
-    fn open(&self, node_id: u64, purpose: Purpose) -> PeerChannel {
+    fn open(&self, node_id: u64, purpose: Purpose) -> Carrier {
         let tls = match &self.inner.connectivity {
             Connectivity::Tls(tls) => tls,
             Connectivity::Given(transport) => {
-                return PeerChannel::Given { transport: Arc::clone(transport), node_id, purpose };
+                return Carrier::Given { transport: Arc::clone(transport), node_id, purpose };
             }
         };
         // Weak: the channel's task must not keep alive the map that keeps the channel.
@@ -159,7 +161,7 @@ impl Dialer {
             Purpose::Replication | Purpose::Heartbeat | Purpose::Snapshot | Purpose::Proposals => &tls.raft,
         };
         let _entered = runtime.enter();
-        PeerChannel::Tls(endpoint.connect_with_connector_lazy(connector))
+        Carrier::Tls(endpoint.connect_with_connector_lazy(connector))
     }
 }
 

@@ -39,7 +39,7 @@ const ELECTION_TIME: Duration = Duration::from_millis(150);
 /// That time is doubled for each further term without a leader, at most so often.
 const DOUBLINGS_MAX: u64 = 3;
 /// No node has this id. A leader resigns by voting for it, which any candidate of the same term outranks.
-const NOBODY: u64 = 0;
+pub(super) const NOBODY: u64 = 0;
 
 /// This node's part in elections.
 pub struct Election {
@@ -120,11 +120,12 @@ impl Election {
     /// Stands for election whenever a leader is needed. Ends with Raft, or when this node is removed.
     pub async fn stand_when_needed(&self, network: &Network, dialer: &Dialer) -> Result<(), RaftError> {
         let Dependencies { node_id, raft, roster, fence, .. } = &self.dependencies;
+        let may_stand = |state: &VoterState| state.needs_leader && roster.epochs.may_stand(state.last_log_id);
         while !fence.is_fenced() {
             roster.leader_changed(Some(*node_id)).await;
             self.silence.lost(dialer).await;
             let state = self.state().await?;
-            let Some(delay) = self.delay().filter(|_| state.needs_leader) else {
+            let Some(delay) = self.delay().filter(|_| may_stand(&state)) else {
                 sleep(REPEAT).await;
                 continue;
             };
@@ -132,7 +133,7 @@ impl Election {
             let life = PRE_VOTE_LIFE + roster.health.call_grace();
             let is_supported = timeout(life, self.canvass(network, state.request_for(*node_id))).await;
             let now = self.state().await?;
-            if is_supported == Ok(true) && now.needs_leader && now.vote == state.vote && !fence.is_fenced() {
+            if is_supported == Ok(true) && may_stand(&now) && now.vote == state.vote && !fence.is_fenced() {
                 raft.trigger().elect(false).await?;
                 self.state().await?;
             }

@@ -86,7 +86,11 @@ impl Fence {
 
     /// Fences this node on purpose: it has left.
     pub fn fence(&self) {
-        self.close(&mut self.state.lock(), "it left");
+        self.fence_because("it left");
+    }
+
+    pub(super) fn fence_because(&self, reason: &str) {
+        self.close(&mut self.state.lock(), reason);
     }
 
     /// Looks at the newest membership this node knows to be committed. `applied`: the log index up to which it has stored the

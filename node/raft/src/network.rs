@@ -10,8 +10,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_proto::peer;
+use conclave_faults::{Bug, planted};
 use conclave_proto::peer::raft_client::RaftClient;
+use conclave_proto::{log, peer};
 use conclave_storage::types::{
     AppendEntriesRequest, AppendResult, LogId, NetworkError, Node, ReplicationClosed, RpcError,
     SnapshotResponse, StreamingError, TransferLeaderRequest, TransferLeaderResponse, TypeConfig, Unreachable,
@@ -32,6 +33,7 @@ use super::catch_up::CatchUps;
 use super::channel::PeerChannel;
 use super::clock::ClusterClock;
 use super::dial::{DialError, Dialer, Purpose};
+use super::epoch::number_of;
 use super::fence::Fence;
 use super::leader_lease::AnnouncedCommit;
 use super::lease_length::LeaseLength;
@@ -204,6 +206,22 @@ impl PeerClient {
         self.call(RPCTypes::InstallSnapshot, option, self.client.clone().snapshot(parts.boxed())).await
     }
 
+    /// A peer may leave the epoch while it answers. Raft must not take over the term that it has then.
+    fn check_epoch(&self, vote: Option<&log::Vote>) -> Result<(), RpcError> {
+        let own = self.network.dialer.roster().epochs.current().number;
+        if vote.is_some_and(|vote| number_of(vote.term) > own) && !planted::is(Bug::EpochsMixed) {
+            return Err(Unreachable::from_string("the peer has left this node's epoch").into());
+        }
+        Ok(())
+    }
+
+    fn append_result(&self, response: peer::AppendResponse) -> Result<AppendResult, RpcError> {
+        if let Some(peer::append_response::Result::HigherVote(vote)) = &response.result {
+            self.check_epoch(Some(vote))?;
+        }
+        wire::append_result_from_proto(response).map_err(Self::malformed)
+    }
+
     fn malformed(error: impl std::error::Error) -> RpcError {
         Unreachable::from_string(format!("the peer's answer is malformed: {error}")).into()
     }
@@ -223,6 +241,7 @@ impl NetVote<TypeConfig> for PeerClient {
         let (mut client, asked) = (self.urgent(), self.network.clock.moment());
         let call = client.vote(wire::vote_request_to_proto(&request));
         let response = self.call(RPCTypes::Vote, &option, call).await?;
+        self.check_epoch(response.vote.as_ref())?;
         self.hear_time(&response, asked);
         wire::vote_response_from_proto(&response).map_err(Self::malformed)
     }
@@ -266,6 +285,7 @@ impl NetSnapshot<TypeConfig> for PeerClient {
             answered = self.send_snapshot(&vote, snapshot.snapshot, &option) => answered?,
         };
         lease_over.await;
+        self.check_epoch(answered.vote.as_ref())?;
         let vote = wire::required_vote(answered.vote.as_ref(), "snapshot_response.vote");
         Ok(SnapshotResponse::new(vote.map_err(Self::malformed)?))
     }
@@ -343,7 +363,7 @@ impl<'s> AppendSession<'s> {
             let is_asked = *self.unanswered.borrow() > 0;
             match tokio::time::timeout(ANSWER_TIMEOUT, self.answers.message()).await {
                 Ok(Ok(Some(response))) => {
-                    let answer = wire::append_result_from_proto(response).map_err(PeerClient::malformed);
+                    let answer = self.peer.append_result(response);
                     self.unanswered.send_modify(|count| *count = count.saturating_sub(1));
                     let more = answer.is_ok();
                     return Some((answer, more.then_some(self)));

@@ -35,9 +35,10 @@ use super::options::{RaftOptions, RaftOptionsError};
 use super::peer_book::PeerBook;
 use super::peers::Peers;
 use super::promise::Promise;
+use super::promotion::Promotions;
 use super::proposer::Proposer;
 use super::read_index::ReadIndexService;
-use super::rollback_check::{self, StartupGate};
+use super::rollback_check::{self, ROLLBACK_CHECK_WAIT, StartupGate};
 use super::roster::{Memberships, Roster};
 use super::runtime::RaftRuntime;
 use super::server::{self, Services};
@@ -67,6 +68,8 @@ pub enum StartError {
     Fence(#[from] FenceError),
     #[error("the cluster port cannot be served: {0}")]
     Io(#[from] std::io::Error),
+    #[error("the node's epoch cannot be read: {0}")]
+    Epoch(std::io::Error),
     #[error("raft: {0}")]
     Raft(String),
     /// It may have voted and acknowledged writes that it no longer knows of: it must never vote with an empty log (I12).
@@ -106,6 +109,7 @@ pub struct RaftNode {
     pub proposer: Proposer,
     pub peers: Peers,
     pub membership: Membership,
+    pub promotions: Arc<Promotions>,
     pub fence: Arc<Fence>,
     pub book: Arc<PeerBook>,
     pub lease: Arc<LeaderLease>,
@@ -131,6 +135,7 @@ impl RaftNode {
         let fence = Arc::new(Fence::open(&data_dir, node_id)?);
         let book = Arc::new(PeerBook::open(&data_dir, node_id)?);
         let roster = Roster::new();
+        roster.epochs.open(&data_dir, storage.log.vote()).map_err(StartError::Epoch)?;
         let is_real = environment.is_none();
         let thresholds = environment.as_ref().map(|given| given.follower_leases).unwrap_or_default();
         let clock = environment.as_ref().map_or(clock, |given| given.clock.clone());
@@ -191,9 +196,12 @@ impl RaftNode {
         };
         let read_index = ReadIndexService::start(dependencies.clone(), thresholds);
         let proposer = Proposer::start(runtime.handle(), dependencies.clone(), options.lease_promise());
+        let election = Arc::new(Election::new(dependencies, promise, silence, options.election_timeouts()));
+        let startup_gate = StartupGate::default();
         let node = Self {
             node_id,
-            membership: Membership::new(dependencies.clone(), proposer.clone()),
+            membership: Membership::new(election.dependencies.clone(), proposer.clone()),
+            promotions: Promotions::new(election.clone(), read_index.clone(), startup_gate.clone()),
             lease,
             raft,
             reader,
@@ -201,7 +209,7 @@ impl RaftNode {
             roster,
             dialer,
             clock,
-            election: Arc::new(Election::new(dependencies, promise, silence, options.election_timeouts())),
+            election,
             deadlines,
             read_index,
             proposer,
@@ -209,7 +217,7 @@ impl RaftNode {
             fence,
             book,
             own,
-            startup_gate: StartupGate::default(),
+            startup_gate,
             tls,
             calls,
             stop: CancellationToken::new(),
@@ -241,6 +249,8 @@ impl RaftNode {
         self.spawn(leader_check::resign_without_quorum(self.election.clone(), options.lease_promise()));
         self.spawn(leader_check::hand_over_to_better(dependencies.clone(), self.membership.clone()));
         self.spawn(follow_membership(dependencies.clone(), self.dialer.clone(), self.book.clone()));
+        self.spawn(self.promotions.clone().run());
+        self.spawn(self.promotions.clone().watch_commits());
         self.spawn(pulse(self.read_index.clone()));
         self.spawn(inquire(dependencies.clone()));
         self.spawn(clock_check::run(
@@ -265,7 +275,9 @@ impl RaftNode {
         let membership = self.roster.committed();
         let others = membership.membership().nodes().map(|(node_id, _)| *node_id);
         let others = others.filter(|other| *other != self.node_id).collect();
-        Ok(rollback_check::ask(&self.peers, own, others, patience).await)
+        // A site that returns after a promotion should learn of it before it elects a leader.
+        let survey = self.promotions.survey(ROLLBACK_CHECK_WAIT);
+        Ok(tokio::join!(rollback_check::ask(&self.peers, own, others, patience), survey).0)
     }
 
     /// From now on the node votes, acknowledges and answers others.
@@ -301,6 +313,7 @@ impl RaftNode {
             roster: self.roster.clone(),
             inbox: self.inbox.clone(),
             election: self.election.clone(),
+            promotions: self.promotions.clone(),
             book: self.book.clone(),
             startup_gate: self.startup_gate.clone(),
             clock: self.clock.clone(),

@@ -9,11 +9,11 @@ use std::sync::Arc;
 use conclave_proto::peer::cluster_client::ClusterClient;
 use conclave_proto::peer::{
     AskRequest, AskResponse, CheckMembershipRequest, CheckMembershipResponse, ForwardRequest,
-    ForwardResponse, KnownAddresses, PingRequest, PingResponse, ProposeRequest, ProposeResponse,
-    ReadIndexRequest, ReadIndexResponse, RecallRequest, RecallResponse, RejoinRequest, RejoinResponse,
-    RenewCertificateRequest, RenewCertificateResponse, ReportActivityRequest, ReportActivityResponse,
-    StatusRequest, StatusResponse, UnsealRequest, UnsealResponse, UpdateAddressRequest,
-    UpdateAddressResponse,
+    ForwardResponse, FoundEpochRequest, KnownAddresses, PingRequest, PingResponse, Promotion, ProposeRequest,
+    ProposeResponse, ReadIndexRequest, ReadIndexResponse, RecallRequest, RecallResponse, RejoinRequest,
+    RejoinResponse, RenewCertificateRequest, RenewCertificateResponse, ReportActivityRequest,
+    ReportActivityResponse, Standing, StatusRequest, StatusResponse, UnsealRequest, UnsealResponse,
+    UpdateAddressRequest, UpdateAddressResponse,
 };
 use conclave_storage::types::Node;
 use tokio::sync::mpsc;
@@ -83,9 +83,10 @@ impl Peers {
     /// The status of a node, as it reports it itself. The membership it knows comes along, and is taken over if it is newer.
     pub async fn status(&self, node_id: u64, deadline: Instant) -> Result<StatusResponse, PeerError> {
         let mut client = self.client(node_id, Purpose::Calls);
+        let epoch = self.dialer.roster().epochs.current();
         let response = self.answer(node_id, deadline, client.status(StatusRequest {})).await?;
         if let Some(membership) = membership_of(response.metadata()) {
-            self.dialer.roster().vouch(membership);
+            self.dialer.roster().vouch(membership, epoch);
         }
         Ok(response.into_inner())
     }
@@ -208,6 +209,28 @@ impl Peers {
         Ok(self.answer(node_id, deadline, client.rejoin(request)).await?.into_inner())
     }
 
+    pub(super) async fn exchange_standings(
+        &self,
+        node_id: u64,
+        own: Standing,
+        deadline: Instant,
+    ) -> Result<Standing, PeerError> {
+        let mut client = self.client(node_id, Purpose::Calls);
+        // Without grace: a survey always waits for the nodes that are gone.
+        let answered = tokio::time::timeout_at(deadline, client.exchange_standings(own)).await;
+        Ok(self.judge(node_id, answered)?.into_inner())
+    }
+
+    pub(super) async fn found_epoch(
+        &self,
+        node_id: u64,
+        request: FoundEpochRequest,
+        deadline: Instant,
+    ) -> Result<Promotion, PeerError> {
+        let mut client = self.client(node_id, Purpose::Calls);
+        Ok(self.answer(node_id, deadline, client.found_epoch(request)).await?.into_inner())
+    }
+
     fn client(&self, node_id: u64, purpose: Purpose) -> ClusterClient<PeerChannel> {
         ClusterClient::new(self.dialer.channel(node_id, purpose))
             .max_decoding_message_size(CALL_MESSAGE_BYTES_MAX)
@@ -230,6 +253,7 @@ impl Peers {
             Ok(Err(status)) => status,
             Err(_) => return Err(PeerError::Unknown("no answer within the deadline".into())),
         };
+        self.dialer.roster().epochs.observe_refusal(&status);
         if let Some(membership_index) = refusal::membership_index(&status) {
             let roster = self.dialer.roster();
             self.fence.observe_refusal(node_id, membership_index, &roster.committed(), roster.leader());

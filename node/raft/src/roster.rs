@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use conclave_faults::{Bug, planted};
+use conclave_proto::peer::Epoch;
 use conclave_storage::types::{Node, StoredMembership};
 use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::RwLock;
@@ -26,6 +27,7 @@ use tokio::sync::{Notify, watch};
 
 use self::whereabouts::ReportedAddresses;
 use super::ServerMetricsWatch;
+use super::epoch::Epochs;
 use super::peer_health::PeerHealth;
 
 /// Whether a node may call.
@@ -49,6 +51,7 @@ pub struct Roster {
     hints: RwLock<BTreeMap<u64, Node>>,
     whereabouts: ReportedAddresses,
     pub health: Arc<PeerHealth>,
+    pub epochs: Arc<Epochs>,
     stranger: Notify,
     changes: watch::Sender<()>,
 }
@@ -75,6 +78,7 @@ impl Roster {
             hints: RwLock::new(BTreeMap::new()),
             whereabouts: ReportedAddresses::default(),
             health: Arc::default(),
+            epochs: Arc::default(),
             stranger: Notify::new(),
             changes: watch::Sender::default(),
         })
@@ -155,12 +159,20 @@ impl Roster {
     }
 
     /// Takes over a membership that a member of this cluster says is committed, if it is newer than the known one.
-    pub fn vouch(&self, membership: StoredMembership) {
+    /// `epoch`: the one in which the member was asked. Indexes of different epochs cannot be compared.
+    pub fn vouch(&self, membership: StoredMembership, epoch: Epoch) {
         let (_, committed) = self.memberships();
         let mut vouched = self.vouched.write();
-        if log_index(&membership) > log_index(newest(&committed, vouched.as_ref())) {
+        if self.epochs.active() == Some(epoch)
+            && log_index(&membership) > log_index(newest(&committed, vouched.as_ref()))
+        {
             *vouched = Some(membership);
         }
+    }
+
+    /// To be called between two epochs.
+    pub(super) fn forget_vouched(&self) {
+        *self.vouched.write() = None;
     }
 
     /// Waits until a node called that this node does not know.

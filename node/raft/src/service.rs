@@ -2,7 +2,7 @@
 //!
 //! The caller's node id comes from its certificate and from nowhere else; a Raft message that claims to be from
 //! another node is refused. Streams are checked at each message, so that a node that is removed is cut off in the
-//! middle of a stream it opened before.
+//! middle of a stream it opened before. The same holds for a caller of another epoch (I16).
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,15 +12,15 @@ use conclave_proto::peer::cluster_server::Cluster;
 use conclave_proto::peer::raft_server::Raft as RaftRpc;
 use conclave_proto::peer::{
     AppendRequest, AppendResponse, AskRequest, AskResponse, CheckMembershipRequest, CheckMembershipResponse,
-    ForwardRequest, ForwardResponse, KnownAddresses, PingRequest, PingResponse, ProposeRequest,
-    ProposeResponse, ReadIndexRequest, ReadIndexResponse, RecallRequest, RecallResponse, RejoinRequest,
-    RejoinResponse, RenewCertificateRequest, RenewCertificateResponse, ReportActivityRequest,
+    ForwardRequest, ForwardResponse, FoundEpochRequest, KnownAddresses, PingRequest, PingResponse, Promotion,
+    ProposeRequest, ProposeResponse, ReadIndexRequest, ReadIndexResponse, RecallRequest, RecallResponse,
+    RejoinRequest, RejoinResponse, RenewCertificateRequest, RenewCertificateResponse, ReportActivityRequest,
     ReportActivityResponse, SnapshotPart, SnapshotProgressRequest, SnapshotProgressResponse,
-    SnapshotResponse, StatusRequest, StatusResponse, TransferLeaderRequest, TransferLeaderResponse,
+    SnapshotResponse, Standing, StatusRequest, StatusResponse, TransferLeaderRequest, TransferLeaderResponse,
     UnsealRequest, UnsealResponse, UpdateAddressRequest, UpdateAddressResponse, VoteRequest, VoteResponse,
 };
 use conclave_storage::convert::{stored_membership_to_proto, vote_to_proto};
-use conclave_storage::types::AppendEntriesRequest;
+use conclave_storage::types::{self, AppendEntriesRequest};
 use conclave_storage::{Raft, SnapshotInbox};
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
@@ -33,9 +33,10 @@ use super::clock::ClusterClock;
 use super::election::Election;
 use super::handler::ClusterHandler;
 use super::peer_book::PeerBook;
+use super::promotion::Promotions;
 use super::rollback_check::StartupGate;
 use super::roster::{Access, Roster};
-use super::{refusal, rollback_check, transfer, wire};
+use super::{epoch, refusal, rollback_check, transfer, wire};
 
 /// Elections that may have been held while a node was away: at one each 100 ms it would have been for 13 years.
 const TERMS_AHEAD_MAX: u64 = 1 << 32;
@@ -55,6 +56,7 @@ pub struct PeerService {
     pub roster: Arc<Roster>,
     pub inbox: SnapshotInbox,
     pub election: Arc<Election>,
+    pub promotions: Arc<Promotions>,
     pub book: Arc<PeerBook>,
     pub startup_gate: StartupGate,
     pub clock: Arc<ClusterClock>,
@@ -66,8 +68,27 @@ impl PeerService {
     fn raft_caller<T>(&self, request: &Request<T>) -> Result<u64, Status> {
         let node_id = caller(request)?;
         self.takes_part()?;
+        let epochs = &self.roster.epochs;
+        // The node that founds a cluster has started blank too.
+        if self.roster.access(node_id) == Access::NothingKnown {
+            epochs
+                .adopt_if_blank(request.metadata())
+                .map_err(|error| Status::unavailable(error.to_string()))?;
+        }
+        epochs.admit(epoch::of_call(request.metadata()))?;
         admit(&self.roster, node_id)?;
         Ok(node_id)
+    }
+
+    /// Checks a candidate's message.
+    fn candidacy(&self, request: &Request<VoteRequest>) -> Result<types::VoteRequest, Status> {
+        let caller = self.raft_caller(request)?;
+        check_vote(&self.roster, request.get_ref().vote.as_ref(), caller)?;
+        let message = wire::vote_request_from_proto(request.get_ref()).map_err(malformed)?;
+        if !self.roster.epochs.is_eligible(message.last_log_id) {
+            return Err(Status::failed_precondition("the candidate has no entry of this epoch"));
+        }
+        Ok(message)
     }
 
     fn takes_part(&self) -> Result<(), Status> {
@@ -79,8 +100,8 @@ impl PeerService {
 
     /// Checks a leader's message, and makes the promise that it asks for.
     fn hear(&self, caller: u64, message: AppendRequest) -> Result<AppendEntriesRequest, Status> {
-        admit(&self.roster, caller)?;
         check_vote(&self.roster, message.vote.as_ref(), caller)?;
+        admit(&self.roster, caller)?;
         let lease_ms = message.read_lease_ms;
         let request = wire::append_from_proto(message).map_err(malformed)?;
         let leader = request.vote.leader_id;
@@ -103,7 +124,18 @@ impl PeerService {
     fn member<T>(&self, request: &Request<T>) -> Result<u64, Status> {
         let node_id = caller(request)?;
         self.takes_part()?;
+        self.roster.epochs.admit(epoch::of_call(request.metadata()))?;
         self.check_member(node_id)?;
+        Ok(node_id)
+    }
+
+    /// The node id of a member that may be in another epoch. A refusal names no index then, which would be of another log than the caller's.
+    fn member_of_any_epoch<T>(&self, request: &Request<T>) -> Result<u64, Status> {
+        let node_id = caller(request)?;
+        if let Err(refusal) = self.check_member(node_id) {
+            self.roster.epochs.admit(epoch::of_call(request.metadata()))?;
+            return Err(refusal);
+        }
         Ok(node_id)
     }
 
@@ -134,9 +166,13 @@ fn admit(roster: &Roster, node_id: u64) -> Result<(), Status> {
 /// Refuses a message that one node sends in another's name, or of a term that no elections lead to: a node that believed in
 /// one would spread it, and there would soon be no later one to elect a leader in.
 pub(super) fn check_vote(roster: &Roster, vote: Option<&log::Vote>, caller: u64) -> Result<(), Status> {
+    let own_term = roster.term().max(epoch::first_term(roster.epochs.current().number));
     match vote {
-        Some(vote) if vote.term > roster.term().saturating_add(TERMS_AHEAD_MAX) => {
+        Some(vote) if vote.term > own_term.saturating_add(TERMS_AHEAD_MAX) => {
             Err(Status::invalid_argument("the term is too far ahead of this node's"))
+        }
+        Some(vote) if !roster.epochs.is_own_term(vote.term) => {
+            Err(Status::failed_precondition("the term is of another epoch"))
         }
         Some(vote) if vote.node_id == caller => Ok(()),
         Some(_) => Err(Status::permission_denied("a node may only send its own vote")),
@@ -192,17 +228,13 @@ impl RaftRpc for PeerService {
     }
 
     async fn vote(&self, request: Request<VoteRequest>) -> Result<Response<VoteResponse>, Status> {
-        let caller = self.raft_caller(&request)?;
-        check_vote(&self.roster, request.get_ref().vote.as_ref(), caller)?;
-        let message = wire::vote_request_from_proto(request.get_ref()).map_err(malformed)?;
+        let message = self.candidacy(&request)?;
         let answer = self.election.vote(message).await.map_err(stopped)?;
         Ok(Response::new(self.with_time(wire::vote_response_to_proto(&answer))))
     }
 
     async fn pre_vote(&self, request: Request<VoteRequest>) -> Result<Response<VoteResponse>, Status> {
-        let caller = self.raft_caller(&request)?;
-        check_vote(&self.roster, request.get_ref().vote.as_ref(), caller)?;
-        let message = wire::vote_request_from_proto(request.get_ref()).map_err(malformed)?;
+        let message = self.candidacy(&request)?;
         let answer = self.election.pre_vote(message).await.map_err(stopped)?;
         Ok(Response::new(self.with_time(wire::vote_response_to_proto(&answer))))
     }
@@ -220,8 +252,9 @@ impl RaftRpc for PeerService {
         request: Request<Streaming<SnapshotPart>>,
     ) -> Result<Response<SnapshotResponse>, Status> {
         let caller = self.raft_caller(&request)?;
-        let roster = self.roster.clone();
+        let (roster, theirs) = (self.roster.clone(), epoch::of_call(request.metadata()));
         let allowed = move |vote: Option<&log::Vote>| {
+            roster.epochs.admit(theirs)?;
             admit(&roster, caller)?;
             vote.map_or(Ok(()), |vote| check_vote(&roster, Some(vote), caller))
         };
@@ -255,11 +288,12 @@ impl Cluster for PeerService {
         request: Request<Streaming<ReadIndexRequest>>,
     ) -> Result<Response<Self::ReadIndexStream>, Status> {
         let peer = self.member(&request)?;
-        let service = self.clone();
+        let (service, theirs) = (self.clone(), epoch::of_call(request.metadata()));
         // The first answer that is a refusal ends the stream.
         let answers = request.into_inner().then(move |question| {
             let service = service.clone();
             async move {
+                service.roster.epochs.admit(theirs)?;
                 service.check_member(peer)?;
                 service.handler.read_index(peer, question?).await
             }
@@ -339,10 +373,10 @@ impl Cluster for PeerService {
         Ok(Response::new(self.handler.ask(peer, request.into_inner()).await?))
     }
 
-    /// Answered also before this node takes part: all of a cluster may start at once.
+    /// Answered also before this node takes part: all of a cluster may start at once. And across epochs: an older copy of a node
+    /// may be from before a promotion.
     async fn recall(&self, request: Request<RecallRequest>) -> Result<Response<RecallResponse>, Status> {
-        let caller = caller(&request)?;
-        self.check_member(caller)?;
+        let caller = self.member_of_any_epoch(&request)?;
         let known = rollback_check::answer(&self.book, &self.raft, caller, request.into_inner());
         Ok(Response::new(known.map_err(|error| Status::unavailable(error.to_string()))?))
     }
@@ -352,8 +386,7 @@ impl Cluster for PeerService {
         &self,
         request: Request<KnownAddresses>,
     ) -> Result<Response<KnownAddresses>, Status> {
-        let caller = caller(&request)?;
-        self.check_member(caller)?;
+        let caller = self.member_of_any_epoch(&request)?;
         self.roster.hear_addresses(request.into_inner(), Some(caller), self.node_id);
         Ok(Response::new(self.roster.known_addresses()))
     }
@@ -361,6 +394,24 @@ impl Cluster for PeerService {
     async fn rejoin(&self, request: Request<RejoinRequest>) -> Result<Response<RejoinResponse>, Status> {
         let caller = caller(&request)?;
         self.takes_part()?;
+        let (own, theirs) = (self.roster.epochs.active(), epoch::of_call(request.metadata()));
+        if own.is_none() || own < theirs {
+            return Err(Status::failed_precondition("a promotion has left this node behind"));
+        }
         Ok(Response::new(self.handler.rejoin(caller, request.into_inner()).await?))
+    }
+
+    /// Answered also before this node takes part, and to former members: they must learn that they are left behind.
+    async fn exchange_standings(&self, request: Request<Standing>) -> Result<Response<Standing>, Status> {
+        if self.roster.access(caller(&request)?) == Access::Member {
+            self.promotions.hear(request.into_inner()).await;
+        }
+        Ok(Response::new(self.promotions.standing().await?))
+    }
+
+    async fn found_epoch(&self, request: Request<FoundEpochRequest>) -> Result<Response<Promotion>, Status> {
+        self.member_of_any_epoch(&request)?;
+        self.takes_part()?;
+        Ok(Response::new(self.promotions.found(request.into_inner()).await?))
     }
 }

@@ -5,6 +5,7 @@
 use std::path::Path;
 
 use conclave_kernel::time::time_text;
+use conclave_proto::peer::{Departure, Epoch};
 use conclave_runtime::clock::wall_clock_ms;
 use conclave_storage::{Opened, Options, StorageError, Store, durable};
 use serde::{Deserialize, Serialize};
@@ -12,11 +13,15 @@ use serde::{Deserialize, Serialize};
 use super::StartError;
 use crate::identity::IdentityStore;
 use crate::raft::fence::FENCE_FILE;
-use crate::raft::{Fence, PeerBook, RaftError};
+use crate::raft::{Fence, PeerBook, RaftError, epoch};
 
 pub const LOSS_FILE: &str = "rejoin.json";
 const ASIDE_PREFIX: &str = "damaged-";
-/// Data directories that are kept for an operator to look at; the oldest beyond go.
+/// Data that a promotion has left behind. It may have the only copy of some writes, so only an operator deletes it.
+pub const SUPERSEDED_PREFIX: &str = "superseded-";
+/// Data of a promotion that was given up. Only an operator deletes it.
+const WITHDRAWN_PREFIX: &str = "withdrawn-";
+/// Directories of damaged data that are kept for an operator to look at; the oldest beyond go.
 const ASIDE_KEPT_MAX: usize = 2;
 /// Random bytes that name one loss.
 const ATTEMPT_ID_BYTES: usize = 16;
@@ -31,6 +36,9 @@ pub struct Loss {
     /// Where in the data directory the old data goes.
     aside: String,
     reason: String,
+    /// Number and founder of the earliest epoch that the node may rejoin.
+    #[serde(default)]
+    epoch: (u64, u64),
 }
 
 impl Loss {
@@ -50,8 +58,15 @@ impl Loss {
         let attempt_id = hex::encode(rand::random::<[u8; ATTEMPT_ID_BYTES]>());
         // Seconds are enough; letters and digits only, for a name that every tool takes.
         let now: String = time_text(wall_clock_ms()).chars().take("2026-01-01T00:00:00".len()).collect();
-        let aside = format!("{ASIDE_PREFIX}{}Z", now.replace(['-', ':'], ""));
-        let loss = Self { attempt_id, node_id, aside, reason };
+        let record = epoch::record_at(data_dir).map_err(StartError::Rejoining)?;
+        let prefix = match record.departure {
+            Some(Departure { promotion: Some(_), .. }) => SUPERSEDED_PREFIX,
+            Some(_) => WITHDRAWN_PREFIX,
+            None => ASIDE_PREFIX,
+        };
+        let Epoch { number, founder } = record.last_committed();
+        let aside = format!("{prefix}{}Z", now.replace(['-', ':'], ""));
+        let loss = Self { attempt_id, node_id, aside, reason, epoch: (number, founder) };
         let content = serde_json::to_vec(&loss).map_err(|error| StartError::Rejoining(error.into()))?;
         durable::write(&data_dir.join(LOSS_FILE), &content).map_err(StartError::Rejoining)?;
         Ok(loss)
@@ -90,6 +105,10 @@ impl Loss {
 
     pub fn node_id(&self) -> u64 {
         self.node_id
+    }
+
+    pub fn epoch(&self) -> Epoch {
+        Epoch { number: self.epoch.0, founder: self.epoch.1 }
     }
 
     pub fn reason(&self) -> &str {

@@ -1,6 +1,7 @@
 //! Checks the caller of a request that this node answers about itself, outside the replicated state.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::time::Instant;
 
@@ -13,12 +14,23 @@ use crate::failure::Failure;
 impl Service {
     /// Checks the caller's token as [`Service::authorized`] does; a node that is cut off goes by its own state.
     pub(super) async fn authorize_allowing_stale(&self, call: &Call) -> Result<(), Failure> {
+        self.authorize_within(call, Some(self.node.config.stale_max)).await
+    }
+
+    /// `age_max`: of the state that a node may go by while it is cut off. `None`: any, also if it has had no leader since its start.
+    pub(super) async fn authorize_within(
+        &self,
+        call: &Call,
+        age_max: Option<Duration>,
+    ) -> Result<(), Failure> {
         let cluster = self.unsealed_cluster()?;
         let waited = self.node.config.request_wait;
         if self.try_read_index(&cluster).await?.is_some() {
             return self.admit(&cluster, call, Instant::now() + waited).await;
         }
-        age(&cluster, self.node.config.stale_max)?;
+        if let Some(bound) = age_max {
+            age(&cluster, bound)?;
+        }
         match plan::authorize(&cluster, call)? {
             (None, verdict) => verdict,
             // The token has limited uses, and without a leader this use cannot be counted.

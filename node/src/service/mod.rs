@@ -298,6 +298,10 @@ impl Service {
                 Box::pin(self.authorize_allowing_stale(call)).await?;
                 handler(self, call)
             }
+            Handler::Local(handler) if route.is(Special::EndsOutage) => {
+                Box::pin(self.authorize_within(call, None)).await?;
+                handler(self, &cluster, call, "").await
+            }
             Handler::Local(handler) => {
                 let cluster = Box::pin(self.authorized(call)).await?;
                 handler(self, &cluster, call, route.capture(&call.path).unwrap_or_default()).await

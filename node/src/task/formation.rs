@@ -78,6 +78,10 @@ impl Rounds {
             return Ok(());
         }
         let cluster = node.cluster();
+        if cluster.as_ref().is_some_and(|cluster| cluster.raft().roster().epochs.departure().is_some()) {
+            // It rejoins by its certificate.
+            return Ok(());
+        }
         let is_fenced = cluster.as_ref().is_some_and(|cluster| cluster.fence.is_fenced());
         if cluster.is_some_and(|cluster| cluster.read_index.age().is_some()) {
             // It has been a member since its start.
@@ -91,7 +95,12 @@ impl Rounds {
             node.formation.pending.lock().take();
             return Ok(());
         }
-        let peers = survey(&node, &targets, Some(own.cluster_id)).await;
+        let mut peers = survey(&node, &targets, Some(own.cluster_id)).await;
+        // An old site that is not fenced yet has no say about this node.
+        let epoch = node.epoch_number().map_err(|error| error.to_string())?;
+        peers.retain(|peer| {
+            !peer.state.as_ref().is_ok_and(|state| state.members.is_some() && state.epoch < epoch)
+        });
         let has_expired = node.tls.identity().validity().is_ok_and(|(_, until)| until < SystemTime::now());
         let mut states = peers.iter().filter_map(|peer| peer.state.as_ref().ok());
         let is_left_out = states.any(|state| {

@@ -589,6 +589,22 @@ bugs! {
         needs "a replaced root key, and a backup from before"
         breaks "After the root key is replaced, records are still encrypted by a key that the old one opens."
         caught by Secrecy;
+    OldSiteNotFenced "old-site-not-fenced" on Cluster
+        needs "an old site that returns after a promotion"
+        breaks "A node goes on although it has met a committed later epoch."
+        caught by Refusal;
+    EpochsMixed "epochs-mixed" on Cluster
+        needs "an old site that returns after a promotion"
+        breaks "Nodes act on messages of other epochs."
+        caught by StateHash;
+    PromotedWhileAnswering "promoted-while-answering" on Cluster
+        needs "a promotion while the first site works"
+        breaks "A zone is promoted although the voters still answer."
+        caught by Refusal;
+    PromotedFromBehind "promoted-from-behind" on Cluster
+        needs "a promotion of a zone in which one node lags"
+        breaks "A promotion begins from the zone's shortest log."
+        caught by LostWrites;
 }
 
 #[cfg(test)]

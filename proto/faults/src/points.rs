@@ -246,6 +246,16 @@ points! {
         leaves All proves "the cluster serves what it had, and running it again makes the same state";
     RestoreFinished "restore-finished" at "A restore is complete, but not answered."
         leaves All proves "the cluster serves what was restored";
+    EpochVoted "epoch-voted" at "A node has left its epoch for a promotion, and not entered the new one."
+        leaves All proves "it takes no message of the old epoch, and a repeated promotion includes it";
+    EpochEntered "epoch-entered" at "A node has entered the epoch of a promotion."
+        leaves All proves "the promotion goes on after the restart, or is repeated";
+    EpochAppended "epoch-appended" at "Only the founder has the membership of a promotion."
+        leaves All proves "the entry is committed later, or a higher ballot replaces it";
+    EpochCommitted "epoch-committed" at "A promotion is committed, and this node has not recorded that."
+        leaves All proves "the node learns it again, and the old site is fenced";
+    EpochDeparted "epoch-departed" at "A node has recorded that a promotion has left it behind."
+        leaves All proves "it starts fenced, sets its data aside and rejoins";
 }
 
 #[cfg(test)]

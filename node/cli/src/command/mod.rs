@@ -66,6 +66,7 @@ mod service_account_key;
 pub mod setup;
 mod site;
 mod site_lost;
+mod site_promote;
 mod snapshot;
 mod snapshot_part;
 pub mod ssh;

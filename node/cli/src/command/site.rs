@@ -7,6 +7,7 @@ use serde_json::json;
 
 use super::pages::items;
 use super::site_lost;
+use super::site_promote;
 use crate::output::Report;
 use crate::output::value::plain;
 use crate::session::Session;
@@ -15,6 +16,8 @@ use crate::session::Session;
 pub enum SiteCommand {
     /// Move all votes and the leadership to one zone, while the cluster works; nothing is lost
     Switch(Switch),
+    /// Go on with one zone when the voters are gone; their newest writes may be lost
+    Promote(site_promote::Promote),
     /// List what the old site had beyond the promoted one, save it as a backup, or delete it (needs sudo)
     Lost(site_lost::Lost),
 }
@@ -30,6 +33,7 @@ pub struct Switch {
 
 pub async fn run(command: SiteCommand, session: &Session) -> Result<Report, Failure> {
     match command {
+        SiteCommand::Promote(args) => site_promote::run(args, &session.client()?).await,
         SiteCommand::Lost(args) => site_lost::run(args, session).await,
         SiteCommand::Switch(args) => switch(args, &session.client()?).await,
     }

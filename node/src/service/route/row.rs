@@ -131,6 +131,8 @@ pub(in crate::service) enum Special {
     /// Operators need it when most nodes are lost: a disconnected node answers from its own state, marked as stale, even to
     /// clients that have not asked for stale reads.
     ListsMembers,
+    /// It is the way to get a leader: a disconnected node checks the token against its own state, however old that is.
+    EndsOutage,
     /// Without a token it lists the mounts that are visible to all.
     ListsVisibleMounts,
     /// It reports the keys in memory, so these are refreshed first.

@@ -102,6 +102,9 @@ pub struct State {
     pub vote: Option<Vote>,
     /// The Raft ids of all members, if a majority has just confirmed this node's state.
     pub members: Option<Vec<u64>>,
+    /// The number of the epoch that they are members of.
+    #[serde(default)]
+    pub epoch: u64,
 }
 
 /// The result of greeting an address.

@@ -26,6 +26,7 @@ pub mod path_help;
 pub mod placement;
 pub mod plugins;
 pub mod promoted;
+pub mod promotion;
 pub mod readmission;
 pub mod registry;
 pub mod root_key;

@@ -13,7 +13,9 @@ use super::super::row::Format::Any;
 use super::super::row::{Answering, Route, Special, ready, route};
 use crate::cluster::Cluster;
 use crate::envelope::Shape;
-use crate::service::sys::{admission, autopilot, handshake, join, membership, placement, seal_admission};
+use crate::service::sys::{
+    admission, autopilot, handshake, join, membership, placement, promotion, seal_admission,
+};
 use crate::service::{Call, Service};
 
 pub(super) const ROUTES: &[Route] = &[
@@ -73,6 +75,16 @@ pub(super) const ROUTES: &[Route] = &[
         .local(|service, _, call, _| Box::pin(membership::leave(service, call)))
         .no_fields()
         .sudo(),
+    route(
+        Sys,
+        &[Write],
+        "sys/cluster/promote",
+        "Make this node's zone the cluster, when the voters are gone.",
+    )
+    .local(|_, cluster, call, _| Box::pin(promotion::promote(cluster, call)))
+    .special(Special::EndsOutage)
+    .unchecked_fields(&[ZONE_PROMOTION])
+    .sudo(),
     route(Sys, &[Write], "sys/step-down", "Transfer leadership to another node.")
         .at_leader(|_, cluster, _, _| Box::pin(membership::step_down(cluster)))
         .middleware(change_members)

@@ -1,0 +1,287 @@
+//! The epoch that this node is in. Each promotion of a site begins one, and no message passes from one to another (I16).
+//!
+//! The epoch's number is also the high bits of Raft's terms, so it orders votes and log ids. This module keeps the record on disk, and
+//! labels and checks calls. [`super::promotion`] decides when the epoch changes.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use conclave_faults::{Bug, planted};
+use conclave_proto::peer::{Departure, Epoch, EpochRecord, Promotion};
+use conclave_runtime::blocking::run_blocking;
+use conclave_storage::types::{LogId, Vote};
+use conclave_storage::{EPOCH_FILE, durable};
+use parking_lot::Mutex;
+use prost::Message as _;
+use tokio::sync::{Notify, watch};
+use tonic::Status;
+use tonic::metadata::{MetadataMap, MetadataValue};
+
+/// The bits of a term that count the elections within an epoch.
+const ELECTION_BITS: u32 = 40;
+/// With a higher number, terms would be too large for programs that read JSON's numbers as doubles.
+pub const NUMBER_MAX: u64 = (1 << (f64::MANTISSA_DIGITS - ELECTION_BITS)) - 1;
+
+/// The caller's epoch, as `NUMBER-FOUNDER`. Calls of the first epoch have no such header, like those of earlier releases.
+const EPOCH_KEY: &str = "conclave-epoch";
+/// Marks the refusal of a call from another epoch.
+const MISMATCH_KEY: &str = "conclave-other-epoch";
+
+/// The number of the epoch that a term belongs to.
+pub const fn number_of(term: u64) -> u64 {
+    term >> ELECTION_BITS
+}
+
+pub(super) const fn first_term(number: u64) -> u64 {
+    number << ELECTION_BITS
+}
+
+/// This node's epoch. Until [`Epochs::open`] it is the first.
+#[derive(Default)]
+pub struct Epochs {
+    state: watch::Sender<State>,
+    /// Locked while the record changes.
+    path: Mutex<PathBuf>,
+    /// A node of another epoch was met, or this node's epoch has changed.
+    pub(super) news: Notify,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct State {
+    pub record: EpochRecord,
+    /// The number in Raft's vote. While it is above the record's, the node has left one epoch and entered no other.
+    pub ballot: u64,
+    /// No rival of this epoch was found at the last look.
+    pub is_unopposed: bool,
+    /// The node has neither a log nor a vote, and has taken no message of Raft.
+    is_blank: bool,
+}
+
+impl State {
+    pub fn epoch(&self) -> Epoch {
+        self.record.epoch.unwrap_or_default()
+    }
+
+    pub fn is_committed(&self) -> bool {
+        self.record.committed || self.epoch().number == 0
+    }
+
+    /// The epoch in which the node sends and takes messages.
+    pub fn active(&self) -> Option<Epoch> {
+        Some(self.epoch()).filter(|epoch| self.ballot <= epoch.number && self.record.departure.is_none())
+    }
+
+    /// Whether the node is in no promotion that may still fail.
+    pub fn is_settled(&self) -> bool {
+        self.is_committed() && self.active().is_some()
+    }
+}
+
+impl Epochs {
+    /// `vote`: Raft's, as on disk.
+    pub(super) fn open(&self, data_dir: &Path, vote: Option<Vote>) -> io::Result<()> {
+        let record = record_at(data_dir)?;
+        let is_blank = vote.is_none_or(|vote| vote.leader_id.term == 0) && record.epoch.is_none();
+        *self.path.lock() = data_dir.join(EPOCH_FILE);
+        let ballot = vote.map_or(0, |vote| number_of(vote.leader_id.term));
+        self.state.send_replace(State { record, ballot, is_unopposed: false, is_blank });
+        Ok(())
+    }
+
+    /// For a node without data, which only makes calls.
+    pub fn assume(&self, epoch: Epoch) {
+        self.state.send_modify(|state| state.record.epoch = Some(epoch));
+    }
+
+    pub fn current(&self) -> Epoch {
+        self.state.borrow().epoch()
+    }
+
+    /// The promotion that began the current epoch. A node that joined later learns it from the others.
+    pub fn promotion(&self) -> Option<Promotion> {
+        self.state.borrow().record.promotion.clone()
+    }
+
+    /// Why this node must set its data aside.
+    pub fn departure(&self) -> Option<Departure> {
+        self.state.borrow().record.departure.clone()
+    }
+
+    pub(super) fn state(&self) -> State {
+        self.state.borrow().clone()
+    }
+
+    pub(super) fn active(&self) -> Option<Epoch> {
+        self.state.borrow().active()
+    }
+
+    /// Returns when the current epoch is not known to be committed.
+    pub(super) async fn uncommitted(&self) {
+        drop(self.state.subscribe().wait_for(|state| !state.is_committed()).await);
+    }
+
+    pub(super) fn set_ballot(&self, ballot: u64) {
+        self.state.send_modify(|state| state.ballot = ballot);
+    }
+
+    pub(super) fn set_unopposed(&self, is_unopposed: bool) {
+        self.state.send_modify(|state| state.is_unopposed = is_unopposed);
+    }
+
+    /// Changes the record: first on disk, then in memory.
+    pub(super) fn save(&self, change: impl FnOnce(&mut EpochRecord)) -> io::Result<()> {
+        run_blocking(|| self.save_at(&self.path.lock(), change))
+    }
+
+    fn save_at(&self, path: &Path, change: impl FnOnce(&mut EpochRecord)) -> io::Result<()> {
+        let before = self.state().record;
+        let mut record = before.clone();
+        change(&mut record);
+        if record != before {
+            durable::write(path, &record.encode_to_vec())?;
+            self.news.notify_one();
+        }
+        self.state.send_modify(|state| (state.record, state.is_blank) = (record, false));
+        Ok(())
+    }
+
+    /// A node that was just admitted belongs to the epoch from which Raft first calls it.
+    pub(super) fn adopt_if_blank(&self, call: &MetadataMap) -> io::Result<()> {
+        let is_blank = || self.state.borrow().is_blank;
+        let Some(epoch) = of_call(call).filter(|_| is_blank()) else { return Ok(()) };
+        run_blocking(|| {
+            let path = self.path.lock();
+            // Another call may have been quicker.
+            let is_new = is_blank() && epoch.number > 0;
+            self.save_at(&path, |record| record.epoch = record.epoch.or(is_new.then_some(epoch)))
+        })
+    }
+
+    /// Whether a node whose log ends with `last` may be elected. Without an entry of the epoch it would count the voters of an earlier one.
+    pub(super) fn is_eligible(&self, last: Option<LogId>) -> bool {
+        self.is_own_term(last.map_or(0, |last| last.leader_id.term))
+    }
+
+    /// Whether this node, whose log ends with `last`, may begin an election.
+    pub(super) fn may_stand(&self, last: Option<LogId>) -> bool {
+        self.is_eligible(last) && {
+            let state = self.state.borrow();
+            state.is_committed() || state.is_unopposed
+        }
+    }
+
+    /// Whether Raft may see a message or an answer with this term.
+    pub(super) fn is_own_term(&self, term: u64) -> bool {
+        self.active().is_some_and(|epoch| epoch.number == number_of(term)) || planted::is(Bug::EpochsMixed)
+    }
+
+    /// Labels an outgoing call.
+    pub(super) fn label(&self, headers: &mut http::HeaderMap) {
+        let label = match self.active() {
+            Some(Epoch { number: 0, .. }) => return,
+            Some(Epoch { number, founder }) => format!("{number}-{founder}"),
+            None => "none".to_owned(),
+        };
+        headers.insert(EPOCH_KEY, label.try_into().expect("digits and letters fit a header"));
+    }
+
+    /// Refuses a caller that is in another epoch, or in none.
+    pub(super) fn admit(&self, theirs: Option<Epoch>) -> Result<(), Status> {
+        if theirs.is_some() && theirs == self.active() || planted::is(Bug::EpochsMixed) {
+            return Ok(());
+        }
+        self.news.notify_one();
+        let mut refusal = Status::failed_precondition("the nodes are on different sides of a promotion");
+        refusal.metadata_mut().insert(MISMATCH_KEY, MetadataValue::from_static("1"));
+        Err(refusal)
+    }
+
+    /// Takes note of why a call of this node has failed.
+    pub(super) fn observe_refusal(&self, status: &Status) {
+        if status.metadata().contains_key(MISMATCH_KEY) {
+            self.news.notify_one();
+        }
+    }
+}
+
+/// The epoch of an incoming call. `None`: the caller is in none.
+pub(super) fn of_call(call: &MetadataMap) -> Option<Epoch> {
+    let Some(label) = call.get(EPOCH_KEY) else { return Some(Epoch::default()) };
+    let (number, founder) = label.to_str().ok()?.split_once('-')?;
+    let number = number.parse().ok().filter(|number| *number <= NUMBER_MAX)?;
+    Some(Epoch { number, founder: founder.parse().ok()? })
+}
+
+/// The record in a data directory, or in a folder of data that was set aside.
+pub fn record_at(directory: &Path) -> io::Result<EpochRecord> {
+    let path = directory.join(EPOCH_FILE);
+    EpochRecord::decode(&*durable::read(&path)?.unwrap_or_default()).map_err(|error| {
+        let advice = "move the data directory away, and join the node again";
+        io::Error::other(format!("{} is damaged ({error}): {advice}", path.display()))
+    })
+}
+
+/// Why the data in `directory` was set aside, if a promotion is the reason.
+pub fn departure_at(directory: &Path) -> io::Result<Option<Departure>> {
+    Ok(record_at(directory)?.departure)
+}
+
+/// Gives a node that was recovered by the entry `forced` an epoch of its own, if it had stopped between two.
+pub fn settle_recovery(data_dir: &Path, forced: LogId) -> io::Result<()> {
+    let epoch = Epoch { number: number_of(forced.leader_id.term), founder: forced.leader_id.node_id };
+    if epoch.number == record_at(data_dir)?.epoch.unwrap_or_default().number {
+        return Ok(());
+    }
+    let record = EpochRecord { epoch: Some(epoch), committed: true, ..EpochRecord::default() };
+    durable::write(&data_dir.join(EPOCH_FILE), &record.encode_to_vec())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Epoch = Epoch { number: 1, founder: 4 };
+
+    fn opened(dir: &tempfile::TempDir, vote_term: Option<u64>) -> Epochs {
+        let epochs = Epochs::default();
+        epochs.open(dir.path(), vote_term.map(|term| Vote::new(term, 0))).unwrap();
+        epochs
+    }
+
+    fn call_of(epochs: &Epochs) -> MetadataMap {
+        let mut headers = http::HeaderMap::new();
+        epochs.label(&mut headers);
+        MetadataMap::from_headers(headers)
+    }
+
+    fn call_in(epoch: Epoch) -> MetadataMap {
+        let epochs = Epochs::default();
+        epochs.assume(epoch);
+        call_of(&epochs)
+    }
+
+    #[test]
+    fn a_blank_node_stays_in_the_first_epoch_that_calls_it() {
+        let twin = Epoch { founder: 5, ..SECOND };
+        for (first, later) in [(SECOND, twin), (SECOND, Epoch::default()), (Epoch::default(), SECOND)] {
+            let dir = tempfile::tempdir().unwrap();
+            let epochs = opened(&dir, None);
+            for epoch in [first, later] {
+                epochs.adopt_if_blank(&call_in(epoch)).unwrap();
+                assert_eq!(epochs.admit(of_call(&call_in(epoch))).is_ok(), epoch == first);
+            }
+            assert_eq!(opened(&dir, None).current(), first);
+        }
+    }
+
+    #[test]
+    fn a_node_that_stopped_between_its_vote_and_its_record_is_in_no_epoch() {
+        let dir = tempfile::tempdir().unwrap();
+        let between = opened(&dir, Some(first_term(1)));
+        assert_eq!(of_call(&call_of(&between)), None);
+        for caller in [None, Some(Epoch::default()), Some(SECOND)] {
+            assert!(between.admit(caller).is_err());
+        }
+        assert!(!between.is_own_term(7) && !between.is_own_term(first_term(1)));
+    }
+}

@@ -1,0 +1,82 @@
+//! How much two logs have in common, also if they are of different epochs and their beginnings are purged.
+
+use conclave_proto::peer::History;
+use conclave_storage::types::LogId;
+
+/// Leaders whose last entry a history names. Earlier entries are committed, or do not count as shared.
+const LEADERS_MAX: usize = 64;
+
+/// An index up to which both logs are proven to be equal. They may be equal beyond it.
+pub fn shared_index(ours: &History, theirs: &History) -> u64 {
+    // A log with an entry of some leader equals that leader's log up to there.
+    let by_leader = ours.ends.iter().filter_map(|own| {
+        let other = theirs.ends.iter().find(|end| (end.term, end.node_id) == (own.term, own.node_id))?;
+        Some(own.index.min(other.index))
+    });
+    // An epoch has only one committed log.
+    let by_epoch = ours.committed.iter().filter_map(|own| {
+        let other = theirs.committed.iter().find(|prefix| prefix.epoch == own.epoch)?;
+        Some(own.index.min(other.index))
+    });
+    by_leader.chain(by_epoch).max().unwrap_or(0)
+}
+
+/// The last entry of each recent leader, newest first. `entry_at` gives nothing for a purged index.
+pub fn leader_ends(last: Option<LogId>, entry_at: impl Fn(u64) -> Option<LogId>) -> Vec<LogId> {
+    let end_before = |end: &LogId| {
+        let (mut low, mut first) = (0, end.index());
+        while low < first {
+            let middle = low.midpoint(first);
+            if entry_at(middle).is_some_and(|entry| entry.leader_id == end.leader_id) {
+                first = middle;
+            } else {
+                low = middle + 1;
+            }
+        }
+        entry_at(first.checked_sub(1)?)
+    };
+    std::iter::successors(last, end_before).take(LEADERS_MAX).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use conclave_proto::peer::{CommittedPrefix, Epoch};
+    use conclave_storage::convert::log_id_to_proto;
+    use conclave_storage::types::LeaderId;
+
+    use super::*;
+
+    /// Of a log whose entries have these terms; 0: purged. `committed`: indexes by the founders of epochs.
+    fn history(terms: &[u64], committed: &[(u64, u64)]) -> History {
+        let entry_at = |index: u64| {
+            let term = terms[index as usize];
+            (term > 0).then(|| LogId::new(LeaderId { term, node_id: 1 }, index))
+        };
+        let prefix = |&(founder, index)| CommittedPrefix { epoch: Some(Epoch { number: 1, founder }), index };
+        let ends = leader_ends(entry_at(terms.len() as u64 - 1), entry_at);
+        History {
+            ends: ends.iter().map(log_id_to_proto).collect(),
+            committed: committed.iter().map(prefix).collect(),
+        }
+    }
+
+    #[test]
+    fn logs_are_shared_up_to_where_they_part() {
+        let ours = history(&[1, 1, 1, 2, 2, 4], &[]);
+        for (theirs, shared) in [
+            (&[1, 1, 1, 2, 2, 4, 4][..], 5),
+            (&[1, 1, 1, 2], 3),
+            (&[1, 1, 1, 2, 2, 2, 2], 4),
+            (&[0, 0, 1, 3, 3, 3, 5], 2),
+        ] {
+            assert_eq!(shared_index(&ours, &history(theirs, &[])), shared, "{theirs:?}");
+        }
+    }
+
+    #[test]
+    fn purged_entries_are_shared_only_if_one_epoch_has_committed_them() {
+        let ours = history(&[1, 1, 1], &[(4, 2)]);
+        assert_eq!(shared_index(&ours, &history(&[0, 0, 0, 0, 3], &[(4, 4)])), 2);
+        assert_eq!(shared_index(&ours, &history(&[0, 0, 0, 0, 3], &[(5, 4)])), 0);
+    }
+}

@@ -1,0 +1,298 @@
+//! An operator's request for a promotion: whether it is allowed, which node founds the epoch, and the wait for its leader.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use conclave_faults::{Bug, planted};
+use conclave_proto::peer::{FoundEpochRequest, Promotion, Standing};
+use conclave_storage::convert::log_id_from_proto;
+use conclave_storage::types::StoredMembership;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{PAUSE, Promotions, SURVEY_TIMEOUT, Standings, members_of};
+use crate::dependencies::Dependencies;
+use crate::epoch::number_of;
+use crate::roster::is_quorum;
+
+/// How long a request takes at most.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(25);
+/// How long a request waits for an obstacle to pass, such as the memory of a leader that has just died.
+const OBSTACLE_PATIENCE: Duration = Duration::from_secs(7);
+/// How long a promotion that is under way may take before a higher ballot replaces it.
+const BALLOT_PATIENCE: Duration = Duration::from_secs(9);
+
+/// Why a zone was not promoted. With all but [`PromotionError::Unfinished`], the request has changed nothing.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum PromotionError {
+    #[error("no member is in the zone \"{0}\": 'conclave members' shows the zones")]
+    UnknownZone(String),
+    #[error("this node is not in that zone: send the request to one of {0}")]
+    OtherZone(String),
+    #[error(
+        "a voter outside the zone still answers ({0}), so nothing was changed. If the cluster works, use \
+         'conclave operator site switch', which loses nothing. If it cannot be repaired, stop those nodes first"
+    )]
+    StillAnswers(String),
+    #[error(
+        "the cluster has a leader, or enough voters to elect one, so nothing was changed: see 'conclave members'"
+    )]
+    NotNeeded,
+    #[error(
+        "a promotion needs a majority of the zone's members, and these do not answer: {0}. Start them. If they \
+         are lost for good, use 'conclave operator recover'"
+    )]
+    NoMajority(String),
+    #[error("{0}")]
+    Failed(String),
+    #[error(
+        "the promotion has begun and is not complete: {0}. It may still complete by itself, unless the old site \
+         gets a leader first. Repeat the command to find out"
+    )]
+    Unfinished(String),
+}
+
+/// A promotion that nothing speaks against.
+#[derive(Debug, PartialEq, Eq)]
+struct Ballot {
+    founder: u64,
+    number: u64,
+    /// An earlier one may complete by itself.
+    has_forerunner: bool,
+}
+
+impl Promotions {
+    /// Makes the members of `zone`, this node among them, the cluster's voters, and waits until they have a leader. If that was done
+    /// before, returns the earlier promotion. With `dry_run`, returns the promotion that would be made.
+    ///
+    /// # Errors
+    /// [`PromotionError`].
+    pub async fn promote(self: &Arc<Self>, zone: &str, dry_run: bool) -> Result<Promotion, PromotionError> {
+        let mut has_begun = false;
+        let outcome = timeout(REQUEST_TIMEOUT, self.pursue(zone, dry_run, &mut has_begun)).await;
+        let late = || PromotionError::Failed("the zone has elected no leader in time".to_owned());
+        outcome.unwrap_or_else(|_| Err(late())).map_err(|error| match error {
+            _ if !has_begun => error,
+            PromotionError::StillAnswers(names) => {
+                PromotionError::Unfinished(format!("a voter outside the zone answers ({names})"))
+            }
+            PromotionError::NotNeeded => PromotionError::Unfinished("this node has no leader yet".to_owned()),
+            other => PromotionError::Unfinished(other.to_string()),
+        })
+    }
+
+    async fn pursue(
+        self: &Arc<Self>,
+        zone: &str,
+        dry_run: bool,
+        has_begun: &mut bool,
+    ) -> Result<Promotion, PromotionError> {
+        let Dependencies { node_id, roster, .. } = self.parts();
+        let electorate = members_of(&roster.effective(), zone);
+        if electorate.is_empty() {
+            return Err(PromotionError::UnknownZone(zone.to_owned()));
+        }
+        if !electorate.contains(node_id) {
+            return Err(PromotionError::OtherZone(names(&roster.effective(), electorate)));
+        }
+        let (began, mut wait, mut has_waited) = (Instant::now(), Duration::ZERO, false);
+        loop {
+            if let Some(promotion) = self.completed(zone, std::mem::replace(&mut wait, PAUSE)).await? {
+                return Ok(promotion);
+            }
+            let is_patient = began.elapsed() < OBSTACLE_PATIENCE;
+            let mut standings = self.survey(SURVEY_TIMEOUT).await;
+            let own = self
+                .standing()
+                .await
+                .map_err(|status| PromotionError::Failed(status.message().to_owned()))?;
+            standings.insert(*node_id, own);
+            standings.retain(|_, theirs| !theirs.fenced);
+            let membership = roster.effective();
+            let obstacle = match choose(&membership, zone, &standings) {
+                Ok(ballot) if ballot.has_forerunner && !has_waited && !dry_run => {
+                    (wait, has_waited, *has_begun) = (BALLOT_PATIENCE, true, true);
+                    continue;
+                }
+                Ok(Ballot { founder, number, .. }) => {
+                    *has_begun |= !dry_run;
+                    match self
+                        .found_at(founder, FoundEpochRequest { zone: zone.to_owned(), number, dry_run })
+                        .await
+                    {
+                        Ok(draft) if dry_run => return Ok(draft),
+                        Ok(_) => {
+                            (wait, has_waited) = (BALLOT_PATIENCE, true);
+                            continue;
+                        }
+                        Err(why) => PromotionError::Failed(format!(
+                            "{} cannot begin it: {why}",
+                            names(&membership, [founder])
+                        )),
+                    }
+                }
+                Err(obstacle) => obstacle,
+            };
+            let is_certain = standings.iter().any(|(id, theirs)| theirs.votes && !electorate.contains(id));
+            if is_certain || !is_patient {
+                // Another request may have completed it during the survey.
+                return self.completed(zone, Duration::ZERO).await?.ok_or(obstacle);
+            }
+        }
+    }
+
+    async fn found_at(
+        self: &Arc<Self>,
+        founder: u64,
+        request: FoundEpochRequest,
+    ) -> Result<Promotion, String> {
+        let Dependencies { node_id, peers, .. } = self.parts();
+        if founder == *node_id {
+            return self.found(request).await.map_err(|status| status.message().to_owned());
+        }
+        peers
+            .found_epoch(founder, request, Instant::now() + SURVEY_TIMEOUT)
+            .await
+            .map_err(|error| error.to_string())
+    }
+
+    /// The promotion by which `zone` has all votes and a leader, if that is so within `wait`.
+    async fn completed(&self, zone: &str, wait: Duration) -> Result<Option<Promotion>, PromotionError> {
+        let deadline = Instant::now() + wait;
+        loop {
+            let (state, membership) = (self.epochs().state(), self.parts().roster.effective());
+            if let Some(departure) = &state.record.departure {
+                return Err(PromotionError::Failed(format!(
+                    "this node is fenced, since {}",
+                    departure.reason()
+                )));
+            }
+            let electorate = members_of(&membership, zone);
+            if state.is_settled()
+                && let Some(promotion) = state.record.promotion.filter(|promotion| promotion.zone == zone)
+                && membership.membership().voter_ids().all(|voter| electorate.contains(&voter))
+                && self.read_index.catch_up(Instant::now() + SURVEY_TIMEOUT).await.is_ok()
+            {
+                return Ok(Some(promotion));
+            }
+            if Instant::now() >= deadline {
+                return Ok(None);
+            }
+            sleep(PAUSE).await;
+        }
+    }
+}
+
+/// Judges the standings of all members that answer, this node among them.
+fn choose(
+    membership: &StoredMembership,
+    zone: &str,
+    standings: &Standings,
+) -> Result<Ballot, PromotionError> {
+    let electorate = members_of(membership, zone);
+    if !planted::is(Bug::PromotedWhileAnswering) {
+        let answering = standings.iter().filter(|(_, theirs)| theirs.votes).map(|(id, _)| id);
+        let reached = standings.values().flat_map(|theirs| &theirs.reached_voters);
+        let outside: Vec<u64> =
+            answering.chain(reached).filter(|id| !electorate.contains(id)).copied().collect();
+        if !outside.is_empty() {
+            return Err(PromotionError::StillAnswers(names(membership, outside)));
+        }
+        let number = membership.log_id().map_or(0, |id| number_of(id.leader_id.term));
+        let can_vote = |theirs: &Standing| theirs.votes && theirs.committed && theirs.ballot == number;
+        if standings.values().any(|theirs| theirs.has_leader)
+            || is_quorum(membership, |voter| standings.get(&voter).is_some_and(can_vote))
+        {
+            return Err(PromotionError::NotNeeded);
+        }
+    }
+    let (mut present, absent): (Vec<u64>, Vec<u64>) =
+        electorate.iter().partition(|id| standings.contains_key(id));
+    if present.len() <= absent.len() {
+        return Err(PromotionError::NoMajority(names(membership, absent)));
+    }
+    // Requests at different nodes choose the same one.
+    present.sort_by_key(|id| (standings[id].last_log_id.as_ref().map(log_id_from_proto), *id));
+    let can_go_on = |(id, theirs): (&u64, &Standing)| {
+        let has_entry = theirs.last_log_id.is_some_and(|last| number_of(last.term) == theirs.ballot);
+        !theirs.committed && (theirs.epoch().founder == *id || has_entry)
+    };
+    Ok(Ballot {
+        founder: present[if planted::is(Bug::PromotedFromBehind) { 0 } else { present.len() - 1 }],
+        number: standings.values().map(|theirs| theirs.ballot).max().unwrap_or(0).saturating_add(1),
+        has_forerunner: standings.iter().any(can_go_on),
+    })
+}
+
+fn names(membership: &StoredMembership, node_ids: impl IntoIterator<Item = u64>) -> String {
+    let name = |id| {
+        membership.membership().get_node(&id).map_or_else(|| format!("node {id}"), |node| node.name.clone())
+    };
+    let mut names: Vec<String> = node_ids.into_iter().map(name).collect();
+    names.sort();
+    names.dedup();
+    names.join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use conclave_proto::log;
+    use conclave_proto::peer::Epoch;
+    use conclave_storage::types::{Membership, Node};
+
+    use super::*;
+
+    /// Of a cluster whose voters 1 to 3 are in the zone a, and whose other nodes 4 to 6 in b.
+    fn choice<const N: usize>(zone: &str, standings: [(u64, Standing); N]) -> Result<Ballot, PromotionError> {
+        let node = |id| Node {
+            name: format!("n{id}"),
+            zone: if id < 4 { "a" } else { "b" }.to_owned(),
+            ..Node::default()
+        };
+        let nodes: BTreeMap<u64, Node> = (1..=6).map(|id| (id, node(id))).collect();
+        let membership = Membership::new(vec![[1, 2, 3].into()], nodes).unwrap();
+        choose(&StoredMembership::new(None, membership), zone, &standings.into())
+    }
+
+    fn at(term: u64, index: u64) -> Standing {
+        Standing {
+            committed: true,
+            last_log_id: Some(log::LogId { term, node_id: 1, index }),
+            ..Standing::default()
+        }
+    }
+
+    #[test]
+    fn the_most_advanced_node_founds_an_epoch_above_all_ballots() {
+        let first = choice("b", [(4, at(2, 90)), (5, at(3, 80)), (6, at(3, 70))]);
+        assert_eq!(first, Ok(Ballot { founder: 5, number: 1, has_forerunner: false }));
+        for (founder, has_forerunner) in [(5, false), (6, true)] {
+            let entered = Standing {
+                epoch: Some(Epoch { number: 1, founder }),
+                ballot: 1,
+                committed: false,
+                ..at(3, 70)
+            };
+            assert_eq!(
+                choice("b", [(4, at(2, 90)), (6, entered)]),
+                Ok(Ballot { founder: 6, number: 2, has_forerunner })
+            );
+        }
+    }
+
+    #[test]
+    fn any_sign_of_the_old_site_or_a_missing_majority_refuses() {
+        let voter = || Standing { votes: true, ..at(1, 9) };
+        let answers = Err(PromotionError::StillAnswers("n2".to_owned()));
+        assert_eq!(choice("b", [(2, voter()), (4, at(1, 9)), (5, at(1, 9))]), answers);
+        assert_eq!(
+            choice("b", [(4, at(1, 9)), (5, Standing { reached_voters: vec![2], ..at(1, 9) })]),
+            answers
+        );
+        let led = Standing { has_leader: true, ..at(1, 9) };
+        assert_eq!(choice("b", [(4, at(1, 9)), (5, led)]), Err(PromotionError::NotNeeded));
+        assert_eq!(choice("a", [(1, voter()), (2, voter())]), Err(PromotionError::NotNeeded));
+        assert_eq!(choice("b", [(4, at(1, 9))]), Err(PromotionError::NoMajority("n5, n6".to_owned())));
+    }
+}

@@ -1,0 +1,57 @@
+//! `POST sys/cluster/promote`: makes this node's zone the cluster, when the voters are gone. The protocol is [`crate::raft::promotion`].
+
+use conclave_kernel::fields;
+use conclave_kernel::time::time_text;
+use conclave_proto::peer::Promotion;
+use serde_json::{Value, json};
+
+use crate::cluster::Cluster;
+use crate::envelope::Shape;
+use crate::failure::Failure;
+use crate::raft::Member;
+use crate::raft::promotion::PromotionError;
+use crate::service::answer::Answer;
+use crate::service::call::Call;
+
+/// What the old site may have done after the cut, and what follows from its loss.
+const MAY_BE_LOST: [&str; 5] = [
+    "writes of secrets, policies and roles: the earlier versions are back",
+    "revocations and offboardings: those tokens, secret IDs and certificates are valid again",
+    "new key versions: what they have encrypted cannot be decrypted here",
+    "logins and leases: those tokens are unknown, and nothing ends their users in other systems",
+    "rotations: the stored passwords may no longer work",
+];
+
+pub async fn promote(cluster: &Cluster, call: &Call) -> Result<Answer, Failure> {
+    let body = call.json()?;
+    // A dry run that is misspelt must not promote.
+    if body.keys().any(|field| field != "zone" && field != "dry_run") {
+        return Err(Failure::invalid("this request takes only the fields zone and dry_run"));
+    }
+    let zone = fields::text(body, "zone")?.filter(|zone| !zone.trim().is_empty());
+    let zone = zone.ok_or_else(|| Failure::invalid("missing zone: name the zone to promote"))?;
+    let dry_run = fields::boolean(body, "dry_run")? == Some(true);
+    let promotion =
+        cluster.raft().promotions.promote(zone.trim(), dry_run).await.map_err(|error| match error {
+            PromotionError::Unfinished(_) => Failure::Pending(error.to_string()),
+            _ => Failure::invalid(error.to_string()),
+        })?;
+    Ok(Answer::data(&report(cluster, &promotion), Shape::Envelope))
+}
+
+fn report(cluster: &Cluster, promotion: &Promotion) -> Value {
+    let (voters, left_out): (Vec<_>, Vec<_>) =
+        cluster.members().into_iter().partition(|member| member.node.zone == promotion.zone);
+    let names = |members: Vec<Member>| members.into_iter().map(|member| member.node.name).collect::<Vec<_>>();
+    json!({
+        "zone": promotion.zone,
+        "promoted": cluster.raft().roster().epochs.current() == promotion.epoch(),
+        "epoch": promotion.epoch().number,
+        "node": cluster.membership.name(promotion.epoch().founder),
+        "voters": names(voters),
+        "left_out": names(left_out),
+        "cut_index": promotion.cut_index(),
+        "complete_until": time_text(promotion.complete_until_ms),
+        "may_be_lost": MAY_BE_LOST,
+    })
+}

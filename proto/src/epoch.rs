@@ -1,0 +1,42 @@
+//! Reads the messages about epochs, in which an absent epoch is the cluster's first.
+
+use crate::peer::{Departure, Epoch, EpochRecord, Promotion, Standing};
+
+impl Promotion {
+    /// The epoch that it begins.
+    pub fn epoch(&self) -> Epoch {
+        self.epoch.unwrap_or_default()
+    }
+
+    /// The index of the last log entry that it takes over.
+    pub fn cut_index(&self) -> u64 {
+        self.cut.map_or(0, |cut| cut.index)
+    }
+}
+
+impl Standing {
+    /// The last epoch that the node has entered.
+    pub fn epoch(&self) -> Epoch {
+        self.epoch.unwrap_or_default()
+    }
+}
+
+impl EpochRecord {
+    /// The latest epoch that the node knows to be committed. It must never go back to an earlier one.
+    pub fn last_committed(&self) -> Epoch {
+        let history = self.promotion.as_ref().and_then(|promotion| promotion.history.as_ref());
+        let earlier = history.and_then(|history| history.committed.last()?.epoch);
+        let next = self.departure.as_ref().and_then(|departure| departure.epoch);
+        next.or(self.epoch.filter(|_| self.committed)).or(earlier).unwrap_or_default()
+    }
+}
+
+impl Departure {
+    /// Why the node has departed, for a message.
+    pub fn reason(&self) -> String {
+        match &self.promotion {
+            Some(promotion) => format!("the zone {} was promoted without it", promotion.zone),
+            None => "the promotion in which it took part was given up".to_owned(),
+        }
+    }
+}
