@@ -34,6 +34,7 @@ mod load;
 mod login_mfa;
 mod logins;
 mod lost;
+mod lost_writes;
 mod majority;
 mod membership;
 mod metrics;
