@@ -6,6 +6,7 @@ use std::path::Path;
 
 use common::{append, apply, batch, get, indexes, log_id, members, open, put, vote};
 use conclave_storage::recover::OfflineStore;
+use conclave_storage::superseded::SupersededStore;
 use conclave_storage::types::{EntryPayload, Vote};
 use conclave_storage::{Options, StorageError};
 use openraft::RaftLogReader as _;
@@ -62,4 +63,23 @@ async fn an_empty_directory_a_running_node_and_a_stranger_to_the_log_are_refused
     let survivor = remains(directory.path()).unwrap();
     assert!(matches!(survivor.make_sole_member(9), Err(StorageError::Damaged(_))));
     assert_eq!(survivor.last(), Some(log_id(1, 0)), "nothing was written");
+}
+
+#[tokio::test]
+async fn superseded_data_shows_the_entries_that_were_never_applied() {
+    let directory = tempfile::tempdir().unwrap();
+    assert!(matches!(SupersededStore::open(directory.path()), Err(StorageError::Damaged(_))));
+    let mut opened = open(directory.path());
+    opened.log.save_vote(&vote(1)).await.unwrap();
+    let entries =
+        vec![members(0, &[1, 2, 3]), batch(1, 5, vec![put("a", "1")]), batch(2, 9, vec![put("a", "2")])];
+    append(&mut opened.log, entries.clone()).await;
+    apply(&mut opened.state_machine, entries[..2].to_vec()).await;
+    drop(opened);
+
+    for _ in 0..2 {
+        let store = SupersededStore::open(directory.path()).unwrap();
+        assert_eq!((store.last().unwrap(), store.reader().applied_time_ms()), (Some(log_id(1, 2)), 9));
+        assert_eq!(get(store.reader(), "a").unwrap().sealed, b"2"[..]);
+    }
 }

@@ -42,8 +42,10 @@ fn plan(cluster: &Cluster, ctx: &mut Context<'_>, unsealed: &Unsealed) -> Result
     registry.skip_ids_below(epoch.saturating_mul(IDS_PER_EPOCH));
     registry.put(ctx, &mut txn)?;
 
-    let promotion = cluster.raft().roster().epochs.promotion();
-    cuts.add(&mut txn, epoch, promotion.map_or(0, |promotion| promotion.cut_index()));
+    // A recovery begins an epoch too, if its node had stopped in the middle of a promotion.
+    let promoted = cluster.raft().roster().epochs.promotion().map(|promotion| promotion.cut_index());
+    let recovered = cluster.recoveries.last().map(|recovery| recovery.last_index);
+    cuts.add(&mut txn, epoch, promoted.or(recovered).unwrap_or(0));
 
     let earlier = Hold::load(ctx.view, ctx.barrier)?;
     txn.require(plain_key(Kind::Hold), earlier.as_ref().map_or(0, |hold| hold.revision));

@@ -36,6 +36,12 @@ pub async fn promote(cluster: &Cluster, call: &Call) -> Result<Answer, Failure> 
             PromotionError::Unfinished(_) => Failure::Pending(error.to_string()),
             _ => Failure::invalid(error.to_string()),
         })?;
+    if !dry_run {
+        // So that an activation right after this answer finds the hold.
+        super::promoted::settle(cluster).await.map_err(|failure| {
+            Failure::Pending(format!("the zone is promoted, and due work waits, but its hold is not recorded yet ({failure}): repeat the command"))
+        })?;
+    }
     Ok(Answer::data(&report(cluster, &promotion), Shape::Envelope))
 }
 
