@@ -101,13 +101,15 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
     ),
     ("conclave-stress", &[], &[]),
     ("conclave-oracle", &[], &[]),
+    ("conclave-drills", &["conclave-oracle"], &[]),
     // Judges from outside: nothing that it believes comes from the server.
-    ("conclave-chaos", &["conclave-oracle", "conclave-faults", "conclave-stress"], &[]),
+    ("conclave-chaos", &["conclave-oracle", "conclave-drills", "conclave-faults", "conclave-stress"], &[]),
     // The server itself in other surroundings, judged as from outside.
     (
         "conclave-sim",
         &[
             "conclave-oracle",
+            "conclave-drills",
             "conclave-proto",
             "conclave-storage",
             FLOORS,

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::ValueEnum as _;
+use conclave_drills::{Drill, Plan};
 
 use crate::cluster::{Variable, Way};
 use crate::crash;
@@ -74,6 +75,12 @@ pub struct Arguments {
     /// Begin with this earlier server, and upgrade the cluster while clients work.
     #[arg(long, requires = "soak")]
     pub from: Option<PathBuf>,
+    /// Run only the drills of clusters that span sites [default: one after each run, unless faults or nodes are given].
+    #[arg(long, conflicts_with_all = ["nodes", "faults", "crash_points"])]
+    pub only_sites: bool,
+    /// Run only this drill, such as `promotion`.
+    #[arg(long, requires = "only_sites")]
+    drill: Option<Drill>,
     /// Directory for reports, and for all files of a run that failed.
     #[arg(long, default_value = "target/chaos")]
     pub out: PathBuf,
@@ -86,6 +93,12 @@ impl Arguments {
     /// Cluster sizes, one run after another.
     pub fn sizes(&self) -> Vec<usize> {
         self.nodes.map_or_else(|| vec![3, 5], |nodes| vec![usize::from(nodes)])
+    }
+
+    /// The drill that follows the run with this seed.
+    pub fn drill(&self, seed: u64) -> Option<Plan> {
+        (self.nodes.is_none() && self.faults.is_empty() && self.crash_points.is_empty())
+            .then(|| Plan::draw(seed, self.drill))
     }
 
     pub fn lasts(&self) -> Duration {
@@ -114,6 +127,7 @@ impl Arguments {
         Ok(Settings {
             seed: self.seed.wrapping_add(run),
             lasts: if self.soak { left } else { left.min(Duration::from_secs(self.run_seconds)) },
+            drill: None,
             is_soak: self.soak,
             upgrade_to: self.from.is_some().then(|| self.conclave.clone()),
             clients_per_node: self.clients,

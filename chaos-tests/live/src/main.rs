@@ -30,6 +30,7 @@ mod recorder;
 mod report;
 mod run;
 mod schedule;
+mod sites;
 mod soak;
 
 use std::path::{Path, PathBuf};
@@ -101,9 +102,18 @@ fn chaos(arguments: &Arguments) -> anyhow::Result<Report> {
             settings.kinds.retain(|kind| !kind.bends_clock());
             anyhow::ensure!(!settings.kinds.is_empty(), NO_FAKETIME);
         }
-        let limits = unbent.then(|| NO_FAKETIME.to_owned()).into_iter().collect();
-        sum.add(one(arguments, &settings, nodes, limits)?);
-        sum.write(&arguments.out)?;
+        let limits: Vec<_> = unbent.then(|| NO_FAKETIME.to_owned()).into_iter().collect();
+        if !arguments.only_sites {
+            sum.add(one(arguments, &settings, nodes, limits.clone())?);
+            sum.write(&arguments.out)?;
+        }
+        if let Some(plan) = arguments.drill(settings.seed) {
+            say(format_args!("drill {plan}"));
+            let nodes = plan.nodes.len();
+            (settings.drill, settings.kinds) = (Some(plan), Vec::new());
+            sum.add(one(arguments, &settings, nodes, limits)?);
+            sum.write(&arguments.out)?;
+        }
         let has_enough = arguments.crash_hits.is_some_and(|wanted| sum.crashes.fewest() >= wanted);
         if has_enough || settings.is_soak || (arguments.until_violation && !sum.violations.is_empty()) {
             break;
@@ -164,24 +174,28 @@ async fn broken(
     folder: &Path,
 ) -> anyhow::Result<Report> {
     // Before there are disks: it would see them mounted for as long as it lives.
-    let database = match &arguments.venv {
+    let database = match arguments.venv.as_ref().filter(|_| settings.drill.is_none()) {
         Some(venv) => Some(Arc::new(Database::start(venv, &net.clients_address().to_string()).await?)),
         None => None,
     };
     let disks = match settings.diskless {
         Some(_) => Disks::plain(net.nodes(), folder)?,
         // An image would keep the paths of deleted audit logs.
-        None if settings.is_soak => Disks::plain(net.nodes(), folder)?,
+        None if settings.is_soak || settings.drill.is_some() => Disks::plain(net.nodes(), folder)?,
         None if settings.kinds.contains(&Kind::WriteFlood) => {
             Disks::of_size(net.run(), net.nodes(), folder, disk::LARGE_IMAGE_BYTES).await?
         }
         None => Disks::new(net.run(), net.nodes(), folder).await?,
     };
     let delays_syncs = settings.points.is_empty() && settings.kinds.iter().any(|kind| kind.delays_syncs());
+    let mut environment = arguments.env.clone();
+    if let Some(plan) = &settings.drill {
+        environment.extend(sites::lay_out(plan, &net).await?);
+    }
     let options = ClusterOptions {
         disks,
         syncs: delays_syncs.then(|| Syncs::new(folder)).transpose()?,
-        environment: arguments.env.clone(),
+        environment,
         bends_clocks: settings.bends_clocks(),
         heal_max: settings.heal_max,
         has_points: !settings.points.is_empty(),
@@ -196,7 +210,10 @@ async fn broken(
     let cluster = Cluster::bootstrap(net, &program, folder, options).await?;
     client::create_mounts(&cluster.api(0)).await?;
     say("the cluster serves");
-    run::run(&cluster, settings, folder, database).await
+    match &settings.drill {
+        Some(plan) => sites::run(Arc::new(cluster), plan, settings.seed, folder).await,
+        None => run::run(&cluster, settings, folder, database).await,
+    }
 }
 
 fn folder(arguments: &Arguments, seed: u64, nodes: usize) -> anyhow::Result<PathBuf> {

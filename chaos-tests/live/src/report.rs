@@ -45,6 +45,8 @@ pub struct Report {
     pub met: BTreeMap<String, u64>,
     /// How long answers took while there was no quorum.
     pub without_quorum_ms: Vec<u64>,
+    /// What drills of sites have measured.
+    pub sites_ms: BTreeMap<String, Vec<u64>>,
     pub compared: Compared,
     pub calm: Calm,
     pub delivered: Delivered,
@@ -297,6 +299,9 @@ impl Report {
             *self.met.entry(met).or_default() += count;
         }
         self.without_quorum_ms.extend(other.without_quorum_ms);
+        for (what, times) in other.sites_ms {
+            self.sites_ms.entry(what).or_default().extend(times);
+        }
         self.compared.add(&other.compared);
         self.calm.add(other.calm);
         self.delivered.add(other.delivered);
@@ -363,6 +368,10 @@ impl Report {
         self.compared.write_markdown(text)?;
         self.delivered.write_markdown(text)?;
         self.calm.write_markdown(text)?;
+        for (what, times) in &self.sites_ms {
+            let (p50, _, max) = percentiles(times);
+            writeln!(text, "- {what}: p50 {p50} ms, at most {max} ms, of {}", times.len())?;
+        }
         for (met, count) in &self.met {
             writeln!(text, "- {count} times {met}")?;
         }

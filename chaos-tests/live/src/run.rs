@@ -41,6 +41,8 @@ const SETTLE: Duration = Duration::from_secs(3);
 pub struct Settings {
     pub seed: u64,
     pub lasts: Duration,
+    /// It takes the place of the faults and their clients.
+    pub drill: Option<conclave_drills::Plan>,
     pub is_soak: bool,
     /// The server under test, if the cluster begins with another.
     pub upgrade_to: Option<PathBuf>,

@@ -10,6 +10,7 @@
 //!   of them build on.
 //! - [`judge`] runs them all; [`verdict`] is how they report. The program `conclave-oracle` does it
 //!   to a file.
+//! - [`fork`] judges the two branches of a history in which a site was promoted.
 //! - [`delivery`] judges something else: the files that agents have written for applications.
 //! - [`availability`] says which requests must be served during faults, and how soon.
 //!
@@ -21,6 +22,7 @@ pub mod availability;
 pub mod cas;
 pub mod delivery;
 pub mod expiry;
+pub mod fork;
 pub mod history;
 pub mod idempotency;
 pub mod judge;

@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use conclave_drills::Drill;
+
 use crate::disk::Bug;
 
 #[derive(Debug, clap::Parser)]
@@ -34,6 +36,12 @@ pub struct Trouble {
     /// Simulate only lasting faults, during which availability is judged.
     #[arg(long, conflicts_with = "only_first_start")]
     pub only_availability: bool,
+    /// Simulate only the drills of clusters that span sites.
+    #[arg(long, conflicts_with_all = ["only_first_start", "only_availability", "bug"])]
+    pub only_sites: bool,
+    /// Run only this drill, such as `promotion`.
+    #[arg(long, requires = "only_sites")]
+    pub drill: Option<Drill>,
 }
 
 #[derive(Debug, clap::Args)]

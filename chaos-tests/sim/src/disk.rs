@@ -52,6 +52,7 @@ struct State {
     next: u64,
     /// What a fault adds to each sync.
     slowness_us: u64,
+    is_steady: bool,
     syncs: u64,
     lost_writes: u64,
 }
@@ -82,8 +83,15 @@ impl Stored {
 
 impl SimDisk {
     pub fn new(dice: Dice, bug: Option<Bug>) -> Arc<Self> {
-        let state =
-            State { dice, instances: BTreeMap::new(), next: 1, slowness_us: 0, syncs: 0, lost_writes: 0 };
+        let state = State {
+            dice,
+            instances: BTreeMap::new(),
+            next: 1,
+            slowness_us: 0,
+            is_steady: false,
+            syncs: 0,
+            lost_writes: 0,
+        };
         Arc::new(Self { state: Mutex::new(state), bug })
     }
 
@@ -95,6 +103,11 @@ impl SimDisk {
     /// Makes each sync take so much longer, also those that are under way.
     pub fn slow_down(&self, us: u64) {
         self.state.lock().slowness_us = us;
+    }
+
+    /// No sync is slow by chance any more.
+    pub fn make_steady(&self) {
+        self.state.lock().is_steady = true;
     }
 
     /// Removes the writes that were not synced, or some of them. No process has the disk open.
@@ -200,7 +213,7 @@ impl Instance for Open {
         let (upto, us, lies) = {
             let mut state = disk.state.lock();
             state.syncs += 1;
-            let slow = state.dice.chance(SLOW_SYNCS_IN_THOUSAND);
+            let slow = state.dice.chance(SLOW_SYNCS_IN_THOUSAND) && !state.is_steady;
             let (low, high) = if slow { SLOW_SYNC_US } else { SYNC_US };
             let us = state.dice.range(low, high);
             let drawn = state.dice.chance(900);

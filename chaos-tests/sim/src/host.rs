@@ -25,6 +25,7 @@ use conclave_node::service::{Answer, Call, Service};
 use conclave_node::task;
 use conclave_proto::secret::Secret;
 use conclave_storage::Store;
+use conclave_storage::types::Suffrage;
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
@@ -58,6 +59,8 @@ pub struct Settings {
 
 pub struct Host {
     pub node_id: u64,
+    pub zone: String,
+    pub suffrage: Suffrage,
     pub disk: Arc<SimDisk>,
     directory: PathBuf,
     net: Arc<Net>,
@@ -102,6 +105,8 @@ impl Host {
     ) -> Self {
         Self {
             node_id,
+            zone: String::new(),
+            suffrage: Suffrage::Voter,
             disk,
             directory,
             net,
@@ -239,6 +244,7 @@ impl Host {
     /// # Errors
     /// The server cannot start its part of the cluster.
     pub fn step(&mut self, now_us: u64) -> Result<()> {
+        let _machine = tracing::error_span!("host", n = self.node_id).entered();
         self.now_us.store(now_us, Ordering::Relaxed);
         if let Some(running) = self.running.as_ref().filter(|_| !self.paused) {
             let until = running.base + Duration::from_micros(now_us.saturating_sub(running.began_us));
@@ -315,8 +321,8 @@ impl Host {
         let nowhere = SocketAddr::from(([127, 0, 0, 1], 0));
         Config {
             node_name: name(self.node_id),
-            zone: String::new(),
-            suffrage: conclave_storage::types::Suffrage::Voter,
+            zone: self.zone.clone(),
+            suffrage: self.suffrage,
             data_dir: self.directory.clone(),
             api_listen: nowhere,
             api_addr: format!("http://{}", name(self.node_id)),

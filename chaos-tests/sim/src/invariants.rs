@@ -50,7 +50,12 @@ impl Invariants {
         Ok(())
     }
 
-    fn check_node(&mut self, now_us: u64, host: &Host) -> Result<()> {
+    /// The machine has a new disk.
+    pub fn forget(&mut self, node_id: u64) {
+        self.nodes.remove(&node_id);
+    }
+
+    pub fn check_node(&mut self, now_us: u64, host: &Host) -> Result<()> {
         let Some(cluster) = host.cluster() else { return Ok(()) };
         let node_id = host.node_id;
         let raft = cluster.raft_metrics();

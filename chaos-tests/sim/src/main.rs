@@ -12,6 +12,7 @@ mod clients;
 mod database;
 mod disk;
 mod faults;
+mod fleet;
 mod founding;
 mod host;
 mod invariants;
@@ -20,6 +21,7 @@ mod pipe;
 mod random;
 mod request;
 mod runner;
+mod sites;
 mod world;
 
 use std::process::ExitCode;

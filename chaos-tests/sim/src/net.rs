@@ -68,6 +68,9 @@ struct State {
     now_us: u64,
     dice: Dice,
     conditions: Conditions,
+    /// Of each machine, if they are at several sites.
+    zones: Vec<char>,
+    sites_round_trip_us: u64,
     trace: Trace,
     /// Pairs of sender and receiver between which nothing passes.
     blocked: BTreeSet<(u64, u64)>,
@@ -141,6 +144,8 @@ impl Net {
             now_us: 0,
             dice,
             conditions: Conditions::FAIR,
+            zones: Vec::new(),
+            sites_round_trip_us: 0,
             trace: Trace::default(),
             blocked: BTreeSet::new(),
             frozen: BTreeSet::new(),
@@ -163,6 +168,11 @@ impl Net {
 
     pub fn set_conditions(&self, conditions: Conditions) {
         self.0.lock().conditions = conditions;
+    }
+
+    pub fn set_sites(&self, zones: Vec<char>, round_trip_us: u64) {
+        let mut state = self.0.lock();
+        (state.zones, state.sites_round_trip_us) = (zones, round_trip_us);
     }
 
     pub fn block(&self, from: u64, to: u64) {
@@ -268,7 +278,8 @@ impl Net {
 
     fn send(&self, id: u64, direction: Direction, packet: Packet) {
         let mut state = self.0.lock();
-        let delay_us = state.delay();
+        let distance_us = state.calls.get(&id).map_or(0, |call| state.distance_us(call.from, call.to));
+        let delay_us = state.delay() + distance_us;
         let State { now_us, calls, due, dice, conditions, .. } = &mut *state;
         let Some(call) = calls.get_mut(&id) else { return };
         if dice.range(0, 1_000_000) < conditions.breaking_in_million {
@@ -324,7 +335,7 @@ impl Net {
                 let mut state = self.0.lock();
                 let is_known = state.connected.contains(&(from, to, purpose as u8));
                 let passes = state.passes(from, to) && state.passes(to, from);
-                (is_known, state.up.contains_key(&to), passes, state.delay())
+                (is_known, state.up.contains_key(&to), passes, state.delay() + state.distance_us(from, to))
             };
             if is_known {
                 return Ok(());
@@ -355,6 +366,12 @@ impl State {
         let (low, high) = self.conditions.delay_us;
         let lost = self.dice.chance(self.conditions.lost_in_thousand);
         self.dice.range(low, high) + if lost { self.dice.range(LOSS_US.0, LOSS_US.1) } else { 0 }
+    }
+
+    /// What the way between two sites adds.
+    fn distance_us(&self, from: u64, to: u64) -> u64 {
+        let zone = |machine: u64| self.zones.get((machine as usize).checked_sub(1)?);
+        if zone(from) == zone(to) { 0 } else { self.sites_round_trip_us / 2 }
     }
 
     /// Whether a frame that is sent now arrives.

@@ -1,5 +1,6 @@
 //! Runs seeds, each in a process of its own, and sums up.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -34,10 +35,12 @@ pub fn one(one: &One) -> Result<bool> {
     // A name without random parts: a collision must not shift later random numbers.
     let name = format!("conclave-sim-{}-{}", one.seed, std::process::id());
     let directory = tempfile::Builder::new().prefix(&name).rand_bytes(0).tempdir_in(parent)?;
-    let Trouble { trouble_ms, bug, only_first_start, only_availability } = one.trouble.clone();
+    let Trouble { trouble_ms, bug, only_first_start, only_availability, only_sites, drill } =
+        one.trouble.clone();
     // A thread of its own, so that its hash maps do not depend on the main thread's past.
     let path = directory.path().to_owned();
-    let plan = Plan { seed: one.seed, trouble_ms, bug, only_first_start, only_availability };
+    let plan =
+        Plan { seed: one.seed, trouble_ms, bug, only_first_start, only_availability, only_sites, drill };
     let ran = std::thread::spawn(move || world::run(plan, &path)).join();
     let report = match ran {
         Ok(report) => report?,
@@ -60,7 +63,8 @@ struct Sum {
     operations: u64,
     ok: u64,
     unknown: u64,
-    totals: std::collections::BTreeMap<String, u64>,
+    totals: BTreeMap<String, u64>,
+    longest_ms: BTreeMap<String, u64>,
 }
 
 /// Runs many seeds. Whether all were clean.
@@ -121,6 +125,7 @@ impl Sum {
             serde_json::to_value(report.checked),
             serde_json::to_value(report.founding),
             serde_json::to_value(report.availability),
+            serde_json::to_value(&report.sites),
         ] {
             let Ok(serde_json::Value::Object(counts)) = part else { continue };
             for (name, count) in counts {
@@ -131,6 +136,10 @@ impl Sum {
             [("database_users", report.database_users), ("leases_received", report.leases_received)]
         {
             *self.totals.entry(name.to_owned()).or_default() += count;
+        }
+        for (what, times) in &report.sites_ms {
+            let longest = self.longest_ms.entry(what.clone()).or_default();
+            *longest = times.iter().copied().fold(*longest, u64::max);
         }
         if let Some(violation) = &report.violation {
             eprintln!("seed {seed}: {violation}");
@@ -162,6 +171,8 @@ fn spawn(seed: u64, trouble: &Trouble) -> Result<Report> {
     }
     command.args(trouble.only_first_start.then_some("--only-first-start"));
     command.args(trouble.only_availability.then_some("--only-availability"));
+    command.args(trouble.only_sites.then_some("--only-sites"));
+    command.args(trouble.drill.map(|drill| format!("--drill={}", drill.name())));
     let done = command.stdin(Stdio::null()).stderr(Stdio::piped()).output()?;
     let said = String::from_utf8_lossy(&done.stdout);
     serde_json::from_str(said.trim()).with_context(|| {

@@ -2,14 +2,17 @@
 
 mod availability;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use conclave_drills::Drill;
 use conclave_node::identity::ClusterCa;
 use conclave_node::raft::follower_lease::Thresholds;
 use conclave_node::raft::{MembershipError, RaftOptions};
+use conclave_oracle::history::Outcome;
 use conclave_oracle::judge::{Judgement, judge};
 use conclave_storage::types::Node as Address;
 use http::Method;
@@ -26,7 +29,7 @@ use crate::host::{Host, SEAL_KEY, Settings, name};
 use crate::invariants::{Checked, Invariants};
 use crate::net::Net;
 use crate::random::Dice;
-use crate::request;
+use crate::{request, sites};
 
 /// The simulation moves on by this much at a time.
 const TICK_US: u64 = 1_000;
@@ -42,6 +45,8 @@ const BORROWERS: usize = 2;
 const FIRST_START_EVERY: u64 = 4;
 /// And so many, lasting faults.
 const AVAILABILITY_EVERY: u64 = 3;
+/// And so many, a drill of sites. It has no divisor in common with the number of drills.
+const SITES_EVERY: u64 = 11;
 
 /// The parameters of one seed's run.
 #[derive(Debug, Clone, Copy)]
@@ -52,6 +57,8 @@ pub struct Plan {
     pub bug: Option<Bug>,
     pub only_first_start: bool,
     pub only_availability: bool,
+    pub only_sites: bool,
+    pub drill: Option<Drill>,
 }
 
 /// The result of a seed. Two runs of one plan give the same.
@@ -76,6 +83,9 @@ pub struct Report {
     pub checked: Checked,
     pub founding: founding::Counts,
     pub availability: availability::Counts,
+    /// The events of its drill, and the times that were measured in it.
+    pub sites: BTreeMap<String, u64>,
+    pub sites_ms: BTreeMap<String, Vec<u64>>,
 }
 
 struct World {
@@ -94,11 +104,11 @@ struct World {
 /// # Errors
 /// The simulation itself failed.
 pub fn run(plan: Plan, directory: &Path) -> Result<Report> {
-    let mut report = match plan.only_first_start {
+    let mut report = match plan.only_first_start || plan.only_sites {
         true => Report { seed: plan.seed, ..Report::default() },
         false => run_with_clients(plan, directory)?,
     };
-    let is_whole = !plan.only_first_start && !plan.only_availability;
+    let is_whole = !plan.only_first_start && !plan.only_availability && !plan.only_sites;
     let is_due =
         |report: &Report, every| is_whole && report.violation.is_none() && plan.seed.is_multiple_of(every);
     if is_due(&report, AVAILABILITY_EVERY) {
@@ -110,7 +120,26 @@ pub fn run(plan: Plan, directory: &Path) -> Result<Report> {
         let violation = founding::run(plan.seed, &directory.join("first-start"), &mut report.founding).err();
         report.violation = violation.map(|error| format!("at the first start: {error:#}"));
     }
+    if plan.only_sites || is_due(&report, SITES_EVERY) {
+        run_drill(plan, &directory.join("sites"), &mut report)?;
+    }
     Ok(report)
+}
+
+fn run_drill(plan: Plan, directory: &Path, report: &mut Report) -> Result<()> {
+    let drill = conclave_drills::Plan::draw(plan.seed, plan.drill);
+    let (findings, trace) = sites::run(plan.seed, &drill, directory)?;
+    for operation in &findings.history {
+        tracing::trace!(%operation, "a client's request");
+        report.operations += 1;
+        report.ok += u64::from(matches!(operation.outcome, Outcome::Ok(_)));
+        report.unknown += u64::from(operation.outcome == Outcome::Unknown);
+    }
+    report.simulated_ms += findings.history.last().map_or(0, |last| last.returned_us / 1_000);
+    report.trace ^= trace;
+    report.violation = findings.complaint().map(|complaint| format!("{drill}: {complaint}"));
+    (report.sites, report.sites_ms) = (findings.counts(), findings.times_ms);
+    Ok(())
 }
 
 fn run_with_clients(plan: Plan, directory: &Path) -> Result<Report> {
@@ -327,7 +356,7 @@ impl World {
                 for read in reads {
                     match read.collect(self.now_us)? {
                         Some(operation) => {
-                            refused |= !matches!(operation.outcome, conclave_oracle::history::Outcome::Ok(_));
+                            refused |= !matches!(operation.outcome, Outcome::Ok(_));
                             clients.history.push(operation);
                         }
                         None => waiting.push(read),

@@ -63,6 +63,25 @@ fn clients_are_served_during_lasting_faults() {
 }
 
 #[track_caller]
+fn drill(seed: u64, arguments: &[&str]) -> Value {
+    let report = run(seed, TROUBLE_MS, &[&["--only-sites"], arguments].concat());
+    assert_eq!(report["violation"], Value::Null, "seed {seed}");
+    assert!(report["ok"].as_u64().unwrap() > 100, "seed {seed} did hardly anything: {report}");
+    report
+}
+
+#[test]
+fn each_of_two_sites_is_promoted_and_fences_the_other() {
+    assert_eq!(drill(1, &["--drill=promotion"])["sites"]["the old site met the promoted one"], 2);
+}
+
+#[test]
+fn all_drills_of_sites_are_clean_and_repeatable() {
+    let reports: Vec<_> = (0..18).map(|seed| drill(seed, &[])).collect();
+    assert_eq!(reports[3], drill(3, &[]));
+}
+
+#[track_caller]
 fn is_found(bug: &str) {
     let violated =
         |seed, arguments: &[&str]| run(seed, BUG_TROUBLE_MS, arguments)["violation"] != Value::Null;

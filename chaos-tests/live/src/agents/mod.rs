@@ -92,7 +92,11 @@ impl Agents {
 
     /// Removes the agents' folders of a run.
     pub fn remove(run: &Path) -> std::io::Result<()> {
-        PROFILES.iter().try_for_each(|profile| std::fs::remove_dir_all(run.join(profile.name)))
+        PROFILES
+            .iter()
+            .map(|profile| run.join(profile.name))
+            .filter(|folder| folder.exists())
+            .try_for_each(std::fs::remove_dir_all)
     }
 }
 

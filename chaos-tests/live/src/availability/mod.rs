@@ -1,7 +1,7 @@
 //! Availability during faults: a modest client at each node reads, writes and logs in without retries, and each of its
 //! requests is held against the bound that the faults of its time give.
 
-mod stalls;
+pub mod stalls;
 mod verdict;
 
 use std::path::Path;

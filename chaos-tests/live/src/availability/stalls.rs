@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 
+/// Half of the time for which a server lets a request wait. If the machine took as much, no outcome says anything about the server.
+pub const STARVED: Duration = Duration::from_millis(2500);
 const PAUSE: Duration = Duration::from_millis(50);
 /// A pause and a sync that take longer than this together have met a stall.
 const USUAL: Duration = Duration::from_millis(100);

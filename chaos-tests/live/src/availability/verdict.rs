@@ -8,12 +8,9 @@ use conclave_oracle::availability::{Effect, bound};
 use conclave_stress::client::{Attempt, PATIENCE};
 use serde::Serialize;
 
-use super::stalls::{Sample, allowance};
+use super::stalls::{STARVED, Sample, allowance};
 use crate::episode::Event;
 use crate::node::name;
-
-/// Half of the time for which a server lets a request wait. If the machine took as much, no outcome says anything about the server.
-const STARVED: Duration = Duration::from_millis(2500);
 
 pub struct Seen {
     pub nodes: usize,

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::{Clocks, Cluster, ClusterOptions, Health, Keys, name};
+use super::{Clocks, Cluster, ClusterOptions, Health, Keys, NON_VOTER, SPARE, name};
 use crate::net::Net;
 
 /// How long each step may take on a machine that has much else to do.
@@ -20,7 +20,7 @@ const SHARES: u64 = 3;
 const THRESHOLD: u64 = 2;
 
 impl Cluster {
-    /// All nodes serve and vote.
+    /// All nodes serve, and those vote that are meant to.
     pub async fn bootstrap(
         net: Arc<Net>,
         program: &Path,
@@ -100,9 +100,11 @@ impl Cluster {
 
     /// Joined nodes become voters when they have caught up.
     async fn await_voters(&self) -> anyhow::Result<()> {
+        let voteless =
+            self.environment.iter().filter(|set| [NON_VOTER, SPARE].contains(&set.name.as_str())).count();
         let began = Instant::now();
         while began.elapsed() < STEP_MAX {
-            if self.voters().await == self.nodes() {
+            if self.voters().await + voteless == self.nodes() {
                 return Ok(());
             }
             tokio::time::sleep(POLL).await;

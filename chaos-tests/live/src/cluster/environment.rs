@@ -2,6 +2,10 @@
 
 use std::str::FromStr;
 
+/// A node with one of these joins without a vote.
+pub const NON_VOTER: &str = "CONCLAVE_NON_VOTER";
+pub const SPARE: &str = "CONCLAVE_SPARE";
+
 /// One variable, for all nodes or for one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Variable {
@@ -11,6 +15,10 @@ pub struct Variable {
 }
 
 impl Variable {
+    pub fn of(node: usize, name: &str, value: &str) -> Self {
+        Self { node: Some(super::name(node)), name: name.to_owned(), value: value.to_owned() }
+    }
+
     pub fn is_for(&self, node: usize) -> bool {
         self.node.as_ref().is_none_or(|name| *name == super::name(node))
     }

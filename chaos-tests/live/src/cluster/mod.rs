@@ -30,7 +30,7 @@ pub use process::Process;
 pub use api::{API_PORT, Api, Health, Probe, ROTATE_ROOT, SNAPSHOT, metric_in};
 pub use condition::minority;
 pub use crash::Way;
-pub use environment::Variable;
+pub use environment::{NON_VOTER, SPARE, Variable};
 
 /// Port for the other nodes, in each node's namespace.
 const CLUSTER_PORT: u16 = 8201;

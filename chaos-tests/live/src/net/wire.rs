@@ -69,6 +69,19 @@ impl Net {
         Ok(())
     }
 
+    /// Puts the node into the site of the node `first`. The nodes of a site share one wire, which their clients do not pass.
+    pub async fn place(&self, node: usize, first: usize, wire: Wire) -> anyhow::Result<()> {
+        self.lengthen(first, wire).await?;
+        let (hub, [port, ..], [_, site, ..]) = (self.hub(), names(node), names(first));
+        let (clients, own) = (self.clients_address().to_string(), self.address(node).to_string());
+        let mac = format!("02:00:00:00:00:{first:02x}");
+        ip(&["-n", &hub, "link", "set", &site, "address", &mac])?;
+        ip(&["-n", &hub, "link", "set", &port, "master", &site])?;
+        ip(&["-n", &hub, "route", "add", &own, "dev", &site, "src", &clients])?;
+        // Every bridge would answer for the clients' address.
+        ip(&["-n", &self.space(node), "neighbour", "replace", &clients, "lladdr", &mac, "dev", "eth0"])
+    }
+
     /// Takes the node's wire away. Says how many packets went through it.
     pub async fn shorten(&self, node: usize) -> anyhow::Result<u64> {
         let mut links = self.links.lock().await;

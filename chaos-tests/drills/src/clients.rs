@@ -1,0 +1,149 @@
+//! Three clients at each node: one writes, one reads, and one accepts stale answers. None retries.
+
+use std::sync::mpsc::TryRecvError;
+
+use anyhow::Result;
+use conclave_oracle::history::{Action, Answer, Freshness, Operation, Outcome};
+use conclave_oracle::random;
+use serde_json::json;
+
+use crate::testbed::{Pending, Request, Response, SECOND_US, Testbed};
+
+/// Longer than a promotion may take.
+const PATIENCE_US: u64 = 40 * SECOND_US;
+/// Between two requests of a client, at most.
+const PAUSE_US: u64 = 200_000;
+const MAX_STALE_MS: u64 = 60_000;
+/// A writer mostly keeps to a key of its own, so that its usual write meets no conflict.
+const OTHER_KEY_EVERY: u64 = 8;
+
+#[derive(Clone, Copy)]
+pub enum Role {
+    Writer,
+    Reader,
+    StaleReader,
+}
+
+impl Role {
+    pub const ALL: [Self; 3] = [Self::Writer, Self::Reader, Self::StaleReader];
+
+    /// The numbers of the clients with this role at these nodes.
+    pub fn at(self, nodes: &[usize]) -> Vec<u32> {
+        nodes.iter().map(|node| (node * Self::ALL.len()) as u32 + self as u32).collect()
+    }
+}
+
+pub struct Sent {
+    at_us: u64,
+    pending: Pending,
+}
+
+impl Sent {
+    pub fn new(testbed: &mut dyn Testbed, node: usize, request: Request) -> Result<Self> {
+        Ok(Self { at_us: testbed.now_us(), pending: testbed.send(node, request)? })
+    }
+
+    pub fn poll(&self, now_us: u64) -> Option<Response> {
+        match self.pending.try_recv() {
+            Err(TryRecvError::Empty) if now_us < self.at_us + PATIENCE_US => None,
+            received => Some(received.unwrap_or_default()),
+        }
+    }
+}
+
+enum Client {
+    IdleUntil(u64),
+    Waiting(Action, Sent),
+}
+
+pub struct Clients {
+    clients: Vec<Client>,
+    /// There is one key for each node in it.
+    pub folder: u64,
+    pub history: Vec<Operation>,
+    last_value: u64,
+    random: u64,
+}
+
+impl Clients {
+    pub fn new(nodes: usize, random: u64) -> Self {
+        let clients = (0..nodes * Role::ALL.len()).map(|_| Client::IdleUntil(0)).collect();
+        Self { clients, folder: 0, history: Vec::new(), last_value: 0, random }
+    }
+
+    pub fn are_idle(&self) -> bool {
+        self.clients.iter().all(|client| matches!(client, Client::IdleUntil(_)))
+    }
+
+    /// Records the answers that have come, and sends new requests to the nodes that `is_asked`.
+    pub fn step(&mut self, testbed: &mut dyn Testbed, is_asked: impl Fn(usize) -> bool) -> Result<()> {
+        let (roles, now_us) = (Role::ALL.len(), testbed.now_us());
+        for number in 0..self.clients.len() {
+            let (node, role) = (number / roles, Role::ALL[number % roles]);
+            match &self.clients[number] {
+                Client::Waiting(action, sent) => {
+                    let Some(response) = sent.poll(now_us) else { continue };
+                    self.history.push(Operation {
+                        client: number as u32,
+                        node: node as u32 + 1,
+                        invoked_us: sent.at_us,
+                        returned_us: testbed.now_us(),
+                        action: action.clone(),
+                        outcome: outcome(role, &response),
+                    });
+                    self.clients[number] =
+                        Client::IdleUntil(now_us + random::next(&mut self.random) % PAUSE_US);
+                }
+                Client::IdleUntil(until_us) if *until_us <= now_us && is_asked(node) => {
+                    let any = random::next(&mut self.random) as usize % (self.clients.len() / roles);
+                    let strays = random::next(&mut self.random).is_multiple_of(OTHER_KEY_EVERY);
+                    self.send(
+                        testbed,
+                        node,
+                        role,
+                        if matches!(role, Role::Writer) && !strays { node } else { any },
+                    )?;
+                }
+                Client::IdleUntil(_) => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// The client must be idle.
+    pub fn send(&mut self, testbed: &mut dyn Testbed, node: usize, role: Role, key: usize) -> Result<()> {
+        let key = format!("drill{}/k{key}", self.folder);
+        let mut request = Request::get(&format!("secret/data/{key}"));
+        let action = match role {
+            Role::Writer => {
+                self.last_value += 1;
+                request.body = Some(json!({ "data": { "value": self.last_value } }));
+                Action::Write { key, value: self.last_value, cas: None, idempotency_key: None }
+            }
+            Role::Reader => Action::Read { key, freshness: Freshness::Linearizable },
+            Role::StaleReader => {
+                request.max_stale_ms = Some(MAX_STALE_MS);
+                Action::Read { key, freshness: Freshness::Stale { bound_ms: MAX_STALE_MS } }
+            }
+        };
+        self.clients[role.at(&[node])[0] as usize] =
+            Client::Waiting(action, Sent::new(testbed, node, request)?);
+        Ok(())
+    }
+}
+
+fn outcome(role: Role, response: &Response) -> Outcome {
+    let Response { status, body, index, stale_for_ms } = response;
+    let (data, answer) =
+        (&body["data"], Answer { index: *index, stale_for_ms: *stale_for_ms, ..Answer::default() });
+    match (status, role) {
+        (200, Role::Writer) => Outcome::Ok(Answer { version: data["version"].as_u64(), ..answer }),
+        (200 | 404, Role::Reader | Role::StaleReader) if body["errors"][0].is_null() => {
+            let (value, version) = (data["data"]["value"].as_u64(), data["metadata"]["version"].as_u64());
+            Outcome::Ok(Answer { value, version, ..answer })
+        }
+        // Not initialized, not available, removed.
+        (400..500 | 501 | 503 | 530, _) => Outcome::Failed { status: *status },
+        _ => Outcome::Unknown,
+    }
+}

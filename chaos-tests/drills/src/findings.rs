@@ -1,0 +1,112 @@
+//! What a drill has found, and the rule by which its clients must be served.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use conclave_oracle::history::{Operation, Outcome};
+
+#[derive(Default)]
+pub struct Findings {
+    /// Its nodes are numbered as they are named, from 1.
+    pub history: Vec<Operation>,
+    /// What no slow machine excuses.
+    pub violations: Vec<String>,
+    pub misses: Vec<Miss>,
+    /// Requests that had to be served in time.
+    pub demanded: u64,
+    /// What was done and what came of it, in order.
+    pub events: Vec<(u64, &'static str)>,
+    pub times_ms: BTreeMap<String, Vec<u64>>,
+}
+
+/// Something was late or failed. That is a violation, unless the machine was at fault.
+pub struct Miss {
+    pub during_us: Range<u64>,
+    /// `None`: it failed.
+    pub late_us: Option<u64>,
+    pub what: String,
+}
+
+/// Clients that must be served, though they never retry.
+pub(crate) struct Demand {
+    pub clients: Vec<u32>,
+    pub during_us: Range<u64>,
+    /// Until then, a request may wait for a takeover.
+    pub settled_us: u64,
+    pub request_us: u64,
+}
+
+impl Findings {
+    pub(crate) fn judge(&mut self, demand: &Demand, history: &[Operation]) {
+        let Demand { clients, during_us, settled_us, request_us } = demand;
+        let is_meant = |of: &&Operation| clients.contains(&of.client) && during_us.contains(&of.invoked_us);
+        for operation in history.iter().filter(is_meant) {
+            let due_us = operation.invoked_us.max(*settled_us) + request_us;
+            // The next fault may have met it.
+            if operation.returned_us.min(due_us) > during_us.end {
+                continue;
+            }
+            self.demanded += 1;
+            let is_done = matches!(operation.outcome, Outcome::Ok(_));
+            let late_us = is_done.then(|| operation.returned_us.saturating_sub(due_us));
+            if late_us != Some(0) {
+                let what = format!("not served by {} ms: {operation}", due_us / 1_000);
+                let during_us = operation.invoked_us..operation.returned_us.min(due_us);
+                self.misses.push(Miss { during_us, late_us, what });
+            }
+        }
+    }
+
+    /// How often each event happened.
+    pub fn counts(&self) -> BTreeMap<String, u64> {
+        let mut counts =
+            BTreeMap::from([("a request had to be served in a drill".to_owned(), self.demanded)]);
+        for (_, event) in &self.events {
+            *counts.entry((*event).to_owned()).or_default() += 1;
+        }
+        counts
+    }
+
+    /// One message for all that was wrong, with the events that led to it.
+    pub fn complaint(&self) -> Option<String> {
+        let missed =
+            self.misses.first().map(|first| format!("{} (1 of {} misses)", first.what, self.misses.len()));
+        let wrong: Vec<_> = self.violations.iter().cloned().chain(missed).collect();
+        let events: Vec<_> =
+            self.events.iter().map(|(us, what)| format!("{} ms: {what}", us / 1_000)).collect();
+        (!wrong.is_empty()).then(|| format!("{}\nEvents: {}", wrong.join("\n"), events.join("; ")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use conclave_oracle::history::{Action, Answer};
+
+    use super::*;
+
+    fn misses(client: u32, us: Range<u64>, outcome: Outcome) -> Vec<Option<u64>> {
+        let action = Action::Delete { key: "k".to_owned() };
+        let operation =
+            Operation { client, node: 1, invoked_us: us.start, returned_us: us.end, action, outcome };
+        let demand = Demand { clients: vec![1], during_us: 10..100, settled_us: 40, request_us: 10 };
+        let mut findings = Findings::default();
+        findings.judge(&demand, &[operation]);
+        findings.misses.iter().map(|miss| miss.late_us).collect()
+    }
+
+    #[test]
+    fn a_request_may_wait_for_the_takeover_and_no_longer() {
+        let done = || Outcome::Ok(Answer::default());
+        assert!(misses(1, 10..50, done()).is_empty());
+        assert_eq!(misses(1, 10..53, done()), [Some(3)]);
+        assert_eq!(misses(1, 60..170, done()), [Some(100)], "it hung until the fault was over");
+    }
+
+    #[test]
+    fn a_failure_counts_unless_the_next_fault_may_have_caused_it() {
+        assert_eq!(misses(1, 10..11, Outcome::Failed { status: 503 }), [None]);
+        assert_eq!(misses(1, 95..99, Outcome::Unknown), [None]);
+        assert!(misses(1, 95..101, Outcome::Unknown).is_empty());
+        assert!(misses(2, 10..11, Outcome::Unknown).is_empty());
+    }
+}

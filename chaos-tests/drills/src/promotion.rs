@@ -1,0 +1,318 @@
+//! Drills in which the site with the voters is lost, and another is promoted. Writes may be lost, but only those that the
+//! promotion admits to, and no two states may ever be merged.
+
+use anyhow::{Context as _, Result, ensure};
+use conclave_oracle::fork::{Fork, position};
+use serde_json::{Value, json};
+
+use crate::clients::{Role, Sent};
+use crate::operator::Operator;
+use crate::plan::name;
+use crate::testbed::{Request, SECOND_US};
+
+const PROMOTION_US: u64 = 30 * SECOND_US;
+/// From the return of the links: connections that were tried meanwhile must time out first.
+const FENCING_US: u64 = 10 * SECOND_US;
+/// After this time, a promotion that was not committed has been given up.
+const WITHDRAWAL_US: u64 = 15 * SECOND_US;
+/// How far the cluster's time may be ahead of the testbed's.
+const CLOCKS_US: u64 = 100_000;
+
+fn promote(zone: char) -> Request {
+    Request::post("sys/cluster/promote", json!({ "zone": zone }))
+}
+
+fn dry_run(zone: char) -> Request {
+    Request::post("sys/cluster/promote", json!({ "zone": zone, "dry_run": true }))
+}
+
+/// The second site is promoted, and the first returns. Then the same the other way round.
+pub fn there_and_back(operator: &mut Operator<'_>) -> Result<()> {
+    for zone in ['b', 'a'] {
+        let old_epoch = operator.start_load()?;
+        refusals(operator, zone)?;
+        let fork = undisturbed(operator, zone, old_epoch)?;
+        operator.judge_load(Some(fork))?;
+    }
+    Ok(())
+}
+
+fn refusals(operator: &mut Operator<'_>, zone: char) -> Result<()> {
+    let plan = operator.plan;
+    let (site, began_us) = (plan.site(zone), operator.now_us());
+    let old = plan.all_but(&site);
+    operator.expect_refusal("the promotion of a misspelt zone was refused", site[0], || promote('x'))?;
+    operator
+        .expect_refusal("a promotion was refused while the first site answered", site[0], || promote(zone))?;
+    let (mut links, last) = (plan.links_of(&site), (site[2], operator.pick(&old)));
+    links.retain(|link| *link != last);
+    operator.cut(&links)?;
+    operator.wait(operator.takeover_us())?;
+    operator.expect_refusal("a promotion was refused while one link was left", site[0], || promote(zone))?;
+    operator.cut(&plan.links_of(&site[..1]))?;
+    operator
+        .expect_refusal("a promotion was refused at a minority of its zone", site[0], || promote(zone))?;
+    operator.cut(&[])?;
+    operator.await_voters(&[&old])?;
+    operator.demand(&Role::ALL, &old, began_us, began_us);
+    Ok(())
+}
+
+/// Cuts the site off from the voters, one node earlier than the others. Returns that node, which is behind.
+fn part(operator: &mut Operator<'_>, site: &[usize]) -> Result<usize> {
+    let (links, behind) = (operator.plan.links_of(site), operator.pick(site));
+    operator.wait(2 * SECOND_US)?;
+    operator.cut(&links.iter().copied().filter(|(node, _)| *node == behind).collect::<Vec<_>>())?;
+    operator.wait(2 * SECOND_US)?;
+    operator.cut(&links)?;
+    operator.note("the site with the voters was cut off");
+    Ok(behind)
+}
+
+fn undisturbed(operator: &mut Operator<'_>, zone: char, old_epoch: u64) -> Result<Fork> {
+    let site = operator.plan.site(zone);
+    let (old, lost) = (operator.plan.all_but(&site), format!("lost-to-{zone}"));
+    let behind = part(operator, &site)?;
+    let apart_us = operator.now_us();
+    write_mark(operator, old[0], &lost)?;
+    if operator.below(2) == 0 {
+        operator.note("its nodes were killed");
+        operator.kill(&old)?;
+    }
+    operator.wait(3 * SECOND_US)?;
+    operator.demand(&[Role::StaleReader], &site, apart_us, apart_us);
+    let shown = operator.served(Role::StaleReader.at(&site)).filter_map(position).max();
+    let (_, shown) = shown.context("the second site has served no stale read")?;
+
+    let asked_us = operator.now_us();
+    let answer = operator.insist(behind, || promote(zone))?;
+    let promoted_us = operator.now_us();
+    operator.note("a site was promoted");
+    operator.time("a promotion", asked_us..promoted_us, PROMOTION_US);
+    let cut_index = answer["cut_index"].as_u64();
+    ensure!(
+        cut_index >= Some(shown),
+        "a node of the zone had entry {shown}, but the promotion lacks it: {answer}"
+    );
+    let fork = Fork { cut_index, ..fork_of(operator, &answer, old_epoch, apart_us)? };
+    operator.time(
+        "the time before the cut that may be lost",
+        fork.complete_until_us..apart_us,
+        operator.takeover_us(),
+    );
+    activate(operator, behind)?;
+    reunite(operator, &site, old_epoch)?;
+    operator.demand(&[Role::Writer, Role::Reader], &site, promoted_us, promoted_us + operator.takeover_us());
+    ensure!(!has_mark(operator, &lost)?, "a write of the old site was merged into the promoted one");
+    expect_listed(operator, &old, &lost)?;
+    Ok(fork)
+}
+
+fn fork_of(operator: &Operator<'_>, answer: &Value, old_epoch: u64, apart_us: u64) -> Result<Fork> {
+    let until = answer["complete_until"].as_str().and_then(|text| text.parse::<jiff::Timestamp>().ok());
+    let until = until
+        .with_context(|| format!("the promotion does not say up to when it has everything: {answer}"))?;
+    let complete_until_us =
+        u64::try_from(until.as_microsecond())?.saturating_sub(operator.testbed.origin_us() + CLOCKS_US);
+    Ok(Fork { old_epoch, complete_until_us, cut_index: None, apart_us })
+}
+
+/// A promoted cluster must be held until its operator says otherwise.
+fn activate(operator: &mut Operator<'_>, node: usize) -> Result<()> {
+    let hold = operator.insist(node, || Request::get("sys/hold"))?;
+    ensure!(hold["held"] == true, "the promoted cluster is not held: {hold}");
+    operator.insist(node, || Request::post("sys/activate", json!({}))).map(drop)
+}
+
+/// The old site runs on its own for a while, and then meets the promoted one: it must fence itself, and come back without votes.
+fn reunite(operator: &mut Operator<'_>, site: &[usize], old_epoch: u64) -> Result<()> {
+    operator.start_all()?;
+    let us = operator.pick(&[0, 5 * SECOND_US]);
+    operator.wait(us)?;
+    let mut links = operator.plan.links_of(site);
+    match operator.below(3) {
+        0 => operator.flap(&links)?,
+        1 => {
+            operator.note("one link to the old site came back first");
+            let first = operator.pick(&links);
+            links.retain(|link| *link != first);
+            operator.cut(&links)?;
+            operator.wait(5 * SECOND_US)?;
+        }
+        _ => {}
+    }
+    operator.cut(&[])?;
+    operator.note("the old site met the promoted one");
+    let met_us = operator.now_us();
+    operator.await_voters(&[site]).context("the old site does not return as the second")?;
+    let old = operator.plan.all_but(site);
+    let served = operator.served([Role::Writer.at(&old), Role::Reader.at(&old)].concat());
+    let unfenced = served.filter(|request| position(request).is_some_and(|(epoch, _)| epoch == old_epoch));
+    let last_us = unfenced.map(|request| request.invoked_us).max().unwrap_or(0);
+    operator.time("fencing the old site", met_us..last_us, FENCING_US);
+    operator.wait(2 * SECOND_US)
+}
+
+/// Something happens in the middle of a promotion.
+pub fn disturbed(operator: &mut Operator<'_>) -> Result<()> {
+    let (site, old_epoch) = (operator.plan.site('b'), operator.start_load()?);
+    part(operator, &site)?;
+    let (apart_us, node) = (operator.now_us(), operator.pick(&site));
+    operator.insist(node, || dry_run('b'))?;
+    // Most of a promotion's time goes into waiting for the old site. A dry run tells when the steps that matter begin.
+    let asked_us = operator.now_us();
+    operator.insist(node, || dry_run('b'))?;
+    let checks_us = operator.now_us() - asked_us;
+    let mut sent = vec![operator.send(node, promote('b'))?];
+    match operator.below(5) {
+        0 => {
+            operator.note("two promotions of one zone ran at once");
+            operator.hesitate()?;
+            let other = operator.pick(&site);
+            sent.push(operator.send(other, promote('b'))?);
+        }
+        1 | 2 => {
+            operator.wait(checks_us)?;
+            operator.hesitate()?;
+            operator.note("nodes were killed during a promotion");
+            let victims = operator.pick(&[&site[..1], &site[1..2], &site[2..], &site[1..], &site[..]]);
+            operator.kill(victims)?;
+            operator.hesitate()?;
+            operator.start_all()?;
+            if operator.below(3) == 0 {
+                return old_site_returns(operator, &sent[0], old_epoch);
+            }
+        }
+        _ => {
+            // New connections take their time.
+            let early_us = operator.below(4 * operator.plan.round_trip_us);
+            operator.wait(checks_us.saturating_sub(early_us))?;
+            operator.hesitate()?;
+            return old_site_returns(operator, &sent[0], old_epoch);
+        }
+    }
+    for sent in &sent {
+        if !operator.receive(sent)?.is_success() {
+            operator.note("a promotion had to be repeated");
+        }
+    }
+    let answer = operator.insist(node, || promote('b'))?;
+    operator.note("a site was promoted");
+    let fork = fork_of(operator, &answer, old_epoch, apart_us)?;
+    activate(operator, node)?;
+    reunite(operator, &site, old_epoch)?;
+    operator.judge_load(Some(fork))
+}
+
+/// Nobody repeats the command. Either site may win, but the answer must not have said otherwise, and no node may be stranded.
+fn old_site_returns(operator: &mut Operator<'_>, promotion: &Sent, old_epoch: u64) -> Result<()> {
+    let plan = operator.plan;
+    let (old, site) = (plan.site('a'), plan.site('b'));
+    operator.note("the old site came back during a promotion");
+    match operator.below(2) {
+        0 => operator.flap(&plan.links_of(&site))?,
+        _ => operator.cut(&[])?,
+    }
+    let response = operator.receive(promotion)?;
+    operator.wait(WITHDRAWAL_US)?;
+    let is_promoted = site.contains(&operator.await_voters(&[&old, &site])?);
+    if !is_promoted {
+        ensure!(!response.is_success(), "a promotion was undone after it had answered {response}");
+        operator.note("the promotion came to nothing");
+        return operator.judge_load(None);
+    }
+    ensure!(response.status != 400, "a promotion took effect after it had answered {response}");
+    operator.note("the promotion prevailed");
+    let served = operator.served([Role::Writer.at(&site), Role::Reader.at(&site)].concat());
+    let promoted = served.filter(|request| position(request).is_some_and(|(epoch, _)| epoch > old_epoch));
+    let apart_us = promoted.map(|request| request.returned_us).min().unwrap_or(operator.now_us());
+    let answer = operator.insist(site[0], || promote('b'))?;
+    let fork = fork_of(operator, &answer, old_epoch, apart_us)?;
+    activate(operator, site[0])?;
+    operator.judge_load(Some(fork))
+}
+
+/// Two operators promote two zones at once, which may or may not reach each other. One state remains, whole and unmixed.
+pub fn rivals(operator: &mut Operator<'_>) -> Result<()> {
+    let plan = operator.plan;
+    let [old, second, third] = ['a', 'b', 'c'].map(|zone| plan.site(zone));
+    write_mark(operator, old[0], "shared")?;
+    ensure!(has_mark(operator, "shared")?, "a write is lost without any fault");
+    let are_apart = operator.below(2) == 0;
+    operator
+        .cut(&[plan.links_of(&old), plan.links_of(if are_apart { &second[..] } else { &[] })].concat())?;
+    write_mark(operator, old[0], "only-at-a")?;
+    operator.insist(second[0], || dry_run('b'))?;
+    let one = operator.send(second[0], promote('b'))?;
+    operator.hesitate()?;
+    let other = operator.send(third[0], promote('c'))?;
+    let answers = [operator.receive(&one)?, operator.receive(&other)?];
+    let rivals = [('b', &second, "only-at-b"), ('c', &third, "only-at-c")];
+    if are_apart {
+        operator.note("two zones were promoted apart from each other");
+        for (zone, site, mark) in rivals {
+            operator.insist(site[0], || promote(zone))?;
+            write_mark(operator, site[0], mark)?;
+        }
+    } else {
+        operator.note("two zones that reach each other were promoted at once");
+    }
+    operator.cut(&[])?;
+    operator.wait(WITHDRAWAL_US)?;
+    let leader = operator.await_voters(&[&old, &second, &third])?;
+    let is_undone = old.contains(&leader);
+    ensure!(
+        !is_undone || !(are_apart || answers.iter().any(|answer| answer.is_success())),
+        "a promotion was undone"
+    );
+    ensure!(has_mark(operator, "shared")?, "a write that all nodes had is lost");
+    for (zone, site, mark) in rivals.into_iter().filter(|_| are_apart).chain([('a', &old, "only-at-a")]) {
+        if site.contains(&leader) {
+            ensure!(has_mark(operator, mark)?, "zone {zone} has prevailed without its own write");
+        } else {
+            ensure!(
+                !has_mark(operator, mark)?,
+                "a write of zone {zone} was merged into the state of another"
+            );
+            expect_listed(operator, site, mark)?;
+        }
+    }
+    operator.start_load()?;
+    operator.wait(2 * SECOND_US)?;
+    operator.judge_load(None)
+}
+
+fn write_mark(operator: &mut Operator<'_>, node: usize, mark: &str) -> Result<()> {
+    operator
+        .insist(node, || Request::post(&format!("secret/data/{mark}"), json!({ "data": { "value": 0 } })))
+        .map(drop)
+}
+
+/// All nodes must agree.
+fn has_mark(operator: &mut Operator<'_>, mark: &str) -> Result<bool> {
+    let mut found = Vec::new();
+    for node in 0..operator.plan.nodes.len() {
+        found.push(operator.eventually(|operator| {
+            let response = operator.ask(node, Request::get(&format!("secret/data/{mark}")))?;
+            let is_there = matches!(response.status, 200 | 404).then(|| response.is_success());
+            Ok(is_there.ok_or_else(|| format!("{} answers a read with {response}", name(node))))
+        })?);
+    }
+    ensure!(found.iter().all(|at| *at == found[0]), "only some nodes have the secret {mark}: {found:?}");
+    Ok(found[0])
+}
+
+/// Some node of a superseded site lists the secret among the lost writes.
+fn expect_listed(operator: &mut Operator<'_>, site: &[usize], mark: &str) -> Result<()> {
+    if !operator.testbed.keeps_superseded_data() {
+        return Ok(());
+    }
+    operator.eventually(|operator| {
+        let node = operator.pick(site);
+        let response = operator.ask(node, Request::get("sys/cluster/lost"))?;
+        let is_listed = response.body["data"]["changes"].to_string().contains(mark);
+        Ok(if is_listed { Ok(()) } else { Err(format!("the lost secret {mark} is not listed: {response}")) })
+    })?;
+    operator.note("a lost write was listed");
+    Ok(())
+}

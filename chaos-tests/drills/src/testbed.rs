@@ -1,0 +1,76 @@
+//! What a drill needs of its surroundings. Nodes are numbered from 0, and named from `n1`.
+
+use std::sync::mpsc::Receiver;
+
+use anyhow::Result;
+use serde_json::Value;
+
+pub const SECOND_US: u64 = 1_000_000;
+
+/// It is sent with a root token, from the site of the node that is asked.
+pub struct Request {
+    pub path: String,
+    /// With one it is a POST, else a GET.
+    pub body: Option<Value>,
+    pub max_stale_ms: Option<u64>,
+}
+
+impl Request {
+    pub(crate) fn get(path: &str) -> Self {
+        Self { path: path.to_owned(), body: None, max_stale_ms: None }
+    }
+
+    pub fn post(path: &str, body: Value) -> Self {
+        Self { body: Some(body), ..Self::get(path) }
+    }
+}
+
+#[derive(Default)]
+pub struct Response {
+    /// 0 if there was no answer.
+    pub status: u16,
+    pub body: Value,
+    pub index: Option<u64>,
+    pub stale_for_ms: Option<u64>,
+}
+
+impl Response {
+    pub fn is_success(&self) -> bool {
+        (200..300).contains(&self.status)
+    }
+}
+
+impl std::fmt::Display for Response {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} {}", self.status, self.body[if self.is_success() { "data" } else { "errors" }])
+    }
+}
+
+/// Its sender is dropped if the connection breaks.
+pub type Pending = Receiver<Response>;
+
+pub trait Testbed {
+    fn now_us(&self) -> u64;
+
+    /// The Unix time at which [`Testbed::now_us`] was 0.
+    fn origin_us(&self) -> u64;
+
+    /// Lets a few milliseconds pass at most.
+    fn tick(&mut self) -> Result<()>;
+
+    fn send(&mut self, node: usize, request: Request) -> Result<Pending>;
+
+    /// Nothing passes between the nodes of each pair any more, and all other links are whole.
+    fn cut(&mut self, pairs: &[(usize, usize)]) -> Result<()>;
+
+    /// Whether the last call of [`Testbed::cut`] has yet to take its full effect.
+    fn is_cutting(&self) -> bool;
+
+    fn kill(&mut self, node: usize) -> Result<()>;
+
+    /// Starts a node that was killed, and sees to it that it gets unsealed.
+    fn start(&mut self, node: usize) -> Result<()>;
+
+    /// Whether a fenced node sets its data aside. Else the testbed gives it an empty disk.
+    fn keeps_superseded_data(&self) -> bool;
+}

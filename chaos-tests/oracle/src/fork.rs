@@ -1,0 +1,99 @@
+//! A history in which a second site was promoted: two branches with a common beginning, each that of one correct server.
+//!
+//! An answer's index says which branch gave it. The promoted branch must have all that the promotion said it has, and neither
+//! branch may show what was written to the other once they were apart.
+
+use crate::history::{Action, Operation, Outcome};
+use crate::judge::{Report, judge};
+
+/// The bits of `X-Conclave-Index` from this one on are the number of the epoch.
+const EPOCH_SHIFT: u32 = 40;
+
+/// The epoch and the log index of an answer.
+#[must_use]
+pub fn position(operation: &Operation) -> Option<(u64, u64)> {
+    let Outcome::Ok(answer) = &operation.outcome else { return None };
+    answer.index.map(|index| (index >> EPOCH_SHIFT, index % (1 << EPOCH_SHIFT)))
+}
+
+#[derive(Debug, Clone, Copy)]
+pub struct Fork {
+    pub old_epoch: u64,
+    /// The promotion claims to have every write that was acknowledged before.
+    pub complete_until_us: u64,
+    /// And the log up to here, as it was when the sites parted.
+    pub cut_index: Option<u64>,
+    /// No write that began later can be in both branches.
+    pub apart_us: u64,
+}
+
+impl Fork {
+    /// The reports on the old branch and on the promoted one.
+    #[must_use]
+    pub fn judge(&self, history: &[Operation]) -> [Report; 2] {
+        let [mut old, promoted] = [false, true].map(|promoted| {
+            judge(
+                &history.iter().filter_map(|operation| self.seen_by(promoted, operation)).collect::<Vec<_>>(),
+            )
+        });
+        // The old branch ends without final reads.
+        for verdict in old.verdicts.iter_mut().filter(|verdict| verdict.checker == "acknowledged") {
+            verdict.undecided.clear();
+        }
+        [old, promoted]
+    }
+
+    fn seen_by(&self, promoted: bool, operation: &Operation) -> Option<Operation> {
+        let (epoch, index) = position(operation).unwrap_or((self.old_epoch, u64::MAX));
+        if !matches!(operation.outcome, Outcome::Ok(_)) || (epoch > self.old_epoch) == promoted {
+            return Some(operation.clone());
+        }
+        if !matches!(operation.action, Action::Write { .. }) {
+            return None;
+        }
+        let may_be_shared = operation.invoked_us < self.apart_us;
+        let is_before_cut = may_be_shared && self.cut_index.is_some_and(|cut| index <= cut);
+        if promoted && (is_before_cut || operation.returned_us < self.complete_until_us) {
+            return Some(operation.clone());
+        }
+        may_be_shared.then(|| Operation { outcome: Outcome::Unknown, ..operation.clone() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::judge::Judgement::{self, Clean, Violated};
+    use crate::testing::{index, ok, read, write};
+
+    const FORK: Fork = Fork { old_epoch: 0, complete_until_us: 15_000, cut_index: None, apart_us: 35_000 };
+    const PROMOTED: u64 = (1 << EPOCH_SHIFT) + 3;
+
+    /// The old site writes 1 well before the sites part, 2 just before, and 3 afterwards.
+    fn judged(fork: Fork, later: &[Operation]) -> [Judgement; 2] {
+        let old =
+            [(0..10, 1), (20..30, 2), (40..50, 3)].map(|(ms, value)| index(ok(ms, write(value)), value));
+        fork.judge(&[&old[..], later].concat()).map(|report| report.judgement())
+    }
+
+    fn promoted_shows(fork: Fork, value: Option<u64>) -> Judgement {
+        judged(fork, &[index(read(60..70, value), PROMOTED)])[1]
+    }
+
+    #[test]
+    fn a_promotion_has_what_it_claims_and_nothing_from_after_the_parting() {
+        let shown = [None, Some(1), Some(2), Some(3)].map(|value| promoted_shows(FORK, value));
+        assert_eq!(shown, [Violated, Clean, Clean, Violated]);
+        assert_eq!(promoted_shows(Fork { cut_index: Some(2), ..FORK }, Some(1)), Violated);
+        assert_eq!(promoted_shows(Fork { complete_until_us: 55_000, ..FORK }, Some(2)), Violated);
+    }
+
+    #[test]
+    fn the_old_site_shows_its_own_writes_and_none_of_the_promoted() {
+        let old_shows = |value: u64| {
+            let (written, back) = (ok(60..70, write(4)), read(80..90, 4));
+            judged(FORK, &[index(written, PROMOTED), index(back, PROMOTED), index(read(95..99, value), 3)])
+        };
+        assert_eq!([2, 3, 4].map(old_shows), [[Violated, Clean], [Clean, Clean], [Violated, Clean]]);
+    }
+}

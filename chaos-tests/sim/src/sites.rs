@@ -1,0 +1,168 @@
+//! Runs a drill on simulated sites. Half of the kills are power cuts, and the nodes of each epoch are compared after every tick.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use conclave_drills::{Drill, Findings, Pending, Plan, Request, Response, Suffrage, Testbed};
+use conclave_node::raft::RaftOptions;
+use conclave_node::raft::follower_lease::Thresholds;
+use conclave_node::service::Consistency;
+use conclave_storage::types::Suffrage as Stored;
+use http::Method;
+use serde_json::{Value, json};
+
+use crate::disk::SimDisk;
+use crate::fleet::Fleet;
+use crate::host::{EPOCH_MS, Settings, Slot};
+use crate::invariants::Invariants;
+use crate::random::Dice;
+use crate::request;
+
+const FOUNDING_US: u64 = 60_000_000;
+/// A fenced node stays as it is for some hundred ticks.
+const EMPTIED_IN_THOUSAND: u64 = 3;
+
+struct Sites {
+    fleet: Fleet,
+    settings: Settings,
+    waiting: Vec<(Slot, SyncSender<Response>)>,
+    /// By the epoch's number and founder.
+    invariants: BTreeMap<(u64, u64), Invariants>,
+}
+
+/// Returns the findings, and a hash of the traffic.
+pub fn run(seed: u64, plan: &Plan, directory: &Path) -> Result<(Findings, u64)> {
+    let mut dice = Dice::new(seed);
+    let mut fleet = Fleet::new(&mut dice, directory, plan.nodes.len() as u64, "")?;
+    fleet.net.set_sites(plan.nodes.iter().map(|(zone, _)| *zone).collect(), plan.round_trip_us);
+    let eager = Thresholds { quiet: Duration::ZERO, questions: 0 };
+    let settings = Settings {
+        snapshot_after_entries: dice.range(100, 400),
+        entries_kept: *dice.pick(&[200, RaftOptions::default().entries_kept]),
+        follower_leases: *dice.pick(&[Thresholds::default(), eager]),
+        waits_as_default: true,
+    };
+    for (host, (zone, suffrage)) in fleet.hosts.iter_mut().zip(&plan.nodes) {
+        host.zone = zone.to_string();
+        host.suffrage = match suffrage {
+            Suffrage::Voter => Stored::Voter,
+            Suffrage::NonVoter => Stored::NonVoter,
+            Suffrage::Spare => Stored::Spare,
+        };
+        // Its limit for a takeover has no room for a second fault.
+        if plan.drill == Drill::ThreeSites {
+            host.disk.make_steady();
+        }
+    }
+    let mut sites = Sites { fleet, settings, waiting: Vec::new(), invariants: BTreeMap::new() };
+    sites.start(0)?;
+    sites.set_up("sys/init", &json!({}))?;
+    sites.set_up("sys/mounts/secret", &json!({ "type": "kv", "options": { "version": "2" } }))?;
+    (1..plan.nodes.len()).try_for_each(|node| sites.start(node))?;
+    Ok((conclave_drills::run(plan, &mut sites), sites.fleet.net.summary().trace))
+}
+
+impl Sites {
+    fn set_up(&mut self, path: &str, body: &Value) -> Result<()> {
+        loop {
+            let pending = self.send(0, Request::post(path, body.clone()))?;
+            while !self.waiting.is_empty() {
+                ensure!(self.fleet.now_us < FOUNDING_US, "the first node does not serve {path}");
+                self.tick()?;
+            }
+            if pending.recv()?.is_success() {
+                return Ok(());
+            }
+        }
+    }
+
+    fn deliver_answers(&mut self) -> Result<()> {
+        for (slot, client) in std::mem::take(&mut self.waiting) {
+            let answer = slot.lock().take();
+            if let Some(answer) = answer {
+                let (status, index, body) = (answer.status, answer.index, request::json_of(&answer)?);
+                let stale_for_ms = answer.stale_for.map(|age| age.as_millis() as u64);
+                let _gave_up = client.send(Response { status, body, index, stale_for_ms });
+            } else if Arc::strong_count(&slot) > 1 {
+                self.waiting.push((slot, client));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Testbed for Sites {
+    fn now_us(&self) -> u64 {
+        self.fleet.now_us
+    }
+
+    fn origin_us(&self) -> u64 {
+        EPOCH_MS * 1_000
+    }
+
+    fn tick(&mut self) -> Result<()> {
+        let _time = tracing::error_span!("at", ms = self.fleet.now_us / 1_000).entered();
+        self.fleet.tick()?;
+        let Fleet { now_us, hosts, dice, .. } = &mut self.fleet;
+        for host in hosts {
+            ensure!(!host.lost, "node {} has taken its data for damaged", host.node_id);
+            let Some(cluster) = host.cluster() else { continue };
+            let epoch = cluster.raft().roster().epochs.current();
+            let has_departed = cluster.raft().roster().epochs.departure().is_some();
+            drop(cluster);
+            if !has_departed {
+                self.invariants
+                    .entry((epoch.number, epoch.founder))
+                    .or_default()
+                    .check_node(*now_us, host)?;
+            } else if dice.chance(EMPTIED_IN_THOUSAND) {
+                self.invariants.values_mut().for_each(|invariants| invariants.forget(host.node_id));
+                host.empty(SimDisk::new(dice.split(), None))?;
+                host.start(&self.settings, *now_us)?;
+            }
+        }
+        self.deliver_answers()
+    }
+
+    fn send(&mut self, node: usize, request: Request) -> Result<Pending> {
+        let method = if request.body.is_some() { Method::POST } else { Method::GET };
+        let mut call = request::call(&method, &request.path, &[], &request.body.unwrap_or_default())?;
+        if let Some(ms) = request.max_stale_ms {
+            call.headers.consistency = Consistency::Stale { bound: Duration::from_millis(ms) };
+        }
+        let (client, pending) = sync_channel(1);
+        self.waiting.push((self.fleet.hosts[node].ask(call), client));
+        Ok(pending)
+    }
+
+    fn cut(&mut self, pairs: &[(usize, usize)]) -> Result<()> {
+        let Fleet { net, hosts, .. } = &self.fleet;
+        net.heal();
+        for (one, other) in pairs.iter().map(|(one, other)| (hosts[*one].node_id, hosts[*other].node_id)) {
+            net.block(one, other);
+            net.block(other, one);
+        }
+        Ok(())
+    }
+
+    fn is_cutting(&self) -> bool {
+        false
+    }
+
+    fn kill(&mut self, node: usize) -> Result<()> {
+        self.fleet.hosts[node].crash(self.fleet.dice.chance(500));
+        Ok(())
+    }
+
+    fn start(&mut self, node: usize) -> Result<()> {
+        self.fleet.hosts[node].start(&self.settings, self.fleet.now_us)
+    }
+
+    fn keeps_superseded_data(&self) -> bool {
+        false
+    }
+}
