@@ -45,6 +45,7 @@ mod parts;
 #[cfg(feature = "planted-bugs")]
 mod planted;
 mod program;
+mod promotion;
 mod proxies;
 mod recover;
 mod released;

@@ -6,6 +6,7 @@ mod consensus;
 mod follower_leases;
 mod members;
 mod older_copies;
+mod promotions;
 
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;

@@ -175,6 +175,10 @@ const SWITCH: &[Field] = &[
     text("zone", "The zone whose nodes become the voters.").required(),
     boolean("force", "Go ahead even if fewer than three voters remain."),
 ];
+const ZONE_PROMOTION: &[Field] = &[
+    text("zone", "The zone of this node. Its members become the voters.").required(),
+    boolean("dry_run", "Only check whether it is possible, and report what may be lost."),
+];
 const AUTOPILOT: &[Field] = &[
     boolean("cleanup_dead_servers", "Remove dead members automatically."),
     duration("dead_server_last_contact_threshold", "A member is dead after this silence. Default: 24h."),

@@ -1,0 +1,132 @@
+//! Promotions of a zone that are disturbed. Node 1 is the old site, and nodes 2 to 4 are the zone.
+
+use conclave_proto::peer::{Departure, FoundEpochRequest};
+use conclave_storage::types::{Node, Suffrage};
+
+use super::{Cluster, eventually};
+use crate::RaftNode;
+use crate::promotion::PromotionError;
+
+const ZONE: &str = "b";
+
+async fn two_sites() -> Cluster {
+    let mut cluster = Cluster::start(1).await;
+    for node_id in 2..=4 {
+        add(&mut cluster, node_id, ZONE).await;
+    }
+    put_everywhere(&cluster, "common").await;
+    cluster
+}
+
+async fn add(cluster: &mut Cluster, node_id: u64, zone: &str) {
+    cluster.boot(node_id).await;
+    let node = &Node { zone: zone.to_owned(), suffrage: Suffrage::NonVoter, ..cluster.info(node_id) };
+    cluster.change(|membership| async move { membership.add_learner(node_id, node.clone()).await }).await;
+}
+
+async fn put_everywhere(cluster: &Cluster, key: &str) -> u64 {
+    let revision = cluster.put(key, "1").await;
+    for node in cluster.running().filter(|node| !node.fence.is_fenced()) {
+        assert!(node.read(key).await.is_some());
+    }
+    revision
+}
+
+/// Returns when the node's threads have ended.
+async fn end(cluster: &mut Cluster, node_id: u64) {
+    cluster.kill(node_id).await;
+    drop(cluster.open(node_id).await);
+}
+
+async fn departure(node: &RaftNode) -> Departure {
+    eventually("the node is fenced", || node.roster().epochs.departure().filter(|_| node.fence.is_fenced()))
+        .await
+}
+
+/// Leaves all nodes down, and each of `founders` in an epoch that no other has heard of.
+async fn interrupted(founders: &[u64]) -> Cluster {
+    let mut cluster = two_sites().await;
+    for node_id in 1..=4 {
+        end(&mut cluster, node_id).await;
+    }
+    for &founder in founders {
+        cluster.restart(founder).await;
+        let request = FoundEpochRequest { zone: ZONE.to_owned(), number: 1, dry_run: false };
+        cluster.node(founder).promotions.found(request).await.unwrap();
+        end(&mut cluster, founder).await;
+    }
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_requests_make_one_promotion_from_the_longest_log_and_all_who_have_more_are_fenced() {
+    let mut cluster = two_sites().await;
+    let refused = cluster.node(2).promotions.promote(ZONE, false).await;
+    assert_eq!(refused, Err(PromotionError::StillAnswers("n1".to_owned())));
+    end(&mut cluster, 4).await;
+    let cut = put_everywhere(&cluster, "kept").await;
+    end(&mut cluster, 3).await;
+    put_everywhere(&cluster, "lost").await;
+    for node_id in [1, 2] {
+        end(&mut cluster, node_id).await;
+    }
+    for node_id in [3, 4] {
+        cluster.restart(node_id).await;
+    }
+    let promote = |node_id| cluster.node(node_id).promotions.promote(ZONE, false);
+    let (one, other) = tokio::join!(promote(3), promote(4));
+    assert_eq!(one, other);
+    assert_eq!(one.map(|promotion| (promotion.epoch().founder, promotion.cut_index())), Ok((3, cut)));
+    put_everywhere(&cluster, "new").await;
+
+    for node_id in [1, 2] {
+        cluster.restart(node_id).await;
+        let node = cluster.node(node_id);
+        assert_eq!(departure(node).await.shared_index, cut);
+        assert!(node.read_stale("lost").is_some() && node.read_stale("new").is_none());
+        end(&mut cluster, node_id).await;
+    }
+    add(&mut cluster, 5, "a").await;
+    for node in cluster.running() {
+        assert!(node.read("kept").await.is_some() && node.read("lost").await.is_none());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn of_two_interrupted_promotions_one_completes_by_itself() {
+    let mut cluster = interrupted(&[2, 3]).await;
+    for node_id in [3, 4] {
+        cluster.restart(node_id).await;
+    }
+    put_everywhere(&cluster, "new").await;
+    cluster.restart(2).await;
+    assert_eq!(departure(cluster.node(2)).await.epoch, Some(cluster.node(3).roster().epochs.current()));
+    assert!(cluster.node(2).read_stale("new").is_none());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_higher_ballot_takes_in_rival_founders_and_a_node_that_was_away() {
+    let mut cluster = interrupted(&[2, 3]).await;
+    for node_id in [2, 3] {
+        cluster.restart(node_id).await;
+    }
+    assert!(cluster.node(2).promotions.promote(ZONE, false).await.unwrap().epoch().number > 1);
+    cluster.restart(4).await;
+    put_everywhere(&cluster, "new").await;
+    assert!(cluster.running().all(|node| !node.fence.is_fenced() && node.read_stale("common").is_some()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_interrupted_promotion_is_given_up_when_the_old_site_works_again() {
+    let mut cluster = interrupted(&[2]).await;
+    for node_id in [1, 3, 4] {
+        cluster.restart(node_id).await;
+    }
+    put_everywhere(&cluster, "back").await;
+    let term = cluster.node(1).metrics().current_term;
+    cluster.restart(2).await;
+    assert_eq!(departure(cluster.node(2)).await.promotion, None);
+    put_everywhere(&cluster, "later").await;
+    assert_eq!(cluster.node(1).metrics().current_term, term);
+    assert_eq!(cluster.running().filter(|node| node.fence.is_fenced()).count(), 1);
+}
