@@ -74,8 +74,9 @@ impl Log {
     }
 
     /// Whether the promoted history can continue this log. As in any election, a node supports no candidate that has less than itself.
-    fn fits(&self, promotion: &Promotion, is_committed: bool) -> bool {
-        let is_not_ahead = is_committed || self.last <= promotion.cut.as_ref().map(log_id_from_proto);
+    /// Nor does it follow later: it may have the only copy of acknowledged writes.
+    fn fits(&self, promotion: &Promotion) -> bool {
+        let is_not_ahead = self.last <= promotion.cut.as_ref().map(log_id_from_proto);
         is_not_ahead && self.fixed_index <= self.shared_index(promotion)
             || planted::is(Bug::PromotedFromBehind)
     }
@@ -238,17 +239,13 @@ impl Promotions {
         }
         let is_free = epoch.number > state.epoch().number && epoch.number >= state.ballot;
         let is_willing = is_committed || !self.has_leader(&state) || planted::is(Bug::PromotedWhileAnswering);
-        if is_free
-            && is_willing
-            && promotion.voters.contains(node_id)
-            && self.log().await?.fits(&promotion, is_committed)
-        {
+        if is_free && is_willing && promotion.voters.contains(node_id) && self.log().await?.fits(&promotion) {
             if !self.startup_gate.is_open() {
                 // Its data may be an older copy.
                 return Ok(());
             }
             // A message that was on its way to Raft may have changed the log.
-            if self.leave_for(epoch.number).await?.fits(&promotion, is_committed) {
+            if self.leave_for(epoch.number).await?.fits(&promotion) {
                 return self.enter(promotion, is_committed);
             }
         }
@@ -357,7 +354,9 @@ impl Promotions {
         let log = self.log().await?;
         self.note_commit()?;
         let state = self.epochs().state();
-        if state.is_settled() || state.epoch() != epoch || self.parts().fence.is_fenced() {
+        // A node that was admitted into the epoch has no part in its promotion.
+        let is_newcomer = state.active().is_some() && state.record.promotion.is_none();
+        if state.is_settled() || is_newcomer || state.epoch() != epoch || self.parts().fence.is_fenced() {
             return Ok(());
         }
         let voters = state.record.promotion.as_ref().map_or(&[][..], |promotion| &promotion.voters);
