@@ -154,6 +154,7 @@ fn only_these_routes_need_sudo() {
         "sys/cluster/lost Read",
         "sys/cluster/lost-snapshot/{name} Read",
         "sys/cluster/lost/{name} Read Delete",
+        "sys/cluster/promote Write",
         "sys/cluster/switch Write",
         "sys/config/auditing/request-headers Read",
         "sys/config/auditing/request-headers/{name} Read Write Delete",
