@@ -23,6 +23,7 @@ pub fn run(plan: &Plan, testbed: &mut dyn Testbed) -> Findings {
         Drill::Promotion => promotion::there_and_back,
         Drill::DisturbedPromotion => promotion::disturbed,
         Drill::RivalPromotions => promotion::rivals,
+        Drill::CrashedPromotion => promotion::crashed,
     };
     let mut operator = operator::Operator::new(plan, testbed);
     let formed = operator.await_voters(&[&plan.voters()]);

@@ -15,6 +15,8 @@ pub enum Drill {
     Promotion,
     DisturbedPromotion,
     RivalPromotions,
+    /// For a testbed that ends and restarts nodes at a fail point. No seed draws it.
+    CrashedPromotion,
 }
 
 impl Drill {
@@ -36,6 +38,7 @@ impl Drill {
             Self::Promotion => "promotion",
             Self::DisturbedPromotion => "disturbed-promotion",
             Self::RivalPromotions => "rival-promotions",
+            Self::CrashedPromotion => "crashed-promotion",
         }
     }
 }
@@ -75,7 +78,9 @@ impl Plan {
             Drill::ThreeSites if random::next(&mut random).is_multiple_of(2) => ["abc", "", ""],
             Drill::ThreeSites => ["aabbc", "", ""],
             Drill::Spares => ["abc", "a", "ab"],
-            Drill::Switch | Drill::Promotion | Drill::DisturbedPromotion => ["aaa", "bbb", ""],
+            Drill::Switch | Drill::Promotion | Drill::DisturbedPromotion | Drill::CrashedPromotion => {
+                ["aaa", "bbb", ""]
+            }
             Drill::RivalPromotions => ["a", "bbbccc", ""],
         };
         let groups = zones.into_iter().zip([Suffrage::Voter, Suffrage::NonVoter, Suffrage::Spare]);

@@ -159,10 +159,12 @@ pub fn disturbed(operator: &mut Operator<'_>) -> Result<()> {
     part(operator, &site)?;
     let (apart_us, node) = (operator.now_us(), operator.pick(&site));
     operator.insist(node, || dry_run('b'))?;
-    // Most of a promotion's time goes into waiting for the old site. A dry run tells when the steps that matter begin.
+    // Most of a promotion's time goes into waiting for the old site. Its steps follow waits as long as a dry run's.
     let asked_us = operator.now_us();
     operator.insist(node, || dry_run('b'))?;
-    let checks_us = operator.now_us() - asked_us;
+    let survey_us = operator.now_us() - asked_us;
+    let any_us = operator.below(3 * survey_us);
+    let step_us = operator.pick(&[survey_us, 2 * survey_us, any_us]);
     let mut sent = vec![operator.send(node, promote('b'))?];
     match operator.below(5) {
         0 => {
@@ -172,7 +174,7 @@ pub fn disturbed(operator: &mut Operator<'_>) -> Result<()> {
             sent.push(operator.send(other, promote('b'))?);
         }
         1 | 2 => {
-            operator.wait(checks_us)?;
+            operator.wait(step_us)?;
             operator.hesitate()?;
             operator.note("nodes were killed during a promotion");
             let victims = operator.pick(&[&site[..1], &site[1..2], &site[2..], &site[1..], &site[..]]);
@@ -186,7 +188,7 @@ pub fn disturbed(operator: &mut Operator<'_>) -> Result<()> {
         _ => {
             // New connections take their time.
             let early_us = operator.below(4 * operator.plan.round_trip_us);
-            operator.wait(checks_us.saturating_sub(early_us))?;
+            operator.wait(step_us.saturating_sub(early_us))?;
             operator.hesitate()?;
             return old_site_returns(operator, &sent[0], old_epoch);
         }
@@ -196,6 +198,23 @@ pub fn disturbed(operator: &mut Operator<'_>) -> Result<()> {
             operator.note("a promotion had to be repeated");
         }
     }
+    repeat_until_promoted(operator, node, old_epoch, apart_us)
+}
+
+/// The testbed disturbs the promotion.
+pub fn crashed(operator: &mut Operator<'_>) -> Result<()> {
+    let (site, old_epoch) = (operator.plan.site('b'), operator.start_load()?);
+    let (node, apart_us) = (part(operator, &site)?, operator.now_us());
+    repeat_until_promoted(operator, node, old_epoch, apart_us)
+}
+
+fn repeat_until_promoted(
+    operator: &mut Operator<'_>,
+    node: usize,
+    old_epoch: u64,
+    apart_us: u64,
+) -> Result<()> {
+    let site = operator.plan.site('b');
     let answer = operator.insist(node, || promote('b'))?;
     operator.note("a site was promoted");
     let fork = fork_of(operator, &answer, old_epoch, apart_us)?;

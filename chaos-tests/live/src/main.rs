@@ -40,6 +40,7 @@ use std::time::Instant;
 
 use anyhow::Context as _;
 use clap::Parser as _;
+use conclave_drills::{Drill, Plan};
 use conclave_stress::syncs::Syncs;
 
 use crate::agents::Agents;
@@ -102,16 +103,22 @@ fn chaos(arguments: &Arguments) -> anyhow::Result<Report> {
             settings.kinds.retain(|kind| !kind.bends_clock());
             anyhow::ensure!(!settings.kinds.is_empty(), NO_FAKETIME);
         }
-        let limits: Vec<_> = unbent.then(|| NO_FAKETIME.to_owned()).into_iter().collect();
+        let limits = unbent.then(|| NO_FAKETIME.to_owned()).into_iter().collect();
+        let at_sites: Vec<_> = settings.points.extract_if(.., |row| crash::needs_sites(row)).collect();
+        for point in at_sites.iter().filter(|_| number == 0) {
+            let plan = Plan::draw(settings.seed, Some(Drill::CrashedPromotion));
+            sum.add(drill(arguments, &Settings { points: vec![*point], ..settings.clone() }, plan)?);
+            sum.write(&arguments.out)?;
+        }
+        if settings.points.is_empty() && !at_sites.is_empty() {
+            break;
+        }
         if !arguments.only_sites {
-            sum.add(one(arguments, &settings, nodes, limits.clone())?);
+            sum.add(one(arguments, &settings, nodes, limits)?);
             sum.write(&arguments.out)?;
         }
         if let Some(plan) = arguments.drill(settings.seed) {
-            say(format_args!("drill {plan}"));
-            let nodes = plan.nodes.len();
-            (settings.drill, settings.kinds) = (Some(plan), Vec::new());
-            sum.add(one(arguments, &settings, nodes, limits)?);
+            sum.add(drill(arguments, &settings, plan)?);
             sum.write(&arguments.out)?;
         }
         let has_enough = arguments.crash_hits.is_some_and(|wanted| sum.crashes.fewest() >= wanted);
@@ -120,6 +127,12 @@ fn chaos(arguments: &Arguments) -> anyhow::Result<Report> {
         }
     }
     Ok(sum)
+}
+
+fn drill(arguments: &Arguments, settings: &Settings, plan: Plan) -> anyhow::Result<Report> {
+    say(format_args!("drill {plan}"));
+    let nodes = plan.nodes.len();
+    one(arguments, &Settings { drill: Some(plan), kinds: Vec::new(), ..settings.clone() }, nodes, Vec::new())
 }
 
 fn one(
@@ -181,7 +194,7 @@ async fn broken(
     let disks = match settings.diskless {
         Some(_) => Disks::plain(net.nodes(), folder)?,
         // An image would keep the paths of deleted audit logs.
-        None if settings.is_soak || settings.drill.is_some() => Disks::plain(net.nodes(), folder)?,
+        None if settings.is_soak => Disks::plain(net.nodes(), folder)?,
         None if settings.kinds.contains(&Kind::WriteFlood) => {
             Disks::of_size(net.run(), net.nodes(), folder, disk::LARGE_IMAGE_BYTES).await?
         }
@@ -211,7 +224,7 @@ async fn broken(
     client::create_mounts(&cluster.api(0)).await?;
     say("the cluster serves");
     match &settings.drill {
-        Some(plan) => sites::run(Arc::new(cluster), plan, settings.seed, folder).await,
+        Some(plan) => sites::run(Arc::new(cluster), plan, settings, folder).await,
         None => run::run(&cluster, settings, folder, database).await,
     }
 }

@@ -38,6 +38,7 @@ use crate::soak::{self, Soak};
 const SETTLE: Duration = Duration::from_secs(3);
 
 /// The parameters of one run; with the seed, the run can be repeated.
+#[derive(Clone)]
 pub struct Settings {
     pub seed: u64,
     pub lasts: Duration,

@@ -12,13 +12,15 @@ use tokio::runtime::Handle;
 use tokio::task::{JoinHandle, JoinSet};
 
 use crate::availability::stalls::{self, STARVED, Sample};
-use crate::cluster::{Cluster, Health, NON_VOTER, SPARE, Variable};
+use crate::cluster::{Cluster, Health, NON_VOTER, SPARE, Variable, Way};
 use crate::invariant::secrecy::Canary;
 use crate::invariant::{audit_logs, states};
-use crate::logs;
 use crate::net::{Cuts, Net, Wire};
+use crate::random::Random;
 use crate::recorder::Recorder;
 use crate::report::{Counts, Report};
+use crate::run::Settings;
+use crate::{crash, logs};
 
 const TICK: Duration = Duration::from_millis(2);
 const HEALTH_POLL: Duration = Duration::from_millis(200);
@@ -40,7 +42,15 @@ pub async fn lay_out(plan: &Plan, net: &Net) -> Result<Vec<Variable>> {
     Ok(settings)
 }
 
-pub async fn run(cluster: Arc<Cluster>, plan: &Plan, seed: u64, folder: &Path) -> Result<Report> {
+pub async fn run(cluster: Arc<Cluster>, plan: &Plan, settings: &Settings, folder: &Path) -> Result<Report> {
+    let seed = settings.seed;
+    // By default a power cut, which asks more than an abort.
+    let crash = settings.points.first().zip(settings.ways.last().copied());
+    if let Some((point, way)) = crash {
+        for node in 0..cluster.nodes() {
+            cluster.arm(node, &crash::setting(point.name, way, 0)).await?;
+        }
+    }
     let canary = Canary::plant(&cluster, seed).await?;
     let (recorder, ended) = (Recorder::new(&folder.join("history.jsonl"))?, Arc::new(AtomicBool::new(false)));
     let watch = tokio::spawn(stalls::watch(folder.join("stalls"), Arc::clone(&ended)));
@@ -52,6 +62,8 @@ pub async fn run(cluster: Arc<Cluster>, plan: &Plan, seed: u64, folder: &Path) -
         http: reqwest::Client::builder().no_proxy().build()?,
         tasks: JoinSet::new(),
         cutting: None,
+        crash: crash.map(|(_, way)| way),
+        seed,
         run,
     };
     let own = plan.clone();
@@ -67,6 +79,11 @@ pub async fn run(cluster: Arc<Cluster>, plan: &Plan, seed: u64, folder: &Path) -
     report.faults.insert(plan.drill.name().to_owned(), Counts { made: 1, counted: 1, at_leader: 0 });
     report.met = findings.counts();
     report.met.insert("a miss in a drill was excused by a slow machine".to_owned(), excused);
+    if let Some((point, way)) = crash {
+        let hits = cluster.crashed().len() as u64;
+        report.met.insert(format!("{} at {}", way.name(), point.name), hits);
+        report.violations.extend((hits == 0).then(|| format!("no node has passed {}", point.name)));
+    }
     report.sites_ms = findings.times_ms;
     if findings.violations.is_empty() {
         let states = states::compare(&cluster).await;
@@ -105,8 +122,24 @@ struct Sites {
     http: reqwest::Client,
     tasks: JoinSet<()>,
     cutting: Option<JoinHandle<Result<()>>>,
+    /// How each node ends when it first passes the fail point.
+    crash: Option<Way>,
+    seed: u64,
     /// Closed when the run is interrupted.
     run: tokio::sync::oneshot::Sender<()>,
+}
+
+impl Sites {
+    fn restart_crashed(&mut self, way: Way) -> Result<()> {
+        for node in 0..self.cluster.nodes() {
+            let crashed = self.cluster.has_crashed(node, way, Random::part(self.seed, node as u64));
+            if Handle::current().block_on(crashed)?.is_some() {
+                Handle::current().block_on(self.cluster.arm(node, ""))?;
+                self.start(node)?;
+            }
+        }
+        Ok(())
+    }
 }
 
 impl Testbed for Sites {
@@ -127,7 +160,10 @@ impl Testbed for Sites {
         if let Some(cutting) = self.cutting.take_if(|cutting| cutting.is_finished()) {
             Handle::current().block_on(cutting)??;
         }
-        self.cluster.note_deaths();
+        match self.crash {
+            Some(way) => self.restart_crashed(way)?,
+            None => self.cluster.note_deaths(),
+        }
         let deaths = self.cluster.deaths();
         ensure!(deaths.is_empty(), "{}", deaths.join("; "));
         Ok(())

@@ -101,7 +101,7 @@ impl Harness {
             anyhow::bail!("{name} fails without any bug: {wrong}");
         }
         let began = Instant::now();
-        let runs = if way == Way::Sim { 1 } else { RUNS };
+        let runs = if matches!(way, Way::Sim | Way::Drill(_)) { 1 } else { RUNS };
         let mut operations = None;
         let mut said = String::from("nothing");
         let mut caught = false;
@@ -126,7 +126,8 @@ impl Harness {
                 self.chaos(bug, way, faults, clients, &folder.join(file_name(faults)), run)
             }
             Way::Soak => self.chaos(bug, way, CALM, FEW, &folder.join("soak"), run),
-            Way::Sim => self.simulate(bug, &folder.join("sim")),
+            Way::Sim => self.simulate(bug, None, &folder.join("sim")),
+            Way::Drill(name) => self.simulate(bug, Some(name), &folder.join(name)),
         }
     }
 
@@ -203,12 +204,18 @@ impl Harness {
         Ok(RunResult { wrong, operations: Some(report.operations.all) })
     }
 
-    fn simulate(&self, bug: Option<&PlantedBug>, folder: &Path) -> anyhow::Result<RunResult> {
+    fn simulate(
+        &self,
+        bug: Option<&PlantedBug>,
+        drill: Option<&str>,
+        folder: &Path,
+    ) -> anyhow::Result<RunResult> {
         std::fs::create_dir_all(folder)?;
         let report = folder.join("report.json");
-        let seeds = if bug.is_some() { SIM_SEEDS } else { SIM_CLEAN_SEEDS };
+        let seeds = if bug.is_some() && drill.is_none() { SIM_SEEDS } else { SIM_CLEAN_SEEDS };
         let mut command = Command::new(&self.sim);
         command.args(["many", "--stop", "--seeds", &seeds.to_string(), "--from", &self.seed.to_string()]);
+        command.args(drill.into_iter().flat_map(|name| ["--only-sites", "--drill", name]));
         command.arg("--out").arg(&report).env_remove(planted::VARIABLE);
         if let Some(row) = bug {
             command.env(planted::VARIABLE, row.name);
@@ -239,6 +246,7 @@ pub fn describe(way: Way) -> String {
         Way::Test { program, name } => format!("test {program} {name}"),
         Way::Chaos { faults, clients } => format!("chaos with {faults}, {clients} clients a node"),
         Way::Soak => "a short soak".to_owned(),
+        Way::Drill(name) => format!("the simulated drill {name}"),
         Way::Sim => "simulated clusters".to_owned(),
     }
 }

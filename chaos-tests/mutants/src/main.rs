@@ -95,7 +95,7 @@ fn mutants(arguments: &Arguments) -> anyhow::Result<bool> {
             let kind = match way {
                 Way::Test { .. } => Only::Tests,
                 Way::Chaos { .. } | Way::Soak => Only::Chaos,
-                Way::Sim => Only::Sim,
+                Way::Sim | Way::Drill(_) => Only::Sim,
             };
             if arguments.only.is_some_and(|only| only != kind) {
                 continue;

@@ -17,6 +17,8 @@ pub enum Way {
     Soak,
     /// Simulated clusters: some seed is not clean, and all are without the bug.
     Sim,
+    /// The same with only this drill of sites.
+    Drill(&'static str),
 }
 
 /// Only clients, and an operator that fetches snapshots now and then.
@@ -117,6 +119,9 @@ pub fn ways(bug: Bug) -> Vec<Way> {
         Bug::KeyVersionsRolledBack => vec![OBJECTS, chaos("restore")],
         Bug::LateChangesUnmerged => vec![chaos("restore")],
         Bug::OffboardingSkipsTrash => vec![CREDENTIALS],
+        Bug::OldSiteNotFenced | Bug::EpochsMixed | Bug::PromotedWhileAnswering | Bug::PromotedFromBehind => {
+            vec![Way::Drill("promotion")]
+        }
         Bug::MemoryLeaked => vec![Way::Soak],
         Bug::ObjectsUnprotected => vec![OBJECTS],
         Bug::CrlUnguarded => vec![test(PKI, "tests::invariants::a_crl_number_has_one_content")],

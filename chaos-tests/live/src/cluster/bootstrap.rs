@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::{Clocks, Cluster, ClusterOptions, Health, Keys, NON_VOTER, SPARE, name};
+use super::{Clocks, Cluster, ClusterOptions, Health, Keys, name};
 use crate::net::Net;
 
 /// How long each step may take on a machine that has much else to do.
@@ -100,11 +100,9 @@ impl Cluster {
 
     /// Joined nodes become voters when they have caught up.
     async fn await_voters(&self) -> anyhow::Result<()> {
-        let voteless =
-            self.environment.iter().filter(|set| [NON_VOTER, SPARE].contains(&set.name.as_str())).count();
         let began = Instant::now();
         while began.elapsed() < STEP_MAX {
-            if self.voters().await + voteless == self.nodes() {
+            if self.voters().await + self.voteless() == self.nodes() {
                 return Ok(());
             }
             tokio::time::sleep(POLL).await;

@@ -105,6 +105,11 @@ impl Cluster {
         self.processes.len()
     }
 
+    /// How many nodes join without a vote.
+    fn voteless(&self) -> usize {
+        self.environment.iter().filter(|set| [NON_VOTER, SPARE].contains(&set.name.as_str())).count()
+    }
+
     pub fn token(&self) -> String {
         self.keys.lock().root_token.clone()
     }
@@ -199,7 +204,9 @@ impl Cluster {
         command.args(["--api-listen", &format!("{address}:{API_PORT}"), "--api-addr", &self.url(node)]);
         let cluster = format!("{home}:{CLUSTER_PORT}");
         command.args(["--cluster-listen", &cluster, "--cluster-addr", &cluster]);
-        let (entries, kept) = if self.has_points { CRASH_SNAPSHOTS } else { SNAPSHOTS };
+        // A far site could not follow so short a log.
+        let (entries, kept) =
+            if self.has_points && self.voteless() == 0 { CRASH_SNAPSHOTS } else { SNAPSHOTS };
         command.args(["--snapshot-after-entries", entries, "--entries-kept", kept]);
         if let Some(clocks) = &self.clocks {
             clocks.bend(&mut command, node);

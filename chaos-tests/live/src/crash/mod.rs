@@ -60,6 +60,8 @@ enum Trigger {
     Init,
     /// A node founds a cluster by itself, and makes the requests of its `initialize` block.
     Found,
+    /// A second site is promoted.
+    Promotion,
 }
 
 impl Trigger {
@@ -67,6 +69,11 @@ impl Trigger {
     fn needs_quiet(self) -> bool {
         matches!(self, Self::Restore | Self::Init | Self::Found)
     }
+}
+
+/// Only a cluster with two sites passes these points, so each gets a drill of its own.
+pub fn needs_sites(row: &PointRow) -> bool {
+    trigger(row.point) == Trigger::Promotion
 }
 
 /// A match, so that a new point without a trigger does not compile.
@@ -95,6 +102,9 @@ fn trigger(point: Point) -> Trigger {
         P::FenceSave | P::DraftWritten | P::FenceSaved => Trigger::Fence,
         P::LeaveMark | P::LeaveMarked | P::IdentityWipe | P::IdentityUnlinked => Trigger::Leave,
         P::EraseBegin | P::EraseHalf | P::LeaveErased => Trigger::Forget,
+        P::EpochVoted | P::EpochEntered | P::EpochAppended | P::EpochCommitted | P::EpochDeparted => {
+            Trigger::Promotion
+        }
         P::RotatePropose | P::RotateCommitted => Trigger::Rotate,
         P::ExternalChange | P::ExternalChanged => Trigger::Database,
         P::SealMark | P::SealMarked | P::UnsealMark | P::UnsealMarked => Trigger::Seal,
@@ -131,7 +141,7 @@ impl Stage<'_> {
     }
 }
 
-fn setting(point: &str, way: Way, passes: u64) -> String {
+pub fn setting(point: &str, way: Way, passes: u64) -> String {
     match passes {
         0 => format!("{point}=return({})", way.action()),
         passes => format!("{point}={passes}*off->1*return({})", way.action()),

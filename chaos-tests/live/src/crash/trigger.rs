@@ -102,7 +102,7 @@ impl Stage<'_> {
                 self.come_back_sealed_or_not(crashed).await
             }
             // Done when no client works: see the epilogue.
-            Trigger::Restore | Trigger::Init | Trigger::Found => Ok(false),
+            Trigger::Restore | Trigger::Init | Trigger::Found | Trigger::Promotion => Ok(false),
         }
     }
 
