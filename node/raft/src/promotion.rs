@@ -293,13 +293,17 @@ impl Promotions {
         let at_ms = clock.now_ms(applied_ms);
         let confirmed_ms =
             self.read_index.age().map_or(0, |age| at_ms.saturating_sub(age.as_millis() as u64));
+        // A repeated promotion has no more of the old site than the first had, whatever the zone has written since.
+        let is_repeated = log.membership.membership().voter_ids().all(|voter| voters.contains(&voter));
+        let earlier = self.epochs().promotion().filter(|earlier| is_repeated && earlier.zone == request.zone);
         Ok(Promotion {
             epoch: Some(Epoch { number: request.number, founder: *node_id }),
             zone: request.zone.clone(),
             voters,
             cut: log.last.as_ref().map(log_id_to_proto),
             history: Some(log.history),
-            complete_until_ms: applied_ms.max(confirmed_ms),
+            complete_until_ms: earlier
+                .map_or(applied_ms.max(confirmed_ms), |earlier| earlier.complete_until_ms),
             at_ms,
         })
     }
