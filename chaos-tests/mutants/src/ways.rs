@@ -124,14 +124,10 @@ pub fn ways(bug: Bug) -> Vec<Way> {
         }
         Bug::MemoryLeaked => vec![Way::Soak],
         Bug::ObjectsUnprotected => vec![OBJECTS],
-        Bug::CrlUnguarded => vec![test(PKI, "tests::invariants::a_crl_number_has_one_content")],
-        Bug::RevocationsNotCarried => {
-            vec![test(PKI, "tests::invariants::a_restore_neither_undoes_a_revocation_nor_lowers_the_number")]
-        }
-        Bug::RequestedNamesUnchecked => {
-            vec![test(PKI, "tests::invariants::names_are_checked_wherever_they_came_from")]
-        }
-        Bug::IssuingShared => vec![test(PKI, "tests::invariants::issuing_writes_no_shared_record")],
+        Bug::CrlUnguarded
+        | Bug::RevocationsNotCarried
+        | Bug::RequestedNamesUnchecked
+        | Bug::IssuingShared => certificates(bug),
         Bug::EndedTokenRemembered
         | Bug::PolicyRemembered
         | Bug::RenewalAdded
@@ -341,6 +337,20 @@ fn rights(bug: Bug) -> Vec<Way> {
             vec![test(DATABASE, "tests::a_lease_outlasts_a_database_that_is_down_and_is_shown"), Way::Sim]
         }
         Bug::ChangeUntold | Bug::TrailBegunAnew => vec![chaos("kill")],
+        _ => Vec::new(),
+    }
+}
+
+fn certificates(bug: Bug) -> Vec<Way> {
+    match bug {
+        Bug::CrlUnguarded => vec![test(PKI, "tests::invariants::a_crl_number_has_one_content")],
+        Bug::RevocationsNotCarried => {
+            vec![test(PKI, "tests::invariants::a_restore_neither_undoes_a_revocation_nor_lowers_the_number")]
+        }
+        Bug::RequestedNamesUnchecked => {
+            vec![test(PKI, "tests::invariants::names_are_checked_wherever_they_came_from")]
+        }
+        Bug::IssuingShared => vec![test(PKI, "tests::invariants::issuing_writes_no_shared_record")],
         _ => Vec::new(),
     }
 }
