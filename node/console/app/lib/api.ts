@@ -83,7 +83,8 @@ export async function send(method: string, path: string, options: Options = {}):
     "X-Vault-Request": "true",
     "X-Conclave-Warnings": "all",
     ...(sent && { "X-Vault-Token": sent }),
-    ...(isStale && { "X-Conclave-Consistency": "stale" }),
+    // Without the header, a node may give old answers before the page says so.
+    "X-Conclave-Consistency": isStale ? "stale" : "linearizable",
     ...options.headers,
   };
   const body = options.body === undefined ? null : options.body instanceof Blob ? options.body : stringify(options.body);
