@@ -25,6 +25,11 @@ fn the_file_storage_of_vault_is_imported_and_then_the_difference() {
 }
 
 #[test]
+fn the_manuals_drill_with_two_sites_works_as_shown() {
+    run_alone("../manual/guides.py ../../docs/operating/regions.md");
+}
+
+#[test]
 fn an_application_does_not_notice_the_manuals_move_from_vault() {
     run_alone("../manual/moving.py vault renewals");
 }

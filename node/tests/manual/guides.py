@@ -34,6 +34,8 @@ DOCS = Path(__file__).resolve().parents[2] / "docs"
 TUTORIAL = DOCS / "start/tutorial.md"
 # `moving.py` runs this one.
 MOVING = DOCS / "guides/moving.md"
+# It starts six nodes, so it runs only if it is named.
+REGIONS = DOCS / "operating/regions.md"
 COMMAND_TIMEOUT_S = 60
 MOMENT_S = 30
 PAGES_AT_ONCE = 3
@@ -176,7 +178,7 @@ def run_page(page: Path) -> bool:
     try:
         found = commands(page.read_text())
         with new_sandbox() as sandbox:
-            if page != TUTORIAL:
+            if page not in (TUTORIAL, REGIONS):
                 start_cluster(sandbox)
             if page.name in STAND_INS:
                 STAND_INS[page.name](sandbox)
