@@ -308,7 +308,7 @@ fn give_up(node: &Node, fault: Fault) -> StartError {
 /// A leader that stops hands over first, so that no request waits for an election.
 async fn hand_over(node: &Node) {
     let Some(cluster) = node.cluster() else { return };
-    if cluster.leader() == Some(cluster.node_id) && cluster.members().len() > 1 {
+    if cluster.leader() == Some(cluster.node_id) && cluster.membership.voters().len() > 1 {
         match cluster
             .deadlines
             .timeout_at(
