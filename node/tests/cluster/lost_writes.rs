@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use super::harness::{Answer, Cluster, eventually};
 use super::program::Person;
+use super::promotion::{bring_back, start_and_unseal};
 
 const OLD: usize = 0;
 const NEW: usize = 1;
@@ -59,7 +60,7 @@ async fn what_only_the_old_site_has_is_listed_fetched_and_dropped() {
     let old_index = index_of(cluster.put(OLD, "only", "old site").await);
     cluster.kill(OLD).await;
 
-    cluster.restart(NEW);
+    start_and_unseal(&mut cluster, NEW).await;
     let root = cluster.root_token.clone();
     eventually("the second site is promoted", async || {
         let body = json!({ "zone": "b" }).to_string().into_bytes();
@@ -80,7 +81,7 @@ async fn what_only_the_old_site_has_is_listed_fetched_and_dropped() {
     let unknown = Person::new(&cluster).run_as_root(NEW, "operator site lost").await.expect(2).complaint;
     assert!(unknown.contains("not known what n1 has"), "{unknown}");
 
-    cluster.restart(OLD);
+    bring_back(&mut cluster, OLD).await;
     eventually("the old site shows its data", async || {
         cluster.call(NEW, "GET", "sys/cluster/lost", Value::Null).await.json()["data"]["folders"][0]["last_index"].is_u64()
     })

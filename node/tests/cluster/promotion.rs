@@ -8,7 +8,7 @@ use super::program::Person;
 const PROMOTE: &str = "sys/cluster/promote";
 
 /// Starts a node that no peer can unseal.
-async fn start_and_unseal(cluster: &mut Cluster, node: usize) {
+pub async fn start_and_unseal(cluster: &mut Cluster, node: usize) {
     cluster.restart(node);
     cluster.wait_for_health(node, &[503]).await;
     for key in &cluster.unseal_keys[..3] {
@@ -17,7 +17,7 @@ async fn start_and_unseal(cluster: &mut Cluster, node: usize) {
 }
 
 /// Starts a node of the old site, and waits until it has set its data aside and serves again.
-async fn bring_back(cluster: &mut Cluster, node: usize) {
+pub async fn bring_back(cluster: &mut Cluster, node: usize) {
     cluster.restart(node);
     eventually("the data is set aside", async || {
         let mut entries = std::fs::read_dir(&cluster.nodes[node].data_dir).unwrap();
