@@ -108,18 +108,29 @@ impl Testbed for Sites {
         let _time = tracing::error_span!("at", ms = self.fleet.now_us / 1_000).entered();
         self.fleet.tick()?;
         let Fleet { now_us, hosts, dice, .. } = &mut self.fleet;
+        let clusters = hosts
+            .iter()
+            .filter_map(|host| host.cluster())
+            .filter(|cluster| !cluster.fence.is_fenced() && !cluster.members().is_empty());
+        // An emptied node could not tell that an old site must not admit it.
+        let oldest = clusters.map(|cluster| cluster.raft().roster().epochs.current()).min();
         for host in hosts {
             ensure!(!host.lost, "node {} has taken its data for damaged", host.node_id);
             let Some(cluster) = host.cluster() else { continue };
             let epoch = cluster.raft().roster().epochs.current();
-            let has_departed = cluster.raft().roster().epochs.departure().is_some();
+            let bound_for = cluster
+                .raft()
+                .roster()
+                .epochs
+                .departure()
+                .map(|departure| departure.epoch.unwrap_or_default());
             drop(cluster);
-            if !has_departed {
+            if bound_for.is_none() {
                 self.invariants
                     .entry((epoch.number, epoch.founder))
                     .or_default()
                     .check_node(*now_us, host)?;
-            } else if dice.chance(EMPTIED_IN_THOUSAND) {
+            } else if bound_for <= oldest && dice.chance(EMPTIED_IN_THOUSAND) {
                 self.invariants.values_mut().for_each(|invariants| invariants.forget(host.node_id));
                 host.empty(SimDisk::new(dice.split(), None))?;
                 host.start(&self.settings, *now_us)?;
