@@ -20,6 +20,7 @@ use crate::undo::Realm;
 /// What has no record type, because no restore brings it back.
 const SETTINGS: &[(Kind, &str, &str)] = &[
     (Kind::SealConfig, "key shares or seals", "sys/seal-status"),
+    (Kind::NodeRegistry, "members, barred names or autopilot", "sys/cluster/members"),
     (Kind::RotateConfig, "rotation of the keyring", "sys/rotate/config"),
     (Kind::AuditDevices, "audit devices", "sys/audit"),
     (Kind::AuditHeaders, "audited headers", "sys/config/auditing/request-headers"),

@@ -10,6 +10,7 @@ use super::registry::Registry;
 use crate::cluster::Cluster;
 use crate::cluster::cuts::Cuts;
 use crate::failure::Failure;
+use crate::raft::epoch::number_of;
 use crate::seal::Unsealed;
 
 /// Each epoch has a range of Raft ids of its own.
@@ -42,8 +43,16 @@ fn plan(cluster: &Cluster, ctx: &mut Context<'_>, unsealed: &Unsealed) -> Result
     registry.skip_ids_below(epoch.saturating_mul(IDS_PER_EPOCH));
     registry.put(ctx, &mut txn)?;
 
+    // The founder's log may end with entries of a ballot that was never settled.
+    let history = cluster
+        .raft()
+        .roster()
+        .epochs
+        .promotion()
+        .and_then(|promotion| promotion.history)
+        .unwrap_or_default();
+    let promoted = history.ends.iter().find(|end| number_of(end.term) <= cuts.epoch()).map(|end| end.index);
     // A recovery begins an epoch too, if its node had stopped in the middle of a promotion.
-    let promoted = cluster.raft().roster().epochs.promotion().map(|promotion| promotion.cut_index());
     let recovered = cluster.recoveries.last().map(|recovery| recovery.last_index);
     cuts.add(&mut txn, epoch, promoted.or(recovered).unwrap_or(0));
 
