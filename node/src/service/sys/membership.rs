@@ -332,7 +332,7 @@ pub fn members(cluster: &Cluster) -> Value {
             "serving": if dead.is_some() { Some(false) } else { serving },
             "reasons": reasons,
             "warnings": warnings,
-            "pending": pending.map(|(_, change)| change),
+            "pending": pending.map(|(_, change)| change).or(member.awaits_demotion().then_some("demotion")),
             "sync_ms": cluster.sync_latency_of(member.node_id).map(ms),
             "round_trip_ms": round_trips,
         })
