@@ -63,7 +63,7 @@ pub async fn run(cluster: Arc<Cluster>) {
             }
         }
         if leads_since.elapsed() >= REQUEST_HEAD_START
-            && let Err(error) = complete_demotions(&cluster).await
+            && let Err(error) = complete_demotions(&cluster, &settings).await
         {
             tracing::debug!(%error, "a voter was not demoted yet");
         }
@@ -80,15 +80,22 @@ fn dead_for(cluster: &Cluster, member: &Member) -> Option<Duration> {
 }
 
 /// Promotions go first, as far as they can be made.
-async fn complete_demotions(cluster: &Cluster) -> Result<(), MembershipError> {
+async fn complete_demotions(cluster: &Cluster, settings: &Settings) -> Result<(), MembershipError> {
     let Ok(_no_other_change) = cluster.admitting.try_lock() else { return Ok(()) };
-    if cluster.members().iter().any(|member| member.awaits_vote() && dead_for(cluster, member).is_none()) {
+    let members = cluster.members();
+    if !members.iter().any(Member::awaits_demotion) {
         return Ok(());
+    }
+    for member in &members {
+        if member.awaits_vote() && is_healthy(cluster, settings, member).await {
+            return Ok(());
+        }
     }
     cluster.membership.demote_due().await
 }
 
-/// The two exchange their suffrages, so the dead node is the spare when it returns.
+/// The two exchange their suffrages, so the dead node is the spare when it returns. It need not have had its vote yet: it may
+/// be a spare that died just after its own exchange.
 async fn replace_by_spare(
     cluster: &Cluster,
     settings: &Settings,

@@ -99,7 +99,7 @@ pub async fn switch(cluster: &Cluster, call: &Call) -> Result<Answer, AttemptErr
     Ok(Answer::data(&data, Shape::Envelope))
 }
 
-/// Whoever has a voter in each of three zones, and wants another leader, must not end up with one voter.
+/// An operator who has a voter in each of three zones, and wants another leader, must not end up with one voter.
 fn check_size(before: usize, after: usize, is_forced: bool) -> Result<(), Failure> {
     if after == 0 {
         return Err(Failure::invalid(
@@ -126,6 +126,8 @@ async fn move_leader_zone(cluster: &Cluster, zone: &str) -> Result<(), AttemptEr
         _ => false,
     })
     .await
+    // The switch has begun, so this is no refusal.
+    .map_err(|error| if matches!(error, AttemptError::Failed(_)) { AttemptError::Unknown } else { error })
 }
 
 fn is_settled(member: &Member, suffrage: Suffrage) -> bool {
