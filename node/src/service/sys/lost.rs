@@ -37,6 +37,8 @@ use crate::service::{Service, access, plan, queueing};
 
 /// How long a member may take to open or delete its folders.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(25);
+/// Tells restores that a backup is outside this history. Its true number may be this epoch's, if two zones were promoted apart.
+const NO_EPOCH: u64 = epoch::NUMBER_MAX + 1;
 
 const LOG_IS_SHORT: &str = "The old site's log does not reach back to the cut. So some times are unknown, and the list may lack \
     deletions and revocations of what was changed or renewed here since: see that site's audit log";
@@ -182,8 +184,7 @@ pub async fn changes(
 pub async fn save(service: &Service, cluster: &Cluster, call: &Call, name: &str) -> Result<Answer, Failure> {
     let (folder, old_barrier) = open(service, cluster, name).await?;
     let draft = move || {
-        let moment =
-            Moment { epoch: epoch::number_of(folder.term), index: folder.index, time_ms: folder.time_ms };
+        let moment = Moment { epoch: NO_EPOCH, index: folder.index, time_ms: folder.time_ms };
         let scratch = &service.node().config.data_dir;
         Ok(cluster.draft_with(|barrier| {
             Draft::of(

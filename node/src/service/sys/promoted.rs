@@ -13,8 +13,9 @@ use crate::failure::Failure;
 use crate::raft::epoch::number_of;
 use crate::seal::Unsealed;
 
-/// Each epoch has a range of Raft ids of its own.
-const IDS_PER_EPOCH: u64 = 1_000_000;
+/// Each epoch takes its Raft ids from a random range, since two zones that are promoted apart have the same number.
+const RANGES_PER_EPOCH: u64 = 100_000;
+const IDS_PER_RANGE: u64 = 10_000;
 const TRIES_MAX: usize = 5;
 
 /// Returns once this node's state has the transaction. Any member may call it at any time; the leader does by itself.
@@ -40,7 +41,8 @@ fn plan(cluster: &Cluster, ctx: &mut Context<'_>, unsealed: &Unsealed) -> Result
         return Ok(None);
     }
     let (mut registry, mut txn) = Registry::load(ctx)?;
-    registry.skip_ids_below(epoch.saturating_mul(IDS_PER_EPOCH));
+    registry
+        .skip_ids_below((epoch * RANGES_PER_EPOCH + ctx.rng.next_u64() % RANGES_PER_EPOCH) * IDS_PER_RANGE);
     registry.put(ctx, &mut txn)?;
 
     // The founder's log may end with entries of a ballot that was never settled.
