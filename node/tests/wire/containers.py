@@ -147,6 +147,7 @@ def the_chart_in_zones() -> None:
         terms = pod_of(objects, name)["spec"]["affinity"]["nodeAffinity"][required]["nodeSelectorTerms"]
         equal(terms, [{"matchExpressions": [pool, in_zones]} for pool in pools], f"the machines of {name}")
     equal([variables(objects, second)[name] for name in ("CONCLAVE_ZONE", "CONCLAVE_NON_VOTER")], ["1", "true"], "a non-voter's settings")
+    equal(objects["ConfigMap/conclave-config"]["data"]["formation.hcl"].count("retry_join"), 5, "the pods that an empty one asks")
     check("CONCLAVE_NON_VOTER" not in variables(objects), "the first set votes")
     equal(pod_of(rendered({"nonVoters": {"replicas": 1}})), pod_of(rendered({})), "non-voters restart no voter")
     check("needs Kubernetes 1.35" in template(values, "--kube-version=1.34.3").stderr, "pods that would not know their zones are refused")

@@ -47,6 +47,12 @@ storage "raft" {
     leader_api_addr = "https://{{ $name }}-{{ . }}.{{ $domain }}:8200"
   }
   {{- end }}
+  {{- /* After the loss of the first site, these are the only members that an empty pod can find. */}}
+  {{- range until (int (.Values.nonVoters).replicas) }}
+  retry_join {
+    leader_api_addr = "https://{{ $name }}-non-voter-{{ . }}.{{ $domain }}:8200"
+  }
+  {{- end }}
 }
 
 founding {
