@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::lag::Lags;
+use crate::raft::epoch::number_of;
 use crate::raft::membership::guard::sync_latency;
 
 /// After this long without an answer, a member or a leader counts as lost. Answers come every second or two.
@@ -40,7 +41,8 @@ pub struct Contact {
     /// Why it cannot serve.
     pub reasons: Vec<Reason>,
     pub version: String,
-    pub applied_index: Option<u64>,
+    /// The number of its epoch, and the index that it has applied there.
+    pub applied: Option<(u64, u64)>,
     /// How far its clock is ahead of this node's, in milliseconds.
     pub clock_ahead_ms: Option<i64>,
     pub sync_latency: Option<Duration>,
@@ -62,7 +64,7 @@ impl Contact {
             heavy_callers: Vec::new(),
             reasons: Vec::new(),
             version,
-            applied_index: None,
+            applied: None,
             clock_ahead_ms: None,
             sync_latency: None,
             links: BTreeMap::new(),
@@ -137,7 +139,7 @@ impl Contacts {
         (contact.last, contact.here, contact.was_heard, contact.missed) = (now, Some(now), true, false);
         contact.heavy_callers.clone_from(&answer.heavy_callers);
         contact.sealed = answer.sealed;
-        contact.applied_index = Some(answer.applied_index);
+        contact.applied = Some((number_of(answer.term), answer.applied_index));
         contact.reasons.clone_from(&answer.reasons);
         contact.version.clone_from(&answer.version);
         contact.sync_latency = sync_latency(answer);

@@ -9,6 +9,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Cluster;
+use crate::raft::epoch::number_of;
 
 /// Beyond this many marks, the older ones are thinned out.
 const MARKS_MAX: usize = 1024;
@@ -60,13 +61,17 @@ impl Lags {
 impl Cluster {
     /// To be called when all `others` have been asked, in a round that began at `round`.
     pub fn measure_lags(&self, round: Instant, others: &[u64]) {
+        let own_epoch = number_of(self.raft_metrics().current_term);
         let mut committed = self.reader.durable_index();
         let mut lags = self.contacts.lags.lock();
         lags.members.retain(|node_id, _| others.contains(node_id));
         lags.measure(round, self.node_id, committed);
         for &node_id in others {
             let Some(contact) = self.contacts.of(node_id) else { continue };
-            let Some(applied) = contact.applied_index else { continue };
+            let Some((_, applied)) = contact.applied.filter(|(epoch, _)| *epoch == own_epoch) else {
+                lags.members.remove(&node_id);
+                continue;
+            };
             if contact.is_reached() {
                 committed = committed.max(applied);
             }
