@@ -48,6 +48,7 @@ pub struct Builder {
     client_cert: Option<PathBuf>,
     client_key: Option<PathBuf>,
     skip_verify: bool,
+    ignore_dates: bool,
     trust_this_machine: bool,
     timeout: Option<Duration>,
     idempotency: bool,
@@ -87,6 +88,7 @@ impl Builder {
             client_cert: None,
             client_key: None,
             skip_verify: false,
+            ignore_dates: false,
             trust_this_machine: false,
             timeout: None,
             idempotency: true,
@@ -153,6 +155,14 @@ impl Builder {
     #[must_use]
     pub fn client_key(mut self, path: impl Into<PathBuf>) -> Self {
         self.client_key = Some(path.into());
+        self
+    }
+
+    /// Verifies nodes' certificates as if they were new: for unsealing a cluster that was off until they expired. It has no
+    /// effect together with a server name.
+    #[must_use]
+    pub fn ignore_certificate_dates(mut self, ignore: bool) -> Self {
+        self.ignore_dates = ignore;
         self
     }
 
@@ -272,6 +282,7 @@ impl Builder {
         let verify = match &self.server_name {
             _ if skip_verify => Verify::Nothing,
             Some(name) => Verify::named(roots, name).map_err(unusable("the TLS server name"))?,
+            None if self.ignore_dates => Verify::Undated(roots),
             None => Verify::Full(roots),
         };
         let identity = match (&self.client_cert, &self.client_key) {

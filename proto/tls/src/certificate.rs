@@ -110,6 +110,11 @@ impl<'a> Certificate<'a> {
         Some(std::iter::from_fn(|| Some(list.as_mut()?.content(OID)?.0)).collect())
     }
 
+    pub fn not_before(&self) -> Result<UnixTime, CertificateError> {
+        let mut validity = self.validity;
+        validity.time().ok_or(CertificateError::BadEncoding)
+    }
+
     pub fn check_validity(&self, time: UnixTime) -> Result<(), CertificateError> {
         let mut validity = self.validity;
         match validity.time().zip(validity.time()).ok_or(CertificateError::BadEncoding)? {

@@ -26,6 +26,8 @@ static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> =
 pub enum Verify {
     /// It is trusted, and names the host that was connected to.
     Full(Roots),
+    /// The same, at the time when it was new.
+    Undated(Roots),
     /// It is trusted, and has this name, whatever the host.
     Named(Roots, ServerName<'static>),
     /// It is trusted, and has any name.
@@ -66,11 +68,13 @@ impl ServerCertVerifier for Verify {
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
         let (roots, name) = match self {
-            Self::Full(roots) => (roots, Some(host)),
+            Self::Full(roots) | Self::Undated(roots) => (roots, Some(host)),
             Self::Named(roots, name) => (roots, Some(name)),
             Self::Chain(roots) => (roots, None),
             Self::Nothing => return Ok(ServerCertVerified::assertion()),
         };
+        let now =
+            if matches!(self, Self::Undated(_)) { Certificate::parse(leaf)?.not_before()? } else { now };
         chain::verify(leaf, intermediates, trusted(roots)?, Usage::Server, now)?;
         if let Some(name) = name {
             chain::verify_name(leaf, name)?;

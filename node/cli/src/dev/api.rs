@@ -33,8 +33,8 @@ pub fn client(node: &Node, ca_cert: &Path, token: Option<&str>) -> Result<Client
         Client::builder().address(&node.api_addr).ca_cert(ca_cert).timeout(REQUEST_TIMEOUT).rounds_max(1);
     builder = match token {
         Some(token) => builder.token(token),
-        // After weeks of rest, our own process on loopback gets a valid certificate only once it is unsealed.
-        None => builder.skip_verify(certificate_has_expired(node)),
+        // After weeks of rest, a node gets a valid certificate only once it is unsealed.
+        None => builder.ignore_certificate_dates(certificate_has_expired(node)),
     };
     builder.build()
 }
