@@ -370,8 +370,9 @@ impl Promotions {
             standings.values().filter(|theirs| theirs.has_leader && Some(theirs.epoch()) != state.active());
         // An epoch that this node knows to be superseded is no way back.
         let working = working.filter(|theirs| theirs.epoch() >= state.record.last_committed());
-        if let Some(rival) =
-            working.max_by_key(|theirs| theirs.epoch()).filter(|_| !planted::is(Bug::PromotedWhileAnswering))
+        if let Some(rival) = working
+            .max_by_key(|theirs| (theirs.epoch(), theirs.promotion.is_some()))
+            .filter(|_| !planted::is(Bug::PromotedWhileAnswering))
         {
             self.epochs().set_unopposed(false);
             // A voter that does not answer may have committed the entry with this node's help.
@@ -380,7 +381,11 @@ impl Promotions {
             };
             let is_due = opposed_since.get_or_insert_with(Instant::now).elapsed() >= WITHDRAWAL_DELAY;
             if is_due && !(has_entry && voters.iter().any(is_missing)) {
-                self.depart(Departure { epoch: Some(rival.epoch()), ..Departure::default() })?;
+                // If the rival is another promotion, this log may have writes that it lacks.
+                let promotion =
+                    rival.promotion.clone().filter(|_| rival.epoch() > state.record.last_committed());
+                let shared_index = promotion.as_ref().map_or(0, |promotion| log.shared_index(promotion));
+                self.depart(Departure { epoch: Some(rival.epoch()), promotion, shared_index })?;
             }
             return Ok(());
         }

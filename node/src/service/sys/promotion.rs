@@ -14,12 +14,13 @@ use crate::service::answer::Answer;
 use crate::service::call::Call;
 
 /// What the old site may have done after the cut, and what follows from its loss.
-const MAY_BE_LOST: [&str; 5] = [
+const MAY_BE_LOST: [&str; 6] = [
     "writes of secrets, policies and roles: the earlier versions are back",
     "revocations and offboardings: those tokens, secret IDs and certificates are valid again",
     "new key versions: what they have encrypted cannot be decrypted here",
     "logins and leases: those tokens are unknown, and nothing ends their users in other systems",
     "rotations: the stored passwords may no longer work",
+    "removals of nodes and new key shares: those nodes can rejoin, and the earlier shares unseal",
 ];
 
 pub async fn promote(cluster: &Cluster, call: &Call) -> Result<Answer, Failure> {
