@@ -75,7 +75,8 @@ pub async fn run(cluster: Arc<Cluster>, plan: &Plan, settings: &Settings, folder
     }
     let complaint = findings.complaint().map(|complaint| format!("{plan}: {complaint}"));
     let about = (seed, cluster.nodes(), recorder.began().elapsed());
-    let mut report = Report::of_run(about, &[], &[], &findings.history, complaint.into_iter().collect());
+    let mut report =
+        Report::of_run(about, &[], &[], &recorder.operations()?, complaint.into_iter().collect());
     report.faults.insert(plan.drill.name().to_owned(), Counts { made: 1, counted: 1, at_leader: 0 });
     report.met = findings.counts();
     report.met.insert("a miss in a drill was excused by a slow machine".to_owned(), excused);
