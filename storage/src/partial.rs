@@ -1,7 +1,7 @@
 //! What has arrived of a snapshot. It outlasts a broken link and a restart, so that the sender need not start over.
 //!
 //! The folder is named after the snapshot's last entry, and each file after its checksum. So a later snapshot of the same sender finds
-//! the files that have not changed. A file loses the suffix `.part` once it is synced and verified, and is never written again.
+//! the files that have not changed. A file loses the suffix `.part` once it is synced and verified.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -50,6 +50,13 @@ impl Partial {
         for path in names.iter().map(|name| partial.incoming.join(name)) {
             if Some(&path) != partial.folder().as_ref() {
                 files::remove_all(&path)?;
+                continue;
+            }
+            // All are verified again: the node may have stopped because one of them is damaged.
+            for name in files::names_in(&path)? {
+                let unverified = path.join(format!("{}{UNVERIFIED_SUFFIX}", id_of(&name)));
+                fs::rename(path.join(name), &unverified)
+                    .map_err(StorageError::io("rename to", &unverified))?;
             }
         }
         Ok(partial)

@@ -393,6 +393,11 @@ mod tests {
         let resumed = fixture.inbox.resume(meta(), files.clone(), vec![4, 2]);
         refused(resumed.unwrap().write(1, 2, b"gh"), "checksum of a file is wrong");
         assert_eq!(offsets(&fixture.inbox, &files), [4, 0, 0]);
+
+        fs::write(verified_path(&folder, &files[0]), [0; 4]).unwrap();
+        let restarted = open(fixture.directory);
+        refused(restarted.inbox.resume(meta(), files.clone(), vec![4]), "checksum of a file is wrong");
+        assert_eq!(offsets(&restarted.inbox, &files), [0, 0, 0]);
     }
 
     #[test]

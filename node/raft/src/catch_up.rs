@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use conclave_proto::peer::{SnapshotPart, snapshot_part::Part};
 use conclave_storage::{Raft, SnapshotData, SnapshotHold, SnapshotInbox, StateReader};
 use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;
@@ -27,36 +28,47 @@ pub struct CatchUps(Arc<Mutex<BTreeMap<u64, (Progress, SnapshotHold)>>>);
 struct Progress {
     /// The snapshot's last entry.
     snapshot: Option<u64>,
+    /// The furthest file and offset: attempts that fail at the same place are no progress.
+    sent: (u32, u64),
     /// The member's last entry.
     matched: Option<u64>,
     advanced: Instant,
 }
 
 impl Progress {
+    fn new(snapshot: Option<u64>) -> Self {
+        Self { snapshot, sent: (0, 0), matched: None, advanced: Instant::now() }
+    }
+
+    fn is_stalled(&self) -> bool {
+        self.advanced.elapsed() > STALLED_MAX
+    }
+
     /// Takes note of the last entries of the member and the leader.
     fn is_over(&mut self, matched: Option<u64>, last: u64) -> bool {
         if matched > self.matched {
             (self.matched, self.advanced) = (matched, Instant::now());
         }
         let goal = self.snapshot.max(last.checked_sub(LAG_ENTRIES_MAX));
-        matched >= goal || self.advanced.elapsed() > STALLED_MAX
+        matched >= goal || self.is_stalled()
     }
 }
 
 impl CatchUps {
     /// Call it only for a member that has just answered: Raft also tries to send to one that is gone for good.
     pub fn begin(&self, member: u64, snapshot: &SnapshotData) {
-        let progress = Progress {
-            snapshot: index(snapshot.meta().last_log_id),
-            matched: None,
-            advanced: Instant::now(),
-        };
-        self.0.lock().insert(member, (progress, snapshot.hold()));
+        let (last, mut all) = (index(snapshot.meta().last_log_id), self.0.lock());
+        if all.get(&member).is_none_or(|(progress, _)| progress.snapshot != last) {
+            all.insert(member, (Progress::new(last), snapshot.hold()));
+        }
     }
 
-    pub fn note_progress(&self, member: u64) {
-        if let Some((progress, _)) = self.0.lock().get_mut(&member) {
-            progress.advanced = Instant::now();
+    pub fn note_sent(&self, member: u64, part: &SnapshotPart) {
+        if let Some(Part::Chunk(chunk)) = &part.part
+            && let Some((progress, _)) = self.0.lock().get_mut(&member)
+            && progress.sent < (chunk.file, chunk.offset)
+        {
+            (progress.sent, progress.advanced) = ((chunk.file, chunk.offset), Instant::now());
         }
     }
 
@@ -71,6 +83,7 @@ impl CatchUps {
             // Twice, because the log may have had that much for the member when the snapshot was made.
             let is_too_long = reader.log_size().bytes() > 2 * kept_for_members(reader.state_files_bytes());
             let ended = self.take_ended(&raft, is_too_long);
+            let is_stalled = ended.iter().any(|(progress, _)| progress.is_stalled());
             if !ended.is_empty() {
                 // The last user of a snapshot removes its files.
                 let _stopping = conclave_storage::blocking(move || drop(ended)).await;
@@ -80,13 +93,15 @@ impl CatchUps {
                     "the cluster writes faster than a member catches up, so that member will need another \
                      snapshot: give it a faster link or disk, or add it while less is written"
                 );
+            }
+            if is_too_long || is_stalled {
                 // At once, before the next attempt to send holds the old one again.
                 let _stopping = raft.trigger().snapshot().await;
             }
         }
     }
 
-    fn take_ended(&self, raft: &Raft, is_too_long: bool) -> Vec<SnapshotHold> {
+    fn take_ended(&self, raft: &Raft, is_too_long: bool) -> Vec<(Progress, SnapshotHold)> {
         let metrics = raft.metrics().borrow_watched().clone();
         let last = metrics.last_log_index.unwrap_or(0);
         let mut all = self.0.lock();
@@ -95,7 +110,7 @@ impl CatchUps {
             let matched = metrics.replication.as_ref().and_then(|members| members.get(member));
             is_too_long || matched.is_none_or(|matched| progress.is_over(index(*matched), last))
         });
-        ended.map(|(_, (_, hold))| hold).collect()
+        ended.map(|(_, ended)| ended).collect()
     }
 }
 
@@ -104,7 +119,7 @@ mod tests {
     use super::*;
 
     fn progress() -> Progress {
-        Progress { snapshot: Some(100), matched: None, advanced: Instant::now() }
+        Progress::new(Some(100))
     }
 
     #[test]

@@ -200,7 +200,7 @@ impl PeerClient {
         let (catch_ups, member) = (self.network.catch_ups.clone(), self.target);
         catch_ups.begin(member, &snapshot);
         let parts = transfer::parts(vote, snapshot, progress).map(move |part| {
-            catch_ups.note_progress(member);
+            catch_ups.note_sent(member, &part);
             part
         });
         self.call(RPCTypes::InstallSnapshot, option, self.client.clone().snapshot(parts.boxed())).await
