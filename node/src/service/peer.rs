@@ -192,11 +192,11 @@ pub fn sign(
     request: &RenewCertificateRequest,
 ) -> Result<RenewCertificateResponse, Failure> {
     let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
-    let (ca, agreed_ms) = cluster.plan(&unsealed, |ctx: &mut Context<'_>| {
-        membership::load_ca(cluster, ctx).map(|ca| (ca, ctx.agreed_ms))
-    })?;
-    // Not by this node's own clock: if that is wrong, clients would refuse the certificate.
-    let now = SystemTime::UNIX_EPOCH + Duration::from_millis(agreed_ms);
+    let ca = cluster.plan(&unsealed, |ctx: &mut Context<'_>| membership::load_ca(cluster, ctx))?;
+    // By the members' clocks: if this node's own is wrong, clients would refuse the certificate.
+    let ahead_ms = cluster.contacts.clock_ahead_ms();
+    let off = Duration::from_millis(ahead_ms.unsigned_abs());
+    let now = if ahead_ms > 0 { SystemTime::now() - off } else { SystemTime::now() + off };
     let certificate_pem = ca
         .issue(&request.csr_pem, peer, &request.names, now)
         .map_err(|error| Failure::invalid(error.to_string()))?;
