@@ -273,6 +273,11 @@ pub fn rivals(operator: &mut Operator<'_>) -> Result<()> {
             operator.insist(site[0], || promote(zone))?;
             write_mark(operator, site[0], mark)?;
         }
+        // A node that has rejoined the loser is unknown to the winner, and needs an operator. So the old site comes last.
+        operator.kill(&old)?;
+        operator.cut(&[])?;
+        operator.await_voters(&[&second, &third])?;
+        operator.start_all()?;
     } else {
         operator.note("two zones that reach each other were promoted at once");
     }
