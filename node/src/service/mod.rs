@@ -34,6 +34,7 @@ pub mod route;
 pub mod sys;
 mod unread;
 pub(crate) mod write;
+mod write_groups;
 mod write_locks;
 
 use std::net::SocketAddr;
@@ -75,6 +76,7 @@ pub struct Service {
     effects: EffectRunner,
     limits: Limits,
     in_flight: in_flight::InFlight,
+    write_groups: write_groups::WriteGroups,
     searcher: crate::audit::search::Searcher,
     /// The last read that accepts stale data timed out at the read barrier.
     cut_off: AtomicBool,
@@ -114,6 +116,7 @@ impl Service {
             effects,
             limits: Limits::default(),
             in_flight: Default::default(),
+            write_groups: Default::default(),
             searcher: Default::default(),
             cut_off: AtomicBool::new(false),
         }
@@ -164,6 +167,7 @@ impl Service {
         }
         let lookup = route::find(call.operation, &call.path);
         let _listed = lookup.as_ref().ok().map(|route| self.in_flight.add(route, call, began));
+        let _counted = (!call.changes()).then(|| self.write_groups.count_read());
         let role_of = |cluster: &Cluster| quotas::role_of_login(cluster, call);
         let answer = match self.limit(&call.path, call.client, role_of) {
             Ok(allowance) => {

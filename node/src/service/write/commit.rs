@@ -218,6 +218,10 @@ impl PendingWrite<'_> {
         // Audit devices have time limits of their own.
         let began = Instant::now();
         self.service.record_before_effect(self.call).await?;
+        // After a conflict, others wait for this one. And a read that writes would wait for its own kind.
+        if self.plans == 1 && self.call.changes() {
+            self.service.write_groups.gather().await;
+        }
         self.deadline += began.elapsed();
         let outcome = self.cluster.propose_stored_until(decided.plan.txn.clone(), self.deadline).await?;
         self.locked_out |= matches!(outcome, Outcome::Applied { .. }) && decided.locks_out();

@@ -1,0 +1,124 @@
+//! At a node that is busy with reads, a write waits a moment for others, so that they share a log entry.
+//!
+//! An entry costs every node a sync and several messages, whatever it holds. Many writes share entries by themselves. Few among many
+//! reads would each have their own, and take that time from the reads.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::{Instant, timeout_at};
+use tokio_util::sync::CancellationToken;
+
+const WAIT_MAX: Duration = Duration::from_millis(10);
+/// A group has one write for so many concurrent reads. So most clients go on meanwhile, and the node is never idle.
+const READS_PER_WRITE: usize = 4;
+/// A smaller group is not worth a wait.
+const WRITES_MIN: usize = 3;
+/// A larger one saves little more.
+const WRITES_MAX: usize = 8;
+/// Writes that do not wait after a group has stayed too small. So a client that writes in sequence is hardly slowed.
+const UNGROUPED: usize = 16;
+
+#[derive(Default)]
+pub struct WriteGroups {
+    reads: AtomicUsize,
+    /// The most concurrent reads since a write has last looked. They come and go in bursts.
+    peak: AtomicUsize,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    open: Option<Group>,
+    ungrouped: usize,
+}
+
+#[derive(Clone)]
+struct Group {
+    writes: usize,
+    wanted: usize,
+    until: Instant,
+    full: CancellationToken,
+}
+
+/// A read is counted until this is dropped.
+pub struct Reading<'a>(&'a AtomicUsize);
+
+impl Drop for Reading<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl WriteGroups {
+    pub fn count_read(&self) -> Reading<'_> {
+        self.peak.fetch_max(self.reads.fetch_add(1, Ordering::Relaxed) + 1, Ordering::Relaxed);
+        Reading(&self.reads)
+    }
+
+    /// Returns when the caller is to propose its write.
+    pub async fn gather(&self) {
+        if let Some(Group { until, full, .. }) = self.join() {
+            let _not_full = Box::pin(timeout_at(until, full.cancelled())).await;
+        }
+    }
+
+    fn join(&self) -> Option<Group> {
+        let (mut state, now) = (self.state.lock(), Instant::now());
+        if state.open.take_if(|group| group.until <= now).is_some_and(|group| group.writes < WRITES_MIN) {
+            state.ungrouped = UNGROUPED;
+        }
+        if let Some(group) = &mut state.open {
+            group.writes += 1;
+            if group.writes == group.wanted {
+                group.full.cancel();
+                state.open = None;
+            }
+        } else if state.ungrouped > 0 {
+            state.ungrouped -= 1;
+        } else {
+            let wanted = (self.peak.swap(0, Ordering::Relaxed) / READS_PER_WRITE).min(WRITES_MAX);
+            let group = || Group { writes: 1, wanted, until: now + WAIT_MAX, full: CancellationToken::new() };
+            state.open = (wanted >= WRITES_MIN).then(group);
+        }
+        state.open.clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::future::join_all;
+
+    use super::*;
+
+    /// When each write goes on, in milliseconds, if they arrive one a millisecond after so many concurrent reads.
+    async fn proposed(groups: &WriteGroups, reads: usize, writes: u64) -> Vec<u128> {
+        drop((0..reads).map(|_| groups.count_read()).collect::<Vec<_>>());
+        let began = Instant::now();
+        let write = async |number| {
+            tokio::time::sleep(Duration::from_millis(number)).await;
+            groups.gather().await;
+            began.elapsed().as_millis()
+        };
+        join_all((0..writes).map(write)).await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn writes_wait_for_each_other_only_among_many_reads() {
+        let groups = WriteGroups::default();
+        assert_eq!(proposed(&groups, 11, 3).await, [0, 1, 2]);
+        assert_eq!(proposed(&groups, 16, 6).await, [3, 3, 3, 3, 4, 5]);
+        assert_eq!(proposed(&groups, 32, 3).await, [10; 3]);
+        assert_eq!(proposed(&groups, 1000, 8).await, [7; 8]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_sole_writer_rarely_waits() {
+        let (groups, began) = (WriteGroups::default(), Instant::now());
+        for _ in 0..2 * (1 + UNGROUPED) {
+            proposed(&groups, 32, 1).await;
+        }
+        assert_eq!(began.elapsed(), 2 * WAIT_MAX);
+    }
+}
