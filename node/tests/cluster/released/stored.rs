@@ -148,7 +148,10 @@ async fn check(cluster: &Cluster, node: usize, folder: &Path, release: &Path, re
     let token = kept("token");
     let own = cluster.call_as(node, &token, "GET", "auth/token/lookup-self", Value::Null).await.expect(200);
     let own = &own.json()["data"];
-    assert!(own["meta"]["who"] == "ci" && own["ttl"].as_u64() > Some(200_000_000), "{own}");
+    assert!(
+        own["meta"]["who"] == "ci" && own["creation_ttl"] == 87_600 * 3_600 && own["ttl"].as_u64() > Some(0),
+        "{own}"
+    );
     let renewed = cluster.call_as(node, &token, "POST", "auth/token/renew-self", json!({})).await.expect(200);
     assert_eq!(renewed.json()["auth"]["renewable"], true);
 }
