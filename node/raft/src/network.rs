@@ -199,11 +199,8 @@ impl PeerClient {
         let progress = self.call(RPCTypes::InstallSnapshot, &RPCOption::new(ANSWER_TIMEOUT), ask).await?;
         let (catch_ups, member) = (self.network.catch_ups.clone(), self.target);
         catch_ups.begin(member, &snapshot);
-        let parts = transfer::parts(vote, snapshot, progress).map(move |part| {
-            catch_ups.note_sent(member, &part);
-            part
-        });
-        self.call(RPCTypes::InstallSnapshot, option, self.client.clone().snapshot(parts.boxed())).await
+        let parts = transfer::parts(vote, snapshot, progress, catch_ups, member);
+        self.call(RPCTypes::InstallSnapshot, option, self.client.clone().snapshot(parts)).await
     }
 
     /// A peer may leave the epoch while it answers. Raft must not take over the term that it has then.

@@ -18,6 +18,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
+use super::catch_up::CatchUps;
 use super::options::SNAPSHOT_TRANSFER_MS_MAX;
 use super::wire;
 
@@ -38,9 +39,14 @@ pub fn parts(
     vote: &Vote,
     snapshot: SnapshotData,
     progress: SnapshotProgressResponse,
-) -> impl Stream<Item = SnapshotPart> + Send + 'static {
+    catch_ups: CatchUps,
+    member: u64,
+) -> impl Stream<Item = SnapshotPart> + Send + use<> {
     let vote = vote_to_proto(vote);
-    stream::once(async move { read(vote, snapshot, progress) }).flatten()
+    stream::once(async move { read(vote, snapshot, progress) }).flatten().map(move |part| {
+        catch_ups.note_sent(member, &part);
+        part
+    })
 }
 
 fn read(
