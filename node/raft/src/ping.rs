@@ -50,7 +50,7 @@ fn follow_voters(dependencies: &Dependencies) {
     let Dependencies { node_id, roster, lease, .. } = dependencies;
     let (health, effective) = (&roster.health, roster.effective());
     let members = effective.membership();
-    health.set_non_voters(members.learner_ids().collect());
+    health.set_non_voters(members.non_write_voter_ids().collect());
     let distance = |voter: u64| if voter == *node_id { Some(Duration::ZERO) } else { health.distance(voter) };
     let is_enough =
         |limit: &Duration| is_quorum(&effective, |voter| distance(voter).is_some_and(|own| own <= *limit));
@@ -60,7 +60,7 @@ fn follow_voters(dependencies: &Dependencies) {
     // The first release ignores the lease that a leader states.
     let all_promise =
         members.voter_ids().all(|voter| voter == *node_id || health.reports(voter) == Some(true))
-            && members.learner_ids().all(|learner| health.reports(learner) != Some(false));
+            && members.non_write_voter_ids().all(|learner| health.reports(learner) != Some(false));
     lease.length.follow(if all_promise { health.quorum_distance() } else { Duration::ZERO });
 }
 
