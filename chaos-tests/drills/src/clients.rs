@@ -143,7 +143,7 @@ fn outcome(role: Role, response: &Response) -> Outcome {
             Outcome::Ok(Answer { value, version, ..answer })
         }
         // Not initialized, not available, removed.
-        (400..500 | 501 | 503 | 530, _) => Outcome::Failed { status: *status },
+        (400..=499 | 501 | 503 | 530, _) => Outcome::Failed { status: *status },
         _ => Outcome::Unknown,
     }
 }
