@@ -81,7 +81,7 @@ impl ClusterCa {
         Ok(Self { cluster_id, certificate_pem, key })
     }
 
-    /// The authority with a new certificate, if that is due. Name and key stay, so whoever trusts any of its certificates
+    /// The authority with a new certificate, if that is due. Name and key stay, so a client that trusts any of its certificates
     /// accepts all that it has issued or will issue.
     ///
     /// # Errors
