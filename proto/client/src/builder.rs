@@ -15,8 +15,8 @@ use crate::address::Address;
 use crate::client::Client;
 use crate::environment::{Environment, split_addresses};
 use crate::error::Error;
-use crate::nearest::Preference;
 use crate::offline::OfflineCache;
+use crate::preference::Preference;
 use crate::retry;
 use crate::waiting::Listener;
 

@@ -75,6 +75,7 @@ mod intercept;
 mod kv;
 mod nearest;
 mod offline;
+mod preference;
 mod renewal;
 mod request;
 mod retry;

@@ -2,8 +2,7 @@
 //!
 //! A client begins with the first address. While it is in use, it times health queries now and then, beside its requests.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::task::JoinSet;
@@ -13,11 +12,6 @@ use crate::address::Address;
 use crate::client::Client;
 use crate::waiting::health;
 
-/// A client that lives shorter would gain nothing by measuring.
-const FIRST_SURVEY: Duration = Duration::from_secs(2);
-const SURVEY_INTERVAL: Duration = Duration::from_secs(30);
-/// While only stale answers are to be had.
-const CUT_OFF_SURVEY_INTERVAL: Duration = Duration::from_secs(5);
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Health queries to each node, of which the quickest counts: the first may have to connect.
 const QUERIES: usize = 3;
@@ -25,45 +19,6 @@ const QUERIES: usize = 3;
 const NEAR: Duration = Duration::from_millis(10);
 /// How long a stale answer is held back in search of a node that serves. Less than the agent's proxy waits in an outage.
 const SEARCH_TIMEOUT: Duration = Duration::from_millis(800);
-
-/// Shared by the clones of a client.
-pub(crate) struct Preference {
-    pub node: AtomicUsize,
-    created: Instant,
-    /// When the last survey began, after `created`. 0: none has.
-    surveyed_ms: AtomicU64,
-    /// The last answer was stale, and no other node was found.
-    is_cut_off: AtomicBool,
-}
-
-impl Preference {
-    pub fn new() -> Arc<Self> {
-        Arc::new(Self {
-            node: 0.into(),
-            created: Instant::now(),
-            surveyed_ms: 0.into(),
-            is_cut_off: false.into(),
-        })
-    }
-
-    /// Prefers `to`, unless another node than `from` was chosen meanwhile.
-    pub fn replace(&self, from: usize, to: usize) {
-        let _was_chosen = self.node.compare_exchange(from, to, Ordering::Relaxed, Ordering::Relaxed).is_ok();
-    }
-
-    /// True for one caller, when a survey is due.
-    fn claim_survey(&self) -> bool {
-        let (last_ms, now) = (self.surveyed_ms.load(Ordering::Relaxed), self.created.elapsed());
-        let pause = match last_ms {
-            0 => FIRST_SURVEY,
-            _ if self.is_cut_off.load(Ordering::Relaxed) => CUT_OFF_SURVEY_INTERVAL,
-            _ => SURVEY_INTERVAL,
-        };
-        let now_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
-        now >= Duration::from_millis(last_ms) + pause
-            && self.surveyed_ms.swap(now_ms, Ordering::Relaxed) == last_ms
-    }
-}
 
 impl Client {
     /// Looks for a nearer node in the background, if it is time for that.
@@ -162,17 +117,6 @@ mod tests {
         client.clone().survey().await;
         assert_eq!(client.preferred_node(), 4);
         assert!(!is_much_nearer(150 * MS, 200 * MS) && !is_much_nearer(2 * MS, 11 * MS));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn surveys_are_rare_and_none_is_made_for_a_short_command() {
-        let preference = Preference::new();
-        for (pause, is_due) in
-            [(MS, false), (FIRST_SURVEY, true), (FIRST_SURVEY, false), (SURVEY_INTERVAL, true)]
-        {
-            tokio::time::advance(pause).await;
-            assert_eq!(preference.claim_survey(), is_due);
-        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::attempt::Failure;
 use crate::error::{Error, NodeFailure};
-use crate::nearest::Preference;
+use crate::preference::Preference;
 use crate::retry::{self, Outcome, Verdict};
 
 /// The attempts of one request: all nodes, then a pause, and all again, until the limits are reached.
