@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use conclave_storage::types::{self, EntryPayload, Suffrage};
 
 use super::*;
+use crate::roster::Access;
 use crate::{MembershipError, PeerError, ReadIndexError, Role};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -200,6 +201,11 @@ async fn votes_follow_the_suffrages_and_are_given_before_they_are_taken() {
     cluster.boot(2).await;
     let first = cluster.leader().await.membership.clone();
     first.add_learner(2, Node { suffrage: Suffrage::NonVoter, ..cluster.info(2) }).await.unwrap();
+    // Until then it answers nothing but Raft, and the guard rightly calls it silent.
+    eventually("it knows its cluster", || {
+        (cluster.node(2).roster().access(1) == Access::Member).then_some(())
+    })
+    .await;
     first.update_address(2, cluster.info(2)).await.unwrap();
     first.promote(2).await.unwrap();
     let mut suffrages = BTreeMap::from([(1, Suffrage::NonVoter)]);
