@@ -21,6 +21,14 @@ groups:
           summary: "{{ $labels.job }}: the majority is lost"
           description: "No leader has the support of a majority. Reads and writes are refused until enough nodes are back."
 
+      - alert: ConclaveCutOff
+        expr: conclave_majority == 0 and on (job) max by (job) (conclave_majority) == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: {{ $labels.instance }} is cut off from the leader"
+          description: "The cluster goes on without this node, which gets no new writes and serves stale reads at most."
+
       - alert: ConclaveMemberDown
         expr: max by (job, member) (conclave_member_reachable) == 0
         for: 1m

@@ -121,6 +121,13 @@ tests:
             exp_annotations:
               summary: "conclave-a: the majority is lost"
               description: "No leader has the support of a majority. Reads and writes are refused until enough nodes are back."
+      - eval_time: 3m
+        alertname: ConclaveCutOff
+        exp_alerts:
+          - exp_labels: {severity: warning, job: conclave-b, instance: b1}
+            exp_annotations:
+              summary: "conclave-b: b1 is cut off from the leader"
+              description: "The cluster goes on without this node, which gets no new writes and serves stale reads at most."
 
   - name: all nodes are gone
     interval: 30s
