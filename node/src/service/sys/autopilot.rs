@@ -182,9 +182,11 @@ pub async fn state(cluster: &Cluster) -> Result<Answer, Error> {
     });
     let (mut servers, mut non_voters) = (Map::new(), Vec::new());
     let (mut voters, mut healthy_voters, mut leader) = (Vec::new(), BTreeSet::new(), None);
+    let mut all_healthy = true;
     for (member, status) in futures::future::join_all(asked).await {
         let name = member.node.name.clone();
         let healthy = settings.is_healthy(&member, status.as_ref(), last_index);
+        all_healthy &= healthy || member.awaits_vote();
         if member.role == Role::Learner {
             non_voters.push(name.clone());
         } else {
@@ -197,7 +199,7 @@ pub async fn state(cluster: &Cluster) -> Result<Answer, Error> {
         servers.insert(name, with_zone(server_state(&member, status.as_ref(), healthy), &member));
     }
     let mut data = json!({
-        "healthy": healthy_voters.len() == voters.len(),
+        "healthy": all_healthy,
         "failure_tolerance": failure_tolerance(&cluster.membership.quorum_sets(), &healthy_voters),
         "leader": leader,
         "voters": voters,

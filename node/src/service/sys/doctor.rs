@@ -13,6 +13,7 @@ use conclave_core::doctor::{Examiner, Finding, examine, quoted, shown};
 use conclave_kernel::time::DAY_MS;
 use conclave_kernel::{Context, Error, MountTable, Reply};
 use conclave_runtime::clock::wall_clock_ms;
+use conclave_storage::types::Suffrage;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -146,6 +147,11 @@ fn of_voters(voters: usize) -> Option<Finding> {
 async fn unanswered(cluster: &Cluster, member: &Member, reason: &str) -> Finding {
     let deadline = tokio::time::Instant::now() + STATUS_TIMEOUT;
     match cluster.status_of(member.node_id, deadline).await {
+        None if member.node.suffrage == Suffrage::NonVoter => {
+            let remedy = "Start it, or repair its link. Remove it only if it is surely lost: a site that has removed \
+                          the other's nodes never learns of a promotion";
+            Finding::new("node-down", "The non-voter does not respond", remedy)
+        }
         None => {
             let remedy = "Start it. If it is lost for good, remove it, and add another node";
             let command = format!("conclave operator raft remove-peer {}", quoted(&member.node.name));
