@@ -43,7 +43,10 @@ async fn attempt(node: &Node, cluster: &Cluster) {
     if !node.config.peer_unseal || !config.peer_unseal {
         return;
     }
-    for member in cluster.members() {
+    // Each node of a dark site costs the whole timeout.
+    let mut members = cluster.members();
+    members.sort_by_cached_key(|member| !cluster.contacts.is_reached(member.node_id));
+    for member in members {
         if member.node_id == cluster.node_id {
             continue;
         }
