@@ -170,7 +170,8 @@ impl RaftNode {
             return Err(StartError::LogLost);
         }
         let promised = book.longest_promise(options.lease_promise());
-        if at_start.0.membership().voter_ids().any(|voter| voter != node_id) {
+        // A node may still lead while it loses its vote.
+        if at_start.0.nodes().chain(at_start.1.nodes()).any(|(member, _)| *member != node_id) {
             promise.resume(promised);
         }
         let newcomer = (!fence.was_member()).then_some(node_id);
