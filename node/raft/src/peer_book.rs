@@ -84,6 +84,11 @@ impl PeerBook {
         Duration::from_millis(self.promise_ms.fetch_max(own_ms, Ordering::Relaxed).max(own_ms))
     }
 
+    /// Whether a restart would keep a promise of this length.
+    pub fn covers_promise(&self, promised: Duration) -> bool {
+        promised.as_millis() <= u128::from(self.promise_ms.load(Ordering::Relaxed))
+    }
+
     /// Remembers that this node keeps its vote for so long, before it says so: a restart must not shorten it. A leader whose
     /// settings are other than this node's asks for longer than this node would know.
     ///
@@ -91,7 +96,7 @@ impl PeerBook {
     /// The disk's error: then nothing may be promised.
     pub fn note_promise(&self, promised: Duration) -> io::Result<()> {
         let promised_ms = u64::try_from(promised.as_millis()).unwrap_or(u64::MAX);
-        if promised_ms <= self.promise_ms.load(Ordering::Relaxed) {
+        if self.covers_promise(promised) {
             return Ok(());
         }
         let mut state = self.state.lock();

@@ -109,6 +109,8 @@ impl PeerService {
         if leader.term >= self.roster.term() {
             self.election.silence.hear(leader);
             let promised = self.election.promise.renew(leader, lease_ms);
+            // All followers save a longer promise at once. On slow disks they would take that wait for the leader's silence.
+            let _saving = (!self.book.covers_promise(promised)).then(|| self.election.silence.owe_answer());
             self.book
                 .note_promise(promised)
                 .map_err(|error| Status::unavailable(format!("this node cannot keep a promise: {error}")))?;
