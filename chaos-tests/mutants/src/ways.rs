@@ -382,6 +382,9 @@ fn cluster(bug: Bug) -> Vec<Way> {
         Bug::PromiseForgotten => vec![consensus(
             "tests::consensus::a_node_that_has_just_started_keeps_the_promise_of_its_former_life",
         )],
+        Bug::LongerLeaseUntold => {
+            vec![consensus("tests::long_links::a_restarted_voter_waits_for_a_lease_that_has_grown")]
+        }
         Bug::ProofForLatecomers => vec![consensus(
             "tests::consensus::in_a_crowd_of_readers_everyone_sees_what_was_acknowledged_before_they_asked",
         )],

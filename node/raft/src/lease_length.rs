@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use conclave_faults::{Bug, planted};
 use parking_lot::RwLock;
 use tokio::time::Instant;
 
@@ -46,7 +47,7 @@ impl LeaseLength {
 
     /// For a message that leaves now.
     pub fn stated(&self) -> Duration {
-        self.stated.read().length
+        if planted::is(Bug::LongerLeaseUntold) { self.least } else { self.stated.read().length }
     }
 
     /// An answered message that is younger than this proves the lease. To be asked after the answer is known, and before its age is taken.

@@ -310,6 +310,11 @@ bugs! {
         breaks "A restarted node votes at once, although it had promised a leader not to before the restart \
             (I4)."
         caught by Linearizability;
+    LongerLeaseUntold "longer-lease-untold" on Cluster
+        needs "long links, and a voter that restarts"
+        breaks "A leader lengthens its lease over long links, but asks the voters only for the short promise \
+            (I4)."
+        caught by Linearizability;
     ProofForLatecomers "proof-for-latecomers" on Cluster
         needs "reads at followers beside writes"
         breaks "A read index is also given to reads that arrived after its confirmation had begun (I4)."

@@ -4,6 +4,7 @@ mod authorisation;
 mod broken_links;
 mod consensus;
 mod follower_leases;
+mod long_links;
 mod members;
 mod older_copies;
 mod promotions;
