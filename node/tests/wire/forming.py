@@ -319,6 +319,8 @@ def joins_by_shares(scheme: str) -> None:
         check("certificate" in wrong, f"a member of another authority: {wrong}")
         trust = [f"-leader-ca-cert=@{n1.data}/tls/ca.pem"]
     check(re.search(r"Joined +true", n2.run(BAO, "operator", "raft", "join", "-non-voter", *trust, n1.url)), "bao joins")
+    # A refused request must not change what the waiting one has asked for.
+    n2.run(BAO, "operator", "raft", "join", n3.url, code=2)
     n4.says("run 'operator unseal' at this node")
     for host, program in ((n2, BAO), (n3, CONCLAVE), (n4, BAO)):
         host.until(lambda: host.status()["initialized"], "it does not wait for shares")  # noqa: B023

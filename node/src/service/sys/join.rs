@@ -10,7 +10,7 @@ use conclave_core::seal::join_token::JoinToken;
 use conclave_faults::failpoint::{Point, hit};
 use conclave_kernel::fields;
 use conclave_storage::types::Suffrage;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use tokio::time::Instant;
 
 use super::admission::{JoinRequest, JoinResponse};
@@ -41,8 +41,18 @@ pub async fn join(service: &Service, call: &Call) -> Result<Answer, Failure> {
     let addr = text("leader_api_addr").ok_or_else(|| {
         Failure::invalid("'leader_api_addr' must be the URL of a member, such as https://node1:8200")
     })?;
-    *node.formation.suffrage.lock() =
-        (fields::boolean(body, "non_voter")? == Some(true)).then_some(Suffrage::NonVoter);
+    let asked = (fields::boolean(body, "non_voter")? == Some(true)).then_some(Suffrage::NonVoter);
+    let before = std::mem::replace(&mut *node.formation.suffrage.lock(), asked);
+    // A refused request has no say in a join that waits for key shares, or is tried in the background.
+    join_as_asked(node, addr, token, body).await.inspect_err(|_| *node.formation.suffrage.lock() = before)
+}
+
+async fn join_as_asked(
+    node: &Arc<Node>,
+    addr: &str,
+    token: Option<JoinToken>,
+    body: &Map<String, Value>,
+) -> Result<Answer, Failure> {
     // Anybody may send this, so it takes a token to bring back a node that an operator has removed.
     if token.is_none() && node.tls.peer().is_err() {
         return super::seal_join::raft_join(node, addr, body).await;
