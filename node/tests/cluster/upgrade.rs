@@ -5,6 +5,7 @@
 
 mod elections;
 mod load;
+mod placement;
 mod withdrawn;
 
 use std::collections::{BTreeMap, BTreeSet};

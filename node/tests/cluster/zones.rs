@@ -1,17 +1,18 @@
 //! Non-voters, spares, the zone that leads, and a planned switch between two sites.
 
 use std::cell::Cell;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use super::harness::{Answer, Cluster, eventually};
 use super::program::Person;
 
-const SETTINGS: &str = "sys/storage/raft/autopilot/configuration";
-const SWITCH: &str = "sys/cluster/switch";
+pub const SETTINGS: &str = "sys/storage/raft/autopilot/configuration";
+pub const SWITCH: &str = "sys/cluster/switch";
 
 /// Waits until the members, in the order of their names, are these: `v` votes, `n` is a non-voter, and `s` a spare.
-async fn wait_for_members(cluster: &Cluster, at: usize, expected: &str) {
+pub async fn wait_for_members(cluster: &Cluster, at: usize, expected: &str) {
     eventually(&format!("the members are {expected}"), async || {
         let answer = cluster.call(at, "GET", "sys/cluster/members", Value::Null).await.json();
         let mut members = answer["data"]["members"].as_array().cloned().unwrap_or_default();
@@ -32,7 +33,7 @@ async fn demote(cluster: &Cluster, at: usize, name: &str) -> Answer {
 }
 
 #[track_caller]
-fn assert_refused(answer: Answer, status: u16, words: &str) {
+pub fn assert_refused(answer: Answer, status: u16, words: &str) {
     let errors = answer.expect(status).errors();
     assert!(errors.contains(words), "{errors}");
 }
@@ -107,4 +108,44 @@ async fn a_spare_replaces_a_dead_voter_and_leadership_goes_to_its_zone() {
         async || cluster.call(0, "POST", SETTINGS, json!({ "leader_zone": "c" })).await.status == 204;
     eventually("n2 has reported its new zone", prefer).await;
     cluster.wait_for_health(1, &[200]).await;
+}
+
+#[tokio::test]
+async fn a_non_voter_outlasts_a_restore_and_the_cleanup_and_can_be_recovered() {
+    let mut cluster = Cluster::start_in_zones("a,b,b", "b");
+    cluster.put(0, "key", "saved").await.expect(200);
+    let backup = cluster.dir.path().join("backup.snap");
+    for line in [
+        &format!("operator snapshot save {}", backup.display()),
+        "operator raft demote -spare n3",
+        "operator raft autopilot set-config -cleanup-dead-servers=true -min-quorum=3 -dead-server-last-contact-threshold=1m",
+        "kv delete secret/key",
+        &format!("operator snapshot restore {}", backup.display()),
+    ] {
+        Person::new(&cluster).run_as_root(1, line).await.expect(0);
+    }
+    assert_eq!(cluster.get(1, "key").await.as_deref(), Some("saved"));
+    wait_for_members(&cluster, 0, "vns").await;
+
+    // The non-voter is overdue first, so the removal of the spare shows that it was passed over.
+    cluster.stop(1).await;
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    cluster.kill(2).await;
+    tokio::time::sleep(Duration::from_secs(50)).await;
+    wait_for_members(&cluster, 0, "vn").await;
+    let state = cluster.call(0, "GET", "sys/storage/raft/autopilot/state", Value::Null).await.json();
+    assert_eq!(state["data"]["healthy"], false);
+    let findings = Person::new(&cluster).run_as_root(0, "doctor").await.text;
+    assert!(findings.contains("node-down (n2)") && !findings.contains("remove-peer"), "{findings}");
+
+    cluster.kill(0).await;
+    let recover = format!("operator recover --apply --data-dir {}", cluster.nodes[1].data_dir.display());
+    Person::new(&cluster).run(1, &recover).await.expect(0);
+    cluster.restart_with(1, &["--non-voter"]);
+    cluster.wait_for_health(1, &[503]).await;
+    for key in &cluster.unseal_keys[..3] {
+        cluster.call(1, "PUT", "sys/unseal", json!({ "key": key })).await.expect(200);
+    }
+    wait_for_members(&cluster, 1, "v").await;
+    assert_eq!(cluster.get(1, "key").await.as_deref(), Some("saved"));
 }
