@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -19,7 +19,7 @@ use sha2::{Digest as _, Sha256};
 use crate::convert::snapshot_meta_from_proto;
 use crate::error::StorageError;
 use crate::files;
-use crate::manifest::{Manifest, is_snapshot_file};
+use crate::manifest::{Manifest, is_immutable, is_snapshot_file};
 use crate::partial::{unverified_path, verified_path};
 use crate::snapshot::{SnapshotData, SnapshotStore, digest_file};
 use crate::types::LogId;
@@ -46,7 +46,7 @@ impl SnapshotInbox {
     /// Starts to receive the announced snapshot. Blocks on the disk.
     ///
     /// # Errors
-    /// [`StorageError::Snapshot`]: the announcement is invalid, or another snapshot is being received.
+    /// [`StorageError::Snapshot`]: the announcement is invalid, the disk has no room, or another snapshot is being received.
     pub fn begin(
         &self,
         meta: log::SnapshotMeta,
@@ -79,6 +79,7 @@ impl SnapshotInbox {
         let continued = files.iter().zip(&offsets).filter(|(_, offset)| **offset > 0).map(|(file, _)| file);
         let folder =
             self.store.partial.prepare(meta.last_log_id.as_ref().map_or(0, LogId::index), continued)?;
+        check_room(&folder, bytes_needed(&files, &offsets))?;
         hit(Point::IncomingBegin);
         let manifest = Manifest { meta, id, files };
         let mut writer = SnapshotWriter { manifest, offsets, position: 0, open: None, folder, slot };
@@ -246,6 +247,25 @@ fn check_announcement(files: &[SnapshotFile]) -> Result<(), StorageError> {
     Ok(())
 }
 
+/// What is still to come, and the copies that installing makes: RocksDB gets its own write-ahead log, and writes that into a table.
+fn bytes_needed(files: &[SnapshotFile], offsets: &[u64]) -> u64 {
+    let copies = |file: &SnapshotFile| if is_immutable(&file.name) { 0 } else { 2 * file.bytes };
+    files.iter().zip(offsets).map(|(file, offset)| file.bytes.saturating_sub(*offset) + copies(file)).sum()
+}
+
+/// Without this, a disk that is too small would be filled again and again.
+fn check_room(folder: &Path, needed: u64) -> Result<(), StorageError> {
+    // Some file systems report no size. There, the writes decide.
+    let disk = rustix::fs::statvfs(folder).ok().filter(|disk| disk.f_blocks > 0);
+    match disk.map(|disk| disk.f_bfree.saturating_mul(disk.f_frsize)) {
+        Some(free) if free < needed => Err(StorageError::snapshot(format!(
+            "it needs {needed} bytes, and {} has {free} free: free some space, or enlarge the disk",
+            folder.display()
+        ))),
+        _ => Ok(()),
+    }
+}
+
 /// The exclusive right to receive a snapshot, which is released on drop.
 struct Slot(Arc<SnapshotStore>);
 
@@ -406,6 +426,13 @@ mod tests {
             let (fixture, files) = interrupted();
             refused(fixture.inbox.resume(meta(), files, wrong.to_vec()), "does not go on");
         }
+    }
+
+    #[test]
+    fn room_is_needed_for_what_is_missing_and_what_is_copied() {
+        let files = [file("1.sst", &[0; 1000]), file("2.sst", &[0; 500]), file("3.log", &[0; 10])];
+        assert_eq!(bytes_needed(&files, &[1000, 100, 0]), 430);
+        refused(check_room(fixture().directory.path(), u64::MAX), "free some space");
     }
 
     #[test]

@@ -46,6 +46,9 @@ pub const APPEND_MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
 const APPEND_SETUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a peer may leave a message unanswered: longer than the syncs that it may wait for. A dead connection is noticed sooner.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
+/// Pauses after a snapshot that the peer could not store.
+const SNAPSHOT_PAUSE_MIN: Duration = Duration::from_millis(100);
+const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(15);
 /// Unanswered appends of one stream. openraft takes in 64 for each sync, so a slow disk keeps up only if further entries wait here,
 /// where they are joined into fewer messages.
 const UNANSWERED_MAX: u32 = 60;
@@ -100,7 +103,7 @@ impl Network {
         let client = RaftClient::new(self.dialer.channel(target, purpose))
             .max_decoding_message_size(APPEND_MESSAGE_BYTES_MAX)
             .max_encoding_message_size(APPEND_MESSAGE_BYTES_MAX);
-        PeerClient { network: self.clone(), target, client }
+        PeerClient { network: self.clone(), target, client, snapshot_pause: Duration::ZERO }
     }
 }
 
@@ -125,6 +128,8 @@ pub struct PeerClient {
     network: Network,
     target: u64,
     client: RaftClient<PeerChannel>,
+    /// After the last snapshot that the peer could not store.
+    snapshot_pause: Duration,
 }
 
 impl PeerClient {
@@ -182,7 +187,7 @@ impl PeerClient {
     }
 
     async fn send_snapshot(
-        &self,
+        &mut self,
         vote: &Vote,
         snapshot: SnapshotData,
         option: &RPCOption,
@@ -200,7 +205,18 @@ impl PeerClient {
         let (catch_ups, member) = (self.network.catch_ups.clone(), self.target);
         catch_ups.begin(member, &snapshot);
         let parts = transfer::parts(vote, snapshot, progress, catch_ups, member);
-        self.call(RPCTypes::InstallSnapshot, option, self.client.clone().snapshot(parts)).await
+        let sent = tokio::time::timeout(option.soft_ttl(), self.client.snapshot(parts)).await;
+        let status = match sent.map_err(|_| self.timeout(RPCTypes::InstallSnapshot, option.soft_ttl()))? {
+            Ok(answer) => return Ok(answer.into_inner()),
+            Err(status) => status,
+        };
+        // Raft would log nothing, and send it all again within half a second.
+        if status.code() == transfer::NOT_STORED {
+            tracing::warn!(node_id = member, error = status.message(), "a member does not take a snapshot");
+            self.snapshot_pause = (2 * self.snapshot_pause).clamp(SNAPSHOT_PAUSE_MIN, SNAPSHOT_PAUSE_MAX);
+            tokio::time::sleep(self.snapshot_pause).await;
+        }
+        Err(self.error(&status))
     }
 
     /// A peer may leave the epoch while it answers. Raft must not take over the term that it has then.

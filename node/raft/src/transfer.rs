@@ -16,12 +16,14 @@ use conclave_storage::{Raft, SnapshotData, SnapshotInbox, SnapshotWriter, Storag
 use futures::{Stream, StreamExt as _, stream};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Status, Streaming};
+use tonic::{Code, Status, Streaming};
 
 use super::catch_up::CatchUps;
 use super::options::SNAPSHOT_TRANSFER_MS_MAX;
 use super::wire;
 
+/// The receiver could not store the snapshot.
+pub const NOT_STORED: Code = Code::FailedPrecondition;
 /// Bytes of a file in one message.
 const CHUNK_BYTES: usize = 512 * 1024;
 /// Chunks in memory between the disk and the network.
@@ -101,7 +103,9 @@ fn read(
 
 /// What has arrived here in earlier attempts.
 pub async fn progress(inbox: SnapshotInbox) -> Result<SnapshotProgressResponse, Status> {
-    Ok(SnapshotProgressResponse { received: blocking(move || inbox.received()).await? })
+    // A refusal is no fault: the attempt before may not have ended here yet.
+    let received = blocking(move || Ok(inbox.received())).await?;
+    Ok(SnapshotProgressResponse { received: received.map_err(|error| Status::aborted(error.to_string()))? })
 }
 
 /// Receives a snapshot from `sender` and installs it.
@@ -196,7 +200,8 @@ async fn blocking<T: Send + 'static>(
 }
 
 fn storage(error: StorageError) -> Status {
-    Status::failed_precondition(error.to_string())
+    tracing::warn!(%error, "a snapshot from the leader cannot be stored");
+    Status::new(NOT_STORED, error.to_string())
 }
 
 fn invalid(error: impl std::error::Error) -> Status {
