@@ -409,7 +409,15 @@ impl Membership {
             )
         };
         match timeout_at(deadline, self.raft.change_membership(change, retain)).await {
-            Ok(Ok(_)) => Ok(()),
+            Ok(Ok(written)) => {
+                // Raft may answer before its metrics show the change, and the next step is decided by them.
+                let wait = self.raft.wait(Some(CHANGE_TIMEOUT));
+                let shown = wait.metrics(
+                    |now| *now.committed_membership_config.log_id() >= Some(written.log_id),
+                    "the change shows",
+                );
+                shown.await.map(drop).map_err(|_| pending())
+            }
             Ok(Err(RaftError::APIError(error))) => Err(match error {
                 ClientWriteError::ForwardToLeader(_) => MembershipError::NotLeader,
                 ClientWriteError::LogEntryDiscarded(_) => MembershipError::Unknown(error.to_string()),
