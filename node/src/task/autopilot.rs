@@ -38,8 +38,8 @@ pub async fn run(cluster: Arc<Cluster>) {
             tracing::debug!(%error, "a change of the membership is not completed yet");
         }
         let settings = Settings::of(&cluster).unwrap_or_else(|error| {
-            tracing::debug!(%error, "autopilot's settings cannot be read: the defaults count");
-            Settings::default()
+            tracing::debug!(%error, "autopilot's settings cannot be read");
+            Settings::unread()
         });
         cluster.membership.prefer_leaders_in(&settings.leader_zone);
         for member in cluster.members() {

@@ -60,10 +60,15 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// As this node's state has them. A sealed leader goes by the defaults: it may need a new voter to hand over to.
+    /// As this node's state has them.
     pub fn of(cluster: &Cluster) -> Result<Self, Error> {
-        let Some(unsealed) = cluster.seal.unsealed() else { return Ok(Self::default()) };
+        let Some(unsealed) = cluster.seal.unsealed() else { return Ok(Self::unread()) };
         cluster.plan(&unsealed, |ctx| Self::load(ctx))
+    }
+
+    /// What a leader goes by that cannot read them. It may need a new voter to hand over to, but replaces and removes none.
+    pub fn unread() -> Self {
+        Self { spare_after_s: u64::MAX, ..Self::default() }
     }
 
     fn load(ctx: &Context<'_>) -> Result<Self, Error> {
