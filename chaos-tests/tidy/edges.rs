@@ -24,7 +24,7 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
     ("conclave-tls", &[], &[]),
     ("conclave-faults", &[], &[]),
     ("conclave-hcl", &[], &[]),
-    ("conclave-storage", &["conclave-proto", "conclave-faults"], &[]),
+    ("conclave-storage", &["conclave-proto", "conclave-faults", "conclave-runtime"], &[]),
     ("conclave-kernel", &[BASE], &[]),
     ("conclave-keys", &["conclave-kernel"], &[]),
     ("conclave-access", &[BASE, "conclave-hcl", "conclave-kernel", "conclave-keys"], &[]),

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use conclave_faults::failpoint::{Point, hit};
+use conclave_runtime::blocking::run_blocking;
 
 use crate::durable;
 use crate::error::StorageError;
@@ -73,9 +74,10 @@ impl Directory {
 
 impl Drop for Directory {
     fn drop(&mut self) {
-        if self.retired.load(Ordering::Acquire) {
+        if self.retired.load(Ordering::Acquire) && self.path.exists() {
+            // It may hold gigabytes, and its last user may be on Raft's only thread.
             // A folder that cannot be removed now is removed at the next start.
-            let _ = fs::remove_dir_all(&self.path);
+            let _ = run_blocking(|| fs::remove_dir_all(&self.path));
         }
     }
 }
