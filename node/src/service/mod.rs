@@ -167,7 +167,7 @@ impl Service {
         }
         let lookup = route::find(call.operation, &call.path);
         let _listed = lookup.as_ref().ok().map(|route| self.in_flight.add(route, call, began));
-        let _counted = (!call.changes()).then(|| self.write_groups.count_read());
+        let _counted = self.write_groups.count(call.changes());
         let role_of = |cluster: &Cluster| quotas::role_of_login(cluster, call);
         let answer = match self.limit(&call.path, call.client, role_of) {
             Ok(allowance) => {

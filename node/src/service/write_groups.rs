@@ -1,7 +1,7 @@
 //! At a node that is busy with reads, a write waits a moment for others, so that they share a log entry.
 //!
 //! An entry costs every node a sync and several messages, whatever it holds. Many writes share entries by themselves. Few among many
-//! reads would each have their own, and take that time from the reads.
+//! reads would each have their own, and take that time from the reads. A write that is the only one at its node never waits.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -17,11 +17,12 @@ const READS_PER_WRITE: usize = 4;
 const WRITES_MIN: usize = 3;
 /// A larger one saves little more.
 const WRITES_MAX: usize = 8;
-/// Writes that do not wait after a group has stayed too small. So a client that writes in sequence is hardly slowed.
+/// Writes that do not wait after a group has stayed too small. So two clients that write in sequence are hardly slowed.
 const UNGROUPED: usize = 16;
 
 #[derive(Default)]
 pub struct WriteGroups {
+    writes: AtomicUsize,
     reads: AtomicUsize,
     /// The most concurrent reads since a write has last looked. They come and go in bursts.
     peak: AtomicUsize,
@@ -42,19 +43,23 @@ struct Group {
     full: CancellationToken,
 }
 
-/// A read is counted until this is dropped.
-pub struct Reading<'a>(&'a AtomicUsize);
+/// A request is counted until this is dropped.
+pub struct Counted<'a>(&'a AtomicUsize);
 
-impl Drop for Reading<'_> {
+impl Drop for Counted<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 impl WriteGroups {
-    pub fn count_read(&self) -> Reading<'_> {
+    pub fn count(&self, is_write: bool) -> Counted<'_> {
+        if is_write {
+            self.writes.fetch_add(1, Ordering::Relaxed);
+            return Counted(&self.writes);
+        }
         self.peak.fetch_max(self.reads.fetch_add(1, Ordering::Relaxed) + 1, Ordering::Relaxed);
-        Reading(&self.reads)
+        Counted(&self.reads)
     }
 
     /// Returns when the caller is to propose its write.
@@ -80,7 +85,7 @@ impl WriteGroups {
         } else {
             let wanted = (self.peak.swap(0, Ordering::Relaxed) / READS_PER_WRITE).min(WRITES_MAX);
             let group = || Group { writes: 1, wanted, until: now + WAIT_MAX, full: CancellationToken::new() };
-            state.open = (wanted >= WRITES_MIN).then(group);
+            state.open = (wanted >= WRITES_MIN && self.writes.load(Ordering::Relaxed) > 1).then(group);
         }
         state.open.clone()
     }
@@ -94,10 +99,11 @@ mod tests {
 
     /// When each write goes on, in milliseconds, if they arrive one a millisecond after so many concurrent reads.
     async fn proposed(groups: &WriteGroups, reads: usize, writes: u64) -> Vec<u128> {
-        drop((0..reads).map(|_| groups.count_read()).collect::<Vec<_>>());
+        drop((0..reads).map(|_| groups.count(false)).collect::<Vec<_>>());
         let began = Instant::now();
         let write = async |number| {
             tokio::time::sleep(Duration::from_millis(number)).await;
+            let _counted = groups.count(true);
             groups.gather().await;
             began.elapsed().as_millis()
         };
@@ -107,6 +113,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn writes_wait_for_each_other_only_among_many_reads() {
         let groups = WriteGroups::default();
+        let _under_way = groups.count(true);
         assert_eq!(proposed(&groups, 11, 3).await, [0, 1, 2]);
         assert_eq!(proposed(&groups, 16, 6).await, [3, 3, 3, 3, 4, 5]);
         assert_eq!(proposed(&groups, 32, 3).await, [10; 3]);
@@ -114,8 +121,10 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_sole_writer_rarely_waits() {
+    async fn a_sole_writer_never_waits_and_a_second_rarely() {
         let (groups, began) = (WriteGroups::default(), Instant::now());
+        assert_eq!(proposed(&groups, 32, 1).await, [0]);
+        let _under_way = groups.count(true);
         for _ in 0..2 * (1 + UNGROUPED) {
             proposed(&groups, 32, 1).await;
         }
