@@ -24,10 +24,10 @@ use super::wire;
 
 /// The receiver could not store the snapshot.
 pub const NOT_STORED: Code = Code::FailedPrecondition;
-/// Bytes of a file in one message.
-const CHUNK_BYTES: usize = 512 * 1024;
+/// Bytes of a file in one message. On a narrow link, one must arrive before the receiver takes the connection for dead.
+const CHUNK_BYTES: usize = 128 * 1024;
 /// Chunks in memory between the disk and the network.
-const CHUNKS_AHEAD: usize = 4;
+const CHUNKS_AHEAD: usize = 16;
 /// How long a sender may pause between two parts before the receiver gives up, so that another can be received.
 const PART_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long it may take until the first: the sender reads all of its state for the checksums.
@@ -153,6 +153,8 @@ pub async fn receive(
     let written = writing.await.map_err(|_| Status::internal("writing the snapshot failed"))?;
     fed?;
     let snapshot = written?.ok_or_else(|| Status::cancelled("the snapshot ended early"))?;
+    // Verifying what was here before can take minutes, and no part need follow it.
+    allowed(None)?;
     raft.install_full_snapshot(vote, snapshot.into_snapshot())
         .await
         .map_err(|error| Status::unavailable(format!("raft has stopped: {error}")))
