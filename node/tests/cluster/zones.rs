@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use super::elsewhere::unseal;
 use super::harness::{Answer, Cluster, eventually};
 use super::program::Person;
 
@@ -111,6 +112,24 @@ async fn a_spare_replaces_a_dead_voter_and_leadership_goes_to_its_zone() {
 }
 
 #[tokio::test]
+async fn a_late_voter_is_not_replaced_while_the_threshold_cannot_be_read() {
+    let mut cluster = Cluster::start_in_zones("a,a,a,b", "b");
+    Person::new(&cluster).run_as_root(0, "operator raft demote -spare n4").await.expect(0);
+    cluster.call(0, "POST", SETTINGS, json!({ "spare_promotion_threshold": "1h" })).await.expect(204);
+    for node in 0..4 {
+        cluster.kill(node).await;
+    }
+    for node in [0, 1, 3] {
+        cluster.restart(node);
+        cluster.wait_for_health(node, &[503]).await;
+    }
+    // Longer than an election and the default threshold.
+    tokio::time::sleep(Duration::from_secs(40)).await;
+    assert_eq!(unseal(&cluster, 0, &cluster.unseal_keys[..3]).await.0, 200);
+    wait_for_members(&cluster, 0, "vvvs").await;
+}
+
+#[tokio::test]
 async fn a_non_voter_outlasts_a_restore_and_the_cleanup_and_can_be_recovered() {
     let mut cluster = Cluster::start_in_zones("a,b,b", "b");
     cluster.put(0, "key", "saved").await.expect(200);
@@ -143,9 +162,7 @@ async fn a_non_voter_outlasts_a_restore_and_the_cleanup_and_can_be_recovered() {
     Person::new(&cluster).run(1, &recover).await.expect(0);
     cluster.restart_with(1, &["--non-voter"]);
     cluster.wait_for_health(1, &[503]).await;
-    for key in &cluster.unseal_keys[..3] {
-        cluster.call(1, "PUT", "sys/unseal", json!({ "key": key })).await.expect(200);
-    }
+    assert_eq!(unseal(&cluster, 1, &cluster.unseal_keys[..3]).await.0, 200);
     wait_for_members(&cluster, 1, "v").await;
     assert_eq!(cluster.get(1, "key").await.as_deref(), Some("saved"));
 }

@@ -259,6 +259,11 @@ fn founding_is_resumed_after_crashes_and_strangers_are_not_admitted() {
 }
 
 #[test]
+fn a_cluster_is_founded_with_non_voters() {
+    run_on_one_node(&["forming.py with_non_voters"]);
+}
+
+#[test]
 fn everything_readable_in_a_running_openbao_is_imported() {
     run(&["moving_in.py"]);
 }

@@ -193,6 +193,25 @@ def refuses_and_waits() -> None:
     n1.has_voters(3, token)
 
 
+def with_non_voters() -> None:
+    """Listed nodes that are not to vote take part in the founding, and keep their kind over the loss of their disks."""
+    hosts = n1, n2, n3 = group(3, "http")
+    n1.start("-non-voter")
+    n2.start(VAULT_RAFT_RETRY_JOIN_AS_NON_VOTER="true")
+    n3.start("-spare")
+    n1.says("a cluster begins with a voter")
+    n1.stop()
+    n1.start()
+    for host in hosts:
+        host.serves()
+    token = n2.insist("POST", "auth/userpass/login/admin", {"password": PASSWORD})["auth"]["client_token"]
+    n2.empty()
+    n2.start()
+    n2.serves()
+    kinds = {one["id"]: (one["suffrage"], one["role"]) for one in n1.insist("GET", "sys/cluster/members", token=token)["data"]["members"]}
+    equal(kinds, {"n1": ("voter", "leader"), "n2": ("non-voter", "learner"), "n3": ("spare", "learner")}, "the members")
+
+
 def names_mistakes() -> None:
     n1, n2 = group(2, "http")
     token = 'initialize "a" { request "b" { operation = "update" path = "auth/token/create" } }'
@@ -362,4 +381,4 @@ def joins() -> None:
 
 
 for part in sys.argv[1:]:
-    {function.__name__: function for function in (grows_and_heals, refuses_and_waits, names_mistakes, resumes, is_marked, joins)}[part]()
+    {function.__name__: function for function in (grows_and_heals, refuses_and_waits, with_non_voters, names_mistakes, resumes, is_marked, joins)}[part]()
