@@ -46,6 +46,9 @@ pub struct Arguments {
     /// Number of secrets in the large cluster.
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1_000..=100_000_000))]
     pub secrets: u64,
+    /// Keep the large cluster in this directory. A later run goes on with the secrets that it has.
+    #[arg(long, value_name = "DIR")]
+    pub keep_cluster: Option<PathBuf>,
     /// Round trip to the far node, in the parts `far-node` and `million`.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(10..=1_000))]
     pub far_ms: u64,

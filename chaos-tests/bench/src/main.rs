@@ -55,10 +55,7 @@ use crate::report::Report;
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     match run(&arguments) {
-        Ok(report) => {
-            println!("\n{report}");
-            ExitCode::SUCCESS
-        }
+        Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("bench: {error:#}");
             ExitCode::FAILURE
@@ -85,41 +82,47 @@ async fn terminated() {
     }
 }
 
-fn run(arguments: &Arguments) -> anyhow::Result<Report> {
+fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let cores = Cores::divide(arguments.share_cores)?;
     let mut report = Report::new(arguments, cores)?;
+    let outcome = run_parts(arguments, cores, &mut report);
+    // A late failure must not cost the figures before it.
+    println!("\n{report}");
+    outcome
+}
+
+fn run_parts(arguments: &Arguments, cores: Cores, report: &mut Report) -> anyhow::Result<()> {
     if arguments.measures(Part::Summary) {
-        unless_stopped(summary::measure(arguments, &mut report))?;
+        unless_stopped(summary::measure(arguments, report))?;
     }
     if arguments.only.contains(&Part::Mixed) {
-        unless_stopped(summary::measure_mixed(arguments, &mut report))?;
+        unless_stopped(summary::measure_mixed(arguments, report))?;
     }
     if arguments.measures(Part::Keys) {
-        unless_stopped(keys::measure(arguments, &mut report))?;
+        unless_stopped(keys::measure(arguments, report))?;
     }
     if arguments.measures(Part::Clouds) {
-        unless_stopped(cloud_reads::measure(arguments, &mut report))?;
+        unless_stopped(cloud_reads::measure(arguments, report))?;
     }
     if arguments.measures(Part::Certificates) {
-        unless_stopped(certificates::measure(arguments, &mut report))?;
+        unless_stopped(certificates::measure(arguments, report))?;
     }
     if arguments.measures(Part::Throughput) {
-        cores.as_server(|| unless_stopped(throughput::measure(arguments, cores, &mut report)))?;
+        cores.as_server(|| unless_stopped(throughput::measure(arguments, cores, report)))?;
     }
     if arguments.measures(Part::Audited) {
-        cores.as_server(|| unless_stopped(throughput::measure_audited(arguments, cores, &mut report)))?;
+        cores.as_server(|| unless_stopped(throughput::measure_audited(arguments, cores, report)))?;
     }
     if arguments.measures(Part::Transit) {
-        cores.as_server(|| unless_stopped(throughput::measure_transit(arguments, cores, &mut report)))?;
+        cores.as_server(|| unless_stopped(throughput::measure_transit(arguments, cores, report)))?;
     }
     if arguments.measures(Part::Database) {
-        cores.as_server(|| unless_stopped(throughput::measure_database(arguments, cores, &mut report)))?;
+        cores.as_server(|| unless_stopped(throughput::measure_database(arguments, cores, report)))?;
     }
     if arguments.measures(Part::Agent) {
-        cores.as_server(|| unless_stopped(agent::measure(arguments, cores, &mut report)))?;
+        cores.as_server(|| unless_stopped(agent::measure(arguments, cores, report)))?;
     }
-    unless_stopped(run_on_all_cores(arguments, &mut report))?;
-    Ok(report)
+    unless_stopped(run_on_all_cores(arguments, report))
 }
 
 /// Measurements that are not rates: the load decides how long they take, not their result.

@@ -5,6 +5,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use futures::StreamExt as _;
+use http::Method;
 use serde_json::{Value, json};
 
 use crate::arguments::Arguments;
@@ -12,64 +14,137 @@ use crate::cluster::{Audit, Cluster, Site, eventually};
 use crate::failover;
 use crate::http::Api;
 use crate::relay::Link;
-use crate::report::{NONE, Report, mebibytes, thousands};
+use crate::report::{NONE, Report, failures, mebibytes, thousands};
 use crate::say;
 
 /// Requests in flight while the secrets are written or read.
-const AT_ONCE: u64 = 64;
+const AT_ONCE: usize = 64;
 /// Secrets that are written between two lines of progress.
-const STEP: u64 = 500_000;
+const STEP: u64 = 250_000;
+/// The secret that says how many are written.
+const WRITTEN: &str = "secret/data/written";
+/// How long a request that fails is repeated.
+const REPEATED_MAX: Duration = Duration::from_secs(120);
 /// Secrets that are read: enough to fill a node's caches.
 const READS_MAX: u64 = 300_000;
 /// Secrets whose values are checked at the new node.
 const CHECKED: u64 = 1_000;
 /// Kills of the leader, in the empty and in the full cluster.
-const KILLS: u32 = 5;
+const KILLS_MAX: u32 = 5;
 /// How long the link stays broken each time.
 const OUTAGE: Duration = Duration::from_secs(2);
 const JOIN_MAX: Duration = Duration::from_secs(3600);
 const POLL: Duration = Duration::from_millis(100);
 
 pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Result<()> {
+    let mut empty = Cluster::conclave(&arguments.conclave, Audit::Off).await?;
+    report
+        .takeover("0 secrets", &failover::kill_repeatedly(&mut empty, KILLS_MAX.min(arguments.kills)).await?);
+    empty.stop();
+
+    let temporary = tempfile::Builder::new().prefix("conclave-bench-").tempdir()?;
+    let dir = arguments.keep_cluster.clone().unwrap_or_else(|| temporary.path().join("cluster"));
+    let mut cluster = Cluster::conclave_in(&arguments.conclave, &dir).await?;
+    let outcome = measure_large(&mut cluster, &dir, arguments, report).await;
+    for node in cluster.nodes.iter().filter(|_| outcome.is_err()) {
+        say(format_args!("the log of {} ends:\n{}", node.name, node.process.end_of_log()));
+    }
+    cluster.stop();
+    outcome
+}
+
+async fn measure_large(
+    cluster: &mut Cluster,
+    dir: &Path,
+    arguments: &Arguments,
+    report: &mut Report,
+) -> anyhow::Result<()> {
     let (secrets, of) = (arguments.secrets, format!("{} secrets", thousands(arguments.secrets as f64)));
-    let mut cluster = Cluster::conclave(&arguments.conclave, Audit::Off).await?;
-    report.takeover("0 secrets", &failover::kill_repeatedly(&mut cluster, KILLS).await?);
-    let mut row = |what: &str, value: String| {
-        // A run may take an hour, so a later failure must not cost this figure.
+    let row = |report: &mut Report, what: &str, value: String| {
         say(format_args!("{of}: {what}: {value}"));
         report.row([&format!("{of}: {what}"), &value, NONE, NONE, NONE]);
     };
-    row("time to write them", format!("{} s", fill(&cluster, secrets).await?.as_secs()));
-    row("reads all over them, /s", thousands(read_all_over(&cluster, secrets).await?));
-    row("peak memory, largest node", mebibytes(peak_bytes(&cluster)?));
-    row("disk a node, with log", mebibytes(size_bytes(cluster.data_folder())? / cluster.nodes.len() as u64));
-    let restart = restart_follower(&mut cluster, secrets).await?;
-    row("killed node started until its first linearizable read", format!("{} ms", restart.as_millis()));
-    let takeover = failover::kill_repeatedly(&mut cluster, KILLS).await?;
-    join(&mut cluster, arguments, row).await?;
-    report.takeover(&of, &takeover);
-    cluster.stop();
+    remove_earlier_newcomer(cluster).await?;
+    row(report, "time to write them", fill(cluster, dir, secrets).await?);
+    row(report, "disk a node, with log", disk_of_node(cluster, dir)?);
+    row(report, "reads all over them, /s", read_all_over(cluster, secrets).await?);
+    row(report, "peak memory, largest node", mebibytes(peak_bytes(cluster)?));
+    let restart = restart_follower(cluster, secrets).await?.as_millis();
+    row(report, "killed node started until its first linearizable read", format!("{restart} ms"));
+    report.takeover(&of, &failover::kill_repeatedly(cluster, KILLS_MAX.min(arguments.kills)).await?);
+    join(cluster, arguments, |what, value| row(report, what, value)).await
+}
+
+/// A kept cluster still lists the node that joined in the run before.
+async fn remove_earlier_newcomer(cluster: &Cluster) -> anyhow::Result<()> {
+    let api = cluster.api(0);
+    let listed = api.accepted(Method::GET, "sys/storage/raft/configuration", None).await?.json()?;
+    for server in listed["data"]["config"]["servers"].as_array().context("no servers are listed")? {
+        if server["voter"] == false {
+            api.put("sys/storage/raft/remove-peer", &json!({"server_id": server["node_id"]})).await?;
+        }
+    }
     Ok(())
 }
 
-async fn fill(cluster: &Cluster, secrets: u64) -> anyhow::Result<Duration> {
-    let started = Instant::now();
-    for first in (0..secrets).step_by(STEP as usize) {
-        let (seconds, peak) = (started.elapsed().as_secs(), mebibytes(peak_bytes(cluster)?));
-        say(format_args!("Conclave: {first} of {secrets} secrets after {seconds} s, with {peak}"));
-        let secret = move |number: u64| (path_of(first + number), json!({"data": value_of(first + number)}));
-        let written = cluster.put_many(cluster.leader().await?, AT_ONCE, STEP.min(secrets - first), secret);
-        written.await.context("cannot write the secrets")?;
+async fn fill(cluster: &Cluster, dir: &Path, secrets: u64) -> anyhow::Result<String> {
+    let present = cluster.api(0).get(WRITTEN).await?;
+    anyhow::ensure!(matches!(present.status.as_u16(), 200 | 404), "{WRITTEN}: {}", present.status);
+    let present = present.json()?["data"]["data"]["count"].as_u64().unwrap_or(0);
+    anyhow::ensure!(
+        present <= secrets,
+        "the kept cluster has {present} secrets, which is more than --secrets"
+    );
+    let (started, mut failed) = (Instant::now(), 0);
+    for first in (present..secrets).step_by(STEP as usize) {
+        let (api, end) = (cluster.api(cluster.leader().await?), secrets.min(first + STEP));
+        let secret = |number| (path_of(number), Some(json!({"data": value_of(number)})));
+        failed += request_all(&api, (first..end).map(secret)).await?;
+        failed += request(&api, WRITTEN, Some(&json!({"data": {"count": end}}))).await?;
+        let (memory, disk) = (mebibytes(peak_bytes(cluster)?), disk_of_node(cluster, dir)?);
+        let time = format!("{} s{}", started.elapsed().as_secs(), failures(failed));
+        say(format_args!("{end} secrets after {time}; a node has {memory} of memory, {disk} of disk"));
     }
-    Ok(started.elapsed())
+    let part = if present == 0 { String::new() } else { format!(" for the last {}", secrets - present) };
+    Ok(format!("{} s{part}{}", started.elapsed().as_secs(), failures(failed)))
 }
 
 /// Reads a second at the leader, each of another secret.
-async fn read_all_over(cluster: &Cluster, secrets: u64) -> anyhow::Result<f64> {
+async fn read_all_over(cluster: &Cluster, secrets: u64) -> anyhow::Result<String> {
     let (api, reads) = (cluster.api(cluster.leader().await?), secrets.min(READS_MAX));
     let started = Instant::now();
-    api.many(AT_ONCE, reads, move |number| (path_of(number * secrets / reads), None)).await?;
-    Ok(reads as f64 / started.elapsed().as_secs_f64())
+    let failed =
+        request_all(&api, (0..reads).map(|number| (path_of(number * secrets / reads), None))).await?;
+    Ok(thousands(reads as f64 / started.elapsed().as_secs_f64()) + &failures(failed))
+}
+
+/// Returns how many had to be repeated.
+async fn request_all(api: &Api, all: impl Iterator<Item = (String, Option<Value>)>) -> anyhow::Result<u64> {
+    let sent = futures::stream::iter(all).map(|(path, body)| {
+        let api = api.clone();
+        tokio::spawn(async move { request(&api, &path, body.as_ref()).await })
+    });
+    let (mut answers, mut failed) = (sent.buffer_unordered(AT_ONCE), 0);
+    while let Some(answer) = answers.next().await {
+        failed += answer??;
+    }
+    Ok(failed)
+}
+
+/// A PUT if it has a body, else a GET. One failure in millions must not end the run, so it is repeated. Returns 1 then, and else 0.
+async fn request(api: &Api, path: &str, body: Option<&Value>) -> anyhow::Result<u64> {
+    let method = if body.is_some() { Method::PUT } else { Method::GET };
+    let (started, mut failed) = (Instant::now(), 0);
+    loop {
+        match api.accepted(method.clone(), path, body).await {
+            Ok(_) => return Ok(failed),
+            Err(error) if started.elapsed() > REPEATED_MAX => return Err(error),
+            Err(error) if failed == 0 => say(format_args!("{error:#}; it is repeated")),
+            Err(_) => {}
+        }
+        failed = 1;
+        tokio::time::sleep(POLL).await;
+    }
 }
 
 /// A non-voter joins while a client writes without pause.
@@ -83,7 +158,7 @@ async fn join(
     let (leader, started) = (cluster.api(cluster.leader().await?), Instant::now());
     let new = cluster.add_non_voter(&arguments.conclave, &mut site).await?;
     let (api, node) = (cluster.api(new), &cluster.nodes[new]);
-    let (mut breaks, mut writes) = (0_u32, Vec::new());
+    let (mut breaks, mut writes, mut failed) = (0_u32, Vec::new(), 0);
     let joins = async {
         while !api.get(&path_of(0)).await.is_ok_and(|answer| answer.status == 200) {
             tokio::time::sleep(POLL).await;
@@ -92,11 +167,8 @@ async fn join(
     let joins_while_it_breaks = async {
         let mut joins = std::pin::pin!(joins);
         while tokio::time::timeout(Duration::from_secs(arguments.link_seconds), &mut joins).await.is_err() {
-            anyhow::ensure!(
-                started.elapsed() < JOIN_MAX,
-                "the node has not joined:\n{}",
-                node.process.end_of_log()
-            );
+            anyhow::ensure!(started.elapsed() < JOIN_MAX, "the node has not joined");
+            peak_bytes(cluster).context("a node has ended")?;
             say(format_args!("the link breaks after {}", mebibytes(link.carried_bytes())));
             link.break_for(OUTAGE).await;
             breaks += 1;
@@ -105,27 +177,31 @@ async fn join(
     };
     tokio::select! {
         joined = joins_while_it_breaks => joined?,
-        failed = keep_writing(&leader, &mut writes) => failed?,
+        ended = keep_writing(&leader, &mut writes, &mut failed) => ended?,
     }
     let title = format!("a new node, {} ms away, until its first linearizable read", arguments.far_ms);
     row(&title, format!("{} s, with {breaks} breaks of the link", started.elapsed().as_secs()));
     let state = mebibytes(size_bytes(&cluster.data_folder().join(&node.name).join("state"))?);
     row("sent over that link", format!("{} for a state of {state}", mebibytes(link.carried_bytes())));
     let longest = writes.iter().max().context("nothing was written")?;
-    row("longest write meanwhile", format!("{} ms of {}", longest.as_millis(), writes.len()));
+    row(
+        "longest write meanwhile",
+        format!("{} ms of {}{}", longest.as_millis(), writes.len(), failures(failed)),
+    );
     row("peak memory meanwhile, largest node", mebibytes(peak_bytes(cluster)?));
-    for number in (0..CHECKED).map(|number| number * arguments.secrets / CHECKED) {
-        let secret = api.get(&path_of(number)).await?.json()?;
+    for number in (0..CHECKED).map(|_| rand::random_range(0..arguments.secrets)) {
+        let secret = api.accepted(Method::GET, &path_of(number), None).await?.json()?;
         anyhow::ensure!(secret["data"]["data"] == value_of(number), "the new node lacks secret {number}");
     }
     Ok(())
 }
 
-/// Returns only when a write fails.
-async fn keep_writing(api: &Api, waits: &mut Vec<Duration>) -> anyhow::Result<()> {
+/// Returns only when a write keeps failing.
+async fn keep_writing(api: &Api, waits: &mut Vec<Duration>, failed: &mut u64) -> anyhow::Result<()> {
     loop {
         let sent = Instant::now();
-        api.put("secret/data/meanwhile", &json!({"data": {"number": waits.len()}})).await?;
+        *failed +=
+            request(api, "secret/data/meanwhile", Some(&json!({"data": {"number": waits.len()}}))).await?;
         waits.push(sent.elapsed());
     }
 }
@@ -148,9 +224,7 @@ async fn restart_follower(cluster: &mut Cluster, secrets: u64) -> anyhow::Result
     let api = cluster.api(follower);
     let path = path_of(secrets - 1);
     let reads = async || Ok(api.get(&path).await?.status == 200);
-    eventually("the restarted node reads", reads)
-        .await
-        .with_context(|| format!("its log ends:\n{}", cluster.nodes[follower].process.end_of_log()))?;
+    eventually("the restarted node reads", reads).await?;
     Ok(started.elapsed())
 }
 
@@ -162,13 +236,20 @@ fn peak_bytes(cluster: &Cluster) -> anyhow::Result<u64> {
     Ok(most)
 }
 
+fn disk_of_node(cluster: &Cluster, dir: &Path) -> anyhow::Result<String> {
+    Ok(mebibytes(size_bytes(dir)? / cluster.nodes.len() as u64))
+}
+
 pub fn size_bytes(folder: &Path) -> anyhow::Result<u64> {
     let mut total = 0;
     for entry in std::fs::read_dir(folder)? {
         let entry = entry?;
-        // A file may be compacted away between listing and looking.
+        // A file or a checkpoint may go between listing and looking.
         let Ok(metadata) = entry.metadata() else { continue };
-        total += if metadata.is_dir() { size_bytes(&entry.path())? } else { metadata.len() };
+        let bytes = if metadata.is_dir() { size_bytes(&entry.path()) } else { Ok(metadata.len()) };
+        if entry.path().exists() {
+            total += bytes?;
+        }
     }
     Ok(total)
 }

@@ -40,3 +40,13 @@ fn the_questions_are_asked_and_answered_rightly() {
     assert_eq!(table.matches("longest read meanwhile").count(), 6, "{table}");
     println!("{table}");
 }
+
+/// The part `million` checks the values at the new node.
+#[test]
+fn a_far_node_serves_and_joins_a_filled_cluster() {
+    let table = table(
+        "--only=far-node --only=million --share-cores --seconds=1 --connections=2 --far-ms=20 --secrets=1000 --kills=1",
+    );
+    assert_eq!(table.matches("| linearizable read |").count(), 4, "{table}");
+    assert!(table.contains("sent over that link"), "{table}");
+}

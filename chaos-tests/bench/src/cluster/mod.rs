@@ -80,7 +80,7 @@ struct DevNode {
 impl Cluster {
     /// Conclave and OpenBao as people run them: with TLS and an audit log.
     pub async fn both_as_deployed(arguments: &Arguments) -> anyhow::Result<[Self; 2]> {
-        let conclave = Self::start_conclave(&arguments.conclave, Audit::File, Tls::On).await?;
+        let conclave = Self::start_conclave(&arguments.conclave, Audit::File, Tls::On, None).await?;
         Ok([
             conclave,
             Self::start_openbao(&arguments.bao(), Audit::File, Tls::On, &mut Site::default()).await?,
@@ -89,12 +89,17 @@ impl Cluster {
 
     /// Conclave alone, in the same way.
     pub async fn as_deployed(program: &Path) -> anyhow::Result<Self> {
-        Self::start_conclave(program, Audit::File, Tls::On).await
+        Self::start_conclave(program, Audit::File, Tls::On, None).await
     }
 
     /// Without TLS.
     pub async fn conclave(program: &Path, audit: Audit) -> anyhow::Result<Self> {
-        Self::start_conclave(program, audit, Tls::Off).await
+        Self::start_conclave(program, audit, Tls::Off, None).await
+    }
+
+    /// Without TLS and audit log. The data stays in `dir`, and a cluster that is there starts again.
+    pub async fn conclave_in(program: &Path, dir: &Path) -> anyhow::Result<Self> {
+        Self::start_conclave(program, Audit::Off, Tls::Off, Some(dir)).await
     }
 
     /// Without TLS.
@@ -102,10 +107,15 @@ impl Cluster {
         Self::start_openbao(program, audit, Tls::Off, &mut Site::default()).await
     }
 
-    async fn start_conclave(program: &Path, audit: Audit, tls: Tls) -> anyhow::Result<Self> {
+    async fn start_conclave(
+        program: &Path,
+        audit: Audit,
+        tls: Tls,
+        dir: Option<&Path>,
+    ) -> anyhow::Result<Self> {
         say("starting three Conclave nodes");
         let folder = tempfile::Builder::new().prefix("conclave-bench-").tempdir()?;
-        let dir = folder.path().join("cluster");
+        let dir = dir.map_or_else(|| folder.path().join("cluster"), Path::to_owned);
         let output = Command::new(program)
             .args(["dev", "--nodes", "3", "--base-port", "0", "--detach", "--json", "--dir"])
             .arg(&dir)
