@@ -82,7 +82,9 @@ impl LeaderLease {
             // The first entry of a leader's own term stands behind everything of the terms before.
             let applied_under = raft.last_applied.as_ref().map(|last| *last.committed_leader_id());
             let own = leader_of(&raft)?;
-            if !leads || applied_under != Some(own) {
+            // A leader without a vote may depend on a sole voter, which elects itself without a message to hold back.
+            let voters = raft.membership_config.membership().get_joint_config();
+            if !leads || applied_under != Some(own) || !voters.iter().any(|set| set.contains(&raft.id)) {
                 return None;
             }
             // This node is itself one of the quorum that promised. Raft's metrics lag behind its decisions; a vote for

@@ -163,8 +163,7 @@ impl RaftNode {
             .map_err(|error| StartError::Raft(error.to_string()))?
             .map_err(|error| StartError::Raft(error.to_string()))?;
         let at_start = memberships(&raft).await?;
-        let knows_a_membership = super::roster::log_index(&at_start.0).is_some();
-        if fence.was_member() && !knows_a_membership {
+        if fence.was_member() && super::roster::log_index(&at_start.0).is_none() {
             let _stopped = raft.shutdown().await;
             runtime.stop(STOP_TIMEOUT).await;
             return Err(StartError::LogLost);

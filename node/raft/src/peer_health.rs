@@ -48,13 +48,14 @@ struct Peer {
     answered: Instant,
     /// `None`: it is of an earlier release, or has only shaken hands so far.
     report: Option<PingResponse>,
+    has_answered_ping: bool,
 }
 
 impl Peer {
     fn new(round_trip: Duration) -> Self {
         let mut round_trips = [Duration::ZERO; PINGS_KEPT];
         round_trips[..3].fill(round_trip);
-        Self { round_trips, answered: Instant::now(), report: None }
+        Self { round_trips, answered: Instant::now(), report: None, has_answered_ping: false }
     }
 
     /// The median of the last three, so that one pause at either end is no long link.
@@ -85,6 +86,7 @@ impl PeerHealth {
         self.record_sync(report.as_ref().map(sync_of).unwrap_or_default());
         let mut peers = self.peers.lock();
         let peer = peers.entry(node_id).or_insert_with(|| Peer::new(round_trip));
+        peer.has_answered_ping = true;
         peer.round_trips.rotate_right(1);
         (peer.round_trips[0], peer.answered, peer.report) = (round_trip, Instant::now(), report);
     }
@@ -133,9 +135,13 @@ impl PeerHealth {
         *self.non_voters.lock() = non_voters;
     }
 
-    /// Whether a member's last answer had a report, as none of an earlier release has. `None`: it was never heard.
+    /// Whether a member's last answer had a report, as none of an earlier release has. `None`: it has answered no ping, as while it joins.
     pub fn reports(&self, node_id: u64) -> Option<bool> {
-        self.peers.lock().get(&node_id).map(|peer| peer.report.is_some())
+        self.peers
+            .lock()
+            .get(&node_id)
+            .filter(|peer| peer.has_answered_ping)
+            .map(|peer| peer.report.is_some())
     }
 
     /// Whether a member that used to answer has missed a ping.
@@ -206,6 +212,15 @@ mod tests {
         assert_eq!((health.call_grace(), health.member_call_grace()), (Duration::ZERO, 1800 * MS));
         tokio::time::advance(500 * MS).await;
         assert_eq!([2, 3, 4].map(|node_id| health.is_overdue(node_id)), [true, false, false]);
+    }
+
+    #[test]
+    fn a_handshake_does_not_tell_a_members_release() {
+        let health = PeerHealth::default();
+        health.hear_handshake(2, MS);
+        health.hear(3, MS, None);
+        health.hear(4, MS, Some(PingResponse::default()));
+        assert_eq!([2, 3, 4].map(|node_id| health.reports(node_id)), [None, Some(false), Some(true)]);
     }
 
     #[tokio::test(start_paused = true)]

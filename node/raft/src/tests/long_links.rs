@@ -48,9 +48,9 @@ async fn a_restarted_voter_waits_for_a_lease_that_has_grown() {
     });
     cluster.node(1).membership.add_learner(2, far).await.unwrap();
     cluster.change(|membership| async move { membership.promote(2).await }).await;
-    // No answer is young enough for the lease of the settings.
     let lease = &cluster.node(1).lease;
-    eventually("the leader has a lease", || lease.proven_for().filter(|age| *age >= ROUND_TRIP)).await;
+    let used =
+        eventually("the lease grows", || lease.proven_for().filter(|age| *age > ROUND_TRIP * 7 / 4)).await;
 
     cluster.kill(1).await;
     cluster.kill(2).await;
@@ -58,5 +58,5 @@ async fn a_restarted_voter_waits_for_a_lease_that_has_grown() {
     let started = Instant::now();
     let voter = RaftNode::start(cluster.member(2).config(RaftOptions::default()), storage).await.unwrap();
     let kept = voter.election.promise.until() - started;
-    assert!(kept > 2 * ROUND_TRIP, "it keeps its vote for only {kept:?}");
+    assert!(kept > used * 4 / 3, "it keeps its vote for only {kept:?}");
 }
