@@ -23,6 +23,8 @@ const PATIENCE: Duration = Duration::from_secs(1);
 const CUT_OFF_PATIENCE: Duration = Duration::from_millis(100);
 /// How often a read that may fall back looks whether this node is cut off.
 const FALLBACK_INTERVAL: Duration = Duration::from_millis(100);
+/// The first such read looks so often before it falls back. A process that was paused seems to be cut off too, but only for a round trip.
+const FALLBACK_LOOKS: u32 = 5;
 /// A state that was confirmed this recently shows that the node is connected, whatever its pings say.
 const FALLBACK_AGE_MIN: Duration = Duration::from_millis(500);
 
@@ -85,11 +87,16 @@ impl Service {
     /// Waits for a read index as any read does, also through an election, but only until this node turns out to be cut off.
     async fn confirm_or_fall_back(&self, cluster: &Cluster) -> Result<Basis, Failure> {
         let cut_off = async {
+            let mut looks = 0;
             loop {
-                match self.fallback_age(cluster) {
-                    Some(age) => return age,
-                    None => tokio::time::sleep(FALLBACK_INTERVAL).await,
+                if (looks >= FALLBACK_LOOKS || self.cut_off.load(Ordering::Relaxed))
+                    && let Some(age) = self.fallback_age(cluster)
+                {
+                    self.cut_off.store(true, Ordering::Relaxed);
+                    return age;
                 }
+                tokio::time::sleep(FALLBACK_INTERVAL).await;
+                looks += 1;
             }
         };
         tokio::select! {
@@ -115,7 +122,20 @@ impl Service {
         let is_cut_off = self.cut_off.load(Ordering::Relaxed)
             && cluster.read_index.age().is_none_or(|age| age >= PATIENCE);
         let patience = if is_cut_off { CUT_OFF_PATIENCE } else { PATIENCE };
-        let point = match cluster.read_index.catch_up(Instant::now() + patience).await {
+        let deadline = Instant::now() + patience;
+        // Long links and slow disks extend the deadline, also for some seconds after a cut.
+        let isolated = async {
+            tokio::time::sleep_until(deadline).await;
+            while !cluster.deadlines.is_isolated() {
+                tokio::time::sleep(FALLBACK_INTERVAL).await;
+            }
+        };
+        let proven = tokio::select! {
+            biased;
+            proven = cluster.read_index.catch_up(deadline) => proven,
+            () = isolated => Err(ReadIndexError::Timeout),
+        };
+        let point = match proven {
             Ok(point) => Some(point),
             Err(ReadIndexError::Fenced) => return Err(Failure::Fenced),
             Err(ReadIndexError::NoLeader | ReadIndexError::Timeout) => None,
