@@ -136,6 +136,8 @@ impl cache::Query for Query {
         Box::pin(async move {
             let client = &caller.client;
             if let Self::Certificate { fields, file, .. } = self {
+                // A node that is cut off cannot confirm that a certificate is not revoked.
+                let client = &client.without_stale_fallback();
                 return certificate(client, self, fields, file.as_deref(), refresh).await;
             }
             let secret_path = match before {

@@ -308,6 +308,7 @@ impl Builder {
             interceptor: None,
             is_offline: false,
             has_fast_failover: false,
+            doubts_stale_refusals: false,
         })
     }
 }

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use crate::address::{Address, EncodedPath};
 use crate::answer::Answer;
 use crate::attempt::{Attempt, Failure};
-use crate::error::Error;
+use crate::error::{Error, NodeFailure};
 use crate::intercept::{Interceptor, Outgoing};
 use crate::offline::OfflineCache;
 use crate::preference::Preference;
@@ -43,6 +43,7 @@ pub struct Client {
     pub(crate) interceptor: Option<Interceptor>,
     pub(crate) is_offline: bool,
     pub(crate) has_fast_failover: bool,
+    pub(crate) doubts_stale_refusals: bool,
 }
 
 /// A validated request, which can be sent several times.
@@ -94,9 +95,10 @@ impl Client {
         client
     }
 
-    /// Undoes [`Client::without_stale_fallback`]. `None`: there is nothing to undo.
+    /// Undoes [`Client::without_stale_fallback`], for a cache. A stale refusal counts as an outage: the token or the secret may be newer
+    /// than that node's state. `None`: there is nothing to undo.
     pub fn with_stale_fallback(&self) -> Option<Self> {
-        let mut client = self.clone();
+        let mut client = Self { doubts_stale_refusals: true, ..self.clone() };
         (client.headers.remove(HEADER_CONSISTENCY)? == LINEARIZABLE).then_some(client)
     }
 
@@ -168,13 +170,14 @@ impl Client {
             answer = self.reporting_waits(self.send_prepared(request)) => answer,
             Some(last) = last => return Ok(last),
         };
-        if let (Ok(_), Some(age)) = (&answer, self.fallback_age(&answer)) {
-            // Not kept: it would pass for new, and might replace a newer value.
-            return cached_answer(&cache, &cache_key)
-                .filter(|last| last.offline_for < Some(age))
-                .map_or(answer, Ok);
+        let age = self.fallback_age(&answer);
+        let last = age.and_then(|_| cached_answer(&cache, &cache_key));
+        if let Some(newer) = last.filter(|last| last.offline_for < age) {
+            return Ok(newer);
         }
         match &answer {
+            // Not kept: it would pass for new.
+            Ok(_) if age.is_some() => {}
             // A failure to write the cache only matters in an outage, so it does not fail this read.
             Ok(answer) => drop(cache.keep(&cache_key, answer.body.to_string().as_bytes())),
             Err(error) if error.is_outage() => return cached_answer(&cache, &cache_key).map_or(answer, Ok),
@@ -215,10 +218,18 @@ impl Client {
     async fn send_prepared(&self, request: Prepared) -> Result<Answer, Error> {
         let repeatable = !request.method.changes() || request.idempotency_key.is_some();
         let send = || self.send_with_retries(&request, repeatable);
-        let answer = self.hedged(repeatable, send).await;
+        let mut answer = self.hedged(repeatable, send).await;
         let is_answered = !answer.as_ref().is_err_and(Error::is_outage);
         if is_answered && self.leaves_cut_off_node(self.fallback_age(&answer).is_some()).await {
-            return Box::pin(self.hedged(repeatable, send)).await;
+            answer = Box::pin(self.hedged(repeatable, send)).await;
+        }
+        if let Err(error @ Error::Refused(refusal)) = &answer
+            && self.doubts_stale_refusals
+            && self.fallback_age(&answer).is_some()
+        {
+            let reason = format!("it is cut off from its cluster, and by its old state: {error}");
+            let address = refusal.address().to_owned();
+            return Err(Error::Unreachable { failures: vec![NodeFailure { address, reason }] });
         }
         answer
     }
@@ -574,6 +585,33 @@ mod tests {
         for (value, is_kept) in [("old", false), ("new", true), ("new", true)] {
             assert_eq!(client.send(Request::get(PATH)).await.unwrap().data()["a"], value);
             assert_eq!(client.offline().send(Request::get(PATH)).await.is_ok(), is_kept);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_stale_refusal_drops_only_an_older_answer() {
+        let folder = tempfile::tempdir().unwrap();
+        let server = Server::start([
+            Reply::json(200, "{}"),
+            Reply::json(403, "{}").with_header("x-conclave-stale-for: 900000ms\r\n"),
+            Reply::json(403, "{}").with_header("x-conclave-stale-for: 0ms\r\n"),
+        ])
+        .await;
+        let client =
+            client(&[&server]).with_offline_cache(OfflineCache::new(folder.path(), Duration::from_secs(600)));
+        for is_served in [true, true, false] {
+            assert_eq!(client.send(Request::get(PATH)).await.is_ok(), is_served);
+            assert_eq!(client.offline().send(Request::get(PATH)).await.is_ok(), is_served);
+        }
+    }
+
+    #[tokio::test]
+    async fn for_a_cache_a_stale_refusal_is_an_outage() {
+        let stale = Reply::json(403, "{}").with_header("x-conclave-stale-for: 5000ms\r\n");
+        let server = Server::start([stale, Reply::json(403, "{}")]).await;
+        let client = client(&[&server]).without_stale_fallback().with_stale_fallback().unwrap();
+        for is_outage in [true, false] {
+            assert_eq!(client.send(Request::get(PATH)).await.unwrap_err().is_outage(), is_outage);
         }
     }
 

@@ -194,7 +194,7 @@ impl<Q: Query> Store<Q> {
         let mark = self.changes.lock().mark();
         let lenient = self.accepting_stale(query, caller);
         match query.fetch(lenient.as_ref().unwrap_or(caller), before.as_ref(), self.settings.refresh).await {
-            Ok(answer) if lenient.is_some() && answer.is_read() && answer.stale_for.is_some() => {
+            Ok(answer) if lenient.is_some() && answer.stale_for.is_some() => {
                 self.insert_stale(query, Answer { holder: Some(caller.holder.clone()), ..answer });
             }
             Ok(answer) => {
@@ -202,9 +202,7 @@ impl<Q: Query> Store<Q> {
                 self.insert(query, Answer { holder: Some(caller.holder.clone()), ..answer }, mark);
             }
             Err(fault) => {
-                // A refusal that may be stale ends no outage.
-                let is_current = lenient.is_none() || self.connectivity.is_up();
-                if is_current && matches!(fault.cause, Cause::Refused | Cause::Forbidden | Cause::Denied) {
+                if matches!(fault.cause, Cause::Refused | Cause::Forbidden | Cause::Denied) {
                     self.connectivity.record_response();
                 }
                 let is_outdated = !fault.paths.is_empty() && self.changes.lock().affect(mark, &fault.paths);
