@@ -173,12 +173,12 @@ impl Session {
 
     /// A client with the settings from the flags, and from the environment for all others.
     pub fn client(&self) -> Result<Client, Failure> {
-        Ok(self.client_allowing_stale()?.without_stale_fallback())
+        self.client_with(self.token()?)
     }
 
     /// For commands that show one answer with its warnings. Others would pass a stale answer off as current.
     pub fn client_allowing_stale(&self) -> Result<Client, Failure> {
-        self.client_with(self.token()?)
+        self.lenient_client(self.token()?)
     }
 
     /// The current token: from the environment, or else from the last login.
@@ -236,6 +236,10 @@ impl Session {
 
     /// As [`Session::client`], but with this token or none.
     pub fn client_with(&self, token: Option<Secret<String>>) -> Result<Client, Failure> {
+        Ok(self.lenient_client(token)?.without_stale_fallback())
+    }
+
+    fn lenient_client(&self, token: Option<Secret<String>>) -> Result<Client, Failure> {
         let environment = self.with_project_cluster(Environment { token, ..Environment::read()? })?;
         Ok(self.holding_back(self.build(self.builder()?, environment)?))
     }
@@ -245,7 +249,9 @@ impl Session {
         let environment =
             self.with_project_cluster(Environment { token: self.token()?, ..Environment::read()? })?;
         let global = Global { address: vec![address.to_owned()], ..self.global.clone() };
-        Ok(self.holding_back(self.build(Self::new(global, false)?.builder()?, environment)?))
+        Ok(self
+            .holding_back(self.build(Self::new(global, false)?.builder()?, environment)?)
+            .without_stale_fallback())
     }
 
     /// A client for a node that is not yet in a cluster. Its certificate is self-signed, and accepted without

@@ -101,7 +101,7 @@ pub async fn run(args: Export, session: &Session) -> Result<Report, Failure> {
                 builder = builder.ca_cert(file);
             }
             // The environment's variables are those of this cluster.
-            let there = builder.environment(Environment::default()).build()?;
+            let there = builder.environment(Environment::default()).build()?.without_stale_fallback();
             let vault = Vault { here: client.clone(), there, overwrites: overwrite, is_dry_run };
             vault.check().await?;
             (to, Target::Vault(Box::new(vault)))

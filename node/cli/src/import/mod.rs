@@ -172,7 +172,7 @@ async fn from_vault(args: Import, session: &Session, local: &Local) -> Result<Re
             builder = builder.ca_cert(file);
         }
         // The environment variables configure the target cluster, not this client.
-        Ok::<_, Failure>(builder.environment(Environment::default()).build()?)
+        Ok::<_, Failure>(builder.environment(Environment::default()).build()?.without_stale_fallback())
     };
     let (mut importer, shown) = match (&args.from, args.stored.path()) {
         (Some(url), _) if args.verify => {
