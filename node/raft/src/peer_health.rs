@@ -91,6 +91,11 @@ impl PeerHealth {
         (peer.round_trips[0], peer.answered, peer.report) = (round_trip, Instant::now(), report);
     }
 
+    /// Forgets the other nodes, once they have fallen silent.
+    pub(super) fn retain(&self, stays: impl Fn(u64) -> bool) {
+        self.peers.lock().retain(|node_id, peer| stays(*node_id) || peer.is_recent());
+    }
+
     /// Records what a sync of any member takes.
     pub fn record_sync(&self, sync: Duration) {
         if (DiskLatency::NOTICEABLE..SYNC_HUNG).contains(&sync) {

@@ -30,6 +30,9 @@ use super::ServerMetricsWatch;
 use super::epoch::Epochs;
 use super::peer_health::PeerHealth;
 
+/// Far more than a cluster has members. Each node that is replaced leaves one behind.
+const HINTS_MAX: usize = 1024;
+
 /// Whether a node may call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
@@ -182,7 +185,19 @@ impl Roster {
 
     /// Remembers where Raft says a node is, until the membership says it.
     pub fn hint(&self, node_id: u64, node: &Node) {
-        self.hints.write().insert(node_id, node.clone());
+        let mut hints = self.hints.write();
+        if hints.len() >= HINTS_MAX {
+            hints.pop_first();
+        }
+        hints.insert(node_id, node.clone());
+    }
+
+    /// Forgets what was heard of nodes that are no longer members: their ids never come back.
+    pub(super) fn retain(&self, is_member: impl Fn(u64) -> bool) {
+        let vouched = self.committed();
+        let stays = |node_id| is_member(node_id) || contains(&vouched, node_id);
+        self.whereabouts.retain(stays);
+        self.health.retain(stays);
     }
 
     /// Where `node_id` is, by the newest membership that has it.

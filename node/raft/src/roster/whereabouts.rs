@@ -29,6 +29,10 @@ impl ReportedAddresses {
         }
     }
 
+    pub(super) fn retain(&self, stays: impl Fn(u64) -> bool) {
+        self.0.write().retain(|node_id, _| stays(*node_id));
+    }
+
     fn of(&self, node_id: u64) -> Option<KnownAddress> {
         self.0.read().get(&node_id).cloned()
     }
