@@ -13,7 +13,7 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::UNIX_EPOCH;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use arc_swap::ArcSwap;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -256,6 +256,12 @@ fn cluster_server(
     Ok(config)
 }
 
+/// Whether the other end's certificate has expired. The handshakes of the cluster port leave that to their callers.
+pub fn peer_has_expired(session: &rustls::CommonState) -> bool {
+    let validity = session.peer_certificates().and_then(|chain| validity_of_der(chain.first()?).ok());
+    validity.is_none_or(|(_, until)| until < SystemTime::now())
+}
+
 /// A time at which the certificate's dates hold.
 fn begin_of(certificate: &CertificateDer<'_>) -> Result<UnixTime, rustls::Error> {
     let (from, _) = validity_of_der(certificate).map_err(other)?;
@@ -468,8 +474,6 @@ fn other(error: IdentityError) -> rustls::Error {
 
 #[cfg(test)]
 mod tests {
-    use std::time::SystemTime;
-
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::{TcpListener, TcpStream};
     use tokio_rustls::{TlsAcceptor, TlsConnector};

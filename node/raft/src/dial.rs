@@ -23,7 +23,8 @@ use tonic::transport::Endpoint;
 
 pub use super::channel::Purpose;
 use super::channel::{Carrier, PeerChannel, Transport};
-use super::roster::Roster;
+use super::roster::{Access, Roster};
+use conclave_node_identity::tls::peer_has_expired;
 use conclave_node_identity::{Link, LiveTls};
 
 /// How long each address of a node has for a TCP connection and its handshake together.
@@ -111,9 +112,10 @@ impl Dialer {
         PeerChannel { carrier, epochs: Arc::clone(&self.inner.roster.epochs) }
     }
 
-    /// Forgets the channels to nodes that are no longer members.
+    /// Forgets the nodes that are no longer members, and the channels to them.
     pub fn retain(&self, is_member: impl Fn(u64) -> bool) {
         self.inner.channels.lock().retain(|(node_id, _), _| is_member(*node_id));
+        self.inner.roster.retain(is_member);
     }
 
     /// Whether no process listens at any address of the node: its process has ended. One that merely waits for a
@@ -175,6 +177,11 @@ async fn connect(tls: &Tls, roster: &Roster, node_id: u64, link: Link) -> io::Re
         addresses.iter().map(|address| Box::pin(handshake(&tls.live, &tls.names, node_id, address, link)));
     let began = tokio::time::Instant::now();
     let (stream, _others) = select_ok(attempts).await?;
+    if peer_has_expired(stream.get_ref().1) && roster.access(node_id) != Access::Member {
+        return Err(io::Error::other(
+            "its certificate has expired by this node's clock, and it is not known as a member",
+        ));
+    }
     roster.health.hear_handshake(node_id, began.elapsed());
     Ok(stream)
 }

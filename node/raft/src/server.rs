@@ -7,7 +7,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use conclave_proto::peer::cluster_server::{ClusterServer, SERVICE_NAME as CLUSTER_SERVICE};
 use conclave_proto::peer::raft_server::{RaftServer, SERVICE_NAME as RAFT_SERVICE};
@@ -31,11 +31,13 @@ use super::network::APPEND_MESSAGE_BYTES_MAX;
 use super::roster::{Access, Roster};
 use super::service::{Caller, PeerService};
 use super::wire::CALL_MESSAGE_BYTES_MAX;
-use conclave_node_identity::ca::validity_of_der;
+use conclave_node_identity::tls::peer_has_expired;
 use conclave_node_identity::{Link, LiveTls, PeerIdentity};
 
 /// Open connections of nodes of this cluster at most. A member uses five.
 const CONNECTIONS_MAX: usize = 512;
+/// Besides those, of former members whose certificates have expired: they only come to learn that, or to be readmitted.
+pub(super) const EXPIRED_CONNECTIONS_MAX: usize = 32;
 /// How long a handshake may take.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// First and longest pause after `accept` failed.
@@ -61,6 +63,7 @@ pub async fn serve(
 ) {
     let raft = Handle::current();
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let expired_slots = Arc::new(Semaphore::new(EXPIRED_CONNECTIONS_MAX));
     let handshakes = Handshakes::default();
     let mut pause = ACCEPT_PAUSE_MIN;
     loop {
@@ -80,12 +83,21 @@ pub async fn serve(
         pause = ACCEPT_PAUSE_MIN;
         let handshake = handshakes.begin(address);
         let (tls, services, stop) = (tls.clone(), services.clone(), stop.clone());
-        let (raft, calls, slots) = (raft.clone(), calls.clone(), slots.clone());
+        let (raft, calls) = (raft.clone(), calls.clone());
+        let (slots, expired_slots) = (slots.clone(), expired_slots.clone());
         tokio::spawn(async move {
-            let Some((stream, caller, link)) =
-                admit(&tls, &services.roster, stream, address, handshake).await
-            else {
+            let Some((stream, caller, link)) = admit(&tls, stream, address, handshake).await else {
                 return;
+            };
+            let has_expired = peer_has_expired(stream.get_ref().1);
+            let slots = match has_expired.then(|| services.roster.access(caller.node_id)) {
+                None | Some(Access::Member) => slots,
+                Some(Access::Refused { .. }) => expired_slots,
+                // A new node cannot tell a member that was off from one that was removed long ago.
+                Some(Access::NothingKnown) => {
+                    tracing::info!(%address, "refused a node whose certificate has expired by this node's clock");
+                    return;
+                }
             };
             // Only after the handshake, so that unauthenticated connections cannot use up the members' slots.
             let Ok(slot) = slots.try_acquire_owned() else {
@@ -107,13 +119,12 @@ pub async fn serve(
 /// Completes the TLS handshake, unless it times out or must make room for newer connections.
 async fn admit(
     tls: &LiveTls,
-    roster: &Roster,
     stream: TcpStream,
     address: SocketAddr,
     waiting: Handshake,
 ) -> Option<(TlsStream<Socket>, Caller, Link)> {
     let done = tokio::select! {
-        done = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake(tls, roster, stream, address)) => done,
+        done = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake(tls, stream, address)) => done,
         () = waiting.pushed_out() => {
             tracing::debug!(%address, "closed a connection to the cluster port to make room for newer ones");
             return None;
@@ -138,7 +149,6 @@ async fn admit(
 /// Nothing: the caller only looked whether a process listens.
 async fn handshake(
     tls: &LiveTls,
-    roster: &Roster,
     stream: TcpStream,
     address: SocketAddr,
 ) -> Result<Option<(TlsStream<Socket>, Caller, Link)>, String> {
@@ -158,11 +168,6 @@ async fn handshake(
     // The authority is the cluster's own, so this says the same twice: on purpose.
     if peer.cluster_id != own.cluster_id {
         return Err("it belongs to another cluster".into());
-    }
-    // A new node cannot tell a member that was off from one that was removed long ago.
-    let (_, until) = validity_of_der(certificate).map_err(|error| error.to_string())?;
-    if until < SystemTime::now() && roster.access(peer.node_id) == Access::NothingKnown {
-        return Err("its certificate has expired by this node's clock".into());
     }
     Ok(Some((stream, Caller { node_id: peer.node_id, address }, link)))
 }

@@ -26,7 +26,7 @@ use crate::failure::Failure;
 use crate::raft::{ClusterHandler, ProposeError};
 use crate::seal::{keyring_revision, redact_outdated};
 
-/// How long proving a membership may take: before a peer is given the root key, and of this node itself.
+/// How long proving a membership may take: before a peer is given the root key or a certificate, and of this node itself.
 const MEMBERSHIP_PROOF_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Answers members for one node.
@@ -98,12 +98,7 @@ impl ClusterHandler for PeerService {
             .seal
             .unsealed()
             .ok_or_else(|| Status::failed_precondition("this node is sealed"))?;
-        // The membership that this node knows may be old: a removed node must not get the key from a member that has not
-        // heard of it. Sealed nodes vote, so there is a quorum to ask.
-        let proven = cluster.read_index.catch_up(Instant::now() + MEMBERSHIP_PROOF_TIMEOUT).await;
-        if proven.is_err() || cluster.member(peer).is_none() {
-            return Err(Status::unavailable("the caller's membership could not be confirmed"));
-        }
+        confirm_membership(&cluster, peer).await?;
         tracing::info!(peer, "unsealing a peer");
         Ok(UnsealResponse { root_key: Bytes::copy_from_slice(unsealed.root_key.expose()) })
     }
@@ -114,6 +109,7 @@ impl ClusterHandler for PeerService {
         request: RenewCertificateRequest,
     ) -> Result<RenewCertificateResponse, Status> {
         let cluster = self.cluster()?;
+        confirm_membership(&cluster, peer).await?;
         sign(&cluster, peer, &request).map_err(|failure| match failure {
             Failure::Sealed => Status::failed_precondition("this node is sealed"),
             failure => Status::invalid_argument(failure.messages().concat()),
@@ -183,6 +179,16 @@ impl ClusterHandler for PeerService {
             .and_then(|id| Some(PeerAddress { node_id: id, cluster_addr: cluster.node(id)?.cluster_addr }));
         Ok(RejoinResponse { leader, ..RejoinResponse::default() })
     }
+}
+
+/// The membership that this node knows may be old: a removed node must get nothing from a member that has not heard of it.
+/// Sealed nodes vote, so there is a quorum to ask.
+async fn confirm_membership(cluster: &Cluster, peer: u64) -> Result<(), Status> {
+    let proven = cluster.read_index.catch_up(Instant::now() + MEMBERSHIP_PROOF_TIMEOUT).await;
+    if proven.is_err() || cluster.member(peer).is_none() {
+        return Err(Status::unavailable("the caller's membership could not be confirmed"));
+    }
+    Ok(())
 }
 
 /// Issues a new certificate for member `peer`, with the cluster's authority from the state.

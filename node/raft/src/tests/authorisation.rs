@@ -32,6 +32,14 @@ pub(super) fn dial(
     (dialer, channel)
 }
 
+fn expired(cluster: &Cluster, node_id: u64) -> Identity {
+    let key = NodeKey::generate().unwrap();
+    let long_ago = SystemTime::now() - Duration::from_secs(40 * 24 * 60 * 60);
+    let pem = cluster.ca.issue(&key.csr_pem().unwrap(), node_id, &[], long_ago).unwrap();
+    let peer = PeerIdentity { cluster_id: cluster.ca.cluster_id(), node_id };
+    Identity::member("n", peer, key, pem, cluster.ca.certificate_pem()).unwrap()
+}
+
 pub(super) fn vote(node_id: u64) -> VoteRequest {
     let vote = log::Vote { term: 1_000, node_id, committed: false };
     VoteRequest { vote: Some(vote), last_log_id: None, leadership_transfer: false }
@@ -136,18 +144,37 @@ async fn an_expired_certificate_counts_only_where_its_holder_is_known_as_a_membe
     let mut cluster = Cluster::start(2).await;
     cluster.boot(3).await;
     let ask = async |node_id: u64, to: u64| {
-        let key = NodeKey::generate().unwrap();
-        let long_ago = SystemTime::now() - Duration::from_secs(40 * 24 * 60 * 60);
-        let pem = cluster.ca.issue(&key.csr_pem().unwrap(), node_id, &[], long_ago).unwrap();
-        let peer = PeerIdentity { cluster_id: cluster.ca.cluster_id(), node_id };
-        let expired = Identity::member("n", peer, key, pem, cluster.ca.certificate_pem()).unwrap();
-        let (_dialer, channel) = dial(expired, cluster.member(to), to, Purpose::Calls);
+        let (_dialer, channel) = dial(expired(&cluster, node_id), cluster.member(to), to, Purpose::Calls);
         ClusterClient::new(channel).status(StatusRequest {}).await
     };
     ask(2, 1).await.unwrap();
     assert_eq!(ask(9, 1).await.unwrap_err().code(), Code::PermissionDenied);
     let refused = ask(2, 3).await.unwrap_err();
     assert!(std::error::Error::source(&refused).is_some(), "a new node took the connection: {refused}");
+
+    cluster.member(1).tls.replace(expired(&cluster, 1)).unwrap();
+    let (_dialer, of_new_node) = dial(cluster.identity(2), cluster.member(1), 1, Purpose::Calls);
+    let refused = ClusterClient::new(of_new_node).status(StatusRequest {}).await.unwrap_err();
+    assert!(crate::network::describe(&refused).contains("expired"), "{refused}");
+    let (tls, roster) = (cluster.member(2).tls.clone(), Arc::clone(cluster.node(2).roster()));
+    let member = Dialer::new(tls, Names::default(), roster, Handle::current(), Handle::current());
+    ClusterClient::new(member.channel(1, Purpose::Calls)).status(StatusRequest {}).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn former_members_with_expired_certificates_have_few_connections_and_none_of_the_members() {
+    let cluster = Cluster::start(2).await;
+    let mut open = Vec::new();
+    let mut ask = async |node_id: u64| {
+        let (dialer, channel) = dial(expired(&cluster, node_id), cluster.member(1), 1, Purpose::Calls);
+        open.push(dialer);
+        ClusterClient::new(channel).status(StatusRequest {}).await
+    };
+    for _ in 0..crate::server::EXPIRED_CONNECTIONS_MAX {
+        assert_eq!(ask(9).await.unwrap_err().code(), Code::PermissionDenied);
+    }
+    assert_ne!(ask(9).await.unwrap_err().code(), Code::PermissionDenied);
+    ask(2).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
