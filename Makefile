@@ -128,7 +128,7 @@ chaos-crashes: setup ## HOURS (0.33) of nodes that end or lose their power at ev
 soak: setup build ## one cluster of seven lives for HOURS (2) after an upgrade from FROM, and nothing may grow; needs root
 	cargo build --locked --release -p conclave-chaos
 	@from=$${CONCLAVE_FROM:-$$(deploy/release "$(FROM)" "$(TARGET_DIR)/releases")} && \
-		$(TARGET_DIR)/release/conclave-chaos --conclave "$(CONCLAVE)" --venv "$(VENV)" --out "$(TARGET_DIR)/soak" \
+		$(TARGET_DIR)/release/conclave-chaos --conclave "$(CONCLAVE)" --venv "$(VENV)" --out "$(TARGET_DIR)/soak/$(SEED)" \
 		--soak --from "$$from" --nodes $(or $(NODES),7) --clients 1 --seed $(SEED) \
 		--hours $(if $(filter file,$(origin HOURS)),2,$(HOURS)) $(CHAOS_ARGS)
 

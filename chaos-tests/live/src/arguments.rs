@@ -71,7 +71,10 @@ pub struct Arguments {
     pub crash_hits: Option<u64>,
     /// Make one run for all the time, and fail if memory, disk, open files or latency grow without a cause.
     #[arg(long, requires = "nodes", conflicts_with_all = ["crash_points", "run_seconds"])]
-    soak: bool,
+    pub soak: bool,
+    /// Make the clients' pauses so many times as long, so that several soaks can share a machine.
+    #[arg(long, default_value_t = 1, requires = "soak", value_parser = clap::value_parser!(u32).range(1..=30))]
+    slower: u32,
     /// Begin with this earlier server, and upgrade the cluster while clients work.
     #[arg(long, requires = "soak")]
     pub from: Option<PathBuf>,
@@ -129,6 +132,7 @@ impl Arguments {
             lasts: if self.soak { left } else { left.min(Duration::from_secs(self.run_seconds)) },
             drill: None,
             is_soak: self.soak,
+            slower: self.slower,
             upgrade_to: self.from.is_some().then(|| self.conclave.clone()),
             clients_per_node: self.clients,
             kinds,

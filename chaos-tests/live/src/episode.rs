@@ -128,7 +128,8 @@ async fn choose(cluster: &Cluster, planned: &Planned, held: &Mutex<Vec<usize>>) 
     };
     let free = |node: &&usize| !planned.kind.holds_process() || !held.contains(*node);
     let best = order.iter().filter(fits).find(free).or_else(|| order.iter().find(free));
-    let node = best.copied().unwrap_or(order[0]);
+    let kept = cluster.kept_running();
+    let node = best.or_else(|| order.iter().find(|node| !kept.contains(node))).copied().unwrap_or(order[0]);
     if planned.kind.holds_process() {
         held.push(node);
     }

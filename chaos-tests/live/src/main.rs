@@ -88,7 +88,8 @@ fn chaos(arguments: &Arguments) -> anyhow::Result<Report> {
     for run in disk::remove_leftovers()? {
         say(format_args!("unmounted what run {run} had left"));
     }
-    let diskless = tokio::runtime::Runtime::new()?.block_on(disk::limit());
+    let diskless =
+        if arguments.soak { None } else { tokio::runtime::Runtime::new()?.block_on(disk::limit()) };
     let began = Instant::now();
     let mut sum = Report::default();
     for (number, nodes) in (0..).zip(arguments.sizes().into_iter().cycle()) {
@@ -214,7 +215,7 @@ async fn broken(
         has_points: !settings.points.is_empty(),
     };
     if settings.is_soak {
-        soak::rotate_audit_logs(folder)?;
+        soak::rotate_audit_logs(folder, settings.lasts)?;
     }
     let program = match &arguments.from {
         Some(earlier) => soak::upgrade::install(earlier, folder)?,

@@ -20,7 +20,7 @@ use crate::client::{
 use crate::cluster::{Cluster, Way};
 use crate::crash::{self, Hits};
 use crate::database::Database;
-use crate::episode;
+use crate::episode::{self, Event};
 use crate::failover;
 use crate::fault::Kind;
 use crate::invariant::secrecy::Canary;
@@ -36,6 +36,8 @@ use crate::soak::{self, Soak};
 
 /// Load before the first fault, and after the last.
 const SETTLE: Duration = Duration::from_secs(3);
+/// Once its folder has this file, a run begins no further episode, and is judged.
+const STOP_FILE: &str = "stop";
 
 /// The parameters of one run; with the seed, the run can be repeated.
 #[derive(Clone)]
@@ -45,6 +47,8 @@ pub struct Settings {
     /// It takes the place of the faults and their clients.
     pub drill: Option<conclave_drills::Plan>,
     pub is_soak: bool,
+    /// The factor for the clients' pauses.
+    pub slower: u32,
     /// The server under test, if the cluster begins with another.
     pub upgrade_to: Option<PathBuf>,
     pub clients_per_node: usize,
@@ -91,13 +95,19 @@ pub async fn run(
     }
     let agents = Agents::start(cluster, database.as_ref()).await?;
     let users = Users::create(&cluster.url(0), &cluster.token()).await?;
-    let shared = Arc::new(Shared::new(urls, cluster.token(), users, recorder, database, agents));
+    let shared =
+        Arc::new(Shared::new(urls, cluster.token(), users, recorder, database, agents, settings.slower));
     if let Some(program) = &settings.upgrade_to {
         soak::upgrade::roll(cluster, &shared, program, settings.seed).await?;
     }
-    let mut soak = if settings.is_soak { Some(Soak::begin(cluster, &shared).await?) } else { None };
+    let agent = Arc::new(Agent::start(cluster.program(), &shared, folder).await?);
+    let mut soak = if settings.is_soak {
+        Some(Soak::begin(cluster, &shared, agent.process.id(), settings.lasts).await?)
+    } else {
+        None
+    };
     let watch = Watch::begin(shared.clone())?;
-    let mut clients = start_clients(cluster, settings, &shared).await?;
+    let mut clients = start_clients(cluster, settings, &shared, agent).await?;
     let modest = ModestClients::start(&shared, folder)?;
     let began = Instant::now();
     tokio::time::sleep(SETTLE).await;
@@ -112,31 +122,24 @@ pub async fn run(
         }
     }
     let mut calm = Calm::default();
-    let mut schedule = Schedule::new(settings.seed, cluster.nodes(), &settings.kinds);
-    while settings.points.is_empty() && began.elapsed() < settings.lasts {
-        let planned = schedule.next();
-        episode::keep(folder, &planned)?;
-        shared.epoch.fetch_add(1, Ordering::Relaxed);
-        let healed = episode::play(cluster, &planned, &shared, &mut events).await;
-        if let Err(error) = healed {
-            violations.push(format!("episode {}: {error:#}", planned.number));
-            break;
-        }
-        calm.rest(cluster, &planned, &shared.recorder).await;
-        if let Some(soak) = &mut soak {
-            soak.measure(cluster, &shared).await?;
-        }
+    if settings.points.is_empty() {
+        let played = play(cluster, settings, &shared, began, (&mut events, &mut calm), soak.as_mut()).await;
+        violations.extend(played.err().map(|error| format!("{error:#}")));
     }
     tokio::time::sleep(SETTLE).await;
     shared.stop.store(true, Ordering::Relaxed);
     while let Some(ended) = clients.join_next().await {
-        ended.context("a client panicked")??;
+        if let Err(error) = ended.context("it panicked").and_then(|ended| ended) {
+            shared.violations.lock().push(format!("undecided: a client has failed: {error:#}"));
+        }
     }
     let (availability, unavailable) = modest.end(&shared).await?.judge(&events);
     let pressure = watch.end()?;
     let mut compared = Compared::default();
     if violations.is_empty() {
-        (compared, violations) = look(cluster, settings, folder, &shared, &canary).await?;
+        let looked = look(cluster, settings, &shared, &canary, (&mut compared, &mut violations)).await;
+        violations
+            .extend(looked.err().map(|error| format!("undecided: the last checks broke off: {error:#}")));
     }
     if violations.is_empty() {
         violations.extend(crash::epilogue(cluster, &mut crashes, settings.lasts).await);
@@ -163,6 +166,7 @@ pub async fn run(
     violations.extend(unavailable);
     if let Some(soak) = &soak {
         violations.extend(soak.judge(folder)?);
+        say(format_args!("the plots and the table of growth: {}", folder.join("growth.md").display()));
     }
     let crashed_us: Vec<u64> =
         cluster.crashed().into_iter().map(|moment| shared.recorder.at(moment)).collect();
@@ -176,13 +180,44 @@ pub async fn run(
     Ok(report)
 }
 
+/// Plays episodes until the time is over. After an error the cluster may not serve.
+async fn play(
+    cluster: &Cluster,
+    settings: &Settings,
+    shared: &Arc<Shared>,
+    began: Instant,
+    (events, calm): (&mut Vec<Event>, &mut Calm),
+    mut soak: Option<&mut Soak>,
+) -> anyhow::Result<()> {
+    let mut schedule = Schedule::new(settings.seed, cluster.nodes(), &settings.kinds);
+    while began.elapsed() < settings.lasts && !cluster.folder().join(STOP_FILE).exists() {
+        let planned = schedule.next();
+        episode::keep(cluster.folder(), &planned)?;
+        shared.epoch.fetch_add(1, Ordering::Relaxed);
+        let healed = episode::play(cluster, &planned, shared, events).await;
+        match healed.with_context(|| format!("episode {}", planned.number)) {
+            // The run has failed, but its other hours can still show something.
+            Err(error) if settings.is_soak => {
+                shared.violations.lock().push(format!("{error:#}"));
+                cluster.heal().await?;
+            }
+            healed => healed?,
+        }
+        calm.rest(cluster, &planned, &shared.recorder).await;
+        if let Some(soak) = &mut soak {
+            soak.measure(cluster, shared).await?;
+        }
+    }
+    Ok(())
+}
+
 /// They end once [`Shared::stop`] is set.
 async fn start_clients(
     cluster: &Cluster,
     settings: &Settings,
     shared: &Arc<Shared>,
+    agent: Arc<Agent>,
 ) -> anyhow::Result<JoinSet<anyhow::Result<()>>> {
-    let agent = Arc::new(Agent::start(cluster.program(), shared, cluster.folder()).await?);
     let aws_key = Arc::new(AwsKey::create(&cluster.api(0)).await?);
     let mut clients = JoinSet::new();
     for home in 0..cluster.nodes() {
@@ -209,7 +244,7 @@ async fn start_clients(
     }
     let shared = shared.clone();
     clients.spawn(async move {
-        let found = shared.agents.observe(&shared.stop).await?;
+        let found = shared.agents.observe(&shared.stop, shared.slower).await?;
         shared.violations.lock().extend(found);
         Ok(())
     });
@@ -220,12 +255,11 @@ async fn start_clients(
 async fn look(
     cluster: &Cluster,
     settings: &Settings,
-    folder: &Path,
     shared: &Arc<Shared>,
     canary: &Canary,
-) -> anyhow::Result<(Compared, Vec<String>)> {
+    (compared, violations): (&mut Compared, &mut Vec<String>),
+) -> anyhow::Result<()> {
     say("healed; reading everything at every node");
-    let (mut compared, mut violations) = (Compared::default(), Vec::new());
     violations.extend(serves::everywhere(cluster, shared).await?);
     Holder::new(u32::try_from(cluster.nodes())?, shared.clone(), settings.seed)?.sweep().await?;
     let states = states::compare(cluster).await;
@@ -237,8 +271,8 @@ async fn look(
         compared.external_users = users;
         violations.extend(found);
     }
-    let audit_logs = audit_logs::verify(cluster, folder).await?;
+    let audit_logs = audit_logs::verify(cluster, cluster.folder()).await?;
     (compared.trail_lines, compared.trail_anchors) = (audit_logs.lines, audit_logs.anchors);
     violations.extend(audit_logs.violations);
-    Ok((compared, violations))
+    Ok(())
 }

@@ -28,6 +28,8 @@ pub use observer::Observer;
 
 /// Between two looks at an agent's files.
 const PAUSE: Duration = Duration::from_millis(400);
+/// With slower clients. The oracle would count only a part of a longer one.
+const PAUSE_MAX: Duration = Duration::from_millis(1600);
 /// After the last fault, applications wait until they have everything, at most so long: enough for the oracle to decide.
 const SETTLED_MAX: Duration = Duration::from_micros(3 * GRACE_US);
 const US_PER_MS: u64 = 1_000;
@@ -62,8 +64,8 @@ impl Agents {
 
     /// Looks at all files until `stop` is set and the applications have everything, then ends the agents. Returns the
     /// violations that are not the oracle's business.
-    pub async fn observe(&self, stop: &AtomicBool) -> anyhow::Result<Vec<String>> {
-        let each = self.all.iter().map(|observer| observe(observer, stop));
+    pub async fn observe(&self, stop: &AtomicBool, slower: u32) -> anyhow::Result<Vec<String>> {
+        let each = self.all.iter().map(|observer| observe(observer, stop, PAUSE_MAX.min(PAUSE * slower)));
         Ok(futures::future::try_join_all(each).await?.concat())
     }
 
@@ -100,7 +102,7 @@ impl Agents {
     }
 }
 
-async fn observe(observer: &Observer, stop: &AtomicBool) -> anyhow::Result<Vec<String>> {
+async fn observe(observer: &Observer, stop: &AtomicBool, pause: Duration) -> anyhow::Result<Vec<String>> {
     let (name, mut memory) = (observer.agent.profile.name, Memory::default());
     let (mut violations, mut stopped) = (Vec::new(), None);
     loop {
@@ -121,7 +123,7 @@ async fn observe(observer: &Observer, stop: &AtomicBool) -> anyhow::Result<Vec<S
                 break;
             }
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(pause).await;
     }
     observer.agent.stop().await?;
     Ok(violations)

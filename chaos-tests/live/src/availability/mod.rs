@@ -63,7 +63,7 @@ async fn ask(client: Client, request: Request, node: usize, shared: Arc<Shared>)
         if let Some(_inside) = shared.gate.enter() {
             attempts.push(client.attempt(request, node).await);
         }
-        tokio::time::sleep(if request == Request::Login { LOGIN_PAUSE } else { PAUSE }).await;
+        tokio::time::sleep(shared.slower * if request == Request::Login { LOGIN_PAUSE } else { PAUSE }).await;
     }
     attempts
 }

@@ -22,7 +22,7 @@ const HEADER_STALE: &str = "x-conclave-stale";
 
 /// The agent that all applications of a run read through. It ends with this.
 pub struct Agent {
-    _process: Process,
+    pub process: Process,
     pub url: String,
 }
 
@@ -45,7 +45,7 @@ impl Agent {
             }
         };
         tokio::time::timeout(START, listens).await.context("the agent does not listen")?;
-        Ok(Self { _process: process, url: format!("http://{address}") })
+        Ok(Self { process, url: format!("http://{address}") })
     }
 }
 

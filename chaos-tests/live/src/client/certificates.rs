@@ -5,7 +5,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use aws_lc_rs::digest::{SHA256, digest};
 use conclave_faults::Checker;
@@ -22,6 +22,8 @@ use crate::node::name;
 /// Its random source: numbers that no other client has.
 const FIRST_SUBSCRIBER: u64 = 9_000_000;
 const KEPT_MAX: usize = 200;
+/// No certificate is asked about for longer: those of a soak expire, and leave the CRL.
+pub const CERTIFICATES_KEPT: Duration = Duration::from_secs(600);
 /// CRLs in a row that may lack a revocation. It counts answers, since time also passes while no node can publish.
 const UNLISTED_MAX: u32 = 30;
 /// The `AlgorithmIdentifier` of SHA-256.
@@ -33,6 +35,7 @@ const REVOKED: u8 = 0xa1;
 pub struct Subscriber {
     connection: Connection,
     known: Known,
+    known_since: Instant,
 }
 
 #[derive(Default)]
@@ -122,7 +125,7 @@ impl Known {
 impl Subscriber {
     pub fn new(id: u32, shared: Arc<Shared>, seed: u64) -> anyhow::Result<Self> {
         let connection = Connection::new(id, shared, seed, FIRST_SUBSCRIBER + u64::from(id))?;
-        Ok(Self { connection, known: Known::default() })
+        Ok(Self { connection, known: Known::default(), known_since: Instant::now() })
     }
 
     async fn get(&self, node: usize, path: &str) -> Option<Vec<u8>> {
@@ -208,6 +211,10 @@ impl Witness for Subscriber {
     }
 
     async fn act(&mut self) {
+        if self.known_since.elapsed() > CERTIFICATES_KEPT {
+            self.known.certificates.clear();
+            self.known_since = Instant::now();
+        }
         let node = self.connection.node();
         let finding = match self.connection.random.index(10) {
             _ if self.known.issuer.is_empty() => self.learn_issuer(node).await.and(None),

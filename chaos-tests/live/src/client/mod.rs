@@ -21,7 +21,7 @@ mod workload;
 
 pub use application::{Agent, Application};
 pub use aws::AwsKey;
-pub use certificates::Subscriber;
+pub use certificates::{CERTIFICATES_KEPT, Subscriber};
 pub use consumer::Consumer;
 pub use custodian::Custodian;
 pub use mounts::create_mounts;
@@ -86,6 +86,8 @@ pub struct Shared {
     pub database: Option<Arc<Database>>,
     /// Those that write files.
     pub agents: Agents,
+    /// The factor for the pauses between requests.
+    pub slower: u32,
     /// The current set of keys: old ones are mostly left alone, so that no key's history grows too
     /// long to judge.
     pub epoch: AtomicU64,
@@ -124,6 +126,7 @@ impl Shared {
         recorder: Recorder,
         database: Option<Arc<Database>>,
         agents: Agents,
+        slower: u32,
     ) -> Self {
         Self {
             urls,
@@ -132,6 +135,7 @@ impl Shared {
             recorder,
             database,
             agents,
+            slower,
             epoch: AtomicU64::new(0),
             oldest_epoch: AtomicU64::new(0),
             stop: AtomicBool::new(false),
@@ -248,7 +252,7 @@ impl Client {
             let era = self.shared.era();
             let action = workload::choose(&mut self.random, &self.shared, &self.versions);
             self.perform(action, era).await?;
-            tokio::time::sleep(self.random.between(Duration::ZERO, THINK_MAX)).await;
+            tokio::time::sleep(self.random.between(Duration::ZERO, THINK_MAX * self.shared.slower)).await;
         }
         Ok(())
     }

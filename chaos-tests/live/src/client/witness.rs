@@ -50,7 +50,7 @@ pub trait Witness {
             } else {
                 tokio::time::sleep(SHUT_PAUSE).await;
             }
-            let pause = self.connection().random.between(Duration::ZERO, Self::THINK_MAX);
+            let pause = self.connection().random.between(Duration::ZERO, Self::THINK_MAX * shared.slower);
             tokio::time::sleep(pause).await;
         }
         Ok(())

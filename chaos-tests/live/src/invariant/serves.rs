@@ -21,10 +21,13 @@ pub async fn everywhere(cluster: &Cluster, shared: &Arc<Shared>) -> anyhow::Resu
     let mut missing = Vec::new();
     for node in 0..cluster.nodes() {
         let mut client = Client::observer(node, shared.clone())?;
-        let began = Instant::now();
+        // Only the time of failures counts: after hours there is much to read.
+        let mut lost = Duration::ZERO;
         for action in everything(epochs(shared)) {
+            let (began, lost_before) = (Instant::now(), lost);
             while !matches!(client.ask(node, &action).await?, Outcome::Ok(_)) {
-                if began.elapsed() > cluster.heal_max() {
+                lost = lost_before + began.elapsed();
+                if lost > cluster.heal_max() {
                     missing.push(format!("{} does not serve everything after healing", name(node)));
                     return Ok(missing);
                 }

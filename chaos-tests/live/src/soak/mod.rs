@@ -10,17 +10,17 @@ pub mod upgrade;
 use std::io::Write as _;
 use std::ops::Range;
 use std::path::Path;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use reqwest::Method;
 use serde_json::json;
 
-use crate::client::Shared;
+use crate::client::{CERTIFICATES_KEPT, Shared};
 use crate::cluster::{AUDIT_CONFIG, AUDIT_LOG, Cluster, minority};
 use crate::fault::Kind;
 use crate::node::name;
 use crate::say;
-use sample::{Sample, Series};
+use sample::{Sample, Series, end_s};
 
 /// Those that end no process but the one they are aimed at, and leave the load as it is.
 pub const KINDS: &[Kind] = &[
@@ -56,24 +56,44 @@ pub const KINDS: &[Kind] = &[
 /// The numbers of the clients, of each kind, that ask all nodes. Number 0 would save backups all the time: a load that grows
 /// with the state.
 pub const WITNESSES: Range<usize> = 1..3;
+/// Of each process. A sample is itself a load.
+const SAMPLES_MAX: u32 = 240;
+/// The size of an audit log's file, for each second of the run: so short runs delete old files too.
+const AUDIT_BYTES_PER_S: u64 = 3_000;
 
 /// Hours of audit records would take gigabytes.
-pub fn rotate_audit_logs(folder: &Path) -> std::io::Result<()> {
+pub fn rotate_audit_logs(folder: &Path, lasts: Duration) -> std::io::Result<()> {
     let device = format!("[[audit]]\ntype = \"file\"\npath = \"{AUDIT_LOG}\"\n");
-    std::fs::write(folder.join(AUDIT_CONFIG), device + "rotate_bytes = 20_000_000\nrotate_max_files = 4\n")
+    let bytes = (lasts.as_secs() * AUDIT_BYTES_PER_S).max(1 << 20);
+    std::fs::write(
+        folder.join(AUDIT_CONFIG),
+        format!("{device}rotate_bytes = {bytes}\nrotate_max_files = 4\n"),
+    )
 }
 
 pub struct Soak {
     began: Instant,
-    /// The nodes, and then the agents.
+    /// Between two samples, at least.
+    pause: Duration,
+    /// The agent that applications read through.
+    proxy_pid: u32,
+    /// How many of the clients' findings were printed.
+    told: usize,
+    /// The nodes, the agents that write files, and the proxy.
     series: Vec<Series>,
 }
 
 impl Soak {
-    pub async fn begin(cluster: &Cluster, shared: &Shared) -> anyhow::Result<Self> {
+    pub async fn begin(
+        cluster: &Cluster,
+        shared: &Shared,
+        proxy_pid: u32,
+        lasts: Duration,
+    ) -> anyhow::Result<Self> {
         // Else the CRL, and the work for it, would grow to the end.
+        let ttl = CERTIFICATES_KEPT.as_secs() * 3 / 2;
         for (path, body) in [
-            ("pki/roles/any", json!({"allow_any_name": true, "key_type": "ec", "ttl": "15m"})),
+            ("pki/roles/any", json!({"allow_any_name": true, "key_type": "ec", "ttl": ttl})),
             ("pki/config/auto-tidy", json!({"safety_buffer": "1m", "revoked_safety_buffer": "1m"})),
         ] {
             cluster.api(0).call(Method::POST, path, Some(&body)).await?;
@@ -81,20 +101,35 @@ impl Soak {
         let lasting = minority(cluster.nodes());
         (0..lasting).for_each(|node| cluster.keep_running(node));
         let nodes = (0..cluster.nodes()).map(|node| (name(node), node < lasting));
-        let agents = shared.agents.all.iter().map(|observer| (observer.agent.profile.name.to_owned(), true));
+        let agents = shared.agents.all.iter().map(|observer| observer.agent.profile.name);
+        let agents = agents.chain(["agent-proxy"]).map(|name| (name.to_owned(), true));
         let series =
             nodes.chain(agents).map(|(name, is_lasting)| Series { name, is_lasting, samples: Vec::new() });
-        Ok(Self { began: Instant::now(), series: series.collect() })
+        Ok(Self {
+            began: Instant::now(),
+            pause: lasts / SAMPLES_MAX,
+            proxy_pid,
+            told: 0,
+            series: series.collect(),
+        })
     }
 
     /// To be called between two episodes. The files are written each time, so a run can be watched, or ended early.
     pub async fn measure(&mut self, cluster: &Cluster, shared: &Shared) -> anyhow::Result<()> {
         let at_s = self.began.elapsed().as_secs_f64();
+        for violation in &shared.violations.lock()[self.told..] {
+            say(format_args!("VIOLATION before second {at_s:.0}: {violation}"));
+            self.told += 1;
+        }
+        if at_s < end_s(&self.series) + self.pause.as_secs_f64() {
+            return Ok(());
+        }
         let nodes = (0..cluster.nodes()).map(|node| Sample::of_node(cluster, node, at_s));
         let nodes = futures::future::join_all(nodes).await;
         let agents = shared.agents.all.iter().map(|observer| {
-            Sample::of_process(observer.agent.pid(), &observer.agent.folder().join("cache"), at_s)
+            Sample::of_process(observer.agent.pid(), Some(&observer.agent.folder().join("cache")), at_s)
         });
+        let agents = agents.chain([Sample::of_process(Some(self.proxy_pid), None, at_s)]);
         let mut file =
             std::fs::File::options().create(true).append(true).open(cluster.folder().join("growth.jsonl"))?;
         for (series, sample) in self.series.iter_mut().zip(nodes.into_iter().chain(agents)) {
@@ -107,14 +142,21 @@ impl Soak {
                 Err(error) => say(format_args!("{} was not measured: {error:#}", series.name)),
             }
         }
-        Ok(std::fs::write(cluster.folder().join("growth.svg"), plot::svg(&self.series)?)?)
+        std::fs::write(cluster.folder().join("growth.svg"), plot::svg(&self.series)?)?;
+        self.judge(cluster.folder()).map(drop)
     }
 
-    /// Writes the table of growth, and returns the violations.
+    /// Writes the verdict on the growth so far, and returns the violations.
     pub fn judge(&self, folder: &Path) -> anyhow::Result<Vec<String>> {
         let (table, violations) = growth::judge(&self.series);
-        std::fs::write(folder.join("growth.md"), format!("![Growth](growth.svg)\n\n{table}"))?;
-        println!("{table}\nThe plots: {}", folder.join("growth.svg").display());
+        let verdict = if violations.is_empty() {
+            "no growth without a cause".to_owned()
+        } else {
+            violations.join("\n- ")
+        };
+        let minutes = end_s(&self.series) / 60.0;
+        let text = format!("After {minutes:.0} minutes:\n\n- {verdict}\n\n![Growth](growth.svg)\n\n{table}");
+        std::fs::write(folder.join("growth.md"), text)?;
         Ok(violations)
     }
 }

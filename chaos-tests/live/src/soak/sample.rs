@@ -69,7 +69,7 @@ pub struct Sample {
 }
 
 impl Sample {
-    pub fn of_process(pid: Option<u32>, data: &Path, at_s: f64) -> anyhow::Result<Self> {
+    pub fn of_process(pid: Option<u32>, data: Option<&Path>, at_s: f64) -> anyhow::Result<Self> {
         let pid = pid.context("it does not run")?;
         let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
         let field = |name: &str| {
@@ -77,18 +77,20 @@ impl Sample {
             let number = rest.and_then(|rest| rest.split_whitespace().next()?.parse::<f64>().ok());
             number.with_context(|| format!("its status has no {name}"))
         };
-        let values = BTreeMap::from([
+        let mut values = BTreeMap::from([
             // Without the program's own pages, which come and go with the machine's cache.
             (Quantity::Memory, (field("RssAnon:")? + field("VmSwap:")?) / KIB),
             (Quantity::Threads, field("Threads:")?),
             (Quantity::Files, std::fs::read_dir(format!("/proc/{pid}/fd"))?.count() as f64),
-            (Quantity::Disk, bytes_below(data, &mut BTreeSet::new())? as f64 / MIB),
         ]);
+        if let Some(data) = data {
+            values.insert(Quantity::Disk, bytes_below(data, &mut BTreeSet::new())? as f64 / MIB);
+        }
         Ok(Self { at_s, pid, values, causes: BTreeMap::new() })
     }
 
     pub async fn of_node(cluster: &Cluster, node: usize, at_s: f64) -> anyhow::Result<Self> {
-        let mut sample = Self::of_process(cluster.pid(node), &cluster.data(node), at_s)?;
+        let mut sample = Self::of_process(cluster.pid(node), Some(&cluster.data(node)), at_s)?;
         let api = cluster.api(node);
         let metrics = api.text("sys/metrics?format=prometheus").await?;
         let mib = |names: &[&str]| -> f64 {

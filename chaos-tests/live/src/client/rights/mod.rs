@@ -80,7 +80,7 @@ impl Holder {
                 self.era = era;
             }
             self.act().await?;
-            tokio::time::sleep(self.random.between(Duration::ZERO, THINK_MAX)).await;
+            tokio::time::sleep(self.random.between(Duration::ZERO, THINK_MAX * self.shared.slower)).await;
         }
         Ok(())
     }
