@@ -139,6 +139,11 @@ impl Secrets {
         Ok(fields.iter().map(|(name, value)| (name.to_string(), found.text(value))).collect())
     }
 
+    /// Stops asking for secrets that are gone, such as those deleted from a listed folder. Only while no template lacks one.
+    pub fn give_up_missing(&self) {
+        self.cache.give_up(|query| self.known.contains_key(query));
+    }
+
     /// Reports the versions in use. A report that fails in an outage is repeated by the next call.
     pub async fn report(&self, reports: &UsageReports) {
         let Some(Ok(client)) =

@@ -57,8 +57,9 @@ impl<'s> Source<'s> {
         self.secrets.fields(path).await
     }
 
-    /// Reports that the rendered versions are in use.
+    /// Reports that the rendered versions are in use. To be called when all templates are delivered.
     pub async fn report(&self) {
+        self.secrets.give_up_missing();
         self.secrets.report(self.reports).await;
     }
 

@@ -311,6 +311,14 @@ impl<Q: Query> Cache<Q> {
         self.store.forget(is_gone);
     }
 
+    /// Stops repeating the queries that have no answer, unless they are needed.
+    pub fn give_up(&self, is_needed: impl Fn(&Q) -> bool) {
+        self.store
+            .entries
+            .lock()
+            .retain(|query, entry| entry.answer.is_some() || entry.is_busy || is_needed(query));
+    }
+
     pub fn forget_all(&self) {
         self.store.forget_all(&maintenance::refusal());
     }

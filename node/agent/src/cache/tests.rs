@@ -111,6 +111,18 @@ async fn a_refusal_forgets_its_answer_and_a_refused_token_all() {
 }
 
 #[tokio::test]
+async fn only_a_query_that_has_no_answer_and_is_not_needed_is_given_up() {
+    let folder = tempfile::tempdir().unwrap();
+    let cache = open(folder.path());
+    for query in [Stub("gone", 404), Stub("needed", 404), Stub("there", 200)] {
+        assert_eq!(cache.get(&query, MINUTE).await.is_ok(), query.1 == 200);
+    }
+    cache.give_up(|query| query.0 == "needed");
+    let left: Vec<_> = cache.store.entries.lock().keys().map(|query| query.0).collect();
+    assert_eq!(left, ["needed", "there"]);
+}
+
+#[tokio::test]
 async fn an_answer_of_an_earlier_release_serves() {
     let folder = tempfile::tempdir().unwrap();
     let body = br#"{"lease_id":"","data":{"a":"b"}}"#;
