@@ -202,6 +202,8 @@ class Tenant:
 def one_node_is_off_for_years(cluster: Cluster, tenant: Tenant) -> None:
     """Clients keep the first copy of the CA, through its renewal."""
     off = cluster.nodes.pop()
+    show_key = ["openssl", "x509", "-noout", "-pubkey", "-in", f"{off['data_dir']}/tls/node.pem"]
+    key = subprocess.check_output(show_key)
     os.kill(off["pid"], signal.SIGTERM)
     for _ in range(6):
         tenant.live(YEAR)
@@ -209,6 +211,7 @@ def one_node_is_off_for_years(cluster: Cluster, tenant: Tenant) -> None:
     cluster.start_node(off)
     cluster.settle()
     tenant.work()
+    equal(subprocess.check_output(show_key), key, "a node's key: if renewals changed it, members would have to check dates")
     check(cluster.trusted.read_text() not in cluster.authorities(), "each node has the renewed CA")
     cluster.give_out_authority()
 
