@@ -123,7 +123,10 @@ impl Net {
         tokio::time::timeout(READY_MAX, ready).await.context("vde_switch does not answer")?;
         let delay = format!("{}+{}", wire.delay_ms, wire.jitter_ms);
         let (plugs, doubled) = (format!("{socket}:tap://{far}"), wire.doubled.to_string());
-        let filter = start("wirefilter", &["-v", &plugs, "-d", &delay, "-D", &doubled, "--nofifo"])?;
+        let mut arguments = vec!["-v", &plugs, "-d", &delay, "-D", &doubled];
+        // It would shuffle the packets of a burst even without jitter.
+        arguments.extend((wire.jitter_ms > 0).then_some("--nofifo"));
+        let filter = start("wirefilter", &arguments)?;
         Ok(Wired { _switch: switch, _filter: filter, folder: folder.to_owned() })
     }
 }
