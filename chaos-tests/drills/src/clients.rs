@@ -1,4 +1,4 @@
-//! Three clients at each node: one writes, one reads, and one accepts stale answers. None retries.
+//! At each node, one client of each [`Role`]. None retries.
 
 use std::sync::mpsc::TryRecvError;
 
@@ -7,13 +7,13 @@ use conclave_oracle::history::{Action, Answer, Freshness, Operation, Outcome};
 use conclave_oracle::random;
 use serde_json::json;
 
-use crate::testbed::{Pending, Request, Response, SECOND_US, Testbed};
+use crate::testbed::{CONSISTENCY, Pending, Request, Response, SECOND_US, STALE_S, Testbed};
 
 /// Longer than a promotion may take.
 const PATIENCE_US: u64 = 40 * SECOND_US;
-/// Between two requests of a client, at most.
+/// Between two requests of a client, at most; twice that where answers may be stale.
 const PAUSE_US: u64 = 200_000;
-const MAX_STALE_MS: u64 = 60_000;
+const STALE: Freshness = Freshness::Stale { bound_ms: STALE_S * 1_000 };
 /// A writer mostly keeps to a key of its own, so that its usual write meets no conflict.
 const OTHER_KEY_EVERY: u64 = 8;
 
@@ -22,14 +22,16 @@ pub enum Role {
     Writer,
     Reader,
     StaleReader,
+    /// Names no consistency, as Vault's clients. An answer must be linearizable unless it is marked as stale.
+    StockReader,
 }
 
 impl Role {
-    pub const ALL: [Self; 3] = [Self::Writer, Self::Reader, Self::StaleReader];
+    pub const ALL: [Self; 4] = [Self::Writer, Self::Reader, Self::StaleReader, Self::StockReader];
 
-    /// The numbers of the clients with this role at these nodes.
-    pub fn at(self, nodes: &[usize]) -> Vec<u32> {
-        nodes.iter().map(|node| (node * Self::ALL.len()) as u32 + self as u32).collect()
+    /// The number of the client with this role at a node.
+    pub fn at(self, node: usize) -> usize {
+        node * Self::ALL.len() + self as usize
     }
 }
 
@@ -83,16 +85,24 @@ impl Clients {
             match &self.clients[number] {
                 Client::Waiting(action, sent) => {
                     let Some(response) = sent.poll(now_us) else { continue };
+                    let action = match (role, action.clone()) {
+                        (Role::StockReader, Action::Read { key, .. }) if response.stale_for_ms.is_some() => {
+                            Action::Read { key, freshness: STALE }
+                        }
+                        (_, action) => action,
+                    };
                     self.history.push(Operation {
                         client: number as u32,
                         node: node as u32 + 1,
                         invoked_us: sent.at_us,
                         returned_us: testbed.now_us(),
-                        action: action.clone(),
+                        action,
                         outcome: outcome(role, &response),
                     });
+                    let most_us =
+                        if matches!(role, Role::Writer | Role::Reader) { PAUSE_US } else { 2 * PAUSE_US };
                     self.clients[number] =
-                        Client::IdleUntil(now_us + random::next(&mut self.random) % PAUSE_US);
+                        Client::IdleUntil(now_us + random::next(&mut self.random) % most_us);
                 }
                 Client::IdleUntil(until_us) if *until_us <= now_us && is_asked(node) => {
                     let any = random::next(&mut self.random) as usize % (self.clients.len() / roles);
@@ -122,12 +132,16 @@ impl Clients {
             }
             Role::Reader => Action::Read { key, freshness: Freshness::Linearizable },
             Role::StaleReader => {
-                request.max_stale_ms = Some(MAX_STALE_MS);
-                Action::Read { key, freshness: Freshness::Stale { bound_ms: MAX_STALE_MS } }
+                request.headers =
+                    vec![(CONSISTENCY, "stale".to_owned()), ("x-conclave-max-stale", format!("{STALE_S}s"))];
+                Action::Read { key, freshness: STALE }
+            }
+            Role::StockReader => {
+                request.headers.clear();
+                Action::Read { key, freshness: Freshness::Linearizable }
             }
         };
-        self.clients[role.at(&[node])[0] as usize] =
-            Client::Waiting(action, Sent::new(testbed, node, request)?);
+        self.clients[role.at(node)] = Client::Waiting(action, Sent::new(testbed, node, request)?);
         Ok(())
     }
 }
@@ -138,7 +152,7 @@ fn outcome(role: Role, response: &Response) -> Outcome {
         (&body["data"], Answer { index: *index, stale_for_ms: *stale_for_ms, ..Answer::default() });
     match (status, role) {
         (200, Role::Writer) => Outcome::Ok(Answer { version: data["version"].as_u64(), ..answer }),
-        (200 | 404, Role::Reader | Role::StaleReader) if body["errors"][0].is_null() => {
+        (200 | 404, Role::Reader | Role::StaleReader | Role::StockReader) if body["errors"][0].is_null() => {
             let (value, version) = (data["data"]["value"].as_u64(), data["metadata"]["version"].as_u64());
             Outcome::Ok(Answer { value, version, ..answer })
         }

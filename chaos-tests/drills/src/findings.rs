@@ -5,6 +5,8 @@ use std::ops::Range;
 
 use conclave_oracle::history::{Operation, Outcome};
 
+const MISSES_TOLD: usize = 5;
+
 #[derive(Default)]
 pub struct Findings {
     /// Its nodes are numbered as they are named, from 1.
@@ -31,27 +33,30 @@ pub struct Miss {
 pub(crate) struct Demand {
     pub clients: Vec<u32>,
     pub during_us: Range<u64>,
-    /// Until then, a request may wait for a takeover.
+    /// Until then, a request may wait for a takeover, which lasts `takeover_us` at most.
     pub settled_us: u64,
+    pub takeover_us: u64,
     pub request_us: u64,
 }
 
 impl Findings {
     pub(crate) fn judge(&mut self, demand: &Demand, history: &[Operation]) {
-        let Demand { clients, during_us, settled_us, request_us } = demand;
-        let is_meant = |of: &&Operation| clients.contains(&of.client) && during_us.contains(&of.invoked_us);
+        let Demand { clients, during_us, settled_us, takeover_us, request_us } = demand;
+        let is_meant = |of: &&Operation| clients.contains(&of.client) && of.returned_us > during_us.start;
         for operation in history.iter().filter(is_meant) {
-            let due_us = operation.invoked_us.max(*settled_us) + request_us;
+            let from_us = operation.invoked_us.max(during_us.start);
+            let due_us = (*settled_us).clamp(from_us, from_us + takeover_us) + request_us;
             // The next fault may have met it.
             if operation.returned_us.min(due_us) > during_us.end {
                 continue;
             }
             self.demanded += 1;
-            let is_done = matches!(operation.outcome, Outcome::Ok(_));
+            // An earlier request may fail, but must not hang: its client would escape the demand.
+            let is_done = matches!(operation.outcome, Outcome::Ok(_)) || operation.invoked_us < from_us;
             let late_us = is_done.then(|| operation.returned_us.saturating_sub(due_us));
             if late_us != Some(0) {
                 let what = format!("not served by {} ms: {operation}", due_us / 1_000);
-                let during_us = operation.invoked_us..operation.returned_us.min(due_us);
+                let during_us = from_us..operation.returned_us.min(due_us);
                 self.misses.push(Miss { during_us, late_us, what });
             }
         }
@@ -69,8 +74,9 @@ impl Findings {
 
     /// One message for all that was wrong, with the events that led to it.
     pub fn complaint(&self) -> Option<String> {
-        let missed =
-            self.misses.first().map(|first| format!("{} (1 of {} misses)", first.what, self.misses.len()));
+        let missed = (1..=MISSES_TOLD)
+            .zip(&self.misses)
+            .map(|(number, miss)| format!("{} ({number} of {} misses)", miss.what, self.misses.len()));
         let wrong: Vec<_> = self.violations.iter().cloned().chain(missed).collect();
         let events: Vec<_> =
             self.events.iter().map(|(us, what)| format!("{} ms: {what}", us / 1_000)).collect();
@@ -88,7 +94,8 @@ mod tests {
         let action = Action::Delete { key: "k".to_owned() };
         let operation =
             Operation { client, node: 1, invoked_us: us.start, returned_us: us.end, action, outcome };
-        let demand = Demand { clients: vec![1], during_us: 10..100, settled_us: 40, request_us: 10 };
+        let demand =
+            Demand { clients: vec![1], during_us: 10..100, settled_us: 40, takeover_us: 25, request_us: 10 };
         let mut findings = Findings::default();
         findings.judge(&demand, &[operation]);
         findings.misses.iter().map(|miss| miss.late_us).collect()
@@ -97,16 +104,19 @@ mod tests {
     #[test]
     fn a_request_may_wait_for_the_takeover_and_no_longer() {
         let done = || Outcome::Ok(Answer::default());
-        assert!(misses(1, 10..50, done()).is_empty());
-        assert_eq!(misses(1, 10..53, done()), [Some(3)]);
+        assert!(misses(1, 20..50, done()).is_empty());
+        assert_eq!(misses(1, 20..53, done()), [Some(3)]);
+        assert_eq!(misses(1, 10..50, done()), [Some(5)], "no takeover is that long");
+        assert_eq!(misses(1, 5..50, Outcome::Unknown), [Some(5)], "it hung from before");
         assert_eq!(misses(1, 60..170, done()), [Some(100)], "it hung until the fault was over");
     }
 
     #[test]
-    fn a_failure_counts_unless_the_next_fault_may_have_caused_it() {
+    fn a_failure_counts_unless_another_fault_may_have_caused_it() {
         assert_eq!(misses(1, 10..11, Outcome::Failed { status: 503 }), [None]);
         assert_eq!(misses(1, 95..99, Outcome::Unknown), [None]);
         assert!(misses(1, 95..101, Outcome::Unknown).is_empty());
+        assert!(misses(1, 5..11, Outcome::Unknown).is_empty());
         assert!(misses(2, 10..11, Outcome::Unknown).is_empty());
     }
 }

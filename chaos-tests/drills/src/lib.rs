@@ -12,7 +12,7 @@ mod testbed;
 
 pub use findings::{Findings, Miss};
 pub use plan::{Drill, Plan, Suffrage};
-pub use testbed::{Pending, Request, Response, Testbed};
+pub use testbed::{Pending, Request, Response, STALE_S, Testbed};
 
 /// Runs the drill on a cluster that is laid out as `plan` says, and has KV v2 at `secret/`.
 pub fn run(plan: &Plan, testbed: &mut dyn Testbed) -> Findings {

@@ -17,6 +17,8 @@ use crate::testbed::{Request, Response, SECOND_US, Testbed};
 /// What has not happened after this time never will.
 const EVENTUALLY_US: u64 = 120 * SECOND_US;
 const RETRY_US: u64 = 250_000;
+/// The limit for a promotion or a planned switch.
+const COMMAND_US: u64 = 30 * SECOND_US;
 
 /// What an attempt has found, or why it is to be repeated.
 type Attempt<T> = Result<Result<T, String>>;
@@ -149,6 +151,27 @@ impl<'a> Operator<'a> {
         self.receive(&sent)
     }
 
+    /// Asks all running nodes at once.
+    pub fn ask_all(&mut self, path: &str) -> Result<Vec<(usize, Response)>> {
+        let nodes = self.plan.all_but(&self.killed);
+        let sent: Result<Vec<_>> = nodes.iter().map(|node| self.send(*node, Request::get(path))).collect();
+        nodes.into_iter().zip(sent?).map(|(node, sent)| Ok((node, self.receive(&sent)?))).collect()
+    }
+
+    /// One request must be enough, and quick. Returns its data.
+    pub fn command(&mut self, what: &str, node: usize, request: impl Fn() -> Request) -> Result<Value> {
+        let asked_us = self.now_us();
+        let response = self.ask(node, request())?;
+        let during_us = asked_us..self.now_us();
+        if response.is_success() {
+            self.time(what, during_us, COMMAND_US);
+            return Ok(response.body["data"].clone());
+        }
+        let what = format!("{what} had to be repeated after {response}");
+        self.findings.misses.push(Miss { during_us, late_us: None, what });
+        self.insist(node, request)
+    }
+
     /// Repeats a request until it succeeds, and returns its data.
     pub fn insist(&mut self, node: usize, request: impl Fn() -> Request) -> Result<Value> {
         self.eventually(|operator| {
@@ -158,10 +181,11 @@ impl<'a> Operator<'a> {
         })
     }
 
-    /// The request must be refused for good, with a reason, and must never succeed before.
+    /// The request must be refused for good, with these words in its reason, and must never succeed before.
     pub fn expect_refusal(
         &mut self,
         event: &'static str,
+        reason: &str,
         node: usize,
         request: impl Fn() -> Request,
     ) -> Result<()> {
@@ -169,7 +193,7 @@ impl<'a> Operator<'a> {
             let response = operator.ask(node, request())?;
             let why = format!("it is not true that {event}: {} answers {response}", name(node));
             ensure!(!response.is_success(), why);
-            Ok(if response.status == 400 && response.body["errors"][0].is_string() {
+            Ok(if response.status == 400 && response.to_string().contains(reason) {
                 Ok(())
             } else {
                 Err(why)
@@ -184,8 +208,7 @@ impl<'a> Operator<'a> {
     pub fn await_voters(&mut self, allowed: &[&[usize]]) -> Result<usize> {
         self.eventually(|operator| {
             let mut leaders = Vec::new();
-            for node in operator.plan.all_but(&operator.killed) {
-                let response = operator.ask(node, Request::get("sys/storage/raft/configuration"))?;
+            for (node, response) in operator.ask_all("sys/storage/raft/configuration")? {
                 let Some(leader) = leader_of(&response, operator.plan.nodes.len(), allowed) else {
                     let names =
                         allowed.iter().map(|set| set.iter().copied().map(name).collect::<Vec<_>>().join("+"));
@@ -195,11 +218,12 @@ impl<'a> Operator<'a> {
                         name(node)
                     )));
                 };
-                let read = operator.ask(node, Request::get("secret/config"))?;
-                if !read.is_success() {
-                    return Ok(Err(format!("{} answers a read with {read}", name(node))));
-                }
                 leaders.push(leader);
+            }
+            if let Some((node, read)) =
+                operator.ask_all("secret/config")?.into_iter().find(|(_, read)| !read.is_success())
+            {
+                return Ok(Err(format!("{} answers a read with {read}", name(node))));
             }
             leaders.dedup();
             Ok(if leaders.len() == 1 {
@@ -266,7 +290,8 @@ impl<'a> Operator<'a> {
     }
 
     /// The requests of this load that these clients were served, in the order of their answers.
-    pub fn served(&self, clients: Vec<u32>) -> impl Iterator<Item = &Operation> {
+    pub fn served(&self, roles: &[Role], nodes: &[usize]) -> impl Iterator<Item = &Operation> {
+        let clients = clients_at(roles, nodes);
         let is_served =
             move |of: &&Operation| clients.contains(&of.client) && matches!(of.outcome, Outcome::Ok(_));
         self.clients.history.iter().filter(is_served)
@@ -284,9 +309,10 @@ impl<'a> Operator<'a> {
 
     /// No request of these clients since `from_us` may have failed, or have waited for a takeover after `settled_us`.
     pub fn demand(&mut self, roles: &[Role], nodes: &[usize], from_us: u64, settled_us: u64) {
-        let clients = roles.iter().flat_map(|role| role.at(nodes)).collect();
-        let (during_us, request_us) = (from_us..self.now_us(), self.request_us());
-        self.demands.push(Demand { clients, during_us, settled_us, request_us });
+        let clients = clients_at(roles, nodes);
+        let (during_us, takeover_us, request_us) =
+            (from_us..self.now_us(), self.takeover_us(), self.request_us());
+        self.demands.push(Demand { clients, during_us, settled_us, takeover_us, request_us });
     }
 
     /// Records how long something took, and holds that against its limit.
@@ -301,6 +327,10 @@ impl<'a> Operator<'a> {
             self.findings.misses.push(Miss { during_us, late_us: Some(took_us - limit_us), what });
         }
     }
+}
+
+fn clients_at(roles: &[Role], nodes: &[usize]) -> Vec<u32> {
+    roles.iter().flat_map(|role| nodes.iter().map(|node| role.at(*node) as u32)).collect()
 }
 
 fn leader_of(configuration: &Response, nodes: usize, allowed: &[&[usize]]) -> Option<usize> {

@@ -11,6 +11,7 @@ use crate::testbed::{Request, SECOND_US};
 const AUTOPILOT: &str = "sys/storage/raft/autopilot/configuration";
 /// What a usual request may take besides its round trips between sites.
 const WORK_US: u64 = 50_000;
+const SPARE_AFTER_S: u64 = 10;
 
 /// One of three sites is lost and comes back, twice. Nobody acts.
 pub fn three_sites(operator: &mut Operator<'_>) -> Result<()> {
@@ -32,7 +33,7 @@ pub fn three_sites(operator: &mut Operator<'_>) -> Result<()> {
         let settled_us = operator.now_us() + operator.takeover_us();
         operator.wait(operator.takeover_us() + operator.request_us())?;
         operator.demand(&Role::ALL, &others, began_us, settled_us);
-        let written = operator.served(Role::Writer.at(&others)).map(|write| write.returned_us.max(lost_us));
+        let written = operator.served(&[Role::Writer], &others).map(|write| write.returned_us.max(lost_us));
         let times: Vec<u64> = [lost_us].into_iter().chain(written).chain([operator.now_us()]).collect();
         let gap = times.windows(2).max_by_key(|pair| pair[1] - pair[0]).context("no time has passed")?;
         let what = if zone == preferred {
@@ -67,7 +68,9 @@ fn await_leader_in(operator: &mut Operator<'_>, zone: char) -> Result<()> {
 /// Two of three voters die, one after the other. Each is replaced by the spare of its zone, never by the non-voter.
 pub fn spares(operator: &mut Operator<'_>) -> Result<()> {
     let plan = operator.plan;
-    operator.insist(0, || Request::post(AUTOPILOT, json!({ "spare_promotion_threshold": "10s" })))?;
+    operator.insist(0, || {
+        Request::post(AUTOPILOT, json!({ "spare_promotion_threshold": format!("{SPARE_AFTER_S}s") }))
+    })?;
     operator.start_load()?;
     let (mut voters, mut dead) = (plan.voters(), Vec::new());
     for zone in operator.pick(&[['a', 'b'], ['b', 'a']]) {
@@ -83,6 +86,11 @@ pub fn spares(operator: &mut Operator<'_>) -> Result<()> {
         voters.push(spare);
         voters.sort_unstable();
         operator.await_voters(&[&voters])?;
+        operator.time(
+            "the replacement of a voter",
+            killed_us..operator.now_us(),
+            3 * SPARE_AFTER_S * SECOND_US,
+        );
         operator.demand(&Role::ALL, &plan.all_but(&dead), began_us, killed_us + operator.takeover_us());
     }
     operator.note("replaced voters came back");
@@ -100,28 +108,35 @@ pub fn switch(operator: &mut Operator<'_>) -> Result<()> {
     operator.start_load()?;
     let began_us = operator.now_us();
     operator.wait(5 * SECOND_US)?;
-    usual_time(operator, "a usual write at the first site", Role::Writer.at(&first), 0)?;
-    usual_time(operator, "a usual read at the second site", Role::Reader.at(&second), 1)?;
-    usual_time(operator, "a usual write at the second site", Role::Writer.at(&second), 2)?;
+    usual_time(operator, "a usual write at the first site", Role::Writer, &first, 0)?;
+    usual_time(operator, "a usual read at the second site", Role::Reader, &second, 1)?;
+    usual_time(operator, "a usual write at the second site", Role::Writer, &second, 2)?;
     operator.flap(&plan.links_of(&second))?;
     operator.await_voters(&[&first])?;
     operator.wait(operator.takeover_us())?;
     operator.demand(&Role::ALL, &first, began_us, began_us);
     operator.demand(&[Role::StaleReader], &second, began_us, began_us);
+    operator.demand(&[Role::StockReader], &second, began_us, operator.now_us());
 
     let (began_us, node) = (operator.now_us(), operator.pick(&all));
-    operator.expect_refusal("a switch to a misspelt zone was refused", node, || switch_to("bb"))?;
+    operator.expect_refusal("a switch to a misspelt zone was refused", "a, b", node, || switch_to("bb"))?;
     if operator.below(2) == 0 {
         demote_all(operator, &first, node)?;
     }
     let asked_us = operator.now_us();
-    let switched = operator.ask(node, switch_to("b"))?;
-    ensure!(switched.is_success(), "a planned switch fails: {switched}");
+    operator.command("a planned switch", node, || switch_to("b"))?;
     operator.note("the sites were switched");
-    operator.time("a planned switch", asked_us..operator.now_us(), 30 * SECOND_US);
     let leader = operator.await_voters(&[&second])?;
     operator.wait(operator.request_us())?;
     operator.demand(&Role::ALL, &all, began_us, operator.now_us() - operator.request_us());
+    let times = operator.served(&Role::ALL, &all).map(|request| request.invoked_us..request.returned_us);
+    let slowest = times.filter(|time| time.end > asked_us).max_by_key(|time| time.end - time.start);
+    let limit_us = operator.takeover_us() + operator.request_us();
+    operator.time(
+        "the slowest request during a planned switch",
+        slowest.context("no request was served")?,
+        limit_us,
+    );
 
     let sent = operator.send(node, switch_to("a"))?;
     let us = operator.below(SECOND_US + 15 * plan.round_trip_us);
@@ -138,9 +153,15 @@ pub fn switch(operator: &mut Operator<'_>) -> Result<()> {
 }
 
 /// The median request takes so many round trips between the sites.
-fn usual_time(operator: &mut Operator<'_>, what: &str, clients: Vec<u32>, round_trips: u64) -> Result<()> {
+fn usual_time(
+    operator: &mut Operator<'_>,
+    what: &str,
+    role: Role,
+    site: &[usize],
+    round_trips: u64,
+) -> Result<()> {
     let mut times: Vec<_> =
-        operator.served(clients).map(|request| request.invoked_us..request.returned_us).collect();
+        operator.served(&[role], site).map(|request| request.invoked_us..request.returned_us).collect();
     times.sort_by_key(|time| time.end - time.start);
     let median = times.get(times.len() / 2).context("no request was served")?.clone();
     let round_trip_us = operator.plan.round_trip_us;

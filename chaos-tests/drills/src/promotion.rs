@@ -8,9 +8,8 @@ use serde_json::{Value, json};
 use crate::clients::{Role, Sent};
 use crate::operator::Operator;
 use crate::plan::name;
-use crate::testbed::{Request, SECOND_US};
+use crate::testbed::{Request, Response, SECOND_US};
 
-const PROMOTION_US: u64 = 30 * SECOND_US;
 /// From the return of the links: connections that were tried meanwhile must time out first.
 const FENCING_US: u64 = 10 * SECOND_US;
 /// After this time, a promotion that was not committed has been given up.
@@ -41,17 +40,31 @@ fn refusals(operator: &mut Operator<'_>, zone: char) -> Result<()> {
     let plan = operator.plan;
     let (site, began_us) = (plan.site(zone), operator.now_us());
     let old = plan.all_but(&site);
-    operator.expect_refusal("the promotion of a misspelt zone was refused", site[0], || promote('x'))?;
     operator
-        .expect_refusal("a promotion was refused while the first site answered", site[0], || promote(zone))?;
+        .expect_refusal("the promotion of a misspelt zone was refused", "zones", site[0], || promote('x'))?;
+    operator.expect_refusal(
+        "a promotion was refused while the first site answered",
+        "still answers",
+        site[0],
+        || promote(zone),
+    )?;
     let (mut links, last) = (plan.links_of(&site), (site[2], operator.pick(&old)));
     links.retain(|link| *link != last);
     operator.cut(&links)?;
     operator.wait(operator.takeover_us())?;
-    operator.expect_refusal("a promotion was refused while one link was left", site[0], || promote(zone))?;
+    operator.expect_refusal(
+        "a promotion was refused while one link was left",
+        "still answers",
+        site[0],
+        || promote(zone),
+    )?;
     operator.cut(&plan.links_of(&site[..1]))?;
-    operator
-        .expect_refusal("a promotion was refused at a minority of its zone", site[0], || promote(zone))?;
+    operator.expect_refusal(
+        "a promotion was refused at a minority of its zone",
+        "majority",
+        site[0],
+        || promote(zone),
+    )?;
     operator.cut(&[])?;
     operator.await_voters(&[&old])?;
     operator.demand(&Role::ALL, &old, began_us, began_us);
@@ -79,16 +92,14 @@ fn undisturbed(operator: &mut Operator<'_>, zone: char, old_epoch: u64) -> Resul
         operator.note("its nodes were killed");
         operator.kill(&old)?;
     }
-    operator.wait(3 * SECOND_US)?;
-    operator.demand(&[Role::StaleReader], &site, apart_us, apart_us);
-    let shown = operator.served(Role::StaleReader.at(&site)).filter_map(position).max();
-    let (_, shown) = shown.context("the second site has served no stale read")?;
+    operator.wait(SECOND_US + operator.request_us())?;
+    operator.demand(&[Role::StaleReader, Role::StockReader], &site, apart_us, apart_us);
+    let shown = operator.served(&Role::ALL, &site).filter_map(position).max();
+    let (_, shown) = shown.context("the second site has served nothing")?;
 
-    let asked_us = operator.now_us();
-    let answer = operator.insist(behind, || promote(zone))?;
+    let answer = operator.command("a promotion", behind, || promote(zone))?;
     let promoted_us = operator.now_us();
     operator.note("a site was promoted");
-    operator.time("a promotion", asked_us..promoted_us, PROMOTION_US);
     let cut_index = answer["cut_index"].as_u64();
     ensure!(
         cut_index >= Some(shown),
@@ -102,7 +113,7 @@ fn undisturbed(operator: &mut Operator<'_>, zone: char, old_epoch: u64) -> Resul
     );
     activate(operator, behind)?;
     reunite(operator, &site, old_epoch)?;
-    operator.demand(&[Role::Writer, Role::Reader], &site, promoted_us, promoted_us + operator.takeover_us());
+    operator.demand(&Role::ALL, &site, promoted_us, promoted_us + operator.takeover_us());
     ensure!(!has_mark(operator, &lost)?, "a write of the old site was merged into the promoted one");
     expect_listed(operator, &old, &lost)?;
     Ok(fork)
@@ -129,7 +140,7 @@ fn reunite(operator: &mut Operator<'_>, site: &[usize], old_epoch: u64) -> Resul
     operator.start_all()?;
     let us = operator.pick(&[0, 5 * SECOND_US]);
     operator.wait(us)?;
-    let mut links = operator.plan.links_of(site);
+    let (old, mut links) = (operator.plan.all_but(site), operator.plan.links_of(site));
     match operator.below(3) {
         0 => operator.flap(&links)?,
         1 => {
@@ -137,7 +148,10 @@ fn reunite(operator: &mut Operator<'_>, site: &[usize], old_epoch: u64) -> Resul
             let first = operator.pick(&links);
             links.retain(|link| *link != first);
             operator.cut(&links)?;
-            operator.wait(5 * SECOND_US)?;
+            let met_us = operator.now_us();
+            operator.wait(FENCING_US + SECOND_US)?;
+            let told = if operator.testbed.keeps_superseded_data() { old.clone() } else { vec![first.1] };
+            time_fencing(operator, &told, old_epoch, met_us);
         }
         _ => {}
     }
@@ -145,12 +159,16 @@ fn reunite(operator: &mut Operator<'_>, site: &[usize], old_epoch: u64) -> Resul
     operator.note("the old site met the promoted one");
     let met_us = operator.now_us();
     operator.await_voters(&[site]).context("the old site does not return as the second")?;
-    let old = operator.plan.all_but(site);
-    let served = operator.served([Role::Writer.at(&old), Role::Reader.at(&old)].concat());
+    time_fencing(operator, &old, old_epoch, met_us);
+    operator.wait(2 * SECOND_US)
+}
+
+/// Stale answers must end too.
+fn time_fencing(operator: &mut Operator<'_>, old: &[usize], old_epoch: u64, met_us: u64) {
+    let served = operator.served(&Role::ALL, old);
     let unfenced = served.filter(|request| position(request).is_some_and(|(epoch, _)| epoch == old_epoch));
     let last_us = unfenced.map(|request| request.invoked_us).max().unwrap_or(0);
     operator.time("fencing the old site", met_us..last_us, FENCING_US);
-    operator.wait(2 * SECOND_US)
 }
 
 /// Something happens in the middle of a promotion.
@@ -242,7 +260,7 @@ fn old_site_returns(operator: &mut Operator<'_>, promotion: &Sent, old_epoch: u6
     }
     ensure!(response.status != 400, "a promotion took effect after it had answered {response}");
     operator.note("the promotion prevailed");
-    let served = operator.served([Role::Writer.at(&site), Role::Reader.at(&site)].concat());
+    let served = operator.served(&[Role::Writer, Role::Reader], &site);
     let promoted = served.filter(|request| position(request).is_some_and(|(epoch, _)| epoch > old_epoch));
     let apart_us = promoted.map(|request| request.returned_us).min().unwrap_or(operator.now_us());
     let answer = operator.insist(site[0], || promote('b'))?;
@@ -314,29 +332,33 @@ fn write_mark(operator: &mut Operator<'_>, node: usize, mark: &str) -> Result<()
 
 /// All nodes must agree.
 fn has_mark(operator: &mut Operator<'_>, mark: &str) -> Result<bool> {
-    let mut found = Vec::new();
-    for node in 0..operator.plan.nodes.len() {
-        found.push(operator.eventually(|operator| {
-            let response = operator.ask(node, Request::get(&format!("secret/data/{mark}")))?;
-            let is_there = matches!(response.status, 200 | 404).then(|| response.is_success());
-            Ok(is_there.ok_or_else(|| format!("{} answers a read with {response}", name(node))))
-        })?);
-    }
+    let found: Vec<bool> = operator.eventually(|operator| {
+        let is_there = |(node, response): (usize, Response)| match response.status {
+            200 | 404 => Ok(response.is_success()),
+            _ => Err(format!("{} answers a read with {response}", name(node))),
+        };
+        Ok(operator.ask_all(&format!("secret/data/{mark}"))?.into_iter().map(is_there).collect())
+    })?;
     ensure!(found.iter().all(|at| *at == found[0]), "only some nodes have the secret {mark}: {found:?}");
     Ok(found[0])
 }
 
-/// Some node of a superseded site lists the secret among the lost writes.
+/// The most advanced data that a superseded site has set aside has the secret among the lost writes.
 fn expect_listed(operator: &mut Operator<'_>, site: &[usize], mark: &str) -> Result<()> {
     if !operator.testbed.keeps_superseded_data() {
         return Ok(());
     }
-    operator.eventually(|operator| {
-        let node = operator.pick(site);
-        let response = operator.ask(node, Request::get("sys/cluster/lost"))?;
-        let is_listed = response.body["data"]["changes"].to_string().contains(mark);
-        Ok(if is_listed { Ok(()) } else { Err(format!("the lost secret {mark} is not listed: {response}")) })
+    let (node, folder) = operator.eventually(|operator| {
+        let overview = operator.insist(site[0], || Request::get("sys/cluster/lost"))?;
+        let first = overview["folders"].as_array().into_iter().flatten().find_map(|folder| {
+            let node = site.iter().find(|node| folder["node"] == name(**node))?;
+            Some((*node, folder["folder"].as_str()?.to_owned()))
+        });
+        let first = first.filter(|_| overview["unanswered"][0].is_null());
+        Ok(first.ok_or_else(|| format!("the data with {mark} is not found: {overview}")))
     })?;
+    let lost = operator.insist(node, || Request::get(&format!("sys/cluster/lost/{folder}")))?;
+    ensure!(lost["changes"].to_string().contains(mark), "the lost secret {mark} is not listed: {lost}");
     operator.note("a lost write was listed");
     Ok(())
 }

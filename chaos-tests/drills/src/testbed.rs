@@ -6,18 +6,21 @@ use anyhow::Result;
 use serde_json::Value;
 
 pub const SECOND_US: u64 = 1_000_000;
+/// How old a stale answer may be. The nodes have it as `stale_fallback_s`.
+pub const STALE_S: u64 = 120;
+pub const CONSISTENCY: &str = "x-conclave-consistency";
 
 /// It is sent with a root token, from the site of the node that is asked.
 pub struct Request {
     pub path: String,
     /// With one it is a POST, else a GET.
     pub body: Option<Value>,
-    pub max_stale_ms: Option<u64>,
+    pub headers: Vec<(&'static str, String)>,
 }
 
 impl Request {
     pub(crate) fn get(path: &str) -> Self {
-        Self { path: path.to_owned(), body: None, max_stale_ms: None }
+        Self { path: path.to_owned(), body: None, headers: vec![(CONSISTENCY, "linearizable".to_owned())] }
     }
 
     pub fn post(path: &str, body: Value) -> Self {
@@ -71,6 +74,6 @@ pub trait Testbed {
     /// Starts a node that was killed, and sees to it that it gets unsealed.
     fn start(&mut self, node: usize) -> Result<()>;
 
-    /// Whether a fenced node sets its data aside. Else the testbed gives it an empty disk.
+    /// Whether a fenced node tells its site, and sets its data aside. Else the testbed gives it an empty disk.
     fn keeps_superseded_data(&self) -> bool;
 }

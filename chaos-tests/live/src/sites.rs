@@ -7,7 +7,7 @@ use std::sync::mpsc::sync_channel;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use conclave_drills::{Findings, Pending, Plan, Request, Response, Suffrage, Testbed};
+use conclave_drills::{Findings, Pending, Plan, Request, Response, STALE_S, Suffrage, Testbed};
 use tokio::runtime::Handle;
 use tokio::task::{JoinHandle, JoinSet};
 
@@ -20,7 +20,7 @@ use crate::random::Random;
 use crate::recorder::Recorder;
 use crate::report::{Counts, Report};
 use crate::run::Settings;
-use crate::{crash, logs};
+use crate::{crash, logs, say};
 
 const TICK: Duration = Duration::from_millis(2);
 const HEALTH_POLL: Duration = Duration::from_millis(200);
@@ -33,6 +33,7 @@ pub async fn lay_out(plan: &Plan, net: &Net) -> Result<Vec<Variable>> {
     for (node, (zone, suffrage)) in plan.nodes.iter().enumerate() {
         net.place(node, plan.site(*zone)[0], wire).await?;
         settings.push(Variable::of(node, "CONCLAVE_ZONE", &zone.to_string()));
+        settings.push(Variable::of(node, "CONCLAVE_STALE_FALLBACK_S", &STALE_S.to_string()));
         settings.extend(match suffrage {
             Suffrage::Voter => None,
             Suffrage::NonVoter => Some(Variable::of(node, NON_VOTER, "true")),
@@ -55,10 +56,11 @@ pub async fn run(cluster: Arc<Cluster>, plan: &Plan, settings: &Settings, folder
     let (recorder, ended) = (Recorder::new(&folder.join("history.jsonl"))?, Arc::new(AtomicBool::new(false)));
     let watch = tokio::spawn(stalls::watch(folder.join("stalls"), Arc::clone(&ended)));
     let (run, _is_wanted) = tokio::sync::oneshot::channel();
+    let origin = jiff::Timestamp::now() - recorder.began().elapsed();
     let mut sites = Sites {
         cluster: Arc::clone(&cluster),
         began: recorder.began(),
-        origin_us: u64::try_from(jiff::Timestamp::now().as_microsecond())? - recorder.now(),
+        origin_us: u64::try_from(origin.as_microsecond())?,
         http: reqwest::Client::builder().no_proxy().build()?,
         tasks: JoinSet::new(),
         cutting: None,
@@ -73,7 +75,7 @@ pub async fn run(cluster: Arc<Cluster>, plan: &Plan, settings: &Settings, folder
     for operation in &findings.history {
         recorder.record(operation.clone())?;
     }
-    let complaint = findings.complaint().map(|complaint| format!("{plan}: {complaint}"));
+    let complaint = findings.complaint().map(|complaint| format!("{plan}, from {origin} on: {complaint}"));
     let about = (seed, cluster.nodes(), recorder.began().elapsed());
     let mut report =
         Report::of_run(about, &[], &[], &recorder.operations()?, complaint.into_iter().collect());
@@ -110,7 +112,11 @@ fn excuse(findings: &mut Findings, began: Instant, stalls: &[Sample]) -> u64 {
     let (all, at) = (findings.misses.len(), |us| began + Duration::from_micros(us));
     findings.misses.retain(|miss| {
         let machine = stalls::allowance(stalls, at(miss.during_us.start), at(miss.during_us.end));
-        machine < miss.late_us.map_or(STARVED, Duration::from_micros).min(STARVED)
+        let is_excused = machine >= miss.late_us.map_or(STARVED, Duration::from_micros).min(STARVED);
+        if is_excused {
+            say(format_args!("excused by {} ms of stalls: {}", machine.as_millis(), miss.what));
+        }
+        !is_excused
     });
     (all - findings.misses.len()) as u64
 }
@@ -177,10 +183,8 @@ impl Testbed for Sites {
             None => self.http.get(url),
         };
         http = http.header("X-Vault-Token", self.cluster.token());
-        if let Some(ms) = request.max_stale_ms {
-            http = http
-                .header("X-Conclave-Consistency", "stale")
-                .header("X-Conclave-Max-Stale", format!("{ms}ms"));
+        for (name, value) in request.headers {
+            http = http.header(name, value);
         }
         let (client, pending) = sync_channel(1);
         self.tasks.spawn(async move { drop(client.send(exchange(http).await.unwrap_or_default())) });

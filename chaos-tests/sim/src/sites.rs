@@ -7,17 +7,17 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use conclave_drills::{Drill, Findings, Pending, Plan, Request, Response, Suffrage, Testbed};
+use conclave_drills::{Drill, Findings, Pending, Plan, Request, Response, STALE_S, Suffrage, Testbed};
 use conclave_node::raft::RaftOptions;
 use conclave_node::raft::follower_lease::Thresholds;
-use conclave_node::service::Consistency;
+use conclave_proto::peer::Epoch;
 use conclave_storage::types::Suffrage as Stored;
 use http::Method;
 use serde_json::{Value, json};
 
 use crate::disk::SimDisk;
 use crate::fleet::Fleet;
-use crate::host::{EPOCH_MS, Settings, Slot};
+use crate::host::{EPOCH_MS, Host, Settings, Slot};
 use crate::invariants::Invariants;
 use crate::random::Dice;
 use crate::request;
@@ -48,6 +48,7 @@ pub fn run(seed: u64, plan: &Plan, directory: &Path) -> Result<(Findings, u64)> 
     };
     for (host, (zone, suffrage)) in fleet.hosts.iter_mut().zip(&plan.nodes) {
         host.zone = zone.to_string();
+        host.stale_fallback = Duration::from_secs(STALE_S);
         host.suffrage = match suffrage {
             Suffrage::Voter => Stored::Voter,
             Suffrage::NonVoter => Stored::NonVoter,
@@ -95,6 +96,13 @@ impl Sites {
     }
 }
 
+/// Of the nodes that take part.
+fn oldest_epoch(hosts: &[Host]) -> Option<Epoch> {
+    let clusters = hosts.iter().filter_map(Host::cluster);
+    let clusters = clusters.filter(|cluster| !cluster.fence.is_fenced() && !cluster.members().is_empty());
+    clusters.map(|cluster| cluster.raft().roster().epochs.current()).min()
+}
+
 impl Testbed for Sites {
     fn now_us(&self) -> u64 {
         self.fleet.now_us
@@ -108,32 +116,27 @@ impl Testbed for Sites {
         let _time = tracing::error_span!("at", ms = self.fleet.now_us / 1_000).entered();
         self.fleet.tick()?;
         let Fleet { now_us, hosts, dice, .. } = &mut self.fleet;
-        let clusters = hosts
-            .iter()
-            .filter_map(|host| host.cluster())
-            .filter(|cluster| !cluster.fence.is_fenced() && !cluster.members().is_empty());
-        // An emptied node could not tell that an old site must not admit it.
-        let oldest = clusters.map(|cluster| cluster.raft().roster().epochs.current()).min();
-        for host in hosts {
+        for node in 0..hosts.len() {
+            let host = &hosts[node];
             ensure!(!host.lost, "node {} has taken its data for damaged", host.node_id);
             let Some(cluster) = host.cluster() else { continue };
-            let epoch = cluster.raft().roster().epochs.current();
-            let bound_for = cluster
-                .raft()
-                .roster()
-                .epochs
-                .departure()
-                .map(|departure| departure.epoch.unwrap_or_default());
+            let epochs = &cluster.raft().roster().epochs;
+            let (epoch, departure) = (epochs.current(), epochs.departure());
             drop(cluster);
-            if bound_for.is_none() {
+            let Some(departure) = departure else {
                 self.invariants
                     .entry((epoch.number, epoch.founder))
                     .or_default()
                     .check_node(*now_us, host)?;
-            } else if bound_for <= oldest && dice.chance(EMPTIED_IN_THOUSAND) {
+                continue;
+            };
+            // An emptied node could not tell that an old site must not admit it.
+            if dice.chance(EMPTIED_IN_THOUSAND)
+                && Some(departure.epoch.unwrap_or_default()) <= oldest_epoch(hosts)
+            {
                 self.invariants.values_mut().for_each(|invariants| invariants.forget(host.node_id));
-                host.empty(SimDisk::new(dice.split(), None))?;
-                host.start(&self.settings, *now_us)?;
+                hosts[node].empty(SimDisk::new(dice.split(), None))?;
+                hosts[node].start(&self.settings, *now_us)?;
             }
         }
         self.deliver_answers()
@@ -141,10 +144,8 @@ impl Testbed for Sites {
 
     fn send(&mut self, node: usize, request: Request) -> Result<Pending> {
         let method = if request.body.is_some() { Method::POST } else { Method::GET };
-        let mut call = request::call(&method, &request.path, &[], &request.body.unwrap_or_default())?;
-        if let Some(ms) = request.max_stale_ms {
-            call.headers.consistency = Consistency::Stale { bound: Duration::from_millis(ms) };
-        }
+        let call =
+            request::call(&method, &request.path, &request.headers, &request.body.unwrap_or_default())?;
         let (client, pending) = sync_channel(1);
         self.waiting.push((self.fleet.hosts[node].ask(call), client));
         Ok(pending)
