@@ -20,7 +20,6 @@ use crate::identity::tls::Dates;
 use crate::node::{Loss, Node, StartError};
 use crate::raft::dial::Dialer;
 use crate::raft::peer_book::PeerBook;
-use crate::raft::promotion::SURVEY_TIMEOUT;
 use crate::raft::{Fence, Peers, Roster};
 
 /// Pause between rounds over all members.
@@ -46,7 +45,7 @@ pub async fn run(node: Arc<Node>, loss: Loss) -> Result<(), StartError> {
             tracing::warn!(reason, "this node is waiting to be readmitted to its cluster");
             last_logged.clone_from(&reason);
         }
-        node.set_rejoin_reason(reason);
+        node.set_rejoin_reason(loss.explain(&reason));
         tokio::time::sleep(PAUSE).await;
     }
     Ok(())
@@ -59,12 +58,8 @@ pub async fn run(node: Arc<Node>, loss: Loss) -> Result<(), StartError> {
 pub async fn after_departure(node: &Node) -> Result<Loss, StartError> {
     loop {
         tokio::time::sleep(PAUSE).await;
-        let departed = node.cluster().filter(|cluster| cluster.raft().roster().epochs.departure().is_some());
-        let Some(cluster) = departed else { continue };
-        // The other nodes of its site may have no link to the promoted one.
-        cluster.raft().promotions.survey(SURVEY_TIMEOUT).await;
-        drop(cluster);
-        if let Some(loss) = node.depart().await? {
+        let has_departed = node.cluster().is_some_and(|cluster| cluster.raft().promotions.has_departed());
+        if has_departed && let Some(loss) = node.depart().await? {
             return Ok(loss);
         }
     }

@@ -75,6 +75,12 @@ impl State {
     pub fn is_settled(&self) -> bool {
         self.is_committed() && self.active().is_some()
     }
+
+    pub fn is_in_promotion(&self) -> bool {
+        // A node that was admitted into the epoch has no part in its promotion.
+        let is_newcomer = self.active().is_some() && self.record.promotion.is_none();
+        !self.is_settled() && !is_newcomer
+    }
 }
 
 impl Epochs {
@@ -105,6 +111,19 @@ impl Epochs {
     /// Why this node must set its data aside.
     pub fn departure(&self) -> Option<Departure> {
         self.state.borrow().record.departure.clone()
+    }
+
+    /// Whether this node has left its epoch for a promotion that may still fail.
+    pub fn is_in_promotion(&self) -> bool {
+        self.state.borrow().is_in_promotion()
+    }
+
+    pub(super) fn is_settled(&self) -> bool {
+        self.state.borrow().is_settled()
+    }
+
+    pub(super) async fn departed(&self) {
+        drop(self.state.subscribe().wait_for(|state| state.record.departure.is_some()).await);
     }
 
     pub(super) fn state(&self) -> State {
@@ -138,7 +157,7 @@ impl Epochs {
         let mut record = before.clone();
         change(&mut record);
         if record != before {
-            durable::write(path, &record.encode_to_vec())?;
+            durable::write(path, &encode(&record))?;
             self.news.notify_one();
         }
         self.state.send_modify(|state| (state.record, state.is_blank) = (record, false));
@@ -212,12 +231,29 @@ pub(super) fn of_call(call: &MetadataMap) -> Option<Epoch> {
     Some(Epoch { number, founder: founder.parse().ok()? })
 }
 
+/// The content of the file. It has a checksum, since members believe each other's records: one wrong bit could fence them all.
+pub fn encode(record: &EpochRecord) -> Vec<u8> {
+    let mut content = record.encode_to_vec();
+    content.extend(checksum(&content));
+    content
+}
+
+pub fn decode(content: &[u8]) -> Option<EpochRecord> {
+    let (record, sum) = content.split_last_chunk()?;
+    (*sum == checksum(record)).then(|| EpochRecord::decode(record).ok())?
+}
+
+fn checksum(record: &[u8]) -> [u8; 4] {
+    crc32c::crc32c(record).to_le_bytes()
+}
+
 /// The record in a data directory, or in a folder of data that was set aside.
 pub fn record_at(directory: &Path) -> io::Result<EpochRecord> {
     let path = directory.join(EPOCH_FILE);
-    EpochRecord::decode(&*durable::read(&path)?.unwrap_or_default()).map_err(|error| {
+    let Some(content) = durable::read(&path)? else { return Ok(EpochRecord::default()) };
+    decode(&content).ok_or_else(|| {
         let advice = "move the data directory away, and join the node again";
-        io::Error::other(format!("{} is damaged ({error}): {advice}", path.display()))
+        io::Error::other(format!("{} is damaged: {advice}", path.display()))
     })
 }
 
@@ -233,7 +269,7 @@ pub fn settle_recovery(data_dir: &Path, forced: LogId) -> io::Result<()> {
         return Ok(());
     }
     let record = EpochRecord { epoch: Some(epoch), committed: true, ..EpochRecord::default() };
-    durable::write(&data_dir.join(EPOCH_FILE), &record.encode_to_vec())
+    durable::write(&data_dir.join(EPOCH_FILE), &encode(&record))
 }
 
 #[cfg(test)]

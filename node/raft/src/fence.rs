@@ -86,11 +86,12 @@ impl Fence {
 
     /// Fences this node on purpose: it has left.
     pub fn fence(&self) {
-        self.fence_because("it left");
+        self.close(&mut self.state.lock(), "it left");
     }
 
-    pub(super) fn fence_because(&self, reason: &str) {
-        self.close(&mut self.state.lock(), reason);
+    /// For a reason that the caller keeps on disk.
+    pub(super) fn fence_in_memory(&self) {
+        self.fenced.send_replace(true);
     }
 
     /// Looks at the newest membership this node knows to be committed. `applied`: the log index up to which it has stored the

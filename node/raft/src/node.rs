@@ -251,6 +251,7 @@ impl RaftNode {
         self.spawn(follow_membership(dependencies.clone(), self.dialer.clone(), self.book.clone()));
         self.spawn(self.promotions.clone().run());
         self.spawn(self.promotions.clone().watch_commits());
+        self.spawn(self.promotions.clone().announce_departure());
         self.spawn(pulse(self.read_index.clone()));
         self.spawn(inquire(dependencies.clone()));
         self.spawn(clock_check::run(

@@ -25,8 +25,10 @@ use conclave_storage::types::{
 use futures::future::join_all;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
+pub use self::history::shared_index;
 pub use self::request::PromotionError;
 use super::dependencies::Dependencies;
 use super::election::{Election, NOBODY};
@@ -36,7 +38,7 @@ use super::rollback_check::StartupGate;
 use super::roster::log_index;
 
 /// How long a member may take to answer, on a new connection over a long link.
-pub const SURVEY_TIMEOUT: Duration = Duration::from_secs(3);
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Pause between two surveys.
 const PAUSE: Duration = Duration::from_millis(250);
 /// How often a node looks whether its epoch is committed, until it is.
@@ -45,6 +47,8 @@ const COMMIT_POLL: Duration = Duration::from_millis(50);
 const LEADER_MEMORY: Duration = Duration::from_secs(3);
 /// A promotion that is not committed is given up when another epoch has had a leader for so long.
 const WITHDRAWAL_DELAY: Duration = Duration::from_secs(10);
+/// Pause after a departure could not be recorded.
+const DISK_PAUSE: Duration = Duration::from_secs(1);
 
 /// The other members that have answered, by node id.
 type Standings = BTreeMap<u64, Standing>;
@@ -56,6 +60,8 @@ pub struct Promotions {
     startup_gate: StartupGate,
     /// Held during each step that changes the epoch or the log.
     stepping: Mutex<()>,
+    /// Cancelled when the members have been told of this node's departure.
+    announced: CancellationToken,
 }
 
 /// This node's log at one moment.
@@ -70,7 +76,7 @@ struct Log {
 
 impl Log {
     fn shared_index(&self, promotion: &Promotion) -> u64 {
-        promotion.history.as_ref().map_or(0, |theirs| history::shared_index(&self.history, theirs))
+        promotion.history.as_ref().map_or(0, |theirs| shared_index(&self.history, theirs))
     }
 
     /// Whether the promoted history can continue this log. As in any election, a node supports no candidate that has less than itself.
@@ -88,8 +94,13 @@ impl Promotions {
         read_index: ReadIndexService,
         startup_gate: StartupGate,
     ) -> Arc<Self> {
-        let this = Self { election, read_index, startup_gate, stepping: Mutex::default() };
-        // The process may have ended between the two files.
+        let this = Self {
+            election,
+            read_index,
+            startup_gate,
+            stepping: Mutex::default(),
+            announced: CancellationToken::new(),
+        };
         this.fence_if_departed();
         Arc::new(this)
     }
@@ -112,11 +123,25 @@ impl Promotions {
                 opposed_since = None;
                 self.epochs().news.notified().await;
             }
+            // A survey that began in the middle of a step would be of no use.
+            drop(self.stepping.lock().await);
             let epoch = self.epochs().current();
             let standings = self.survey(SURVEY_TIMEOUT).await;
             log_failure(self.advance(epoch, &standings, &mut opposed_since).await);
             sleep(PAUSE).await;
         }
+    }
+
+    /// Tells the members once this node has departed: the others of its site may have no link to the promoted one.
+    pub(super) async fn announce_departure(self: Arc<Self>) {
+        self.epochs().departed().await;
+        self.survey(SURVEY_TIMEOUT).await;
+        self.announced.cancel();
+    }
+
+    /// Whether this node has departed and said so. Its data can be set aside then.
+    pub fn has_departed(&self) -> bool {
+        self.announced.is_cancelled()
     }
 
     /// Records that an epoch is committed as soon as this node has applied its membership.
@@ -141,7 +166,7 @@ impl Promotions {
     }
 
     /// Exchanges standings with all other members, and acts on each answer as it arrives.
-    pub async fn survey(self: &Arc<Self>, wait: Duration) -> BTreeMap<u64, Standing> {
+    pub(super) async fn survey(self: &Arc<Self>, wait: Duration) -> BTreeMap<u64, Standing> {
         let Dependencies { node_id, peers, .. } = self.parts();
         let Ok(own) = &self.standing().await else { return Standings::new() };
         let deadline = Instant::now() + wait;
@@ -212,6 +237,7 @@ impl Promotions {
     /// Acts on the standing of a member. In a task of its own, so that a caller that is cancelled leaves no step half made.
     pub(super) async fn hear(self: &Arc<Self>, theirs: Standing) {
         let (promotion, is_committed) = match theirs {
+            _ if self.parts().fence.is_fenced() => return,
             Standing { superseded_by: Some(promotion), .. }
             | Standing { promotion: Some(promotion), committed: true, .. } => (promotion, true),
             Standing { promotion: Some(promotion), invites: true, .. } => (promotion, false),
@@ -219,7 +245,13 @@ impl Promotions {
         };
         let this = Arc::clone(self);
         let met = tokio::spawn(async move { this.meet(promotion, is_committed).await });
-        log_failure(met.await.unwrap_or_else(|error| Err(failed(error))));
+        let mut fenced = self.parts().fence.watch();
+        tokio::select! {
+            biased;
+            met = met => log_failure(met.unwrap_or_else(|error| Err(failed(error)))),
+            // Its departure may wait for the disk.
+            _ = fenced.wait_for(|fenced| *fenced) => {}
+        }
     }
 
     /// Enters the promotion's epoch if this node can. If it cannot, and that epoch is committed, the node departs.
@@ -251,7 +283,7 @@ impl Promotions {
         }
         if is_committed && !planted::is(Bug::OldSiteNotFenced) {
             let shared_index = self.log().await?.shared_index(&promotion);
-            self.depart(Departure { epoch: Some(epoch), promotion: Some(promotion), shared_index })?;
+            self.depart(Departure { epoch: Some(epoch), promotion: Some(promotion), shared_index }).await;
         }
         Ok(())
     }
@@ -289,10 +321,6 @@ impl Promotions {
                 "the cluster has used up its epochs: restore a backup into a new one",
             ));
         }
-        let applied_ms = reader.applied_time_ms();
-        let at_ms = clock.now_ms(applied_ms);
-        let confirmed_ms =
-            self.read_index.age().map_or(0, |age| at_ms.saturating_sub(age.as_millis() as u64));
         // A repeated promotion has no more of the old site than the first had, whatever the zone has written since.
         let is_repeated = log.membership.membership().voter_ids().all(|voter| voters.contains(&voter));
         let earlier = self.epochs().promotion().filter(|earlier| is_repeated && earlier.zone == request.zone);
@@ -302,10 +330,17 @@ impl Promotions {
             voters,
             cut: log.last.as_ref().map(log_id_to_proto),
             history: Some(log.history),
-            complete_until_ms: earlier
-                .map_or(applied_ms.max(confirmed_ms), |earlier| earlier.complete_until_ms),
-            at_ms,
+            complete_until_ms: earlier.map_or(self.complete_until_ms(), |earlier| earlier.complete_until_ms),
+            at_ms: clock.now_ms(reader.applied_time_ms()),
         })
+    }
+
+    /// This node has all writes that were acknowledged before this time of the cluster.
+    pub fn complete_until_ms(&self) -> u64 {
+        let Dependencies { reader, clock, .. } = self.parts();
+        let applied_ms = reader.applied_time_ms();
+        let now_ms = clock.now_ms(applied_ms);
+        applied_ms.max(self.read_index.age().map_or(0, |age| now_ms.saturating_sub(age.as_millis() as u64)))
     }
 
     /// Leaves all epochs below `number` for good. Returns the log, which is on disk, and which none of them can change any more.
@@ -358,9 +393,7 @@ impl Promotions {
         let log = self.log().await?;
         self.note_commit()?;
         let state = self.epochs().state();
-        // A node that was admitted into the epoch has no part in its promotion.
-        let is_newcomer = state.active().is_some() && state.record.promotion.is_none();
-        if state.is_settled() || is_newcomer || state.epoch() != epoch || self.parts().fence.is_fenced() {
+        if !state.is_in_promotion() || state.epoch() != epoch || self.parts().fence.is_fenced() {
             return Ok(());
         }
         let voters = state.record.promotion.as_ref().map_or(&[][..], |promotion| &promotion.voters);
@@ -385,7 +418,7 @@ impl Promotions {
                 let promotion =
                     rival.promotion.clone().filter(|_| rival.epoch() > state.record.last_committed());
                 let shared_index = promotion.as_ref().map_or(0, |promotion| log.shared_index(promotion));
-                self.depart(Departure { epoch: Some(rival.epoch()), promotion, shared_index })?;
+                self.depart(Departure { epoch: Some(rival.epoch()), promotion, shared_index }).await;
             }
             return Ok(());
         }
@@ -426,16 +459,24 @@ impl Promotions {
         self.vote_for_nobody(log.term + 2).await.map(drop)
     }
 
-    fn depart(&self, departure: Departure) -> Result<(), Status> {
-        self.epochs().save(|record| record.departure = Some(departure)).map_err(failed)?;
+    async fn depart(&self, departure: Departure) {
+        while let Err(error) = self.epochs().save(|record| record.departure = Some(departure.clone())) {
+            // A full disk must not keep an old site serving.
+            self.parts().fence.fence_in_memory();
+            tracing::error!(%error, reason = departure.reason(), "this node is fenced and cannot record that: check its disk");
+            sleep(DISK_PAUSE).await;
+        }
         hit(Point::EpochDeparted);
         self.fence_if_departed();
-        Ok(())
     }
 
     fn fence_if_departed(&self) {
         if let Some(departure) = self.epochs().departure() {
-            self.parts().fence.fence_because(&departure.reason());
+            self.parts().fence.fence_in_memory();
+            tracing::warn!(
+                reason = departure.reason(),
+                "this node is fenced: it will set its data aside, and rejoin"
+            );
         }
     }
 }

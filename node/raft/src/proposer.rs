@@ -195,8 +195,10 @@ impl Proposer {
         let is_recent = |age: Duration| {
             age < self.lease_promise || age < self.lease_promise + self.deadlines.roster.health.call_grace()
         };
-        leader_of(&raft)
-            .filter(|leader| leader.node_id != self.node_id || quorum_age(&raft).is_some_and(is_recent))
+        // A promotion can be given up until a node has recorded its commit, so no write is acknowledged before that.
+        let may_append =
+            || quorum_age(&raft).is_some_and(is_recent) && self.deadlines.roster.epochs.is_settled();
+        leader_of(&raft).filter(|leader| leader.node_id != self.node_id || may_append())
     }
 }
 

@@ -20,7 +20,7 @@ const ASIDE_PREFIX: &str = "damaged-";
 /// Data that a promotion has left behind. It may have the only copy of some writes, so only an operator deletes it.
 pub const SUPERSEDED_PREFIX: &str = "superseded-";
 /// Data of a promotion that was given up. Only an operator deletes it.
-const WITHDRAWN_PREFIX: &str = "withdrawn-";
+pub const WITHDRAWN_PREFIX: &str = "withdrawn-";
 /// Directories of damaged data that are kept for an operator to look at; the oldest beyond go.
 const ASIDE_KEPT_MAX: usize = 2;
 /// Random bytes that name one loss.
@@ -113,6 +113,12 @@ impl Loss {
 
     pub fn reason(&self) -> &str {
         &self.reason
+    }
+
+    /// Why the node waits, for any client: the details of damage are only in the log.
+    pub fn explain(&self, obstacle: &str) -> String {
+        let cause = if self.aside.starts_with(ASIDE_PREFIX) { "it has lost its data" } else { &self.reason };
+        format!("{cause}; {obstacle}")
     }
 
     pub fn aside(&self) -> &str {

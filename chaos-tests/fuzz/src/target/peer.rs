@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use conclave_kernel::Reply;
 use conclave_node::envelope::{self, Shape};
-use conclave_node::raft::wire;
+use conclave_node::raft::promotion::shared_index;
+use conclave_node::raft::{epoch, wire};
 use conclave_node::request_syntax::is_request_id;
 use conclave_node::service::{forwarded_call, to_wire};
 use conclave_proto::peer;
@@ -19,7 +20,7 @@ use super::http::check_canonical;
 /// The first byte says which message the rest is.
 pub fn message(input: &[u8]) {
     let Some((&kind, bytes)) = input.split_first() else { return };
-    match kind % 9 {
+    match kind % 11 {
         0 => same(bytes, wire::append_from_proto, wire::append_to_proto),
         1 => same(bytes, wire::append_result_from_proto, |result| wire::append_result_to_proto(&result)),
         2 => same(bytes, |m| wire::vote_request_from_proto(&m), |m| wire::vote_request_to_proto(&m)),
@@ -28,10 +29,39 @@ pub fn message(input: &[u8]) {
         5 => transfer_response(bytes),
         6 => same(bytes, convert::stored_membership_from_proto, |m| convert::stored_membership_to_proto(&m)),
         7 => same(bytes, convert::entry_from_proto, |entry| convert::entry_to_proto(&entry)),
-        _ => same(bytes, convert::snapshot_meta_from_proto, |(meta, id)| {
+        8 => same(bytes, convert::snapshot_meta_from_proto, |(meta, id)| {
             convert::snapshot_meta_to_proto(&meta, &id)
         }),
+        9 => standing(bytes),
+        _ => epoch_file(bytes),
     }
+}
+
+/// Whatever histories a member states, two logs share no more than each has.
+fn standing(bytes: &[u8]) {
+    let Ok(standing) = peer::Standing::decode(bytes) else { return };
+    let [one, other] = [standing.promotion, standing.superseded_by]
+        .map(|promotion| promotion.and_then(|promotion| promotion.history).unwrap_or_default());
+    let shared = shared_index(&one, &other);
+    assert_eq!(shared, shared_index(&other, &one), "two nodes disagree on what they share");
+    for history in [one, other] {
+        let indexes = history
+            .ends
+            .iter()
+            .map(|end| end.index)
+            .chain(history.committed.iter().map(|prefix| prefix.index));
+        assert!(shared <= indexes.max().unwrap_or(0));
+    }
+}
+
+/// The file from which a node takes its standing. It reads back as written, and not at all with a wrong bit.
+fn epoch_file(bytes: &[u8]) {
+    let Some(record) = epoch::decode(bytes).or_else(|| peer::EpochRecord::decode(bytes).ok()) else { return };
+    let mut content = epoch::encode(&record);
+    assert_eq!(epoch::decode(&content), Some(record));
+    let bit = bytes.iter().map(|byte| usize::from(*byte)).sum::<usize>() % (8 * content.len());
+    content[bit / 8] ^= 1 << (bit % 8);
+    assert_eq!(epoch::decode(&content), None);
 }
 
 /// What was taken over goes out as a message that is taken over as the same; a second time not a

@@ -73,7 +73,7 @@ impl Promotions {
         outcome.unwrap_or_else(|_| Err(late())).map_err(|error| match error {
             _ if !has_begun => error,
             PromotionError::StillAnswers(names) => {
-                PromotionError::Unfinished(format!("a voter outside the zone answers ({names})"))
+                PromotionError::Unfinished(format!("a voter outside the zone answers ({names}), and must be stopped if the old site cannot be repaired"))
             }
             PromotionError::NotNeeded => PromotionError::Unfinished("this node has no leader yet".to_owned()),
             other => PromotionError::Unfinished(other.to_string()),
@@ -107,6 +107,8 @@ impl Promotions {
                 .map_err(|status| PromotionError::Failed(status.message().to_owned()))?;
             standings.insert(*node_id, own);
             standings.retain(|_, theirs| !theirs.fenced);
+            // No refusal is certain while the promotion of an earlier request can complete.
+            *has_begun |= !dry_run && standings.values().any(|theirs| is_promoting(theirs, zone));
             let membership = roster.effective();
             let obstacle = match choose(&membership, zone, &standings) {
                 Ok(ballot) if ballot.has_forerunner && !has_waited && !dry_run => {
@@ -180,6 +182,10 @@ impl Promotions {
             sleep(PAUSE).await;
         }
     }
+}
+
+fn is_promoting(standing: &Standing, zone: &str) -> bool {
+    !standing.committed && standing.promotion.as_ref().is_some_and(|promotion| promotion.zone == zone)
 }
 
 /// Judges the standings of all members that answer, this node among them.

@@ -1,11 +1,17 @@
 //! Promotions of a zone that are disturbed. Node 1 is the old site, and nodes 2 to 4 are the zone.
 
+use std::path::PathBuf;
+use std::time::Duration;
+
+use conclave_proto::log::Txn;
 use conclave_proto::peer::{Departure, FoundEpochRequest};
+use conclave_storage::EPOCH_FILE;
 use conclave_storage::types::{Node, Suffrage};
+use tokio::time::Instant;
 
 use super::{Cluster, eventually};
-use crate::RaftNode;
 use crate::promotion::PromotionError;
+use crate::{ProposeError, RaftNode};
 
 const ZONE: &str = "b";
 
@@ -125,8 +131,49 @@ async fn an_interrupted_promotion_is_given_up_when_the_old_site_works_again() {
     put_everywhere(&cluster, "back").await;
     let term = cluster.node(1).metrics().current_term;
     cluster.restart(2).await;
+    let repeated = cluster.node(2).promotions.promote(ZONE, false).await;
+    assert!(matches!(repeated, Err(PromotionError::Unfinished(_))), "{repeated:?}");
     assert_eq!(departure(cluster.node(2)).await.promotion, None);
     put_everywhere(&cluster, "later").await;
     assert_eq!(cluster.node(1).metrics().current_term, term);
     assert_eq!(cluster.running().filter(|node| node.fence.is_fenced()).count(), 1);
+}
+
+/// Until the returned folder is removed, the node cannot replace its record.
+fn block_record(cluster: &Cluster, node_id: u64) -> PathBuf {
+    let draft = cluster.member(node_id).dir.path().join(EPOCH_FILE).with_extension("next");
+    std::fs::create_dir(&draft).unwrap();
+    draft
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_its_record_a_promoted_node_takes_no_write_and_an_old_one_is_fenced_all_the_same() {
+    let mut cluster = Cluster::start(1).await;
+    add(&mut cluster, 2, ZONE).await;
+    put_everywhere(&cluster, "common").await;
+    for node_id in [1, 2] {
+        end(&mut cluster, node_id).await;
+    }
+    // The founder's survey waits for this silent port, and so leaves time to block its record.
+    let silent = std::net::TcpListener::bind(cluster.info(1).cluster_addr).unwrap();
+    cluster.restart(2).await;
+    let node = cluster.node(2);
+    node.promotions
+        .found(FoundEpochRequest { zone: ZONE.to_owned(), number: 1, dry_run: false })
+        .await
+        .unwrap();
+    let drafts = [1, 2].map(|node_id| block_record(&cluster, node_id));
+    drop(silent);
+    eventually("it leads", || node.read_index.age()).await;
+    let deadline = Instant::now() + Duration::from_secs(10);
+    assert_eq!(node.proposer.propose(Txn::default(), deadline).await, Err(ProposeError::NotTaken));
+    std::fs::remove_dir(&drafts[1]).unwrap();
+    put_everywhere(&cluster, "new").await;
+
+    cluster.restart(1).await;
+    let old = cluster.node(1);
+    eventually("it is fenced", || old.fence.is_fenced().then_some(())).await;
+    assert!(!old.promotions.has_departed());
+    std::fs::remove_dir(&drafts[0]).unwrap();
+    eventually("it has departed", || old.promotions.has_departed().then_some(())).await;
 }
