@@ -172,7 +172,7 @@ fn map_to_slot(view: &dyn View, txn: Txn) -> Result<Txn, Failure> {
 /// is one, must be committed whatever the verdict is: a token was used that can be used only so often.
 pub fn authorize(cluster: &Cluster, call: &Call) -> Result<(Option<Txn>, Result<(), Failure>), Failure> {
     with_fresh_keys(cluster, |unsealed| {
-        cluster.optimistic_now(|view, now_ms| {
+        cluster.optimistic_at(time_of_rights(cluster, call), |view, now_ms| {
             let identified = identify(view, unsealed, now_ms, call)?;
             let verdict = permit(&identified.identity, call, &Target::default()).map(drop);
             let mut txn = Txn::default();
@@ -180,6 +180,14 @@ pub fn authorize(cluster: &Cluster, call: &Call) -> Result<(Option<Txn>, Result<
             Ok((Some(map_to_slot(view, txn)?).filter(|txn| !txn.is_empty()), verdict))
         })
     })
+}
+
+pub(super) const PROMOTION_PATH: &str = "sys/cluster/promote";
+
+/// When the caller's token must have been valid, if not now. Without a leader nobody can renew a token or log in, so the request
+/// that brings one back goes by the time at which this node last had one.
+fn time_of_rights(cluster: &Cluster, call: &Call) -> Option<u64> {
+    (call.path == PROMOTION_PATH).then(|| cluster.raft().promotions.complete_until_ms())
 }
 
 /// Counts the use of a token that can be used only so often, and ties the writes to all records that they were decided by.
@@ -197,7 +205,7 @@ fn charge(ctx: &mut Context<'_>, by: Identified, txn: &mut Txn) -> Result<(), Fa
 pub fn look_up_caller(cluster: &Cluster, call: &Call) -> Result<AuditContext, Failure> {
     with_fresh_keys(cluster, |unsealed| {
         let loaded_mounts = LoadedMounts::default();
-        let seen = cluster.optimistic_now(|view, now_ms| {
+        let seen = cluster.optimistic_at(time_of_rights(cluster, call), |view, now_ms| {
             loaded_mounts.take();
             let mounts = mounts(view, unsealed, &loaded_mounts).ok();
             let caller = match identify(view, unsealed, now_ms, call) {

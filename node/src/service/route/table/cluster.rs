@@ -78,7 +78,7 @@ pub(super) const ROUTES: &[Route] = &[
     route(
         Sys,
         &[Write],
-        "sys/cluster/promote",
+        crate::service::plan::PROMOTION_PATH,
         "Make this node's zone the cluster, when the voters are gone.",
     )
     .local(|_, cluster, call, _| Box::pin(promotion::promote(cluster, call)))
