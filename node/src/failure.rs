@@ -56,7 +56,7 @@ pub enum Failure {
     Restoring,
     /// This node is not a member any more.
     Fenced,
-    /// This member lost its data and is waiting to be readmitted; the message says why.
+    /// This member has lost its data or sets it aside, and is waiting to be readmitted; the message says why.
     Rejoining(String),
     /// No leader was found within the time a request waits.
     NoLeader {
@@ -220,10 +220,9 @@ impl Failure {
             Self::Fenced => "this node was removed from its cluster and no longer serves requests: use \
                              another node, or join it again with 'conclave join'"
                 .to_owned(),
-            Self::Rejoining(reason) => format!(
-                "this node lost its data and is waiting to be readmitted to its cluster, use another node: \
-                 {reason}"
-            ),
+            Self::Rejoining(reason) => {
+                format!("this node is waiting to be readmitted to its cluster, use another node: {reason}")
+            }
             Self::NoLeader { waited } => format!(
                 "no leader can be reached (waited {} ms): a majority of the nodes must be running and \
                  reachable from this node; reads with 'X-Conclave-Consistency: stale' may still be answered",

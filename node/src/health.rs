@@ -13,6 +13,9 @@ use crate::formation::progress::Progress;
 use crate::node::Node;
 use crate::raft::membership::guard::SYNC_HUNG;
 
+const IN_PROMOTION: &str = "for the promotion of its zone to complete or be given up. Start all nodes of the zone. If the \
+    old site is still gone, repeat 'conclave operator site promote'";
+
 /// Why a node cannot serve.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Problem {
@@ -132,14 +135,20 @@ fn own_problems(node: &Node) -> Vec<Problem> {
             None => Problem::NotInitialized,
         }];
     };
+    let epochs = &cluster.raft().roster().epochs;
     if cluster.fence.is_fenced() {
-        return vec![Problem::Removed];
+        return vec![
+            epochs.departure().map_or(Problem::Removed, |departure| Problem::Rejoining(departure.reason())),
+        ];
     }
     let mut problems = Vec::new();
     if cluster.seal.is_sealed() {
         problems.push(Problem::Sealed);
     }
     problems.extend(without_leader(&cluster));
+    if !problems.is_empty() && epochs.is_in_promotion() {
+        problems.push(Problem::Waiting(IN_PROMOTION.to_owned()));
+    }
     if is_restoring(&cluster) {
         problems.push(Problem::Restoring);
     }

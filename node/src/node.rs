@@ -23,7 +23,7 @@ pub use self::disk::Disk;
 use self::entry::{OwnEntry, certificate_names};
 pub use self::error::StartError;
 use self::loss::{LOSS_FILE, may_rejoin, open_storage};
-pub use self::loss::{Loss, SUPERSEDED_PREFIX};
+pub use self::loss::{Loss, SUPERSEDED_PREFIX, WITHDRAWN_PREFIX};
 use crate::audit::{Activities, AuditLog};
 use crate::cluster::Cluster;
 use crate::config::listener::ListenerSettings;
@@ -152,7 +152,7 @@ impl Node {
             bootstrap: Mutex::new(bootstrap),
             joined: watch::Sender::new(false),
             peer_service: OnceLock::new(),
-            rejoining: ArcSwapOption::from_pointee(loss.as_ref().map(|_| NOT_ASKED_YET.to_owned())),
+            rejoining: ArcSwapOption::from_pointee(loss.as_ref().map(|loss| loss.explain(NOT_ASKED_YET))),
             loss: parking_lot::Mutex::new(loss),
             faults: Faults::default(),
             formation: FormationState::default(),
@@ -343,8 +343,9 @@ impl Node {
     ) -> Result<Arc<Cluster>, StartError> {
         if let Some(former) = self.cluster.swap(None) {
             self.joined.send_replace(false);
+            let reason = "it was removed from its cluster".to_owned();
             if let Err(error) =
-                self.part(bootstrap, former, "it was removed from its cluster".to_owned()).await
+                self.part(bootstrap, former, reason, &[crate::seal::MARKER, LEFT_MARKER]).await
             {
                 // The node is now neither the old member nor the new one. After a restart it belongs to no
                 // cluster, and can join one.
@@ -371,11 +372,12 @@ impl Node {
         let mut bootstrap = self.lock_bootstrap().await;
         let Some(former) = self.cluster() else { return Ok(None) };
         let Some(departure) = former.raft().roster().epochs.departure() else { return Ok(None) };
-        self.set_rejoin_reason(NOT_ASKED_YET.to_owned());
+        self.set_rejoin_reason(departure.reason());
         self.cluster.store(None);
         self.joined.send_replace(false);
         former.watchers.close();
-        self.part(&mut bootstrap, former, departure.reason()).await.map(Some)
+        // No operator has asked for this, so a node that one has sealed stays sealed.
+        self.part(&mut bootstrap, former, departure.reason(), &[]).await.map(Some)
     }
 
     /// The number of the epoch that this node is in, or waits to rejoin.
@@ -394,6 +396,7 @@ impl Node {
         bootstrap: &mut Bootstrap,
         former: Arc<Cluster>,
         reason: String,
+        ended_markers: &[&str],
     ) -> Result<Loss, StartError> {
         let data_dir = &self.config.data_dir;
         // Noted first: from here on nothing of it is opened for Raft again.
@@ -409,14 +412,10 @@ impl Node {
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        for marker in [crate::seal::MARKER, LEFT_MARKER] {
+        for marker in ended_markers {
             durable::remove(&data_dir.join(marker)).map_err(StartError::Leaving)?;
         }
-        tracing::info!(
-            kept = loss.aside(),
-            reason = loss.reason(),
-            "set aside the data of the cluster that this node was removed from"
-        );
+        tracing::info!(kept = loss.aside(), reason = loss.reason(), "this node has set its data aside");
         let options = Options { block_cache_bytes: self.config.block_cache_bytes };
         bootstrap.storage = Some(Store::open(data_dir, &options)?);
         bootstrap.cluster_port = Some(bind_cluster_port(&self.config)?);
@@ -452,7 +451,7 @@ impl Node {
         let (storage, _) = open_storage(&self.config.data_dir, &options)?;
         let cluster_port = bind_cluster_port(&self.config)?;
         *bootstrap = Bootstrap { storage: Some(storage), cluster_port: Some(cluster_port) };
-        self.set_rejoin_reason(NOT_ASKED_YET.to_owned());
+        self.set_rejoin_reason(loss.explain(NOT_ASKED_YET));
         Ok(loss)
     }
 

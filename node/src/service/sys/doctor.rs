@@ -183,6 +183,8 @@ pub async fn examine_here(service: &Arc<Service>) -> Result<Value, String> {
         findings.extend(of_seals);
         findings.extend(of_audit(&node, &cluster).map_err(|failure| failure.messages().concat())?);
         findings.extend(of_certificates(&node));
+        findings
+            .extend(super::promotion::findings(&node.config.data_dir).map_err(|error| error.to_string())?);
         findings.extend(
             super::lost::finding(&node.config.data_dir).map_err(|failure| failure.messages().concat())?,
         );

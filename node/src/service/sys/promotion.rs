@@ -1,5 +1,8 @@
 //! `POST sys/cluster/promote`: makes this node's zone the cluster, when the voters are gone. The protocol is [`crate::raft::promotion`].
 
+use std::path::Path;
+
+use conclave_core::doctor::Finding;
 use conclave_kernel::fields;
 use conclave_kernel::time::time_text;
 use conclave_proto::peer::Promotion;
@@ -8,6 +11,7 @@ use serde_json::{Value, json};
 use crate::cluster::Cluster;
 use crate::envelope::Shape;
 use crate::failure::Failure;
+use crate::node::WITHDRAWN_PREFIX;
 use crate::raft::Member;
 use crate::raft::promotion::PromotionError;
 use crate::service::answer::Answer;
@@ -61,4 +65,18 @@ fn report(cluster: &Cluster, promotion: &Promotion) -> Value {
         "complete_until": time_text(promotion.complete_until_ms),
         "may_be_lost": MAY_BE_LOST,
     })
+}
+
+/// For `doctor`: the data that this node has set aside when a promotion was given up.
+pub fn findings(data_dir: &Path) -> std::io::Result<Vec<Finding>> {
+    let mut findings = Vec::new();
+    for entry in std::fs::read_dir(data_dir)? {
+        let name = entry?.file_name().to_string_lossy().into_owned();
+        if name.starts_with(WITHDRAWN_PREFIX) {
+            let problem = format!("The node keeps {name}, its data from a promotion that was given up");
+            let remedy = "Delete that folder from its data directory: it takes room, and no purge reaches it";
+            findings.push(Finding::new("withdrawn-data", problem, remedy));
+        }
+    }
+    Ok(findings)
 }

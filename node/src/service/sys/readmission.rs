@@ -125,7 +125,8 @@ fn refusal(attempt: AttemptError) -> Status {
         | AttemptError::Unknown
         | AttemptError::Conflicted => Status::unavailable("the new ID could not be assigned in time"),
         AttemptError::Failed(Failure::Denied) => Status::permission_denied(
-            "it was removed from its cluster: empty its data directory and join it with a new token",
+            "it was removed from its cluster, or admitted by a site that a promotion has left behind: join it with a \
+             token from 'conclave join-token', with -replace=NAME if its name is still listed",
         ),
         AttemptError::Failed(failure @ Failure::Rule(_)) => Status::invalid_argument(failure.to_string()),
         AttemptError::Failed(failure) => Status::unavailable(failure.to_string()),
