@@ -150,8 +150,7 @@ fn reunite(operator: &mut Operator<'_>, site: &[usize], old_epoch: u64) -> Resul
             operator.cut(&links)?;
             let met_us = operator.now_us();
             operator.wait(FENCING_US + SECOND_US)?;
-            let told = if operator.testbed.keeps_superseded_data() { old.clone() } else { vec![first.1] };
-            time_fencing(operator, &told, old_epoch, met_us);
+            time_fencing(operator, &old, old_epoch, met_us);
         }
         _ => {}
     }

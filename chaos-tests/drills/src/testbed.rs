@@ -74,6 +74,6 @@ pub trait Testbed {
     /// Starts a node that was killed, and sees to it that it gets unsealed.
     fn start(&mut self, node: usize) -> Result<()>;
 
-    /// Whether a fenced node tells its site, and sets its data aside. Else the testbed gives it an empty disk.
+    /// Whether a fenced node sets its data aside. Else the testbed gives it an empty disk.
     fn keeps_superseded_data(&self) -> bool;
 }

@@ -122,6 +122,7 @@ impl Testbed for Sites {
             let Some(cluster) = host.cluster() else { continue };
             let epochs = &cluster.raft().roster().epochs;
             let (epoch, departure) = (epochs.current(), epochs.departure());
+            let has_departed = cluster.raft().promotions.has_departed();
             drop(cluster);
             let Some(departure) = departure else {
                 self.invariants
@@ -131,7 +132,8 @@ impl Testbed for Sites {
                 continue;
             };
             // An emptied node could not tell that an old site must not admit it.
-            if dice.chance(EMPTIED_IN_THOUSAND)
+            if has_departed
+                && dice.chance(EMPTIED_IN_THOUSAND)
                 && Some(departure.epoch.unwrap_or_default()) <= oldest_epoch(hosts)
             {
                 self.invariants.values_mut().for_each(|invariants| invariants.forget(host.node_id));
