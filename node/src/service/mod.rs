@@ -260,8 +260,18 @@ impl Service {
             if failure.is_fault() {
                 tracing::error!(request_id = %call.request_id, route = route.pattern, %failure, "a request failed");
             }
-            refusal(&failure)
+            refusal(&self.explained(failure))
         })
+    }
+
+    /// A node that a promotion has fenced was not removed, and comes back by itself.
+    fn explained(&self, failure: Failure) -> Failure {
+        let Failure::Fenced = failure else { return failure };
+        match self.cluster().map(|cluster| cluster.raft().roster().epochs.departure()) {
+            Ok(Some(departure)) => Failure::Rejoining(departure.reason()),
+            Err(rejoining @ Failure::Rejoining(_)) => rejoining,
+            _ => failure,
+        }
     }
 
     /// Refuses an unknown path, but checks the token first: unauthorized clients must not learn which paths

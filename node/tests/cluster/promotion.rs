@@ -1,16 +1,23 @@
 //! The first of two sites is lost, the second is promoted, and the first returns.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
 
 use super::harness::{Cluster, eventually};
 use super::program::Person;
 
 const PROMOTE: &str = "sys/cluster/promote";
+const TOKEN_LIFE: Duration = Duration::from_secs(4);
 
 /// Starts a node that no peer can unseal.
 pub async fn start_and_unseal(cluster: &mut Cluster, node: usize) {
     cluster.restart(node);
     cluster.wait_for_health(node, &[503]).await;
+    unseal(cluster, node).await;
+}
+
+async fn unseal(cluster: &Cluster, node: usize) {
     for key in &cluster.unseal_keys[..3] {
         cluster.call(node, "PUT", "sys/unseal", json!({ "key": key })).await.expect(200);
     }
@@ -27,10 +34,20 @@ pub async fn bring_back(cluster: &mut Cluster, node: usize) {
     cluster.wait_for_health(node, &[429]).await;
 }
 
+/// A token that may promote.
+async fn promoter(cluster: &Cluster, kind: &str, life: Duration) -> String {
+    let policy = format!(r#"path "{PROMOTE}" {{ capabilities = ["update", "sudo"] }}"#);
+    cluster.call(0, "PUT", "sys/policies/acl/promote", json!({ "policy": policy })).await.expect(204);
+    let request = json!({ "policies": ["promote"], "type": kind, "ttl": format!("{}s", life.as_secs()) });
+    let made = cluster.call(0, "POST", "auth/token/create", request).await.expect(200).json();
+    made["auth"]["client_token"].as_str().unwrap().to_owned()
+}
+
 #[tokio::test]
 async fn the_second_site_goes_on_and_the_first_returns_as_the_second() {
     let mut cluster = Cluster::start_in_zones("a,b,b", "b");
     let weak = cluster.call(0, "POST", "auth/token/create", json!({ "policies": ["default"] })).await.json();
+    let ended = promoter(&cluster, "batch", Duration::from_secs(1)).await;
     cluster.put(0, "key", "kept").await.expect(200);
     for (node, body, words) in [
         (1, json!({ "zone": "b" }), "still answers (n1)"),
@@ -68,11 +85,28 @@ async fn the_second_site_goes_on_and_the_first_returns_as_the_second() {
     assert_eq!(cluster.get(0, "key").await.as_deref(), Some("new"));
     assert!(cluster.members(1).await.contains(&("n1".to_owned(), "learner".to_owned())));
 
-    // And the other way round.
+    // And the other way round, with a token that ends during the outage.
+    let ending = promoter(&cluster, "service", TOKEN_LIFE).await;
     cluster.kill(1).await;
     cluster.kill(2).await;
-    let back = cluster.call(0, "POST", PROMOTE, json!({ "zone": "a" })).await.expect(200).json();
+    tokio::time::sleep(TOKEN_LIFE).await;
+    cluster.call_as(0, &ended, "POST", PROMOTE, json!({ "zone": "a" })).await.expect(403);
+    let back = cluster.call_as(0, &ending, "POST", PROMOTE, json!({ "zone": "a" })).await.expect(200).json();
     assert_eq!(back["data"]["epoch"], 2);
-    bring_back(&mut cluster, 1).await;
+    cluster.call_as(0, &ending, "POST", PROMOTE, json!({ "zone": "a" })).await.expect(403);
+
+    std::fs::create_dir(cluster.nodes[0].data_dir.join("withdrawn-1")).unwrap();
+    assert!(cluster.call(0, "GET", "sys/doctor", Value::Null).await.text.contains("keeps withdrawn-1"));
+
+    cluster.call(0, "PUT", "sys/seal", Value::Null).await.expect(204);
+    cluster.restart(1);
+    cluster.wait_for_health(1, &[503, 530]).await;
+    eventually("the node says what it waits for", async || {
+        let errors = cluster.put(1, "key", "late").await.expect(503).errors();
+        errors.contains("the zone a was promoted without it") && errors.contains("the leader is sealed")
+    })
+    .await;
+    unseal(&cluster, 0).await;
+    cluster.wait_for_health(1, &[429]).await;
     assert_eq!(cluster.get(1, "key").await.as_deref(), Some("new"));
 }
