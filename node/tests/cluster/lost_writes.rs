@@ -116,7 +116,7 @@ async fn what_only_the_old_site_has_is_listed_fetched_and_dropped() {
     assert!(run(&cluster, "operator site lost").await.starts_with("No member keeps"));
 }
 
-/// The right to the list names no secret, and the right to delete reaches no other folder.
+/// The right to the list names no secret or token and gives no backup, and the right to delete reaches no other folder.
 async fn check_rights(cluster: &Cluster, folder: &str) {
     let policy = r#"path "sys/cluster/lost*" { capabilities = ["read", "delete", "sudo"] }"#;
     post(cluster, NEW, "sys/policies/acl/operator", json!({ "policy": policy })).await;
@@ -126,6 +126,10 @@ async fn check_rights(cluster: &Cluster, folder: &str) {
         .call_as(OLD, token, "GET", &format!("sys/cluster/lost/{folder}"), Value::Null)
         .await
         .expect(200);
-    assert!(answer.json()["data"]["hidden"] == 4 && !answer.text.contains("secret/"), "{}", answer.text);
+    assert!(answer.json()["data"]["hidden"] == 5 && answer.json()["data"]["total"] == 0, "{}", answer.text);
+    cluster
+        .call_as(OLD, token, "GET", &format!("sys/cluster/lost-snapshot/{folder}"), Value::Null)
+        .await
+        .expect(403);
     cluster.call_as(OLD, token, "DELETE", "sys/cluster/lost/state", Value::Null).await.expect(400);
 }

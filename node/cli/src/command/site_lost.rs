@@ -47,10 +47,20 @@ pub async fn run(args: Lost, session: &Session) -> Result<Report, Failure> {
         .collect();
     let Some(&best) = named.first() else { return nothing(&args, all, &warnings) };
     let (chosen, others): (Vec<_>, Vec<_>) = named.into_iter().partition(|one| one["epoch"] == best["epoch"]);
+    let is_unsure = !warnings.is_empty() || others.iter().any(|one| !one["error"].is_null());
     warnings.extend(others.into_iter().map(|one| match one["error"].is_null() {
         true => format!("There is also data from before an earlier promotion: {}", flags(one)),
-        false => format!("Left out {}: {}", flags(one), cell(&one["error"])),
+        false => format!("Left out {}, which may have more: {}", flags(one), cell(&one["error"])),
     }));
+    // What is unknown may be the last promotion's data, and `chosen` that of an earlier one.
+    if args.drop && is_unsure && args.node.is_none() && args.folder.is_none() {
+        let known: Vec<_> = chosen.into_iter().map(flags).collect();
+        return Err(Failure::refused(format!(
+            "nothing was deleted. {}\nTry again later, or name one of these:\n{}",
+            warnings.join("\n"),
+            known.join("\n")
+        )));
+    }
     let mut report = if args.drop {
         drop_all(&chosen, args.yes, &client).await?
     } else {
@@ -106,9 +116,10 @@ async fn list(folder: &Value, holder: &Client, overview: &Value) -> Result<Repor
     }
     let hidden = count(&pages.data["hidden"]);
     if hidden > 0 {
-        pages
-            .warnings
-            .push(format!("Not shown: {} at paths that you may not list", counted(hidden, "change")));
+        pages.warnings.push(format!(
+            "Not shown: {} of paths or credentials that you may not list",
+            counted(hidden, "change")
+        ));
     }
     let cells = |row: &Value| {
         let both = if row["changed_here"] == true { " [also changed here]" } else { "" };
@@ -137,7 +148,7 @@ async fn list(folder: &Value, holder: &Client, overview: &Value) -> Result<Repor
     );
     if !pages.rows().is_empty() {
         shown.push_str(
-            "\nNothing is merged by itself. To get FILE, add -save=FILE. When you are done, add -drop.\n",
+            "\nNothing is merged by itself. To get FILE, add -save=FILE. List again after the commands; when you are done, add -drop.\n",
         );
     }
     Ok(pages.report(shown))

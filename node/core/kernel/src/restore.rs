@@ -143,11 +143,16 @@ pub struct SecretPair<'a> {
 }
 
 /// What the engine says about a [`SecretPair`].
+#[derive(Default)]
 pub struct DivergedSecret {
     /// Below the mount.
     pub path: String,
     pub change: String,
     pub by: Option<String>,
+    /// The old site has a value that the present secret lacks.
+    pub has_lost_value: bool,
+    /// The arguments of `conclave kv` that repeat its deletions, each without the path.
+    pub deletions: Vec<String>,
 }
 
 /// Joins names for a warning, and counts those that do not fit.

@@ -11,7 +11,7 @@ use conclave_kernel::view::{Cursor, Record, ViewError};
 use conclave_kernel::{Context, Error, Mount, MountTable, View};
 use rand::CryptoRng;
 
-use super::{Category, Comparison, Loss, Mounts, Visit};
+use super::{Category, Comparison, Guard, Loss, Mounts, Visit};
 use crate::credentials::Credentials;
 use crate::lease::credential::LEASE;
 
@@ -94,7 +94,10 @@ pub(super) fn ended(kind: &CredentialType, credential: Credential) -> Loss {
     };
     let advice = format!("conclave {command} {}", quoted(&credential.id));
     let change = format!("ended, and valid here: {}", credential.description);
-    Loss::new(Category::Revocation, kind.name, credential.id, change, advice)
+    Loss {
+        guard: Guard::Credentials,
+        ..Loss::new(Category::Revocation, kind.name, credential.id, change, advice)
+    }
 }
 
 fn issued(kind: &CredentialType, credential: Credential) -> Loss {
@@ -103,6 +106,7 @@ fn issued(kind: &CredentialType, credential: Credential) -> Loss {
         false => (Category::Credential, "this cluster has no record of it: issue another"),
     };
     Loss {
+        guard: Guard::Credentials,
         time_ms: Some(credential.issued_ms).filter(|issued_ms| *issued_ms > 0),
         by: Some(credential.maker.name.clone()).filter(|name| !name.is_empty()),
         ..Loss::new(category, kind.name, credential.id, format!("issued: {}", credential.description), advice)

@@ -4,6 +4,7 @@
 //! which records it deleted. A change that was fetched or repeated makes no difference any more, and leaves the list.
 
 mod credentials;
+mod people;
 mod records;
 #[cfg(test)]
 mod tests;
@@ -70,6 +71,20 @@ impl Category {
     }
 }
 
+/// Who may see a change.
+pub enum Guard {
+    /// Callers who may know of all these API paths. A mount may have another path at each site.
+    Paths(Vec<String>),
+    /// Callers who may list and examine credentials: an ID is enough to look one up, renew or revoke it.
+    Credentials,
+}
+
+impl Guard {
+    fn of(path: &str) -> Self {
+        Self::Paths(vec![path.to_owned()])
+    }
+}
+
 /// One change. It has no value, and nothing that grants access.
 pub struct Loss {
     pub category: Category,
@@ -77,8 +92,7 @@ pub struct Loss {
     pub noun: &'static str,
     /// As commands take it; for a credential, its ID.
     pub path: String,
-    /// Only callers who may know of this API path see the change.
-    pub guarded_by: Option<String>,
+    pub guard: Guard,
     pub change: String,
     pub time_ms: Option<u64>,
     pub by: Option<String>,
@@ -99,8 +113,8 @@ impl Loss {
         Self {
             category,
             noun,
+            guard: Guard::of(&path),
             path,
-            guarded_by: None,
             change,
             time_ms: None,
             by: None,
@@ -165,11 +179,20 @@ impl Comparison<'_, '_, '_> {
         let is_changed_here = present.revision() > self.cut.index;
         let loss = |path: &str, change: &str, advice: &str| Loss {
             is_changed_here,
+            guard: Guard::of(if path.starts_with("auth/") { "sys/auth" } else { "sys/mounts" }),
             ..Loss::new(Category::Mount, "mount", path.to_owned(), change, advice)
         };
         for mount in old.iter() {
             match same_mount(present, mount) {
-                None => visit(loss(mount.path(), "enabled", &fetch(mount.path()))),
+                None => match present
+                    .trashed
+                    .iter()
+                    .find(|one| one.record.uuid == mount.uuid() && !one.is_incomplete)
+                {
+                    Some(trashed) if trashed.deleted_ms > self.cut.time_ms => {}
+                    Some(_) => visit(loss(mount.path(), "taken out of the trash", REPEAT)),
+                    None => visit(loss(mount.path(), "enabled", &self.fetch_mount(mount))),
+                },
                 Some(here) if here.path() != mount.path() => {
                     visit(loss(mount.path(), &format!("is at {} here", here.path()), REPEAT));
                 }
@@ -183,15 +206,23 @@ impl Comparison<'_, '_, '_> {
             let trashed = old.trashed.iter().find(|trashed| trashed.record.uuid == mount.uuid());
             let (time_ms, by) =
                 trashed.map(|trashed| (trashed.deleted_ms, trashed.deleted_by.clone())).unzip();
-            let change = if trashed.is_none() && is_changed_here {
-                "disabled, unless it is new here"
-            } else {
-                "disabled"
+            let change = match trashed {
+                None if is_changed_here && mount.record.created_ms > self.cut.time_ms => continue,
+                None if is_changed_here => "disabled, unless it was restored here",
+                _ => "disabled",
             };
             visit(Loss { time_ms, by, ..loss(mount.path(), change, REPEAT) });
         }
         if (&old.protected, old.trash_retention_s) != (&present.protected, present.trash_retention_s) {
             visit(loss("sys/", "other protected objects, or another retention of the trash", REPEAT));
+        }
+    }
+
+    /// The advice for a mount that only the old site has, and for all in it.
+    fn fetch_mount(self, mount: &Mount) -> String {
+        match mount.record.created_ms >= self.cut.time_ms {
+            true => fetch(mount.path()),
+            false => format!("{} is disabled here: if you need it, restore it and list again", mount.path()),
         }
     }
 }

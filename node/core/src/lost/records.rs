@@ -1,35 +1,42 @@
 //! The lost changes that single records show, by the classes of their types.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use conclave_access::identity::{self, Entity};
 use conclave_access::review::preview::Lookahead;
 use conclave_access::token;
 use conclave_kernel::backend::{Class, RecordRange};
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::object::{Object, Secrets};
-use conclave_kernel::restore::{Merge, SecretPair};
+use conclave_kernel::restore::{DivergedSecret, Merge, SecretPair};
 use conclave_kernel::scan::right_after;
 use conclave_kernel::shell::quoted;
 use conclave_kernel::view::Record;
 use conclave_kernel::{Error, Mount, stored};
+use serde_json::Value;
+use zeroize::Zeroizing;
 
-use super::{Category, Comparison, Loss, Mounts, REPEAT, Visit, credentials, fetch, same_mount};
+use super::{Category, Comparison, Guard, Loss, Mounts, REPEAT, Visit, credentials, fetch, same_mount};
 use crate::undo::Realm;
 
-/// What has no record type, because no restore brings it back.
+/// What is no object, so that `restore -only` does not bring it back.
 const SETTINGS: &[(Kind, &str, &str)] = &[
     (Kind::SealConfig, "key shares or seals", "sys/seal-status"),
     (Kind::NodeRegistry, "members, barred names or autopilot", "sys/cluster/members"),
     (Kind::RotateConfig, "rotation of the keyring", "sys/rotate/config"),
     (Kind::AuditDevices, "audit devices", "sys/audit"),
     (Kind::AuditHeaders, "audited headers", "sys/config/auditing/request-headers"),
-    (Kind::BackupSchedules, "backup schedules", "sys/storage/raft/snapshot-auto/config"),
-    (Kind::AlertSettings, "alert settings", "sys/alerts/rules"),
-    (Kind::TimedAccess, "access for a time", "sys/requests"),
+    (Kind::BackupSchedules, "backup schedules", "sys/storage/raft/snapshot-auto/config/"),
+    (Kind::AlertSettings, "alert settings", "sys/alerts/rules/"),
+    (Kind::Quotas, "rate limits", "sys/quotas/rate-limit/"),
+    (Kind::LeaseQuotas, "lease quotas", "sys/quotas/lease-count/"),
+    (Kind::Cors, "CORS settings", "sys/config/cors"),
 ];
 /// Other records show their changes.
-const IMPLIED: &[Kind] = &[Kind::KvData, Kind::TrashedSecret, Kind::ObjectVersion, Kind::Mounts];
+const IMPLIED: &[Kind] =
+    &[Kind::KvData, Kind::TrashedSecret, Kind::ObjectVersion, Kind::Mounts, Kind::CertificateStatus];
+/// The fields of records that log somebody in, and that their objects neither show nor bring back.
+const LOGIN_SECRETS: &[(Kind, &str, &str)] =
+    &[(Kind::UserpassUser, "hash", "password"), (Kind::AppRole, "role_id", "role ID")];
 
 const TWO_KEYS: &str = "use it in a spare cluster that has restored FILE: here, no key is overwritten";
 
@@ -38,6 +45,13 @@ struct Pair<'a> {
     key: &'a [u8],
     old: Option<&'a Record>,
     present: Option<&'a Record>,
+}
+
+/// The payloads of a [`Pair`], and what they were sealed with.
+struct Opened {
+    path: String,
+    old: Option<Zeroizing<Vec<u8>>>,
+    present: Option<Zeroizing<Vec<u8>>>,
 }
 
 impl Pair<'_> {
@@ -59,23 +73,28 @@ impl Comparison<'_, '_, '_> {
                 matches!(row.class, Class::Credential(None, Merge::Intersection | Merge::Union));
             if matches!(row.class, Class::Derived(_))
                 || IMPLIED.contains(&row.kind)
+                || SETTINGS.iter().any(|(kind, ..)| *kind == row.kind)
                 || (is_credential && row.kind != Kind::Token)
             {
                 continue;
             }
             let deletions = row.object().map(|_| realm.deletions(self.old, self.cut.time_ms)).transpose()?;
-            let lost_mount = range.mount.filter(|mount| same_mount(mounts.present, mount).is_none());
+            let here = range.mount.and_then(|mount| same_mount(mounts.present, mount));
             self.each_pair(&range.prefix, |pair| {
                 if mounts.index.find(pair.key).is_none_or(|own| own.prefix != range.prefix) {
                     return Ok(());
                 }
                 let losses = match &deletions {
-                    Some(deletions) => self.of_objects(realm, deletions, pair)?,
-                    None => Vec::from_iter(self.of_record(range, pair)?),
+                    Some(deletions) => self.of_objects(realm, here, deletions, pair)?,
+                    None => Vec::from_iter(self.of_record(range, here, pair)?),
                 };
                 for mut loss in losses {
-                    if let Some(mount) = lost_mount {
-                        loss.advice = fetch(mount.path());
+                    match (range.mount, here, &mut loss.guard) {
+                        (Some(mount), None, _) => loss.advice = self.fetch_mount(mount),
+                        (Some(mount), Some(here), Guard::Paths(paths)) if here.path() != mount.path() => {
+                            paths.push(paths[0].replacen(mount.path(), here.path(), 1));
+                        }
+                        _ => {}
                     }
                     visit(self.dated(loss, pair));
                 }
@@ -88,16 +107,39 @@ impl Comparison<'_, '_, '_> {
     pub(super) fn each_setting(self, visit: Visit<'_>) -> Result<(), Error> {
         for &(kind, noun, path) in SETTINGS {
             self.each_pair(&plain_key(kind), |pair| {
-                visit(
-                    self.dated(
+                // Not all of them are sealed.
+                let is_repeated = self.open(pair).is_ok_and(|opened| opened.old == opened.present);
+                if !is_repeated {
+                    visit(self.dated(
                         Loss::new(Category::Object, noun, path.to_owned(), pair.change(), REPEAT),
                         pair,
-                    ),
-                );
+                    ));
+                }
                 Ok(())
             })?;
         }
-        Ok(())
+        self.each_pair(&plain_key(Kind::TimedAccess), |pair| {
+            let id = self.open(pair)?.path;
+            let (category, change, advice) = match pair.old {
+                None => (Category::Revocation, "ended", format!("conclave access cancel {}", quoted(&id))),
+                Some(_) => (Category::Credential, "approved", REPEAT.to_owned()),
+            };
+            let loss = Loss::new(category, "access for a time", id, change, advice);
+            visit(self.dated(Loss { guard: Guard::Credentials, ..loss }, pair));
+            Ok(())
+        })
+    }
+
+    fn open(self, pair: &Pair<'_>) -> Result<Opened, Error> {
+        let old = pair.old.map(|record| self.old.barrier.open(pair.key, &record.sealed)).transpose()?;
+        let present =
+            pair.present.map(|record| self.present.barrier.open(pair.key, &record.sealed)).transpose()?;
+        let path = old.as_ref().or(present.as_ref()).ok_or_else(stored::unknown)?.path.clone();
+        Ok(Opened {
+            path,
+            old: old.map(|opened| opened.payload),
+            present: present.map(|opened| opened.payload),
+        })
     }
 
     fn is_changed_here(self, pair: &Pair<'_>) -> bool {
@@ -147,135 +189,136 @@ impl Comparison<'_, '_, '_> {
         }
     }
 
-    fn of_record(self, range: &RecordRange<'_>, pair: &Pair<'_>) -> Result<Option<Loss>, Error> {
-        let old = pair.old.map(|record| self.old.barrier.open(pair.key, &record.sealed)).transpose()?;
-        let present =
-            pair.present.map(|record| self.present.barrier.open(pair.key, &record.sealed)).transpose()?;
-        let sealed_path = old.as_ref().or(present.as_ref()).ok_or_else(stored::unknown)?.path.as_str();
+    /// `here`: the record's mount in the present state.
+    fn of_record(
+        self,
+        range: &RecordRange<'_>,
+        here: Option<&Mount>,
+        pair: &Pair<'_>,
+    ) -> Result<Option<Loss>, Error> {
+        let opened = self.open(pair)?;
         let [old, present] =
-            [&old, &present].map(|side| side.as_ref().map(|opened| opened.payload.as_slice()));
-        let (row, mount) = (range.row, range.mount);
+            [&opened.old, &opened.present].map(|side| side.as_ref().map(|payload| payload.as_slice()));
+        let (row, mount, sealed_path) = (range.row, range.mount, opened.path.as_str());
         let plain = |category| {
             let below = sealed_path.strip_prefix(mount.map_or("", Mount::uuid)).unwrap_or(sealed_path);
             let path = [mount.map_or("", Mount::path), below.trim_start_matches('/')].concat();
-            Loss {
-                guarded_by: mount.map(|_| path.clone()),
-                ..Loss::new(category, row.name, path, pair.change(), REPEAT)
-            }
+            let guard =
+                if matches!(row.class, Class::Data(_)) { Guard::of(&path) } else { Guard::Credentials };
+            Loss { guard, ..Loss::new(category, row.name, path, pair.change(), REPEAT) }
         };
         Ok(match (row.kind, mount) {
             _ if old == present => None,
-            (kind @ (Kind::KvV1 | Kind::KvMeta), Some(mount)) => self.of_secret(
-                mount,
-                &SecretPair { kind, sealed_path, old, present, cut_ms: self.cut.time_ms },
-            )?,
+            (kind @ (Kind::KvV1 | Kind::KvMeta), Some(mount)) => {
+                let secret = SecretPair { kind, sealed_path, old, present, cut_ms: self.cut.time_ms };
+                (self.describe_secret)(&secret)?
+                    .map(|found| self.of_secret([mount, here.unwrap_or(mount)], pair, found))
+            }
             (Kind::Entity, _) => self.of_entity(sealed_path)?,
+            (Kind::Revocation, _) => self.of_revocation(sealed_path)?,
             // The table of credentials leaves these out.
             (Kind::Token, _) if old.is_none() => token::credentials::root_token(self.present, sealed_path)?
                 .map(|root| credentials::ended(&token::credentials::TOKEN, root)),
             (Kind::Token, _) => None,
+            (Kind::TotpSecret, _) if present.is_some() => Some(plain(Category::Revocation)),
             _ if matches!(row.class, Class::Revocation(_)) => {
-                let is_index = pair.key == plain_key(Kind::Revocation) || mount.is_some_and(Mount::is_kv);
                 let is_repeated = self.is_changed_here(pair) && row.kind != Kind::CertCrl;
-                (old.is_some() && !is_index && !is_repeated).then(|| plain(Category::Revocation))
+                // A secret's own row has its destroyed versions.
+                (old.is_some() && !is_repeated && !mount.is_some_and(Mount::is_kv))
+                    .then(|| plain(Category::Revocation))
             }
             _ => Some(plain(Category::Object)),
         })
     }
 
-    fn of_secret(self, mount: &Mount, pair: &SecretPair<'_>) -> Result<Option<Loss>, Error> {
-        let Some(secret) = (self.describe_secret)(pair)? else { return Ok(None) };
-        let path = [mount.path(), &secret.path].concat();
-        let advice = match (pair.old, pair.present) {
-            (None, _) => REPEAT.to_owned(),
-            (_, None) => fetch(&path),
-            _ => {
-                let (from, to) = (quoted(&path), quoted(&format!("{path}.lost")));
-                format!("conclave operator snapshot restore -only={from} -to={to} FILE")
-            }
-        };
-        let guarded_by =
-            Some([mount.path(), if mount.is_versioned() { "metadata/" } else { "" }, &secret.path].concat());
-        Ok(Some(Loss {
-            guarded_by,
+    /// `mounts`: its mount as the old site has it, and as this one does.
+    fn of_secret(self, mounts: [&Mount; 2], pair: &Pair<'_>, secret: DivergedSecret) -> Loss {
+        let [path, here] = mounts.map(|mount| [mount.path(), &secret.path].concat());
+        // No command of the list deletes a value that was written here.
+        let repeated = secret.deletions.iter().filter(|_| pair.old.is_some() || !self.is_changed_here(pair));
+        let mut commands: Vec<_> =
+            repeated.map(|verb| format!("conclave kv {verb} {}", quoted(&here))).collect();
+        let to = if pair.present.is_some() { format!("{here}.lost") } else { here };
+        if to == path {
+            commands.push(fetch(&path));
+        } else if secret.has_lost_value {
+            commands.push(format!(
+                "conclave operator snapshot restore -only={} -to={} FILE",
+                quoted(&path),
+                quoted(&to)
+            ));
+        }
+        let advice = if commands.is_empty() { REPEAT.to_owned() } else { commands.join(" && ") };
+        let folder = if mounts[0].is_versioned() { "metadata/" } else { "" };
+        Loss {
+            guard: Guard::of(&[mounts[0].path(), folder, &secret.path].concat()),
             by: secret.by,
             ..Loss::new(Category::Secret, "secret", path, secret.change, advice)
-        }))
-    }
-
-    /// Logins make and change entities, so only what decides about access counts.
-    fn of_entity(self, id: &str) -> Result<Option<Loss>, Error> {
-        let [old, present] = [identity::entity(self.old, id)?, identity::entity(self.present, id)?]
-            .map(|found| found.map(|found| found.value));
-        let access = |entity: &Entity| {
-            let logins: Vec<_> = entity
-                .aliases
-                .iter()
-                .map(|alias| (alias.mount_accessor.clone(), alias.name.clone()))
-                .collect();
-            (
-                entity.disabled,
-                entity.name.clone(),
-                entity.policies.clone(),
-                entity.group_ids.clone(),
-                entity.metadata.clone(),
-                logins,
-            )
-        };
-        let (entity, category, change) = match (&old, &present) {
-            (None, Some(here)) => (here, Category::Revocation, "offboarded, deleted or merged"),
-            (Some(old), here) if old.disabled && here.as_ref().is_none_or(|here| !here.disabled) => {
-                (old, Category::Revocation, "disabled")
-            }
-            (Some(old), Some(here)) if access(old) != access(here) => (here, Category::Object, "changed"),
-            (Some(old), None) => (old, Category::Object, "written"),
-            _ => return Ok(None),
-        };
-        let path = format!("identity/entity/name/{}", entity.name);
-        Ok(Some(Loss {
-            guarded_by: Some(path.clone()),
-            ..Loss::new(category, "entity", path, change, REPEAT)
-        }))
+        }
     }
 
     fn of_objects(
         self,
         realm: Realm<'_>,
+        mount_here: Option<&Mount>,
         deletions: &BTreeMap<String, String>,
         pair: &Pair<'_>,
     ) -> Result<Vec<Loss>, Error> {
         let (old, present) =
             (realm.objects_at(self.old, pair.key)?, realm.objects_at(self.present, pair.key)?);
-        let mut losses = Vec::new();
-        let mut add = |object: &Object, change: &str, advice: String, by: Option<String>| {
+        let login_secret = LOGIN_SECRETS.iter().find(|(kind, ..)| pair.key.first() == Some(&kind.byte()));
+        let (is_changed_here, mut losses) = (self.is_changed_here(pair), Vec::new());
+        let loss = |object: &Object, change: &str, advice: &str| {
             let category =
                 if matches!(object.secrets, Secrets::Keys(_)) { Category::Key } else { Category::Object };
-            let path = realm.full_path(&object.path);
-            losses.push(Loss {
-                by,
-                guarded_by: Some(path.clone()),
-                ..Loss::new(category, object.noun, path, change, advice)
-            });
+            let alias = object
+                .aliases
+                .first()
+                .map(|alias| format!(" ({})", realm.full_path(alias)))
+                .unwrap_or_default();
+            Loss::new(category, object.noun, realm.full_path(&object.path), [change, &alias].concat(), advice)
         };
         for object in &old {
             let here = present.iter().find(|here| here.path == object.path);
-            if let Some((change, advice)) = difference(object, here, self.is_changed_here(pair)) {
-                let advice = advice.map_or_else(|| fetch(&realm.full_path(&object.path)), str::to_owned);
-                add(object, change, advice, realm.last_author(self.old, &object.path, self.cut.time_ms)?);
+            if let Some((change, advice)) = difference(object, here, is_changed_here) {
+                let by = realm.last_author(self.old, &object.path, self.cut.time_ms)?;
+                losses.push(Loss {
+                    by,
+                    ..loss(object, change, advice.unwrap_or(&fetch(&realm.full_path(&object.path))))
+                });
+            }
+            if let Some((_, field, noun)) = login_secret.filter(|_| here.is_some())
+                && self.differs_in(pair, field)?
+            {
+                let change = format!("has another {noun}");
+                losses
+                    .push(Loss { category: Category::Revocation, ..loss(object, &change, "set a new one") });
             }
         }
         for here in present.iter().filter(|here| old.iter().all(|object| object.path != here.path)) {
             let by = deletions.get(&here.path).cloned();
-            // One record may hold many objects.
-            let is_sure = by.is_some() || pair.old.is_none() || !self.is_changed_here(pair);
-            add(
-                here,
-                if is_sure { "deleted" } else { "deleted, unless it is new here" },
-                REPEAT.to_owned(),
-                by,
-            );
+            let path = quoted(&[mount_here.map_or("", Mount::path), &here.path].concat());
+            let deleted = match is_changed_here {
+                // This site may have used a key since, without writing its record.
+                false if matches!(here.secrets, Secrets::Keys(_)) => loss(here, "deleted", REPEAT),
+                false => loss(here, "deleted", &format!("conclave delete {path}")),
+                true if by.is_some() || pair.old.is_none() => loss(here, "deleted", REPEAT),
+                // One record may hold many objects.
+                true => loss(here, "deleted, unless it is new here", REPEAT),
+            };
+            let category = login_secret.map_or(deleted.category, |_| Category::Revocation);
+            losses.push(Loss { by, category, ..deleted });
         }
         Ok(losses)
+    }
+
+    fn differs_in(self, pair: &Pair<'_>, field: &str) -> Result<bool, Error> {
+        let Opened { old, present, .. } = self.open(pair)?;
+        let [old, present] = [old, present].map(|payload| {
+            let record = payload.and_then(|payload| serde_json::from_slice::<Value>(&payload).ok());
+            record.and_then(|record| record.get(field).cloned()).ok_or_else(stored::unknown)
+        });
+        Ok(old? != present?)
     }
 }
 
@@ -286,15 +329,21 @@ fn difference(
     is_changed_here: bool,
 ) -> Option<(&'static str, Option<&'static str>)> {
     let Some(here) = here else { return Some(("written", None)) };
-    let has_more = |one: &[[u8; 32]], other: &[[u8; 32]]| one.iter().any(|key| !other.contains(key));
     match (&old.secrets, &here.secrets) {
         _ if old.whole == here.whole => None,
         (Secrets::Keys(theirs), Secrets::Keys(ours)) => {
-            Some(match (has_more(theirs, ours), has_more(ours, theirs)) {
+            let [theirs, ours] = [theirs, ours].map(BTreeSet::from_iter);
+            Some(match (!theirs.is_subset(&ours), !ours.is_subset(&theirs)) {
                 (true, true) if is_changed_here => {
                     ("other keys under the same name or version", Some(TWO_KEYS))
                 }
+                (true, true) if theirs.is_disjoint(&ours) => {
+                    ("replaced", Some("delete it here unless it is in use, and list again"))
+                }
                 (true, _) => ("rotated", None),
+                (false, _) if old.shown["revoked"] == true && here.shown["revoked"] == false => {
+                    ("revoked", Some(REPEAT))
+                }
                 (false, _) => ("other settings, or fewer versions", Some(REPEAT)),
             })
         }

@@ -141,7 +141,6 @@ fn context<'a>(
 #[test]
 fn revoked_and_issued_credentials_are_told_from_those_of_the_promoted_site() {
     let mut world = World::new(METHODS);
-    world.enable("approle", json!({"type": "approle"})).unwrap();
     world.write("approle/role/app", json!({})).unwrap();
     let issue = |world: &mut World| {
         let answer = world.write("approle/role/app/secret-id", json!({})).unwrap();
@@ -153,11 +152,14 @@ fn revoked_and_issued_credentials_are_told_from_those_of_the_promoted_site() {
             .unwrap();
     };
     let [_kept, ended_there, ended_here] = [(); 3].map(|()| issue(&mut world));
+    world.write("userpass/users/ann", json!({"password": "first"})).unwrap();
     let (root, txn) = world.plan(|ctx| token::plan_root_token(ctx, None)).unwrap();
     world.state.apply(&txn).unwrap();
     let (cut, shared) = (cut_at(&world.state, world.now_ms), world.state.clone());
 
     revoke(&mut world, &ended_there);
+    world.write("userpass/users/ann/password", json!({"password": "second"})).unwrap();
+    world.write("approle/role/app/role-id", json!({"role_id": "other"})).unwrap();
     let issued_there = issue(&mut world);
     let root = token::find_token(&world.state, &world.barrier, root.expose(), world.now_ms).unwrap().unwrap();
     let txn = world.plan(|ctx| token::plan_revoke(ctx, &root)).unwrap();
@@ -174,6 +176,8 @@ fn revoked_and_issued_credentials_are_told_from_those_of_the_promoted_site() {
     );
     let expected = [
         format!("credential {issued_there}: issued"),
+        "revocation auth/userpass/users/ann: has another password".to_owned(),
+        "revocation auth/approle/role/app: has another role ID".to_owned(),
         format!("revocation {ended_there}: ended"),
         format!("revocation {}: ended", root.entry.accessor),
     ];

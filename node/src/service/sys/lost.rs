@@ -8,19 +8,21 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use conclave_access::policy::Right;
 use conclave_core::doctor::Finding;
-use conclave_core::lost::{Comparison, Loss};
+use conclave_core::lost::{Comparison, Guard, Loss};
 use conclave_core::seal;
 use conclave_core::undo::may_name;
 use conclave_kernel::crypto::{Backup, Keyring, Kind, plain_key};
 use conclave_kernel::scan::right_after;
 use conclave_kernel::sorted_page::SortedPage;
-use conclave_kernel::{Barrier, Context, MountTable, Reply, View};
+use conclave_kernel::{Barrier, Context, MountTable, Operation, Reply, View};
 use conclave_runtime::blocking::run_blocking;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use self::folder::Folder;
+use super::audit_provenance::listing_accessors;
 use super::snapshot;
 use crate::auto_seal;
 use crate::backup::{Draft, DraftError, Keep, Moment, part_of};
@@ -125,10 +127,14 @@ pub async fn changes(
     name: &str,
 ) -> Result<Answer, Failure> {
     let (folder, barrier) = open(service, cluster, name).await?;
-    let (cut, has_all_deletions) = run_blocking(|| folder.cut())?;
     let listed = plan::as_caller(cluster, call, |present, caller, table| {
         let (present, caller) = (&*present, access::caller_of(present, caller, table, call.origin())?);
         let mut page = SortedPage::of(&call.query.fields())?;
+        let (cut, has_all_deletions) = folder.cut()?;
+        let sees_credentials =
+            [listing_accessors(), Right::new(Operation::Write, "sys/leaked").with_sudo(true)]
+                .iter()
+                .all(|right| caller.acl().could(right));
         let (mut counts, mut hidden) = (BTreeMap::<&str, u64>::new(), 0_u64);
         let compare = |view: &dyn View| {
             let old = &Context {
@@ -154,7 +160,11 @@ pub async fn changes(
                 describe_secret,
             };
             comparison.each(&mut rand::rng(), &mut |loss: Loss| {
-                if !loss.guarded_by.as_ref().is_none_or(may_see) {
+                let is_shown = match &loss.guard {
+                    Guard::Paths(paths) => paths.iter().all(may_see),
+                    Guard::Credentials => sees_credentials,
+                };
+                if !is_shown {
                     hidden += 1;
                     return;
                 }
@@ -170,25 +180,28 @@ pub async fn changes(
         }
         let mut data = page.into_json("changes");
         (data["counts"], data["hidden"]) = (json!(counts), hidden.into());
-        Ok(data)
+        Ok((data, has_all_deletions))
     });
-    let data = listed.await?;
-    let warnings = [(!has_all_deletions, LOG_IS_SHORT), (folder.marker.revision > cut.index, RESTORED_THERE)];
+    let (data, has_all_deletions) = listed.await?;
+    let warnings =
+        [(!has_all_deletions, LOG_IS_SHORT), (folder.marker.revision > folder.cut_index, RESTORED_THERE)];
     let warnings =
         warnings.iter().filter(|(applies, _)| *applies).map(|(_, text)| (*text).to_owned()).collect();
-    run_blocking(|| drop(folder));
     Ok(Answer::of(Reply { warnings, ..Reply::json(&data) }, Shape::Envelope, None))
 }
 
 /// A backup of the old site's records under this cluster's keys and seals, so that it restores here like any other.
 pub async fn save(service: &Service, cluster: &Cluster, call: &Call, name: &str) -> Result<Answer, Failure> {
+    // A rule for `sys/cluster/*` must not give out all records.
+    let backups = Right::new(Operation::Read, "sys/storage/raft/snapshot");
+    plan::as_caller(cluster, call, |_, caller, _| caller.identity.acl().require(&backups)).await?;
     let (folder, old_barrier) = open(service, cluster, name).await?;
     let draft = move || {
         let moment = Moment { epoch: NO_EPOCH, index: folder.index, time_ms: folder.time_ms };
         let scratch = &service.node().config.data_dir;
         Ok(cluster.draft_with(|barrier| {
             Draft::of(
-                folder.store.reader(),
+                folder.store().reader(),
                 Arc::clone(&barrier),
                 cluster.cluster_id.to_string(),
                 scratch,

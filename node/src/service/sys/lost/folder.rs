@@ -7,6 +7,7 @@ use conclave_core::lost::Cut;
 use conclave_kernel::View;
 use conclave_kernel::time::time_text;
 use conclave_kernel::view::{Cursor, Record, ViewError};
+use conclave_runtime::blocking::run_blocking;
 use conclave_storage::superseded::SupersededStore;
 use conclave_storage::types::EntryPayload;
 use conclave_storage::{StateView, StorageError, Store};
@@ -65,7 +66,8 @@ fn unusable(why: impl Display) -> Failure {
 }
 
 pub struct Folder {
-    pub store: SupersededStore,
+    /// Only `drop` takes it.
+    store: Option<SupersededStore>,
     pub marker: RestoreMarker,
     /// Of its last entry.
     pub term: u64,
@@ -93,8 +95,12 @@ impl Folder {
             time_ms: store.reader().applied_time_ms(),
             cut_index: departure.shared_index,
             cut_ms: departure.promotion.map_or(0, |promotion| promotion.complete_until_ms),
-            store,
+            store: Some(store),
         })
+    }
+
+    pub fn store(&self) -> &SupersededStore {
+        self.store.as_ref().expect("it is not dropped")
     }
 
     pub fn summary(&self) -> Value {
@@ -108,13 +114,13 @@ impl Folder {
     }
 
     pub fn view<T>(&self, read: impl FnOnce(&dyn View) -> T) -> T {
-        self.store.reader().view(|view| read(&SlotView { view, slot: self.marker.slot }))
+        self.store().reader().view(|view| read(&SlotView { view, slot: self.marker.slot }))
     }
 
     /// What the log says beyond the cut, and whether it has all deletions since.
-    pub fn cut(&self) -> Result<(Cut, bool), Failure> {
+    pub fn cut(&self) -> Result<(Cut, bool), ViewError> {
         let mut cut = Cut { index: self.cut_index, time_ms: self.cut_ms, ..Cut::default() };
-        let read = self.store.each_entry(self.cut_index + 1, |entry| {
+        let read = self.store().each_entry(self.cut_index + 1, |entry| {
             let (index, EntryPayload::Normal(batch)) = (entry.log_id.index(), &entry.payload) else {
                 return Ok(());
             };
@@ -126,9 +132,16 @@ impl Folder {
             cut.deleted.extend(keys.take(room).map(|key| (key.into_owned(), index)));
             Ok(())
         });
-        read.map_err(of_storage)?;
-        let is_whole = self.store.first_index() <= self.cut_index + 1 && cut.deleted.len() < DELETED_MAX;
+        read.map_err(|error| ViewError(error.to_string()))?;
+        let is_whole = self.store().first_index() <= self.cut_index + 1 && cut.deleted.len() < DELETED_MAX;
         Ok((cut, is_whole))
+    }
+}
+
+/// Closing waits for RocksDB's threads, also when a request has failed or its client is gone.
+impl Drop for Folder {
+    fn drop(&mut self) {
+        run_blocking(|| drop(self.store.take()));
     }
 }
 
@@ -146,6 +159,10 @@ impl View for SlotView<'_> {
 
     fn cursor(&self) -> Box<dyn Cursor + '_> {
         Box::new(SlotCursor { cursor: self.view.cursor(), slot: self.slot })
+    }
+
+    fn cursor_below(&self, prefix: &[u8]) -> Box<dyn Cursor + '_> {
+        Box::new(SlotCursor { cursor: self.view.cursor_until(self.slot.end_of(prefix)), slot: self.slot })
     }
 }
 

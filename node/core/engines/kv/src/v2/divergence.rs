@@ -10,22 +10,25 @@ use crate::records;
 /// `None`: the present secret has all of the old one.
 pub fn describe(pair: &SecretPair<'_>) -> Result<Option<DivergedSecret>, Error> {
     let path = records::secret_path(pair.sealed_path)?.as_str().to_owned();
-    let (change, by) = match pair.old {
-        None => ("deleted".to_owned(), None),
-        Some(_) if pair.kind == Kind::KvV1 => ("written".to_owned(), None),
+    let only = |change: &str| DivergedSecret { change: change.to_owned(), ..DivergedSecret::default() };
+    let found = match pair.old {
+        None => {
+            let verb = if pair.kind == Kind::KvV1 { "delete" } else { "metadata delete" };
+            Some(DivergedSecret { deletions: vec![verb.to_owned()], ..only("deleted") })
+        }
+        Some(_) if pair.kind == Kind::KvV1 => {
+            Some(DivergedSecret { has_lost_value: true, ..only("written") })
+        }
         Some(old) => {
             let present = pair.present.map(Meta::from_payload).transpose()?;
-            let Some(found) = of_versions(&Meta::from_payload(old)?, present.as_ref(), pair.cut_ms) else {
-                return Ok(None);
-            };
-            found
+            of_versions(&Meta::from_payload(old)?, present.as_ref(), pair.cut_ms)
         }
     };
-    Ok(Some(DivergedSecret { path, change, by }))
+    Ok(found.map(|found| DivergedSecret { path, ..found }))
 }
 
-/// The change, and the author of the newest lost version.
-fn of_versions(old: &Meta, present: Option<&Meta>, cut_ms: u64) -> Option<(String, Option<String>)> {
+/// Its author is that of the newest lost version.
+fn of_versions(old: &Meta, present: Option<&Meta>, cut_ms: u64) -> Option<DivergedSecret> {
     let [mut written, mut taken, mut destroyed, mut deleted, mut readable]: [Vec<u64>; 5] =
         Default::default();
     for version in old.versions() {
@@ -44,6 +47,14 @@ fn of_versions(old: &Meta, present: Option<&Meta>, cut_ms: u64) -> Option<(Strin
     }
     let newest = written.last().max(taken.last());
     let by = newest.and_then(|number| old.authors().of(*number).map(|author| author.actor.clone()));
+    let has_lost_value = newest.is_some();
+    let deletions = [("destroy", &destroyed), ("delete", &deleted)]
+        .into_iter()
+        .filter(|(_, numbers)| !numbers.is_empty())
+        .map(|(verb, numbers)| {
+            format!("{verb} -versions={}", Vec::from_iter(numbers.iter().map(u64::to_string)).join(","))
+        })
+        .collect();
     let kinds = [
         (taken, "written (not the same as here)"),
         (written, "written"),
@@ -56,7 +67,13 @@ fn of_versions(old: &Meta, present: Option<&Meta>, cut_ms: u64) -> Option<(Strin
     if present.map_or(changes.is_empty(), |present| has_other_metadata(old, present)) {
         changes.push("other metadata".to_owned());
     }
-    (!changes.is_empty()).then(|| (changes.join("; "), by))
+    (!changes.is_empty()).then(|| DivergedSecret {
+        path: String::new(),
+        change: changes.join("; "),
+        by,
+        has_lost_value,
+        deletions,
+    })
 }
 
 fn has_other_metadata(old: &Meta, present: &Meta) -> bool {

@@ -1,0 +1,95 @@
+//! The lost changes of entities, and the revocations that reach credentials without a record.
+
+use conclave_access::identity::{self, Entity, former};
+use conclave_kernel::Error;
+use conclave_kernel::credential::revocation;
+use conclave_kernel::shell::quoted;
+
+use super::{Category, Comparison, Guard, Loss, REPEAT};
+
+impl Comparison<'_, '_, '_> {
+    /// `id` is that of an entity or of a credential.
+    pub(super) fn of_revocation(self, id: &str) -> Result<Option<Loss>, Error> {
+        let [old, present] = [(self.old.view, self.old.barrier), (self.present.view, self.present.barrier)]
+            .map(|(view, barrier)| {
+                Ok::<_, Error>(revocation::load(view, barrier, id)?.map(|one| one.made_ms > 0))
+            });
+        let with_made = old?;
+        if with_made <= present? {
+            return Ok(None);
+        }
+        let Some(person) = former::load(self.old.view, self.old.barrier, id)? else {
+            let (change, advice) =
+                ("ended, with all that was made with it", format!("conclave leaked -revoke {}", quoted(id)));
+            let loss = Loss::new(Category::Revocation, "credential", id.to_owned(), change, advice);
+            return Ok(Some(Loss { guard: Guard::Credentials, ..loss }));
+        };
+        let flag = if with_made == Some(true) { " -revoke-created" } else { "" };
+        let advice = format!("conclave identity offboard{flag} {}", quoted(id));
+        Ok(Some(Loss::new(Category::Revocation, "entity", path_of(&person), "offboarded", advice)))
+    }
+
+    /// Logins make and change entities, so only what decides about access counts.
+    pub(super) fn of_entity(self, id: &str) -> Result<Option<Loss>, Error> {
+        let [old, present] = [identity::entity(self.old, id)?, identity::entity(self.present, id)?]
+            .map(|found| found.map(|found| found.value));
+        let by_id = quoted(&format!("identity/entity/id/{id}"));
+        let ended = |entity, change: &str, advice: &str| {
+            Some(Loss::new(Category::Revocation, "entity", path_of(entity), change, advice))
+        };
+        let changed = |entity, change: &str| {
+            Some(Loss::new(Category::Object, "entity", path_of(entity), change, REPEAT))
+        };
+        Ok(match (&old, &present) {
+            (None, _) if former::is_offboarded(self.old.view, self.old.barrier, id)? => None,
+            (None, Some(here)) => {
+                match identity::ResolvedEntity::load(self.old.view, self.old.barrier, id)? {
+                    Some(_) => changed(here, "merged into another"),
+                    None => ended(here, "deleted", &format!("conclave delete {by_id}")),
+                }
+            }
+            (Some(old), Some(here)) if old.disabled && !here.disabled => {
+                ended(here, "disabled", &format!("conclave write {by_id} disabled=true"))
+            }
+            (Some(old), Some(here)) if access(old) != access(here) => changed(here, "changed"),
+            // An offboarding leaves such a one, under another ID at each site.
+            (Some(old), None) if old.disabled => self.open_login(old)?.and_then(|name| {
+                ended(
+                    old,
+                    &format!("blocks the login {name}"),
+                    "offboard that person, or disable their entity",
+                )
+            }),
+            (Some(old), None) if !is_from_login(old) => changed(old, "written"),
+            _ => None,
+        })
+    }
+
+    /// The name of one of its aliases that no disabled entity has here.
+    fn open_login(self, entity: &Entity) -> Result<Option<String>, Error> {
+        for alias in &entity.aliases {
+            let owner = identity::entity_by_alias(self.present, &alias.mount_accessor, &alias.name)?;
+            if owner.is_none_or(|owner| !owner.value.disabled) {
+                return Ok(Some(alias.name.clone()));
+            }
+        }
+        Ok(None)
+    }
+}
+
+fn path_of(entity: &Entity) -> String {
+    format!("identity/entity/name/{}", entity.name)
+}
+
+fn access(entity: &Entity) -> impl PartialEq {
+    let logins: Vec<_> = entity.aliases.iter().map(|alias| (&alias.mount_accessor, &alias.name)).collect();
+    (entity.disabled, &entity.name, &entity.policies, &entity.group_ids, &entity.metadata, logins)
+}
+
+/// The next login makes its like.
+fn is_from_login(entity: &Entity) -> bool {
+    entity.name.starts_with("entity_")
+        && entity.policies.is_empty()
+        && entity.group_ids.is_empty()
+        && entity.metadata.is_empty()
+}
