@@ -449,10 +449,15 @@ struct DevCluster {
 
 impl DevCluster {
     fn start(nodes: u8, environment: &[(&str, &str)]) -> Self {
+        Self::start_with(&["--nodes", &nodes.to_string()], environment)
+    }
+
+    fn start_with(flags: &[&str], environment: &[(&str, &str)]) -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let output = conclave()
-            .args(["dev", "--nodes", &nodes.to_string(), "--base-port", "0", "--detach", "--json", "--dir"])
+            .args(["dev", "--base-port", "0", "--detach", "--json", "--dir"])
             .arg(folder.path().join("cluster"))
+            .args(flags)
             .envs(environment.iter().copied())
             .output()
             .expect("the program runs");

@@ -1,6 +1,6 @@
 //! Only `make test-all` runs these, and installs what they need (`.config/nextest.toml`).
 
-use super::{run, run_alone, run_alone_with, run_on_one_node, run_with_faults, venv};
+use super::{DevCluster, run, run_alone, run_alone_with, run_on, run_on_one_node, run_with_faults, venv};
 
 const OPENAPI_PYTHON: &str = "../databases/openapi-venv/bin/python";
 
@@ -27,6 +27,26 @@ fn the_file_storage_of_vault_is_imported_and_then_the_difference() {
 #[test]
 fn the_manuals_drill_with_two_sites_works_as_shown() {
     run_alone("../manual/guides.py ../../docs/operating/regions.md");
+}
+
+#[track_caller]
+fn run_at_two_sites(script: &str) {
+    run_on(&DevCluster::start_with(&["--zones=a,b", "--non-voters=b"], &[]), script);
+}
+
+#[test]
+fn lost_secrets_and_mounts_are_fetched_for_all_apis_and_the_agent() {
+    run_at_two_sites("lost_secrets.py");
+}
+
+#[test]
+fn lost_revocations_of_every_type_of_credential_are_listed_and_repeated() {
+    run_at_two_sites("lost_credentials.py");
+}
+
+#[test]
+fn lost_changes_of_every_type_of_object_are_listed_and_fetched() {
+    run_at_two_sites("lost_objects.py");
 }
 
 #[test]
