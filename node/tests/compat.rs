@@ -55,11 +55,6 @@ fn nodes_with_one_configuration_form_a_cluster_that_grows_shrinks_and_heals() {
 }
 
 #[test]
-fn bao_joins_nodes_by_key_shares_and_by_the_seal() {
-    run(&["forming.py joins"]);
-}
-
-#[test]
 fn nodes_take_their_addresses_from_the_list_and_wait_for_the_cluster_ports() {
     run_alone("own_addresses.py");
 }
@@ -95,19 +90,8 @@ fn snapshots_of_openbao_bring_everything_and_then_the_difference() {
 }
 
 #[test]
-fn an_application_does_not_notice_the_manuals_move_from_openbao() {
-    run_alone("../manual/moving.py openbao");
-}
-
-#[test]
 fn secrets_and_policies_are_exported_to_openbao_and_to_files() {
     run_on_one_node(&["exporting.py openbao"]);
-}
-
-/// From moto, and from the APIs of Google and Azure of a second cluster.
-#[test]
-fn the_secrets_of_aws_google_and_azure_are_imported_with_their_versions() {
-    run(&["importing_clouds.py"]);
 }
 
 #[test]
@@ -189,11 +173,6 @@ fn openssl_pkilint_and_sshd_accept_certificates_until_they_are_revoked() {
 }
 
 #[test]
-fn services_talk_mutual_tls_through_ten_renewals_and_agents_replace_what_is_revoked() {
-    run(&["pki_agent.py"]);
-}
-
-#[test]
 fn acme_proves_names_by_each_challenge_and_refuses_local_addresses_floods_and_bad_input() {
     run_alone("acme_server.py");
 }
@@ -250,11 +229,6 @@ fn the_agent_and_run_come_back_from_revocations_restores_and_outages() {
 #[test]
 fn access_to_a_database_ends_with_its_lease_and_passwords_are_tried() {
     run(&["database_access.py postgresql mariadb redis"]);
-}
-
-#[test]
-fn an_import_keeps_what_policies_and_ids_mean_and_names_what_stays_behind() {
-    run(&["import_meanings.py"]);
 }
 
 #[test]

@@ -5,9 +5,8 @@ use std::process::Command;
 
 use serde_json::Value;
 
-/// Seeds that run whenever the tests do. Regressions of what longer runs found stand here by their number.
-const SEEDS: [u64; 23] =
-    [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 28, 30, 37, 49, 74, 90, 98, 109, 135, 138, 189, 968, 996];
+/// Regressions of what longer runs found stand here by their number.
+const REGRESSIONS: [u64; 13] = [28, 30, 37, 49, 74, 90, 98, 109, 135, 138, 189, 968, 996];
 /// Simulated time with faults for each seed, in milliseconds; and for seeds with a planted bug.
 const TROUBLE_MS: &str = "12000";
 const BUG_TROUBLE_MS: &str = "8000";
@@ -27,7 +26,18 @@ fn run(seed: u64, trouble_ms: &str, arguments: &[&str]) -> Value {
 
 #[test]
 fn seeds_are_clean() {
-    for seed in SEEDS {
+    are_clean(REGRESSIONS);
+}
+
+/// Only `make test-all` runs it.
+#[test]
+fn more_seeds_are_clean_and_serve_their_clients() {
+    are_clean(1..=10);
+    serve_their_clients(7..=12);
+}
+
+fn are_clean(seeds: impl IntoIterator<Item = u64>) {
+    for seed in seeds {
         // The faults of this seed leave its cluster little time to serve.
         let report = run(seed, if seed == 135 { "24000" } else { TROUBLE_MS }, &[]);
         assert_eq!(report["violation"], Value::Null, "seed {seed}");
@@ -55,11 +65,15 @@ fn first_starts_never_make_two_clusters() {
 
 #[test]
 fn clients_are_served_during_lasting_faults() {
-    let reports: Vec<_> = (1..=12).map(|seed| run(seed, TROUBLE_MS, &["--only-availability"])).collect();
+    serve_their_clients(1..=6);
+}
+
+fn serve_their_clients(seeds: impl Iterator<Item = u64>) {
+    let reports: Vec<_> = seeds.map(|seed| run(seed, TROUBLE_MS, &["--only-availability"])).collect();
     assert!(reports.iter().all(|report| report["violation"].is_null()), "{reports:?}");
     let served: u64 =
         reports.iter().map(|report| report["availability"]["served_in_time"].as_u64().unwrap()).sum();
-    assert!(served > 1_000, "hardly anything was judged: {reports:?}");
+    assert!(served > 500, "hardly anything was judged: {reports:?}");
 }
 
 #[track_caller]

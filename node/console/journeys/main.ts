@@ -38,7 +38,7 @@ const all: Journey[] = options.measure
       ...LEAD,
       ...OPERATING,
     ];
-const leftOut = options.daily ? [...EDGES, ...VALUES, ...RIGHTS, ...OPERATING] : [];
+const leftOut = options.daily ? [...EDGES, ...VALUES, ...RIGHTS, ...LEAD, ...OPERATING] : [];
 const journeys = all.filter((one) => !leftOut.includes(one) && new RegExp(options.only).test(one[0]));
 if (journeys.length === 0) throw new Error(`No journey has ${options.only} in its name.`);
 

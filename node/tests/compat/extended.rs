@@ -355,3 +355,29 @@ fn openssl_and_pkilint_accept_certificates_of_every_kind_of_key() {
 fn certificates_keys_issuers_and_tokens_roll_over_for_years() {
     run_alone("years.py");
 }
+
+#[test]
+fn bao_joins_nodes_by_key_shares_and_by_the_seal() {
+    run(&["forming.py joins"]);
+}
+
+#[test]
+fn an_application_does_not_notice_the_manuals_move_from_openbao() {
+    run_alone("../manual/moving.py openbao");
+}
+
+/// From moto, and from the APIs of Google and Azure of a second cluster.
+#[test]
+fn the_secrets_of_aws_google_and_azure_are_imported_with_their_versions() {
+    run(&["importing_clouds.py"]);
+}
+
+#[test]
+fn services_talk_mutual_tls_through_ten_renewals_and_agents_replace_what_is_revoked() {
+    run(&["pki_agent.py"]);
+}
+
+#[test]
+fn an_import_keeps_what_policies_and_ids_mean_and_names_what_stays_behind() {
+    run(&["import_meanings.py"]);
+}
