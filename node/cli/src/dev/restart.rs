@@ -7,7 +7,7 @@ use conclave_toolkit::failure::Failure;
 use super::Dev;
 use super::api::{self, Health};
 use super::bootstrap::{await_members, copy_authority};
-use super::cluster_file::{ClusterFile, Node};
+use super::cluster_file::ClusterFile;
 use super::process::{FirstStart, Servers};
 
 pub async fn run(
@@ -24,9 +24,7 @@ pub async fn run(
     }
     // Saved now, so that `--stop` finds the processes even if the rest fails.
     file.save(folder)?;
-    for node in &file.nodes {
-        unseal(node, &file, &api::authority_of(node), servers).await?;
-    }
+    unseal(&file, servers).await?;
     let first = file.nodes.first().ok_or_else(|| Failure::local("cluster.json lists no nodes"))?;
     // The CA may have been renewed since it was copied, or be renewed now.
     let ca_cert = api::authority_of(first);
@@ -59,21 +57,21 @@ fn check_same(dev: &Dev, file: &ClusterFile) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Unseals a node with the stored keys, unless a peer has done so.
-async fn unseal(
-    node: &Node,
-    file: &ClusterFile,
-    ca_cert: &Path,
-    servers: &mut Servers,
-) -> Result<(), Failure> {
-    let mut health = Health::Unreachable;
-    api::wait_until(&format!("{} answers", node.id), &file.nodes, servers, async || {
-        health = api::health(node, ca_cert).await;
-        matches!(health, Health::Serving | Health::Sealed)
-    })
-    .await?;
-    if health == Health::Sealed {
-        api::unseal(&api::client(node, ca_cert, None)?, &file.unseal_keys).await?;
+/// Unseals the nodes with the stored keys, unless a peer has done so.
+async fn unseal(file: &ClusterFile, servers: &mut Servers) -> Result<(), Failure> {
+    let mut refusals = Vec::new();
+    for node in &file.nodes {
+        let (ca_cert, mut health) = (api::authority_of(node), Health::Unreachable);
+        api::wait_until(&format!("{} answers", node.id), &file.nodes, servers, async || {
+            health = api::health(node, &ca_cert).await;
+            matches!(health, Health::Serving | Health::Sealed)
+        })
+        .await?;
+        if health == Health::Sealed {
+            refusals.extend(api::unseal(&api::client(node, &ca_cert, None)?, &file.unseal_keys).await.err());
+        }
     }
-    Ok(())
+    // A node that waits to be readmitted takes no keys. The others unseal it afterwards.
+    let is_any_unsealed = refusals.len() < file.nodes.len();
+    refusals.pop().filter(|_| !is_any_unsealed).map_or(Ok(()), Err)
 }
