@@ -24,6 +24,8 @@ pub enum Failure {
     /// disabled. The response does not say which, so that a client that found a token does not learn where it
     /// could be used.
     TokenNotValid,
+    /// The token does not work without a leader, and no other can be had.
+    NoTokenForOutage,
     /// The token's policies do not allow it. The message must not depend on whether anything exists at the
     /// path.
     NotAllowed {
@@ -122,6 +124,7 @@ impl Failure {
             | Self::Denied
             | Self::NoToken
             | Self::TokenNotValid
+            | Self::NoTokenForOutage
             | Self::NotAllowed { .. }
             | Self::NoMountToSee { .. } => 403,
             Self::Rule(Error::NotFound) | Self::NoRoute { .. } => 404,
@@ -173,6 +176,7 @@ impl Failure {
                 | Self::Denied
                 | Self::NoToken
                 | Self::TokenNotValid
+                | Self::NoTokenForOutage
                 | Self::NotAllowed { .. }
         )
     }
@@ -183,7 +187,7 @@ impl Failure {
         let message = match self {
             Self::Rule(Error::NotFound) => return Vec::new(),
             Self::Forwarded { messages, .. } => return messages.clone(),
-            Self::NoToken | Self::TokenNotValid | Self::NotAllowed { .. } => {
+            Self::NoToken | Self::TokenNotValid | Self::NoTokenForOutage | Self::NotAllowed { .. } => {
                 return vec![DENIED.to_owned(), self.help()];
             }
             Self::Rule(Error::LeaseQuota { path, .. }) => {
@@ -285,6 +289,9 @@ impl Failure {
                 // Vault Agent logs in again only when it finds the first two words.
                 "invalid token: it has expired, was revoked, or is not valid here: log in again".to_owned()
             }
+            Self::NoTokenForOutage => "nobody can log in without a leader: set VAULT_TOKEN to a token that was valid when this \
+                 node last had one, and has no limit of uses. If there is none, use 'conclave operator recover'"
+                .to_owned(),
             Self::NotAllowed { advice: Some(advice), .. } => format!("{NOT_ALLOWED}: {advice}"),
             Self::NotAllowed { operation, path, advice: None } => {
                 let flag = match operation {

@@ -11,10 +11,8 @@ use crate::backup::slot;
 use crate::cluster::Cluster;
 use crate::formation::progress::Progress;
 use crate::node::Node;
+use crate::raft::Role;
 use crate::raft::membership::guard::SYNC_HUNG;
-
-const IN_PROMOTION: &str = "for the promotion of its zone to complete or be given up. Start all nodes of the zone. If the \
-    old site is still gone, repeat 'conclave operator site promote'";
 
 /// Why a node cannot serve.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -145,9 +143,10 @@ fn own_problems(node: &Node) -> Vec<Problem> {
     if cluster.seal.is_sealed() {
         problems.push(Problem::Sealed);
     }
-    problems.extend(without_leader(&cluster));
-    if !problems.is_empty() && epochs.is_in_promotion() {
-        problems.push(Problem::Waiting(IN_PROMOTION.to_owned()));
+    if let Some(problem) = without_leader(&cluster) {
+        let awaited = awaited_promotion(&cluster, &problem);
+        problems.push(problem);
+        problems.extend(awaited.map(|what| Problem::Waiting(what.to_owned())));
     }
     if is_restoring(&cluster) {
         problems.push(Problem::Restoring);
@@ -185,6 +184,21 @@ pub fn without_leader(cluster: &Cluster) -> Option<Problem> {
         }
     }
     Some(Problem::NoLeader { disk_hangs: cluster.sync_latency() >= SYNC_HUNG })
+}
+
+/// What a node of a second site waits for, while it has this problem instead of a leader.
+fn awaited_promotion(cluster: &Cluster, problem: &Problem) -> Option<&'static str> {
+    if cluster.raft().roster().epochs.is_in_promotion() {
+        return Some(
+            "for the promotion of its zone, which has begun. If this lasts a minute, start all nodes of the zone, and \
+             repeat 'conclave operator site promote'",
+        );
+    }
+    let zone = cluster.node(cluster.node_id)?.zone;
+    let votes =
+        cluster.members().iter().any(|member| member.role != Role::Learner && member.node.zone == zone);
+    (matches!(problem, Problem::NoMajority { reached: 0, .. }) && !zone.is_empty() && !votes)
+        .then_some("for the voters to return or, if their site is lost, for 'conclave operator site promote'")
 }
 
 pub fn lacks_majority(cluster: &Cluster) -> bool {

@@ -31,10 +31,14 @@ impl Service {
         if let Some(bound) = age_max {
             age(&cluster, bound)?;
         }
-        match plan::authorize(&cluster, call)? {
-            (None, verdict) => verdict,
+        match plan::authorize(&cluster, call) {
+            Ok((Some(_), _)) | Err(Failure::NoToken | Failure::TokenNotValid) if age_max.is_none() => {
+                Err(Failure::NoTokenForOutage)
+            }
             // The token has limited uses, and without a leader this use cannot be counted.
-            (Some(_), _) => Err(Failure::NoLeader { waited }),
+            Ok((Some(_), _)) => Err(Failure::NoLeader { waited }),
+            Ok((None, verdict)) => verdict,
+            Err(failure) => Err(failure),
         }
     }
 

@@ -90,7 +90,12 @@ async fn the_second_site_goes_on_and_the_first_returns_as_the_second() {
     cluster.kill(1).await;
     cluster.kill(2).await;
     tokio::time::sleep(TOKEN_LIFE).await;
-    cluster.call_as(0, &ended, "POST", PROMOTE, json!({ "zone": "a" })).await.expect(403);
+    eventually("the node names the way out", async || {
+        cluster.call(0, "GET", "sys/health", Value::Null).await.text.contains("site promote")
+    })
+    .await;
+    let refusal = cluster.call_as(0, &ended, "POST", PROMOTE, json!({ "zone": "a" })).await.expect(403);
+    assert!(refusal.errors().contains("operator recover"), "{}", refusal.text);
     let back = cluster.call_as(0, &ending, "POST", PROMOTE, json!({ "zone": "a" })).await.expect(200).json();
     assert_eq!(back["data"]["epoch"], 2);
     cluster.call_as(0, &ending, "POST", PROMOTE, json!({ "zone": "a" })).await.expect(403);

@@ -39,7 +39,7 @@ fn render(data: &Value) -> String {
     }
     format!(
         "Success! Zone {zone} is promoted, with the voters {voters}.\n{extent}\n\
-         A promotion holds the cluster's revocations and rotations. Once the old site is off or fenced, run 'conclave operator activate'.\n\
-         Its nodes come back by themselves, as non-voters. 'conclave operator site lost' then lists what only they had.\n"
+         The old site's nodes come back by themselves, as non-voters. 'conclave operator site lost' then lists what only they had.\n\
+         Revocations and rotations wait for 'conclave operator activate'. Run it after that, or once the old site is surely off.\n"
     )
 }
