@@ -27,7 +27,7 @@ use conclave_kernel::hold::Hold;
 use conclave_kernel::view::{Cursor, Folder, OpenValue, ReadFolder, Record, Stamp, Value, ViewError};
 use conclave_kernel::{Barrier, Context, Error, View};
 use conclave_proto::log::Txn;
-use conclave_proto::peer::{ProposeRequest, StatusResponse};
+use conclave_proto::peer::{ProposeRequest, Reason, StatusResponse};
 use conclave_proto::txn::Outcome;
 use conclave_storage::types::{Node as Address, RaftMetrics};
 use conclave_storage::{Opened, StateReader, StateView, StorageError};
@@ -483,6 +483,15 @@ impl Cluster {
         contact.map(|contact| contact.heavy_callers).unwrap_or_default()
     }
 
+    /// Why this node cannot serve, as of its last round of contacts, but for an outage that has ended since.
+    pub fn own_reasons(&self) -> Vec<Reason> {
+        let mut reasons = self.contacts.own_reasons();
+        if !self.is_cut_off() {
+            reasons.retain(|why| !["no_majority", "no_leader", "waiting"].contains(&why.code.as_str()));
+        }
+        reasons
+    }
+
     /// This node's own status.
     pub fn own_status(&self) -> Result<StatusResponse, StorageError> {
         let raft = self.raft_metrics();
@@ -502,7 +511,7 @@ impl Cluster {
             contacts: self.contacts.to_report(),
             storage_format: *conclave_storage::format::READ.end(),
             adopted_format: self.format.get(),
-            reasons: self.contacts.own_reasons(),
+            reasons: self.own_reasons(),
             sync_latency_us: Some(self.sync_latency().as_micros() as u64),
         })
     }

@@ -181,7 +181,7 @@ impl Contacts {
         *self.own_reasons.lock() = reasons;
     }
 
-    pub fn own_reasons(&self) -> Vec<Reason> {
+    pub(super) fn own_reasons(&self) -> Vec<Reason> {
         self.own_reasons.lock().clone()
     }
 

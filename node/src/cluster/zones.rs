@@ -15,6 +15,9 @@ pub struct Zone {
     pub non_voters: Vec<String>,
     /// The voters elsewhere that work now are a majority. Spares do not count: it takes a majority to give them a vote.
     pub survives_loss: bool,
+    /// How many of its members work now.
+    #[serde(skip)]
+    pub working: usize,
 }
 
 impl Cluster {
@@ -42,12 +45,13 @@ fn zones_of(members: &[Member], quorum_sets: &[BTreeSet<u64>], works: impl Fn(u6
         quorum_sets.iter().all(|set| set.intersection(&left).count() > set.len() / 2)
     };
     let mut zones = BTreeMap::new();
-    for Member { node, role, .. } in members.iter().filter(|member| !member.node.zone.is_empty()) {
+    for Member { node_id, node, role, .. } in members.iter().filter(|member| !member.node.zone.is_empty()) {
         let zone = zones.entry(&node.zone).or_insert_with(|| Zone {
             name: node.zone.clone(),
             survives_loss: survives_loss(&node.zone),
             ..Zone::default()
         });
+        zone.working += usize::from(works(*node_id));
         let names = if *role == Role::Learner { &mut zone.non_voters } else { &mut zone.voters };
         names.push(node.name.clone());
     }

@@ -99,7 +99,8 @@ fn render(members: &Value) -> String {
         let lag = member["lag_ms"].as_u64().map_or("n/a".to_owned(), |ms| format!("{}s", ms / 1000));
         [id, api, cluster, role, zone(member).unwrap_or("n/a").to_owned(), lag, status]
     };
-    let rows: Vec<_> = rows.into_iter().zip(items(members)).map(widened).collect();
+    let mut rows: Vec<_> = rows.into_iter().zip(items(members)).map(widened).collect();
+    rows.sort_by_cached_key(|[id, .., zone, _, _]| (zone.clone(), id.clone()));
     table::columns(["Node", "API Address", "Cluster Address", "Role", "Zone", "Lag", "Status"], &rows)
 }
 
@@ -197,8 +198,8 @@ mod tests {
                    "role": role, "suffrage": suffrage, "zone": zone, "lag_ms": lag_ms})
         };
         let members = json!([
-            member("leader", "non-voter", "a", Some(0)),
             member("learner", "voter", "b", Some(12_003)),
+            member("leader", "non-voter", "a", Some(0)),
             member("learner", "spare", "", None),
         ]);
         let expect = "\

@@ -290,7 +290,7 @@ pub fn members(cluster: &Cluster) -> Value {
         let dead = contact.as_ref().filter(|contact| contact.is_dead());
         let (sealed, reasons) = match &contact {
             _ if member.node_id == cluster.node_id => {
-                (Some(cluster.seal.is_sealed()), Some(cluster.contacts.own_reasons()))
+                (Some(cluster.seal.is_sealed()), Some(cluster.own_reasons()))
             }
             Some(contact) if contact.was_heard && dead.is_none() => {
                 (Some(contact.sealed), Some(contact.reasons.clone()))

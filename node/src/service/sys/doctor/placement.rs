@@ -36,7 +36,13 @@ fn of_loss(zone: &Zone, all: &[Zone]) -> Option<Finding> {
     let problem = format!("The cluster would not survive the loss of zone {}", zone.name);
     let second = all.iter().filter(|other| other.name != zone.name && other.voters.is_empty());
     let has_all_votes = all.iter().all(|other| other.name == zone.name || other.voters.is_empty());
-    Some(match second.max_by_key(|other| other.non_voters.len()).filter(|_| has_all_votes) {
+    let has_majority = |other: &Zone| other.working > other.non_voters.len() / 2;
+    Some(match second.max_by_key(|other| (has_majority(other), other.working)).filter(|_| has_all_votes) {
+        Some(second) if !has_majority(second) => Finding::new(
+            "zone-loss",
+            format!("{problem}: too few nodes of zone {} answer for a promotion", second.name),
+            "Start them, or repair their link",
+        ),
         Some(second) => Finding::new(
             "two-sites",
             format!("{problem} by itself: an operator would have to promote zone {}", second.name),
@@ -82,7 +88,7 @@ mod tests {
 
     fn zone(name: &str, voters: usize, survives_loss: bool) -> Zone {
         let (voters, non_voters) = (vec![String::new(); voters], vec![String::new()]);
-        Zone { name: name.to_owned(), voters, non_voters, survives_loss }
+        Zone { name: name.to_owned(), voters, non_voters, survives_loss, working: 1 }
     }
 
     #[test]
@@ -92,6 +98,7 @@ mod tests {
         };
         assert_eq!(codes(&[zone("a", 3, false), zone("b", 0, true)]), ["two-sites"]);
         assert_eq!(codes(&[zone("a", 2, false), zone("b", 1, true), zone("c", 0, true)]), ["zone-loss"]);
+        assert_eq!(codes(&[zone("a", 3, false), Zone { working: 0, ..zone("b", 0, true) }]), ["zone-loss"]);
         assert_eq!(codes(&[zone("a", 3, false)]), ["zone-loss"]);
     }
 
