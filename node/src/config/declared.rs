@@ -218,7 +218,12 @@ impl Declared {
             self.vaults.node_name = Some(name);
         }
         self.retry_join.extend(block.blocks("retry_join")?);
-        self.vaults.zone = filled(&mut block, "autopilot_redundancy_zone")?.or(self.vaults.zone.take());
+        if let Some(zone) = filled(&mut block, "autopilot_redundancy_zone")? {
+            if !super::is_zone(zone.trim()) {
+                return Err(block.error("autopilot_redundancy_zone", super::ZONE_SYNTAX));
+            }
+            self.vaults.zone = Some(zone);
+        }
         self.non_voter = block.flag("retry_join_as_non_voter")?.unwrap_or(self.non_voter);
         self.add_addresses(&mut block)?;
         block.warn_of(UNUSED_OF_STORAGE, "it has no effect in Conclave", &mut self.warnings);

@@ -293,4 +293,6 @@ fn zone_and_suffrage_are_read_by_our_names_and_by_vaults() {
     );
     assert!(placed(vaults, &["-spare"]).unwrap_err().to_string().contains("only one"));
     assert!(placed(vaults, &["-zone=a b"]).unwrap_err().to_string().contains(ZONE_SYNTAX));
+    let error = with_file(&vaults.replace("\"b\"", "\"zones/b\""), &[]).unwrap_err().to_string();
+    assert!(error.contains("autopilot_redundancy_zone"), "{error}");
 }

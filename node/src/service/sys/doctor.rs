@@ -139,7 +139,8 @@ fn of_voters(voters: usize) -> Option<Finding> {
         }
         _ => return None,
     };
-    let remedy = "Add nodes until there are three or five. This prints the command for a new node";
+    let remedy = "Add nodes, or promote non-voters with 'conclave operator raft promote', until three or five vote. \
+                  This prints the command for a new node";
     Some(Finding::new("voters", problem, remedy).with_command("conclave join-token"))
 }
 
