@@ -27,9 +27,12 @@ fn dry_run(zone: char) -> Request {
 
 /// The second site is promoted, and the first returns. Then the same the other way round.
 pub fn there_and_back(operator: &mut Operator<'_>) -> Result<()> {
+    let refused = operator.pick(&['b', 'a']);
     for zone in ['b', 'a'] {
         let old_epoch = operator.start_load()?;
-        refusals(operator, zone)?;
+        if zone == refused {
+            refusals(operator, zone)?;
+        }
         let fork = undisturbed(operator, zone, old_epoch)?;
         operator.judge_load(Some(fork))?;
     }

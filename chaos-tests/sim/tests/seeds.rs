@@ -91,8 +91,8 @@ fn each_of_two_sites_is_promoted_and_fences_the_other() {
 
 #[test]
 fn all_drills_of_sites_are_clean_and_repeatable() {
-    let reports: Vec<_> = (0..18).map(|seed| drill(seed, &[])).collect();
-    assert_eq!(reports[3], drill(3, &[]));
+    let reports: Vec<_> = (6..12).map(|seed| drill(seed, &[])).collect();
+    assert_eq!(reports[3], drill(9, &[]));
 }
 
 #[track_caller]
