@@ -196,6 +196,7 @@ async fn broken(
         Some(_) => Disks::plain(net.nodes(), folder)?,
         // An image would keep the paths of deleted audit logs.
         None if settings.is_soak => Disks::plain(net.nodes(), folder)?,
+        None if settings.drill.is_some() && settings.points.is_empty() => Disks::plain(net.nodes(), folder)?,
         None if settings.kinds.contains(&Kind::WriteFlood) => {
             Disks::of_size(net.run(), net.nodes(), folder, disk::LARGE_IMAGE_BYTES).await?
         }
