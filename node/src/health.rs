@@ -12,7 +12,7 @@ use crate::cluster::Cluster;
 use crate::formation::progress::Progress;
 use crate::node::Node;
 use crate::raft::Role;
-use crate::raft::membership::guard::SYNC_HUNG;
+use crate::raft::membership::guard::{DISK_FULL, SYNC_HUNG};
 
 /// Why a node cannot serve.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,7 +62,7 @@ impl Problem {
             Self::NoLeader { .. } => "no_leader",
             Self::Restoring => "restoring",
             Self::AuditBlocked => "audit_blocked",
-            Self::DiskFull => "disk_full",
+            Self::DiskFull => DISK_FULL,
             Self::Initializing(_) => "initializing",
             Self::Waiting(_) => "waiting",
         }

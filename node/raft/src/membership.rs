@@ -106,7 +106,7 @@ pub struct Membership {
     /// Held during a change: the next one begins when it is committed.
     changing: Arc<Mutex<()>>,
     handing_over: Arc<Mutex<()>>,
-    leader_zone: Arc<parking_lot::Mutex<String>>,
+    preferred: Arc<parking_lot::Mutex<BTreeSet<u64>>>,
     lease: Arc<LeaderLease>,
     grants: Arc<Grants>,
     peers: Peers,
@@ -125,7 +125,7 @@ impl Membership {
             proposer,
             changing: Arc::default(),
             handing_over: Arc::default(),
-            leader_zone: Arc::default(),
+            preferred: Arc::default(),
         }
     }
 

@@ -10,10 +10,10 @@ use conclave_storage::types::Suffrage;
 use tokio::time::Instant;
 
 use crate::cluster::Cluster;
-use crate::raft::membership::guard::STATUS_TIMEOUT;
+use crate::raft::membership::guard::{STATUS_TIMEOUT, is_disk_full};
 use crate::raft::membership::placement::spare_for;
 use crate::raft::{Member, MembershipError, Role};
-use crate::service::sys::autopilot::Settings;
+use crate::service::sys::autopilot::{Settings, members_in};
 use crate::service::sys::membership;
 use crate::service::write::AttemptError;
 
@@ -31,7 +31,7 @@ pub async fn run(cluster: Arc<Cluster>) {
         tokio::time::sleep(PAUSE).await;
         if cluster.leader() != Some(cluster.node_id) || crate::health::lacks_majority(&cluster) {
             (leads_since, healthy_since) = (Instant::now(), BTreeMap::new());
-            cluster.membership.prefer_leaders_in("");
+            cluster.membership.prefer_leaders(BTreeSet::new());
             continue;
         }
         if let Err(error) = cluster.membership.complete().await {
@@ -41,7 +41,7 @@ pub async fn run(cluster: Arc<Cluster>) {
             tracing::debug!(%error, "autopilot's settings cannot be read");
             Settings::unread()
         });
-        cluster.membership.prefer_leaders_in(&settings.leader_zone);
+        cluster.membership.prefer_leaders(candidates_in(&cluster, &settings.leader_zone));
         for member in cluster.members() {
             let since = healthy_since.remove(&member.node_id).unwrap_or_else(Instant::now);
             if let Some(silent) = dead_for(&cluster, &member) {
@@ -68,6 +68,12 @@ pub async fn run(cluster: Arc<Cluster>) {
             tracing::debug!(%error, "a voter was not demoted yet");
         }
     }
+}
+
+/// The members of the zone that should lead, but for those with a full disk.
+fn candidates_in(cluster: &Cluster, zone: &str) -> BTreeSet<u64> {
+    let has_room = |id: &u64| cluster.contacts.of(*id).is_none_or(|contact| !is_disk_full(&contact.reasons));
+    members_in(cluster, zone).iter().flatten().map(|member| member.node_id).filter(has_room).collect()
 }
 
 /// For how long a member has been silent, if it counts as dead.

@@ -10,6 +10,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::harness::{Cluster, eventually};
+use super::zones::assert_refused;
 
 /// Room for a node that has just joined, with the space that RocksDB takes ahead.
 const DISK_MIB: u32 = 160;
@@ -182,6 +183,21 @@ async fn a_node_without_space_reports_it_before_it_ends_and_no_other_does() {
     }
     disk.empty();
     cluster.wait_for_health(2, &[200, 429]).await;
+}
+
+#[tokio::test]
+async fn a_node_without_space_gets_no_vote() {
+    let Some(disk) = SmallDisk::mount() else { return };
+    let cluster = cluster_with(&disk.folder.path().join("data")).await;
+    let n3 = json!({ "server_id": "n3" });
+    cluster.call(0, "POST", "sys/storage/raft/demote", n3.clone()).await.expect(204);
+    disk.fill();
+    eventually("autopilot finds it unhealthy", async || {
+        let state = cluster.call(0, "GET", "sys/storage/raft/autopilot/state", Value::Null).await.json();
+        state["data"]["servers"]["n3"]["healthy"] == false
+    })
+    .await;
+    assert_refused(cluster.call(0, "POST", "sys/storage/raft/promote", n3).await, 503, "n3 has a full disk");
 }
 
 #[tokio::test]

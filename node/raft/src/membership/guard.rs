@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use conclave_faults::{Bug, planted};
 use conclave_proto::log::Txn;
-use conclave_proto::peer::StatusResponse;
+use conclave_proto::peer::{Reason, StatusResponse};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver as _;
@@ -33,6 +33,14 @@ pub fn sync_latency(status: &StatusResponse) -> Option<Duration> {
     status.sync_latency_us.map(Duration::from_micros)
 }
 
+/// The code by which a member reports that its disk is full.
+pub const DISK_FULL: &str = "disk_full";
+
+/// Such a member may store a few more entries, and then stops.
+pub fn is_disk_full(reasons: &[Reason]) -> bool {
+    reasons.iter().any(|why| why.code == DISK_FULL)
+}
+
 /// Why the cluster cannot depend on a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Unfit {
@@ -40,6 +48,8 @@ pub enum Unfit {
     Silent,
     #[error("has a disk that hangs")]
     DiskHangs,
+    #[error("has a full disk")]
+    DiskFull,
     #[error("does not store new log entries (its disk hangs, or it is far behind)")]
     Behind,
     #[error("is sealed")]
@@ -84,7 +94,11 @@ impl Membership {
         });
         let examine = |node_id: u64| async move {
             if node_id != self.node_id {
-                self.ask(node_id).await.map_err(|why| (node_id, why))?;
+                let status = self.ask(node_id).await.map_err(|why| (node_id, why))?;
+                // Voters with full disks must be able to admit their replacements.
+                if is_disk_full(&status.reasons) && !self.voters().contains(&node_id) {
+                    return Err((node_id, Unfit::DiskFull));
+                }
             }
             self.stores(node_id, Some(index), deadline).await.map(|()| node_id).map_err(|why| (node_id, why))
         };
@@ -128,7 +142,7 @@ impl Membership {
             if status.sealed {
                 return Err((node_id, Unfit::Sealed));
             }
-            if sync_latency(&status) >= Some(SYNC_SLOW) {
+            if sync_latency(&status) >= Some(SYNC_SLOW) || is_disk_full(&status.reasons) {
                 sleep(HEAD_START).await;
             }
             self.stores(node_id, furthest, deadline).await.map(|()| node_id).map_err(|why| (node_id, why))

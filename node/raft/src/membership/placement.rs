@@ -84,17 +84,14 @@ impl Membership {
         Ok(())
     }
 
-    /// While this node leads outside `zone`, it hands over to a voter there that is as fit as itself. Empty: any zone will do.
-    pub fn prefer_leaders_in(&self, zone: &str) {
-        zone.clone_into(&mut self.leader_zone.lock());
+    /// While this node leads and is none of these, it hands over to one that is as fit as itself.
+    pub fn prefer_leaders(&self, node_ids: BTreeSet<u64>) {
+        *self.preferred.lock() = node_ids;
     }
 
     pub(crate) fn preferred_leaders(&self) -> BTreeSet<u64> {
-        let zone = self.leader_zone.lock().clone();
-        if zone.is_empty() {
-            return BTreeSet::new();
-        }
-        self.ids_where(|node| node.zone == zone && node.suffrage.is_voter())
+        let meant = self.meant_voters();
+        &*self.preferred.lock() & &meant
     }
 
     pub(super) fn is_meant_to_vote(&self, node_id: u64) -> bool {
@@ -102,11 +99,8 @@ impl Membership {
     }
 
     fn meant_voters(&self) -> BTreeSet<u64> {
-        self.ids_where(|node| node.suffrage.is_voter())
-    }
-
-    fn ids_where(&self, holds: impl Fn(&Node) -> bool) -> BTreeSet<u64> {
-        self.members().iter().filter(|member| holds(&member.node)).map(|member| member.node_id).collect()
+        let meant = self.members().into_iter().filter(|member| member.node.suffrage.is_voter());
+        meant.map(|member| member.node_id).collect()
     }
 }
 

@@ -17,7 +17,7 @@ use super::membership::{role_name, with_zone};
 use super::registry::Registry;
 use crate::cluster::Cluster;
 use crate::envelope::Shape;
-use crate::raft::membership::guard::{STATUS_TIMEOUT, SYNC_HUNG, sync_latency};
+use crate::raft::membership::guard::{STATUS_TIMEOUT, SYNC_HUNG, is_disk_full, sync_latency};
 use crate::raft::{Member, Role};
 use crate::service::answer::Answer;
 
@@ -79,6 +79,7 @@ impl Settings {
     pub fn is_healthy(&self, member: &Member, status: Option<&StatusResponse>, last_index: u64) -> bool {
         status.is_some_and(|status| {
             sync_latency(status) < Some(SYNC_HUNG)
+                && !is_disk_full(&status.reasons)
                 && member.last_contact <= Some(Duration::from_secs(self.last_contact_s))
                 && last_index.saturating_sub(status.last_log_index) <= self.max_trailing_logs
         })
@@ -240,8 +241,7 @@ fn server_state(member: &Member, status: Option<&StatusResponse>, healthy: bool)
         "version": status.map_or("", |status| status.version.as_str()),
         "node_type": match member.node.suffrage {
             _ if votes => "voter",
-            Suffrage::Voter => "non-voter",
-            Suffrage::NonVoter => "read-replica",
+            Suffrage::Voter | Suffrage::NonVoter => "non-voter",
             Suffrage::Spare => "zone-standby",
         },
     })
