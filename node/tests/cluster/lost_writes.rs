@@ -112,7 +112,8 @@ async fn what_only_the_old_site_has_is_listed_fetched_and_dropped() {
     let report = run(&cluster, &format!("operator snapshot restore -dry-run -format=json {file}")).await;
     assert!(report.contains("has not seen what happened"), "{report}");
 
-    run(&cluster, "operator site lost -drop").await;
+    Person::new(&cluster).run_as_root(NEW, "operator site lost -drop").await.expect(1);
+    run(&cluster, "operator site lost -drop -yes").await;
     assert!(run(&cluster, "operator site lost").await.starts_with("No member keeps"));
 }
 

@@ -46,17 +46,19 @@ pub async fn run(args: Lost, session: &Session) -> Result<Report, Failure> {
         .map(|one| format!("It is not known what {} has: {}", cell(&one["node"]), cell(&one["error"])))
         .collect();
     let Some(&best) = named.first() else { return nothing(&args, all, &warnings) };
-    let (chosen, others): (Vec<_>, Vec<_>) = named.into_iter().partition(|one| one["epoch"] == best["epoch"]);
-    let is_unsure = !warnings.is_empty() || others.iter().any(|one| !one["error"].is_null());
+    let (chosen, mut others): (Vec<_>, Vec<_>) =
+        named.into_iter().partition(|one| one["epoch"] == best["epoch"]);
+    let is_unsure = !warnings.is_empty() || !others.is_empty();
+    others.dedup_by(|one, before| !one["epoch"].is_null() && one["epoch"] == before["epoch"]);
     warnings.extend(others.into_iter().map(|one| match one["error"].is_null() {
-        true => format!("There is also data from before an earlier promotion: {}", flags(one)),
+        true => format!("There is also data of an earlier epoch, with other changes: {}", flags(one)),
         false => format!("Left out {}, which may have more: {}", flags(one), cell(&one["error"])),
     }));
-    // What is unknown may be the last promotion's data, and `chosen` that of an earlier one.
+    // Else `chosen` may not be what was listed: now, or when the command is repeated.
     if args.drop && is_unsure && args.node.is_none() && args.folder.is_none() {
         let known: Vec<_> = chosen.into_iter().map(flags).collect();
         return Err(Failure::refused(format!(
-            "nothing was deleted. {}\nTry again later, or name one of these:\n{}",
+            "nothing was deleted. {}\nName the data to delete:\n{}",
             warnings.join("\n"),
             known.join("\n")
         )));
@@ -125,6 +127,7 @@ async fn list(folder: &Value, holder: &Client, overview: &Value) -> Result<Repor
         let both = if row["changed_here"] == true { " [also changed here]" } else { "" };
         let change = format!("{}{both}", cell(&row["change"]));
         [
+            cell(&row["class"]),
             cell(&row["type"]),
             cell(&row["path"]),
             change,
@@ -138,8 +141,11 @@ async fn list(folder: &Value, holder: &Client, overview: &Value) -> Result<Repor
     } else {
         "No change was found that this cluster lacks."
     };
-    let table =
-        pages.table(["Type", "Path or ID", "At the Old Site", "Time", "By", "What to Do"], cells, empty);
+    let table = pages.table(
+        ["Class", "Type", "Path or ID", "At the Old Site", "Time", "By", "What to Do"],
+        cells,
+        empty,
+    );
     let mut shown = format!(
         "The data of {} ({}) reaches until {}.\n\n{table}",
         cell(&folder["node"]),
@@ -148,7 +154,8 @@ async fn list(folder: &Value, holder: &Client, overview: &Value) -> Result<Repor
     );
     if !pages.rows().is_empty() {
         shown.push_str(
-            "\nNothing is merged by itself. To get FILE, add -save=FILE. List again after the commands; when you are done, add -drop.\n",
+            "\nNothing is merged by itself. To get FILE, add -save=FILE. List again after the commands; when you are done, add -drop.\n\
+             A secret that exists here is restored beside itself: 'conclave kv cp -overwrite' then makes that value the current one.\n",
         );
     }
     Ok(pages.report(shown))
@@ -158,6 +165,11 @@ async fn drop_all(folders: &[&Value], yes: bool, client: &Client) -> Result<Repo
     let names: Vec<_> =
         folders.iter().map(|one| format!("{} ({})", cell(&one["node"]), cell(&one["folder"]))).collect();
     let names = names.join(", ");
+    if !yes && !terminal::asks(yes) {
+        return Err(Failure::usage(format!(
+            "the data of {names} may have the only copy of writes and keys: add -yes to delete it"
+        )));
+    }
     terminal::confirm(
         &format!("Delete the data of {names} for good, with all writes and keys that only it has?"),
         yes,

@@ -29,10 +29,10 @@ const PATH_UNDO: &str = "sys/storage/raft/snapshot-undo";
 const COMPARING: &str = "Comparing with the present state";
 const HELD: &str = "\n\n\
     This cluster is held. It serves, but revocations of restored leases, scheduled rotations and scheduled\n\
-    backups wait, so that it does no harm to the cluster that made the backup. If that one is gone and this\n\
-    one takes its place, run 'conclave operator activate'.\n\n\
-    A backup has no audit devices, backup schedules or alert settings, so they did not come back. Set them\n\
-    up again, unless the nodes' configuration files have them.";
+    backups wait, so that it does no harm to the cluster or site that it comes from. If that one is gone and\n\
+    this one takes its place, run 'conclave operator activate'.\n\n\
+    A backup has no audit devices, backup schedules or alert settings, so they did not come back. In a new\n\
+    cluster, set them up again, unless the nodes' configuration files have them.";
 
 #[derive(Subcommand)]
 pub enum Snapshot {

@@ -3,7 +3,7 @@
 
 use conclave_access::token::credentials::TOKEN;
 use conclave_kernel::backend::Class;
-use conclave_kernel::credential::{Credential, CredentialType, Selection};
+use conclave_kernel::credential::{Credential, CredentialType, Selection, revocation};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::scan::right_after;
 use conclave_kernel::shell::quoted;
@@ -11,7 +11,7 @@ use conclave_kernel::view::{Cursor, Record, ViewError};
 use conclave_kernel::{Context, Error, Mount, MountTable, View};
 use rand::CryptoRng;
 
-use super::{Category, Comparison, Guard, Loss, Mounts, Visit};
+use super::{Category, Comparison, Guard, Loss, Mounts, Visit, digest};
 use crate::credentials::Credentials;
 use crate::lease::credential::LEASE;
 
@@ -35,7 +35,7 @@ impl Comparison<'_, '_, '_> {
         // Eight bytes for each.
         let mut valid = Vec::new();
         self.each_valid(self.old, mounts.old, rng, &|_, _| Ok(true), &mut |kind, mount, one| {
-            valid.push(digest(kind, mount, &one))
+            valid.push(digest(&[kind.name, mount.uuid(), &one.id]))
         })?;
         valid.sort_unstable();
 
@@ -43,8 +43,11 @@ impl Comparison<'_, '_, '_> {
             Ok(!is_user(key) && (self.cut.was_deleted(key, record) || self.old.view.stamp(key)?.is_some()))
         };
         self.each_valid(self.present, mounts.present, rng, &was_there, &mut |kind, mount, one| {
-            if valid.binary_search(&digest(kind, mount, &one)).is_err() {
-                visit(ended(kind, one));
+            if valid.binary_search(&digest(&[kind.name, mount.uuid(), &one.id])).is_err() {
+                // If its record cannot be read, the comparison of records fails.
+                let was_leaked =
+                    matches!(revocation::load(self.old.view, self.old.barrier, &one.id), Ok(Some(_)));
+                visit(ended(kind, one, was_leaked));
             }
         })?;
 
@@ -81,14 +84,9 @@ impl Comparison<'_, '_, '_> {
     }
 }
 
-fn digest(kind: &CredentialType, mount: &Mount, credential: &Credential) -> [u8; 8] {
-    let hash = blake3::hash([kind.name, mount.uuid(), &credential.id].join("\0").as_bytes());
-    *hash.as_bytes().first_chunk().expect("a hash is longer")
-}
-
-pub(super) fn ended(kind: &CredentialType, credential: Credential) -> Loss {
+pub(super) fn ended(kind: &CredentialType, credential: Credential, was_leaked: bool) -> Loss {
     let command = match kind.name {
-        name if name == TOKEN.name => "token revoke -accessor",
+        name if name == TOKEN.name && !was_leaked => "token revoke -accessor",
         name if name == LEASE.name => "lease revoke",
         _ => "leaked -revoke",
     };

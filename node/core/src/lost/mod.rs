@@ -9,7 +9,7 @@ mod records;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use conclave_access::method::LoginMethods;
 use conclave_kernel::backend::{RecordIndex, RecordTypes};
@@ -123,6 +123,11 @@ impl Loss {
         }
     }
 
+    fn ended_id(&self) -> Option<[u8; 8]> {
+        let is_ended = self.category == Category::Revocation && matches!(self.guard, Guard::Credentials);
+        self.path.rsplit('/').next().filter(|_| is_ended).map(|id| digest(&[id]))
+    }
+
     pub fn to_json(&self) -> Value {
         json!({
             "class": self.category.name(),
@@ -166,9 +171,18 @@ impl Comparison<'_, '_, '_> {
         let mounts =
             Mounts { old: &old, present: &present, index: self.types.index(self.old.barrier, old.iter()) };
         self.each_mount(&mounts, visit);
-        self.each_record(&mounts, visit)?;
         self.each_setting(visit)?;
-        self.each_credential(&mounts, rng, visit)
+        // A credential that is listed as ended needs no second row for the record of its revocation.
+        let mut ended = HashSet::new();
+        self.each_credential(&mounts, rng, &mut |loss| {
+            ended.extend(loss.ended_id());
+            visit(loss);
+        })?;
+        self.each_record(&mounts, &mut |loss| {
+            if loss.ended_id().is_none_or(|id| !ended.contains(&id)) {
+                visit(loss);
+            }
+        })
     }
 
     /// The table is one record. If both sites have written it, it may not say which of them made a difference.
@@ -228,6 +242,11 @@ impl Comparison<'_, '_, '_> {
 }
 
 const REPEAT: &str = "repeat it here";
+
+/// Stands for a credential in memory.
+fn digest(parts: &[&str]) -> [u8; 8] {
+    *blake3::hash(parts.join("\0").as_bytes()).as_bytes().first_chunk().expect("a hash is longer")
+}
 
 fn same_mount<'t>(table: &'t MountTable, mount: &Mount) -> Option<&'t Mount> {
     table.iter().find(|other| other.uuid() == mount.uuid())

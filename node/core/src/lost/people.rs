@@ -15,13 +15,21 @@ impl Comparison<'_, '_, '_> {
                 Ok::<_, Error>(revocation::load(view, barrier, id)?.map(|one| one.made_ms > 0))
             });
         let with_made = old?;
-        if with_made <= present? {
+        // Nothing is made with a lease, whose ID is a path.
+        if with_made <= present? || id.contains('/') {
             return Ok(None);
         }
         let Some(person) = former::load(self.old.view, self.old.barrier, id)? else {
-            let (change, advice) =
-                ("ended, with all that was made with it", format!("conclave leaked -revoke {}", quoted(id)));
-            let loss = Loss::new(Category::Revocation, "credential", id.to_owned(), change, advice);
+            let advice = format!(
+                "try 'conclave leaked -revoke {id}'; for a batch token, give that command the token itself"
+            );
+            let loss = Loss::new(
+                Category::Revocation,
+                "credential",
+                id.to_owned(),
+                "ended, with all that was made with it",
+                advice,
+            );
             return Ok(Some(Loss { guard: Guard::Credentials, ..loss }));
         };
         let flag = if with_made == Some(true) { " -revoke-created" } else { "" };

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use conclave_access::identity::timed;
 use conclave_access::review::preview::Lookahead;
 use conclave_access::token;
 use conclave_kernel::backend::{Class, RecordRange};
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::object::{Object, Secrets};
-use conclave_kernel::restore::{DivergedSecret, Merge, SecretPair};
+use conclave_kernel::restore::{DivergedSecret, SecretPair};
 use conclave_kernel::scan::right_after;
 use conclave_kernel::shell::quoted;
 use conclave_kernel::view::Record;
@@ -38,6 +39,7 @@ const IMPLIED: &[Kind] =
 const LOGIN_SECRETS: &[(Kind, &str, &str)] =
     &[(Kind::UserpassUser, "hash", "password"), (Kind::AppRole, "role_id", "role ID")];
 
+const FROM_AUDIT: &str = "repeat it here: 'conclave audit query' finds the request";
 const TWO_KEYS: &str = "use it in a spare cluster that has restored FILE: here, no key is overwritten";
 
 /// A record that the old site has written or deleted. At least one state has it.
@@ -69,12 +71,13 @@ impl Comparison<'_, '_, '_> {
         for range in &mounts.index.ranges {
             let (row, realm) =
                 (range.row, Realm { types: self.types, table: mounts.old, mount: range.mount });
-            let is_credential =
-                matches!(row.class, Class::Credential(None, Merge::Intersection | Merge::Union));
+            // The table of credentials has the others.
+            let is_credential = matches!(row.class, Class::Credential(None, _))
+                && ![Kind::Token, Kind::Entity, Kind::TotpSecret].contains(&row.kind);
             if matches!(row.class, Class::Derived(_))
                 || IMPLIED.contains(&row.kind)
                 || SETTINGS.iter().any(|(kind, ..)| *kind == row.kind)
-                || (is_credential && row.kind != Kind::Token)
+                || is_credential
             {
                 continue;
             }
@@ -111,7 +114,7 @@ impl Comparison<'_, '_, '_> {
                 let is_repeated = self.open(pair).is_ok_and(|opened| opened.old == opened.present);
                 if !is_repeated {
                     visit(self.dated(
-                        Loss::new(Category::Object, noun, path.to_owned(), pair.change(), REPEAT),
+                        Loss::new(Category::Object, noun, path.to_owned(), pair.change(), FROM_AUDIT),
                         pair,
                     ));
                 }
@@ -121,6 +124,8 @@ impl Comparison<'_, '_, '_> {
         self.each_pair(&plain_key(Kind::TimedAccess), |pair| {
             let id = self.open(pair)?.path;
             let (category, change, advice) = match pair.old {
+                // Below it are the notes of what was read.
+                _ if pair.key != timed::key(self.old.barrier, &id) => return Ok(()),
                 None => (Category::Revocation, "ended", format!("conclave access cancel {}", quoted(&id))),
                 Some(_) => (Category::Credential, "approved", REPEAT.to_owned()),
             };
@@ -218,7 +223,7 @@ impl Comparison<'_, '_, '_> {
             (Kind::Revocation, _) => self.of_revocation(sealed_path)?,
             // The table of credentials leaves these out.
             (Kind::Token, _) if old.is_none() => token::credentials::root_token(self.present, sealed_path)?
-                .map(|root| credentials::ended(&token::credentials::TOKEN, root)),
+                .map(|root| credentials::ended(&token::credentials::TOKEN, root, false)),
             (Kind::Token, _) => None,
             (Kind::TotpSecret, _) if present.is_some() => Some(plain(Category::Revocation)),
             _ if matches!(row.class, Class::Revocation(_)) => {

@@ -257,9 +257,13 @@ impl<'a> Import<'a> {
 
     fn plan_keeping_keys(&self, ctx: &mut Context<'_>, is_foreign: bool) -> Result<Txn, Error> {
         let mut txn = self.plan_marker(RestoreMarker::content(self.target(), None));
-        if is_foreign || hold::is_cluster_held(ctx.view, ctx.barrier)? {
-            // Rewritten even if it exists: all that is restored now must be older than the hold.
+        if is_foreign {
             Hold::plan_after_restore(ctx, &mut txn)?;
+        } else if let Some(held) =
+            Hold::load(ctx.view, ctx.barrier)?.filter(|held| held.scope == hold::Scope::Cluster)
+        {
+            // All that is restored now must be older than the hold.
+            Hold { since_ms: ctx.now_ms, ..held }.put(ctx, &mut txn)?;
         }
         match kept_until_ms(ctx)? {
             Some(until_ms) => txn.put_until(kept_state_key(), ctx.now_ms.to_be_bytes().to_vec(), until_ms),
