@@ -54,6 +54,8 @@ pub enum Failure {
     Starting,
     AlreadyInitialized,
     Sealed,
+    /// This node has joined, and has nothing to unseal yet.
+    AwaitingState,
     /// A snapshot is being restored, or a restore was interrupted.
     Restoring,
     /// This node is not a member any more.
@@ -138,6 +140,7 @@ impl Failure {
             Self::NotInitialized
             | Self::Starting
             | Self::Sealed
+            | Self::AwaitingState
             | Self::NoLeader { .. }
             | Self::OutOfTime { .. }
             | Self::NoQuorum { .. }
@@ -221,6 +224,9 @@ impl Failure {
                 .to_owned(),
             Self::AlreadyInitialized => "Vault is already initialized".to_owned(),
             Self::Sealed => "Vault is sealed: this Conclave node needs 'conclave operator unseal'".to_owned(),
+            Self::AwaitingState => {
+                "Vault is sealed: this new node has not received the data yet: use another node".to_owned()
+            }
             Self::Fenced => "this node was removed from its cluster and no longer serves requests: use \
                              another node, or join it again with 'conclave join'"
                 .to_owned(),

@@ -146,7 +146,8 @@ impl Service {
             return Err(Failure::Fenced);
         }
         if cluster.seal.is_sealed() {
-            return Err(Failure::Sealed);
+            let is_empty = cluster.reader.applied_index() == 0;
+            return Err(if is_empty { Failure::AwaitingState } else { Failure::Sealed });
         }
         Ok(cluster)
     }
