@@ -239,7 +239,8 @@ impl Session {
         Ok(self.lenient_client(token)?.without_stale_fallback())
     }
 
-    fn lenient_client(&self, token: Option<Secret<String>>) -> Result<Client, Failure> {
+    /// As [`Session::client_allowing_stale`], but with this token or none.
+    pub fn lenient_client(&self, token: Option<Secret<String>>) -> Result<Client, Failure> {
         let environment = self.with_project_cluster(Environment { token, ..Environment::read()? })?;
         Ok(self.holding_back(self.build(self.builder()?, environment)?))
     }

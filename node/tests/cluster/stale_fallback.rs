@@ -51,6 +51,8 @@ async fn plain_reads_go_on_at_all_apis_and_are_marked_until_the_majority_is_back
     let shown = conclave(&cluster, 1, "kv get -field=value secret/shop");
     assert_eq!(String::from_utf8_lossy(&shown.stdout).trim(), "old");
     assert!(String::from_utf8_lossy(&shown.stderr).contains("this answer is stale"));
+    let login = conclave(&cluster, 1, &format!("login -no-store {}", cluster.root_token));
+    assert!(login.status.success() && String::from_utf8_lossy(&login.stderr).contains("is stale"));
     cluster.call(1, "POST", "sys/capabilities-self", json!({ "paths": ["a"] })).await.expect(200);
     cluster.call_as(1, "s.unknown", "GET", "secret/data/shop", Value::Null).await.expect(403);
 

@@ -166,7 +166,7 @@ async fn by_token(login: &Login, session: &Session) -> Result<(Secret<String>, R
         return Err(Failure::usage("the token is empty"));
     }
     let token = Secret::new(token);
-    let client = session.client_with(Some(token.clone()))?;
+    let client = session.lenient_client(Some(token.clone()))?;
     let answer = client.send(Request::get("auth/token/lookup-self")).await?;
     Ok((token, logical::report(&answer)))
 }
