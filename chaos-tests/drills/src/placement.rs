@@ -115,8 +115,8 @@ pub fn switch(operator: &mut Operator<'_>) -> Result<()> {
     operator.await_voters(&[&first])?;
     operator.wait(operator.takeover_us())?;
     operator.demand(&Role::ALL, &first, began_us, began_us);
-    operator.demand(&[Role::StaleReader], &second, began_us, began_us);
-    operator.demand(&[Role::StockReader], &second, began_us, operator.now_us());
+    // Once its pings are answered again, a node waits for a current answer, and so for new connections.
+    operator.demand(&[Role::StaleReader, Role::StockReader], &second, began_us, operator.now_us());
 
     let (began_us, node) = (operator.now_us(), operator.pick(&all));
     operator.expect_refusal("a switch to a misspelt zone was refused", "a, b", node, || switch_to("bb"))?;
