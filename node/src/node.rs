@@ -380,14 +380,14 @@ impl Node {
         self.part(&mut bootstrap, former, departure.reason(), &[]).await.map(Some)
     }
 
-    /// The number of the epoch that this node is in, or waits to rejoin.
-    pub fn epoch_number(&self) -> Result<u64, StartError> {
+    /// When the epoch began that this node is in, or waits to rejoin.
+    pub fn epoch_began_ms(&self) -> Result<u64, StartError> {
         if let Some(cluster) = self.cluster() {
-            return Ok(cluster.raft().roster().epochs.current().number);
+            return Ok(cluster.raft().roster().epochs.current().began_ms);
         }
         let data_dir = &self.config.data_dir;
         let stored = epoch::record_at(data_dir).map_err(StartError::Rejoining)?.last_committed();
-        Ok(Loss::pending(data_dir)?.map_or(stored, |loss| loss.epoch()).number)
+        Ok(Loss::pending(data_dir)?.map_or(stored, |loss| loss.epoch()).began_ms)
     }
 
     /// Stops taking part as `former`, sets its data aside and gets ready to be another member.

@@ -22,7 +22,7 @@ const ELECTION_BITS: u32 = 40;
 /// With a higher number, terms would be too large for programs that read JSON's numbers as doubles.
 pub const NUMBER_MAX: u64 = (1 << (f64::MANTISSA_DIGITS - ELECTION_BITS)) - 1;
 
-/// The caller's epoch, as `NUMBER-FOUNDER`. Calls of the first epoch have no such header, like those of earlier releases.
+/// The caller's epoch, as `TIME-NUMBER-FOUNDER`. Calls of the first epoch have no such header, like those of earlier releases.
 const EPOCH_KEY: &str = "conclave-epoch";
 /// Marks the refusal of a call from another epoch.
 const MISMATCH_KEY: &str = "conclave-other-epoch";
@@ -152,6 +152,11 @@ impl Epochs {
         run_blocking(|| self.save_at(&self.path.lock(), change))
     }
 
+    /// Writes the record as it is. A node whose disk is full should not leave its epoch, since it could enter no other.
+    pub(super) fn check_disk(&self) -> io::Result<()> {
+        run_blocking(|| durable::write(&self.path.lock(), &encode(&self.state().record)))
+    }
+
     fn save_at(&self, path: &Path, change: impl FnOnce(&mut EpochRecord)) -> io::Result<()> {
         let before = self.state().record;
         let mut record = before.clone();
@@ -198,7 +203,7 @@ impl Epochs {
     pub(super) fn label(&self, headers: &mut http::HeaderMap) {
         let label = match self.active() {
             Some(Epoch { number: 0, .. }) => return,
-            Some(Epoch { number, founder }) => format!("{number}-{founder}"),
+            Some(Epoch { began_ms, number, founder }) => format!("{began_ms}-{number}-{founder}"),
             None => "none".to_owned(),
         };
         headers.insert(EPOCH_KEY, label.try_into().expect("digits and letters fit a header"));
@@ -226,9 +231,10 @@ impl Epochs {
 /// The epoch of an incoming call. `None`: the caller is in none.
 pub(super) fn of_call(call: &MetadataMap) -> Option<Epoch> {
     let Some(label) = call.get(EPOCH_KEY) else { return Some(Epoch::default()) };
-    let (number, founder) = label.to_str().ok()?.split_once('-')?;
-    let number = number.parse().ok().filter(|number| *number <= NUMBER_MAX)?;
-    Some(Epoch { number, founder: founder.parse().ok()? })
+    let mut parts = label.to_str().ok()?.splitn(3, '-');
+    let mut next = || parts.next()?.parse::<u64>().ok();
+    Some(Epoch { began_ms: next()?, number: next()?, founder: next()? })
+        .filter(|epoch| epoch.number <= NUMBER_MAX)
 }
 
 /// The content of the file. It has a checksum, since members believe each other's records: one wrong bit could fence them all.
@@ -264,8 +270,13 @@ pub fn departure_at(directory: &Path) -> io::Result<Option<Departure>> {
 
 /// Gives a node that was recovered by the entry `forced` an epoch of its own, if it had stopped between two.
 pub fn settle_recovery(data_dir: &Path, forced: LogId) -> io::Result<()> {
-    let epoch = Epoch { number: number_of(forced.leader_id.term), founder: forced.leader_id.node_id };
-    if epoch.number == record_at(data_dir)?.epoch.unwrap_or_default().number {
+    let before = record_at(data_dir)?.epoch.unwrap_or_default();
+    let epoch = Epoch {
+        began_ms: before.began_ms + 1,
+        number: number_of(forced.leader_id.term),
+        founder: forced.leader_id.node_id,
+    };
+    if epoch.number == before.number {
         return Ok(());
     }
     let record = EpochRecord { epoch: Some(epoch), committed: true, ..EpochRecord::default() };
@@ -276,7 +287,7 @@ pub fn settle_recovery(data_dir: &Path, forced: LogId) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    const SECOND: Epoch = Epoch { number: 1, founder: 4 };
+    const SECOND: Epoch = Epoch { began_ms: 9, number: 1, founder: 4 };
 
     fn opened(dir: &tempfile::TempDir, vote_term: Option<u64>) -> Epochs {
         let epochs = Epochs::default();

@@ -276,6 +276,9 @@ impl Promotions {
                 // Its data may be an older copy.
                 return Ok(());
             }
+            if !is_committed {
+                self.epochs().check_disk().map_err(failed)?;
+            }
             // A message that was on its way to Raft may have changed the log.
             if self.leave_for(epoch.number).await?.fits(&promotion) {
                 return self.enter(promotion, is_committed);
@@ -304,6 +307,7 @@ impl Promotions {
             if request.dry_run {
                 return Ok(draft);
             }
+            this.epochs().check_disk().map_err(failed)?;
             let promotion = this.draft(&request, this.leave_for(request.number).await?)?;
             this.enter(promotion.clone(), false).map(|()| promotion)
         });
@@ -324,14 +328,16 @@ impl Promotions {
         // A repeated promotion has no more of the old site than the first had, whatever the zone has written since.
         let is_repeated = log.membership.membership().voter_ids().all(|voter| voters.contains(&voter));
         let earlier = self.epochs().promotion().filter(|earlier| is_repeated && earlier.zone == request.zone);
+        // Whatever this node's clock says, the epoch must outrank those that it follows.
+        let after_ms = request.after_ms.max(self.epochs().current().began_ms);
+        let began_ms = clock.now_ms(reader.applied_time_ms()).max(after_ms.saturating_add(1));
         Ok(Promotion {
-            epoch: Some(Epoch { number: request.number, founder: *node_id }),
+            epoch: Some(Epoch { began_ms, number: request.number, founder: *node_id }),
             zone: request.zone.clone(),
             voters,
             cut: log.last.as_ref().map(log_id_to_proto),
             history: Some(log.history),
             complete_until_ms: earlier.map_or(self.complete_until_ms(), |earlier| earlier.complete_until_ms),
-            at_ms: clock.now_ms(reader.applied_time_ms()),
         })
     }
 

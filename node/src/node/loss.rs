@@ -36,9 +36,9 @@ pub struct Loss {
     /// Where in the data directory the old data goes.
     aside: String,
     reason: String,
-    /// Number and founder of the earliest epoch that the node may rejoin.
+    /// Time, number and founder of the earliest epoch that the node may rejoin.
     #[serde(default)]
-    epoch: (u64, u64),
+    epoch: (u64, u64, u64),
 }
 
 impl Loss {
@@ -64,9 +64,9 @@ impl Loss {
             Some(_) => WITHDRAWN_PREFIX,
             None => ASIDE_PREFIX,
         };
-        let Epoch { number, founder } = record.last_committed();
+        let Epoch { began_ms, number, founder } = record.last_committed();
         let aside = format!("{prefix}{}Z", now.replace(['-', ':'], ""));
-        let loss = Self { attempt_id, node_id, aside, reason, epoch: (number, founder) };
+        let loss = Self { attempt_id, node_id, aside, reason, epoch: (began_ms, number, founder) };
         let content = serde_json::to_vec(&loss).map_err(|error| StartError::Rejoining(error.into()))?;
         durable::write(&data_dir.join(LOSS_FILE), &content).map_err(StartError::Rejoining)?;
         Ok(loss)
@@ -108,7 +108,7 @@ impl Loss {
     }
 
     pub fn epoch(&self) -> Epoch {
-        Epoch { number: self.epoch.0, founder: self.epoch.1 }
+        Epoch { began_ms: self.epoch.0, number: self.epoch.1, founder: self.epoch.2 }
     }
 
     pub fn reason(&self) -> &str {

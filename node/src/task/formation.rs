@@ -97,9 +97,9 @@ impl Rounds {
         }
         let mut peers = survey(&node, &targets, Some(own.cluster_id)).await;
         // An old site that is not fenced yet has no say about this node.
-        let epoch = node.epoch_number().map_err(|error| error.to_string())?;
+        let began_ms = node.epoch_began_ms().map_err(|error| error.to_string())?;
         peers.retain(|peer| {
-            !peer.state.as_ref().is_ok_and(|state| state.members.is_some() && state.epoch < epoch)
+            !peer.state.as_ref().is_ok_and(|state| state.members.is_some() && state.epoch_began_ms < began_ms)
         });
         let has_expired = node.tls.identity().validity().is_ok_and(|(_, until)| until < SystemTime::now());
         let mut states = peers.iter().filter_map(|peer| peer.state.as_ref().ok());
@@ -178,7 +178,8 @@ impl Rounds {
         if members.is_empty() {
             return Err(format!(
                 "cluster {cluster_id} has no majority that could admit this node. Start its other nodes; if their \
-                 data is lost, run 'conclave operator recover' at a node that still has its own. {}",
+                 data is lost, run 'conclave operator site promote' at a second site, or else \
+                 'conclave operator recover' at a node that still has its own. {}",
                 describe(node, peers)
             ));
         }

@@ -52,7 +52,10 @@ mod tests {
             let term = terms[index as usize];
             (term > 0).then(|| LogId::new(LeaderId { term, node_id: 1 }, index))
         };
-        let prefix = |&(founder, index)| CommittedPrefix { epoch: Some(Epoch { number: 1, founder }), index };
+        let prefix = |&(founder, index)| CommittedPrefix {
+            epoch: Some(Epoch { began_ms: 9, number: 1, founder }),
+            index,
+        };
         let ends = leader_ends(entry_at(terms.len() as u64 - 1), entry_at);
         History {
             ends: ends.iter().map(log_id_to_proto).collect(),

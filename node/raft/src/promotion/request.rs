@@ -1,5 +1,6 @@
 //! An operator's request for a promotion: whether it is allowed, which node founds the epoch, and the wait for its leader.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ const OBSTACLE_PATIENCE: Duration = Duration::from_secs(7);
 /// How long a promotion that is under way may take before a higher ballot replaces it.
 const BALLOT_PATIENCE: Duration = Duration::from_secs(9);
 
-/// Why a zone was not promoted. With all but [`PromotionError::Unfinished`], the request has changed nothing.
+/// Why a zone was not promoted. With all but the last two, the request has changed nothing.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PromotionError {
     #[error("no member is in the zone \"{0}\": 'conclave members' shows the zones")]
@@ -49,6 +50,10 @@ pub enum PromotionError {
          gets a leader first. Repeat the command to find out"
     )]
     Unfinished(String),
+    #[error(
+        "this node is fenced, since {0}. It rejoins by itself: 'conclave members' then shows which zone has the voters"
+    )]
+    Departed(String),
 }
 
 /// A promotion that nothing speaks against.
@@ -71,6 +76,7 @@ impl Promotions {
         let outcome = timeout(REQUEST_TIMEOUT, self.pursue(zone, dry_run, &mut has_begun)).await;
         let late = || PromotionError::Failed("the zone has elected no leader in time".to_owned());
         outcome.unwrap_or_else(|_| Err(late())).map_err(|error| match error {
+            PromotionError::Departed(_) => error,
             _ if !has_begun => error,
             PromotionError::StillAnswers(names) => {
                 PromotionError::Unfinished(format!("a voter outside the zone answers ({names}), and must be stopped if the old site cannot be repaired"))
@@ -95,6 +101,7 @@ impl Promotions {
             return Err(PromotionError::OtherZone(names(&roster.effective(), electorate)));
         }
         let (began, mut wait, mut has_waited) = (Instant::now(), Duration::ZERO, false);
+        let mut failed = BTreeSet::new();
         loop {
             if let Some(promotion) = self.completed(zone, std::mem::replace(&mut wait, PAUSE)).await? {
                 return Ok(promotion);
@@ -110,24 +117,25 @@ impl Promotions {
             // No refusal is certain while the promotion of an earlier request can complete.
             *has_begun |= !dry_run && standings.values().any(|theirs| is_promoting(theirs, zone));
             let membership = roster.effective();
-            let obstacle = match choose(&membership, zone, &standings) {
+            let obstacle = match choose(&membership, zone, &standings, &failed) {
                 Ok(ballot) if ballot.has_forerunner && !has_waited && !dry_run => {
                     (wait, has_waited, *has_begun) = (BALLOT_PATIENCE, true, true);
                     continue;
                 }
                 Ok(Ballot { founder, number, .. }) => {
                     *has_begun |= !dry_run;
-                    match self
-                        .found_at(founder, FoundEpochRequest { zone: zone.to_owned(), number, dry_run })
-                        .await
-                    {
+                    let after_ms =
+                        standings.values().map(|theirs| theirs.epoch().began_ms).max().unwrap_or(0);
+                    let request = FoundEpochRequest { zone: zone.to_owned(), number, dry_run, after_ms };
+                    match self.found_at(founder, request).await {
                         Ok(draft) if dry_run => return Ok(draft),
                         Ok(_) => {
                             (wait, has_waited) = (BALLOT_PATIENCE, true);
                             continue;
                         }
+                        Err(_) if failed.insert(founder) => continue,
                         Err(why) => PromotionError::Failed(format!(
-                            "{} cannot begin it: {why}",
+                            "{} has the most advanced log, and cannot begin it ({why}): repair or stop that node",
                             names(&membership, [founder])
                         )),
                     }
@@ -163,10 +171,7 @@ impl Promotions {
         loop {
             let (state, membership) = (self.epochs().state(), self.parts().roster.effective());
             if let Some(departure) = &state.record.departure {
-                return Err(PromotionError::Failed(format!(
-                    "this node is fenced, since {}",
-                    departure.reason()
-                )));
+                return Err(PromotionError::Departed(departure.reason()));
             }
             let electorate = members_of(&membership, zone);
             if state.is_settled()
@@ -188,11 +193,12 @@ fn is_promoting(standing: &Standing, zone: &str) -> bool {
     !standing.committed && standing.promotion.as_ref().is_some_and(|promotion| promotion.zone == zone)
 }
 
-/// Judges the standings of all members that answer, this node among them.
+/// Judges the standings of all members that answer, this node among them. `failed`: those that could not begin it before.
 fn choose(
     membership: &StoredMembership,
     zone: &str,
     standings: &Standings,
+    failed: &BTreeSet<u64>,
 ) -> Result<Ballot, PromotionError> {
     let electorate = members_of(membership, zone);
     if !planted::is(Bug::PromotedWhileAnswering) {
@@ -217,7 +223,9 @@ fn choose(
         return Err(PromotionError::NoMajority(names(membership, absent)));
     }
     // Requests at different nodes choose the same one.
-    present.sort_by_key(|id| (standings[id].last_log_id.as_ref().map(log_id_from_proto), *id));
+    present.sort_by_key(|id| {
+        (standings[id].last_log_id.as_ref().map(log_id_from_proto), !failed.contains(id), *id)
+    });
     let can_go_on = |(id, theirs): (&u64, &Standing)| {
         let has_entry = theirs.last_log_id.is_some_and(|last| number_of(last.term) == theirs.ballot);
         !theirs.committed && (theirs.epoch().founder == *id || has_entry)
@@ -258,7 +266,7 @@ mod tests {
         };
         let nodes: BTreeMap<u64, Node> = (1..=6).map(|id| (id, node(id))).collect();
         let membership = Membership::new(vec![[1, 2, 3].into()], nodes).unwrap();
-        choose(&StoredMembership::new(None, membership), zone, &standings.into())
+        choose(&StoredMembership::new(None, membership), zone, &standings.into(), &BTreeSet::new())
     }
 
     fn at(term: u64, index: u64) -> Standing {
@@ -275,7 +283,7 @@ mod tests {
         assert_eq!(first, Ok(Ballot { founder: 5, number: 1, has_forerunner: false }));
         for (founder, has_forerunner) in [(5, false), (6, true)] {
             let entered = Standing {
-                epoch: Some(Epoch { number: 1, founder }),
+                epoch: Some(Epoch { began_ms: 9, number: 1, founder }),
                 ballot: 1,
                 committed: false,
                 ..at(3, 70)

@@ -15,6 +15,10 @@ use crate::{ProposeError, RaftNode};
 
 const ZONE: &str = "b";
 
+fn ballot(zone: &str, number: u64) -> FoundEpochRequest {
+    FoundEpochRequest { zone: zone.to_owned(), number, ..FoundEpochRequest::default() }
+}
+
 async fn two_sites() -> Cluster {
     let mut cluster = Cluster::start(1).await;
     for node_id in 2..=4 {
@@ -57,7 +61,7 @@ async fn interrupted(founders: &[u64]) -> Cluster {
     }
     for &founder in founders {
         cluster.restart(founder).await;
-        let request = FoundEpochRequest { zone: ZONE.to_owned(), number: 1, dry_run: false };
+        let request = ballot(ZONE, 1);
         cluster.node(founder).promotions.found(request).await.unwrap();
         end(&mut cluster, founder).await;
     }
@@ -158,10 +162,7 @@ async fn without_its_record_a_promoted_node_takes_no_write_and_an_old_one_is_fen
     let silent = std::net::TcpListener::bind(cluster.info(1).cluster_addr).unwrap();
     cluster.restart(2).await;
     let node = cluster.node(2);
-    node.promotions
-        .found(FoundEpochRequest { zone: ZONE.to_owned(), number: 1, dry_run: false })
-        .await
-        .unwrap();
+    node.promotions.found(ballot(ZONE, 1)).await.unwrap();
     let drafts = [1, 2].map(|node_id| block_record(&cluster, node_id));
     drop(silent);
     eventually("it leads", || node.read_index.age()).await;
@@ -176,4 +177,38 @@ async fn without_its_record_a_promoted_node_takes_no_write_and_an_old_one_is_fen
     assert!(!old.promotions.has_departed());
     std::fs::remove_dir(&drafts[0]).unwrap();
     eventually("it has departed", || old.promotions.has_departed().then_some(())).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_founder_that_cannot_write_is_passed_over_and_follows_later() {
+    let mut cluster = two_sites().await;
+    end(&mut cluster, 1).await;
+    let draft = block_record(&cluster, 4);
+    let epoch = cluster.node(2).promotions.promote(ZONE, false).await.unwrap().epoch();
+    assert_eq!((epoch.number, epoch.founder), (1, 3));
+    std::fs::remove_dir(draft).unwrap();
+    put_everywhere(&cluster, "new").await;
+    assert!(cluster.node(4).read_stale("new").is_some());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn of_two_zones_that_were_promoted_apart_the_later_prevails_whatever_their_ballots() {
+    let mut cluster = Cluster::start(1).await;
+    add(&mut cluster, 2, "later").await;
+    add(&mut cluster, 3, "earlier").await;
+    put_everywhere(&cluster, "common").await;
+    for node_id in 1..=3 {
+        end(&mut cluster, node_id).await;
+    }
+    for (node_id, zone, number) in [(3, "earlier", 5), (2, "later", 1)] {
+        cluster.restart(node_id).await;
+        cluster.node(node_id).promotions.found(ballot(zone, number)).await.unwrap();
+        put_everywhere(&cluster, zone).await;
+        end(&mut cluster, node_id).await;
+    }
+    for node_id in [2, 3] {
+        cluster.restart(node_id).await;
+    }
+    assert_eq!(departure(cluster.node(3)).await.promotion.unwrap().zone, "later");
+    assert!(cluster.node(2).read("later").await.is_some() && cluster.node(2).read("earlier").await.is_none());
 }

@@ -102,9 +102,9 @@ pub struct State {
     pub vote: Option<Vote>,
     /// The Raft ids of all members, if a majority has just confirmed this node's state.
     pub members: Option<Vec<u64>>,
-    /// The number of the epoch that they are members of.
+    /// When the epoch began that they are members of.
     #[serde(default)]
-    pub epoch: u64,
+    pub epoch_began_ms: u64,
 }
 
 /// The result of greeting an address.
@@ -329,7 +329,7 @@ pub async fn state(node: &Node, call: &Call) -> Result<Answer, Failure> {
         // After the vote, which is forgotten only once the node is a member.
         cluster_id: node.tls.peer().ok().map(|peer| peer.cluster_id),
         members: None,
-        epoch: node.cluster().map_or(0, |cluster| cluster.raft().roster().epochs.current().number),
+        epoch_began_ms: node.cluster().map_or(0, |cluster| cluster.raft().roster().epochs.current().began_ms),
     };
     if let Some(cluster) = node.cluster()
         && let wait = if cluster.is_cut_off() { LOOK_TIMEOUT } else { patience::ANSWER }

@@ -38,7 +38,9 @@ pub async fn promote(cluster: &Cluster, call: &Call) -> Result<Answer, Failure> 
     let dry_run = fields::boolean(body, "dry_run")? == Some(true);
     let promotion =
         cluster.raft().promotions.promote(zone.trim(), dry_run).await.map_err(|error| match error {
-            PromotionError::Unfinished(_) => Failure::Pending(error.to_string()),
+            PromotionError::Unfinished(_) | PromotionError::Departed(_) => {
+                Failure::Pending(error.to_string())
+            }
             _ => Failure::invalid(error.to_string()),
         })?;
     if !dry_run {
