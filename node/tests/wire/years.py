@@ -171,6 +171,15 @@ class Tenant:
         cluster.until(lambda: cluster.openssl("verify", "-CAfile", self.root, text=self.pem("pki/cert/ca")), "the issuer is valid")
         self.work()
 
+    def replace_expired_issuer(self) -> None:
+        """Its parent has forgotten it, and whether it was revoked. So that takes an operator."""
+        ask = self.cluster.ask
+        ask("pki/issue/default", {"common_name": "app.example.com"}, status=400)
+        request = ask("pki/intermediate/generate/internal", {"common_name": "After the rest", "key_type": "ec"})["data"]["csr"]
+        signed = ask("pki-root/root/sign-intermediate", {"csr": request, "ttl": "26280h", "auto_renew": True})["data"]["certificate"]
+        issuer = ask("pki/intermediate/set-signed", {"certificate": signed})["data"]["imported_issuers"][0]
+        ask("pki/config/issuers", {"default": issuer})
+
     def pem(self, path: str) -> str:
         return self.cluster.ask(path)["data"]["certificate"]
 
@@ -224,6 +233,7 @@ def all_are_off_beyond_the_end_of_everything(cluster: Cluster, tenant: Tenant) -
     cluster.give_out_authority()
     cluster.settle()
     cluster.ask("auth/token/renew-self", {}, token=tenant.periodic, status=403)
+    tenant.replace_expired_issuer()
     tenant.roll_over()
 
 

@@ -87,7 +87,9 @@ fn parent_of<'i>(
     let lineage = agreed_lineage(ctx, uuid, &issuer.certificate)?.filter(|_| issuer.revoked_ms == 0);
     Ok((
         Authority::load(ctx, uuid)?,
-        lineage.ok_or_else(|| Error::invalid("its certificate or that of its successor is revoked"))?,
+        lineage.ok_or_else(|| {
+            Error::invalid("its certificate or that of its successor is revoked, or has expired")
+        })?,
     ))
 }
 
