@@ -166,6 +166,7 @@ pub async fn run(
     violations.extend(unavailable);
     if let Some(soak) = &soak {
         violations.extend(soak.judge(folder)?);
+        violations.extend(availability.is_mostly_starved().then(|| soak::STARVED.to_owned()));
         say(format_args!("the plots and the table of growth: {}", folder.join("growth.md").display()));
     }
     let crashed_us: Vec<u64> =

@@ -132,6 +132,10 @@ impl Counts {
 }
 
 impl Availability {
+    pub fn is_mostly_starved(&self) -> bool {
+        self.all.starved > self.all.judged
+    }
+
     pub fn add(&mut self, other: Self) {
         self.all.add(other.all);
         for (kind, counts) in other.by_fault {

@@ -18,8 +18,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// Sends a read for everything that may still be read, and records the answers in the history.
 /// Returns the nodes that failed to answer.
 pub async fn everywhere(cluster: &Cluster, shared: &Arc<Shared>) -> anyhow::Result<Vec<String>> {
-    let mut missing = Vec::new();
-    for node in 0..cluster.nodes() {
+    let each = (0..cluster.nodes()).map(|node| async move {
         let mut client = Client::observer(node, shared.clone())?;
         // Only the time of failures counts: after hours there is much to read.
         let mut lost = Duration::ZERO;
@@ -28,14 +27,14 @@ pub async fn everywhere(cluster: &Cluster, shared: &Arc<Shared>) -> anyhow::Resu
             while !matches!(client.ask(node, &action).await?, Outcome::Ok(_)) {
                 lost = lost_before + began.elapsed();
                 if lost > cluster.heal_max() {
-                    missing.push(format!("{} does not serve everything after healing", name(node)));
-                    return Ok(missing);
+                    return Ok(Some(format!("{} does not serve everything after healing", name(node))));
                 }
                 tokio::time::sleep(PAUSE).await;
             }
         }
-    }
-    Ok(missing)
+        anyhow::Ok(None)
+    });
+    Ok(futures::future::try_join_all(each).await?.into_iter().flatten().collect())
 }
 
 /// A node's answers for these epochs, without recording them; `None` if it does not answer in time.

@@ -56,6 +56,8 @@ pub const KINDS: &[Kind] = &[
 /// The numbers of the clients, of each kind, that ask all nodes. Number 0 would save backups all the time: a load that grows
 /// with the state.
 pub const WITNESSES: Range<usize> = 1..3;
+pub const STARVED: &str =
+    "availability, undecided: the machine was starved for most requests: stop other work, or raise --slower";
 /// Of each process. A sample is itself a load.
 const SAMPLES_MAX: u32 = 240;
 /// The size of an audit log's file, for each second of the run: so short runs delete old files too.
