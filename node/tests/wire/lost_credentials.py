@@ -1,9 +1,15 @@
 """Every type of credential is withdrawn in every way at a site that is then lost. The advice must end the same ones, and no others."""
 
-from credential_rows import prepare
+from credential_rows import ROWS, prepare
 from credential_table import TABLE, Column, delete, delete_and_offboard, disable, leak, nothing, offboard, revoke
 from lost_sites import beyond_the_cut, follow_advice
 from tables import SNAPSHOT, backup, call, command
+from wire import equal
+
+# The list names these, but has no command for them: it takes a password, the credential itself, or a decision about a key.
+BATCH = ["batch token", "orphan batch token"]
+BY_HAND = [*BATCH, "own password", "password of another user", "unstored certificate", "exported transit key", "exported ca key", "totp seed"]
+LEFT = [*["credential"] * 4, "user", "user", "revocations of X.509 certificates", "key", "issuer", "key"]
 
 
 def main() -> None:
@@ -14,10 +20,18 @@ def main() -> None:
         for column, action in zip(columns, actions.values(), strict=True):
             action(column)
         Column("newt", 1)
-    follow_advice(TABLE)
+    left = [change for change in follow_advice(TABLE) if change["class"] in ("revocation", "key") and "newt" not in change["path"]]
+    equal(sorted(change["type"] for change in left), sorted(LEFT), f"what is left of {left}")
+    for column, names in zip(columns, (BY_HAND, BATCH), strict=False):
+        for name in names:
+            column.credentials[name][0].revoke()
     command("operator", "activate")
     for column in columns:
         column.judge("advice")
+    call("POST", SNAPSHOT, saved)
+    for column in columns:
+        column.works |= {row.name: None for row in ROWS if row.is_transient and column.works[row.name]}
+        column.judge("restore")
     TABLE.end()
 
 

@@ -7,14 +7,15 @@ from urllib.parse import quote
 
 from agent_runs import CONNECTION, Run, field, put
 from four_apis import Clients, resource
-from lost_sites import SECOND, beyond_the_cut, follow_advice, listed
+from lost_sites import SAVED, SECOND, beyond_the_cut, follow_advice, listed
 from tables import SNAPSHOT, Table, attempt, backup, call, command, file, login, read, write
 from wire import NODES, check, conclave, equal
 
 TABLE = Table()
 PLAINTEXT = base64.b64encode(b"text").decode()
 ODD = "it's $(odd) name"
-LEFT = {"secret/app"}
+# Restored beside themselves, or to be repeated by hand. A mount comes back without its users.
+LEFT = {"secret/app", "secret/both", "secret/leaked", "plain/app", "disabled/", "elsewhere/", "sys/quotas/rate-limit/", "auth/staff/users/bob"}
 
 
 def value(name: str) -> object:
@@ -69,7 +70,7 @@ def audit_logs_are_whole() -> None:
     for node in NODES:
         [log] = Path(node["data_dir"]).rglob("audit.log")
         command("audit", "verify", f"-anchors={anchors}", str(log))
-    check("secret/destroy/leaked" in command("audit", "query", "-path=secret/destroy/leaked"), "the lost request is not found")
+    check("secret/destroy/leaked" in command("audit", "query", "secret/destroy/leaked"), "the lost request is not found")
 
 
 def each_sees_only_their_own() -> None:
@@ -89,6 +90,14 @@ def each_sees_only_their_own() -> None:
     equal(len(paths({"auth/token/accessors/": ["list", "sudo"], "sys/leaked": ["update", "sudo"]})), 1, "the revoked token")
 
 
+def pages_have_each_change_once() -> None:
+    folder, rows, after = read("sys/cluster/lost")["folders"][0]["folder"], [], ""
+    while after is not None:
+        page = read(f"sys/cluster/lost/{folder}?limit=10&after={quote(after)}")
+        rows, after = rows + page["changes"], page["next"]
+    equal(rows, listed(), "the pages")
+
+
 def secrets_are_back() -> None:
     expected = {"leaked?version=1": None, "hidden": None, "trashed": None, "renamed": None, "revived": "shared", "other-name": "shared",
                 "both.lost": "canary", "orders/prod/db": "canary", quote(ODD): "canary"}
@@ -99,7 +108,9 @@ def secrets_are_back() -> None:
     for name, text in {"app": "canary", "new": "canary", "both": "azure", "trashed": "shared"}.items():
         all_apis_read(name, text)
     equal(["ann" in command("project", "member", "list", name) for name in ("orders", "shop")], [True, False], "the members")
-    login("auth/staff/login/bob", password="canary")
+    command("operator", "snapshot", "restore", "-only=auth/staff/users/bob", str(SAVED))
+    write("auth/staff/users/bob/password", password="new")
+    login("auth/staff/login/bob", password="new")
 
 
 def main() -> None:
@@ -127,6 +138,7 @@ def main() -> None:
     check("canary" not in str(listed()), "the list shows a value")
     audit_logs_are_whole()
     each_sees_only_their_own()
+    pages_have_each_change_once()
     left = {change["path"] for change in follow_advice(TABLE)}
     equal(left, LEFT, "what no command of the list has brought")
     secrets_are_back()
@@ -136,7 +148,7 @@ def main() -> None:
     agent.gets("out", "shared")
     check(not attempt(lambda: read("auth/token/lookup-self", token)), "an earlier backup revives the token")
     equal(write("transit/decrypt/app", ciphertext=ciphertext)["plaintext"], PLAINTEXT, "the fetched key after a restore")
-    check(read("sys/hold")["held"], "a restore ends the hold")
+    check("promoted" in read("sys/hold")["reason"], "a restore ends the hold, or hides its reason")
     check("secret/new" in {change["path"] for change in listed()}, "what the restore has taken away is not listed again")
     TABLE.end()
 

@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use conclave_access::method::LoginMethods;
 use conclave_kernel::backend::{RecordIndex, RecordTypes};
+use conclave_kernel::mount::record::MountRecord;
 use conclave_kernel::restore::{DivergedSecret, SecretPair};
 use conclave_kernel::shell::quoted;
 use conclave_kernel::time::time_text;
@@ -210,7 +211,7 @@ impl Comparison<'_, '_, '_> {
                 Some(here) if here.path() != mount.path() => {
                     visit(loss(mount.path(), &format!("is at {} here", here.path()), REPEAT));
                 }
-                Some(here) if here.record != mount.record => {
+                Some(here) if settings(here) != settings(mount) => {
                     visit(loss(mount.path(), "other settings", REPEAT))
                 }
                 Some(_) => {}
@@ -246,6 +247,11 @@ const REPEAT: &str = "repeat it here";
 /// Stands for a credential in memory.
 fn digest(parts: &[&str]) -> [u8; 8] {
     *blake3::hash(parts.join("\0").as_bytes()).as_bytes().first_chunk().expect("a hash is longer")
+}
+
+fn settings(mount: &Mount) -> MountRecord {
+    // A restored or moved login mount gets a new root for its tokens.
+    MountRecord { token_root_id: String::new(), ..mount.record.clone() }
 }
 
 fn same_mount<'t>(table: &'t MountTable, mount: &Mount) -> Option<&'t Mount> {

@@ -274,11 +274,11 @@ impl Comparison<'_, '_, '_> {
         let login_secret = LOGIN_SECRETS.iter().find(|(kind, ..)| pair.key.first() == Some(&kind.byte()));
         let (is_changed_here, mut losses) = (self.is_changed_here(pair), Vec::new());
         let loss = |object: &Object, change: &str, advice: &str| {
-            let category =
-                if matches!(object.secrets, Secrets::Keys(_)) { Category::Key } else { Category::Object };
+            let category = if is_key(object) { Category::Key } else { Category::Object };
             let alias = object
                 .aliases
                 .first()
+                .filter(|alias| alias.rsplit('/').next() != object.path.rsplit('/').next())
                 .map(|alias| format!(" ({})", realm.full_path(alias)))
                 .unwrap_or_default();
             Loss::new(category, object.noun, realm.full_path(&object.path), [change, &alias].concat(), advice)
@@ -305,7 +305,7 @@ impl Comparison<'_, '_, '_> {
             let path = quoted(&[mount_here.map_or("", Mount::path), &here.path].concat());
             let deleted = match is_changed_here {
                 // This site may have used a key since, without writing its record.
-                false if matches!(here.secrets, Secrets::Keys(_)) => loss(here, "deleted", REPEAT),
+                false if is_key(here) => loss(here, "deleted", REPEAT),
                 false => loss(here, "deleted", &format!("conclave delete {path}")),
                 true if by.is_some() || pair.old.is_none() => loss(here, "deleted", REPEAT),
                 // One record may hold many objects.
@@ -325,6 +325,11 @@ impl Comparison<'_, '_, '_> {
         });
         Ok(old? != present?)
     }
+}
+
+/// The keys of identity tokens count their pairs as a password.
+fn is_key(object: &Object) -> bool {
+    matches!(object.secrets, Secrets::Keys(_)) || object.noun == "key"
 }
 
 /// The change, with advice if a restore of the object does not bring it.
@@ -357,6 +362,7 @@ fn difference(
         }
         (Secrets::None, _) => (old.shown != here.shown).then_some(("changed", None)),
         _ if old.shown != here.shown => Some(("changed, perhaps its password too", None)),
+        _ if is_key(old) => Some(("rotated: what it has signed since may not verify here", Some(REPEAT))),
         _ => Some(("password or state changed", Some("set or rotate its password again"))),
     }
 }

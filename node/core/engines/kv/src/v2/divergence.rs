@@ -67,6 +67,9 @@ fn of_versions(old: &Meta, present: Option<&Meta>, cut_ms: u64) -> Option<Diverg
     if present.map_or(changes.is_empty(), |present| has_other_metadata(old, present)) {
         changes.push("other metadata".to_owned());
     }
+    if present.is_none() && old.versions().any(|version| version.created_ms < cut_ms) {
+        changes.push("here it is deleted, or has another path".to_owned());
+    }
     (!changes.is_empty()).then(|| DivergedSecret {
         path: String::new(),
         change: changes.join("; "),
