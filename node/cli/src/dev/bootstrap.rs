@@ -185,7 +185,8 @@ pub async fn await_members(
         .await?;
     }
     api::wait_until("every voter has its vote", nodes, servers, async || {
-        api::settled_members(client).await == nodes.len()
+        // Further nodes may have been joined by hand.
+        api::settled_members(client).await >= nodes.len()
     })
     .await
 }
