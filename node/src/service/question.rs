@@ -138,7 +138,7 @@ pub(super) async fn ask_peer(
     let response = cluster.peers.ask(node_id, AskRequest { question }, deadline).await;
     let answer = response.map_err(|error| error.to_string())?.answer;
     // It may have megabytes.
-    let parsed = tokio::task::spawn_blocking(move || serde_json::from_slice(&answer).ok()).await;
+    let parsed = conclave_storage::blocking(move || serde_json::from_slice(&answer).ok()).await;
     parsed.ok().flatten().ok_or_else(|| "the node's answer is not JSON".to_owned())
 }
 
