@@ -49,6 +49,8 @@ const LEADER_MEMORY: Duration = Duration::from_secs(3);
 const WITHDRAWAL_DELAY: Duration = Duration::from_secs(10);
 /// Pause after a departure could not be recorded.
 const DISK_PAUSE: Duration = Duration::from_secs(1);
+/// Least time between two log lines about failed steps: each message of a member repeats the step.
+const LOG_PAUSE: Duration = Duration::from_secs(10);
 
 /// The other members that have answered, by node id.
 type Standings = BTreeMap<u64, Standing>;
@@ -62,6 +64,7 @@ pub struct Promotions {
     stepping: Mutex<()>,
     /// Cancelled when the members have been told of this node's departure.
     announced: CancellationToken,
+    failure_logged: parking_lot::Mutex<Option<Instant>>,
 }
 
 /// This node's log at one moment.
@@ -100,6 +103,7 @@ impl Promotions {
             startup_gate,
             stepping: Mutex::default(),
             announced: CancellationToken::new(),
+            failure_logged: parking_lot::Mutex::default(),
         };
         this.fence_if_departed();
         Arc::new(this)
@@ -127,7 +131,7 @@ impl Promotions {
             drop(self.stepping.lock().await);
             let epoch = self.epochs().current();
             let standings = self.survey(SURVEY_TIMEOUT).await;
-            log_failure(self.advance(epoch, &standings, &mut opposed_since).await);
+            self.log_failure(self.advance(epoch, &standings, &mut opposed_since).await);
             sleep(PAUSE).await;
         }
     }
@@ -150,7 +154,7 @@ impl Promotions {
             self.epochs().uncommitted().await;
             sleep(COMMIT_POLL).await;
             let _one_step = self.stepping.lock().await;
-            log_failure(self.note_commit());
+            self.log_failure(self.note_commit());
         }
     }
 
@@ -248,7 +252,7 @@ impl Promotions {
         let mut fenced = self.parts().fence.watch();
         tokio::select! {
             biased;
-            met = met => log_failure(met.unwrap_or_else(|error| Err(failed(error)))),
+            met = met => self.log_failure(met.unwrap_or_else(|error| Err(failed(error)))),
             // Its departure may wait for the disk.
             _ = fenced.wait_for(|fenced| *fenced) => {}
         }
@@ -476,6 +480,19 @@ impl Promotions {
         self.fence_if_departed();
     }
 
+    fn log_failure(&self, step: Result<(), Status>) {
+        let mut logged = self.failure_logged.lock();
+        if let Err(status) = step
+            && logged.is_none_or(|at| at.elapsed() >= LOG_PAUSE)
+        {
+            *logged = Some(Instant::now());
+            tracing::warn!(
+                error = status.message(),
+                "a step of a promotion has failed, and will be repeated"
+            );
+        }
+    }
+
     fn fence_if_departed(&self) {
         if let Some(departure) = self.epochs().departure() {
             self.parts().fence.fence_in_memory();
@@ -494,10 +511,4 @@ fn members_of(membership: &StoredMembership, zone: &str) -> Vec<u64> {
 
 fn failed(error: impl std::fmt::Display) -> Status {
     Status::unavailable(error.to_string())
-}
-
-fn log_failure(step: Result<(), Status>) {
-    if let Err(status) = step {
-        tracing::warn!(error = status.message(), "a step of a promotion has failed, and will be repeated");
-    }
 }
