@@ -100,6 +100,8 @@ fn undisturbed(operator: &mut Operator<'_>, zone: char, old_epoch: u64) -> Resul
     let shown = operator.served(&Role::ALL, &site).filter_map(position).max();
     let (_, shown) = shown.context("the second site has served nothing")?;
 
+    let draft = operator.insist(behind, || dry_run(zone))?;
+    ensure!(draft["cut_index"].as_u64() >= Some(shown), "a promotion would lose entry {shown}: {draft}");
     let answer = operator.command("a promotion", behind, || promote(zone))?;
     let promoted_us = operator.now_us();
     operator.note("a site was promoted");
