@@ -74,7 +74,6 @@ async fn a_lost_cluster_comes_back_in_a_new_one_and_all_its_nodes_serve() {
     assert!(status == 400 && errors.contains("snapshot-force"), "{status} {errors}");
     assert_eq!(cluster.get(1, "own").await.as_deref(), Some("new"), "nothing was changed");
 
-    cluster.wait_for_newest_format().await;
     // One node is away during the restore, and one ends before it has the keys.
     let away = cluster.follower().await;
     cluster.kill(away).await;

@@ -97,7 +97,6 @@ async fn two_restores_in_a_row_and_a_killed_leader_undo_no_revocation() {
         let body = json!({ "serial_number": serial });
         cluster.call(0, "POST", &format!("pki{mount}/revoke"), body).await.expect(200);
     }
-    cluster.wait_for_newest_format().await;
     let leader = cluster.leader().await;
     for _ in 0..2 {
         assert_eq!(restore(&cluster, leader, FORCE, &backup).await, (204, String::new()));
@@ -113,7 +112,6 @@ async fn mounts_answer_again_after_a_restore_into_another_cluster() {
     let lost = Cluster::start(1);
     let (serials, backup) = issue_and_back_up(&lost).await;
     let mut cluster = Cluster::start(1);
-    cluster.wait_for_newest_format().await;
     assert_eq!(restore(&cluster, 0, FORCE, &backup).await, (204, String::new()));
     cluster.wait_for_health(0, &[503]).await;
     assert_eq!(unseal(&cluster, 0, &lost.unseal_keys).await.0, 200);

@@ -1,7 +1,17 @@
 """Every type of credential is withdrawn in every way at a site that is then lost. The advice must end the same ones, and no others."""
 
 from credential_rows import ROWS, prepare
-from credential_table import TABLE, Column, delete, delete_and_offboard, disable, leak, nothing, offboard, revoke
+from credential_table import (
+    TABLE,
+    Column,
+    delete,
+    delete_and_offboard,
+    disable,
+    leak,
+    nothing,
+    offboard,
+    revoke,
+)
 from lost_sites import beyond_the_cut, follow_advice
 from tables import SNAPSHOT, backup, call, command
 from wire import equal

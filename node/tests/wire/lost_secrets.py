@@ -8,7 +8,18 @@ from urllib.parse import quote
 from agent_runs import CONNECTION, Run, field, put
 from four_apis import Clients, resource
 from lost_sites import SAVED, SECOND, beyond_the_cut, follow_advice, listed
-from tables import SNAPSHOT, Table, attempt, backup, call, command, file, login, read, write
+from tables import (
+    SNAPSHOT,
+    Table,
+    attempt,
+    backup,
+    call,
+    command,
+    file,
+    login,
+    read,
+    write,
+)
 from wire import NODES, check, conclave, equal
 
 TABLE = Table()

@@ -1,6 +1,6 @@
 """Secrets that are rotated through a webhook: the one that the documentation shows, and some that misbehave."""
 
-import atexit
+import contextlib
 import http.client
 import http.server
 import json
@@ -23,6 +23,7 @@ FOLDER = os.path.dirname(os.environ["CLUSTER_JSON"])
 CONFIGURED = ["rotator=webhook", "grace_period=10m"]
 # Each change of leaders costs a step some 15 seconds, and a busy machine may have several.
 PATIENCE_S = 120
+SERVERS = contextlib.ExitStack()
 
 
 class Accounts(types.ModuleType):
@@ -101,6 +102,13 @@ class Misbehaving(http.server.BaseHTTPRequestHandler):
         pass
 
 
+def stop_at_end(server: http.server.ThreadingHTTPServer) -> None:
+    """Its threads are awaited too: an exit would free OpenSSL's memory under them."""
+    server.daemon_threads = False
+    SERVERS.callback(server.server_close)
+    SERVERS.callback(server.shutdown)
+
+
 def misbehaving(folder):
     """A server of such webhooks; returns its URL."""
     server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Misbehaving)
@@ -109,6 +117,8 @@ def misbehaving(folder):
     tls.load_cert_chain(os.path.join(folder, "server.pem"))
     server.socket = tls.wrap_socket(server.socket, server_side=True, do_handshake_on_connect=False)
     threading.Thread(target=server.serve_forever, daemon=True).start()
+    stop_at_end(server)
+    SERVERS.callback(Misbehaving.released.set)
     return f"https://127.0.0.1:{server.server_port}"
 
 
@@ -124,6 +134,7 @@ def documented_webhook(folder, accounts, key):
     threading.Thread(target=exec, args=(compile(example, DOCUMENT, "exec"), names), daemon=True).start()
     eventually(lambda: "server" in names, "the example does not start")
     names["Webhook"].log_message = lambda *_: None
+    stop_at_end(names["server"])
     return f"https://127.0.0.1:{port}/"
 
 
@@ -285,8 +296,5 @@ def misbehaviour(folder, ca_cert):
 
 
 if __name__ == "__main__":
-    main()
-    # Webhooks may still be inside OpenSSL, whose memory an ordinary exit frees under them.
-    atexit._run_exitfuncs()
-    sys.stdout.flush()
-    os._exit(0)
+    with SERVERS:
+        main()
