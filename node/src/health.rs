@@ -133,7 +133,7 @@ fn own_problems(node: &Node) -> Vec<Problem> {
             None => Problem::NotInitialized,
         }];
     };
-    let epochs = &cluster.raft().roster().epochs;
+    let epochs = cluster.epochs();
     if cluster.fence.is_fenced() {
         return vec![
             epochs.departure().map_or(Problem::Removed, |departure| Problem::Rejoining(departure.reason())),
@@ -188,7 +188,7 @@ pub fn without_leader(cluster: &Cluster) -> Option<Problem> {
 
 /// What a node of a second site waits for, while it has this problem instead of a leader.
 fn awaited_promotion(cluster: &Cluster, problem: &Problem) -> Option<&'static str> {
-    if cluster.raft().roster().epochs.is_in_promotion() {
+    if cluster.epochs().is_in_promotion() {
         return Some(
             "for the promotion of its zone, which has begun. If this lasts a minute, start all nodes of the zone, and \
              repeat 'conclave operator site promote'",

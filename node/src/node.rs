@@ -371,7 +371,7 @@ impl Node {
     pub async fn depart(&self) -> Result<Option<Loss>, StartError> {
         let mut bootstrap = self.lock_bootstrap().await;
         let Some(former) = self.cluster() else { return Ok(None) };
-        let Some(departure) = former.raft().roster().epochs.departure() else { return Ok(None) };
+        let Some(departure) = former.epochs().departure() else { return Ok(None) };
         self.set_rejoin_reason(departure.reason());
         self.cluster.store(None);
         self.joined.send_replace(false);
@@ -383,7 +383,7 @@ impl Node {
     /// When the epoch began that this node is in, or waits to rejoin.
     pub fn epoch_began_ms(&self) -> Result<u64, StartError> {
         if let Some(cluster) = self.cluster() {
-            return Ok(cluster.raft().roster().epochs.current().began_ms);
+            return Ok(cluster.epochs().current().began_ms);
         }
         let data_dir = &self.config.data_dir;
         let stored = epoch::record_at(data_dir).map_err(StartError::Rejoining)?.last_committed();

@@ -365,7 +365,7 @@ async fn is_removed(node: &Node) -> bool {
     let Some(cluster) = node.cluster() else { return false };
     let mut fenced = cluster.fence.watch();
     let is_fenced = tokio::time::timeout(REMOVAL_HEARD, fenced.wait_for(|fenced| *fenced)).await.is_ok();
-    is_fenced && cluster.raft().roster().epochs.departure().is_none()
+    is_fenced && cluster.epochs().departure().is_none()
 }
 
 fn notify(state: State) {

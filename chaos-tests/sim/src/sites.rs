@@ -100,7 +100,7 @@ impl Sites {
 fn oldest_epoch(hosts: &[Host]) -> Option<Epoch> {
     let clusters = hosts.iter().filter_map(Host::cluster);
     let clusters = clusters.filter(|cluster| !cluster.fence.is_fenced() && !cluster.members().is_empty());
-    clusters.map(|cluster| cluster.raft().roster().epochs.current()).min()
+    clusters.map(|cluster| cluster.epochs().current()).min()
 }
 
 impl Testbed for Sites {
@@ -120,7 +120,7 @@ impl Testbed for Sites {
             let host = &hosts[node];
             ensure!(!host.lost, "node {} has taken its data for damaged", host.node_id);
             let Some(cluster) = host.cluster() else { continue };
-            let epochs = &cluster.raft().roster().epochs;
+            let epochs = cluster.epochs();
             let (epoch, departure) = (epochs.current(), epochs.departure());
             let has_departed = cluster.raft().promotions.has_departed();
             drop(cluster);

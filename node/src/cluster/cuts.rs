@@ -6,6 +6,7 @@ use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
 use super::Cluster;
+use crate::raft::epoch::Epochs;
 
 /// As all records of this kind, it is not sealed, in no backup, and outlasts restores.
 const KEY: &[u8] = &[Kind::RestoreMarker as u8, b'c'];
@@ -64,9 +65,13 @@ pub fn split_index(public: u64) -> (u64, u64) {
 }
 
 impl Cluster {
+    pub fn epochs(&self) -> &Epochs {
+        &self.raft.roster().epochs
+    }
+
     /// 0: no site was ever promoted.
     pub fn epoch_number(&self) -> u64 {
-        self.raft.roster().epochs.current().number
+        self.epochs().current().number
     }
 
     /// Whether `view` has the hold of the newest promotion, or has had it. Until then no due work may begin.

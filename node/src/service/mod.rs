@@ -268,7 +268,7 @@ impl Service {
     /// A node that a promotion has fenced was not removed, and comes back by itself.
     fn explained(&self, failure: Failure) -> Failure {
         let Failure::Fenced = failure else { return failure };
-        match self.cluster().map(|cluster| cluster.raft().roster().epochs.departure()) {
+        match self.cluster().map(|cluster| cluster.epochs().departure()) {
             Ok(Some(departure)) => Failure::Rejoining(departure.reason()),
             Err(rejoining @ Failure::Rejoining(_)) => rejoining,
             _ => failure,

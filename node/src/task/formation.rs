@@ -78,7 +78,7 @@ impl Rounds {
             return Ok(());
         }
         let cluster = node.cluster();
-        if cluster.as_ref().is_some_and(|cluster| cluster.raft().roster().epochs.departure().is_some()) {
+        if cluster.as_ref().is_some_and(|cluster| cluster.epochs().departure().is_some()) {
             // It rejoins by its certificate.
             return Ok(());
         }

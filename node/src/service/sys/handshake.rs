@@ -329,7 +329,7 @@ pub async fn state(node: &Node, call: &Call) -> Result<Answer, Failure> {
         // After the vote, which is forgotten only once the node is a member.
         cluster_id: node.tls.peer().ok().map(|peer| peer.cluster_id),
         members: None,
-        epoch_began_ms: node.cluster().map_or(0, |cluster| cluster.raft().roster().epochs.current().began_ms),
+        epoch_began_ms: node.cluster().map_or(0, |cluster| cluster.epochs().current().began_ms),
     };
     if let Some(cluster) = node.cluster()
         && let wait = if cluster.is_cut_off() { LOOK_TIMEOUT } else { patience::ANSWER }

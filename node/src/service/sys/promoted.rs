@@ -46,13 +46,7 @@ fn plan(cluster: &Cluster, ctx: &mut Context<'_>, unsealed: &Unsealed) -> Result
     registry.put(ctx, &mut txn)?;
 
     // The founder's log may end with entries of a ballot that was never settled.
-    let history = cluster
-        .raft()
-        .roster()
-        .epochs
-        .promotion()
-        .and_then(|promotion| promotion.history)
-        .unwrap_or_default();
+    let history = cluster.epochs().promotion().and_then(|promotion| promotion.history).unwrap_or_default();
     let promoted = history.ends.iter().find(|end| number_of(end.term) <= cuts.epoch()).map(|end| end.index);
     // A recovery begins an epoch too, if its node had stopped in the middle of a promotion.
     let recovered = cluster.recoveries.last().map(|recovery| recovery.last_index);

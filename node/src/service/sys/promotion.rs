@@ -58,7 +58,7 @@ fn report(cluster: &Cluster, promotion: &Promotion) -> Value {
     let names = |members: Vec<Member>| members.into_iter().map(|member| member.node.name).collect::<Vec<_>>();
     json!({
         "zone": promotion.zone,
-        "promoted": cluster.raft().roster().epochs.current() == promotion.epoch(),
+        "promoted": cluster.epochs().current() == promotion.epoch(),
         "epoch": promotion.epoch().number,
         "node": cluster.membership.name(promotion.epoch().founder),
         "voters": names(voters),
