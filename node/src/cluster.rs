@@ -336,7 +336,17 @@ impl Cluster {
 
     /// Plans on the current view, at the cluster's time.
     pub fn plan<T>(&self, unsealed: &Unsealed, plan: impl FnOnce(&mut Context<'_>) -> T) -> T {
-        self.view_now(|view, now_ms| self.plan_on(view, now_ms, &unsealed.barrier, plan))
+        self.plan_at(None, unsealed, plan)
+    }
+
+    /// As [`Cluster::plan`], at the time of a read point if there is one.
+    pub fn plan_at<T>(
+        &self,
+        at_ms: Option<u64>,
+        unsealed: &Unsealed,
+        plan: impl FnOnce(&mut Context<'_>) -> T,
+    ) -> T {
+        self.view_at(at_ms, |view, now_ms| self.plan_on(view, now_ms, &unsealed.barrier, plan))
     }
 
     /// As [`Cluster::plan`], on a view that the caller has, at its time.

@@ -227,6 +227,11 @@ fn the_agent_and_run_come_back_from_revocations_restores_and_outages() {
 }
 
 #[test]
+fn a_leader_without_a_majority_drops_no_database_user() {
+    run_with_faults(&["unconfirmed_leader.py"]);
+}
+
+#[test]
 fn access_to_a_database_ends_with_its_lease_and_passwords_are_tried() {
     run(&["database_access.py postgresql mariadb redis"]);
 }

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::registry::ENGINES;
 use conclave_core::lease::bulk::{self, Page};
 use conclave_drivers::ExternalExecutor;
 use conclave_kernel::due::{Entry, Item};
@@ -14,7 +13,9 @@ use futures::future::join_all;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use super::leadership;
 use crate::cluster::Cluster;
+use crate::registry::ENGINES;
 
 /// How long one pass begins new pages, and how long a page may take. All else that is due waits meanwhile.
 const PASS_MAX: Duration = Duration::from_secs(2);
@@ -61,13 +62,14 @@ impl BulkRevocation {
         let began = Instant::now();
         let first = entries.iter().filter(is_new).min_by_key(|entry| !is_owner(entry));
         let Some(first) = first.filter(|_| self.paused_until <= Some(began)) else { return };
+        let Some(at_ms) = leadership::confirm(cluster).await else { return };
         if self.revoked.len() > REVOKED_MAX {
             self.forget();
         }
         self.covered.clone_from(&first.key);
         let (mut from, mut under_way) = (None, JoinSet::new());
         // A page is read while the one before it is revoked.
-        while let Some(Page { revocations, next }) = read(cluster, first, from.as_deref()) {
+        while let Some(Page { revocations, next }) = read(cluster, at_ms, first, from.as_deref()) {
             if let Some(last) = next.as_ref().filter(|_| !is_owner(first)) {
                 self.covered.clone_from(last);
             }
@@ -96,9 +98,9 @@ impl BulkRevocation {
 }
 
 /// `None`: it cannot be read, which the work on each lease reports.
-fn read(cluster: &Cluster, first: &Entry, from: Option<&[u8]>) -> Option<Page> {
+fn read(cluster: &Cluster, at_ms: u64, first: &Entry, from: Option<&[u8]>) -> Option<Page> {
     let unsealed = cluster.seal.unsealed()?;
-    run_blocking(|| cluster.plan(&unsealed, |ctx| bulk::page(ctx, ENGINES, first, from))).ok()
+    run_blocking(|| cluster.plan_at(Some(at_ms), &unsealed, |ctx| bulk::page(ctx, ENGINES, first, from))).ok()
 }
 
 /// For each revocation the id of its lease, unless it has failed.

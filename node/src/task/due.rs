@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use super::bulk_revocation::{BulkRevocation, Revoked};
 use super::due_queue::DueQueue;
+use super::leadership;
 use crate::backup::slot::RestoreMarker;
 use crate::cluster::Cluster;
 use crate::failure::Failure;
@@ -157,13 +158,20 @@ impl DueWork {
 
     /// Decides, commits the decision, and returns the effect that it asks for.
     async fn settle(&self, results: &EffectResults, is_long: bool) -> Option<Effect> {
+        let mut confirmed_ms = None;
         loop {
-            let unsealed = self.cluster.seal.unsealed()?;
-            let plan = || self.cluster.plan(&unsealed, |ctx| self.decide(ctx, results));
+            let (unsealed, at_ms) = (self.cluster.seal.unsealed()?, confirmed_ms.take());
+            let plan = || self.cluster.plan_at(at_ms, &unsealed, |ctx| self.decide(ctx, results));
             let decided = if is_long { run_blocking(plan) } else { plan() };
             let (txn, effect) = match decided {
                 Ok(Step::Settled) => return None,
-                Ok(Step::Blocked(intent, effect)) if intent.is_empty() => return Some(effect),
+                Ok(Step::Blocked(intent, effect)) if intent.is_empty() => {
+                    if at_ms.is_some() {
+                        return Some(effect);
+                    }
+                    confirmed_ms = Some(leadership::confirm(&self.cluster).await?);
+                    continue;
+                }
                 Ok(Step::Blocked(intent, effect)) => (intent, Some(effect)),
                 Ok(Step::Commit(txn)) => (txn, None),
                 Err(error) => {

@@ -21,6 +21,7 @@ mod formation;
 mod initialize;
 mod last_reads;
 mod leader;
+mod leadership;
 mod mount_defaults;
 mod replica;
 mod request_notices;
