@@ -21,6 +21,8 @@
 #include <unistd.h>
 
 enum { HELD_MAX = 256, POLL_MS = 10 };
+// SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV of Linux 5.19, which older headers lack.
+enum { WAIT_KILLABLE = 1 << 5 };
 
 struct call {
     __u64 id;
@@ -93,7 +95,9 @@ int main(int count, char **arguments) {
     int counter = open(arguments[2], O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
     if (counter < 0) fail(arguments[2]);
     prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0);
-    int listener = syscall(SYS_seccomp, SECCOMP_SET_MODE_FILTER, SECCOMP_FILTER_FLAG_NEW_LISTENER, &filter);
+    // As with a real disk, no signal interrupts the wait. Else it would begin anew each time, and never end in a throttled node.
+    int listener = syscall(SYS_seccomp, SECCOMP_SET_MODE_FILTER, SECCOMP_FILTER_FLAG_NEW_LISTENER | WAIT_KILLABLE, &filter);
+    if (listener < 0) listener = syscall(SYS_seccomp, SECCOMP_SET_MODE_FILTER, SECCOMP_FILTER_FLAG_NEW_LISTENER, &filter);
     if (listener < 0) fail("this kernel has no seccomp notifications");
     pid_t program = getpid(), child = fork();
     if (child < 0) fail("fork");
