@@ -160,6 +160,8 @@ fn observe_cluster(cluster: &Cluster) {
     if let Err(error) = backup::observe(cluster) {
         tracing::warn!(%error, "the status of the backups cannot be read");
     }
+    gauge!("conclave_record_cache_bytes").set(cluster.reader.record_cache_bytes() as f64);
+    gauge!("conclave_change_feed_bytes").set(cluster.reader.changes().bytes() as f64);
     for (name, value) in cluster.reader.rocksdb_properties() {
         gauge!(format!("conclave_rocksdb_{}", name.replace(['.', '-'], "_"))).set(value as f64);
     }

@@ -159,6 +159,11 @@ impl ChangeFeed {
         self.recent.lock().end
     }
 
+    /// The memory that the changes take.
+    pub fn bytes(&self) -> usize {
+        self.recent.lock().bytes
+    }
+
     /// Subscribes to notifications of new changes.
     pub fn added(&self) -> watch::Receiver<u64> {
         self.added.subscribe()

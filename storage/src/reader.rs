@@ -173,6 +173,11 @@ impl StateReader {
         sum(state.db(), &[state.records(), state.expiry(), state.meta()], LIVE_FILES)
     }
 
+    /// The memory that cached records take.
+    pub fn record_cache_bytes(&self) -> u64 {
+        self.shared.state().record_cache().bytes()
+    }
+
     /// RocksDB properties for metrics: names with units, and values.
     pub fn rocksdb_properties(&self) -> Vec<(&'static str, u64)> {
         let state = self.shared.state();

@@ -104,6 +104,10 @@ impl Default for RecordCache {
 }
 
 impl RecordCache {
+    pub fn bytes(&self) -> u64 {
+        self.records.weight()
+    }
+
     /// The current version; `None` while a chunk is being written.
     pub fn version(&self) -> Option<CacheVersion> {
         let changes = self.changes.load(Ordering::SeqCst);

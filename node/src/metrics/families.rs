@@ -147,6 +147,8 @@ const GAUGES: &[(&str, &str)] = &[
     ("conclave_raft_voters", "Voting members."),
     ("conclave_key_term", "Active key term."),
     ("conclave_key_term_seals", "Encryptions under the active key term, as an upper bound."),
+    ("conclave_record_cache_bytes", "Memory that the cache of records holds."),
+    ("conclave_change_feed_bytes", "Memory that the latest changes hold, from which watchers resume."),
     ("conclave_rocksdb_block_cache_bytes", "Memory that RocksDB's block cache holds."),
     ("conclave_rocksdb_state_records_estimated", "Records of the state, as RocksDB estimates them."),
     ("conclave_rocksdb_state_files_bytes", "Size of the state's files."),

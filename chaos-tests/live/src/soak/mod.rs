@@ -16,7 +16,7 @@ use reqwest::Method;
 use serde_json::json;
 
 use crate::client::{CERTIFICATES_KEPT, Shared};
-use crate::cluster::{AUDIT_CONFIG, AUDIT_LOG, Cluster, minority};
+use crate::cluster::{AUDIT_CONFIG, AUDIT_LOG, Cluster, metric_in, minority};
 use crate::fault::Kind;
 use crate::node::name;
 use crate::say;
@@ -62,6 +62,8 @@ pub const STARVED: &str =
 const SAMPLES_MAX: u32 = 240;
 /// The size of an audit log's file, for each second of the run: so short runs delete old files too.
 const AUDIT_BYTES_PER_S: u64 = 3_000;
+const WARM_UP_SECRETS: usize = 64;
+const WARM_UP_ROUNDS_MAX: usize = 1_000;
 
 /// Hours of audit records would take gigabytes.
 pub fn rotate_audit_logs(folder: &Path, lasts: Duration) -> std::io::Result<()> {
@@ -71,6 +73,23 @@ pub fn rotate_audit_logs(folder: &Path, lasts: Duration) -> std::io::Result<()> 
         folder.join(AUDIT_CONFIG),
         format!("{device}rotate_bytes = {bytes}\nrotate_max_files = 4\n"),
     )
+}
+
+/// Slow clients would take most of the run for that, and what it costs the allocator would look like a leak.
+async fn fill_change_feeds(cluster: &Cluster) -> anyhow::Result<()> {
+    let (api, body) = (&cluster.api(0), &json!({"data": {"value": 0}}));
+    for _ in 0..WARM_UP_ROUNDS_MAX {
+        let (name, mib) = sample::CHANGE_FEED;
+        if metric_in(&api.text("sys/metrics?format=prometheus").await?, name) > 0.99 * mib * sample::MIB {
+            return Ok(());
+        }
+        let writes = (0..WARM_UP_SECRETS).map(|number| async move {
+            api.call(Method::POST, &format!("secret/data/harness/warm-up-{number}"), Some(body)).await
+        });
+        // One that fails only takes another round.
+        futures::future::join_all(writes).await;
+    }
+    anyhow::bail!("the writes of the warm-up do not fill the changes that are kept for watchers")
 }
 
 pub struct Soak {
@@ -100,6 +119,7 @@ impl Soak {
         ] {
             cluster.api(0).call(Method::POST, path, Some(&body)).await?;
         }
+        fill_change_feeds(cluster).await?;
         let lasting = minority(cluster.nodes());
         (0..lasting).for_each(|node| cluster.keep_running(node));
         let nodes = (0..cluster.nodes()).map(|node| (name(node), node < lasting));

@@ -14,11 +14,12 @@ use crate::cluster::{Api, Cluster, metric_in};
 use crate::percentiles::percentiles;
 
 const KIB: f64 = 1024.0;
-const MIB: f64 = KIB * KIB;
+pub const MIB: f64 = KIB * KIB;
 /// Requests whose median is a sample.
 const PROBES: usize = 9;
-/// The server's cache of records has no metric. It holds a part of the state, up to this.
-const RECORD_CACHE_MIB: f64 = 64.0;
+/// The server's own caches, each with its limit in MiB. What goes beyond that has no cause.
+const OWN_CACHES: [(&str, f64); 2] = [("conclave_record_cache_bytes", 64.0), CHANGE_FEED];
+pub const CHANGE_FEED: (&str, f64) = ("conclave_change_feed_bytes", 16.0);
 /// The state is on disk as itself, and as a snapshot.
 const COPIES_ON_DISK: f64 = 2.0;
 
@@ -101,10 +102,8 @@ impl Sample {
         };
         let state = mib(&["state_files", "state_memtables"]);
         let caches = mib(&["block_cache", "state_table_readers", "state_memtables", "log_memtables"]);
-        sample.causes.extend([
-            (Quantity::Memory, caches + state.min(RECORD_CACHE_MIB)),
-            (Quantity::Disk, state * COPIES_ON_DISK),
-        ]);
+        let own: f64 = OWN_CACHES.iter().map(|(name, max)| max.min(metric_in(&metrics, name) / MIB)).sum();
+        sample.causes.extend([(Quantity::Memory, caches + own), (Quantity::Disk, state * COPIES_ON_DISK)]);
         let secret = format!("secret/data/harness/probe-{node}");
         let write = median_ms(&api, Method::POST, &secret, Some(&json!({"data": {"value": 0}}))).await?;
         let read = median_ms(&api, Method::GET, &secret, None).await?;
