@@ -232,6 +232,11 @@ fn a_leader_without_a_majority_drops_no_database_user() {
 }
 
 #[test]
+fn database_users_go_with_a_token_that_ends_early() {
+    run(&["token_ends.py"]);
+}
+
+#[test]
 fn access_to_a_database_ends_with_its_lease_and_passwords_are_tried() {
     run(&["database_access.py postgresql mariadb redis"]);
 }

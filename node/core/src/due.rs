@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use conclave_access::token;
 use conclave_kernel::backend::Engines;
 use conclave_kernel::due::{self, Entry, Item, Step};
 use conclave_kernel::effect::EffectResults;
@@ -57,6 +58,7 @@ pub fn decide(
             expiry::fall_due(ctx, engines, entry, id, result)
         }
         Item::Owner(owner) => secret::end_some_of(ctx, entry, owner, revoked).map(Step::Commit),
+        Item::Token(hash) => token::clear::fall_due(ctx, entry, hash).map(Step::Commit),
         Item::Record { engine, mount_uuid, name } => {
             schedule(engine)?.fall_due(ctx, engines, entry, mount_uuid, name, changed)
         }

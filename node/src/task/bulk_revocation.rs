@@ -57,7 +57,7 @@ impl BulkRevocation {
         let is_new = |entry: &&Entry| match &entry.item {
             Item::Lease(id) => entry.key > self.covered && !self.revoked.contains(id),
             Item::Owner(_) => entry.key > self.covered,
-            Item::Record { .. } => false,
+            Item::Token(_) | Item::Record { .. } => false,
         };
         let began = Instant::now();
         let first = entries.iter().filter(is_new).min_by_key(|entry| !is_owner(entry));

@@ -125,7 +125,7 @@ impl DueWork {
     /// server is handed back, since the item is not due while that is under way.
     async fn process(self) -> (Self, Option<Effect>) {
         // A rotation may need a new RSA key, and an owner has many leases: that takes a while.
-        let is_long = !matches!(self.entry.item, Item::Lease(_));
+        let is_long = !matches!(self.entry.item, Item::Lease(_) | Item::Token(_));
         let mut results = EffectResults::default();
         loop {
             let effect = match self.settle(&results, is_long).await {

@@ -18,6 +18,7 @@ use crate::view::{Record, View};
 
 const LEASE: &str = "lease";
 const OWNER: &str = "owner";
+const TOKEN: &str = "token";
 const RECORD: &str = "record";
 /// Bytes of a time in a key.
 const TIME_BYTES: usize = 8;
@@ -29,6 +30,8 @@ pub enum Item {
     Lease(String),
     /// All leases of this owner end: of a token, or of a mount.
     Owner(String),
+    /// The token with this hash may have expired before its descendants or its leases.
+    Token(String),
     /// An engine's record is due, for example for a scheduled password rotation.
     Record { engine: String, mount_uuid: String, name: String },
 }
@@ -38,6 +41,7 @@ impl Item {
         match self {
             Self::Lease(id) => format!("{LEASE}:{id}"),
             Self::Owner(owner) => format!("{OWNER}:{owner}"),
+            Self::Token(hash) => format!("{TOKEN}:{hash}"),
             Self::Record { engine, mount_uuid, name } => format!("{RECORD}:{engine}:{mount_uuid}:{name}"),
         }
     }
@@ -46,6 +50,7 @@ impl Item {
         match name.split_once(':') {
             Some((LEASE, id)) => Ok(Self::Lease(id.to_owned())),
             Some((OWNER, owner)) => Ok(Self::Owner(owner.to_owned())),
+            Some((TOKEN, hash)) => Ok(Self::Token(hash.to_owned())),
             Some((RECORD, rest)) => {
                 let mut parts = rest.splitn(3, ':').map(str::to_owned);
                 let mut part = || parts.next().ok_or_else(stored::unknown);

@@ -5,3 +5,5 @@
 pub const HISTORY: u32 = 8;
 /// Brought projects, invitations, and requests for approval.
 pub const TEAMS: u32 = 8;
+/// Brought [`crate::due::Item::Token`].
+pub const DUE_TOKENS: u32 = 8;

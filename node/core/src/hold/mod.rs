@@ -40,6 +40,8 @@ pub fn applies_to(hold: &Hold, ctx: &Context<'_>, engines: Engines, entry: &Entr
         (Item::Lease(id), _) => {
             Ok(secret::find(ctx.view, ctx.barrier, id)?.is_some_and(|found| hold.keeps(&found)))
         }
+        // It only makes entries of owners.
+        (Item::Token(_), _) => Ok(false),
         // Clients use imported tokens here, and expect that revoking one ends its leases.
         (Item::Owner(owner), Scope::Mounts(held)) if !held.contains(owner) => Ok(false),
         // The end of a token or of a mount would take the other cluster's users with it.
@@ -80,7 +82,7 @@ pub fn backlog(hold: &Hold, ctx: &Context<'_>, engines: Engines) -> Result<Backl
         match entry.item {
             _ if !waits => backlog.late_ms = backlog.late_ms.max(ctx.now_ms - entry.due_ms),
             Item::Record { .. } => backlog.rotations += 1,
-            Item::Lease(_) | Item::Owner(_) => backlog.revocations += 1,
+            Item::Lease(_) | Item::Owner(_) | Item::Token(_) => backlog.revocations += 1,
         }
         ControlFlow::Continue(())
     })?;

@@ -77,7 +77,8 @@ fn acted_on(harness: &mut Harness) -> Vec<String> {
     let mut names = Vec::new();
     for entry in entries {
         if !matches!(harness.decide_due(&entry, None), Step::Settled) {
-            let (Item::Lease(name) | Item::Owner(name) | Item::Record { name, .. }) = entry.item;
+            let (Item::Lease(name) | Item::Owner(name) | Item::Token(name) | Item::Record { name, .. }) =
+                entry.item;
             names.push(name);
         }
     }

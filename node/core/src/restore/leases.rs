@@ -36,7 +36,7 @@ impl Merger {
         };
         if pair.key.first() == Some(&Kind::Due.byte()) {
             let takes_present = match due::item(ctx.barrier, pair.key, record)? {
-                Item::Lease(_) => false,
+                Item::Lease(_) | Item::Token(_) => false,
                 // The revocation of a token or mount has not reached all its leases yet.
                 Item::Owner(_) => {
                     pair.present.is_some() && !hold::is_cluster_held(present.view, ctx.barrier)?

@@ -1,14 +1,14 @@
 //! Deletes the descendants of revoked tokens. They are already invalid and only take up space.
 //!
 //! Revoking a token queues a job with its hash; the leader processes the jobs in batches. A token
-//! that expires leaves no job: its children's records are deleted when they expire themselves.
+//! that expires leaves one only if something would outlast it ([`fall_due`]).
 
 use std::ops::ControlFlow;
 
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::lease::{record as lease, secret};
 use conclave_kernel::scan::{any_below, scan};
-use conclave_kernel::{Barrier, Context, Error, View, job_queue, stored};
+use conclave_kernel::{Barrier, Context, Error, View, due, job_queue, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
@@ -44,6 +44,25 @@ pub fn put(ctx: &mut Context<'_>, txn: &mut Txn, hash: &str) -> Result<(), Error
         return Ok(());
     }
     put_job(ctx, txn, &Job { hash: hash.to_owned(), mount: None, from: String::new() })
+}
+
+/// Ends the descendants and leases of a token that has expired. If it was renewed, they wait for its new expiry.
+pub fn fall_due(ctx: &mut Context<'_>, entry: &due::Entry, hash: &str) -> Result<Txn, Error> {
+    let (key, mut txn) = (store::token_key(ctx.barrier, hash), Txn::default());
+    let found = store::load(ctx.view, ctx.barrier, &key, ctx.now_ms)?;
+    txn.require(key, found.as_ref().map_or(0, |found| found.revision));
+    txn.delete(entry.key.clone());
+    match found {
+        Some(found) => {
+            if has_children(ctx.view, ctx.barrier, hash)?
+                || secret::has_any(ctx.view, ctx.barrier, hash, None)?
+            {
+                store::schedule_expiry(ctx, &mut txn, hash, &found.value, found.expires_at_ms)?;
+            }
+        }
+        None => put(ctx, &mut txn, hash)?,
+    }
+    Ok(txn)
 }
 
 /// Queues a job for the tokens of logins at the mount that was at `path`. `hash` is that of its

@@ -78,6 +78,9 @@ pub fn plan_renew(
     txn.preconditions.extend(token.preconditions.iter().cloned());
     store::put_again(ctx, &mut txn, &token.hash, &renewed, ends_ms)?;
     store::put_index(ctx, &mut txn, &token.hash, &renewed, ends_ms)?;
+    if ends_ms < token.expires_at_ms {
+        store::schedule_expiry(ctx, &mut txn, &token.hash, &renewed, ends_ms)?;
+    }
     super::lease::prolong_for_role(ctx, &mut txn, &token.hash, &renewed, ends_ms)?;
     cubbyhole::prolong(ctx, &mut txn, &token.hash, ends_ms)?;
     Ok(Renewed { entry: renewed, lasts_ms: ends_ms - ctx.now_ms, warnings, txn })

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use conclave_kernel::crypto::{Kind, plain_key};
-use conclave_kernel::{Barrier, Context, Error, Stored, View, stored};
+use conclave_kernel::{Barrier, Context, Error, Stored, View, due, format, stored};
 use conclave_proto::log::{Precondition, Txn};
 use serde::{Deserialize, Serialize};
 
@@ -235,11 +235,35 @@ pub fn put_index(
     if let Some(parent) = entry.listed_below() {
         let key = child_key(ctx.barrier, parent, hash);
         stored::put(ctx, txn, &key, hash, &Child {}, expires_at_ms)?;
+        if let Some(found) = load(ctx.view, ctx.barrier, &token_key(ctx.barrier, parent), ctx.now_ms)?
+            && (expires_at_ms == 0 || expires_at_ms > found.expires_at_ms)
+        {
+            schedule_expiry(ctx, txn, parent, &found.value, found.expires_at_ms)?;
+        }
     }
     if let Some(kept) = &entry.imported {
         imported::put(ctx, txn, hash, &kept.accessor, expires_at_ms)?;
     }
     super::lease::put(ctx, txn, hash, entry, expires_at_ms)
+}
+
+/// Has the leader look at a token when it expires, since descendants or leases would outlast it.
+pub(super) fn schedule_expiry(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    hash: &str,
+    entry: &TokenEntry,
+    expires_at_ms: u64,
+) -> Result<(), Error> {
+    // A later import may show that the other server has renewed it.
+    if expires_at_ms == 0
+        || entry.released
+        || entry.imported.is_some()
+        || ctx.view.format() < format::DUE_TOKENS
+    {
+        return Ok(());
+    }
+    due::put(ctx, txn, expires_at_ms, &due::Item::Token(hash.to_owned()))
 }
 
 /// Deletes a token, its index records and its cubbyhole, but not its children.
