@@ -16,7 +16,7 @@ use reqwest::Method;
 use serde_json::json;
 
 use crate::client::{CERTIFICATES_KEPT, Shared};
-use crate::cluster::{AUDIT_CONFIG, AUDIT_LOG, Cluster, metric_in, minority};
+use crate::cluster::{AUDIT_CONFIG, AUDIT_LOG, Cluster, minority};
 use crate::fault::Kind;
 use crate::node::name;
 use crate::say;
@@ -80,7 +80,7 @@ async fn fill_change_feeds(cluster: &Cluster) -> anyhow::Result<()> {
     let (api, body) = (&cluster.api(0), &json!({"data": {"value": 0}}));
     for _ in 0..WARM_UP_ROUNDS_MAX {
         let (name, mib) = sample::CHANGE_FEED;
-        if metric_in(&api.text("sys/metrics?format=prometheus").await?, name) > 0.99 * mib * sample::MIB {
+        if api.metric(name).await? > 0.99 * mib * sample::MIB {
             return Ok(());
         }
         let writes = (0..WARM_UP_SECRETS).map(|number| async move {
