@@ -1,8 +1,10 @@
 """Leases end with their token, also if it ends before its time: by an ancestor's expiry, or by a renewal that shortens it."""
 
+import tempfile
+
 from database_access import CREATE_ROLE, Mount, ask
 from databases import PostgreSql
-from wire import TOKEN, equal, eventually
+from wire import TOKEN, conclave, equal, eventually
 
 SHORT_S, LONG_S = 10, 3600
 
@@ -39,6 +41,13 @@ def main() -> None:
     shortened = child_of(TOKEN)
     users_below(shortened)
     renew(shortened, 1)
+
+    shortened_after_backup = child_of(TOKEN)
+    users_below(shortened_after_backup)
+    with tempfile.TemporaryDirectory() as folder:
+        conclave("operator", "snapshot", "save", f"{folder}/backup")
+        renew(shortened_after_backup, SHORT_S)
+        conclave("operator", "snapshot", "restore", f"{folder}/backup")
 
     eventually(lambda: server.users() <= kept, "the users of ended tokens are dropped", 60)
     equal(server.users(), kept, "the users of tokens that live on")

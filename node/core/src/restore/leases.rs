@@ -36,7 +36,9 @@ impl Merger {
         };
         if pair.key.first() == Some(&Kind::Due.byte()) {
             let takes_present = match due::item(ctx.barrier, pair.key, record)? {
-                Item::Lease(_) | Item::Token(_) => false,
+                Item::Lease(_) => false,
+                // A token keeps its present expiry, which may be earlier than in the backup.
+                Item::Token(_) => pair.present.is_some(),
                 // The revocation of a token or mount has not reached all its leases yet.
                 Item::Owner(_) => {
                     pair.present.is_some() && !hold::is_cluster_held(present.view, ctx.barrier)?
