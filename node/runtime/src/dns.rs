@@ -118,10 +118,13 @@ impl Names {
                 stream.set_nodelay(true)?;
                 handshake(stream).await
             };
-            let established = timeout(limit, established).await;
+            // A gRPC channel stops polling when its caller gives up, and goes on for the next. The peer has hung up by then, but
+            // what it sent before would still complete a TLS handshake.
+            let began = tokio::time::Instant::now();
+            let established = timeout(limit, established).await.ok().filter(|_| began.elapsed() <= limit);
             let silent =
                 || io::Error::new(io::ErrorKind::TimedOut, format!("no connection within {limit:?}"));
-            Ok((address, established.map_err(|_| silent())??))
+            Ok((address, established.ok_or_else(silent)??))
         };
         let (address, established) = race_addresses(stream::iter(addresses).chain(newer), attempt).await?;
         if let Some(state) = self.hosts.lock().get_mut(host) {

@@ -47,6 +47,24 @@ async fn greeting(mut stream: TcpStream) -> io::Result<u8> {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_handshake_that_is_resumed_after_the_limit_fails() {
+    let _held = hold_clock();
+    let (names, authority) = (Names::new(|_| Ok(vec![ip(1)])), format!("a:{}", server(1, 0).await));
+    let (begun, answered) = (Notify::new(), Notify::new());
+    let mut connecting = Box::pin(names.connect(&authority, LIMIT, |_| async {
+        begun.notify_one();
+        answered.notified().await;
+        Ok(())
+    }));
+    tokio::select! {
+        early = &mut connecting => panic!("{early:?}"),
+        () = begun.notified() => answered.notify_one(),
+    }
+    advance(2 * LIMIT).await;
+    assert_eq!(connecting.await.unwrap_err().kind(), io::ErrorKind::TimedOut);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_name_may_take_longer_than_a_connection() {
     let _held = hold_clock();
     let port = server(1, 0).await;
