@@ -15,8 +15,8 @@ use crate::fair::{Caller, Queues, Resource, Turn};
 /// Each runner has its own bounds for requests. All share the node's connections to other systems.
 pub struct EffectRunner {
     client: ExternalClient,
-    /// The memory of finished hashes: no more of them than have ever run at once.
-    hash_memory: Arc<Mutex<Vec<HashMemory>>>,
+    /// The memory of the last hash, for the next. That of others which ran at the same time is freed: each has 19 MiB.
+    hash_memory: Arc<Mutex<Option<HashMemory>>>,
     executor: Arc<dyn ExternalExecutor>,
 }
 
@@ -64,9 +64,9 @@ impl EffectRunner {
     ) -> Result<PasswordDone, Failure> {
         let (salt, spare) = (rand::random(), Arc::clone(&self.hash_memory));
         let hash = move || {
-            let mut memory = spare.lock().pop().unwrap_or_default();
+            let mut memory = spare.lock().take().unwrap_or_default();
             let done = work.run_in(salt, &mut memory);
-            spare.lock().push(memory);
+            *spare.lock() = Some(memory);
             done
         };
         let done = compute(queues.enter(Resource::PasswordHashes, &caller, 1), hash).await;
