@@ -129,7 +129,7 @@ soak: setup build ## one cluster of seven lives for HOURS (2) after an upgrade f
 	cargo build --locked --release -p conclave-chaos
 	@from=$${CONCLAVE_FROM:-$$(deploy/release "$(FROM)" "$(TARGET_DIR)/releases")} && \
 		$(TARGET_DIR)/release/conclave-chaos --conclave "$(CONCLAVE)" --venv "$(VENV)" --out "$(TARGET_DIR)/soak/$(SEED)" \
-		--soak --from "$$from" --nodes $(or $(NODES),7) --clients 1 --seed $(SEED) \
+		--soak --from "$$from" --nodes $(or $(NODES),7) --clients 1 --slower $(or $(SLOWER),5) --seed $(SEED) \
 		--hours $(if $(filter file,$(origin HOURS)),2,$(HOURS)) $(CHAOS_ARGS)
 
 sim: setup ## SEEDS (1000) clusters in simulated time, from SEED on; a seed that fails is repeated by its number
