@@ -86,6 +86,14 @@ fn no_secret_is_compared_sign_by_sign() {
 }
 
 #[test]
+fn only_the_call_that_trims_the_heap_is_unsafe() {
+    let is_checked = |name: &str| is_rust(name) && name != "node/src/heap.rs";
+    check(is_checked, |text| {
+        text.matches(concat!("unsafe", "_code")).map(|lint| format!("names {lint}")).collect()
+    });
+}
+
+#[test]
 fn relaxed_lints_carry_their_reason() {
     check(is_rust, rules::relaxed_lints);
 }

@@ -17,7 +17,7 @@
 //! config, identity, member_api      settings; certificates and TLS; calls to a member's API
 //! fair                              queues for what is scarce, by caller
 //! auto_seal                         static keys and keys in a KMS
-//! envelope, failure, fault, kubernetes, logging, metrics, registry, request_syntax, version
+//! envelope, failure, fault, heap, kubernetes, logging, metrics, registry, request_syntax, version
 //! ```
 //!
 //! `audit`, `identity` and `raft` are crates, so that they compile beside the engines, and not again after a change there.
@@ -36,6 +36,8 @@ pub mod fault;
 pub mod formation;
 mod gauges;
 pub mod health;
+#[cfg(target_env = "gnu")]
+mod heap;
 pub mod http;
 mod kubernetes;
 mod limit;

@@ -146,6 +146,8 @@ async fn serve(config: Config, dev: Option<&Dev>) -> Result<(), StartError> {
     let recorded = metrics::install()?;
     tokio::spawn(metrics::keep_up(recorded.clone()));
     tokio::spawn(logging::report_suppressed());
+    #[cfg(target_env = "gnu")]
+    tokio::spawn(crate::heap::keep_trimmed());
     let node = Node::open(config, recorded)?;
     recover::log_recoveries(&node.config.data_dir);
     sys::version_history::note(&node.config.data_dir);
