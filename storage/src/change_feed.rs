@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock, Weak};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use conclave_faults::{Bug, planted};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -18,6 +18,11 @@ use crate::record::EncodedRecord;
 const KEPT_BYTES: usize = 16 * 1024 * 1024;
 /// Approximate size of a change without its key and values.
 const CHANGE_BYTES: usize = 200;
+/// Small keys and values share blocks of this size, which are freed whole. Allocated one by one, they leave holes between
+/// longer-lived objects, and take twice the memory.
+const BLOCK_BYTES: usize = 64 * 1024;
+/// Larger ones have an allocation of their own.
+const PACKED_BYTES_MAX: usize = BLOCK_BYTES / 16;
 
 /// The position of a change: the index of its log entry, and the number of the write in it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -34,6 +39,7 @@ impl Position {
 }
 
 /// A record that was written or deleted by a transaction. The expiry of a record is not a change.
+#[derive(Clone)]
 pub struct Change {
     pub at: Position,
     /// The cluster's time, Unix milliseconds.
@@ -57,7 +63,7 @@ pub struct ChangesMissed;
 
 #[derive(Default)]
 struct Recent {
-    changes: VecDeque<Arc<Change>>,
+    changes: VecDeque<Change>,
     bytes: usize,
     /// All changes after this position are in `changes`.
     complete_after: Position,
@@ -67,6 +73,8 @@ struct Recent {
 
 pub struct ChangeFeed {
     recent: Mutex<Recent>,
+    /// The unused rest of the newest block.
+    block: Mutex<BytesMut>,
     /// The first bytes of the keys of the kinds that are followed.
     kinds: OnceLock<&'static [u8]>,
     /// Incremented to wake subscribers.
@@ -80,6 +88,7 @@ impl ChangeFeed {
         let recent = Recent { complete_after: start, end: start, ..Recent::default() };
         Self {
             recent: Mutex::new(recent),
+            block: Mutex::default(),
             kinds: OnceLock::new(),
             added: watch::Sender::new(0),
             collectors: Mutex::default(),
@@ -107,6 +116,18 @@ impl ChangeFeed {
         key.first().zip(self.kinds.get()).is_some_and(|(kind, kinds)| kinds.contains(kind))
     }
 
+    fn copy(&self, bytes: &[u8]) -> Bytes {
+        if bytes.len() > PACKED_BYTES_MAX {
+            return Bytes::copy_from_slice(bytes);
+        }
+        let mut block = self.block.lock();
+        if block.capacity() < bytes.len() {
+            *block = BytesMut::with_capacity(BLOCK_BYTES);
+        }
+        block.extend_from_slice(bytes);
+        block.split().freeze()
+    }
+
     /// Adds the changes up to the entry at `index`, in order.
     pub(crate) fn add(&self, changes: Vec<Change>, index: u64) {
         let has_any = !changes.is_empty();
@@ -114,7 +135,7 @@ impl ChangeFeed {
         recent.end = Position::end_of(index);
         for change in changes {
             recent.bytes += change.size();
-            recent.changes.push_back(Arc::new(change));
+            recent.changes.push_back(change);
         }
         while recent.bytes > KEPT_BYTES {
             let Some(oldest) = recent.changes.pop_front() else { break };
@@ -136,11 +157,7 @@ impl ChangeFeed {
     }
 
     /// At most `max` changes after `position`, and the position from which to continue.
-    pub fn after(
-        &self,
-        position: Position,
-        max: usize,
-    ) -> Result<(Vec<Arc<Change>>, Position), ChangesMissed> {
+    pub fn after(&self, position: Position, max: usize) -> Result<(Vec<Change>, Position), ChangesMissed> {
         let recent = self.recent.lock();
         if position < recent.complete_after {
             return Err(ChangesMissed);
@@ -208,9 +225,9 @@ impl<'f> PendingChanges<'f> {
         self.changes.push(Change {
             at,
             time_ms,
-            key: Bytes::copy_from_slice(key),
-            before: before.map(|record| Bytes::copy_from_slice(record.sealed())),
-            after: after.map(Bytes::copy_from_slice),
+            key: self.feed.copy(key),
+            before: before.map(|record| self.feed.copy(record.sealed())),
+            after: after.map(|value| self.feed.copy(value)),
         });
     }
 
@@ -259,6 +276,15 @@ mod tests {
             Ok((vec![], Position::end_of(20))),
             "another node is ahead"
         );
+    }
+
+    #[test]
+    fn copies_of_any_size_outlast_those_that_follow() {
+        let feed = ChangeFeed::new(0);
+        let values: Vec<_> = (0..=u8::MAX).map(|byte| vec![byte; usize::from(byte) * 20]).collect();
+        let copies: Vec<_> = values.iter().map(|value| feed.copy(value)).collect();
+        assert!(copies == values);
+        assert_eq!(copies[1].as_ptr_range().end, copies[2].as_ptr(), "small ones share a block");
     }
 
     #[test]

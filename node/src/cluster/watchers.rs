@@ -165,7 +165,7 @@ impl Watchers {
     }
 }
 
-fn opened(cluster: &Cluster, changes: &[Arc<Change>], decode: Decode) -> Result<Vec<Message>, Failure> {
+fn opened(cluster: &Cluster, changes: &[Change], decode: Decode) -> Result<Vec<Message>, Failure> {
     let mut opened = Vec::new();
     for change in changes {
         if let Some(notification) = decode(cluster, change)? {
