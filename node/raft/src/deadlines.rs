@@ -94,7 +94,7 @@ impl Deadlines {
         if self.is_fixed || !is_worth_waiting || planted::is(Bug::DeadlinesFixed) {
             return Duration::ZERO;
         }
-        self.roster.health.slowest_sync() * SYNCS + self.roster.health.member_call_grace() * CALLS
+        self.roster.health.slowest_sync() * SYNCS + self.roster.health.peak_call_grace() * CALLS
     }
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use conclave_faults::{Bug, planted};
 use conclave_proto::peer::PingResponse;
 use conclave_storage::DiskLatency;
+use conclave_storage::types::LeaderId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -27,6 +28,8 @@ const PINGS_KEPT: usize = 8;
 const REACHED_FOR: Duration = Duration::from_millis(750);
 /// Measurements count for so long.
 const MEMORY: Duration = Duration::from_secs(3);
+/// A slow ping lengthens deadlines for so long: the wait of a request that it met, and the time that TCP needs to recover.
+const SLOW_PING_MEMORY: Duration = Duration::from_secs(8);
 /// A disk that takes longer for a sync is not slow but hung, and not waited for.
 pub const SYNC_HUNG: Duration = Duration::from_secs(5);
 
@@ -35,11 +38,29 @@ pub const SYNC_HUNG: Duration = Duration::from_secs(5);
 pub struct PeerHealth {
     /// By node id.
     peers: Mutex<BTreeMap<u64, Peer>>,
-    /// Of all members, this one too, with the time of the report.
-    slow_syncs: Mutex<Vec<(Duration, Instant)>>,
+    /// Of all members, this one too.
+    slow_syncs: RecentMax,
+    slow_pings: RecentMax,
     /// The members whose links play no part in elections and commits.
     non_voters: Mutex<BTreeSet<u64>>,
     quorum_distance: Mutex<Duration>,
+}
+
+/// The longest of the measurements that have not expired.
+#[derive(Default)]
+struct RecentMax(Mutex<Vec<(Duration, Instant)>>);
+
+impl RecentMax {
+    fn record(&self, took: Duration, lifetime: Duration) {
+        let (mut kept, now) = (self.0.lock(), Instant::now());
+        kept.retain(|(older, expiry)| *older > took && now < *expiry);
+        kept.push((took, now + lifetime));
+    }
+
+    fn max(&self) -> Duration {
+        let (kept, now) = (self.0.lock(), Instant::now());
+        kept.iter().filter(|(_, expiry)| now < *expiry).map(|(took, _)| *took).max().unwrap_or_default()
+    }
 }
 
 struct Peer {
@@ -84,6 +105,7 @@ impl PeerHealth {
     /// Records the answer to a ping.
     pub fn hear(&self, node_id: u64, round_trip: Duration, report: Option<PingResponse>) {
         self.record_sync(report.as_ref().map(sync_of).unwrap_or_default());
+        self.slow_pings.record(if_long(round_trip), SLOW_PING_MEMORY);
         let mut peers = self.peers.lock();
         let peer = peers.entry(node_id).or_insert_with(|| Peer::new(round_trip));
         peer.has_answered_ping = true;
@@ -99,16 +121,13 @@ impl PeerHealth {
     /// Records what a sync of any member takes.
     pub fn record_sync(&self, sync: Duration) {
         if (DiskLatency::NOTICEABLE..SYNC_HUNG).contains(&sync) {
-            let mut syncs = self.slow_syncs.lock();
-            syncs.retain(|(older, at)| *older > sync && at.elapsed() < MEMORY);
-            syncs.push((sync, Instant::now()));
+            self.slow_syncs.record(sync, MEMORY);
         }
     }
 
     /// Zero if no disk was slow lately. It outlasts the slowness, because a disk that has recovered still has a backlog.
     pub fn slowest_sync(&self) -> Duration {
-        let syncs = self.slow_syncs.lock();
-        syncs.iter().filter(|(_, at)| at.elapsed() < MEMORY).map(|(sync, _)| *sync).max().unwrap_or_default()
+        self.slow_syncs.max()
     }
 
     /// A first estimate, for the calls of a node that has just started: TCP and TLS take one round trip each.
@@ -149,6 +168,13 @@ impl PeerHealth {
             .map(|peer| peer.report.is_some())
     }
 
+    /// Whether a proposal may be sent to this leader twice. One of an earlier release would append it twice.
+    pub fn deduplicates(&self, leader: LeaderId) -> bool {
+        let peers = self.peers.lock();
+        let report = peers.get(&leader.node_id).and_then(|peer| peer.report.as_ref());
+        report.is_some_and(|report| report.deduplicating_term == leader.term)
+    }
+
     /// Whether a member that used to answer has missed a ping.
     pub fn is_overdue(&self, node_id: u64) -> bool {
         let is_late = |peer: &Peer| peer.answered.elapsed() > PING_INTERVAL + PING_SLACK + peer.round_trip();
@@ -169,6 +195,11 @@ impl PeerHealth {
     /// The same for any member. For how long an answer may take, never for when to act.
     pub fn member_call_grace(&self) -> Duration {
         self.longest_of(|_| true) * ROUND_TRIPS_OF_A_CALL
+    }
+
+    /// The same by the slowest ping of the last seconds, for a request that has waited through a congestion.
+    pub fn peak_call_grace(&self) -> Duration {
+        self.member_call_grace().max(self.slow_pings.max() * ROUND_TRIPS_OF_A_CALL)
     }
 
     fn longest_of(&self, counts: impl Fn(u64) -> bool) -> Duration {
@@ -217,6 +248,24 @@ mod tests {
         assert_eq!((health.call_grace(), health.member_call_grace()), (Duration::ZERO, 1800 * MS));
         tokio::time::advance(500 * MS).await;
         assert_eq!([2, 3, 4].map(|node_id| health.is_overdue(node_id)), [true, false, false]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_congestion_that_is_over_lengthens_deadlines_and_delays_no_election() {
+        let health = PeerHealth::default();
+        [MS, 500 * MS, MS, MS].into_iter().for_each(|round_trip| health.hear(2, round_trip, None));
+        assert_eq!((health.call_grace(), health.peak_call_grace()), (Duration::ZERO, 3000 * MS));
+        tokio::time::advance(SLOW_PING_MEMORY).await;
+        assert_eq!(health.peak_call_grace(), Duration::ZERO);
+    }
+
+    #[test]
+    fn a_leader_deduplicates_only_in_the_term_that_it_has_reported() {
+        let health = PeerHealth::default();
+        health.hear(2, MS, Some(PingResponse { deduplicating_term: 5, ..Default::default() }));
+        health.hear(3, MS, None);
+        let leaders = [(2, 5), (2, 6), (3, 5)].map(|(node_id, term)| LeaderId { term, node_id });
+        assert_eq!(leaders.map(|leader| health.deduplicates(leader)), [true, false, false]);
     }
 
     #[test]

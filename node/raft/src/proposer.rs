@@ -10,6 +10,8 @@
 //! with a leader: it is unknown (I5) only to a caller that does not wait for the next one. To make that work,
 //! a transaction names its leader, and only that node appends it, in that term.
 
+mod duplicates;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,10 +24,12 @@ use conclave_storage::types::{Batch, ClientWriteError, LeaderId};
 use conclave_storage::{PendingProposals, ProposalOutcome, Raft, StateReader, TxnId};
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::impls::ProgressResponder;
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::Instant;
 
+use self::duplicates::DuplicateFilter;
 use super::clock::ClusterClock;
 use super::deadlines::Deadlines;
 use super::dependencies::Dependencies;
@@ -56,6 +60,8 @@ const GATHERING_YIELDS: usize = 4;
 const EARLY_ACK: Duration = Duration::from_millis(5);
 /// How long the leader may take to take in another node's proposals.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(4);
+/// The pause before a batch is sent again.
+const RESEND_PAUSE: Duration = Duration::from_millis(100);
 /// How long a batch that the leader has taken in holds up the next at most, if the leader is far away or this node lags.
 const UNDER_WAY_MAX: Duration = Duration::from_millis(10);
 
@@ -87,6 +93,7 @@ pub struct Proposer {
     append: mpsc::Sender<Pending>,
     /// Proposals of other nodes, to be appended by this one.
     accepted: mpsc::Sender<Pending>,
+    duplicates: Arc<Mutex<DuplicateFilter>>,
     /// To be taken to another.
     forward: mpsc::Sender<Pending>,
     clock: Arc<ClusterClock>,
@@ -130,7 +137,18 @@ impl Proposer {
         let (forwarding, batches) = Batcher::new();
         tokio::spawn(forwarding.gather_all(to_forward, GATHERING_YIELDS));
         runtime.spawn(forward_all(forwarder, batches));
-        Self { node_id, metrics, reader, append, accepted, forward, clock, lease_promise, deadlines }
+        Self {
+            node_id,
+            metrics,
+            reader,
+            append,
+            accepted,
+            duplicates: Arc::default(),
+            forward,
+            clock,
+            lease_promise,
+            deadlines,
+        }
     }
 
     /// Has a transaction committed by the present leader, and waits until this node has applied it, or knows that it
@@ -167,7 +185,7 @@ impl Proposer {
     /// Takes in the transactions that another node proposes for this one, as the leader of `term`.
     ///
     /// # Errors
-    /// Nothing of it was or will be appended.
+    /// Nothing is appended because of this call.
     pub fn accept(&self, request: ProposeRequest) -> Result<(), ProposeError> {
         let leader = self
             .leader()
@@ -178,6 +196,9 @@ impl Proposer {
         }
         let permits = self.accepted.try_reserve_many(request.txns.len());
         let permits = permits.map_err(|_| ProposeError::Overloaded)?;
+        if !request.txns.first().is_some_and(|first| self.duplicates.lock().insert(leader.term, first)) {
+            return Ok(());
+        }
         // A deletion that was planned at a time must not be committed before it: it would show itself late.
         if request.time_ms > 0 {
             self.clock.observe(request.time_ms);
@@ -341,27 +362,39 @@ async fn forward_all(forwarder: Forwarder, mut batches: mpsc::Receiver<Gathered>
         let Some((leader, txns, permit)) = gathered.claim(forwarder.reader.pending_proposals()) else {
             continue;
         };
-        let Forwarder { peers, roster, reader, clock } = forwarder.clone();
-        let distance = roster.health.distance(leader.node_id).unwrap_or_default();
-        let held = far_in_flight_time(distance, &reader).unwrap_or(FORWARD_TIMEOUT);
+        let distance = forwarder.roster.health.distance(leader.node_id).unwrap_or_default();
+        let held = far_in_flight_time(distance, &forwarder.reader).unwrap_or(FORWARD_TIMEOUT);
+        let forwarder = forwarder.clone();
         tokio::spawn(holding(permit, held, async move {
-            let names: Vec<TxnId> = txns.iter().map(TxnId::from).collect();
-            let time_ms = clock.led_ms().unwrap_or_default();
-            let request = ProposeRequest { term: leader.term, txns, time_ms };
-            let answer = tokio::select! {
-                answer = peers.propose(leader.node_id, request, Instant::now() + FORWARD_TIMEOUT) => answer,
+            tokio::select! {
+                () = forwarder.forward(leader, txns) => {}
                 // A leader that hangs must not hold back the transactions for its successor.
-                () = roster.leader_replaced(leader.node_id) => return,
-            };
-            match answer {
-                Err(PeerError::NotSent(_) | PeerError::Refused(_)) => {
-                    refuse_all(reader.pending_proposals(), &names)
-                }
-                // If the leader took the batch, or may have, the applied entries show the outcome.
-                Ok(_) => applied_soon(&reader, &names).await,
-                Err(PeerError::Unknown(_)) => {}
+                () = forwarder.roster.leader_replaced(leader.node_id) => {}
             }
         }));
+    }
+}
+
+impl Forwarder {
+    async fn forward(&self, leader: LeaderId, txns: Vec<Txn>) {
+        let names: Vec<TxnId> = txns.iter().map(TxnId::from).collect();
+        let request =
+            ProposeRequest { term: leader.term, txns, time_ms: self.clock.led_ms().unwrap_or_default() };
+        let send = || self.peers.propose(leader.node_id, request.clone(), Instant::now() + FORWARD_TIMEOUT);
+        let pending = self.reader.pending_proposals();
+        match send().await {
+            Err(PeerError::NotSent(_) | PeerError::Refused(_)) => refuse_all(pending, &names),
+            Ok(_) => applied_soon(&self.reader, &names).await,
+            // The leader may have the batch. So a later refusal decides nothing: only the applied entries show the outcome.
+            Err(PeerError::Unknown(_)) => {
+                while names.iter().any(|name| pending.is_awaited(name)) {
+                    if self.roster.health.deduplicates(leader) && send().await.is_ok() {
+                        return;
+                    }
+                    tokio::time::sleep(RESEND_PAUSE).await;
+                }
+            }
+        }
     }
 }
 

@@ -330,6 +330,7 @@ impl Cluster for PeerService {
             sync_ms: sync.as_millis().try_into().unwrap_or(u32::MAX),
             reached: self.roster.health.reached().into_keys().collect(),
             sealed: self.handler.is_sealed(),
+            deduplicating_term: self.roster.term(),
         }))
     }
 

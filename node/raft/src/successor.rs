@@ -97,8 +97,11 @@ mod tests {
 
     /// Node 1 leads three. Of each other one that answers: its id, its syncs, and the nodes that answer it.
     fn survey(leaders_sync_ms: u64, others: &[(u64, u32, &[u64])]) -> Survey {
-        let report =
-            |sync_ms, reached: &[u64]| PingResponse { sync_ms, reached: reached.to_vec(), sealed: false };
+        let report = |sync_ms, reached: &[u64]| PingResponse {
+            sync_ms,
+            reached: reached.to_vec(),
+            ..Default::default()
+        };
         Survey {
             leader: 1,
             leaders_sync: Duration::from_millis(leaders_sync_ms),

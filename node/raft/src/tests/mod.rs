@@ -5,6 +5,7 @@ mod broken_links;
 mod consensus;
 mod follower_leases;
 mod long_links;
+mod lost_proposals;
 mod members;
 mod older_copies;
 mod promotions;
@@ -380,6 +381,7 @@ impl ClusterHandler for TestHandler {
     }
 
     async fn propose(&self, _peer: u64, request: ProposeRequest) -> Result<ProposeResponse, Status> {
+        lost_proposals::interfere(&request)?;
         let accepted = self.proposer.accept(request);
         accepted.map(|()| ProposeResponse {}).map_err(|error| Status::failed_precondition(error.to_string()))
     }
