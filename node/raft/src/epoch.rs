@@ -36,7 +36,7 @@ pub(super) const fn first_term(number: u64) -> u64 {
     number << ELECTION_BITS
 }
 
-/// This node's epoch. Until [`Epochs::open`] it is the first.
+/// This node's epoch. It is the first until the stored one has been read.
 #[derive(Default)]
 pub struct Epochs {
     state: watch::Sender<State>,
