@@ -69,9 +69,11 @@ fn the_document_of_the_planted_bugs_is_the_table() {
          built with the Cargo feature `planted-bugs` and\nstarted with `CONCLAVE_PLANTED_BUG=<name>` has \
          exactly one of these bugs. Without the feature none of them is compiled in;\n`conclave \
          --version` shows whether a server has it. The column \"on\" says at which nodes the bug must be \
-         active to have an effect,\nand \"caught by\" lists the checkers of which at least one must \
-         report it. `make chaos-mutants` plants one bug after another and\nreports which checks caught \
-         it.\n\nThe table is generated from `proto/faults/src/bugs.rs`; a test keeps the two equal.\n\n| \
+         active to have an effect,\nand \"caught by\" lists the checkers that are meant to \
+         report it. `make chaos-mutants` plants one bug after another, and\naccepts any violation that \
+         the same check does not find without the bug. `old-site-not-fenced` and `epochs-mixed` show \
+         only as an old site that does not rejoin.\n\n\
+         The table is generated from `proto/faults/src/bugs.rs`; a test keeps the two equal.\n\n| \
          name | on | what it breaks | needs | caught by |\n|---|---|---|---|---|\n",
     );
     for row in BUGS {
