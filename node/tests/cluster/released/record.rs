@@ -71,6 +71,7 @@ async fn data(release: &Path) -> Vec<u8> {
     let mut cluster = Cluster::of_folder(dir, "n1", "");
     let api_addr = cluster.nodes[0].api_addr.replace("https:", "http:");
     cluster.nodes[0].api_addr.clone_from(&api_addr);
+    cluster.nodes[0].zone = Some("a".to_owned());
     stored::start(&mut cluster, &folder, &["--tls-disable", "--config", seal.to_str().expect("text")]);
     cluster.wait_for_health(0, &[501]).await;
     let init = Command::new(CONCLAVE)

@@ -5,16 +5,21 @@
 //! METHOD PATH +HEADER:VALUE {"a":"$NAME"} TOKEN=auth.x     a request; what to keep of its answer
 //!   200 auth.x:text                                        its status and the fields of its answer, as recorded
 //! METHOD PATH NAME==data.x                                 that field still has all that was kept as NAME
+//! METHOD PATH ?data.x                                      the content of that field varies, and is not recorded
+//! backup FILE                                              saves a backup beside the data
+//! METHOD PATH <FILE                                        that file is the body
 //! METHOD /PATH                                             Google's or Azure's API, with the root token as bearer
 //! AWS ACTION {"a":1}                                       AWS's API, signed with $awsid and $awssecret
 //! until NAME                                               the rest of the file holds only until that time
 //! # A comment.
 //! ```
 //!
+//! A space in a field's name is written `%20`.
 //! In `requests.txt`, `$share1` and so on are the cluster's key shares, and `$folder` is a folder that goes with it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
+use std::path::PathBuf;
 
 use conclave_cloud::aws::{Credentials, REGION_DEFAULT};
 use conclave_proto::aws_signature::{self, Scope, Unsigned};
@@ -22,6 +27,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::{Deserializer, Value};
 
 use super::super::harness::{Answer, Cluster};
+use super::super::snapshot::run;
 
 /// The server's warning about an unknown field.
 const IGNORED: &str = "Endpoint ignored these unrecognized parameters";
@@ -50,7 +56,7 @@ pub async fn lost(cluster: &Cluster, node: usize, text: &str, mut kept: Notes) -
     for line in parse(text) {
         match line {
             Line::Other(line) if has_ended(line, &kept) => break,
-            Line::Other(line) => define(line, &mut kept),
+            Line::Other(line) => perform(cluster, node, line, &mut kept),
             Line::Request(request, None) => lost.push(format!("{request}: its answer was not recorded")),
             Line::Request(request, Some(then)) => match send(cluster, node, request, &mut kept).await {
                 Err(why) => lost.push(format!("{request}: {why}")),
@@ -79,7 +85,7 @@ pub async fn recorded(cluster: &Cluster, text: &str, kept: &mut Notes) -> String
     for line in parse(text) {
         match line {
             Line::Other(line) => {
-                define(line, kept);
+                perform(cluster, 0, line, kept);
                 writeln!(out, "{line}").expect("text");
             }
             Line::Request(request, then) => match send(cluster, 0, request, kept).await {
@@ -119,10 +125,10 @@ pub fn has_all(now: &Value, then: &Value) -> bool {
 }
 
 impl ResponseShape {
-    fn of(answer: &Answer) -> Self {
+    fn of(answer: &Answer, varying: &[&str]) -> Self {
         let mut fields = BTreeSet::new();
         if let Ok(body) = serde_json::from_str(&answer.text) {
-            gather("", &body, &mut fields);
+            gather("", &body, varying, &mut fields);
         }
         Self { status: answer.status, fields }
     }
@@ -149,13 +155,14 @@ fn is_random_id(parent: &str, member: &str) -> bool {
         && (parent.ends_with("key_info") || member.contains(|sign: char| sign.is_ascii_digit()))
 }
 
-fn gather(name: &str, value: &Value, fields: &mut BTreeSet<String>) {
+fn gather(name: &str, value: &Value, varying: &[&str], fields: &mut BTreeSet<String>) {
     let kind = match value {
+        _ if varying.contains(&name) => "null",
         Value::Object(members) => {
             for (member, value) in members {
                 let member = if is_random_id(name, member) { "*" } else { member };
                 let between = if name.is_empty() { "" } else { "." };
-                gather(&format!("{name}{between}{member}"), value, fields);
+                gather(&format!("{name}{between}{}", member.replace(' ', "%20")), value, varying, fields);
             }
             if !members.is_empty() {
                 return;
@@ -163,7 +170,7 @@ fn gather(name: &str, value: &Value, fields: &mut BTreeSet<String>) {
             "object"
         }
         Value::Array(items) => {
-            items.iter().for_each(|item| gather(&format!("{name}[]"), item, fields));
+            items.iter().for_each(|item| gather(&format!("{name}[]"), item, varying, fields));
             if !items.is_empty() {
                 return;
             }
@@ -186,7 +193,9 @@ fn parse(text: &str) -> Vec<Line<'_>> {
             Some(Line::Request(_, found)) if line.starts_with("  ") => {
                 *found = Some(ResponseShape::parse(line))
             }
-            _ if line.is_empty() || ["let ", "until ", "#"].iter().any(|word| line.starts_with(word)) => {
+            _ if line.is_empty()
+                || ["let ", "until ", "backup ", "#"].iter().any(|word| line.starts_with(word)) =>
+            {
                 lines.push(Line::Other(line))
             }
             _ => lines.push(Line::Request(line, None)),
@@ -202,7 +211,17 @@ pub fn given(cluster: &Cluster) -> Notes {
     shares.chain([("folder".to_owned(), cluster.dir.path().to_str().into())]).collect()
 }
 
-fn define(line: &str, kept: &mut Notes) {
+/// It is packed with a release's data.
+fn beside_data(cluster: &Cluster, file: &str) -> PathBuf {
+    cluster.dir.path().join("c").join(file)
+}
+
+/// Does what a line says that is no request.
+fn perform(cluster: &Cluster, node: usize, line: &str, kept: &mut Notes) {
+    if let Some(file) = line.strip_prefix("backup ") {
+        let file = beside_data(cluster, file);
+        run(cluster, node, &["operator", "snapshot", "save", file.to_str().expect("text")], 0);
+    }
     if let Some((name, value)) = line.strip_prefix("let ").and_then(|rest| rest.split_once(' ')) {
         kept.insert(name.to_owned(), serde_json::from_str(&expanded(value, kept)).expect("JSON"));
     }
@@ -265,11 +284,13 @@ async fn send(
     let behind = &rest[if body.is_some() { bodies.byte_offset() } else { 0 }..];
     let mut words = head.split_whitespace().chain(behind.split_whitespace());
     let (method, path) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
-    let (mut headers, mut keeps) = (Vec::new(), Vec::new());
+    let (mut headers, mut keeps, mut varying, mut file) = (Vec::new(), Vec::new(), Vec::new(), None);
     for word in words {
         match (word.strip_prefix('+').and_then(|word| word.split_once(':')), word.split_once('=')) {
             (Some(header), _) => headers.push(header),
             (None, Some(keep)) => keeps.push(keep),
+            _ if word.starts_with('?') => varying.push(&word[1..]),
+            _ if word.starts_with('<') => file = Some(beside_data(cluster, &word[1..])),
             (None, None) => return Err(format!("{word:?} is neither a header nor something to keep")),
         }
     }
@@ -280,6 +301,10 @@ async fn send(
         let bearer = format!("Bearer {}", cluster.root_token);
         let own = [("Authorization", bearer.as_str()), ("Content-Type", "application/json")];
         cluster.raw(node, method, path, bytes, &[&own, &headers[..]].concat()).await
+    } else if let Some(file) = file {
+        let bytes = std::fs::read(&file).map_err(|error| format!("{}: {error}", file.display()))?;
+        headers.push(("X-Vault-Token", &cluster.root_token));
+        cluster.raw(node, method, &format!("/v1/{path}"), bytes, &headers).await
     } else {
         cluster.try_call(node, method, path, body.unwrap_or_default(), &headers).await
     };
@@ -289,7 +314,7 @@ async fn send(
     }
     let json: Value = serde_json::from_str(&answer.text).unwrap_or_default();
     for (name, field) in keeps {
-        let pointer = format!("/{}", field.trim_start_matches('=').replace('.', "/"));
+        let pointer = format!("/{}", field.trim_start_matches('=').replace('.', "/").replace("%20", " "));
         let found = json.pointer(&pointer).filter(|found| !found.is_null());
         let found = found.ok_or_else(|| format!("no {pointer} in {}", answer.text))?;
         if !field.starts_with('=') {
@@ -301,5 +326,5 @@ async fn send(
             return Err(format!("{pointer} was {then}, and is {found}"));
         }
     }
-    Ok((ResponseShape::of(&answer), answer.text))
+    Ok((ResponseShape::of(&answer, &varying), answer.text))
 }

@@ -7,9 +7,11 @@ use std::path::Path;
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use jiff::Timestamp;
+use rcgen::KeyPair;
 use serde_json::{Value, json};
 use x509_parser::pem::{Pem, parse_x509_pem};
 
+use super::super::cert_login::{self, Holder};
 use super::super::harness::{Answer, Cluster};
 use super::engines::Api;
 use super::read;
@@ -43,6 +45,7 @@ pub async fn check(cluster: &Cluster, node: usize, folder: &Path, release: &Path
     let lost = requests::lost(cluster, node, &read(&file), notes.clone()).await;
     assert!(lost.is_empty(), "{} at {}:\n  {}", file.display(), cluster.nodes[node].id, lost.join("\n  "));
     check_pki(api, &notes).await;
+    check_certificate_logins(api, &notes).await;
     check_ssh(api, &notes).await;
     check_google_key(api, &notes).await;
     let account = acme_account(api, &notes, json!({ "onlyReturnExisting": true })).await.expect(200);
@@ -71,6 +74,19 @@ async fn check_pki(api: Api<'_>, notes: &Notes) {
     let (_, crl) = x509_parser::parse_x509_crl(&crl.contents).expect("a CRL");
     let serials: Vec<_> = crl.iter_revoked_certificates().map(|entry| entry.raw_serial_as_string()).collect();
     assert_eq!(serials, [text(&notes["revoked_serial"])]);
+}
+
+/// The certificates that were kept as `admitted_*` log in, and those kept as `rejected_*` do not.
+async fn check_certificate_logins(api: Api<'_>, notes: &Notes) {
+    for (prefix, expected) in [("admitted_", 200), ("rejected_", 400)] {
+        for (name, issued) in notes.iter().filter(|(name, _)| name.starts_with(prefix)) {
+            let key = KeyPair::from_pem(text(&issued["private_key"])).expect("a key");
+            let holder = Holder { certificate: format!("{}\n", text(&issued["certificate"])), key };
+            let client = cert_login::client(api.0, &holder);
+            let (status, answer) = cert_login::post(api.0, &client, api.1, "auth/cert/login", "").await;
+            assert_eq!(status, expected, "{name}: {answer}");
+        }
+    }
 }
 
 /// A new certificate names the same authority, and the revocation list has the revoked one.

@@ -13,8 +13,11 @@ use super::super::harness::{CONCLAVE, Cluster, eventually};
 use super::super::snapshot::run;
 use super::{engines, read, releases, scripted};
 
+/// Since this storage format, `fill.txt` replaces the root key, which begins a term too.
+const NEW_ROOT_KEY_SINCE: u32 = 8;
+
 /// Paths to read, with the expected values. [`fill`] writes them.
-fn held() -> Vec<(&'static str, &'static str, Value)> {
+fn held(released: u32) -> Vec<(&'static str, &'static str, Value)> {
     vec![
         ("kv1/a/b", "/data/n", json!(9_007_199_254_740_993_u64)),
         ("kv1/a/b", "/data/t", json!("ünï")),
@@ -36,7 +39,7 @@ fn held() -> Vec<(&'static str, &'static str, Value)> {
         ("sys/quotas/rate-limit/q", "/data/rate", json!(100_000)),
         ("sys/quotas/rate-limit/q", "/data/path", json!("kv1/")),
         ("sys/audit", "/data/f~1/options/file_path", json!("f.log")),
-        ("sys/key-status", "/data/term", json!(2)),
+        ("sys/key-status", "/data/term", json!(if released >= NEW_ROOT_KEY_SINCE { 3 } else { 2 })),
     ]
 }
 
@@ -121,7 +124,7 @@ async fn check(cluster: &Cluster, node: usize, folder: &Path, release: &Path, re
     if released >= engines::SINCE_FORMAT {
         engines::check(cluster, node, folder).await;
     }
-    for (path, pointer, expected) in held() {
+    for (path, pointer, expected) in held(released) {
         let answer = cluster.call(node, "GET", path, Value::Null).await;
         let found = answer.json().pointer(pointer).cloned();
         assert_eq!(found, Some(expected), "{path} at {}: {}", cluster.nodes[node].id, answer.text);
