@@ -198,6 +198,7 @@ STAND_INS: dict[str, Callable[[Sandbox], None]] = {
     "database.md": postgresql,
     "exporting.md": openbao,
     "github.md": github,
+    "iam-policies.md": aws_cli,
     "importing-from-clouds.md": aws_account,
     "importing.md": openbao,
     "ldap.md": slapd,

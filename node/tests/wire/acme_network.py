@@ -202,6 +202,9 @@ def network() -> Iterator[Network]:
     """Runs this script again as the first process of new namespaces. All that it starts there ends with it."""
     if "ACME_FOLDER" not in os.environ:
         unshare = "setpriv --pdeathsig KILL unshare --map-root-user --net --mount --pid --fork --kill-child --mount-proc"
+        if subprocess.run([*unshare.split(), "true"], check=False).returncode != 0:
+            print("SKIPPED: ACME's challenges need namespaces of their own, which this machine does not allow")
+            sys.exit()
         with tempfile.TemporaryDirectory(prefix="conclave-acme-") as folder:
             variables = {"ACME_FOLDER": folder, "PATH": f"{os.environ['PATH']}:/usr/sbin:/sbin", "NO_PROXY": "*", "no_proxy": "*"}
             done = subprocess.run([*unshare.split(), sys.executable, "-u", *sys.argv], env=os.environ | variables, check=False)
