@@ -33,7 +33,7 @@ struct Profile {
     test: bool,
 }
 
-/// By name of the target: `conclave_storage` has the unit tests, `durability` those of that file.
+/// By name of the target: `conclave_storage` has the unit tests, `store` those of that folder.
 pub fn read(path: &Path) -> anyhow::Result<BTreeMap<String, Program>> {
     let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
     let programs = parse(&text)?;

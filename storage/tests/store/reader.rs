@@ -1,12 +1,11 @@
 //! What readers see.
 
-mod common;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use common::{apply, batch, blank, export, get, members, open, put, put_until};
 use conclave_storage::{STATE_HASH_INTERVAL_ENTRIES, STATE_HASHES_KEPT, StateReader};
+
+use crate::common::{apply, batch, blank, export, get, members, open, put, put_until};
 
 fn cursor_keys(reader: &StateReader, from: &str) -> Vec<String> {
     reader.view(|view| {

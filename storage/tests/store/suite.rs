@@ -1,10 +1,10 @@
 //! openraft's own tests of a storage implementation.
 
-mod common;
-
 use conclave_storage::types::TypeConfig;
 use conclave_storage::{LogStore, Opened, StateMachine};
 use openraft::testing::log::{StoreBuilder, Suite};
+
+use crate::common;
 
 struct Builder;
 

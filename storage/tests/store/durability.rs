@@ -1,17 +1,16 @@
 //! Tests that data survives killed processes and power cuts, and that damage on disk is detected.
 
-mod common;
-
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use common::{
-    append, apply, batch, blank, copy_folder, export, get, indexes, log_id, open, put, try_open, vote,
-};
 use conclave_storage::types::TypeConfig;
 use conclave_storage::{Opened, StorageError};
 use openraft::RaftLogReader as _;
 use openraft::storage::{IOFlushed, RaftLogStorage as _, RaftSnapshotBuilder as _, RaftStateMachine as _};
+
+use crate::common::{
+    append, apply, batch, blank, copy_folder, export, get, indexes, log_id, open, put, try_open, vote,
+};
 
 /// Opens a copy of the directory as it is on disk now, which is what a killed process leaves.
 fn after_kill(directory: &Path) -> (tempfile::TempDir, Opened) {

@@ -1,15 +1,14 @@
 //! Snapshots: what they hold, how they are installed, and what is left of them.
 
-mod common;
-
 use std::path::Path;
 
-use common::{apply, batch, blank, export, get, log_id, members, open, put, vote};
 use conclave_storage::convert::snapshot_meta_to_proto;
 use conclave_storage::types::TypeConfig;
 use conclave_storage::{SnapshotData, StateMachine, StorageError};
 use openraft::StorageHelper;
 use openraft::storage::{RaftLogStorage as _, RaftSnapshotBuilder as _, RaftStateMachine as _};
+
+use crate::common::{self, apply, batch, blank, export, get, log_id, members, open, put, vote};
 
 async fn build(state_machine: &mut StateMachine) -> SnapshotData {
     let mut builder = state_machine.try_create_snapshot_builder(true).await.unwrap();

@@ -1,11 +1,10 @@
 //! A million records: memory, time to open, and what reads and writes cost. Prints its figures.
 
-mod common;
-
 use std::time::{Duration, Instant};
 
-use common::{append, apply, batch, blank, open, put_until, vote};
 use openraft::storage::{RaftLogStorage as _, RaftSnapshotBuilder as _, RaftStateMachine as _};
+
+use crate::common::{append, apply, batch, blank, open, put_until, vote};
 
 const RECORDS: u64 = 1_000_000;
 const RECORDS_PER_ENTRY: u64 = 100;
@@ -24,7 +23,7 @@ fn key(number: u64) -> Vec<u8> {
 }
 
 #[tokio::test]
-#[ignore = "takes about a minute; cargo test --release -p conclave-storage --test scale -- --ignored --nocapture"]
+#[ignore = "takes about a minute; cargo test --release -p conclave-storage --test store scale:: -- --ignored --nocapture"]
 async fn a_million_records_fit_into_a_gibibyte_and_open_in_two_seconds() {
     let directory = tempfile::tempdir().unwrap();
     let mut opened = open(directory.path());

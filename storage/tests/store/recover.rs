@@ -1,16 +1,15 @@
 //! A member that is left over begins a cluster of one, and forgets nothing.
 
-mod common;
-
 use std::path::Path;
 
-use common::{append, apply, batch, get, indexes, log_id, members, open, put, vote};
 use conclave_storage::recover::OfflineStore;
 use conclave_storage::superseded::SupersededStore;
 use conclave_storage::types::{EntryPayload, Vote};
 use conclave_storage::{Options, StorageError};
 use openraft::RaftLogReader as _;
 use openraft::storage::RaftLogStorage as _;
+
+use crate::common::{append, apply, batch, get, indexes, log_id, members, open, put, vote};
 
 fn remains(directory: &Path) -> Result<OfflineStore, StorageError> {
     OfflineStore::open(directory, &Options::default()).map(|found| found.expect("a node's directory"))
