@@ -325,7 +325,10 @@ impl Cluster {
         let pid = self.nodes[node].pid;
         for child in &mut self.children {
             if child.id() as i32 == pid {
-                child.wait().expect("a child can be waited for");
+                // Not `wait`: a node that stops waits for this thread to close its connections.
+                while child.try_wait().expect("a child can be waited for").is_none() {
+                    tokio::time::sleep(Duration::from_millis(5)).await;
+                }
                 return;
             }
         }
