@@ -173,6 +173,10 @@ fn program(folder: &Path) -> Vec<String> {
     let mut texts = Vec::new();
     for entry in std::fs::read_dir(folder).expect("the sources") {
         let path = entry.expect("the sources").path();
+        // Its names of crates look like those of metrics.
+        if path.ends_with("logging/loggers.rs") {
+            continue;
+        }
         if path.is_dir() {
             texts.extend(program(&path));
         } else if path.extension().is_some_and(|extension| extension == "rs") {

@@ -6,6 +6,8 @@ use super::super::harness::{CONCLAVE, Cluster};
 use super::super::snapshot::run;
 use super::{check_states, load, replace, start};
 
+/// The storage format that brought the history of objects.
+const HISTORY_SINCE: u32 = 8;
 const POLICY: &str = "sys/policies/acl/web";
 
 fn policy(folder: &str) -> Value {
@@ -26,7 +28,7 @@ async fn new_token(cluster: &Cluster, node: usize) -> String {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs an earlier program: make upgrade"]
 async fn an_earlier_releases_backup_revives_no_token_and_loses_no_key() {
-    let (mut cluster, _) = start().await;
+    let (mut cluster, from) = start().await;
     if !load::has_transit(&cluster).await {
         eprintln!("SKIPPED: the earlier release has no transit keys");
         return;
@@ -57,12 +59,13 @@ async fn an_earlier_releases_backup_revives_no_token_and_loses_no_key() {
     let ciphertext = json!({ "ciphertext": encrypted["data"]["ciphertext"] });
     assert_eq!(post(&cluster, 0, "keys/decrypt/k", ciphertext).await["data"]["plaintext"], "dGV4dA==");
 
-    // The text from before the upgrade begins the history.
+    // The text from before the upgrade begins the history, unless the earlier release has kept one.
     post(&cluster, 1, POLICY, policy("third")).await;
     let history = cluster.call(1, "GET", &format!("sys/history/versions/{POLICY}"), Value::Null).await.json();
     let oldest = json!({ "version": history["data"]["versions"][0]["version"] });
     post(&cluster, 1, &format!("sys/history/rollback/{POLICY}"), oldest).await;
     let now = cluster.call(2, "GET", POLICY, Value::Null).await.json();
-    assert_eq!(now["data"]["policy"], policy("second")["policy"]);
+    let expected = if from >= HISTORY_SINCE { "first" } else { "second" };
+    assert_eq!(now["data"]["policy"], policy(expected)["policy"]);
     check_states(&cluster).await;
 }
