@@ -21,49 +21,65 @@ NODES ?=
 # How many simulated clusters, and the first one's seed (SEED).
 SEEDS ?= 1000
 # The earlier release that is upgraded: any commit of this history. CONCLAVE_FROM names its program, if you have that.
-FROM ?= 107a14b3
+FROM ?= e817c344
 # What `make cross` checks.
 PLATFORMS ?= macos arm64
-# The client needs no setup, so the ccache of .cargo/config.toml may be missing.
-PLAIN_CC = $(if $(shell command -v ccache),,CC="$(CC)" CXX="$(CXX)")
+# The releases of Debian in which `make test-fresh` runs: 12 and 13.
+DEBIAN ?= bookworm trixie
+# Some tests need the faults, which do nothing until they are turned on: so one build serves all tests. Only `make test-all` adds jemalloc.
+TEST_FEATURES := --no-default-features --features conclave-drivers/all-databases,conclave-node/planted-bugs,conclave-node/fail-points
 
-.PHONY: help setup build-tools try client build optimised package image dist dist-client release-client cross demo quick verify test test-all fix bench fuzz chaos chaos-mutants chaos-crashes soak sim upgrade record audit
+.PHONY: help setup build-tools release-tools image-tools try client build optimised package image dist dist-client release-client cross demo quick verify test test-external test-all test-setup test-fresh fix bench fuzz chaos chaos-mutants chaos-crashes soak sim upgrade record audit
+# Targets share the setup and the build folder. Cargo uses all processors by itself.
+.NOTPARALLEL:
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):[^#]*## /\1\t/p' $(MAKEFILE_LIST) | awk -F '\t' '{ printf "  make %-13s %s\n", $$1, $$2 }'
 
-setup: ## install what the build and `make test` need, if it is missing
-	@deploy/setup "$(VENV)" test
+setup: ## install what the build, the tests with outside servers, chaos and the bench need, if it is missing
+	@deploy/setup "$(VENV)" test-external
 
 build-tools:
-	@deploy/setup "$(VENV)" build
+	@deploy/setup "$(VENV)" try
+
+# The libraries are compiled where the tests find them, and with the same features (chaos-tests/workspace-hack).
+define build-trial
+CARGO_BUILD_BUILD_DIR="$(abspath $(TARGET_DIR))" cargo build --locked --config .cargo/try.toml --target-dir "$(TRY)" \
+	--workspace --no-default-features --bin conclave
+@ln -f "$(TRY)/debug/conclave" "$(TRY)/conclave"
+endef
+build-release = cargo build --locked --release -p conclave-node --bin conclave
 
 try: build-tools ## the shortest way to a program, not optimised and only to try it: target/try/conclave
-	cargo build --locked --profile try --no-default-features -p conclave-node --bin conclave
+	$(build-trial)
 
 client: ## the command line and the agent without the server, not optimised: target/client/conclave
-	$(PLAIN_CC) cargo build --locked --profile client -p conclave-cli --bin conclave-client
+	cargo build --locked --profile client -p conclave-cli --bin conclave-client
 	@install "$(TARGET_DIR)/client/conclave-client" "$(TARGET_DIR)/client/conclave"
 
-build: build-tools ## build the program: target/release/conclave
-	cargo build --locked --release -p conclave-node --bin conclave
+release-tools:
+	@deploy/setup "$(VENV)" release
 
-optimised: build-tools ## build it as packages have it, a fifth faster, by two builds: target/optimised/conclave
+build: release-tools ## build the program: target/release/conclave
+	$(build-release)
+
+optimised: release-tools ## build it as packages have it, a fifth faster, by two builds: target/optimised/conclave
 	@deploy/optimised "$(OPTIMISED)"
 
 package: optimised ## a Debian package and a plain archive: target/package
 	@deploy/package "$(OPTIMISED)/conclave" "$(TARGET_DIR)/package"
 
-image: $(if $(PROGRAM),,build) ## a container image, without an engine: target/conclave-image.tar; PROGRAM names another build
+image-tools:
 	@deploy/setup "$(VENV)" image
+
+image: image-tools $(if $(PROGRAM),,build) ## a container image, without an engine: target/conclave-image.tar; PROGRAM names another build
 	@deploy/image/build "$(or $(PROGRAM),$(CONCLAVE))" "$(TARGET_DIR)/conclave-image.tar"
 
 release-client:
-	$(PLAIN_CC) cargo build --locked --release -p conclave-cli --bin conclave-client
+	cargo build --locked --release -p conclave-cli --bin conclave-client
 
 # PROGRAM and CLIENT name programs that are built already.
-dist: $(if $(PROGRAM),,optimised) $(if $(CLIENT),,release-client) ## archives, package, image and chart, with checksums and components: target/dist
-	@deploy/setup "$(VENV)" image
+dist: image-tools $(if $(PROGRAM),,optimised) $(if $(CLIENT),,release-client) ## archives, package, image and chart, with checksums and components: target/dist
 	@rm -rf "$(TARGET_DIR)/dist"
 	@deploy/dist "$(TARGET_DIR)/dist" "$(or $(CLIENT),$(CONCLAVE)-client)" "$(or $(PROGRAM),$(OPTIMISED)/conclave)"
 
@@ -75,26 +91,34 @@ cross: build-tools ## compile the client for macOS, and run the server for arm64
 	@for platform in $(PLATFORMS); do deploy/cross $$platform "$(TARGET_DIR)/cross" || exit; done
 
 # It uses the release build if there is one, and does not wait for one otherwise.
-demo: $(if $(wildcard $(CONCLAVE)),build,try) ## three nodes, a killed leader, nothing lost: a minute's tour
+demo: ## three nodes, a killed leader, nothing lost: a minute's tour
 	@deploy/setup "$(VENV)" demo
-	deploy/demo "$(if $(filter build,$^),$(CONCLAVE),$(TRY)/conclave)" "$(VENV)"
+	$(if $(wildcard $(CONCLAVE)),$(build-release),$(build-trial))
+	deploy/demo "$(or $(wildcard $(CONCLAVE)),$(TRY)/conclave)" "$(VENV)"
 
-# Some tests need the features, which do nothing until they are turned on: so one build serves all tests.
 quick: build-tools ## the unit tests of the crates P, or of those that have changed; T selects tests by name
-	@deploy/quick "$(P)" "$(T)" --features conclave-node/planted-bugs,conclave-node/fail-points
+	@deploy/quick "$(P)" "$(T)" $(TEST_FEATURES)
 
 verify: ## format, lints and house rules; changes nothing
-	@deploy/test $@ "$(VENV)" --features conclave-node/planted-bugs,conclave-node/fail-points
+	@deploy/test $@ "$(VENV)" $(TEST_FEATURES)
 
-test: ## the tests, without the lints; those that cannot run here are counted, and fail with CI=true
-	@deploy/test $@ "$(VENV)" --features conclave-node/planted-bugs,conclave-node/fail-points
+test: ## the tests that need no outside server, browser or root
+	@deploy/test $@ "$(VENV)" $(TEST_FEATURES)
 
-test-all: ## verify, test, and what is slow: the package, Kubernetes, a browser, more databases, rustdoc
-	@deploy/test $@ "$(VENV)" --features conclave-node/planted-bugs,conclave-node/fail-points
+test-external: ## the tests that do; those that cannot run here are counted, and fail with CI=true
+	@deploy/test $@ "$(VENV)" $(TEST_FEATURES)
 
-fix: setup ## format and apply the lints' own suggestions
-	cargo clippy --locked --workspace --all-targets --fix --allow-dirty --allow-staged \
-		--features conclave-node/planted-bugs,conclave-node/fail-points
+test-all: ## verify, both of these, and what is slow: the package, Kubernetes, more databases, rustdoc
+	@deploy/test $@ "$(VENV)" $(TEST_FEATURES) --features conclave-node/full
+
+test-setup: ## the setup of demo and test, and the console's bundling, in a bare Debian 12; needs root or sudo
+	@deploy/bare-debian bookworm $(foreach purpose,demo test,'CI=true deploy/setup target/venv $(purpose) --no-compile')
+
+test-fresh: ## demo and test of the committed code, in a bare Debian of each release in DEBIAN; needs root or sudo
+	@status=0; for release in $(DEBIAN); do deploy/bare-debian $$release 'CI=true make demo' 'CI=true make test' || status=1; done; exit $$status
+
+fix: build-tools ## format and apply the lints' own suggestions
+	cargo clippy --locked --workspace --all-targets --fix --allow-dirty --allow-staged $(TEST_FEATURES)
 	cargo fmt --all
 	deploy/console format
 
@@ -102,7 +126,7 @@ bench: setup $(if $(PROGRAM),,build) ## measure Conclave beside OpenBao; PROGRAM
 	cargo build --locked --release -p conclave-bench
 	@$(TARGET_DIR)/release/conclave-bench --conclave "$(or $(PROGRAM),$(CONCLAVE))" --venv "$(VENV)" $(BENCH_ARGS)
 
-fuzz: setup ## FUZZ_SECONDS (30) of libFuzzer on every parser that strangers or peers reach
+fuzz: build-tools ## FUZZ_SECONDS (30) of libFuzzer on every parser that strangers or peers reach
 	@chaos-tests/fuzz/run "$(TARGET_DIR)/fuzz" $(FUZZ_SECONDS) $(FUZZ_TARGETS)
 
 chaos: setup build ## HOURS (0.33) of real clusters, broken in every way while clients work; needs root
@@ -112,8 +136,7 @@ chaos: setup build ## HOURS (0.33) of real clusters, broken in every way while c
 
 # The first command is the build of `make test`, which makes the server, chaos and the simulation too.
 chaos-mutants: setup ## plant one bug after another: a test, chaos or simulation must notice each; needs root
-	cargo test --locked --workspace --no-run --message-format=json \
-		--features conclave-node/planted-bugs,conclave-node/fail-points > "$(TARGET_DIR)/unfit-tests.jsonl"
+	cargo test --locked --workspace --no-run --message-format=json $(TEST_FEATURES) > "$(TARGET_DIR)/unfit-tests.jsonl"
 	cargo build --locked --bin conclave-mutants
 	@$(TARGET_DIR)/debug/conclave-mutants --conclave "$(TARGET_DIR)/debug/conclave" --out "$(TARGET_DIR)/mutants" \
 		--tests "$(TARGET_DIR)/unfit-tests.jsonl" --chaos "$(TARGET_DIR)/debug/conclave-chaos" \
@@ -132,18 +155,18 @@ soak: setup build ## one cluster of seven lives for HOURS (2) after an upgrade f
 		--soak --from "$$from" --nodes $(or $(NODES),7) --clients 1 --slower $(or $(SLOWER),5) --seed $(SEED) \
 		--hours $(if $(filter file,$(origin HOURS)),2,$(HOURS)) $(CHAOS_ARGS)
 
-sim: setup ## SEEDS (1000) clusters in simulated time, from SEED on; a seed that fails is repeated by its number
+sim: build-tools ## SEEDS (1000) clusters in simulated time, from SEED on; a seed that fails is repeated by its number
 	cargo build --locked --release -p conclave-sim
 	@$(TARGET_DIR)/release/conclave-sim many --seeds $(SEEDS) --from $(SEED) --out "$(TARGET_DIR)/sim.json" $(SIM_ARGS)
 
-upgrade: setup ## a cluster of the release FROM (107a14b3) becomes today's, node by node, while clients work
-	cargo test --locked --workspace --test cluster --no-run --features conclave-node/planted-bugs,conclave-node/fail-points
+upgrade: build-tools ## a cluster of the release FROM (e817c344) becomes today's, node by node, while clients work
+	cargo test --locked --workspace --test cluster --no-run $(TEST_FEATURES)
 	CONCLAVE_FROM=$${CONCLAVE_FROM:-$$(deploy/release "$(FROM)" "$(TARGET_DIR)/releases")} \
-		cargo test --locked --workspace --test cluster --features conclave-node/planted-bugs,conclave-node/fail-points \
+		cargo test --locked --workspace --test cluster $(TEST_FEATURES) \
 		upgrade:: -- --ignored --nocapture --test-threads 1
 
-record: setup ## keep what this release stores and offers: RELEASE names its folder below node/tests/released
+record: build-tools ## keep what this release stores and offers: RELEASE names its folder below node/tests/released
 	CONCLAVE_RELEASE="$(RELEASE)" cargo test --locked --workspace --test cluster a_release_is_recorded -- --ignored
 
-audit: setup ## licences, sources, bans and, where its database can be reached, advisories
+audit: build-tools ## licences, sources, bans and, where its database can be reached, advisories
 	@deploy/audit

@@ -8,6 +8,9 @@ permissions:
   contents: read
 
 jobs:
+  nightly:
+    uses: ./.github/workflows/nightly.yml
+
   linux:
     strategy:
       matrix:
@@ -20,7 +23,6 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - run: rustup component add rustfmt clippy
       - run: make dist
       - run: deploy/smoke-test target/optimised/conclave
       - uses: actions/upload-artifact@v4
@@ -43,7 +45,7 @@ jobs:
           path: target/dist
 
   draft:
-    needs: [linux, macos]
+    needs: [nightly, linux, macos]
     runs-on: ubuntu-24.04
     permissions:
       contents: write

@@ -120,6 +120,7 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
         &[],
     ),
     ("conclave-tidy", &[], &[]),
+    ("conclave-workspace-hack", &[], &[]),
     ("conclave-mutants", &["conclave-faults"], &[]),
     (
         "conclave-fuzz",
@@ -140,9 +141,9 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
 const DOORS: &[(&str, &[&str])] = &[
     ("rocksdb", &["conclave-storage"]),
     ("cryptoki", &["conclave-kms"]),
-    ("mongodb", &["conclave-drivers"]),
-    ("mysql_async", &["conclave-drivers"]),
-    ("redis", &["conclave-drivers"]),
+    ("mongodb", &["conclave-drivers", "conclave-workspace-hack"]),
+    ("mysql_async", &["conclave-drivers", "conclave-workspace-hack"]),
+    ("redis", &["conclave-drivers", "conclave-workspace-hack"]),
     ("openraft", &["conclave-storage", "conclave-node-raft", "conclave-bench"]),
 ];
 

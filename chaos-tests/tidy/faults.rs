@@ -5,9 +5,20 @@ use crate::{assert_clean, files, read};
 
 /// Cargo features that only tests may name.
 const UNFIT: &[&str] = &["planted-bugs", "fail-points"];
+/// The variable of the Makefile that has them.
+const UNFIT_VARIABLE: &str = "TEST_FEATURES";
 /// The targets of the Makefile that only check. People use the programs of all others, or publish their figures.
-const CHECKS: &[&str] =
-    &["quick", "test", "test-all", "verify", "fix", "chaos-mutants", "chaos-crashes", "upgrade"];
+const CHECKS: &[&str] = &[
+    "quick",
+    "test",
+    "test-external",
+    "test-all",
+    "verify",
+    "fix",
+    "chaos-mutants",
+    "chaos-crashes",
+    "upgrade",
+];
 
 #[test]
 fn no_crate_has_an_unfit_feature_by_default() {
@@ -39,7 +50,7 @@ fn no_target_that_makes_something_to_use_asks_for_an_unfit_feature() {
 fn makefile_findings(text: &str) -> Vec<String> {
     let mut findings = Vec::new();
     let mut target = "";
-    for line in text.lines() {
+    for line in text.lines().filter(|line| !line.starts_with(&format!("{UNFIT_VARIABLE} :="))) {
         if !line.starts_with(['\t', '#', ' ']) {
             target = line.split(':').next().unwrap_or_default();
         }
@@ -54,7 +65,8 @@ fn makefile_findings(text: &str) -> Vec<String> {
 }
 
 fn unfit_in(text: &str) -> Vec<String> {
-    let words = UNFIT.iter().copied().chain(["--all-features", "CONCLAVE_PLANTED_BUG", "FAILPOINTS"]);
+    let words =
+        UNFIT.iter().copied().chain([UNFIT_VARIABLE, "--all-features", "CONCLAVE_PLANTED_BUG", "FAILPOINTS"]);
     words.filter(|word| text.contains(word)).map(|word| format!("`{word}` makes the server unfit")).collect()
 }
 
@@ -67,6 +79,7 @@ fn an_unfit_target_is_found() {
         "bench: build\n\tcargo build --all-features\n",
         "package: optimised\n\tcargo build --features fail-points\n",
         "test: verify\n\tcargo test --release --features fail-points\n",
+        "try:\n\tcargo build $(TEST_FEATURES)\n",
         "FLAGS := --features fail-points\n",
         "demo:\n\tCONCLAVE_PLANTED_BUG=x deploy/demo\n",
     ] {

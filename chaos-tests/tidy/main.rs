@@ -14,34 +14,42 @@ mod packages;
 mod purity;
 mod rules;
 mod scripts;
+mod setup;
 mod sources;
 mod tree;
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 /// The workspace's root.
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("this crate is chaos-tests/tidy")
 }
 
-/// Every file of the project, as paths below the root, in order; what Git ignores by name is left out.
+/// Every file that Git tracks, as paths below the root, in order.
 fn files() -> Vec<PathBuf> {
+    if !root().join(".git").exists() {
+        return files_on_disk();
+    }
+    // In a container the clone may be another user's, and a test's home has no settings that allow that.
+    let arguments = ["-c", "safe.directory=*", "ls-files", "-z"];
+    let listed = Command::new("git").args(arguments).current_dir(root()).output().expect("git runs");
+    assert!(listed.status.success(), "git ls-files: {}", String::from_utf8_lossy(&listed.stderr));
+    let names = String::from_utf8_lossy(&listed.stdout);
+    names.split_terminator('\0').map(PathBuf::from).filter(|path| root().join(path).is_file()).collect()
+}
+
+/// For an unpacked archive of the sources.
+fn files_on_disk() -> Vec<PathBuf> {
     let mut found = Vec::new();
     let mut folders = vec![root().to_owned()];
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(&folder).expect("the project's folders can be read") {
             let path = entry.expect("the project's folders can be read").path();
             let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-            let generated = [
-                ".git",
-                "target",
-                "__pycache__",
-                ".ruff_cache",
-                ".mypy_cache",
-                "dev-cluster",
-                "node_modules",
-            ];
-            if generated.contains(&name.as_str()) {
+            let is_generated =
+                ["target", "__pycache__", "dev-cluster", "node_modules"].contains(&name.as_str());
+            if is_generated || (folder == root() && !tree::TOP_LEVEL.contains(&name.as_str())) {
                 continue;
             }
             if path.is_dir() {

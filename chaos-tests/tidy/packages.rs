@@ -69,12 +69,11 @@ impl Metadata {
     }
 }
 
-/// Offline: `deploy/setup` has fetched all packages.
 pub fn metadata() -> &'static Metadata {
     static METADATA: OnceLock<Metadata> = OnceLock::new();
     METADATA.get_or_init(|| {
         let output = Command::new(env!("CARGO"))
-            .args(["metadata", "--format-version=1", "--locked", "--offline", "--filter-platform"])
+            .args(["metadata", "--format-version=1", "--locked", "--filter-platform"])
             .arg(host())
             .current_dir(super::root())
             .output()

@@ -61,12 +61,26 @@ fn only_programs_of_tests_lose_their_optimisation() {
 }
 
 #[test]
+fn a_crate_is_compiled_incrementally_from_its_second_time_on() {
+    let folder = tempfile::tempdir().unwrap();
+    let passed = || {
+        let mut command = Command::new(root().join("deploy/rustc"));
+        command.args("echo --crate-name a -C extra-filename=-1f -C incremental=i --out-dir".split(' '));
+        printed(&command.arg(folder.path()).output().unwrap())
+    };
+    assert!(passed().contains("-1f -C codegen-units="), "{}", passed());
+    std::fs::write(folder.path().join("a-1f.d"), "").unwrap();
+    assert!(passed().contains("-1f -C incremental=i "), "{}", passed());
+}
+
+#[test]
 fn skips_are_named_in_the_last_lines_and_fail_in_ci() {
     let run = |tests: &str, ci: &str| {
         let report = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&report, format!("<testsuites><testsuite>{tests}</testsuite></testsuites>")).unwrap();
         let mut command = Command::new(root().join("deploy/count-skips"));
-        let output = command.arg(report.path()).env("CI", ci).output().unwrap();
+        let output =
+            command.arg(report.path()).env("CI", ci).env("EXPECTED_SKIP", "no pods").output().unwrap();
         (output.status.code(), printed(&output))
     };
     let test = |name: &str, inner: &str| format!("<testcase classname='p' name='{name}'>{inner}</testcase>");
@@ -77,6 +91,7 @@ fn skips_are_named_in_the_last_lines_and_fail_in_ci() {
     let expected = format!("{SKIPPED}p b: no disk\n1 passed, 0 failed, 1 skipped in whole or in part\n");
     assert!(status == Some(0) && said == expected, "{said}");
     assert_eq!(run(&skipping, "true").0, Some(1));
+    assert_eq!(run(&skipping.replace("no disk", "no pods"), "true").0, Some(0));
     assert_eq!(run(&passing, "true").0, Some(0));
     assert_eq!(run("", "").0, Some(1), "a run without tests shows nothing");
     let (status, said) = run(&test("c", "<failure/>"), "");

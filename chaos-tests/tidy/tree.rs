@@ -5,13 +5,12 @@ use crate::packages::metadata;
 use crate::{assert_clean, files, read, root};
 
 /// The rooms and the few files beside them (design: "Rooms"). Anything else belongs into a room.
-const TOP_LEVEL: &[&str] = &[
+pub const TOP_LEVEL: &[&str] = &[
     ".cargo",
     ".ci",
     ".clippy.toml",
     ".config",
     ".deny.toml",
-    ".git",
     ".github",
     ".gitignore",
     ".rustfmt.toml",
@@ -26,7 +25,6 @@ const TOP_LEVEL: &[&str] = &[
     "node",
     "proto",
     "storage",
-    "target",
 ];
 
 /// Crates that are built in more than one version because two of our dependencies disagree.
@@ -54,12 +52,11 @@ const DOUBLE: &[&str] = &[
 
 #[test]
 fn the_top_level_stays_as_it_is() {
-    let names =
-        std::fs::read_dir(root()).expect("the root can be read").flatten().map(|entry| entry.file_name());
-    let strangers =
-        names.map(|name| name.to_string_lossy().into_owned()).filter(|name| !TOP_LEVEL.contains(&&**name));
-    assert_clean(&strangers.map(|name| format!("{name}: put it into a room")).collect::<Vec<_>>());
-    for name in TOP_LEVEL.iter().filter(|name| !matches!(**name, "target" | ".git")) {
+    let strangers = files().into_iter().filter(|path| !TOP_LEVEL.iter().any(|name| path.starts_with(name)));
+    let findings =
+        strangers.map(|path| format!("{}: move it into one of the top-level folders", path.display()));
+    assert_clean(&findings.collect::<Vec<_>>());
+    for name in TOP_LEVEL {
         assert!(root().join(name).exists(), "{name} is missing");
     }
 }
@@ -94,7 +91,7 @@ fn ci_runs_the_one_door_and_nothing_else() {
                 && !line.starts_with("cd ")
         })
         .collect();
-    assert_eq!(commands, ["exec make verify test"]);
+    assert_eq!(commands, ["exec make --keep-going test-setup verify test test-external"]);
 }
 
 #[test]

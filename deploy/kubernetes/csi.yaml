@@ -45,7 +45,7 @@ spec:
       serviceAccountName: conclave-csi
       containers:
         - name: provider
-          image: conclave:0.4.0
+          image: conclave:0.5.0
           command: [conclave, agent, kubernetes-csi, -cache=/cache]
           securityContext:
             # The driver's folder is root's.

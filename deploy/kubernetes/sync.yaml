@@ -63,7 +63,7 @@ spec:
       serviceAccountName: conclave-sync
       containers:
         - name: agent
-          image: conclave:0.4.0
+          image: conclave:0.5.0
           command: [conclave, agent, kubernetes-sync, -config=/config/agent.hcl]
           volumeMounts:
             - {name: config, mountPath: /config}

@@ -39,8 +39,9 @@ const RAFT: &str = "conclave_node_raft";
 const NODE: &str = "conclave_node";
 
 /// The two tables of promises.
-const CREDENTIALS: Way = test("compat", "every_type_of_credential_ends_or_is_named_and_stays_ended");
-const OBJECTS: Way = test("compat", "every_type_of_object_is_protected_and_comes_back");
+const CREDENTIALS: Way =
+    test("compat", "external::every_type_of_credential_ends_or_is_named_and_stays_ended");
+const OBJECTS: Way = test("compat", "external::every_type_of_object_is_protected_and_comes_back");
 
 const fn test(program: &'static str, name: &'static str) -> Way {
     Way::Test { program, name }
@@ -177,18 +178,18 @@ fn log(bug: Bug) -> Vec<Way> {
             vec![test("points", "a_vote_is_one_write_and_synced_before_it_is_given")]
         }
         Bug::LastRecordForgotten => vec![
-            test("durability", "a_killed_process_has_lost_nothing_that_it_acknowledged"),
+            test("store", "durability::a_killed_process_has_lost_nothing_that_it_acknowledged"),
             chaos("kill-all"),
         ],
         // The state survives a kill, so that hardly anything is read back: for chaos it takes a power cut.
         Bug::ReplayedRecordEmptied => {
-            vec![test("durability", "entries_come_back_from_disk_as_they_were_appended")]
+            vec![test("store", "durability::entries_come_back_from_disk_as_they_were_appended")]
         }
         Bug::WalDamageTolerated => {
-            vec![test("durability", "a_log_that_is_damaged_in_the_middle_is_refused_not_shortened")]
+            vec![test("store", "durability::a_log_that_is_damaged_in_the_middle_is_refused_not_shortened")]
         }
         Bug::LogHoleAccepted => vec![test(STORAGE, "log_store::tests::a_log_with_a_hole_is_refused")],
-        Bug::LogLossAccepted => vec![test("durability", "a_log_or_a_state_from_elsewhere_is_refused")],
+        Bug::LogLossAccepted => vec![test("store", "durability::a_log_or_a_state_from_elsewhere_is_refused")],
         _ => Vec::new(),
     }
 }
@@ -197,7 +198,7 @@ fn applying(bug: Bug) -> Vec<Way> {
     let revisions = test(STORAGE, "apply::tests::a_precondition_names_the_index_that_last_wrote_the_key");
     let time = test(STORAGE, "apply::tests::time_never_runs_backwards");
     let optimistic_read =
-        test("reader", "an_optimistic_read_sees_the_state_after_one_entry_while_others_are_applied");
+        test("store", "reader::an_optimistic_read_sees_the_state_after_one_entry_while_others_are_applied");
     match bug {
         Bug::PreconditionsIgnored | Bug::RevisionsRounded => vec![revisions, chaos(CALM)],
         Bug::ConflictToldAsDone => {
@@ -207,7 +208,7 @@ fn applying(bug: Bug) -> Vec<Way> {
         Bug::TimeRunsBackwards => vec![time],
         // The clients of chaos delete versions, which are records that stay.
         Bug::DeletesIgnored => {
-            vec![test("durability", "after_a_power_loss_the_state_is_older_but_whole")]
+            vec![test("store", "durability::after_a_power_loss_the_state_is_older_but_whole")]
         }
         Bug::AppliedToldEarly | Bug::GlanceNotRepeated => vec![optimistic_read],
         Bug::CacheNotUpdated => vec![
@@ -215,19 +216,21 @@ fn applying(bug: Bug) -> Vec<Way> {
             chaos(CALM),
         ],
         Bug::ExpiredServed => {
-            vec![test("reader", "of_thousands_that_expire_at_once_none_is_answered_afterwards")]
+            vec![test("store", "reader::of_thousands_that_expire_at_once_none_is_answered_afterwards")]
         }
         _ => Vec::new(),
     }
 }
 
 fn snapshots(bug: Bug) -> Vec<Way> {
-    let installed =
-        test("snapshots", "an_installed_snapshot_is_the_state_and_the_current_snapshot_also_after_a_restart");
+    let installed = test(
+        "store",
+        "snapshots::an_installed_snapshot_is_the_state_and_the_current_snapshot_also_after_a_restart",
+    );
     match bug {
         Bug::SnapshotWithoutMembership => vec![installed],
         Bug::SnapshotNotFlushed => {
-            vec![test("durability", "what_a_snapshot_holds_is_on_disk_in_the_state_too")]
+            vec![test("store", "durability::what_a_snapshot_holds_is_on_disk_in_the_state_too")]
         }
         Bug::SnapshotUnchecked => {
             vec![test(STORAGE, "snapshot_writer::tests::bad_content_is_refused")]

@@ -9,6 +9,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::harness::{Cluster, eventually, free_port, plain_client};
+use super::suite::{Suite, installed};
 
 /// How long alerts wait here, in place of the rules' own times.
 const FOR: &str = "        for: 4s";
@@ -22,16 +23,12 @@ fn monitoring() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the project").join("deploy/monitoring")
 }
 
-/// The path of a program from Debian's package, as `make setup` unpacks it.
-fn program(name: &str) -> PathBuf {
-    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().expect("the target folder");
-    let path = target.join("venv/bin").join(name);
-    assert!(path.exists(), "{} is missing: run `make setup`", path.display());
-    path
-}
-
 fn promtool(arguments: &[&str], file: &Path) {
-    let output = Command::new(program("promtool")).args(arguments).arg(file).output().expect("promtool runs");
+    let output = Command::new(installed("venv/bin/promtool"))
+        .args(arguments)
+        .arg(file)
+        .output()
+        .expect("promtool runs");
     let told = [output.stdout, output.stderr].concat();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&told));
 }
@@ -51,6 +48,9 @@ fn queries_of_dashboard() -> Vec<String> {
 
 #[test]
 fn each_alert_fires_when_it_should_and_only_then() {
+    if Suite::External.is_skipped() {
+        return;
+    }
     promtool(&["test", "rules"], &monitoring().join("rules_test.yml"));
     promtool(&["check", "config", "--syntax-only"], &monitoring().join("prometheus.yml"));
     let (rules, tests, docs) = (
@@ -100,7 +100,7 @@ impl Prometheus {
         std::fs::write(folder.path().join("prometheus.yml"), config).expect("written");
         let address = format!("127.0.0.1:{}", free_port());
         let log = std::fs::File::create(folder.path().join("log")).expect("a log");
-        let process = Command::new(program("prometheus"))
+        let process = Command::new(installed("venv/bin/prometheus"))
             .current_dir(folder.path())
             .args(["--config.file=prometheus.yml", "--storage.tsdb.path=data"])
             .arg(format!("--web.listen-address={address}"))
@@ -157,6 +157,9 @@ impl Drop for Prometheus {
 
 #[tokio::test]
 async fn a_real_prometheus_alerts_of_a_dead_member_and_of_a_lost_majority() {
+    if Suite::External.is_skipped() {
+        return;
+    }
     let mut cluster = Cluster::start(3);
     let prometheus = Prometheus::start(&cluster);
     eventually("all nodes are scraped", async || {

@@ -1,17 +1,13 @@
 //! The files of `deploy/load-balancer`, in a real HAProxy and a real nginx, while a node dies.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use reqwest::Client;
 use serde_json::{Value, json};
 
 use super::harness::{Cluster, eventually, free_port};
-
-/// Where `make setup` unpacks Debian's packages.
-fn venv() -> PathBuf {
-    Path::new(env!("CARGO_TARGET_TMPDIR")).parent().expect("the target folder").join("venv")
-}
+use super::suite::{Suite, installed};
 
 /// A load balancer that ends with the test.
 struct Balancer {
@@ -55,11 +51,11 @@ impl Balancer {
             .replace("listen 8200", &format!("listen 127.0.0.1:{port}"));
         std::fs::write(folder.join(file), &text).unwrap();
         let process = run(folder, file)
-            .env("LD_LIBRARY_PATH", venv().join("lib"))
+            .env("LD_LIBRARY_PATH", installed("venv/lib"))
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()
-            .expect("run `make setup`");
+            .expect("the setup has unpacked it");
         let trusted = reqwest::Certificate::from_pem(certificate.as_bytes()).unwrap();
         drop(rustls::crypto::aws_lc_rs::default_provider().install_default());
         let client = Client::builder().add_root_certificate(trusted).build().unwrap();
@@ -74,6 +70,9 @@ impl Balancer {
 }
 
 async fn goes_on_without_a_node(file: &str, run: impl Fn(&Path, &str) -> Command) {
+    if Suite::External.is_skipped() {
+        return;
+    }
     let trusted = ("CONCLAVE_TRUSTED_PROXIES", "127.0.0.0/8");
     let mut cluster = Cluster::start_with(3, &[trusted, ("CONCLAVE_AUDIT_FILE", "audit.log")]);
     let balancer = Balancer::start(&cluster, file, run);
@@ -102,7 +101,7 @@ async fn goes_on_without_a_node(file: &str, run: impl Fn(&Path, &str) -> Command
 #[tokio::test]
 async fn clients_behind_haproxy_lose_nothing_when_the_leader_dies() {
     goes_on_without_a_node("haproxy.cfg", |folder, file| {
-        let mut command = Command::new(venv().join("bin/haproxy"));
+        let mut command = Command::new(installed("venv/bin/haproxy"));
         command.arg("-f").arg(folder.join(file));
         command
     })
@@ -120,7 +119,7 @@ async fn clients_behind_nginx_lose_nothing_when_the_leader_dies() {
             paths.join(" ")
         );
         std::fs::write(folder.join("main.conf"), main).unwrap();
-        let mut command = Command::new(venv().join("bin/nginx"));
+        let mut command = Command::new(installed("venv/bin/nginx"));
         command.arg("-e").arg(folder.join("nginx.log")).arg("-c").arg(folder.join("main.conf"));
         command
     })

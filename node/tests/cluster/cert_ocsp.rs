@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use super::cert_login::{Authority, Holder, authority, client, issue, post};
 use super::harness::{Cluster, eventually, free_port};
 use super::leases::bent;
+use super::suite::Suite;
 
 /// The authority's database of its certificates 1 and 2; it knows no others.
 const VALID: &str = "V\t491231235959Z\t\t01\tunknown\t/CN=x\n";
@@ -100,6 +101,9 @@ async fn ask(cluster: &Cluster, url: &str, fail_open: bool) {
 
 #[tokio::test]
 async fn a_revoked_certificate_logs_in_nowhere_and_renews_nothing() {
+    if Suite::Basic.is_skipped() {
+        return;
+    }
     let authority = authority();
     let cluster = start(&authority).await;
     let (alice, bob, carol) = (
@@ -139,6 +143,9 @@ async fn a_revoked_certificate_logs_in_nowhere_and_renews_nothing() {
 
 #[tokio::test]
 async fn an_unverifiable_certificate_is_accepted_only_with_ocsp_fail_open() {
+    if Suite::Basic.is_skipped() {
+        return;
+    }
     let authority = authority();
     let cluster = start(&authority).await;
     let alice = client(&cluster, &certificate(&authority, "alice", 1));

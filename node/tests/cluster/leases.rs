@@ -1,6 +1,5 @@
 //! Leases of tokens: at every node, through changes of the leader, and with wrong clocks.
 
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
@@ -8,6 +7,7 @@ use serde_json::{Value, json};
 
 use super::harness::{Cluster, PATIENCE, eventually};
 use super::snapshot::run;
+use super::suite::{Suite, installed};
 
 /// How much a token's real lifetime may differ from its TTL.
 const TOLERANCE: Duration = Duration::from_secs(2);
@@ -198,10 +198,8 @@ async fn a_rate_limit_for_a_role_holds_for_its_logins_only() {
 
 /// Variables that change the clock of a process.
 pub fn bent(by: &str) -> [(&'static str, String); 4] {
-    let folders = std::fs::read_dir("/usr/lib").expect("it is there").flatten();
-    let library = |folder: PathBuf| folder.join("faketime/libfaketimeMT.so.1");
-    let found = folders.map(|folder| library(folder.path())).find(|path| path.exists());
-    let library = found.expect("libfaketime is missing: run `make setup`");
+    let library = installed("setup/libfaketimeMT.so.1");
+    assert!(library.exists(), "libfaketime is missing: run `make test`");
     [
         ("LD_PRELOAD", library.to_string_lossy().into_owned()),
         ("FAKETIME", by.to_owned()),
@@ -214,6 +212,9 @@ pub fn bent(by: &str) -> [(&'static str, String); 4] {
 #[tokio::test]
 async fn a_token_ends_in_its_time_though_the_next_leaders_clock_is_wrong_by_an_hour() {
     const LASTS: Duration = Duration::from_secs(8);
+    if Suite::Basic.is_skipped() {
+        return;
+    }
     for by in ["+3600s", "-3600s"] {
         let mut cluster = with_role(3, "8s").await;
         let leader = cluster.leader().await;

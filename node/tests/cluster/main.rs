@@ -56,6 +56,8 @@ mod seal;
 mod secrecy;
 mod snapshot;
 mod stale_fallback;
+#[path = "../common/suite.rs"]
+mod suite;
 mod tokens;
 mod undo;
 mod unusual;

@@ -19,6 +19,7 @@ fn releases() -> Vec<PathBuf> {
     let mut folders: Vec<PathBuf> = std::fs::read_dir(all)
         .expect("the folder of the releases")
         .map(|entry| entry.expect("it can be read").path())
+        .filter(|path| path.is_dir())
         .collect();
     folders.sort();
     assert!(!folders.is_empty(), "nothing was released: then nothing is checked");

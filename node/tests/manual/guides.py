@@ -1,6 +1,8 @@
 """Runs the commands of the tutorial and of every guide, and compares their output with what the page shows.
 
-Usage: CONCLAVE=PROGRAM BAO=PROGRAM guides.py [PAGE...]
+Usage: CONCLAVE=PROGRAM BAO=PROGRAM guides.py [--external | PAGE...]
+
+Without arguments it runs the pages that need no outside server, and with `--external` the others.
 
 Each page gets an empty folder, one `bash`, and a new cluster, so that no guide depends on another. In a `console` block:
 
@@ -28,7 +30,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from stand_ins import STAND_INS, Sandbox
+from stand_ins import OUTSIDE_SERVERS, STAND_INS, Sandbox
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 TUTORIAL = DOCS / "start/tutorial.md"
@@ -192,13 +194,20 @@ def run_page(page: Path) -> bool:
     return True
 
 
+def selected_pages(arguments: list[str]) -> list[Path]:
+    is_external = arguments == ["--external"]
+    if arguments and not is_external:
+        return [Path(name).resolve() for name in arguments]
+    pages = [TUTORIAL, *sorted(set(DOCS.glob("guides/*.md")) - {MOVING})]
+    return [page for page in pages if (STAND_INS.get(page.name) in OUTSIDE_SERVERS) == is_external]
+
+
 def main() -> int:
     missing = [program for program in ("bash", "curl", "git", "jq", "openssl") if not shutil.which(program)]
     if missing:
         sys.exit(f"FAILED: the guides use programs that are not installed: {', '.join(missing)}")
-    pages = [Path(name).resolve() for name in sys.argv[1:]] or [TUTORIAL, *sorted(set(DOCS.glob("guides/*.md")) - {MOVING})]
     with ThreadPoolExecutor(PAGES_AT_ONCE) as pool:
-        results = list(pool.map(run_page, pages))
+        results = list(pool.map(run_page, selected_pages(sys.argv[1:])))
     return 0 if all(results) else 1
 
 

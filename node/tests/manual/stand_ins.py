@@ -190,6 +190,8 @@ def aws_account(sandbox: Sandbox) -> None:
     sandbox.call("aws", "secretsmanager", "create-secret", "--region=eu-west-1", "--name=shop/db", '--secret-string={"password": "first"}')
 
 
+# `make test` leaves out the pages that have one of these.
+OUTSIDE_SERVERS = {aws_account, aws_cli_and_static_role, aws_user, postgresql, rabbitmq, slapd, webhook_and_static_role}
 STAND_INS: dict[str, Callable[[Sandbox], None]] = {
     "agent-cache.md": agent_port,
     "aws-rotation-replication.md": aws_cli_and_static_role,

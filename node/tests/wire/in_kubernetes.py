@@ -187,7 +187,7 @@ def as_volumes(kubernetes):
 
 def main():
     if not all(PROGRAMS.values()):
-        print("SKIPPED: `make setup` installs Kubernetes with micromamba, which is not on this machine")
+        print("SKIPPED: `make test-all` installs Kubernetes with micromamba, which is not on this machine")
         return
     kubernetes = Kubernetes()
     prepare(kubernetes)

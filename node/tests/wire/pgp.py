@@ -1,13 +1,9 @@
-"""Key shares and root tokens that are encrypted to PGP keys: a real `gpg` makes the keys, and decrypts what it is sent.
-
-With the argument `init`, only those of new clusters.
-"""
+"""Key shares and root tokens that are encrypted to PGP keys: a real `gpg` makes the keys, and decrypts what it is sent."""
 
 import base64
 import json
 import os
 import subprocess
-import sys
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -87,8 +83,6 @@ def main() -> None:
                 keyring.make(name, primary, subkey)
             initialised(keyring)
             initialised_with_recovery_keys(keyring)
-            if sys.argv[1:] == ["init"]:
-                return
             refused(keyring)
             shares = rekeyed(keyring, CLUSTER["unseal_keys"][:3])
             root_tokens(keyring, shares)

@@ -6,7 +6,7 @@ use conclave_kernel::external_change::{ChangeResult, ExternalChange, ExternalUse
 pub struct Others {
     /// What webhooks answer.
     pub answer: ExternalResult,
-    /// The name of whoever asks for credentials.
+    /// The name of the caller who asks for credentials.
     pub caller: String,
     are_down: bool,
     /// Users whom a database tells of.

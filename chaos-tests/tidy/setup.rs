@@ -1,0 +1,102 @@
+//! The first build on somebody else's machine: what it needs, and what `make demo` and `make test` share.
+
+use std::collections::BTreeSet;
+use std::os::unix::fs::{PermissionsExt as _, symlink};
+use std::process::Command;
+
+use crate::{assert_clean, read, root};
+
+/// The libraries of a build of the workspace, each with its features.
+fn libraries(arguments: &[&str]) -> BTreeSet<String> {
+    let mut command = Command::new(env!("CARGO"));
+    command.args(["tree", "--locked", "--workspace", "--prefix=none", "--format={p} {f}"]);
+    let output = command.args(arguments).current_dir(root()).output().expect("cargo runs");
+    assert!(output.status.success(), "cargo tree: {}", String::from_utf8_lossy(&output.stderr));
+    let text = String::from_utf8_lossy(&output.stdout);
+    let lines = text.lines().filter(|line| !line.starts_with("conclave-"));
+    lines.map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+}
+
+#[test]
+fn the_tests_use_the_libraries_that_the_demo_has_compiled() {
+    let makefile = read("Makefile".as_ref());
+    let features =
+        makefile.lines().find_map(|line| line.strip_prefix("TEST_FEATURES := ")).expect("a variable");
+    let arguments: Vec<&str> = features.split(' ').chain(["--edges=normal,dev"]).collect();
+    let tests = libraries(&arguments);
+    let demo = libraries(&["--no-default-features", "--edges=normal"]);
+    assert!(demo.iter().any(|library| library.starts_with("tokio ")), "{demo:?}");
+    let advice = "the tests have other features: add their cause to chaos-tests/workspace-hack";
+    assert_clean(&demo.difference(&tests).map(|library| format!("{library}: {advice}")).collect::<Vec<_>>());
+}
+
+#[test]
+fn the_readme_names_the_oldest_rust() {
+    let wanted = format!("[Rust](https://rustup.rs) {} or later", env!("CARGO_PKG_RUST_VERSION"));
+    assert!(read("README.md".as_ref()).contains(&wanted), "README.md must say: {wanted}");
+}
+
+/// A machine with a shell's own tools, and stand-ins for the programs that are installed.
+struct Machine {
+    bin: tempfile::TempDir,
+}
+
+impl Machine {
+    fn new() -> Self {
+        let bin = tempfile::tempdir().unwrap();
+        let path = std::env::var_os("PATH").expect("a PATH");
+        for tool in ["bash", "cut", "dirname", "sed", "xargs", "echo"] {
+            let found =
+                std::env::split_paths(&path).map(|folder| folder.join(tool)).find(|file| file.exists());
+            symlink(found.expect(tool), bin.path().join(tool)).unwrap();
+        }
+        let machine = Self { bin };
+        machine.install("id", "echo 1000");
+        machine
+    }
+
+    fn install(&self, program: &str, script: &str) {
+        let path = self.bin.path().join(program);
+        std::fs::write(&path, format!("#!/bin/sh\n{script}\n")).unwrap();
+        std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755)).unwrap();
+    }
+
+    /// The error is what it has printed.
+    fn check(&self, purpose: &str) -> Result<(), String> {
+        let mut command = Command::new(root().join("deploy/system-packages"));
+        command.arg(purpose).env_clear().env("PATH", self.bin.path()).env("LIBCLANG_PATH", self.bin.path());
+        let output = command.output().unwrap();
+        if output.status.success() {
+            Ok(())
+        } else {
+            Err(String::from_utf8_lossy(&output.stderr).into_owned())
+        }
+    }
+}
+
+#[test]
+fn without_apt_one_message_names_what_both_commands_need() {
+    let machine = Machine::new();
+    let message = machine.check("demo").unwrap_err();
+    for package in ["g++", "libclang-dev", "python3-venv", "npm", "jq"] {
+        assert!(message.contains(&format!("\n  {package} ")), "{package}: {message}");
+    }
+    assert!(!message.contains("apt-get") && !message.contains("chromium"), "{message}");
+
+    for name in ["c++", "python3", "libclang.so.19"] {
+        machine.install(name, "");
+    }
+    assert_eq!(machine.check("demo"), Ok(()), "the demo goes on without the console");
+    assert!(machine.check("release").unwrap_err().contains("\n  npm "));
+    assert!(machine.check("test").unwrap_err().contains("\n  jq "));
+}
+
+#[test]
+fn sudo_is_asked_once_and_its_refusal_ends_in_the_command_for_root() {
+    let machine = Machine::new();
+    machine.install("apt-get", "");
+    machine.install("sudo", "echo not in the sudoers file >&2; exit 1");
+    let message = machine.check("demo").unwrap_err();
+    assert_eq!(message.matches("not in the sudoers file").count(), 1, "{message}");
+    assert!(message.contains("apt-get install --no-install-recommends g++ libclang-dev"), "{message}");
+}
