@@ -14,7 +14,7 @@ fn table(arguments: &str) -> Option<String> {
             std::io::stderr(),
             "SKIPPED: `make test` builds and installs the servers that this test needs"
         )
-        .unwrap();
+        .expect("standard error is open");
         return None;
     }
     let mut command = Command::new(bench);
