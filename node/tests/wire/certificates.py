@@ -17,7 +17,7 @@ def _openssl(folder, *arguments):
 def authority(folder):
     """Creates an authority in the folder. Returns its certificate."""
     _openssl(folder, "req", "-x509", *_NEW_KEY, "-keyout", "ca.key", "-out", "ca.pem", "-subj", "/CN=authority", *_DAYS,
-             "-addext", "basicConstraints=critical,CA:TRUE")
+             "-addext", "basicConstraints=critical,CA:TRUE", "-addext", "keyUsage=critical,keyCertSign,cRLSign")
     return os.path.join(folder, "ca.pem")
 
 
