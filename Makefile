@@ -2,6 +2,8 @@
 # CARGO_TARGET_DIR is respected; every target that compiles the server runs `setup` first, which is quick once it is done.
 
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
+# Also if cargo's own configuration names another: the tests look there for what the setup has installed.
+export CARGO_TARGET_DIR := $(TARGET_DIR)
 CONCLAVE   := $(TARGET_DIR)/release/conclave
 TRY        := $(TARGET_DIR)/try
 OPTIMISED  := $(TARGET_DIR)/optimised
@@ -44,11 +46,10 @@ build-tools:
 
 # The libraries are compiled where the tests find them, and with the same features (chaos-tests/workspace-hack).
 define build-trial
-CARGO_BUILD_BUILD_DIR="$(abspath $(TARGET_DIR))" cargo build --locked --config .cargo/try.toml --target-dir "$(TRY)" \
+CARGO_BUILD_BUILD_DIR="$(TARGET_DIR)" cargo build --locked --config .cargo/try.toml --target-dir "$(TRY)" \
 	--workspace --no-default-features --bin conclave
 @ln -f "$(TRY)/debug/conclave" "$(TRY)/conclave"
 endef
-build-release = cargo build --locked --release -p conclave-node --bin conclave
 
 try: build-tools ## the shortest way to a program, not optimised and only to try it: target/try/conclave
 	$(build-trial)
@@ -61,7 +62,7 @@ release-tools:
 	@deploy/setup "$(VENV)" release
 
 build: release-tools ## build the program: target/release/conclave
-	$(build-release)
+	cargo build --locked --release -p conclave-node --bin conclave
 
 optimised: release-tools ## build it as packages have it, a fifth faster, by two builds: target/optimised/conclave
 	@deploy/optimised "$(OPTIMISED)"
@@ -90,11 +91,10 @@ dist-client: $(if $(CLIENT),,release-client) ## the same for the client alone, a
 cross: build-tools ## compile the client for macOS, and run the server for arm64 under qemu; PLATFORMS selects
 	@for platform in $(PLATFORMS); do deploy/cross $$platform "$(TARGET_DIR)/cross" || exit; done
 
-# It uses the release build if there is one, and does not wait for one otherwise.
-demo: ## three nodes, a killed leader, nothing lost: a minute's tour
+demo: ## three nodes, a killed leader, nothing lost: a minute's tour; PROGRAM names another build than that of `make try`
 	@deploy/setup "$(VENV)" demo
-	$(if $(wildcard $(CONCLAVE)),$(build-release),$(build-trial))
-	deploy/demo "$(or $(wildcard $(CONCLAVE)),$(TRY)/conclave)" "$(VENV)"
+	$(if $(PROGRAM),,$(build-trial))
+	deploy/demo "$(or $(PROGRAM),$(TRY)/conclave)" "$(VENV)"
 
 quick: build-tools ## the unit tests of the crates P, or of those that have changed; T selects tests by name
 	@deploy/quick "$(P)" "$(T)" $(TEST_FEATURES)

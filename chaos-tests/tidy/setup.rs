@@ -45,7 +45,7 @@ impl Machine {
     fn new() -> Self {
         let bin = tempfile::tempdir().unwrap();
         let path = std::env::var_os("PATH").expect("a PATH");
-        for tool in ["bash", "cut", "dirname", "sed", "xargs", "echo"] {
+        for tool in ["bash", "cut", "dirname", "sed"] {
             let found =
                 std::env::split_paths(&path).map(|folder| folder.join(tool)).find(|file| file.exists());
             symlink(found.expect(tool), bin.path().join(tool)).unwrap();
@@ -64,7 +64,8 @@ impl Machine {
     /// The error is what it has printed.
     fn check(&self, purpose: &str) -> Result<(), String> {
         let mut command = Command::new(root().join("deploy/system-packages"));
-        command.arg(purpose).env_clear().env("PATH", self.bin.path()).env("LIBCLANG_PATH", self.bin.path());
+        command.arg(purpose).arg(self.bin.path().join("still-missing"));
+        command.env_clear().env("PATH", self.bin.path()).env("LIBCLANG_PATH", self.bin.path());
         let output = command.output().unwrap();
         if output.status.success() {
             Ok(())
@@ -83,7 +84,7 @@ fn without_apt_one_message_names_what_both_commands_need() {
     }
     assert!(!message.contains("apt-get") && !message.contains("chromium"), "{message}");
 
-    for name in ["c++", "python3", "libclang.so.19"] {
+    for name in ["cc", "c++", "python3", "libclang.so.19"] {
         machine.install(name, "");
     }
     assert_eq!(machine.check("demo"), Ok(()), "the demo goes on without the console");
@@ -99,4 +100,22 @@ fn sudo_is_asked_once_and_its_refusal_ends_in_the_command_for_root() {
     let message = machine.check("demo").unwrap_err();
     assert_eq!(message.matches("not in the sudoers file").count(), 1, "{message}");
     assert!(message.contains("apt-get install --no-install-recommends g++ libclang-dev"), "{message}");
+}
+
+#[test]
+fn what_apt_cannot_bring_is_neither_advised_nor_asked_for_again() {
+    let machine = Machine::new();
+    machine.install("apt-get", "");
+    machine.install("sudo", r#"echo call >>"$0.calls""#);
+    let message = machine.check("demo").unwrap_err();
+    assert!(message.contains("too old") && !message.contains("apt-get install"), "{message}");
+
+    for name in ["cc", "c++", "python3", "libclang.so"] {
+        machine.install(name, "");
+    }
+    for purpose in ["demo", "demo", "try"] {
+        assert_eq!(machine.check(purpose), Ok(()));
+    }
+    let calls = std::fs::read_to_string(machine.bin.path().join("sudo.calls")).unwrap();
+    assert_eq!(calls.lines().count(), 2, "one for what is required, one for what is optional");
 }

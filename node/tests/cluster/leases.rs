@@ -198,8 +198,10 @@ async fn a_rate_limit_for_a_role_holds_for_its_logins_only() {
 
 /// Variables that change the clock of a process.
 pub fn bent(by: &str) -> [(&'static str, String); 4] {
-    let library = installed("setup/libfaketimeMT.so.1");
-    assert!(library.exists(), "libfaketime is missing: run `make test`");
+    // The link's own path may have spaces, at which `LD_PRELOAD` is split.
+    let library = installed("setup/libfaketimeMT.so.1")
+        .canonicalize()
+        .expect("libfaketime is missing: run `make test`");
     [
         ("LD_PRELOAD", library.to_string_lossy().into_owned()),
         ("FAKETIME", by.to_owned()),
