@@ -72,9 +72,9 @@ fn no_file_names_a_path_of_one_machine() {
 
 #[test]
 fn no_secret_reaches_a_log_line_or_an_error_text() {
-    // This fuzz target asserts that a token's `Debug` shows nothing.
-    let is_checked = |name: &str| is_program(name) && name != "chaos-tests/fuzz/src/target/seal.rs";
-    check(is_checked, |text| rules::secrets_in_text(rules::program_part(text)));
+    // A fuzz target asserts that a token's `Debug` shows nothing.
+    let assertion = r#"assert_eq!(format!("{token:?}"), "JoinToken");"#;
+    check(is_program, |text| rules::secrets_in_text(&rules::program_part(text).replace(assertion, "")));
 }
 
 #[test]
