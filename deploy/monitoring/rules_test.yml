@@ -308,7 +308,7 @@ tests:
           - exp_labels: {severity: warning, job: conclave, instance: n1}
             exp_annotations:
               summary: "n1: 5% of the disk is free"
-              description: "A node whose disk is full stops. It starts again once there is free space."
+              description: "The cluster refuses writes before its disks are full. conclave doctor names what grows."
       - eval_time: 20m
         alertname: ConclaveCertificateExpires
         exp_alerts:
@@ -480,3 +480,35 @@ tests:
             exp_annotations:
               summary: "n1: 5% of the disk of audit device file is free"
               description: "A node that cannot write its audit log refuses all requests."
+
+  - name: accidents that a node survives
+    interval: 30s
+    input_series:
+      - {series: 'conclave_warning{job="conclave", instance="n1", code="no-space"}', values: 0x4 1x4}
+      - {series: 'conclave_warning{job="conclave", instance="n1", code="diverged"}', values: 0x4 1x4}
+      - {series: 'conclave_warning{job="conclave", instance="n1", code="connections"}', values: 0x4 1x4}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: ConclaveWritesRefused}
+      - eval_time: 4m
+        alertname: ConclaveWritesRefused
+        exp_alerts:
+          - exp_labels: {severity: critical, job: conclave, code: no-space}
+            exp_annotations:
+              summary: "conclave: writes are refused for lack of disk space"
+              description: "Reads, logins and deletions go on. conclave doctor names what grows."
+      - {eval_time: 1m, alertname: ConclaveDataAtRisk}
+      - eval_time: 4m
+        alertname: ConclaveDataAtRisk
+        exp_alerts:
+          - exp_labels: {severity: critical, job: conclave, code: diverged}
+            exp_annotations:
+              summary: "conclave: a node's data is at risk (diverged)"
+              description: "conclave doctor says what has happened, and what to do."
+      - {eval_time: 1m, alertname: ConclaveClientFloods}
+      - eval_time: 4m
+        alertname: ConclaveClientFloods
+        exp_alerts:
+          - exp_labels: {severity: warning, job: conclave, code: connections}
+            exp_annotations:
+              summary: "conclave: a client floods a node (connections)"
+              description: "conclave doctor names its address."

@@ -2,17 +2,20 @@
 
 pub mod contacts;
 pub mod cuts;
+pub mod files;
 mod format;
 pub mod lag;
 pub mod last_reads;
 pub mod long_read;
+mod replica;
 pub mod reported;
 pub mod slowness;
+pub mod space;
 pub mod sweep;
 pub mod watchers;
+pub mod writers;
 pub mod zones;
 
-use std::borrow::Cow;
 use std::cell::Cell;
 use std::path::Path;
 use std::sync::Arc;
@@ -22,12 +25,10 @@ use conclave_core::backup_schedule::Schedule;
 use conclave_core::restore::Recovery;
 use conclave_core::seal::{self, SealConfig};
 use conclave_faults::failpoint::{Point, hit};
-use conclave_kernel::crypto::Kind;
 use conclave_kernel::hold::Hold;
-use conclave_kernel::view::{Cursor, Folder, OpenValue, ReadFolder, Record, Stamp, Value, ViewError};
-use conclave_kernel::{Barrier, Context, Error, View};
+use conclave_kernel::{Barrier, Context, View};
 use conclave_proto::log::Txn;
-use conclave_proto::peer::{ProposeRequest, Reason, StatusResponse};
+use conclave_proto::peer::{ProposeRequest, Reason, StateHash, StatusResponse};
 use conclave_proto::txn::Outcome;
 use conclave_storage::types::{Node as Address, RaftMetrics};
 use conclave_storage::{Opened, StateReader, StateView, StorageError};
@@ -35,6 +36,8 @@ use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 use self::contacts::{Contacts, Probe, SILENCE_MAX};
+use self::replica::Replica;
+pub use self::replica::record;
 use self::reported::Reported;
 use self::watchers::{WATCHED_KINDS, Watchers};
 use crate::backup::slot::{self, RestoreMarker, Slot};
@@ -59,6 +62,8 @@ const PROPOSE_PAUSE: Duration = Duration::from_millis(20);
 const LAST_LOOK: Duration = Duration::from_millis(200);
 /// If the last proof of leadership is not older than this, there is a leader.
 const FRESH: Duration = Duration::from_secs(1);
+/// How long a node that stops waits for its disk.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A member's side of its cluster.
 pub struct Cluster {
@@ -87,6 +92,11 @@ pub struct Cluster {
     pub backup: Option<Schedule>,
     /// Of this node's data directory.
     pub recoveries: Vec<Recovery>,
+    pub files: Arc<files::DataFiles>,
+    pub space: space::SpaceLimits,
+    pub writers: writers::Writers,
+    /// The members whose state differed from this node's when they were last compared.
+    pub differing: parking_lot::Mutex<std::collections::BTreeSet<u64>>,
     faults: Faults,
     format: format::AdoptedFormat,
     proposer: Proposer,
@@ -131,6 +141,10 @@ impl Cluster {
         });
         Ok(Arc::new(Self {
             faults,
+            files: Arc::new(files::DataFiles::new(raft.reader().clone(), &config.data_dir)),
+            space: space::SpaceLimits::default(),
+            writers: writers::Writers::default(),
+            differing: parking_lot::Mutex::default(),
             format: format::AdoptedFormat::load(&config.data_dir),
             cluster_id: peer.cluster_id,
             node_id: peer.node_id,
@@ -149,7 +163,7 @@ impl Cluster {
             watchers: Watchers::default(),
             reported: Reported::default(),
             backup: config.backup.clone(),
-            recoveries: crate::recover::recoveries(&config.data_dir),
+            recoveries: crate::recoveries::list(&config.data_dir),
             proposer: raft.proposer.clone(),
             raft,
             tls,
@@ -173,6 +187,19 @@ impl Cluster {
 
     pub async fn stop(&self) {
         self.raft.stop().await;
+        let files = Arc::clone(&self.files);
+        if tokio::time::timeout(FLUSH_TIMEOUT, conclave_storage::blocking(move || files.close()))
+            .await
+            .is_err()
+        {
+            tracing::warn!("the disk is too slow to flush the data, which stays in the write-ahead logs");
+        }
+    }
+
+    /// Why this node is about to give up its data, although no operator has removed it.
+    pub fn parting_reason(&self) -> Option<String> {
+        let rejection = self.raft.roster().incarnations.rejection().map(|rejection| rejection.to_string());
+        rejection.or_else(|| Some(self.epochs().departure()?.reason()))
     }
 
     /// A name for people, the same on all nodes.
@@ -506,7 +533,11 @@ impl Cluster {
     pub fn own_status(&self) -> Result<StatusResponse, StorageError> {
         let raft = self.raft_metrics();
         let hash = self.reader.state_hashes()?.pop();
+        let latest = self.reader.state_hash()?;
         Ok(StatusResponse {
+            disk_space: self.space.own(),
+            last_log_term: Some(self.raft.last_log_term()),
+            latest_hash: Some(StateHash { index: latest.index, hash: latest.hash.to_vec().into() }),
             node_id: self.node_id,
             sealed: self.seal.is_sealed(),
             term: raft.current_term,
@@ -543,113 +574,4 @@ impl Cluster {
         let status: Result<_, PeerError> = self.peers.status(node_id, deadline).await;
         status.ok()
     }
-}
-
-/// The replicated state as rules see it.
-struct Replica<'a> {
-    view: &'a StateView<'a>,
-    /// Notified of damaged data, whatever the request does with the error.
-    faults: &'a Faults,
-    seal: &'a SealState,
-    format: u32,
-    /// The slot that is read: the one in use, once it is known.
-    slot: Cell<Option<Slot>>,
-}
-
-impl Replica<'_> {
-    fn stored_key<'k>(&self, key: &'k [u8]) -> Result<Cow<'k, [u8]>, ViewError> {
-        if !slot::has_slots(key) {
-            return Ok(Cow::Borrowed(key));
-        }
-        Ok(self.slot()?.stored_key(key))
-    }
-
-    fn slot(&self) -> Result<Slot, ViewError> {
-        if let Some(slot) = self.slot.get() {
-            return Ok(slot);
-        }
-        let key = [Kind::RestoreMarker.byte()];
-        // Most clusters have none, and a stamp is quicker to look up.
-        let marker = if self.stamp(&key)?.is_some() { self.get(&key)? } else { None };
-        let slot = Slot::in_use(marker.as_ref().map(|marker| &marker.sealed[..]));
-        self.slot.set(Some(slot));
-        Ok(slot)
-    }
-}
-
-impl View for Replica<'_> {
-    fn format(&self) -> u32 {
-        self.format
-    }
-
-    fn get(&self, key: &[u8]) -> Result<Option<Record>, ViewError> {
-        let found = self.view.get(&self.stored_key(key)?).map_err(|error| view_error(self.faults, &error))?;
-        Ok(found.map(record))
-    }
-
-    fn stamp(&self, key: &[u8]) -> Result<Option<Stamp>, ViewError> {
-        let found =
-            self.view.stamp(&self.stored_key(key)?).map_err(|error| view_error(self.faults, &error))?;
-        Ok(found.map(|found| Stamp { revision: found.revision, expires_at_ms: found.expires_at_ms }))
-    }
-
-    fn cursor(&self) -> Box<dyn Cursor + '_> {
-        Box::new(ReplicaCursor { cursor: self.view.cursor(), replica: self, last_key: Vec::new() })
-    }
-
-    fn cursor_below(&self, prefix: &[u8]) -> Box<dyn Cursor + '_> {
-        // If the slot cannot be read, the first seek fails.
-        let end = self.slot().ok().and_then(|slot| slot.end_of(prefix));
-        Box::new(ReplicaCursor { cursor: self.view.cursor_until(end), replica: self, last_key: Vec::new() })
-    }
-
-    fn opened(&self, key: &[u8], open: &mut OpenValue<'_>) -> Result<Option<Value>, Error> {
-        let Some(stamp) = self.stamp(key)? else { return Ok(None) };
-        match &*self.seal.borrow_unsealed() {
-            Some(unsealed) => unsealed.caches.values.local().opened(&self.stored_key(key)?, stamp, open),
-            None => open(),
-        }
-    }
-
-    fn folder(&self, parent: &[u8], read: &mut ReadFolder<'_>) -> Result<Arc<Folder>, Error> {
-        match self.seal.unsealed() {
-            Some(unsealed) => {
-                unsealed.caches.folders.read(self.view, self.stored_key(parent)?.into_owned(), read)
-            }
-            None => read().map(Arc::new),
-        }
-    }
-}
-
-struct ReplicaCursor<'a> {
-    cursor: conclave_storage::Cursor<'a>,
-    replica: &'a Replica<'a>,
-    /// The stored key that the cursor stands at; empty: none.
-    last_key: Vec<u8>,
-}
-
-impl Cursor for ReplicaCursor<'_> {
-    fn seek(&mut self, from: &[u8]) -> Result<Option<(Vec<u8>, Record)>, ViewError> {
-        let Self { cursor, replica, last_key } = self;
-        let found = replica.slot()?.seek(from, |stored_key| {
-            // Scans mostly ask for the very next record, and a step is much cheaper than a seek.
-            let is_next = !last_key.is_empty() && stored_key.strip_suffix(&[0]) == Some(last_key.as_slice());
-            let found = if is_next { cursor.advance() } else { cursor.seek(stored_key) };
-            last_key.clear();
-            if let Ok(Some((key, _))) = &found {
-                last_key.extend_from_slice(key);
-            }
-            found.map_err(|error| view_error(replica.faults, &error))
-        })?;
-        Ok(found.map(|(key, stored)| (key, record(stored))))
-    }
-}
-
-pub fn record(stored: conclave_storage::StoredRecord) -> Record {
-    Record { revision: stored.revision, expires_at_ms: stored.expires_at_ms, sealed: stored.sealed }
-}
-
-fn view_error(faults: &Faults, error: &StorageError) -> ViewError {
-    faults.report_unreadable(error);
-    ViewError(error.to_string())
 }

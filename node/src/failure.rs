@@ -9,6 +9,11 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The text that clients look for in a refusal of status 403.
 const DENIED: &str = "permission denied";
 const NOT_ALLOWED: &str = "the token's policies do not allow this";
+const NO_SPACE: &str = "Nothing was changed. Enlarge the disks, or delete data and purge it from the trash: 'conclave doctor' \
+                        names what grows";
+const UNRECORDED: &str = "no required audit device of this node accepts records, so nothing was done: see the node's log, or use \
+                          another node. If a device is gone for good, restart one node with --audit-file=audit.log, and run \
+                          'conclave audit disable NAME' at that node";
 /// Status of a node that was removed from its cluster, as Vault's clients know it.
 pub const STATUS_REMOVED: u16 = conclave_proto::wire::STATUS_REMOVED;
 
@@ -96,6 +101,8 @@ pub enum Failure {
     Unrecorded,
     /// No audit device took the answer's record, so it is withheld.
     AnswerUnrecorded,
+    /// The write was refused for lack of disk space; the text says which writes are.
+    NoSpace(&'static str),
     /// Too much at once.
     Overloaded(String),
     /// The leader has refused a forwarded request.
@@ -152,6 +159,7 @@ impl Failure {
             | Self::Stopping => 503,
             // "Gateway timeout": the outcome is unknown, and clients must not take this for a refusal.
             Self::Unknown | Self::Pending(_) | Self::AnswerUnrecorded => 504,
+            Self::NoSpace(_) => 507,
             Self::Fenced => STATUS_REMOVED,
             Self::Forwarded { status, .. } => *status,
         }
@@ -167,6 +175,7 @@ impl Failure {
             | Self::NoQuorum { .. }
             | Self::Unknown => Some("time"),
             Self::Overloaded(_) | Self::Throttled { .. } => Some("load"),
+            Self::NoSpace(_) => Some("disk"),
             _ => None,
         }
     }
@@ -265,11 +274,8 @@ impl Failure {
                               'X-Conclave-Idempotency-Key'"
                     .to_owned()
             }
-            Self::Unrecorded => {
-                "no required audit device of this node accepts records, so nothing was done: \
-                                 see the node's log, or use another node"
-                    .to_owned()
-            }
+            Self::NoSpace(shortage) => format!("{shortage}. {NO_SPACE}"),
+            Self::Unrecorded => UNRECORDED.to_owned(),
             Self::AnswerUnrecorded => "no required audit device of this node accepted the record of the \
                                        response, which is withheld: the change may have been made. See the \
                                        node's log; read it back, or repeat changes safely with \

@@ -40,8 +40,14 @@ pub fn observe(node: &Node) {
         let until = until.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
         gauge!("conclave_certificate_expiry_timestamp_seconds", "certificate" => certificate).set(until);
     }
+    gauge!("conclave_connections").set(node.connections.count() as f64);
+    gauge!("conclave_connections_max").set(node.connections.limit() as f64);
     node.audit().observe();
     if let Some(cluster) = cluster {
+        for warning in &crate::warnings::ALL {
+            gauge!("conclave_warning", "code" => warning.code)
+                .set(flag(!warning.findings(node, &cluster).is_empty()));
+        }
         observe_audit_devices(node, &cluster);
         observe_members(&cluster);
         observe_seals(&cluster);

@@ -133,11 +133,8 @@ fn own_problems(node: &Node) -> Vec<Problem> {
             None => Problem::NotInitialized,
         }];
     };
-    let epochs = cluster.epochs();
     if cluster.fence.is_fenced() {
-        return vec![
-            epochs.departure().map_or(Problem::Removed, |departure| Problem::Rejoining(departure.reason())),
-        ];
+        return vec![cluster.parting_reason().map_or(Problem::Removed, Problem::Rejoining)];
     }
     let mut problems = Vec::new();
     if cluster.seal.is_sealed() {
@@ -154,7 +151,7 @@ fn own_problems(node: &Node) -> Vec<Problem> {
     if node.audit().is_blocked() {
         problems.push(Problem::AuditBlocked);
     }
-    if node.disk.is_full() {
+    if cluster.space.is_full_alone() {
         problems.push(Problem::DiskFull);
     }
     if let Ok(Some(progress)) = Progress::load(&cluster) {

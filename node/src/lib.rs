@@ -28,7 +28,9 @@ mod backup_schedule;
 mod check;
 pub mod cluster;
 pub mod config;
+pub mod connections;
 mod discovery;
+pub mod disk;
 pub mod envelope;
 pub mod failure;
 pub mod fair;
@@ -47,6 +49,7 @@ pub mod metrics;
 pub mod node;
 pub mod recover;
 pub mod recover_root;
+mod recoveries;
 pub mod registry;
 pub mod rejoin;
 pub mod request_syntax;
@@ -57,6 +60,7 @@ pub mod task;
 #[cfg(test)]
 mod tests;
 pub mod version;
+mod warnings;
 
 pub use conclave_node_audit as audit;
 pub use conclave_node_identity as identity;

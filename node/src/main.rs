@@ -15,6 +15,7 @@ fn main() -> ExitCode {
     let server = conclave_cli::Server {
         main: conclave_node::server::main,
         recover: conclave_node::recover::run,
+        examine_data: conclave_node::recover::inventory::examine,
         recover_root: conclave_node::recover_root::run,
         audit_search: conclave_node::audit::search::run,
         audit_verify: conclave_node::audit::verify::run,

@@ -1,11 +1,14 @@
 //! One node: its settings, its identity, and its cluster once it belongs to one.
 
-mod disk;
+pub mod aside;
+pub mod ballast;
 mod entry;
 mod error;
 mod loss;
+mod parting;
 
 use std::net::TcpListener;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
@@ -14,21 +17,21 @@ use conclave_drivers::{ExternalExecutor, PooledExecutor};
 use conclave_faults::failpoint::{Point, hit};
 use conclave_proto::peer::RejoinResponse;
 use conclave_storage::types::Node as Address;
-use conclave_storage::{Opened, Options, StorageError, Store, durable};
+use conclave_storage::{Opened, Options, Store, durable};
 use metrics_exporter_prometheus::PrometheusHandle;
 use tokio::sync::{Mutex, watch};
-use tokio::time::Instant;
 
-pub use self::disk::Disk;
 use self::entry::{OwnEntry, certificate_names};
 pub use self::error::StartError;
-use self::loss::{LOSS_FILE, may_rejoin, open_storage};
-pub use self::loss::{Loss, SUPERSEDED_PREFIX, WITHDRAWN_PREFIX};
+use self::loss::{Data, open_storage};
+pub use self::loss::{LOSS_FILE, Loss};
 use crate::audit::{Activities, AuditLog};
 use crate::cluster::Cluster;
 use crate::config::listener::ListenerSettings;
 use crate::config::{ApiTls, Config};
+use crate::connections::{self, Connections};
 use crate::discovery;
+use crate::disk::Disk;
 use crate::fault::Faults;
 use crate::formation::FormationState;
 use crate::identity::ca::certificates_in;
@@ -42,9 +45,6 @@ use crate::raft::{ClusterHandler, Environment, epoch};
 
 /// How long a node that moved may take to find another member, before it takes part without having asked any.
 const MOVED_PATIENCE: Duration = Duration::from_secs(8);
-/// How long requests that are being answered may hold the data of a cluster that the node is no part of any more.
-const PARTING_TIMEOUT: Duration = Duration::from_secs(10);
-
 /// Connections that wait at a port until they are accepted.
 const QUEUED_CONNECTIONS_MAX: usize = 128;
 
@@ -74,6 +74,8 @@ pub struct Node {
     /// Why this member does not take part, and what it waits for.
     rejoining: ArcSwapOption<String>,
     has_moved: bool,
+    is_duplicate: AtomicBool,
+    pub connections: Arc<Connections>,
     audit: Arc<AuditLog>,
     /// What clients did at this node, until it is reported.
     pub activities: Activities,
@@ -91,7 +93,7 @@ pub struct Node {
 
 /// The parts that a node keeps ready until it belongs to a cluster.
 pub struct Bootstrap {
-    storage: Option<Opened>,
+    storage: Option<Data>,
     /// Bound at startup, so that a port that is in use is reported immediately.
     cluster_port: Option<TcpListener>,
 }
@@ -99,6 +101,7 @@ pub struct Bootstrap {
 impl Node {
     pub fn open(config: Config, prometheus: PrometheusHandle) -> Result<Arc<Self>, StartError> {
         let options = Options { block_cache_bytes: config.block_cache_bytes };
+        ballast::release_for_start(&config.data_dir)?;
         finish_leaving(&config)?;
         // The store locks the directory, so it comes before anything else that writes there.
         let (storage, loss) = open_storage(&config.data_dir, &options)?;
@@ -115,7 +118,7 @@ impl Node {
         config: Config,
         storage: Opened,
     ) -> Result<Arc<Self>, StartError> {
-        let bootstrap = Bootstrap { storage: Some(storage), cluster_port: None };
+        let bootstrap = Bootstrap { storage: Some(Data::Open(Box::new(storage))), cluster_port: None };
         Self::open_with(config, bootstrap, None, None, Some(environment), executor)
     }
 
@@ -130,10 +133,11 @@ impl Node {
         let identity = IdentityStore::open(&config.data_dir)?;
         let names = certificate_names(&config, config.formation.entries());
         let own = identity.load_or_create_provisional(&config.node_name, &names, SystemTime::now())?;
-        let applied = bootstrap.storage.as_ref().map_or(0, |storage| storage.reader.applied_index());
+        let is_empty =
+            matches!(&bootstrap.storage, Some(Data::Open(storage)) if storage.reader.applied_index() == 0);
         // Data without a member's identity cannot take part in its cluster, and must not become part of a new
         // one.
-        if own.peer().is_none() && applied > 0 {
+        if own.peer().is_none() && !is_empty {
             return Err(StartError::Orphaned(config.data_dir));
         }
         let own_id = own.peer().map(|peer| peer.node_id);
@@ -158,6 +162,8 @@ impl Node {
             formation: FormationState::default(),
             has_moved: has_moved(&config, &entry.address(&config), own_id)?,
             entry,
+            is_duplicate: AtomicBool::new(false),
+            connections: Connections::within(connections::open_files_max()),
             disk,
             audit_disk: Disk::default(),
             api_certificates: parking_lot::Mutex::default(),
@@ -268,7 +274,7 @@ impl Node {
     /// Starts Raft under the identity that the node has by now.
     ///
     /// # Errors
-    /// [`StartError::RolledBack`]: the data must be given up ([`Node::give_up_data`]). All other errors are
+    /// [`StartError::Rejected`]: the node must stand down ([`Node::stand_down`]). All other errors are
     /// fatal.
     pub async fn start_cluster(
         self: &Arc<Self>,
@@ -277,11 +283,11 @@ impl Node {
         if let Some(cluster) = self.cluster() {
             return Ok(cluster);
         }
-        let storage = bootstrap.storage.take().ok_or(StartError::Again)?;
+        let Some(Data::Open(storage)) = bootstrap.storage.take() else { return Err(StartError::Again) };
         let peer_service = self.peer_service.get().ok_or(StartError::Again)?;
         let (environment, faults) = (self.environment.clone(), self.faults.clone());
         let cluster =
-            Cluster::start(&self.config, Arc::clone(&self.tls), storage, environment, faults).await?;
+            Cluster::start(&self.config, Arc::clone(&self.tls), *storage, environment, faults).await?;
         match &self.environment {
             None => {
                 let cluster_port = bootstrap.cluster_port.take().ok_or(StartError::Again)?;
@@ -292,13 +298,13 @@ impl Node {
         let patience = if self.has_moved { MOVED_PATIENCE } else { ROLLBACK_CHECK_WAIT };
         let recalled = tokio::select! {
             biased;
-            recalled = cluster.raft().recall(patience) => recalled?,
+            recalled = cluster.raft().recall(patience) => recalled,
             // The members to ask may have moved, so they may have to be found first.
             never = discovery::run(&self.config, &self.tls, &cluster, || self.address().cluster_addr) => match never {},
         };
-        if let Some(reason) = recalled {
+        if let Some(rejection) = recalled {
             cluster.stop().await;
-            return Err(StartError::RolledBack(reason));
+            return Err(StartError::Rejected(rejection));
         }
         self.cluster.store(Some(Arc::clone(&cluster)));
         cluster.raft().take_part();
@@ -356,28 +362,13 @@ impl Node {
                 return Err(error);
             }
         }
+        self.replace_kept_data(bootstrap).await?;
         self.adopt(identity)?;
         hit(Point::JoinAdopted);
         Loss::settle(&self.config.data_dir)?;
         let cluster = self.start_cluster(bootstrap).await?;
         self.rejoining.store(None);
         Ok(cluster)
-    }
-
-    /// Sets the data aside if a promotion has left this node behind. The caller is responsible for its readmission.
-    ///
-    /// # Errors
-    /// [`StartError`]: the node cannot go on. Its next start completes the step.
-    pub async fn depart(&self) -> Result<Option<Loss>, StartError> {
-        let mut bootstrap = self.lock_bootstrap().await;
-        let Some(former) = self.cluster() else { return Ok(None) };
-        let Some(departure) = former.epochs().departure() else { return Ok(None) };
-        self.set_rejoin_reason(departure.reason());
-        self.cluster.store(None);
-        self.joined.send_replace(false);
-        former.watchers.close();
-        // No operator has asked for this, so a node that one has sealed stays sealed.
-        self.part(&mut bootstrap, former, departure.reason(), &[]).await.map(Some)
     }
 
     /// When the epoch began that this node is in, or waits to rejoin.
@@ -388,38 +379,6 @@ impl Node {
         let data_dir = &self.config.data_dir;
         let stored = epoch::record_at(data_dir).map_err(StartError::Rejoining)?.last_committed();
         Ok(Loss::pending(data_dir)?.map_or(stored, |loss| loss.epoch()).began_ms)
-    }
-
-    /// Stops taking part as `former`, sets its data aside and gets ready to be another member.
-    async fn part(
-        &self,
-        bootstrap: &mut Bootstrap,
-        former: Arc<Cluster>,
-        reason: String,
-        ended_markers: &[&str],
-    ) -> Result<Loss, StartError> {
-        let data_dir = &self.config.data_dir;
-        // Noted first: from here on nothing of it is opened for Raft again.
-        let loss = Loss::declare(data_dir, former.node_id, reason)?;
-        former.stop().await;
-        drop(former);
-        let deadline = Instant::now() + PARTING_TIMEOUT;
-        while let Err(error) = loss.set_data_aside(data_dir) {
-            // Requests that are still being answered hold it open.
-            let passes = matches!(error, StartError::Storage(StorageError::InUse(_)));
-            if !passes || Instant::now() >= deadline {
-                return Err(error);
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-        for marker in ended_markers {
-            durable::remove(&data_dir.join(marker)).map_err(StartError::Leaving)?;
-        }
-        tracing::info!(kept = loss.aside(), reason = loss.reason(), "this node has set its data aside");
-        let options = Options { block_cache_bytes: self.config.block_cache_bytes };
-        bootstrap.storage = Some(Store::open(data_dir, &options)?);
-        bootstrap.cluster_port = Some(bind_cluster_port(&self.config)?);
-        Ok(loss)
     }
 
     /// Whether this node left its cluster, and has not been started since.
@@ -436,34 +395,13 @@ impl Node {
         if self.cluster().is_some() {
             return Ok(());
         }
-        self.adopt(identity_from(&self.tls.identity(), response)?)?;
+        let identity = identity_from(&self.tls.identity(), response)?;
+        self.replace_kept_data(&mut bootstrap).await?;
+        self.adopt(identity)?;
         Loss::settle(&self.config.data_dir)?;
         self.start_cluster(&mut bootstrap).await?;
         self.rejoining.store(None);
         Ok(())
-    }
-
-    /// Sets aside the data that this member must not act on, and gets ready to be taken back.
-    pub fn give_up_data(&self, bootstrap: &mut Bootstrap, reason: String) -> Result<Loss, StartError> {
-        let peer = self.tls.peer()?;
-        let loss = Loss::declare(&self.config.data_dir, peer.node_id, reason)?;
-        let options = Options { block_cache_bytes: self.config.block_cache_bytes };
-        let (storage, _) = open_storage(&self.config.data_dir, &options)?;
-        let cluster_port = bind_cluster_port(&self.config)?;
-        *bootstrap = Bootstrap { storage: Some(storage), cluster_port: Some(cluster_port) };
-        self.set_rejoin_reason(loss.explain(NOT_ASKED_YET));
-        Ok(loss)
-    }
-
-    /// Notes that this member's data is damaged, so that it rejoins when it is started again. Returns whether it can.
-    pub fn note_damage(&self, reason: String) -> Result<bool, StartError> {
-        let data_dir = &self.config.data_dir;
-        let Some(peer) = self.tls.identity().peer() else { return Ok(false) };
-        if !may_rejoin(data_dir, peer.node_id)? {
-            return Ok(false);
-        }
-        Loss::declare(data_dir, peer.node_id, reason)?;
-        Ok(true)
     }
 
     /// Makes `identity` this node's, on disk and for all new connections.

@@ -4,53 +4,61 @@
 //! member that it would exclude still answers: that one could go on without this node, and there would be two
 //! clusters. The recovery is recorded in the directory, and logged at every later start.
 
-use std::io::Write as _;
+pub mod inventory;
+
+use std::error::Error;
 use std::path::Path;
 use std::time::Duration;
 
-use conclave_core::restore::Recovery;
-use conclave_kernel::fields::moment_ms_of;
-use conclave_kernel::time::time_text;
-use conclave_runtime::clock::wall_clock_ms;
 use conclave_runtime::dns::Names;
 use conclave_storage::recover::OfflineStore;
-use conclave_storage::types::Node;
-use conclave_storage::{Options, durable};
+use conclave_storage::types::{LogId, Node};
+use conclave_storage::{EPOCH_FILE, Options, Store, durable};
 use serde_json::{Value, json};
 use tokio::runtime::Builder;
 use tokio::time::Instant;
 
-use crate::identity::{Identity, IdentityStore, Link, LiveTls};
+use self::inventory::StoppedNode;
+use crate::identity::{Identity, Link, LiveTls};
+use crate::node::{LOSS_FILE, Loss, aside};
 use crate::raft::peer_book::PeerBook;
 use crate::raft::{dial, epoch};
+use crate::recoveries::{RECOVERIES_FILE, note};
 
-/// One line of JSON for each recovery of this directory, the newest last.
-pub const RECOVERIES_FILE: &str = "recoveries.jsonl";
 /// How long each of the other members is given to answer, all at once.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause between two attempts to reach one.
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(250);
 
-/// Describes the recovery of the member in `data_dir`, and does it if `apply`.
+/// Describes the recovery of the member in `data_dir`, and does it if `apply`. `from`: a folder of data that it has set aside.
 ///
 /// # Errors
-/// An error message: the directory is in use, damaged or no member's, or a member that would be left out answers.
-pub fn run(data_dir: &Path, apply: bool) -> Result<Value, String> {
-    // First, since it locks the directory.
-    let remains = OfflineStore::open(data_dir, &Options::default()).map_err(|error| error.to_string())?;
-    let remains = remains.ok_or_else(|| no_member(data_dir))?;
-    let identity = IdentityStore::open(data_dir).and_then(|store| store.load());
-    let identity = identity.map_err(|error| error.to_string())?.ok_or_else(|| no_member(data_dir))?;
-    let own = identity.peer().ok_or_else(|| no_member(data_dir))?;
-    let excluded: Vec<(u64, Node)> = remains
-        .membership()
-        .nodes()
-        .filter(|(id, _)| **id != own.node_id)
-        .map(|(id, node)| (*id, node.clone()))
-        .collect();
-    if remains.membership().get_node(&own.node_id).is_none() {
-        return Err("this node was no longer a member when it stopped: recover another node".to_owned());
+/// An error message: the directory is in use, beyond repair or no member's, or a member that would be left out answers.
+pub fn run(data_dir: &Path, from: Option<&str>, apply: bool) -> Result<Value, String> {
+    let stopped = StoppedNode::lock(data_dir)?;
+    let (remains, known_as) = match stopped.open(from)? {
+        Ok(opened) => opened,
+        Err(reason) if from.is_some() => return Err(reason),
+        // Never chosen without the operator: it may be months old.
+        Err(reason) => {
+            return Err(match stopped.fallback()? {
+                Some(folder) => {
+                    format!("{reason}. Or add -from={folder} to use the data that this node has set aside")
+                }
+                None => reason,
+            });
+        }
+    };
+    let identity = &stopped.identity;
+    let own = stopped.peer;
+    // Older or repaired data may not know the latest members, nor their ids.
+    let mut excluded = PeerBook::members_at(data_dir).map_err(|error| error.to_string())?;
+    excluded.retain(|_, _| from.is_some() || remains.damage().is_some());
+    for (id, node) in remains.membership().nodes() {
+        excluded.entry(*id).or_insert_with(|| node.clone());
     }
+    let excluded: Vec<_> =
+        excluded.into_iter().filter(|(id, _)| ![known_as, own.node_id].contains(id)).collect();
     let names = PeerBook::names_at(data_dir).map_err(|error| error.to_string())?;
     let answering = answering(identity.clone(), &names, &excluded)?;
     if !answering.is_empty() {
@@ -72,12 +80,21 @@ pub fn run(data_dir: &Path, apply: bool) -> Result<Value, String> {
         "excluded": excluded.iter().map(|(id, node)| json!({
             "node_id": id, "node": node.name, "cluster_addr": node.cluster_addr,
         })).collect::<Vec<_>>(),
+        "from": from,
+        "damage": remains.damage(),
         "recovered": apply,
     });
     if apply {
         // Recorded first, so that no recovery can go unrecorded.
         note(data_dir, &report).map_err(|error| format!("cannot write {RECOVERIES_FILE}: {error}"))?;
-        let forced = remains.make_sole_member(own.node_id).map_err(|error| error.to_string())?;
+        drop(stopped);
+        let forced = if from.is_none() && remains.damage().is_none() {
+            drop(remains);
+            recover_in_place(data_dir, own.node_id)
+        } else {
+            recover_from_copy(data_dir, remains, own.node_id, known_as)
+        };
+        let forced = forced.map_err(|error| error.to_string())?;
         epoch::settle_recovery(data_dir, forced).map_err(|error| error.to_string())?;
         report["last_term"] = forced.committed_leader_id().term.into();
         report["last_index"] = forced.index().into();
@@ -85,40 +102,31 @@ pub fn run(data_dir: &Path, apply: bool) -> Result<Value, String> {
     Ok(report)
 }
 
-/// Logs this directory's recoveries, when the node starts.
-pub fn log_recoveries(data_dir: &Path) {
-    let Ok(noted) = std::fs::read_to_string(data_dir.join(RECOVERIES_FILE)) else { return };
-    for recovery in noted.lines() {
-        tracing::warn!(
-            recovery,
-            "this node's cluster was recovered without its quorum: writes may have been lost"
-        );
+fn recover_in_place(data_dir: &Path, node_id: u64) -> Result<LogId, Box<dyn Error>> {
+    let store = OfflineStore::open(data_dir, &Options::default())?.ok_or("the data has just been removed")?;
+    let forced = store.make_sole_member(node_id, node_id)?;
+    durable::remove(&data_dir.join(LOSS_FILE))?;
+    Ok(forced)
+}
+
+/// The data in use is kept in a folder of its own.
+fn recover_from_copy(
+    data_dir: &Path,
+    copy: OfflineStore,
+    node_id: u64,
+    known_as: u64,
+) -> Result<LogId, Box<dyn Error>> {
+    let forced = copy.make_sole_member(node_id, known_as)?;
+    Store::set_aside(data_dir, &data_dir.join(aside::new_name(data_dir, aside::REPLACED_PREFIX)))?;
+    // Before the move: with the marker, a start would take the new data for a leftover.
+    durable::remove(&data_dir.join(LOSS_FILE))?;
+    copy.move_into(data_dir)?;
+    Loss::settle(data_dir)?;
+    // Data that a promotion has left behind would fence the node again.
+    if !matches!(epoch::departure_at(data_dir), Ok(None)) {
+        durable::remove(&data_dir.join(EPOCH_FILE))?;
     }
-}
-
-/// The ids of the members that recoveries of this directory have left out.
-pub fn excluded_ids(data_dir: &Path) -> Vec<u64> {
-    let recoveries = noted(data_dir).into_iter();
-    let excluded =
-        recoveries.flat_map(|recovery| recovery["excluded"].as_array().cloned().unwrap_or_default());
-    excluded.filter_map(|member| member["node_id"].as_u64()).collect()
-}
-
-/// Where the recoveries of this directory have cut the cluster's history.
-pub fn recoveries(data_dir: &Path) -> Vec<Recovery> {
-    let parse = |noted: &Value| {
-        Some(Recovery { last_index: noted["last_index"].as_u64()?, at_ms: moment_ms_of(&noted["time"])? })
-    };
-    noted(data_dir).iter().filter_map(parse).collect()
-}
-
-fn noted(data_dir: &Path) -> Vec<Value> {
-    let noted = std::fs::read_to_string(data_dir.join(RECOVERIES_FILE)).unwrap_or_default();
-    noted.lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
-}
-
-fn no_member(data_dir: &Path) -> String {
-    format!("{} is not the data directory of a cluster member", data_dir.display())
+    Ok(forced)
 }
 
 /// The names of the members that prove to be there, by their certificates.
@@ -141,14 +149,4 @@ fn answering(identity: Identity, names: &Names, members: &[(u64, Node)]) -> Resu
         }
     });
     Ok(runtime.block_on(futures::future::join_all(asked)).into_iter().flatten().collect())
-}
-
-fn note(data_dir: &Path, report: &Value) -> std::io::Result<()> {
-    let mut noted = report.clone();
-    noted["time"] = time_text(wall_clock_ms()).into();
-    let path = data_dir.join(RECOVERIES_FILE);
-    let mut file = std::fs::OpenOptions::new().create(true).append(true).open(&path)?;
-    writeln!(file, "{noted}")?;
-    file.sync_all()?;
-    durable::sync_parent(&path)
 }

@@ -2,7 +2,7 @@
 //!
 //! Its acknowledgements and votes count for its Raft id, so it must never act under that id again. It proves its identity
 //! by its certificate; the leader removes the old id, gives it a new one, and the node comes back as an empty learner that
-//! is promoted once it has caught up. The old data stays in the data directory, set aside. The leader's side is
+//! is promoted once it has caught up. Only then is the old data set aside. The leader's side is
 //! `service/sys/readmission.rs`.
 
 use std::collections::BTreeSet;
@@ -20,7 +20,8 @@ use crate::identity::tls::Dates;
 use crate::node::{Loss, Node, StartError};
 use crate::raft::dial::Dialer;
 use crate::raft::peer_book::PeerBook;
-use crate::raft::{Fence, Peers, Roster};
+use crate::raft::progress::LocalProgress;
+use crate::raft::{Fence, Peers, Rejection, Roster};
 
 /// Pause between rounds over all members.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -30,10 +31,19 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// # Errors
 /// The fault of this node itself: asking again would not help.
 pub async fn run(node: Arc<Node>, loss: Loss) -> Result<(), StartError> {
+    tracing::error!(
+        reason = loss.reason(),
+        "this node's data cannot be used; the node keeps it, and asks its cluster to readmit it. If no majority of the nodes \
+         works, stop them all and run 'conclave doctor -data-dir=DIR'"
+    );
     let mut last_logged = String::new();
+    let roster = Roster::new();
+    // Nodes of an old site that are not fenced yet must not take it back.
+    roster.epochs.assume(loss.epoch());
+    roster.incarnations.begin(LocalProgress::default());
     // An operator may have joined it manually meanwhile.
     while node.cluster().is_none() {
-        let reason = match ask_members(&node, &loss).await? {
+        let reason = match ask_members(&node, &loss, &roster).await? {
             Ok(response) => {
                 node.rejoined(response).await?;
                 tracing::info!("this node was readmitted, as an empty learner");
@@ -41,6 +51,10 @@ pub async fn run(node: Arc<Node>, loss: Loss) -> Result<(), StartError> {
             }
             Err(reason) => reason,
         };
+        if roster.incarnations.rejection() == Some(Rejection::Duplicate) {
+            node.note_duplicate();
+            break;
+        }
         if reason != last_logged {
             tracing::warn!(reason, "this node is waiting to be readmitted to its cluster");
             last_logged.clone_from(&reason);
@@ -51,13 +65,19 @@ pub async fn run(node: Arc<Node>, loss: Loss) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Waits until a promotion has left this node behind, and sets its data aside.
+/// Waits until a promotion has left this node behind, or its cluster has rejected its data, and stops taking part.
 ///
 /// # Errors
 /// As [`Node::depart`].
-pub async fn after_departure(node: &Node) -> Result<Loss, StartError> {
+pub async fn next_loss(node: &Node) -> Result<Loss, StartError> {
     loop {
-        tokio::time::sleep(PAUSE).await;
+        let incarnations = node.cluster().map(|cluster| Arc::clone(&cluster.raft().roster().incarnations));
+        let rejected = tokio::time::timeout(PAUSE, incarnations.unwrap_or_default().rejected()).await;
+        if let Ok(rejection) = rejected
+            && let Some(loss) = node.stand_down(&mut *node.lock_bootstrap().await, rejection).await?
+        {
+            return Ok(loss);
+        }
         let has_departed = node.cluster().is_some_and(|cluster| cluster.raft().promotions.has_departed());
         if has_departed && let Some(loss) = node.depart().await? {
             return Ok(loss);
@@ -66,15 +86,16 @@ pub async fn after_departure(node: &Node) -> Result<Loss, StartError> {
 }
 
 /// Asks every member that is known, and the leader that they name. The message says why none took the node back.
-async fn ask_members(node: &Node, loss: &Loss) -> Result<Result<RejoinResponse, String>, StartError> {
+async fn ask_members(
+    node: &Node,
+    loss: &Loss,
+    roster: &Arc<Roster>,
+) -> Result<Result<RejoinResponse, String>, StartError> {
     let data_dir = &node.config.data_dir;
     let own = node.tls.identity();
-    let roster = Roster::new();
-    // Nodes of an old site that are not fenced yet must not take it back.
-    roster.epochs.assume(loss.epoch());
     let names = PeerBook::names_at(data_dir).map_err(StartError::Rejoining)?;
     let (tls, here) = (Arc::clone(&node.tls), Handle::current());
-    let dialer = Dialer::new(tls, names, Arc::clone(&roster), here.clone(), here);
+    let dialer = Dialer::new(tls, names, Arc::clone(roster), here.clone(), here);
     let fence = Fence::open(data_dir, loss.node_id()).map_err(crate::raft::RaftError::from)?;
     let peers = Peers::new(dialer, Arc::new(fence));
     let Address { api_addr, cluster_addr, .. } = node.address();

@@ -29,7 +29,7 @@ use crate::rejoin;
 use crate::service::peer::PeerService;
 use crate::service::{Service, sys};
 use crate::version::VERSION;
-use crate::{audit, logging, recover, task};
+use crate::{audit, connections, logging, recoveries, task};
 
 /// Exit code for settings that cannot be used, or a node that cannot start.
 const EXIT_USAGE: u8 = 2;
@@ -131,6 +131,13 @@ fn protect_memory() {
     if let Err(error) = setrlimit(Resource::Nofile, all) {
         tracing::warn!(%error, "the limit of open files could not be raised");
     }
+    let open_files = connections::open_files_max();
+    if open_files < connections::OPEN_FILES_ADVISED {
+        tracing::warn!(
+            open_files,
+            "the hard limit of open files is low, so the node takes few connections: raise it to 65536"
+        );
+    }
     if let Err(error) = set_dumpable_behavior(DumpableBehavior::NotDumpable) {
         tracing::warn!(%error, "the process's memory could not be protected from other processes");
     }
@@ -149,7 +156,7 @@ async fn serve(config: Config, dev: Option<&Dev>) -> Result<(), StartError> {
     #[cfg(target_env = "gnu")]
     tokio::spawn(crate::heap::keep_trimmed());
     let node = Node::open(config, recorded)?;
-    recover::log_recoveries(&node.config.data_dir);
+    recoveries::log(&node.config.data_dir);
     sys::version_history::note(&node.config.data_dir);
     let mut listeners = Vec::new();
     for settings in &node.config.listeners {
@@ -172,14 +179,11 @@ async fn serve(config: Config, dev: Option<&Dev>) -> Result<(), StartError> {
             }
         }
     });
-    let mut loss = node.take_loss();
-    if loss.is_none() && node.tls.identity().peer().is_some() {
-        let mut bootstrap = node.lock_bootstrap().await;
-        match node.start_cluster(&mut bootstrap).await {
-            Err(StartError::RolledBack(reason)) => loss = Some(node.give_up_data(&mut bootstrap, reason)?),
-            started => drop(started?),
-        }
-    }
+    let mut stop_signal = std::pin::pin!(stop_signal);
+    let loss = tokio::select! {
+        resumed = resume(&node) => resumed?,
+        () = &mut stop_signal => return Ok(()),
+    };
     tracing::info!(
         version = VERSION,
         name = %node.config.node_name,
@@ -222,10 +226,24 @@ async fn serve(config: Config, dev: Option<&Dev>) -> Result<(), StartError> {
     drop(serving.await);
     drop(tasks.await);
     if let Some(cluster) = node.cluster() {
+        task::storage::restore_identity(&node, &cluster);
         cluster.stop().await;
     }
     tracing::info!("stopped");
     Ok(())
+}
+
+/// Lets a member take part again. Returns the loss that it must recover from first, if there is one.
+async fn resume(node: &Arc<Node>) -> Result<Option<Loss>, StartError> {
+    let loss = node.take_loss();
+    if loss.is_some() || node.tls.identity().peer().is_none() {
+        return Ok(loss);
+    }
+    let mut bootstrap = node.lock_bootstrap().await;
+    match node.start_cluster(&mut bootstrap).await {
+        Err(StartError::Rejected(rejection)) => node.stand_down(&mut bootstrap, rejection).await,
+        started => started.map(|_| None),
+    }
 }
 
 /// The file goes with it.
@@ -282,7 +300,7 @@ async fn readmit(node: Arc<Node>, loss: Option<Loss>) -> Result<std::convert::In
         rejoin::run(Arc::clone(&node), loss).await?;
     }
     loop {
-        let loss = rejoin::after_departure(&node).await?;
+        let loss = rejoin::next_loss(&node).await?;
         rejoin::run(Arc::clone(&node), loss).await?;
     }
 }
@@ -367,7 +385,7 @@ async fn is_removed(node: &Node) -> bool {
     let Some(cluster) = node.cluster() else { return false };
     let mut fenced = cluster.fence.watch();
     let is_fenced = tokio::time::timeout(REMOVAL_HEARD, fenced.wait_for(|fenced| *fenced)).await.is_ok();
-    is_fenced && cluster.epochs().departure().is_none()
+    is_fenced && cluster.parting_reason().is_none()
 }
 
 fn notify(state: State) {

@@ -2,6 +2,7 @@
 //! and a chunk is written to the database in one atomic batch.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use conclave_faults::failpoint::{Point, hit};
@@ -54,8 +55,8 @@ pub struct Chunk<'a> {
 struct Slot {
     record: Option<EncodedRecord>,
     changed: bool,
-    /// Whether the record existed before this chunk.
-    existed: bool,
+    /// The record's size before this chunk; 0: it did not exist.
+    bytes_before: usize,
 }
 
 /// The result of a chunk, once it is in the database.
@@ -128,8 +129,9 @@ impl<'a> Chunk<'a> {
 
     /// Remembers a record as it was before this chunk.
     fn loaded(&mut self, key: Bytes, record: Option<EncodedRecord>) {
-        self.bytes += key.len() + record.as_ref().map_or(0, |record| record.as_stored().len());
-        self.records.insert(key, Slot { existed: record.is_some(), record, changed: false });
+        let bytes_before = stored_bytes(record.as_ref());
+        self.bytes += key.len() + bytes_before;
+        self.records.insert(key, Slot { bytes_before, record, changed: false });
     }
 
     /// A stream of entries from Raft has no gaps. Between two streams only a step back is an error, because
@@ -162,9 +164,15 @@ impl<'a> Chunk<'a> {
         for (key, slot) in self.records.iter().filter(|(_, slot)| !slot.changed) {
             state.record_cache().admit(key, &slot.record);
         }
+        let shrunk_by =
+            |slot: &Slot| slot.bytes_before.saturating_sub(stored_bytes(slot.record.as_ref())) as u64;
+        state.deleted_bytes.fetch_add(self.records.values().map(shrunk_by).sum(), Ordering::Relaxed);
         let changed = self.records.into_iter().filter(|(_, slot)| slot.changed);
-        let change =
-            |(key, slot): (Bytes, Slot)| RecordUpdate { key, latest: slot.record, existed: slot.existed };
+        let change = |(key, slot): (Bytes, Slot)| RecordUpdate {
+            key,
+            latest: slot.record,
+            existed: slot.bytes_before > 0,
+        };
         let mut changed: Vec<RecordUpdate> = changed.map(change).collect();
         // Sorted, because neighbouring keys share most of their search path in RocksDB's skip list.
         changed.sort_unstable_by(|one, other| one.key.cmp(&other.key));
@@ -201,10 +209,14 @@ impl<'a> Chunk<'a> {
     }
 
     fn set(&mut self, key: Bytes, record: Option<EncodedRecord>) {
-        self.bytes += key.len() + record.as_ref().map_or(0, |record| record.as_stored().len());
+        self.bytes += key.len() + stored_bytes(record.as_ref());
         let slot = self.records.entry(key).or_default();
         (slot.record, slot.changed) = (record, true);
     }
+}
+
+fn stored_bytes(record: Option<&EncodedRecord>) -> usize {
+    record.map_or(0, |record| record.as_stored().len())
 }
 
 impl Keyspace for Chunk<'_> {

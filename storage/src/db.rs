@@ -251,7 +251,8 @@ impl Db {
     }
 
     /// Writes all memtables to disk and waits for it.
-    pub fn flush(&self, families: &[Family<'_>]) -> Result<(), StorageError> {
+    pub fn flush(&self, families: &[&'static str]) -> Result<(), StorageError> {
+        let families: Vec<_> = families.iter().map(|name| self.family(name)).collect();
         match self {
             Self::Rocks(db) => {
                 let families: Vec<&ColumnFamily> = families.iter().map(Family::rocks).collect();

@@ -141,6 +141,19 @@ pub fn names_in(folder: &Path) -> Result<Vec<String>, StorageError> {
     Ok(names)
 }
 
+/// The bytes of the files with this extension below `path`. Those that cannot be read count as empty.
+pub fn bytes_below(path: &Path, extension: &str) -> u64 {
+    if path.extension().is_some_and(|found| found == extension) {
+        return fs::metadata(path).map_or(0, |file| file.len());
+    }
+    fs::read_dir(path)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| bytes_below(&entry.path(), extension))
+        .sum()
+}
+
 pub fn remove_directory(path: &Path) -> Result<(), StorageError> {
     fs::remove_dir_all(path).map_err(StorageError::io("remove", path))
 }

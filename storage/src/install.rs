@@ -11,12 +11,12 @@ use conclave_faults::failpoint::{Point, hit};
 
 use crate::db::Backing;
 use crate::error::StorageError;
-use crate::files;
 use crate::snapshot::{SnapshotData, SnapshotStore, materialize};
 use crate::state::StateDb;
 use crate::types::SnapshotMeta;
+use crate::{files, rocks};
 
-const POINTER_NAME: &str = "ACTIVE";
+pub const POINTER_NAME: &str = "ACTIVE";
 
 /// The folder with a subfolder for each generation of the state.
 #[derive(Clone)]
@@ -44,12 +44,33 @@ impl StateFolder {
             }
         };
         let active = folder_name(generation);
+        let path = self.path.join(&active);
+        if matches!(self.backing, Backing::Rocks(_)) {
+            // RocksDB would leave a folder of that name behind.
+            if !create && !path.exists() {
+                return Err(StorageError::damaged(format!("{} is missing", path.display())));
+            }
+            rocks::drop_after_gap(&path)?;
+        }
+        // First: if the pointer is an old one, another folder has the only state.
+        let state = StateDb::open(path, &self.backing, create)?;
         for name in files::names_in(&self.path)? {
             if name != active && name.parse::<u64>().is_ok() {
                 files::remove_directory(&self.path.join(name))?;
             }
         }
-        StateDb::open(self.path.join(active), &self.backing, create)
+        Ok(state)
+    }
+
+    /// Points at the newest generation, unless the pointer names one that exists.
+    pub fn repair_pointer(&self) -> Result<(), StorageError> {
+        files::create_directory(&self.path)?;
+        let generations: Vec<u64> =
+            files::names_in(&self.path)?.iter().filter_map(|name| name.parse().ok()).collect();
+        if matches!(self.active(), Ok(Some(active)) if generations.contains(&active)) {
+            return Ok(());
+        }
+        generations.into_iter().max().map_or(Ok(()), |newest| self.set_active(newest))
     }
 
     /// Installs a snapshot as the new state. The caller replaces the old instance with the returned one.

@@ -7,6 +7,7 @@
 //!   permanent loss of quorum;
 //! - [`log_store`], [`state_machine`], [`snapshot`]: Raft's storage on RocksDB;
 //! - [`PendingProposals`]: the outcomes of the transactions that this node proposed;
+//! - [`Upkeep`], [`reclaim`]: save what is deleted by accident, and free the space of what was deleted on purpose;
 //! - [`reader`]: consistent views for all other parts.
 //!
 //! This crate receives only keyed hashes as keys, and ciphertext as values (invariant I1): it never
@@ -28,9 +29,11 @@ pub mod durable;
 pub mod error;
 pub mod expiry;
 mod faulty;
+mod file_guard;
 mod files;
 pub mod format;
 pub mod hash;
+mod high_water;
 mod install;
 pub mod keyspace;
 mod log_io;
@@ -45,10 +48,12 @@ mod partial;
 mod pending_proposals;
 pub mod reader;
 mod recent_stamps;
+pub mod reclaim;
 pub mod record;
 mod record_cache;
 pub mod recover;
 mod rocks;
+mod salvage;
 pub mod snapshot;
 pub mod snapshot_writer;
 mod state;
@@ -58,6 +63,7 @@ pub mod superseded;
 mod synced;
 mod torn;
 pub mod types;
+mod upkeep;
 mod wal_padding;
 mod watched;
 
@@ -67,6 +73,7 @@ pub use changed_keys::ChangedKeys;
 pub use chunk::{STATE_HASH_INTERVAL_ENTRIES, STATE_HASHES_KEPT};
 pub use disk_latency::DiskLatency;
 pub use error::StorageError;
+pub use files::DirectoryLock;
 pub use log_size::LogSize;
 pub use log_store::{LatestVote, LogReader, LogStore};
 pub use partial::snapshot_file_id;
@@ -77,4 +84,5 @@ pub use snapshot::{Snapshot, SnapshotChunk, SnapshotData, SnapshotHold};
 pub use snapshot_writer::{SnapshotInbox, SnapshotWriter};
 pub use state_machine::{Raft, StateMachine};
 pub use store::{EPOCH_FILE, Opened, Options, Store};
+pub use upkeep::Upkeep;
 pub use watched::PrefixWatch;

@@ -22,6 +22,7 @@ use crate::db::{Changes, Db};
 use crate::disk::Instance;
 use crate::disk_latency::DiskLatency;
 use crate::error::StorageError;
+use crate::high_water::HighWaterMark;
 use crate::synced::SyncNotifier;
 use crate::torn;
 use crate::types::TypeConfig;
@@ -165,20 +166,28 @@ struct MarkedLog {
     db: Arc<Db>,
     /// RocksDB's sequence number of the last durable write.
     reached: AtomicU64,
-    /// Only RocksDB has one.
+    /// Only RocksDB has these two.
     padding: Option<WalPadding>,
+    high_water: Option<HighWaterMark>,
     latency: Arc<DiskLatency>,
 }
 
 impl MarkedLog {
     fn new(db: Arc<Db>) -> Result<Self, StorageError> {
-        let padding = match &*db {
-            Db::Rocks(rocks) => Some(WalPadding::new(rocks.path().to_owned())),
+        let folder = match &*db {
+            Db::Rocks(rocks) => Some(rocks.path()),
             Db::Custom(_) => None,
         };
+        let padding = folder.map(|folder| WalPadding::new(folder.to_owned()));
+        let high_water = folder.map(HighWaterMark::open).transpose()?;
         // Opening the database has flushed all its data to tables.
-        let marked =
-            Self { reached: AtomicU64::new(db.last_sequence()), db, padding, latency: Arc::default() };
+        let marked = Self {
+            reached: AtomicU64::new(db.last_sequence()),
+            db,
+            padding,
+            high_water,
+            latency: Arc::default(),
+        };
         if matches!(*marked.db, Db::Rocks(_)) {
             // The file must begin with a mark, which identifies its first write.
             marked.mark()?;
@@ -209,6 +218,9 @@ impl MarkedLog {
         let written = self.db.last_sequence();
         self.db.sync()?;
         self.reached.fetch_max(written, Ordering::AcqRel);
+        if let Some(high_water) = &self.high_water {
+            high_water.raise(written);
+        }
         Ok(())
     }
 }

@@ -2,6 +2,7 @@
 //! contain one small write or hundreds of large ones.
 
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
@@ -11,7 +12,10 @@ const PIECE_BYTES: u64 = 64 * 1024;
 
 /// Tracks the entries that are appended, truncated and purged.
 #[derive(Debug, Default)]
-pub struct LogSize(Mutex<VecDeque<Piece>>);
+pub struct LogSize {
+    pieces: Mutex<VecDeque<Piece>>,
+    appended: AtomicU64,
+}
 
 /// Consecutive entries, up to the next piece.
 #[derive(Debug, Clone, Copy)]
@@ -23,13 +27,13 @@ struct Piece {
 impl LogSize {
     /// The approximate size of all entries, in bytes.
     pub fn bytes(&self) -> u64 {
-        self.0.lock().iter().map(|piece| piece.bytes).sum()
+        self.pieces.lock().iter().map(|piece| piece.bytes).sum()
     }
 
     /// The last entry before the newest ones, which together have at least this many bytes. `None`:
     /// there is none.
     pub fn last_before_newest(&self, bytes: u64) -> Option<u64> {
-        let pieces = self.0.lock();
+        let pieces = self.pieces.lock();
         let mut newest = 0;
         let first_kept = pieces.iter().rev().find(|piece| {
             newest += piece.bytes;
@@ -39,9 +43,15 @@ impl LogSize {
         first_kept.first.checked_sub(1)
     }
 
+    /// The size of all entries that were appended since the log was opened.
+    pub fn appended_bytes(&self) -> u64 {
+        self.appended.load(Ordering::Relaxed)
+    }
+
     /// Adds an entry after the last.
     pub(crate) fn append(&self, index: u64, bytes: u64) {
-        let mut pieces = self.0.lock();
+        self.appended.fetch_add(bytes, Ordering::Relaxed);
+        let mut pieces = self.pieces.lock();
         match pieces.back_mut() {
             Some(newest) if newest.bytes < PIECE_BYTES => newest.bytes += bytes,
             _ => pieces.push_back(Piece { first: index, bytes }),
@@ -50,7 +60,7 @@ impl LogSize {
 
     /// Adds an entry before the first, for a log that is read backwards.
     pub(crate) fn prepend(&self, index: u64, bytes: u64) {
-        let mut pieces = self.0.lock();
+        let mut pieces = self.pieces.lock();
         match pieces.front_mut() {
             Some(oldest) if oldest.bytes < PIECE_BYTES => {
                 *oldest = Piece { first: index, bytes: oldest.bytes + bytes };
@@ -61,13 +71,13 @@ impl LogSize {
 
     /// Removes the entries from `from` on.
     pub(crate) fn truncate(&self, from: u64) {
-        let mut pieces = self.0.lock();
+        let mut pieces = self.pieces.lock();
         while pieces.pop_back_if(|piece| piece.first >= from).is_some() {}
     }
 
     /// Removes the entries up to `upto`.
     pub(crate) fn purge(&self, upto: u64) {
-        let mut pieces = self.0.lock();
+        let mut pieces = self.pieces.lock();
         while pieces.get(1).is_some_and(|next| next.first <= upto.saturating_add(1)) {
             pieces.pop_front();
         }

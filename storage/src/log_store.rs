@@ -84,6 +84,10 @@ impl LatestVote {
             && self.node_id.load(Ordering::Acquire) == leader.node_id
     }
 
+    pub fn term(&self) -> u64 {
+        self.term.load(Ordering::Acquire)
+    }
+
     fn set(&self, vote: &Vote) {
         self.term.store(vote.leader_id.term, Ordering::Release);
         self.node_id.store(vote.leader_id.node_id, Ordering::Release);
@@ -169,6 +173,16 @@ impl LogStore {
         let mut batch = self.log.io.changes();
         batch.put(self.log.meta(), VOTE_KEY, vote_to_proto(vote).encode_to_vec());
         batch.put(self.log.entries(), entry.log_id.index().to_be_bytes(), encode_entry(entry));
+        self.log.db.write(batch)?;
+        self.log.db.sync()
+    }
+
+    /// As [`LogStore::write_offline`]: lets an empty log go on after `last`, as after a snapshot.
+    pub(crate) fn begin_after(&self, last: LogId) -> Result<(), StorageError> {
+        let vote = Vote { leader_id: last.leader_id, committed: false };
+        let mut batch = self.log.io.changes();
+        batch.put(self.log.meta(), VOTE_KEY, vote_to_proto(&vote).encode_to_vec());
+        batch.put(self.log.meta(), PURGED_KEY, log_id_to_proto(&last).encode_to_vec());
         self.log.db.write(batch)?;
         self.log.db.sync()
     }

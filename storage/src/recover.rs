@@ -11,17 +11,23 @@ use std::path::Path;
 use openraft::vote::RaftLeaderId as _;
 
 use crate::error::StorageError;
-use crate::format;
+use crate::files::{self, Directory, DirectoryLock};
 use crate::log_store::READ_BYTES_MAX;
-use crate::store::{Opened, Options, Store};
+use crate::store::{OWN_NAMES, Opened, Options, Store};
 use crate::types::{
     Entry, EntryPayload, LeaderId, LogId, Membership, Node, NodeId, StoredMembership, Suffrage, Vote,
 };
+use crate::{format, salvage};
+
+const COPY_NAME: &str = "recovering";
 
 /// The data directory of a stopped member, locked until this is dropped.
 pub struct OfflineStore {
     opened: Opened,
     membership: StoredMembership,
+    damage: Option<String>,
+    // Dropped last: the files must be closed before they are removed.
+    copy: Option<Directory>,
 }
 
 impl OfflineStore {
@@ -35,7 +41,34 @@ impl OfflineStore {
         }
         let opened = Store::open(directory, options)?;
         let membership = newest_membership(&opened)?;
-        Ok(Some(Self { opened, membership }))
+        Ok(Some(Self { opened, membership, damage: None, copy: None }))
+    }
+
+    /// Opens a copy of the data in `source`, reads all of it, and repairs it as far as possible. `source` is not changed. The caller
+    /// holds the lock of `data_dir`, where the copy is kept until this is dropped.
+    pub fn open_copy(source: &Path, data_dir: &Path) -> Result<Self, StorageError> {
+        let copy = Directory::temporary(data_dir.join(COPY_NAME));
+        let (opened, damage) = salvage::open_copy(source, copy.path())?;
+        let membership = newest_membership(&opened)?;
+        Ok(Self { opened, membership, damage, copy: Some(copy) })
+    }
+
+    /// What is wrong with the original of a repaired copy.
+    pub fn damage(&self) -> Option<&str> {
+        self.damage.as_deref()
+    }
+
+    /// Makes a copy the data of `data_dir`, whose own has been set aside.
+    pub fn move_into(self, data_dir: &Path) -> Result<(), StorageError> {
+        let Self { opened, copy, .. } = self;
+        drop(opened);
+        let Some(copy) = copy else { return Ok(()) };
+        let _lock = DirectoryLock::take(data_dir)?;
+        // The format comes last: without it, a start notices that the move was interrupted.
+        for name in OWN_NAMES.iter().rev().filter(|name| copy.path().join(name).exists()) {
+            files::rename_durably(&copy.path().join(name), &data_dir.join(name), data_dir)?;
+        }
+        Ok(())
     }
 
     /// The newest membership in the log, committed or not.
@@ -53,15 +86,20 @@ impl OfflineStore {
         self.opened.reader.applied_index()
     }
 
+    /// The cluster's time of that entry, in Unix milliseconds.
+    pub fn applied_time_ms(&self) -> u64 {
+        self.opened.reader.applied_time_ms()
+    }
+
     /// Durably makes `node_id`, whose directory this is, the only member and voter. Returns the ID
-    /// of the new entry.
+    /// of the new entry. `known_as`: its id in this data, which is an earlier one if the node has rejoined since.
     ///
     /// # Errors
     /// [`StorageError::Damaged`]: the node was not a member. Or the disk's error.
-    pub fn make_sole_member(&self, node_id: NodeId) -> Result<LogId, StorageError> {
-        let node = self.membership().get_node(&node_id).cloned();
+    pub fn make_sole_member(&self, node_id: NodeId, known_as: NodeId) -> Result<LogId, StorageError> {
+        let node = self.membership().get_node(&known_as).cloned();
         let node = node.ok_or_else(|| {
-            StorageError::damaged(format!("the log does not know node {node_id} as a member"))
+            StorageError::damaged(format!("the log does not know node {known_as} as a member"))
         })?;
         let last = self.last();
         let voted = self.opened.log.vote().map_or(0, |vote| vote.leader_id.term);
@@ -88,7 +126,8 @@ fn newest_membership(opened: &Opened) -> Result<StoredMembership, StorageError> 
     }
     let mut newest = StoredMembership::clone(&opened.reader.membership());
     let Some(last) = opened.log.last() else { return Ok(newest) };
-    let mut next = applied + 1;
+    // An empty state also says that it has applied entry 0.
+    let mut next = if newest.log_id().is_some() { applied + 1 } else { 0 };
     while next <= last.index() {
         let entries = opened.log.read(next, last.index() + 1, READ_BYTES_MAX)?;
         let Some(end) = entries.last().map(|entry| entry.log_id.index()) else { break };

@@ -4,6 +4,7 @@
 //! With these limits and the default block cache, both instances together need far less than 1 GiB
 //! of memory at a million records, and replaying a memtable at start takes well under a second.
 
+use std::fs::File;
 use std::path::Path;
 
 use conclave_faults::{Bug, planted};
@@ -13,7 +14,8 @@ use rocksdb::{
 };
 
 use crate::error::StorageError;
-use crate::torn;
+use crate::files::{self, Directory};
+use crate::{high_water, torn};
 
 /// Log entries, by index.
 pub const ENTRIES: &str = "entries";
@@ -23,6 +25,8 @@ pub const META: &str = "meta";
 pub const RECORDS: &str = "state";
 /// The index of expiring records, by time.
 pub const EXPIRY: &str = "expiry";
+pub const LOG_FAMILIES: [&str; 2] = [ENTRIES, META];
+pub const STATE_FAMILIES: [&str; 3] = [RECORDS, EXPIRY, META];
 
 const MIB: usize = 1024 * 1024;
 /// Purged entries occupy space in the memtable and the write-ahead log until it is flushed.
@@ -30,7 +34,7 @@ const LOG_MEMTABLE_BYTES: usize = 8 * MIB;
 /// Number of flushed memtables of entries that trigger a compaction, which removes purged entries.
 const LOG_LEVEL_0_FILES: i32 = 2;
 /// Small, because writing to a skip list that exceeds the CPU cache costs several times as much.
-const RECORDS_MEMTABLE_BYTES: usize = 8 * MIB;
+pub const RECORDS_MEMTABLE_BYTES: usize = 8 * MIB;
 const EXPIRY_MEMTABLE_BYTES: usize = 8 * MIB;
 const META_MEMTABLE_BYTES: usize = 4 * MIB;
 /// Maximum number of memtables in a family: one is written to, the others are being flushed.
@@ -67,7 +71,12 @@ pub fn open_log(path: &Path, cache: &Cache, create: bool) -> Result<DB, StorageE
     if planted::is(Bug::WalDamageTolerated) {
         options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
     } else {
-        torn::drop_torn_end(path)?;
+        // Before RocksDB opens the files: afterwards it would ignore a write-ahead log that somebody puts back.
+        let flushed = flushed_sequence(path)?;
+        if !planted::is(Bug::LogLossAccepted) && !planted::is(Bug::LogHoleAccepted) {
+            high_water::check(path, torn::reach(path, flushed)?.last)?;
+        }
+        torn::drop_torn_end(path, flushed)?;
     }
     let mut entries = family_options(cache, LOG_MEMTABLE_BYTES, false);
     entries.set_level_zero_file_num_compaction_trigger(LOG_LEVEL_0_FILES);
@@ -89,6 +98,35 @@ pub fn open_state(path: &Path, cache: &Cache, create: bool) -> Result<DB, Storag
     open(&options, path, vec![(RECORDS, records), (EXPIRY, expiry), (META, meta)])
 }
 
+/// Discards the state's writes that follow missing ones, which RocksDB would apply without noticing. Raft's log has them.
+pub fn drop_after_gap(path: &Path) -> Result<(), StorageError> {
+    let beyond = torn::reach(path, flushed_sequence(path)?)?.beyond_gap;
+    beyond.iter().rev().try_for_each(|(file, at)| torn::cut(file, *at))
+}
+
+/// The sequence number up to which the instance's tables have all writes. Changes no file.
+fn flushed_sequence(path: &Path) -> Result<u64, StorageError> {
+    if !path.join("CURRENT").exists() {
+        return Ok(0);
+    }
+    // RocksDB cannot be told to ignore write-ahead logs, so it gets blank ones of the lengths that its manifest may demand.
+    let blanks = Directory::temporary(path.join("blank-wal"));
+    files::remove_all(blanks.path())?;
+    files::create_directory(blanks.path())?;
+    for wal in torn::write_ahead_logs(path)? {
+        let blank = blanks.path().join(wal.file_name().unwrap_or_default());
+        let made = wal.metadata().and_then(|real| File::create(&blank)?.set_len(real.len()));
+        made.map_err(StorageError::io("create", &blank))?;
+    }
+    let mut options = Options::default();
+    options.set_wal_dir(blanks.path());
+    options.set_wal_recovery_mode(DBRecoveryMode::SkipAnyCorruptedRecord);
+    // Without this it would edit a manifest that tracks one, which crashes a read-only instance.
+    options.set_track_and_verify_wals_in_manifest(true);
+    options.set_max_file_opening_threads(1);
+    Ok(DB::open_for_read_only(&options, path, false).map_err(of_opening)?.latest_sequence_number())
+}
+
 fn open(options: &Options, path: &Path, families: Vec<(&str, Options)>) -> Result<DB, StorageError> {
     // RocksDB always opens the default family, and allocates space for the write-ahead log by the
     // largest memtable: 70 MiB with the default size.
@@ -96,12 +134,16 @@ fn open(options: &Options, path: &Path, families: Vec<(&str, Options)>) -> Resul
     unused.set_write_buffer_size(META_MEMTABLE_BYTES);
     let families = families.into_iter().chain([(DEFAULT_COLUMN_FAMILY_NAME, unused)]);
     let descriptors = families.map(|(name, options)| ColumnFamilyDescriptor::new(name, options));
-    DB::open_cf_descriptors(options, path, descriptors).map_err(|error| match error.kind() {
+    DB::open_cf_descriptors(options, path, descriptors).map_err(of_opening)
+}
+
+fn of_opening(error: rocksdb::Error) -> StorageError {
+    match error.kind() {
         ErrorKind::Corruption | ErrorKind::InvalidArgument => StorageError::Damaged(error.into_string()),
         // A file of the instance is missing, which RocksDB reports as an IO error.
         _ if error.as_ref().contains(NO_SUCH_FILE) => StorageError::Damaged(error.into_string()),
         _ => StorageError::Rocks(error),
-    })
+    }
 }
 
 fn database_options(create: bool) -> Options {
@@ -109,7 +151,7 @@ fn database_options(create: bool) -> Options {
     options.create_if_missing(create);
     options.create_missing_column_families(create);
     options.set_paranoid_checks(true);
-    // Detects at start if a whole write-ahead log file is missing.
+    // Detects at start if a write-ahead log is missing that was full. For the one in use, see `high_water.rs`.
     options.set_track_and_verify_wals_in_manifest(true);
     // All families of an instance are flushed together, so that the data on disk is always consistent.
     options.set_atomic_flush(true);

@@ -292,6 +292,8 @@ impl SnapshotStore {
         if let Some(current) = self.current().filter(|current| *current.meta() == meta) {
             return Ok(Draft::Done(current));
         }
+        // A cleanup job may have removed the empty folder.
+        files::create_directory(&self.folder)?;
         let directory = self.draft();
         fill(&state, directory.path())?;
         Ok(Draft::Unflushed { state, meta, directory })
@@ -364,6 +366,7 @@ impl SnapshotStore {
 
     fn keep(&self, manifest: Manifest, from: &Path, number: u64) -> Result<SnapshotData, StorageError> {
         let path = self.folder.join(folder_name(number));
+        files::create_directory(&self.folder)?;
         hit(Point::SnapshotRename);
         files::rename_durably(from, &path, &self.folder)?;
         hit(Point::SnapshotRenamed);

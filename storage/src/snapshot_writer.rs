@@ -257,7 +257,7 @@ fn bytes_needed(files: &[SnapshotFile], offsets: &[u64]) -> u64 {
 fn check_room(folder: &Path, needed: u64) -> Result<(), StorageError> {
     // Some file systems report no size. There, the writes decide.
     let disk = rustix::fs::statvfs(folder).ok().filter(|disk| disk.f_blocks > 0);
-    match disk.map(|disk| disk.f_bfree.saturating_mul(disk.f_frsize)) {
+    match disk.map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize)) {
         Some(free) if free < needed => Err(StorageError::snapshot(format!(
             "it needs {needed} bytes, and {} has {free} free: free some space, or enlarge the disk",
             folder.display()

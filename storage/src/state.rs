@@ -105,6 +105,8 @@ pub struct StateDb {
     directory: Directory,
     record_cache: RecordCache,
     watched: PrefixWatches,
+    /// By how much records have shrunk or gone since the instance was opened, or last compacted as a whole.
+    pub deleted_bytes: AtomicU64,
 }
 
 impl StateDb {
@@ -115,6 +117,7 @@ impl StateDb {
             directory: Directory::kept(path),
             record_cache: RecordCache::default(),
             watched: PrefixWatches::default(),
+            deleted_bytes: AtomicU64::default(),
         })
     }
 
@@ -207,7 +210,7 @@ impl StateDb {
 
     /// Writes all memtables to disk and waits for it.
     pub fn flush(&self) -> Result<(), StorageError> {
-        self.db.flush(&[self.records(), self.expiry(), self.meta()])
+        self.db.flush(&rocks::STATE_FAMILIES)
     }
 }
 
@@ -235,7 +238,7 @@ pub struct SharedState {
     pub log_size: Arc<LogSize>,
     pub on_disk: SyncWaiter,
     pub disk_latency: Arc<DiskLatency>,
-    /// For its properties only.
+    /// For its properties and upkeep.
     pub log: Arc<Db>,
     // Dropped last: the directory may be opened again only when both instances are closed.
     _lock: Arc<DirectoryLock>,

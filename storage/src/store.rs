@@ -5,7 +5,7 @@
 //! | `LOCK` | held while a process has the directory open |
 //! | `FORMAT` | which version of these formats ([`crate::format`]); written last when a directory is made |
 //! | `EPOCH` | after the promotion of a site: which history the log belongs to |
-//! | `log/` | RocksDB: entries and vote, synced |
+//! | `log/` | RocksDB: entries and vote, synced; `SYNCED` says how far |
 //! | `state/` | `ACTIVE` names the folder with the current RocksDB state |
 //! | `snapshots/` | a snapshot that came from another node, and checkpoints that are being read |
 //! | `incoming/` | a snapshot that is being received |
@@ -52,7 +52,7 @@ pub const EPOCH_FILE: &str = "EPOCH";
 
 /// The files and folders of the store. The format is removed first: a directory
 /// with data but without a format is refused, so that a crash during the removal is noticed.
-const OWN_NAMES: [&str; 6] = [format::FILE, "log", "state", "snapshots", "incoming", EPOCH_FILE];
+pub(crate) const OWN_NAMES: [&str; 6] = [format::FILE, "log", "state", "snapshots", "incoming", EPOCH_FILE];
 
 /// Opens data directories.
 pub struct Store;
@@ -97,6 +97,11 @@ impl Store {
             }
         }
         files::sync_directory(directory)
+    }
+
+    /// The free space that opening the directory needs: its write-ahead logs become tables.
+    pub fn bytes_to_open(directory: &Path) -> u64 {
+        ["log", "state"].iter().map(|name| files::bytes_below(&directory.join(name), "log")).sum()
     }
 
     /// Opens the directory, or creates a new one. Blocks on the disk.

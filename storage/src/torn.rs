@@ -53,11 +53,11 @@ struct Hole {
 }
 
 /// Removes the torn end of `directory`'s write-ahead log after a power cut during a sync, before
-/// RocksDB opens it.
+/// RocksDB opens it. `flushed`: the last sequence number in its tables.
 ///
 /// # Errors
 /// [`StorageError::Damaged`]: data is missing that was durable. Or the disk's error.
-pub fn drop_torn_end(directory: &Path) -> Result<(), StorageError> {
+pub fn drop_torn_end(directory: &Path, flushed: u64) -> Result<(), StorageError> {
     let files = write_ahead_logs(directory)?;
     let mut hole: Option<Hole> = None;
     let mut next = 0;
@@ -81,7 +81,8 @@ pub fn drop_torn_end(directory: &Path) -> Result<(), StorageError> {
                     };
                 }
                 (WalItem::Unreadable { at, torn: true }, None) => {
-                    hole = Some(Hole { file, at, missing: next, is_unreadable: true });
+                    let missing = if next == 0 { flushed + 1 } else { next };
+                    hole = Some(Hole { file, at, missing, is_unreadable: true });
                 }
                 (WalItem::Unreadable { at, torn: false }, None) => return Err(damaged(path, at)),
                 (WalItem::Padding { at }, None) => cut(path, at)?,
@@ -100,6 +101,33 @@ pub fn drop_torn_end(directory: &Path) -> Result<(), StorageError> {
         "the power failed during a write to the log; unacknowledged entries are dropped"
     );
     Ok(())
+}
+
+/// How far an instance's writes reach without a gap.
+pub struct Reach {
+    /// The last sequence number.
+    pub last: u64,
+    /// The write-ahead logs with later writes, and the offsets at which these begin.
+    pub beyond_gap: Vec<(PathBuf, usize)>,
+}
+
+/// `flushed`: the last sequence number in the instance's tables.
+pub fn reach(directory: &Path, flushed: u64) -> Result<Reach, StorageError> {
+    let files = write_ahead_logs(directory)?;
+    let mut next = flushed + 1;
+    for (file, path) in files.iter().enumerate() {
+        let bytes = fs::read(path).map_err(StorageError::io("read", path))?;
+        for item in (Records { bytes: &bytes, at: 0 }) {
+            let WalItem::Batch(batch) = item else { continue };
+            if batch.sequence > next {
+                let later = files[file + 1..].iter().map(|later| (later.clone(), 0));
+                let beyond_gap = std::iter::once((path.clone(), batch.at)).chain(later).collect();
+                return Ok(Reach { last: next - 1, beyond_gap });
+            }
+            next = next.max(batch.sequence + u64::from(batch.count));
+        }
+    }
+    Ok(Reach { last: next - 1, beyond_gap: Vec::new() })
 }
 
 fn damaged(path: &Path, at: usize) -> StorageError {
@@ -123,7 +151,7 @@ pub fn write_ahead_logs(directory: &Path) -> Result<Vec<PathBuf>, StorageError> 
     Ok(logs.into_iter().map(|(_, path)| path).collect())
 }
 
-fn cut(path: &Path, bytes: usize) -> Result<(), StorageError> {
+pub fn cut(path: &Path, bytes: usize) -> Result<(), StorageError> {
     let cut = |file: File| file.set_len(bytes as u64).and_then(|()| file.sync_all());
     File::options().write(true).open(path).and_then(cut).map_err(StorageError::io("shorten", path))
 }
@@ -400,7 +428,7 @@ mod tests {
             fs::write(directory.path().join(name), [written, &vec![0; 2 * BLOCK_BYTES][..]].concat())
                 .unwrap();
         }
-        drop_torn_end(directory.path()).unwrap();
+        drop_torn_end(directory.path(), 0).unwrap();
         for (name, written) in &logs {
             assert_eq!(fs::read(directory.path().join(name)).unwrap(), *written);
         }
@@ -434,7 +462,7 @@ mod tests {
             let (full, later) = (directory.path().join("000004.log"), directory.path().join("000009.log"));
             fs::write(&full, batch(1, 0)).unwrap();
             fs::write(&later, batch(3, synced)).unwrap();
-            drop_torn_end(directory.path()).unwrap();
+            drop_torn_end(directory.path(), 0).unwrap();
             assert_eq!(fs::read(&full).unwrap(), batch(1, 0));
             assert_eq!(fs::read(&later).unwrap().len(), later_bytes);
         }

@@ -5,8 +5,14 @@ use std::ops::Range;
 use std::path::Path;
 
 /// Log messages of a faulty server, whatever its clients saw.
-const ALARMS: &[&str] =
-    &["panicked at", "a task panicked", "state differs from a peer's", "assertion", "RUST_BACKTRACE"];
+const ALARMS: &[&str] = &[
+    "panicked at",
+    "a task panicked",
+    "state differs from a peer's",
+    "has diverged",
+    "assertion",
+    "RUST_BACKTRACE",
+];
 /// Log messages that are right only after a fault has damaged the server's disk.
 const COMPLAINTS: &[&str] = &["is damaged"];
 /// Most lines of one log that are reported.

@@ -221,7 +221,7 @@ impl Host {
     fn lose(&mut self, error: StartError) -> Result<()> {
         let gave_up = match &error {
             StartError::Storage(storage) => storage.is_damage(),
-            StartError::Raft(RaftError::LogLost) | StartError::RolledBack(_) => true,
+            StartError::Raft(RaftError::LogLost) | StartError::Rejected(_) => true,
             _ => false,
         };
         ensure!(gave_up, "node {} does not start: {error}", self.node_id);

@@ -60,6 +60,9 @@ pub async fn run(command: Command, session: &Session, local: &Local) -> Result<R
         Command::Version => Ok(Report::text(version(local))),
         Command::Audit(audit) => audit::run(audit, session, local).await,
         Command::Status => status::run(&session.client()?).await,
+        Command::Doctor(args) if args.is_offline() => {
+            doctor::run_offline(&args, local.require_server()?.examine_data)
+        }
         Command::Doctor(args) => doctor::run(args, &session.client()?).await,
         Command::Leaked(args) => leak::run(args, &session.client()?).await,
         Command::Monitor(args) => monitor::run(args, &session.client()?).await,

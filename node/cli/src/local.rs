@@ -30,9 +30,11 @@ impl Local {
 pub struct Server {
     /// `conclave server ...`: receives the arguments after the word `server`, unparsed.
     pub main: fn(Vec<OsString>) -> ExitCode,
-    /// `conclave operator recover`: reports the effect of recovering the member in this data directory, and
-    /// applies it if the flag is true. `Err` is an error message.
+    /// `conclave operator recover`: reports the effect of recovering the member in this data directory, perhaps from a
+    /// folder that it has set aside, and applies it if the flag is true. `Err` is an error message.
     pub recover: Recover,
+    /// `conclave doctor -data-dir`: reports the data of stopped nodes. `Err` is an error message.
+    pub examine_data: ExamineData,
     /// `conclave operator recover-root`: has the node make a root token. `Err` is an error message.
     pub recover_root: RecoverRoot,
     /// `conclave audit verify`: reports the changes of an audit log in these files. Also takes the number of
@@ -59,7 +61,8 @@ pub struct OwnNode {
 }
 
 pub type RecoverRoot = fn(&OwnNode) -> Result<Value, String>;
-pub type Recover = fn(&Path, bool) -> Result<Value, String>;
+pub type Recover = fn(&Path, Option<&str>, bool) -> Result<Value, String>;
+pub type ExamineData = fn(&[PathBuf]) -> Result<Value, String>;
 pub type BackupVerify = fn(&Path, Option<&Path>) -> Result<Value, String>;
 pub type PolicyFormat = fn(&str) -> Result<String, String>;
 pub type AuditSearch = fn(&[String], &Value) -> Result<Value, String>;

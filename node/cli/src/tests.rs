@@ -43,7 +43,8 @@ fn run_at(address: &str, line: &str) -> Outcome {
     session.format = format.unwrap_or(session.format);
     let server = crate::Server {
         main: |_| std::process::ExitCode::FAILURE,
-        recover: |_, _| Err("not asked for".to_owned()),
+        examine_data: |_| Err("not asked for".to_owned()),
+        recover: |_, _, _| Err("not asked for".to_owned()),
         recover_root: |_| Err("not asked for".to_owned()),
         audit_search: |_, _| Err("not asked for".to_owned()),
         audit_verify: |_, _, _| Err("not asked for".to_owned()),

@@ -270,6 +270,7 @@ impl IdentityStore {
         // The files in it are synced as they come; without its name they would be lost all the same.
         sync_dir(data_dir)?;
         let store = Self { dir };
+        store.repair_links()?;
         store.remove_leftovers()?;
         Ok(store)
     }
@@ -339,7 +340,11 @@ impl IdentityStore {
     pub fn adopt(&self, identity: &Identity) -> Result<(), IdentityError> {
         let generation = format!("{GENERATION_PREFIX}{}", hex::encode(rand::random::<[u8; 8]>()));
         let dir = self.dir.join(&generation);
-        DirBuilder::new().mode(DIR_MODE).create(&dir).map_err(|error| io("create", &dir, error))?;
+        DirBuilder::new()
+            .recursive(true)
+            .mode(DIR_MODE)
+            .create(&dir)
+            .map_err(|error| io("create", &dir, error))?;
         hit(Point::IdentityAdopt);
         let record = IdentityRecord {
             name: identity.name.clone(),
@@ -354,9 +359,7 @@ impl IdentityStore {
         write_synced(&dir.join(CA_FILE), identity.ca_pem.as_bytes(), PUBLIC_FILE_MODE)?;
         sync_dir(&dir)?;
         hit(Point::IdentityWritten);
-        for fixed in [CERTIFICATE_FILE, CA_FILE] {
-            self.link(fixed, &format!("{CURRENT}/{fixed}"))?;
-        }
+        self.link_fixed_names()?;
         let next = self.dir.join(CURRENT_NEXT);
         remove_if_present(&next)?;
         std::os::unix::fs::symlink(&generation, &next).map_err(|error| io("link", &next, error))?;
@@ -369,16 +372,43 @@ impl IdentityStore {
         self.remove_leftovers()
     }
 
-    /// Forgets the identity: the node is no longer a member.
+    /// Forgets the identity: the node is no longer a member. The caller must repeat it after a crash.
     pub fn wipe(&self) -> Result<(), IdentityError> {
         hit(Point::IdentityWipe);
         for name in [CURRENT, CA_FILE, CERTIFICATE_FILE] {
             remove_if_present(&self.dir.join(name))?;
         }
-        // The link goes first and durably: a key without a link to it is a leftover, not an identity.
         sync_dir(&self.dir)?;
         hit(Point::IdentityUnlinked);
         self.remove_leftovers()
+    }
+
+    /// Whether no file or link of the identity is missing or empty.
+    pub fn is_complete(&self) -> bool {
+        let look = || has_all_files(&self.dir.join(CURRENT)) && self.ca_path().exists();
+        // The first look may fall into a renewal.
+        look() || look()
+    }
+
+    /// Some ways to copy a directory lose its links. The only key must not pass for a leftover then.
+    fn repair_links(&self) -> Result<(), IdentityError> {
+        if self.dir.join(CURRENT).is_dir() {
+            return Ok(());
+        }
+        let entries = fs::read_dir(&self.dir).map_err(|error| io("list", &self.dir, error))?;
+        let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
+        let complete: Vec<_> = names
+            .filter(|name| name.starts_with(GENERATION_PREFIX) && has_all_files(&self.dir.join(name)))
+            .collect();
+        let [generation] = complete.as_slice() else { return Ok(()) };
+        self.link_fixed_names()?;
+        self.link(CURRENT, generation)
+    }
+
+    fn link_fixed_names(&self) -> Result<(), IdentityError> {
+        [CERTIFICATE_FILE, CA_FILE]
+            .iter()
+            .try_for_each(|fixed| self.link(fixed, &format!("{CURRENT}/{fixed}")))
     }
 
     fn link(&self, name: &str, target: &str) -> Result<(), IdentityError> {
@@ -404,6 +434,11 @@ impl IdentityStore {
         }
         sync_dir(&self.dir)
     }
+}
+
+fn has_all_files(generation: &Path) -> bool {
+    let has = |name: &&str| fs::metadata(generation.join(name)).is_ok_and(|file| file.len() > 0);
+    [IDENTITY_FILE, KEY_FILE, CERTIFICATE_FILE, CA_FILE].iter().all(has)
 }
 
 fn read_text(path: &Path) -> Result<String, IdentityError> {

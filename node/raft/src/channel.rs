@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use conclave_node_identity::Link;
-use futures::future::{BoxFuture, Either, FutureExt as _, MapErr, TryFutureExt as _};
+use futures::future::{BoxFuture, FutureExt as _, TryFutureExt as _};
 use http::{Request, Response};
 use tonic::body::Body;
 use tonic::transport::Channel;
 use tower_service::Service;
 
-use super::epoch::Epochs;
+use super::incarnation::Rejection;
+use super::roster::{Access, Roster};
 
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -53,25 +54,24 @@ pub trait Transport: Send + Sync {
     ) -> BoxFuture<'static, Result<Response<Body>, BoxError>>;
 }
 
-/// Carries the calls for one purpose to one node, and labels each with this node's epoch. Cheap to clone.
+/// Carries the calls for one purpose to one node, and labels each with this node's epoch and incarnation. Cheap to clone.
 #[derive(Clone)]
 pub struct PeerChannel {
     pub(super) carrier: Carrier,
-    pub(super) epochs: Arc<Epochs>,
+    pub(super) node_id: u64,
+    pub(super) roster: Arc<Roster>,
 }
 
 #[derive(Clone)]
 pub(super) enum Carrier {
     Tls(Channel),
-    Given { transport: Arc<dyn Transport>, node_id: u64, purpose: Purpose },
+    Given { transport: Arc<dyn Transport>, purpose: Purpose },
 }
-
-type Tls = MapErr<<Channel as Service<Request<Body>>>::Future, fn(tonic::transport::Error) -> BoxError>;
 
 impl Service<Request<Body>> for PeerChannel {
     type Response = Response<Body>;
     type Error = BoxError;
-    type Future = Either<Tls, BoxFuture<'static, Result<Response<Body>, BoxError>>>;
+    type Future = BoxFuture<'static, Result<Response<Body>, BoxError>>;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
         match &mut self.carrier {
@@ -81,14 +81,29 @@ impl Service<Request<Body>> for PeerChannel {
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        self.epochs.label(request.headers_mut());
-        match &mut self.carrier {
-            Carrier::Tls(channel) => {
-                channel.call(request).map_err(BoxError::from as fn(_) -> _).left_future()
+        let node_id = self.node_id;
+        let roster = Arc::clone(&self.roster);
+        roster.epochs.label(request.headers_mut());
+        roster.incarnations.label(request.headers_mut());
+        let call = match &mut self.carrier {
+            Carrier::Tls(channel) => channel.call(request).map_err(BoxError::from).left_future(),
+            Carrier::Given { transport, purpose } => {
+                transport.call(node_id, *purpose, request).right_future()
             }
-            Carrier::Given { transport, node_id, purpose } => {
-                transport.call(*node_id, *purpose, request).right_future()
+        };
+        Box::pin(async move {
+            let response = call.await?;
+            // Not passed on as a status, which would say that the peer has done nothing.
+            let admitted = roster.admit_incarnation(node_id, response.headers(), None);
+            admitted.map_err(|refusal| {
+                format!("the node is a copy, or was recovered from older data: {}", refusal.message())
+            })?;
+            if let Some(rejection) = Rejection::in_answer(response.headers())
+                && !matches!(roster.access(node_id), Access::Refused { .. })
+            {
+                roster.incarnations.reject(rejection);
             }
-        }
+            Ok(response)
+        })
     }
 }

@@ -109,7 +109,7 @@ impl Dialer {
         let mut channels = self.inner.channels.lock();
         let carrier =
             channels.entry((node_id, purpose)).or_insert_with(|| self.open(node_id, purpose)).clone();
-        PeerChannel { carrier, epochs: Arc::clone(&self.inner.roster.epochs) }
+        PeerChannel { carrier, node_id, roster: Arc::clone(&self.inner.roster) }
     }
 
     /// Forgets the nodes that are no longer members, and the channels to them.
@@ -132,7 +132,7 @@ impl Dialer {
         let tls = match &self.inner.connectivity {
             Connectivity::Tls(tls) => tls,
             Connectivity::Given(transport) => {
-                return Carrier::Given { transport: Arc::clone(transport), node_id, purpose };
+                return Carrier::Given { transport: Arc::clone(transport), purpose };
             }
         };
         // Weak: the channel's task must not keep alive the map that keeps the channel.

@@ -26,6 +26,7 @@ use super::environment::Environment;
 use super::fence::{Fence, FenceError};
 use super::follower_lease::Grants;
 use super::handler::ClusterHandler;
+use super::incarnation::{Incarnation, Rejection};
 use super::leader_lease::LeaderLease;
 use super::lease_length::LeaseLength;
 use super::log_bound;
@@ -34,6 +35,7 @@ use super::network::Network;
 use super::options::{RaftOptions, RaftOptionsError};
 use super::peer_book::PeerBook;
 use super::peers::Peers;
+use super::progress::LocalProgress;
 use super::promise::Promise;
 use super::promotion::Promotions;
 use super::proposer::Proposer;
@@ -113,8 +115,7 @@ pub struct RaftNode {
     pub fence: Arc<Fence>,
     pub book: Arc<PeerBook>,
     pub lease: Arc<LeaderLease>,
-    /// The state of its storage when it started.
-    own: rollback_check::LocalProgress,
+    own: Incarnation,
     startup_gate: StartupGate,
     tls: Arc<LiveTls>,
     calls: Handle,
@@ -155,7 +156,7 @@ impl RaftNode {
             lease_length.clone(),
         );
         let announced = network.announced();
-        let own = rollback_check::LocalProgress::of(&storage);
+        let own = roster.incarnations.begin(LocalProgress::of(&storage, book.count_start()?));
         let Opened { log, state_machine, reader, inbox } = storage;
         let raft = runtime
             .spawn(Raft::new(node_id, raft_config, network.clone(), log, state_machine))
@@ -230,6 +231,8 @@ impl RaftNode {
 
     /// Begins the tasks that go on by themselves until the node stops.
     fn begin_tasks(&self, options: &RaftOptions, network: Network) {
+        self.spawn(self.roster.incarnations.clone().judge_by(self.book.clone()));
+        self.spawn(stop_when_rejected(self.election.dependencies.clone()));
         let (roster, metrics, ended) =
             (self.roster.clone(), self.raft.server_metrics(), self.ended.clone().drop_guard());
         self.spawn(async move {
@@ -263,26 +266,29 @@ impl RaftNode {
         self.spawn(log_bound::run(self.raft.clone(), self.reader.clone(), options.log_bytes_kept));
     }
 
-    /// Counts this start and asks the other members what they know of this node, which must be served. Returns why it
-    /// must not take part: it has less than it had. `patience`: how long it may take until a member answers.
-    ///
-    /// # Errors
-    /// [`StartError::Io`] if the start could not be counted.
-    pub async fn recall(&self, patience: Duration) -> Result<Option<String>, StartError> {
-        let own = rollback_check::LocalProgress { starts: self.book.count_start()?, ..self.own };
-        if !self.fence.was_member() {
-            return Ok(None);
+    /// Asks the other members what they know of this node, which must be served. Returns why it must not take part.
+    /// `patience`: how long it may take until a member answers.
+    pub async fn recall(&self, patience: Duration) -> Option<Rejection> {
+        if self.own.progress.starts == 0 || !self.fence.was_member() {
+            return None;
         }
         let membership = self.roster.committed();
         let others = membership.membership().nodes().map(|(node_id, _)| *node_id);
         let others = others.filter(|other| *other != self.node_id).collect();
         // A site that returns after a promotion should learn of it before it elects a leader.
         let survey = self.promotions.survey(ROLLBACK_CHECK_WAIT);
-        Ok(tokio::join!(rollback_check::ask(&self.peers, own, others, patience), survey).0)
+        let asked =
+            futures::future::join(rollback_check::ask(&self.peers, self.own, others, patience), survey);
+        tokio::select! {
+            biased;
+            rejection = self.roster.incarnations.rejected() => Some(rejection),
+            (rejection, _) = asked => rejection,
+        }
     }
 
     /// From now on the node votes, acknowledges and answers others.
     pub fn take_part(&self) {
+        self.roster.incarnations.speak_as(Incarnation { takes_part: true, ..self.own });
         self.startup_gate.open();
     }
 
@@ -346,6 +352,16 @@ impl RaftNode {
     /// Raft's state of the moment.
     pub fn metrics(&self) -> RaftMetrics {
         self.raft.metrics().borrow_watched().clone()
+    }
+
+    /// Replaces the last snapshot by one of the present state.
+    pub async fn renew_snapshot(&self) {
+        let _stopped = self.raft.trigger().snapshot().await;
+    }
+
+    /// The term of the last entry in the log.
+    pub fn last_log_term(&self) -> u64 {
+        self.raft.data_metrics().borrow_watched().last_log.map_or(0, |last| last.leader_id.term)
     }
 
     /// Completes when Raft has ended: with the reason, unless it was stopped on purpose.
@@ -455,6 +471,13 @@ async fn follow_membership(dependencies: Dependencies, dialer: Dialer, book: Arc
             _ = applied.changed(), if !fence.was_member() => {}
         }
     }
+}
+
+/// A rejected node must not answer, vote or change its data any more.
+async fn stop_when_rejected(dependencies: Dependencies) {
+    dependencies.roster.incarnations.rejected().await;
+    dependencies.fence.fence_in_memory();
+    let _stopped_already = dependencies.raft.shutdown().await;
 }
 
 /// Keeps the clock, the age of the state and the fence up to date when no client reads.

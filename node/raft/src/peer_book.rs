@@ -25,6 +25,9 @@ pub const PEER_BOOK_FILE: &str = "peers.json";
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Heard {
     pub starts: u64,
+    /// Names the last of them; 0 in the book of an earlier release.
+    #[serde(default)]
+    pub start_id: u64,
     pub applied_index: u64,
     pub term: u64,
 }
@@ -57,8 +60,6 @@ pub struct PeerBook {
 
 struct State {
     record: Record,
-    /// For each peer: the id of the last start that it reported, and how many starts were known before that.
-    last_starts: BTreeMap<u64, (u64, u64)>,
     /// Some records of other nodes are not on disk yet.
     unsaved: bool,
 }
@@ -69,12 +70,13 @@ impl PeerBook {
     pub fn open(data_dir: &Path, node_id: u64) -> io::Result<Self> {
         let mut record = read(data_dir)?;
         if record.node_id != node_id {
-            record = Record { node_id, starts: 0, ..record };
+            // The node may have joined one that was recovered from older data than it had heard of.
+            record = Record { node_id, starts: 0, heard: BTreeMap::new(), ..record };
         }
         let names = Names::default();
         names.recall(&record.reached);
         let promise_ms = AtomicU64::new(record.promise_ms);
-        let state = Mutex::new(State { record, last_starts: BTreeMap::new(), unsaved: false });
+        let state = Mutex::new(State { record, unsaved: false });
         Ok(Self { path: data_dir.join(PEER_BOOK_FILE), state, saving: Mutex::default(), names, promise_ms })
     }
 
@@ -145,7 +147,6 @@ impl PeerBook {
         }
         // No id is given twice: the records of nodes that left are of no use any more.
         state.record.heard.retain(|node_id, _| members.contains_key(node_id));
-        state.last_starts.retain(|node_id, _| members.contains_key(node_id));
         state.record.members = members;
         if let Err(error) = self.save(&mut state) {
             tracing::warn!(
@@ -156,24 +157,18 @@ impl PeerBook {
         }
     }
 
-    /// Saves that `peer` has started `starts` times, and returns its record from before that start. A request
-    /// repeated with the same `start_id` gets the same answer, in case the first was lost.
-    ///
-    /// # Errors
-    /// The disk's error: then nothing may be answered.
-    pub fn hear_start(&self, peer: u64, starts: u64, start_id: u64) -> io::Result<Heard> {
+    pub fn heard(&self, peer: u64) -> Heard {
+        self.state.lock().record.heard.get(&peer).copied().unwrap_or_default()
+    }
+
+    /// Remembers the start with which `peer` takes part; on disk with the next [`PeerBook::flush`].
+    pub fn hear_start(&self, peer: u64, starts: u64, start_id: u64) {
         let mut state = self.state.lock();
         let heard = state.record.heard.entry(peer).or_default();
-        let mut before = *heard;
-        heard.starts = before.starts.max(starts);
-        match state.last_starts.get(&peer) {
-            Some((last_id, starts)) if *last_id == start_id => before.starts = *starts,
-            _ => drop(state.last_starts.insert(peer, (start_id, before.starts))),
+        if (heard.starts, heard.start_id) != (starts, start_id) {
+            *heard = Heard { starts: heard.starts.max(starts), start_id, ..*heard };
+            state.unsaved = true;
         }
-        if starts > before.starts {
-            self.save(&mut state)?;
-        }
-        Ok(before)
     }
 
     /// Remembers how far `peer` said that it is; on disk with the next [`PeerBook::flush`].
@@ -268,17 +263,14 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let book = PeerBook::open(dir.path(), 1).unwrap();
         book.note_members([(&1, &node("n1")), (&2, &node("n2"))].into_iter());
-        assert_eq!(book.hear_start(2, 5, 1).unwrap(), Heard::default());
-        assert_eq!(book.hear_start(2, 5, 1).unwrap(), Heard::default(), "asked again by the same start");
+        book.hear_start(2, 5, 1);
         book.hear_progress(2, 100, 7);
         book.hear_progress(2, 90, 6);
         book.flush();
         let book = PeerBook::open(dir.path(), 1).unwrap();
-        let heard = Heard { starts: 5, applied_index: 100, term: 7 };
-        assert_eq!(book.hear_start(2, 3, 2).unwrap(), heard);
-        assert_eq!(book.hear_start(2, 5, 3).unwrap(), heard);
+        assert_eq!(book.heard(2), Heard { starts: 5, start_id: 1, applied_index: 100, term: 7 });
         book.note_members([(&1, &node("n1")), (&3, &node("n2"))].into_iter());
-        assert_eq!(book.hear_start(2, 5, 4).unwrap(), Heard::default());
+        assert_eq!(book.heard(2), Heard::default());
         assert_eq!(PeerBook::members_at(dir.path()).unwrap().keys().copied().collect::<Vec<_>>(), [1, 3]);
     }
 }

@@ -28,6 +28,7 @@ use tokio::sync::{Notify, watch};
 use self::whereabouts::ReportedAddresses;
 use super::ServerMetricsWatch;
 use super::epoch::Epochs;
+use super::incarnation::{Incarnations, Origin};
 use super::peer_health::PeerHealth;
 
 /// Far more than a cluster has members. Each node that is replaced leaves one behind.
@@ -55,6 +56,7 @@ pub struct Roster {
     whereabouts: ReportedAddresses,
     pub health: Arc<PeerHealth>,
     pub epochs: Arc<Epochs>,
+    pub incarnations: Arc<Incarnations>,
     stranger: Notify,
     changes: watch::Sender<()>,
 }
@@ -82,6 +84,7 @@ impl Roster {
             whereabouts: ReportedAddresses::default(),
             health: Arc::default(),
             epochs: Arc::default(),
+            incarnations: Arc::default(),
             stranger: Notify::new(),
             changes: watch::Sender::default(),
         })
@@ -152,6 +155,17 @@ impl Roster {
         Access::Refused { membership_index: log_index(known).unwrap_or_default() }
     }
 
+    /// Refuses a call or an answer that comes from a copy of the member `node_id`.
+    pub(super) fn admit_incarnation(
+        &self,
+        node_id: u64,
+        headers: &http::HeaderMap,
+        origin: Option<Origin>,
+    ) -> Result<(), tonic::Status> {
+        self.incarnations
+            .admit(node_id, headers, origin, || matches!(self.access(node_id), Access::Refused { .. }))
+    }
+
     /// Whether this node is new and not in these memberships either. Once it was, it stays bound by the memberships it knows.
     fn waits_for_its_own(&self, known: &StoredMembership, effective: &StoredMembership) -> bool {
         let Some(Followed { newcomer: Some(this), arrived, .. }) = self.raft.get() else { return false };
@@ -198,6 +212,7 @@ impl Roster {
         let stays = |node_id| is_member(node_id) || contains(&vouched, node_id);
         self.whereabouts.retain(stays);
         self.health.retain(stays);
+        self.incarnations.retain(stays);
     }
 
     /// Where `node_id` is, by the newest membership that has it.

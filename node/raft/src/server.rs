@@ -27,6 +27,7 @@ use tower::Service as _;
 
 use super::dial::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES, Socket, buffered};
 use super::handshakes::{Handshake, Handshakes};
+use super::incarnation::Origin;
 use super::network::APPEND_MESSAGE_BYTES_MAX;
 use super::roster::{Access, Roster};
 use super::service::{Caller, PeerService};
@@ -173,6 +174,8 @@ async fn handshake(
 }
 
 async fn serve_connection(stream: TlsStream<Socket>, caller: Caller, services: Services) {
+    let open = Arc::new(());
+    let origin = Origin { address: caller.address.ip().to_canonical(), connection: Arc::downgrade(&open) };
     let served = http2::Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
         .keep_alive_interval(KEEPALIVE_INTERVAL)
@@ -184,9 +187,8 @@ async fn serve_connection(stream: TlsStream<Socket>, caller: Caller, services: S
         .max_pending_accept_reset_streams(RESET_STREAMS_MAX)
         .serve_connection(
             TokioIo::new(stream),
-            hyper::service::service_fn(move |mut request: Request<Incoming>| {
-                request.extensions_mut().insert(caller);
-                services.clone().dispatch(request)
+            hyper::service::service_fn(move |request: Request<Incoming>| {
+                services.clone().dispatch(request, caller, Some(origin.clone()))
             }),
         );
     if let Err(error) = served.await {
@@ -216,22 +218,31 @@ impl Services {
 
     /// Answers a call as one of `node_id`, without authenticating it: only for transports that outsiders
     /// cannot reach.
-    pub async fn answer(self, node_id: u64, mut request: Request<Body>) -> Response<Body> {
+    pub async fn answer(self, node_id: u64, request: Request<Body>) -> Response<Body> {
         let address = SocketAddr::from(([0, 0, 0, 0], 0));
-        request.extensions_mut().insert(Caller { node_id, address });
-        let Ok(response) = self.dispatch(request).await;
+        let Ok(response) = self.dispatch(request, Caller { node_id, address }, None).await;
         response
     }
 
-    async fn dispatch<B>(mut self, request: Request<B>) -> Result<Response<Body>, std::convert::Infallible>
+    async fn dispatch<B>(
+        mut self,
+        mut request: Request<B>,
+        caller: Caller,
+        origin: Option<Origin>,
+    ) -> Result<Response<Body>, std::convert::Infallible>
     where
         B: hyper::body::Body<Data = bytes::Bytes> + Send + 'static,
         B::Error: Into<super::channel::BoxError> + Send,
     {
-        match request.uri().path().split('/').nth(1) {
-            Some(RAFT_SERVICE) => self.raft.call(request).await,
-            Some(CLUSTER_SERVICE) => self.cluster.call(request).await,
-            _ => Ok(Status::unimplemented("there is no such service").into_http()),
-        }
+        request.extensions_mut().insert(caller);
+        let admitted = self.roster.admit_incarnation(caller.node_id, request.headers(), origin);
+        let mut response = match admitted.map(|()| request.uri().path().split('/').nth(1)) {
+            Ok(Some(RAFT_SERVICE)) => self.raft.call(request).await?,
+            Ok(Some(CLUSTER_SERVICE)) => self.cluster.call(request).await?,
+            Ok(_) => Status::unimplemented("there is no such service").into_http(),
+            Err(refusal) => refusal.into_http(),
+        };
+        self.roster.incarnations.label(response.headers_mut());
+        Ok(response)
     }
 }

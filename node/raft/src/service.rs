@@ -24,6 +24,7 @@ use conclave_storage::types::{self, AppendEntriesRequest};
 use conclave_storage::{Raft, SnapshotInbox};
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
+use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;
 use prost::Message as _;
 use tonic::metadata::BinaryMetadataValue;
@@ -32,11 +33,12 @@ use tonic::{Request, Response, Status, Streaming};
 use super::clock::ClusterClock;
 use super::election::Election;
 use super::handler::ClusterHandler;
+use super::incarnation::{self, Rejection};
 use super::peer_book::PeerBook;
 use super::promotion::Promotions;
 use super::rollback_check::StartupGate;
 use super::roster::{Access, Roster};
-use super::{epoch, refusal, rollback_check, transfer, wire};
+use super::{divergence, epoch, refusal, rollback_check, transfer, wire};
 
 /// Elections that may have been held while a node was away: at one each 100 ms it would have been for 13 years.
 const TERMS_AHEAD_MAX: u64 = 1 << 32;
@@ -104,6 +106,7 @@ impl PeerService {
         admit(&self.roster, caller)?;
         let lease_ms = message.read_lease_ms;
         let request = wire::append_from_proto(message).map_err(malformed)?;
+        self.check_history(&request)?;
         let leader = request.vote.leader_id;
         // The promise must be on disk before Raft acknowledges the message. Raft refuses those of deposed leaders.
         if leader.term >= self.roster.term() {
@@ -116,6 +119,23 @@ impl PeerService {
                 .map_err(|error| Status::unavailable(format!("this node cannot keep a promise: {error}")))?;
         }
         Ok(request)
+    }
+
+    /// Ends this node's part if the current leader lacks an entry that it has applied.
+    fn check_history(&self, request: &AppendEntriesRequest) -> Result<(), Status> {
+        let applied = self.raft.metrics().borrow_watched().last_applied;
+        let Some(reason) = applied.and_then(|applied| divergence::find(request, applied)) else {
+            return Ok(());
+        };
+        // Read second, so that it is at least the vote under which that entry was committed.
+        let vote = self.election.dependencies.reader.latest_vote();
+        let leader = request.vote.leader_id;
+        if !vote.is_for(leader) && leader.term <= vote.term() {
+            return Ok(());
+        }
+        let rejection = Rejection::Diverged(reason);
+        self.roster.incarnations.reject(rejection.clone());
+        Err(Status::failed_precondition(rejection.to_string()))
     }
 
     fn with_time(&self, answer: VoteResponse) -> VoteResponse {
@@ -380,8 +400,14 @@ impl Cluster for PeerService {
     /// may be from before a promotion.
     async fn recall(&self, request: Request<RecallRequest>) -> Result<Response<RecallResponse>, Status> {
         let caller = self.member_of_any_epoch(&request)?;
-        let known = rollback_check::answer(&self.book, &self.raft, caller, request.into_inner());
-        Ok(Response::new(known.map_err(|error| Status::unavailable(error.to_string()))?))
+        let known = rollback_check::answer(&self.book, &self.raft, caller, *request.get_ref());
+        // An earlier release names its start only here.
+        let RecallRequest { starts, start_id } = *request.get_ref();
+        if !incarnation::is_named(request.metadata()) && starts > known.starts {
+            self.book.hear_start(caller, starts, start_id);
+            self.book.flush();
+        }
+        Ok(Response::new(known))
     }
 
     /// Answered also before this node takes part: one that starts looks for the others first.

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use conclave_proto::peer::{MemberContact, Reason, StatusResponse};
+use conclave_proto::peer::{DiskSpace, MemberContact, Reason, StatusResponse};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -46,6 +46,7 @@ pub struct Contact {
     /// How far its clock is ahead of this node's, in milliseconds.
     pub clock_ahead_ms: Option<i64>,
     pub sync_latency: Option<Duration>,
+    pub disk_space: Option<DiskSpace>,
     /// The round trips that it has measured to other members.
     pub links: BTreeMap<u64, Duration>,
     /// What its last answers took.
@@ -67,6 +68,7 @@ impl Contact {
             applied: None,
             clock_ahead_ms: None,
             sync_latency: None,
+            disk_space: None,
             links: BTreeMap::new(),
             probes: VecDeque::new(),
         }
@@ -138,6 +140,7 @@ impl Contacts {
         }
         (contact.last, contact.here, contact.was_heard, contact.missed) = (now, Some(now), true, false);
         contact.heavy_callers.clone_from(&answer.heavy_callers);
+        contact.disk_space = answer.disk_space;
         contact.sealed = answer.sealed;
         contact.applied = Some((number_of(answer.term), answer.applied_index));
         contact.reasons.clone_from(&answer.reasons);

@@ -2,14 +2,17 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures::task::AtomicWaker;
 use http_body_util::{BodyExt as _, Either};
 use hyper::Response;
 use hyper::header::{CONNECTION, HeaderValue};
 use tokio::sync::Notify;
 
 use super::response::Payload;
+use crate::connections::{Evictable, Usage};
 use crate::failure::STATUS_REMOVED;
 
 /// Whether anything happens on a connection but pings. Counts, so that a request needs no clock.
@@ -23,6 +26,27 @@ pub struct Activity {
     is_begun: AtomicBool,
     /// The client of an HTTP/2 connection is to go elsewhere.
     pub dismissed: Notify,
+    /// Each answer that still streams has a clone.
+    streams: Arc<()>,
+    is_websocket: AtomicBool,
+    is_evicted: AtomicBool,
+    eviction: AtomicWaker,
+}
+
+impl Evictable for Activity {
+    fn usage(&self) -> Usage {
+        let streams = Arc::strong_count(&self.streams) > 1 || self.is_websocket.load(Ordering::Relaxed);
+        if streams || self.running.load(Ordering::Relaxed) > 0 {
+            return Usage::Busy;
+        }
+        // One that has made no request yet may be in its handshake, and must not go before older ones.
+        Usage::Idle { requests: (self.steps.load(Ordering::Relaxed) / 2).max(1) }
+    }
+
+    fn evict(&self) {
+        self.is_evicted.store(true, Ordering::Release);
+        self.eviction.wake();
+    }
 }
 
 impl Activity {
@@ -51,6 +75,11 @@ impl Activity {
             }
             seen = begun;
         }
+    }
+
+    pub fn poll_evicted(&self, context: &Context<'_>) -> Poll<()> {
+        self.eviction.register(context.waker());
+        if self.is_evicted.load(Ordering::Acquire) { Poll::Ready(()) } else { Poll::Pending }
     }
 
     /// Bytes came from the client.
@@ -92,16 +121,20 @@ impl RunningRequest {
     /// Counts the parts of an answer that streams; a whole one is taken at once.
     pub fn watch(self, response: Response<Payload>) -> Response<Payload> {
         let activity = Arc::clone(&self.0);
+        if response.status() == hyper::StatusCode::SWITCHING_PROTOCOLS {
+            activity.is_websocket.store(true, Ordering::Relaxed);
+        }
         response.map(|payload| match payload {
             Either::Left(whole) => Either::Left(whole),
-            Either::Right(parts) => Either::Right(
-                parts
-                    .map_frame(move |frame| {
-                        activity.step();
-                        frame
-                    })
-                    .boxed(),
-            ),
+            Either::Right(parts) => {
+                let stream = Arc::clone(&activity.streams);
+                let counted = parts.map_frame(move |frame| {
+                    let _lives_as_long_as_the_answer = &stream;
+                    activity.step();
+                    frame
+                });
+                Either::Right(counted.boxed())
+            }
         })
     }
 }

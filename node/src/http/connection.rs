@@ -95,6 +95,7 @@ impl Server {
     pub async fn serve<H, F>(
         &self,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        activity: Arc<Activity>,
         mut stop: watch::Receiver<bool>,
         handler: H,
     ) -> Result<(), Ended>
@@ -106,7 +107,6 @@ impl Server {
             () = stopped(&mut stop) => return Ok(()),
             opened = timeout(self.bounds.head, Opened::read(stream)) => opened.map_err(|_| Ended::Silent)?,
         };
-        let activity = Arc::new(Activity::default());
         let opened = opened.map_err(|error| Ended::Broken(error.into()))?;
         let is_http1 = !opened.is_http2();
         let stream = TokioIo::new(opened.reporting_to(&activity));

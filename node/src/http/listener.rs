@@ -10,21 +10,21 @@ use futures::FutureExt as _;
 use futures::future::Either;
 use hyper::body::Incoming;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
+use tokio::net::TcpListener;
+use tokio::sync::{mpsc, watch};
 use tokio_rustls::TlsAcceptor;
 
+use super::activity::Activity;
 use super::connection::{Bounds, Server, stopped};
 use super::cors::CrossOrigin;
 use super::request::MalformedRequest;
+use super::socket::Socket;
 use super::wire_api::{Exchange, Responding};
 use super::{aws, azure, body, client, console, events, gcp, login_page, request, response};
 use crate::config::listener::ListenerSettings;
 use crate::node::StartError;
 use crate::service::{Answer, AnswerBody, RejectedRequest, Service};
 
-/// Most connections at once; more wait in the kernel's queue.
-const CONNECTIONS_MAX: u32 = 16_384;
 /// How long a client may take for its TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause after an accept that failed for want of descriptors or memory.
@@ -57,12 +57,13 @@ impl Listener {
 
     /// Serves until `stop` turns true, then lets requests under way finish.
     pub async fn serve(self, service: Arc<Service>, mut stop: watch::Receiver<bool>) {
-        let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX as usize));
+        let connections = &service.node().connections;
+        let serving = watch::Sender::new(());
         let server = Arc::new(Server::new(Bounds::default()));
         loop {
-            let permit = tokio::select! {
+            let descriptor = tokio::select! {
                 () = stopped(&mut stop) => break,
-                permit = Arc::clone(&permits).acquire_owned() => permit.expect("the semaphore is never closed"),
+                descriptor = connections.descriptor() => descriptor,
             };
             let (stream, client) = tokio::select! {
                 () = stopped(&mut stop) => break,
@@ -80,13 +81,19 @@ impl Listener {
             if stream.set_nodelay(true).is_err() {
                 continue;
             }
+            let activity = Arc::new(Activity::default());
+            let Some(admission) = connections.admit(client.ip(), activity.clone(), descriptor) else {
+                continue;
+            };
+            let stream = Socket::new(stream, Arc::clone(&activity), admission);
             let connection = Connection {
                 service: Arc::clone(&service),
                 server: Arc::clone(&server),
                 settings: Arc::clone(&self.settings),
                 stop: stop.clone(),
                 client,
-                _permit: permit,
+                activity,
+                _serving: serving.subscribe(),
             };
             match self.tls.clone() {
                 None => tokio::spawn(connection.serve(stream, None)),
@@ -94,8 +101,7 @@ impl Listener {
             };
         }
         drop(self.tcp);
-        // All permits are free when the last connection has ended.
-        if tokio::time::timeout(DRAIN_TIMEOUT, permits.acquire_many(CONNECTIONS_MAX)).await.is_err() {
+        if tokio::time::timeout(DRAIN_TIMEOUT, serving.closed()).await.is_err() {
             tracing::warn!(
                 timeout_s = DRAIN_TIMEOUT.as_secs(),
                 "requests were still under way when the node stopped"
@@ -110,12 +116,14 @@ struct Connection {
     settings: Arc<ListenerSettings>,
     stop: watch::Receiver<bool>,
     client: SocketAddr,
-    _permit: OwnedSemaphorePermit,
+    activity: Arc<Activity>,
+    /// A listener that stops waits until all of these are dropped.
+    _serving: watch::Receiver<()>,
 }
 
 impl Connection {
     /// Serves in a task of its own: connections last, and this one has memory for the handshake.
-    async fn handshake_and_serve(self, stream: TcpStream, tls: TlsAcceptor) {
+    async fn handshake_and_serve(self, stream: Socket, tls: TlsAcceptor) {
         match tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await {
             Ok(Ok(stream)) => {
                 let shown = stream.get_ref().1.peer_certificates().unwrap_or_default();
@@ -154,7 +162,7 @@ impl Connection {
                 Either::Right(Either::Right(handle(Arc::clone(&session), request)))
             }
         };
-        if let Err(error) = self.server.serve(stream, self.stop, handler).await {
+        if let Err(error) = self.server.serve(stream, self.activity, self.stop, handler).await {
             tracing::debug!(%client, %error, "a connection ended early");
         }
     }

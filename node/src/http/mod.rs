@@ -20,6 +20,7 @@ mod login_page;
 mod opening;
 mod request;
 mod response;
+mod socket;
 mod wire_api;
 
 pub use listener::Listener;

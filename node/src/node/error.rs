@@ -37,15 +37,24 @@ pub enum StartError {
     #[error("the data of the cluster that this node left could not be removed: {0}")]
     Leaving(io::Error),
     #[error(
-        "{0}; this node knows no other member that could readmit it: restore the data directory as it was. \
-         If the cluster still exists, empty the directory and join the node again with a token from \
-         'conclave join-token --replace'; if this was the only node, empty it, initialize a new cluster and \
-         restore a snapshot there"
+        "{error}; this node knows no other member that could readmit it. If you can, put the files back as they were. If \
+         not, 'conclave doctor -data-dir={}' shows which data is left, and the command that goes on with it",
+        .data_dir.display()
     )]
-    DamagedAlone(StorageError),
-    /// The data is intact but an older copy: other members know of later writes of this node.
-    #[error("{0}")]
-    RolledBack(String),
+    DamagedAlone { error: StorageError, data_dir: std::path::PathBuf },
+    /// The data is intact, but the node must not take part with it.
+    #[error(transparent)]
+    Rejected(crate::raft::Rejection),
+    #[error(
+        "the disk of {} is full, and the node's reserve is used up: free {missing_mib} MiB, or enlarge the disk. Delete \
+         nothing in its folders log and state",
+        .data_dir.display()
+    )]
+    DiskFull { data_dir: std::path::PathBuf, missing_mib: u64 },
+    #[error(
+        "the disk is full, and the file ballast in the data directory cannot be shortened: {0}. Delete it"
+    )]
+    Ballast(io::Error),
     #[error("the loss of this node's data could not be handled: {0}")]
     Rejoining(io::Error),
     #[error(transparent)]

@@ -1,26 +1,21 @@
 //! The loss of a node's stored data, noted on disk: from the moment it is known until the node has another id.
 //!
-//! The marker is written first and removed last, so that Raft never opens damaged or outdated data again.
+//! The marker is written first and removed last, so that Raft never opens damaged or outdated data again. The data stays where it is
+//! until the cluster has readmitted the node: the same accident may have hit all nodes.
 
 use std::path::Path;
 
-use conclave_kernel::time::time_text;
 use conclave_proto::peer::{Departure, Epoch};
-use conclave_runtime::clock::wall_clock_ms;
-use conclave_storage::{Opened, Options, StorageError, Store, durable};
+use conclave_storage::{DirectoryLock, Opened, Options, StorageError, Store, durable};
 use serde::{Deserialize, Serialize};
 
 use super::StartError;
+use super::aside::{self, DAMAGED_PREFIX, DIVERGED_PREFIX, SUPERSEDED_PREFIX, WITHDRAWN_PREFIX};
 use crate::identity::IdentityStore;
 use crate::raft::fence::FENCE_FILE;
 use crate::raft::{Fence, PeerBook, RaftError, epoch};
 
 pub const LOSS_FILE: &str = "rejoin.json";
-const ASIDE_PREFIX: &str = "damaged-";
-/// Data that a promotion has left behind. It may have the only copy of some writes, so only an operator deletes it.
-pub const SUPERSEDED_PREFIX: &str = "superseded-";
-/// Data of a promotion that was given up. Only an operator deletes it.
-pub const WITHDRAWN_PREFIX: &str = "withdrawn-";
 /// Directories of damaged data that are kept for an operator to look at; the oldest beyond go.
 const ASIDE_KEPT_MAX: usize = 2;
 /// Random bytes that name one loss.
@@ -39,6 +34,32 @@ pub struct Loss {
     /// Time, number and founder of the earliest epoch that the node may rejoin.
     #[serde(default)]
     epoch: (u64, u64, u64),
+    #[serde(default)]
+    cause: Cause,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Cause {
+    /// Each start finds the damage again, unless an operator has put the files back.
+    FailsToOpen,
+    OlderCopy,
+    Diverged,
+    #[default]
+    Other,
+}
+
+/// The data of a node that does not take part.
+pub enum Data {
+    Open(Box<Opened>),
+    /// It must not be used, and is kept until the cluster offers other data.
+    Kept(#[expect(dead_code, reason = "holds the directory's lock")] DirectoryLock),
+}
+
+impl Data {
+    pub fn open(data_dir: &Path, options: &Options) -> Result<Self, StorageError> {
+        Store::open(data_dir, options).map(|opened| Self::Open(Box::new(opened)))
+    }
 }
 
 impl Loss {
@@ -54,19 +75,18 @@ impl Loss {
     }
 
     /// Notes durably that the node `node_id` has lost its stored data.
-    pub fn declare(data_dir: &Path, node_id: u64, reason: String) -> Result<Self, StartError> {
+    pub fn declare(data_dir: &Path, node_id: u64, cause: Cause, reason: String) -> Result<Self, StartError> {
         let attempt_id = hex::encode(rand::random::<[u8; ATTEMPT_ID_BYTES]>());
-        // Seconds are enough; letters and digits only, for a name that every tool takes.
-        let now: String = time_text(wall_clock_ms()).chars().take("2026-01-01T00:00:00".len()).collect();
         let record = epoch::record_at(data_dir).map_err(StartError::Rejoining)?;
         let prefix = match record.departure {
             Some(Departure { promotion: Some(_), .. }) => SUPERSEDED_PREFIX,
             Some(_) => WITHDRAWN_PREFIX,
-            None => ASIDE_PREFIX,
+            None if cause == Cause::Diverged => DIVERGED_PREFIX,
+            None => DAMAGED_PREFIX,
         };
         let Epoch { began_ms, number, founder } = record.last_committed();
-        let aside = format!("{prefix}{}Z", now.replace(['-', ':'], ""));
-        let loss = Self { attempt_id, node_id, aside, reason, epoch: (began_ms, number, founder) };
+        let aside = aside::new_name(data_dir, prefix);
+        let loss = Self { attempt_id, node_id, aside, reason, epoch: (began_ms, number, founder), cause };
         let content = serde_json::to_vec(&loss).map_err(|error| StartError::Rejoining(error.into()))?;
         durable::write(&data_dir.join(LOSS_FILE), &content).map_err(StartError::Rejoining)?;
         Ok(loss)
@@ -78,16 +98,9 @@ impl Loss {
     /// The directory is in use, or the disk's error.
     pub fn set_data_aside(&self, data_dir: &Path) -> Result<(), StartError> {
         Store::set_aside(data_dir, &data_dir.join(&self.aside))?;
-        let mut kept = Vec::new();
-        for entry in std::fs::read_dir(data_dir).map_err(StartError::Rejoining)? {
-            let name = entry.map_err(StartError::Rejoining)?.file_name().to_string_lossy().into_owned();
-            if name.starts_with(ASIDE_PREFIX) {
-                kept.push(name);
-            }
-        }
-        // Their names order them by time.
-        kept.sort();
-        for name in &kept[..kept.len().saturating_sub(ASIDE_KEPT_MAX)] {
+        let folders = aside::folders(data_dir).map_err(StartError::Rejoining)?;
+        let damaged = folders.iter().filter(|name| name.starts_with(DAMAGED_PREFIX));
+        for name in damaged.skip(ASIDE_KEPT_MAX).filter(|name| **name != self.aside) {
             std::fs::remove_dir_all(data_dir.join(name)).map_err(StartError::Rejoining)?;
         }
         Ok(())
@@ -97,6 +110,18 @@ impl Loss {
     pub fn settle(data_dir: &Path) -> Result<(), StartError> {
         durable::remove(&data_dir.join(FENCE_FILE)).map_err(StartError::Rejoining)?;
         durable::remove(&data_dir.join(LOSS_FILE)).map_err(StartError::Rejoining)
+    }
+
+    /// Whether the data still waits for a replacement. What a promotion has left behind does not: it is compared in its own folder.
+    fn keeps_data(&self, data_dir: &Path) -> bool {
+        let is_departure =
+            [SUPERSEDED_PREFIX, WITHDRAWN_PREFIX].iter().any(|prefix| self.aside.starts_with(prefix));
+        !is_departure && !data_dir.join(&self.aside).exists()
+    }
+
+    /// Whether the loss is over as soon as the data opens.
+    pub fn may_be_repaired(&self, data_dir: &Path) -> bool {
+        self.cause == Cause::FailsToOpen && self.keeps_data(data_dir)
     }
 
     pub fn attempt_id(&self) -> &str {
@@ -117,7 +142,12 @@ impl Loss {
 
     /// Why the node waits, for any client: the details of damage are only in the log.
     pub fn explain(&self, obstacle: &str) -> String {
-        let cause = if self.aside.starts_with(ASIDE_PREFIX) { "it has lost its data" } else { &self.reason };
+        let cause = match self.cause {
+            Cause::OlderCopy => "its data is an older copy",
+            Cause::Diverged => "its data has diverged from its cluster's",
+            _ if self.aside.starts_with(DAMAGED_PREFIX) => "it has lost its data",
+            _ => &self.reason,
+        };
         format!("{cause}; {obstacle}")
     }
 
@@ -126,39 +156,41 @@ impl Loss {
     }
 }
 
-/// Opens the storage, or sets aside storage that cannot be used and opens an empty one. The loss, if there is one, must
-/// be mended before the node takes part.
+/// Opens the storage, unless it cannot be used. The loss, if there is one, must be mended before the node takes part.
 ///
 /// # Errors
 /// As [`Store::open`]; damage only of a node that cannot rejoin by itself.
-pub fn open_storage(data_dir: &Path, options: &Options) -> Result<(Opened, Option<Loss>), StartError> {
+pub fn open_storage(data_dir: &Path, options: &Options) -> Result<(Data, Option<Loss>), StartError> {
     let loss = match Loss::pending(data_dir)? {
         Some(loss) if has_another_id(data_dir, &loss)? => {
             Loss::settle(data_dir)?;
-            None
+            return Ok((Data::open(data_dir, options)?, None));
         }
-        Some(loss) => Some(loss),
-        None => match Store::open(data_dir, options) {
-            Ok(opened) if opened.log.last().is_none() && was_member(data_dir)? => {
-                drop(opened);
-                let gone = "this node was a member, and its log is gone";
-                Some(declare(data_dir, StorageError::Damaged(gone.to_owned()))?)
+        Some(loss) if !loss.may_be_repaired(data_dir) => loss,
+        pending => match open_checked(data_dir, options) {
+            Ok(data) => {
+                durable::remove(&data_dir.join(LOSS_FILE)).map_err(StartError::Rejoining)?;
+                return Ok((data, None));
             }
-            Ok(opened) => return Ok((opened, None)),
-            Err(error) if error.is_damage() => Some(declare(data_dir, error)?),
-            Err(error) => return Err(error.into()),
+            Err(StartError::Storage(error)) if error.is_damage() => {
+                pending.map_or_else(|| declare(data_dir, error), Ok)?
+            }
+            Err(error) => return Err(error),
         },
     };
-    if let Some(loss) = &loss {
-        loss.set_data_aside(data_dir)?;
-        tracing::error!(
-            reason = loss.reason(),
-            kept = loss.aside(),
-            "this node's data cannot be used and is set aside; the node asks its cluster to readmit it \
-             without data"
-        );
+    if loss.keeps_data(data_dir) {
+        return Ok((Data::Kept(DirectoryLock::take(data_dir)?), Some(loss)));
     }
-    Ok((Store::open(data_dir, options)?, loss))
+    loss.set_data_aside(data_dir)?;
+    Ok((Data::open(data_dir, options)?, Some(loss)))
+}
+
+fn open_checked(data_dir: &Path, options: &Options) -> Result<Data, StartError> {
+    let opened = Store::open(data_dir, options)?;
+    if opened.log.last().is_none() && was_member(data_dir)? {
+        return Err(StorageError::Damaged("this node was a member, and its log is gone".to_owned()).into());
+    }
+    Ok(Data::Open(Box::new(opened)))
 }
 
 fn has_another_id(data_dir: &Path, loss: &Loss) -> Result<bool, StartError> {
@@ -171,9 +203,9 @@ fn declare(data_dir: &Path, error: StorageError) -> Result<Loss, StartError> {
     let identity = IdentityStore::open(data_dir)?.load()?;
     let Some(peer) = identity.and_then(|identity| identity.peer()) else { return Err(error.into()) };
     if !may_rejoin(data_dir, peer.node_id)? {
-        return Err(StartError::DamagedAlone(error));
+        return Err(StartError::DamagedAlone { error, data_dir: data_dir.to_owned() });
     }
-    Loss::declare(data_dir, peer.node_id, error.to_string())
+    Loss::declare(data_dir, peer.node_id, Cause::FailsToOpen, error.to_string())
 }
 
 /// Whether the node has taken part before, by its notes beside its storage.
@@ -204,7 +236,7 @@ mod tests {
         }
         drop(Store::open(dir.path(), &Options::default()).unwrap());
         std::fs::write(dir.path().join("log/mark"), b"old").unwrap();
-        let loss = Loss::declare(dir.path(), 4, "a hole".to_owned()).unwrap();
+        let loss = Loss::declare(dir.path(), 4, Cause::Other, "a hole".to_owned()).unwrap();
         // A crash after the first step: the format is moved, the rest is not.
         let aside = dir.path().join(loss.aside());
         std::fs::create_dir(&aside).unwrap();

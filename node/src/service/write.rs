@@ -9,6 +9,7 @@
 //! in other systems, and writes that keep conflicting with those of other nodes.
 
 mod commit;
+mod growth;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -13,11 +13,13 @@ use conclave_kernel::external_change::CHANGE_MS_MAX;
 use conclave_kernel::{Context, Error};
 use conclave_proto::txn::Outcome;
 use conclave_runtime::blocking::run_blocking;
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::bulk_revocation::{BulkRevocation, Revoked};
 use super::due_queue::DueQueue;
+use super::due_shares::Shares;
 use super::leadership;
 use crate::backup::slot::RestoreMarker;
 use crate::cluster::Cluster;
@@ -31,8 +33,12 @@ use crate::service::effects::EffectRunner;
 const PAUSE: Duration = Duration::from_millis(200);
 /// Pause before an item is decided about again that cannot be read.
 const FAILURE_PAUSE: Duration = Duration::from_secs(10);
-/// Items that are worked off at a time. Each system bounds its connections by itself.
+/// Items that are worked off at a time, without those that wait for a slow system.
 const AT_ONCE_MAX: usize = 64;
+/// Items that wait for one system. Further ones stay due, and come again.
+const WAITING_MAX: usize = 1_024;
+/// A system that takes longer for a change is slow.
+const SLOW_AFTER: Duration = Duration::from_secs(1);
 /// The name of this work in logs and metrics.
 const WHAT: &str = "what falls due";
 
@@ -46,21 +52,27 @@ pub async fn run(cluster: Arc<Cluster>, executor: Arc<dyn ExternalExecutor>) {
     let mut bulk = BulkRevocation::default();
     let mut queue = DueQueue::default();
     let mut has_led = false;
+    let slots = Arc::new(Semaphore::new(AT_ONCE_MAX));
+    let shares = Arc::new(Shares::default());
+    let slot_freed = Arc::new(Notify::new());
     loop {
         tokio::select! {
             Some(done) = working.join_next() => {
                 if let Ok((work, request)) = done {
-                    let work: DueWork = work;
+                    let mut work: DueWork = work;
+                    work.slot = None;
+                    work.turn = None;
                     items.remove(&work.entry.item);
                     if let Some(request) = request {
                         asking.spawn(work.follow_requests(request));
                     }
                 }
                 // Refill in batches, instead of reading the index after each item.
-                if working.len() > AT_ONCE_MAX / 2 {
+                if slots.available_permits() < AT_ONCE_MAX / 2 {
                     continue;
                 }
             }
+            () = slot_freed.notified() => {}
             Some(_) = asking.join_next() => {}
             () = tokio::time::sleep(PAUSE) => {}
         }
@@ -76,14 +88,23 @@ pub async fn run(cluster: Arc<Cluster>, executor: Arc<dyn ExternalExecutor>) {
         }
         has_led = true;
         executor.release(false);
-        match next(&cluster, &mut queue, &items, AT_ONCE_MAX - working.len()) {
+        match next(&cluster, &mut queue, &items, slots.available_permits()) {
             Ok(entries) if entries.is_empty() && working.is_empty() => bulk.forget(),
             Ok(entries) => {
                 bulk.run_before(&entries, &cluster, &executor).await;
                 for entry in entries {
                     items.insert(entry.item.clone());
-                    let (cluster, effects) = (Arc::clone(&cluster), Arc::clone(&effects));
-                    working.spawn(DueWork { cluster, effects, entry, revoked: bulk.revoked() }.process());
+                    let work = DueWork {
+                        cluster: Arc::clone(&cluster),
+                        effects: Arc::clone(&effects),
+                        entry,
+                        revoked: bulk.revoked(),
+                        shares: Arc::clone(&shares),
+                        slot: Arc::clone(&slots).try_acquire_owned().ok(),
+                        slot_freed: Arc::clone(&slot_freed),
+                        turn: None,
+                    };
+                    working.spawn(work.process());
                 }
             }
             Err(error) => {
@@ -118,12 +139,18 @@ struct DueWork {
     effects: Arc<EffectRunner>,
     entry: Entry,
     revoked: Revoked,
+    shares: Arc<Shares>,
+    /// Its place among the items that are worked off at a time, until its system turns out to be slow.
+    slot: Option<OwnedSemaphorePermit>,
+    slot_freed: Arc<Notify>,
+    /// Its place in the share of its system.
+    turn: Option<OwnedSemaphorePermit>,
 }
 
 impl DueWork {
     /// Decides and runs effects until the item is settled or fails: then it is still due, and comes again. A request to another
     /// server is handed back, since the item is not due while that is under way.
-    async fn process(self) -> (Self, Option<Effect>) {
+    async fn process(mut self) -> (Self, Option<Effect>) {
         // A rotation may need a new RSA key, and an owner has many leases: that takes a while.
         let is_long = !matches!(self.entry.item, Item::Lease(_) | Item::Token(_));
         let mut results = EffectResults::default();
@@ -132,18 +159,43 @@ impl DueWork {
                 next @ (None | Some(Effect::Request(_))) => return (self, next),
                 Some(effect) => effect,
             };
-            let deadline = Instant::now() + Duration::from_millis(CHANGE_MS_MAX);
-            let Ok(result) = self.effects.run(&effect, deadline, &self.cluster.queues, Caller::node).await
-            else {
-                return (self, None);
-            };
+            let Ok(result) = self.run_effect(&effect).await else { return (self, None) };
             results = result.into();
         }
     }
 
+    async fn run_effect(&mut self, effect: &Effect) -> Result<EffectResult, Failure> {
+        let deadline = Instant::now() + Duration::from_millis(CHANGE_MS_MAX);
+        let mut running = Box::pin(self.effects.run(effect, deadline, &self.cluster.queues, Caller::node));
+        if self.turn.is_some() {
+            match tokio::time::timeout(SLOW_AFTER, &mut running).await {
+                Ok(result) => return result,
+                Err(_) => self.slot = None,
+            }
+        }
+        running.await
+    }
+
+    /// Takes a place in the share of the effect's system, before any intent is committed. Returns whether it had to wait; `None`: too
+    /// many wait already.
+    async fn wait_for_turn(&mut self, effect: &Effect) -> Option<bool> {
+        let Some(share) = self.shares.of(effect).filter(|_| self.turn.is_none()) else { return Some(false) };
+        self.turn = Arc::clone(&share).try_acquire_owned().ok();
+        if self.turn.is_some() {
+            return Some(false);
+        }
+        if Arc::strong_count(&share) > WAITING_MAX {
+            return None;
+        }
+        self.slot = None;
+        self.slot_freed.notify_one();
+        self.turn = share.acquire_owned().await.ok();
+        Some(true)
+    }
+
     /// Sends a request and decides about its response, and the same for each request that comes of it. If the item asks for
     /// another effect, it is due, and will ask again.
-    async fn follow_requests(self, first: Effect) {
+    async fn follow_requests(mut self, first: Effect) {
         let mut next = Some(first);
         while let Some(effect @ Effect::Request(request)) = &next {
             let deadline = Instant::now() + Duration::from_millis(ANSWER_MS_MAX);
@@ -157,12 +209,20 @@ impl DueWork {
     }
 
     /// Decides, commits the decision, and returns the effect that it asks for.
-    async fn settle(&self, results: &EffectResults, is_long: bool) -> Option<Effect> {
+    async fn settle(&mut self, results: &EffectResults, is_long: bool) -> Option<Effect> {
         let mut confirmed_ms = None;
         loop {
             let (unsealed, at_ms) = (self.cluster.seal.unsealed()?, confirmed_ms.take());
             let plan = || self.cluster.plan_at(at_ms, &unsealed, |ctx| self.decide(ctx, results));
             let decided = if is_long { run_blocking(plan) } else { plan() };
+            drop(unsealed);
+            if let Ok(Step::Blocked(_, effect)) = &decided
+                && self.wait_for_turn(effect).await?
+            {
+                // The decision is old by now, and another node may lead.
+                confirmed_ms = Some(leadership::confirm(&self.cluster).await?);
+                continue;
+            }
             let (txn, effect) = match decided {
                 Ok(Step::Settled) => return None,
                 Ok(Step::Blocked(intent, effect)) if intent.is_empty() => {

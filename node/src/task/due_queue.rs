@@ -14,6 +14,9 @@ use crate::registry::ENGINES;
 const SETTLED_MS: u64 = 10_000;
 /// How often a hold's entries are read from the beginning, for the exceptions.
 const RESCAN_MS: u64 = 5 * 60 * 1_000;
+/// With more items under way, some wait for a slow system. Their entries are then read again only every few seconds.
+const BUSY_REREAD_MAX: usize = 256;
+const BUSY_RESCAN_MS: u64 = 5_000;
 
 #[derive(Default)]
 pub struct DueQueue {
@@ -22,6 +25,9 @@ pub struct DueQueue {
     /// The revision of the hold that this is about, and when its first entry was read.
     hold_revision: u64,
     scanned_ms: u64,
+    /// Without a hold: the last key that was read, and when reading first reached the end.
+    read_until: Option<Vec<u8>>,
+    caught_up_ms: Option<u64>,
 }
 
 impl DueQueue {
@@ -36,11 +42,18 @@ impl DueQueue {
         let mut picked = BTreeSet::new();
         let mut pick = |entry: &Entry| !busy.contains(&entry.item) && picked.insert(entry.item.clone());
         let Some(hold) = Hold::load(ctx.view, ctx.barrier)? else {
-            let entries = due::entries(ctx, None, count + busy.len())?;
-            return Ok(entries.into_iter().filter(pick).take(count).collect());
+            if busy.len() <= BUSY_REREAD_MAX
+                || self.caught_up_ms.is_some_and(|at_ms| ctx.now_ms >= at_ms + BUSY_RESCAN_MS)
+            {
+                self.read_until = None;
+                self.caught_up_ms = None;
+            }
+            let is_long = busy.len() > BUSY_REREAD_MAX;
+            let mut read = || self.read_on(ctx, count, &mut pick);
+            return if is_long { run_blocking(read) } else { read() };
         };
         if hold.revision != self.hold_revision || ctx.now_ms >= self.scanned_ms + RESCAN_MS {
-            *self = Self { held_until: None, hold_revision: hold.revision, scanned_ms: ctx.now_ms };
+            *self = Self { hold_revision: hold.revision, scanned_ms: ctx.now_ms, ..Self::default() };
         }
         let (after, mut entries, mut all_wait) = (self.held_until.clone(), Vec::new(), true);
         let visit = |entry: Entry, waits: bool| {
@@ -56,6 +69,25 @@ impl DueQueue {
         };
         run_blocking(|| conclave_core::hold::scan(&hold, ctx, ENGINES, after.as_deref(), visit))?;
         Ok(entries)
+    }
+
+    fn read_on(
+        &mut self,
+        ctx: &Context<'_>,
+        count: usize,
+        mut pick: impl FnMut(&Entry) -> bool,
+    ) -> Result<Vec<Entry>, Error> {
+        let mut picked = Vec::new();
+        while picked.len() < count {
+            let read = due::entries(ctx, self.read_until.as_deref(), count - picked.len())?;
+            let Some(last) = read.last() else {
+                self.caught_up_ms.get_or_insert(ctx.now_ms);
+                break;
+            };
+            self.read_until = Some(last.key.clone());
+            picked.extend(read.into_iter().filter(&mut pick));
+        }
+        Ok(picked)
     }
 }
 

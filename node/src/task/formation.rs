@@ -74,11 +74,11 @@ impl Rounds {
             Vote::forget(&node.config.data_dir)?;
             self.has_forgotten_vote = true;
         }
-        if targets.is_empty() {
+        if targets.is_empty() || node.is_duplicate() {
             return Ok(());
         }
         let cluster = node.cluster();
-        if cluster.as_ref().is_some_and(|cluster| cluster.epochs().departure().is_some()) {
+        if cluster.as_ref().is_some_and(|cluster| cluster.parting_reason().is_some()) {
             // It rejoins by its certificate.
             return Ok(());
         }

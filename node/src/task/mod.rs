@@ -15,6 +15,7 @@ mod contact;
 mod disk;
 mod due;
 mod due_queue;
+mod due_shares;
 mod failing;
 mod format;
 mod formation;
@@ -27,6 +28,7 @@ mod replica;
 mod request_notices;
 mod seals;
 mod service_registration;
+pub(crate) mod storage;
 mod unseal;
 
 use std::sync::Arc;
@@ -80,6 +82,10 @@ async fn run_until_stopped(service: Arc<Service>, mut stopping: watch::Receiver<
 fn begin(service: &Arc<Service>, cluster: Arc<Cluster>) -> JoinSet<()> {
     let node = Arc::clone(service.node());
     let mut tasks = JoinSet::new();
+    if node.prometheus.is_some() {
+        tasks.spawn(storage::guard_files(Arc::clone(&node), Arc::clone(&cluster)));
+        tasks.spawn(storage::reclaim_space(Arc::clone(&node), Arc::clone(&cluster)));
+    }
     tasks.spawn(activity::run(Arc::clone(&node), Arc::clone(&cluster)));
     tasks.spawn(alerts::run(Arc::clone(&node), Arc::clone(&cluster)));
     tasks.spawn(request_notices::run(Arc::clone(&cluster)));

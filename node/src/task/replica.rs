@@ -1,14 +1,17 @@
 //! Every member reports a changed address or zone to the leader, and compares its state with the others'.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_proto::peer::{StatusResponse, UpdateAddressRequest};
+use conclave_proto::peer::{StateHash, StatusResponse, UpdateAddressRequest};
 use conclave_storage::StateHashAt;
 use tokio::time::Instant;
 
 use crate::cluster::Cluster;
 use crate::node::Node;
+use crate::raft::Rejection;
+use crate::raft::roster::is_quorum;
 use crate::service::sys::autopilot::PLACEMENT_SINCE_FORMAT;
 
 /// Pause between rounds.
@@ -72,7 +75,12 @@ async fn report_address(node: &Node, cluster: &Cluster) -> Result<(), String> {
 
 /// Replicas that applied the same entries must have equal states (I2). A difference is a bug or a damaged disk.
 async fn compare_states(cluster: &Cluster) {
-    let Ok(ours) = cluster.reader.state_hashes() else { return };
+    let (Ok(mut ours), Ok(latest)) = (cluster.reader.state_hashes(), cluster.reader.state_hash()) else {
+        return;
+    };
+    ours.push(latest);
+    // For each hash that differs, the members that have it.
+    let mut dissent: BTreeMap<_, Vec<u64>> = BTreeMap::new();
     for member in cluster.members() {
         if member.node_id == cluster.node_id {
             continue;
@@ -81,30 +89,42 @@ async fn compare_states(cluster: &Cluster) {
             continue;
         };
         cluster.book.hear_progress(member.node_id, theirs.applied_index, theirs.term);
-        if differ(&ours, &theirs) {
-            metrics::counter!("conclave_state_hash_mismatches_total").increment(1);
-            tracing::error!(
-                peer = %member.node.name,
-                index = theirs.hash_index,
-                "this node's state differs from a peer's at the same index: one of them is damaged. Take a \
-                 snapshot, find the damaged node with 'conclave operator status', empty its data directory \
-                 and join it again"
-            );
+        let Some((StateHash { index, hash }, differs)) = compare(&ours, &theirs) else { continue };
+        if !differs {
+            cluster.differing.lock().remove(&member.node_id);
+            continue;
         }
+        metrics::counter!("conclave_state_hash_mismatches_total").increment(1);
+        tracing::error!(peer = %member.node.name, index, "this node's state differs from a peer's at the same index: run 'conclave doctor'");
+        cluster.differing.lock().insert(member.node_id);
+        dissent.entry((index, hash)).or_default().push(member.node_id);
     }
     cluster.book.flush();
+    // Only a majority that agrees can prove this node wrong. If all differ, all go on.
+    let roster = cluster.raft().roster();
+    if dissent.values().any(|agreeing| is_quorum(&roster.effective(), |voter| agreeing.contains(&voter))) {
+        roster.incarnations.reject(Rejection::Diverged("a majority has another state".to_owned()));
+    }
 }
 
-/// Whether both have a hash at one index, and not the same. A node that has just joined has none yet.
-fn differ(ours: &[StateHashAt], theirs: &StatusResponse) -> bool {
-    let ours = ours.iter().find(|ours| ours.index == theirs.hash_index);
-    let theirs = theirs.state_hash.as_ref();
-    !theirs.is_empty() && ours.is_some_and(|ours| ours.hash.as_slice() != theirs)
+/// Their newest hash at an index that this node has one for, and whether it differs. A node that has just joined has none yet.
+fn compare(ours: &[StateHashAt], theirs: &StatusResponse) -> Option<(StateHash, bool)> {
+    let stored = StateHash { index: theirs.hash_index, hash: theirs.state_hash.clone() };
+    theirs.latest_hash.clone().into_iter().chain([stored]).filter(|theirs| !theirs.hash.is_empty()).find_map(
+        |theirs| {
+            let differs = ours.iter().find(|ours| ours.index == theirs.index)?.hash[..] != theirs.hash[..];
+            Some((theirs, differs))
+        },
+    )
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn differ(ours: &[StateHashAt], theirs: &StatusResponse) -> bool {
+        compare(ours, theirs).is_some_and(|(_, differs)| differs)
+    }
 
     #[test]
     fn states_differ_only_where_both_have_a_hash_at_one_index() {

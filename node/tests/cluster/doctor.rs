@@ -12,15 +12,15 @@ use serde_json::{Value, json};
 use super::harness::{CONCLAVE, Cluster, eventually};
 
 /// Findings that depend on the machine and on its load.
-const OF_MACHINE: &str = "disk,slow-disk,hung-disk,long-link";
+const OF_MACHINE: &str = "disk,open-files,slow-disk,hung-disk,long-link";
 
 /// A shell with the program, the address of one node and a token.
-struct Shell {
+pub struct Shell {
     variables: Vec<(&'static str, PathBuf)>,
 }
 
 impl Shell {
-    fn at(cluster: &Cluster, node: usize, token: &str) -> Self {
+    pub fn at(cluster: &Cluster, node: usize, token: &str) -> Self {
         let variables = vec![
             ("PATH", Path::new(CONCLAVE).parent().unwrap().to_owned()),
             ("HOME", cluster.dir.path().to_owned()),
@@ -47,7 +47,7 @@ impl Shell {
 
     /// All that it has printed.
     #[track_caller]
-    fn run(&self, line: &str, code: i32) -> String {
+    pub fn run(&self, line: &str, code: i32) -> String {
         let (ended, text, complaint) = self.try_run(line);
         assert_eq!(ended, code, "{line}\n{text}{complaint}");
         text + &complaint
@@ -62,7 +62,7 @@ impl Shell {
     }
 
     /// Waits until there is such a finding.
-    async fn finding(&self, code: &str) -> Value {
+    pub async fn finding(&self, code: &str) -> Value {
         let mut found = None;
         eventually(code, async || {
             found = self.try_findings().and_then(|mut findings| findings.remove(code));

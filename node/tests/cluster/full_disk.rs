@@ -1,5 +1,5 @@
 //! A node on a full disk logs the cause and ends, and nothing else fails: the cluster goes on, and
-//! so does the node once there is space (I12).
+//! so does the node once there is space (I12). When all disks fill, the cluster refuses growth, and serves all else.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use super::accidents::unseal;
+use super::doctor::Shell;
 use super::harness::{Cluster, eventually};
 use super::zones::assert_refused;
 
@@ -39,20 +41,25 @@ impl SmallDisk {
         }
     }
 
-    fn ballast(&self) -> PathBuf {
-        self.folder.path().join("ballast")
+    fn filler(&self) -> PathBuf {
+        self.folder.path().join("filler")
     }
 
     /// Leaves no byte free.
     fn fill(&self) {
-        let mut file = File::create(self.ballast()).unwrap();
+        let mut file = File::options().create(true).append(true).open(self.filler()).unwrap();
         for bytes in [1 << 20, 1 << 12, 1] {
             while file.write_all(&vec![0; bytes]).is_ok() {}
         }
     }
 
+    fn free_bytes(&self) -> u64 {
+        let disk = rustix::fs::statvfs(self.folder.path()).unwrap();
+        disk.f_bavail * disk.f_frsize
+    }
+
     fn empty(&self) {
-        std::fs::remove_file(self.ballast()).unwrap();
+        std::fs::remove_file(self.filler()).unwrap();
     }
 }
 
@@ -142,7 +149,7 @@ async fn recovers(leads: bool) {
         answer.is_ok_and(|answer| answer.status == 200)
     })
     .await;
-    // On a full disk it cannot start; that does not count as damage.
+    // A full disk does not count as damage.
     disk.empty();
     cluster.restart(small);
     cluster.wait_for_health(small, &[200, 429]).await;
@@ -208,4 +215,123 @@ async fn a_follower_whose_disk_is_full_ends_and_comes_back_when_there_is_space()
 #[tokio::test]
 async fn a_leader_whose_disk_is_full_ends_and_another_one_takes_over() {
     recovers(true).await;
+}
+
+/// A cluster whose nodes each have a small disk.
+async fn on_small_disks(nodes: usize) -> Option<(Cluster, Vec<SmallDisk>)> {
+    let disks: Vec<_> = (0..nodes).map(|_| SmallDisk::mount()).collect::<Option<_>>()?;
+    let mut cluster = Cluster::start(nodes);
+    for (node, disk) in disks.iter().enumerate() {
+        cluster.stop(node).await;
+        let data_dir = disk.folder.path().join("data");
+        assert!(
+            Command::new("mv").arg(&cluster.nodes[node].data_dir).arg(&data_dir).status().unwrap().success()
+        );
+        // It may have one for the disk that it was made on.
+        let _absent = std::fs::remove_file(data_dir.join("ballast"));
+        cluster.nodes[node].data_dir.clone_from(&data_dir);
+        cluster.restart(node);
+        unseal(&cluster, node).await;
+        eventually("the node has its ballast", async || data_dir.join("ballast").exists()).await;
+    }
+    cluster.call(0, "POST", "sys/auth/approle", json!({ "type": "approle" })).await.expect(204);
+    let role = json!({ "role_id": "app", "bind_secret_id": false, "token_bound_cidrs": "127.0.0.0/8" });
+    assert!(cluster.call(0, "POST", "auth/approle/role/app", role).await.status < 300);
+    cluster.put(0, "kept", "kept").await.expect(200);
+    Some((cluster, disks))
+}
+
+/// Reads, logs in, renews and revokes at each node.
+async fn assert_essentials_work(cluster: &Cluster) {
+    for node in 0..cluster.nodes.len() {
+        assert!(matches!(cluster.health(node).await, Some(200 | 429)));
+        assert_eq!(cluster.get(node, "kept").await.as_deref(), Some("kept"));
+        let login = cluster
+            .call_as(node, "", "POST", "auth/approle/login", json!({ "role_id": "app" }))
+            .await
+            .expect(200)
+            .json();
+        let token = login["auth"]["client_token"].as_str().unwrap();
+        cluster.call_as(node, token, "POST", "auth/token/renew-self", json!({})).await.expect(200);
+        cluster.call_as(node, token, "POST", "auth/token/revoke-self", json!({})).await.expect(204);
+    }
+}
+
+async fn one_writer_is_refused_in_time(nodes: usize) {
+    let Some((cluster, disks)) = on_small_disks(nodes).await else { return };
+    let created =
+        cluster.call(0, "POST", "auth/token/create", json!({ "display_name": "pipeline" })).await.json();
+    let writer = created["auth"]["client_token"].as_str().unwrap();
+    let write = async |number: usize| {
+        let body = json!({ "data": { "value": value(number) } });
+        cluster.call_as(number % nodes, writer, "POST", &format!("secret/data/ci/{number}"), body).await
+    };
+    let mut written = 0;
+    // Until it stays refused, whatever compactions free.
+    let mut refusals = 0;
+    while refusals < 20 {
+        let answer = write(written).await;
+        if answer.status == 200 {
+            written += 1;
+            refusals = 0;
+            continue;
+        }
+        assert!(answer.expect(507).errors().contains("the cluster's disks are"));
+        refusals += 1;
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    }
+    assert_essentials_work(&cluster).await;
+    cluster.put(0, "small", "of another writer").await.expect(200);
+    let doctor = Shell::at(&cluster, 0, &cluster.root_token);
+    let finding = doctor.finding("no-space").await.to_string();
+    assert!(finding.contains("to secret/ by token-pipeline"), "{finding}");
+    let before = disks[0].free_bytes();
+    for number in 0..written {
+        assert!(
+            cluster.get(0, &format!("ci/{number}")).await == Some(value(number)),
+            "value {number} is lost"
+        );
+        cluster
+            .call_as(0, writer, "DELETE", &format!("secret/metadata/ci/{number}"), Value::Null)
+            .await
+            .expect(204);
+        doctor.run(&format!("conclave trash purge -yes secret/ci/{number}"), 0);
+    }
+    let purged: usize = (0..written).map(|number| value(number).len()).sum();
+    eventually("the space is back", async || disks[0].free_bytes() >= before + purged as u64 * 3 / 4).await;
+    eventually("the writer is served", async || write(0).await.status == 200).await;
+}
+
+#[tokio::test]
+async fn a_writer_that_would_fill_all_disks_is_refused_until_space_is_purged() {
+    one_writer_is_refused_in_time(3).await;
+}
+
+#[tokio::test]
+async fn a_writer_that_would_fill_the_only_disk_is_refused_until_space_is_purged() {
+    one_writer_is_refused_in_time(1).await;
+}
+
+#[tokio::test]
+async fn nodes_serve_and_start_when_something_else_has_filled_all_their_disks() {
+    for nodes in [1, 3] {
+        let Some((mut cluster, disks)) = on_small_disks(nodes).await else { return };
+        disks.iter().for_each(SmallDisk::fill);
+        eventually("new data is refused", async || {
+            cluster.put(0, &format!("new/{}", rand::random::<u32>()), "1").await.status == 507
+        })
+        .await;
+        assert_essentials_work(&cluster).await;
+        for (node, disk) in disks.iter().enumerate() {
+            cluster.kill(node).await;
+            disk.fill();
+        }
+        (0..nodes).for_each(|node| cluster.restart(node));
+        for node in 0..nodes {
+            unseal(&cluster, node).await;
+        }
+        assert_essentials_work(&cluster).await;
+        disks.iter().for_each(SmallDisk::empty);
+        eventually("writes resume", async || cluster.put(0, "after", "1").await.status == 200).await;
+    }
 }

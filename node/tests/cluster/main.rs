@@ -1,5 +1,6 @@
 //! Conclave's guarantees, tested on clusters of real processes with real TLS and real disks.
 
+mod accidents;
 mod admission;
 mod advisories;
 mod alerts;

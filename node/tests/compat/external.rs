@@ -170,3 +170,8 @@ fn an_import_keeps_what_policies_and_ids_mean_and_names_what_stays_behind() {
 fn people_do_their_daily_work_in_the_console() {
     External.run_journeys(&["--daily"]);
 }
+
+#[test]
+fn a_database_that_hangs_delays_no_revocation_in_another() {
+    External.run_on_one_node(&["hanging_database.py"]);
+}

@@ -136,6 +136,7 @@ async fn a_power_loss_takes_only_what_was_not_acknowledged() {
     append(&mut opened.log, (0..20).map(blank).collect()).await;
     let wal = write_ahead_log(&directory.path().join("log"));
     let synced = fs::metadata(&wal).unwrap().len();
+    let high_water = fs::read(directory.path().join("log/SYNCED")).unwrap();
     let entries = (20..40).map(|index| batch(index, 1, vec![put("k", vec![7; 30])]));
     append(&mut opened.log, entries.collect()).await;
     let written = fs::metadata(&wal).unwrap().len();
@@ -146,6 +147,7 @@ async fn a_power_loss_takes_only_what_was_not_acknowledged() {
         let copy = tempfile::tempdir().unwrap();
         copy_folder(directory.path(), copy.path());
         cut(&copy.path().join("log").join(file), kept);
+        fs::write(copy.path().join("log/SYNCED"), &high_water).unwrap();
         // This copy's own manifest knows that the file was synced up to a length only once it is closed, so a
         // shorter one is what a crash before the sync leaves.
         let mut survivor = open(copy.path());
@@ -427,6 +429,8 @@ async fn a_log_that_ends_before_what_was_applied_is_refused() {
     drop(opened);
     assert!(fs::metadata(&wal).unwrap().len() > whole);
     cut(&wal, whole);
+    // As in the directory of an earlier release: only the state can tell.
+    fs::remove_file(directory.path().join("log/SYNCED")).unwrap();
     refused_as_damaged(directory.path());
 }
 

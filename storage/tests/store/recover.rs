@@ -32,7 +32,7 @@ async fn the_survivor_becomes_the_only_member_in_a_term_of_its_own_and_keeps_eve
     assert_eq!((survivor.applied_index(), survivor.last()), (1, Some(log_id(1, 2))));
     let voters: Vec<u64> = survivor.membership().voter_ids().collect();
     assert_eq!(voters, [1, 2], "the newest membership, committed or not");
-    let forced = survivor.make_sole_member(2).unwrap();
+    let forced = survivor.make_sole_member(2, 2).unwrap();
     drop(survivor);
 
     let mut opened = open(directory.path());
@@ -60,7 +60,7 @@ async fn an_empty_directory_a_running_node_and_a_stranger_to_the_log_are_refused
     assert!(matches!(remains(directory.path()), Err(StorageError::InUse { .. })));
     drop(opened);
     let survivor = remains(directory.path()).unwrap();
-    assert!(matches!(survivor.make_sole_member(9), Err(StorageError::Damaged(_))));
+    assert!(matches!(survivor.make_sole_member(9, 9), Err(StorageError::Damaged(_))));
     assert_eq!(survivor.last(), Some(log_id(1, 0)), "nothing was written");
 }
 

@@ -7,8 +7,9 @@ use reqwest::Method;
 use super::{Effect, Fault, Scene, down};
 use crate::cluster::SNAPSHOT;
 
-/// The kernel's error message, which the server must pass on.
-const WORDS: &str = "No space left on device";
+/// The kernel's error message, which the server must pass on, and its own refusal to start.
+const STOPPED: [&str; 2] = ["No space left on device", "reserve is used up"];
+const GOES_ON: &str = "gives up a part of its reserve";
 /// How often the server is started again on the full disk, in percent: it then has not even its
 /// log's spare space.
 const RESTARTED_PERCENT: u64 = 50;
@@ -53,8 +54,10 @@ impl Fault for FullDisk {
                 return Ok(());
             }
             cluster.disks.drain(node)?;
-            self.said = cluster.log_since(node, self.logged_before).contains(WORDS);
-            if self.said {
+            let log = cluster.log_since(node, self.logged_before);
+            let has_stopped = STOPPED.iter().any(|words| log.contains(words));
+            self.said = has_stopped || log.contains(GOES_ON);
+            if has_stopped {
                 // It has stopped, or stopped writing, until it is started again.
                 cluster.kill(node).await?;
                 cluster.start(node, None)?;

@@ -131,7 +131,28 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: {{ $value | humanizePercentage }} of the disk is free"
-          description: "A node whose disk is full stops. It starts again once there is free space."
+          description: "The cluster refuses writes before its disks are full. conclave doctor names what grows."
+
+      - alert: ConclaveWritesRefused
+        expr: max by (job, code) (conclave_warning{code="no-space"}) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }}: writes are refused for lack of disk space"
+          description: "Reads, logins and deletions go on. conclave doctor names what grows."
+
+      - alert: ConclaveDataAtRisk
+        expr: max by (job, code) (conclave_warning{code=~"diverged|files-deleted|node-copy"}) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }}: a node's data is at risk ({{ $labels.code }})"
+          description: "conclave doctor says what has happened, and what to do."
+
+      - alert: ConclaveClientFloods
+        expr: max by (job, code) (conclave_warning{code=~"connections|login-flood"}) == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: a client floods a node ({{ $labels.code }})"
+          description: "conclave doctor names its address."
 
       - alert: ConclaveAuditDiskNearlyFull
         expr: conclave_audit_disk_free_bytes / conclave_audit_disk_size_bytes < 0.1

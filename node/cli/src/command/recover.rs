@@ -14,14 +14,17 @@ pub struct Recovery {
     /// Data directory of the stopped node that becomes the only member
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
+    /// Use the data in this folder of the data directory, which the node has set aside
+    #[arg(long, value_name = "FOLDER")]
+    from: Option<String>,
     /// Apply the recovery. Without this flag the command only reports what it would do
     #[arg(long)]
     apply: bool,
 }
 
 pub async fn run(args: Recovery, recover: Recover) -> Result<Report, Failure> {
-    let Recovery { data_dir, apply } = args;
-    let done = tokio::task::spawn_blocking(move || recover(&data_dir, apply)).await;
+    let Recovery { data_dir, from, apply } = args;
+    let done = tokio::task::spawn_blocking(move || recover(&data_dir, from.as_deref(), apply)).await;
     let report = done.map_err(|error| Failure::local(format!("the recovery stopped early: {error}")))?;
     let report = report.map_err(Failure::refused)?;
     Ok(Report::new(render(&report), &report))
@@ -37,6 +40,12 @@ fn render(report: &Value) -> String {
     ];
     let mut shown =
         table::columns(["Key", "Value"], &rows.map(|(title, name)| [title.to_owned(), text(&report[name])]));
+    if let Some(damage) = report["damage"].as_str() {
+        shown.push_str(&format!(
+            "\nThe data is damaged: {damage}.\nThe recovery uses a repaired copy, and keeps the original. Writes and revocations after the\n\
+             index above are lost, if there were any.\n"
+        ));
+    }
     let node = text(&report["node"]);
     let excluded: Vec<_> = report["excluded"].as_array().into_iter().flatten().collect();
     let names: Vec<_> = excluded

@@ -20,6 +20,8 @@ use crate::view::View;
 const PAUSE_MS: u64 = 1_000;
 /// Failures after which work is listed: they take about a minute.
 const FAILURES_SHOWN: u32 = 6;
+/// At a system that hangs they take far longer, so work is also listed once it has failed for this long.
+const SHOWN_AFTER_MS: u64 = 40_000;
 /// How long a rotation or password stays listed that is not tried again: its mount may be gone.
 const FORGOTTEN_MS: u64 = 15 * 60 * 1_000;
 /// The limit at which counting stops.
@@ -101,7 +103,7 @@ impl Work {
     }
 }
 
-/// Lists work that has failed again, once it has failed often enough.
+/// Lists work that has failed again, once it has failed often or long enough.
 pub fn list(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -109,11 +111,11 @@ pub fn list(
     name: &str,
     failure: &Failure,
 ) -> Result<(), Error> {
+    let is_old = ctx.now_ms.saturating_sub(failure.since_ms) >= SHOWN_AFTER_MS;
     let (is_news, expires_ms) = match work {
-        Work::Revocation => (failure.times == FAILURES_SHOWN, 0),
-        Work::Rotation | Work::Password => {
-            (failure.times >= work.failures_shown(), ctx.now_ms.saturating_add(FORGOTTEN_MS))
-        }
+        Work::Revocation if failure.times >= FAILURES_SHOWN => (failure.times == FAILURES_SHOWN, 0),
+        // A revocation expires here too: an earlier release would not take it off the list.
+        _ => (is_old || failure.times >= work.failures_shown(), ctx.now_ms.saturating_add(FORGOTTEN_MS)),
     };
     if !is_news {
         return Ok(());
@@ -124,9 +126,7 @@ pub fn list(
 
 /// Takes it off the list: it has succeeded, or is not wanted any more.
 pub fn unlist(barrier: &Barrier, txn: &mut Txn, work: Work, name: &str, failure: &Failure) {
-    if failure.times >= work.failures_shown() {
-        txn.delete(work.key(barrier, failure.since_ms, name));
-    }
+    txn.delete(work.key(barrier, failure.since_ms, name));
 }
 
 /// Calls `visit` with the names on a list, the oldest first.

@@ -157,7 +157,8 @@ impl Cluster {
         let address = self.member(node_id).address;
         let listener = eventually("the address is free", || TcpListener::bind(address).ok()).await;
         self.run(node_id, listener).await;
-        let reason = self.node(node_id).recall(ROLLBACK_CHECK_WAIT).await.unwrap();
+        let reason =
+            self.node(node_id).recall(ROLLBACK_CHECK_WAIT).await.map(|rejection| rejection.to_string());
         if reason.is_none() {
             self.node(node_id).take_part();
         }

@@ -31,6 +31,12 @@ impl Cluster {
         }
         copy_to(copy.path(), dir);
     }
+
+    /// As [`Cluster::put_back`], with the count of starts that a copy from the node's last run would have.
+    async fn put_back_as_of_last_run(&self, node_id: u64, copy: &tempfile::TempDir) {
+        self.put_back(node_id, copy).await;
+        crate::PeerBook::open(self.member(node_id).dir.path(), node_id).unwrap().count_start().unwrap();
+    }
 }
 
 fn copy_to(from: &Path, to: &Path) {
@@ -59,6 +65,7 @@ async fn an_older_copy_is_noticed_by_the_starts_that_others_heard_of() {
     let copy = cluster.copy_of(victim).await;
     // It starts, tells so, and does nothing else: neither its log nor its vote moves.
     assert_eq!(cluster.restart_and_recall(victim).await, None);
+    assert!(cluster.node(victim).read("nothing").await.is_none());
     cluster.kill(victim).await;
     cluster.put_back(victim, &copy).await;
     let reason = cluster.restart_and_recall(victim).await.expect("an older copy takes part");
@@ -71,7 +78,6 @@ async fn an_older_copy_is_noticed_by_what_was_acknowledged_to_the_leader() {
     let victim = cluster.follower().await.node_id();
     cluster.kill(victim).await;
     let copy = cluster.copy_of(victim).await;
-    // No other node hears of this start.
     cluster.restart(victim).await;
     let revision = cluster.put("later", "v").await;
     assert!(cluster.node(victim).read("later").await.is_some());
@@ -82,7 +88,7 @@ async fn an_older_copy_is_noticed_by_what_was_acknowledged_to_the_leader() {
     })
     .await;
     cluster.kill(victim).await;
-    cluster.put_back(victim, &copy).await;
+    cluster.put_back_as_of_last_run(victim, &copy).await;
     let reason = cluster.restart_and_recall(victim).await.expect("an older copy takes part");
     assert!(reason.contains("acknowledged to the leader"), "{reason}");
 }
@@ -101,7 +107,7 @@ async fn a_leader_survives_a_follower_whose_log_went_back() {
     assert!(cluster.node(victim).read("later-19").await.is_some());
     let leader = cluster.leader().await.node_id();
     cluster.kill(victim).await;
-    cluster.put_back(victim, &copy).await;
+    cluster.put_back_as_of_last_run(victim, &copy).await;
     cluster.restart(victim).await;
     cluster.put("after", "v").await;
     assert!(cluster.node(leader).metrics().running_state.is_ok(), "the leader's Raft has ended");

@@ -26,7 +26,10 @@ fn serve(bounds: Bounds, work: Duration) -> (DuplexStream, watch::Sender<bool>, 
         tokio::time::sleep(work).await;
         Response::new(Either::Left(Full::from("answer")))
     };
-    let served = tokio::spawn(async move { Server::new(bounds).serve(server, stopping, handler).await });
+    let served =
+        tokio::spawn(
+            async move { Server::new(bounds).serve(server, Arc::default(), stopping, handler).await },
+        );
     (client, stop, served)
 }
 
@@ -96,8 +99,9 @@ async fn a_removed_node_answers_and_then_ends_the_connection() {
             let response = Response::builder().status(crate::failure::STATUS_REMOVED);
             response.body(Either::Left(Full::from("removed"))).unwrap()
         };
-        let served =
-            tokio::spawn(async move { Server::new(endless()).serve(server, stopping, removed).await });
+        let served = tokio::spawn(async move {
+            Server::new(endless()).serve(server, Arc::default(), stopping, removed).await
+        });
         (client, stop, served)
     };
     let (client, _stop, served) = serve();
@@ -128,7 +132,7 @@ async fn who_is_refused_while_still_sending_gets_the_answer() {
         let (stop, stopping) = watch::channel(false);
         tokio::spawn(async move {
             let _stop = stop;
-            Server::new(endless()).serve(server, stopping, refuse_unread).await
+            Server::new(endless()).serve(server, Arc::default(), stopping, refuse_unread).await
         });
         client
     };

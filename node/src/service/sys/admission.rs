@@ -221,7 +221,7 @@ pub(super) async fn forget_excluded(
     unsealed: &Unsealed,
     data_dir: &Path,
 ) -> Result<(), AttemptError> {
-    let mut excluded = crate::recover::excluded_ids(data_dir);
+    let mut excluded = crate::recoveries::excluded_ids(data_dir);
     // A recovery is noted before it is done, and may have failed.
     excluded.retain(|node_id| cluster.node(*node_id).is_none());
     if excluded.is_empty() {
@@ -230,7 +230,11 @@ pub(super) async fn forget_excluded(
     commit(cluster, || {
         cluster.plan(unsealed, |ctx| {
             let (mut registry, mut txn) = Registry::load(ctx)?;
-            if !registry.forget_ids(&excluded) {
+            // The recovered data may be older than some ids.
+            let highest = excluded.iter().copied().fold(cluster.node_id, u64::max);
+            let knows_all = registry.has_given(highest);
+            registry.skip_ids_below(highest + 1);
+            if !registry.forget_ids(&excluded) && knows_all {
                 return Ok((Txn::default(), ()));
             }
             registry.put(ctx, &mut txn)?;

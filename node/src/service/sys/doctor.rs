@@ -1,6 +1,7 @@
 //! `sys/doctor`: adds what the members know about themselves to the findings from the state ([`conclave_core::doctor`]).
 
 mod placement;
+mod resources;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -39,7 +40,6 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The thresholds of the alert rules that are shipped.
 const NODE_CERTIFICATE_MS: u64 = 7 * DAY_MS;
 const AUTHORITY_CERTIFICATE_MS: u64 = 90 * DAY_MS;
-const FREE_PERCENT_MIN: u64 = 10;
 const CLOCK_OFFSET_MS_MAX: u64 = 2_000;
 
 /// The data of the answer, and of a member's.
@@ -104,6 +104,7 @@ async fn of_members(service: &Arc<Service>, cluster: &Cluster) -> Findings {
     let members = cluster.members();
     let voters = members.iter().filter(|member| member.role != Role::Learner).count();
     let mut all = Findings { findings: Vec::from_iter(of_voters(voters)) };
+    all.findings.extend(of_lost_majority(cluster, &members).await);
     all.findings.extend(placement::examine(cluster));
     for (name, answer) in service.ask_members(cluster, &Question::Doctor, ANSWER_TIMEOUT).await {
         let Some(member) = members.iter().find(|member| member.node.name == name) else { continue };
@@ -153,6 +154,10 @@ async fn unanswered(cluster: &Cluster, member: &Member, reason: &str) -> Finding
                           the other's nodes never learns of a promotion";
             Finding::new("node-down", "The non-voter does not respond", remedy)
         }
+        // No member can be removed without a majority.
+        None if health::lacks_majority(cluster) => {
+            Finding::new("node-down", "The node does not respond", "Start it")
+        }
         None => {
             let remedy = "Start it. If it is lost for good, remove it, and add another node";
             let command = format!("conclave operator raft remove-peer {}", quoted(&member.node.name));
@@ -201,9 +206,9 @@ fn of_condition(node: &Node, cluster: &Cluster) -> Vec<Finding> {
         Finding::new("not-serving", problem, "Remove the cause, which its log names. It then serves again")
     };
     let mut findings: Vec<_> = health::problems(node).into_iter().map(not_serving).collect();
-    findings.extend(of_disk("data_dir", node.disk.bytes()));
-    // The audit folder is measured only if it exists.
-    findings.extend(of_disk("audit_dir", node.audit_disk.bytes()));
+    findings.extend(resources::examine(node, cluster));
+    findings.extend(crate::warnings::ALL.iter().flat_map(|warning| warning.findings(node, cluster)));
+    findings.extend(of_remote_audit(node));
     let offset_ms = cluster.contacts.clock_ahead_ms().unsigned_abs();
     if offset_ms > CLOCK_OFFSET_MS_MAX {
         let problem = format!("The node's clock differs from the others' by {} s", offset_ms / 1_000);
@@ -213,14 +218,37 @@ fn of_condition(node: &Node, cluster: &Cluster) -> Vec<Finding> {
     findings
 }
 
-fn of_disk(setting: &str, bytes: Option<(u64, u64)>) -> Option<Finding> {
-    let (free, size) = bytes.filter(|(free, size)| *free < size / 100 * FREE_PERCENT_MIN)?;
-    let problem = format!("The disk of {setting} has {} of {} MiB free", free >> 20, size >> 20);
-    Some(Finding::new(
-        "disk",
-        problem,
-        "Free some space, or enlarge the disk: the node stops serving when it is full",
-    ))
+/// One required device that works is enough for a request, so two collectors are no single point of failure.
+fn of_remote_audit(node: &Node) -> Option<Finding> {
+    let devices = node.audit().devices()?;
+    let required: Vec<_> = devices.iter().filter(|(.., is_required)| *is_required).collect();
+    let [(name, "socket" | "http" | "syslog", _)] = required.as_slice() else { return None };
+    let problem =
+        format!("{name} is the only required audit device: without its collector, every request is refused");
+    let options = BTreeMap::from([("file_path".to_owned(), "fallback.log".to_owned())]);
+    let command = format!("conclave audit enable -path=fallback file {}", with_rotation(options));
+    Some(Finding::new("audit-collector", problem, "Add a file beside it").with_command(command))
+}
+
+/// Says which data the members have that answer.
+async fn of_lost_majority(cluster: &Cluster, members: &[Member]) -> Option<Finding> {
+    let problem = health::without_leader(cluster).filter(|_| health::lacks_majority(cluster))?;
+    let deadline = tokio::time::Instant::now() + STATUS_TIMEOUT;
+    let describe = async |member: &Member| {
+        let status = cluster.status_of(member.node_id, deadline).await;
+        match status.and_then(|status| Some((status.last_log_term?, status.last_log_index))) {
+            Some((term, index)) => {
+                format!("{} has entries up to term {term}, index {index}", member.node.name)
+            }
+            None => format!("the data of {} is unknown", member.node.name),
+        }
+    };
+    let data = futures::future::join_all(members.iter().map(describe)).await.join("; ");
+    let remedy = "Start the missing nodes, or repair their links: that loses nothing. If they are lost for good, stop the others, \
+                  and run this at the one with the highest term, and then the highest index";
+    let finding =
+        Finding::new("no-majority", format!("There is {}. Data: {data}", problem.message()), remedy);
+    Some(finding.with_command("conclave operator recover -data-dir=DIR -apply"))
 }
 
 fn of_heavy_caller(heavy: &HeavyCaller) -> Finding {
@@ -333,14 +361,6 @@ mod tests {
             [1, 2, 3, 4, 5].map(|voters| of_voters(voters).is_some()),
             [true, true, false, true, false]
         );
-    }
-
-    #[test]
-    fn a_disk_is_a_finding_with_less_than_a_tenth_free() {
-        let size = 1_000 << 20;
-        assert!(of_disk("data_dir", None).or(of_disk("data_dir", Some((100 << 20, size)))).is_none());
-        let finding = of_disk("data_dir", Some((99 << 20, size))).unwrap();
-        assert_eq!(finding.problem, "The disk of data_dir has 99 of 1000 MiB free");
     }
 
     #[test]

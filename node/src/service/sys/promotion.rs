@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::cluster::Cluster;
 use crate::envelope::Shape;
 use crate::failure::Failure;
-use crate::node::WITHDRAWN_PREFIX;
+use crate::node::aside::WITHDRAWN_PREFIX;
 use crate::raft::Member;
 use crate::raft::promotion::PromotionError;
 use crate::service::answer::Answer;

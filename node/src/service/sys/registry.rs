@@ -212,6 +212,10 @@ impl Registry {
         self.next_node_id = self.next_node_id.max(first);
     }
 
+    pub fn has_given(&self, node_id: u64) -> bool {
+        node_id < self.next_node_id
+    }
+
     fn take_id(&mut self) -> u64 {
         let node_id = self.next_node_id;
         self.next_node_id += 1;

@@ -185,10 +185,16 @@ fn add_problems(fields: &mut Map<String, Value>, problems: &[Problem]) {
 
 /// Adds what needs an operator's attention, although the node serves.
 fn add_warnings(fields: &mut Map<String, Value>, service: &Service) {
-    if let Some(warning) =
-        service.node().api_certificates().iter().find_map(|certificate| certificate.warning())
-    {
-        fields.insert("warnings".to_owned(), json!([warning]));
+    let node = service.node();
+    let mut all =
+        Vec::from_iter(node.api_certificates().iter().find_map(|certificate| certificate.warning()));
+    if let Some(cluster) = node.cluster() {
+        let present =
+            crate::warnings::ALL.iter().filter(|warning| !warning.findings(node, &cluster).is_empty());
+        all.extend(present.map(|warning| format!("{}: run 'conclave doctor'", warning.summary)));
+    }
+    if !all.is_empty() {
+        fields.insert("warnings".to_owned(), json!(all));
     }
 }
 

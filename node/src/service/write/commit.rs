@@ -20,7 +20,7 @@ use conclave_proto::wire::{HEADER_WARNING, WARNING_LOCK_OUT};
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 
-use super::{AttemptError, PLANS_MAX, read_barrier};
+use super::{AttemptError, PLANS_MAX, growth, read_barrier};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::fair::{Resource, Turn};
@@ -63,6 +63,7 @@ impl Service {
             lock,
             turn: None,
             locked_out: false,
+            has_room: false,
         };
         write.lock_secret().await?;
         while write.may_plan(plans_max) {
@@ -90,6 +91,8 @@ struct PendingWrite<'a> {
     turn: Option<Turn>,
     /// One of its steps has taken away the last administrator.
     locked_out: bool,
+    /// Disk space was checked for its first transaction. What it has begun, it may finish.
+    has_room: bool,
 }
 
 /// The lock by which a write avoids conflicts with others at this node. It holds one at most.
@@ -213,6 +216,7 @@ impl PendingWrite<'_> {
     /// Proposes the decision's transaction, and holds `room` meanwhile. Returns its revision if that completes the request.
     async fn propose(&mut self, decided: &Decided, room: impl Send) -> Result<Option<u64>, AttemptError> {
         self.plans += 1;
+        self.check_room(&decided.plan.txn)?;
         // Checked only now, so that unauthorized clients do not learn which releases run here.
         self.check_format().await?;
         // Audit devices have time limits of their own.
@@ -239,6 +243,14 @@ impl PendingWrite<'_> {
             }
         }
         Ok(None)
+    }
+
+    fn check_room(&mut self, txn: &Txn) -> Result<(), Failure> {
+        if !self.has_room && !txn.is_empty() {
+            growth::admit(self.cluster, self.route, self.call, txn)?;
+            self.has_room = true;
+        }
+        Ok(())
     }
 
     /// Refuses records of a kind that some member does not know: it would misread or lose them.
@@ -269,6 +281,7 @@ impl PendingWrite<'_> {
         // A plain request counts as no plan: one leads to the next, and they have a bound of their own.
         self.plans += usize::from(!matches!(effect, Effect::Request(_)) || !intent.is_empty());
         if acts_outside || !intent.is_empty() {
+            self.check_room(&intent)?;
             self.check_format().await?;
             service.record_before_effect(call).await?;
         }

@@ -360,7 +360,8 @@ fn note_failure(
     found: &mut StoredLease,
     message: String,
 ) -> Result<(), Error> {
-    let failure = Failure::after(found.lease.failure.take(), ctx.now_ms, message);
+    // It may have waited for minutes behind others, at a system that hangs.
+    let failure = Failure::after(found.lease.failure.take(), found.lease.due_ms.min(ctx.now_ms), message);
     failing::list(ctx, txn, Work::Revocation, &found.id, &failure)?;
     let due_ms = ctx.now_ms + failure.pause_ms(PAUSE_MS_MAX);
     found.lease.state = State::Ending;

@@ -54,6 +54,7 @@ pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[Read], "sys/doctor", "Find what would hurt, with the remedies.")
         .reply(|ctx, request| doctor::of_state(ctx, request.decision.cluster, request.caller, request.mounts))
         .middleware(|service, cluster, route, call| Box::pin(doctor::answer(service, cluster, route, call)))
+        .special(Special::ListsMembers)
         .sudo()
         .scanning(),
     route(Sys, &[Read], "sys/monitor", "Stream the node's log.")

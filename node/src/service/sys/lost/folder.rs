@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use crate::backup::slot::{RestoreMarker, Slot};
 use crate::cluster::record;
 use crate::failure::Failure;
-use crate::node::SUPERSEDED_PREFIX;
+use crate::node::aside::SUPERSEDED_PREFIX;
 use crate::raft::epoch;
 
 /// Deleted keys of the log that are kept in memory.

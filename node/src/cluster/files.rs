@@ -1,0 +1,89 @@
+//! The condition of a member's data directory, as its upkeep finds it. Requests ask here, and never the disk.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use conclave_storage::{StateReader, Upkeep};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::disk::Space;
+use crate::raft::fence::FENCE_FILE;
+use crate::raft::peer_book::PEER_BOOK_FILE;
+
+const REPORTED_FOR: Duration = Duration::from_secs(24 * 3_600);
+/// RocksDB may remove a file between two looks of one round.
+const FAILURES_REPORTED: u32 = 3;
+
+pub struct DataFiles {
+    data_dir: PathBuf,
+    /// `None` once the node has stopped.
+    upkeep: Mutex<Option<Upkeep>>,
+    restored: Mutex<Option<(Instant, PathBuf)>>,
+    /// Rounds that have failed in a row, and the last error.
+    failures: Mutex<(u32, String)>,
+    /// The folders with data that was set aside.
+    pub set_aside: Mutex<Vec<String>>,
+}
+
+impl DataFiles {
+    pub fn new(reader: StateReader, data_dir: &Path) -> Self {
+        Self {
+            data_dir: data_dir.to_owned(),
+            upkeep: Mutex::new(Some(Upkeep::new(reader, data_dir, &[FENCE_FILE, PEER_BOOK_FILE]))),
+            restored: Mutex::default(),
+            failures: Mutex::default(),
+            set_aside: Mutex::default(),
+        }
+    }
+
+    /// As [`Upkeep::round`].
+    pub fn round(&self) {
+        if let Some(upkeep) = &mut *self.upkeep.lock() {
+            self.report(upkeep.round(self.has_room()));
+        }
+    }
+
+    /// As [`Upkeep::close`].
+    pub fn close(&self) {
+        let Some(upkeep) = self.upkeep.lock().take() else { return };
+        match upkeep.close(self.has_room()) {
+            Ok(restored) => self.report(Ok(restored)),
+            Err(error) => {
+                tracing::error!(%error, "the data could not be flushed: do not touch the data directory")
+            }
+        }
+    }
+
+    fn has_room(&self) -> bool {
+        Space::of(&self.data_dir).ok().flatten().is_none_or(Space::allows_flush)
+    }
+
+    pub fn report(&self, outcome: io::Result<Vec<PathBuf>>) {
+        let mut failures = self.failures.lock();
+        *failures =
+            outcome.as_ref().err().map(|error| (failures.0 + 1, error.to_string())).unwrap_or_default();
+        if failures.0 == FAILURES_REPORTED {
+            tracing::error!(
+                error = failures.1,
+                "a file of the data directory is lost: save a backup before this node stops"
+            );
+        }
+        for file in outcome.unwrap_or_default() {
+            tracing::error!(file = %file.display(), "a file of the data directory was deleted or emptied; its data is saved again");
+            *self.restored.lock() = Some((Instant::now(), file));
+        }
+    }
+
+    /// The last file that had to be restored, if that was lately.
+    pub fn restored(&self) -> Option<PathBuf> {
+        self.restored.lock().clone().filter(|(at, _)| at.elapsed() < REPORTED_FOR).map(|(_, file)| file)
+    }
+
+    /// Why a file cannot be restored.
+    pub fn failure(&self) -> Option<String> {
+        let failures = self.failures.lock();
+        (failures.0 >= FAILURES_REPORTED).then(|| failures.1.clone())
+    }
+}

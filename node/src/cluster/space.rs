@@ -1,0 +1,119 @@
+//! Whether the cluster has room for more data. All disks fill together, so writes must be refused before the nodes stop.
+//!
+//! Each node reports its *headroom*: its free space, less what storage may need for a moment. The cluster goes by the majority that has
+//! most, so that one small disk stops no client. A writer can fill a disk between two reports, so each is turned into a limit on the
+//! bytes that the log may take from then on.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use conclave_proto::peer::DiskSpace;
+use parking_lot::Mutex;
+
+use super::Cluster;
+
+/// The headroom that a written byte may take: in log and state, and for the compaction of each.
+const AMPLIFICATION: i64 = 4;
+/// Measurements whose place in the log is remembered. Reports are a few of them old.
+const POSITIONS_MAX: usize = 8;
+/// Measurements after which this node knows whether the others' disks are full too.
+const FULL_ROUNDS: u64 = 4;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Shortage {
+    /// Heavy writers and large values are refused.
+    Low,
+    /// New data is refused.
+    Full,
+}
+
+impl Shortage {
+    pub fn describe(self) -> &'static str {
+        match self {
+            Self::Low => {
+                "the cluster's disks are nearly full, so it refuses large writes and its heaviest writers"
+            }
+            Self::Full => "the cluster's disks are full, so it refuses new data",
+        }
+    }
+}
+
+pub struct SpaceLimits {
+    own: Mutex<Option<DiskSpace>>,
+    /// The applied index and the log's appended bytes at each measurement, the newest first.
+    positions: Mutex<VecDeque<(u64, u64)>>,
+    /// The appended bytes at which each shortage begins.
+    low_at: AtomicU64,
+    full_at: AtomicU64,
+    full_rounds: AtomicU64,
+    majority_has_room: AtomicBool,
+}
+
+impl Default for SpaceLimits {
+    fn default() -> Self {
+        Self {
+            own: Mutex::default(),
+            positions: Mutex::default(),
+            low_at: u64::MAX.into(),
+            full_at: u64::MAX.into(),
+            full_rounds: AtomicU64::default(),
+            majority_has_room: AtomicBool::default(),
+        }
+    }
+}
+
+impl SpaceLimits {
+    pub fn own(&self) -> Option<DiskSpace> {
+        *self.own.lock()
+    }
+
+    /// Whether this node's disk is full, and the others go on writing, so that it will stop. If all are full, all go on serving.
+    pub fn is_full_alone(&self) -> bool {
+        self.full_rounds.load(Ordering::Relaxed) >= FULL_ROUNDS
+            && self.majority_has_room.load(Ordering::Relaxed)
+    }
+}
+
+impl Cluster {
+    pub fn shortage(&self) -> Option<Shortage> {
+        let appended = self.reader.log_size().appended_bytes();
+        if appended >= self.space.full_at.load(Ordering::Relaxed) {
+            return Some(Shortage::Full);
+        }
+        (appended >= self.space.low_at.load(Ordering::Relaxed)).then_some(Shortage::Low)
+    }
+
+    /// Sets the limits anew, from this node's measurement and the last reports of the others.
+    pub fn note_space(&self, own: DiskSpace, is_full: bool) {
+        let limits = &self.space;
+        *limits.own.lock() = Some(own);
+        let mut positions = limits.positions.lock();
+        positions.push_front((own.applied_index, self.reader.log_size().appended_bytes()));
+        positions.truncate(POSITIONS_MAX);
+        let voters = self.membership.voters();
+        let report_of = |voter: &u64| match self.contacts.of(*voter) {
+            _ if *voter == self.node_id => Some(Some(own)),
+            contact => contact.filter(|contact| contact.is_reached()).map(|contact| contact.disk_space),
+        };
+        // `None`: an earlier release, which does not say.
+        let reports: Vec<Option<DiskSpace>> = voters.iter().filter_map(report_of).collect();
+        let limit = |left: fn(&DiskSpace) -> i64| {
+            let of_report = |report: &DiskSpace| {
+                let then =
+                    positions.iter().find(|(index, _)| *index <= report.applied_index).or(positions.back());
+                then.map_or(0, |(_, appended)| *appended).saturating_add_signed(left(report) / AMPLIFICATION)
+            };
+            let mut all: Vec<u64> =
+                reports.iter().map(|report| report.as_ref().map_or(u64::MAX, of_report)).collect();
+            all.sort_unstable_by(|one, other| other.cmp(one));
+            all.get(voters.len() / 2).or(all.last()).copied().unwrap_or(u64::MAX)
+        };
+        limits
+            .low_at
+            .store(limit(|disk| disk.headroom_bytes.saturating_sub(disk.margin_bytes)), Ordering::Relaxed);
+        limits.full_at.store(limit(|disk| disk.headroom_bytes), Ordering::Relaxed);
+        limits.majority_has_room.store(self.shortage().is_none(), Ordering::Relaxed);
+        let full_rounds = if is_full { limits.full_rounds.load(Ordering::Relaxed) + 1 } else { 0 };
+        limits.full_rounds.store(full_rounds, Ordering::Relaxed);
+    }
+}

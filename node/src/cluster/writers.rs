@@ -1,0 +1,89 @@
+//! Who has lately written how much to which mount at this node, from samples. Refused writes count too, so that a client that keeps
+//! trying stays a heavy writer.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::fair::Caller;
+
+/// One write in so many bytes is attributed: finding its caller takes time.
+const SAMPLE_BYTES: u64 = 32 * 1024;
+const HALF_LIFE: Duration = Duration::from_secs(10 * 60);
+const WRITERS_MAX: usize = 32;
+
+#[derive(Clone)]
+pub struct Writer {
+    pub caller: Arc<Caller>,
+    pub mount: String,
+    pub is_login: bool,
+}
+
+/// Older writes count less.
+#[derive(Clone)]
+pub struct Volume {
+    pub writer: Writer,
+    pub bytes: f64,
+    pub writes: f64,
+    as_of: Instant,
+}
+
+impl Volume {
+    fn is_of(&self, writer: &Writer) -> bool {
+        self.writer.caller.label == writer.caller.label && self.writer.mount == writer.mount
+    }
+
+    fn decay(&mut self, now: Instant) {
+        let kept = 0.5_f64.powf(now.duration_since(self.as_of).div_duration_f64(HALF_LIFE));
+        self.bytes *= kept;
+        self.writes *= kept;
+        self.as_of = now;
+    }
+}
+
+#[derive(Default)]
+pub struct Writers {
+    written: AtomicU64,
+    volumes: Mutex<Vec<Volume>>,
+}
+
+impl Writers {
+    pub fn note(&self, bytes: u64, writer: impl FnOnce() -> Writer) {
+        let samples =
+            (self.written.fetch_add(bytes, Ordering::Relaxed) % SAMPLE_BYTES + bytes) / SAMPLE_BYTES;
+        if samples == 0 {
+            return;
+        }
+        let writer = writer();
+        let sampled = (samples * SAMPLE_BYTES) as f64;
+        let writes = sampled / bytes as f64;
+        let mut volumes = self.current();
+        if let Some(known) = volumes.iter_mut().find(|known| known.is_of(&writer)) {
+            known.bytes += sampled;
+            known.writes += writes;
+        } else {
+            volumes.truncate(WRITERS_MAX - 1);
+            volumes.push(Volume { writer, bytes: sampled, writes, as_of: Instant::now() });
+        }
+    }
+
+    pub fn bytes_of(&self, writer: &Writer) -> u64 {
+        self.current().iter().find(|known| known.is_of(writer)).map_or(0, |known| known.bytes as u64)
+    }
+
+    /// The heaviest first.
+    pub fn list(&self) -> Vec<Volume> {
+        self.current().clone()
+    }
+
+    fn current(&self) -> parking_lot::MutexGuard<'_, Vec<Volume>> {
+        let mut volumes = self.volumes.lock();
+        let now = Instant::now();
+        volumes.iter_mut().for_each(|volume| volume.decay(now));
+        volumes.sort_by(|one, other| other.bytes.total_cmp(&one.bytes));
+        volumes
+    }
+}

@@ -1,0 +1,154 @@
+//! The clients' connections to all listeners of a node. They get only a part of its file descriptors: storage stops without them.
+//!
+//! At the limit, a new connection replaces one of the address that has most, so a client that leaks connections harms only itself.
+
+use std::collections::{BTreeMap, HashMap};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rustix::process::{Resource, getrlimit};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
+
+use crate::limit::network_of;
+
+/// Bounds their memory.
+const CONNECTIONS_MAX: u64 = 16_384;
+/// For storage, peers, audit devices and other systems; three eighths of a lower limit.
+const RESERVED_FILES_MAX: u64 = 4_096;
+/// With a lower limit of open files, the node warns.
+pub const OPEN_FILES_ADVISED: u64 = 4_096;
+/// Connections that were replaced, and are not closed yet.
+const CLOSING_MAX: usize = 32;
+const REPORTED_FOR: Duration = Duration::from_secs(15 * 60);
+
+/// The process's limit.
+pub fn open_files_max() -> u64 {
+    getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
+}
+
+/// How much a client would miss a connection; the least first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Usage {
+    Idle { requests: u64 },
+    Busy,
+}
+
+pub trait Evictable: Send + Sync {
+    fn usage(&self) -> Usage;
+    fn evict(&self);
+}
+
+pub struct Connections {
+    limit: usize,
+    descriptors: Arc<Semaphore>,
+    table: Mutex<Table>,
+}
+
+#[derive(Default)]
+struct Table {
+    /// By their numbers, so the oldest first.
+    by_source: HashMap<IpAddr, BTreeMap<u64, Arc<dyn Evictable>>>,
+    count: usize,
+    next_number: u64,
+    /// When the limit was last reached, and the source with most connections then.
+    crowded: Option<(Instant, IpAddr, usize)>,
+}
+
+/// Counts a connection until it is dropped.
+pub struct Admission {
+    all: Arc<Connections>,
+    source: IpAddr,
+    number: u64,
+    _descriptor: OwnedSemaphorePermit,
+}
+
+impl Connections {
+    pub fn within(open_files: u64) -> Arc<Self> {
+        let limit = (open_files - (open_files / 8 * 3).min(RESERVED_FILES_MAX)).min(CONNECTIONS_MAX) as usize;
+        Arc::new(Self {
+            limit,
+            descriptors: Arc::new(Semaphore::new(limit + CLOSING_MAX)),
+            table: Mutex::default(),
+        })
+    }
+
+    pub fn limit(&self) -> usize {
+        self.limit
+    }
+
+    pub fn count(&self) -> usize {
+        self.table.lock().count
+    }
+
+    /// The source that had most connections, and how many, if the limit was reached lately.
+    pub fn crowded_by(&self) -> Option<(IpAddr, usize)> {
+        self.table.lock().crowded_by()
+    }
+
+    /// Waits until a connection may be accepted.
+    pub async fn descriptor(&self) -> OwnedSemaphorePermit {
+        Arc::clone(&self.descriptors).acquire_owned().await.expect("the semaphore is never closed")
+    }
+
+    /// `None`: there is no room, and its source has most connections and uses them.
+    pub fn admit(
+        self: &Arc<Self>,
+        client: IpAddr,
+        connection: Arc<dyn Evictable>,
+        descriptor: OwnedSemaphorePermit,
+    ) -> Option<Admission> {
+        let source = network_of(client);
+        let mut table = self.table.lock();
+        if table.count >= self.limit {
+            table.evict_for(source)?;
+        }
+        table.count += 1;
+        table.next_number += 1;
+        let number = table.next_number;
+        table.by_source.entry(source).or_default().insert(number, connection);
+        Some(Admission { all: Arc::clone(self), source, number, _descriptor: descriptor })
+    }
+}
+
+impl Table {
+    fn crowded_by(&self) -> Option<(IpAddr, usize)> {
+        self.crowded.filter(|(at, ..)| at.elapsed() < REPORTED_FOR).map(|(_, source, count)| (source, count))
+    }
+
+    fn evict_for(&mut self, newcomer: IpAddr) -> Option<()> {
+        let (&source, open) = self.by_source.iter().max_by_key(|(_, open)| open.len())?;
+        if self.crowded_by().is_none() {
+            tracing::warn!(%source, connections = open.len(), "the limit of connections is reached: closing those of the address that has most");
+        }
+        self.crowded = Some((Instant::now(), source, open.len()));
+        // Behind a load balancer, other clients have the same address. Their connections are reused, or too young to tell.
+        let mut usages = open.iter().map(|(number, connection)| (connection.usage(), *number));
+        let least_of_older = usages.by_ref().take(open.len().div_ceil(2)).min()?;
+        let idle = std::iter::once(least_of_older).chain(usages).find(|(usage, _)| *usage != Usage::Busy);
+        let (usage, number) = idle.unwrap_or(least_of_older);
+        if usage == Usage::Busy && source == newcomer {
+            return None;
+        }
+        self.remove(source, number)?.evict();
+        Some(())
+    }
+
+    fn remove(&mut self, source: IpAddr, number: u64) -> Option<Arc<dyn Evictable>> {
+        let open = self.by_source.get_mut(&source)?;
+        let removed = open.remove(&number)?;
+        if open.is_empty() {
+            self.by_source.remove(&source);
+        }
+        self.count -= 1;
+        Some(removed)
+    }
+}
+
+impl Drop for Admission {
+    fn drop(&mut self) {
+        self.all.table.lock().remove(self.source, self.number);
+    }
+}

@@ -1,0 +1,149 @@
+//! How a member stops taking part with its data, and later sets that aside to become another member.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use conclave_runtime::blocking::run_blocking;
+use conclave_storage::{DirectoryLock, Options, StorageError, durable};
+use tokio::time::Instant;
+
+use super::loss::{Cause, Data, may_rejoin};
+use super::{Bootstrap, Loss, NOT_ASKED_YET, Node, StartError, bind_cluster_port};
+use crate::cluster::Cluster;
+use crate::raft::Rejection;
+
+/// How long requests that are being answered may hold the data of a cluster that the node is no part of any more.
+const PARTING_TIMEOUT: Duration = Duration::from_secs(10);
+const DUPLICATE: &str = "it is a copy of a member that is running, and takes no part. If it is to replace that member, stop the \
+                         original, and restart this node";
+
+impl Node {
+    /// Stops taking part, and keeps the data. The caller is responsible for the readmission of a node that has a loss.
+    pub async fn stand_down(
+        &self,
+        bootstrap: &mut Bootstrap,
+        rejection: Rejection,
+    ) -> Result<Option<Loss>, StartError> {
+        let data_dir = &self.config.data_dir;
+        let node_id = self.tls.peer()?.node_id;
+        let cause = match rejection {
+            Rejection::OlderCopy(_) => Some(Cause::OlderCopy),
+            Rejection::Diverged(_) => Some(Cause::Diverged),
+            Rejection::Duplicate => None,
+        };
+        let loss =
+            cause.map(|cause| Loss::declare(data_dir, node_id, cause, rejection.to_string())).transpose()?;
+        match &loss {
+            Some(loss) => self.set_rejoin_reason(loss.explain(NOT_ASKED_YET)),
+            None => self.note_duplicate(),
+        }
+        if let Some(former) = self.cluster.swap(None) {
+            self.joined.send_replace(false);
+            former.watchers.close();
+            former.stop().await;
+        }
+        bootstrap.storage = Some(Data::Kept(when_released(|| Ok(DirectoryLock::take(data_dir)?)).await?));
+        Ok(loss)
+    }
+
+    /// A duplicate never asks again: it would take the original's place at that one's next restart.
+    pub fn note_duplicate(&self) {
+        tracing::error!("this node does not serve: {DUPLICATE}");
+        self.is_duplicate.store(true, Ordering::Relaxed);
+        self.set_rejoin_reason(DUPLICATE.to_owned());
+    }
+
+    pub fn is_duplicate(&self) -> bool {
+        self.is_duplicate.load(Ordering::Relaxed)
+    }
+
+    /// Notes that this member's data is damaged, so that it rejoins when it is started again. Returns whether it can.
+    pub fn note_damage(&self, reason: String) -> Result<bool, StartError> {
+        let data_dir = &self.config.data_dir;
+        let Some(peer) = self.tls.identity().peer() else { return Ok(false) };
+        if !may_rejoin(data_dir, peer.node_id)? {
+            return Ok(false);
+        }
+        Loss::declare(data_dir, peer.node_id, Cause::Other, reason)?;
+        Ok(true)
+    }
+
+    /// Sets the data aside if a promotion has left this node behind. The caller is responsible for its readmission.
+    ///
+    /// # Errors
+    /// [`StartError`]: the node cannot go on. Its next start completes the step.
+    pub async fn depart(&self) -> Result<Option<Loss>, StartError> {
+        let mut bootstrap = self.lock_bootstrap().await;
+        let Some(former) = self.cluster() else { return Ok(None) };
+        let Some(departure) = former.epochs().departure() else { return Ok(None) };
+        self.set_rejoin_reason(departure.reason());
+        self.cluster.store(None);
+        self.joined.send_replace(false);
+        former.watchers.close();
+        // No operator has asked for this, so a node that one has sealed stays sealed.
+        self.part(&mut bootstrap, former, departure.reason(), &[]).await.map(Some)
+    }
+
+    /// Stops taking part as `former`, sets its data aside and gets ready to be another member.
+    pub(super) async fn part(
+        &self,
+        bootstrap: &mut Bootstrap,
+        former: Arc<Cluster>,
+        reason: String,
+        ended_markers: &[&str],
+    ) -> Result<Loss, StartError> {
+        let data_dir = &self.config.data_dir;
+        // Noted first: from here on nothing of it is opened for Raft again.
+        let loss = Loss::declare(data_dir, former.node_id, Cause::Other, reason)?;
+        former.stop().await;
+        drop(former);
+        self.begin_empty(bootstrap, &loss).await?;
+        for marker in ended_markers {
+            durable::remove(&data_dir.join(marker)).map_err(StartError::Leaving)?;
+        }
+        Ok(loss)
+    }
+
+    /// To be called once a working cluster has admitted this node.
+    pub(super) async fn replace_kept_data(&self, bootstrap: &mut Bootstrap) -> Result<(), StartError> {
+        if !matches!(bootstrap.storage, Some(Data::Kept(_))) {
+            return Ok(());
+        }
+        let data_dir = &self.config.data_dir;
+        let loss = match Loss::pending(data_dir)? {
+            Some(loss) => loss,
+            None => Loss::declare(
+                data_dir,
+                self.tls.peer()?.node_id,
+                Cause::Other,
+                "it has joined anew".to_owned(),
+            )?,
+        };
+        self.is_duplicate.store(false, Ordering::Relaxed);
+        self.begin_empty(bootstrap, &loss).await
+    }
+
+    async fn begin_empty(&self, bootstrap: &mut Bootstrap, loss: &Loss) -> Result<(), StartError> {
+        let data_dir = &self.config.data_dir;
+        *bootstrap = Bootstrap { storage: None, cluster_port: None };
+        when_released(|| loss.set_data_aside(data_dir)).await?;
+        tracing::info!(kept = loss.aside(), reason = loss.reason(), "this node has set its data aside");
+        let options = Options { block_cache_bytes: self.config.block_cache_bytes };
+        bootstrap.storage = Some(Data::open(data_dir, &options)?);
+        bootstrap.cluster_port = Some(bind_cluster_port(&self.config)?);
+        Ok(())
+    }
+}
+
+/// Repeats `attempt` while requests that are still being answered hold the data directory open.
+async fn when_released<T>(attempt: impl Fn() -> Result<T, StartError>) -> Result<T, StartError> {
+    let deadline = Instant::now() + PARTING_TIMEOUT;
+    loop {
+        match run_blocking(&attempt) {
+            Err(StartError::Storage(StorageError::InUse(_))) if Instant::now() < deadline => {}
+            outcome => return outcome,
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}

@@ -1,0 +1,56 @@
+//! The record of the recoveries that a data directory has had ([`crate::recover`]).
+
+use std::io::Write as _;
+use std::path::Path;
+
+use conclave_core::restore::Recovery;
+use conclave_kernel::fields::moment_ms_of;
+use conclave_kernel::time::time_text;
+use conclave_runtime::clock::wall_clock_ms;
+use conclave_storage::durable;
+use serde_json::Value;
+
+/// One line of JSON for each recovery of this directory, the newest last.
+pub const RECOVERIES_FILE: &str = "recoveries.jsonl";
+
+/// Logs this directory's recoveries, when the node starts.
+pub fn log(data_dir: &Path) {
+    let Ok(noted) = std::fs::read_to_string(data_dir.join(RECOVERIES_FILE)) else { return };
+    for recovery in noted.lines() {
+        tracing::warn!(
+            recovery,
+            "this node's cluster was recovered without its quorum: writes may have been lost"
+        );
+    }
+}
+
+/// The ids of the members that recoveries of this directory have left out.
+pub fn excluded_ids(data_dir: &Path) -> Vec<u64> {
+    let recoveries = noted(data_dir).into_iter();
+    let excluded =
+        recoveries.flat_map(|recovery| recovery["excluded"].as_array().cloned().unwrap_or_default());
+    excluded.filter_map(|member| member["node_id"].as_u64()).collect()
+}
+
+/// Where the recoveries of this directory have cut the cluster's history.
+pub fn list(data_dir: &Path) -> Vec<Recovery> {
+    let parse = |noted: &Value| {
+        Some(Recovery { last_index: noted["last_index"].as_u64()?, at_ms: moment_ms_of(&noted["time"])? })
+    };
+    noted(data_dir).iter().filter_map(parse).collect()
+}
+
+fn noted(data_dir: &Path) -> Vec<Value> {
+    let noted = std::fs::read_to_string(data_dir.join(RECOVERIES_FILE)).unwrap_or_default();
+    noted.lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
+}
+
+pub fn note(data_dir: &Path, report: &Value) -> std::io::Result<()> {
+    let mut noted = report.clone();
+    noted["time"] = time_text(wall_clock_ms()).into();
+    let path = data_dir.join(RECOVERIES_FILE);
+    let mut file = std::fs::OpenOptions::new().create(true).append(true).open(&path)?;
+    writeln!(file, "{noted}")?;
+    file.sync_all()?;
+    durable::sync_parent(&path)
+}

@@ -1,0 +1,90 @@
+//! The findings about a node's disks and file descriptors. They block on the disk.
+
+use std::path::Path;
+use std::time::Duration;
+
+use conclave_core::doctor::Finding;
+
+use crate::cluster::Cluster;
+use crate::connections::{OPEN_FILES_ADVISED, open_files_max};
+use crate::disk::{MIB, Space};
+use crate::node::Node;
+use crate::warnings::what_grows;
+
+/// The thresholds of the alert rules that are shipped.
+const FREE_PERCENT_MIN: u64 = 10;
+const TIME_UNTIL_FULL_MIN: Duration = Duration::from_secs(7 * 24 * 3_600);
+
+pub fn examine(node: &Node, cluster: &Cluster) -> Vec<Finding> {
+    let audit = || format!("Audit files take {} MiB", bytes_in(&node.audit().folder().in_use()) / MIB);
+    let data = || {
+        let aside = cluster.files.set_aside.lock().join(", ");
+        let aside = if aside.is_empty() { aside } else { format!(". Old data is kept in {aside}") };
+        format!("{}. {}{aside}", what_grows(cluster), audit())
+    };
+    // The audit folder is measured only if it exists.
+    let findings = [
+        of_disk("data_dir", node.disk.bytes(), node.disk.time_until_full(), data),
+        of_disk("audit_dir", node.audit_disk.bytes(), node.audit_disk.time_until_full(), audit),
+        of_open_files(node),
+    ];
+    findings.into_iter().flatten().collect()
+}
+
+fn of_disk(
+    setting: &str,
+    bytes: Option<(u64, u64)>,
+    time_left: Option<Duration>,
+    content: impl Fn() -> String,
+) -> Option<Finding> {
+    let (free, size) = bytes?;
+    let time_left = time_left.filter(|left| *left < TIME_UNTIL_FULL_MIN);
+    if free >= size / 100 * FREE_PERCENT_MIN && !(Space { free, size }).is_full() && time_left.is_none() {
+        return None;
+    }
+    let trend =
+        time_left.map(|left| format!(", and at this rate is full in {} hours", left.as_secs() / 3_600));
+    let problem = format!(
+        "The disk of {setting} has {} of {} MiB free{}. {}",
+        free / MIB,
+        size / MIB,
+        trend.unwrap_or_default(),
+        content()
+    );
+    Some(Finding::new(
+        "disk",
+        problem,
+        "Free some space, or enlarge the disk: requests are refused when it is full",
+    ))
+}
+
+fn bytes_in(folder: &Path) -> u64 {
+    let files = std::fs::read_dir(folder).into_iter().flatten().flatten();
+    files.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum()
+}
+
+fn of_open_files(node: &Node) -> Option<Finding> {
+    let files = Some(open_files_max()).filter(|files| *files < OPEN_FILES_ADVISED)?;
+    let problem =
+        format!("The node may open only {files} files, so it takes {} connections", node.connections.limit());
+    let remedy =
+        "Raise its hard limit to 65536 (LimitNOFILE in systemd, --ulimit nofile in Docker), and restart it";
+    Some(Finding::new("open-files", problem, remedy))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_disk_is_a_finding_with_less_than_a_tenth_or_a_week_left() {
+        let problem = |free_mib: u64, time_left| {
+            let bytes = Some((free_mib * MIB, 1_000 * MIB));
+            of_disk("data_dir", bytes, time_left, || "It grows".to_owned()).map(|finding| finding.problem)
+        };
+        assert!(of_disk("data_dir", None, None, String::new).is_none());
+        assert_eq!(problem(100, Some(TIME_UNTIL_FULL_MIN)), None);
+        assert_eq!(problem(99, None).unwrap(), "The disk of data_dir has 99 of 1000 MiB free. It grows");
+        assert!(problem(500, Some(TIME_UNTIL_FULL_MIN / 7)).unwrap().contains("is full in 24 hours"));
+    }
+}

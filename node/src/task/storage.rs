@@ -1,0 +1,57 @@
+//! A member's care of its data directory: saves what was deleted by accident, and frees the space of deleted data.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use conclave_storage::reclaim::Reclaimer;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+use crate::cluster::Cluster;
+use crate::node::{Node, aside};
+
+const GUARD_PAUSE: Duration = Duration::from_secs(1);
+const RECLAIM_PAUSE: Duration = Duration::from_secs(4);
+
+pub async fn guard_files(node: Arc<Node>, cluster: Arc<Cluster>) {
+    loop {
+        let (node, cluster) = (Arc::clone(&node), Arc::clone(&cluster));
+        let round = move || {
+            cluster.files.round();
+            restore_identity(&node, &cluster);
+            if let Ok(folders) = aside::folders(&node.config.data_dir) {
+                *cluster.files.set_aside.lock() = folders;
+            }
+        };
+        let _stopping = spawn_blocking(round).await;
+        sleep(GUARD_PAUSE).await;
+    }
+}
+
+/// A node that leaves notes that before it deletes its identity.
+pub fn restore_identity(node: &Node, cluster: &Cluster) {
+    if node.identity.is_complete() || cluster.fence.is_fenced() || node.has_left() {
+        return;
+    }
+    let restored = node.identity.adopt(&node.tls.identity()).map_err(std::io::Error::other);
+    cluster.files.report(restored.map(|()| vec![node.config.data_dir.join("tls")]));
+}
+
+pub async fn reclaim_space(node: Arc<Node>, cluster: Arc<Cluster>) {
+    let mut reclaimer = Reclaimer::default();
+    loop {
+        sleep(RECLAIM_PAUSE).await;
+        let free = node.disk.space().map_or(u64::MAX, |space| space.free);
+        let is_short = cluster.space.own().is_some_and(|own| own.headroom_bytes < own.margin_bytes);
+        let reader = cluster.reader.clone();
+        let round = move || (reclaimer.round(&reader, free, is_short), reclaimer);
+        let Ok((outcome, returned)) = spawn_blocking(round).await else { return };
+        reclaimer = returned;
+        match outcome {
+            // The last snapshot may still link the old files.
+            Ok(true) => cluster.raft().renew_snapshot().await,
+            Ok(false) => {}
+            Err(error) => tracing::warn!(%error, "the space of deleted data could not be freed"),
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! Accidents that hit all nodes at once, or the only one. Where service stops, the tests type what the product has printed.
+
+mod clients;
+mod copies;
+mod files;
+
+use std::path::Path;
+use std::process::Command;
+
+use serde_json::{Value, json};
+
+use super::doctor::Shell;
+use super::harness::{Cluster, eventually};
+
+const SERVING: &[u16] = &[200, 429];
+
+/// Runs a line of the shell in `folder`.
+fn sh(folder: &Path, line: &str) {
+    assert!(Command::new("sh").args(["-ec", line]).current_dir(folder).status().unwrap().success(), "{line}");
+}
+
+/// Replaces `to`.
+fn copy(from: &Path, to: &Path) {
+    sh(Path::new("/"), &format!("rm -rf '{1}'; cp -a '{0}' '{1}'", from.display(), to.display()));
+}
+
+fn shell(cluster: &Cluster, node: usize) -> Shell {
+    Shell::at(cluster, node, &cluster.root_token)
+}
+
+async fn health(cluster: &Cluster, node: usize) -> String {
+    let answer = cluster.try_call(node, "GET", "sys/health", Value::Null, &[]).await;
+    answer.map(|answer| answer.text).unwrap_or_default()
+}
+
+async fn wait_for_reason(cluster: &Cluster, node: usize, text: &str) {
+    eventually(text, async || health(cluster, node).await.contains(text)).await;
+}
+
+/// Gives the key shares to a node that has been started, and waits until it serves.
+pub async fn unseal(cluster: &Cluster, node: usize) {
+    eventually("the node serves", async || {
+        for key in &cluster.unseal_keys {
+            let _not_up_yet = cluster.try_call(node, "PUT", "sys/unseal", json!({ "key": key }), &[]).await;
+        }
+        cluster.health(node).await.is_some_and(|status| SERVING.contains(&status))
+    })
+    .await;
+}
+
+/// Types the command that `doctor` prints for these stopped nodes. Returns the node that it recovers.
+fn recover_as_advised(cluster: &Cluster, nodes: &[usize]) -> usize {
+    let shell = shell(cluster, 0);
+    let flag = |node: &usize| format!("-data-dir={}", cluster.nodes[*node].data_dir.display());
+    let flags: Vec<_> = nodes.iter().map(flag).collect();
+    let report = shell.run(&format!("conclave doctor {}", flags.join(" ")), 2);
+    let command = report.lines().find(|line| line.contains("operator recover")).expect(&report);
+    shell.run(command, 0);
+    *nodes.iter().find(|node| command.contains(&flag(node))).expect(command)
+}
+
+fn folders_aside(cluster: &Cluster, node: usize) -> Vec<String> {
+    conclave_node::node::aside::folders(&cluster.nodes[node].data_dir).unwrap()
+}
+
+/// A secret that was written and a token that was revoked.
+struct Acknowledged {
+    name: String,
+    revoked: String,
+}
+
+impl Acknowledged {
+    async fn write(cluster: &Cluster, name: &str) -> Self {
+        let created = cluster.call(0, "POST", "auth/token/create", json!({})).await.expect(200).json();
+        let revoked = created["auth"]["client_token"].as_str().unwrap().to_owned();
+        cluster.put(0, name, name).await.expect(200);
+        cluster.call(0, "POST", "auth/token/revoke", json!({ "token": revoked })).await.expect(204);
+        Self { name: name.to_owned(), revoked }
+    }
+
+    async fn check(&self, cluster: &Cluster, node: usize) {
+        assert_eq!(cluster.get(node, &self.name).await.as_ref(), Some(&self.name));
+        cluster.call_as(node, &self.revoked, "GET", "auth/token/lookup-self", Value::Null).await.expect(403);
+    }
+}

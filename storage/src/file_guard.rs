@@ -1,0 +1,174 @@
+//! Puts back files that are deleted or emptied while the store is open.
+//!
+//! People free a full disk by deleting or compressing `*.log`, and cleanup jobs remove old files. The process would go on, since it has
+//! them open, and the data would be gone at its next start.
+//!
+//! | file | is saved from |
+//! |---|---|
+//! | a write-ahead log | the memtables, by a flush |
+//! | a table | its open descriptor, unless it was emptied |
+//! | RocksDB's manifest, and small files | a copy in memory |
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, Read as _, Seek as _};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+use std::path::{Path, PathBuf};
+
+use rocksdb::DB;
+
+use crate::durable;
+use crate::torn::write_ahead_logs;
+
+/// Files that are only ever replaced as a whole, with their last content.
+#[derive(Default)]
+pub struct SmallFiles(BTreeMap<PathBuf, Vec<u8>>);
+
+impl SmallFiles {
+    /// Returns the content; none if there never was such a file.
+    pub fn guard(&mut self, path: &Path, restored: &mut Vec<PathBuf>) -> io::Result<&[u8]> {
+        let known = self.0.entry(path.to_owned()).or_default();
+        match durable::read(path)?.filter(|content| !content.is_empty()) {
+            Some(content) => *known = content,
+            None if known.is_empty() => {}
+            None => {
+                restore(path, &mut known.as_slice())?;
+                restored.push(path.to_owned());
+            }
+        }
+        Ok(known)
+    }
+}
+
+/// The files of one RocksDB instance, as of the last look.
+#[derive(Default)]
+pub struct InstanceFiles {
+    folder: PathBuf,
+    small: SmallFiles,
+    tables: BTreeMap<PathBuf, File>,
+    manifest: Option<Manifest>,
+    /// Path, inode and length of the newest write-ahead log.
+    wal: Option<(PathBuf, u64, u64)>,
+}
+
+impl InstanceFiles {
+    /// Restores all but the write-ahead log.
+    pub fn guard(&mut self, db: &DB, restored: &mut Vec<PathBuf>) -> io::Result<()> {
+        if self.folder != db.path() {
+            *self = Self { folder: db.path().to_owned(), ..Self::default() };
+        }
+        let current = self.small.guard(&self.folder.join("CURRENT"), restored)?;
+        let path = self.folder.join(String::from_utf8_lossy(current).trim());
+        let manifest = match &mut self.manifest {
+            Some(known) if known.path == path => known,
+            other => other.insert(Manifest::open(path)?),
+        };
+        manifest.guard(restored)?;
+        self.guard_tables(db, restored)
+    }
+
+    fn guard_tables(&mut self, db: &DB, restored: &mut Vec<PathBuf>) -> io::Result<()> {
+        let live = live_tables(db)?;
+        self.tables.retain(|path, _| live.contains(path));
+        for path in live {
+            let error = match File::open(&path) {
+                Ok(file) => {
+                    self.tables.insert(path, file);
+                    continue;
+                }
+                Err(error) => error,
+            };
+            // A compaction may have ended meanwhile.
+            if !live_tables(db)?.contains(&path) {
+                continue;
+            }
+            let Some(file) = self.tables.get_mut(&path).filter(|_| error.kind() == io::ErrorKind::NotFound)
+            else {
+                return Err(io::Error::other(format!("{}: {error}", path.display())));
+            };
+            file.rewind()?;
+            restore(&path, file)?;
+            restored.push(path);
+        }
+        Ok(())
+    }
+
+    /// Whether the write-ahead log in use has lost its name or content. That holds until a flush has begun another.
+    pub fn has_lost_wal(&mut self) -> io::Result<bool> {
+        let Some(path) = write_ahead_logs(&self.folder)?.pop() else { return Ok(true) };
+        let file = File::open(&path)?;
+        let found = file.metadata()?;
+        let is_replaced = self.wal.as_ref().is_some_and(|(known, inode, length)| {
+            *known == path && (*inode != found.ino() || *length > found.len())
+        });
+        // RocksDB goes on writing at its own offset, so an emptied file is as long as before, and begins with zeros.
+        let mut head = [0; 8];
+        let is_emptied = file.read_at(&mut head, 0)? > 0 && head == [0; 8] && !is_padding(file)?;
+        if is_replaced || is_emptied {
+            return Ok(true);
+        }
+        self.wal = Some((path, found.ino(), found.len()));
+        Ok(false)
+    }
+}
+
+/// A new write-ahead log may be padded before its first write.
+fn is_padding(mut file: File) -> io::Result<bool> {
+    let mut content = Vec::new();
+    file.read_to_end(&mut content)?;
+    Ok(content.iter().all(|byte| *byte == 0))
+}
+
+fn live_tables(db: &DB) -> io::Result<Vec<PathBuf>> {
+    let live = db.live_files().map_err(io::Error::other)?;
+    Ok(live.iter().map(|table| db.path().join(table.name.trim_start_matches('/'))).collect())
+}
+
+/// RocksDB's list of files. RocksDB appends to the file that it has open, so a restored one must be copied again after each change.
+struct Manifest {
+    path: PathBuf,
+    open: File,
+    content: Vec<u8>,
+}
+
+impl Manifest {
+    fn open(path: PathBuf) -> io::Result<Self> {
+        let open = File::options().read(true).write(true).open(&path)?;
+        Ok(Self { path, open, content: Vec::new() })
+    }
+
+    fn guard(&mut self, restored: &mut Vec<PathBuf>) -> io::Result<()> {
+        let open = self.open.metadata()?;
+        if open.len() != self.content.len() as u64 {
+            let mut found = Vec::new();
+            self.open.rewind()?;
+            self.open.read_to_end(&mut found)?;
+            if !found.starts_with(&self.content) {
+                self.open.write_all_at(&self.content, 0)?;
+                self.open.sync_data()?;
+                restored.push(self.path.clone());
+            }
+            self.content.extend_from_slice(found.get(self.content.len()..).unwrap_or_default());
+        }
+        match fs::metadata(&self.path) {
+            Ok(named) if named.ino() == open.ino() || named.len() == self.content.len() as u64 => {
+                return Ok(());
+            }
+            Ok(_) => {}
+            Err(error) if error.kind() == io::ErrorKind::NotFound => restored.push(self.path.clone()),
+            Err(error) => return Err(error),
+        }
+        restore(&self.path, &mut self.content.as_slice())
+    }
+}
+
+/// Writes a file durably, also if its folder is gone.
+fn restore(path: &Path, content: &mut impl io::Read) -> io::Result<()> {
+    path.parent().map_or(Ok(()), fs::create_dir_all)?;
+    let draft = path.with_file_name("restoring");
+    let mut file = File::create(&draft)?;
+    io::copy(content, &mut file)?;
+    file.sync_all()?;
+    fs::rename(draft, path)?;
+    durable::sync_parent(path)
+}

@@ -1,0 +1,120 @@
+//! Gives the space of deleted data back to the disk. RocksDB would wait for further writes, which a full disk does not take.
+//! All of this blocks on the disk.
+
+use std::sync::atomic::Ordering;
+
+use rocksdb::{BottommostLevelCompaction, CompactOptions, DB};
+
+use crate::db::Db;
+use crate::error::StorageError;
+use crate::reader::StateReader;
+use crate::{files, rocks};
+
+const MIB: u64 = 1024 * 1024;
+/// What one compaction writes at most, by RocksDB's sizes of levels and files.
+const STATE_COMPACTION_BYTES_MAX: u64 = 768 * MIB;
+const LOG_COMPACTION_BYTES_MAX: u64 = 256 * MIB;
+/// The same for a compaction that was asked for.
+const MANUAL_COMPACTION_BYTES_MAX: u64 = 1600 * MIB;
+/// With fewer bytes deleted or appended from one round to the next, a purge or a burst of writes is over.
+const QUIET_BYTES: u64 = MIB / 4;
+/// Flushes of an idle log make small files that do not overlap, so RocksDB never merges them. Each takes a descriptor.
+const SMALL_FILES_MAX: usize = 16;
+
+/// Remembers the counts of the last round.
+#[derive(Default)]
+pub struct Reclaimer {
+    deleted: u64,
+    appended: u64,
+    /// The bytes of the log's entries when it was last compacted.
+    log_compacted_at: u64,
+    /// What was deleted before this process started is not counted.
+    has_compacted_state: bool,
+}
+
+impl Reclaimer {
+    /// To be called every few seconds. `is_short`: even a little space is worth the work. Returns whether the state was compacted.
+    pub fn round(
+        &mut self,
+        reader: &StateReader,
+        free_bytes: u64,
+        is_short: bool,
+    ) -> Result<bool, StorageError> {
+        // It rewrites all that stays.
+        let is_due = |garbage: u64, live: u64| {
+            let worthwhile = if is_short { (live / 100).max(MIB) } else { (live / 10).max(8 * MIB) };
+            garbage >= worthwhile && has_room(live.saturating_sub(garbage), free_bytes)
+        };
+        self.reclaim_log(reader, free_bytes, is_due)?;
+        let state = reader.shared().state();
+        let deleted = state.deleted_bytes.load(Ordering::Relaxed);
+        let is_quiet = deleted.abs_diff(std::mem::replace(&mut self.deleted, deleted)) < QUIET_BYTES;
+        let live = reader.state_files_bytes();
+        let is_unknown = is_short && !self.has_compacted_state && has_room(live, free_bytes);
+        if !is_quiet || !(is_unknown || is_due(deleted, live)) {
+            return Ok(false);
+        }
+        compact(state.db(), &rocks::STATE_FAMILIES)?;
+        state.deleted_bytes.fetch_sub(deleted, Ordering::Relaxed);
+        self.has_compacted_state = true;
+        Ok(true)
+    }
+
+    fn reclaim_log(
+        &mut self,
+        reader: &StateReader,
+        free_bytes: u64,
+        is_due: impl Fn(u64, u64) -> bool,
+    ) -> Result<(), StorageError> {
+        let log = &*reader.shared().log;
+        let Db::Rocks(rocks) = log else { return Ok(()) };
+        let appended = reader.log_size().appended_bytes();
+        let is_quiet = appended - std::mem::replace(&mut self.appended, appended) < QUIET_BYTES;
+        let sizes = table_sizes(rocks)?;
+        let live: u64 = sizes.iter().sum();
+        let needed = reader.log_size().bytes();
+        // After a start, old entries look like garbage, since only the newest are counted.
+        let has_garbage =
+            needed.abs_diff(self.log_compacted_at) >= MIB && is_due(live.saturating_sub(needed), live);
+        let is_scattered = sizes.iter().filter(|size| **size < MIB).count() > SMALL_FILES_MAX;
+        if is_quiet && (has_garbage || (is_scattered && has_room(live, free_bytes))) {
+            compact(log, &rocks::LOG_FAMILIES)?;
+            self.log_compacted_at = needed;
+        }
+        Ok(())
+    }
+}
+
+fn has_room(rewritten_bytes: u64, free_bytes: u64) -> bool {
+    rewritten_bytes.min(MANUAL_COMPACTION_BYTES_MAX) + rocks::RECORDS_MEMTABLE_BYTES as u64 <= free_bytes
+}
+
+fn compact(db: &Db, families: &[&'static str]) -> Result<(), StorageError> {
+    let Db::Rocks(rocks) = db else { return Ok(()) };
+    db.flush(families)?;
+    let mut options = CompactOptions::default();
+    options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
+    for family in families.iter().filter_map(|name| rocks.cf_handle(name)) {
+        rocks.compact_range_cf_opt(family, None::<&[u8]>, None::<&[u8]>, &options);
+    }
+    Ok(())
+}
+
+fn table_sizes(db: &DB) -> Result<Vec<u64>, StorageError> {
+    Ok(db.live_files()?.iter().map(|table| table.size as u64).collect())
+}
+
+/// The free space that compactions may need for a moment, beyond what those under way have taken.
+pub fn compaction_bytes(reader: &StateReader) -> Result<u64, StorageError> {
+    let state = reader.shared().state();
+    let mut needed = 0;
+    for (db, most) in
+        [(state.db(), STATE_COMPACTION_BYTES_MAX), (&*reader.shared().log, LOG_COMPACTION_BYTES_MAX)]
+    {
+        let Db::Rocks(db) = db else { continue };
+        let live: u64 = table_sizes(db)?.iter().sum();
+        let taken = files::bytes_below(db.path(), "sst").saturating_sub(live);
+        needed += live.min(most).saturating_sub(taken);
+    }
+    Ok(needed)
+}

@@ -1,0 +1,109 @@
+//! Makes a working copy of a stopped node's data, as complete as its files allow.
+//!
+//! Opening RocksDB discards what it cannot use, for example a write-ahead log that somebody could still uncompress. So the original is
+//! never opened. The copy shares its tables, and takes little space.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use rocksdb::Cache;
+
+use crate::db::Backing;
+use crate::error::StorageError;
+use crate::files::{self, DirectoryLock};
+use crate::install::StateFolder;
+use crate::log_store::LogStore;
+use crate::manifest::is_immutable;
+use crate::store::{EPOCH_FILE, Opened, Options, Store};
+use crate::{format, high_water};
+
+#[derive(Clone, Copy)]
+enum Repair {
+    /// Makes an empty log that goes on after the state.
+    RebuildLog,
+    /// Applies the log anew, if it reaches back to its first entry.
+    RebuildState,
+    /// Takes both as they are, although the log has lost its end.
+    AcceptLoss,
+}
+
+/// Opens a copy of `source` in the folder `copy`. Also returns the damage, if the copy had to be repaired.
+///
+/// # Errors
+/// The damage, if no repair helps. Or the disk's error.
+pub fn open_copy(source: &Path, copy: &Path) -> Result<(Opened, Option<String>), StorageError> {
+    let damage = match attempt(source, copy, None) {
+        Ok(opened) => return Ok((opened, None)),
+        Err(error) if error.is_damage() || matches!(error, StorageError::Format { .. }) => error,
+        Err(error) => return Err(error),
+    };
+    let damage = match damage {
+        StorageError::Damaged(what) => what,
+        other => other.to_string(),
+    };
+    let damage = damage.replace(&*copy.to_string_lossy(), &source.to_string_lossy());
+    let mut best = None;
+    for repair in [Repair::RebuildLog, Repair::RebuildState, Repair::AcceptLoss] {
+        match attempt(source, copy, Some(repair)).map(|opened| opened.log.last()) {
+            Ok(Some(last)) if best.is_none_or(|(known, _)| known <= last) => best = Some((last, repair)),
+            Err(error) if !error.is_damage() => return Err(error),
+            Ok(_) | Err(_) => {}
+        }
+    }
+    let Some((_, repair)) = best else { return Err(StorageError::Damaged(damage)) };
+    Ok((attempt(source, copy, Some(repair))?, Some(damage)))
+}
+
+fn attempt(source: &Path, copy: &Path, repair: Option<Repair>) -> Result<Opened, StorageError> {
+    files::remove_all(copy)?;
+    files::create_directory(copy)?;
+    for name in [format::FILE, "log", "state", "snapshots", EPOCH_FILE] {
+        copy_tree(&source.join(name), &copy.join(name))?;
+    }
+    if let Some(repair) = repair {
+        apply(repair, copy)?;
+    }
+    let opened = Store::open(copy, &Options::default())?;
+    opened.reader.scrub()?;
+    Ok(opened)
+}
+
+fn apply(repair: Repair, copy: &Path) -> Result<(), StorageError> {
+    if !matches!(format::of(copy), Ok(Some(_))) {
+        format::begin(copy)?;
+    }
+    let backing = Backing::Rocks(Cache::new_lru_cache(0));
+    let states = StateFolder::new(copy.join("state"), backing.clone());
+    states.repair_pointer()?;
+    files::remove_all(&copy.join("snapshots"))?;
+    files::remove_all(&copy.join("log").join(high_water::FILE))?;
+    match repair {
+        Repair::AcceptLoss => Ok(()),
+        Repair::RebuildState => {
+            files::remove_all(&copy.join("state"))?;
+            states.open(true).map(drop)
+        }
+        Repair::RebuildLog => {
+            let applied = states.open(false)?.progress()?.last_applied;
+            let applied = applied.ok_or_else(|| StorageError::damaged("the state is empty"))?;
+            files::remove_all(&copy.join("log"))?;
+            let db = Arc::new(backing.open_log(&copy.join("log"), true)?);
+            LogStore::open(db, Arc::new(DirectoryLock::take(copy)?))?.begin_after(applied)
+        }
+    }
+}
+
+fn copy_tree(from: &Path, to: &Path) -> Result<(), StorageError> {
+    if from.is_dir() {
+        files::create_directory(to)?;
+        for name in files::names_in(from)? {
+            copy_tree(&from.join(&name), &to.join(&name))?;
+        }
+        return files::sync_directory(to);
+    }
+    match from.file_name().filter(|_| from.exists()) {
+        Some(name) if is_immutable(&name.to_string_lossy()) => files::link_or_copy(from, to),
+        Some(_) => files::copy(from, to),
+        None => Ok(()),
+    }
+}

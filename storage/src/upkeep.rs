@@ -1,0 +1,128 @@
+//! Keeps the data of an open store safe from the loss of files: restores them ([`crate::file_guard`]), and flushes the log when it is idle
+//! and at a stop, so that its write-ahead log seldom holds the only copy of a write. All of this blocks on the disk.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use crate::db::Db;
+use crate::file_guard::{InstanceFiles, SmallFiles};
+use crate::reader::StateReader;
+use crate::store::EPOCH_FILE;
+use crate::{files, format, high_water, install, rocks, torn};
+
+/// Rounds without a write after which the log is idle. A round is a second.
+const IDLE_ROUNDS: u32 = 10;
+/// Rounds between two flushes of an idle log, at least: each makes files that must be merged.
+const FLUSH_ROUNDS_MIN: u32 = 60;
+/// A record that nothing reads: RocksDB does not flush empty memtables, and would keep its write-ahead log.
+const FLUSH_KEY: &[u8] = b"flush";
+
+pub struct Upkeep {
+    reader: StateReader,
+    small_paths: Vec<PathBuf>,
+    small: SmallFiles,
+    log: InstanceFiles,
+    state: InstanceFiles,
+    /// The log's sequence number in the last round, and at its last flush.
+    seen: u64,
+    flushed: u64,
+    idle_rounds: u32,
+    rounds_until_flush: u32,
+}
+
+impl Upkeep {
+    /// `also`: other small files of the directory, which are never removed while the store is open.
+    pub fn new(reader: StateReader, directory: &Path, also: &[&str]) -> Self {
+        let names = [format::FILE, EPOCH_FILE].into_iter().chain(also.iter().copied());
+        let mut small_paths: Vec<_> = names.map(|name| directory.join(name)).collect();
+        small_paths.push(directory.join("state").join(install::POINTER_NAME));
+        Self {
+            reader,
+            small_paths,
+            small: SmallFiles::default(),
+            log: InstanceFiles::default(),
+            state: InstanceFiles::default(),
+            seen: 0,
+            flushed: 0,
+            idle_rounds: 0,
+            rounds_until_flush: 0,
+        }
+    }
+
+    /// To be called once a second. Returns the files that were lost, and whose data is safe again.
+    ///
+    /// `has_room`: a flush that finds the disk full stops the store, so it is then made only to save data.
+    pub fn round(&mut self, has_room: bool) -> io::Result<Vec<PathBuf>> {
+        let log = &*self.reader.shared().log;
+        let Db::Rocks(rocks) = log else { return Ok(Vec::new()) };
+        let sequence = log.last_sequence();
+        self.idle_rounds = self.idle_rounds.saturating_add(1);
+        self.rounds_until_flush = self.rounds_until_flush.saturating_sub(1);
+        if std::mem::replace(&mut self.seen, sequence) != sequence {
+            self.idle_rounds = 0;
+            let _deleted_or_failing = files::sync_file(&rocks.path().join(high_water::FILE));
+        }
+        let mut restored = self.guard()?;
+        if has_room
+            && self.flushed != sequence
+            && self.idle_rounds >= IDLE_ROUNDS
+            && self.rounds_until_flush == 0
+        {
+            self.reader.shared().log.flush(&rocks::LOG_FAMILIES)?;
+            self.flushed = sequence;
+            self.rounds_until_flush = FLUSH_ROUNDS_MIN;
+            restored.extend(self.guard()?);
+        }
+        Ok(restored)
+    }
+
+    /// As [`Upkeep::round`], after the last write. No data is in a write-ahead log afterwards, and compactions have ended.
+    pub fn close(mut self, has_room: bool) -> io::Result<Vec<PathBuf>> {
+        let mut restored = self.guard()?;
+        let state = self.reader.shared().state();
+        let log = &*self.reader.shared().log;
+        for (db, families) in [(log, &rocks::LOG_FAMILIES[..]), (state.db(), &rocks::STATE_FAMILIES)] {
+            let Db::Rocks(rocks) = db else { continue };
+            if has_room {
+                db.flush(families)?;
+            }
+            rocks.cancel_all_background_work(true);
+        }
+        restored.extend(self.guard()?);
+        Ok(restored)
+    }
+
+    /// Saves all that it can before it reports an error.
+    fn guard(&mut self) -> io::Result<Vec<PathBuf>> {
+        let mut restored = Vec::new();
+        let shared = self.reader.shared();
+        let mut outcome = guard_instance(&mut self.log, &shared.log, &rocks::LOG_FAMILIES, &mut restored);
+        let state = shared.state();
+        outcome =
+            outcome.and(guard_instance(&mut self.state, state.db(), &rocks::STATE_FAMILIES, &mut restored));
+        for path in &self.small_paths {
+            outcome = outcome.and(self.small.guard(path, &mut restored).map(drop));
+        }
+        outcome.map(|()| restored)
+    }
+}
+
+fn guard_instance(
+    files: &mut InstanceFiles,
+    db: &Db,
+    families: &[&'static str],
+    restored: &mut Vec<PathBuf>,
+) -> io::Result<()> {
+    let Db::Rocks(rocks) = db else { return Ok(()) };
+    let outcome = files.guard(rocks, restored);
+    if !files.has_lost_wal()? {
+        return outcome;
+    }
+    let mut changes = db.changes();
+    changes.put_log_data(&torn::mark(0));
+    changes.put(db.family(rocks::META), FLUSH_KEY, []);
+    db.write(changes)?;
+    db.flush(families)?;
+    restored.push(rocks.path().join("*.log"));
+    files.guard(rocks, restored)
+}
