@@ -133,6 +133,14 @@ groups:
           summary: "{{ $labels.instance }}: {{ $value | humanizePercentage }} of the disk is free"
           description: "The cluster refuses writes before its disks are full. conclave doctor names what grows."
 
+      - alert: ConclaveDiskFillsUp
+        expr: predict_linear(conclave_disk_free_bytes[1d], 7 * 86400) < 0
+        for: 6h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: at this rate the disk is full within a week"
+          description: "conclave doctor names what grows."
+
       - alert: ConclaveWritesRefused
         expr: max by (job, code) (conclave_warning{code="no-space"}) == 1
         labels: {severity: critical}
@@ -141,7 +149,7 @@ groups:
           description: "Reads, logins and deletions go on. conclave doctor names what grows."
 
       - alert: ConclaveDataAtRisk
-        expr: max by (job, code) (conclave_warning{code=~"diverged|files-deleted|node-copy"}) == 1
+        expr: max by (job, code) (conclave_warning{code=~"diverged|files-deleted|node-copy|clock-jump|lost-writes"}) == 1
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }}: a node's data is at risk ({{ $labels.code }})"

@@ -512,3 +512,18 @@ tests:
             exp_annotations:
               summary: "conclave: a client floods a node (connections)"
               description: "conclave doctor names its address."
+
+  - name: a disk that fills slowly
+    interval: 5m
+    input_series:
+      - {series: 'conclave_disk_free_bytes{job="conclave", instance="n1"}', values: 10000-10x100}
+      - {series: 'conclave_disk_free_bytes{job="conclave", instance="n2"}', values: 10000-1x100}
+    alert_rule_test:
+      - {eval_time: 1h, alertname: ConclaveDiskFillsUp}
+      - eval_time: 7h
+        alertname: ConclaveDiskFillsUp
+        exp_alerts:
+          - exp_labels: {severity: warning, job: conclave, instance: n1}
+            exp_annotations:
+              summary: "n1: at this rate the disk is full within a week"
+              description: "conclave doctor names what grows."

@@ -1,5 +1,6 @@
 //! The running Raft node of a member: its replica, its peers, and how to read, propose and find the leader.
 
+pub mod clock;
 pub mod contacts;
 pub mod cuts;
 pub mod files;
@@ -49,8 +50,9 @@ use crate::fault::Faults;
 use crate::identity::{ClusterId, IdentityError, LiveTls, certificate_der};
 use crate::raft::follower_lease::decision_time_ms;
 use crate::raft::{
-    Deadlines, Environment, Fence, Member, Membership, PeerBook, PeerError, Peers, ProposeError, Proposer,
-    RaftError, RaftNode, RaftNodeConfig, ReadIndexError, ReadIndexService, Role, WallClock, system_clock,
+    Deadlines, Environment, Fence, JumpLimit, Member, Membership, PeerBook, PeerError, Peers, ProposeError,
+    Proposer, RaftError, RaftNode, RaftNodeConfig, ReadIndexError, ReadIndexService, Role, WallClock,
+    system_clock,
 };
 use crate::seal::{SealState, Unsealed};
 use crate::version::VERSION;
@@ -97,6 +99,8 @@ pub struct Cluster {
     pub writers: writers::Writers,
     /// The members whose state differed from this node's when they were last compared.
     pub differing: parking_lot::Mutex<std::collections::BTreeSet<u64>>,
+    /// As it was last read from the state.
+    pub clock_jump: parking_lot::Mutex<Option<clock::RecordedJump>>,
     faults: Faults,
     format: format::AdoptedFormat,
     proposer: Proposer,
@@ -117,6 +121,10 @@ impl Cluster {
     ) -> Result<Arc<Self>, RaftError> {
         let peer = tls.peer()?;
         let mut options = config.raft_options();
+        options.clock_jump_limit = config.max_clock_jump.map(|max| JumpLimit {
+            max_ms: u64::try_from(max.as_millis()).unwrap_or(u64::MAX),
+            applies_at_start: clock::RecordedJump::is_kept(&storage.reader),
+        });
         if let Some(given) = &environment {
             options.entries_kept = given.entries_kept;
         }
@@ -145,7 +153,8 @@ impl Cluster {
             space: space::SpaceLimits::default(),
             writers: writers::Writers::default(),
             differing: parking_lot::Mutex::default(),
-            format: format::AdoptedFormat::load(&config.data_dir),
+            clock_jump: parking_lot::Mutex::default(),
+            format: format::AdoptedFormat::load(&config.data_dir, config.max_storage_format),
             cluster_id: peer.cluster_id,
             node_id: peer.node_id,
             reader: raft.reader().clone(),
@@ -239,7 +248,10 @@ impl Cluster {
 
     /// As [`Cluster::optimistic_now`], at the time of a read point.
     pub fn optimistic_at<T>(&self, at_ms: Option<u64>, read: impl Fn(&dyn View, u64) -> T) -> T {
-        self.reader.read_optimistic(|view| read(&self.replica(view), self.time_at(at_ms, view.time_ms())))
+        self.reader.read_optimistic(|view| {
+            let replica = Replica { has_own_time: at_ms.is_some(), ..self.replica(view) };
+            read(&replica, self.time_at(at_ms, view.time_ms()))
+        })
     }
 
     /// The later of the read index's time and the state's. A leader that has not applied its whole log yet
@@ -254,6 +266,8 @@ impl Cluster {
             view,
             faults: &self.faults,
             seal: &self.seal,
+            clock: self.raft.clock(),
+            has_own_time: false,
             format: self.format.get(),
             slot: Cell::new(None),
         }
@@ -550,7 +564,7 @@ impl Cluster {
             heavy_callers: self.heavy_callers_of(self.node_id),
             wall_clock_ms: (self.wall_clock)(),
             contacts: self.contacts.to_report(),
-            storage_format: *conclave_storage::format::READ.end(),
+            storage_format: self.format.target(),
             adopted_format: self.format.get(),
             reasons: self.own_reasons(),
             sync_latency_us: Some(self.sync_latency().as_micros() as u64),

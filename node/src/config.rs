@@ -90,6 +90,8 @@ pub struct Config {
     pub stale_max: Duration,
     /// The same for reads that name no consistency. Zero: they are never stale.
     pub stale_fallback: Duration,
+    pub max_clock_jump: Option<Duration>,
+    pub max_storage_format: Option<u32>,
     pub read_proof: ReadProof,
     /// The metrics need no token, at any listener.
     pub unauthenticated_metrics_access: bool,
@@ -295,6 +297,8 @@ impl Config {
             request_wait: Duration::from_millis(settings.request_wait_ms.unwrap_or(REQUEST_WAIT_MS)),
             is_request_wait_set: settings.request_wait_ms.is_some(),
             stale_max: Duration::from_secs(settings.stale_max_s.unwrap_or(STALE_MAX_S)),
+            max_clock_jump: max_clock_jump(settings.max_clock_jump_s)?,
+            max_storage_format: settings.max_storage_format,
             stale_fallback: Duration::from_secs(settings.stale_fallback_s.unwrap_or_default()),
             read_proof: settings.read_proof.unwrap_or_default(),
             unauthenticated_metrics_access: settings.unauthenticated_metrics_access.unwrap_or(false),
@@ -428,6 +432,15 @@ pub fn is_node_name(name: &str) -> bool {
 /// Whether `zone` is the name of a zone, or empty for none.
 pub fn is_zone(zone: &str) -> bool {
     zone.is_empty() || is_node_name(zone)
+}
+
+fn max_clock_jump(seconds: Option<u64>) -> Result<Option<Duration>, ConfigError> {
+    // The default lets a cluster be off for a weekend.
+    match seconds.unwrap_or(3 * 86_400) {
+        0 => Ok(None),
+        1..3_600 => Err(fault("max_clock_jump_s must be at least 3600, or 0 for no limit")),
+        seconds => Ok(Some(Duration::from_secs(seconds))),
+    }
 }
 
 fn suffrage(non_voter: bool, spare: bool) -> Result<Suffrage, ConfigError> {

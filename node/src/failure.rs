@@ -12,7 +12,8 @@ const NOT_ALLOWED: &str = "the token's policies do not allow this";
 const NO_SPACE: &str = "Nothing was changed. Enlarge the disks, or delete data and purge it from the trash: 'conclave doctor' \
                         names what grows";
 const UNRECORDED: &str = "no required audit device of this node accepts records, so nothing was done: see the node's log, or use \
-                          another node. If a device is gone for good, restart one node with --audit-file=audit.log, and run \
+                          another node. If its disk is full, free some space. If a collector is gone for good, \
+                          restart one node with --audit-file=audit.log, and run \
                           'conclave audit disable NAME' at that node";
 /// Status of a node that was removed from its cluster, as Vault's clients know it.
 pub const STATUS_REMOVED: u16 = conclave_proto::wire::STATUS_REMOVED;

@@ -4,6 +4,7 @@
 
 use std::ffi::OsString;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
 
 use clap::Parser as _;
 use conclave_cli::OwnNode;
@@ -22,10 +23,13 @@ use crate::formation::transport::Http;
 use crate::identity::IdentityStore;
 use crate::service::sys::handshake::send;
 use crate::service::sys::root_recovery::{
-    CHALLENGE_PATH, CONTEXT, Challenge, Proof, ProofKey, Recovered, TOKEN_PATH,
+    CHALLENGE_PATH, CONTEXT, Challenge, PROMOTION_PATH, Proof, ProofKey, Recovered, TOKEN_PATH,
+    promotion_text,
 };
 
-/// Returns the token, its accessor and its lifetime.
+const PROMOTION_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Returns the token, its accessor and its lifetime; or the report of the promotion.
 ///
 /// # Errors
 /// An error message.
@@ -51,6 +55,15 @@ pub fn run(own: &OwnNode) -> Result<Value, String> {
 async fn recover(own: &OwnNode, config: &Config, of_data: &ProofKey) -> Result<Value, String> {
     let (node, Challenge { nonce, offers }) = fetch_challenge(own, config, of_data).await?;
     let key = of_data.and_seal(&unwrap(&config.seals, &offers).await?);
+    if let Some(mut request) = own.promotion.clone() {
+        let proof = key.prove(&promotion_text(&request), nonce);
+        request.insert("proof".to_owned(), json!(proof));
+        let body = Some(json!(request).to_string().into_bytes());
+        let answer: Result<Value, _> = send(&Http, &node, PROMOTION_PATH, body, PROMOTION_TIMEOUT).await;
+        return answer
+            .map(|mut answer| answer["data"].take())
+            .map_err(|reason| format!("{}: {reason}", node.url()));
+    }
     let recovered: Recovered = post(&node, TOKEN_PATH, &key.prove(TOKEN_PATH, nonce)).await?;
     let token = key.decrypt(&recovered).ok_or("the answer is not that of the node")?;
     Ok(json!({ "token": token, "accessor": recovered.accessor, "ttl": recovered.ttl }))
@@ -65,19 +78,20 @@ async fn fetch_challenge(
     let mut addresses = if own.tries_listener { listener_urls(config) } else { Vec::new() };
     addresses.extend(own.addresses.iter().cloned());
     addresses.dedup();
+    let purpose = if own.promotion.is_some() { PROMOTION_PATH } else { CHALLENGE_PATH };
     let mut reasons = String::new();
     for address in addresses {
         let mut node = Target::at(&address).map_err(|error| format!("-address: {error}"))?;
         node.tls.certificate = own.client_cert.clone().map(Pem::File);
         node.tls.key = own.client_key.clone().map(Pem::File);
-        match post(&node, CHALLENGE_PATH, &of_data.prove(CHALLENGE_PATH, random_text())).await {
+        match post(&node, CHALLENGE_PATH, &of_data.prove(purpose, random_text())).await {
             Ok(challenge) => return Ok((node, challenge)),
             Err(reason) => reasons.push_str(&format!("{reason}\n")),
         }
     }
     Err(format!(
-        "{reasons}No token was made. The node of {} itself must answer (see -address), run this release, be \
-         unsealed, and have a majority",
+        "{reasons}Nothing was changed. The node of {} itself must answer (see -address), run this release, be \
+         unsealed, and for a root token have a majority",
         config.data_dir.display()
     ))
 }
@@ -119,6 +133,6 @@ async fn unwrap(seals: &[Seal], offers: &[Offer]) -> Result<Secret<[u8; 32]>, St
         }
     }
     Err(format!(
-        "{reasons}No token was made. Give this command the node's -config or -seal-key-file, and its variables"
+        "{reasons}Nothing was changed. Give this command the node's -config or -seal-key-file, and its variables"
     ))
 }

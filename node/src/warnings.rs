@@ -2,15 +2,19 @@
 //! `doctor` has the names and the remedy.
 
 use conclave_core::doctor::{Finding, quoted};
+use conclave_kernel::time::time_text;
 
 use crate::cluster::Cluster;
+use crate::cluster::clock::ACCEPT_COMMAND;
 use crate::cluster::writers::Volume;
 use crate::disk::MIB;
 use crate::node::Node;
-use crate::node::aside::DIVERGED_PREFIX;
+use crate::node::aside::{DIVERGED_PREFIX, SUPERSEDED_PREFIX};
 
 /// Recent logins from one address at one mount that are a flood: about 3 a second for an hour, or all at once.
 const LOGINS_MAX: f64 = 3_000.0;
+/// How far the cluster's time may be ahead of the clocks.
+const AHEAD_MS_MAX: u64 = 10 * 60 * 1_000;
 
 pub struct Warning {
     /// Also that of its findings.
@@ -30,7 +34,7 @@ impl Warning {
     }
 }
 
-pub const ALL: [Warning; 6] = [
+pub const ALL: [Warning; 9] = [
     Warning {
         code: "no-space",
         summary: "the cluster refuses some writes for lack of disk space",
@@ -57,6 +61,17 @@ pub const ALL: [Warning; 6] = [
         find: of_connections,
     },
     Warning { code: "login-flood", summary: "one client logs in again and again", find: of_logins },
+    Warning {
+        code: "clock-jump",
+        summary: "the cluster's time and the clocks are or were far apart",
+        find: of_clocks,
+    },
+    Warning {
+        code: "lost-writes",
+        summary: "this node keeps writes that a promotion may have lost",
+        find: of_superseded_data,
+    },
+    Warning { code: "dns", summary: "this node cannot resolve the name of a member", find: of_names },
 ];
 
 fn finding(problem: String, remedy: &str) -> Finding {
@@ -124,7 +139,8 @@ fn of_divergence(_: &Node, cluster: &Cluster) -> Vec<Finding> {
     let mut findings = Vec::new();
     for folder in cluster.files.set_aside.lock().iter().filter(|folder| folder.starts_with(DIVERGED_PREFIX)) {
         let problem = format!(
-            "The node's data contradicted its cluster's. It is kept in {folder}, and may have the only copy of some writes"
+            "The node's data contradicted its cluster's. It is kept in {folder}, and may have the only copy of some writes and \
+             revocations: what was revoked there works again"
         );
         let remedy = "To read it, copy the data directory to a machine without a network, run this there, and start that node. Then \
                       delete the folder";
@@ -184,4 +200,67 @@ fn of_connections(node: &Node, _: &Cluster) -> Vec<Finding> {
         "The node has reached its limit of {limit} connections, and closes those of {address}, which had {count}"
     );
     vec![finding(problem, "Let that client reuse or close its connections")]
+}
+
+fn of_clocks(_: &Node, cluster: &Cluster) -> Vec<Finding> {
+    if !cluster.knows_time() {
+        return Vec::new();
+    }
+    if let Some(ahead_ms) = cluster.clocks_ahead_ms() {
+        let problem = format!(
+            "The clocks are {} ahead of the cluster's time: they are wrong, or all nodes were off. Nothing was purged by them yet",
+            rounded(ahead_ms)
+        );
+        let remedy = "If they are wrong, set them now: that repairs everything. Only if they are right, accept them. That cannot be \
+                      undone, and happens by itself within a day";
+        return vec![finding(problem, remedy).with_command(ACCEPT_COMMAND)];
+    }
+    let now_ms = cluster.now_ms();
+    let behind_ms = now_ms.saturating_sub(cluster.agreed_ms(now_ms));
+    if behind_ms > AHEAD_MS_MAX {
+        let problem = format!(
+            "The cluster's time is {} ahead of the clocks, and so are the dates that it shows",
+            rounded(behind_ms)
+        );
+        let remedy = "If the clocks are wrong, set them. Otherwise it runs slower until it is right, which takes five times as long";
+        return vec![finding(problem, remedy)];
+    }
+    let Some(jump) = *cluster.clock_jump.lock() else { return Vec::new() };
+    let Some(ended_ms) = jump.ended_ms else { return Vec::new() };
+    let problem = format!(
+        "The clocks were {} ahead until {}. The cluster's time did not follow, and nothing was purged",
+        rounded(jump.ahead_ms),
+        time_text(ended_ms)
+    );
+    let remedy = "Check the time servers, and the dates of certificates that were issued meanwhile. Then clear this finding";
+    vec![finding(problem, remedy).with_command(ACCEPT_COMMAND)]
+}
+
+fn rounded(duration_ms: u64) -> String {
+    match (duration_ms + 30_000) / 60_000 {
+        minutes @ ..120 => format!("{minutes} minutes"),
+        minutes @ 120..2_880 => format!("{} hours", minutes / 60),
+        minutes => format!("{} days", minutes / 1_440),
+    }
+}
+
+fn of_superseded_data(_: &Node, cluster: &Cluster) -> Vec<Finding> {
+    if !cluster.files.set_aside.lock().iter().any(|folder| folder.starts_with(SUPERSEDED_PREFIX)) {
+        return Vec::new();
+    }
+    let problem = "The node keeps its data from before another site was promoted, which may have lost writes and revocations";
+    let remedy = "Fetch or repeat what you need, and then delete the data with -drop";
+    vec![finding(problem.to_owned(), remedy).with_command("conclave operator site lost")]
+}
+
+fn of_names(_: &Node, cluster: &Cluster) -> Vec<Finding> {
+    let names = cluster.book.names();
+    let addresses = cluster.members().into_iter().map(|member| member.node.cluster_addr);
+    let describe = |address| {
+        let problem = format!(
+            "The name in {address} cannot be resolved, so that member is lost if its IP address changes"
+        );
+        finding(problem, "Repair the name server, or the member's DNS record")
+    };
+    addresses.filter(|address| names.is_failing(address)).map(describe).collect()
 }

@@ -68,6 +68,11 @@ fn taking_away_the_last_administrator_is_warned_of() {
 }
 
 #[test]
+fn a_nodes_data_and_seal_allow_a_promotion() {
+    Basic.run_alone("owners.py promoted");
+}
+
+#[test]
 fn a_nodes_data_and_seal_give_a_root_token_and_less_does_not() {
     Basic.run_alone("owners.py recovered");
 }

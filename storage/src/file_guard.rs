@@ -49,6 +49,8 @@ pub struct InstanceFiles {
     manifest: Option<Manifest>,
     /// Path, inode and length of the newest write-ahead log.
     wal: Option<(PathBuf, u64, u64)>,
+    /// When the inode of `CURRENT` last changed.
+    touched: Option<(i64, i64)>,
 }
 
 impl InstanceFiles {
@@ -59,8 +61,16 @@ impl InstanceFiles {
         }
         let current = self.small.guard(&self.folder.join("CURRENT"), restored)?;
         let path = self.folder.join(String::from_utf8_lossy(current).trim());
+        let number = |path: &Path| path.to_str()?.rsplit('-').next()?.parse::<u64>().ok();
         let manifest = match &mut self.manifest {
             Some(known) if known.path == path => known,
+            // An older copy was written over it.
+            Some(known) if number(&path) < number(&known.path) => {
+                let line = format!("{}\n", known.path.file_name().unwrap_or_default().display());
+                restore(&self.folder.join("CURRENT"), &mut line.as_bytes())?;
+                restored.push(self.folder.join("CURRENT"));
+                known
+            }
             other => other.insert(Manifest::open(path)?),
         };
         manifest.guard(restored)?;
@@ -69,9 +79,10 @@ impl InstanceFiles {
 
     fn guard_tables(&mut self, db: &DB, restored: &mut Vec<PathBuf>) -> io::Result<()> {
         let live = live_tables(db)?;
-        self.tables.retain(|path, _| live.contains(path));
-        for path in live {
+        self.tables.retain(|path, _| live.contains_key(path));
+        for (path, bytes) in live {
             let error = match File::open(&path) {
+                Ok(file) if file.metadata()?.len() < bytes => io::Error::other("it was emptied or cut short"),
                 Ok(file) => {
                     self.tables.insert(path, file);
                     continue;
@@ -79,7 +90,7 @@ impl InstanceFiles {
                 Err(error) => error,
             };
             // A compaction may have ended meanwhile.
-            if !live_tables(db)?.contains(&path) {
+            if !live_tables(db)?.contains_key(&path) {
                 continue;
             }
             let Some(file) = self.tables.get_mut(&path).filter(|_| error.kind() == io::ErrorKind::NotFound)
@@ -91,6 +102,14 @@ impl InstanceFiles {
             restored.push(path);
         }
         Ok(())
+    }
+
+    /// Whether another program has been at the files since the last call. A write-ahead log is padded, so its length does not show
+    /// that an older copy was written over it.
+    pub fn was_touched(&mut self) -> bool {
+        let Ok(current) = fs::metadata(self.folder.join("CURRENT")) else { return false };
+        let time = (current.ctime(), current.ctime_nsec());
+        self.touched.replace(time).is_some_and(|before| before != time)
     }
 
     /// Whether the write-ahead log in use has lost its name or content. That holds until a flush has begun another.
@@ -119,9 +138,13 @@ fn is_padding(mut file: File) -> io::Result<bool> {
     Ok(content.iter().all(|byte| *byte == 0))
 }
 
-fn live_tables(db: &DB) -> io::Result<Vec<PathBuf>> {
+/// With their lengths.
+fn live_tables(db: &DB) -> io::Result<BTreeMap<PathBuf, u64>> {
     let live = db.live_files().map_err(io::Error::other)?;
-    Ok(live.iter().map(|table| db.path().join(table.name.trim_start_matches('/'))).collect())
+    Ok(live
+        .iter()
+        .map(|table| (db.path().join(table.name.trim_start_matches('/')), table.size as u64))
+        .collect())
 }
 
 /// RocksDB's list of files. RocksDB appends to the file that it has open, so a restored one must be copied again after each change.

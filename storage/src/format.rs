@@ -11,7 +11,7 @@
 //!
 //! A release reads every format since 3. As long as a member may run an earlier release, it writes
 //! no format that this release cannot read: so a node that was upgraded too early can be
-//! downgraded. Once all members read the newest format, [`adopt_newest`] is called. From then on
+//! downgraded. Once all members read the newest format, [`adopt`] is called. From then on
 //! earlier releases refuse the directory, because it may contain data that they do not know.
 
 use std::ops::RangeInclusive;
@@ -49,12 +49,12 @@ pub(crate) fn begin(directory: &Path) -> Result<(), StorageError> {
     Ok(())
 }
 
-/// Sets the newest format. To be called once every member of the cluster reads it. Returns whether
-/// the directory had another.
-pub fn adopt_newest(directory: &Path) -> Result<bool, StorageError> {
-    let is_older = of(directory)?.is_some_and(|format| format < *READ.end());
+/// Sets a newer format. To be called once every member of the cluster reads it. Returns whether
+/// the directory had an older one.
+pub fn adopt(directory: &Path, format: u32) -> Result<bool, StorageError> {
+    let is_older = of(directory)?.is_some_and(|present| present < format);
     if is_older {
-        write(directory, *READ.end())?;
+        write(directory, format)?;
     }
     Ok(is_older)
 }
@@ -74,13 +74,13 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path();
         assert_eq!(of(path).unwrap(), None);
-        assert!(!adopt_newest(path).unwrap(), "a directory without data is not made one with data");
+        assert!(!adopt(path, *READ.end()).unwrap(), "a directory without data is not made one with data");
         assert_eq!(of(path).unwrap(), None);
         begin(path).unwrap();
         assert_eq!(fs::read_to_string(path.join(FILE)).unwrap(), "conclave storage 3\n");
-        assert!(adopt_newest(path).unwrap());
+        assert!(adopt(path, *READ.end()).unwrap());
         assert_eq!(of(path).unwrap(), Some(8));
-        assert!(!adopt_newest(path).unwrap());
+        assert!(!adopt(path, *READ.end()).unwrap());
     }
 
     #[test]
@@ -95,7 +95,7 @@ mod tests {
             fs::write(directory.path().join(FILE), content).unwrap();
             let error = of(directory.path()).unwrap_err();
             assert!(error.to_string().contains(words) && !error.is_damage(), "{error}");
-            assert!(adopt_newest(directory.path()).is_err());
+            assert!(adopt(directory.path(), *READ.end()).is_err());
             assert_eq!(fs::read_to_string(directory.path().join(FILE)).unwrap(), content);
         }
     }

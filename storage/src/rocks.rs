@@ -104,10 +104,16 @@ pub fn drop_after_gap(path: &Path) -> Result<(), StorageError> {
     beyond.iter().rev().try_for_each(|(file, at)| torn::cut(file, *at))
 }
 
-/// The sequence number up to which the instance's tables have all writes. Changes no file.
+/// The sequence number up to which the instance's tables have all writes. Changes no data.
 fn flushed_sequence(path: &Path) -> Result<u64, StorageError> {
     if !path.join("CURRENT").exists() {
         return Ok(0);
+    }
+    // RocksDB takes `OPTIONS-000007.gz` for `OPTIONS-000007`, and then fails to find it. Nothing reads either.
+    for name in
+        files::names_in(path)?.iter().filter(|name| name.starts_with("OPTIONS-") && name.contains('.'))
+    {
+        files::remove_all(&path.join(name))?;
     }
     // RocksDB cannot be told to ignore write-ahead logs, so it gets blank ones of the lengths that its manifest may demand.
     let blanks = Directory::temporary(path.join("blank-wal"));

@@ -115,7 +115,8 @@ fn guard_instance(
 ) -> io::Result<()> {
     let Db::Rocks(rocks) = db else { return Ok(()) };
     let outcome = files.guard(rocks, restored);
-    if !files.has_lost_wal()? {
+    let is_lost = files.has_lost_wal()?;
+    if !files.was_touched() && !is_lost {
         return outcome;
     }
     let mut changes = db.changes();
@@ -123,6 +124,6 @@ fn guard_instance(
     changes.put(db.family(rocks::META), FLUSH_KEY, []);
     db.write(changes)?;
     db.flush(families)?;
-    restored.push(rocks.path().join("*.log"));
+    restored.extend(is_lost.then(|| rocks.path().join("*.log")));
     files.guard(rocks, restored)
 }

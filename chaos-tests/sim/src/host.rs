@@ -348,6 +348,8 @@ impl Host {
             is_request_wait_set: !settings.waits_as_default,
             stale_max: Duration::MAX,
             stale_fallback: self.stale_fallback,
+            max_clock_jump: Some(Duration::from_secs(3 * 86_400)),
+            max_storage_format: None,
             read_proof: ReadProof::Lease,
             unauthenticated_metrics_access: false,
             heartbeat_ms: None,

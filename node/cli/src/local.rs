@@ -58,6 +58,8 @@ pub struct OwnNode {
     pub addresses: Vec<String>,
     pub client_cert: Option<PathBuf>,
     pub client_key: Option<PathBuf>,
+    /// The request to promote its zone, which is made in place of a root token.
+    pub promotion: Option<serde_json::Map<String, Value>>,
 }
 
 pub type RecoverRoot = fn(&OwnNode) -> Result<Value, String>;

@@ -156,7 +156,7 @@ impl ClusterCa {
     }
 
     /// As [`ClusterCa::issue`], valid for `validity` from `now` on.
-    pub(super) fn issue_for(
+    pub fn issue_for(
         &self,
         csr_pem: &str,
         node_id: u64,

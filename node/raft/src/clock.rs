@@ -8,9 +8,13 @@
 //! that is ahead of it runs slower until it is not. Until a node knows of an agreement it goes by the earliest clock it has heard
 //! of: an error of that kind mends itself, while time that was pushed ahead expires records too early. Timestamps of others, such
 //! as those in the tokens of an identity provider, are judged by the agreed time itself ([`ClusterClock::agreed_ms`]).
+//!
+//! All clocks may be wrong together. So a jump of hours is ignored for some minutes, and one beyond the [`JumpLimit`] is followed
+//! only by [`ClusterClock::accept_jump`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use conclave_runtime::clock::wall_clock_ms;
@@ -34,6 +38,8 @@ const SLOWED: u64 = 80;
 /// compared with others may have been set by mistake.
 const STEADY_TOGETHER: Duration = Duration::from_secs(10);
 const STEADY_ALONE: Duration = Duration::from_secs(300);
+/// A larger jump of running clocks is ignored for [`STEADY_ALONE`], however many agree.
+const SUDDEN_MS: u64 = 30 * 60 * 1_000;
 /// For how long a member's clock counts after it was heard.
 const HEARD_AGE_MAX: Duration = Duration::from_secs(60);
 
@@ -57,17 +63,32 @@ pub fn runtime_clock() -> SteadyClock {
     Arc::new(move || began.elapsed())
 }
 
+/// How far the cluster's time follows the clocks by itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct JumpLimit {
+    pub max_ms: u64,
+    /// Also from the state's time to that of a cold start.
+    pub applies_at_start: bool,
+}
+
 /// A node's idea of the cluster's time.
 pub struct ClusterClock {
     wall: WallClock,
     steady: SteadyClock,
     state: Mutex<State>,
+    /// Spares requests the lock: the last comparison found no jump beyond the limit.
+    is_within_limit: AtomicBool,
 }
 
 #[derive(Default)]
 struct State {
     anchor: Anchor,
     agreed: Option<Agreed>,
+    limit: Option<JumpLimit>,
+    /// When the clocks were last no more than [`SUDDEN_MS`] ahead.
+    near_at: Option<Duration>,
+    /// The time of the clocks, while it is ignored.
+    ignored: Option<Moment>,
     /// The wall clocks of other members, as they were heard.
     heard: BTreeMap<u64, Moment>,
 }
@@ -103,7 +124,13 @@ pub struct Offsets {
 
 impl ClusterClock {
     pub fn new(wall: WallClock, steady: SteadyClock) -> Self {
-        Self { wall, steady, state: Mutex::default() }
+        Self { wall, steady, state: Mutex::default(), is_within_limit: AtomicBool::new(false) }
+    }
+
+    #[must_use]
+    pub fn with_limit(mut self, limit: Option<JumpLimit>) -> Self {
+        self.state.get_mut().limit = limit;
+        self
     }
 
     /// This node's wall clock.
@@ -126,6 +153,9 @@ impl ClusterClock {
             state.anchor.from = Moment { time_ms, at: now };
         }
         state.anchor.led = true;
+        if let Some(from) = state.ignored.take_if(|clocks| clocks.time_at(now) <= time_ms + SUDDEN_MS) {
+            state.agreed = Some(Agreed { from, since: now });
+        }
     }
 
     /// Records another member's wall clock, from the response to a request sent at `asked`. 0: it reported
@@ -154,6 +184,8 @@ impl ClusterClock {
         let clocks = others.map(|(_, heard)| heard.time_at(now)).chain(own_ms).collect();
         let Agreement { time_ms, clocks } = agreement(clocks, members.len())?;
         state.agree(time_ms, clocks > 1, now);
+        let is_within_limit = state.anchor.led && !state.exceeds_limit(state.time_ms(now), time_ms);
+        self.is_within_limit.store(is_within_limit, Ordering::Relaxed);
         let ahead = |time_ms: u64, of_ms: u64| time_ms.cast_signed().wrapping_sub(of_ms.cast_signed());
         // A node that has not heard from a leader yet does not know the cluster's time.
         let cluster_ms = if state.anchor.led { ahead(state.time_ms(now), time_ms) } else { 0 };
@@ -170,7 +202,40 @@ impl ClusterClock {
     /// time, if no agreement is known.
     pub fn agreed_ms(&self, cluster_ms: u64) -> u64 {
         let state = self.state.lock();
-        state.agreed.as_ref().map_or(cluster_ms, |agreed| agreed.from.time_at((self.steady)()))
+        let now = (self.steady)();
+        if let Some(agreed) = &state.agreed {
+            return agreed.from.time_at(now);
+        }
+        let earliest_ms = state.guess(now, (self.wall)());
+        if state.exceeds_limit(cluster_ms, earliest_ms) { earliest_ms } else { cluster_ms }
+    }
+
+    /// How far the agreed time is ahead of the cluster's, if that is beyond the limit.
+    pub fn excessive_jump_ms(&self, state_ms: u64) -> Option<u64> {
+        if self.is_within_limit.load(Ordering::Relaxed) {
+            return None;
+        }
+        let cluster_ms = self.now_ms(state_ms);
+        let agreed_ms = self.agreed_ms(cluster_ms);
+        self.state.lock().exceeds_limit(cluster_ms, agreed_ms).then(|| agreed_ms - cluster_ms)
+    }
+
+    /// How far the clocks are ahead, if that is beyond the limit, or still ignored.
+    pub fn unaccepted_jump_ms(&self, state_ms: u64) -> Option<u64> {
+        let ignored = self.state.lock().ignored;
+        let ahead_ms =
+            ignored.map(|clocks| clocks.time_at(self.moment()).saturating_sub(self.now_ms(state_ms)));
+        ahead_ms.filter(|ahead_ms| *ahead_ms > SUDDEN_MS).or_else(|| self.excessive_jump_ms(state_ms))
+    }
+
+    /// At the leader: sets the cluster's time forward to the clocks, if they have jumped. Returns by how much.
+    pub fn accept_jump(&self, state_ms: u64) -> u64 {
+        let cluster_ms = self.now_ms(state_ms);
+        let Some(ahead_ms) = self.unaccepted_jump_ms(state_ms) else { return 0 };
+        // The clocks may have been set right since they were last compared.
+        let time_ms = (cluster_ms + ahead_ms).min(self.wall_ms());
+        self.observe(time_ms);
+        time_ms.saturating_sub(cluster_ms)
     }
 
     /// The cluster's time as far as this node knows, in Unix milliseconds; its state stands at `state_ms`.
@@ -195,7 +260,12 @@ impl ClusterClock {
 
     fn read(&self, state: &State, state_ms: u64, now: Duration) -> u64 {
         let time_ms = state.time_ms(now).max(state_ms);
-        if state.anchor.led { time_ms } else { time_ms.max(state.guess(now, (self.wall)())) }
+        if state.anchor.led {
+            return time_ms;
+        }
+        let guess_ms = state.guess(now, (self.wall)());
+        let is_limited = state.limit.is_some_and(|limit| limit.applies_at_start);
+        if is_limited && state.exceeds_limit(time_ms, guess_ms) { time_ms } else { time_ms.max(guess_ms) }
     }
 }
 
@@ -218,10 +288,23 @@ impl State {
         self.agreed.as_ref().map(|agreed| agreed.from.time_at(now)).or(earliest).unwrap_or(wall_ms)
     }
 
+    fn exceeds_limit(&self, cluster_ms: u64, clocks_ms: u64) -> bool {
+        self.limit.is_some_and(|limit| clocks_ms.saturating_sub(cluster_ms) > limit.max_ms)
+    }
+
     fn agree(&mut self, agreed_ms: u64, together: bool, now: Duration) {
         let time_ms = self.time_ms(now);
+        let ignored_since = self.ignored.take().and(self.near_at);
+        if self.anchor.led && agreed_ms <= time_ms + SUDDEN_MS {
+            self.near_at = Some(now);
+        } else if self.limit.is_some() && self.near_at.is_some_and(|at| now.saturating_sub(at) < STEADY_ALONE)
+        {
+            self.ignored = Some(Moment { time_ms: agreed_ms, at: now });
+            return;
+        }
         let same = |agreed: &&Agreed| agreed.from.time_at(now).abs_diff(agreed_ms) <= SLACK_MS;
-        let since = self.agreed.as_ref().filter(same).map_or(now, |agreed| agreed.since);
+        let since =
+            self.agreed.as_ref().filter(same).map(|agreed| agreed.since).or(ignored_since).unwrap_or(now);
         self.agreed = Some(Agreed { from: Moment { time_ms: agreed_ms, at: now }, since });
         if !self.anchor.led {
             return;
@@ -231,7 +314,10 @@ impl State {
             self.anchor = Anchor { from: Moment { time_ms, at: now }, led: true, slowed: true };
         } else if self.anchor.slowed {
             self.anchor = Anchor { from: Moment { time_ms, at: now }, led: true, slowed: false };
-        } else if time_ms + SLACK_MS < agreed_ms && now.saturating_sub(since) >= needed {
+        } else if time_ms + SLACK_MS < agreed_ms
+            && now.saturating_sub(since) >= needed
+            && !self.exceeds_limit(time_ms, agreed_ms)
+        {
             self.anchor.from = Moment { time_ms: agreed_ms, at: now };
         }
     }

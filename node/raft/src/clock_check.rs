@@ -11,7 +11,7 @@ use super::clock::{ClusterClock, Offsets, SLACK_MS};
 use super::peers::Peers;
 use super::roster::Roster;
 
-/// How often members' clocks are compared, and how often until they agree for the first time.
+/// How often members' clocks are compared, and how often until they agree for the first time under a leader.
 const PAUSE: Duration = Duration::from_secs(5);
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 /// How long a member may take to answer: the longer, the less its clock says of the moment.
@@ -31,11 +31,12 @@ pub async fn run(node_id: u64, roster: Arc<Roster>, peers: Peers, clock: Arc<Clu
             }
         }))
         .await;
+        let was_led = clock.led_ms().is_some();
         let offsets = clock.compare(node_id, &voters);
         if let Some(offsets) = offsets {
             log.update(offsets);
         }
-        tokio::time::sleep(if offsets.is_some() { PAUSE } else { FIRST_PAUSE }).await;
+        tokio::time::sleep(if offsets.is_some() && was_led { PAUSE } else { FIRST_PAUSE }).await;
     }
 }
 
@@ -68,7 +69,7 @@ impl DriftLog {
                 ),
                 true => tracing::warn!(
                     ahead_ms = cluster_ms,
-                    "the cluster's time is behind most members' clocks: it is set once these have agreed for a while"
+                    "the cluster's time is behind most members' clocks: it follows them within minutes, or 'conclave doctor' says why not"
                 ),
                 false => tracing::info!("the cluster's time is right again"),
             }

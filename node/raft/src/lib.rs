@@ -58,7 +58,7 @@ mod transfer;
 pub mod wire;
 
 pub use channel::Transport;
-pub use clock::{ClusterClock, WallClock, system_clock};
+pub use clock::{ClusterClock, JumpLimit, WallClock, system_clock};
 pub use deadlines::Deadlines;
 pub use environment::{Environment, ServerTransport};
 pub use fence::Fence;

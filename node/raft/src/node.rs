@@ -143,7 +143,7 @@ impl RaftNode {
         let (runtime, dialer) =
             runtime_and_dialer(environment, options.threads, &tls, book.names(), &calls, &roster)?;
         let steady = if is_real { boot_clock() } else { runtime_clock() };
-        let clock = Arc::new(ClusterClock::new(clock, steady));
+        let clock = Arc::new(ClusterClock::new(clock, steady).with_limit(options.clock_jump_limit));
         let promise = Arc::new(Promise::new(options.lease_promise()));
         let silence = Arc::new(Silence::new(options.set_timeouts, promise.clone(), roster.health.clone()));
         let lease_length = Arc::new(LeaseLength::new(&options));
@@ -379,6 +379,10 @@ impl RaftNode {
     /// Waits until the leader this node believes in is not `known` any more, at most for `wait`.
     pub async fn leader_change(&self, known: Option<u64>, wait: Duration) {
         let _unchanged = tokio::time::timeout(wait, self.roster.leader_changed(known)).await;
+    }
+
+    pub fn clock(&self) -> &ClusterClock {
+        &self.clock
     }
 
     /// The cluster's time as far as this node knows, Unix milliseconds; `state_ms` is that of the view it is for.

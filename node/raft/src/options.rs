@@ -56,6 +56,8 @@ pub struct RaftOptions {
     /// The newest entries of so many bytes are kept at least when the log is shortened by its size ([`super::log_bound`]).
     pub log_bytes_kept: u64,
     pub read_proof: ReadProof,
+    #[serde(skip)]
+    pub clock_jump_limit: Option<super::clock::JumpLimit>,
     /// Threads of Raft's own runtime.
     pub threads: usize,
 }
@@ -72,6 +74,7 @@ impl Default for RaftOptions {
             entries_kept: 20_000,
             log_bytes_kept: 4 * 1024 * 1024,
             read_proof: ReadProof::default(),
+            clock_jump_limit: None,
             threads: default_threads(),
         }
     }

@@ -85,6 +85,16 @@ impl Names {
         hosts.iter().filter_map(|(host, state)| Some((host.clone(), state.reached?))).collect()
     }
 
+    /// Whether the last lookup of `authority` ("host:port") has failed. If so it is repeated, since a working connection asks for none.
+    pub fn is_failing(&self, authority: &str) -> bool {
+        let Ok((host, _)) = host_and_port(authority) else { return false };
+        let is_failing = self.hosts.lock().get(host).is_some_and(|state| state.failing);
+        if is_failing {
+            drop(self.look_up(host));
+        }
+        is_failing
+    }
+
     /// Remembers where hosts were reached before this process began.
     pub fn recall(&self, reached: &BTreeMap<String, IpAddr>) {
         let mut hosts = self.hosts.lock();

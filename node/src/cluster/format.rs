@@ -20,31 +20,43 @@ const NEWEST: u32 = *format::READ.end();
 /// The format that this node's data directory is marked with. Every member reads it.
 pub(super) struct AdoptedFormat {
     number: AtomicU32,
+    /// The newest that the configuration allows.
+    allowed: u32,
     /// Locked while it is being marked.
     directory: Mutex<PathBuf>,
     first_inquiry: OnceCell<()>,
 }
 
 impl AdoptedFormat {
-    pub fn load(directory: &Path) -> Self {
+    pub fn load(directory: &Path, allowed: Option<u32>) -> Self {
         // Storage has just opened the directory, and has refused it if its format cannot be read.
         let number = format::of(directory).ok().flatten().unwrap_or(OLDEST);
-        Self { number: number.into(), directory: directory.to_owned().into(), first_inquiry: OnceCell::new() }
+        Self {
+            number: number.into(),
+            allowed: allowed.unwrap_or(NEWEST).min(NEWEST),
+            directory: directory.to_owned().into(),
+            first_inquiry: OnceCell::new(),
+        }
     }
 
     pub fn get(&self) -> u32 {
         self.number.load(Ordering::Acquire)
     }
 
-    async fn adopt_newest(&self) {
+    /// What this node tells the others that it reads. So one node keeps all of them at an older format.
+    pub fn target(&self) -> u32 {
+        self.allowed.max(self.get())
+    }
+
+    async fn adopt(&self, number: u32) {
         let locked = self.directory.lock().await;
         let directory = locked.clone();
-        match blocking(move || format::adopt_newest(&directory)).await {
+        match blocking(move || format::adopt(&directory, number)).await {
             Ok(Ok(was_older)) => {
-                self.number.store(NEWEST, Ordering::Release);
-                if was_older {
+                self.number.fetch_max(number, Ordering::Release);
+                if was_older && number == NEWEST {
                     tracing::info!(
-                        format = NEWEST,
+                        format = number,
                         "all members run this release: from now on, earlier releases refuse this data"
                     );
                 }
@@ -71,13 +83,18 @@ impl Cluster {
         }
         Err(Failure::invalid(
             "a member of the cluster runs an earlier release, which does not support this, or cannot be \
-             reached: upgrade or start all nodes first",
+             reached, or has max_storage_format: upgrade or start all nodes first",
         ))
     }
 
-    /// Marks the data directory with the newest format, if all members read it. Returns whether it is marked so.
+    /// Marks the data directory with the newest allowed format, if all members read it. Returns whether it is marked so.
     pub async fn adopt_newest_format(&self) -> bool {
-        self.all_support_format(NEWEST).await && self.format.get() == NEWEST
+        let target = self.format.target();
+        self.all_support_format(target).await && self.format.get() >= target
+    }
+
+    pub fn storage_format(&self) -> u32 {
+        self.format.get()
     }
 
     /// Whether a member has yet to learn that all read the newest format. It could not do so after the loss of those who know.
@@ -95,7 +112,7 @@ impl Cluster {
         }
     }
 
-    /// Asks the members for the newest format that all of them read, and adopts it if it is this release's.
+    /// Asks the members for the newest format that all of them read, and adopts it if it is the target.
     async fn inquire_format(&self) -> u32 {
         let mut members = self.members();
         members.sort_by_cached_key(|member| Some(member.node_id) != self.leader());
@@ -112,8 +129,8 @@ impl Cluster {
             // A member that does not answer, or reports no format, may read only the first.
             common = common.min(status.storage_format.max(OLDEST));
         }
-        if common == NEWEST && !self.fence.is_fenced() {
-            self.format.adopt_newest().await;
+        if common >= self.format.target() && !self.fence.is_fenced() {
+            self.format.adopt(common).await;
         }
         common
     }

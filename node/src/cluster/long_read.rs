@@ -8,6 +8,7 @@
 use std::cell::Cell;
 use std::sync::Arc;
 
+use conclave_kernel::clock_jump::ClockJump;
 use conclave_kernel::view::{Cursor, Folder, OpenValue, ReadFolder, Record, Stamp, Value, ViewError};
 use conclave_kernel::{Error, View};
 use conclave_runtime::blocking::run_blocking;
@@ -62,6 +63,10 @@ impl<'a> StepLimitedView<'a> {
 impl View for StepLimitedView<'_> {
     fn format(&self) -> u32 {
         self.view.format()
+    }
+
+    fn clock_jump(&self) -> ClockJump {
+        self.view.clock_jump()
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Record>, ViewError> {

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::cell::Cell;
 use std::sync::Arc;
 
+use conclave_kernel::clock_jump::ClockJump;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::view::{Cursor, Folder, OpenValue, ReadFolder, Record, Stamp, Value, ViewError};
 use conclave_kernel::{Error, View};
@@ -11,6 +12,7 @@ use conclave_storage::{StateView, StorageError};
 
 use crate::backup::slot::{self, Slot};
 use crate::fault::Faults;
+use crate::raft::ClusterClock;
 use crate::seal::SealState;
 
 /// The replicated state as rules see it.
@@ -19,6 +21,9 @@ pub(super) struct Replica<'a> {
     /// Notified of damaged data, whatever the request does with the error.
     pub faults: &'a Faults,
     pub seal: &'a SealState,
+    pub clock: &'a ClusterClock,
+    /// The reader has named its time.
+    pub has_own_time: bool,
     pub format: u32,
     /// The slot that is read: the one in use, once it is known.
     pub slot: Cell<Option<Slot>>,
@@ -48,6 +53,13 @@ impl Replica<'_> {
 impl View for Replica<'_> {
     fn format(&self) -> u32 {
         self.format
+    }
+
+    fn clock_jump(&self) -> ClockJump {
+        let ahead_ms = self.clock.excessive_jump_ms(self.view.time_ms());
+        // Only a promotion does that without a leader. It asks for the rights of the past.
+        let ahead_ms = ahead_ms.filter(|_| !self.has_own_time || self.clock.led_ms().is_some());
+        ahead_ms.map(|ahead_ms| super::clock::for_rules(self, ahead_ms)).unwrap_or_default()
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Record>, ViewError> {

@@ -179,6 +179,13 @@ pub(super) struct Settings {
     /// as Vault's. At most `stale_max_s` [default: 0].
     #[arg(long, env = "CONCLAVE_STALE_FALLBACK_S")]
     pub stale_fallback_s: Option<u64>,
+    /// If the clocks are ahead of the cluster's time by more seconds than this, as after a long outage, it follows them only
+    /// after a day, or when an operator accepts them. 0: no limit [default: 259200, three days].
+    #[arg(long, env = "CONCLAVE_MAX_CLOCK_JUMP_S")]
+    pub max_clock_jump_s: Option<u64>,
+    /// Keep the cluster at this storage format, so that an upgrade can be undone. Remove it to finish the upgrade.
+    #[arg(long, env = "CONCLAVE_MAX_STORAGE_FORMAT")]
+    pub max_storage_format: Option<u32>,
     /// How the leader confirms its leadership before a read: by its lease, or by asking a quorum [default:
     /// lease].
     #[arg(long, env = "CONCLAVE_READ_PROOF", value_enum)]
@@ -265,6 +272,8 @@ impl Settings {
             request_wait_ms,
             stale_max_s,
             stale_fallback_s,
+            max_clock_jump_s,
+            max_storage_format,
             read_proof,
             unauthenticated_metrics_access,
             heartbeat_ms,

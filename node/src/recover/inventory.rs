@@ -157,8 +157,22 @@ pub fn examine(data_dirs: &[PathBuf]) -> Result<Value, String> {
         .iter()
         .filter_map(|sets| best(sets))
         .max_by_key(|set| (is_of_present_history(set), &set.extent, set.problem.is_none()));
+    findings.extend(chosen.and_then(of_older_data));
     let recovery = chosen.map(|set| json!({ "node": set.node, "command": command(set) }));
     Ok(json!({ "findings": findings, "data": Vec::from_iter(nodes.iter().flatten()), "recovery": recovery }))
+}
+
+fn of_older_data(set: &DataSet) -> Option<Finding> {
+    let folder = set.folder.as_ref()?;
+    let problem = format!(
+        "Only {folder} is left, which was set aside earlier. A recovery from it loses all later writes, and revives what was revoked since"
+    );
+    let finding = Finding::new(
+        "older-data",
+        problem,
+        "Restore a backup into a new cluster instead, if you have a newer one",
+    );
+    Some(Finding { nodes: vec![set.node.clone()], ..finding })
 }
 
 fn command(set: &DataSet) -> String {

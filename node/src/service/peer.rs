@@ -23,6 +23,7 @@ use super::forward::Unanswered;
 use super::sys::{membership, readmission};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
+use crate::identity::ca::NODE_VALIDITY;
 use crate::raft::{ClusterHandler, ProposeError};
 use crate::seal::{keyring_revision, redact_outdated};
 
@@ -203,8 +204,11 @@ pub fn sign(
     let ahead_ms = cluster.contacts.clock_ahead_ms();
     let off = Duration::from_millis(ahead_ms.unsigned_abs());
     let now = if ahead_ms > 0 { SystemTime::now() - off } else { SystemTime::now() + off };
+    // If all clocks are wrong, it must still be valid when they are set right: a sealed node cannot renew it.
+    let cluster_time = SystemTime::UNIX_EPOCH + Duration::from_millis(cluster.now_ms());
+    let apart = now.duration_since(cluster_time).unwrap_or_else(|behind| behind.duration());
     let certificate_pem = ca
-        .issue(&request.csr_pem, peer, &request.names, now)
+        .issue_for(&request.csr_pem, peer, &request.names, now.min(cluster_time), NODE_VALIDITY + apart)
         .map_err(|error| Failure::invalid(error.to_string()))?;
     Ok(RenewCertificateResponse { certificate_pem, ca_pem: ca.certificate_pem().to_owned() })
 }

@@ -69,6 +69,10 @@ impl Service {
                 }
             },
         };
+        // Agents ask the moment that a site is promoted, and only its hold withholds a password that may be outdated.
+        if stale_for.is_none() && call.path.contains("/static-creds/") {
+            Box::pin(super::sys::promoted::settle(cluster)).await?;
+        }
         let answer = match plan::decide(cluster, route, call, time_ms).await {
             // The read turns out to need a commit (its token has limited uses) or an external call.
             Ok(decided) if !decided.plan.txn.is_empty() || decided.is_blocked() => {

@@ -145,11 +145,23 @@ fn is_overdue(settings: &Settings, silent: Duration, led: Duration) -> bool {
     settings.cleanup_dead_servers && silent >= threshold && led >= threshold.min(GRACE)
 }
 
+/// A silent node may be of a second site that was promoted. This node would not believe that of a node that it has removed.
+fn may_be_promoted(cluster: &Cluster, silent: &Member) -> bool {
+    let is_living_neighbour = |other: &Member| {
+        other.node.zone == silent.node.zone
+            && other.role != Role::Learner
+            && dead_for(cluster, other).is_none()
+    };
+    match silent.node.suffrage {
+        Suffrage::Voter => false,
+        Suffrage::NonVoter => true,
+        Suffrage::Spare => !cluster.members().iter().any(is_living_neighbour),
+    }
+}
+
 async fn clean_up(cluster: &Arc<Cluster>, settings: &Settings, member: &Member) {
     let _no_other_change = cluster.admitting.lock().await;
-    // A silent non-voter may be of a second site that was promoted. This node would not believe that of a node that it has removed.
-    let Some(member) = &cluster.member(member.node_id).filter(|now| now.node.suffrage != Suffrage::NonVoter)
-    else {
+    let Some(member) = &cluster.member(member.node_id).filter(|now| !may_be_promoted(cluster, now)) else {
         return;
     };
     let is_kept = member.role != Role::Learner

@@ -103,7 +103,7 @@ async fn claim(
     let url = |at_ms| Job::url(schedule, &series.name_at(at_ms));
     let claimed = change(cluster, |ctx| {
         // A copy may have its original's configuration file, and with it the same bucket.
-        if hold::is_cluster_held(ctx.view, ctx.barrier)? || !cluster.is_settled(ctx.view)? {
+        if hold::is_copy(ctx)? || !cluster.is_settled(ctx.view)? {
             return Ok(None);
         }
         status::plan_claim(ctx, name, schedule, candidate, url)

@@ -11,6 +11,7 @@ mod background_job;
 mod backup;
 mod bulk_revocation;
 mod certificates;
+mod clock;
 mod contact;
 mod disk;
 mod due;
@@ -23,6 +24,7 @@ mod initialize;
 mod last_reads;
 mod leader;
 mod leadership;
+mod lost_revocations;
 mod mount_defaults;
 mod replica;
 mod request_notices;
@@ -84,8 +86,10 @@ fn begin(service: &Arc<Service>, cluster: Arc<Cluster>) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     if node.prometheus.is_some() {
         tasks.spawn(storage::guard_files(Arc::clone(&node), Arc::clone(&cluster)));
+        tasks.spawn(lost_revocations::run(Arc::clone(service), Arc::clone(&cluster)));
         tasks.spawn(storage::reclaim_space(Arc::clone(&node), Arc::clone(&cluster)));
     }
+    tasks.spawn(clock::run(Arc::clone(&cluster)));
     tasks.spawn(activity::run(Arc::clone(&node), Arc::clone(&cluster)));
     tasks.spawn(alerts::run(Arc::clone(&node), Arc::clone(&cluster)));
     tasks.spawn(request_notices::run(Arc::clone(&cluster)));

@@ -1,6 +1,7 @@
 //! Accidents that hit all nodes at once, or the only one. Where service stops, the tests type what the product has printed.
 
 mod clients;
+mod clocks;
 mod copies;
 mod files;
 

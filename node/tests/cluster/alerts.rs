@@ -16,8 +16,13 @@ const FOR: &str = "        for: 4s";
 /// Longer than any alert takes to fire.
 const CALM: Duration = Duration::from_secs(8);
 /// Alerts that depend on the machine and on its load.
-const OF_MACHINE: [&str; 4] =
-    ["ConclaveDiskSlow", "ConclaveDiskHangs", "ConclaveDiskNearlyFull", "ConclaveLongLink"];
+const OF_MACHINE: [&str; 5] = [
+    "ConclaveDiskFillsUp",
+    "ConclaveDiskSlow",
+    "ConclaveDiskHangs",
+    "ConclaveDiskNearlyFull",
+    "ConclaveLongLink",
+];
 
 fn monitoring() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the project").join("deploy/monitoring")

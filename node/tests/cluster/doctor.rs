@@ -72,7 +72,7 @@ impl Shell {
         found.unwrap()
     }
 
-    async fn wait_until_gone(&self, code: &str) {
+    pub async fn wait_until_gone(&self, code: &str) {
         let is_gone = async || self.try_findings().is_some_and(|findings| !findings.contains_key(code));
         eventually(&format!("no {code}"), is_gone).await;
     }

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use super::doctor::Shell;
 use super::harness::{Answer, Cluster, eventually};
 use super::program::Person;
 use super::promotion::{bring_back, start_and_unseal};
@@ -38,8 +39,7 @@ async fn what_only_the_old_site_has_is_listed_fetched_and_dropped() {
     post(&cluster, OLD, "transit/keys/k", json!({})).await;
     let made =
         post(&cluster, OLD, "auth/token/create", json!({ "policies": ["default"], "ttl": "1h" })).await;
-    let (token, accessor) =
-        (json!({ "token": made["auth"]["client_token"] }), made["auth"]["accessor"].as_str().unwrap());
+    let token = json!({ "token": made["auth"]["client_token"] });
     cluster.put(OLD, "both", "shared").await.expect(200);
     assert_eq!(cluster.get(NEW, "both").await.as_deref(), Some("shared"));
     cluster.stop(NEW).await;
@@ -62,16 +62,12 @@ async fn what_only_the_old_site_has_is_listed_fetched_and_dropped() {
 
     start_and_unseal(&mut cluster, NEW).await;
     let root = cluster.root_token.clone();
-    eventually("the second site is promoted", async || {
-        let body = json!({ "zone": "b" }).to_string().into_bytes();
-        let answer =
-            cluster.raw(NEW, "POST", "/v1/sys/cluster/promote", body, &[("X-Vault-Token", &root)]).await;
-        answer.is_ok_and(|answer| answer.status == 200)
-    })
-    .await;
+    promote_by_shares(&cluster);
     assert_eq!(cluster.call(NEW, "GET", "sys/hold", Value::Null).await.json()["data"]["scope"], "cluster");
     assert!(index_of(cluster.put(NEW, "both", "new site").await) > old_index);
-    post(&cluster, NEW, "auth/token/renew", token).await;
+    post(&cluster, NEW, "auth/token/renew", token.clone()).await;
+    post(&cluster, NEW, "transit/keys/k/rotate", json!({})).await;
+    let sealed_here = post(&cluster, NEW, "transit/encrypt/k", json!({ "plaintext": "aGk=" })).await;
     let (resume, headers) = (
         format!("/v1/sys/events/subscribe/*?since={old_index}"),
         [("X-Vault-Token", &*root), ("Accept", "text/event-stream")],
@@ -86,12 +82,16 @@ async fn what_only_the_old_site_has_is_listed_fetched_and_dropped() {
         cluster.call(NEW, "GET", "sys/cluster/lost", Value::Null).await.json()["data"]["folders"][0]["last_index"].is_u64()
     })
     .await;
+    eventually("the revocation is repeated", async || {
+        cluster.call(NEW, "POST", "auth/token/lookup", token.clone()).await.status == 403
+    })
+    .await;
     let listed = lost(&cluster).await;
     assert_eq!(
         column(&listed, "path"),
-        [accessor, "transit/keys/k", "secret/both", "secret/only", "sys/policies/acl/late"]
+        ["transit/keys/k", "secret/both", "secret/only", "sys/policies/acl/late"]
     );
-    assert!(listed["changes"][3]["by"].is_string() && listed["changes"][3]["time"].is_string(), "{listed}");
+    assert!(listed["changes"][2]["by"].is_string() && listed["changes"][2]["time"].is_string(), "{listed}");
     check_rights(&cluster, listed["source"]["folder"].as_str().unwrap()).await;
 
     let file = cluster.dir.path().join("lost.snap").display().to_string();
@@ -107,14 +107,42 @@ async fn what_only_the_old_site_has_is_listed_fetched_and_dropped() {
     for (path, value) in [("only", "old site"), ("both", "new site"), ("both.lost", "old site")] {
         assert_eq!(cluster.get(NEW, path).await.as_deref(), Some(value));
     }
-    post(&cluster, NEW, "transit/decrypt/k", json!({ "ciphertext": sealed["data"]["ciphertext"] })).await;
-    assert_eq!(column(&lost(&cluster).await, "path"), ["secret/both"]);
+    assert_eq!(column(&lost(&cluster).await, "path"), ["transit/keys/k", "secret/both"]);
+    check_key(&cluster, [sealed, sealed_here]).await;
     let report = run(&cluster, &format!("operator snapshot restore -dry-run -format=json {file}")).await;
     assert!(report.contains("has not seen what happened"), "{report}");
 
     Person::new(&cluster).run_as_root(NEW, "operator site lost -drop").await.expect(1);
     run(&cluster, "operator site lost -drop -yes").await;
     assert!(run(&cluster, "operator site lost").await.starts_with("No member keeps"));
+}
+
+fn promote_by_shares(cluster: &Cluster) {
+    let promote = |numbers: [usize; 3], code| {
+        let keys = numbers.map(|number| cluster.unseal_keys[number].as_str()).join("\r\n");
+        Shell::at(cluster, NEW, "")
+            .run(&format!("echo '{keys}' | conclave operator site promote -with-keys b"), code)
+    };
+    assert!(promote([0, 1, 1], 2).contains("3 different keys"));
+    promote([0, 1, 4], 0);
+}
+
+/// The key decrypts what either site has encrypted, and so does its backup.
+async fn check_key(cluster: &Cluster, encrypted: [Value; 2]) {
+    post(
+        cluster,
+        NEW,
+        "transit/keys/k/config",
+        json!({ "exportable": true, "allow_plaintext_backup": true }),
+    )
+    .await;
+    let backup = cluster.call(NEW, "GET", "transit/backup/k", Value::Null).await.expect(200).json();
+    post(cluster, NEW, "transit/restore/copy", backup["data"].clone()).await;
+    for answer in encrypted {
+        for path in ["transit/decrypt/k", "transit/decrypt/copy"] {
+            post(cluster, NEW, path, json!({ "ciphertext": answer["data"]["ciphertext"] })).await;
+        }
+    }
 }
 
 /// The right to the list names no secret or token and gives no backup, and the right to delete reaches no other folder.
@@ -127,7 +155,7 @@ async fn check_rights(cluster: &Cluster, folder: &str) {
         .call_as(OLD, token, "GET", &format!("sys/cluster/lost/{folder}"), Value::Null)
         .await
         .expect(200);
-    assert!(answer.json()["data"]["hidden"] == 5 && answer.json()["data"]["total"] == 0, "{}", answer.text);
+    assert!(answer.json()["data"]["hidden"] == 4 && answer.json()["data"]["total"] == 0, "{}", answer.text);
     cluster
         .call_as(OLD, token, "GET", &format!("sys/cluster/lost-snapshot/{folder}"), Value::Null)
         .await

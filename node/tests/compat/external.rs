@@ -175,3 +175,8 @@ fn people_do_their_daily_work_in_the_console() {
 fn a_database_that_hangs_delays_no_revocation_in_another() {
     External.run_on_one_node(&["hanging_database.py"]);
 }
+
+#[test]
+fn a_promoted_site_is_production_at_once() {
+    External.run_at_two_sites("promoted_site.py");
+}

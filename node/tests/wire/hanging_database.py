@@ -18,14 +18,14 @@ def main() -> None:
     with ThreadPoolExecutor(4) as pool:
         equal(set(pool.map(lambda _: request(address, "GET", "/v1/two/creds/hanging").status, range(LEASES))), {200}, "credentials")
 
-    # The server still accepts logins, so nothing fails at once.
-    hanging.ask("""CREATE FUNCTION hang() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(600); END';
-                   CREATE EVENT TRIGGER hang ON ddl_command_start EXECUTE FUNCTION hang()""")
+    hanging.pause()
     bao(NODES[0], "lease", "revoke", "-prefix", "two/creds/hanging")
     equal(request(address, "GET", "/v1/two/creds/healthy").status, 200, "a credential of the other database")
     # One attempt at the hanging database takes 20 seconds.
     eventually(lambda: not healthy.users(), "the healthy database's revocation waits for the other", 15)
     eventually(lambda: "two/creds/hanging" in conclave("lease", "failing"), "the revocations are not listed as failing", 75)
+    hanging.resume()
+    eventually(lambda: not hanging.users(), "users are left when the database works again", 90)
 
 
 if __name__ == "__main__":

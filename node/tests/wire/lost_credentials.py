@@ -1,4 +1,4 @@
-"""Every type of credential is withdrawn in every way at a site that is then lost. The advice must end the same ones, and no others."""
+"""Every type of credential is withdrawn in every way at a site that is then lost. Its return and the advice must end the same ones, and no others."""
 
 from credential_rows import ROWS, prepare
 from credential_table import (
@@ -17,9 +17,8 @@ from tables import SNAPSHOT, backup, call, command
 from wire import equal
 
 # The list names these, but has no command for them: it takes a password, the credential itself, or a decision about a key.
-BATCH = ["batch token", "orphan batch token"]
-BY_HAND = [*BATCH, "own password", "password of another user", "unstored certificate", "exported transit key", "exported ca key", "totp seed"]
-LEFT = [*["credential"] * 4, "user", "user", "revocations of X.509 certificates", "key", "issuer", "key"]
+BY_HAND = ["own password", "password of another user", "unstored certificate", "exported transit key", "exported ca key", "totp seed"]
+LEFT = ["user", "user", "revocations of X.509 certificates", "key", "issuer", "key"]
 
 
 def main() -> None:
@@ -32,9 +31,8 @@ def main() -> None:
         Column("newt", 1)
     left = [change for change in follow_advice(TABLE) if change["class"] in ("revocation", "key") and "newt" not in change["path"]]
     equal(sorted(change["type"] for change in left), sorted(LEFT), f"what is left of {left}")
-    for column, names in zip(columns, (BY_HAND, BATCH), strict=False):
-        for name in names:
-            column.credentials[name][0].revoke()
+    for name in BY_HAND:
+        columns[0].credentials[name][0].revoke()
     command("operator", "activate")
     for column in columns:
         column.judge("advice")

@@ -98,7 +98,7 @@ def each_sees_only_their_own() -> None:
     equal(paths({"secret/metadata/orders/*": ["list"]}), {"secret/orders/prod/db"}, "for one folder")
     equal(paths({"elsewhere/*": ["list"]}), set(), "for a mount that has another path here")
     equal(paths({"elsewhere/*": ["list"], "moved/*": ["list"]}), {"elsewhere/new"}, "for both of its paths")
-    equal(len(paths({"auth/token/accessors/": ["list", "sudo"], "sys/leaked": ["update", "sudo"]})), 1, "the revoked token")
+    equal(len(paths({"auth/token/accessors/": ["list", "sudo"], "sys/leaked": ["update", "sudo"]})), 1, "the issued token")
 
 
 def pages_have_each_change_once() -> None:
@@ -141,6 +141,7 @@ def main() -> None:
         change_secrets()
         agent.gets("out", "canary")
         write("auth/token/revoke", token=token)
+        write("auth/token/create", policies="default")
         write("sys/mounts/transit", type="transit")
         ciphertext = write("transit/encrypt/app", plaintext=PLAINTEXT)["ciphertext"]
         write("sys/auth/staff", type="userpass")
@@ -150,7 +151,7 @@ def main() -> None:
     audit_logs_are_whole()
     each_sees_only_their_own()
     pages_have_each_change_once()
-    left = {change["path"] for change in follow_advice(TABLE)}
+    left = {change["path"] for change in follow_advice(TABLE) if change["class"] != "credential"}
     equal(left, LEFT, "what no command of the list has brought")
     secrets_are_back()
     agent.gets("out", "canary")

@@ -53,6 +53,7 @@ def beyond_the_cut(while_alone: Callable[[], object] = lambda: None) -> Iterator
         conclave("operator", "site", "promote", "b", node=1)
         while_alone()
     eventually(lambda: b"last_index" in request(SECOND, "GET", "/v1/sys/cluster/lost").body, "the old site shows its data", PATIENCE_S)
+    eventually(lambda: any(Path(NODES[0]["data_dir"]).glob("superseded-*/REVOCATIONS-REPEATED")), "revocations are repeated", PATIENCE_S)
     command("operator", "site", "lost", f"-save={SAVED}")
 
 

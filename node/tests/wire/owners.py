@@ -237,4 +237,23 @@ def recovered() -> None:
     copy.run(CONCLAVE, "operator", "activate", token=copy.log_in())
 
 
-{function.__name__: function for function in (misspelled, warned, recovered)}[sys.argv[1]]()
+def promoted() -> None:
+    folder = new_folder()
+    first, second = Host(folder, "n1", "http"), Host(folder, "n2", "http")
+    first.config.write_text(listed(first.url, second.url) + static_seal(1) + FIRST_LOGIN)
+    first.start("--zone=a")
+    second.start("--zone=b", "--non-voter")
+    second.serves()
+    second.log_in()
+    first.stop()
+    wrong = folder / "wrong.hcl"
+    wrong.write_text(static_seal(2))
+    promote = ["operator", "site", "promote", f"-data-dir={second.data}", f"-address={second.url}", "b"]
+    check("Nothing was changed" in second.run(CONCLAVE, *promote, f"-config={wrong}", code=2), "another seal")
+    equal(second.ask("POST", "sys/recover-root/promote", {"zone": "b", "proof": {"nonce": "1", "mac": "00"}})[0], 403, "a guessed proof")
+    second.says("site promote")
+    check("Success!" in second.run(CONCLAVE, *promote, f"-config={second.config}"), "the promotion")
+    second.log_in()
+
+
+{function.__name__: function for function in (misspelled, warned, recovered, promoted)}[sys.argv[1]]()

@@ -119,6 +119,7 @@ class Cluster:
 
     def settle(self) -> None:
         def stamped() -> float:
+            self.ask("sys/clock/accept", {})
             return datetime.fromisoformat(self.ask("secret/data/time", {"data": {}})["data"]["created_time"]).timestamp()
         self.until(lambda: stamped() > self.now() - 60, "the cluster's time follows the clocks")
         self.until(lambda: all(map(self.is_trusted, self.nodes)), "each node shows a valid certificate")

@@ -10,8 +10,9 @@ use crate::output::Report;
 const SCHEDULES: &str = "sys/storage/raft/snapshot-auto/config";
 
 /// What a held cluster leaves undone, by the scope of its hold.
-pub fn waiting_work(scope: &Value) -> &'static str {
-    match scope.as_str() {
+pub fn waiting_work(hold: &Value) -> &'static str {
+    match hold["scope"].as_str() {
+        _ if hold["promoted"] == true => "the expiry of the old site's leases, and scheduled rotations",
         Some("mounts") => "the scheduled rotations of some mounts",
         _ => "revocations of restored leases, scheduled rotations and scheduled backups",
     }
@@ -49,7 +50,7 @@ fn render(hold: &Value, is_dry_run: bool) -> String {
         Some(mounts) => {
             format!("the scheduled rotations of {}", mounts.iter().map(text).collect::<Vec<_>>().join(", "))
         }
-        None => waiting_work(&hold["scope"]).to_owned(),
+        None => waiting_work(hold).to_owned(),
     };
     let waiting = &hold["waiting"];
     let more = if waiting["more"] == true { ", and more" } else { "" };

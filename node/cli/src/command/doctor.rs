@@ -56,7 +56,8 @@ async fn of_outage(client: &Client) -> Option<Value> {
     let reasons = health.data()["reasons"].as_array()?;
     reasons.iter().find(|reason| reason["code"] == "rejoining" || reason["code"] == "no_majority")?;
     let reasons: Vec<_> = reasons.iter().filter_map(|reason| reason["message"].as_str()).collect();
-    let remedy = "Start and unseal the other nodes. If no majority of them can serve, stop them all, and run this at each: it shows \
+    let remedy = "Start and unseal the other nodes. At a second site whose first is lost, use 'conclave operator site promote'. \
+                  Otherwise, if no majority of them can serve, stop them all, and run this at each: it shows \
                   the node's data, and the command that recovers the cluster from it";
     Some(json!({ "findings": [{
         "code": "outage",

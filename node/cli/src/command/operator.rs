@@ -187,7 +187,7 @@ pub async fn run(operator: Operator, session: &Session, local: &Local) -> Result
         }
         Operator::Snapshot(snapshot) => snapshot::run(snapshot, session, local).await,
         Operator::Raft(raft) => raft::run(raft, session, local).await,
-        Operator::Site(command) => site::run(command, session).await,
+        Operator::Site(command) => site::run(command, session, local).await,
         Operator::RecoverRoot(args) => {
             recover_root::run(args, session, local.require_server()?.recover_root).await
         }

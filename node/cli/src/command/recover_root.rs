@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use clap::Args;
 use conclave_proto::duration::format_short_s;
 use conclave_toolkit::failure::Failure;
+use serde_json::{Map, Value};
 
 use crate::local::{OwnNode, RecoverRoot};
 use crate::output::Report;
@@ -24,7 +25,19 @@ pub struct RootRecovery {
     seal_key_file: Option<PathBuf>,
 }
 
-pub async fn run(args: RootRecovery, session: &Session, recover: RecoverRoot) -> Result<Report, Failure> {
+impl RootRecovery {
+    pub fn is_given(&self) -> bool {
+        !self.config.is_empty() || self.data_dir.is_some() || self.seal_key_file.is_some()
+    }
+}
+
+/// Proves the node's data and seal, for a promotion or else for a root token.
+pub async fn prove(
+    args: RootRecovery,
+    session: &Session,
+    recover: RecoverRoot,
+    promotion: Option<Map<String, Value>>,
+) -> Result<Value, Failure> {
     let environment = session.environment()?;
     // The variables may name a load balancer, so the node's own configuration comes first.
     let tries_listener =
@@ -41,10 +54,15 @@ pub async fn run(args: RootRecovery, session: &Session, recover: RecoverRoot) ->
         addresses: environment.addresses,
         client_cert: environment.client_cert,
         client_key: environment.client_key,
+        promotion,
     };
     let done = tokio::task::spawn_blocking(move || recover(&own)).await;
     let done = done.map_err(|error| Failure::local(format!("the recovery stopped early: {error}")))?;
-    let made = done.map_err(Failure::refused)?;
+    done.map_err(Failure::refused)
+}
+
+pub async fn run(args: RootRecovery, session: &Session, recover: RecoverRoot) -> Result<Report, Failure> {
+    let made = prove(args, session, recover, None).await?;
     let hint = format!(
         "This root token ends in {}, with its child tokens. Repair a login, and then revoke it: conclave token revoke -self",
         format_short_s(made["ttl"].as_i64().unwrap_or_default())

@@ -8,6 +8,7 @@ use serde_json::json;
 use super::pages::items;
 use super::site_lost;
 use super::site_promote;
+use crate::local::Local;
 use crate::output::Report;
 use crate::output::value::plain;
 use crate::session::Session;
@@ -31,9 +32,9 @@ pub struct Switch {
     force: bool,
 }
 
-pub async fn run(command: SiteCommand, session: &Session) -> Result<Report, Failure> {
+pub async fn run(command: SiteCommand, session: &Session, local: &Local) -> Result<Report, Failure> {
     match command {
-        SiteCommand::Promote(args) => site_promote::run(args, &session.client()?).await,
+        SiteCommand::Promote(args) => site_promote::run(args, session, local).await,
         SiteCommand::Lost(args) => site_lost::run(args, session).await,
         SiteCommand::Switch(args) => switch(args, &session.client()?).await,
     }

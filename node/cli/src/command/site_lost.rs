@@ -154,7 +154,7 @@ async fn list(folder: &Value, holder: &Client, overview: &Value) -> Result<Repor
     );
     if !pages.rows().is_empty() {
         shown.push_str(
-            "\nNothing is merged by itself. To get FILE, add -save=FILE. List again after the commands; when you are done, add -drop.\n\
+            "\nThese are not merged by themselves. To get FILE, add -save=FILE. List again after the commands; when you are done, add -drop.\n\
              A secret that exists here is restored beside itself: 'conclave kv cp -overwrite' then makes that value the current one.\n",
         );
     }

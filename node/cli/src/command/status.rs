@@ -65,7 +65,7 @@ pub fn render(status: &Map<String, Value>) -> String {
     if let Some(hold) = status.get("hold") {
         let since = hold["since"].as_str().unwrap_or_default();
         rows.push(["Held".to_owned(), format!("since {since}, until 'conclave operator activate'")]);
-        rows.push(["Waiting".to_owned(), waiting_work(&hold["scope"]).to_owned()]);
+        rows.push(["Waiting".to_owned(), waiting_work(hold).to_owned()]);
     }
     table::columns(["Key", "Value"], &rows)
 }

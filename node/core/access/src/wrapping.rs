@@ -248,7 +248,7 @@ fn find(ctx: &Context<'_>, token: &str) -> Result<Option<(StoredToken, Wrapped)>
         return Ok(None);
     }
     let found = token::find_token(ctx.view, ctx.barrier, token, ctx.now_ms)?;
-    let Some(found) = found.filter(|found| found.entry.is_wrapping()) else {
+    let Some(found) = found.filter(|found| found.entry.is_wrapping() && !found.is_overdue(ctx)) else {
         return Ok(None);
     };
     let Some(mut kept) = cubbyhole::load(ctx, &found.hash)? else { return Ok(None) };

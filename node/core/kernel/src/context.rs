@@ -16,6 +16,18 @@ pub struct Context<'a> {
     pub rng: &'a mut dyn rand::CryptoRng,
 }
 
+impl Context<'_> {
+    /// Whether a credential's record has expired, also by clocks that have jumped. For its use, never for its deletion.
+    pub fn is_overdue(&self, revision: u64, expires_at_ms: u64) -> bool {
+        expires_at_ms != 0 && expires_at_ms <= self.view.clock_jump().time_for_record(revision, self.now_ms)
+    }
+
+    /// `agreed_ms` without a jump that may be an error: for deciding that a certificate needs no record or revocation any more.
+    pub fn confirmed_ms(&self) -> u64 {
+        if self.view.clock_jump().is_pending() { self.now_ms } else { self.agreed_ms }
+    }
+}
+
 /// A random UUID, in its usual text form.
 pub fn new_uuid(ctx: &mut Context<'_>) -> String {
     let mut bytes = [0; 16];

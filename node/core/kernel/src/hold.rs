@@ -52,6 +52,9 @@ pub struct Hold {
     pub since_ms: u64,
     /// For operators.
     pub reason: String,
+    /// This is production, not a copy: only work waits that could harm a first site that still runs.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_promotion: bool,
     /// Of its record. Records with a lower revision are as the backup had them.
     #[serde(skip)]
     pub revision: u64,
@@ -67,7 +70,8 @@ impl Hold {
     /// Holds the whole cluster, in the transaction with which another cluster's backup takes effect.
     pub fn plan_after_restore(ctx: &mut Context<'_>, txn: &mut Txn) -> Result<(), Error> {
         let reason = "a backup of another cluster was restored".to_owned();
-        Self { scope: Scope::Cluster, since_ms: ctx.now_ms, reason, revision: 0 }.put(ctx, txn)
+        Self { scope: Scope::Cluster, since_ms: ctx.now_ms, reason, is_promotion: false, revision: 0 }
+            .put(ctx, txn)
     }
 
     /// Adds mounts to the hold.
@@ -85,7 +89,7 @@ impl Hold {
             (since_ms, revision) = (hold.since_ms, hold.revision);
         }
         txn.require(plain_key(Kind::Hold), revision);
-        Self { scope: Scope::Mounts(mounts), since_ms, reason, revision }.put(ctx, txn)
+        Self { scope: Scope::Mounts(mounts), since_ms, reason, is_promotion: false, revision }.put(ctx, txn)
     }
 
     /// Holds a mount in the transaction that gives it due work of another server.
@@ -103,11 +107,20 @@ impl Hold {
 
     /// The public status: it contains no path and no text written by an operator.
     pub fn status(&self) -> Value {
-        json!({ "scope": self.scope.name(), "since": time_text(self.since_ms) })
+        let mut status = json!({ "scope": self.scope.name(), "since": time_text(self.since_ms) });
+        if self.is_promotion {
+            status["promoted"] = true.into();
+        }
+        status
     }
 
     pub fn put(&self, ctx: &mut Context<'_>, txn: &mut Txn) -> Result<(), Error> {
         stored::put(ctx, txn, &plain_key(Kind::Hold), PATH, self, 0)
+    }
+
+    /// Whether the cluster may be a rehearsal with another cluster's backup.
+    pub fn is_copy(&self) -> bool {
+        self.scope == Scope::Cluster && !self.is_promotion
     }
 
     /// Whether a lease is the other cluster's, and no request to this one has revoked it.
@@ -130,6 +143,16 @@ impl Hold {
 /// Whether a mount is held, alone or with the cluster.
 pub fn is_held(ctx: &Context<'_>, mount_uuid: &str) -> Result<bool, Error> {
     Ok(Hold::load(ctx.view, ctx.barrier)?.is_some_and(|hold| hold.covers(mount_uuid)))
+}
+
+/// As [`Hold::is_copy`].
+pub fn is_copy(ctx: &Context<'_>) -> Result<bool, Error> {
+    Ok(Hold::load(ctx.view, ctx.barrier)?.is_some_and(|hold| hold.is_copy()))
+}
+
+/// The hold of a promoted site that is not activated yet.
+pub fn of_promotion(ctx: &Context<'_>) -> Result<Option<Hold>, Error> {
+    Ok(Hold::load(ctx.view, ctx.barrier)?.filter(|hold| hold.is_promotion))
 }
 
 /// Whether the whole cluster is held.

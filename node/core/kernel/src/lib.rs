@@ -7,6 +7,7 @@
 
 pub mod backend;
 pub mod base62;
+pub mod clock_jump;
 pub mod cloud_apis;
 pub mod context;
 pub mod credential;
@@ -35,6 +36,7 @@ pub mod operation;
 pub mod paging;
 pub mod password_hash;
 pub mod plan;
+pub mod promotion;
 pub mod query;
 pub mod reference;
 pub mod restore;

@@ -1,6 +1,7 @@
 //! What mounts, secrets and objects have in common when they are deleted: they move to the trash, if the cluster has one.
 
 use crate::backend::schema::{Field, boolean};
+use crate::context::Context;
 use crate::error::Error;
 use crate::fields;
 use crate::operation::Operation;
@@ -31,7 +32,9 @@ impl Deletion {
     }
 
     /// Until when the trash keeps what is deleted now, in Unix milliseconds; `None`: not at all.
-    pub fn purge_ms(&self, retention_s: u64, now_ms: u64) -> Option<u64> {
+    pub fn purge_ms(&self, ctx: &Context<'_>, retention_s: u64) -> Option<u64> {
+        // It must still be there if the cluster's time follows the clocks.
+        let now_ms = ctx.now_ms + ctx.view.clock_jump().ahead_ms;
         (retention_s > 0 && !self.skips_trash)
             .then(|| now_ms.saturating_add(retention_s.saturating_mul(1_000)))
     }

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 pub use self::values::Values;
+use crate::clock_jump::ClockJump;
 use crate::error::Error;
 pub use crate::error::ViewError;
 
@@ -48,6 +49,11 @@ pub trait View {
     /// The storage format that every member is known to read. A view that wraps another must pass it on.
     fn format(&self) -> u32 {
         crate::format::HISTORY
+    }
+
+    /// A view that wraps another must pass it on, if requests are decided on it.
+    fn clock_jump(&self) -> ClockJump {
+        ClockJump::default()
     }
 
     /// A cursor over the keys in byte order.

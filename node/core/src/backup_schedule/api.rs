@@ -63,7 +63,7 @@ pub fn handle(
 /// Answers with the status before the backup. One that is being made has an older state than the caller wants, and its end
 /// sets when the next is due: the caller has to ask again.
 fn start(ctx: &mut Context<'_>, named: &str) -> Result<Plan, Error> {
-    if hold::is_cluster_held(ctx.view, ctx.barrier)? {
+    if hold::is_copy(ctx)? {
         return Err(Error::invalid(
             "this cluster is held, and its schedules make no backups until 'conclave operator activate': \
              'conclave operator snapshot save FILE' works meanwhile",

@@ -75,6 +75,9 @@ fn describe(ctx: &Context<'_>, engines: Engines, table: &MountTable, hold: &Hold
             "more": backlog.is_partial,
         },
     });
+    if hold.is_promotion {
+        described["promoted"] = true.into();
+    }
     if let Scope::Mounts(held) = &hold.scope {
         let held = table.iter().filter(|mount| held.contains(mount.uuid()));
         described["mounts"] = held.map(|mount| mount.path()).collect();

@@ -33,6 +33,9 @@ pub fn applies_to(hold: &Hold, ctx: &Context<'_>, engines: Engines, entry: &Entr
         (Item::Record { mount_uuid, .. }, _) if !hold.covers(mount_uuid) => Ok(false),
         (Item::Record { engine, mount_uuid, name }, _) => {
             let Some(engine) = engines.schedule_of(engine) else { return Ok(true) };
+            if hold.is_promotion && engine.is_check_due(ctx, mount_uuid, name)? {
+                return Ok(false);
+            }
             // A request that the backup has caught halfway was made to the other cluster.
             let is_restored = hold.scope == Scope::Cluster && entry.revision < hold.revision;
             Ok(is_restored || !engine.is_requested(ctx, mount_uuid, name)?)

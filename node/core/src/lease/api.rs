@@ -4,7 +4,7 @@ use conclave_access::token::{self, StoredToken, plan_revoke, tidy};
 use conclave_kernel::backend::Engines;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_change::ChangeResult;
-use conclave_kernel::hold::{Hold, Scope};
+use conclave_kernel::hold::Hold;
 use conclave_kernel::lease::{record, secret};
 use conclave_kernel::listing::{Listing, keys_reply};
 use conclave_kernel::paging::Page;
@@ -106,10 +106,8 @@ fn renew(
         return Err(Error::invalid("lease is not renewable"));
     }
     // The other cluster may have granted more time since the backup, which this renewal would take away in the database.
-    // After an import, though, clients move here before the hold ends.
-    if Hold::load(ctx.view, ctx.barrier)?
-        .is_some_and(|hold| hold.scope == Scope::Cluster && hold.keeps(&found))
-    {
+    // After an import or a promotion, though, clients move here before the hold ends.
+    if Hold::load(ctx.view, ctx.barrier)?.is_some_and(|hold| hold.is_copy() && hold.keeps(&found)) {
         return Err(Error::invalid(
             "this lease came with another cluster's backup, and cannot be renewed while this cluster is held: \
              ask for a new secret, or run 'conclave operator activate' if the other cluster is gone",

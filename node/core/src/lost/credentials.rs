@@ -1,18 +1,20 @@
 //! The credentials that the old site has ended or issued. One can end without a change of its own record, as a token does with its
 //! parent, so each state is asked which are valid.
 
+use conclave_access::token;
 use conclave_access::token::credentials::TOKEN;
 use conclave_kernel::backend::Class;
-use conclave_kernel::credential::{Credential, CredentialType, Selection, revocation};
+use conclave_kernel::credential::{Credential, CredentialType, Selection, Tracking, revocation};
 use conclave_kernel::crypto::Kind;
+use conclave_kernel::lease::secret;
 use conclave_kernel::scan::right_after;
 use conclave_kernel::shell::quoted;
 use conclave_kernel::view::{Cursor, Record, ViewError};
-use conclave_kernel::{Context, Error, Mount, MountTable, View};
+use conclave_kernel::{Context, Error, Mount, MountTable, View, stored};
 use rand::CryptoRng;
 
-use super::{Category, Comparison, Guard, Loss, Mounts, Visit, digest};
-use crate::credentials::Credentials;
+use super::{Category, Comparison, Guard, Loss, Mounts, Replay, Visit, digest, same_mount};
+use crate::credentials::{Credentials, Found};
 use crate::lease::credential::LEASE;
 
 type IsFound<'a> = &'a dyn Fn(&[u8], &Record) -> Result<bool, ViewError>;
@@ -47,7 +49,11 @@ impl Comparison<'_, '_, '_> {
                 // If its record cannot be read, the comparison of records fails.
                 let was_leaked =
                     matches!(revocation::load(self.old.view, self.old.barrier, &one.id), Ok(Some(_)));
-                visit(ended(kind, one, was_leaked));
+                let found = Found { kind, mount: mount.clone(), credential: one.clone() };
+                let was_revoked =
+                    same_mount(mounts.old, mount).is_some() && matches!(self.was_revoked(&found), Ok(true));
+                let replay = was_revoked.then(|| Replay::End(Box::new(found)));
+                visit(Loss { replay, ..ended(kind, one, was_leaked) });
             }
         })?;
 
@@ -63,6 +69,46 @@ impl Comparison<'_, '_, '_> {
                 visit(issued(kind, one));
             }
         })
+    }
+
+    /// Of a credential that has ended at the old site. If that site ran on, much has only expired there, and was renewed here.
+    fn was_revoked(self, found: &Found) -> Result<bool, Error> {
+        let Found { kind, credential, .. } = found;
+        let Context { view, barrier, now_ms, .. } = *self.present;
+        let old_token = |hash: &str| token::find(self.old.view, self.old.barrier, hash, self.old.now_ms);
+        if stored::has_expired(credential.expires_ms, self.old.now_ms) {
+            return Ok(false);
+        }
+        if kind.name == LEASE.name {
+            let is_unchanged = secret::find(view, barrier, &credential.id)?
+                .is_some_and(|lease| lease.revision <= self.cut.index);
+            return Ok(is_unchanged && old_token(&credential.handle)?.is_some());
+        }
+        let accessor =
+            if credential.token_accessor.is_empty() { &credential.id } else { &credential.token_accessor };
+        let Some(token) = token::find_by_accessor(view, barrier, accessor, now_ms)? else {
+            return self.is_revoked_or_deleted(found);
+        };
+        // A child ends with its parent, if that was revoked.
+        if let Some(parent) = &token.entry.parent
+            && self.old.view.stamp(&token::token_key(barrier, parent))?.is_none()
+        {
+            return Ok(false);
+        }
+        let key = token::token_key(barrier, &token.hash);
+        Ok(self.old.view.stamp(&key)?.is_none()
+            && view.get(&key)?.is_some_and(|record| self.cut.was_deleted(&key, &record)))
+    }
+
+    /// The old site may also have left it out as one of its own issuers, or never have had it.
+    fn is_revoked_or_deleted(self, Found { kind, mount, credential }: &Found) -> Result<bool, Error> {
+        let Tracking::Stored { find, .. } = kind.tracking else { return Ok(false) };
+        let mut is_revoked = None;
+        find(self.old, mount, &credential.id, &mut |old| {
+            is_revoked = Some(old.is_revoked);
+            Ok(())
+        })?;
+        Ok(is_revoked.unwrap_or(credential.issued_ms <= self.cut.time_ms))
     }
 
     fn each_valid(

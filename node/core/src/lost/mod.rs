@@ -6,6 +6,7 @@
 mod credentials;
 mod people;
 mod records;
+mod replay;
 #[cfg(test)]
 mod tests;
 
@@ -20,6 +21,8 @@ use conclave_kernel::time::time_text;
 use conclave_kernel::view::Record;
 use conclave_kernel::{Context, Error, Mount, MountTable};
 use serde_json::{Value, json};
+
+pub use self::replay::Replay;
 
 #[derive(Default)]
 pub struct Cut {
@@ -100,6 +103,8 @@ pub struct Loss {
     /// The promoted site has written the same record since.
     pub is_changed_here: bool,
     pub advice: String,
+    /// Of a revocation that the cluster can repeat by itself.
+    pub replay: Option<Replay>,
 }
 
 impl Loss {
@@ -121,6 +126,7 @@ impl Loss {
             by: None,
             is_changed_here: false,
             advice,
+            replay: None,
         }
     }
 
@@ -255,7 +261,7 @@ fn settings(mount: &Mount) -> MountRecord {
 }
 
 fn same_mount<'t>(table: &'t MountTable, mount: &Mount) -> Option<&'t Mount> {
-    table.iter().find(|other| other.uuid() == mount.uuid())
+    table.iter().chain([table.token_mount()]).find(|other| other.uuid() == mount.uuid())
 }
 
 fn fetch(path: &str) -> String {

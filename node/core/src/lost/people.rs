@@ -5,7 +5,7 @@ use conclave_kernel::Error;
 use conclave_kernel::credential::revocation;
 use conclave_kernel::shell::quoted;
 
-use super::{Category, Comparison, Guard, Loss, REPEAT};
+use super::{Category, Comparison, Guard, Loss, REPEAT, Replay};
 
 impl Comparison<'_, '_, '_> {
     /// `id` is that of an entity or of a credential.
@@ -30,11 +30,17 @@ impl Comparison<'_, '_, '_> {
                 "ended, with all that was made with it",
                 advice,
             );
-            return Ok(Some(Loss { guard: Guard::Credentials, ..loss }));
+            let replay = (with_made == Some(true)).then(|| Replay::EndLeaked(id.to_owned()));
+            return Ok(Some(Loss { guard: Guard::Credentials, replay, ..loss }));
         };
         let flag = if with_made == Some(true) { " -revoke-created" } else { "" };
         let advice = format!("conclave identity offboard{flag} {}", quoted(id));
-        Ok(Some(Loss::new(Category::Revocation, "entity", path_of(&person), "offboarded", advice)))
+        let replay =
+            Some(Replay::Offboard { entity_id: id.to_owned(), revokes_created: with_made == Some(true) });
+        Ok(Some(Loss {
+            replay,
+            ..Loss::new(Category::Revocation, "entity", path_of(&person), "offboarded", advice)
+        }))
     }
 
     /// Logins make and change entities, so only what decides about access counts.
@@ -58,6 +64,7 @@ impl Comparison<'_, '_, '_> {
             }
             (Some(old), Some(here)) if old.disabled && !here.disabled => {
                 ended(here, "disabled", &format!("conclave write {by_id} disabled=true"))
+                    .map(|loss| Loss { replay: Some(Replay::DisableEntity(id.to_owned())), ..loss })
             }
             (Some(old), Some(here)) if access(old) != access(here) => changed(here, "changed"),
             // An offboarding leaves such a one, under another ID at each site.

@@ -16,7 +16,9 @@ use conclave_kernel::{Error, Mount, stored};
 use serde_json::Value;
 use zeroize::Zeroizing;
 
-use super::{Category, Comparison, Guard, Loss, Mounts, REPEAT, Visit, credentials, fetch, same_mount};
+use super::{
+    Category, Comparison, Guard, Loss, Mounts, REPEAT, Replay, Visit, credentials, fetch, same_mount,
+};
 use crate::undo::Realm;
 
 /// What is no object, so that `restore -only` does not bring it back.
@@ -129,8 +131,9 @@ impl Comparison<'_, '_, '_> {
                 None => (Category::Revocation, "ended", format!("conclave access cancel {}", quoted(&id))),
                 Some(_) => (Category::Credential, "approved", REPEAT.to_owned()),
             };
+            let replay = pair.old.is_none().then(|| Replay::EndTimedAccess(id.clone()));
             let loss = Loss::new(category, "access for a time", id, change, advice);
-            visit(self.dated(Loss { guard: Guard::Credentials, ..loss }, pair));
+            visit(self.dated(Loss { guard: Guard::Credentials, replay, ..loss }, pair));
             Ok(())
         })
     }
@@ -223,7 +226,10 @@ impl Comparison<'_, '_, '_> {
             (Kind::Revocation, _) => self.of_revocation(sealed_path)?,
             // The table of credentials leaves these out.
             (Kind::Token, _) if old.is_none() => token::credentials::root_token(self.present, sealed_path)?
-                .map(|root| credentials::ended(&token::credentials::TOKEN, root, false)),
+                .map(|root| Loss {
+                    replay: Some(Replay::EndRootToken(root.handle.clone())),
+                    ..credentials::ended(&token::credentials::TOKEN, root, false)
+                }),
             (Kind::Token, _) => None,
             (Kind::TotpSecret, _) if present.is_some() => Some(plain(Category::Revocation)),
             _ if matches!(row.class, Class::Revocation(_)) => {
@@ -303,7 +309,10 @@ impl Comparison<'_, '_, '_> {
         for here in present.iter().filter(|here| old.iter().all(|object| object.path != here.path)) {
             let by = deletions.get(&here.path).cloned();
             let path = quoted(&[mount_here.map_or("", Mount::path), &here.path].concat());
-            let deleted = match is_changed_here {
+            // The promoted site writes a record whenever it has checked its password.
+            let is_only_checked = here.noun == "static role"
+                && realm.last_author(self.present, &here.path, self.cut.time_ms)?.is_none();
+            let deleted = match is_changed_here && !is_only_checked {
                 // This site may have used a key since, without writing its record.
                 false if is_key(here) => loss(here, "deleted", REPEAT),
                 false => loss(here, "deleted", &format!("conclave delete {path}")),
@@ -312,7 +321,10 @@ impl Comparison<'_, '_, '_> {
                 true => loss(here, "deleted, unless it is new here", REPEAT),
             };
             let category = login_secret.map_or(deleted.category, |_| Category::Revocation);
-            losses.push(Loss { by, category, ..deleted });
+            let replay = mount_here.filter(|_| login_secret.is_some() && !is_changed_here).map(|mount| {
+                Replay::DeleteLogin { mount_uuid: mount.uuid().to_owned(), path: here.path.clone() }
+            });
+            losses.push(Loss { by, category, replay, ..deleted });
         }
         Ok(losses)
     }
@@ -343,8 +355,12 @@ fn difference(
         _ if old.whole == here.whole => None,
         (Secrets::Keys(theirs), Secrets::Keys(ours)) => {
             let [theirs, ours] = [theirs, ours].map(BTreeSet::from_iter);
+            let skipped = here.shown["skipped_until"].as_u64();
+            let has_room = skipped.is_some()
+                && old.shown["latest_version"].as_u64() <= skipped
+                && !theirs.is_disjoint(&ours);
             Some(match (!theirs.is_subset(&ours), !ours.is_subset(&theirs)) {
-                (true, true) if is_changed_here => {
+                (true, true) if is_changed_here && !has_room => {
                     ("other keys under the same name or version", Some(TWO_KEYS))
                 }
                 (true, true) if theirs.is_disjoint(&ours) => {

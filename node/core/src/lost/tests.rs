@@ -1,8 +1,9 @@
 use conclave_access::token;
-use conclave_kernel::Barrier;
 use conclave_kernel::crypto::testing::seeded;
 use conclave_kernel::view::testing::MemoryView;
+use conclave_kernel::{Barrier, View};
 use conclave_logins::METHODS;
+use conclave_proto::log::Txn;
 
 use super::*;
 use crate::record_types;
@@ -183,4 +184,44 @@ fn revoked_and_issued_credentials_are_told_from_those_of_the_promoted_site() {
     ];
     assert_eq!(lines.len(), expected.len(), "{lines:?}");
     assert!(expected.iter().all(|start| lines.iter().any(|line| line.starts_with(start))), "{lines:?}");
+}
+
+#[test]
+fn a_token_that_was_renewed_here_is_revoked_only_if_the_old_site_has_deleted_it() {
+    let mut world = World::new(METHODS);
+    world.write("userpass/users/ann", json!({"password": "first"})).unwrap();
+    let login = world.write("userpass/login/ann", json!({"password": "first"})).unwrap();
+    let hash = world.barrier.token_hash(login.auth["client_token"].as_str().unwrap().as_bytes());
+    let key = token::token_key(&world.barrier, &hash);
+    let record = world.state.get(&key).unwrap().unwrap();
+    let mut cut = cut_at(&world.state, world.now_ms);
+
+    // Storage has not dropped it yet.
+    let old = world.state.clone();
+    let mut renewal = Txn::default();
+    renewal.put_until(key.clone(), record.sealed, record.expires_at_ms + 60_000);
+    world.state.apply(&renewal).unwrap();
+    let replays = |old: &MemoryView, cut: &Cut| {
+        let (barrier, now_ms) = (&world.barrier, record.expires_at_ms + 1);
+        let mut count = 0;
+        Comparison {
+            old: &context(old, barrier, now_ms, &mut seeded(2)),
+            present: &context(&world.state, barrier, now_ms, &mut seeded(3)),
+            cut,
+            types: TYPES,
+            methods: METHODS,
+            describe_secret: conclave_kv::describe_divergence,
+        }
+        .each(&mut seeded(1), &mut |loss| count += usize::from(loss.replay.is_some()))
+        .unwrap();
+        count
+    };
+    assert_eq!(replays(&old, &cut), 0);
+
+    let (mut old, mut deletion) = (old, Txn::default());
+    deletion.delete(key.clone());
+    old.apply(&deletion).unwrap();
+    assert_eq!(replays(&old, &cut), 0, "storage drops it without a log entry");
+    cut.deleted.insert(key, cut.index + 1);
+    assert_eq!(replays(&old, &cut), 1);
 }

@@ -30,7 +30,7 @@ pub(super) fn dispose(
     deletion: &Deletion,
 ) -> Result<Vec<String>, Error> {
     let now_ms = ctx.now_ms;
-    let Some(purge_ms) = deletion.purge_ms(table.trash_retention_s, now_ms) else {
+    let Some(purge_ms) = deletion.purge_ms(ctx, table.trash_retention_s) else {
         return drop_records(table, mount.uuid().to_owned())
             .and_then(|()| Ok(Vec::from_iter(kept_state_warning(ctx)?)));
     };

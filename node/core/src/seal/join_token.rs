@@ -220,7 +220,7 @@ pub fn redeem(
 ) -> Result<Redemption, Error> {
     let (key, hash) = place(ctx.barrier, &shown.id);
     let record = ctx.view.get(&key)?.ok_or(Error::Denied)?;
-    if record.expires_at_ms <= ctx.now_ms {
+    if record.expires_at_ms <= ctx.view.clock_jump().time_for_record(record.revision, ctx.now_ms) {
         return Err(Error::Denied);
     }
     let opened = ctx.barrier.open(&key, &record.sealed)?;

@@ -168,7 +168,7 @@ impl Tracker<'_> {
         lost: &[(Found, bool)],
     ) -> Result<Option<String>, Error> {
         let purge_ms =
-            Deletion::of(self.query, self.author)?.purge_ms(self.realm.table.trash_retention_s, ctx.now_ms);
+            Deletion::of(self.query, self.author)?.purge_ms(ctx, self.realm.table.trash_retention_s);
         let deletion_id = new_uuid(ctx);
         for (found, was_overwritten) in lost {
             let object = &found.object;

@@ -27,6 +27,22 @@ impl World {
         Self { clock, wall, steady }
     }
 
+    fn limited(wall_ms: u64, applies_at_start: bool) -> Self {
+        let world = Self::at(wall_ms);
+        Self {
+            clock: world.clock.with_limit(Some(JumpLimit { max_ms: 3 * DAY_MS, applies_at_start })),
+            ..world
+        }
+    }
+
+    /// All clocks agree, and are compared for so many minutes.
+    fn run(&self, minutes: u64) {
+        for _ in 0..minutes {
+            self.pass(60_000);
+            self.compare(self.clock.wall_ms());
+        }
+    }
+
     fn pass(&self, ms: u64) {
         self.wall.fetch_add(ms, Ordering::Relaxed);
         self.steady.fetch_add(ms, Ordering::Relaxed);
@@ -192,4 +208,49 @@ fn a_member_that_does_not_tell_or_told_long_ago_does_not_count() {
     assert!(world.clock.compare(1, &VOTERS).is_some());
     world.pass(HOUR_MS);
     assert_eq!(world.clock.compare(1, &VOTERS), None);
+}
+
+#[test]
+fn a_cold_start_beyond_the_limit_goes_on_from_the_state_until_it_is_accepted() {
+    let year_ms = 365 * DAY_MS;
+    assert_eq!(World::limited(NOON_MS + DAY_MS, true).clock.lead_ms(NOON_MS), NOON_MS + DAY_MS);
+    assert_eq!(World::limited(NOON_MS + year_ms, false).clock.lead_ms(NOON_MS), NOON_MS + year_ms);
+
+    let world = World::limited(NOON_MS + year_ms, true);
+    assert_eq!(world.clock.lead_ms(NOON_MS), NOON_MS);
+    assert_eq!(world.clock.excessive_jump_ms(NOON_MS), Some(year_ms));
+    world.run(60);
+    assert_eq!(world.clock.lead_ms(NOON_MS), NOON_MS + HOUR_MS);
+    assert_eq!(world.clock.accept_jump(NOON_MS), year_ms);
+    assert_eq!(world.clock.lead_ms(NOON_MS), world.clock.wall_ms());
+    assert_eq!(world.clock.unaccepted_jump_ms(NOON_MS), None);
+}
+
+#[test]
+fn a_jump_of_running_clocks_is_ignored_at_first() {
+    for (jump_ms, excess_ms) in [(DAY_MS, None), (60 * DAY_MS, Some(60 * DAY_MS))] {
+        let world = World::limited(NOON_MS, true);
+        world.clock.lead_ms(NOON_MS);
+        world.run(1);
+        world.wall.fetch_add(jump_ms, Ordering::Relaxed);
+        world.run(4);
+        let now_ms = NOON_MS + 5 * 60_000;
+        assert_eq!((world.clock.lead_ms(0), world.clock.agreed_ms(now_ms)), (now_ms, now_ms));
+        assert_eq!(
+            (world.clock.unaccepted_jump_ms(0), world.clock.excessive_jump_ms(0)),
+            (Some(jump_ms), None)
+        );
+        world.run(1);
+        assert_eq!(world.clock.excessive_jump_ms(0), excess_ms);
+        assert_eq!(world.clock.lead_ms(0) + excess_ms.unwrap_or(0), world.clock.wall_ms());
+    }
+}
+
+#[test]
+fn clocks_that_were_just_set_right_are_not_accepted_as_they_were() {
+    let world = World::limited(NOON_MS + 60 * DAY_MS, true);
+    world.clock.lead_ms(NOON_MS);
+    world.run(1);
+    world.wall.fetch_sub(60 * DAY_MS, Ordering::Relaxed);
+    assert_eq!(world.clock.accept_jump(NOON_MS), 0);
 }

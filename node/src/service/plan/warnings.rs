@@ -27,6 +27,8 @@ use crate::registry::{ENGINES, METHODS};
 
 /// A revocation waits for the count of what it leaves alive, so that gets a fraction of a second.
 const SURVIVORS_STEPS_MAX: usize = 50_000;
+const CLOCK_JUMP: &str = "The cluster's time is far behind its clocks, so what is issued now may expire early. \
+    An operator should run 'conclave doctor'";
 
 impl Decision<'_> {
     /// Warns of unknown fields. A client that asks for all warnings also learns of policies that do not exist, of tokens
@@ -57,6 +59,9 @@ impl Decision<'_> {
                 let may_list = caller.identity.acl().holds(&Right::new(Operation::List, "sys/policies/acl/"));
                 warnings::of_policies(ctx, &mut plan.reply, body, known, may_list)?;
             }
+        }
+        if ctx.view.clock_jump().is_pending() {
+            plan.reply.warnings.push(CLOCK_JUMP.to_owned());
         }
         if wants_all {
             if self.call.operation != Operation::Delete {

@@ -191,13 +191,27 @@ pub async fn examine_here(service: &Arc<Service>) -> Result<Value, String> {
         findings.extend(of_certificates(&node));
         findings
             .extend(super::promotion::findings(&node.config.data_dir).map_err(|error| error.to_string())?);
-        findings.extend(
-            super::lost::finding(&node.config.data_dir).map_err(|failure| failure.messages().concat())?,
-        );
         findings.extend(cluster.queues.heavy.list().iter().map(of_heavy_caller));
         Ok(json!(Findings { findings }))
     };
     tokio::task::spawn_blocking(examine).await.map_err(|error| error.to_string())?
+}
+
+fn of_kept_format(max: u32, present: u32) -> Finding {
+    let problem = if present > max {
+        format!(
+            "max_storage_format is {max}, but the data has format {present} already: a release that needs {max} refuses it"
+        )
+    } else {
+        format!(
+            "max_storage_format keeps the cluster at format {max}, so no upgrade to a newer one is finished"
+        )
+    };
+    Finding::new(
+        "storage-format",
+        problem,
+        "When you need no way back, remove that setting, and restart one node at a time",
+    )
 }
 
 fn of_condition(node: &Node, cluster: &Cluster) -> Vec<Finding> {
@@ -209,6 +223,7 @@ fn of_condition(node: &Node, cluster: &Cluster) -> Vec<Finding> {
     findings.extend(resources::examine(node, cluster));
     findings.extend(crate::warnings::ALL.iter().flat_map(|warning| warning.findings(node, cluster)));
     findings.extend(of_remote_audit(node));
+    findings.extend(node.config.max_storage_format.map(|max| of_kept_format(max, cluster.storage_format())));
     let offset_ms = cluster.contacts.clock_ahead_ms().unsigned_abs();
     if offset_ms > CLOCK_OFFSET_MS_MAX {
         let problem = format!("The node's clock differs from the others' by {} s", offset_ms / 1_000);

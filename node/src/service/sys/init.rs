@@ -20,6 +20,7 @@ use serde_json::{Map, Value, json};
 use tokio::time::Instant;
 
 use crate::cluster::Cluster;
+use crate::cluster::clock::RecordedJump;
 use crate::failure::Failure;
 use crate::formation::patience;
 use crate::identity::{ClusterCa, ClusterId, Identity, NodeKey, PeerIdentity};
@@ -294,6 +295,7 @@ fn first_records(
         mounts.trash_retention_s = trash::RETENTION_DEFAULT_S;
         mounts.defaults = node.config.mount_defaults;
         txn.append(mounts.into_txn(ctx)?);
+        txn.append(RecordedJump::txn(None));
         txn.append(extra(ctx, &root_token)?);
         Ok((root_token, txn))
     };

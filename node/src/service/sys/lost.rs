@@ -9,8 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_access::policy::Right;
-use conclave_core::doctor::Finding;
-use conclave_core::lost::{Comparison, Guard, Loss};
+use conclave_core::lost::{Comparison, Cut, Guard, Loss, Replay};
 use conclave_core::seal;
 use conclave_core::undo::may_name;
 use conclave_kernel::crypto::{Backup, Keyring, Kind, plain_key};
@@ -84,16 +83,6 @@ pub fn folders_here(data_dir: &Path) -> Result<Value, Failure> {
     run_blocking(|| Ok(folder::names(data_dir)?.into_iter().map(describe).collect()))
 }
 
-pub fn finding(data_dir: &Path) -> Result<Option<Finding>, Failure> {
-    let problem = "The node keeps its data from before another site was promoted, which may have lost writes and revocations";
-    let finding = Finding::new(
-        "lost-writes",
-        problem,
-        "Fetch or repeat what you need, and then delete the data with -drop",
-    );
-    Ok((!folder::names(data_dir)?.is_empty()).then(|| finding.with_command("conclave operator site lost")))
-}
-
 pub async fn delete(
     service: &Service,
     cluster: &Cluster,
@@ -150,16 +139,7 @@ pub async fn changes(
                     && conclave_kv::search::may_name(present, &caller, table, path)
                     && conclave_kv::search::may_name(old, &caller, &old_table, path)
             };
-            let describe_secret = conclave_kv::describe_divergence;
-            let comparison = Comparison {
-                old,
-                present,
-                cut: &cut,
-                types: RECORD_TYPES,
-                methods: METHODS,
-                describe_secret,
-            };
-            comparison.each(&mut rand::rng(), &mut |loss: Loss| {
+            comparison(old, present, &cut).each(&mut rand::rng(), &mut |loss: Loss| {
                 let is_shown = match &loss.guard {
                     Guard::Paths(paths) => paths.iter().all(may_see),
                     Guard::Credentials => sees_credentials,
@@ -188,6 +168,48 @@ pub async fn changes(
     let warnings =
         warnings.iter().filter(|(applies, _)| *applies).map(|(_, text)| (*text).to_owned()).collect();
     Ok(Answer::of(Reply { warnings, ..Reply::json(&data) }, Shape::Envelope, None))
+}
+
+/// Up to `count` of a folder's revocations that this node's state lacks.
+pub async fn revocations(
+    service: &Service,
+    cluster: &Cluster,
+    name: &str,
+    count: usize,
+) -> Result<Vec<Replay>, Failure> {
+    let (folder, barrier) = open(service, cluster, name).await?;
+    let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
+    let mut found = Vec::new();
+    // Behind the cut, or after a restore, a missing record is no revocation.
+    if folder.index <= folder.cut_index || folder.marker.revision > folder.cut_index {
+        return Ok(found);
+    }
+    let mut compare = |view: &dyn View, present: &Context<'_>| {
+        let (cut, _) = folder.cut()?;
+        let old = &Context {
+            view,
+            barrier: &barrier,
+            now_ms: folder.time_ms,
+            agreed_ms: folder.time_ms,
+            rng: &mut rand::rng(),
+        };
+        comparison(old, present, &cut).each(&mut rand::rng(), &mut |loss| {
+            if found.len() < count {
+                found.extend(loss.replay);
+            }
+        })
+    };
+    run_blocking(|| cluster.plan(&unsealed, |present| folder.view(|old| compare(old, present))))?;
+    Ok(found)
+}
+
+fn comparison<'a, 'o, 'p>(
+    old: &'a Context<'o>,
+    present: &'a Context<'p>,
+    cut: &'a Cut,
+) -> Comparison<'a, 'o, 'p> {
+    let describe_secret = conclave_kv::describe_divergence;
+    Comparison { old, present, cut, types: RECORD_TYPES, methods: METHODS, describe_secret }
 }
 
 /// A backup of the old site's records under this cluster's keys and seals, so that it restores here like any other.

@@ -343,7 +343,7 @@ pub fn members(cluster: &Cluster) -> Value {
 
 /// When a member was heard from last, by the cluster's time, in whole seconds.
 fn time_of(cluster: &Cluster, contact: &Contact) -> String {
-    let now_s = cluster.raft().now_ms(cluster.reader.applied_time_ms()) / 1000;
+    let now_s = cluster.now_ms() / 1000;
     time_text(now_s.saturating_sub(contact.last.elapsed().as_secs()) * 1000)
 }
 

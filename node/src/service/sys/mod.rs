@@ -6,6 +6,7 @@ pub mod audit_provenance;
 pub mod audit_query;
 pub mod autopilot;
 mod catalog;
+pub mod clock;
 pub mod config_state;
 pub mod doctor;
 pub(super) mod find_value;

@@ -3,7 +3,7 @@
 use conclave_core::seal;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::hold::{Hold, Scope};
-use conclave_kernel::{Context, Error};
+use conclave_kernel::{Context, Error, promotion};
 use conclave_proto::log::Txn;
 
 use super::registry::Registry;
@@ -54,7 +54,9 @@ fn plan(cluster: &Cluster, ctx: &mut Context<'_>, unsealed: &Unsealed) -> Result
 
     let earlier = Hold::load(ctx.view, ctx.barrier)?;
     txn.require(plain_key(Kind::Hold), earlier.as_ref().map_or(0, |hold| hold.revision));
-    Hold { scope: Scope::Cluster, since_ms: ctx.now_ms, reason: reason(earlier), revision: 0 }
+    promotion::put(&mut txn, ctx.now_ms);
+    let is_promotion = !earlier.as_ref().is_some_and(Hold::is_copy);
+    Hold { scope: Scope::Cluster, since_ms: ctx.now_ms, reason: reason(earlier), is_promotion, revision: 0 }
         .put(ctx, &mut txn)?;
 
     // Nobody can count what the old site encrypts with the active term, so this one takes a new one.

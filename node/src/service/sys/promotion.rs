@@ -1,26 +1,30 @@
 //! `POST sys/cluster/promote`: makes this node's zone the cluster, when the voters are gone. The protocol is [`crate::raft::promotion`].
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use conclave_core::doctor::Finding;
 use conclave_kernel::fields;
 use conclave_kernel::time::time_text;
 use conclave_proto::peer::Promotion;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
+use zeroize::Zeroizing;
 
+use super::root_recovery;
 use crate::cluster::Cluster;
 use crate::envelope::Shape;
 use crate::failure::Failure;
 use crate::node::aside::WITHDRAWN_PREFIX;
 use crate::raft::Member;
 use crate::raft::promotion::PromotionError;
+use crate::service::Service;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
 
 /// What the old site may have done after the cut, and what follows from its loss.
 const MAY_BE_LOST: [&str; 6] = [
     "writes of secrets, policies and roles: the earlier versions are back",
-    "revocations and offboardings: those tokens, secret IDs and certificates are valid again",
+    "revocations and offboardings: those tokens, secret IDs and certificates are valid again until the old site returns",
     "new key versions: what they have encrypted cannot be decrypted here",
     "logins and leases: those tokens are unknown, and nothing ends their users in other systems",
     "rotations: the stored passwords may no longer work",
@@ -28,7 +32,32 @@ const MAY_BE_LOST: [&str; 6] = [
 ];
 
 pub async fn promote(cluster: &Cluster, call: &Call) -> Result<Answer, Failure> {
-    let body = call.json()?;
+    run(cluster, call.json()?).await
+}
+
+/// For those who could make a root token, if there were a leader.
+pub async fn promote_without_token(service: &Service, call: &Call) -> Result<Answer, Failure> {
+    let cluster = service.unsealed_cluster()?;
+    let mut body = call.json()?.clone();
+    match (body.remove("keys"), body.remove("proof")) {
+        (Some(Value::String(keys)), None) => check_shares(&cluster, &Zeroizing::new(keys))?,
+        (None, Some(proof)) => root_recovery::check_promotion(service.node(), proof, &body)?,
+        _ => return Err(Failure::invalid("this request needs either keys or proof")),
+    }
+    run(&cluster, &body).await
+}
+
+fn check_shares(cluster: &Cluster, keys: &str) -> Result<(), Failure> {
+    let config = cluster.seal_config().ok_or(Failure::NotInitialized)?;
+    let numbers =
+        keys.split(',').map(|key| config.check_share(key.trim())).collect::<Result<BTreeSet<_>, _>>()?;
+    if numbers.len() < usize::from(config.threshold()) {
+        return Err(Failure::invalid(format!("a promotion needs {} different keys", config.threshold())));
+    }
+    Ok(())
+}
+
+async fn run(cluster: &Cluster, body: &Map<String, Value>) -> Result<Answer, Failure> {
     // A dry run that is misspelt must not promote.
     if body.keys().any(|field| field != "zone" && field != "dry_run") {
         return Err(Failure::invalid("this request takes only the fields zone and dry_run"));

@@ -3,6 +3,8 @@
 //! The node's private key stands for its data. A caller who proves it gets a new secret, wrapped by the cluster's seals. The
 //! request for the token has a MAC by both, and is good once. The answer is encrypted with both, so nothing relies on TLS.
 //! The root key would not do as proof: peers hand it to a member's key alone, and removed seals open it in old backups.
+//!
+//! The same proof allows a promotion. Its challenge needs no leader, so its secret is another, which gives no token.
 
 use conclave_access::token::{accessor_of, plan_recovered_root_token};
 use conclave_core::seal::{SealConfig, Slot};
@@ -12,6 +14,7 @@ use conclave_proto::secret::Secret;
 use conclave_proto::txn::Outcome;
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
 use zeroize::Zeroizing;
 
@@ -27,6 +30,7 @@ use crate::service::call::Call;
 
 pub const CHALLENGE_PATH: &str = "sys/recover-root/challenge";
 pub const TOKEN_PATH: &str = "sys/recover-root/token";
+pub const PROMOTION_PATH: &str = "sys/recover-root/promote";
 /// Keeps either side from unwrapping anything else.
 pub const CONTEXT: &[u8] = b"conclave/recover-root/1";
 /// Enough to repair a login. The token is printed, and terminals keep what they have shown.
@@ -98,30 +102,65 @@ impl ProofKey {
 /// Strangers cause no call to a KMS here.
 pub async fn challenge(service: &Service, call: &Call) -> Result<Answer, Failure> {
     let node = service.node();
-    ProofKey::of_data(node.tls.identity().key()).check(CHALLENGE_PATH, &parse(&call.body)?)?;
+    let key = ProofKey::of_data(node.tls.identity().key());
+    let proof = parse(&call.body)?;
+    let is_promotion = key.check(PROMOTION_PATH, &proof).is_ok();
+    if !is_promotion {
+        key.check(CHALLENGE_PATH, &proof)?;
+    }
     let cluster = service.unsealed_cluster()?;
-    // A node that lags would still take a seal that was removed.
-    service.read_index(&cluster).await?;
+    if !is_promotion {
+        // A node that lags would still take a seal that was removed.
+        service.read_index(&cluster).await?;
+    }
     let config = cluster.seal_config().ok_or(Failure::NotInitialized)?;
     let (nonce, slots) = (node.formation.prover.nonce(), config.slots());
-    let tried = join_all(slots.iter().map(|slot| offer(node, &config, slot, &nonce))).await;
+    let secret =
+        if is_promotion { promotion_secret(node, &nonce) } else { node.formation.prover.secret_of(&nonce) };
+    let tried = join_all(slots.iter().map(|slot| offer(node, &config, slot, &secret))).await;
     let offers: Vec<Offer> = tried.iter().flatten().cloned().collect();
     if offers.is_empty() {
         let reasons: String = tried.into_iter().filter_map(Result::err).collect();
+        let command = if is_promotion { "site promote -with-keys ZONE" } else { "generate-root -init KEY" };
         return Err(Failure::invalid(format!(
             "no automatic seal opens the cluster at this node. {reasons}With key shares or recovery keys, run \
-             'conclave operator generate-root -init KEY'"
+             'conclave operator {command}'"
         )));
     }
     Ok(Answer::bare(200, &Challenge { nonce, offers }))
 }
 
 /// Only by a seal that opens the cluster now: anybody who can edit the configuration can name another.
-async fn offer(node: &Node, config: &SealConfig, slot: &Slot, nonce: &str) -> Result<Offer, String> {
+async fn offer(
+    node: &Node,
+    config: &SealConfig,
+    slot: &Slot,
+    secret: &Secret<[u8; 32]>,
+) -> Result<Offer, String> {
     let failed = |error: auto_seal::SealError| format!("The seal {}: {error}. ", slot.name);
     let (seal, _) = auto_seal::open_slot(&node.config.seals, config, slot).await.map_err(failed)?;
-    let wrapped = seal.wrap(CONTEXT, &node.formation.prover.secret_of(nonce)).await.map_err(failed)?;
+    let wrapped = seal.wrap(CONTEXT, secret).await.map_err(failed)?;
     Ok(Offer { seal: seal.name().to_owned(), wrapped })
+}
+
+fn promotion_secret(node: &Node, nonce: &str) -> Secret<[u8; 32]> {
+    Secret::new(*derive_key(node.formation.prover.secret_of(nonce).expose(), "promotion", b""))
+}
+
+/// What the proof of a promotion signs.
+pub fn promotion_text(request: &Map<String, Value>) -> String {
+    json!([PROMOTION_PATH, request.get("zone"), request.get("dry_run")]).to_string()
+}
+
+pub(super) fn check_promotion(
+    node: &Node,
+    proof: Value,
+    request: &Map<String, Value>,
+) -> Result<(), Failure> {
+    let proof = Proof::deserialize(proof).map_err(|_| Failure::Denied)?;
+    let key = ProofKey::of_data(node.tls.identity().key()).and_seal(&promotion_secret(node, &proof.nonce));
+    key.check(&promotion_text(request), &proof)?;
+    node.formation.prover.use_nonce(&proof.nonce).then_some(()).ok_or(Failure::Denied)
 }
 
 /// As for every act of a node, the audit log has the request before this runs.

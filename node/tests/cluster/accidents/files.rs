@@ -47,6 +47,33 @@ async fn a_running_node_saves_what_was_deleted_before_it_is_killed() {
 }
 
 #[tokio::test]
+async fn a_running_node_outlasts_an_older_copy_written_over_it_and_reports_emptied_tables() {
+    let mut cluster = Cluster::start(1);
+    let data_dir = cluster.nodes[0].data_dir.clone();
+    sh(&data_dir, "cp -a . ../older");
+    // The second time, the copy is of an earlier start.
+    for name in ["first", "second"] {
+        let before = Acknowledged::write(&cluster, name).await;
+        tokio::time::sleep(Duration::from_millis(1_500)).await;
+        sh(&data_dir, "cp -a ../older/log ../older/state .; gzip -f log/OPTIONS-*[0-9]");
+        let after = Acknowledged::write(&cluster, &format!("after-{name}")).await;
+        tokio::time::sleep(Duration::from_secs(4)).await;
+        cluster.kill(0).await;
+        cluster.restart(0);
+        unseal(&cluster, 0).await;
+        before.check(&cluster, 0).await;
+        after.check(&cluster, 0).await;
+    }
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    sh(&data_dir, "truncate -s 0 state/*/*.sst");
+    // A node that reads one of them first stops instead.
+    eventually("it is reported", async || {
+        ["emptied or cut short", "truncated block"].iter().any(|words| cluster.log_of(0).contains(words))
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn write_ahead_logs_may_be_deleted_at_all_nodes_just_before_and_after_a_stop() {
     let mut cluster = Cluster::start(3);
     let acknowledged = Acknowledged::write(&cluster, "kept").await;

@@ -172,6 +172,25 @@ async fn check_shares(cluster: &Cluster, folder: &Path) {
 }
 
 #[tokio::test]
+async fn the_old_storage_format_is_kept_until_the_upgrade_is_finished() {
+    let (mut cluster, folder) =
+        unpack(&releases().into_iter().find(|release| release.ends_with("107a14b3")).unwrap());
+    start(&mut cluster, &folder, &["--max-storage-format=7"]);
+    cluster.wait_for_health(0, &[200]).await;
+    let shell = crate::doctor::Shell::at(&cluster, 0, &cluster.root_token);
+    shell.run("conclave kv put kv1/new a=b", 0);
+    assert!(shell.run("conclave auth enable -path=directory ldap", 2).contains("max_storage_format"));
+    shell.finding("storage-format").await;
+    cluster.stop(0).await;
+    assert_eq!(format_of(&folder), 7);
+
+    start(&mut cluster, &folder, &[]);
+    cluster.wait_for_health(0, &[200]).await;
+    shell.run("conclave auth enable -path=directory ldap", 0);
+    assert_eq!(format_of(&folder), *format::READ.end());
+}
+
+#[tokio::test]
 async fn what_each_release_has_stored_opens_whole_and_grows_and_its_backup_is_restored() {
     for release in releases() {
         let (mut cluster, folder) = unpack(&release);

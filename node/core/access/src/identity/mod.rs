@@ -46,6 +46,7 @@ pub(crate) use member::SHOWN_MAX as MEMBERS_SHOWN_MAX;
 pub use member::ids as member_ids;
 pub use mounts::{AuthMount, AuthMounts, TOKEN_MOUNT_PATH};
 pub(crate) use name::{imported_id, new_id};
+pub use offboard::plan_disable;
 pub use record::{Alias, Entity, Group, GroupKind};
 pub use record_types::RECORD_TYPES;
 pub use resolved_entity::{EntityCache, ResolvedEntity};

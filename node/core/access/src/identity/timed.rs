@@ -31,6 +31,15 @@ impl TimedAccess {
     pub(crate) fn limit(&self, named: Named) -> Named {
         Named { expires_ms: Some(named.expires_ms.unwrap_or(u64::MAX).min(self.ends_ms)), ..named }
     }
+
+    /// While the clocks have jumped, policies expire by them. But what was granted since has its end in the cluster's time.
+    pub(crate) fn by_the_clocks(&self, view: &dyn View, barrier: &Barrier) -> Result<Self, Error> {
+        let jump = view.clock_jump();
+        let is_newer = jump.is_pending()
+            && view.stamp(&key(barrier, &self.id))?.is_some_and(|stamp| stamp.revision > jump.revision);
+        let ends_ms = if is_newer { self.ends_ms + jump.ahead_ms } else { self.ends_ms };
+        Ok(Self { ends_ms, ..self.clone() })
+    }
 }
 
 pub fn key(barrier: &Barrier, id: &str) -> Vec<u8> {

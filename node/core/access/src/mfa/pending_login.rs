@@ -68,7 +68,9 @@ pub fn validate(
     }
     let codes = Codes::of_body(body)?;
     let key = key(ctx.barrier, &id);
-    let found = stored::load::<PendingLogin>(ctx.view, ctx.barrier, &key, ctx.now_ms)?.ok_or_else(no_such)?;
+    let found = stored::load::<PendingLogin>(ctx.view, ctx.barrier, &key, ctx.now_ms)?
+        .filter(|found| !ctx.is_overdue(found.revision, found.expires_at_ms))
+        .ok_or_else(no_such)?;
     let PendingLogin { version, entry, warnings, basis } = found.value;
     if version != VERSION {
         return Err(stored::unknown());

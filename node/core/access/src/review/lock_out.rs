@@ -95,6 +95,13 @@ pub fn takes_last_administrator(
         && find(ctx, review, &txn.writes, Among::Caller(&own))?.is_none())
 }
 
+/// As [`takes_last_administrator`], for a change that no caller has asked for.
+pub fn leaves_no_administrator(ctx: &mut Context<'_>, review: Review<'_>, txn: &Txn) -> Result<bool, Error> {
+    let revoked = revoked_tokens(txn);
+    let concerned = if changes_rights(ctx, txn)? { Among::All } else { Among::Records(&revoked) };
+    Ok(find(ctx, review, &[], concerned)?.is_some() && find(ctx, review, &txn.writes, Among::All)?.is_none())
+}
+
 fn is_of(write: &Write, kind: Kind) -> bool {
     write.key.first() == Some(&kind.byte())
 }

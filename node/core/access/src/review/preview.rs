@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Included, Unbounded};
 
 use conclave_kernel::View;
+use conclave_kernel::clock_jump::ClockJump;
 use conclave_kernel::scan::right_after;
 use conclave_kernel::view::{Cursor, Record, ViewError};
 use conclave_proto::log::{Txn, Write};
@@ -64,6 +65,10 @@ fn record_of(write: &Write) -> Option<Record> {
 impl View for Preview<'_> {
     fn format(&self) -> u32 {
         self.view.format()
+    }
+
+    fn clock_jump(&self) -> ClockJump {
+        self.view.clock_jump()
     }
 
     fn spend(&self, steps: usize) -> Result<(), ViewError> {

@@ -46,6 +46,8 @@ struct Compiled {
     epoch: u64,
     /// The resolved entity that it was compiled for: another revision of the entity may differ.
     resolved: Option<Arc<ResolvedEntity>>,
+    /// It lacks the rules that have expired by clocks that may be set back.
+    is_of_clock_jump: bool,
     /// The ACL, or the error message and until when it is cached: compiling again would cost as
     /// much.
     acl: Result<Arc<Acl>, (String, u64)>,
@@ -93,15 +95,27 @@ impl AclCache {
         let epoch = view.stamp(&epoch_key)?.map_or(0, |stamp| stamp.revision);
         let precondition = Precondition { key: epoch_key.into(), revision: epoch };
         let key = Holder(own, resolved.map_or("", |resolved| &resolved.entity.id));
-        if let Some(cached) = self.acls.get(&key).filter(|cached| cached.holds(epoch, resolved, now_ms)) {
+        let jump = view.clock_jump();
+        let now_ms = now_ms.saturating_add(jump.ahead_ms);
+        if let Some(cached) = self.acls.get(&key)
+            && cached.is_of_clock_jump == jump.is_pending()
+            && cached.holds(epoch, resolved, now_ms)
+        {
             return Ok((cached.acl()?, precondition));
         }
-        let held = held(own, resolved.map(Arc::as_ref), |name| self.policy(view, barrier, epoch, name))?;
+        let held = held(view, barrier, own, resolved.map(Arc::as_ref), |name| {
+            self.policy(view, barrier, epoch, name)
+        })?;
         let acl = match compile(&held, resolved.map(Arc::as_ref), now_ms) {
             Err(Error::Invalid(why)) => Err((why, now_ms.saturating_add(REFUSED_MS))),
             acl => Ok(Arc::new(acl?)),
         };
-        let compiled = Arc::new(Compiled { epoch, resolved: resolved.cloned(), acl });
+        let compiled = Arc::new(Compiled {
+            epoch,
+            resolved: resolved.cloned(),
+            is_of_clock_jump: jump.is_pending(),
+            acl,
+        });
         self.acls.insert((own.to_vec(), key.1.to_owned()), Arc::clone(&compiled));
         Ok((compiled.acl()?, precondition))
     }
@@ -141,7 +155,9 @@ pub fn acl_of(
     if entry.is_root() {
         return Ok(Some(Arc::new(Acl::root())));
     }
-    let held = held(&entry.policies, resolved.as_ref(), |name| policies::named(view, barrier, name))?;
+    let held =
+        held(view, barrier, &entry.policies, resolved.as_ref(), |name| policies::named(view, barrier, name))?;
+    let now_ms = now_ms.saturating_add(view.clock_jump().ahead_ms);
     Ok(Some(Arc::new(compile(&held, resolved.as_ref(), now_ms)?)))
 }
 
@@ -175,6 +191,8 @@ pub fn names(own: &[String], resolved: Option<&ResolvedEntity>) -> Vec<String> {
 
 /// All policies of a token. One that does not exist grants nothing.
 fn held(
+    view: &dyn View,
+    barrier: &Barrier,
     own: &[String],
     resolved: Option<&ResolvedEntity>,
     load: impl Fn(&str) -> Result<Option<Named>, Error>,
@@ -184,6 +202,7 @@ fn held(
         held.extend(load(&name)?);
     }
     for access in resolved.iter().flat_map(|resolved| &resolved.timed) {
+        let access = access.by_the_clocks(view, barrier)?;
         held.extend(load(&access.policy)?.map(|named| access.limit(named)));
     }
     Ok(held)

@@ -125,7 +125,8 @@ pub fn identify(
     let mut preconditions = Vec::with_capacity(4);
     let (entry, parent, expires_at_ms) = if batch::is_batch(token) {
         let (entry, expires_at_ms) = batch::open(barrier, token, now_ms)?.ok_or(Error::Denied)?;
-        if batch::is_revoked(view, barrier, &const_hex::encode(mac), &entry)? {
+        let is_expired = expires_at_ms <= view.clock_jump().time_for_issued(entry.created_ms, now_ms);
+        if is_expired || batch::is_revoked(view, barrier, &const_hex::encode(mac), &entry)? {
             return Err(Error::Denied);
         }
         let parent = entry.parent.as_deref().map(mac_of).transpose()?;
@@ -202,7 +203,10 @@ fn open(
         Some(cached) => cached.key.clone(),
         None => token_key(barrier, &hex::encode(mac)).into(),
     };
-    let Some(stamp) = view.stamp(&key)?.filter(|stamp| !has_expired(stamp.expires_at_ms, now_ms)) else {
+    let is_valid = |stamp: &Stamp| {
+        !has_expired(stamp.expires_at_ms, view.clock_jump().time_for_record(stamp.revision, now_ms))
+    };
+    let Some(stamp) = view.stamp(&key)?.filter(is_valid) else {
         if planted::is(Bug::EndedTokenRemembered) {
             return Ok(cached.map(|cached| {
                 let revision = cached.revision;

@@ -39,6 +39,9 @@ pub fn plan_renew(
     if !entry.renewable || token.expires_at_ms == 0 {
         return Err(Error::invalid("lease is not renewable"));
     }
+    if token.is_overdue(ctx) {
+        return Err(Error::invalid("the token has expired by the nodes' clocks"));
+    }
     let mount = issuing_mount(mounts, entry);
     let mount_max_ms = mount.effective_max_lease_s() * MS_PER_S;
     let mut warnings = Vec::new();

@@ -30,6 +30,11 @@ pub struct StoredToken {
 }
 
 impl StoredToken {
+    /// As [`Context::is_overdue`], of a service token.
+    pub fn is_overdue(&self, ctx: &Context<'_>) -> bool {
+        self.preconditions.first().is_some_and(|own| ctx.is_overdue(own.revision, self.expires_at_ms))
+    }
+
     fn alone(hash: String, entry: Arc<TokenEntry>, expires_at_ms: u64) -> Self {
         Self { hash, entry, expires_at_ms, preconditions: Vec::new(), is_released: false }
     }

@@ -70,7 +70,7 @@ pub fn warn_kept(difference: &mut Difference<'_>, path: &str) {
 /// For the answer to a request that has rotated a password in another system.
 pub fn hold_warnings(ctx: &Context<'_>, mount: &Mount) -> Result<Vec<String>, Error> {
     let hold = Hold::load(ctx.view, ctx.barrier)?.filter(|hold| hold.covers(mount.uuid()));
-    let warning = "This mount is a copy on hold, but the credential was replaced in the real system. If the original \
+    let warning = "This mount is on hold, but the credential was replaced in the real system. If the original \
                    cluster still runs, the one that it has no longer works: rotate or configure it there again.";
     Ok(hold.map(|_| warning.to_owned()).into_iter().collect())
 }

@@ -337,6 +337,11 @@ impl Schedule for Database {
         rotation::is_requested(ctx, mount_uuid, name)
     }
 
+    fn is_check_due(&self, ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<bool, Error> {
+        let role = static_role::load(ctx, mount_uuid, name)?;
+        Ok(role.is_some_and(|role| verification::next_ms(&role.value) <= ctx.now_ms))
+    }
+
     fn rotation_path(&self, _: &Context<'_>, _: &Mount, name: &str) -> Result<String, Error> {
         Ok(format!("{}/{name}", static_role::AREA))
     }

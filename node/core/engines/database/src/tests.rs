@@ -200,7 +200,11 @@ fn a_lease_outlasts_a_database_that_is_down_and_is_shown() {
         (&json!("revocation"), &json!(id))
     );
     let seen = failing(&mut harness, Work::Revocation);
-    assert_eq!((seen.count, harness.now_ms - seen.oldest_ms.unwrap()), (1, 10 * 600_000));
+    assert_eq!(
+        (seen.count, harness.now_ms - seen.oldest_ms.unwrap()),
+        (1, 10 * 600_000 + 1),
+        "since it fell due"
+    );
     assert_eq!(due::late_ms(&harness.view, harness.now_ms).unwrap(), 0, "it is tried again later");
     fake.refuses = false;
     settle(&mut harness, &mut fake);

@@ -53,7 +53,7 @@ pub(crate) fn keep_as(
     deletion: Deletion,
     load: impl FnOnce(&Context<'_>) -> Result<WholeSecret, Error>,
 ) -> Result<Reply, Error> {
-    let Some(purge_ms) = deletion.purge_ms(mount.trash_retention_s, ctx.now_ms) else {
+    let Some(purge_ms) = deletion.purge_ms(ctx, mount.trash_retention_s) else {
         return Ok(Reply { warnings: Vec::from_iter(kept_state_warning(ctx)?), ..Reply::no_content() });
     };
     let (secret, id) = (load(ctx)?, new_uuid(ctx));

@@ -531,7 +531,7 @@ impl<'m> Authority<'m> {
                 catalog.deleted.insert(issuer.certificate.fingerprint(), issuer.certificate.not_after_s);
             }
         }
-        catalog.deleted.retain(|_, end_s| *end_s >= records::now_s(ctx));
+        catalog.deleted.retain(|_, end_s| *end_s >= records::confirmed_s(ctx));
         self.guard(ctx, txn);
         stored::put(ctx, txn, &record_key(ctx, self.mount_uuid), CATALOG, &catalog, 0)?;
         if catalog.default_issuer != self.default_issuer {

@@ -7,7 +7,7 @@ use conclave_proto::log::Txn;
 
 use crate::catalog::{self, Authority};
 use crate::inventory::{self, Issued};
-use crate::records::{self, now_s};
+use crate::records::{self, confirmed_s};
 use crate::revocation::{self, Publisher};
 use crate::x509::serial::Serial;
 use crate::{acme, withdrawal};
@@ -84,7 +84,9 @@ fn each(ctx: &Context<'_>, mount: &Mount, selection: &Selection, visit: Visit<'_
             scope == issued.scope || all.iter().any(|authority| authority.has_key_of(&scope))
         };
         let is_wanted = selection.wants(if issued.is_held { &maker.entity_id } else { "" }, maker);
-        if !is_wanted || certificate.not_after_s < now_s(ctx) || certificate.is_authority() && is_own_issuer()
+        if !is_wanted
+            || certificate.not_after_s < confirmed_s(ctx)
+            || certificate.is_authority() && is_own_issuer()
         {
             return Ok(());
         }

@@ -89,12 +89,17 @@ pub fn now_s(ctx: &Context<'_>) -> i64 {
     (ctx.agreed_ms / 1_000).cast_signed()
 }
 
+/// As [`Context::confirmed_ms`], in seconds.
+pub fn confirmed_s(ctx: &Context<'_>) -> i64 {
+    (ctx.confirmed_ms() / 1_000).cast_signed()
+}
+
 pub fn after_s(at_s: i64, duration_s: u64) -> i64 {
     at_s.saturating_add_unsigned(duration_s)
 }
 
 /// The cluster's time at which a record expires that is kept for `buffer_s` after a certificate's end.
 pub fn expiry_ms(ctx: &Context<'_>, not_after_s: i64, buffer_s: u64) -> u64 {
-    let left_s = u64::try_from(not_after_s.saturating_sub(now_s(ctx))).unwrap_or(0);
+    let left_s = u64::try_from(not_after_s.saturating_sub(confirmed_s(ctx))).unwrap_or(0);
     ctx.now_ms.saturating_add(left_s.saturating_add(buffer_s).saturating_add(1).saturating_mul(1_000))
 }

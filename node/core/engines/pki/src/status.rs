@@ -52,7 +52,7 @@ pub fn withdraw<'c>(
     all: &'c [Authority<'_>],
     mut ended: Vec<&'c Certificate>,
 ) -> Result<(), Error> {
-    let (now_s, revoked_ms) = (now_s(ctx), ctx.agreed_ms);
+    let (now_s, revoked_ms) = (records::confirmed_s(ctx), ctx.agreed_ms);
     let is_valid = |issuer: &&Issuer| {
         issuer.revoked_ms == 0 && !issuer.key_id.is_empty() && issuer.certificate.not_after_s >= now_s
     };

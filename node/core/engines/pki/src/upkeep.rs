@@ -6,7 +6,7 @@ use conclave_proto::log::Txn;
 
 use crate::catalog::Authority;
 use crate::crl::{self, Crl};
-use crate::records::{ENGINE, now_s};
+use crate::records::{ENGINE, confirmed_s};
 use crate::{renewal, status};
 
 /// It follows from the records alone, so it also works after a restore, and during a hold.
@@ -18,6 +18,10 @@ pub fn next_batch(ctx: &mut Context<'_>, table: &MountTable, mount: &Mount) -> R
             crl.publish(ctx, &mut txn, &[], false)?;
             return Ok(Some(txn));
         }
+    }
+    // An issuer that is renewed by wrong clocks would not be valid yet.
+    if ctx.view.clock_jump().is_pending() {
+        return Ok(None);
     }
     // Mounts in the trash have no upkeep of their own.
     let trashed =
@@ -41,7 +45,7 @@ pub fn remove_expired_issuers(
     authority: &Authority<'_>,
     buffer_s: u64,
 ) -> Result<(), Error> {
-    let expired = authority.expired_issuers(now_s(ctx), buffer_s);
+    let expired = authority.expired_issuers(confirmed_s(ctx), buffer_s);
     if expired.is_empty() {
         return Ok(());
     }

@@ -8,7 +8,7 @@ use conclave_proto::log::Txn;
 
 use crate::catalog::{self, Authority, Issuer};
 use crate::inventory::{self, Issued};
-use crate::records::{self, now_s};
+use crate::records::{self, confirmed_s};
 use crate::revocation::{self, Publisher};
 use crate::status;
 use crate::x509::certificate::Certificate;
@@ -102,7 +102,7 @@ pub fn revoke(
     let mut family = family(ctx, &own, &all, issued)?;
     let fingerprints: Vec<String> = family.iter().map(|one| one.certificate.fingerprint()).collect();
     family.retain(|one| {
-        one.certificate.not_after_s >= now_s(ctx) || one.certificate.serial == issued.certificate.serial
+        one.certificate.not_after_s >= confirmed_s(ctx) || one.certificate.serial == issued.certificate.serial
     });
     let mut done = Withdrawal::default();
     if family.len() > 1 {

@@ -176,6 +176,7 @@ pub fn verify(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     }
     let (key, mut txn) = (record_key(ctx, mount, &password), mount.guarded_txn(ctx));
     let found = stored::load::<Grant>(ctx.view, ctx.barrier, &key, ctx.now_ms)?
+        .filter(|found| !ctx.is_overdue(found.revision, found.expires_at_ms))
         .ok_or_else(|| Error::invalid("OTP not found"))?;
     txn.require(key.clone(), found.revision);
     txn.delete(key);

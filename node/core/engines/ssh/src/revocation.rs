@@ -67,7 +67,7 @@ impl Issued {
     }
 
     fn expiry_ms(&self, ctx: &Context<'_>) -> u64 {
-        let left_s = self.valid_before_s.saturating_sub(ctx.agreed_ms / 1_000);
+        let left_s = self.valid_before_s.saturating_sub(ctx.confirmed_ms() / 1_000);
         // A certificate from elsewhere may never end.
         left_s
             .checked_add(BUFFER_S)
@@ -281,7 +281,7 @@ fn each(ctx: &Context<'_>, mount: &Mount, selection: &Selection, visit: Visit<'_
     scan(ctx.view, &records::key(ctx, mount.uuid(), &[CERTIFICATES]), None, |key, record| {
         let issued: Issued = serde_json::from_slice(&ctx.barrier.open(key, &record.sealed)?.payload)
             .map_err(|_| stored::unknown())?;
-        let is_valid = issued.valid_before_s > ctx.agreed_ms / 1_000
+        let is_valid = issued.valid_before_s > ctx.confirmed_ms() / 1_000
             && !stored::has_expired(record.expires_at_ms, ctx.now_ms);
         if is_valid && selection.wants(&issued.entity_id, &issued.maker) {
             let found = credential(ctx, mount, issued)?;

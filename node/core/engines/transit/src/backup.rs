@@ -226,7 +226,7 @@ fn written(key: &Key, type_number: u64) -> Result<Value, Error> {
     let mut archived = Vec::new();
     for at in key.min_available_version..=key.latest_version {
         let entry = key.versions.get(&at).map(|version| entry(key, version)).transpose()?;
-        if entry.is_none() && at > 0 {
+        if entry.is_none() && at > key.skipped_until.unwrap_or(0) {
             return Err(Error::invalid(format!(
                 "a backup cannot skip version {at}, which was trimmed: restore it from the trash too, or trim the key again"
             )));
@@ -368,6 +368,10 @@ fn read(ctx: &Context<'_>, document: &Value) -> Result<Key, Error> {
         let current = policy["keys"].get(at.to_string());
         let entry = current.or_else(|| archived.and_then(|entries| entries.get(place)));
         let entry = entry.ok_or_else(|| malformed("a version of the key is missing"))?;
+        if at < key.latest_version && *entry == no_entry() {
+            key.skipped_until = Some(at);
+            continue;
+        }
         ctx.view.spend(key_type.steps())?;
         let version = read_entry(&key, policy, entry)?;
         key.versions.insert(at, version);

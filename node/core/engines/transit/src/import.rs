@@ -221,6 +221,7 @@ pub fn import_version(
         }
     } else if asked == 0 {
         let version = version(ctx, &key, material);
+        key.skip_versions_of_old_site(ctx)?;
         key.push(version);
     } else {
         return Err(Error::invalid(

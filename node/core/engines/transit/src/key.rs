@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use conclave_faults::{Bug, planted};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::object::fingerprint;
-use conclave_kernel::{Barrier, Context, Error, Mount, fields, stored};
+use conclave_kernel::{Barrier, Context, Error, Mount, fields, promotion, stored};
 use conclave_keys::key_type::{Family, KeyType};
 use conclave_keys::material::Material;
 use conclave_keys::prepared::PreparedKey;
@@ -21,6 +21,8 @@ use crate::schedule;
 const FORMAT: u32 = 1;
 /// Longest name, in bytes.
 const NAME_BYTES_MAX: usize = 256;
+/// Version numbers that a promoted site leaves to the old one.
+const SKIPPED_VERSIONS: u32 = 100;
 pub const KEYS: &str = "keys";
 /// For the mount's own keys, whose names begin with a slash.
 pub const OWN: &str = "own";
@@ -53,6 +55,9 @@ pub struct Key {
     /// Older versions were trimmed.
     pub min_available_version: u32,
     pub latest_version: u32,
+    /// The highest number that was left to another site's versions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skipped_until: Option<u32>,
     /// Bytes of an HMAC key.
     pub key_size: usize,
     pub backed_up: Option<Mark>,
@@ -126,6 +131,7 @@ impl Key {
             min_encryption_version: 0,
             min_available_version: 0,
             latest_version: 0,
+            skipped_until: None,
             key_size: 0,
             backed_up: None,
             restored: None,
@@ -159,6 +165,16 @@ impl Key {
         self.versions.insert(self.latest_version, version);
     }
 
+    /// To be called before a version is added. One number must not stand for two keys, or one site's ciphertexts are lost.
+    pub fn skip_versions_of_old_site(&mut self, ctx: &Context<'_>) -> Result<(), Error> {
+        let promoted_ms = promotion::time_ms(ctx.view)?;
+        if self.versions.get(&self.latest_version).is_some_and(|latest| latest.created_ms < promoted_ms) {
+            self.latest_version += SKIPPED_VERSIONS;
+            self.skipped_until = Some(self.latest_version);
+        }
+        Ok(())
+    }
+
     /// Adds a version that is generated here.
     ///
     /// # Errors
@@ -175,6 +191,7 @@ impl Key {
             _ => random(ctx),
         };
         self.imported = false;
+        self.skip_versions_of_old_site(ctx)?;
         self.push(Version {
             created_ms: ctx.now_ms,
             material,
@@ -212,6 +229,7 @@ impl Key {
             }
         }
         self.latest_version = self.latest_version.max(other.latest_version);
+        self.skipped_until = self.skipped_until.max(other.skipped_until);
     }
 
     /// When it is to be rotated automatically.

@@ -197,6 +197,13 @@ pub fn configure(
         if number == 0 {
             warnings.push("transit key numbering starts at 1; forcing minimum to 1".to_owned());
         }
+        // A script that keeps the newest few versions would end all but one.
+        let is_skipped = Some(number) <= key.skipped_until && !key.versions.contains_key(&number);
+        if is_skipped && number > key.min_decryption_version {
+            return Err(Error::invalid(format!(
+                "version {number} was skipped after a promotion: name the oldest version that is still needed"
+            )));
+        }
         key.min_decryption_version = number.max(1);
     }
     if let Some(number) = version("min_encryption_version", "encryption")? {
@@ -236,7 +243,14 @@ pub fn rotate(ctx: &mut Context<'_>, mount: &Mount, name: &str) -> Result<Plan, 
     let found = key::load(ctx, mount, name)?.ok_or_else(|| Error::invalid("key not found"))?;
     let mut key = found.key.clone();
     key.rotate(ctx)?;
-    changed(ctx, mount, found.revision, key)
+    let has_skipped = key.skipped_until != found.key.skipped_until;
+    let mut plan = changed(ctx, mount, found.revision, key)?;
+    if has_skipped {
+        let warning =
+            "This site was promoted, so the version numbers that the old site may have used were skipped";
+        plan.reply.warnings.push(warning.to_owned());
+    }
+    Ok(plan)
 }
 
 /// `POST keys/NAME/trim`: deletes old versions.

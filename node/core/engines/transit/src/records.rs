@@ -64,11 +64,14 @@ fn read(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
             keys.push(fingerprint(&(number, version.identity(), "private")));
         }
     }
-    let shown = json!({
+    let mut shown = json!({
         "type": key.key_type.name(),
         "latest_version": key.latest_version,
         "min_available_version": key.min_available_version,
     });
+    if let Some(number) = key.skipped_until {
+        shown["skipped_until"] = number.into();
+    }
     Ok(vec![Object::new("key", format!("keys/{}", key.name), &key, shown).with_keys(keys)])
 }
 

@@ -259,6 +259,11 @@ pub trait Schedule {
     /// Whether a due record only completes what a request has asked for. A [`crate::hold`] lets that pass.
     fn is_requested(&self, ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<bool, Error>;
 
+    /// Whether, at a promoted site, a due record's next step changes nothing in another system.
+    fn is_check_due(&self, _ctx: &Context<'_>, _mount_uuid: &str, _name: &str) -> Result<bool, Error> {
+        Ok(false)
+    }
+
     /// The path at which operators see the state of a record's rotation.
     fn rotation_path(&self, ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<String, Error>;
 }

@@ -33,7 +33,11 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
 
     let secret_id = if role.bind_secret_id {
         let given = field(request.body, "secret_id")?;
-        Some(secret_id::find(ctx, mount, role, &given)?.ok_or_else(invalid)?)
+        let found = secret_id::find(ctx, mount, role, &given)?.ok_or_else(invalid)?;
+        if ctx.is_overdue(found.stored.revision, found.stored.expires_at_ms) {
+            return Err(invalid());
+        }
+        Some(found)
     } else {
         None
     };

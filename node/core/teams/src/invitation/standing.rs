@@ -35,7 +35,7 @@ pub fn state(
     mounts: &MountTable,
     invitation: &Invitation,
 ) -> Result<State, Error> {
-    if !invitation.is_pending(ctx.now_ms) {
+    if !invitation.is_pending(ctx.view.clock_jump().time_for_issued(invitation.created_ms, ctx.now_ms)) {
         return Ok(if invitation.accepted_ms.is_some() { State::Accepted } else { State::Expired });
     }
     for (name, id) in &invitation.projects {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use conclave_access::identity::timed::{self, TimedAccess};
 use conclave_access::token::Identified;
+use conclave_kernel::clock_jump::ClockJump;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::time::time_text;
 use conclave_kernel::view::{Cursor, Folder, OpenValue, ReadFolder, Record, Stamp, Value, ViewError};
@@ -154,6 +155,10 @@ impl View for RecordingView<'_> {
 
     fn format(&self) -> u32 {
         self.view.format()
+    }
+
+    fn clock_jump(&self) -> ClockJump {
+        self.view.clock_jump()
     }
 
     fn cursor(&self) -> Box<dyn Cursor + '_> {

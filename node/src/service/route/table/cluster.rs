@@ -14,7 +14,7 @@ use super::super::row::{Answering, Route, Special, ready, route};
 use crate::cluster::Cluster;
 use crate::envelope::Shape;
 use crate::service::sys::{
-    admission, autopilot, handshake, join, membership, placement, promotion, seal_admission,
+    admission, autopilot, clock, handshake, join, membership, placement, promotion, seal_admission,
 };
 use crate::service::{Call, Service};
 
@@ -84,6 +84,23 @@ pub(super) const ROUTES: &[Route] = &[
     .local(|_, cluster, call, _| Box::pin(promotion::promote(cluster, call)))
     .special(Special::EndsOutage)
     .unchecked_fields(&[ZONE_PROMOTION])
+    .sudo(),
+    route(
+        Sys,
+        &[Write],
+        "sys/recover-root/promote",
+        "Promote this node's zone without a token: by key shares, or by its data and seal.",
+    )
+    .when_sealed(|service, call| Box::pin(promotion::promote_without_token(service, call)))
+    .unchecked_fields(&[ZONE_PROMOTION, PROMOTION_PROOF]),
+    route(
+        Sys,
+        &[Write],
+        "sys/clock/accept",
+        "Confirm that the nodes' clocks are right, after they have jumped.",
+    )
+    .at_leader(|_, cluster, _, _| Box::pin(clock::accept(cluster)))
+    .no_fields()
     .sudo(),
     route(Sys, &[Write], "sys/step-down", "Transfer leadership to another node.")
         .at_leader(|_, cluster, _, _| Box::pin(membership::step_down(cluster)))
@@ -178,6 +195,10 @@ const SWITCH: &[Field] = &[
 const ZONE_PROMOTION: &[Field] = &[
     text("zone", "The zone of this node. Its members become the voters.").required(),
     boolean("dry_run", "Only check whether it is possible, and report what may be lost."),
+];
+const PROMOTION_PROOF: &[Field] = &[
+    secret("keys", "As many key shares or recovery keys as the threshold, separated by commas."),
+    object("proof", "In their place: the proof of `conclave operator site promote -config`."),
 ];
 const AUTOPILOT: &[Field] = &[
     boolean("cleanup_dead_servers", "Remove dead members automatically."),

@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use conclave_core::lost::Cut;
 use conclave_kernel::View;
@@ -21,6 +22,7 @@ use crate::raft::epoch;
 
 /// Deleted keys of the log that are kept in memory.
 const DELETED_MAX: usize = 500_000;
+const IN_USE_WAIT: Duration = Duration::from_secs(10);
 
 /// The names of the folders, the oldest first.
 pub fn names(data_dir: &Path) -> Result<Vec<String>, Failure> {
@@ -46,8 +48,21 @@ fn path_of(data_dir: &Path, name: &str) -> Result<PathBuf, Failure> {
 
 pub fn delete(data_dir: &Path, name: &str) -> Result<(), Failure> {
     let path = path_of(data_dir, name)?;
-    Store::erase(&path).map_err(of_storage)?;
+    when_free(|| Store::erase(&path))?;
     std::fs::remove_dir_all(&path).map_err(Failure::internal)
+}
+
+/// The node itself reads a new folder, to repeat its revocations.
+fn when_free<T>(open: impl Fn() -> Result<T, StorageError>) -> Result<T, Failure> {
+    let began = Instant::now();
+    loop {
+        match open() {
+            Err(StorageError::InUse(_)) if began.elapsed() < IN_USE_WAIT => {
+                std::thread::sleep(IN_USE_WAIT / 200)
+            }
+            opened => return opened.map_err(of_storage),
+        }
+    }
 }
 
 fn of_storage(error: StorageError) -> Failure {
@@ -83,7 +98,7 @@ impl Folder {
         let path = path_of(data_dir, name)?;
         let departure = epoch::departure_at(&path).map_err(unusable)?;
         let departure = departure.ok_or_else(|| unusable("the note of its promotion is missing"))?;
-        let store = SupersededStore::open(&path).map_err(of_storage)?;
+        let store = when_free(|| SupersededStore::open(&path))?;
         let marker = store
             .reader()
             .view(|view| RestoreMarker::load(&SlotView { view, slot: Slot::First }))

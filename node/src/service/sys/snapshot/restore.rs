@@ -242,6 +242,12 @@ impl Job {
     fn place_backup(&mut self, ctx: &Context<'_>, contents: &Contents, is_own: bool) -> Result<(), Error> {
         let meta = &contents.meta;
         self.mode.backup_ms = meta.time_ms;
+        if meta.time_ms > ctx.now_ms + 3_600_000 {
+            self.warnings.push(
+                "The backup's time is ahead of this cluster's. Its tokens, secret IDs and leases last that much longer here, and \
+                 its deleted versions may be readable: revoke and delete them again",
+            );
+        }
         // Shows that the nodes were started from older copies of their disks, which leaves no other trace.
         let contradicts = |count: Record| {
             count.revision <= meta.index
@@ -427,7 +433,7 @@ async fn check_members(cluster: &Cluster, data_dir: &Path) -> Result<(), Failure
             Some(status) => {
                 let version = status.version;
                 return Err(Failure::invalid(format!(
-                    "{name} runs release {version}, which cannot take part in a restore: upgrade it first"
+                    "{name} runs release {version}, and does not use the storage format that a restore needs: upgrade it first, or remove its max_storage_format"
                 )));
             }
             None => {

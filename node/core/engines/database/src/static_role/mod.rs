@@ -193,7 +193,9 @@ pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error>
 /// The current username and password.
 pub fn read_credentials(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
     let unknown = || Error::invalid(format!("unknown role: {name}"));
-    let role = load(ctx, mount.uuid(), name)?.ok_or_else(unknown)?.value;
+    let found = load(ctx, mount.uuid(), name)?.ok_or_else(unknown)?;
+    verification::check_after_promotion(ctx, mount, name, &found)?;
+    let role = found.value;
     let current = role.account(name)?;
     connection::for_role(ctx, mount, &role.db_name, name)?;
     let mut data = Map::new();

@@ -15,7 +15,9 @@ use conclave_kernel::backend::NextRotation;
 use conclave_kernel::due::{Entry, Item, Step};
 use conclave_kernel::external_change::{CHANGE_MS_MAX, ChangeResult, ExternalChange};
 use conclave_kernel::failing::{self, Failure};
-use conclave_kernel::{Barrier, Context, Error, Mount, Plan, PlanOutcome, Reply, Request, Stored, stored};
+use conclave_kernel::{
+    Barrier, Context, Error, Mount, Plan, PlanOutcome, Reply, Request, Stored, hold, stored,
+};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -331,6 +333,7 @@ fn advance(
         return Ok((Step::change(Txn::default(), change(ctx, &connection, role, next, account)?), Ok(())));
     }
     let (mut txn, result) = (Txn::default(), outcome(work, changed));
+    role.verification.is_doubted = false;
     // A database that cannot be reached says nothing of a password.
     match &changed.result {
         Ok(()) if work != Work::Retire => {
@@ -407,6 +410,10 @@ pub fn fall_due(
     };
     if let Some(changed) = changed {
         return advance(ctx, mount_uuid, name, found, changed).map(|(step, _)| step);
+    }
+    // The hold has let it pass for this alone.
+    if verification::next_ms(&found.value) <= ctx.now_ms && hold::of_promotion(ctx)?.is_some() {
+        return verify(ctx, mount_uuid, name, found);
     }
     let (role, now_ms) = (&mut found.value, ctx.now_ms);
     let ended = role.rotation.previous.as_ref().filter(|previous| previous.ends_ms <= now_ms).cloned();

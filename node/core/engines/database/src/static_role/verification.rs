@@ -10,7 +10,7 @@ use std::ops::ControlFlow;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::failing::{self, Failure, Work};
 use conclave_kernel::scan::scan;
-use conclave_kernel::{Barrier, Context, Error, Mount, Stored, fields, stored};
+use conclave_kernel::{Barrier, Context, Error, Mount, Stored, fields, hold, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -25,6 +25,8 @@ const PERIOD_S_MIN: u64 = 5;
 const MS_PER_S: u64 = 1_000;
 /// Roles of earlier releases that one transaction gives a time.
 const PIECE_ROLES: usize = 32;
+/// For so long after a promotion, a password is withheld until it was tried.
+const DOUBTED_MS_MAX: u64 = 30_000;
 pub const AREA: &str = "verification";
 const PLANNED: &str = "planned";
 
@@ -37,6 +39,9 @@ pub struct Verification {
     period_s: u64,
     /// The user is known to be able to log in from there, or was created with that promise. Earlier releases did not ask for it.
     pub is_required: bool,
+    /// A promotion may have lost a rotation, and no login was tried since.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_doubted: bool,
     /// When the next login is; 0: none is planned.
     next_ms: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -110,6 +115,30 @@ pub fn next_ms(role: &StaticRole) -> u64 {
     }
 }
 
+/// Clients may have a newer password from the old site. An error makes them keep it.
+pub fn check_after_promotion(
+    ctx: &Context<'_>,
+    mount: &Mount,
+    name: &str,
+    role: &Stored<StaticRole>,
+) -> Result<(), Error> {
+    let Some(hold) = hold::of_promotion(ctx)? else { return Ok(()) };
+    let verification = &role.value.verification;
+    if verification.is_required && verification.failure.is_some() {
+        return Err(Error::Upstream(format!(
+            "the database refuses the stored password, which the old site may have rotated: run 'conclave write -f {}rotate-role/{name}'",
+            mount.path()
+        )));
+    }
+    let is_doubted = role.revision < hold.revision || verification.is_doubted;
+    if is_doubted && next_ms(&role.value) != u64::MAX && ctx.now_ms < hold.since_ms + DOUBTED_MS_MAX {
+        return Err(Error::Upstream(
+            "the password is being checked after a promotion: try again in a moment".to_owned(),
+        ));
+    }
+    Ok(())
+}
+
 /// Writes a role of which nothing has changed but what is known of its logins.
 pub fn put(
     ctx: &mut Context<'_>,
@@ -124,12 +153,15 @@ pub fn put(
 }
 
 /// Plans logins for the next of the roles that an earlier release has stored, and that fall due only when they are rotated.
+/// After a promotion it goes through all roles again, and has them tried at once.
 pub fn plan_for_earlier(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<Txn>, Error> {
     let progress_key = record_key(ctx.barrier, mount.uuid(), AREA, PLANNED);
     // The key to go on from, if there is any left.
     let progress = stored::load::<Option<String>>(ctx.view, ctx.barrier, &progress_key, 0)?;
+    let promoted_at = hold::of_promotion(ctx)?.map(|hold| hold.revision);
     let (revision, from) = match progress {
         None => (0, None),
+        Some(Stored { revision, .. }) if Some(revision) < promoted_at => (revision, None),
         Some(Stored { value: None, .. }) => return Ok(None),
         Some(Stored { value: Some(from), revision, .. }) => {
             (revision, Some(hex::decode(from).map_err(|_| stored::unknown())?))
@@ -152,10 +184,14 @@ pub fn plan_for_earlier(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<T
     let mut txn = mount.guarded_txn(ctx);
     txn.require(progress_key.clone(), revision);
     for name in names {
-        let found = static_role::load(ctx, mount.uuid(), &name)?;
-        if let Some(found) = found.filter(|found| found.value.verification.next_ms == 0) {
-            put(ctx, &mut txn, mount.uuid(), &name, found)?;
+        let Some(mut found) = static_role::load(ctx, mount.uuid(), &name)? else { continue };
+        if Some(found.revision) < promoted_at {
+            found.value.verification.is_doubted = true;
+            found.value.verification.next_ms = ctx.now_ms + 1;
+        } else if found.value.verification.next_ms != 0 {
+            continue;
         }
+        put(ctx, &mut txn, mount.uuid(), &name, found)?;
     }
     stored::put(ctx, &mut txn, &progress_key, PLANNED, &next.map(hex::encode), 0)?;
     Ok(Some(txn))

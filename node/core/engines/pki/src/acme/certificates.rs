@@ -24,7 +24,7 @@ use crate::inventory::{self, Issued};
 use crate::issuance::{self, Leaf};
 use crate::names::Names;
 use crate::policy::Policy;
-use crate::records::{expiry_ms, now_s};
+use crate::records::{confirmed_s, expiry_ms, now_s};
 use crate::revocation::{self, Publisher};
 use crate::role::Role;
 use crate::validity::Wanted;
@@ -232,7 +232,7 @@ pub fn revoke(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
     if revocation::find(ctx, authority.mount_uuid, &given.serial)?.is_some() {
         return Err(ALREADY_REVOKED.because("the certificate was revoked before"));
     }
-    if given.not_after_s < now_s(ctx) && !authority.crl.allow_expired_cert_revocation {
+    if given.not_after_s < confirmed_s(ctx) && !authority.crl.allow_expired_cert_revocation {
         return Err(UNAUTHORIZED.because("the certificate has expired"));
     }
     revocation::revoke(ctx, &mut exchange.store.txn, authority, &[issued], reason, Publisher::Request)?;

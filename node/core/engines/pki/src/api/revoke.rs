@@ -9,7 +9,7 @@ use serde_json::json;
 use super::keys::private_key;
 use super::request::{answer, text, warning};
 use crate::catalog::Authority;
-use crate::records::now_s;
+use crate::records::confirmed_s;
 use crate::revocation::{self, Publisher};
 use crate::x509::certificate::Certificate;
 use crate::x509::serial::Serial;
@@ -49,7 +49,7 @@ pub fn revoke(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     }
     let earlier = revocation::find(ctx, mount.uuid(), &certificate.serial)?;
     if earlier.is_none()
-        && certificate.not_after_s < now_s(ctx)
+        && certificate.not_after_s < confirmed_s(ctx)
         && !authority.crl.allow_expired_cert_revocation
     {
         return Ok(warning(

@@ -17,7 +17,7 @@ use std::sync::{Arc, OnceLock};
 use conclave_faults::{Bug, planted};
 use conclave_kernel::due::{self, Item};
 use conclave_kernel::scan::{any_below, scan};
-use conclave_kernel::{Context, Error, restore, stored};
+use conclave_kernel::{Context, Error, promotion, restore, stored};
 use conclave_keys::hash::HashAlgorithm;
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
@@ -209,7 +209,8 @@ impl<'a> Crl<'a> {
     pub fn needs_renewal(&self, ctx: &Context<'_>) -> Result<bool, Error> {
         let is_old = !(self.head.base_s - DAY_S..after_s(self.head.base_s, self.authority.crl.renewal_s()))
             .contains(&now_s(ctx));
-        Ok(is_old || self.head.is_behind_restore(ctx)? || self.is_stale())
+        let may_be_superseded = self.head.number < promotion::time_ms(ctx.view)?;
+        Ok(is_old || may_be_superseded || self.head.is_behind_restore(ctx)? || self.is_stale())
     }
 
     pub fn has_queue(&self, ctx: &Context<'_>) -> Result<bool, Error> {
@@ -283,9 +284,16 @@ impl<'a> Crl<'a> {
         pieces.entries().for_each(|entry| _ = unlisted.remove(entry.serial()));
         new.retain(|entry| unlisted.remove(entry.serial()));
 
-        let (number, renew) = (ctx.now_ms.max(old.number + 1), renew || self.needs_renewal(ctx)?);
+        let clocks_ms = ctx.now_ms + ctx.view.clock_jump().ahead_ms;
+        let (number, renew) = (clocks_ms.max(old.number + 1), renew || self.needs_renewal(ctx)?);
         // An entry must be on a scheduled CRL after its certificate's end (RFC 5280, 3.3).
-        pieces.change(ctx, txn, number, new, renew.then_some(old.base_s.min(now_s - DAY_S)))?;
+        pieces.change(
+            ctx,
+            txn,
+            number,
+            new,
+            renew.then_some(old.base_s.min(records::confirmed_s(ctx) - DAY_S)),
+        )?;
         let count = pieces.entries().count();
         if count == 0 && !self.authority.has_key_of(&old.scope) {
             txn.delete(key);

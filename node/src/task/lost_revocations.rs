@@ -1,0 +1,85 @@
+//! A node of the old site repeats the revocations that a promotion has lost, once it has rejoined.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use conclave_kernel::promotion;
+use conclave_runtime::blocking::run_blocking;
+use tokio::time::{Instant, sleep};
+
+use crate::cluster::Cluster;
+use crate::failure::Failure;
+use crate::node::aside::SUPERSEDED_PREFIX;
+use crate::registry::{METHODS, RECORD_TYPES};
+use crate::service::Service;
+use crate::service::sys::{lost, promoted};
+
+const PAUSE: Duration = Duration::from_millis(500);
+/// After failures in a row. Each attempt reads both states.
+const PAUSE_MAX: Duration = Duration::from_secs(3_600);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Of one comparison, and the comparisons of one attempt.
+const REVOCATIONS_MAX: usize = 20_000;
+const COMPARISONS_MAX: usize = 8;
+/// Marks a folder, so that a restart does not disable an entity that was enabled again.
+const DONE_FILE: &str = "REVOCATIONS-REPEATED";
+
+pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
+    let mut done = BTreeSet::new();
+    let mut pause = PAUSE;
+    loop {
+        sleep(pause).await;
+        let mut folders = cluster.files.set_aside.lock().clone();
+        folders.retain(|folder| folder.starts_with(SUPERSEDED_PREFIX) && !done.contains(folder));
+        if folders.is_empty()
+            || cluster.seal.is_sealed()
+            || cluster.read_index.catch_up(Instant::now() + CATCH_UP_TIMEOUT).await.is_err()
+        {
+            continue;
+        }
+        for folder in folders {
+            match repeat_all(&service, &cluster, &folder).await {
+                Ok(()) => _ = done.insert(folder),
+                Err(error) => {
+                    tracing::warn!(%error, folder, "not all lost revocations are repeated yet: see 'conclave operator site lost'");
+                    pause = PAUSE_MAX.min(pause * 2);
+                }
+            }
+        }
+    }
+}
+
+async fn repeat_all(service: &Service, cluster: &Cluster, folder: &str) -> Result<(), Failure> {
+    let mark = service.node().config.data_dir.join(folder).join(DONE_FILE);
+    // What is left of a promotion by an earlier release, or long ago, an operator may have left on purpose.
+    promoted::settle(cluster).await?;
+    if cluster.view(promotion::time_ms)? == 0 || run_blocking(|| mark.exists()) {
+        return Ok(());
+    }
+    for _ in 0..COMPARISONS_MAX {
+        let mut count = 0;
+        for revocation in lost::revocations(service, cluster, folder, REVOCATIONS_MAX).await? {
+            let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
+            match run_blocking(|| cluster.plan(&unsealed, |ctx| revocation.plan(ctx, RECORD_TYPES, METHODS)))
+            {
+                Ok(txn) if txn.is_empty() => {}
+                Ok(txn) => {
+                    // After a conflict, the next comparison finds it again.
+                    cluster.propose_with_retries(txn).await?;
+                    count += 1;
+                }
+                // The error may name a path.
+                Err(_) => tracing::warn!(
+                    folder,
+                    "a lost revocation needs an operator: see 'conclave operator site lost'"
+                ),
+            }
+        }
+        if count == 0 {
+            return run_blocking(|| std::fs::File::create(&mark)).map(drop).map_err(Failure::internal);
+        }
+        tracing::warn!(count, folder, "repeated revocations that a promotion had lost");
+    }
+    Err(Failure::Pending("more are left".to_owned()))
+}
