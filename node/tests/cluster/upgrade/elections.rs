@@ -48,7 +48,13 @@ async fn pass(cluster: &mut Cluster, from: usize, to: usize, end: End, settings:
     cluster.put(to, "term", &before.to_string()).await.expect(200);
     let absent = match end {
         End::StepDown => {
-            cluster.call(from, "PUT", "sys/step-down", Value::Null).await.expect(204);
+            // The successor may have restarted a moment ago. The leader then refuses, and changes nothing.
+            eventually("the leader reaches its successor", async || {
+                let answer = cluster.call(from, "PUT", "sys/step-down", Value::Null).await;
+                assert!(answer.status == 204 || answer.text.contains("does not answer"), "{}", answer.text);
+                answer.status == 204
+            })
+            .await;
             third
         }
         End::Kill => {
