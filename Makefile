@@ -16,7 +16,7 @@ T ?=
 # Seconds for each fuzz target, and which: all if none is named.
 FUZZ_SECONDS ?= 30
 FUZZ_TARGETS ?=
-# How long chaos may go on, from which seed, and with how many nodes (3 and 5 in turns if that is not said).
+# How long chaos may go on, from which seed, and with how many nodes (3, 5 and 1 in turns if that is not said).
 HOURS ?= 0.33
 SEED  ?= 1
 NODES ?=

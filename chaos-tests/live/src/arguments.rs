@@ -25,8 +25,8 @@ pub struct Arguments {
     /// The server under test.
     #[arg(long, default_value = "target/release/conclave")]
     pub conclave: PathBuf,
-    /// Number of nodes in the cluster [default: 3 and 5 in turns].
-    #[arg(long, value_parser = clap::value_parser!(u16).range(3..=9))]
+    /// Number of nodes in the cluster [default: 3, 5 and 1 in turns].
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=9))]
     nodes: Option<u16>,
     /// Seed of the first run; each further run uses the next number.
     #[arg(long, default_value_t = 1)]
@@ -46,6 +46,9 @@ pub struct Arguments {
     /// Kinds of faults to inject [default: all].
     #[arg(long, value_delimiter = ',')]
     faults: Vec<Kind>,
+    /// How often a fault of one node hits all nodes at once, in percent. Never in a soak.
+    #[arg(long, default_value_t = 25, value_parser = clap::value_parser!(u64).range(..=100))]
+    all_percent: u64,
     /// Maximum time from the end of the faults until all nodes serve, in seconds.
     #[arg(long, default_value_t = 60)]
     heal_seconds: u64,
@@ -95,7 +98,13 @@ pub struct Arguments {
 impl Arguments {
     /// Cluster sizes, one run after another.
     pub fn sizes(&self) -> Vec<usize> {
-        self.nodes.map_or_else(|| vec![3, 5], |nodes| vec![usize::from(nodes)])
+        let suits_one = self.crash_points.is_empty()
+            && (self.faults.is_empty() || self.faults.iter().any(|kind| kind.nodes_min() == 1));
+        match self.nodes {
+            Some(nodes) => vec![usize::from(nodes)],
+            None if suits_one => vec![3, 5, 1],
+            None => vec![3, 5],
+        }
     }
 
     /// The drill that follows the run with this seed.
@@ -136,6 +145,7 @@ impl Arguments {
             upgrade_to: self.from.is_some().then(|| self.conclave.clone()),
             clients_per_node: self.clients,
             kinds,
+            all_percent: if self.soak { 0 } else { self.all_percent },
             heal_max: Duration::from_secs(self.heal_seconds),
             diskless,
             points: crash::points(&self.crash_points, self.venv.is_some())?,

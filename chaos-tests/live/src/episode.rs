@@ -125,6 +125,7 @@ async fn choose(cluster: &Cluster, planned: &Planned, held: &Mutex<Vec<usize>>) 
     let fits = |node: &&usize| match planned.aim {
         Aim::Leader => Some(**node) == leader,
         Aim::Follower => Some(**node) != leader,
+        Aim::All => **node as u64 == planned.id % cluster.nodes() as u64,
     };
     let free = |node: &&usize| !planned.kind.holds_process() || !held.contains(*node);
     let best = order.iter().filter(fits).find(free).or_else(|| order.iter().find(free));

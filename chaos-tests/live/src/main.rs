@@ -42,6 +42,7 @@ use anyhow::Context as _;
 use clap::Parser as _;
 use conclave_drills::{Drill, Plan};
 use conclave_stress::syncs::Syncs;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::agents::Agents;
 use crate::arguments::Arguments;
@@ -207,12 +208,16 @@ async fn broken(
     if let Some(plan) = &settings.drill {
         environment.extend(sites::lay_out(plan, &net).await?);
     }
+    // For the connections that are leaked.
+    let files = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
     let options = ClusterOptions {
         disks,
         syncs: delays_syncs.then(|| Syncs::new(folder)).transpose()?,
         environment,
         bends_clocks: settings.bends_clocks(),
         heal_max: settings.heal_max,
+        limits_files: settings.kinds.contains(&Kind::LeakConnections),
         has_points: !settings.points.is_empty(),
     };
     if settings.is_soak {

@@ -53,6 +53,7 @@ pub struct Settings {
     pub upgrade_to: Option<PathBuf>,
     pub clients_per_node: usize,
     pub kinds: Vec<Kind>,
+    pub all_percent: u64,
     /// How long the cluster may take to serve again after faults.
     pub heal_max: Duration,
     /// Why the nodes have no disks of their own, if they have none.
@@ -158,10 +159,7 @@ pub async fn run(
     violations.extend(found);
     let (bytes, found) = canary.search(folder)?;
     compared.bytes_searched = bytes;
-    compared.revocations = shared.revocations_seen.load(Ordering::Relaxed);
-    compared.still_withdrawn = shared.still_withdrawn.load(Ordering::Relaxed);
-    compared.still_decrypted = shared.still_decrypted.load(Ordering::Relaxed);
-    compared.transfers = shared.transfers.each_ref().map(|count| count.load(Ordering::Relaxed));
+    add_counts(&mut compared, &shared);
     violations.extend(found);
     violations.extend(unavailable);
     if let Some(soak) = &soak {
@@ -173,12 +171,21 @@ pub async fn run(
         cluster.crashed().into_iter().map(|moment| shared.recorder.at(moment)).collect();
     let about = (settings.seed, cluster.nodes(), began.elapsed());
     let mut report = Report::of_run(about, &events, &crashed_us, &operations, violations);
-    report.failover = failover::gaps(settings.seed, &events, &operations, &pressure);
+    if cluster.nodes() > 1 {
+        report.failover = failover::gaps(settings.seed, &events, &operations, &pressure);
+    }
     report.availability = availability;
     calm.explain(&pressure);
     (report.compared, report.calm, report.delivered) = (compared, calm, delivered);
     report.crashes = crashes.hits().clone();
     Ok(report)
+}
+
+fn add_counts(compared: &mut Compared, shared: &Shared) {
+    compared.revocations = shared.revocations_seen.load(Ordering::Relaxed);
+    compared.still_withdrawn = shared.still_withdrawn.load(Ordering::Relaxed);
+    compared.still_decrypted = shared.still_decrypted.load(Ordering::Relaxed);
+    compared.transfers = shared.transfers.each_ref().map(|count| count.load(Ordering::Relaxed));
 }
 
 /// Plays episodes until the time is over. After an error the cluster may not serve.
@@ -190,7 +197,8 @@ async fn play(
     (events, calm): (&mut Vec<Event>, &mut Calm),
     mut soak: Option<&mut Soak>,
 ) -> anyhow::Result<()> {
-    let mut schedule = Schedule::new(settings.seed, cluster.nodes(), &settings.kinds);
+    let mut schedule =
+        Schedule::new(settings.seed, cluster.nodes(), &settings.kinds).hitting_all(settings.all_percent);
     while began.elapsed() < settings.lasts && !cluster.folder().join(STOP_FILE).exists() {
         let planned = schedule.next();
         episode::keep(cluster.folder(), &planned)?;

@@ -42,6 +42,7 @@ pub struct Schedule {
     random: Random,
     kinds: Vec<Kind>,
     nodes: usize,
+    all_percent: u64,
     episodes: u64,
     faults: u64,
 }
@@ -50,7 +51,12 @@ impl Schedule {
     /// `kinds` must not be empty.
     pub fn new(seed: u64, nodes: usize, kinds: &[Kind]) -> Self {
         let kinds = kinds.iter().copied().filter(|kind| kind.nodes_min() <= nodes).collect();
-        Self { random: Random::part(seed, PART), kinds, nodes, episodes: 0, faults: 0 }
+        Self { random: Random::part(seed, PART), kinds, nodes, all_percent: 0, episodes: 0, faults: 0 }
+    }
+
+    /// How often a fault that can hit all nodes does so.
+    pub fn hitting_all(self, all_percent: u64) -> Self {
+        Self { all_percent, ..self }
     }
 
     pub fn next(&mut self) -> Episode {
@@ -63,6 +69,20 @@ impl Schedule {
         let mut faults: Vec<Planned> = Vec::new();
         for place in 0..count {
             let fault = self.fault(place > 0);
+            if place == 0 && self.nodes > 1 && fault.kind.can_hit_all() && fault.seed % 100 < self.all_percent
+            {
+                self.faults += self.nodes as u64 - 1;
+                faults.extend((fault.id..=self.faults).map(|id| Planned {
+                    id,
+                    aim: Aim::All,
+                    ..fault.clone()
+                }));
+                break;
+            }
+            // Two faults must not hold the same process.
+            if faults.iter().chain([&fault]).filter(|fault| fault.kind.holds_process()).count() > self.nodes {
+                continue;
+            }
             let spoiled = faults.iter().chain([&fault]).filter(|fault| fault.kind.spoils_node()).count();
             if spoiled <= minority(self.nodes) && faults.iter().all(|other| fault.kind.goes_with(other.kind))
             {
@@ -78,7 +98,7 @@ impl Schedule {
         self.faults += 1;
         let random = &mut self.random;
         let kind = self.kinds[random.index(self.kinds.len())];
-        let leader = random.chance(LEADER_PERCENT) || kind.is_for_leaders();
+        let leader = random.chance(LEADER_PERCENT) || kind.is_for_leaders() || self.nodes == 1;
         let aim = if leader { Aim::Leader } else { Aim::Follower };
         let after = if staggered { random.between(Duration::ZERO, STAGGER_MAX) } else { Duration::ZERO };
         let longest = if kind.lasts_long() { VERY_LONG_MAX } else { LONG_MAX };
@@ -115,6 +135,16 @@ mod tests {
     fn a_seed_is_a_schedule() {
         assert_eq!(text(7), text(7));
         assert_ne!(text(7), text(8));
+    }
+
+    #[test]
+    fn a_fault_of_all_nodes_hits_each_once() {
+        let mut schedule = Schedule::new(1, 5, &[Kind::FullDisk]).hitting_all(100);
+        for _ in 0..20 {
+            let mut nodes: Vec<_> = schedule.next().faults.iter().map(|fault| fault.id % 5).collect();
+            nodes.sort_unstable();
+            assert_eq!(nodes, [0, 1, 2, 3, 4]);
+        }
     }
 
     #[test]

@@ -62,6 +62,10 @@ impl Api {
         Self { http, base, token }
     }
 
+    pub fn with_token(self, token: &str) -> Self {
+        Self { token: token.to_owned(), ..self }
+    }
+
     /// Status and body; an error if there is no answer.
     pub async fn ask(
         &self,

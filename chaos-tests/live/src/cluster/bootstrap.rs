@@ -28,7 +28,8 @@ impl Cluster {
         options: ClusterOptions,
     ) -> anyhow::Result<Self> {
         let nodes = net.nodes();
-        let ClusterOptions { disks, syncs, environment, bends_clocks, heal_max, has_points } = options;
+        let ClusterOptions { disks, syncs, environment, bends_clocks, heal_max, limits_files, has_points } =
+            options;
         let clocks = bends_clocks.then(|| Clocks::new(folder, nodes).map(Arc::new)).transpose()?;
         let http = reqwest::Client::builder().no_proxy().connect_timeout(CONNECT_MAX).build()?;
         let cluster = Self {
@@ -46,6 +47,7 @@ impl Cluster {
             keys: Mutex::default(),
             deaths: Mutex::default(),
             crashed: Mutex::default(),
+            limits_files,
             has_points,
         };
         cluster.begin().await?;
@@ -77,11 +79,7 @@ impl Cluster {
         self.await_voters().await
     }
 
-    pub(super) async fn await_health(
-        &self,
-        node: usize,
-        good: impl Fn(Health) -> bool,
-    ) -> anyhow::Result<()> {
+    pub async fn await_health(&self, node: usize, good: impl Fn(Health) -> bool) -> anyhow::Result<()> {
         let began = Instant::now();
         let mut health = Health::Away;
         while began.elapsed() < STEP_MAX {

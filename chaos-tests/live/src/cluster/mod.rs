@@ -8,6 +8,7 @@ mod environment;
 mod lost;
 mod member;
 mod process;
+mod recovery;
 
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
@@ -34,6 +35,8 @@ pub use environment::{NON_VOTER, SPARE, Variable};
 
 /// Port for the other nodes, in each node's namespace.
 const CLUSTER_PORT: u16 = 8201;
+/// The usual default of a system.
+pub const OPEN_FILES_MAX: usize = 1_024;
 /// Each node's audit log. A node that cannot write it answers no request.
 pub const AUDIT_LOG: &str = "audit.log";
 /// If the run's folder has this configuration, the audit log is as it says.
@@ -65,6 +68,8 @@ pub struct ClusterOptions {
     pub bends_clocks: bool,
     /// How long it may take, once it was healed, until all nodes serve.
     pub heal_max: Duration,
+    /// To [`OPEN_FILES_MAX`].
+    pub limits_files: bool,
     /// The servers have fail points.
     pub has_points: bool,
 }
@@ -96,6 +101,7 @@ pub struct Cluster {
     deaths: Mutex<Vec<String>>,
     /// When nodes ended at fail points.
     crashed: Mutex<Vec<Instant>>,
+    limits_files: bool,
     /// Whether servers look for fail points all the time.
     has_points: bool,
 }
@@ -190,7 +196,10 @@ impl Cluster {
             return Ok(());
         }
         let wrapper = self.syncs.iter().flat_map(|syncs| syncs.wrapper(node));
-        let line: Vec<_> = wrapper.chain([self.program.clone().into()]).collect();
+        let limit =
+            self.limits_files.then(|| ["prlimit".into(), format!("--nofile={OPEN_FILES_MAX}").into()]);
+        let line: Vec<_> =
+            wrapper.chain(limit.into_iter().flatten()).chain([self.program.clone().into()]).collect();
         let mut command = self.net.command(node, Path::new(&line[0]));
         command.args(&line[1..]);
         command.args(["server", "--tls-disable", "--node-name", &name(node), "--data-dir"]);

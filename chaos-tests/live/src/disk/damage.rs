@@ -78,6 +78,11 @@ fn is_set_aside(path: &Path) -> bool {
     path.components().any(|folder| folder.as_os_str().to_string_lossy().starts_with(SET_ASIDE))
 }
 
+/// Returns how many files of that part there were below `folder`.
+pub fn delete_all(folder: &Path, part: Part) -> usize {
+    files(folder).iter().filter(|path| is_part(path, part) && std::fs::remove_file(path).is_ok()).count()
+}
+
 fn is_part(path: &Path, part: Part) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let numbered = |ending: &str| {

@@ -172,7 +172,17 @@ impl Disks {
         Ok(taken)
     }
 
-    /// Gives back what [`Disks::fill`] took.
+    /// Takes so much space that a large disk fills as soon as a small one.
+    pub fn shrink(&self, node: usize) -> anyhow::Result<()> {
+        let ballast = File::create(self.disks[node].mount.join(BALLAST))?;
+        let disk = rustix::fs::fstatvfs(&ballast)?;
+        // Servers keep a sixteenth as their margin.
+        let surplus = (disk.f_bavail.saturating_sub(disk.f_blocks / 16) * disk.f_frsize)
+            .saturating_sub(IMAGE_BYTES / 2);
+        Ok(fallocate(&ballast, FallocateFlags::empty(), 0, surplus.max(1))?)
+    }
+
+    /// Gives back what [`Disks::fill`] or [`Disks::shrink`] took.
     pub fn drain(&self, node: usize) -> anyhow::Result<()> {
         match std::fs::remove_file(self.disks[node].mount.join(BALLAST)) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error.into()),

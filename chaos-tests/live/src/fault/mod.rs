@@ -6,8 +6,12 @@
 mod agent;
 mod churn;
 mod clock;
+mod clock_leap;
+mod copy;
 mod damage;
 mod database;
+mod deletion;
+mod exhaustion;
 mod flood;
 mod frozen_disk;
 mod full_disk;
@@ -151,6 +155,18 @@ pub enum Kind {
     LoginFlood,
     /// One user writes values of 400 kB on 400 connections.
     WriteFlood,
+    /// A node's write-ahead logs are deleted.
+    DeleteLogs,
+    /// All nodes stop, and lose Raft's whole log.
+    DeleteLogFolders,
+    /// A copy of a node runs beside it.
+    BootCopy,
+    /// All clocks are months to years ahead.
+    ClockLeap,
+    /// A client opens as many connections as the node may have files.
+    LeakConnections,
+    /// One writer fills all disks.
+    FillDisks,
 }
 
 /// The node that a fault is aimed at.
@@ -159,6 +175,8 @@ pub enum Kind {
 pub enum Aim {
     Leader,
     Follower,
+    /// Each node has the same fault, with consecutive ids.
+    All,
 }
 
 /// A fault of the schedule: everything about it comes from the seed.
@@ -197,7 +215,7 @@ impl Scene<'_> {
     async fn meets_its_aim(&self) -> bool {
         match self.planned.aim {
             Aim::Leader => self.cluster.leader().await == Some(self.node),
-            Aim::Follower => true,
+            Aim::Follower | Aim::All => true,
         }
     }
 }
@@ -285,6 +303,12 @@ pub fn make(kind: Kind) -> Box<dyn Fault> {
         Kind::Throttle => Box::new(throttle::Throttle::default()),
         Kind::LoginFlood => Box::new(flood::Flooding::new(Load::Logins)),
         Kind::WriteFlood => Box::new(flood::Flooding::new(Load::LargeWrites)),
+        Kind::DeleteLogs => Box::new(deletion::DeleteLogs::default()),
+        Kind::DeleteLogFolders => Box::new(deletion::DeleteLogFolders::default()),
+        Kind::BootCopy => Box::new(copy::BootCopy::default()),
+        Kind::ClockLeap => Box::new(clock_leap::ClockLeap::default()),
+        Kind::LeakConnections => Box::new(exhaustion::LeakConnections::default()),
+        Kind::FillDisks => Box::new(exhaustion::FillDisks::default()),
         Kind::IoError => Box::new(io_error::IoError::default()),
         Kind::Damage | Kind::Rollback | Kind::Wipe => Box::new(damage::Damage::new(kind)),
         Kind::KillSnapshot => Box::new(snapshot::KillSnapshot::default()),
@@ -313,8 +337,34 @@ impl Kind {
             Self::Ring => 4,
             // With fewer, it is one node.
             Self::PowerCutMinority => 5,
-            _ => 3,
+            Self::Isolate
+            | Self::Mute
+            | Self::Deafen
+            | Self::Bridge
+            | Self::CutLink
+            | Self::OneWayLink
+            | Self::Loss => 3,
+            Self::StepDown
+            | Self::KillTakeover
+            | Self::NoQuorum
+            | Self::SlowDiskFollowers
+            | Self::HungDiskMajority => 3,
+            // Nothing can tell a single node that it has started with a clock that is wrong by hours.
+            Self::ClockBoot => 3,
+            _ if self.spoils_node() => 3,
+            _ => 1,
         }
+    }
+
+    /// Whether it is done to one node, and no other kind does the same to all.
+    pub fn can_hit_all(self) -> bool {
+        let of_links = matches!(self, Self::Isolate | Self::Mute | Self::Deafen | Self::Slow);
+        let of_disks = matches!(
+            self,
+            Self::FullDisk | Self::IoError | Self::FrozenDisk | Self::HungAudit | Self::DeleteLogs
+        );
+        let of_load = matches!(self, Self::Throttle | Self::LoginFlood | Self::LeakConnections);
+        of_links || of_disks || of_load || matches!(self, Self::Seal | Self::BootCopy | Self::SnapshotSave)
     }
 
     /// Whether it is pointless at a node that does not lead.
@@ -332,6 +382,7 @@ impl Kind {
                 | Self::FullDisk
                 | Self::IoError
                 | Self::FrozenDisk
+                | Self::FillDisks
         )
     }
 
@@ -345,6 +396,8 @@ impl Kind {
             }
             Self::Damage | Self::Rollback | Self::Wipe | Self::KillSnapshot | Self::KillTakeover => true,
             Self::ClockBoot | Self::Throttle => true,
+            Self::DeleteLogs | Self::DeleteLogFolders | Self::BootCopy | Self::ClockLeap => true,
+            Self::LeakConnections | Self::FillDisks => false,
             Self::SlowDisk | Self::SlowDiskFollowers | Self::SlowDiskAll | Self::SlowAudit => false,
             Self::HungDisk | Self::HungDiskMajority | Self::HungAudit | Self::FrozenDisk => false,
             Self::CutLink | Self::OneWayLink | Self::LongLinks | Self::LoginFlood | Self::WriteFlood => false,
@@ -400,12 +453,18 @@ impl Kind {
     pub fn is_lasting(self) -> bool {
         let links = matches!(self, Self::CutLink | Self::OneWayLink | Self::LongLinks);
         let load = matches!(self, Self::Throttle | Self::LoginFlood | Self::WriteFlood);
-        links || load || self.delays_syncs() || self == Self::FrozenDisk
+        links
+            || load
+            || self.delays_syncs()
+            || matches!(self, Self::FrozenDisk | Self::ClockLeap | Self::LeakConnections)
     }
 
     /// Whether it bends a node's wall clock.
     pub fn bends_clock(self) -> bool {
-        matches!(self, Self::ClockOff | Self::ClockDrift | Self::ClockJump | Self::ClockBoot)
+        matches!(
+            self,
+            Self::ClockOff | Self::ClockDrift | Self::ClockJump | Self::ClockBoot | Self::ClockLeap
+        )
     }
 
     /// Whether it can be made only while nothing else is done: it holds many nodes, or all clients.
@@ -419,6 +478,12 @@ impl Kind {
                 | Self::Suspend
                 | Self::Relocate
                 | Self::AgentOutage
+                | Self::DeleteLogs
+                | Self::DeleteLogFolders
+                | Self::BootCopy
+                | Self::ClockLeap
+                | Self::FillDisks
+                | Self::LeakConnections
         )
     }
 

@@ -26,7 +26,7 @@ impl Fault for Pause {
     fn begin<'a>(&'a mut self, scene: &'a Scene<'a>) -> BoxFuture<'a, anyhow::Result<()>> {
         async move {
             self.met = scene.meets_its_aim().await;
-            self.leads = self.met && scene.planned.aim == Aim::Leader;
+            self.leads = self.met && scene.planned.aim == Aim::Leader && scene.cluster.nodes() > 1;
             self.stopped = scene.cluster.pause(scene.node).await?;
             self.began = Some(Instant::now());
             Ok(())

@@ -26,7 +26,7 @@ impl Fault for Relocate {
     fn end<'a>(&'a mut self, scene: &'a Scene<'a>) -> BoxFuture<'a, anyhow::Result<()>> {
         async move {
             let nodes = scene.cluster.nodes();
-            let step = 1 + scene.random().index(nodes - 1);
+            let step = 1 + scene.random().index((nodes - 1).max(1));
             // A member needs no token.
             (0..nodes).try_for_each(|node| {
                 scene.cluster.start(node, Some((&scene.cluster.url((node + step) % nodes), "")))
