@@ -83,6 +83,8 @@ pub struct Cluster {
     pub contacts: Contacts,
     /// Held while this node, as leader, adds an admitted node to the membership or removes one.
     pub admitting: tokio::sync::Mutex<()>,
+    /// Held while this node replaces its key or certificate.
+    pub replacing_key: tokio::sync::Mutex<()>,
     /// For what is scarce at this node.
     pub queues: Queues,
     pub last_reads: last_reads::LastReads,
@@ -167,6 +169,7 @@ impl Cluster {
             seal: SealState::new(&config.data_dir, config.seals.clone()),
             contacts: Contacts::default(),
             admitting: tokio::sync::Mutex::default(),
+            replacing_key: tokio::sync::Mutex::default(),
             queues: Queues::default(),
             last_reads: last_reads::LastReads::default(),
             watchers: Watchers::default(),
@@ -223,7 +226,7 @@ impl Cluster {
     /// The cluster's authority, in DER.
     pub fn ca_certificate_der(&self) -> Result<Vec<u8>, IdentityError> {
         let missing = || IdentityError::Certificate("the cluster's authority cannot be read".to_owned());
-        certificate_der(self.tls.identity().ca_pem()).ok_or_else(missing)
+        self.tls.identity().peer_credential().and_then(|own| certificate_der(&own.ca_pem)).ok_or_else(missing)
     }
 
     /// Runs `read` on one consistent view of this node's state.

@@ -14,6 +14,9 @@ use crate::node::Node;
 use crate::raft::Role;
 use crate::raft::membership::guard::{DISK_FULL, SYNC_HUNG};
 
+const STRICT_WAIT: &str = "for its seal or key shares: in strict mode, a sealed node reaches no other. If those were replaced while it \
+    was off, give it the former ones, or empty its data directory and join it again";
+
 /// Why a node cannot serve.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Problem {
@@ -140,7 +143,9 @@ fn own_problems(node: &Node) -> Vec<Problem> {
     if cluster.seal.is_sealed() {
         problems.push(Problem::Sealed);
     }
-    if let Some(problem) = without_leader(&cluster) {
+    if cluster.seal.is_sealed() && node.tls.lacks_peer_key() {
+        problems.push(Problem::Waiting(STRICT_WAIT.to_owned()));
+    } else if let Some(problem) = without_leader(&cluster) {
         let awaited = awaited_promotion(&cluster, &problem);
         problems.push(problem);
         problems.extend(awaited.map(|what| Problem::Waiting(what.to_owned())));

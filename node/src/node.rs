@@ -9,6 +9,7 @@ mod parting;
 
 use std::net::TcpListener;
 use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
@@ -75,6 +76,8 @@ pub struct Node {
     rejoining: ArcSwapOption<String>,
     has_moved: bool,
     is_duplicate: AtomicBool,
+    /// It has lost its data, and its key does not get it readmitted.
+    pub must_join_anew: AtomicBool,
     pub connections: Arc<Connections>,
     audit: Arc<AuditLog>,
     /// What clients did at this node, until it is reported.
@@ -163,6 +166,7 @@ impl Node {
             has_moved: has_moved(&config, &entry.address(&config), own_id)?,
             entry,
             is_duplicate: AtomicBool::new(false),
+            must_join_anew: AtomicBool::new(false),
             connections: Connections::within(connections::open_files_max()),
             disk,
             audit_disk: Disk::default(),
@@ -365,6 +369,7 @@ impl Node {
         self.replace_kept_data(bootstrap).await?;
         self.adopt(identity)?;
         hit(Point::JoinAdopted);
+        self.must_join_anew.store(false, Ordering::Relaxed);
         Loss::settle(&self.config.data_dir)?;
         let cluster = self.start_cluster(bootstrap).await?;
         self.rejoining.store(None);

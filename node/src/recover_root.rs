@@ -46,7 +46,16 @@ pub fn run(own: &OwnNode) -> Result<Value, String> {
     conclave_tls::install();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| error.to_string())?;
-    let recovered = runtime.block_on(recover(own, &config, &ProofKey::of_data(identity.key())));
+    let attempt = |key| runtime.block_on(recover(own, &config, &key));
+    let recovered = attempt(ProofKey::of_data(identity.key())).or_else(|reason| {
+        match IdentityStore::peek(&config.data_dir) {
+            // The node has replaced its key meanwhile.
+            Ok(Some(now)) if now.certificate_pem() != identity.certificate_pem() => {
+                attempt(ProofKey::of_data(now.key()))
+            }
+            _ => Err(reason),
+        }
+    });
     // Another seal may still hang.
     runtime.shutdown_background();
     recovered

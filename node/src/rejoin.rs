@@ -7,6 +7,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use conclave_proto::peer::{RejoinRequest, RejoinResponse};
@@ -26,6 +27,9 @@ use crate::raft::{Fence, Peers, Rejection, Roster};
 /// Pause between rounds over all members.
 const PAUSE: Duration = Duration::from_secs(1);
 
+const NO_KEY: &str = "it has no current key, so it joins by the cluster's seal, by key shares ('conclave operator unseal'), or with a \
+    token from 'conclave join-token -replace=NAME'";
+
 /// Asks until the cluster readmits the node, and makes it a member again.
 ///
 /// # Errors
@@ -43,6 +47,12 @@ pub async fn run(node: Arc<Node>, loss: Loss) -> Result<(), StartError> {
     roster.incarnations.begin(LocalProgress::default());
     // An operator may have joined it manually meanwhile.
     while node.cluster().is_none() {
+        if node.tls.lacks_peer_key() || roster.incarnations.rejection() == Some(Rejection::ReplacedKey) {
+            tracing::warn!("this node cannot rejoin by itself: {NO_KEY}");
+            node.set_rejoin_reason(loss.explain(NO_KEY));
+            node.must_join_anew.store(true, Ordering::Relaxed);
+            break;
+        }
         let reason = match ask_members(&node, &loss, &roster).await? {
             Ok(response) => {
                 node.rejoined(response).await?;

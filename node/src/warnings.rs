@@ -50,11 +50,7 @@ pub const ALL: [Warning; 9] = [
         summary: "files of this node's data directory were deleted",
         find: of_files,
     },
-    Warning {
-        code: "node-copy",
-        summary: "a copy of a running node has tried to take part",
-        find: of_duplicates,
-    },
+    Warning { code: "node-copy", summary: "a copy of a node has tried to take part", find: of_duplicates },
     Warning {
         code: "connections",
         summary: "this node has reached its limit of connections",
@@ -188,8 +184,9 @@ fn of_duplicates(_: &Node, cluster: &Cluster) -> Vec<Finding> {
             copy.address
         ));
     }
-    let remedy =
-        "Stop and delete the copy: it has that node's key. To try a backup, restore it into a new cluster";
+    let remedy = "Unless you have restored that node yourself, stop and delete the copy, and restart the original, which replaces \
+        its key. If the refused one is the original, a copy has the root key: run 'conclave operator rotate-root -replace-ca' \
+        after removing it. To try a backup, restore it into a new cluster";
     problems.into_iter().map(|problem| finding(problem, remedy)).collect()
 }
 

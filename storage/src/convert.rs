@@ -54,18 +54,19 @@ pub fn node_to_proto(node: &Node) -> log::Node {
         cluster_addr: node.cluster_addr.clone(),
         zone: node.zone.clone(),
         suffrage: suffrage.into(),
+        key_pin: node.key_pin.clone(),
     }
 }
 
 pub fn node_from_proto(node: log::Node) -> Result<Node, ConvertError> {
-    let log::Node { name, api_addr, cluster_addr, zone, suffrage } = node;
+    let log::Node { name, api_addr, cluster_addr, zone, suffrage, key_pin } = node;
     let suffrage = match log::Suffrage::try_from(suffrage) {
         Ok(log::Suffrage::Voter) => Suffrage::Voter,
         Ok(log::Suffrage::NonVoter) => Suffrage::NonVoter,
         Ok(log::Suffrage::Spare) => Suffrage::Spare,
         Err(_) => return Err(ConvertError::Membership(format!("the suffrage {suffrage} is unknown"))),
     };
-    Ok(Node { name, api_addr, cluster_addr, zone, suffrage })
+    Ok(Node { name, api_addr, cluster_addr, zone, suffrage, key_pin })
 }
 
 pub fn membership_to_proto(membership: &Membership) -> log::Membership {
@@ -158,10 +159,16 @@ mod tests {
 
     fn memberships() -> impl Strategy<Value = Membership> {
         let suffrage = proptest::sample::select(vec![Suffrage::Voter, Suffrage::NonVoter, Suffrage::Spare]);
-        let node =
-            (any::<[String; 4]>(), suffrage).prop_map(|([name, api_addr, cluster_addr, zone], suffrage)| {
-                Node { name, api_addr, cluster_addr, zone, suffrage }
-            });
+        let node = (any::<[String; 5]>(), suffrage).prop_map(
+            |([name, api_addr, cluster_addr, zone, key_pin], suffrage)| Node {
+                name,
+                api_addr,
+                cluster_addr,
+                zone,
+                suffrage,
+                key_pin,
+            },
+        );
         let nodes = btree_map(any::<u64>(), node, 0..5);
         let configs = vec(btree_set(0..9_u64, 1..4), 0..3);
         (configs, nodes).prop_map(|(configs, mut nodes)| {

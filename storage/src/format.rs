@@ -8,6 +8,7 @@
 //! | 6 | the same, with leases of secrets that are made on demand, and alerts; every member reads 6 |
 //! | 7 | the same, with holds, the trash, CORS settings and further settings of engines; every member reads 7 |
 //! | 8 | the same, with the history of objects, the makers of credentials, and replaced root keys; every member reads 8 |
+//! | 9 | the same, with pinned keys of nodes, and the makers and withdrawals of grants; every member reads 9 |
 //!
 //! A release reads every format since 3. As long as a member may run an earlier release, it writes
 //! no format that this release cannot read: so a node that was upgraded too early can be
@@ -23,7 +24,7 @@ use crate::error::StorageError;
 use crate::files;
 
 /// The formats that this release reads. A new format requires a migration.
-pub const READ: RangeInclusive<u32> = 3..=8;
+pub const READ: RangeInclusive<u32> = 3..=9;
 pub(crate) const FILE: &str = "FORMAT";
 const PREFIX: &str = "conclave storage ";
 

@@ -80,6 +80,9 @@ pub struct Node {
     pub zone: String,
     #[serde(default, skip_serializing_if = "Suffrage::is_voter")]
     pub suffrage: Suffrage,
+    /// Names its current key; empty until it has replaced its first one.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub key_pin: String,
 }
 
 /// Whether a member is meant to vote. The leader changes Raft's voters until they agree with this.

@@ -17,6 +17,7 @@ use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, DnsName};
 use sha2::{Digest, Sha256};
 
+use super::pin::{KeyOrigin, ORIGIN_ATTRIBUTE};
 use super::{ClusterId, IdentityError, PeerIdentity};
 
 const SECONDS_A_DAY: u64 = 24 * 60 * 60;
@@ -61,6 +62,23 @@ impl std::fmt::Debug for CaFingerprint {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "CaFingerprint({self})")
     }
+}
+
+/// What a node's certificate says.
+#[derive(Clone, Copy)]
+pub struct Terms<'a> {
+    pub node_id: u64,
+    pub api_names: &'a [String],
+    pub from: SystemTime,
+    pub validity: Duration,
+    pub origin: Option<KeyOrigin>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Usage {
+    /// Without client authentication, so no member accepts it.
+    Api,
+    ApiAndPeers,
 }
 
 /// The authority of one cluster, with its private key.
@@ -164,18 +182,32 @@ impl ClusterCa {
         now: SystemTime,
         validity: Duration,
     ) -> Result<String, IdentityError> {
+        self.issue_on(
+            csr_pem,
+            Terms { node_id, api_names, from: now, validity, origin: None },
+            Usage::ApiAndPeers,
+        )
+    }
+
+    pub fn issue_on(&self, csr_pem: &str, terms: Terms<'_>, usage: Usage) -> Result<String, IdentityError> {
+        let Terms { node_id, api_names, from, validity, origin } = terms;
         let request = parse_request(csr_pem)?;
         let peer = PeerIdentity { cluster_id: self.cluster_id, node_id };
         let mut params = CertificateParams::default();
         params.distinguished_name = common_name(format!("Conclave node {node_id}"));
+        if let Some(origin) = origin {
+            params.distinguished_name.push(DnType::from_oid(&ORIGIN_ATTRIBUTE), origin.to_string());
+        }
         params.subject_alt_names = alternative_names(&peer, api_names)?;
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages =
-            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+        if usage == Usage::ApiAndPeers {
+            params.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth);
+        }
         params.use_authority_key_identifier_extension = true;
         params.serial_number = Some(random_serial());
-        set_validity(&mut params, now, validity);
+        set_validity(&mut params, from, validity);
         let issuer = Issuer::from_ca_cert_pem(&self.certificate_pem, &self.key).map_err(certificate_error)?;
         Ok(params.signed_by(&request.public_key, &issuer).map_err(certificate_error)?.pem())
     }
@@ -255,6 +287,11 @@ pub fn validity_of_der(certificate: &CertificateDer<'_>) -> Result<(SystemTime, 
     let time = |seconds: i64| UNIX_EPOCH + Duration::from_secs(u64::try_from(seconds).unwrap_or_default());
     let validity = parsed.validity();
     Ok((time(validity.not_before.timestamp()), time(validity.not_after.timestamp())))
+}
+
+pub(super) fn is_for_peers(certificate: &CertificateDer<'_>) -> bool {
+    let Ok((_, parsed)) = x509_parser::parse_x509_certificate(certificate) else { return false };
+    matches!(parsed.extended_key_usage(), Ok(Some(usage)) if usage.value.client_auth)
 }
 
 /// The subject public key info (DER) of a certificate.

@@ -1,6 +1,8 @@
 //! The identity of a node: the cluster's certificate authority, this node's key and certificate, and the TLS built on them.
 //!
 //! - [`ca`]: makes the cluster's authority and issues node certificates;
+//! - [`authorities`]: the stages of replacing it;
+//! - [`pin`]: which of a member's keys is current;
 //! - [`FileCertificate`]: the operator's own certificate for the API;
 //! - [`peer`]: the name a certificate gives its holder: one cluster, one node;
 //! - [`store`]: the identity on disk, replaced as a whole or not at all;
@@ -9,17 +11,21 @@
 //! A certificate identifies the caller, and never says what it may do: membership decides that (I10), in
 //! `raft::server`. Private keys leave this module only into rustls and into files with mode 0600.
 
+pub mod authorities;
 pub mod ca;
 mod file_certificate;
 mod handshake;
 pub mod peer;
+pub mod pin;
 pub mod store;
 pub mod tls;
 
+pub use authorities::Authorities;
 pub use ca::{CaFingerprint, ClusterCa, certificate_der, public_key_of_request, validity_of};
 pub use file_certificate::FileCertificate;
 pub use handshake::{ClientCertificates, Handshake};
 pub use peer::{ClusterId, PeerIdentity};
+pub use pin::{KeyOrigin, KeyPin};
 pub use store::{Identity, IdentityStore, NodeKey};
 pub use tls::{Link, LiveTls};
 
@@ -44,6 +50,8 @@ pub enum IdentityError {
     Damaged { path: std::path::PathBuf, reason: String },
     #[error("this node is not a member of a cluster yet")]
     NotMember,
+    #[error("this node has no key for its peers until it is unsealed")]
+    NoPeerKey,
     #[error("TLS: {0}")]
     Tls(#[from] rustls::Error),
 }

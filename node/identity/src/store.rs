@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! tls/current -> identity-<random>/     the only thing that ever changes, by one rename
-//! tls/identity-<random>/                identity.json, node-key.pem (0600), node.pem, ca.pem
+//! tls/identity-<random>/                identity.json, node-key.pem (0600), node.pem, ca.pem; while the CA is replaced, peer-key.json
 //! tls/ca.pem -> current/ca.pem          fixed paths for clients and operators
 //! ```
 //!
@@ -26,6 +26,7 @@ use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, ServerName};
 use serde::{Deserialize, Serialize};
 
+use super::ca::is_for_peers;
 use super::ca::{CA_VALIDITY, first_certificate, public_key_of, validity_of};
 use super::{ClusterCa, ClusterId, IdentityError, PeerIdentity};
 
@@ -37,6 +38,7 @@ const IDENTITY_FILE: &str = "identity.json";
 const KEY_FILE: &str = "node-key.pem";
 const CERTIFICATE_FILE: &str = "node.pem";
 const CA_FILE: &str = "ca.pem";
+const PEER_KEY_FILE: &str = "peer-key.json";
 const DIR_MODE: u32 = 0o700;
 const SECRET_FILE_MODE: u32 = 0o600;
 const PUBLIC_FILE_MODE: u32 = 0o644;
@@ -83,6 +85,16 @@ impl Clone for NodeKey {
     }
 }
 
+/// What a member shows and trusts at the cluster port.
+#[derive(Clone)]
+pub struct PeerCredential {
+    pub key: NodeKey,
+    pub certificate_pem: String,
+    pub ca_pem: String,
+    /// It is never written to disk.
+    pub is_ephemeral: bool,
+}
+
 /// A node's name, key and certificate, checked to belong together.
 #[derive(Clone)]
 pub struct Identity {
@@ -92,6 +104,8 @@ pub struct Identity {
     key: NodeKey,
     certificate_pem: String,
     ca_pem: String,
+    /// If the key above is only for the API.
+    for_peers: Option<PeerCredential>,
 }
 
 impl Identity {
@@ -115,6 +129,7 @@ impl Identity {
             key,
             certificate_pem: certificate_pem.into(),
             ca_pem: ca_pem.into(),
+            for_peers: None,
         };
         identity.check()?;
         Ok(identity)
@@ -131,7 +146,7 @@ impl Identity {
         let key = NodeKey::generate()?;
         let certificate_pem = ca.issue_for(&key.csr_pem()?, 0, api_names, now, CA_VALIDITY)?;
         let ca_pem = ca.certificate_pem().to_owned();
-        Ok(Self { name: name.into(), member: None, key, certificate_pem, ca_pem })
+        Ok(Self { name: name.into(), member: None, key, certificate_pem, ca_pem, for_peers: None })
     }
 
     pub fn name(&self) -> &str {
@@ -153,6 +168,24 @@ impl Identity {
 
     pub fn ca_pem(&self) -> &str {
         &self.ca_pem
+    }
+
+    #[must_use]
+    pub fn with_peer_credential(self, credential: PeerCredential) -> Self {
+        Self { for_peers: Some(credential), ..self }
+    }
+
+    /// Whether its own key serves both the API and its peers.
+    pub fn has_one_key(&self) -> bool {
+        self.certificate().is_ok_and(|certificate| is_for_peers(&certificate))
+    }
+
+    /// `None` at a node in strict mode that has not been unsealed since its start.
+    pub fn peer_credential(&self) -> Option<PeerCredential> {
+        let Self { key, certificate_pem, ca_pem, for_peers, .. } = self.clone();
+        for_peers.or_else(|| {
+            self.has_one_key().then_some(PeerCredential { key, certificate_pem, ca_pem, is_ephemeral: false })
+        })
     }
 
     /// The same node with a renewed certificate.
@@ -277,7 +310,9 @@ impl IdentityStore {
 
     /// The identity in `data_dir`, read without changing any file.
     pub fn peek(data_dir: &Path) -> Result<Option<Identity>, IdentityError> {
-        Self { dir: data_dir.join(TLS_DIR) }.load()
+        let store = Self { dir: data_dir.join(TLS_DIR) };
+        // A running node may replace it meanwhile.
+        store.load().or_else(|_| store.load())
     }
 
     /// The path of the trusted authority's certificate, for clients on this machine.
@@ -309,6 +344,16 @@ impl IdentityStore {
             key: NodeKey(Secret::new(read(KEY_FILE)?)),
             certificate_pem: read(CERTIFICATE_FILE)?,
             ca_pem: read(CA_FILE)?,
+            // Without it, the node makes another when it is unsealed.
+            for_peers: read(PEER_KEY_FILE).ok().and_then(|json| {
+                let (key, certificate_pem, ca_pem) = serde_json::from_str(Secret::new(json).expose()).ok()?;
+                Some(PeerCredential {
+                    key: NodeKey(Secret::new(key)),
+                    certificate_pem,
+                    ca_pem,
+                    is_ephemeral: false,
+                })
+            }),
         };
         identity.check().map_err(|error| damaged(error.to_string()))?;
         Ok(Some(identity))
@@ -339,7 +384,16 @@ impl IdentityStore {
     /// [`IdentityError::Io`]; the old identity then still stands.
     pub fn adopt(&self, identity: &Identity) -> Result<(), IdentityError> {
         let generation = format!("{GENERATION_PREFIX}{}", hex::encode(rand::random::<[u8; 8]>()));
-        let dir = self.dir.join(&generation);
+        let adopted = self.switch_to(&generation, identity);
+        if adopted.is_err() && self.dir.join(CURRENT).is_dir() {
+            // On a full disk, each attempt would leave one more folder.
+            let _same_cause = self.remove_leftovers();
+        }
+        adopted
+    }
+
+    fn switch_to(&self, generation: &str, identity: &Identity) -> Result<(), IdentityError> {
+        let dir = self.dir.join(generation);
         DirBuilder::new()
             .recursive(true)
             .mode(DIR_MODE)
@@ -357,12 +411,20 @@ impl IdentityStore {
         hit(Point::IdentityKeyWritten);
         write_synced(&dir.join(CERTIFICATE_FILE), identity.certificate_pem.as_bytes(), PUBLIC_FILE_MODE)?;
         write_synced(&dir.join(CA_FILE), identity.ca_pem.as_bytes(), PUBLIC_FILE_MODE)?;
+        if let Some(kept) = identity.for_peers.as_ref().filter(|credential| !credential.is_ephemeral) {
+            let json = serde_json::to_vec(&(kept.key.0.expose(), &kept.certificate_pem, &kept.ca_pem));
+            write_synced(
+                &dir.join(PEER_KEY_FILE),
+                Secret::new(json.expect("texts become JSON")).expose(),
+                SECRET_FILE_MODE,
+            )?;
+        }
         sync_dir(&dir)?;
         hit(Point::IdentityWritten);
         self.link_fixed_names()?;
         let next = self.dir.join(CURRENT_NEXT);
         remove_if_present(&next)?;
-        std::os::unix::fs::symlink(&generation, &next).map_err(|error| io("link", &next, error))?;
+        std::os::unix::fs::symlink(generation, &next).map_err(|error| io("link", &next, error))?;
         let current = self.dir.join(CURRENT);
         hit(Point::IdentitySwitch);
         fs::rename(&next, &current).map_err(|error| io("switch", &current, error))?;

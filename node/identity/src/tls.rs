@@ -8,7 +8,7 @@
 //! the certificate check.
 //!
 //! Between members the dates of a certificate do not count, so that nodes which were off for months find each other and can
-//! renew. Dates would lock nobody out there: a node keeps its key, and shows its newest certificate to anybody. They do
+//! renew. Dates would lock nobody out there: the membership says which key is current. They do
 //! count wherever no membership says who was removed.
 
 use std::fmt;
@@ -31,7 +31,9 @@ use rustls::{
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 
+use super::NodeKey;
 use super::ca::validity_of_der;
+use super::ca::{first_certificate, is_for_peers};
 use super::{CaFingerprint, Identity, IdentityError, PeerIdentity};
 
 const ALPN_HTTP2: &[u8] = b"h2";
@@ -88,8 +90,10 @@ pub struct LiveTls {
 struct Material {
     identity: Identity,
     certified: Arc<CertifiedKey>,
+    /// The API's, while there is no key for peers.
+    for_peers: Arc<CertifiedKey>,
     roots: Arc<RootCertStore>,
-    /// None before init or join.
+    /// None before init or join, and without a key for peers.
     cluster_server: Option<Arc<ServerConfig>>,
 }
 
@@ -128,7 +132,22 @@ impl LiveTls {
     /// # Errors
     /// [`IdentityError::NotMember`] before init or join.
     pub fn cluster_server(&self) -> Result<Arc<ServerConfig>, IdentityError> {
-        self.current.load().cluster_server.clone().ok_or(IdentityError::NotMember)
+        self.peer()?;
+        self.current.load().cluster_server.clone().ok_or(IdentityError::NoPeerKey)
+    }
+
+    /// Whether this is a member that cannot talk to the others.
+    pub fn lacks_peer_key(&self) -> bool {
+        matches!(self.cluster_server(), Err(IdentityError::NoPeerKey))
+    }
+
+    /// The holder of a certificate for the cluster port, if a CA that is trusted now has issued it.
+    pub fn verify_peer(&self, certificate: &CertificateDer<'_>) -> Result<PeerIdentity, IdentityError> {
+        Ok(peer_of(
+            certificate,
+            &self.current.load().roots,
+            &self.provider.signature_verification_algorithms,
+        )?)
     }
 
     /// For one connection to the cluster port of node `node_id`, and of no other.
@@ -148,7 +167,7 @@ impl LiveTls {
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier))
             .with_client_cert_resolver(Arc::new(rustls::sign::SingleCertAndKey::from(
-                material.certified.clone(),
+                material.for_peers.clone(),
             )));
         config.alpn_protocols = vec![link.alpn()];
         config.enable_sni = false;
@@ -172,17 +191,16 @@ impl LiveTls {
         let mut config = ServerConfig::builder_with_provider(self.provider.clone())
             .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])?
             .with_client_cert_verifier(conclave_tls::client_verifier(None))
-            .with_cert_resolver(Arc::new(CurrentCertificate(self.clone())));
+            .with_cert_resolver(Arc::new(ByCaller { shown: None, live: self.clone() }));
         config.alpn_protocols = vec![ALPN_HTTP2.to_vec(), ALPN_HTTP1.to_vec()];
         Ok(Arc::new(config))
     }
 
     /// As `api`, which shows another certificate than this node's, except for clients that pin the cluster's authority.
     pub fn beside(self: &Arc<Self>, api: &ServerConfig) -> Arc<ServerConfig> {
-        let shown = Arc::clone(&api.cert_resolver);
-        let pinned = Arc::new(CurrentCertificate(Arc::clone(self)));
         let mut config = api.clone();
-        config.cert_resolver = Arc::new(ByCaller { shown, pinned });
+        config.cert_resolver =
+            Arc::new(ByCaller { shown: Some(Arc::clone(&api.cert_resolver)), live: Arc::clone(self) });
         Arc::new(config)
     }
 }
@@ -218,24 +236,36 @@ fn api_client(expectation: impl Expectation + 'static) -> Result<ClientConfig, I
 
 impl Material {
     fn new(provider: &Arc<CryptoProvider>, identity: Identity) -> Result<Self, IdentityError> {
-        let authorities = identity.authorities()?;
-        let mut roots = RootCertStore::empty();
-        for authority in &authorities {
-            roots.add(authority.clone())?;
-        }
-        let roots = Arc::new(roots);
-        // Clients that join see the authority in the chain: only so can they compare it with their pin.
-        let chain: Vec<_> =
-            [identity.certificate()?].into_iter().chain(authorities.into_iter().take(1)).collect();
-        let key = PrivateKeyDer::from_pem_slice(identity.key().pem().expose().as_bytes())
-            .map_err(|_| IdentityError::Key)?;
-        let certified = Arc::new(CertifiedKey::from_der(chain, key, provider)?);
-        let cluster_server = match identity.peer() {
-            Some(_) => Some(Arc::new(cluster_server(provider, &roots, &certified)?)),
-            None => None,
+        let (certified, roots) =
+            chain_and_roots(provider, identity.key(), identity.certificate_pem(), identity.ca_pem())?;
+        let Some(credential) = identity.peer().and_then(|_| identity.peer_credential()) else {
+            return Ok(Self {
+                identity,
+                for_peers: certified.clone(),
+                certified,
+                roots,
+                cluster_server: None,
+            });
         };
-        Ok(Self { identity, certified, roots, cluster_server })
+        let (for_peers, roots) =
+            chain_and_roots(provider, &credential.key, &credential.certificate_pem, &credential.ca_pem)?;
+        let cluster_server = Some(Arc::new(cluster_server(provider, &roots, &for_peers)?));
+        Ok(Self { identity, certified, for_peers, roots, cluster_server })
     }
+}
+
+fn chain_and_roots(
+    provider: &CryptoProvider,
+    key: &NodeKey,
+    certificate_pem: &str,
+    ca_pem: &str,
+) -> Result<(Arc<CertifiedKey>, Arc<RootCertStore>), IdentityError> {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(ca_pem.as_bytes()).map_while(Result::ok));
+    // Clients that join see the authority in the chain: only so can they compare it with their pin.
+    let chain = vec![first_certificate(certificate_pem)?, first_certificate(ca_pem)?];
+    let key = PrivateKeyDer::from_pem_slice(key.pem().expose().as_bytes()).map_err(|_| IdentityError::Key)?;
+    Ok((Arc::new(CertifiedKey::from_der(chain, key, provider)?), Arc::new(roots)))
 }
 
 fn cluster_server(
@@ -309,27 +339,22 @@ impl ClientCertVerifier for OfAnyDates {
     }
 }
 
-/// Serves the certificate in use at the moment of the handshake.
-#[derive(Debug)]
-struct CurrentCertificate(Arc<LiveTls>);
-
-impl ResolvesServerCert for CurrentCertificate {
-    fn resolve(&self, _hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(self.0.current.load().certified.clone())
-    }
-}
-
-/// Serves the operator's certificate, and the cluster's to clients that can check no other.
+/// Serves the API's certificate of the moment, and that for peers to nodes, which can check no other.
 #[derive(Debug)]
 struct ByCaller {
-    shown: Arc<dyn ResolvesServerCert>,
-    pinned: Arc<CurrentCertificate>,
+    /// The operator's.
+    shown: Option<Arc<dyn ResolvesServerCert>>,
+    live: Arc<LiveTls>,
 }
 
 impl ResolvesServerCert for ByCaller {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let pins = hello.alpn().is_some_and(|mut offered| offered.any(|protocol| protocol == ALPN_PINNED));
-        if pins { self.pinned.resolve(hello) } else { self.shown.resolve(hello) }
+        match &self.shown {
+            _ if pins => Some(self.live.current.load().for_peers.clone()),
+            Some(shown) => shown.resolve(hello),
+            None => Some(self.live.current.load().certified.clone()),
+        }
     }
 }
 
@@ -398,11 +423,11 @@ impl Expectation for ThisNode {
     fn check(
         &self,
         end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
+        _intermediates: &[CertificateDer<'_>],
         _now: UnixTime,
         algorithms: &WebPkiSupportedAlgorithms,
     ) -> Result<(), rustls::Error> {
-        let found = holder(end_entity, intermediates, &self.roots, begin_of(end_entity)?, algorithms)?;
+        let found = peer_of(end_entity, &self.roots, algorithms)?;
         if found != self.expected {
             return Err(other(IdentityError::WrongHolder {
                 expected: self.expected.to_string(),
@@ -453,6 +478,17 @@ impl Expectation for AnyNodeOf {
         roots.add(pinned.clone().into_owned())?;
         holder(end_entity, intermediates, &roots, now, algorithms).map(drop)
     }
+}
+
+fn peer_of(
+    certificate: &CertificateDer<'_>,
+    roots: &RootCertStore,
+    algorithms: &WebPkiSupportedAlgorithms,
+) -> Result<PeerIdentity, rustls::Error> {
+    if !is_for_peers(certificate) {
+        return Err(CertificateError::InvalidPurpose.into());
+    }
+    holder(certificate, &[], roots, begin_of(certificate)?, algorithms)
 }
 
 /// The node that a certificate names, if signatures, dates and usage hold up to one of `roots`.

@@ -85,6 +85,7 @@ impl Service<Request<Body>> for PeerChannel {
         let roster = Arc::clone(&self.roster);
         roster.epochs.label(request.headers_mut());
         roster.incarnations.label(request.headers_mut());
+        roster.incarnations.prove(request.headers_mut());
         let call = match &mut self.carrier {
             Carrier::Tls(channel) => channel.call(request).map_err(BoxError::from).left_future(),
             Carrier::Given { transport, purpose } => {

@@ -9,6 +9,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use conclave_node_identity::KeyPin;
 use conclave_runtime::dns::Names;
 use futures::future::select_ok;
 use hyper_util::rt::TokioIo;
@@ -168,6 +169,7 @@ impl Dialer {
 }
 
 async fn connect(tls: &Tls, roster: &Roster, node_id: u64, link: Link) -> io::Result<TlsStream<Socket>> {
+    tls.live.cluster_server().map_err(io::Error::other)?;
     let addresses = roster.addresses(node_id);
     if addresses.is_empty() {
         return Err(io::Error::other("its address is not known"));
@@ -181,6 +183,10 @@ async fn connect(tls: &Tls, roster: &Roster, node_id: u64, link: Link) -> io::Re
         return Err(io::Error::other(
             "its certificate has expired by this node's clock, and it is not known as a member",
         ));
+    }
+    let key = stream.get_ref().1.peer_certificates().and_then(|chain| KeyPin::of(chain.first()?).ok());
+    if roster.key_pin(node_id).is_some_and(|pin| key.is_none_or(|key| pin.supersedes(&key))) {
+        return Err(io::Error::other("it has a key that was replaced, so it is an older copy"));
     }
     roster.health.hear_handshake(node_id, began.elapsed());
     Ok(stream)

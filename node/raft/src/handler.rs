@@ -4,9 +4,10 @@ use conclave_proto::peer::{
     AskRequest, AskResponse, CheckMembershipRequest, CheckMembershipResponse, ForwardRequest,
     ForwardResponse, ProposeRequest, ProposeResponse, ReadIndexRequest, ReadIndexResponse, RejoinRequest,
     RejoinResponse, RenewCertificateRequest, RenewCertificateResponse, ReportActivityRequest,
-    ReportActivityResponse, StatusRequest, StatusResponse, UnsealRequest, UnsealResponse,
-    UpdateAddressRequest, UpdateAddressResponse,
+    ReportActivityResponse, StatusRequest, StatusResponse, UnsealResponse, UpdateAddressRequest,
+    UpdateAddressResponse,
 };
+use std::net::SocketAddr;
 use tonic::Status;
 
 /// Answers the calls of members. `peer` is the caller's Raft node id, proven by its certificate; the server has
@@ -31,7 +32,7 @@ pub trait ClusterHandler: Send + Sync + 'static {
 
     async fn status(&self, peer: u64, request: StatusRequest) -> Result<StatusResponse, Status>;
 
-    async fn unseal(&self, peer: u64, request: UnsealRequest) -> Result<UnsealResponse, Status>;
+    async fn unseal(&self, peer: u64, address: Option<SocketAddr>) -> Result<UnsealResponse, Status>;
 
     async fn renew_certificate(
         &self,

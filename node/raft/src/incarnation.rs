@@ -1,6 +1,6 @@
 //! Tells the processes apart that speak under one node id: each start of a node is an *incarnation* (I12).
 //!
-//! A copy of a data directory has the node's key, so its certificate proves nothing. Every call and every answer therefore names its
+//! A recent copy of a data directory has the node's current key, so its certificate proves nothing. Every call and every answer therefore names its
 //! incarnation, and what that had on its disk when it started. A member admits a new incarnation only if
 //!
 //! - the one before it is no longer connected: else the new one is a duplicate;
@@ -14,6 +14,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use conclave_node_identity::pin::start_id_of;
 use http::{HeaderMap, HeaderValue};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, watch};
@@ -25,8 +26,11 @@ use super::peer_book::{Heard, PeerBook};
 use super::progress::LocalProgress;
 
 const INCARNATION_KEY: &str = "conclave-incarnation";
+/// Has the secret from which the start's ID is derived. Only calls carry it, so a copy cannot ask for it.
+const PROOF_KEY: &str = "conclave-incarnation-proof";
 const REJECTION_KEY: &str = "conclave-rejection";
 const OLDER_COPY: &str = "older-copy";
+const REPLACED_KEY: &str = "replaced-key";
 const DUPLICATE: &str = "duplicate";
 /// The refusal while it is open whether the earlier incarnation still runs.
 pub(super) const CONTESTED: &str = "another process with this node's identity is still connected";
@@ -46,12 +50,15 @@ pub enum Rejection {
     Duplicate,
     #[error("this node's data has diverged from its cluster's: {0}")]
     Diverged(String),
+    #[error("this node's key was replaced: its data is an older copy, or a copy has taken its place")]
+    ReplacedKey,
 }
 
 impl Rejection {
     pub(super) fn in_answer(headers: &HeaderMap) -> Option<Self> {
         match headers.get(REJECTION_KEY)?.to_str().ok()? {
             DUPLICATE => Some(Self::Duplicate),
+            REPLACED_KEY => Some(Self::ReplacedKey),
             OLDER_COPY => Some(Self::OlderCopy(Status::from_header_map(headers)?.message().to_owned())),
             _ => None,
         }
@@ -68,10 +75,6 @@ pub struct Incarnation {
 }
 
 impl Incarnation {
-    fn starting(progress: LocalProgress) -> Self {
-        Self { start_id: rand::random_range(1..=u64::MAX), progress, takes_part: false }
-    }
-
     fn label(self) -> HeaderValue {
         let LocalProgress { starts, vote_term, last_index } = self.progress;
         let text =
@@ -107,9 +110,10 @@ pub struct Origin {
     pub connection: Weak<()>,
 }
 
-/// A process that has called with the identity of a running member.
+/// A process that has called with the identity of a running member, or with a key that was replaced.
 pub struct Duplicate {
     pub node_id: u64,
+    pub start_id: u64,
     pub address: IpAddr,
 }
 
@@ -134,6 +138,7 @@ struct Rival {
 #[derive(Default)]
 pub struct Incarnations {
     own: RwLock<Option<HeaderValue>>,
+    proof: RwLock<Option<HeaderValue>>,
     book: OnceLock<Arc<PeerBook>>,
     admitted: Mutex<BTreeMap<u64, Admitted>>,
     rivals: Mutex<Vec<Rival>>,
@@ -144,7 +149,9 @@ pub struct Incarnations {
 impl Incarnations {
     /// Gives this node a new incarnation, which does not take part yet.
     pub fn begin(&self, progress: LocalProgress) -> Incarnation {
-        let own = Incarnation::starting(progress);
+        let secret = format!("{:032x}", rand::random::<u128>());
+        let own = Incarnation { start_id: start_id_of(secret.as_bytes()), progress, takes_part: false };
+        *self.proof.write() = HeaderValue::try_from(secret).ok();
         self.speak_as(own);
         own
     }
@@ -168,6 +175,26 @@ impl Incarnations {
         if let Some(own) = &*self.own.read() {
             headers.insert(INCARNATION_KEY, own.clone());
         }
+    }
+
+    pub(super) fn prove(&self, call: &mut HeaderMap) {
+        if let Some(proof) = &*self.proof.read() {
+            call.insert(PROOF_KEY, proof.clone());
+        }
+    }
+
+    /// Notes and refuses a caller that has an earlier key of `node_id`.
+    pub(super) fn refuse_replaced_key(&self, node_id: u64, start_id: u64, address: IpAddr) -> Status {
+        let mut rivals = self.rivals.lock();
+        if !rivals.iter().any(|rival| rival.start_id == start_id && rival.overlaps >= OVERLAPS) {
+            tracing::warn!(node_id, %address, "refused a member's key that was replaced");
+            rivals.insert(
+                0,
+                Rival { node_id, start_id, address, overlaps: OVERLAPS, counted: (Instant::now(), 0) },
+            );
+            rivals.truncate(RIVALS_MAX);
+        }
+        replaced_key()
     }
 
     /// Checks a call or an answer of `node_id`. `is_stranger`: whether it is no member, which is refused elsewhere.
@@ -247,7 +274,13 @@ impl Incarnations {
         let recent = rivals
             .iter()
             .filter(|rival| rival.overlaps >= OVERLAPS && rival.counted.0.elapsed() < REPORTED_FOR);
-        recent.map(|rival| Duplicate { node_id: rival.node_id, address: rival.address }).collect()
+        recent
+            .map(|rival| Duplicate {
+                node_id: rival.node_id,
+                start_id: rival.start_id,
+                address: rival.address,
+            })
+            .collect()
     }
 
     pub(super) fn retain(&self, stays: impl Fn(u64) -> bool) {
@@ -282,6 +315,20 @@ pub(super) fn is_named(call: &tonic::metadata::MetadataMap) -> bool {
     call.contains_key(INCARNATION_KEY)
 }
 
+/// The ID of the start that a call names.
+pub(super) fn claimed_start(call: &HeaderMap) -> Option<u64> {
+    call.get(INCARNATION_KEY)?.to_str().ok()?.split('-').next()?.parse().ok()
+}
+
+pub(super) fn proven_start(call: &HeaderMap) -> Option<u64> {
+    call.get(PROOF_KEY).map(|secret| start_id_of(secret.as_bytes()))
+}
+
+/// Makes the caller stop using its key, and join again.
+pub fn replaced_key() -> Status {
+    refusal(REPLACED_KEY, "the key of this node was replaced")
+}
+
 fn refusal(kind: &'static str, reason: &str) -> Status {
     let mut status = Status::failed_precondition(reason);
     status.metadata_mut().insert(REJECTION_KEY, MetadataValue::from_static(kind));
@@ -297,7 +344,7 @@ mod tests {
     fn running(starts: u64, last_index: u64) -> Incarnation {
         Incarnation {
             takes_part: true,
-            ..Incarnation::starting(LocalProgress { starts, vote_term: 1, last_index })
+            ..Incarnations::default().begin(LocalProgress { starts, vote_term: 1, last_index })
         }
     }
 

@@ -29,6 +29,7 @@ pub mod follower_lease;
 pub mod handler;
 mod handshakes;
 pub mod incarnation;
+mod key_check;
 mod leader_check;
 pub mod leader_lease;
 pub mod lease_length;
@@ -85,3 +86,4 @@ pub(crate) type ServerMetricsWatch =
 
 #[cfg(test)]
 mod tests;
+pub use incarnation::replaced_key;

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use conclave_node_identity::KeyPin;
 use conclave_storage::Raft;
 use conclave_storage::types::{ChangeMembers, ClientWriteError, Node, RaftError};
 use openraft::Instant as _;
@@ -292,9 +293,20 @@ impl Membership {
         self.relocate(node_id, &known, node).await
     }
 
-    /// The suffrage stays: the caller may have read it before another change.
+    /// From the commit on, no member accepts an earlier key of the node.
+    pub async fn pin_key(&self, node_id: u64, key: KeyPin) -> Result<(), MembershipError> {
+        let _one_at_a_time = self.begin().await?;
+        let known = self.node(node_id).ok_or(MembershipError::NotMember(node_id))?;
+        if KeyPin::parse(&known.key_pin).is_some_and(|pin| pin.origin.generation >= key.origin.generation) {
+            return Ok(());
+        }
+        let node = Node { key_pin: key.to_string(), ..known };
+        self.change(ChangeMembers::SetNodes(BTreeMap::from([(node_id, node)]))).await
+    }
+
+    /// Suffrage and key stay: the caller may have read them before another change.
     async fn relocate(&self, node_id: u64, known: &Node, node: Node) -> Result<(), MembershipError> {
-        let node = Node { suffrage: known.suffrage, ..node };
+        let node = Node { suffrage: known.suffrage, key_pin: known.key_pin.clone(), ..node };
         if node == *known {
             return Ok(());
         }

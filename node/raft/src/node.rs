@@ -269,7 +269,7 @@ impl RaftNode {
     /// Asks the other members what they know of this node, which must be served. Returns why it must not take part.
     /// `patience`: how long it may take until a member answers.
     pub async fn recall(&self, patience: Duration) -> Option<Rejection> {
-        if self.own.progress.starts == 0 || !self.fence.was_member() {
+        if self.own.progress.starts == 0 || !self.fence.was_member() || self.tls.lacks_peer_key() {
             return None;
         }
         let membership = self.roster.committed();
@@ -330,6 +330,11 @@ impl RaftNode {
 
     pub fn node_id(&self) -> u64 {
         self.node_id
+    }
+
+    /// Names this incarnation.
+    pub fn start_id(&self) -> u64 {
+        self.own.start_id
     }
 
     pub fn raft(&self) -> &Raft {

@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use conclave_faults::{Bug, planted};
+use conclave_node_identity::KeyPin;
 use conclave_proto::peer::Epoch;
 use conclave_storage::types::{Node, StoredMembership};
 use openraft::async_runtime::WatchReceiver as _;
@@ -226,6 +227,10 @@ impl Roster {
             .max_by_key(|membership| log_index(membership))
             .and_then(|membership| membership.membership().get_node(&node_id).cloned())
             .or_else(|| self.hints.read().get(&node_id).cloned())
+    }
+
+    pub fn key_pin(&self, node_id: u64) -> Option<KeyPin> {
+        KeyPin::parse(&self.node(node_id)?.key_pin)
     }
 
     /// The membership that Raft works with.

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use conclave_proto::peer::cluster_server::{ClusterServer, SERVICE_NAME as CLUSTER_SERVICE};
 use conclave_proto::peer::raft_server::{RaftServer, SERVICE_NAME as RAFT_SERVICE};
+use futures::FutureExt;
 use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
@@ -28,6 +29,7 @@ use tower::Service as _;
 use super::dial::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES, Socket, buffered};
 use super::handshakes::{Handshake, Handshakes};
 use super::incarnation::Origin;
+use super::key_check::KeyCheck;
 use super::network::APPEND_MESSAGE_BYTES_MAX;
 use super::roster::{Access, Roster};
 use super::service::{Caller, PeerService};
@@ -37,7 +39,7 @@ use conclave_node_identity::{Link, LiveTls, PeerIdentity};
 
 /// Open connections of nodes of this cluster at most. A member uses five.
 const CONNECTIONS_MAX: usize = 512;
-/// Besides those, of former members whose certificates have expired: they only come to learn that, or to be readmitted.
+/// Besides those, with replaced keys, or of former members whose certificates have expired: they only come to learn that, or to be readmitted.
 pub(super) const EXPIRED_CONNECTIONS_MAX: usize = 32;
 /// How long a handshake may take.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -90,8 +92,13 @@ pub async fn serve(
             let Some((stream, caller, link)) = admit(&tls, stream, address, handshake).await else {
                 return;
             };
+            let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).cloned();
+            let key =
+                certificate.map(|certificate| KeyCheck::new(caller, certificate, services.roster.clone()));
+            let Some(Ok(key)) = key else { return };
             let has_expired = peer_has_expired(stream.get_ref().1);
             let slots = match has_expired.then(|| services.roster.access(caller.node_id)) {
+                _ if key.is_replaced() => expired_slots,
                 None | Some(Access::Member) => slots,
                 Some(Access::Refused { .. }) => expired_slots,
                 // A new node cannot tell a member that was off from one that was removed long ago.
@@ -110,7 +117,10 @@ pub async fn serve(
                 Link::Calls => calls,
             };
             runtime.spawn(stop.run_until_cancelled_owned(async move {
-                serve_connection(stream, caller, services).await;
+                tokio::select! {
+                    () = serve_connection(stream, caller, &key, services) => {}
+                    () = key.revoked(&tls) => {}
+                }
                 drop(slot);
             }));
         });
@@ -147,13 +157,13 @@ async fn admit(
     }
 }
 
-/// Nothing: the caller only looked whether a process listens.
+/// Nothing: the caller only looked whether a process listens, or this node has no key yet.
 async fn handshake(
     tls: &LiveTls,
     stream: TcpStream,
     address: SocketAddr,
 ) -> Result<Option<(TlsStream<Socket>, Caller, Link)>, String> {
-    if matches!(stream.peek(&mut [0]).await, Ok(0)) {
+    if matches!(stream.peek(&mut [0]).await, Ok(0)) || tls.lacks_peer_key() {
         return Ok(None);
     }
     let own = tls.peer().map_err(|error| error.to_string())?;
@@ -173,7 +183,7 @@ async fn handshake(
     Ok(Some((stream, Caller { node_id: peer.node_id, address }, link)))
 }
 
-async fn serve_connection(stream: TlsStream<Socket>, caller: Caller, services: Services) {
+async fn serve_connection(stream: TlsStream<Socket>, caller: Caller, key: &KeyCheck, services: Services) {
     let open = Arc::new(());
     let origin = Origin { address: caller.address.ip().to_canonical(), connection: Arc::downgrade(&open) };
     let served = http2::Builder::new(TokioExecutor::new())
@@ -188,7 +198,10 @@ async fn serve_connection(stream: TlsStream<Socket>, caller: Caller, services: S
         .serve_connection(
             TokioIo::new(stream),
             hyper::service::service_fn(move |request: Request<Incoming>| {
-                services.clone().dispatch(request, caller, Some(origin.clone()))
+                match key.admit(request.headers()) {
+                    Ok(()) => services.clone().dispatch(request, caller, Some(origin.clone())).left_future(),
+                    Err(refusal) => std::future::ready(Ok(refusal.into_http())).right_future(),
+                }
             }),
         );
     if let Err(error) = served.await {

@@ -356,7 +356,8 @@ impl Cluster for PeerService {
 
     async fn unseal(&self, request: Request<UnsealRequest>) -> Result<Response<UnsealResponse>, Status> {
         let peer = self.member(&request)?;
-        Ok(Response::new(self.handler.unseal(peer, request.into_inner()).await?))
+        let address = request.extensions().get::<Caller>().map(|caller| caller.address);
+        Ok(Response::new(self.handler.unseal(peer, address).await?))
     }
 
     async fn renew_certificate(

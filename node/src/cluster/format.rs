@@ -126,12 +126,16 @@ impl Cluster {
                 common = NEWEST;
                 break;
             }
+            // In the middle of an upgrade, a new node gets its vote only with the format that the others have.
+            if status.adopted_format > self.format.get() && !self.fence.is_fenced() {
+                self.format.adopt(status.adopted_format).await;
+            }
             // A member that does not answer, or reports no format, may read only the first.
             common = common.min(status.storage_format.max(OLDEST));
         }
         if common >= self.format.target() && !self.fence.is_fenced() {
             self.format.adopt(common).await;
         }
-        common
+        common.max(self.format.get())
     }
 }

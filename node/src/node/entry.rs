@@ -62,6 +62,7 @@ impl OwnEntry {
             name: config.node_name.clone(),
             zone: config.zone.clone(),
             suffrage: config.suffrage,
+            key_pin: String::new(),
             api_addr: match &*entry {
                 Some(entry) if formation.gives_api_addr => entry.url().to_owned(),
                 _ => config.api_addr.clone(),

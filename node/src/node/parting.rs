@@ -28,7 +28,7 @@ impl Node {
         let data_dir = &self.config.data_dir;
         let node_id = self.tls.peer()?.node_id;
         let cause = match rejection {
-            Rejection::OlderCopy(_) => Some(Cause::OlderCopy),
+            Rejection::OlderCopy(_) | Rejection::ReplacedKey => Some(Cause::OlderCopy),
             Rejection::Diverged(_) => Some(Cause::Diverged),
             Rejection::Duplicate => None,
         };

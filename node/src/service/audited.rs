@@ -225,19 +225,28 @@ impl Service {
 
     async fn refused(&self, rejected: &RejectedRequest<'_>, failure: &Failure) -> Answer {
         let answer = Answer::failure(failure);
-        let Some(devices) = self.node.audit().devices() else { return answer };
+        if self.record_undecided(rejected, &answer).await {
+            answer
+        } else {
+            Answer::failure(&Failure::Unrecorded)
+        }
+    }
+
+    /// Leaves both records of a request that passes no route. `false`: no required device has taken them.
+    pub(super) async fn record_undecided(&self, rejected: &RejectedRequest<'_>, answer: &Answer) -> bool {
+        let Some(devices) = self.node.audit().devices() else { return true };
         let &RejectedRequest { id, client, operation, path } = rejected;
         let asked = AuditedRequest { id, operation, path, client, ..AuditedRequest::default() };
         let salts = self.salts(&devices);
         let salt = |device: usize| salts.as_ref().map(|salts| &salts.list()[device]);
-        let (now, response) = (wall_clock_ns(), Response::of(&answer));
+        let (now, response) = (wall_clock_ns(), Response::of(answer));
         let left = devices.offer(|device| {
             let record = asked.write(salt(device));
             let mut records = Records::of(|out| record.request(now, None, out));
             records.add(|out| response.record(&record, salt(device), &[], false, out));
             records
         });
-        left.taken().await.map_or_else(|_| Answer::failure(&Failure::Unrecorded), |()| answer)
+        left.taken().await.is_ok()
     }
 
     /// Refuses a request that a rate limit does not let through, and records that if an operator wants it.

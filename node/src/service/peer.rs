@@ -1,18 +1,19 @@
 //! This node's answers to other members, besides Raft itself. The cluster port has proven the caller's identity, and
 //! that it is a member at this moment.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use bytes::Bytes;
-use conclave_kernel::Context;
+
 use conclave_proto::log::Txn;
 use conclave_proto::peer::{
     AskRequest, AskResponse, CheckMembershipRequest, CheckMembershipResponse, ForwardRequest,
     ForwardResponse, PeerAddress, ProposeRequest, ProposeResponse, ReadIndexRequest, ReadIndexResponse,
     RejoinRequest, RejoinResponse, RenewCertificateRequest, RenewCertificateResponse, ReportActivityRequest,
-    ReportActivityResponse, StatusRequest, StatusResponse, UnsealRequest, UnsealResponse,
-    UpdateAddressRequest, UpdateAddressResponse,
+    ReportActivityResponse, StatusRequest, StatusResponse, UnsealResponse, UpdateAddressRequest,
+    UpdateAddressResponse,
 };
 use conclave_storage::types::Node as Member;
 use tokio::time::Instant;
@@ -20,10 +21,11 @@ use tonic::Status;
 
 use super::Service;
 use super::forward::Unanswered;
-use super::sys::{membership, readmission};
+use super::sys::{node_key, peer_unseal, readmission};
+
 use crate::cluster::Cluster;
 use crate::failure::Failure;
-use crate::identity::ca::NODE_VALIDITY;
+
 use crate::raft::{ClusterHandler, ProposeError};
 use crate::seal::{keyring_revision, redact_outdated};
 
@@ -88,19 +90,14 @@ impl ClusterHandler for PeerService {
         self.cluster()?.own_status().map_err(|error| Status::internal(error.to_string()))
     }
 
-    async fn unseal(&self, peer: u64, _request: UnsealRequest) -> Result<UnsealResponse, Status> {
+    async fn unseal(&self, peer: u64, address: Option<SocketAddr>) -> Result<UnsealResponse, Status> {
         let cluster = self.cluster()?;
-        let allowed = cluster.seal_config().is_some_and(|config| config.peer_unseal);
-        if !allowed || !self.0.node().config.peer_unseal {
-            return Err(Status::permission_denied("this node does not unseal its peers"));
-        }
-        let unsealed = self
-            .cluster()?
-            .seal
-            .unsealed()
-            .ok_or_else(|| Status::failed_precondition("this node is sealed"))?;
+        let unsealed =
+            cluster.seal.unsealed().ok_or_else(|| Status::failed_precondition("this node is sealed"))?;
         confirm_membership(&cluster, peer).await?;
-        tracing::info!(peer, "unsealing a peer");
+        peer_unseal::admit(&self.0, &cluster, peer, address)
+            .await
+            .map_err(|failure| Status::permission_denied(failure.to_string()))?;
         Ok(UnsealResponse { root_key: Bytes::copy_from_slice(unsealed.root_key.expose()) })
     }
 
@@ -111,7 +108,7 @@ impl ClusterHandler for PeerService {
     ) -> Result<RenewCertificateResponse, Status> {
         let cluster = self.cluster()?;
         confirm_membership(&cluster, peer).await?;
-        sign(&cluster, peer, &request).map_err(|failure| match failure {
+        node_key::sign(&cluster, peer, &request).map_err(|failure| match failure {
             Failure::Sealed => Status::failed_precondition("this node is sealed"),
             failure => Status::invalid_argument(failure.messages().concat()),
         })
@@ -190,25 +187,4 @@ async fn confirm_membership(cluster: &Cluster, peer: u64) -> Result<(), Status> 
         return Err(Status::unavailable("the caller's membership could not be confirmed"));
     }
     Ok(())
-}
-
-/// Issues a new certificate for member `peer`, with the cluster's authority from the state.
-pub fn sign(
-    cluster: &Cluster,
-    peer: u64,
-    request: &RenewCertificateRequest,
-) -> Result<RenewCertificateResponse, Failure> {
-    let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
-    let ca = cluster.plan(&unsealed, |ctx: &mut Context<'_>| membership::load_ca(cluster, ctx))?;
-    // By the members' clocks: if this node's own is wrong, clients would refuse the certificate.
-    let ahead_ms = cluster.contacts.clock_ahead_ms();
-    let off = Duration::from_millis(ahead_ms.unsigned_abs());
-    let now = if ahead_ms > 0 { SystemTime::now() - off } else { SystemTime::now() + off };
-    // If all clocks are wrong, it must still be valid when they are set right: a sealed node cannot renew it.
-    let cluster_time = SystemTime::UNIX_EPOCH + Duration::from_millis(cluster.now_ms());
-    let apart = now.duration_since(cluster_time).unwrap_or_else(|behind| behind.duration());
-    let certificate_pem = ca
-        .issue_for(&request.csr_pem, peer, &request.names, now.min(cluster_time), NODE_VALIDITY + apart)
-        .map_err(|error| Failure::invalid(error.to_string()))?;
-    Ok(RenewCertificateResponse { certificate_pem, ca_pem: ca.certificate_pem().to_owned() })
 }

@@ -13,7 +13,9 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{Service, sys};
 use crate::audit::search::{Folder, Query};
+use crate::auto_seal;
 use crate::cluster::Cluster;
+use crate::failure::Failure;
 
 /// How often a member is checked while it works on an answer, and how long it may take to respond to that check.
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
@@ -53,6 +55,14 @@ pub enum Question {
     },
     /// The first term of the root key that the member uses, once it has caught up.
     RootKeyTerm,
+    /// To the leader: a member's new certificate.
+    PinKey {
+        certificate_pem: String,
+    },
+    /// Is answered once the member's keys are as the state demands, and pinned.
+    RefreshKey,
+    /// Whether an automatic seal opens the cluster at the member.
+    UnsealsItself,
     /// What the member has set aside after promotions of another site.
     SupersededFolders,
     DeleteSuperseded {
@@ -88,8 +98,23 @@ impl Service {
 
     /// This node's own answer, or the reason why it has none.
     pub(super) async fn answer_question(self: &Arc<Self>, question: Question) -> Result<Value, String> {
-        self.unsealed_cluster().map_err(|failure| failure.messages().concat())?;
+        let reason = |failure: Failure| failure.messages().concat();
+        let cluster = self.unsealed_cluster().map_err(reason)?;
         match question {
+            Question::PinKey { certificate_pem } => {
+                sys::node_key::pin(&self.node, &cluster, &certificate_pem)
+                    .await
+                    .map(Value::from)
+                    .map_err(reason)
+            }
+            Question::RefreshKey => {
+                sys::node_key::catch_up(&cluster).await.map_err(reason)?;
+                sys::node_key::refresh(&self.node, &cluster).await.map(Value::from).map_err(reason)
+            }
+            Question::UnsealsItself => {
+                let config = cluster.seal_config().ok_or("the seal cannot be read")?;
+                Ok(auto_seal::open_any(&cluster.seal.configured, &config).await.is_ok().into())
+            }
             Question::AuditIdentities { name, time } => {
                 self.searcher.identities(self.audit_folder().await, name, time).await
             }
@@ -100,22 +125,20 @@ impl Service {
                 self.searcher.provenance(self.audit_folder().await, self.audit_salts()?, *leads, time).await
             }
             Question::Admit(request) => sys::seal_admission::decide(&self.node, request).await,
-            Question::SupersededFolders => sys::lost::folders_here(&self.node.config.data_dir)
-                .map_err(|failure| failure.messages().concat()),
+            Question::SupersededFolders => {
+                sys::lost::folders_here(&self.node.config.data_dir).map_err(reason)
+            }
             Question::DeleteSuperseded { folder } => {
                 sys::lost::delete_here(&self.node.config.data_dir, &folder)
                     .map(|()| Value::Null)
-                    .map_err(|failure| failure.messages().concat())
+                    .map_err(reason)
             }
             Question::Doctor => sys::doctor::examine_here(self).await,
-            Question::NextRootKey { config, wrapped } => sys::root_key::prepare_here(self, &config, &wrapped)
-                .await
-                .map_err(|failure| failure.messages().concat()),
-            Question::RootKeyTerm => {
-                sys::root_key::term_here(self).await.map_err(|failure| failure.messages().concat())
+            Question::NextRootKey { config, wrapped } => {
+                sys::root_key::prepare_here(self, &config, &wrapped).await.map_err(reason)
             }
+            Question::RootKeyTerm => sys::root_key::term_here(self).await.map_err(reason),
             Question::ProveSeals { config, only } => {
-                let cluster = self.cluster().map_err(|failure| failure.messages().concat())?;
                 sys::seals::prove_here(&cluster, &config, only.as_deref()).await
             }
         }

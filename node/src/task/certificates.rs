@@ -1,18 +1,19 @@
-//! Renews this node's certificate long before it ends, and when clients reach the node by other names; the leader signs.
-//! The leader also renews the certificate of the cluster's authority.
+//! Keeps this node's key and certificate fresh, and reports copies of members. The leader also maintains the cluster's CA.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use conclave_proto::log::Txn;
+use conclave_kernel::format;
 use conclave_proto::peer::RenewCertificateRequest;
 use tokio::time::Instant;
 
-use super::background_job::commit;
 use crate::cluster::Cluster;
 use crate::identity::validity_of;
 use crate::node::Node;
-use crate::service::sys::membership::{load_ca, put_ca};
+use crate::service::Service;
+use crate::service::sys::node_key::{self, KeySettings, is_certificate_due};
+use crate::service::sys::{cluster_ca, peer_unseal};
 
 /// Pause between looks at the calendar.
 const PAUSE: Duration = Duration::from_secs(5);
@@ -25,82 +26,91 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
-pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
+pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
+    let node = service.node();
     let mut last_logged = String::new();
     let mut pause = PAUSE;
+    let mut sealed = cluster.seal.watch();
     loop {
-        pause = match round(&node, &cluster).await {
+        pause = match round(&service, &cluster).await {
             Ok(()) => {
                 last_logged.clear();
-                if is_due(&node) { PAUSE_MAX.min(pause * 2) } else { PAUSE }
+                if is_certificate_due(node) { PAUSE_MAX.min(pause * 2) } else { PAUSE }
             }
             Err(error) => {
                 let error = error.to_string();
                 if error != last_logged {
-                    tracing::warn!(error, "this node's certificate could not be renewed yet");
+                    tracing::warn!(error, "this node's key or certificate could not be renewed yet");
                     last_logged = error;
                 }
                 RETRY
             }
         };
-        let _is_time = tokio::time::timeout(pause, node.entry.changed.notified()).await;
+        tokio::select! {
+            biased;
+            _ = sealed.changed() => {}
+            () = node.entry.changed.notified() => {}
+            () = tokio::time::sleep(pause) => {}
+        }
     }
 }
 
-async fn round(node: &Node, cluster: &Arc<Cluster>) -> Result<(), Error> {
-    // First, so that a cluster that was off for years comes back with both.
-    if cluster.leader() == Some(cluster.node_id) {
-        renew_authority(cluster).await;
+async fn round(service: &Arc<Service>, cluster: &Cluster) -> Result<(), Error> {
+    let node = service.node();
+    if cluster.fence.is_fenced() {
+        return Ok(());
     }
-    if is_due(node) || has_newer_authority(node, cluster) == Some(true) {
-        renew(node, cluster).await?;
+    if !cluster.seal.is_sealed() {
+        // First, so that a cluster that was off for years comes back with both.
+        if cluster.leader() == Some(cluster.node_id) && !node.tls.lacks_peer_key() {
+            cluster_ca::maintain(service, cluster).await?;
+        }
+        if cluster.all_support_format(format::NODE_KEYS).await {
+            return Ok(node_key::refresh(node, cluster).await?);
+        }
+    }
+    if node.tls.identity().has_one_key()
+        && (is_certificate_due(node) || has_newer_authority(node, cluster) == Some(true))
+    {
+        renew_at_leader(node, cluster).await?;
         tracing::info!("renewed this node's certificate");
     }
     Ok(())
 }
 
-fn is_due(node: &Node) -> bool {
-    let (identity, now) = (node.tls.identity(), SystemTime::now());
-    identity.renew_at().is_ok_and(|at| at <= now)
-        // It was issued while the clocks were ahead.
-        || identity.validity().is_ok_and(|(from, _)| now < from)
-        || identity.covers(&node.certificate_names()).is_ok_and(|covers| !covers)
-}
-
 /// Whether the state has a later certificate of the authority than this node's files. `None`: it cannot be read now.
 fn has_newer_authority(node: &Node, cluster: &Cluster) -> Option<bool> {
-    let unsealed = cluster.seal.unsealed()?;
-    let stored = cluster.plan(&unsealed, |ctx| load_ca(cluster, ctx)).ok()?;
+    let stored = KeySettings::load(cluster).ok()?.authorities.current;
     let end = |pem: &str| validity_of(pem).ok().map(|(_, until)| until);
     Some(end(stored.certificate_pem())? > end(node.tls.identity().ca_pem())?)
 }
 
-async fn renew_authority(cluster: &Cluster) {
-    let Some(unsealed) = cluster.seal.unsealed() else { return };
-    let planned = cluster.plan(&unsealed, |ctx| {
-        let corrupt = || conclave_kernel::Error::Corrupt("the cluster's certificate authority".to_owned());
-        let now = SystemTime::UNIX_EPOCH + Duration::from_millis(ctx.agreed_ms);
-        let present = load_ca(cluster, ctx).map_err(|_| corrupt())?;
-        let Some(renewed) = present.renewed(now).map_err(|_| corrupt())? else { return Ok(None) };
-        let mut txn = Txn::default();
-        put_ca(ctx, &renewed, &mut txn)?;
-        Ok(Some(txn))
-    });
-    if let Ok(true) = commit(cluster, planned, "renewing the cluster's CA").await {
-        tracing::info!("renewed the certificate of the cluster's CA: give clients the new tls/ca.pem");
-    }
-}
-
-async fn renew(node: &Node, cluster: &Arc<Cluster>) -> Result<(), Error> {
+async fn renew_at_leader(node: &Node, cluster: &Cluster) -> Result<(), Error> {
     let leader = cluster.leader().ok_or("there is no leader")?;
+    let _one_at_a_time = cluster.replacing_key.lock().await;
+    node_key::have_pinned(node, cluster).await?;
     let identity = node.tls.identity();
     let request =
         RenewCertificateRequest { csr_pem: identity.key().csr_pem()?, names: node.certificate_names() };
     let response = if leader == cluster.node_id {
-        crate::service::peer::sign(cluster, cluster.node_id, &request)?
+        node_key::sign(cluster, cluster.node_id, &request)?
     } else {
         cluster.peers.renew_certificate(leader, request, Instant::now() + TIMEOUT).await?
     };
-    node.adopt(identity.renewed(response.certificate_pem, response.ca_pem)?)?;
-    Ok(())
+    Ok(node.adopt(identity.renewed(response.certificate_pem, response.ca_pem)?)?)
+}
+
+pub async fn report_copies(cluster: Arc<Cluster>) {
+    let mut reported = BTreeSet::new();
+    loop {
+        tokio::time::sleep(RETRY).await;
+        let copies = cluster.raft().roster().incarnations.duplicates();
+        reported.retain(|start_id| copies.iter().any(|copy| copy.start_id == *start_id));
+        // One at a time, so that a flood of copies cannot push all other alerts out at once.
+        let Some(copy) = copies.iter().find(|copy| !reported.contains(&copy.start_id)) else { continue };
+        let path = format!("sys/cluster/copy/{}/{}", copy.node_id, copy.start_id);
+        if peer_unseal::raise_alert(&cluster, copy.node_id, Some(copy.address), &path).await.is_ok() {
+            reported.insert(copy.start_id);
+        }
+    }
 }

@@ -4,6 +4,7 @@ mod founding;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use futures::future::join_all;
@@ -14,6 +15,7 @@ use crate::formation::Findings;
 use crate::formation::vote::Vote;
 use crate::identity::{ClusterId, PeerIdentity};
 use crate::node::Node;
+use crate::raft::PeerBook;
 use crate::service::sys::handshake::{Peer, enabled_seals, greet};
 use crate::service::sys::init::FIRST_NODE_ID;
 use crate::service::sys::seal_join::{apply, await_shares, bound_by};
@@ -74,6 +76,10 @@ impl Rounds {
             Vote::forget(&node.config.data_dir)?;
             self.has_forgotten_vote = true;
         }
+        let must_join = node.must_join_anew.load(Ordering::Relaxed);
+        if must_join && targets.is_empty() {
+            targets = last_known_members(&node, own)?;
+        }
         if targets.is_empty() || node.is_duplicate() {
             return Ok(());
         }
@@ -109,7 +115,7 @@ impl Rounds {
         });
         // It may have been confirmed, and removed, while the others were asked.
         let was_confirmed = node.cluster().is_some_and(|cluster| cluster.read_index.age().is_some());
-        if !was_confirmed && (is_fenced || has_expired || is_left_out) {
+        if !was_confirmed && (must_join || is_fenced || has_expired || is_left_out) {
             return self.join(&peers, own.cluster_id, Some(own)).await;
         }
         if own.node_id != FIRST_NODE_ID && node.cluster().is_some_and(|cluster| cluster.members().is_empty())
@@ -189,6 +195,14 @@ impl Rounds {
         self.refusals = if applied.is_ok() { 0 } else { self.refusals.saturating_add(1) };
         applied.map(drop).map_err(|reason| format!("to be admitted by {}: {reason}", member.url()))
     }
+}
+
+fn last_known_members(node: &Node, own: PeerIdentity) -> Result<Vec<Target>, String> {
+    let mut members = PeerBook::members_at(&node.config.data_dir).map_err(|error| error.to_string())?;
+    members.remove(&own.node_id);
+    let urls =
+        members.values().map(|member| &member.api_addr).chain(node.config.join.iter().map(|join| &join.addr));
+    Ok(urls.filter_map(|url| Target::at(url).ok()).collect())
 }
 
 /// Greets all `targets`, and notes what others need to know of that. `own`: this node's cluster.

@@ -114,6 +114,7 @@ fn begin(service: &Arc<Service>, cluster: Arc<Cluster>) -> JoinSet<()> {
     tasks.spawn(initialize::run(Arc::clone(service), Arc::clone(&cluster)));
     tasks.spawn(initialize::keep_mark(Arc::clone(&node), Arc::clone(&cluster)));
     tasks.spawn(failing::run(Arc::clone(&cluster)));
-    tasks.spawn(certificates::run(node, cluster));
+    tasks.spawn(certificates::report_copies(Arc::clone(&cluster)));
+    tasks.spawn(certificates::run(Arc::clone(service), cluster));
     tasks
 }

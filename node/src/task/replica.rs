@@ -48,6 +48,7 @@ async fn report_address(node: &Node, cluster: &Cluster) -> Result<(), String> {
     let mut own = conclave_storage::types::Node {
         name: known.name.clone(),
         suffrage: known.suffrage,
+        key_pin: known.key_pin.clone(),
         ..node.address()
     };
     if own.zone != known.zone && !cluster.all_support_format(PLACEMENT_SINCE_FORMAT).await {

@@ -30,6 +30,8 @@ pub async fn guard_files(node: Arc<Node>, cluster: Arc<Cluster>) {
 
 /// A node that leaves notes that before it deletes its identity.
 pub fn restore_identity(node: &Node, cluster: &Cluster) {
+    // It must not put back a key that is just being replaced.
+    let Ok(_unchanged) = cluster.replacing_key.try_lock() else { return };
     if node.identity.is_complete() || cluster.fence.is_fenced() || node.has_left() {
         return;
     }

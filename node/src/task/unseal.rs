@@ -1,7 +1,6 @@
 //! Unseals this node with the help of an unsealed peer. Its automatic seals are tried meanwhile (`seals.rs`).
 //!
-//! A peer hands the root key to a current member over mTLS, so anyone who holds a member's certificate and key file
-//! can unseal that member while its peers are up. `peer_unseal = false` switches both sides off.
+//! The peer's side is `service/sys/peer_unseal.rs`. `peer_unseal = false` switches both sides off.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -45,7 +45,7 @@ pub async fn run(args: Doctor, client: &Client) -> Result<Report, Failure> {
             return Err(Failure::from(error).into_local());
         }
     };
-    let mut report = report(&args, json!({ "findings": answer.data()["findings"] }), "")?;
+    let mut report = report(&args, answer.data().clone(), "")?;
     answer.warnings().into_iter().for_each(|warning| report.warn(warning));
     Ok(report)
 }
@@ -109,7 +109,9 @@ fn report(args: &Doctor, mut examined: Value, preface: &str) -> Result<Report, F
         all.iter().partition(|finding| args.ignore.iter().any(|code| finding["code"] == *code));
     examined["findings"] = json!(findings);
     examined["ignored"] = json!(ignored);
-    let report = Report::new(format!("{preface}{}", render(&findings, ignored.len())), &examined);
+    let notes = examined["notes"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    let notes: String = notes.map(|note| format!("Note: {}\n\n", printable(note))).collect();
+    let report = Report::new(format!("{preface}{notes}{}", render(&findings, ignored.len())), &examined);
     Ok(report.with_code(if findings.is_empty() { 0 } else { CODE_FINDINGS }))
 }
 

@@ -64,11 +64,7 @@ pub enum Operator {
     ///
     /// Replace a leaked seal or leaked key shares first: the present ones open the new root key too. Batch tokens and STS
     /// sessions end.
-    RotateRoot {
-        /// Keep batch tokens and STS sessions valid; not after a leak, since the old root key can forge them
-        #[arg(long)]
-        keep_batch_tokens: bool,
-    },
+    RotateRoot(seals::RotateRootArgs),
     /// Show the current encryption key's term, its install time and how often it was used
     KeyStatus,
     /// Save, verify and restore backups
@@ -180,7 +176,7 @@ pub async fn run(operator: Operator, session: &Session, local: &Local) -> Result
         Operator::StaticSeal(args) => static_seal::run(args, &client()?).await,
         Operator::Activate(args) => activate::run(args, &client()?).await,
         Operator::Rotate => rotate(&client()?).await,
-        Operator::RotateRoot { keep_batch_tokens } => seals::rotate_root(&client()?, keep_batch_tokens).await,
+        Operator::RotateRoot(args) => seals::rotate_root(&client()?, args).await,
         Operator::KeyStatus => {
             let (table, status) = key_status(&client()?).await?;
             Ok(Report::new(table, &status))

@@ -80,8 +80,23 @@ pub async fn run(command: Seals, client: &Client) -> Result<Report, Failure> {
     }
 }
 
-pub async fn rotate_root(client: &Client, keep_batch_tokens: bool) -> Result<Report, Failure> {
-    let request = Request::post("sys/rotate/root", json!({ "keep_batch_tokens": keep_batch_tokens }));
+#[derive(clap::Args, serde::Serialize)]
+pub struct RotateRootArgs {
+    /// Keep batch tokens and STS sessions valid; not after a leak, since the old root key can forge them
+    #[arg(long)]
+    keep_batch_tokens: bool,
+    /// Also replace the CA of the nodes, whose key the old root key opens on any copy of a disk
+    #[arg(long)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    replace_ca: bool,
+    /// How long the API keeps certificates of the old CA, so that clients can get the new one [default: 720h]
+    #[arg(long, value_name = "DURATION", requires = "replace_ca")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ca_overlap: Option<String>,
+}
+
+pub async fn rotate_root(client: &Client, args: RotateRootArgs) -> Result<Report, Failure> {
+    let request = Request::post("sys/rotate/root", json!(args));
     let answer = super::change::send(&client.first_node(), request).await?;
     let data = answer.data();
     let Some(nodes) = data["nodes"].as_array() else {
@@ -112,6 +127,20 @@ pub async fn rotate_root(client: &Client, keep_batch_tokens: bool) -> Result<Rep
     text.push_str(
         "The old key still opens what was written until now. After a leak, change those secrets too.\n",
     );
+    text.push_str(&match data["ca"]["overlap_until"].as_str() {
+        _ if !args.replace_ca || data["ca"].is_null() => {
+            "The CA of the nodes stays. If a disk may have leaked too, run this again with -replace-ca.\n"
+                .to_owned()
+        }
+        Some(end) => format!(
+            "The nodes have a new CA. Clients that trust the cluster's CA need it by {end}:\n  \
+             conclave read -field=certificate sys/cluster/ca > ca.pem\n"
+        ),
+        None => {
+            "The nodes have a new CA. Clients that trust the cluster's CA need tls/ca.pem of a node now.\n"
+                .to_owned()
+        }
+    });
     Ok(warned(Report::new(text, data), &answer))
 }
 

@@ -7,3 +7,7 @@ pub const HISTORY: u32 = 8;
 pub const TEAMS: u32 = 8;
 /// Brought [`crate::due::Item::Token`].
 pub const DUE_TOKENS: u32 = 8;
+/// Brought pinned keys of nodes, strict mode, and replacing the cluster's CA.
+pub const NODE_KEYS: u32 = 9;
+/// Brought the makers and withdrawals of grants, and reset links.
+pub const GRANTS: u32 = 9;

@@ -135,7 +135,7 @@ fn no_rule(named: &str) -> Error {
 
 /// The fields that a rule has, with the ranges of their values.
 fn ranges(rule: Rule) -> Vec<(&'static str, u64, u64)> {
-    if rule == Rule::Emergency {
+    if matches!(rule, Rule::Emergency | Rule::NodeKey) {
         // Each one is an alert of its own.
         return Vec::new();
     }

@@ -1,4 +1,4 @@
-//! Alerts about emergencies. Each is queued by the transaction that uses the emergency, so it needs no audit device, and no failover
+//! Alerts about emergencies and the keys of nodes. Each is queued by a transaction, so it needs no audit device, and no failover
 //! loses it. The leader's detector takes it from there.
 
 use conclave_kernel::crypto::{Kind, plain_key};
@@ -8,15 +8,22 @@ use conclave_proto::log::Txn;
 
 use super::{Alert, Client, Rule};
 
-/// `path`: where the API describes this emergency, and no other.
-pub fn plan_emergency(ctx: &mut Context<'_>, txn: &mut Txn, client: Client, path: &str) -> Result<(), Error> {
+/// `path`: names this event, and no other.
+pub fn plan(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    rule: Rule,
+    client: Client,
+    path: &str,
+) -> Result<(), Error> {
     let alert = Alert {
         id: 0,
-        rule: Rule::Emergency,
+        rule,
+        networks: Vec::from_iter(Some(client.network.clone()).filter(|network| !network.is_empty())),
         client,
         count: 1,
         paths: vec![path.to_owned()],
-        networks: Vec::new(),
+
         request_id: String::new(),
         first_ms: ctx.now_ms,
         last_ms: ctx.now_ms,

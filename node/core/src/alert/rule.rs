@@ -24,6 +24,7 @@ pub enum Rule {
     StaleReads,
     HeavyCaller,
     Emergency,
+    NodeKey,
 }
 
 /// The settings of a rule. Each rule uses some of them.
@@ -51,7 +52,7 @@ pub enum Measure {
 }
 
 impl Rule {
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::AuditChanged,
         Self::Emergency,
         Self::FirstRead,
@@ -59,6 +60,7 @@ impl Rule {
         Self::ManyReads,
         Self::ManySecrets,
         Self::NewNetwork,
+        Self::NodeKey,
         Self::Refusals,
         Self::RevokedToken,
         Self::RootToken,
@@ -79,6 +81,7 @@ impl Rule {
             Self::StaleReads => "stale-reads",
             Self::HeavyCaller => "heavy-caller",
             Self::Emergency => "emergency",
+            Self::NodeKey => "node-key",
         }
     }
 
@@ -90,6 +93,9 @@ impl Rule {
             Self::NewNetwork => "A client called from a network that it had never called from before.",
             Self::Refusals => "Many requests of a client were refused in a short time.",
             Self::RootToken => "A root token was used.",
+            Self::NodeKey => {
+                "A copy of a node's key was used, or a node was unsealed without an audit record."
+            }
             Self::AuditChanged => "An audit device was enabled or disabled.",
             Self::RevokedToken => "A token was used after it had been revoked.",
             Self::StaleReads => "A client read many secrets from a node that could not reach the others.",
@@ -102,7 +108,7 @@ impl Rule {
 
     /// Release 0.3.0 cannot read a record that has such a rule where it expects one. So it is stored in fields of its own.
     pub(super) fn is_later(self) -> bool {
-        matches!(self, Self::HeavyCaller | Self::Emergency)
+        matches!(self, Self::HeavyCaller | Self::Emergency | Self::NodeKey)
     }
 
     pub fn named(name: &str) -> Option<Self> {
@@ -121,7 +127,8 @@ impl Rule {
             | Self::AuditChanged
             | Self::RevokedToken
             | Self::HeavyCaller
-            | Self::Emergency => Measure::Each,
+            | Self::Emergency
+            | Self::NodeKey => Measure::Each,
         }
     }
 

@@ -94,6 +94,13 @@ impl Settings {
     }
 
     pub(super) fn plan_save(&self, ctx: &mut Context<'_>) -> Result<Txn, Error> {
+        let names_new_rule = self.rules.contains_key(&Rule::NodeKey)
+            || self.silences.values().any(|silence| silence.rule == Some(Rule::NodeKey));
+        if names_new_rule && ctx.view.format() < conclave_kernel::format::NODE_KEYS {
+            return Err(Error::invalid(
+                "an earlier release does not know the rule node-key: upgrade all nodes first",
+            ));
+        }
         let (later_rules, rules) = self.rules.clone().into_iter().partition(|(rule, _)| rule.is_later());
         let (later_silences, silences) = self
             .silences

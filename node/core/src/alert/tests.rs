@@ -154,7 +154,9 @@ fn each_rule_is_raised_by_its_trace_and_by_nothing_usual() {
         assert_eq!(rules_of(rule, raises), [rule]);
         assert_eq!(rules_of(rule, usual), [], "{rule:?}");
     }
-    let audited = Rule::ALL.into_iter().filter(|rule| !matches!(rule, Rule::HeavyCaller | Rule::Emergency));
+    let audited = Rule::ALL
+        .into_iter()
+        .filter(|rule| !matches!(rule, Rule::HeavyCaller | Rule::Emergency | Rule::NodeKey));
     assert!(audited.eq(TRACES.map(|(rule, _)| rule)));
 }
 
@@ -164,7 +166,8 @@ fn each_emergency_is_one_alert_wherever_the_leader_is_lost() {
         let (mut leader, mut txn) = (Leader::new(), conclave_proto::log::Txn::default());
         for path in ["one", "other"] {
             let client = Client { entity_id: "dan".to_owned(), ..Client::default() };
-            super::queue::plan_emergency(&mut leader.harness.context(), &mut txn, client, path).unwrap();
+            super::queue::plan(&mut leader.harness.context(), &mut txn, Rule::Emergency, client, path)
+                .unwrap();
         }
         leader.harness.view.apply(&txn).unwrap();
         for step in 0..10 {

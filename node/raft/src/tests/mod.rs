@@ -19,8 +19,8 @@ use conclave_proto::peer::{
     AskRequest, AskResponse, CheckMembershipRequest, CheckMembershipResponse, ForwardRequest,
     ForwardResponse, ProposeRequest, ProposeResponse, ReadIndexRequest, ReadIndexResponse, RejoinRequest,
     RejoinResponse, RenewCertificateRequest, RenewCertificateResponse, ReportActivityRequest,
-    ReportActivityResponse, StatusRequest, StatusResponse, UnsealRequest, UnsealResponse,
-    UpdateAddressRequest, UpdateAddressResponse,
+    ReportActivityResponse, StatusRequest, StatusResponse, UnsealResponse, UpdateAddressRequest,
+    UpdateAddressResponse,
 };
 use conclave_proto::txn::Outcome;
 use conclave_storage::types::{Entry, EntryPayload, LogId, Node};
@@ -391,7 +391,11 @@ impl ClusterHandler for TestHandler {
         Ok(StatusResponse { node_id: self.node_id, ..Default::default() })
     }
 
-    async fn unseal(&self, _peer: u64, _request: UnsealRequest) -> Result<UnsealResponse, Status> {
+    async fn unseal(
+        &self,
+        _peer: u64,
+        _address: Option<std::net::SocketAddr>,
+    ) -> Result<UnsealResponse, Status> {
         Err(Status::failed_precondition("this node has no key"))
     }
 

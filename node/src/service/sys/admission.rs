@@ -26,7 +26,7 @@ use crate::cluster::Cluster;
 use crate::config::{ZONE_SYNTAX, is_node_name, is_zone};
 use crate::failure::Failure;
 use crate::formation::patience;
-use crate::identity::{ClusterCa, IdentityError, NodeKey, public_key_of_request};
+use crate::identity::{Authorities, IdentityError, NodeKey, public_key_of_request};
 use crate::node::Node;
 use crate::seal::Unsealed;
 use crate::service::answer::Answer;
@@ -64,7 +64,7 @@ pub struct JoinRequest {
 impl JoinRequest {
     /// That of `node`, without a token.
     pub fn of(node: &Node, key: &NodeKey) -> Result<Self, IdentityError> {
-        let Address { name, api_addr, cluster_addr, zone, suffrage } = node.address();
+        let Address { name, api_addr, cluster_addr, zone, suffrage, .. } = node.address();
         let (names, storage_format) = (node.certificate_names(), *format::READ.end());
         Ok(Self {
             token: String::new(),
@@ -124,7 +124,7 @@ impl JoinRequest {
 
     pub(super) fn into_address(self) -> Address {
         let Self { name, api_addr, cluster_addr, zone, suffrage, .. } = self;
-        Address { name, api_addr, cluster_addr, zone, suffrage }
+        Address { name, api_addr, cluster_addr, zone, suffrage, key_pin: String::new() }
     }
 
     /// Identifies the joining node, by its public key and its name.
@@ -343,14 +343,15 @@ fn plan_admission(
 
 pub(super) fn certify(
     cluster: &Cluster,
-    ca: &ClusterCa,
+    ca: &Authorities,
     request: &JoinRequest,
     node_id: u64,
 ) -> Result<JoinResponse, Failure> {
     let certificate = ca
+        .issuer_for_peers()
         .issue(&request.csr, node_id, &request.names, SystemTime::now())
         .map_err(|error| Failure::invalid(error.to_string()))?;
-    let (cluster_id, ca) = (cluster.cluster_id.to_string(), ca.certificate_pem().to_owned());
+    let (cluster_id, ca) = (cluster.cluster_id.to_string(), ca.trusted_by_peers());
     Ok(JoinResponse { node_id, cluster_id, certificate, ca })
 }
 

@@ -1,5 +1,6 @@
 //! `sys/doctor`: adds what the members know about themselves to the findings from the state ([`conclave_core::doctor`]).
 
+mod node_keys;
 mod placement;
 mod resources;
 
@@ -18,6 +19,7 @@ use conclave_storage::types::Suffrage;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::node_key::KeySettings;
 use crate::audit::settings::Target;
 use crate::cluster::Cluster;
 use crate::envelope::Shape;
@@ -79,7 +81,10 @@ pub async fn answer(
     let data = reply.data.as_deref().map_or(&[][..], Vec::as_slice);
     let of_state: Findings = serde_json::from_slice(data).map_err(Failure::internal)?;
     let mut all = of_members(service, cluster).await;
+    let keys = KeySettings::load(cluster)?;
+    all.findings.extend(node_keys::examine(cluster, &keys));
     all.findings.extend(of_state.findings);
+    let all = json!({ "findings": all.findings, "notes": [node_keys::note(&keys)] });
     Ok(Answer { index, ..Answer::of(Reply::json(&all), Shape::Envelope, stale_for) })
 }
 

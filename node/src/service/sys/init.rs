@@ -288,7 +288,7 @@ fn first_records(
         let mut txn = keys.txn();
         txn.preconditions.extend(root_txn.preconditions);
         txn.writes.extend(root_txn.writes);
-        put_ca(ctx, ca, &mut txn)?;
+        put_ca(ctx, ca, None, &mut txn)?;
         Registry::new(FIRST_NODE_ID).put(ctx, &mut txn)?;
         // Only a new cluster begins with a trash: the users of an upgraded one rely on deletion being final.
         let mut mounts = MountTable::load(ctx.view, ctx.barrier)?;

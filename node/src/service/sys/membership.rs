@@ -8,8 +8,6 @@ use conclave_kernel::crypto::Kind;
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Plan, Reply};
 use conclave_proto::log::Txn;
-use conclave_proto::secret::Secret;
-use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use tokio::time::Instant;
 
@@ -20,6 +18,7 @@ use crate::cluster::contacts::Contact;
 use crate::failure::Failure;
 use crate::health::Problem;
 use crate::identity::ClusterCa;
+use crate::identity::authorities::{self, Authorities, Replacement};
 use crate::raft::{Member, MembershipError, Role};
 use crate::service::Service;
 use crate::service::answer::Answer;
@@ -37,28 +36,25 @@ const FENCE_TIMEOUT: Duration = Duration::from_secs(2);
 const JOIN_TOKEN_TTL_MS: u64 = 10 * 60 * 1000;
 
 /// The cluster's authority, from the state.
-pub fn load_ca(cluster: &Cluster, ctx: &Context<'_>) -> Result<ClusterCa, Failure> {
-    #[derive(Deserialize)]
-    struct Stored {
-        certificate: String,
-        key: String,
-    }
+pub fn load_ca(cluster: &Cluster, ctx: &Context<'_>) -> Result<Authorities, Failure> {
     let missing = || Failure::Rule(Error::Corrupt("the cluster's certificate authority".to_owned()));
     let key = ctx.barrier.key(Kind::ClusterCa, []);
     let record = ctx.view.get(&key)?.ok_or_else(missing)?;
     let opened = ctx.barrier.open(&key, &record.sealed)?;
-    let stored: Stored = serde_json::from_slice(&opened.payload).map_err(|_| missing())?;
-    ClusterCa::from_pem(cluster.cluster_id, &stored.certificate, &Secret::new(stored.key))
-        .map_err(|_| missing())
+    Authorities::from_json(cluster.cluster_id, &opened.payload).map_err(|_| missing())
 }
 
 /// Stores the cluster's authority, in place of the one that `ctx` shows.
-pub fn put_ca(ctx: &mut Context<'_>, ca: &ClusterCa, txn: &mut Txn) -> Result<(), Error> {
-    let authority = json!({ "certificate": ca.certificate_pem(), "key": ca.key_pem().expose() });
-    let payload = zeroize::Zeroizing::new(authority.to_string());
+pub fn put_ca(
+    ctx: &mut Context<'_>,
+    ca: &ClusterCa,
+    replacement: Option<&Replacement>,
+    txn: &mut Txn,
+) -> Result<(), Error> {
+    let payload = authorities::to_json(ca, replacement);
     let key = ctx.barrier.key(Kind::ClusterCa, []);
     txn.require(key.clone(), ctx.view.get(&key)?.map_or(0, |record| record.revision));
-    txn.put(key.clone(), ctx.barrier.seal(&key, "", payload.as_bytes(), ctx.rng)?);
+    txn.put(key.clone(), ctx.barrier.seal(&key, "", payload.expose().as_bytes(), ctx.rng)?);
     Ok(())
 }
 

@@ -49,6 +49,11 @@ pub async fn readmit(
     let proven = cluster.read_index.catch_up(Instant::now() + patience::ANSWER).await;
     proven.map_err(|_| Status::unavailable("the leader could not be confirmed by a majority"))?;
     let _no_other_change = cluster.admitting.lock().await;
+    let (registry, _) =
+        cluster.plan(&unsealed, |ctx| Registry::load(ctx)).map_err(|error| refusal(error.into()))?;
+    if registry.is_strict || has_former_key(cluster, &registry, caller, &request) {
+        return Err(crate::raft::replaced_key());
+    }
     let granted = commit(cluster, || plan(cluster, &unsealed, caller, &request)).await.map_err(refusal)?;
     let Granted { response, name, former_ids } = granted;
     let node_id = response.node_id;
@@ -61,6 +66,14 @@ pub async fn readmit(
     };
     seat(cluster, node_id, address, &former_ids).await.map_err(change_failed)?;
     Ok(response)
+}
+
+/// A former ID has no pin, so any of its keys gets this far. It only serves to repeat a request whose answer was lost.
+fn has_former_key(cluster: &Cluster, registry: &Registry, caller: u64, request: &RejoinRequest) -> bool {
+    let present = registry.present_id(caller);
+    let is_repeated = registry.is_for(present, &hex::encode(&request.attempt_id))
+        && cluster.raft().roster().key_pin(present).is_none();
+    present != caller && !is_repeated && cluster.storage_format() >= conclave_kernel::format::NODE_KEYS
 }
 
 /// The answer to a node that lost its data.
@@ -106,9 +119,10 @@ fn plan(
         };
         let ca = load_ca(cluster, ctx)?;
         let certificate_pem = ca
+            .issuer_for_peers()
             .issue(&request.csr_pem, node_id, &request.names, SystemTime::now())
             .map_err(|error| Failure::invalid(error.to_string()))?;
-        let ca_pem = ca.certificate_pem().to_owned();
+        let ca_pem = ca.trusted_by_peers();
         let response = RejoinResponse { node_id, certificate_pem, ca_pem, leader: None };
         Ok((txn, Granted { response, name, former_ids: registry.former_ids(node_id) }))
     })

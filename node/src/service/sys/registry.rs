@@ -41,6 +41,9 @@ pub struct Registry {
     /// By name, what a member was, from its removal until the node that takes its place is added.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub vacancies: BTreeMap<String, Suffrage>,
+    /// Peers unseal nobody, and no key for the cluster port is on a disk. Since format 9.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_strict: bool,
 }
 
 #[derive(Serialize, Deserialize)]

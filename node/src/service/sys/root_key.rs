@@ -14,6 +14,7 @@ use conclave_proto::txn::Outcome;
 use futures::future::{join, try_join_all};
 use serde_json::{Value, json};
 
+use super::cluster_ca;
 use super::seals::{ANSWER_TIMEOUT, PATIENCE, load, prove, refusal};
 use crate::auto_seal;
 use crate::cluster::Cluster;
@@ -33,14 +34,27 @@ const TRIES_MAX: usize = 3;
 
 pub async fn rotate(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> Result<Answer, Failure> {
     let keep_batch_tokens = fields::boolean(call.json()?, "keep_batch_tokens")? == Some(true);
+    let replaces_ca = fields::boolean(call.json()?, "replace_ca")? == Some(true);
+    let overlap_s = fields::seconds(call.json()?, "ca_overlap")?.unwrap_or(cluster_ca::OVERLAP_S);
     cluster.require_format(format::HISTORY).await?;
+    if replaces_ca {
+        cluster_ca::check_replaceable(service, cluster).await?;
+    }
     service.record_before_effect(call).await?;
     for _ in 0..TRIES_MAX {
         let Some(config) = replace(service, cluster, keep_batch_tokens).await? else { continue };
         tracing::warn!(request_id = %call.request_id, "replaced the root key");
-        let reply = confirm(service, cluster, &config, keep_batch_tokens).await?;
+        let mut missing = Vec::new();
+        if replaces_ca {
+            cluster_ca::begin(cluster, overlap_s).await?;
+            missing = cluster_ca::advance(service, cluster).await?;
+        }
+        let mut reply = confirm(service, cluster, &config, keep_batch_tokens).await?;
+        reply.warnings.extend(missing.iter().map(|member| {
+            format!("The old CA is trusted until this member is unsealed or removed: {member}")
+        }));
         // OpenBao's clients expect no body.
-        return Ok(match call.headers.all_warnings {
+        return Ok(match call.headers.all_warnings || replaces_ca {
             true => Answer::of(reply, Shape::Envelope, None),
             false => Answer::no_content(),
         });
@@ -167,6 +181,7 @@ async fn confirm(
         "key_shares": config.shares(),
         "key_shares_time": config.shares_created_ms().map(conclave_kernel::time::time_text),
         "batch_tokens_ended": !keep_batch_tokens,
+        "ca": cluster_ca::describe(cluster)?,
     }));
     Ok(Reply { warnings, ..reply })
 }

@@ -19,6 +19,7 @@ use super::membership::load_ca;
 use super::registry::Registry;
 use crate::auto_seal::Seal;
 use crate::cluster::Cluster;
+use crate::config::formation::Target;
 use crate::config::is_node_name;
 use crate::envelope::Shape;
 use crate::failure::Failure;
@@ -81,7 +82,8 @@ pub async fn admit(service: &Arc<Service>, call: &Call) -> Result<Answer, Failur
     verified.answer(&decided.map_err(Failure::invalid)?)
 }
 
-/// The seal alone does not give membership: the node must answer at an address that this one's configuration names.
+/// The seal alone does not give membership: the node must answer at an address that this one's configuration names, or at
+/// that of the member whose place it takes.
 async fn check_address(
     node: &Node,
     seal: &Seal,
@@ -95,7 +97,10 @@ async fn check_address(
     }
     let claimed = application.own_url.iter().chain([&request.api_addr]);
     let admitted: Vec<_> = claimed.filter_map(|url| formation.admitted_at(url)).collect();
-    let targets = formation.listed.iter().chain(&admitted);
+    let as_member = node
+        .cluster()
+        .and_then(|cluster| Target::at(&cluster.find_member(&request.name)?.node.api_addr).ok());
+    let targets = formation.listed.iter().chain(&admitted).chain(&as_member);
     let mut peers: FuturesUnordered<_> = targets.map(|target| greet(node, target, None)).collect();
     while let Some(peer) = peers.next().await {
         if peer.state.is_ok_and(|state| state.instance == application.instance && state.name == request.name)

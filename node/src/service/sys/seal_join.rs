@@ -20,6 +20,7 @@ use crate::formation::PendingJoin;
 use crate::formation::patience;
 use crate::formation::proof::SharedKey;
 use crate::formation::vote::Vote;
+use crate::identity::NodeKey;
 use crate::identity::{ClusterId, Identity, PeerIdentity};
 use crate::node::Node;
 use crate::service::answer::Answer;
@@ -54,7 +55,9 @@ pub async fn apply(
         },
         None => Credential::by_seal(node, &challenge).await?,
     };
-    let (name, key) = (&node.config.node_name, node.tls.identity().key().clone());
+    let name = &node.config.node_name;
+    // Its present key may be on other copies of its disk.
+    let key = NodeKey::generate().map_err(|error| error.to_string())?;
     let request = JoinRequest::of(node, &key).map_err(|error| error.to_string())?;
     if !request.suffrage.is_voter() && !challenge.knows_suffrage {
         return Err(

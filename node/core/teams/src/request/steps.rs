@@ -127,7 +127,7 @@ pub fn open(
             display_name: request.requester.clone(),
             network: String::new(),
         };
-        alert::queue::plan_emergency(ctx, &mut txn, client, &request.path())?;
+        alert::queue::plan(ctx, &mut txn, alert::Rule::Emergency, client, &request.path())?;
     }
     let shown = save(ctx, &mut txn, actor, project, &request, change.map(|(proposal, _)| &*proposal))?;
     if shown["approvers"] == json!([]) {

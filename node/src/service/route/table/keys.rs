@@ -14,7 +14,7 @@ use super::super::row::{Route, Special, route};
 use crate::envelope::Shape;
 use crate::failure::Failure;
 use crate::service::plan::Permitted;
-use crate::service::sys::{keys, root_key, root_recovery, seals};
+use crate::service::sys::{cluster_ca, keys, root_key, root_recovery, seals, strict_mode};
 
 pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[Read], "sys/key-status", "Read the active encryption key's term.")
@@ -39,6 +39,18 @@ pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[Write], "sys/rotate/root", "Replace the root key and the encryption key.")
         .local(|service, cluster, call, _| Box::pin(root_key::rotate(service, cluster, call)))
         .fields(&[ROOT_KEY])
+        .sudo(),
+    route(Sys, &[Read, Write], "sys/cluster/ca", "Read the cluster's CA, or move the end of its overlap.")
+        .local(|service, cluster, call, _| Box::pin(cluster_ca::answer(service, cluster, call)))
+        .fields(&[&[
+            duration("overlap", "How long from now the API keeps certificates of the old CA.").required()
+        ]])
+        .sudo(),
+    route(Sys, &[Read, Write], "sys/cluster/strict", "Read or set strict mode.")
+        .local(|service, cluster, call, _| Box::pin(strict_mode::answer(service, cluster, call)))
+        .fields(&[&[
+            boolean("enabled", "Peers unseal nobody, and no disk has a key for the cluster port.").required()
+        ]])
         .sudo(),
     route(
         Sys,
@@ -160,10 +172,14 @@ const ROTATION: &[Field] = &[
     duration("interval", "Rotate a key of this age, at least 24h. Default: age does not count."),
     integer("max_operations", "Rotate after this many encryptions, at least a million."),
 ];
-const ROOT_KEY: &[Field] = &[boolean(
-    "keep_batch_tokens",
-    "Batch tokens and STS sessions stay valid. Not after a leak: the old root key can forge them.",
-)];
+const ROOT_KEY: &[Field] = &[
+    boolean(
+        "keep_batch_tokens",
+        "Batch tokens and STS sessions stay valid. Not after a leak: the old root key can forge them.",
+    ),
+    boolean("replace_ca", "Also replace the CA of the nodes. All members must be unsealed."),
+    duration("ca_overlap", "How long the API keeps certificates of the old CA. Default: 30 days."),
+];
 const PROOF: &[Field] = &[
     text("nonce", "A nonce, as `conclave operator recover-root` sends it.").required(),
     text("mac", "The MAC that proves the caller's access.").required(),

@@ -41,6 +41,7 @@ use crate::registry::{METHODS, RECORD_TYPES};
 use crate::service::answer::Answer;
 use crate::service::call::Call;
 use crate::service::queueing::caller_of;
+use crate::service::sys::node_key::KeySettings;
 use crate::service::sys::promoted;
 use crate::service::{Service, plan};
 
@@ -96,6 +97,13 @@ pub async fn restore(
     let is_own = is_own(&contents, &unsealed);
     if !is_own {
         check_foreign(&contents, is_forced)?;
+        // After a restart in the middle, no node could open the CA's key, and so none would reach another.
+        if KeySettings::load(cluster)?.is_strict {
+            return Err(Failure::invalid(
+                "a backup with other keys cannot be restored in strict mode. Turn that off until the restored cluster is \
+                 unsealed: conclave write sys/cluster/strict enabled=false",
+            ));
+        }
         check_reversible(cluster, &contents).await?;
     }
     let data_dir = &service.node().config.data_dir;
@@ -422,14 +430,14 @@ async fn check_reversible(cluster: &Cluster, contents: &Contents) -> Result<(), 
 /// Refuses while a member may run a release that would not find the restored records. Once the data is marked as this release's,
 /// none does.
 async fn check_members(cluster: &Cluster, data_dir: &Path) -> Result<(), Failure> {
-    let newest = *format::READ.end();
-    if format::of(data_dir).is_ok_and(|format| format == Some(newest)) {
+    let needed = conclave_kernel::format::HISTORY;
+    if format::of(data_dir).is_ok_and(|format| format >= Some(needed)) {
         return Ok(());
     }
     for member in cluster.members() {
         let name = &member.node.name;
         match status_with_retries(cluster, member.node_id).await {
-            Some(status) if status.storage_format >= newest => {}
+            Some(status) if status.storage_format >= needed => {}
             Some(status) => {
                 let version = status.version;
                 return Err(Failure::invalid(format!(

@@ -1,0 +1,160 @@
+//! The cluster's CA and, while it is being replaced, the other one: who issues which certificate, and who trusts whom.
+//!
+//! | stage | issues for peers | peers trust | issues for the API | `ca.pem` |
+//! |---|---|---|---|---|
+//! | announced | old | both | old | both |
+//! | issuing | new | both | old | both |
+//! | overlap | new | new | old | both |
+//! | done | new | new | new | new |
+//!
+//! Members in neighbouring stages accept each other, so a stage ends when all have entered it.
+
+use conclave_proto::secret::Secret;
+use serde::{Deserialize, Serialize};
+
+use super::ca::{Terms, Usage};
+use super::store::PeerCredential;
+use super::{ClusterCa, ClusterId, Identity, IdentityError, NodeKey, PeerIdentity};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Stage {
+    Announced,
+    Issuing,
+    Overlap,
+}
+
+pub struct Authorities {
+    /// The old one, until its replacement is done.
+    pub current: ClusterCa,
+    pub replacement: Option<Replacement>,
+}
+
+pub struct Replacement {
+    pub next: ClusterCa,
+    pub stage: Stage,
+    /// The cluster's time until which the API's certificates are of the old CA.
+    pub overlap_until_ms: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    certificate: String,
+    key: String,
+    /// Since storage format 9.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    replacement: Option<StoredReplacement>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct StoredReplacement {
+    certificate: String,
+    key: String,
+    stage: Stage,
+    overlap_until_ms: u64,
+}
+
+impl Authorities {
+    pub fn from_json(cluster_id: ClusterId, json: &[u8]) -> Result<Self, IdentityError> {
+        let Stored { certificate, key, replacement } =
+            serde_json::from_slice(json).map_err(|_| IdentityError::Key)?;
+        let replacement =
+            replacement.map(|StoredReplacement { certificate, key, stage, overlap_until_ms }| {
+                let next = ClusterCa::from_pem(cluster_id, &certificate, &Secret::new(key));
+                next.map(|next| Replacement { next, stage, overlap_until_ms })
+            });
+        let current = ClusterCa::from_pem(cluster_id, &certificate, &Secret::new(key))?;
+        Ok(Self { current, replacement: replacement.transpose()? })
+    }
+
+    pub fn stage(&self) -> Option<Stage> {
+        self.replacement.as_ref().map(|replacement| replacement.stage)
+    }
+
+    /// Whether peers still trust a CA that is being replaced.
+    pub fn trusts_both(&self) -> bool {
+        matches!(self.stage(), Some(Stage::Announced | Stage::Issuing))
+    }
+
+    #[must_use]
+    pub fn advanced(self) -> Self {
+        let Some(replacement) = self.replacement else { return self };
+        let stage = match replacement.stage {
+            Stage::Announced => Stage::Issuing,
+            Stage::Issuing => Stage::Overlap,
+            Stage::Overlap => return Self { current: replacement.next, replacement: None },
+        };
+        Self { replacement: Some(Replacement { stage, ..replacement }), ..self }
+    }
+
+    pub fn issuer_for_peers(&self) -> &ClusterCa {
+        let issuing = self.replacement.as_ref().filter(|replacement| replacement.stage != Stage::Announced);
+        issuing.map_or(&self.current, |replacement| &replacement.next)
+    }
+
+    /// In PEM, the issuer first.
+    pub fn trusted_by_peers(&self) -> String {
+        let issuer = self.issuer_for_peers().certificate_pem();
+        match self.stage() {
+            Some(Stage::Announced) => self.trusted_by_clients(),
+            Some(Stage::Issuing) => [issuer, self.current.certificate_pem()].concat(),
+            Some(Stage::Overlap) | None => issuer.to_owned(),
+        }
+    }
+
+    /// In PEM, the issuer first.
+    pub fn trusted_by_clients(&self) -> String {
+        let next = self.replacement.as_ref().map_or("", |replacement| replacement.next.certificate_pem());
+        [self.current.certificate_pem(), next].concat()
+    }
+
+    /// An identity with new keys. `is_strict`: the key for peers stays in memory.
+    pub fn new_identity(
+        &self,
+        name: &str,
+        terms: Terms<'_>,
+        is_strict: bool,
+    ) -> Result<Identity, IdentityError> {
+        let has_two_keys = is_strict || self.replacement.is_some();
+        let key = NodeKey::generate()?;
+        let usage = if has_two_keys { Usage::Api } else { Usage::ApiAndPeers };
+        let certificate_pem = self.current.issue_on(&key.csr_pem()?, terms, usage)?;
+        let peer = PeerIdentity { cluster_id: self.current.cluster_id(), node_id: terms.node_id };
+        let identity = Identity::member(name, peer, key, certificate_pem, self.trusted_by_clients())?;
+        Ok(if has_two_keys {
+            identity.with_peer_credential(self.peer_credential(terms, is_strict)?)
+        } else {
+            identity
+        })
+    }
+
+    pub fn peer_credential(
+        &self,
+        terms: Terms<'_>,
+        is_ephemeral: bool,
+    ) -> Result<PeerCredential, IdentityError> {
+        let key = NodeKey::generate()?;
+        let certificate_pem = self.issuer_for_peers().issue_on(&key.csr_pem()?, terms, Usage::ApiAndPeers)?;
+        Ok(PeerCredential { key, certificate_pem, ca_pem: self.trusted_by_peers(), is_ephemeral })
+    }
+
+    /// Whether [`Authorities::new_identity`] would make one of the same kind.
+    pub fn fit(&self, identity: &Identity, is_strict: bool) -> bool {
+        let fits =
+            |own: PeerCredential| own.ca_pem == self.trusted_by_peers() && own.is_ephemeral == is_strict;
+        identity.ca_pem() == self.trusted_by_clients() && identity.peer_credential().is_some_and(fits)
+    }
+}
+
+/// What [`Authorities::from_json`] reads.
+pub fn to_json(current: &ClusterCa, replacement: Option<&Replacement>) -> Secret<String> {
+    let key = |ca: &ClusterCa| ca.key_pem().expose().clone();
+    let replacement = replacement.map(|Replacement { next, stage, overlap_until_ms }| StoredReplacement {
+        certificate: next.certificate_pem().to_owned(),
+        key: key(next),
+        stage: *stage,
+        overlap_until_ms: *overlap_until_ms,
+    });
+    let stored = Stored { certificate: current.certificate_pem().to_owned(), key: key(current), replacement };
+    Secret::new(serde_json::to_string(&stored).expect("texts and numbers become JSON"))
+}

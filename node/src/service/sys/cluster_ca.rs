@@ -1,0 +1,157 @@
+//! Renews and replaces the cluster's CA, in the stages of [`crate::identity::authorities`].
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use conclave_kernel::Context;
+use conclave_kernel::fields;
+use conclave_kernel::time::time_text;
+use conclave_proto::log::Txn;
+use conclave_proto::txn::Outcome;
+use serde_json::{Value, json};
+
+use super::membership::{load_ca, put_ca};
+use super::node_key::KeySettings;
+use super::seals::ANSWER_TIMEOUT;
+use crate::cluster::Cluster;
+use crate::envelope::Shape;
+use crate::failure::Failure;
+use crate::identity::authorities::{Replacement, Stage};
+use crate::identity::{Authorities, ClusterCa};
+use crate::service::Service;
+use crate::service::answer::Answer;
+use crate::service::call::Call;
+use crate::service::question::Question;
+
+/// How long the API keeps certificates of the old CA, unless the request says otherwise.
+pub const OVERLAP_S: u64 = 30 * 86_400;
+
+/// Has each member bring its keys in line with the state. Returns those that have not, each with its reason.
+pub async fn unconfirmed_members(service: &Arc<Service>, cluster: &Cluster) -> Vec<String> {
+    let answers = service.ask_members(cluster, &Question::RefreshKey, ANSWER_TIMEOUT).await;
+    answers.into_iter().filter_map(|(member, answer)| Some(format!("{member}: {}", answer.err()?))).collect()
+}
+
+/// Refuses a replacement that could not be completed.
+pub async fn check_replaceable(service: &Arc<Service>, cluster: &Cluster) -> Result<(), Failure> {
+    cluster.require_format(conclave_kernel::format::NODE_KEYS).await?;
+    let missing = unconfirmed_members(service, cluster).await;
+    if !missing.is_empty() {
+        return Err(Failure::invalid(format!(
+            "all members must take part in replacing the CA, so nothing was changed ({}): start and unseal them, or remove them",
+            missing.join("; ")
+        )));
+    }
+    if KeySettings::load(cluster)?.authorities.replacement.is_some() {
+        return Err(Failure::invalid(
+            "the last replacement of the CA is not over, so nothing was changed. Once all clients have tls/ca.pem, end it: \
+             conclave write sys/cluster/ca overlap=0",
+        ));
+    }
+    Ok(())
+}
+
+/// To be called after the root key was replaced, so that the old one does not open the new CA's key.
+pub async fn begin(cluster: &Cluster, overlap_s: u64) -> Result<(), Failure> {
+    let began = change(cluster, |ctx, present| {
+        let next = ClusterCa::generate(cluster.cluster_id, agreed_time(ctx)).map_err(Failure::internal)?;
+        let replacement =
+            Replacement { next, stage: Stage::Announced, overlap_until_ms: end_of(ctx, overlap_s) };
+        Ok(present.replacement.is_none().then_some(Authorities { replacement: Some(replacement), ..present }))
+    });
+    began
+        .await?
+        .then_some(())
+        .ok_or_else(|| Failure::invalid("the root key was replaced, but the CA was not: try again"))
+}
+
+async fn set_overlap(cluster: &Cluster, overlap_s: u64) -> Result<(), Failure> {
+    let changed = change(cluster, |ctx, mut present| {
+        let replacement =
+            present.replacement.as_mut().ok_or_else(|| Failure::invalid("the CA is not being replaced"))?;
+        replacement.overlap_until_ms = end_of(ctx, overlap_s);
+        Ok(Some(present))
+    });
+    changed.await?.then_some(()).ok_or_else(|| Failure::invalid("the CA has changed meanwhile: try again"))
+}
+
+/// Goes through all stages that are due. Returns the members that it waits for.
+pub async fn advance(service: &Arc<Service>, cluster: &Cluster) -> Result<Vec<String>, Failure> {
+    loop {
+        let before = KeySettings::load(cluster)?.authorities;
+        let missing = unconfirmed_members(service, cluster).await;
+        // The end of the overlap changes nothing between members.
+        if !is_due(&before, cluster.now_ms()) || (before.trusts_both() && !missing.is_empty()) {
+            return Ok(missing);
+        }
+        let step = |_: &Context<'_>, present: Authorities| {
+            Ok((present.stage() == before.stage()).then(|| present.advanced()))
+        };
+        change(cluster, step).await?;
+    }
+}
+
+/// The leader's round.
+pub async fn maintain(service: &Arc<Service>, cluster: &Cluster) -> Result<(), Failure> {
+    let renewed = change(cluster, |ctx, Authorities { current, replacement }| {
+        let renewed = current.renewed(agreed_time(ctx)).map_err(Failure::internal)?;
+        Ok(renewed.map(|current| Authorities { current, replacement }))
+    });
+    if renewed.await? {
+        tracing::info!("renewed the certificate of the cluster's CA: give clients the new tls/ca.pem");
+    }
+    if is_due(&KeySettings::load(cluster)?.authorities, cluster.now_ms()) {
+        advance(service, cluster).await?;
+    }
+    Ok(())
+}
+
+pub fn describe(cluster: &Cluster) -> Result<Value, Failure> {
+    let KeySettings { authorities, .. } = KeySettings::load(cluster)?;
+    Ok(json!({
+        "certificate": authorities.trusted_by_clients(),
+        "stage": authorities.stage(),
+        "overlap_until": authorities.replacement.map(|replacement| time_text(replacement.overlap_until_ms)),
+    }))
+}
+
+fn is_due(authorities: &Authorities, now_ms: u64) -> bool {
+    authorities.trusts_both()
+        || authorities.replacement.as_ref().is_some_and(|replacement| replacement.overlap_until_ms <= now_ms)
+}
+
+/// Returns whether a change was committed.
+async fn change(
+    cluster: &Cluster,
+    changed: impl FnOnce(&Context<'_>, Authorities) -> Result<Option<Authorities>, Failure>,
+) -> Result<bool, Failure> {
+    cluster.refresh_keys()?;
+    let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
+    let mut txn = Txn::default();
+    cluster.plan(&unsealed, |ctx| {
+        if let Some(next) = changed(ctx, load_ca(cluster, ctx)?)? {
+            put_ca(ctx, &next.current, next.replacement.as_ref(), &mut txn)?;
+        }
+        Ok::<_, Failure>(unsealed.guard(ctx.view, &mut txn)?)
+    })?;
+    Ok(!txn.is_empty() && matches!(cluster.propose_with_retries(txn).await?, Outcome::Applied { .. }))
+}
+
+fn agreed_time(ctx: &Context<'_>) -> SystemTime {
+    SystemTime::UNIX_EPOCH + Duration::from_millis(ctx.agreed_ms)
+}
+
+fn end_of(ctx: &Context<'_>, overlap_s: u64) -> u64 {
+    ctx.now_ms.saturating_add(overlap_s.saturating_mul(1_000))
+}
+
+/// `sys/cluster/ca`.
+pub async fn answer(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> Result<Answer, Failure> {
+    if call.changes() {
+        let overlap_s =
+            fields::seconds(call.json()?, "overlap")?.ok_or_else(|| Failure::invalid("missing overlap"))?;
+        set_overlap(cluster, overlap_s).await?;
+        advance(service, cluster).await?;
+    }
+    Ok(Answer::data(&describe(cluster)?, Shape::Envelope))
+}

@@ -1,0 +1,60 @@
+//! The findings about what a copy of a node's disk is worth.
+
+use conclave_kernel::finding::{Finding, shown};
+
+use crate::cluster::Cluster;
+use crate::identity::KeyPin;
+use crate::service::sys::node_key::KeySettings;
+
+/// A key is replaced after one day.
+const KEY_AGE_MS_MAX: u64 = 2 * 86_400_000;
+
+pub fn examine(cluster: &Cluster, settings: &KeySettings) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for member in cluster.members() {
+        let Some(made_ms) = KeyPin::parse(&member.node.key_pin).map(|pin| pin.origin.generation) else {
+            continue;
+        };
+        if cluster.now_ms().saturating_sub(made_ms) > KEY_AGE_MS_MAX && !settings.is_strict {
+            let problem = format!(
+                "Each copy of the disk of {} since {} can act as that member",
+                member.node.name,
+                shown(made_ms)
+            );
+            findings.push(Finding::new(
+                "node-key",
+                problem,
+                "Start and unseal it, so that it replaces its key, or remove it",
+            ));
+        }
+    }
+    if settings.authorities.trusts_both() {
+        let problem = "The nodes still trust the CA that is being replaced, and unseal no peer meanwhile";
+        findings.push(Finding::new(
+            "cluster-ca",
+            problem,
+            "Start and unseal all members, or remove those that are lost",
+        ));
+    } else if let Some(replacement) = &settings.authorities.replacement {
+        let problem = format!(
+            "Clients that trust only the cluster's old CA will fail at {}",
+            shown(replacement.overlap_until_ms)
+        );
+        findings.push(
+            Finding::new("cluster-ca", problem, "Give them the new file, and then end the overlap")
+                .with_command("conclave read -field=certificate sys/cluster/ca")
+                .with_command("conclave write sys/cluster/ca overlap=0"),
+        );
+    }
+    findings
+}
+
+/// States a choice that has no wrong answer, so it is no finding.
+pub fn note(settings: &KeySettings) -> &'static str {
+    if settings.is_strict {
+        "Strict mode is on: a disk alone opens nothing, and each restart needs the seal or key shares."
+    } else {
+        "Strict mode is off: restarts need nobody, and a copy of a disk from the last day can take the place of a node that is down. To \
+         turn it on: conclave write sys/cluster/strict enabled=true"
+    }
+}

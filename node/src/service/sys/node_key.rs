@@ -1,0 +1,175 @@
+//! Replaces this node's key, so that a copy of its disk stops being a member.
+//!
+//! An unsealed node has the CA's key, so it issues its own certificate. It saves the new key first, and then has the leader pin it.
+//! A process that was never unsealed cannot do that: the leader renews only the certificate of the pinned key.
+
+use std::time::{Duration, SystemTime};
+
+use conclave_proto::peer::{RenewCertificateRequest, RenewCertificateResponse};
+use tokio::time::Instant;
+
+use super::membership::load_ca;
+use super::registry::Registry;
+use crate::cluster::Cluster;
+use crate::failure::Failure;
+use crate::identity::ca::{NODE_VALIDITY, Terms, Usage};
+use crate::identity::{Authorities, KeyOrigin, KeyPin, certificate_der, public_key_of_request};
+use crate::node::Node;
+use crate::service::question::{Question, ask_peer};
+
+const KEY_LIFETIME_MS: u64 = 24 * 3_600_000;
+/// How long the leader may take for a step.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// What the state demands of each node's keys.
+pub struct KeySettings {
+    pub authorities: Authorities,
+    pub is_strict: bool,
+}
+
+impl KeySettings {
+    pub fn load(cluster: &Cluster) -> Result<Self, Failure> {
+        cluster.refresh_keys()?;
+        let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
+        cluster.plan(&unsealed, |ctx| {
+            Ok(Self { authorities: load_ca(cluster, ctx)?, is_strict: Registry::load(ctx)?.0.is_strict })
+        })
+    }
+}
+
+/// Whether this node's certificate ends soon, or lacks a name.
+pub fn is_certificate_due(node: &Node) -> bool {
+    let identity = node.tls.identity();
+    let now = SystemTime::now();
+    identity.renew_at().is_ok_and(|at| at <= now)
+        // It was issued while the clocks were ahead.
+        || identity.validity().is_ok_and(|(from, _)| now < from)
+        || identity.covers(&node.certificate_names()).is_ok_and(|covers| !covers)
+}
+
+/// Replaces the key if that is due, and returns when the present one is pinned.
+pub async fn refresh(node: &Node, cluster: &Cluster) -> Result<(), Failure> {
+    let _one_at_a_time = cluster.replacing_key.lock().await;
+    let names = node.certificate_names();
+    let new_terms =
+        || next_origin(node, cluster).map(|origin| terms(cluster, cluster.node_id, &names, Some(origin)));
+    if node.tls.lacks_peer_key() {
+        // Only to reach the leader. It is not pinned, since neither the time nor the state may be current.
+        let credential = KeySettings::load(cluster)?
+            .authorities
+            .peer_credential(new_terms()?, true)
+            .map_err(Failure::internal)?;
+        node.tls.replace(node.tls.identity().with_peer_credential(credential)).map_err(Failure::internal)?;
+    }
+    if is_key_due(node, cluster)? {
+        catch_up(cluster).await?;
+        let KeySettings { authorities, is_strict } = KeySettings::load(cluster)?;
+        let identity = authorities.new_identity(node.tls.identity().name(), new_terms()?, is_strict);
+        identity
+            .and_then(|identity| node.adopt(identity))
+            .map_err(|error| Failure::Overloaded(error.to_string()))?;
+        tracing::info!("replaced this node's key");
+    }
+    have_pinned(node, cluster).await
+}
+
+pub async fn catch_up(cluster: &Cluster) -> Result<(), Failure> {
+    let proven = cluster.read_index.catch_up(Instant::now() + TIMEOUT).await;
+    proven.map(drop).map_err(|_| Failure::NoLeader { waited: TIMEOUT })
+}
+
+/// That of the key on disk.
+fn saved_origin(node: &Node) -> Result<KeyOrigin, Failure> {
+    Ok(KeyPin::of_pem(node.tls.identity().certificate_pem()).map_err(Failure::internal)?.origin)
+}
+
+fn next_origin(node: &Node, cluster: &Cluster) -> Result<KeyOrigin, Failure> {
+    let pinned = cluster.raft().roster().key_pin(cluster.node_id).map_or(0, |pin| pin.origin.generation);
+    let generation = saved_origin(node)?.generation.max(pinned).saturating_add(1).max(cluster.now_ms());
+    Ok(KeyOrigin { generation, start_id: cluster.raft().start_id() })
+}
+
+fn is_key_due(node: &Node, cluster: &Cluster) -> Result<bool, Failure> {
+    let origin = saved_origin(node)?;
+    let settings = KeySettings::load(cluster)?;
+    Ok(origin.start_id != cluster.raft().start_id()
+        || cluster.now_ms().saturating_sub(origin.generation) >= KEY_LIFETIME_MS
+        || !settings.authorities.fit(&node.tls.identity(), settings.is_strict)
+        || is_certificate_due(node))
+}
+
+/// Also for a sealed node, which may have crashed between saving and pinning.
+pub async fn have_pinned(node: &Node, cluster: &Cluster) -> Result<(), Failure> {
+    let Some(own) = node.tls.identity().peer_credential() else { return Ok(()) };
+    let key = KeyPin::of_pem(&own.certificate_pem).map_err(Failure::internal)?;
+    let is_pinned = || cluster.raft().roster().key_pin(cluster.node_id) == Some(key);
+    if is_pinned() || key.origin == KeyOrigin::default() || key.origin != saved_origin(node)? {
+        return Ok(());
+    }
+    catch_up(cluster).await?;
+    match cluster.leader().filter(|leader| *leader != cluster.node_id) {
+        None => pin(node, cluster, &own.certificate_pem).await,
+        Some(leader) => {
+            let question = Question::PinKey { certificate_pem: own.certificate_pem };
+            ask_peer(cluster, leader, &question, Instant::now() + TIMEOUT)
+                .await
+                .map(drop)
+                .map_err(Failure::Overloaded)
+        }
+    }
+}
+
+/// The leader's part. The certificate is the proof, whoever brings it.
+pub async fn pin(node: &Node, cluster: &Cluster, certificate_pem: &str) -> Result<(), Failure> {
+    let certificate = certificate_der(certificate_pem).unwrap_or_default().into();
+    let holder = node.tls.verify_peer(&certificate).map_err(invalid)?;
+    let key = KeyPin::of(&certificate).map_err(invalid)?;
+    if key.origin == KeyOrigin::default() {
+        return Err(Failure::invalid("only a key that an unsealed node has made is pinned"));
+    }
+    cluster
+        .membership
+        .pin_key(holder.node_id, key)
+        .await
+        .map_err(|error| Failure::Overloaded(error.to_string()))
+}
+
+/// Renews the certificate of a member that is sealed, or of an earlier release.
+pub fn sign(
+    cluster: &Cluster,
+    peer: u64,
+    request: &RenewCertificateRequest,
+) -> Result<RenewCertificateResponse, Failure> {
+    let KeySettings { authorities, .. } = KeySettings::load(cluster)?;
+    let pin = cluster.raft().roster().key_pin(peer);
+    let public_key = public_key_of_request(&request.csr_pem).map_err(invalid)?;
+    if pin.is_some_and(|pin| !pin.is_for(&public_key)) || authorities.trusts_both() {
+        return Err(Failure::invalid("this key is not renewed: unseal the node, which then makes another"));
+    }
+    let terms = terms(cluster, peer, &request.names, pin.map(|pin| pin.origin));
+    let certificate_pem = authorities
+        .issuer_for_peers()
+        .issue_on(&request.csr_pem, terms, Usage::ApiAndPeers)
+        .map_err(invalid)?;
+    Ok(RenewCertificateResponse { certificate_pem, ca_pem: authorities.trusted_by_peers() })
+}
+
+fn terms<'a>(
+    cluster: &Cluster,
+    node_id: u64,
+    api_names: &'a [String],
+    origin: Option<KeyOrigin>,
+) -> Terms<'a> {
+    // By the members' clocks: if this node's own is wrong, clients would refuse the certificate.
+    let ahead_ms = cluster.contacts.clock_ahead_ms();
+    let off = Duration::from_millis(ahead_ms.unsigned_abs());
+    let now = if ahead_ms > 0 { SystemTime::now() - off } else { SystemTime::now() + off };
+    // If all clocks are wrong, it must still be valid when they are set right: a sealed node cannot renew it.
+    let cluster_time = SystemTime::UNIX_EPOCH + Duration::from_millis(cluster.now_ms());
+    let apart = now.duration_since(cluster_time).unwrap_or_else(|behind| behind.duration());
+    Terms { node_id, api_names, from: now.min(cluster_time), validity: NODE_VALIDITY + apart, origin }
+}
+
+fn invalid(error: impl ToString) -> Failure {
+    Failure::invalid(error.to_string())
+}
