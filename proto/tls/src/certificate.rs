@@ -1,7 +1,8 @@
 //! Splits an X.509 certificate into its fields (RFC 5280, 4.1), and encodes it again in the form that webpki reads.
 //!
-//! A full parser would add a dozen crates to the client library. This one is strict about DER, and leaves the meaning of names,
-//! keys and constraints to webpki.
+//! A full parser would add a dozen crates to the client library. This one is strict about DER.
+
+use std::collections::BTreeSet;
 
 use jiff::civil::DateTime;
 use rustls::CertificateError;
@@ -9,20 +10,27 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 
 const BOOLEAN: u8 = 0x01;
 const INTEGER: u8 = 0x02;
+const BIT_STRING: u8 = 0x03;
 const OCTET_STRING: u8 = 0x04;
-const OID: u8 = 0x06;
+pub const OID: u8 = 0x06;
 const UTC_TIME: u8 = 0x17;
 const GENERALIZED_TIME: u8 = 0x18;
-const SEQUENCE: u8 = 0x30;
+pub const SEQUENCE: u8 = 0x30;
 const VERSION: u8 = 0xa0;
 const UNIQUE_IDS: [u8; 2] = [0x81, 0x82];
 const EXTENSIONS: u8 = 0xa3;
 const VERSION_3: &[u8] = &[VERSION, 3, INTEGER, 1, 2];
 
+const KEY_USAGE: &[u8] = &[0x55, 0x1d, 15];
 pub const SUBJECT_ALT_NAME: &[u8] = &[0x55, 0x1d, 17];
-pub const BASIC_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 19];
-pub const CERTIFICATE_POLICIES: &[u8] = &[0x55, 0x1d, 32];
+const BASIC_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 19];
+pub const NAME_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 30];
+const CRL_LOCATIONS: &[u8] = &[0x55, 0x1d, 31];
+const POLICIES: &[u8] = &[0x55, 0x1d, 32];
+const POLICY_MAPPINGS: &[u8] = &[0x55, 0x1d, 33];
+pub const POLICY_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 36];
 const EXTENDED_KEY_USAGE: &[u8] = &[0x55, 0x1d, 37];
+const INHIBIT_ANY_POLICY: &[u8] = &[0x55, 0x1d, 54];
 
 /// Each slice is DER with its tag and length.
 pub struct Certificate<'a> {
@@ -32,6 +40,8 @@ pub struct Certificate<'a> {
     pub issuer: &'a [u8],
     pub subject: &'a [u8],
     pub public_key: &'a [u8],
+    is_version_3: bool,
+    algorithm: Reader<'a>,
     validity: Reader<'a>,
     /// From the serial number to the public key: what all versions have.
     fields: &'a [u8],
@@ -43,15 +53,8 @@ pub struct Certificate<'a> {
 struct Extension<'a> {
     der: &'a [u8],
     id: &'a [u8],
+    is_critical: bool,
     value: Reader<'a>,
-}
-
-/// A certificate as version 3. Its signature is still that of the original.
-#[derive(Debug)]
-pub struct Normalized<'a> {
-    pub der: CertificateDer<'static>,
-    pub tbs: Vec<u8>,
-    pub original_tbs: &'a [u8],
 }
 
 impl<'a> Certificate<'a> {
@@ -65,7 +68,7 @@ impl<'a> Certificate<'a> {
         let mut reader = Reader(tbs).last(SEQUENCE)?;
         let is_version_3 = reader.element(VERSION) == Some(VERSION_3);
         let start = reader.0;
-        let (_serial, _algorithm) = (reader.element(INTEGER)?, reader.element(SEQUENCE)?);
+        let (_serial, algorithm) = (reader.element(INTEGER)?, reader.content(SEQUENCE)?);
         let (issuer, validity) = (reader.element(SEQUENCE)?, reader.content(SEQUENCE)?);
         let (subject, public_key) = (reader.element(SEQUENCE)?, reader.element(SEQUENCE)?);
         let fields = &start[..start.len() - reader.0.len()];
@@ -76,38 +79,97 @@ impl<'a> Certificate<'a> {
             while !list.0.is_empty() {
                 let der = list.element(SEQUENCE)?;
                 let mut parts = Reader(der).last(SEQUENCE)?;
-                let (id, _critical) = (parts.content(OID)?.0, parts.element(BOOLEAN));
-                extensions.push(Extension { der, id, value: parts.last(OCTET_STRING)? });
+                let (id, is_critical) = (parts.content(OID)?.0, parts.flag());
+                extensions.push(Extension { der, id, is_critical, value: parts.last(OCTET_STRING)? });
             }
         }
-        Some(Self { der, tbs, issuer, subject, public_key, validity, fields, extensions, signature: outer.0 })
+        Some(Self {
+            der,
+            tbs,
+            issuer,
+            subject,
+            public_key,
+            is_version_3,
+            algorithm,
+            validity,
+            fields,
+            extensions,
+            signature: outer.0,
+        })
     }
 
-    /// As version 3, with the extensions whose OID `keeps` accepts.
-    pub fn normalize(&self, keeps: fn(&[u8]) -> bool) -> Normalized<'a> {
+    /// As version 3, with the extensions whose OID `keeps` accepts. Its signature is then void.
+    pub fn normalize(&self, keeps: fn(&[u8]) -> bool) -> CertificateDer<'static> {
         let kept: Vec<_> = self.extensions.iter().filter(|one| keeps(one.id)).map(|one| one.der).collect();
         let extensions = encode(EXTENSIONS, &[&encode(SEQUENCE, &kept)]);
         let tbs = encode(SEQUENCE, &[VERSION_3, self.fields, &extensions]);
-        Normalized { der: encode(SEQUENCE, &[&tbs, self.signature]).into(), tbs, original_tbs: self.tbs }
+        encode(SEQUENCE, &[&tbs, self.signature]).into()
     }
 
     /// For checking what its holder has signed, where nothing but the key matters.
     pub fn without_extensions(&self) -> CertificateDer<'static> {
-        self.normalize(|_| false).der
+        self.normalize(|_| false)
+    }
+
+    /// The content of the algorithm's identifier, and the value. `None`: malformed, or the signed part names another algorithm.
+    pub fn signature(&self) -> Option<(&'a [u8], &'a [u8])> {
+        let mut parts = Reader(self.signature);
+        let algorithm = parts.content(SEQUENCE).filter(|outer| *outer == self.algorithm)?;
+        Some((algorithm.0, parts.last(BIT_STRING)?.0.strip_prefix(&[0])?))
+    }
+
+    /// Refuses extensions that are repeated, malformed, or critical and unknown.
+    pub fn check_extensions(&self) -> Result<(), CertificateError> {
+        let mut seen = BTreeSet::new();
+        for &Extension { id, is_critical, value, .. } in &self.extensions {
+            let is_well_formed = match id {
+                BASIC_CONSTRAINTS => self.basic_constraints().is_some(),
+                KEY_USAGE => matches!(value.last(BIT_STRING), Some(Reader([0..8, ..]))),
+                SUBJECT_ALT_NAME | NAME_CONSTRAINTS | EXTENDED_KEY_USAGE | CRL_LOCATIONS | POLICIES
+                | POLICY_MAPPINGS | POLICY_CONSTRAINTS => {
+                    value.last(SEQUENCE).and_then(Reader::all).is_some()
+                }
+                INHIBIT_ANY_POLICY => value.last(INTEGER).is_some(),
+                _ if is_critical => return Err(CertificateError::UnhandledCriticalExtension),
+                _ => true,
+            };
+            if !is_well_formed || !seen.insert(id) {
+                return Err(CertificateError::BadEncoding);
+            }
+        }
+        Ok(())
     }
 
     pub fn is_authority(&self) -> bool {
-        match self.extension(BASIC_CONSTRAINTS) {
-            Some(value) => value.last(SEQUENCE).is_some_and(|parts| parts.0.starts_with(&[BOOLEAN, 1, 0xff])),
-            // Old roots have no extensions.
-            None => self.extensions.is_empty() && self.issuer == self.subject,
-        }
+        let is_old_root = !self.is_version_3 && self.issuer == self.subject;
+        is_old_root || matches!(self.basic_constraints(), Some((true, _)))
     }
 
-    /// The OIDs of its extended key usage; `None`: it has no such extension.
-    pub fn purposes(&self) -> Option<Vec<&'a [u8]>> {
-        let mut list = self.extension(EXTENDED_KEY_USAGE)?.last(SEQUENCE);
-        Some(std::iter::from_fn(|| Some(list.as_mut()?.content(OID)?.0)).collect())
+    /// Whether it has `CA:true`, and how many intermediates may follow it.
+    pub fn basic_constraints(&self) -> Option<(bool, usize)> {
+        let mut parts = self.extension(BASIC_CONSTRAINTS)?.last(SEQUENCE)?;
+        let is_authority = parts.flag();
+        let path_length = match parts.content(INTEGER).map(|number| number.0) {
+            Some(&[length @ 0..0x80]) => length.into(),
+            // No path has 128 certificates.
+            None | Some([0, 0x80..=0xff, ..] | [1..0x80, ..]) => usize::MAX,
+            Some(_) => return None,
+        };
+        parts.0.is_empty().then_some((is_authority, path_length))
+    }
+
+    /// Whether it has no key usage, or one of these bits in its first byte.
+    pub fn allows_key_usage(&self, bits: u8) -> bool {
+        self.extension(KEY_USAGE).is_none_or(
+            |value| matches!(value.last(BIT_STRING), Some(Reader([_, first, ..])) if first & bits != 0),
+        )
+    }
+
+    /// Whether its extended key usage has this OID; `None`: it has no such extension.
+    pub fn has_purpose(&self, id: &[u8]) -> Option<bool> {
+        let all =
+            self.extension(EXTENDED_KEY_USAGE)?.last(SEQUENCE).and_then(Reader::all).unwrap_or_default();
+        Some(all.iter().all(|(tag, _)| *tag == OID) && all.contains(&(OID, Reader(id))))
     }
 
     pub fn not_before(&self) -> Result<UnixTime, CertificateError> {
@@ -126,17 +188,21 @@ impl<'a> Certificate<'a> {
         }
     }
 
-    fn extension(&self, id: &[u8]) -> Option<Reader<'a>> {
+    pub fn is_critical(&self, id: &[u8]) -> bool {
+        self.extensions.iter().any(|one| one.id == id && one.is_critical)
+    }
+
+    pub fn extension(&self, id: &[u8]) -> Option<Reader<'a>> {
         self.extensions.iter().find(|one| one.id == id).map(|one| one.value)
     }
 }
 
 /// DER elements that are not read yet. A read that fails takes nothing, so it also serves for optional elements.
-#[derive(Clone, Copy)]
-struct Reader<'a>(&'a [u8]);
+#[derive(Clone, Copy, PartialEq)]
+pub struct Reader<'a>(pub &'a [u8]);
 
 impl<'a> Reader<'a> {
-    fn content(&mut self, tag: u8) -> Option<Self> {
+    pub fn content(&mut self, tag: u8) -> Option<Self> {
         // Only the shortest form of a length, and no more than the 64 KiB that webpki reads.
         let (length, rest) = match self.0.strip_prefix(&[tag])? {
             [length @ 0..=0x7f, rest @ ..] | [0x81, length @ 0x80..=0xff, rest @ ..] => {
@@ -157,8 +223,26 @@ impl<'a> Reader<'a> {
     }
 
     /// The content of the next element, if nothing follows it.
-    fn last(mut self, tag: u8) -> Option<Self> {
+    pub fn last(mut self, tag: u8) -> Option<Self> {
         self.content(tag).filter(|_| self.0.is_empty())
+    }
+
+    /// The tag and the content of the next element.
+    pub fn any(&mut self) -> Option<(u8, Self)> {
+        let tag = *self.0.first()?;
+        Some((tag, self.content(tag)?))
+    }
+
+    pub fn all(mut self) -> Option<Vec<(u8, Self)>> {
+        let all = std::iter::from_fn(|| self.any()).collect();
+        self.0.is_empty().then_some(all)
+    }
+
+    /// A boolean that is false by default.
+    fn flag(&mut self) -> bool {
+        let [BOOLEAN, 1, value @ (0 | 0xff), rest @ ..] = self.0 else { return false };
+        self.0 = rest;
+        *value != 0
     }
 
     fn time(&mut self) -> Option<UnixTime> {

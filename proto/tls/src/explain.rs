@@ -1,10 +1,11 @@
 //! Says in plain words why TLS failed. The libraries print the names of their variants, and lists of bytes.
 
 use std::error::Error;
-use std::io;
+use std::sync::Arc;
+use std::{fmt, io};
 
 use rustls::pki_types::UnixTime;
-use rustls::{AlertDescription as Alert, CertificateError, InvalidMessage};
+use rustls::{AlertDescription as Alert, CertificateError, InvalidMessage, OtherError};
 
 /// The explanation for an unknown authority. Commands look for it in messages, and add which setting names the authority.
 pub const UNTRUSTED: &str = "its certificate is signed by an authority that is not trusted here";
@@ -83,32 +84,39 @@ fn explain_certificate(error: &CertificateError) -> String {
             "its signature cannot be verified: the key is not that of the certificate, or is RSA below 2048 bits".to_owned()
         }
         CertificateError::BadEncoding => MALFORMED.to_owned(),
-        CertificateError::Other(other) => {
-            other.0.downcast_ref().map_or_else(|| other.0.to_string(), |error| explain_path(error).to_owned())
+        CertificateError::UnhandledCriticalExtension => {
+            "its certificate, or one of its chain, has an unknown critical extension".to_owned()
         }
+        CertificateError::Other(other) => other.0.to_string(),
         _ => "its certificate is not accepted here".to_owned(),
     }
 }
 
-fn explain_path(error: &webpki::Error) -> &'static str {
-    use webpki::Error as Pki;
-    match error {
-        Pki::UnsupportedSignatureAlgorithmContext(_) => {
-            "its certificate is signed with an algorithm that is not accepted, such as SHA-1, or RSA-PSS with a salt that is not \
-             as long as the hash: issue it again with SHA-256"
-        }
-        Pki::UnsupportedCriticalExtension => {
-            "its certificate, or one of its chain, has an unknown critical extension"
-        }
-        Pki::EndEntityUsedAsCa => "its certificate is signed by one that is not an authority",
-        Pki::NameConstraintViolation => "its certificate has a name that its authority may not certify",
-        Pki::PathLenConstraintViolated | Pki::MaximumPathDepthExceeded => {
-            "its chain has more intermediates than are allowed"
-        }
-        Pki::InvalidCertValidity => "its certificate expires before it begins",
-        Pki::CertDistrusted => UNTRUSTED,
-        _ => MALFORMED,
+/// Why [`find_issuer`](crate::find_issuer) has refused a certificate that does stem from a trusted authority. Its holder may be
+/// told. `None`: a stranger can cause this error, and must not learn from it which authorities are trusted.
+pub fn explain_to_holder(error: &CertificateError) -> Option<String> {
+    let is_genuine = match error {
+        CertificateError::Other(other) => other.0.is::<BrokenLimit>(),
+        CertificateError::UnknownIssuer | CertificateError::BadEncoding => false,
+        _ => true,
+    };
+    is_genuine.then(|| explain_certificate(error))
+}
+
+/// What is wrong with a path whose signatures are genuine, where rustls has no variant for it.
+#[derive(Debug)]
+struct BrokenLimit(String);
+
+impl fmt::Display for BrokenLimit {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.0)
     }
+}
+
+impl Error for BrokenLimit {}
+
+pub fn broken_limit(sentence: impl Into<String>) -> CertificateError {
+    CertificateError::Other(OtherError(Arc::new(BrokenLimit(sentence.into()))))
 }
 
 /// `presented` has webpki's form, such as `DnsName("example.com")`.

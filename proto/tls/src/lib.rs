@@ -10,14 +10,17 @@
 mod certificate;
 mod chain;
 mod explain;
+mod limits;
+mod names;
 mod pem;
 mod verifier;
 
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::aws_lc_rs::{default_provider, kx_group};
 
-pub use chain::{Usage, find_issuer, is_signed_by, verify_name};
-pub use explain::{OTHER_PROTOCOL, UNTRUSTED, explain};
+pub use chain::{find_issuer, is_signed_by, verify_name};
+pub use explain::{OTHER_PROTOCOL, UNTRUSTED, explain, explain_to_holder};
+pub use limits::Usage;
 pub use pem::{Error, Identity, Roots, certificates, private_key_der};
 pub use verifier::{Verify, client_config, client_verifier};
 

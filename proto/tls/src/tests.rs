@@ -16,7 +16,7 @@ use super::*;
 
 type Holder = CertifiedIssuer<'static, KeyPair>;
 
-/// With all that normalizing drops.
+/// With what the public web forbids: `CA:true` for a host, and critical policies.
 fn params(name: &str) -> CertificateParams {
     let mut params = CertificateParams::new([name.to_owned()]).unwrap();
     params.distinguished_name.push(DnType::CommonName, name);
@@ -61,7 +61,7 @@ fn handshake(client: ClientConfig, server: ServerConfig) -> Result<(), String> {
 }
 
 #[test]
-fn a_change_of_any_byte_is_refused_also_where_normalizing_drops_it() {
+fn a_change_of_any_byte_is_refused() {
     let root = self_signed(params("root"));
     let intermediate = issue("intermediate", &root);
     let chain = [issue("host", &intermediate).der().to_vec(), intermediate.der().to_vec()];

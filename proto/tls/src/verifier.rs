@@ -9,8 +9,9 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, SignatureScheme};
 
 use crate::certificate::Certificate;
-use crate::chain::{self, Usage};
+use crate::chain;
 use crate::explain::UNTRUSTED;
+use crate::limits::Usage;
 use crate::pem::{Error, Identity, Roots};
 use crate::provider;
 

@@ -1,0 +1,87 @@
+//! What the certificates of a path allow (RFC 5280, 6.1). The trusted authority is bound like an intermediate.
+//!
+//! Where Go and OpenSSL disagree, `node/docs/reference/tls.md` has the choice and its reason.
+
+use rustls::CertificateError;
+use rustls::pki_types::UnixTime;
+
+use crate::certificate::{Certificate, POLICY_CONSTRAINTS, SEQUENCE};
+use crate::explain::broken_limit;
+use crate::names::{self, Budget, Reading};
+
+const ANY_EXTENDED_KEY_USAGE: &[u8] = &[0x55, 0x1d, 37, 0];
+const REQUIRE_EXPLICIT_POLICY: u8 = 0x80;
+
+const DIGITAL_SIGNATURE: u8 = 0x80;
+const KEY_ENCIPHERMENT: u8 = 0x20;
+const KEY_AGREEMENT: u8 = 0x08;
+const KEY_CERT_SIGN: u8 = 0x04;
+
+/// What a certificate is used for. The number is the last of the purpose's OID.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Usage {
+    Server = 1,
+    Client = 2,
+    OcspSigning = 9,
+}
+
+impl Usage {
+    fn is_allowed_by(self, certificate: &Certificate<'_>, reading: Reading) -> bool {
+        let is_named = certificate.has_purpose(&[0x2b, 6, 1, 5, 5, 7, 3, self as u8]);
+        let is_for_any =
+            reading == Reading::Lenient && certificate.has_purpose(ANY_EXTENDED_KEY_USAGE) == Some(true);
+        // A responder must be authorized expressly (RFC 6960, 4.2.2.2).
+        is_named == Some(true) || self != Self::OcspSigning && (is_named.is_none() || is_for_any)
+    }
+}
+
+/// `authorities` begin with the trusted one, and each has signed the next. There are none if the leaf is trusted itself.
+pub fn check(
+    authorities: &[&Certificate<'_>],
+    leaf: &Certificate<'_>,
+    usage: Usage,
+    now: UnixTime,
+    budget: &mut Budget,
+) -> Result<(), CertificateError> {
+    let path = [authorities, &[leaf]].concat();
+    for certificate in path.iter().rev() {
+        certificate.check_validity(now)?;
+        certificate.check_extensions()?;
+    }
+    if path[1..].iter().any(|one| demands_policy(one)) {
+        return Err(broken_limit("its chain has a critical requireExplicitPolicy, which is not supported"));
+    }
+    let reading = names::check(&path, budget)?;
+    for (at, authority) in authorities.iter().enumerate() {
+        // Only a trusted one may be of version 1.
+        let (is_authority, path_length) = authority.basic_constraints().unwrap_or((at == 0, usize::MAX));
+        let fault = if !is_authority {
+            "is not an authority"
+        } else if !authority.allows_key_usage(KEY_CERT_SIGN) {
+            "may not sign certificates: its key usage lacks keyCertSign"
+        } else if authorities[at + 1..].len() > path_length {
+            "has more intermediates below it than its path length allows"
+        } else if usage != Usage::OcspSigning && !usage.is_allowed_by(authority, reading) {
+            "has the wrong extended key usage: servers need serverAuth, and clients clientAuth"
+        } else {
+            continue;
+        };
+        return Err(broken_limit(format!(
+            "its certificate stems from {}, which {fault}",
+            names::subject(authority)
+        )));
+    }
+    let key_usage =
+        DIGITAL_SIGNATURE | KEY_AGREEMENT | if usage == Usage::Server { KEY_ENCIPHERMENT } else { 0 };
+    if reading == Reading::Strict && !leaf.allows_key_usage(key_usage) {
+        return Err(broken_limit("its certificate has a key usage without digitalSignature"));
+    }
+    if usage.is_allowed_by(leaf, reading) { Ok(()) } else { Err(CertificateError::InvalidPurpose) }
+}
+
+/// Without this demand, policies and their mappings cannot make a path invalid (RFC 5280, 6.1.5).
+fn demands_policy(certificate: &Certificate<'_>) -> bool {
+    let constraints = certificate.extension(POLICY_CONSTRAINTS).and_then(|value| value.last(SEQUENCE));
+    certificate.is_critical(POLICY_CONSTRAINTS)
+        && constraints.is_some_and(|parts| parts.0.starts_with(&[REQUIRE_EXPLICIT_POLICY]))
+}

@@ -1,0 +1,350 @@
+//! Name constraints (RFC 5280, 4.2.1.10). Those of an authority bind every certificate below it, whether critical or not.
+
+use std::fmt;
+use std::net::IpAddr;
+
+use rustls::CertificateError::{self, BadEncoding};
+
+use crate::certificate::{Certificate, NAME_CONSTRAINTS, OID, Reader, SEQUENCE, SUBJECT_ALT_NAME};
+use crate::explain::broken_limit;
+
+const OTHER: u8 = 0xa0;
+const EMAIL: u8 = 0x81;
+const DNS: u8 = 0x82;
+const DIRECTORY: u8 = 0xa4;
+const URI: u8 = 0x86;
+const IP: u8 = 0x87;
+const PERMITTED: u8 = 0xa0;
+const EXCLUDED: u8 = 0xa1;
+
+const COMMON_NAME: &[u8] = &[0x55, 4, 3];
+const EMAIL_ADDRESS: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 9, 1];
+const UTF8_MAILBOX: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 8, 9];
+const IPV4_IN_IPV6: &[u8] = &[0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff];
+const SHOWN_CHARACTERS_MAX: usize = 100;
+
+/// Go overlooks some faults that OpenSSL refuses, and certificates that work with Vault rely on that. But Go refuses some name
+/// constraints that OpenSSL understands. A path must not pass by combining what each of them allows.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Reading {
+    Lenient,
+    /// Go could not judge the path's names, so nothing is overlooked for its sake.
+    Strict,
+}
+
+/// The bytes that may still be compared, on all paths of a chain together.
+pub struct Budget(usize);
+
+impl Budget {
+    /// Enough for a thousand names below a thousand constraints.
+    pub fn new() -> Self {
+        Self(32 << 20)
+    }
+
+    fn spend(&mut self, bytes: usize) -> Result<(), CertificateError> {
+        let rest = self.0.checked_sub(bytes);
+        self.0 =
+            rest.ok_or_else(|| broken_limit("its chain has too many names and name constraints to compare"))?;
+        Ok(())
+    }
+}
+
+/// `path` runs from the trusted authority to the leaf.
+pub fn check(path: &[&Certificate<'_>], budget: &mut Budget) -> Result<Reading, CertificateError> {
+    let (mut above, mut reading) = (Vec::<Constraints<'_>>::new(), Reading::Lenient);
+    for (at, certificate) in path.iter().enumerate() {
+        if !above.is_empty() {
+            let is_leaf = at + 1 == path.len();
+            let mut names = alternative_names(certificate).ok_or(BadEncoding)?;
+            if names.iter().any(|name| matches!(name.kind.0, DNS | EMAIL | URI) && name.value.is_none()) {
+                reading = Reading::Strict;
+            }
+            // An authority keeps its name when it certifies its own next key (6.1.3).
+            if is_leaf || certificate.subject != certificate.issuer {
+                let has_host =
+                    is_leaf && reading == Reading::Strict && names.iter().all(|name| name.kind.0 != DNS);
+                names.extend(subject_names(certificate, has_host).ok_or(BadEncoding)?);
+            }
+            for constraints in &above {
+                budget.spend(names.len() * constraints.bytes)?;
+                names.iter().try_for_each(|name| constraints.check(name))?;
+            }
+        }
+        if let Some(value) = certificate.extension(NAME_CONSTRAINTS) {
+            let constraints = Constraints::read(certificate, value).ok_or(BadEncoding)?;
+            let mut bases = constraints.permitted.iter().chain(&constraints.excluded);
+            if certificate.is_critical(NAME_CONSTRAINTS)
+                && bases.any(|base| !matches!(base.kind.0, DNS | EMAIL | URI | IP))
+            {
+                reading = Reading::Strict;
+            }
+            above.push(constraints);
+        }
+    }
+    Ok(reading)
+}
+
+/// For messages.
+pub fn subject(certificate: &Certificate<'_>) -> String {
+    Name::read(DIRECTORY, certificate.subject).to_string()
+}
+
+fn alternative_names<'a>(certificate: &Certificate<'a>) -> Option<Vec<Name<'a>>> {
+    let Some(value) = certificate.extension(SUBJECT_ALT_NAME) else { return Some(Vec::new()) };
+    Some(value.last(SEQUENCE)?.all()?.into_iter().map(|(tag, name)| Name::read(tag, name.0)).collect())
+}
+
+/// The subject and its e-mail addresses. With `has_host`, also a common name that looks like a host's.
+fn subject_names<'a>(certificate: &Certificate<'a>, has_host: bool) -> Option<Vec<Name<'a>>> {
+    let attributes = attributes(certificate.subject)?.concat();
+    let mut names =
+        Vec::from_iter((!attributes.is_empty()).then(|| Name::read(DIRECTORY, certificate.subject)));
+    let is_label = |label: &[u8]| {
+        !label.is_empty() && label.iter().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(byte))
+    };
+    for Attribute { id, value, .. } in attributes {
+        if id == EMAIL_ADDRESS {
+            names.push(Name::read(EMAIL, value));
+        } else if id == COMMON_NAME
+            && has_host
+            && value.contains(&b'.')
+            && value.split(|byte| *byte == b'.').all(is_label)
+        {
+            names.push(Name::read(DNS, value));
+        }
+    }
+    Some(names)
+}
+
+struct Constraints<'a> {
+    authority: &'a Certificate<'a>,
+    permitted: Vec<Name<'a>>,
+    excluded: Vec<Name<'a>>,
+    bytes: usize,
+}
+
+impl<'a> Constraints<'a> {
+    fn read(authority: &'a Certificate<'a>, value: Reader<'a>) -> Option<Self> {
+        let mut halves = value.last(SEQUENCE)?;
+        let mut half = |tag| -> Option<Vec<_>> {
+            let subtrees = halves.content(tag).unwrap_or(Reader(&[])).all()?;
+            subtrees
+                .into_iter()
+                .map(|(tag, subtree)| Name::read_base(subtree).filter(|_| tag == SEQUENCE))
+                .collect()
+        };
+        let (permitted, excluded) = (half(PERMITTED)?, half(EXCLUDED)?);
+        let is_well_formed = halves.0.is_empty() && permitted.len() + excluded.len() > 0;
+        is_well_formed.then_some(Self { authority, permitted, excluded, bytes: value.0.len() })
+    }
+
+    fn check(&self, name: &Name<'_>) -> Result<(), CertificateError> {
+        let covering = |bases: &[Name<'_>], excludes| -> Option<Vec<bool>> {
+            bases
+                .iter()
+                .filter(|base| base.kind == name.kind)
+                .map(|base| base.covers(name, excludes))
+                .collect()
+        };
+        let fault = match covering(&self.permitted, false).zip(covering(&self.excluded, true)) {
+            None => "cannot be compared with",
+            Some((_, excluded)) if excluded.contains(&true) => "is excluded by",
+            Some((permitted, _)) if !permitted.is_empty() && !permitted.contains(&true) => {
+                "is not permitted by"
+            }
+            Some(_) => return Ok(()),
+        };
+        Err(broken_limit(format!(
+            "its certificate, or one of its chain, has a name that its authority may not certify: {name} {fault} the name \
+             constraints of {}",
+            subject(self.authority)
+        )))
+    }
+}
+
+/// A name of a certificate, or the base of a constraint.
+struct Name<'a> {
+    /// The tag, and the OID of an `otherName`. A constraint binds only names of its kind.
+    kind: (u8, &'a [u8]),
+    content: &'a [u8],
+    /// `None`: it is malformed, or no rule says how to compare it.
+    value: Option<Value<'a>>,
+}
+
+enum Value<'a> {
+    /// With the part before the `@` of a mailbox.
+    Host(Option<&'a str>, &'a str),
+    /// In a constraint, the mask follows.
+    Address(&'a [u8]),
+    Directory(Vec<Vec<(&'a [u8], String)>>),
+}
+
+impl<'a> Name<'a> {
+    fn read(tag: u8, content: &'a [u8]) -> Self {
+        let mut other = Reader(content);
+        let id = other.content(OID).filter(|_| tag == OTHER).map_or(&[][..], |id| id.0);
+        if id == UTF8_MAILBOX {
+            let address = other.last(OTHER).and_then(|mut value| value.any());
+            return Self::read(EMAIL, address.map_or(&[], |(_, text)| text.0));
+        }
+        let text = str::from_utf8(content).ok();
+        let value = match tag {
+            DNS => text.filter(|host| is_domain(host)).map(|host| Value::Host(None, host)),
+            EMAIL => text.and_then(mailbox),
+            URI => text.and_then(uri_host).map(|host| Value::Host(None, host)),
+            // In this form, an IPv4 address would slip past an exclusion.
+            IP if content.starts_with(IPV4_IN_IPV6) => None,
+            IP => matches!(content.len(), 4 | 16).then_some(Value::Address(content)),
+            DIRECTORY => directory(content),
+            _ => None,
+        };
+        Self { kind: (tag, id), content, value }
+    }
+
+    fn read_base(mut subtree: Reader<'a>) -> Option<Self> {
+        let (tag, Reader(content)) = subtree.any()?;
+        let mut base = Self::read(tag, content);
+        match tag {
+            EMAIL if content.contains(&b'@') => base.value = Some(base.value?),
+            DNS | EMAIL | URI => {
+                let domain = str::from_utf8(content)
+                    .ok()
+                    .filter(|text| *text != "." && is_domain(text.strip_prefix('.').unwrap_or(text)))?;
+                base.value = Some(Value::Host(None, domain));
+            }
+            IP if matches!(content.len(), 8 | 32) => base.value = Some(Value::Address(content)),
+            IP => return None,
+            _ => {}
+        }
+        // The minimum depth must be 0, and there must be no maximum.
+        base.value = base.value.filter(|_| matches!(subtree.0, [] | [0x80, 1, 0]));
+        Some(base)
+    }
+
+    /// Where verifiers disagree about the extent of a base, it permits the least and excludes the most.
+    fn covers(&self, name: &Name<'_>, excludes: bool) -> Option<bool> {
+        let tag = self.kind.0;
+        Some(match (self.value.as_ref()?, name.value.as_ref()?) {
+            (Value::Host(None, ""), _) => tag == DNS || excludes,
+            (Value::Host(None, base), Value::Host(_, host)) => {
+                let (start, end) = host.split_at(host.len().saturating_sub(base.len()));
+                let has_subdomains = tag == DNS || excludes;
+                let is_at_label =
+                    start.is_empty() || base.starts_with('.') || has_subdomains && start.ends_with('.');
+                // A wildcard stands for the excluded host too.
+                let wildcard = host.strip_prefix("*.").filter(|_| excludes);
+                is_at_label && end.eq_ignore_ascii_case(base)
+                    || wildcard.is_some_and(|own| {
+                        base.split_once('.').is_some_and(|(_, parent)| parent.eq_ignore_ascii_case(own))
+                    })
+            }
+            (Value::Host(owner, base), Value::Host(user, host)) => {
+                owner == user && base.eq_ignore_ascii_case(host)
+            }
+            (Value::Address(base), Value::Address(address)) => {
+                let (network, mask) = base.split_at(base.len() / 2);
+                address.len() == mask.len()
+                    && (0..mask.len()).all(|at| (address[at] ^ network[at]) & mask[at] == 0)
+            }
+            (Value::Directory(base), Value::Directory(name)) => name.starts_with(base),
+            _ => return None,
+        })
+    }
+}
+
+impl fmt::Display for Name<'_> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let text = match self.kind.0 {
+            DNS | EMAIL | URI => Some(String::from_utf8_lossy(self.content).into_owned()),
+            IP => {
+                let short = <[u8; 4]>::try_from(self.content).map(IpAddr::from);
+                short
+                    .or(<[u8; 16]>::try_from(self.content).map(IpAddr::from))
+                    .ok()
+                    .map(|address| address.to_string())
+            }
+            DIRECTORY => attributes(self.content)
+                .map(|all| all.iter().flatten().map(Attribute::text).collect::<Vec<_>>().join(", ")),
+            _ => None,
+        };
+        match text {
+            Some(text) => {
+                write!(formatter, "{:?}", text.chars().take(SHOWN_CHARACTERS_MAX).collect::<String>())
+            }
+            None => formatter.write_str("a name of an unknown form"),
+        }
+    }
+}
+
+/// With a dot at its end, a name would slip past an exclusion.
+fn is_domain(text: &str) -> bool {
+    text.is_empty() || text.bytes().all(|byte| byte.is_ascii_graphic()) && !text.split('.').any(str::is_empty)
+}
+
+/// With quotes or escapes, one mailbox would have many spellings.
+fn mailbox(text: &str) -> Option<Value<'_>> {
+    let (user, host) = text.split_once('@')?;
+    let is_plain = !user.is_empty() && !user.contains(['"', '\\', ' ', '\0']) && !host.contains('@');
+    (is_plain && is_domain(host)).then_some(Value::Host(Some(user), host))
+}
+
+/// `None`: it names no host, or does so by an address or in a way that parsers read differently.
+fn uri_host(uri: &str) -> Option<&str> {
+    let (scheme, rest) = uri.split_once("://")?;
+    let authority = rest.split(['/', '?', '#']).next()?;
+    let place = authority.rsplit('@').next()?;
+    let (host, port) = place.split_once(':').unwrap_or((place, ""));
+    let is_plain = !scheme.contains([':', '/', '?', '#'])
+        && !authority.contains('\\')
+        && !host.contains(['%', '['])
+        && port.bytes().all(|byte| byte.is_ascii_digit());
+    (is_plain && !host.is_empty() && is_domain(host) && host.parse::<IpAddr>().is_err()).then_some(host)
+}
+
+/// Neither the type of a string counts, nor spare spaces, nor the case of ASCII letters, nor the order within a set.
+fn directory(der: &[u8]) -> Option<Value<'_>> {
+    let fold =
+        |text: String| text.split_ascii_whitespace().collect::<Vec<_>>().join(" ").to_ascii_lowercase();
+    let sets = attributes(der)?.into_iter().map(|set| {
+        let mut set: Vec<_> = set.iter().map(|one| (one.id, fold(one.text()))).collect();
+        set.sort();
+        set
+    });
+    Some(Value::Directory(sets.collect()))
+}
+
+#[derive(Clone)]
+struct Attribute<'a> {
+    id: &'a [u8],
+    tag: u8,
+    value: &'a [u8],
+}
+
+/// The sets of a distinguished name. An empty one is left out, or it would hide the rest from an exclusion.
+fn attributes<'a>(der: &'a [u8]) -> Option<Vec<Vec<Attribute<'a>>>> {
+    let attribute = |(_, mut parts): (u8, Reader<'a>)| {
+        let (Reader(id), (tag, Reader(value))) = (parts.content(OID)?, parts.any()?);
+        Some(Attribute { id, tag, value })
+    };
+    let sets = Reader(der).last(SEQUENCE)?.all()?.into_iter().filter(|(_, set)| !set.0.is_empty());
+    sets.map(|(_, set)| set.all()?.into_iter().map(attribute).collect()).collect()
+}
+
+impl Attribute<'_> {
+    fn text(&self) -> String {
+        const UTF8_STRING: u8 = 0x0c;
+        const UNIVERSAL_STRING: u8 = 0x1c;
+        const BMP_STRING: u8 = 0x1e;
+        let width = match self.tag {
+            UTF8_STRING => return String::from_utf8_lossy(self.value).into_owned(),
+            UNIVERSAL_STRING => 4,
+            BMP_STRING => 2,
+            _ => 1,
+        };
+        let codes = self
+            .value
+            .chunks(width)
+            .map(|bytes| bytes.iter().fold(0, |code, byte| code << 8 | u32::from(*byte)));
+        codes.map(|code| char::from_u32(code).unwrap_or(char::REPLACEMENT_CHARACTER)).collect()
+    }
+}
