@@ -1,0 +1,86 @@
+//! Path validation: chosen chains with their errors, and random ones beside OpenSSL and OpenBao.
+
+mod draft;
+mod generator;
+mod judges;
+mod rules;
+#[allow(dead_code, reason = "this program has tests of only one suite")]
+#[path = "../../../../node/tests/common/suite.rs"]
+mod suite;
+
+use std::collections::BTreeMap;
+
+use draft::{Chain, Draft};
+use judges::{OpenBao, openssl};
+
+/// `CHAINS_SEED` is the seed of the first chain, and `CHAINS_COUNT` their number.
+#[test]
+fn what_openssl_and_openbao_agree_on_holds_here() {
+    if suite::Suite::Basic.is_skipped() {
+        return;
+    }
+    let setting = |name, default: u64| std::env::var(name).map_or(default, |text| text.parse().unwrap());
+    let (first, count) = (setting("CHAINS_SEED", 0), setting("CHAINS_COUNT", 300));
+    let (bao, mut tally) = (OpenBao::start(), BTreeMap::<_, u64>::new());
+    for seed in first..first + count {
+        let (chain, drafts) = generator::chain(seed);
+        let verdicts = [chain.verify(), openssl(&chain), bao.verify(&chain)];
+        let outcome = match &verdicts {
+            [Ok(()), Ok(()), Ok(())] => "all accept",
+            [Err(_), Err(_), Err(_)] => "all refuse",
+            [Err(why), Ok(()), Ok(())] if is_documented(why, &drafts) => "refused only here, as documented",
+            [Err(_), Ok(()), Ok(())] if they_need_different_paths(&chain, &bao) => {
+                "refused, and they agree on no path"
+            }
+            [Err(_), Ok(()), Ok(())] => "WRONG: refused",
+            [Ok(()), Err(_), Err(_)] if is_accepted_without_one(&chain, &bao) => {
+                "accepted by another only without a spare certificate"
+            }
+            [Ok(()), Err(_), Err(_)] => "WRONG: accepted",
+            [Ok(()), Ok(()), Err(_)] => "accepted as by OpenSSL",
+            [Ok(()), Err(_), Ok(())] => "accepted as by OpenBao",
+            [Err(_), Err(_), Ok(())] => "refused as by OpenSSL",
+            [Err(_), Ok(()), Err(_)] => "refused as by OpenBao",
+        };
+        if verdicts[1..].iter().all(|other| other.is_ok() != verdicts[0].is_ok()) {
+            println!(
+                "{outcome}: seed {seed}, {:?}\n  {drafts:?}\n  here, OpenSSL, OpenBao: {verdicts:?}",
+                chain.usage
+            );
+        }
+        *tally.entry(outcome).or_default() += 1;
+    }
+    println!("{tally:#?}");
+    assert!(!tally.keys().any(|outcome| outcome.starts_with("WRONG")));
+    // A judge that always says the same would hide half of the faults.
+    assert!(count < 100 || tally["all accept"].min(tally["all refuse"]) > count / 8);
+}
+
+/// `node/docs/reference/tls.md` has the reasons.
+fn is_documented(why: &str, drafts: &[Draft]) -> bool {
+    let mut words = drafts.iter().flat_map(|draft| &draft.lines).flat_map(|line| line.split([' ', ',']));
+    why.contains("critical requireExplicitPolicy")
+        || why.contains(r#"\"@shop.example" cannot be compared"#)
+        || why.contains('@') && why.contains("is excluded") && words.any(|word| word == "-mail:")
+}
+
+/// OpenSSL judges only the first path that it finds, and OpenBao stops at a malformed certificate that no path needs.
+fn is_accepted_without_one(chain: &Chain, bao: &OpenBao) -> bool {
+    without_one(chain)
+        .any(|rest| rest.verify().is_ok() && openssl(&rest).or_else(|_| bao.verify(&rest)).is_ok())
+}
+
+fn they_need_different_paths(chain: &Chain, bao: &OpenBao) -> bool {
+    let verdicts: Vec<_> =
+        without_one(chain).map(|rest| (openssl(&rest).is_ok(), bao.verify(&rest).is_ok())).collect();
+    verdicts.contains(&(true, false)) && verdicts.contains(&(false, true))
+}
+
+fn without_one(chain: &Chain) -> impl Iterator<Item = Chain> {
+    chain.shown[1..].iter().chain(&chain.trusted).map(|spare| {
+        let mut rest = chain.clone();
+        rest.shown.retain(|one| one != spare);
+        rest.trusted.retain(|one| one != spare);
+        rest
+    })
+}
