@@ -176,7 +176,7 @@ fn what_others_have_signed_is_not_taken() {
     let forger = CertifiedIssuer::signed_by(params, key, &root.0).unwrap();
     let forged = client("root-admin").signed_by(&KeyPair::generate().unwrap(), &forger).unwrap();
     let shown = [Bytes::copy_from_slice(forged.der()), Bytes::copy_from_slice(forger.der())];
-    assert_eq!(world.show(&shown), refused(UNTRUSTED));
+    assert!(world.show(&shown).unwrap_err().contains("is not an authority"));
 }
 
 #[test]
@@ -192,7 +192,7 @@ fn a_certificate_must_hold_now_and_be_for_clients() {
     }
     let mut server = client("alice");
     server.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-    assert_eq!(world.show(&[root.issue(&server)]), refused(UNTRUSTED));
+    assert!(world.show(&[root.issue(&server)]).unwrap_err().contains("extended key usage"));
     let mut plain = client("alice");
     plain.extended_key_usages = Vec::new();
     assert_eq!(world.show(&[root.issue(&plain)]), Ok("web".to_owned()));
@@ -200,7 +200,7 @@ fn a_certificate_must_hold_now_and_be_for_clients() {
     expired.not_after = date_time_ymd(2020, 1, 1);
     let expired = Authority(CertifiedIssuer::self_signed(expired, KeyPair::generate().unwrap()).unwrap());
     world.role("web", json!({ "certificate": expired.pem() }));
-    assert_eq!(world.show(&[expired.issue(&client("alice"))]), refused(UNTRUSTED));
+    assert!(world.show(&[expired.issue(&client("alice"))]).unwrap_err().contains("expired at"));
 }
 
 /// CVE-2024-2048 and CVE-2025-6037: another certificate was accepted in place of the configured

@@ -41,6 +41,8 @@ struct RoleSearch<'t, 'c> {
     guard: Txn,
     /// A certificate was passed over because the cluster has revoked it.
     has_met_revoked: bool,
+    /// Why the first chain that does lead to a role's authority is invalid.
+    fault: Option<String>,
 }
 
 /// A role that accepts the client's certificate.
@@ -117,6 +119,7 @@ pub fn role(
         issuers: BTreeMap::new(),
         guard: Txn::default(),
         has_met_revoked: false,
+        fault: None,
     };
     let (mut is_known, mut untold) = (false, None);
     for name in names {
@@ -155,7 +158,9 @@ pub fn role(
         Some(why) => Error::invalid(format!("{UNSUITABLE}; {UNTOLD}: {why}")),
         None if is_known => Error::invalid(UNSUITABLE),
         None if trial.has_met_revoked => status::revoked(),
-        None => untrusted(),
+        None => trial.fault.map_or_else(untrusted, |why| {
+            Error::invalid(format!("failed to verify client's certificate: {why}"))
+        }),
     })
 }
 
@@ -200,11 +205,11 @@ impl RoleSearch<'_, '_> {
             }
         }
         let authorities = self.unrevoked(authorities)?;
-        if let Some(issuer) = shown.issuer(&authorities, &others) {
+        if let Some(issuer) = shown.issuer(&authorities, &others, &mut self.fault) {
             return Ok(Some(issuer));
         }
         let successors = status::successors(self.ctx, &authorities)?;
-        Ok(shown.issuer(&self.unrevoked(successors)?, &others))
+        Ok(shown.issuer(&self.unrevoked(successors)?, &others, &mut self.fault))
     }
 
     fn unrevoked(&mut self, authorities: Vec<Certificate>) -> Result<Vec<Certificate>, Error> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use conclave_access::token::matches_glob;
 use conclave_kernel::Error;
-use conclave_tls::{Usage, find_issuer};
+use conclave_tls::{Usage, explain_to_holder, find_issuer};
 use rustls_pki_types::{CertificateDer, UnixTime};
 use subtle::ConstantTimeEq as _;
 
@@ -49,15 +49,22 @@ impl PeerChain {
     }
 
     /// The issuer of the client's certificate, if there is a valid chain from it to one of
-    /// `authorities` through `others`.
-    pub fn issuer(&self, authorities: &[Certificate], others: &[&Certificate]) -> Option<Certificate> {
+    /// `authorities` through `others`. If a genuine chain is invalid, an empty `fault` gets the reason.
+    pub fn issuer(
+        &self,
+        authorities: &[Certificate],
+        others: &[&Certificate],
+        fault: &mut Option<String>,
+    ) -> Option<Certificate> {
         fn der(certificate: &Certificate) -> CertificateDer<'_> {
             CertificateDer::from(certificate.der.as_slice())
         }
         let trusted: Vec<_> = authorities.iter().filter(|one| one.is_ca).map(der).collect();
         let intermediates: Vec<_> = others.iter().copied().map(der).collect();
         let now = UnixTime::since_unix_epoch(Duration::from_millis(self.now_ms));
-        let issuer = find_issuer(&self.leaf.der, &intermediates, &trusted, Usage::Client, now).ok()?;
+        let issuer = find_issuer(&self.leaf.der, &intermediates, &trusted, Usage::Client, now);
+        let issuer =
+            issuer.inspect_err(|error| *fault = fault.take().or_else(|| explain_to_holder(error))).ok()?;
         authorities.iter().chain(others.iter().copied()).find(|one| one.der == issuer).cloned()
     }
 
