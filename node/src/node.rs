@@ -369,7 +369,9 @@ impl Node {
         self.replace_kept_data(bootstrap).await?;
         self.adopt(identity)?;
         hit(Point::JoinAdopted);
-        self.must_join_anew.store(false, Ordering::Relaxed);
+        if self.must_join_anew.swap(false, Ordering::Relaxed) {
+            tracing::info!("this node was readmitted, as an empty learner");
+        }
         Loss::settle(&self.config.data_dir)?;
         let cluster = self.start_cluster(bootstrap).await?;
         self.rejoining.store(None);

@@ -185,6 +185,15 @@ impl Incarnations {
 
     /// Notes and refuses a caller that has an earlier key of `node_id`.
     pub(super) fn refuse_replaced_key(&self, node_id: u64, start_id: u64, address: IpAddr) -> Status {
+        // Beside its original it must not join anew: it would take that one's place at the next restart.
+        if let Some(known) = self
+            .admitted
+            .lock()
+            .get(&node_id)
+            .filter(|known| known.start_id != start_id && known.connection.strong_count() > 0)
+        {
+            return contested(self.overlaps(node_id, start_id, address, known.calls));
+        }
         let mut rivals = self.rivals.lock();
         if !rivals.iter().any(|rival| rival.start_id == start_id && rival.overlaps >= OVERLAPS) {
             tracing::warn!(node_id, %address, "refused a member's key that was replaced");
@@ -224,13 +233,9 @@ impl Incarnations {
         match admitted.get(&node_id) {
             Some(known) if known.start_id == new.start_id => return Ok(()),
             Some(known) if known.connection.strong_count() > 0 => {
-                let both_run =
-                    origin.is_some_and(|origin| self.overlaps(node_id, new, origin.address, known.calls));
-                return Err(if both_run {
-                    refusal(DUPLICATE, CONTESTED)
-                } else {
-                    Status::unavailable(CONTESTED)
-                });
+                let both_run = origin
+                    .is_some_and(|origin| self.overlaps(node_id, new.start_id, origin.address, known.calls));
+                return Err(contested(both_run));
             }
             _ => {}
         }
@@ -249,12 +254,12 @@ impl Incarnations {
         Ok(())
     }
 
-    /// Notes a call of `new`, when the admitted incarnation has made `calls`. Returns whether it is certain that both run.
-    fn overlaps(&self, node_id: u64, new: Incarnation, address: IpAddr, calls: u64) -> bool {
+    /// Notes a call of a new incarnation, when the admitted incarnation has made `calls`. Returns whether it is certain that both run.
+    fn overlaps(&self, node_id: u64, start_id: u64, address: IpAddr, calls: u64) -> bool {
         let mut rivals = self.rivals.lock();
         let counted = (Instant::now(), calls);
-        let Some(rival) = rivals.iter_mut().find(|rival| rival.start_id == new.start_id) else {
-            rivals.insert(0, Rival { node_id, start_id: new.start_id, address, overlaps: 0, counted });
+        let Some(rival) = rivals.iter_mut().find(|rival| rival.start_id == start_id) else {
+            rivals.insert(0, Rival { node_id, start_id, address, overlaps: 0, counted });
             rivals.truncate(RIVALS_MAX);
             return false;
         };
@@ -327,6 +332,10 @@ pub(super) fn proven_start(call: &HeaderMap) -> Option<u64> {
 /// Makes the caller stop using its key, and join again.
 pub fn replaced_key() -> Status {
     refusal(REPLACED_KEY, "the key of this node was replaced")
+}
+
+fn contested(both_run: bool) -> Status {
+    if both_run { refusal(DUPLICATE, CONTESTED) } else { Status::unavailable(CONTESTED) }
 }
 
 fn refusal(kind: &'static str, reason: &str) -> Status {

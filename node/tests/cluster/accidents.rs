@@ -4,10 +4,13 @@ mod clients;
 mod clocks;
 mod copies;
 mod files;
+mod node_keys;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use conclave_node::identity::{KeyOrigin, KeyPin};
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::doctor::Shell;
@@ -23,6 +26,38 @@ fn sh(folder: &Path, line: &str) {
 /// Replaces `to`.
 fn copy(from: &Path, to: &Path) {
     sh(Path::new("/"), &format!("rm -rf '{1}'; cp -a '{0}' '{1}'", from.display(), to.display()));
+}
+
+/// Copies the directory of a running node, as a snapshot of its disk would.
+fn snapshot(cluster: &Cluster, node: usize, name: &str) -> PathBuf {
+    let path = cluster.dir.path().join(name);
+    cluster.signal(node, Signal::STOP);
+    copy(&cluster.nodes[node].data_dir, &path);
+    cluster.signal(node, Signal::CONT);
+    path
+}
+
+/// The key by which `node` knows `member`, once that is the one on the member's disk.
+async fn pinned_key(cluster: &Cluster, node: usize, member: usize) -> KeyOrigin {
+    let mut origin = KeyOrigin::default();
+    eventually("the key is pinned", async || {
+        let saved =
+            std::fs::read_to_string(cluster.nodes[member].data_dir.join("tls/node.pem")).unwrap_or_default();
+        origin = KeyPin::of_pem(&saved).map(|key| key.origin).unwrap_or_default();
+        std::fs::read_to_string(cluster.nodes[node].data_dir.join("peers.json"))
+            .unwrap()
+            .contains(&origin.to_string())
+    })
+    .await;
+    origin
+}
+
+/// A cluster whose nodes have replaced the keys with which they joined.
+async fn settled(cluster: Cluster) -> Cluster {
+    for node in 0..cluster.nodes.len() {
+        pinned_key(&cluster, 0, node).await;
+    }
+    cluster
 }
 
 fn shell(cluster: &Cluster, node: usize) -> Shell {

@@ -91,6 +91,11 @@ async fn heals(cluster: Cluster, victim: usize, former: u64, what: &str) -> Clus
         async move { write_until(cluster, &load, others, stop).await }
     });
     eventually(&format!("{what}: the node has another id"), async || {
+        // A copy from before the node's last start has a key that was replaced.
+        let health = shared.try_call(victim, "GET", "sys/health", Value::Null, &[]).await;
+        if what.ends_with(" copy") && health.is_ok_and(|health| health.text.contains("for key shares")) {
+            crate::accidents::unseal(&shared, victim).await;
+        }
         raft_id(&shared, others[0], &name).await.is_some_and(|id| id != former)
     })
     .await;

@@ -143,7 +143,7 @@ async fn keys_rotate_online_and_old_secrets_stay_readable_everywhere() {
 }
 
 /// Adds or removes the static key in this node's settings, authorised by a quorum of shares.
-async fn change_static_key(cluster: &Cluster, node: usize, action: &str) -> Value {
+pub async fn change_static_key(cluster: &Cluster, node: usize, action: &str) -> Value {
     let mut nonce = Value::Null;
     eventually("the node knows its key file", async || {
         let begun = cluster.call(node, "PUT", "sys/static-seal/init", json!({ "action": action })).await;

@@ -86,6 +86,12 @@ impl Cluster {
         from.is_some_and(|from| self.log_since(node, from).contains(TAKEN_BACK))
     }
 
+    /// An older copy has a key that was replaced.
+    pub fn asks_for_shares(&self, node: usize) -> bool {
+        let from = self.conditions[node].lock().excused_from;
+        from.is_some_and(|from| self.log_since(node, from).contains("for key shares, to join"))
+    }
+
     pub fn note_replaced(&self, node: usize) {
         self.conditions[node].lock().spoiled = Some(Spoiled::Replaced);
     }

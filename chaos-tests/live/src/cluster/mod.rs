@@ -363,6 +363,9 @@ impl Cluster {
                     return false;
                 }
                 if !health.serves() && waited < REJOINS {
+                    if self.asks_for_shares(node) {
+                        drop(self.unseal(node).await);
+                    }
                     return false;
                 }
                 self.replace(node).await

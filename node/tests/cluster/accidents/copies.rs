@@ -1,20 +1,7 @@
 //! Copies of data directories are started beside their originals, or in their place.
 
-use std::path::PathBuf;
-
-use rustix::process::Signal;
-
 use super::*;
 use crate::harness::LONG_TIMEOUTS;
-
-/// Copies the directory of a running node, as a snapshot of its disk would.
-fn snapshot(cluster: &Cluster, node: usize, name: &str) -> PathBuf {
-    let path = cluster.dir.path().join(name);
-    cluster.signal(node, Signal::STOP);
-    copy(&cluster.nodes[node].data_dir, &path);
-    cluster.signal(node, Signal::CONT);
-    path
-}
 
 #[tokio::test]
 async fn copies_of_all_nodes_change_nothing_and_are_named() {
@@ -68,7 +55,7 @@ async fn copies_of_all_nodes_change_nothing_and_are_named() {
 
 /// Node 2 is stopped, and has missed that `x` became `new`. Then the others die, and node 1 gets an older copy of its directory.
 async fn with_write_only_at_node_0(restarts_after_the_copy: bool) -> Cluster {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = settled(Cluster::start(3)).await;
     cluster.put(0, "x", "old").await.expect(200);
     assert_eq!(cluster.get(2, "x").await.as_deref(), Some("old"));
     if !restarts_after_the_copy {

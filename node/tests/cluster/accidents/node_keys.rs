@@ -1,0 +1,199 @@
+//! What a copy of a data directory is worth at the cluster port: by default, in strict mode, and after the CA was replaced.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use conclave_node::identity::{IdentityStore, LiveTls};
+use conclave_node::raft::dial::Dialer;
+use conclave_node::raft::progress::LocalProgress;
+use conclave_node::raft::{Fence, PeerBook, Peers, Roster};
+use tokio::runtime::Handle;
+use tokio::time::Instant;
+
+use super::*;
+use crate::harness::LONG_TIMEOUTS;
+use crate::load::{check_all_there, write_until};
+
+/// Asks node 0 for the root key, with nothing but the files in a copy.
+struct CopiedNode(Peers);
+
+impl CopiedNode {
+    fn of(data_dir: &Path) -> Self {
+        let tls = LiveTls::new(IdentityStore::peek(data_dir).unwrap().unwrap()).unwrap();
+        let roster = Roster::new();
+        roster.incarnations.begin(LocalProgress::default());
+        roster.hint(1, &PeerBook::members_at(data_dir).unwrap()[&1]);
+        let fence = Fence::open(data_dir, tls.peer().unwrap().node_id).unwrap();
+        let dialer = Dialer::new(tls, Default::default(), roster, Handle::current(), Handle::current());
+        Self(Peers::new(dialer, Arc::new(fence)))
+    }
+
+    async fn ask(&self) -> Result<(), String> {
+        self.0
+            .unseal(1, Instant::now() + Duration::from_secs(5))
+            .await
+            .map(drop)
+            .map_err(|error| error.to_string())
+    }
+
+    /// Fails if it ever gets the key.
+    async fn is_refused_for(&self, reason: &str) {
+        eventually(reason, async || self.ask().await.unwrap_err().contains(reason)).await;
+    }
+}
+
+async fn restart_with_new_key(cluster: &mut Cluster, node: usize, flags: &[&str]) {
+    let witness = usize::from(node == 0);
+    let before = pinned_key(cluster, witness, node).await;
+    cluster.stop(node).await;
+    cluster.restart_with(node, flags);
+    eventually("the key is replaced", async || pinned_key(cluster, witness, node).await != before).await;
+}
+
+#[tokio::test]
+async fn a_copy_gets_nothing_beside_its_original_nor_after_that_has_replaced_its_key() {
+    let mut cluster = settled(Cluster::start_with(3, LONG_TIMEOUTS)).await;
+    let root = shell(&cluster, 0);
+    root.run("conclave audit enable file file_path=audit.log", 0);
+    let older = snapshot(&cluster, 2, "older");
+    let connected = CopiedNode::of(&older);
+    connected.is_refused_for("still connected").await;
+
+    // The limit of the default: the current key of a node that is down.
+    cluster.stop(2).await;
+    eventually("the current key is a member's", async || connected.ask().await.is_ok()).await;
+    assert!(
+        root.run("conclave audit query 'sys/cluster/unseal/*' || true", 0).contains("sys/cluster/unseal/n3")
+    );
+
+    cluster.restart(2);
+    cluster.wait_for_health(2, SERVING).await;
+    restart_with_new_key(&mut cluster, 2, &[]).await;
+    cluster.stop(2).await;
+    connected.is_refused_for("was replaced").await;
+    CopiedNode::of(&older).is_refused_for("was replaced").await;
+    eventually("an alert", async || root.run("conclave alerts list", 0).contains("node-key")).await;
+
+    copy(&older, &cluster.nodes[2].data_dir);
+    cluster.restart(2);
+    wait_for_reason(&cluster, 2, "for key shares").await;
+    assert_eq!(folders_aside(&cluster, 2), [""; 0]);
+    unseal(&cluster, 2).await;
+    cluster.wait_for_voters(0, 3).await;
+    CopiedNode::of(&older).is_refused_for("not a member").await;
+}
+
+#[tokio::test]
+async fn an_older_copy_with_the_seal_joins_by_itself_unless_its_original_runs() {
+    let folder = tempfile::tempdir().unwrap();
+    let key_file = folder.path().join("seal.key");
+    std::fs::write(&key_file, [7; 32]).unwrap();
+    let flags = ["--seal-key-file", key_file.to_str().unwrap()];
+    let mut cluster = settled(Cluster::start(3)).await;
+    let older = snapshot(&cluster, 2, "older");
+    for node in 0..3 {
+        restart_with_new_key(&mut cluster, node, &flags).await;
+    }
+    crate::seal::change_static_key(&cluster, 0, "add").await;
+
+    let beside = cluster.add_node("beside");
+    cluster.nodes[beside].id = cluster.nodes[2].id.clone();
+    cluster.nodes[beside].data_dir = folder.path().join("beside");
+    copy(&older, &cluster.nodes[beside].data_dir);
+    cluster.restart_with(beside, &flags);
+    wait_for_reason(&cluster, beside, "a copy of a member that is running").await;
+
+    let acknowledged = Acknowledged::write(&cluster, "later").await;
+    cluster.stop(2).await;
+    copy(&older, &cluster.nodes[2].data_dir);
+    cluster.restart_with(2, &flags);
+    cluster.wait_for_health(2, SERVING).await;
+    acknowledged.check(&cluster, 2).await;
+
+    assert!(
+        !shell(&cluster, 0).run("conclave write sys/cluster/strict enabled=true", 0).contains("key shares")
+    );
+    restart_with_new_key(&mut cluster, 2, &flags).await;
+}
+
+#[tokio::test]
+async fn a_node_that_was_off_accepts_the_newer_keys_of_the_others() {
+    let mut cluster = settled(Cluster::start(3)).await;
+    cluster.stop(2).await;
+    for node in [0, 1, 0] {
+        restart_with_new_key(&mut cluster, node, &[]).await;
+    }
+    let acknowledged = Acknowledged::write(&cluster, "meanwhile").await;
+    cluster.restart(2);
+    cluster.wait_for_health(2, SERVING).await;
+    acknowledged.check(&cluster, 2).await;
+    assert_eq!(folders_aside(&cluster, 2), [""; 0]);
+}
+
+#[tokio::test]
+async fn in_strict_mode_no_disk_has_a_key_for_the_cluster_port() {
+    let mut cluster = settled(Cluster::start(3)).await;
+    let acknowledged = Acknowledged::write(&cluster, "kept").await;
+    let before = snapshot(&cluster, 2, "before");
+    let root = shell(&cluster, 0);
+    assert!(root.run("conclave write sys/cluster/strict enabled=true", 0).contains("needs key shares"));
+    assert!(root.run("conclave doctor", 2).contains("Strict mode is on"));
+    cluster.kill(2).await;
+    CopiedNode::of(&before).is_refused_for("was replaced").await;
+    CopiedNode::of(&cluster.nodes[2].data_dir).is_refused_for("no key for its peers").await;
+
+    cluster.kill(1).await;
+    cluster.kill(0).await;
+    for node in 0..3 {
+        cluster.restart(node);
+        wait_for_reason(&cluster, node, "in strict mode").await;
+    }
+    tokio::join!(unseal(&cluster, 0), unseal(&cluster, 1));
+    acknowledged.check(&cluster, 1).await;
+    assert_eq!(cluster.health(2).await, Some(503));
+
+    cluster.kill(2).await;
+    sh(&cluster.nodes[2].data_dir, "rm -r log state");
+    cluster.restart(2);
+    unseal(&cluster, 2).await;
+    acknowledged.check(&cluster, 2).await;
+    root.run("conclave write sys/cluster/strict enabled=false", 0);
+    restart_with_new_key(&mut cluster, 2, &[]).await;
+}
+
+#[tokio::test]
+async fn the_ca_is_replaced_while_clients_of_the_old_one_write() {
+    let mut cluster = settled(Cluster::start_with(3, LONG_TIMEOUTS)).await;
+    let root = shell(&cluster, 0);
+    cluster.stop(2).await;
+    assert!(root.run("conclave operator rotate-root -replace-ca", 2).contains("nothing was changed"));
+    cluster.restart(2);
+    cluster.wait_for_health(2, SERVING).await;
+    let before = snapshot(&cluster, 1, "before");
+    let with_old_ca = format!("VAULT_CACERT={}/tls/ca.pem conclave token lookup", before.display());
+
+    let shared = Arc::new(cluster);
+    let stop = Arc::new(AtomicBool::new(false));
+    let replace = async {
+        let replaced = shared.call(1, "POST", "sys/rotate/root", json!({ "replace_ca": true })).await;
+        stop.store(true, Ordering::Relaxed);
+        replaced.expect(200).json()
+    };
+    let (report, replaced) =
+        tokio::join!(write_until(Arc::clone(&shared), "load", vec![0, 1, 2], Arc::clone(&stop)), replace);
+    assert_eq!(report.failed, [""; 0]);
+    assert_eq!(replaced["data"]["ca"]["stage"], "overlap", "{replaced}");
+    let mut cluster = Arc::into_inner(shared).unwrap();
+    CopiedNode::of(&before).is_refused_for("invalid peer certificate").await;
+    root.run(&with_old_ca, 0);
+    restart_with_new_key(&mut cluster, 2, &[]).await;
+    check_all_there(&cluster, 2, &report).await;
+    cluster.grow("n4").await;
+
+    let finding = root.finding("cluster-ca").await;
+    root.run(&format!("{} > $HOME/new.pem", finding["commands"][0].as_str().unwrap()), 0);
+    root.run(finding["commands"][1].as_str().unwrap(), 0);
+    root.run("VAULT_CACERT=$HOME/new.pem conclave token lookup", 0);
+    root.run(&format!("! {with_old_ca}"), 0);
+}
