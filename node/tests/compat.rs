@@ -27,6 +27,16 @@ fn the_sdks_of_google_and_azure_keep_secrets_at_a_follower_and_share_them_with_a
 }
 
 #[test]
+fn random_people_get_only_the_access_that_a_model_gives_them() {
+    Basic.run(&["access_model_run.py"]);
+}
+
+#[test]
+fn grants_end_with_their_makers_and_stay_withdrawn() {
+    Basic.run(&["team_grants.py"]);
+}
+
+#[test]
 fn a_team_works_with_projects_invitations_and_approvals() {
     Basic.run(&["team_projects.py", "team_requests.py", "team_changes.py", "team_people.py"]);
 }

@@ -129,6 +129,8 @@ pub struct Credentials<'a> {
     pub engines: Engines,
     pub methods: LoginMethods,
     pub mounts: &'a MountTable,
+    /// Access that was given to others. It has no secret, and is found and ended as credentials are.
+    pub grants: &'static [CredentialType],
 }
 
 type VisitType<'v> = &'v mut dyn FnMut(&'static CredentialType, &Mount) -> Result<(), Error>;
@@ -159,7 +161,7 @@ impl Credentials<'_> {
         for mount in mounts {
             self.types_of(mount).iter().try_for_each(|kind| visit(kind, mount))?;
         }
-        own_types().try_for_each(|kind| visit(kind, self.mounts.token_mount()))
+        own_types().chain(self.grants).try_for_each(|kind| visit(kind, self.mounts.token_mount()))
     }
 
     /// Those that a text stands for: an ID, or the secret itself.

@@ -12,6 +12,7 @@ pub mod dispatch;
 pub mod doctor;
 pub mod due;
 pub mod event;
+pub mod gate;
 pub mod hold;
 pub mod import;
 pub mod invitation;

@@ -21,7 +21,7 @@ pub const COMMON: &[&[RecordType]] = &[
     OWN,
 ];
 
-const OWN: &[RecordType] = &[
+pub const OWN: &[RecordType] = &[
     RecordType::new(Kind::Policy, "policies", Configuration(&POLICY, Merge::Backup))
         .with_references(principals::policy_references),
     RecordType::new(Kind::PolicyEpoch, "epochs of policies", Derived(Merge::Backup)),

@@ -3,6 +3,7 @@
 
 pub(super) mod access_review;
 mod advice;
+mod gate;
 mod logins;
 mod objects;
 mod probes;
@@ -16,7 +17,7 @@ mod trace;
 mod warnings;
 mod watching;
 
-use std::cell::{OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
@@ -32,6 +33,7 @@ use conclave_kernel::{Context, Error, MountTable, Operation, PlanOutcome, Reply,
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
 
+pub(super) use self::gate::gate;
 pub(super) use self::system::Permitted;
 pub use self::watching::{may_see, notification, watched_path};
 use super::access::{Target, permit};
@@ -111,6 +113,7 @@ pub async fn decide(
                     call,
                     loaded_mounts: &loaded_mounts,
                     caller: OnceCell::new(),
+                    has_passed_gate: Cell::new(false),
                 };
                 let decided = cluster.plan_on(view, now_ms, &unsealed.barrier, |ctx| decision.make(ctx));
                 if let Some(found) = view.excess() {
@@ -314,6 +317,7 @@ pub(super) struct Decision<'a> {
     loaded_mounts: &'a LoadedMounts,
     /// Made when it is first needed.
     caller: OnceCell<Caller>,
+    has_passed_gate: Cell<bool>,
 }
 
 impl Decision<'_> {
@@ -527,6 +531,7 @@ impl Decision<'_> {
         };
         self.refuse_ignored_fields(table, body, &outcome)?;
         self.track_objects(ctx, caller, table, &mut outcome)?;
+        self.track_grants(ctx, caller, table, &mut outcome)?;
         self.warn_of_lock_out(ctx, caller, table, &mut outcome)?;
         self.follow_names(ctx, caller, table, &mut outcome)?;
         self.warn_of_broken_references(ctx, caller, table, &mut outcome)?;

@@ -168,7 +168,7 @@ def a_restore_revives_no_service() -> None:
     equal([reads(token, "kept/dev/app") for token in tokens], [False, False, True], "the tokens")
 
 
-def a_restore_names_who_gets_access_back() -> None:
+def a_restore_names_what_stays_withdrawn() -> None:
     project("create", "dock")
     for name in ("removed", "demoted", "promoted", "offboarded"):
         api("POST", f"sys/projects/dock/members/staff/{name}", {"role": "developer"})
@@ -180,8 +180,8 @@ def a_restore_names_who_gets_access_back() -> None:
         project(*line.split())
     api("POST", "identity/offboard/offboarded", {})
     report = api("POST", "sys/storage/raft/snapshot?dry_run=true", saved)
-    named = '"demoted" as developer, "removed" as developer, the group "staff/ops" as developer, the service job of dev'
-    equal([warning.partition(". ")[0] for warning in report["warnings"]], [f"The project dock gets back: {named}"], "the warnings")
+    named = ['"demoted" as developer of dock', '"removed" as developer of dock', 'the group "staff/ops" as developer of dock', "the service job of dock/dev"]
+    equal(sorted(warning.partition("grant it again: ")[2] for warning in report["warnings"]), named, "the warnings")
 
 
 def a_failover_leaves_no_half() -> None:
@@ -236,7 +236,7 @@ def main() -> None:
     platforms_prove_their_services()
     a_moved_mount_is_reported_and_followed()
     a_deleted_project_comes_back_with_its_members()
-    a_restore_names_who_gets_access_back()
+    a_restore_names_what_stays_withdrawn()
 
 
 main()

@@ -36,7 +36,8 @@ pub struct Offboard {
     /// The login method at which NAME is the person, if it stands for several people
     #[arg(long, value_name = "PATH")]
     mount: Option<String>,
-    /// Also end what the person made for others: orphan tokens, keys, secret IDs, certificates and passwords
+    /// Also end what the person made for others: orphan tokens, keys, secret IDs, certificates and passwords, and the members,
+    /// groups, services and shares that they added to projects
     #[arg(long)]
     revoke_created: bool,
     /// Only show what would end, and the secrets
@@ -228,11 +229,14 @@ fn secrets_table(data: &Value) -> String {
         }
     };
     let mut rows: Vec<_> = read.iter().map(row).collect();
+    let knows = object(&data["knows"]);
+    let known = knows.iter().filter(|(path, _)| !read.contains_key(path.as_str()));
+    rows.extend(known.map(|(path, why)| [terminal::printable(path), cell(why)]));
     let shared = items(&data["could_read_other"]);
-    let others = items(&data["could_read"])
-        .iter()
-        .chain(shared.iter().map(|row| &row["path"]))
-        .filter(|path| !read.contains_key(path.as_str().unwrap_or_default()));
+    let others =
+        items(&data["could_read"]).iter().chain(shared.iter().map(|row| &row["path"])).filter(|path| {
+            path.as_str().is_some_and(|path| !read.contains_key(path) && !knows.contains_key(path))
+        });
     rows.extend(others.map(|path| [cell(path), "could read".to_owned()]));
     if rows.is_empty() {
         return "No secret was found that this person has read or could read.\n".to_owned();

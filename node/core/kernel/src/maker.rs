@@ -51,6 +51,13 @@ impl Maker {
         }
     }
 
+    /// Adds a second maker, such as an approver.
+    pub fn join(&mut self, other: Self) {
+        self.pass_to(&other.entity_id);
+        self.chain.extend(other.chain);
+        self.name = other.name;
+    }
+
     /// Goes on with another entity, and remembers the present one.
     pub(crate) fn pass_to(&mut self, entity_id: &str) {
         let earlier = std::mem::replace(&mut self.entity_id, entity_id.to_owned());

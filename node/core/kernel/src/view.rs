@@ -48,7 +48,7 @@ pub trait View {
 
     /// The storage format that every member is known to read. A view that wraps another must pass it on.
     fn format(&self) -> u32 {
-        crate::format::HISTORY
+        crate::format::GRANTS
     }
 
     /// A view that wraps another must pass it on, if requests are decided on it.

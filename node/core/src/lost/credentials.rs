@@ -122,7 +122,7 @@ impl Comparison<'_, '_, '_> {
         let view = Filtered { view: of.view, is_found };
         let ctx =
             Context { view: &view, barrier: of.barrier, now_ms: of.now_ms, agreed_ms: of.agreed_ms, rng };
-        let all = Credentials { engines: self.types.engines, methods: self.methods, mounts };
+        let all = Credentials { engines: self.types.engines, methods: self.methods, mounts, grants: &[] };
         all.each(&ctx, &Selection { everything: true, ..Selection::default() }, &mut |kind, mount, one| {
             visit(kind, mount, one);
             Ok(())

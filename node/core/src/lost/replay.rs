@@ -58,7 +58,12 @@ impl Replay {
     }
 
     fn plan_step(&self, ctx: &mut Context<'_>, types: RecordTypes, review: Review<'_>) -> Result<Txn, Error> {
-        let all = Credentials { engines: types.engines, methods: review.methods, mounts: review.mounts };
+        let all = Credentials {
+            engines: types.engines,
+            methods: review.methods,
+            mounts: review.mounts,
+            grants: &[],
+        };
         let mut txn = Txn::default();
         match self {
             Self::End(found) => {

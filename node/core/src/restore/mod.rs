@@ -1,8 +1,8 @@
 //! Merges a backup with the present state before it is served, by the rules of the record types.
 //!
 //! ```text
-//! rolled-back records -> the cluster's rows -> each mount's rows -> leases, due work -> mount table -> administrator
-//! then, until the switch:                     the keys that have changed meanwhile -> mount table -> administrator
+//! rolled-back records -> the cluster's rows -> each mount's rows -> leases, due work -> mount table -> gate -> administrator
+//! then, until the switch:                     the keys that have changed meanwhile -> mount table -> gate -> administrator
 //! ```
 //!
 //! Both states are read side by side in key order, and only records whose bytes differ are looked at. Each batch has views of its
@@ -21,9 +21,13 @@ pub(crate) mod views;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use conclave_access::method::LoginMethods;
+use conclave_access::policy::Acl;
+use conclave_access::review::Review;
 use conclave_access::review::preview::Lookahead;
+use conclave_kernel::backend::Replay;
 use conclave_kernel::backend::{RecordIndex, RecordTypes};
 use conclave_kernel::crypto::{Kind, plain_key};
+use conclave_kernel::plan::Requester;
 use conclave_kernel::restore::Merge;
 use conclave_kernel::scan::right_after;
 use conclave_kernel::view::Record;
@@ -36,6 +40,7 @@ pub use self::lineage::{Lineage, Recovery};
 use self::mounts::{Fate, Mounts};
 pub use self::report::Report;
 use self::views::Pending;
+use crate::gate::Gate;
 use crate::undo::on_view;
 
 /// A batch ends after this many records, or bytes to write.
@@ -97,6 +102,7 @@ enum Task {
     /// The credentials of a purged mount whose holders have left since.
     Leavers(Box<Mount>),
     MountTable,
+    Withdrawals,
     Administrator(Step),
     Warnings,
 }
@@ -162,7 +168,7 @@ impl Merger {
             report: Report::default(),
         };
         merger.follow(None);
-        merger.tasks.extend((mode.is_known && mode.served_since == 0).then_some(Task::Warnings));
+        merger.tasks.extend((mode.served_since == 0).then_some(Task::Warnings));
         Ok(merger)
     }
 
@@ -170,7 +176,7 @@ impl Merger {
     pub fn follow(&mut self, changed: Option<Vec<Vec<u8>>>) {
         self.tasks.push_back(changed.map_or(Task::Everything, Task::Changed));
         if self.mode.served_since == 0 {
-            self.tasks.extend([Task::MountTable, Task::Administrator(Step::Token)]);
+            self.tasks.extend([Task::MountTable, Task::Withdrawals, Task::Administrator(Step::Token)]);
         }
     }
 
@@ -217,7 +223,8 @@ impl Merger {
                 Task::Leavers(mount) => self.end_leavers(ctx, mount)?,
                 Task::MountTable => self.write_mount_table(ctx, &present)?,
                 Task::Administrator(step) => self.keep_administrator(ctx, &present, step)?,
-                Task::Warnings => self.add_warnings(ctx, view)?,
+                Task::Withdrawals => self.keep_withdrawals(ctx, &present)?,
+                Task::Warnings => self.add_warnings(ctx, &present)?,
             }
         }
         if !self.mode.is_dry_run {
@@ -229,13 +236,43 @@ impl Merger {
         Ok(Txn::default())
     }
 
-    fn add_warnings(&mut self, ctx: &mut Context<'_>, present: &dyn View) -> Result<(), Error> {
-        let restored = self.pending.over(ctx.view);
-        for warnings in self.types.rows(None).filter_map(|row| row.restore_warnings) {
-            for warning in warnings(&mut on_view(ctx, &restored), present)? {
-                self.report.warn(warning);
-            }
+    /// Who may restore a backup may know all that it has, so `root` is the ACL of a root token.
+    fn gate<'a>(&self, present: &Present<'a>, root: &'a Acl) -> Gate<'a> {
+        let author = Requester { display_name: "restore", ..Requester::default() };
+        Gate {
+            types: self.types,
+            review: Review { acl: root, mounts: present.table, methods: self.administrators.methods },
+            replay: Replay { present: present.view, author, named: "", is_exact: self.mode.is_exact },
+            is_import: false,
         }
+    }
+
+    fn keep_withdrawals(&mut self, ctx: &mut Context<'_>, present: &Present<'_>) -> Result<(), Error> {
+        let mut txn = Txn::default();
+        let restored = self.pending.over(ctx.view);
+        for kept in self.gate(present, &Acl::root()).keep(&mut on_view(ctx, &restored), &mut txn)? {
+            self.report.warn(kept.message);
+        }
+        self.pending.add(txn);
+        Ok(())
+    }
+
+    fn add_warnings(&mut self, ctx: &mut Context<'_>, present: &Present<'_>) -> Result<(), Error> {
+        let restored = self.pending.over(ctx.view);
+        let mut warnings = Vec::new();
+        for of_row in
+            self.types.rows(None).filter_map(|row| row.restore_warnings).filter(|_| self.mode.is_known)
+        {
+            warnings.extend(of_row(&mut on_view(ctx, &restored), present.view)?);
+        }
+        warnings.extend(match self.gate(present, &Acl::root()).report(ctx, present.view, &restored) {
+            // Damage may be the reason for the restore.
+            Err(Error::Corrupt(_)) => {
+                vec!["Who gains access is not known: a record cannot be read".to_owned()]
+            }
+            report => report?,
+        });
+        warnings.into_iter().for_each(|warning| self.report.warn(warning));
         Ok(())
     }
 

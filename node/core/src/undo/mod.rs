@@ -20,7 +20,7 @@ mod track;
 mod trash;
 mod versions;
 
-use conclave_access::policy::{Caller, Right};
+use conclave_access::policy::{Acl, Caller, Right};
 use conclave_access::rights::PathProperties;
 use conclave_kernel::plan::Requester;
 use conclave_kernel::{Context, Error, MountTable, Operation};
@@ -67,7 +67,10 @@ impl Undo<'_> {
 
 /// Whether an answer may name the object at a whole path.
 pub fn may_name(caller: &Caller, path: &str) -> bool {
+    may_name_by(caller.acl(), path)
+}
+
+pub(crate) fn may_name_by(acl: &Acl, path: &str) -> bool {
     let folder = &path[..path.rfind('/').map_or(0, |slash| slash + 1)];
-    caller.acl().could(&Right::new(Operation::Read, path))
-        || caller.acl().could(&Right::new(Operation::List, folder))
+    acl.could(&Right::new(Operation::Read, path)) || acl.could(&Right::new(Operation::List, folder))
 }

@@ -179,6 +179,39 @@ impl<'a> Realm<'a> {
         Ok(())
     }
 
+    /// The whole path of each object that both states have in different forms, with the fields that differ.
+    pub(crate) fn changed_fields(
+        &self,
+        ctx: &mut Context<'_>,
+        before: &dyn View,
+        after: &dyn View,
+    ) -> Result<Vec<(String, Vec<String>)>, Error> {
+        let mut changed = Vec::new();
+        for prefix in self.prefixes(ctx.barrier, "") {
+            scan(after, &prefix, None, |key, record| {
+                if before.get(key)?.is_none_or(|old| old.sealed == record.sealed) {
+                    return Ok(ControlFlow::Continue(()));
+                }
+                for Found { object, home, .. } in self.open(&on_view(ctx, after), key, record)? {
+                    let Some(old) = self.read_one(&on_view(ctx, before), &home, &object.path)? else {
+                        continue;
+                    };
+                    let fields = [&old.object.shown, &object.shown]
+                        .into_iter()
+                        .filter_map(|shown| shown.as_object())
+                        .flat_map(|fields| fields.keys());
+                    let differing: BTreeSet<_> = fields
+                        .filter(|field| old.object.shown[field] != object.shown[field])
+                        .cloned()
+                        .collect();
+                    changed.push((self.full_path(&object.path), differing.into_iter().collect()));
+                }
+                Ok(ControlFlow::Continue(()))
+            })?;
+        }
+        Ok(changed)
+    }
+
     /// The object with this path or alias.
     pub(super) fn find(&self, ctx: &Context<'_>, path: &str) -> Result<Option<Found>, Error> {
         let mut wanted = None;

@@ -153,6 +153,7 @@ impl<'a> Undo<'a> {
     }
 
     /// Writes an earlier version again, as the newest.
+    /// A dry run has its transaction too, for the gate. The caller drops it.
     pub fn rollback(
         &self,
         ctx: &mut Context<'_>,
@@ -195,7 +196,7 @@ impl<'a> Undo<'a> {
             "dry_run": is_dry_run,
         }));
         batch.add(step);
-        let txn = if is_change && !is_dry_run { batch.txn } else { Txn::default() };
+        let txn = if is_change { batch.txn } else { Txn::default() };
         Ok(Plan { txn, reply: Reply { warnings: batch.warnings, ..reply } })
     }
 

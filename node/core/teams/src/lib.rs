@@ -6,6 +6,7 @@
 mod actor;
 pub mod change;
 mod draft;
+pub mod grant;
 pub mod invitation;
 pub mod project;
 pub mod record_types;

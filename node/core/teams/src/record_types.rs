@@ -5,10 +5,11 @@ use conclave_kernel::backend::{Engines, RecordType, RecordTypes};
 use conclave_kernel::crypto::{Backup, Kind, Owner};
 use conclave_logins::METHODS;
 
-use crate::project;
+use crate::{grant, project};
 
 const COMMON: &[&[RecordType]] = &{
-    let mut all = [project::RECORD_TYPES; OF_CORE.len() + 1];
+    let mut all = [project::RECORD_TYPES; OF_CORE.len() + 2];
+    all[OF_CORE.len()] = grant::RECORD_TYPES;
     all.split_at_mut(OF_CORE.len()).0.copy_from_slice(OF_CORE);
     all
 };

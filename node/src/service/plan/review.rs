@@ -98,7 +98,12 @@ pub fn offboard(ctx: &mut Context<'_>, permitted: &Permitted<'_>) -> Result<Plan
              or set your password anew at auth/MOUNT/users/NAME/password and log in again",
         ));
     }
-    let all = Credentials { engines: ENGINES, methods: METHODS, mounts: permitted.mounts };
+    let all = Credentials {
+        engines: ENGINES,
+        methods: METHODS,
+        mounts: permitted.mounts,
+        grants: conclave_teams::grant::TYPES,
+    };
     let (txn, report) = match is_dry_run {
         true => (Txn::default(), Some(offboard::dry_run(ctx, all, &person)?)),
         false => offboard::plan(ctx, all, &person, revokes_created)?,
@@ -123,10 +128,16 @@ pub fn offboard(ctx: &mut Context<'_>, permitted: &Permitted<'_>) -> Result<Plan
     }
     let mut warnings = Vec::from_iter((!review.acl.is_root()).then(|| ONLY_LISTED.to_owned()));
     warnings.extend(restore::kept_state_warning(ctx)?.map(|_| BEFORE_RESTORE.to_owned()));
+    let entity_ids = offboard::selection(&person).holders;
     let callers = person.into_callers(ctx, &mut warnings)?;
     let everywhere = Scope::of(rights, review.mounts, &Map::new())?;
     add_page(&mut data, "could_read", everywhere.readable_by(ctx, &callers, request)?);
     data["could_read_other"] = shared_readable_by(ctx, all, review.acl, &callers, &mut warnings)?.into();
+    // Only with the first page, since it opens every secret.
+    if !request.contains_key("after") {
+        let by_requests = conclave_teams::request::revoke::known_secrets(ctx, &entity_ids)?;
+        data["knows"] = json!(everywhere.known_to(ctx, &entity_ids, &by_requests)?);
+    }
     if is_dry_run {
         data["moved"] = json!(everywhere.moved(ctx)?);
     }

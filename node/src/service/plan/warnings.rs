@@ -161,8 +161,8 @@ impl Decision<'_> {
         let view = StepLimitedView::new(ctx.view, SURVIVORS_STEPS_MAX);
         let ctx = &mut Context { view: &view, rng: &mut *ctx.rng, ..*ctx };
         // Neither many credentials nor a damaged one may hold up a revocation.
-        let counted =
-            ended.survivors_warning(ctx, Credentials { engines: ENGINES, methods: METHODS, mounts });
+        let counted = ended
+            .survivors_warning(ctx, Credentials { engines: ENGINES, methods: METHODS, mounts, grants: &[] });
         Ok(counted.unwrap_or_else(|_| {
             Some(format!(
                 "What it has made stays valid, and was not counted. To list or end that: {}",

@@ -39,7 +39,7 @@ impl Service {
 }
 
 pub fn credentials(mounts: &MountTable) -> Credentials<'_> {
-    Credentials { engines: ENGINES, methods: METHODS, mounts }
+    Credentials { engines: ENGINES, methods: METHODS, mounts, grants: conclave_teams::grant::TYPES }
 }
 
 pub fn listing_accessors() -> Right {

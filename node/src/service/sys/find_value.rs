@@ -98,7 +98,9 @@ fn add_credentials(
     wanted: &str,
     page: &mut SortedPage,
 ) -> Result<(), Error> {
-    for found in (Credentials { engines: ENGINES, methods: METHODS, mounts }).find(ctx, wanted)? {
+    for found in
+        (Credentials { engines: ENGINES, methods: METHODS, mounts, grants: &[] }).find(ctx, wanted)?
+    {
         let (name, id, mount) = (found.kind.name, &found.credential.id, found.mount.path());
         let path = match name {
             "access-key" => format!("sys/access-keys/{id}"),

@@ -29,6 +29,9 @@ pub fn list(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Erro
 
 pub fn purge(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
     let mut plan = plan_purge(ctx, request)?;
+    if fields::boolean(request.fields, "dry_run")? == Some(true) {
+        plan.txn = Txn::default();
+    }
     plan.reply.warnings.extend(kept_state_warning(ctx)?);
     Ok(plan)
 }
@@ -39,13 +42,14 @@ fn plan_purge(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Er
     let purged = meant_mounts(ctx, table, path, body)?;
     if purged.is_empty() && means_objects(ctx, request)? {
         let (undo, below) = request.undo(ctx, path)?;
-        return answer_objects(undo.purge(ctx, below, body)?, body);
+        return undo.purge(ctx, below, body).map(answer_objects);
     }
     if purged.is_empty() {
         return Selection::of(caller, Location::find(table, path)?, body)?.plan_purge(ctx);
     }
     let txn = mounts::plan_purge(ctx, caller.acl(), table, &purged)?;
-    answer(txn, json!({ "mount": true, "mounts": purged.len(), "secrets": 0, "next": null }), body)
+    let data = json!({ "mount": true, "mounts": purged.len(), "secrets": 0, "next": null });
+    Ok(Plan { txn, reply: Reply::json(&data) })
 }
 
 pub fn list_protected(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
@@ -79,6 +83,11 @@ pub fn set_protected(
 }
 
 pub fn restore(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
+    let plan = plan_restore(ctx, request)?;
+    request.pass_gate(ctx, plan)
+}
+
+fn plan_restore(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
     let (caller, table, path, body) =
         (request.rights(ctx)?, request.mounts, request.captured, request.fields);
     let (acl, to) = (caller.acl(), fields::text(body, "to")?.filter(|to| !to.is_empty()));
@@ -91,7 +100,7 @@ pub fn restore(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, E
                 "-to is for secrets and mounts: an object comes back at its own path",
             ));
         }
-        return answer_objects(batch, body);
+        return Ok(answer_objects(batch));
     }
     if found.is_empty() {
         let target = to.map(|to| Location::find(table, &to)).transpose()?;
@@ -114,7 +123,7 @@ pub fn restore(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, E
         return Ok(Plan { txn: behind.txn, reply: Reply { has_more_steps: true, ..Reply::json(&data) } });
     }
     let data = json!({ "mount": true, "to": to, "secrets": 0, "in_use": 0, "next": null });
-    answer(mounts::plan_restore(ctx, table, &newest.record, to)?, data, body)
+    Ok(Plan { txn: mounts::plan_restore(ctx, table, &newest.record, to)?, reply: Reply::json(&data) })
 }
 
 /// The mounts of the trash that a request means. If the path is mounted again, `recursive` means that mount's deleted secrets or objects.
@@ -137,15 +146,9 @@ fn means_objects(ctx: &Context<'_>, request: &Permitted<'_>) -> Result<bool, Err
         || undo.has_entry(ctx, below, fields::text(request.fields, "id")?.as_deref())?)
 }
 
-fn answer_objects(batch: Batch, body: &Map<String, Value>) -> Result<Plan, Error> {
+fn answer_objects(batch: Batch) -> Plan {
     let Batch { txn, paths, skipped, warnings, next } = batch;
     let data =
         json!({ "objects": paths.len(), "paths": paths, "secrets": 0, "in_use": skipped, "next": next });
-    let Plan { txn, reply } = answer(txn, data, body)?;
-    Ok(Plan { txn, reply: Reply { warnings, ..reply } })
-}
-
-fn answer(txn: Txn, data: Value, body: &Map<String, Value>) -> Result<Plan, Error> {
-    let is_dry_run = fields::boolean(body, "dry_run")? == Some(true);
-    Ok(Plan { txn: if is_dry_run { Txn::default() } else { txn }, reply: Reply::json(&data) })
+    Plan { txn, reply: Reply { warnings, ..Reply::json(&data) } }
 }

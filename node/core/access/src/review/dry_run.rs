@@ -23,10 +23,10 @@ const HIDDEN: &str = "(hidden)";
 
 /// How the rights at some paths would change.
 #[derive(Clone, Default, PartialEq, Serialize)]
-struct Change {
-    gains: Vec<&'static str>,
+pub(super) struct Change {
+    pub gains: Vec<&'static str>,
     loses: Vec<&'static str>,
-    conditions_change: bool,
+    pub conditions_change: bool,
 }
 
 pub fn answer(
@@ -157,7 +157,7 @@ impl Change {
     }
 }
 
-fn change_at(before: &Acl, after: &Acl, set: &PathSet<'_>) -> Change {
+pub(super) fn change_at(before: &Acl, after: &Acl, set: &PathSet<'_>) -> Change {
     let path = set.example();
     let operation = if path.ends_with('/') { Operation::List } else { Operation::Read };
     let [old, new] =

@@ -4,6 +4,7 @@
 //! may list these, and rules only of policies that the caller may read.
 
 pub mod dry_run;
+pub mod gains;
 pub mod lock_out;
 pub mod offboard;
 pub mod overlap;

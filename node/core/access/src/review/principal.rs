@@ -69,7 +69,7 @@ pub struct Principal {
 }
 
 impl Principal {
-    fn new(kind: PrincipalKind, name: String, own_policies: Vec<String>) -> Self {
+    pub(super) fn new(kind: PrincipalKind, name: String, own_policies: Vec<String>) -> Self {
         let mount = String::new();
         Self { kind, name, mount, own_policies, identity: None, trusted_until_ms: None, token: None }
     }

@@ -1,6 +1,6 @@
 //! Questions about all secrets: by a text, by age and use, by a value, and by who may read them. No answer has a value.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use base64::Engine as _;
@@ -218,6 +218,64 @@ impl<'a> Scope<'a> {
             Ok(())
         })?;
         Ok(page.into_json("paths"))
+    }
+
+    /// The secrets whose values these entities know, each with the reason: they wrote them, or `others` says so.
+    pub fn known_to(
+        &self,
+        ctx: &Context<'_>,
+        entity_ids: &BTreeSet<String>,
+        others: &BTreeMap<String, &'static str>,
+    ) -> Result<BTreeMap<String, &'static str>, Error> {
+        let mut known = BTreeMap::new();
+        let mut written = BTreeSet::new();
+        self.each(ctx, |secret| {
+            let path = secret.shown();
+            let mut reason =
+                secret.former_paths().iter().chain([&path]).find_map(|path| others.get(path).copied());
+            for number in secret.stored_versions() {
+                if secret
+                    .meta
+                    .as_ref()
+                    .and_then(|meta| meta.author(number))
+                    .is_some_and(|author| entity_ids.contains(&author.entity_id))
+                {
+                    reason.get_or_insert("has written it");
+                    written.extend(self.field_hashes(ctx, &secret, number)?);
+                }
+            }
+            known.extend(reason.map(|reason| (path, reason)));
+            Ok(())
+        })?;
+        // A promotion or a copy has another author.
+        self.each(ctx, |secret| {
+            let Some(number) = secret.readable_version(ctx.now_ms).filter(|_| !written.is_empty()) else {
+                return Ok(());
+            };
+            if self.field_hashes(ctx, &secret, number)?.iter().any(|hash| written.contains(hash)) {
+                known.entry(secret.shown()).or_insert("has written one of its values elsewhere");
+            }
+            Ok(())
+        })?;
+        Ok(known)
+    }
+
+    /// None unless the caller may read the secret: a match confirms a guess. A short value counts only under the same name.
+    fn field_hashes(
+        &self,
+        ctx: &Context<'_>,
+        secret: &Secret<'_>,
+        number: u64,
+    ) -> Result<Vec<String>, Error> {
+        if !self.may_read(secret, &["data"]) {
+            return Ok(Vec::new());
+        }
+        let fields = WipedValue::parse(&secret.value(ctx, &secret.details()?, number)?.json)?;
+        let hash = |(name, value): (&String, &Value)| {
+            let text = JsonText::of(value).into_bytes();
+            ctx.barrier.token_hash(&text) + if text.len() < 2 * PART_BYTES_MIN { name } else { "" }
+        };
+        Ok(fields.0.as_object().into_iter().flatten().map(hash).collect())
     }
 
     /// The present paths of secrets that were moved, by each of their former ones.

@@ -23,5 +23,6 @@ pub mod schema;
 pub use self::endpoint::Endpoint;
 pub use self::engine::{Engine, Leases, NextRotation, PathRule, Schedule, StaticCredentials};
 pub use self::record_type::{Class, RecordIndex, RecordRange, RecordType, RecordTypes, ReferencesFn};
+pub use self::record_type::{Kept, Replay};
 pub use self::registry::Engines;
 pub use self::request::Request;

@@ -1,6 +1,7 @@
 //! The table of record types. Restores, history, the trash, protection, offboarding and `doctor` are written against its rows, so
 //! a feature keeps their promises by declaring its records. `node/docs/internals/record-classes.md` explains the classes.
 
+use conclave_proto::log::Txn;
 use std::collections::HashMap;
 
 use super::Engines;
@@ -9,6 +10,7 @@ use crate::crypto::{Barrier, Kind, Owner, parent_key};
 use crate::error::Error;
 use crate::mount::{Mount, MountTable};
 use crate::object::{ObjectType, Source};
+use crate::plan::Requester;
 use crate::reference::Reference;
 use crate::restore::{Merge, MergeFn};
 use crate::view::View;
@@ -24,6 +26,7 @@ pub struct RecordType {
     pub class: Class,
     pub references: Option<ReferencesFn>,
     pub restore_warnings: Option<RestoreWarningsFn>,
+    pub gate_rule: Option<GateRule>,
     /// It mirrors what another system has, which no restore turns back. So even an exact restore merges it.
     pub is_always_merged: bool,
 }
@@ -34,6 +37,28 @@ pub type ReferencesFn = fn(&Context<'_>, &MountTable, &Source<'_>) -> Result<Vec
 /// What a restore opens by turning these records back. It is called once, after the merge: `ctx.view` is the restored state, and the
 /// other view the present one.
 pub type RestoreWarningsFn = fn(&mut Context<'_>, &dyn View) -> Result<Vec<String>, Error>;
+
+/// Adds to a transaction what keeps withdrawals and safeguards in the state after it (`conclave_core::gate`).
+pub type GateRule = fn(&mut Context<'_>, &mut Txn, &Replay<'_>) -> Result<Vec<Kept>, Error>;
+
+/// A write of old or foreign state.
+#[derive(Clone, Copy)]
+pub struct Replay<'a> {
+    /// The state that is being served.
+    pub present: &'a dyn View,
+    pub author: Requester<'a>,
+    /// The API path that the request names. An object at this very path comes back as it was.
+    pub named: &'a str,
+    /// So does every other.
+    pub is_exact: bool,
+}
+
+/// A withdrawal or safeguard that a [`Replay`] would have undone.
+pub struct Kept {
+    pub message: String,
+    /// The API path of an object that therefore does not come back.
+    pub withheld: Option<String>,
+}
 
 #[derive(Clone, Copy)]
 pub enum Class {
@@ -61,6 +86,7 @@ impl RecordType {
             class,
             references: None,
             restore_warnings: None,
+            gate_rule: None,
             is_always_merged: false,
         }
     }
@@ -78,6 +104,11 @@ impl RecordType {
     #[must_use]
     pub const fn with_restore_warnings(self, warnings: RestoreWarningsFn) -> Self {
         Self { restore_warnings: Some(warnings), ..self }
+    }
+
+    #[must_use]
+    pub const fn with_gate_rule(self, rule: GateRule) -> Self {
+        Self { gate_rule: Some(rule), ..self }
     }
 
     #[must_use]

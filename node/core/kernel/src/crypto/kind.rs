@@ -262,6 +262,8 @@ kinds! {
     RequestNotice = 0xc6,
     /// An alert that a transaction has raised, until the leader takes it.
     QueuedAlert = 0xc7,
+    /// Who has made a grant of a project, or that it was withdrawn.
+    Grant = 0xc8,
 }
 
 impl Kind {
@@ -404,6 +406,7 @@ mod tests {
         (Kind::TimedAccess, 0xc5),
         (Kind::RequestNotice, 0xc6),
         (Kind::QueuedAlert, 0xc7),
+        (Kind::Grant, 0xc8),
     ];
 
     #[test]

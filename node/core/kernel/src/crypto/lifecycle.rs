@@ -75,7 +75,7 @@ impl Kind {
             | Self::LeaseOfRole | Self::LoginMfa | Self::TotpSecret | Self::TotpAttempts
             | Self::PendingMfaLogin | Self::TotpClearing | Self::IdentityTokens
             | Self::ImportJournal | Self::ImportedAccessor | Self::ImportedToken
-            | Self::Project | Self::Sponsors | Self::Invitation
+            | Self::Project | Self::Sponsors | Self::Grant | Self::Invitation
             | Self::Request | Self::Proposal | Self::TimedAccess | Self::RequestNotice | Self::QueuedAlert
             | Self::AuthorizationCode | Self::AlertSettings | Self::Alert | Self::AlertUsual => Owner::Cluster,
         }
@@ -110,7 +110,7 @@ impl Kind {
             | Self::RolledBack | Self::Revocation | Self::FormerEntity | Self::PrincipalName
             | Self::CertificateStatus | Self::PurgedRecord | Self::TokenShared | Self::TokenChild
             | Self::LdapConfig | Self::GithubConfig | Self::ImportJournal | Self::ImportedAccessor | Self::ImportedToken
-            | Self::Project | Self::Sponsors | Self::Invitation
+            | Self::Project | Self::Sponsors | Self::Grant | Self::Invitation
             // A change that is repeated was made only if the state has it.
             | Self::Dedup => Backup::Restored("others"),
             Self::SealConfig | Self::Keyring | Self::SealCount | Self::RotateConfig | Self::RekeyBackup => Backup::Keys,

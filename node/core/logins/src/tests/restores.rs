@@ -40,7 +40,7 @@ pub(crate) fn restore(world: &mut World, mut backup: MemoryView) {
 fn offboard(world: &mut World, name: &str) {
     let (table, acl) = (world.table(), Acl::root());
     let review = Review { acl: &acl, mounts: &table, methods: METHODS };
-    let all = Credentials { engines: Engines(&[]), methods: METHODS, mounts: &table };
+    let all = Credentials { engines: Engines(&[]), methods: METHODS, mounts: &table, grants: &[] };
     loop {
         let step = world.plan(|ctx| {
             let person = Person::find(ctx, review, name, None)?;

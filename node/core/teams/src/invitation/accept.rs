@@ -60,7 +60,9 @@ pub fn accept(
     shown["login_path"] = format!("{}login/{name}", mount.path()).into();
     // They are for those who manage the projects.
     draft.warnings.clear();
-    Ok(draft.finish(Reply::json(&shown)).into())
+    let mut plan = draft.finish(Reply::json(&shown));
+    crate::grant::track(ctx, &mut plan.txn, || invitation.maker.through(&invitation.id))?;
+    Ok(plan.into())
 }
 
 fn open(ctx: &mut Context<'_>, types: RecordTypes, body: &Map<String, Value>) -> Result<Opened, Error> {

@@ -2,7 +2,10 @@
 
 use conclave_access::identity;
 use conclave_access::policy::{Acl, Right, store};
+use conclave_kernel::crypto::Kind;
 use conclave_kernel::finding::Finding;
+use conclave_kernel::shell::quoted;
+use conclave_kernel::stored;
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation};
 
 use super::policies;
@@ -44,7 +47,36 @@ pub(super) fn of(
             all.push((problem, format!("conclave project service remove {folder} {name}")));
         }
     }
+    all.extend(stray_roles(ctx, mounts, project)?.into_iter().map(|path| {
+        (
+            format!("{path} is no service of {}, and can still log in", project.name),
+            format!("conclave delete {}", quoted(&path)),
+        )
+    }));
     Ok(all)
+}
+
+/// The paths of roles that are named as services are, and that the project does not list.
+fn stray_roles(ctx: &Context<'_>, mounts: &MountTable, project: &Project) -> Result<Vec<String>, Error> {
+    let prefix = format!("project.{}.", project.name);
+    let mut paths = Vec::new();
+    for mount in mounts.iter().filter(|mount| mount.is_auth()) {
+        for kind in [Kind::AppRole, Kind::KubernetesRole, Kind::JwtRole] {
+            for role in stored::names_below(
+                ctx.view,
+                ctx.barrier,
+                &ctx.barrier.key(kind, [mount.uuid()]),
+                ctx.now_ms,
+            )? {
+                if role.starts_with(&prefix)
+                    && project.services.iter().all(|service| project.service_role(service) != role)
+                {
+                    paths.push(format!("{}role/{role}", mount.path()));
+                }
+            }
+        }
+    }
+    Ok(paths)
 }
 
 /// For `doctor`. What is in projects that the caller may not read is only counted.

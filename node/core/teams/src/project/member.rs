@@ -84,7 +84,7 @@ fn by_name(ctx: &Context<'_>, mounts: &MountTable, project: &Project, name: &str
 }
 
 /// The login mount at which a group is known, with its slash, and its name there. An internal group has no mount.
-pub(super) fn origin<'a>(mounts: &'a MountTable, group: &'a Group) -> [&'a str; 2] {
+pub(crate) fn origin<'a>(mounts: &'a MountTable, group: &'a Group) -> [&'a str; 2] {
     let Some(alias) = &group.alias else { return ["", &group.name] };
     [
         mounts.iter().find(|mount| mount.accessor() == alias.mount_accessor).map_or("", Mount::own_path),

@@ -10,7 +10,7 @@ mod object;
 mod policies;
 pub(crate) mod precedence;
 mod record;
-mod restore;
+
 mod settings;
 pub mod share;
 pub mod sponsor;
@@ -18,7 +18,8 @@ pub mod sponsor;
 mod tests;
 pub mod unshared;
 
-pub(crate) use self::generated::{begin, put};
+pub(crate) use self::generated::{begin, plan_write, put};
 pub(crate) use self::object::RECORD_TYPES;
 pub(crate) use self::policies::check_literal;
 pub use self::record::{Environment, Project, Role, Service, ServiceMethod, Shared, checked_name};
+pub(crate) use self::settings::emergency_rank;

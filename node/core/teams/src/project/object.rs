@@ -7,11 +7,10 @@ use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error};
 
 use super::record::Project;
-use super::{generated, restore, settings};
+use super::{generated, settings};
 
 pub const RECORD_TYPES: &[RecordType] = &[
-    RecordType::new(Kind::Project, "projects", Class::Configuration(&PROJECT, Merge::Backup))
-        .with_restore_warnings(restore::warnings),
+    RecordType::new(Kind::Project, "projects", Class::Configuration(&PROJECT, Merge::Backup)),
     RecordType::new(Kind::Sponsors, "sponsors of members", Class::Derived(Merge::Union)),
 ];
 

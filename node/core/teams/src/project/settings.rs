@@ -35,7 +35,8 @@ pub fn show(project: &Project) -> Value {
     })
 }
 
-fn emergency_rank(project: &Project) -> Option<usize> {
+/// Higher if more members may skip an approval.
+pub fn emergency_rank(project: &Project) -> Option<usize> {
     EMERGENCY.iter().position(|(_, role)| *role == project.emergency_role)
 }
 

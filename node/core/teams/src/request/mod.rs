@@ -13,6 +13,7 @@ pub mod notice;
 pub mod reads;
 mod record;
 mod report;
+pub mod revoke;
 mod steps;
 #[cfg(test)]
 mod tests;

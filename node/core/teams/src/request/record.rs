@@ -1,6 +1,7 @@
 //! The record of a request. No backup has it, so a restore neither reopens a request nor forgets one.
 
 use conclave_access::identity::ResolvedEntity;
+use conclave_kernel::credential::Maker;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::time::{DAY_MS, time_text};
 use conclave_kernel::{Context, Error, stored};
@@ -28,6 +29,9 @@ pub struct Request {
     pub requester: String,
     /// Empty: an emergency change by a token without an entity.
     pub requester_id: String,
+    /// The requester, and then the approver.
+    #[serde(default)]
+    pub maker: Maker,
     /// The requester had a role, and must still have one to be approved.
     pub is_of_member: bool,
     pub created_ms: u64,
@@ -149,8 +153,12 @@ impl Request {
             .filter(|person| !person.entity.disabled))
     }
 
+    pub fn pending_until_ms(&self) -> u64 {
+        self.created_ms + PENDING_MS
+    }
+
     pub fn is_pending(&self, now_ms: u64) -> bool {
-        self.written_state == State::Pending && now_ms < self.created_ms + PENDING_MS
+        self.written_state == State::Pending && now_ms < self.pending_until_ms()
     }
 
     /// The end of access that was granted, and that nobody has cancelled.
@@ -205,7 +213,7 @@ impl Request {
             "creation_time": time_text(self.created_ms),
             "ttl": ttl_s,
             "secrets": secrets,
-            "expire_time": (state == State::Pending).then(|| time_text(self.created_ms + PENDING_MS)),
+            "expire_time": (state == State::Pending).then(|| time_text(self.pending_until_ms())),
             "decided_by": decided.map(|step| &step.by),
             "decision_time": decided.map(|step| time_text(step.at_ms)),
             "comment": decided.map_or("", |step| &step.comment),

@@ -100,6 +100,7 @@ pub fn open(
         is_emergency: fields::boolean(body, "emergency")?.unwrap_or_default(),
         requester: name_of(actor),
         requester_id: actor.entity().map(|entity| entity.id.clone()).unwrap_or_default(),
+        maker: actor.caller.maker(),
         is_of_member: own_role(actor, project).is_some(),
         created_ms: ctx.now_ms,
         written_state: State::Pending,
@@ -205,6 +206,7 @@ pub fn decide(
         (Verdict::Approve(rights), true) => {
             let requester = approver::check(ctx, &mut txn, actor, &project, &request)?;
             project.environment(&request.environment)?;
+            request.maker.join(actor.caller.maker());
             request.decided = step;
             match &mut proposal {
                 Some(proposal) => {

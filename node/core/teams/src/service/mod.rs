@@ -192,7 +192,7 @@ fn role_path(mount: &Mount, project: &Project, service: &Service) -> String {
 }
 
 /// Returns whether the role had any.
-fn end_tokens(
+pub(crate) fn end_tokens(
     ctx: &mut Context<'_>,
     draft: &mut Draft<'_>,
     mount: &Mount,

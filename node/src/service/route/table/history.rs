@@ -44,7 +44,8 @@ pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[Write], "sys/history/rollback/{path}", "Write an earlier version of an object again.")
         .plan(Since(HISTORY), |ctx, request| {
             let (undo, path) = request.undo(ctx, request.captured)?;
-            undo.rollback(ctx, path, request.fields)
+            let plan = undo.rollback(ctx, path, request.fields)?;
+            request.pass_gate(ctx, plan)
         })
         .parameters(&[OBJECT])
         .fields(&[ROLLBACK])

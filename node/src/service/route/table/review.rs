@@ -77,6 +77,9 @@ const TOKEN_FILTER: &[Field] = &[
 ];
 const OFFBOARD: &[Field] = &[
     boolean("dry_run", "Report what would end, and change nothing."),
-    boolean("revoke_created", "Also end the credentials that the person has made for others."),
+    boolean(
+        "revoke_created",
+        "Also end the credentials that the person has made for others, and their grants in projects.",
+    ),
     text("mount", "The auth mount of the user that is meant, if several have the name."),
 ];

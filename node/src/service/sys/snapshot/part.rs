@@ -12,6 +12,7 @@ use std::sync::Arc;
 use conclave_access::policy::Caller;
 use conclave_access::review::{Review, lock_out};
 use conclave_access::token::Identified;
+use conclave_core::gate::Passed;
 use conclave_core::mount::trash;
 use conclave_core::undo::{Realm, Undo, on_view};
 use conclave_kernel::crypto::{Backup, Kind, Owner, plain_key};
@@ -177,7 +178,7 @@ struct Part<'a> {
     path: &'a str,
     to: &'a str,
     is_dry_run: bool,
-    /// A mount comes back with credentials that have ended.
+    /// Credentials and grants that have ended come back too.
     is_exact: bool,
 }
 
@@ -261,6 +262,9 @@ impl Part<'_> {
                 let undo = Undo { realm, caller: &rights, author: requester(caller, ""), place_of };
                 let mut batch = undo.restore_from(ctx, &self.records, below, from.as_deref())?;
                 let mut txn = std::mem::take(&mut batch.txn);
+                let passed = self.pass_gate(ctx, &mut txn, caller, table, &realm.full_path(below))?;
+                batch.paths.retain(|path| !passed.withheld.contains(path));
+                batch.warnings.extend(passed.warnings);
                 let review = Review { acl: rights.acl(), mounts: table, methods: METHODS };
                 if !txn.is_empty()
                     && lock_out::takes_last_administrator(
@@ -291,6 +295,19 @@ impl Part<'_> {
                 return Ok(Restored { to, ..restored });
             }
         }
+    }
+
+    fn pass_gate(
+        &self,
+        ctx: &mut Context<'_>,
+        txn: &mut Txn,
+        caller: &Identified,
+        table: &MountTable,
+        named: &str,
+    ) -> Result<Passed, Error> {
+        let mut gate = plan::gate(ctx.view, caller, table, named);
+        gate.replay.is_exact = self.is_exact;
+        gate.pass(ctx, txn)
     }
 
     fn transfer<'t>(

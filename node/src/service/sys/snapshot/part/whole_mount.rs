@@ -55,6 +55,7 @@ impl Part<'_> {
         let (plain, versioned, versions) = counts.await?;
         let mut stay_ended =
             plan::as_caller(self.cluster, self.call, |ctx, _, _| self.count_ended(ctx)).await?;
+        let mut of_gate = Vec::new();
         if !self.is_dry_run {
             let begun_ms = self.begin_mount().await?;
             self.write_records(begun_ms).await?;
@@ -64,23 +65,26 @@ impl Part<'_> {
             } else if !self.is_exact {
                 self.revoke_again(begun_ms, &mut stay_ended).await?;
             }
-            self.commit(|ctx, caller, table| {
-                if table.iter().any(|live| live.uuid() == self.mount.uuid()) {
-                    return Ok((Txn::default(), ()));
-                }
-                self.guard(ctx, table, begun_ms)?;
-                let path =
-                    trash::check_target(caller.identity.acl(), table, &self.mount.record, Some(&path))?;
-                Ok((trash::plan_restore(ctx, table, &self.mount.record, path)?, ()))
-            })
-            .await?;
+            of_gate = self
+                .commit(|ctx, caller, table| {
+                    if table.iter().any(|live| live.uuid() == self.mount.uuid()) {
+                        return Ok((Txn::default(), Vec::new()));
+                    }
+                    self.guard(ctx, table, begun_ms)?;
+                    let path =
+                        trash::check_target(caller.identity.acl(), table, &self.mount.record, Some(&path))?;
+                    let mut txn = trash::plan_restore(ctx, table, &self.mount.record, path)?;
+                    let passed = self.pass_gate(ctx, &mut txn, caller, table, "")?;
+                    Ok((txn, passed.warnings))
+                })
+                .await?;
         }
         Ok(Restored {
             to: path,
             secrets: plain + versioned,
             versions: plain + versions,
             is_mount: true,
-            warnings: self.mount_warnings(&stay_ended),
+            warnings: [self.mount_warnings(&stay_ended), of_gate].concat(),
             stay_ended,
             ..Restored::default()
         })

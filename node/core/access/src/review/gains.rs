@@ -1,0 +1,175 @@
+//! Who has rights in one state that they lack in another, by the rules that decide requests.
+//!
+//! Tokens are too many to compare. Each has the rights of its entity and of its own policies, and both are compared.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use conclave_kernel::{Context, Error};
+
+use super::Review;
+use super::dry_run::change_at;
+use super::overlap::PathSet;
+use super::policy_set::PolicySet;
+use super::principal::{Principal, PrincipalKind};
+use crate::person::display_name;
+use crate::policy::iam::{Effect, Statement};
+use crate::policy::{Acl, Grant, Subject, name, store};
+
+/// Principals, and paths of each, that a report names.
+const PRINCIPALS_MAX: usize = 100;
+const PATHS_MAX: usize = 3;
+
+/// The rights of the first state.
+pub struct Baseline {
+    principals: HashMap<String, Principal>,
+    policies: PolicySet,
+    texts: BTreeMap<String, Option<String>>,
+}
+
+impl Baseline {
+    pub fn of(ctx: &Context<'_>, review: Review<'_>) -> Result<Self, Error> {
+        let mut principals = HashMap::new();
+        let mut policies = PolicySet::default();
+        let texts = policy_texts(ctx)?;
+        let mut add = |principal: Principal| {
+            policies.add_of(ctx, &principal)?;
+            principals.insert(principal.key(), principal);
+            Ok(())
+        };
+        review.each_principal(ctx, &PrincipalKind::NAMED, &mut add)?;
+        texts.keys().try_for_each(|name| add(holder_of(name)))?;
+        Ok(Self { principals, policies, texts })
+    }
+
+    /// One sentence for each principal that has more rights in the state of `ctx`. `with_new`: also for those that the first lacks.
+    pub fn gains(&self, ctx: &Context<'_>, review: Review<'_>, with_new: bool) -> Result<Vec<String>, Error> {
+        let texts = policy_texts(ctx)?;
+        let is_changed = |name: &str| texts.get(name) != self.texts.get(name);
+        let mut policies = PolicySet::default();
+        let mut sentences = BTreeSet::new();
+        let mut uncompared = 0_u64;
+        let mut compare = |after: Principal| {
+            let known = self.principals.get(&after.key());
+            let before = known.filter(|before| !before.is_disabled());
+            let held = after.policies();
+            let is_same =
+                before.is_some_and(|before| before.policies() == held && subject(before) == subject(&after));
+            if after.is_disabled()
+                || (known.is_none() && !with_new)
+                || (is_same && !held.iter().any(|name| is_changed(name)))
+            {
+                return Ok(());
+            }
+            if sentences.len() == PRINCIPALS_MAX {
+                uncompared += 1;
+                return Ok(());
+            }
+            policies.add_of(ctx, &after)?;
+            let old = before.map(|before| self.policies.compile(before, ctx.now_ms)).unwrap_or_default();
+            let gained = gained(review, &old, &policies.compile(&after, ctx.now_ms), after.stands_for_many());
+            sentences
+                .extend(gained.map(|rights| format!("Access is gained by {}: {rights}", describe(&after))));
+            Ok(())
+        };
+        let hidden = review.each_principal(ctx, &PrincipalKind::NAMED, &mut compare)?;
+        texts.keys().try_for_each(|name| compare(holder_of(name)))?;
+        let more = (uncompared > 0)
+            .then(|| format!("The rights of {uncompared} more users, roles, groups and entities change too"));
+        let hidden = hidden.map(|_| {
+            "Users, roles, groups and entities that you may not list may gain access too".to_owned()
+        });
+        Ok(sentences.into_iter().chain(more).chain(hidden).collect())
+    }
+}
+
+fn policy_texts(ctx: &Context<'_>) -> Result<BTreeMap<String, Option<String>>, Error> {
+    let names =
+        store::names(ctx.view, ctx.barrier, ctx.now_ms)?.into_iter().filter(|name| !name::is_fixed(name));
+    names.map(|name| Ok((name.clone(), store::text(ctx.view, ctx.barrier, ctx.now_ms, &name)?))).collect()
+}
+
+/// Stands for all tokens that have a policy.
+fn holder_of(policy: &str) -> Principal {
+    Principal::new(PrincipalKind::Token, policy.to_owned(), vec![policy.to_owned()])
+}
+
+fn subject(principal: &Principal) -> Option<&Subject> {
+    principal.identity.as_ref().map(|identity| &identity.subject)
+}
+
+fn describe(principal: &Principal) -> String {
+    let Principal { kind, name, mount, identity, .. } = principal;
+    match (kind, identity) {
+        (PrincipalKind::Token, _) => format!("all who have the policy {name:?}"),
+        (PrincipalKind::Entity, Some(identity)) => format!("the entity {:?}", display_name(&identity.entity)),
+        _ if mount.is_empty() => format!("the {} {name:?}", kind.name()),
+        _ => format!("the {} {name:?} at {mount}", kind.name()),
+    }
+}
+
+/// What `after` allows and `before` does not, in words. `has_templates_open`: they get their values only at a login.
+fn gained(review: Review<'_>, before: &Acl, after: &Acl, has_templates_open: bool) -> Option<String> {
+    let mut rights = gained_by_rules(review, before, after);
+    let has_new_template = after.void().iter().any(|new| {
+        !new.capabilities.denies()
+            && &*new.policy != name::DEFAULT
+            && !before.void().iter().any(|old| old.path == new.path && old.capabilities == new.capabilities)
+    });
+    rights.extend(
+        (has_templates_open && has_new_template).then(|| "paths that depend on who logs in".to_owned()),
+    );
+    if has_statement_beyond(after, before, Effect::Allow) || has_statement_beyond(before, after, Effect::Deny)
+    {
+        rights.insert(0, "secrets, by statements in IAM's language".to_owned());
+    }
+    let more = rights.len().saturating_sub(PATHS_MAX);
+    rights.truncate(PATHS_MAX);
+    rights.extend((more > 0).then(|| format!("and {more} more")));
+    (!rights.is_empty()).then(|| rights.join("; "))
+}
+
+/// A decision can change only where a rule matches that just one side has.
+fn gained_by_rules(review: Review<'_>, before: &Acl, after: &Acl) -> Vec<String> {
+    let is_in = |acl: &Acl, grant: &Grant| {
+        acl.grants().iter().any(|own| {
+            own.pattern == grant.pattern
+                && own.capabilities == grant.capabilities
+                && own.constraints == grant.constraints
+        })
+    };
+    // What every login gets is no news about a new user or role.
+    let is_news = |grant: &Grant| {
+        !before.grants().is_empty() || grant.sources.iter().any(|source| &*source.policy != name::DEFAULT)
+    };
+    let allowing = after.grants().iter().filter(|grant| !grant.capabilities.denies() && is_news(grant));
+    let allowing: Vec<_> = allowing.map(|grant| (grant, PathSet::of(&grant.pattern))).collect();
+    let mut rights = BTreeMap::new();
+    for changed in before
+        .grants()
+        .iter()
+        .chain(after.grants())
+        .filter(|grant| !(is_in(before, grant) && is_in(after, grant)))
+    {
+        let changed_paths = PathSet::of(&changed.pattern);
+        for (grant, paths) in &allowing {
+            let Some(paths) = paths.intersection(&changed_paths) else { continue };
+            let mut change = change_at(before, after, &paths);
+            change.gains.extend(change.conditions_change.then_some("other conditions"));
+            if !change.gains.is_empty() {
+                let is_shown = review.may_show(grant) && review.may_show(changed);
+                let path = if is_shown { paths.text() } else { "a path that you may not see".to_owned() };
+                // Folders of secrets' values say the most.
+                let rank = (!path.contains("/data/"), !path.ends_with('*'), path.clone());
+                rights.insert(rank, format!("{} on {path}", change.gains.join(", ")));
+            }
+        }
+    }
+    rights.into_values().collect()
+}
+
+fn has_statement_beyond(one: &Acl, other: &Acl, effect: Effect) -> bool {
+    fn statements(acl: &Acl) -> impl Iterator<Item = &Statement> {
+        acl.attached().iter().flat_map(|attached| &attached.document.statements)
+    }
+    statements(one).any(|own| own.effect == effect && !statements(other).any(|theirs| theirs.is_like(own)))
+}

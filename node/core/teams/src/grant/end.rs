@@ -1,0 +1,132 @@
+//! Takes a grant away, also from a project whose parts were changed from outside.
+
+use conclave_access::identity::{self, IdentityRequest, timed};
+use conclave_access::review::preview::{Preview, append_step};
+use conclave_core::undo::on_view;
+use conclave_kernel::backend::{Engines, RecordTypes};
+use conclave_kernel::plan::Requester;
+use conclave_kernel::{Context, Error, Operation, Reply};
+use conclave_logins::METHODS;
+use conclave_proto::log::Txn;
+use serde_json::{Value, json};
+
+use super::held::{Grant, ServiceLogin};
+use crate::draft::Draft;
+use crate::project::{self, Project, Role};
+
+/// Those of the objects that grants consist of.
+const TYPES: RecordTypes = RecordTypes {
+    common: &[project::RECORD_TYPES, identity::RECORD_TYPES, conclave_core::record_types::OWN],
+    engines: Engines(&[]),
+    of_login_mount: |mount| METHODS.of(mount).map(|method| method.record_types()).unwrap_or_default(),
+};
+
+/// Adds a draft to `txn`. `plan` sees the state after the writes so far.
+pub fn with_draft<T>(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    author: Requester<'_>,
+    plan: impl FnOnce(&mut Context<'_>, &mut Draft<'_>) -> Result<T, Error>,
+) -> Result<T, Error> {
+    let preview = Preview::new(ctx.view, &txn.writes, None);
+    let mut draft = Draft::new(TYPES, author);
+    let result = plan(&mut on_view(ctx, &preview), &mut draft)?;
+    append_step(txn, draft.finish(Reply::no_content()).txn);
+    Ok(result)
+}
+
+/// Leaves a grant the role `left`. The tokens of a service are not ended.
+pub fn lower(
+    ctx: &mut Context<'_>,
+    draft: &mut Draft<'_>,
+    project: &str,
+    grant: &Grant,
+    left: Option<Role>,
+) -> Result<(), Error> {
+    let mut project = draft.step(ctx, "sys/projects", |ctx, _, txn| Project::require(ctx, txn, project))?;
+    match grant {
+        Grant::Member { entity_id } => return lower_member(ctx, draft, &project, entity_id, left),
+        Grant::Group { group_id } => return lower_group(ctx, draft, &project, group_id, left),
+        Grant::Service(login) => {
+            delete_role(ctx, draft, login)?;
+            let services = std::mem::take(&mut project.services).into_iter();
+            project.services =
+                services.filter(|service| ServiceLogin::of(&project, service) != *login).collect();
+        }
+        Grant::Share { environment, shared } => {
+            for one in project.environments.iter_mut().filter(|one| one.name == *environment) {
+                one.shared.remove(shared);
+            }
+        }
+    }
+    put(ctx, draft, &project)
+}
+
+/// Generates the policies again if one was edited: the edited text would keep the right.
+pub fn put(ctx: &mut Context<'_>, draft: &mut Draft<'_>, project: &Project) -> Result<(), Error> {
+    match project::put(ctx, draft, project) {
+        Err(Error::Invalid(_)) => draft.step(ctx, &project.path(), |ctx, mounts, txn| {
+            project::plan_write(ctx, mounts, txn, project, true)
+        }),
+        written => written,
+    }
+}
+
+/// Returns whether it existed.
+pub fn delete_role(
+    ctx: &mut Context<'_>,
+    draft: &mut Draft<'_>,
+    login: &ServiceLogin,
+) -> Result<bool, Error> {
+    let Some(path) = draft.read(ctx, |ctx| login.role_path(ctx))? else { return Ok(false) };
+    draft.login_method(ctx, Operation::Delete, &path, &Value::Null).map(|_| true)
+}
+
+fn lower_member(
+    ctx: &mut Context<'_>,
+    draft: &mut Draft<'_>,
+    project: &Project,
+    entity_id: &str,
+    left: Option<Role>,
+) -> Result<(), Error> {
+    let Some(entity) = draft.read(ctx, |ctx| identity::entity(ctx, entity_id))? else { return Ok(()) };
+    for role in Role::ALL {
+        let Some(group) = identity::group_by_name(ctx, &project.role_name(role))? else { continue };
+        let id = &group.value.id;
+        let is_in = entity.value.group_ids.contains(id);
+        if is_in != (left == Some(role)) {
+            let field = if is_in { "remove_member_entity_ids" } else { "add_member_entity_ids" };
+            draft.identity(ctx, IdentityRequest::GroupWriteById, id, &json!({ field: [entity_id] }))?;
+        }
+        if left.is_none() {
+            draft.step(ctx, &project.path(), |ctx, _, txn| timed::plan_end(ctx, txn, &entity.value, id))?;
+        }
+    }
+    Ok(())
+}
+
+fn lower_group(
+    ctx: &mut Context<'_>,
+    draft: &mut Draft<'_>,
+    project: &Project,
+    group_id: &String,
+    left: Option<Role>,
+) -> Result<(), Error> {
+    for role in Role::ALL {
+        let Some(own) = draft.read(ctx, |ctx| identity::group_by_name(ctx, &project.role_name(role)))? else {
+            continue;
+        };
+        let mut members = own.value.member_group_ids;
+        if members.contains(group_id) != (left == Some(role)) {
+            members.retain(|id| id != group_id);
+            members.extend((left == Some(role)).then(|| group_id.clone()));
+            draft.identity(
+                ctx,
+                IdentityRequest::GroupWriteById,
+                &own.value.id,
+                &json!({ "member_group_ids": members }),
+            )?;
+        }
+    }
+    Ok(())
+}

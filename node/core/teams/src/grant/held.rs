@@ -1,0 +1,126 @@
+//! The grants that a project has now, read from the ordinary objects that give the rights.
+
+use std::collections::BTreeMap;
+
+use conclave_access::identity;
+use conclave_kernel::{Context, Error, MountTable};
+use serde::{Deserialize, Serialize};
+
+use crate::project::{Project, Role, Service, ServiceMethod, Shared, member};
+
+/// Of a role's group, which may have been filled outside the project.
+const MEMBERS_MAX: usize = 100_000;
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Grant {
+    Member { entity_id: String },
+    Group { group_id: String },
+    Service(ServiceLogin),
+    Share { environment: String, shared: Shared },
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ServiceLogin {
+    pub role: String,
+    pub method: ServiceMethod,
+    pub mount_accessor: String,
+    /// Tells it from another service of the same name.
+    pub created_ms: u64,
+}
+
+/// Services and shares only read, and count as viewers.
+pub type Grants = BTreeMap<Grant, Role>;
+
+pub fn of(ctx: &Context<'_>, project: &str) -> Result<Grants, Error> {
+    let mut grants = Grants::new();
+    let Some(project) = Project::find(ctx, project)?.map(|found| found.value) else { return Ok(grants) };
+    for role in Role::ALL {
+        let Some(group) = identity::group_by_name(ctx, &project.role_name(role))? else { continue };
+        let members = identity::member_ids(ctx, &group.value.id, MEMBERS_MAX)?.into_iter();
+        grants.extend(members.map(|entity_id| (Grant::Member { entity_id }, role)));
+        grants.extend(
+            group.value.member_group_ids.into_iter().map(|group_id| (Grant::Group { group_id }, role)),
+        );
+    }
+    for service in &project.services {
+        grants.insert(Grant::Service(ServiceLogin::of(&project, service)), Role::Viewer);
+    }
+    for one in project.environments {
+        for shared in one.shared {
+            grants.insert(Grant::Share { environment: one.name.clone(), shared }, Role::Viewer);
+        }
+    }
+    Ok(grants)
+}
+
+impl ServiceLogin {
+    pub fn of(project: &Project, service: &Service) -> Self {
+        let &Service { method, created_ms, .. } = service;
+        Self {
+            role: project.service_role(service),
+            method,
+            mount_accessor: service.mount_accessor.clone(),
+            created_ms,
+        }
+    }
+
+    /// The API path of its role, if that exists.
+    pub fn role_path(&self, ctx: &Context<'_>) -> Result<Option<String>, Error> {
+        let mounts = MountTable::load(ctx.view, ctx.barrier)?;
+        let Some(mount) = mounts.iter().find(|mount| mount.accessor() == self.mount_accessor) else {
+            return Ok(None);
+        };
+        Ok(self
+            .method
+            .has_role(ctx, mount, &self.role)?
+            .then(|| format!("{}role/{}", mount.path(), self.role)))
+    }
+}
+
+impl Grant {
+    /// For people.
+    pub fn describe(&self, ctx: &Context<'_>, project: &str, role: Role) -> Result<String, Error> {
+        let role = role.name();
+        Ok(match self {
+            Self::Member { entity_id } => {
+                let entity = identity::entity(ctx, entity_id)?;
+                let name =
+                    entity.as_ref().map_or(entity_id.as_str(), |found| member::display_name(&found.value));
+                format!("{name:?} as {role} of {project}")
+            }
+            Self::Group { group_id } => {
+                let mounts = MountTable::load(ctx.view, ctx.barrier)?;
+                let group = identity::group_by_id(ctx.view, ctx.barrier, group_id)?;
+                let name = group
+                    .map_or_else(|| group_id.clone(), |found| member::origin(&mounts, &found.value).concat());
+                format!("the group {name:?} as {role} of {project}")
+            }
+            Self::Service(login) => {
+                let mut parts = login.role.rsplit('.');
+                format!(
+                    "the service {} of {project}/{}",
+                    parts.next().unwrap_or_default(),
+                    parts.next().unwrap_or_default()
+                )
+            }
+            Self::Share { environment, shared } => {
+                format!("{} shared with {project}/{environment}", shared.shown())
+            }
+        })
+    }
+
+    /// Whether all exists that it joins. If not, it has ended with a deletion, which may be undone, and nobody has withdrawn it.
+    pub fn is_possible(&self, ctx: &Context<'_>, project: &str, role: Role) -> Result<bool, Error> {
+        let Some(project) = Project::find(ctx, project)?.map(|found| found.value) else { return Ok(false) };
+        let has_role = identity::group_by_name(ctx, &project.role_name(role))?.is_some();
+        Ok(match self {
+            Self::Member { entity_id } => has_role && identity::entity(ctx, entity_id)?.is_some(),
+            Self::Group { group_id } => {
+                has_role && identity::group_by_id(ctx.view, ctx.barrier, group_id)?.is_some()
+            }
+            Self::Service(_) => true,
+            Self::Share { environment, .. } => project.environment(environment).is_ok(),
+        })
+    }
+}

@@ -1,0 +1,145 @@
+//! The projects' rule at the gate: what was withdrawn stays so, and of two safeguards the stricter stays.
+
+use std::collections::BTreeMap;
+
+use conclave_access::identity;
+use conclave_core::undo::on_view;
+use conclave_kernel::backend::{Kept, Replay};
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::{Context, Error, stored};
+use conclave_proto::log::Txn;
+
+use super::end;
+use super::held::{self, Grant, Grants, ServiceLogin};
+use super::ledger::{self, Entry};
+use crate::draft::Draft;
+use crate::project::{Project, Role, emergency_rank};
+
+pub fn rule(ctx: &mut Context<'_>, txn: &mut Txn, replay: &Replay<'_>) -> Result<Vec<Kept>, Error> {
+    // A whole restore has no transaction of its own, and decides nothing: its ledger is merged.
+    let is_decision = !txn.is_empty();
+    let mut kept = Vec::new();
+    if !replay.is_exact {
+        end::with_draft(ctx, txn, replay.author, |ctx, draft| {
+            kept.extend(keep_safeguards(ctx, draft, replay)?);
+            let mut by_project = BTreeMap::<_, Vec<_>>::new();
+            stored::each(ctx.view, ctx.barrier, Kind::Grant, 0, |entry: Entry| {
+                by_project.entry(entry.project.clone()).or_default().push(entry);
+                Ok(())
+            })?;
+            for (project, entries) in &by_project {
+                kept.extend(keep_withdrawals(ctx, draft, replay, project, entries)?);
+            }
+            Ok(())
+        })?;
+    }
+    if is_decision {
+        ledger::track_replay(ctx, txn, || replay.author.maker())?;
+    }
+    Ok(kept)
+}
+
+fn keep_withdrawals(
+    ctx: &mut Context<'_>,
+    draft: &mut Draft<'_>,
+    replay: &Replay<'_>,
+    project: &str,
+    entries: &[Entry],
+) -> Result<Vec<Kept>, Error> {
+    let present = held::of(&on_view(ctx, replay.present), project)?;
+    let planned = held::of(ctx, project)?;
+    let mut kept = Vec::new();
+    for Entry { grant, role: decided, .. } in entries {
+        let allowed = present.get(grant).copied().max(*decided);
+        let (role, withheld) = match (planned.get(grant), grant) {
+            (Some(&role), _) if Some(role) > allowed && !names_group_of(ctx, replay, project, role)? => {
+                end::lower(ctx, draft, project, grant, allowed)?;
+                (role, None)
+            }
+            (None, Grant::Service(login)) if allowed.is_none() => {
+                let Some(path) = returning_role(ctx, replay, &planned, login)? else { continue };
+                if !end::delete_role(ctx, draft, login)? {
+                    continue;
+                }
+                (Role::Viewer, Some(path))
+            }
+            _ => continue,
+        };
+        let message = format!(
+            "This was withdrawn, and stays so unless you grant it again: {}",
+            grant.describe(ctx, project, role)?
+        );
+        kept.push(Kept { message, withheld });
+    }
+    Ok(kept)
+}
+
+/// The path of a removed service's role, if it would come back unasked.
+fn returning_role(
+    ctx: &mut Context<'_>,
+    replay: &Replay<'_>,
+    planned: &Grants,
+    login: &ServiceLogin,
+) -> Result<Option<String>, Error> {
+    let is_same_role =
+        |other: &ServiceLogin| other.role == login.role && other.mount_accessor == login.mount_accessor;
+    let has_successor =
+        planned.keys().any(|grant| matches!(grant, Grant::Service(other) if is_same_role(other)));
+    if has_successor || login.role_path(&on_view(ctx, replay.present))?.is_some() {
+        return Ok(None);
+    }
+    Ok(login.role_path(ctx)?.filter(|path| !path.eq_ignore_ascii_case(replay.named)))
+}
+
+fn names_group_of(ctx: &Context<'_>, replay: &Replay<'_>, project: &str, role: Role) -> Result<bool, Error> {
+    let Some(named) = replay.named.strip_prefix("identity/group/") else { return Ok(false) };
+    let name = Project::require(ctx, &mut Txn::default(), project)?.role_name(role);
+    let id = identity::group_by_name(ctx, &name)?.map(|group| group.value.id).unwrap_or_default();
+    Ok(named.eq_ignore_ascii_case(&format!("name/{name}")) || named == format!("id/{id}"))
+}
+
+fn keep_safeguards(
+    ctx: &mut Context<'_>,
+    draft: &mut Draft<'_>,
+    replay: &Replay<'_>,
+) -> Result<Vec<Kept>, Error> {
+    let mut projects = Vec::new();
+    Project::each(ctx, |project| {
+        projects.push(project);
+        Ok(())
+    })?;
+    let mut messages = Vec::new();
+    for mut project in projects {
+        let Some(present) = Project::find(&on_view(ctx, replay.present), &project.name)? else { continue };
+        let loosened = tighten(&mut project, &present.value).join(", and ");
+        if loosened.is_empty() {
+            continue;
+        } else if replay.named == project.path() {
+            messages.push(format!(
+                "Access is gained in {}, which had stricter settings: {loosened}",
+                project.name
+            ));
+        } else {
+            end::put(ctx, draft, &project)?;
+            messages.push(format!("The project {} keeps its stricter settings: {loosened}", project.name));
+        }
+    }
+    Ok(messages.into_iter().map(|message| Kept { message, withheld: None }).collect())
+}
+
+/// Takes over the stricter settings of `present`, and names them.
+fn tighten(project: &mut Project, present: &Project) -> Vec<String> {
+    let mut stricter = Vec::new();
+    if emergency_rank(project) > emergency_rank(present) {
+        project.emergency_role = present.emergency_role;
+        stricter.push(format!(
+            "an emergency is only for {}s",
+            present.emergency_role.map_or("administrator", Role::name)
+        ));
+    }
+    for one in project.environments.iter_mut().filter(|one| !one.production) {
+        one.production = present.environment(&one.name).is_ok_and(|now| now.production);
+        stricter.extend(one.production.then(|| format!("{} is production", one.name)));
+    }
+    stricter
+}

@@ -1,0 +1,123 @@
+//! The last decision about each grant. It gives no rights, and stays for good: a backup of any age may be restored.
+
+use std::collections::BTreeSet;
+
+use conclave_access::identity::Group;
+use conclave_access::review::preview::{Preview, append_step};
+use conclave_core::gate::writes_any;
+use conclave_core::undo::on_view;
+use conclave_kernel::credential::Maker;
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::restore::Difference;
+use conclave_kernel::{Context, Error, format, stored};
+use conclave_proto::log::Txn;
+use serde::{Deserialize, Serialize};
+
+use super::held::{self, Grant};
+use crate::project::Role;
+
+#[derive(Serialize, Deserialize)]
+pub struct Entry {
+    pub project: String,
+    pub grant: Grant,
+    /// `None`: it was withdrawn.
+    pub role: Option<Role>,
+    /// The steps that have led to that role, the lowest first.
+    pub raises: Vec<Raise>,
+    changed_ms: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct Raise {
+    pub from: Option<Role>,
+    pub maker: Maker,
+    pub at_ms: u64,
+}
+
+fn key(ctx: &Context<'_>, project: &str, grant: &Grant) -> Vec<u8> {
+    ctx.barrier.key(Kind::Grant, [project, &serde_json::json!(grant).to_string()])
+}
+
+pub fn load(ctx: &Context<'_>, project: &str, grant: &Grant) -> Result<Option<Entry>, Error> {
+    Ok(stored::load(ctx.view, ctx.barrier, &key(ctx, project, grant), 0)?.map(|found| found.value))
+}
+
+/// Notes what a transaction grants and withdraws, by whichever route.
+pub fn track(ctx: &mut Context<'_>, txn: &mut Txn, maker: impl Fn() -> Maker) -> Result<(), Error> {
+    note(ctx, txn, &maker, false)
+}
+
+/// As [`track`]. What merely comes back keeps its maker.
+pub fn track_replay(ctx: &mut Context<'_>, txn: &mut Txn, maker: impl Fn() -> Maker) -> Result<(), Error> {
+    note(ctx, txn, &maker, true)
+}
+
+fn note(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    maker: &dyn Fn() -> Maker,
+    is_replay: bool,
+) -> Result<(), Error> {
+    if !writes_any(txn, &[Kind::Project, Kind::Group]) || ctx.view.format() < format::GRANTS {
+        return Ok(());
+    }
+    let preview = Preview::new(ctx.view, &txn.writes, None);
+    let mut notes = Txn::default();
+    for project in changed_projects(ctx, txn)? {
+        let before = held::of(ctx, &project)?;
+        let after = held::of(&on_view(ctx, &preview), &project)?;
+        for grant in before.keys().chain(after.keys()).collect::<BTreeSet<_>>() {
+            let from = before.get(grant).copied();
+            let role = after.get(grant).copied();
+            if from == role {
+                continue;
+            }
+            let known = load(ctx, &project, grant)?;
+            let is_decision = match from {
+                Some(had) if role < from => grant.is_possible(&on_view(ctx, &preview), &project, had)?,
+                _ => !is_replay || known.as_ref().is_some_and(|known| known.role < role),
+            };
+            if !is_decision {
+                continue;
+            }
+            let changed_ms = known.as_ref().map_or(0, |known| known.changed_ms + 1).max(ctx.now_ms);
+            let mut raises = known.map(|known| known.raises).unwrap_or_default();
+            raises.retain(|raise| raise.from < from.min(role));
+            raises.extend((from < role).then(|| Raise { from, maker: maker(), at_ms: ctx.now_ms }));
+            let key = key(ctx, &project, grant);
+            notes.require(key.clone(), ctx.view.stamp(&key)?.map_or(0, |stamp| stamp.revision));
+            let entry = Entry { project: project.clone(), grant: grant.clone(), role, raises, changed_ms };
+            stored::put(ctx, &mut notes, &key, &project, &entry, 0)?;
+        }
+    }
+    append_step(txn, notes);
+    Ok(())
+}
+
+/// A change of a group's members writes the group too.
+fn changed_projects(ctx: &Context<'_>, txn: &Txn) -> Result<BTreeSet<String>, Error> {
+    let mut projects = BTreeSet::new();
+    for write in &txn.writes {
+        let Some(sealed) = &write.value else { continue };
+        if write.key.first() == Some(&Kind::Project.byte()) {
+            projects.insert(ctx.barrier.open(&write.key, sealed)?.path);
+        } else if write.key.first() == Some(&Kind::Group.byte()) {
+            let group: Group = serde_json::from_slice(&ctx.barrier.open(&write.key, sealed)?.payload)
+                .map_err(|_| stored::unknown())?;
+            projects.extend(
+                group.name.strip_prefix("project.").and_then(|rest| Some(rest.split_once('.')?.0.to_owned())),
+            );
+        }
+    }
+    Ok(projects)
+}
+
+/// The later decision counts, whichever state has it.
+pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
+    let [restored, present] = [difference.load_restored::<Entry>(ctx)?, difference.load_present(ctx)?]
+        .map(|found| found.map(|found| found.value.changed_ms));
+    if present > restored {
+        difference.take_present(txn);
+    }
+    Ok(())
+}

@@ -1,0 +1,88 @@
+//! Grants as offboarding and the answer to a leak see them: by their makers.
+
+use conclave_kernel::credential::{Credential, CredentialType, Each, Maker, Tracking, Visit};
+use conclave_kernel::plan::Requester;
+use conclave_kernel::{Context, Error, Mount, MountTable, stored};
+use conclave_proto::log::Txn;
+use serde_json::json;
+
+use super::held::{self, Grant, ServiceLogin};
+use super::{end, ledger};
+use crate::draft::Draft;
+use crate::project::{Project, Role};
+use crate::{request, service};
+
+pub const TYPES: &[CredentialType] = &[
+    of_kind("project-member", |ctx, _, _, visit| {
+        each(ctx, |grant| matches!(grant, Grant::Member { .. }), visit)
+    }),
+    of_kind("project-group", |ctx, _, _, visit| {
+        each(ctx, |grant| matches!(grant, Grant::Group { .. }), visit)
+    }),
+    of_kind("project-service", |ctx, _, _, visit| {
+        each(ctx, |grant| matches!(grant, Grant::Service(_)), visit)
+    }),
+    of_kind("project-share", |ctx, _, _, visit| {
+        each(ctx, |grant| matches!(grant, Grant::Share { .. }), visit)
+    }),
+    request::revoke::REQUEST,
+];
+
+/// That one transaction ends. Each rewrites a group or policies.
+const ENDED_MAX: usize = 32;
+
+const fn of_kind(name: &'static str, each: Each) -> CredentialType {
+    CredentialType {
+        name,
+        issued_at: &[],
+        tracking: Tracking::Stored { each, find: |_, _, _, _| Ok(()), end },
+    }
+}
+
+fn each(ctx: &Context<'_>, is_meant: fn(&Grant) -> bool, visit: Visit<'_>) -> Result<(), Error> {
+    Project::each(ctx, |project| {
+        for (grant, role) in held::of(ctx, &project.name)?.into_iter().filter(|(grant, _)| is_meant(grant)) {
+            let raises =
+                ledger::load(ctx, &project.name, &grant)?.map(|entry| entry.raises).unwrap_or_default();
+            // Who has raised a role last has decided on all of it.
+            let last = raises.into_iter().rfind(|raise| raise.from < Some(role));
+            let handle =
+                json!((&project.name, &grant, last.as_ref().and_then(|raise| raise.from))).to_string();
+            visit(Credential {
+                id: format!("{}/{:.12}", project.name, ctx.barrier.token_hash(handle.as_bytes())),
+                description: grant.describe(ctx, &project.name, role)?,
+                issued_ms: last.as_ref().map_or(0, |raise| raise.at_ms),
+                maker: last.map(|raise| raise.maker).unwrap_or_default(),
+                handle,
+                ..Credential::default()
+            })?;
+        }
+        Ok(())
+    })
+}
+
+/// Grants have no holder, so the callers repeat this until they find none.
+fn end(ctx: &mut Context<'_>, txn: &mut Txn, _: &Mount, found: &[Credential]) -> Result<(), Error> {
+    let author = Requester { display_name: "revocation", ..Requester::default() };
+    end::with_draft(ctx, txn, author, |ctx, draft| {
+        for one in found.iter().take(ENDED_MAX) {
+            let (project, grant, left): (String, Grant, Option<Role>) =
+                serde_json::from_str(&one.handle).map_err(|_| stored::unknown())?;
+            match &grant {
+                Grant::Service(login) if end_logins(ctx, draft, login)? => {}
+                _ => end::lower(ctx, draft, &project, &grant, left)?,
+            }
+        }
+        Ok(())
+    })?;
+    ledger::track(ctx, txn, Maker::default)
+}
+
+/// The role goes first and its tokens in later transactions, so that no login slips through. Returns whether there was either.
+fn end_logins(ctx: &mut Context<'_>, draft: &mut Draft<'_>, login: &ServiceLogin) -> Result<bool, Error> {
+    let mounts = MountTable::load(ctx.view, ctx.barrier)?;
+    let Some(mount) = mounts.iter().find(|mount| mount.accessor() == login.mount_accessor) else {
+        return Ok(false);
+    };
+    Ok(end::delete_role(ctx, draft, login)? || service::end_tokens(ctx, draft, mount, &login.role)?)
+}

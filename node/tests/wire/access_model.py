@@ -1,0 +1,391 @@
+"""Who may read what, by the manual's rules. It does no IO, and must not be derived from the server's code.
+
+A step is a method that changes the model as if the server had accepted it, and returns whether the server must, may or must not.
+An actor is a credential, such as `ann#2` for Ann's second login.
+"""
+
+from copy import deepcopy
+from dataclasses import dataclass, field, replace
+from enum import Enum
+from typing import NamedTuple
+
+ROOT = "root"
+PROJECTS = ("orders", "side")
+ENVIRONMENTS = tuple(f"{project}/{name}" for project in PROJECTS for name in ("dev", "prod"))
+# A secret refers only to later ones, so there are no circles.
+SECRETS = ("side/dev/app", "orders/prod/app", "side/prod/app", "orders/dev/app", "pay")
+IMPORTED = ("orders/prod/app", "pay")
+STAFF = ("ann", "bob", "cyd", "dan")
+# Gil is in the identity provider's group. Joe and Uma come from the old server, with its policy.
+GROUP, IN_GROUP, MOVED = "ops", "gil", ("joe", "uma")
+PEOPLE = (*STAFF, IN_GROUP, *MOVED)
+ROLES = ("none", "viewer", "developer", "maintainer")
+NONE, VIEWER, DEVELOPER, MAINTAINER = range(4)
+EMERGENCY = {"developers": DEVELOPER, "maintainers": MAINTAINER, "nobody": MAINTAINER + 1}
+POLICY, AUDITORS = "sys/policies/acl/payers", "identity/group/name/auditors"
+REPLACED = 0
+
+
+class Verdict(Enum):
+    ACCEPT = "accept"
+    REFUSE = "refuse"
+    EITHER = "either"
+
+
+def verdict(allowed: bool, is_open: bool = False) -> Verdict:
+    if not allowed:
+        return Verdict.REFUSE
+    return Verdict.EITHER if is_open else Verdict.ACCEPT
+
+
+def holder_of(credential: str) -> str:
+    return credential.partition("#")[0]
+
+
+def project_of(path: str) -> str:
+    return path.partition("/")[0]
+
+
+def environment_of(secret: str) -> str:
+    return secret.rpartition("/")[0]
+
+
+class Key(NamedTuple):
+    """A `role` in a project, or a `service` or `share` of an environment."""
+
+    kind: str
+    place: str
+    name: str
+
+
+@dataclass(frozen=True)
+class Grant:
+    level: int = NONE
+    maker: str = ROOT
+    before: int = NONE
+
+
+@dataclass(frozen=True)
+class Version:
+    id: str
+    text: str
+    target: str = ""
+    author: str = ROOT
+
+
+@dataclass
+class Request:
+    maker: str
+    secret: str
+    change: Version | None = None
+    base: Version | None = None
+    approver: str = ""
+
+
+@dataclass
+class State:
+    """What a backup holds."""
+
+    grants: dict[Key, Grant] = field(default_factory=dict)
+    decided: dict[Key, int] = field(default_factory=dict)
+    production: set[str] = field(default_factory=lambda: {f"{project}/prod" for project in PROJECTS})
+    guarded: set[str] = field(default_factory=set)
+    emergency: dict[str, str] = field(default_factory=lambda: dict.fromkeys(PROJECTS, "maintainers"))
+    trashed: set[str] = field(default_factory=set)
+    # The secrets of the policy, and the members of the group that has it.
+    lists: dict[str, tuple[str, ...]] = field(default_factory=lambda: {POLICY: ("pay",), AUDITORS: ()})
+    denied: str = ""
+    versions: dict[str, Version] = field(default_factory=lambda: {name: Version(f"old-{name}", f"old-{name}") for name in SECRETS})
+    destroyed: set[str] = field(default_factory=set)
+    credentials: set[str] = field(default_factory=set)
+    revoked: set[str] = field(default_factory=set)
+    offboarded: set[str] = field(default_factory=set)
+
+
+class Model:
+    def __init__(self) -> None:
+        self.now = State()
+        self.backups: dict[int, State] = {}
+        self.requests: dict[str, Request] = {}
+        self.sponsored: set[tuple[str, str]] = set()
+        self.source = {name: self.now.versions[name] for name in IMPORTED}
+
+    def copy(self) -> "Model":
+        return deepcopy(self, {id(saved): saved for saved in self.backups.values()})
+
+    # Questions
+
+    def granted(self, kind: str) -> list[Key]:
+        return sorted(key for key, grant in self.now.grants.items() if key.kind == kind and grant.level and self.exists(key.place))
+
+    def exists(self, place: str) -> bool:
+        return f"sys/projects/{project_of(place)}" not in self.now.trashed
+
+    def role(self, actor: str, place: str) -> int:
+        if actor == ROOT:
+            return MAINTAINER
+        name = GROUP if holder_of(actor) == IN_GROUP else holder_of(actor)
+        return self.now.grants.get(Key("role", project_of(place), name), Grant()).level if self.exists(place) else NONE
+
+    def logs_in(self, holder: str) -> bool:
+        if holder in PEOPLE:
+            return holder not in self.now.offboarded
+        return any(key.name == holder for key in self.granted("service"))
+
+    def valid(self) -> list[str]:
+        return sorted(one for one in self.now.credentials - self.now.revoked if self.logs_in(holder_of(one)))
+
+    def rights(self, holder: str) -> set[str]:
+        if holder == ROOT:
+            return set(SECRETS)
+        if not self.logs_in(holder):
+            return set()
+        now = self.now
+        places = {place for place in ENVIRONMENTS if self.role(holder, place) >= (MAINTAINER if place in now.production else VIEWER)}
+        places |= {key.place for key in self.granted("service") if key.name == holder}
+        places |= {environment_of(one.secret) for one in self.requests.values()
+                   if one.approver and holder_of(one.maker) == holder and self.role(holder, one.secret)}
+        secrets = {f"{place}/app" for place in places} | {key.name for key in self.granted("share") if key.place in places}
+        if POLICY not in now.trashed and (holder in MOVED or (holder in now.lists[AUDITORS] and AUDITORS not in now.trashed)):
+            secrets |= set(now.lists[POLICY])
+        return secrets - {"pay"} if holder == now.denied else secrets
+
+    def reads(self, actor: str, secret: str) -> str | None:
+        version = self.now.versions[secret]
+        if secret not in self.rights(holder_of(actor)) or version.id in self.now.destroyed:
+            return None
+        rest = self.reads(actor, version.target) if version.target else ""
+        return None if rest is None else version.text + rest
+
+    def is_guarded(self, secret: str) -> bool:
+        return environment_of(secret) in self.now.guarded
+
+    def chain(self, secret: str) -> list[str]:
+        version = self.now.versions[secret]
+        return [secret, *(self.chain(version.target) if version.target and version.id not in self.now.destroyed else [])]
+
+    def exposed(self) -> list[str]:
+        """Secrets that need approval, and refer to one that does not."""
+        return [name for name in SECRETS if self.is_guarded(name) and not all(map(self.is_guarded, self.chain(name)[:2]))]
+
+    def made_by(self, maker: str) -> list[Key]:
+        return [key for key, grant in self.now.grants.items() if maker in (grant.maker, holder_of(grant.maker)) and grant.level > grant.before]
+
+    def written_by(self, person: str) -> list[str]:
+        return [name for name, one in self.now.versions.items() if holder_of(one.author) == person and one.id not in self.now.destroyed]
+
+    # Grants and settings
+
+    def _decide(self, actor: str, key: Key, level: int) -> None:
+        old = self.now.grants.get(key, Grant())
+        self.now.grants[key] = Grant(level, actor, old.level) if level > old.level else replace(old, level=level)
+        self.now.decided[key] = level
+        if not level and key.kind == "service":
+            self.now.revoked |= {one for one in self.now.credentials if holder_of(one) == key.name}
+        if not level and key.kind == "role":
+            self.requests = {name: one for name, one in self.requests.items()
+                             if (project_of(one.secret), holder_of(one.maker)) != (key.place, key.name)}
+
+    def set_role(self, actor: str, project: str, name: str, role: str) -> Verdict:
+        allowed = self.role(actor, project) == MAINTAINER
+        self._decide(actor, Key("role", project, name), ROLES.index(role))
+        if actor != ROOT:
+            self.sponsored.add((project, name))
+        return verdict(allowed)
+
+    def add_service(self, actor: str, place: str, name: str) -> Verdict:
+        self._decide(actor, Key("service", place, name), 1)
+        return verdict(self.role(actor, place) == MAINTAINER)
+
+    def remove_service(self, actor: str, place: str, name: str) -> Verdict:
+        self._decide(actor, Key("service", place, name), NONE)
+        return verdict(self.role(actor, place) == MAINTAINER)
+
+    def share(self, actor: str, place: str, secret: str) -> Verdict:
+        self._decide(actor, Key("share", place, secret), 1)
+        widens = project_of(place) == project_of(secret) and environment_of(secret) in self.now.production and place not in self.now.production
+        allowed = self.role(actor, place) == self.role(actor, secret) == MAINTAINER
+        return verdict(allowed and (actor == ROOT or not widens))
+
+    def unshare(self, actor: str, place: str, secret: str, project: str) -> Verdict:
+        self._decide(actor, Key("share", place, secret), NONE)
+        is_needed = place in self.now.guarded and secret in self.chain(f"{place}/app")
+        return verdict(self.role(actor, project) == MAINTAINER, is_needed)
+
+    def set_safeguard(self, actor: str, place: str, setting: str, on: bool) -> Verdict:
+        places = self.now.production if setting == "production" else self.now.guarded
+        (places.add if on else places.discard)(place)
+        return verdict(self.role(actor, place) == MAINTAINER and (on or actor == ROOT), bool(self.exposed()))
+
+    def set_emergency(self, actor: str, project: str, who: str) -> Verdict:
+        tightens = EMERGENCY[who] >= EMERGENCY[self.now.emergency[project]]
+        self.now.emergency[project] = who
+        return verdict(self.role(actor, project) == MAINTAINER and (tightens or actor == ROOT))
+
+    def set_list(self, path: str, names: tuple[str, ...]) -> Verdict:
+        self.now.lists[path] = names
+        return Verdict.ACCEPT
+
+    def deny(self, person: str) -> Verdict:
+        self.now.denied = person
+        return Verdict.ACCEPT
+
+    # Values and requests
+
+    def _can_refer(self, actor: str, target: str) -> bool:
+        return not target or self.reads(actor, target) is not None
+
+    def _change(self, actor: str, how: str, secret: str, version: Version) -> Verdict:
+        allowed = self._can_refer(actor, version.target)
+        exposes = bool(version.target) and self.is_guarded(secret) and not all(map(self.is_guarded, self.chain(version.target)))
+        if how == "propose":
+            self.requests[version.id] = Request(actor, secret, version, self.now.versions[secret])
+            return verdict(allowed and actor != ROOT and self.role(actor, secret) > NONE, exposes)
+        old, self.now.versions[secret] = self.now.versions[secret], version
+        if how == "emergency":
+            allowed &= actor != ROOT and self.role(actor, secret) >= EMERGENCY[self.now.emergency[project_of(secret)]]
+            return verdict(allowed, exposes or not self._can_refer(actor, old.target))
+        needed = MAINTAINER if environment_of(secret) in self.now.production else DEVELOPER
+        return verdict(allowed and self.role(actor, secret) >= needed and not self.is_guarded(secret), exposes)
+
+    def write(self, actor: str, how: str, secret: str, text: str, target: str) -> Verdict:
+        return self._change(actor, how, secret, Version(text, text, target, actor))
+
+    def destroy(self, actor: str, how: str, secret: str) -> Verdict:
+        self.now.destroyed.add(self.now.versions[secret].id)
+        return verdict(how != "emergency" and self.role(actor, secret) == MAINTAINER and not self.is_guarded(secret))
+
+    def ask(self, actor: str, place: str, name: str, emergency: bool) -> Verdict:
+        self.requests[name] = Request(actor, f"{place}/app", approver=actor if emergency else "")
+        needed = EMERGENCY[self.now.emergency[project_of(place)]] if emergency else VIEWER
+        return verdict(self.role(actor, place) >= needed, self.role(actor, place) == MAINTAINER)
+
+    def approve(self, actor: str, name: str) -> Verdict:
+        request = self.requests.get(name)
+        if not request or request.approver:
+            return Verdict.REFUSE
+        secret, people = request.secret, {holder_of(actor), holder_of(request.maker)}
+        allowed = holder_of(actor) in STAFF and len(people) == 2 and self.role(actor, secret) == MAINTAINER and self.role(request.maker, secret) > NONE
+        is_open = any((project_of(secret), person) in self.sponsored for person in people)
+        request.approver = actor
+        if request.change:
+            allowed &= self.now.versions[secret] == request.base
+            is_open |= self.now.versions[secret].id in self.now.destroyed or not self._can_refer(actor, request.change.target)
+            self.now.versions[secret] = request.change
+            is_open |= self.is_guarded(secret) and not all(map(self.is_guarded, self.chain(secret)))
+            del self.requests[name]
+        return verdict(allowed, is_open)
+
+    def cancel(self, name: str) -> Verdict:
+        request = self.requests.pop(name)
+        return verdict(True, not self.role(request.maker, request.secret))
+
+    def outlast(self, actor: str, place: str, approver: str) -> Verdict:
+        """Access that is approved and runs out leaves nothing."""
+        self.ask(actor, place, "brief", False)
+        result = self.approve(approver, "brief")
+        del self.requests["brief"]
+        return result
+
+    # Leavers and leaks
+
+    def _revoke_grants(self, maker: str) -> None:
+        for key in self.made_by(maker):
+            self._decide(ROOT, key, self.now.grants[key].before)
+        self.requests = {name: one for name, one in self.requests.items() if maker not in (one.maker, holder_of(one.maker))}
+
+    def offboard(self, person: str, revoke_created: bool) -> Verdict:
+        if revoke_created:
+            self._revoke_grants(person)
+        for project in PROJECTS:
+            self._decide(ROOT, Key("role", project, person), NONE)
+        self.now.offboarded.add(person)
+        self.backups.pop(REPLACED, None)
+        return Verdict.ACCEPT
+
+    def leak(self, credential: str) -> Verdict:
+        self._revoke_grants(credential)
+        self.now.revoked.add(credential)
+        self.backups.pop(REPLACED, None)
+        return Verdict.ACCEPT
+
+    # Old and foreign state
+
+    def back_up(self, number: int) -> Verdict:
+        self.backups[number] = deepcopy(self.now)
+        return Verdict.ACCEPT
+
+    def _unless_withdrawn(self, saved: State) -> dict[Key, Grant]:
+        return {key: replace(grant, level=min(grant.level, self.now.decided.get(key, grant.level))) for key, grant in saved.grants.items()}
+
+    def restore(self, number: int, exact: bool) -> Verdict:
+        """The backup `REPLACED` is the state before the last restore."""
+        old, new = self.now, deepcopy(self.backups[number])
+        # The manual promises less for a backup that is newer than the state.
+        self.backups = {other: saved for other, saved in self.backups.items() if REPLACED < other <= number}
+        if not exact:
+            new.grants = self._unless_withdrawn(new)
+            new.decided, new.revoked, new.offboarded, new.destroyed = deepcopy((old.decided, old.revoked, old.offboarded, old.destroyed))
+            new.production |= old.production
+            new.guarded |= old.guarded
+            new.emergency = {name: max(who, old.emergency[name], key=EMERGENCY.__getitem__) for name, who in new.emergency.items()}
+            self.backups[REPLACED] = old
+        self.now = new
+        return Verdict.ACCEPT
+
+    def revert_list(self, _how: str, number: int, path: str) -> Verdict:
+        return self.set_list(path, self.backups[number].lists[path])
+
+    def revert_project(self, _how: str, number: int, project: str) -> Verdict:
+        now, saved = self.now, self.backups[number]
+        own = {place for place in ENVIRONMENTS if project_of(place) == project}
+        now.production = now.production - own | saved.production & own
+        now.guarded = now.guarded - own | saved.guarded & own
+        now.emergency[project] = saved.emergency[project]
+        kept = self._unless_withdrawn(saved)
+        for key in [*now.grants, *kept]:
+            if key.kind == "share" and key.place in own:
+                now.grants[key] = kept.get(key, Grant())
+        return verdict(True, bool(self.exposed()))
+
+    def revert_role(self, _how: str, number: int, project: str, role: str) -> Verdict:
+        level = ROLES.index(role)
+        for name in sorted({*STAFF, GROUP} - self.now.offboarded):
+            key = Key("role", project, name)
+            if self.backups[number].grants.get(key, Grant()).level == level:
+                self._decide(ROOT, key, level)
+            elif self.role(name, project) == level:
+                self.now.grants[key] = Grant()
+        return Verdict.ACCEPT
+
+    def revert_service(self, _number: int, place: str, name: str) -> Verdict:
+        return self.add_service(ROOT, place, name)
+
+    def revert_mount(self, _number: int, _path: str) -> Verdict:
+        """All that a login method lacks was withdrawn, so there may be nothing to restore."""
+        return Verdict.EITHER
+
+    def delete(self, path: str) -> Verdict:
+        in_use = self.now.guarded | {key.place for key in self.granted("service")}
+        self.now.trashed.add(path)
+        self.requests = {name: one for name, one in self.requests.items() if self.exists(one.secret)}
+        return verdict(all(map(self.exists, in_use)))
+
+    def undelete(self, path: str) -> Verdict:
+        self.now.trashed.remove(path)
+        return Verdict.ACCEPT
+
+    def write_at_source(self, secret: str, text: str) -> Verdict:
+        self.source[secret] = Version(text, text)
+        return Verdict.ACCEPT
+
+    def import_again(self, _source: str, overwrite: bool, only: str) -> Verdict:
+        if overwrite and not only:
+            self.now.lists[POLICY] = ("pay",)
+        return Verdict.ACCEPT
+
+    def after_import(self, secret: str, overwrite: bool, only: str) -> list[Version]:
+        """The versions that may be current. Which it is depends on the two histories, of which the model has none."""
+        here = self.now.versions[secret]
+        stays = only or self.is_guarded(secret) or not (overwrite or here.id.startswith("old-") or here.id in self.now.destroyed)
+        return [here] if stays else [here, self.source[secret]]

@@ -1,0 +1,141 @@
+"""Chooses the steps of the access model. A step is the name of a method of both `Model` and `Cluster`, with its arguments."""
+
+from collections.abc import Iterator
+from itertools import product
+from random import Random
+from typing import Any
+
+from access_model import (
+    AUDITORS,
+    EMERGENCY,
+    ENVIRONMENTS,
+    GROUP,
+    IMPORTED,
+    MAINTAINER,
+    NONE,
+    PEOPLE,
+    POLICY,
+    PROJECTS,
+    REPLACED,
+    ROLES,
+    ROOT,
+    SECRETS,
+    STAFF,
+    Grant,
+    Key,
+    Model,
+    Verdict,
+    environment_of,
+    holder_of,
+    project_of,
+)
+
+Step = tuple[Any, ...]
+
+WEIGHTS = {
+    "set_role": 14, "add_service": 4, "remove_service": 3, "share": 6, "unshare": 4, "set_safeguard": 4, "set_emergency": 3, "set_list": 3, "deny": 2,
+    "write": 12, "destroy": 2, "ask": 4, "approve": 9, "cancel": 1, "outlast": 1, "offboard": 2, "leak": 3, "back_up": 5, "restore": 5,
+    "revert_list": 2, "revert_project": 3, "revert_role": 2, "revert_service": 2, "revert_mount": 2, "delete": 2, "undelete": 8,
+    "write_at_source": 2, "import_again": 4,
+}
+OPENING = [("set_role", ROOT, project, name, role) for project in PROJECTS
+           for name, role in (("ann", "maintainer"), ("bob", "maintainer"), ("cyd", "developer"))]
+SERVICES_MAX = 3
+FORBIDDEN_SHARE = 0.2
+BOTH = (False, True)
+
+
+def actors(model: Model, people: tuple[str, ...] = PEOPLE) -> list[str]:
+    return [one for one in model.valid() if holder_of(one) in people]
+
+
+def grants(model: Model, number: int) -> Iterator[Step]:
+    now, everybody = model.now, [ROOT, *actors(model)]
+    staff = tuple(filter(model.logs_in, STAFF))
+    for actor, project in product(everybody, filter(model.exists, PROJECTS)):
+        for name, role in product((*staff, GROUP), ROLES):
+            if role != ROLES[model.role(name, project)]:
+                yield "set_role", actor, project, name, role
+        yield from (("set_emergency", actor, project, who) for who in EMERGENCY if who != now.emergency[project])
+    services, shares = model.granted("service"), model.granted("share")
+    for actor, place in product(everybody, filter(model.exists, ENVIRONMENTS)):
+        if len(services) < SERVICES_MAX:
+            yield from (("add_service", actor, place, f"{kind}{number}") for kind in ("app", "pod"))
+        yield from (("share", actor, place, one) for one in SECRETS if environment_of(one) != place and ("share", place, one) not in shares)
+        if place.endswith("dev"):
+            yield "set_safeguard", actor, place, "production", place not in now.production
+        else:
+            yield "set_safeguard", actor, place, "approve_changes", place not in now.guarded
+    for actor in everybody:
+        yield from (("remove_service", actor, key.place, key.name) for key in services)
+        for key, project in product(shares, filter(model.exists, PROJECTS)):
+            if project in (project_of(key.place), project_of(key.name)):
+                yield "unshare", actor, key.place, key.name, project
+    for path, options in (POLICY, [(), ("pay",)]), (AUDITORS, [(), staff[:2], staff[1:], staff[-1:]]):
+        yield from (("set_list", path, names) for names in options if path not in now.trashed and names != now.lists[path])
+    yield from (("deny", person) for person in PEOPLE if "pay" in model.rights(person))
+    yield from (("offboard", person, revoke) for person, revoke in product(PEOPLE, BOTH)
+                if model.logs_in(person) and (person not in STAFF or len(staff) > 2))
+    yield from (("leak", one) for one in actors(model) if holder_of(one) in STAFF or model.made_by(one))
+
+
+def changes(model: Model, number: int, requests: list[str]) -> Iterator[Step]:
+    staff = actors(model, STAFF)
+    for actor, secret in product([ROOT, *model.valid()], SECRETS):
+        can_propose = actor in staff and "/prod/" in secret and model.exists(secret)
+        for how in ("direct", "propose", "propose", "emergency") if can_propose else ("direct",):
+            yield from (("write", actor, how, secret, f"v{number}.", target) for target in ("", "", *SECRETS[SECRETS.index(secret) + 1:]))
+            if how != "propose" and model.role(actor, secret) and model.now.versions[secret].id not in model.now.destroyed:
+                yield "destroy", actor, how, secret
+    for actor, place in product(staff, (f"{project}/prod" for project in PROJECTS if model.exists(project))):
+        if model.role(actor, place) < MAINTAINER:
+            yield from (("ask", actor, place, f"r{number}", emergency) for emergency in BOTH)
+        if model.role(actor, place) and f"{place}/app" not in model.rights(holder_of(actor)):
+            yield from (("outlast", actor, place, approver) for approver in staff)
+    yield from product(["approve"], actors(model, PEOPLE[:5]), sorted({*model.requests, *requests[-2:]}))
+    yield from product(["cancel"], model.requests)
+
+
+def gives_two_roles(model: Model, backup: int, project: str, level: int) -> bool:
+    """The model has one role for a member."""
+    saved = model.backups[backup].grants
+    return any(saved.get(Key("role", project, name), Grant()).level == level and model.role(name, project) not in (NONE, level) for name in (*STAFF, GROUP))
+
+
+def ways_back(model: Model, number: int) -> Iterator[Step]:
+    trashed = model.now.trashed
+    if not trashed:
+        yield "back_up", number
+        yield from product(["delete"], (POLICY, AUDITORS, *(f"sys/projects/{project}" for project in PROJECTS)))
+    yield from product(["undelete"], sorted(trashed))
+    if REPLACED in model.backups and not model.backups[REPLACED].trashed:
+        yield "restore", REPLACED, False
+    for backup in sorted(model.backups.keys() - {REPLACED})[-3:]:
+        yield from product(["restore"], [backup], (False, False, False, True))
+        yield from product(["revert_mount"], [backup], ("auth/kubernetes", "auth/approle", "auth/userpass"))
+        for key, grant in model.backups[backup].grants.items():
+            if key.name.startswith("pod") and grant.level and model.exists(key.place) and not model.logs_in(key.name):
+                yield "revert_service", backup, key.place, key.name
+        for how in "only", "rollback":
+            yield from (("revert_list", how, backup, path) for path in (POLICY, AUDITORS) if path not in trashed)
+            for project in filter(model.exists, PROJECTS):
+                yield "revert_project", how, backup, project
+                yield from (("revert_role", how, backup, project, role) for level, role in enumerate(ROLES)
+                            if level and not gives_two_roles(model, backup, project, level))
+    yield from product(["write_at_source"], IMPORTED, [f"old-{number}"])
+    if POLICY not in trashed:
+        yield from product(["import_again"], ("server", "snapshot"), BOTH, ("", "", "auth/old-users"))
+
+
+def choose(random: Random, model: Model, number: int, requests: list[str], without: list[str]) -> Step:
+    """Most possible steps are forbidden, so it prefers the others."""
+    possible = [*grants(model, number), *changes(model, number, requests), *ways_back(model, number)]
+    kinds = sorted({step[0] for step in possible} - set(without))
+    while True:
+        kind = random.choices(kinds, [WEIGHTS[kind] for kind in kinds])[0]
+        steps = [step for step in possible if step[0] == kind]
+        if random.random() < FORBIDDEN_SHARE:
+            return random.choice(steps)
+        for step in random.sample(steps, min(len(steps), 20)):
+            if getattr(model.copy(), kind)(*step[1:]) != Verdict.REFUSE:
+                return step

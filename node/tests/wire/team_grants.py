@@ -1,0 +1,166 @@
+"""What a leaver or a thief has granted ends with them, and no restore, rollback or trash brings back what was withdrawn."""
+
+import json
+import time
+from typing import Any
+
+from basics import check, equal
+from signer import public_key, sign
+from wire import NODES, TOKEN, conclave, request
+
+NODE = NODES[-1]["api_addr"]
+GRANTS = {"project-member": 1, "project-group": 1, "project-service": 1, "project-share": 1}
+
+
+def send(method: str, path: str, body: object = None, token: str = TOKEN) -> Any:
+    answer = request(NODE, method, f"/v1/{path}", body, token=token)
+    check(answer.status in (200, 204), f"{method} {path}: {answer.status} {answer.body!r}")
+    return answer.json or {}
+
+
+def run(line: str, token: str = TOKEN) -> Any:
+    return json.loads(conclave(*line.split(), "-format=json", BAO_TOKEN=token) or "null")
+
+
+def log_in(role: str, **claims: object) -> str:
+    """Empty if it is refused."""
+    jwt = sign({"iat": int(time.time()), "exp": int(time.time()) + 600, "aud": role, **claims})
+    answer = request(NODE, "POST", "/v1/auth/people/login", {"role": role, "jwt": jwt})
+    return str(answer.json["auth"]["client_token"]) if answer.status == 200 else ""
+
+
+def person(name: str, *groups: str) -> str:
+    return log_in("all", sub=name, groups=groups)
+
+
+def job(project: str) -> str:
+    claims = {"repository": "own/tools", "repository_id": "1", "repository_owner_id": "2", "ref": "refs/heads/main", "event_name": "push"}
+    return log_in(f"project.{project}.prod.job", sub=f"{project}-job", **claims)
+
+
+def reads(token: str, project: str) -> bool:
+    return bool(token and request(NODE, "GET", f"/v1/secret/data/{project}/prod/app", token=token).status == 200)
+
+
+def backup() -> bytes:
+    return bytes(request(NODE, "GET", "/v1/sys/storage/raft/snapshot").body)
+
+
+def warnings(answer: Any) -> str:
+    return "\n".join((answer.get("warnings") or []) + (answer["data"].get("warnings") or []))
+
+
+def restore_only(path: str, saved: bytes) -> str:
+    return warnings(send("POST", f"sys/storage/raft/snapshot-part/{path}", saved))
+
+
+def open_four_doors(project: str) -> tuple[str, list[str]]:
+    """Returns a maintainer's token, and one for each of their grants."""
+    for name in (project, f"{project}-side"):
+        run(f"project create {name}")
+        run(f"project member add -role=maintainer {name} people/{project}-boss")
+    send("POST", f"secret/data/{project}/prod/app", {"data": {"KEY": project}})
+    run(f"project service add -mount=people -github=shop/app {project}/dev first")
+    run(f"project member add -role=viewer {project} people/{project}-friend")
+    run(f"project member add -role=maintainer {project}-side people/{project}-neighbour")
+    boss = person(f"{project}-boss")
+    run(f"project member add -role=maintainer {project} {project}-friend", boss)
+    run(f"project group add -role=maintainer {project} people {project}-crowd", boss)
+    run(f"project service add -mount=people -github=own/tools -branch=main {project}/prod job", boss)
+    run(f"project share {project}-side/prod secret/{project}/prod/", boss)
+    tokens = [person(f"{project}-friend"), person(f"{project}-one", f"{project}-crowd"), job(project), person(f"{project}-neighbour")]
+    equal([reads(token, project) for token in tokens], [True] * 4, "the grants")
+    return boss, tokens
+
+
+def check_closed(project: str, tokens: list[str], when: str) -> None:
+    equal([reads(token, project) for token in [*tokens, job(project)]], [False] * 5, when)
+    shown = run(f"project show {project}")
+    equal([one["role"] for one in shown["members"] if one["name"].endswith("friend")], ["viewer"], f"the earlier role {when}")
+    equal(([one["name"] for one in shown["services"]], shown["drift"]), (["first"], []), f"the services {when}")
+
+
+def a_leavers_grants_end_and_stay_withdrawn() -> None:
+    _, tokens = open_four_doors("mill")
+    saved = backup()
+    left = run("identity offboard -yes mill-boss")
+    equal(left["created"]["counts"], GRANTS, "what is listed")
+    check(all(reads(token, "mill") for token in tokens), "they end only on request")
+    run(f"identity offboard -yes -revoke-created {left['entity_id']}")
+    check_closed("mill", tokens, "after the offboarding")
+    for path in ("auth/people", "sys/projects/mill-side"):
+        check("was withdrawn" in restore_only(path, saved), f"the report of {path}")
+    send("POST", "sys/history/rollback/sys/projects/mill-side", {"version": 2})
+    check_closed("mill", tokens, "after restores of parts")
+    run("project update mill -emergency=nobody -production=prod,staging")
+    report = warnings(send("POST", "sys/storage/raft/snapshot?report=true", saved))
+    equal((report.count("was withdrawn"), report.count("is gained")), (4, 0), report)
+    check_closed("mill", tokens, "after a restore")
+    shown = run("project show mill")
+    equal((shown["emergency"], [one["production"] for one in shown["environments"]]), ("nobody", [False, True, True]), "the safeguards")
+    send("POST", "sys/storage/raft/snapshot-undo", {})
+    check_closed("mill", tokens, "after its undo")
+
+    role = "auth/people/role/project.mill.prod.job"
+    check("read on secret/data/mill/prod/*" in restore_only(role, saved) and reads(job("mill"), "mill"), "a role by its name")
+    check(f"conclave delete {role}" in conclave("doctor", code=2), "doctor names the role")
+    report = warnings(send("POST", "sys/storage/raft/snapshot?report=true&exact=true", saved))
+    check('gained by the entity "mill-friend"' in report and reads(tokens[0], "mill"), report)
+
+
+def a_thiefs_grants_and_requests_end() -> None:
+    stolen, tokens = open_four_doors("yard")
+    proposed = run("project propose yard/prod KEY=planted -reason=routine", stolen)["request"]["id"]
+    answer = send("POST", "sys/leaked", {"credential": stolen, "revoke": True})["data"]
+    equal((answer["created"]["counts"], answer["remaining"]), (GRANTS | {"project-request": 1}, 0), "what has ended")
+    check_closed("yard", tokens, "after the leak")
+    equal(send("GET", f"sys/projects/yard/requests/{proposed}")["data"]["state"], "cancelled", "the request")
+
+
+def a_leaver_knows_what_they_wrote_proposed_and_read() -> None:
+    run("project create farm")
+    run("project member add farm people/farm-dev")
+    run("project member add -role=maintainer farm people/farm-boss")
+    developer, boss = person("farm-dev"), person("farm-boss")
+    for name in ("read", "unknown"):
+        send("POST", f"secret/data/farm/prod/{name}", {"data": {"KEY": name}})
+    send("POST", "secret/data/farm/staging/promoted", {"data": {"KEY": "theirs"}}, developer)
+    run("project promote -yes farm/staging prod", boss)
+    change = run("project propose farm/prod/proposed KEY=new -reason=needed", developer)["request"]["id"]
+    access = send("POST", "sys/projects/farm/requests", {"environment": "prod", "reason": "needed"}, developer)["data"]["id"]
+    for asked in (change, access):
+        send("POST", f"sys/projects/farm/requests/{asked}/approve", {}, boss)
+    send("GET", "secret/data/farm/prod/read", token=developer)
+    send("POST", f"sys/projects/farm/requests/{access}/cancel", {}, developer)
+    shown = conclave("identity", "offboard", "-yes", "farm-dev")
+    equal([f"secret/farm/prod/{name}" in shown for name in ("promoted", "proposed", "read", "unknown")], [True, True, True, False], shown)
+
+
+def every_way_back_says_who_gains_what() -> None:
+    send("PUT", "sys/policies/acl/till", {"policy": 'path "secret/data/till/*" { capabilities = ["read"] }'})
+    send("POST", "sys/auth/tills", {"type": "userpass"})
+    send("POST", "auth/tills/users/kim", {"password": "a long password", "token_policies": "till"})
+    saved = backup()
+    gain = 'gained by the user "kim" at auth/tills/: read on secret/data/till/*'
+    send("POST", "auth/tills/users/kim", {"token_policies": "default"})
+    check(gain in warnings(send("POST", "sys/storage/raft/snapshot?dry_run=true", saved)), "a restore")
+    for is_dry_run in (True, False):
+        check(gain in warnings(send("POST", "sys/history/rollback/auth/tills/users/kim", {"version": 1, "dry_run": is_dry_run})), "a rollback")
+    for deleted, path in (("sys/policies/acl/till", "sys/policies/acl/till"), ("sys/auth/tills", "auth/tills")):
+        send("DELETE", deleted)
+        check(gain in warnings(send("POST", f"sys/trash/restore/{path}", {})), f"{path} from the trash")
+    send("POST", "auth/people/config", {"jwt_validation_pubkeys": [public_key()], "bound_issuer": "another"})
+    check("auth/people/config changes in bound_issuer" in restore_only("auth/people/config", saved), "the trust of a login method")
+
+
+def main() -> None:
+    send("POST", "sys/auth/people", {"type": "jwt"})
+    send("POST", "auth/people/config", {"jwt_validation_pubkeys": [public_key()]})
+    send("POST", "auth/people/role/all", {"role_type": "jwt", "user_claim": "sub", "groups_claim": "groups", "bound_audiences": "all"})
+    a_leavers_grants_end_and_stay_withdrawn()
+    a_thiefs_grants_and_requests_end()
+    a_leaver_knows_what_they_wrote_proposed_and_read()
+    every_way_back_says_who_gains_what()
+
+
+main()
