@@ -6,6 +6,7 @@
 use bytes::Bytes;
 use conclave_kernel::Reply;
 use conclave_kernel::plan::ReplyLease;
+use conclave_proto::wire::{FIELD_ACCESS_TTL, warned_access_ttl_ms};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
@@ -58,9 +59,18 @@ pub fn parse(status: u16, body: &[u8]) -> Result<Reply, Failure> {
     if !body.starts_with(b"{") {
         return Ok(Reply::empty(status));
     }
-    let names =
-        ["request_id", "data", "auth", "wrap_info", "warnings", "lease_id", "lease_duration", "renewable"];
-    let [id, data, auth, wrap_info, warnings, lease_id, duration_s, renewable] =
+    let names = [
+        "request_id",
+        "data",
+        "auth",
+        "wrap_info",
+        "warnings",
+        "lease_id",
+        "lease_duration",
+        "renewable",
+        FIELD_ACCESS_TTL,
+    ];
+    let [id, data, auth, wrap_info, warnings, lease_id, duration_s, renewable, access_ttl] =
         conclave_core::audit::members(body, names);
     let text = |part: Option<&[u8]>| {
         part.filter(|part| part.trim_ascii() != b"null").map(|part| Zeroizing::new(part.to_vec()))
@@ -68,11 +78,14 @@ pub fn parse(status: u16, body: &[u8]) -> Result<Reply, Failure> {
     if id.is_none() {
         return Ok(Reply { data: text(Some(body)), ..Reply::empty(status) });
     }
+    let warnings: Vec<String> = member(warnings);
     Ok(Reply {
         data: text(data),
         auth: text(auth),
         wrap_info: text(wrap_info),
-        warnings: member(warnings),
+        access_ttl_ms: member::<Option<u64>>(access_ttl)
+            .or_else(|| warned_access_ttl_ms(warnings.iter().map(String::as_str))),
+        warnings,
         lease: ReplyLease {
             id: member(lease_id),
             duration_s: member(duration_s),
@@ -121,6 +134,9 @@ fn enveloped(request_id: &str, reply: &Reply) -> Bytes {
     }
     body.extend_from_slice(b",\"auth\":");
     body.extend_from_slice(reply.auth.as_deref().map_or(&b"null"[..], Vec::as_slice));
+    if let Some(ttl_ms) = reply.access_ttl_ms {
+        body.extend_from_slice(format!(",\"{FIELD_ACCESS_TTL}\":{ttl_ms}").as_bytes());
+    }
     body.extend_from_slice(b"}\n");
     body.into()
 }
@@ -152,11 +168,15 @@ mod tests {
     #[test]
     fn a_forwarded_reply_or_failure_is_read_as_it_was_given() {
         let lease = ReplyLease { id: "db/creds/a/1".to_owned(), duration_s: 60, renewable: true };
-        let reply =
-            Reply { lease, warnings: vec!["late".to_owned()], ..Reply::json(&json!({ "user": "u" })) };
+        let reply = Reply {
+            lease,
+            access_ttl_ms: Some(5),
+            warnings: vec!["late".to_owned()],
+            ..Reply::json(&json!({ "user": "u" }))
+        };
         let back = parse(200, &render(&reply, Shape::Envelope, "r-1")).unwrap();
         assert_eq!((&back.data, &back.lease, &back.warnings), (&reply.data, &reply.lease, &reply.warnings));
-        assert!(back.auth.is_none());
+        assert!(back.auth.is_none() && back.access_ttl_ms == Some(5));
         assert_eq!(parse(200, &render(&reply, Shape::Bare, "r-1")).unwrap().data, reply.data);
 
         let failure = parse(403, &render_failure(&Failure::NoToken)).err().unwrap();

@@ -42,6 +42,16 @@ fn a_team_works_with_projects_invitations_and_approvals() {
 }
 
 #[test]
+fn logins_of_jobs_and_reset_accounts_admit_nobody_else() {
+    Basic.run_on_one_node(&["team_github.py", "team_resets.py"]);
+}
+
+#[test]
+fn one_person_cannot_change_what_a_guarded_environment_reads() {
+    Basic.run_on_one_node(&["team_guards.py"]);
+}
+
+#[test]
 fn references_follow_their_targets() {
     Basic.run_on_one_node(&["team_refs.py"]);
 }

@@ -36,10 +36,20 @@ pub const WARNING_NOTHING_CHANGED: &str = "The request changed nothing";
 pub const WARNING_LOCK_OUT: &str = "This change takes away the last administrator: afterwards no login and no lasting \
     token may write policies. The ways back in are 'conclave operator recover-root' beside a node with an automatic \
     seal, and 'conclave operator generate-root' with key shares";
-/// Begins the warning of an answer that was read with access for a time. A duration follows, after which no cache may serve it.
+/// Beside `data`, in an answer that was read with access for a time: the milliseconds after which no cache may serve it.
+pub const FIELD_ACCESS_TTL: &str = "access_ttl_ms";
+/// The same number, at all APIs.
+pub const HEADER_ACCESS_TTL: &str = "x-conclave-access-ttl-ms";
+/// Begins the warning of such an answer, and a duration follows. Servers and agents of release 0.4 have only this.
 pub const WARNING_ACCESS_ENDS: &str = "This read is recorded in your access request. The access ends in ";
+/// Begins the warning of a copy that more people can read than its source in production.
+pub const WARNING_WIDER_AUDIENCE: &str = "This gives production values to a wider audience: ";
 /// A warning that must not be lost where the answer has no body.
 pub const HEADER_WARNING: &str = "x-conclave-warning";
+/// The change brings another server's state, so it must undo no withdrawal. Its value does not matter.
+pub const HEADER_IMPORT: &str = "x-conclave-import";
+/// Begins the warnings that belong into an import's report.
+pub const WARNING_IMPORT: &str = "Import: ";
 /// Refuse the change, instead of making it with this kind of warning.
 pub const HEADER_REFUSE: &str = "x-conclave-refuse";
 pub const REFUSE_LOCK_OUT: &str = "lock-out";
@@ -53,3 +63,9 @@ pub const BODY_BYTES_MAX: usize = 32 * 1024 * 1024;
 pub const RECORD_BYTES_MAX: usize = 1024 * 1024;
 /// Maximum length of an idempotency key, in bytes.
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 256;
+
+/// [`FIELD_ACCESS_TTL`], for an answer that has only [`WARNING_ACCESS_ENDS`].
+pub fn warned_access_ttl_ms<'w>(warnings: impl IntoIterator<Item = &'w str>) -> Option<u64> {
+    let left = warnings.into_iter().find_map(|warning| warning.strip_prefix(WARNING_ACCESS_ENDS))?;
+    Some(crate::duration::parse(left).map_or(0, |left| left.as_secs().saturating_mul(1_000)))
+}

@@ -186,7 +186,8 @@ impl ClientActivity {
 
 impl Observed<'_> {
     fn act(&self) -> Act {
-        let path = &self.path[..self.path.floor_char_boundary(PATH_BYTES_MAX)];
+        let path = conclave_core::audit::without_tokens(self.path, None);
+        let path = &path[..path.floor_char_boundary(PATH_BYTES_MAX)];
         Act { path: path.to_owned(), request_id: self.request_id.to_owned() }
     }
 }

@@ -10,7 +10,7 @@ use conclave_core::audit;
 use conclave_core::cloud_api::access_key::AccessKey;
 use conclave_kernel::cloud_apis::CloudApis;
 use conclave_kernel::{Context, Error, Operation, Query, Reply};
-use conclave_proto::wire::{HEADER_CONSISTENCY, HEADER_MAX_STALE};
+use conclave_proto::wire::{HEADER_ACCESS_TTL, HEADER_CONSISTENCY, HEADER_MAX_STALE};
 use hyper::body::Incoming;
 use hyper::http::request::Parts;
 use hyper::{Request, Response};
@@ -39,6 +39,8 @@ pub struct Exchange {
     unread: Option<Unread>,
     /// The age of the oldest stale answer to its calls.
     stale_for: Mutex<Option<Duration>>,
+    /// The shortest of the answers to its calls.
+    access_ttl_ms: Mutex<Option<u64>>,
 }
 
 impl Exchange {
@@ -60,6 +62,7 @@ impl Exchange {
             body_bytes_max: settings.body_bytes_max,
             unread: Some(Unread::new(body, &head.headers)),
             stale_for: Mutex::default(),
+            access_ttl_ms: Mutex::default(),
             head,
         }
     }
@@ -97,12 +100,21 @@ impl Exchange {
         Ok(call)
     }
 
-    /// Has the service answer a call. If that answer is stale, the response will say so.
+    /// Has the service answer a call. If that answer is stale, or was read with timed access, the response will say so.
     pub async fn answer(&self, call: &mut Call) -> Result<Reply, Failure> {
         let answer = self.service.answer(call).await;
         let mut oldest = self.stale_for.lock();
         *oldest = (*oldest).max(answer.stale_for);
-        answer.into_reply()
+        let reply = answer.into_reply()?;
+        if let Some(ttl_ms) = reply.access_ttl_ms {
+            let mut shortest = self.access_ttl_ms.lock();
+            *shortest = Some(shortest.unwrap_or(ttl_ms).min(ttl_ms));
+        }
+        Ok(reply)
+    }
+
+    pub fn access_ttl_ms(&self) -> Option<u64> {
+        *self.access_ttl_ms.lock()
     }
 
     /// Counts a request that becomes no call for the rate limits, and leaves its audit records, with `path` as its path. `Some`:
@@ -150,7 +162,11 @@ impl Exchange {
     /// With the headers that all answers of this node have.
     pub fn respond(&self, status: u16, content_type: &'static str, body: Bytes) -> Response<Payload> {
         let stale_for = *self.stale_for.lock();
-        let answer = Answer { content_type: content_type.into(), stale_for, ..Answer::new(status, body) };
+        let headers = Vec::from_iter(
+            self.access_ttl_ms().map(|ttl_ms| (HEADER_ACCESS_TTL.to_owned(), ttl_ms.to_string())),
+        );
+        let answer =
+            Answer { content_type: content_type.into(), stale_for, headers, ..Answer::new(status, body) };
         response::write(answer, false, &self.request_id, self.service.node_name())
     }
 }

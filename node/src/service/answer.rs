@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use conclave_kernel::Reply;
-use conclave_proto::wire::{WARNING_NOTHING_CHANGED, WARNING_STALE};
+use conclave_proto::wire::{HEADER_ACCESS_TTL, WARNING_NOTHING_CHANGED, WARNING_STALE};
 use serde::Serialize;
 use serde_json::Value;
 use tokio::sync::mpsc;
@@ -90,7 +90,8 @@ impl Answer {
     /// `stale_for`: how old the reply may be, if it is not linearizable.
     pub fn of(mut reply: Reply, shape: Shape, stale_for: Option<Duration>) -> Self {
         let granted = reply.granted.as_ref().map(|text| Bytes::copy_from_slice(text));
-        let headers = std::mem::take(&mut reply.headers);
+        let mut headers = std::mem::take(&mut reply.headers);
+        headers.extend(reply.access_ttl_ms.map(|ttl_ms| (HEADER_ACCESS_TTL.to_owned(), ttl_ms.to_string())));
         let answer = Self { stale_for, granted, headers, ..Self::new(reply.status, Bytes::new()) };
         if let Some(raw) = reply.raw.take() {
             return Self {

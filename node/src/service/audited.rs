@@ -16,7 +16,8 @@ use std::time::Duration;
 use conclave_access::identity::ResolvedEntity;
 use conclave_access::token::{Identified, TokenEntry};
 use conclave_core::audit::{self, AuditedRequest, Caller, MountPoint, Record, Salt};
-use conclave_kernel::{MountTable, Operation};
+use conclave_kernel::{Mount, MountTable, Operation};
+use conclave_kv::written::WrittenVersion;
 use conclave_runtime::clock::wall_clock_ns;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -28,6 +29,7 @@ use super::call::Call;
 use super::route::{Route, Scope};
 use super::{Service, plan};
 use crate::audit::{Devices, Records, Salts};
+use crate::envelope::Shape;
 use crate::failure::Failure;
 use crate::limit::RateLimited;
 use crate::seal::Unsealed;
@@ -234,9 +236,30 @@ impl Service {
 
     /// Leaves both records of a request that passes no route. `false`: no required device has taken them.
     pub(super) async fn record_undecided(&self, rejected: &RejectedRequest<'_>, answer: &Answer) -> bool {
-        let Some(devices) = self.node.audit().devices() else { return true };
         let &RejectedRequest { id, client, operation, path } = rejected;
         let asked = AuditedRequest { id, operation, path, client, ..AuditedRequest::default() };
+        self.record_both(&asked, answer).await
+    }
+
+    /// Leaves the records of a write, for a version that a rotation has made.
+    pub async fn record_rotation(&self, WrittenVersion { mount, data_path, number }: &WrittenVersion) {
+        self.adopt_audit_devices().await;
+        let asked = AuditedRequest {
+            id: &uuid::Uuid::new_v4().to_string(),
+            operation: "update",
+            path: data_path,
+            task: Some("rotation"),
+            mount: Some(mount_point(mount)),
+            ..AuditedRequest::default()
+        };
+        let answer = Answer::data(&serde_json::json!({ "version": number }), Shape::Envelope);
+        if !self.record_both(&asked, &answer).await {
+            tracing::error!("no audit device has taken the record of a rotation");
+        }
+    }
+
+    async fn record_both(&self, asked: &AuditedRequest<'_>, answer: &Answer) -> bool {
+        let Some(devices) = self.node.audit().devices() else { return true };
         let salts = self.salts(&devices);
         let salt = |device: usize| salts.as_ref().map(|salts| &salts.list()[device]);
         let (now, response) = (wall_clock_ns(), Response::of(answer));
@@ -333,6 +356,7 @@ impl Trace {
             token: call.headers.token.as_ref().map(|token| token.expose().as_str()),
             mount: seen.mount_point(call),
             caller,
+            task: None,
             proves_identity_in_body: seen.proves_identity_in_body,
             body: reads_body.then(|| call.body.bytes().as_ref()),
             query: &call.query.0,
@@ -394,12 +418,15 @@ impl Drop for AuditGuard<'_> {
 
 impl AuditContext {
     fn mount_point(&self, call: &Call) -> Option<MountPoint<'_>> {
-        let mount = self.mounts.as_ref()?.resolve_shown(&call.path)?;
-        Some(MountPoint {
-            path: mount.path(),
-            engine_type: mount.engine_type(),
-            accessor: mount.accessor(),
-            plain_request_keys: mount.audit_plain_request_keys(),
-        })
+        self.mounts.as_ref()?.resolve_shown(&call.path).map(mount_point)
+    }
+}
+
+fn mount_point(mount: &Mount) -> MountPoint<'_> {
+    MountPoint {
+        path: mount.path(),
+        engine_type: mount.engine_type(),
+        accessor: mount.accessor(),
+        plain_request_keys: mount.audit_plain_request_keys(),
     }
 }

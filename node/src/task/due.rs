@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_drivers::ExternalExecutor;
 use conclave_drivers::external_client::ExternalClient;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::due::{ANSWER_MS_MAX, Entry, Item, Step};
 use conclave_kernel::effect::{Effect, EffectResult, EffectResults};
 use conclave_kernel::external_change::CHANGE_MS_MAX;
 use conclave_kernel::{Context, Error};
+use conclave_kv::written::{self, WrittenVersion};
 use conclave_proto::txn::Outcome;
 use conclave_runtime::blocking::run_blocking;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
@@ -27,6 +27,7 @@ use crate::failure::Failure;
 use crate::fair::Caller;
 use crate::metrics;
 use crate::registry::ENGINES;
+use crate::service::Service;
 use crate::service::effects::EffectRunner;
 
 /// Pause between looks at the index.
@@ -42,7 +43,8 @@ const SLOW_AFTER: Duration = Duration::from_secs(1);
 /// The name of this work in logs and metrics.
 const WHAT: &str = "what falls due";
 
-pub async fn run(cluster: Arc<Cluster>, executor: Arc<dyn ExternalExecutor>) {
+pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
+    let executor = Arc::clone(&service.node().executor);
     let mut working = JoinSet::new();
     // Requests have their own tasks and their own client, so that a server that hangs delays no lease and no
     // login.
@@ -95,6 +97,7 @@ pub async fn run(cluster: Arc<Cluster>, executor: Arc<dyn ExternalExecutor>) {
                 for entry in entries {
                     items.insert(entry.item.clone());
                     let work = DueWork {
+                        service: Arc::clone(&service),
                         cluster: Arc::clone(&cluster),
                         effects: Arc::clone(&effects),
                         entry,
@@ -135,6 +138,7 @@ fn next(
 
 /// One entry that is being processed.
 struct DueWork {
+    service: Arc<Service>,
     cluster: Arc<Cluster>,
     effects: Arc<EffectRunner>,
     entry: Entry,
@@ -216,6 +220,8 @@ impl DueWork {
             let plan = || self.cluster.plan_at(at_ms, &unsealed, |ctx| self.decide(ctx, results));
             let decided = if is_long { run_blocking(plan) } else { plan() };
             drop(unsealed);
+            let (decided, versions) = decided
+                .map_or_else(|error| (Err(error), Vec::new()), |(step, versions)| (Ok(step), versions));
             if let Ok(Step::Blocked(_, effect)) = &decided
                 && self.wait_for_turn(effect).await?
             {
@@ -242,7 +248,12 @@ impl DueWork {
                 }
             };
             match self.cluster.propose(txn).await {
-                Ok(Outcome::Applied { .. }) => return effect,
+                Ok(Outcome::Applied { .. }) => {
+                    for version in &versions {
+                        self.service.record_rotation(version).await;
+                    }
+                    return effect;
+                }
                 Ok(Outcome::Conflict { .. }) => metrics::background_failure(WHAT, "conflict"),
                 Err(error) => {
                     tracing::debug!(%error, "something that is due was not settled yet");
@@ -253,7 +264,13 @@ impl DueWork {
         }
     }
 
-    fn decide(&self, ctx: &mut Context<'_>, results: &EffectResults) -> Result<Step, Error> {
+    /// Also returns the versions of secrets that the step writes.
+    fn decide(
+        &self,
+        ctx: &mut Context<'_>,
+        results: &EffectResults,
+    ) -> Result<(Step, Vec<WrittenVersion>), Error> {
+        let mut versions = Vec::new();
         let marker = RestoreMarker::load(ctx.view)?;
         let mut step = conclave_core::due::decide(ctx, ENGINES, &self.entry, results, &self.revoked)?;
         if let Step::Commit(txn) | Step::Blocked(txn, _) = &mut step
@@ -261,7 +278,8 @@ impl DueWork {
         {
             // A restore meanwhile may have brought back what this would delete.
             txn.require(plain_key(Kind::RestoreMarker), marker.revision);
+            versions = written::versions(ctx, txn)?;
         }
-        Ok(step)
+        Ok((step, versions))
     }
 }

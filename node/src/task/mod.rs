@@ -108,7 +108,7 @@ fn begin(service: &Arc<Service>, cluster: Arc<Cluster>) -> JoinSet<()> {
     tasks.spawn(contact::run(Arc::clone(&node), Arc::clone(&cluster)));
     tasks.spawn(format::run(Arc::clone(&cluster)));
     tasks.spawn(audit::run(Arc::clone(service), Arc::clone(&cluster)));
-    tasks.spawn(due::run(Arc::clone(&cluster), Arc::clone(&node.executor)));
+    tasks.spawn(due::run(Arc::clone(service), Arc::clone(&cluster)));
     tasks.spawn(last_reads::run(Arc::clone(&cluster)));
     tasks.spawn(mount_defaults::run(Arc::clone(&node), Arc::clone(&cluster)));
     tasks.spawn(initialize::run(Arc::clone(service), Arc::clone(&cluster)));

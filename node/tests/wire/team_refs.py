@@ -165,7 +165,7 @@ def a_project_is_warned_and_audited() -> None:
     says("still refer to secret/relay", *share.split()[1:], "-remove")
     says(share, "doctor")
 
-    vault("POST", api, {"approve_changes": ["prod"]})
+    vault("POST", api, {"approve_changes": ["dev", "prod"]})
     says("need approval in mail/prod", "access", "who", app)
     for operation in ("read", "update"):
         reason = vault("POST", "sys/policies/explain", {"path": app, "operation": operation})["data"]["reason"]

@@ -114,17 +114,23 @@ def readers() -> list[str]:
 
 def an_emergency_ends_by_itself_also_in_a_cache(dan: str, folder: Path) -> None:
     port = free_port()
+    aws_port = free_port()
     (folder / "token").write_text(dan)
     (folder / "agent.json").write_text(json.dumps({
         "auto_auth": {"method": {"type": "token_file", "config": {"token_file_path": str(folder / "token")}}},
         "listener": {"tcp": {"address": f"127.0.0.1:{port}", "tls_disable": True}},
         "api_proxy": {"use_auto_auth_token": True}, "cache": {"cache_static_secrets": True},
+        "aws_secretsmanager": {"address": f"127.0.0.1:{aws_port}", "token_file": str(folder / "token")},
     }))
 
     def cached() -> tuple[int, bool]:
         with contextlib.suppress(OSError):
             answer = request(f"http://127.0.0.1:{port}", "GET", f"/v1/{APP}", token="")
-            return answer.status, answer.headers["X-Cache"] == "HIT"
+            by_aws = request(f"http://127.0.0.1:{aws_port}", "GET", "/secretsmanager/get?secretId=till/prod/app", token=dan)
+            are_hits = answer.headers["X-Cache"] == by_aws.headers["X-Cache"] == "HIT"
+            if are_hits:
+                equal(answer.json["access_ttl_ms"], int(answer.headers["X-Conclave-Access-Ttl-Ms"]), "what is left of the access")
+            return 200 if by_aws.status == 200 else answer.status, are_hits
         return 0, False
 
     with subprocess.Popen([os.environ["CONCLAVE"], "agent", f"-config={folder}/agent.json"], env=environment(NODES[0], "")) as agent:

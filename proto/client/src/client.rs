@@ -12,7 +12,7 @@ use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use tokio::time::timeout;
 
 use crate::address::{Address, EncodedPath};
-use crate::answer::Answer;
+use crate::answer::{Answer, access_ttl};
 use crate::attempt::{Attempt, Failure};
 use crate::error::{Error, NodeFailure};
 use crate::intercept::{Interceptor, Outgoing};
@@ -335,10 +335,15 @@ impl Client {
     }
 }
 
-/// The cached answer with its age, unless its lease has ended.
+/// The cached answer with its age, unless its lease or its timed access has ended.
 fn cached_answer(cache: &OfflineCache, cache_key: &[u8]) -> Option<Answer> {
     let entry = cache.find(cache_key)?;
     let body: serde_json::Value = serde_json::from_slice(&entry.content).ok()?;
+    // Ages are counted in whole seconds, so one may be almost a second too low.
+    if access_ttl(&body).is_some_and(|ttl| entry.age + Duration::from_secs(1) >= ttl) {
+        cache.forget(cache_key);
+        return None;
+    }
     let has_lease = body["lease_id"].as_str().is_some_and(|id| !id.is_empty());
     if has_lease && body["lease_duration"].as_u64().is_some_and(|lasts_s| entry.age.as_secs() >= lasts_s) {
         return None;
@@ -572,6 +577,25 @@ mod tests {
         let age = client.send(Request::get("long")).await.unwrap().offline_for().unwrap();
         assert!(age < Duration::from_secs(50), "it has waited for the request's time limit");
         assert!(client.offline().send(Request::get("short")).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn the_last_answer_ends_with_its_timed_access() {
+        let folder = tempfile::tempdir().unwrap();
+        let warned =
+            |left| format!(r#"{{"warnings":["{}{left}"]}}"#, conclave_proto::wire::WARNING_ACCESS_ENDS);
+        for (body, is_served) in [
+            (r#"{"access_ttl_ms":600000}"#, true),
+            (r#"{"access_ttl_ms":900}"#, false),
+            (warned("9m5s").as_str(), true),
+            (warned("1s").as_str(), false),
+        ] {
+            let server = Server::start([Reply::json(200, body)]).await;
+            let client =
+                client(&[&server]).with_offline_cache(OfflineCache::new(folder.path(), Duration::MAX));
+            client.send(Request::get(PATH)).await.unwrap();
+            assert_eq!(client.offline().send(Request::get(PATH)).await.is_ok(), is_served, "{body}");
+        }
     }
 
     #[tokio::test]

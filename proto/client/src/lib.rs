@@ -87,7 +87,7 @@ mod transfer;
 mod waiting;
 mod watch;
 
-pub use answer::Answer;
+pub use answer::{Answer, access_ttl};
 pub use builder::{Builder, Staleness};
 pub use client::Client;
 pub use conclave_proto::path::PathError;

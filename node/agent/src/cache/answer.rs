@@ -6,14 +6,14 @@ use std::time::{Duration, SystemTime};
 
 use aws_lc_rs::digest::{SHA256, digest};
 use bytes::Bytes;
-use conclave_client::Kept;
+use conclave_client::{Kept, access_ttl};
 use conclave_proto::wire::WARNING_STALE;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
 use super::lease::Lease;
-use super::lifetime::{Refresh, access_left, lifetime};
+use super::lifetime::{Refresh, lifetime};
 use super::revocation::Revocable;
 
 const FORMAT: u8 = 0;
@@ -88,8 +88,10 @@ impl Answer {
             verified_at: at,
             expires_at: lifetime(response, then)
                 .filter(|_| !is_kv)
-                .or_else(|| access_left(response))
-                .map(|lifetime| at + lifetime),
+                .into_iter()
+                .chain(access_ttl(response))
+                .min()
+                .map(|lifetime| at + lifetime.min(DURATION_MAX)),
             lease,
             holder: None,
             refresh_after: if is_kv { refresh.interval } else { refresh.after(response, then) },

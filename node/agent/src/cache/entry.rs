@@ -1,7 +1,7 @@
 //! The cache's state for one query, and the log of changes that may invalidate it.
 
 use std::collections::VecDeque;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use tokio::time::Instant;
 
@@ -84,6 +84,12 @@ pub struct ChangeLog {
 pub struct Mark {
     changes: usize,
     pub(super) at: Instant,
+}
+
+impl Mark {
+    pub fn time(self) -> SystemTime {
+        SystemTime::now() - self.at.elapsed()
+    }
 }
 
 impl ChangeLog {

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use conclave_proto::wire::WARNING_ACCESS_ENDS;
 use jiff::Timestamp;
 use serde_json::Value as Json;
 
@@ -52,14 +51,6 @@ pub fn lifetime(answer: &Json, now: Timestamp) -> Option<Duration> {
         answer["auth"]["lease_duration"].as_i64()?
     };
     Some(Duration::from_secs(u32::try_from(lifetime_s).ok().filter(|seconds| *seconds > 0)?.into()))
-}
-
-/// The time until the access ends with which this answer was read, if that was granted for a time.
-pub fn access_left(answer: &Json) -> Option<Duration> {
-    let mut warnings = answer["warnings"].as_array()?.iter();
-    let left = warnings.find_map(|warning| warning.as_str()?.strip_prefix(WARNING_ACCESS_ENDS))?;
-    let left_s = conclave_proto::duration::parse_s(left).ok().and_then(|left_s| u32::try_from(left_s).ok());
-    Some(Duration::from_secs(left_s.unwrap_or_default().into()))
 }
 
 #[cfg(test)]

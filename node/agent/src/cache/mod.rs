@@ -106,11 +106,18 @@ pub struct CacheHit {
     pub age: Duration,
     /// The cluster cannot confirm it at present.
     pub is_stale: bool,
+    /// Until it expires, if it has no lease.
+    pub time_left: Option<Duration>,
 }
 
 impl CacheHit {
     fn of(answer: &Answer, is_stale: bool) -> Self {
-        Self { body: answer.body.clone(), age: answer.age(), is_stale }
+        Self {
+            body: answer.body.clone(),
+            age: answer.age(),
+            is_stale,
+            time_left: answer.expires_at.map(time_until),
+        }
     }
 }
 

@@ -170,6 +170,10 @@ impl<Q: Query> Store<Q> {
         let count = entries.len();
         let entry = entries.entry(query.clone()).or_insert_with(Entry::new);
         let is_same = |before: &Answer| before.is_read() && before.digest == answer.digest;
+        if answer.expires_at.is_some() {
+            // The same data may be on disk with a later end, or with none.
+            entry.saved_at = None;
+        }
         if !entry.answer.as_ref().is_some_and(is_same) {
             // A later request has overtaken this one. Its answer is probably the newer, and another read makes sure.
             if answer.is_read() && entry.answer.is_some() && entry.asked_at > Some(mark.at) {

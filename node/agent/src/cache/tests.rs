@@ -81,6 +81,8 @@ async fn while_nodes_hang_an_answer_serves_within_its_limit_and_its_lease() {
         ("pay/card", json!({"data": {}}), Duration::ZERO, false),
         ("leased", leased(3_600), MINUTE, true),
         ("expired", leased(30), MINUTE, false),
+        ("requested", json!({"data": {}, "access_ttl_ms": 3_600_000}), MINUTE, true),
+        ("request-ended", json!({"data": {}, "access_ttl_ms": 30_000}), MINUTE, false),
         ("token", json!({"auth": {"lease_duration": 30}}), MINUTE, false),
     ];
     let cache = open(folder.path());

@@ -153,6 +153,7 @@ async fn unwrapped(response: Response<Payload>) -> Response<Payload> {
         HeaderName::from_static(HEADER_CACHE),
         HeaderName::from_static(HEADER_STALE),
         HeaderName::from_static(conclave_proto::wire::HEADER_STALE_FOR),
+        HeaderName::from_static(conclave_proto::wire::HEADER_ACCESS_TTL),
     ] {
         response.headers_mut().extend(head.headers.get(&name).map(|value| (name.clone(), value.clone())));
     }

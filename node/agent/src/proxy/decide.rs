@@ -5,8 +5,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use conclave_client::{Body, Error, Secret};
-use conclave_proto::wire::{HEADER_CONSISTENCY, HEADER_STALE_FOR, HEADER_TOKEN};
+use conclave_client::{Body, Error, Secret, access_ttl};
+use conclave_proto::wire::{
+    FIELD_ACCESS_TTL, HEADER_ACCESS_TTL, HEADER_CONSISTENCY, HEADER_STALE_FOR, HEADER_TOKEN,
+};
 use http_body_util::{Either, Full};
 use hyper::header::{AUTHORIZATION, CONTENT_LENGTH, HeaderName, HeaderValue};
 use hyper::{Request, Response, StatusCode};
@@ -234,7 +236,7 @@ impl Proxy {
             }
             (Some(((read, token), mark)), None, Some(caches)) => {
                 let settings = &caches.settings;
-                let cacheable = read.query.answer(body.clone(), settings.refresh);
+                let cacheable = read.query.answer(body.clone(), mark.time(), settings.refresh);
                 let is_useful = cacheable.lease.is_some()
                     || caches.has_static_secrets
                     || cacheable.paths.iter().all(|path| !(settings.offline_max)(path).is_zero());
@@ -248,12 +250,24 @@ impl Proxy {
         Some((answer.map(|()| Either::Left(Full::new(body))), cause))
     }
 
-    fn respond_from_cache(&self, hit: CacheHit) -> Response<Payload> {
-        if hit.is_stale {
-            count(&self.counters.stale);
-            return stale(hit);
+    fn respond_from_cache(&self, mut hit: CacheHit) -> Response<Payload> {
+        count(if hit.is_stale { &self.counters.stale } else { &self.counters.cache });
+        let ttl_ms = update_access_ttl(&mut hit);
+        let mut response = if hit.is_stale { stale(hit) } else { from_cache(hit, "HIT") };
+        if let Some(ttl_ms) = ttl_ms {
+            response.headers_mut().insert(HEADER_ACCESS_TTL, ttl_ms.into());
         }
-        count(&self.counters.cache);
-        from_cache(hit, "HIT")
+        response
     }
+}
+
+/// Writes what is left of timed access into the body, and returns it: the client may have a cache too.
+fn update_access_ttl(hit: &mut CacheHit) -> Option<u64> {
+    let ttl_ms = u64::try_from(hit.time_left?.as_millis()).ok()?;
+    let mut body = serde_json::from_slice::<serde_json::Value>(&hit.body)
+        .ok()
+        .filter(|body| access_ttl(body).is_some())?;
+    body[FIELD_ACCESS_TTL] = ttl_ms.into();
+    hit.body = body.to_string().into();
+    Some(ttl_ms)
 }

@@ -61,11 +61,12 @@ impl Query {
         request.body(Bytes::new()).expect("it was a request before")
     }
 
-    pub fn answer(&self, body: Bytes, refresh: Refresh) -> Answer {
+    /// `asked_at`: from before the request, so that a late answer is not kept beyond its end.
+    pub fn answer(&self, body: Bytes, asked_at: SystemTime, refresh: Refresh) -> Answer {
         let response: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
         // Only the server knows which secret a name or an ARN of AWS's stands for.
         let named = response["path"].as_str().filter(|_| self.target.starts_with(AWS_VALUE));
-        let answer = Answer::new(named.unwrap_or(&self.path()), body, &response, SystemTime::now(), refresh);
+        let answer = Answer::new(named.unwrap_or(&self.path()), body, &response, asked_at, refresh);
         if named.is_some() {
             Answer { kind: Kind::Watched, refresh_after: refresh.interval, ..answer }
         } else {
@@ -101,13 +102,14 @@ impl cache::Query for Query {
             if let Some(token) = secret_header(caller.token.expose()) {
                 request.headers_mut().insert(HEADER_TOKEN, token);
             }
+            let asked_at = SystemTime::now();
             let response = caller.client.forward(request).await?;
             let status = response.status();
             let body = collect_body(response)
                 .await
                 .ok_or_else(|| Fault::new(Cause::Outage, "the answer broke off"))?;
             match status {
-                StatusCode::OK => Ok(self.answer(body, refresh)),
+                StatusCode::OK => Ok(self.answer(body, asked_at, refresh)),
                 _ => Err(Fault::new(
                     Cause::of(status.as_u16(), &String::from_utf8_lossy(&body)),
                     "it is refused",

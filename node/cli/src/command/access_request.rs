@@ -191,6 +191,10 @@ fn subject(request: &Value) -> String {
     let place = format!("{}/{}", cell(&request["project"]), cell(&request["environment"]));
     match request["ttl"].as_i64() {
         Some(ttl_s) => format!("read {place} for {}", format_short_s(ttl_s)),
+        None if request["share"].is_object() => {
+            let verb = if request["share"]["remove"] == true { "stop sharing" } else { "share" };
+            format!("{verb} {} with {place}", cell(&request["share"]["path"]))
+        }
         None => format!("change {place}"),
     }
 }
@@ -228,14 +232,18 @@ async fn describe(client: &Client, request: &Value, show_values: bool) -> Result
         rows.extend((!text.is_empty()).then(|| [name.to_owned(), text]));
     }
     let read = |read: &Value| {
-        [cell(&read["path"]), cell(&read["version"]), time_cell(&read["time"]), cell(&read["via"])]
+        let [path, version, via, copies] =
+            ["path", "version", "via", "copied_to"].map(|field| cell(&read[field]));
+        [path, version, time_cell(&read["time"]), via, copies]
     };
     let reads: Vec<_> = items(&request["reads"]).iter().map(read).collect();
     let summary = table::columns(["Key", "Value"], &rows);
     let more = if request["changes"].is_array() {
         project_change::diff(client, request, show_values).await?
+    } else if request["share"]["warning"].is_string() {
+        format!("! {}\n", cell(&request["share"]["warning"]))
     } else if !reads.is_empty() {
-        table::columns(["Secret read", "Version", "First read", "Through"], &reads)
+        table::columns(["Secret read", "Version", "First read", "Through", "Copied to"], &reads)
     } else if matches!(request["state"].as_str(), Some("active" | "ended")) {
         "No secret has been read.\n".to_owned()
     } else {

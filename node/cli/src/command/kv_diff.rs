@@ -51,6 +51,9 @@ pub async fn run(args: Diff, client: &Client) -> Result<Report, Failure> {
         }
     }
     let shown = match found.rows() {
+        [] if found.warnings.iter().any(|warning| warning.contains("are left out")) => {
+            "Unknown whether the folders differ: not all secrets could be compared\n".to_owned()
+        }
         [] => "No differences\n".to_owned(),
         differences => differences.iter().map(render).collect::<Vec<_>>().join("\n"),
     };

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use conclave_client::{Client, Request};
+use conclave_proto::wire::WARNING_WIDER_AUDIENCE;
 use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
@@ -11,7 +12,7 @@ use super::change;
 use super::kv::SecretPath;
 use super::pages::{cell, count, counted, items};
 use crate::output::Report;
-use crate::terminal::{Progress, printable};
+use crate::terminal::{self, Progress, printable};
 
 #[derive(Args)]
 pub struct Transfer {
@@ -31,6 +32,9 @@ pub struct Transfer {
     /// Only check, and list the paths that would be written
     #[arg(long)]
     dry_run: bool,
+    /// Do not ask at a terminal before production values get more readers
+    #[arg(long, short)]
+    yes: bool,
 }
 
 /// The name of a route, and what it has done.
@@ -59,6 +63,11 @@ pub async fn run(args: Transfer, (verb, done): Verb, client: &Client) -> Result<
             counted(written, "secret")
         )),
     };
+    if terminal::asks(args.yes) && !args.dry_run {
+        let mut preview = body.clone();
+        preview["dry_run"] = true.into();
+        confirm_audience(request(&preview), client).await?;
+    }
     let progress = Progress::start("Checking the secrets");
     let first = change::send(client, request(&body)).await.map_err(|error| stopped(error.into(), 0))?;
     let mut warnings: BTreeSet<_> = change::warnings(&first).map(str::to_owned).collect();
@@ -102,6 +111,15 @@ pub async fn run(args: Transfer, (verb, done): Verb, client: &Client) -> Result<
     let mut report = Report::new(shown, &data);
     warnings.into_iter().for_each(|warning| report.warn(warning));
     Ok(report)
+}
+
+async fn confirm_audience(dry_run: Request, client: &Client) -> Result<(), Failure> {
+    let progress = Progress::start("Checking the secrets");
+    let answer = client.send(dry_run.unwrapped()).await?;
+    drop(progress);
+    let mut warnings = answer.warnings();
+    warnings.retain(|warning| warning.starts_with(WARNING_WIDER_AUDIENCE));
+    terminal::confirm(&format!("{}.\nContinue?", warnings.join(".\n")), warnings.is_empty())
 }
 
 /// The server names only the first of many paths.

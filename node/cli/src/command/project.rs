@@ -86,8 +86,8 @@ pub struct Settings {
     /// All environments in which changes need approval; empty for none
     #[arg(long, value_name = "NAMES")]
     approve_changes: Option<String>,
-    /// Who may skip an approval, which raises an alert [default: maintainers]
-    #[arg(long, value_name = "WHO", value_parser = ["maintainers", "developers", "nobody"])]
+    /// Who may skip an approval, which raises an alert; with developers-read, developers may only to read [default: maintainers]
+    #[arg(long, value_name = "WHO", value_parser = ["maintainers", "developers-read", "developers", "nobody"])]
     emergency: Option<String>,
     /// What the project is for
     #[arg(long, value_name = "TEXT")]
@@ -165,6 +165,12 @@ pub struct Share {
     /// Do so as a maintainer of this project, which has the secret
     #[arg(long, value_name = "PROJECT", requires = "remove", value_parser = project_api::name)]
     owner: Option<String>,
+    /// Propose it with this reason, if changes need approval in the environment
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<String>,
+    /// Skip the approval. This raises an alert
+    #[arg(long, requires = "reason")]
+    emergency: bool,
 }
 
 pub async fn run(command: Project, client: &Client) -> Result<Report, Failure> {
@@ -377,18 +383,25 @@ impl ExternalGroup {
     }
 }
 
-async fn share(
-    Share { environment, path, remove, owner }: Share,
-    client: &Client,
-) -> Result<Report, Failure> {
-    if let Some(owner) = owner {
-        let body = json!({ "path": path, "environment": environment.to_string() });
-        let answer = send(client, Request::post(format!("{API}/{owner}/unshare"), body)).await?;
-        return Ok(report(&answer, format!("Success! {environment} no longer reads {}\n", printable(&path))));
-    }
-    let body = json!({ "path": path, "remove": remove });
-    let answer = send(client, Request::post(environment.path("shared"), body)).await?;
+async fn share(args: Share, client: &Client) -> Result<Report, Failure> {
+    let Share { environment, path, remove, owner, reason, emergency } = args;
+    let mut body =
+        without_nulls(json!({ "path": path, "reason": reason, "emergency": emergency.then_some(true) }));
+    let route = if let Some(owner) = &owner {
+        body["environment"] = environment.to_string().into();
+        format!("{API}/{owner}/unshare")
+    } else {
+        body["remove"] = remove.into();
+        environment.path("shared")
+    };
+    let answer = send(client, Request::post(route, body)).await?;
     let shown = match cell(&answer.data()["shared"]).as_str() {
+        _ if answer.data()["outcome"] == "proposed" => format!(
+            "Proposed as {0}. It takes effect when a maintainer of {1} runs: conclave access approve {0}\n",
+            cell(&answer.data()["id"]),
+            environment.project
+        ),
+        _ if owner.is_some() => format!("Success! {environment} no longer reads {}\n", printable(&path)),
         "" => format!("Success! Nothing is shared with {environment} any more\n"),
         shared => format!("Success! All who read {environment} also read: {shared}\n"),
     };

@@ -41,6 +41,12 @@ pub struct Propose {
     /// Permanently remove a version
     #[arg(long, value_name = "VERSION", group = "whole")]
     destroy: Option<u64>,
+    /// Begin the secret's rotation, ahead of its schedule
+    #[arg(long, group = "whole")]
+    rotate: bool,
+    /// End the value that the last rotation has replaced
+    #[arg(long, group = "whole")]
+    confirm_rotation: bool,
     #[command(flatten)]
     options: Options,
 }
@@ -94,6 +100,8 @@ pub async fn propose(args: Propose, client: &Client) -> Result<Report, Failure> 
         (Some(version), _) => json!({ "action": "rollback", "version": version }),
         (_, Some(version)) => json!({ "action": "destroy", "version": version }),
         _ if args.delete => json!({ "action": "delete" }),
+        _ if args.rotate => json!({ "action": "rotate" }),
+        _ if args.confirm_rotation => json!({ "action": "confirm-rotation" }),
         _ => json!({
             "action": if args.replace { "put" } else { "patch" },
             "set": if args.remove.is_empty() { input::some_data(&args.data)? } else { input::data(&args.data)? },
@@ -252,6 +260,8 @@ fn heading(row: &Value) -> String {
     let mut notes = vec![match row["action"].as_str() {
         Some("delete") => format!("delete version {base}"),
         Some("destroy") => format!("destroy version {version} permanently"),
+        Some("rotate") => format!("rotate version {base}"),
+        Some("confirm-rotation") => "end the value that the last rotation has replaced".to_owned(),
         Some("rollback") => format!("from version {base} back to {version}"),
         _ if *base == 0 => "new".to_owned(),
         _ => format!("version {base}"),

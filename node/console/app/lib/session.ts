@@ -15,7 +15,7 @@ export type Project = {
   description: string;
   mount: string;
   environments: Environment[];
-  emergency: "maintainers" | "developers" | "nobody";
+  emergency: "maintainers" | "developers-read" | "developers" | "nobody";
   role: "viewer" | "developer" | "maintainer" | "administrator" | null;
   member_count: number;
   service_count: number;

@@ -4,6 +4,7 @@ import { remove } from "../lib/api.ts";
 import type { Environment, Project } from "../lib/projects.ts";
 import { go, link } from "../lib/router.ts";
 import { me, refreshSession } from "../lib/session.ts";
+import { type Grounds, reasonInputs } from "../requests/ask.ts";
 import { Badge, Button, Card, Facts, Menu, Notice } from "../ui/basics.tsx";
 import { confirmThen, prompt } from "../ui/dialog.tsx";
 import { EnvironmentBadge } from "../ui/environment.tsx";
@@ -14,7 +15,12 @@ import { done } from "./parts.tsx";
 
 type List = "environments" | "production" | "approve_changes";
 
-const EMERGENCY = { nobody: "Nobody", maintainers: "Maintainers", developers: "Maintainers and developers" };
+const EMERGENCY = {
+  nobody: "Nobody",
+  maintainers: "Maintainers",
+  "developers-read": "Maintainers, and developers to read",
+  developers: "Maintainers and developers",
+};
 
 async function update(project: string, body: object) {
   const answer = await post(projectPath(project), { mode: "update", ...body });
@@ -29,7 +35,13 @@ async function setListed(project: string, list: List, environment: string, isLis
   return update(project, { [list]: [...names] });
 }
 
-function EnvironmentMenu({ project, environment }: { project: string; environment: Environment }) {
+async function changeShare(route: string, body: object, { reason, when }: Grounds) {
+  const answer = await post<{ id?: string } | undefined>(route, { ...body, ...(reason && { reason, emergency: when === "emergency" }) });
+  return done(answer.data?.id ? `Proposed as ${answer.data.id}` : "Saved", answer);
+}
+
+function EnvironmentMenu({ of, environment }: { of: Project; environment: Environment }) {
+  const project = of.name;
   const { name, production, approve_changes: needsApproval, shared } = environment;
   // Only administrators take a protection away.
   const item = (verb: string, list: List, isListed: boolean, text: string) =>
@@ -38,22 +50,23 @@ function EnvironmentMenu({ project, environment }: { project: string; environmen
       isDanger: !isListed,
       run: () => prompt(`${project}/${name}`, { text, verb, isDanger: !isListed, submit: () => setListed(project, list, name, isListed) }),
     };
-  const setShared = async (path: string, isRemoved: boolean) =>
-    done("Saved", await post(projectPath(project, "shared", name), { path: path.trim(), remove: isRemoved }));
+  const grounds = needsApproval ? reasonInputs(of) : {};
+  const setShared = (typed: Grounds & { path: string }, isRemoved: boolean) =>
+    changeShare(projectPath(project, "shared", name), { path: typed.path.trim(), remove: isRemoved }, typed);
   const share = () =>
     prompt(`Share with ${project}/${name}`, {
       text: `All members and services that read ${name} can then read this too, so that its secrets can refer to it. You must manage the source.`,
-      inputs: { path: { label: "Secret or folder", placeholder: "secret/shared/smtp", hint: "A folder ends in a slash." } },
+      inputs: { path: { label: "Secret or folder", placeholder: "secret/shared/smtp", hint: "A folder ends in a slash." }, ...grounds },
       verb: "Share",
-      submit: ({ path }) => setShared(path, false),
+      submit: (typed) => setShared(typed, false),
     });
   const unshare = () =>
     prompt(`Stop sharing with ${project}/${name}`, {
       text: "Its members and services can then no longer read the secrets that refer to this.",
-      inputs: { path: { label: "Secret or folder", options: optionsOf(shared) } },
+      inputs: { path: { label: "Secret or folder", options: optionsOf(shared) }, ...grounds },
       verb: "Stop sharing",
       isDanger: true,
-      submit: ({ path }) => setShared(path, true),
+      submit: (typed) => setShared(typed, true),
     });
   const items = [
     { name: "Share a secret with it…", run: share },
@@ -139,14 +152,17 @@ export function Drift({ project: { name, drift } }: { project: Details }) {
   );
 }
 
-function Shares({ project: { name, shared_with: shares } }: { project: Details }) {
+function Shares({ project }: { project: Details }) {
+  const shares = project.shared_with;
+  const reason = { label: "Reason", optional: true, hint: "Only if changes need approval there. Otherwise the share ends at once." };
   const stop = (share: Share) =>
-    confirmThen(
-      `Stop sharing with ${share.environment}`,
-      `Its members and services can then read neither ${share.path} nor the secrets that refer to it.`,
-      "Stop sharing",
-      async () => done("Saved", await post(projectPath(name, "unshare"), share)),
-    );
+    prompt<string>(`Stop sharing with ${share.environment}`, {
+      text: `Its members and services can then read neither ${share.path} nor the secrets that refer to it.`,
+      inputs: { ...reasonInputs(project), reason },
+      verb: "Stop sharing",
+      isDanger: true,
+      submit: (typed) => changeShare(projectPath(project.name, "unshare"), share, typed),
+    });
   if (shares.length === 0) return null;
   return (
     <Card title="Shared with others">
@@ -192,7 +208,7 @@ export function Settings({ project }: { project: Details }) {
             ["Values for", (one) => (one.production ? "maintainers; others on request" : "all members")],
             ["Changes", (one) => (one.approve_changes ? <Badge tone="accent">need approval</Badge> : "are saved at once")],
             ["Also reads", ({ shared }) => (shared.length > 0 ? <pre>{shared.join("\n")}</pre> : "–")],
-            [ACTIONS, (one) => <EnvironmentMenu project={project.name} environment={one} />],
+            [ACTIONS, (one) => <EnvironmentMenu of={project} environment={one} />],
           ]}
         />
       </Card>

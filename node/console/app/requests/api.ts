@@ -4,7 +4,7 @@ import { read } from "../lib/api.ts";
 import { link } from "../lib/router.ts";
 
 export type State = "pending" | "active" | "ended" | "applied" | "refused" | "cancelled" | "expired";
-export type Action = "patch" | "put" | "promote" | "delete" | "rollback" | "destroy";
+export type Action = "patch" | "put" | "promote" | "delete" | "rollback" | "destroy" | "rotate" | "confirm-rotation";
 /** What a proposal does to one secret, without values. */
 export type ChangedSecret = {
   secret: string;
@@ -23,7 +23,7 @@ export type ChangedSecret = {
   compared: boolean;
   /** What its references lead to, and can be changed without approval. */
   unguarded_targets: string[];
-  /** About targets that are not shared with the environment. */
+  /** About targets that are not shared with the environment, and production values that get more readers. */
   warnings: string[];
   stale: boolean;
 };
@@ -39,6 +39,8 @@ export type Request = {
   creation_time: string;
   ttl: number | null;
   secrets: string[];
+  /** A change of what is shared with the environment, and not of its secrets. */
+  share?: { path: string; remove: boolean; warning?: string | null };
   expire_time: string | null;
   decided_by: string | null;
   decision_time: string | null;
@@ -52,7 +54,7 @@ export type Request = {
   can_cancel: boolean;
   /** Lists lack these. */
   approvers?: string[];
-  reads?: { path: string; version: number | null; time: string }[];
+  reads?: { path: string; version: number | null; time: string; copied_to?: string[] }[];
   changes?: ChangedSecret[];
 };
 

@@ -32,9 +32,13 @@ const WHEN: Input = {
 };
 
 /** The reason, and the way round the approval for those who may take it. */
-export function reasonInputs(project: Project): Record<string, Input> {
-  const mayHurry = manages(project) ? project.emergency !== "nobody" : project.role === "developer" && project.emergency === "developers";
-  return { reason: { label: "Reason", hint: "The maintainers see it. Put no secret here." }, ...(mayHurry && { when: WHEN }) };
+export function reasonInputs(project: Project, action?: Action | "read"): Record<string, Input> {
+  const mayDevelopers = project.emergency === "developers" || (project.emergency === "developers-read" && action === "read");
+  const mayHurry = manages(project) ? project.emergency !== "nobody" : project.role === "developer" && mayDevelopers;
+  return {
+    reason: { label: "Reason", hint: "The maintainers see it. Put no secret here." },
+    ...(mayHurry && action !== "destroy" && { when: WHEN }),
+  };
 }
 
 export function askForAccess(project: Project, environment: string): void {
@@ -47,7 +51,7 @@ export function askForAccess(project: Project, environment: string): void {
   ];
   prompt<string>(`Ask for access to ${project.name}/${environment}`, {
     text: "You can then read its secrets, until the access ends by itself. The request keeps a list of what you read.",
-    inputs: { ...reasonInputs(project), ttl: { label: "For", value: "1h", options } },
+    inputs: { ...reasonInputs(project, "read"), ttl: { label: "For", value: "1h", options } },
     verb: "Ask",
     submit: async ({ reason, when, ttl }) => {
       const body = { environment, reason, ttl, emergency: when === "emergency" };

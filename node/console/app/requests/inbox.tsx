@@ -22,7 +22,8 @@ export function useWaiting(): number {
   return useLoad(isApprover, load, { everyMs: COUNT_MS }).data?.filter((one) => one.can_approve).length ?? 0;
 }
 
-function subjectOf({ kind, ttl, secrets }: Request): string {
+function subjectOf({ kind, ttl, secrets, share }: Request): string {
+  if (share) return `${share.remove ? "Stop sharing" : "Share"} ${share.path}`;
   if (kind === "access") return `Access for ${exactDuration(ttl ?? 0)}`;
   return `Change of ${(secrets.length === 1 && secrets[0]) || counted(secrets.length, "secret")}`;
 }

@@ -27,6 +27,8 @@ async function fetchSides({ id, state, changes = [] }: Request): Promise<Sides[]
 function summaryOf({ action, from, version, base_version: base }: ChangedSecret): string {
   if (action === "delete") return `Deletes version ${base}, so that nobody can read the secret.`;
   if (action === "destroy") return `Erases version ${version} for good.`;
+  if (action === "rotate") return "Begins its rotation, ahead of the schedule.";
+  if (action === "confirm-rotation") return "Ends the value that the last rotation has replaced.";
   if (action === "rollback") return `Goes back from version ${base} to the values of version ${version}.`;
   return `${base ? `Changes version ${base}` : "A new secret"}${from ? `, with values of ${from}` : ""}.`;
 }

@@ -133,6 +133,7 @@ function Reads({ of: { reads, state } }: Of) {
           ["Secret", ({ path, version }) => <a href={secretLink(path, { version: version || null })}>{path}</a>],
           ["Version", ({ version }) => version || "–"],
           ["First read", ({ time }) => new Date(time).toLocaleString()],
+          ["Copied to", ({ copied_to: copies }) => copies?.join(", ") ?? "–"],
         ]}
       />
     </Card>
@@ -170,7 +171,9 @@ function Details({ of }: Of) {
   const wish =
     of.kind === "access"
       ? `read all secrets of ${of.environment} for ${exactDuration(of.ttl ?? 0)}`
-      : `change ${counted(of.secrets.length, "secret")}`;
+      : of.share
+        ? `${of.share.remove ? "stop sharing" : "share"} ${of.share.path} with ${of.environment}`
+        : `change ${counted(of.secrets.length, "secret")}`;
   return (
     <>
       {of.emergency && <Notice tone="warn">This was an emergency: it took effect without an approval, and raised an alert.</Notice>}
@@ -181,7 +184,8 @@ function Details({ of }: Of) {
             <strong>{of.requester}</strong> {of.state === "pending" ? "asks" : "asked"} to {wish}:
             <blockquote class="reason">{of.reason}</blockquote>
           </div>
-          {of.kind === "change" && <Proposal key={of.state} of={of} />}
+          {of.share?.warning && <Notice tone="warn">{of.share.warning}.</Notice>}
+          {of.kind === "change" && !of.share && <Proposal key={of.state} of={of} />}
           {(of.state === "active" || of.state === "ended") && <Reads of={of} />}
           <Decision of={of} />
         </div>

@@ -20,22 +20,31 @@ export function destination(from: string, typed: string): string {
   return to.endsWith("/") ? to + nameOf(from) : to;
 }
 
-export function transferTo(verb: "move" | "copy", from: string, to: string): Promise<number> {
+/** Stops a copy once if it gives production values more readers. `warned` has what its dialog has said already. */
+export async function checkAudience(path: string, body: object, warned: Set<string>): Promise<void> {
+  const { warnings } = await call("POST", path, { body: { ...body, dry_run: true } });
+  const text = warnings?.filter((one) => one.startsWith("This gives production values to a wider audience")).join(". ");
+  if (!text || warned.has(text)) return;
+  warned.add(text);
+  throw new Error(`${text}. Press the button again to go ahead.`);
+}
+
+export async function transferTo(verb: "move" | "copy", from: string, to: string, warned: Set<string>): Promise<number> {
   const isFolder = from.endsWith("/");
-  return writeAll(
-    `sys/secrets/${verb}/${withoutSlash(from)}`,
-    { to: withoutSlash(to), recursive: isFolder, folder_only: isFolder },
-    "written",
-  );
+  const path = `sys/secrets/${verb}/${withoutSlash(from)}`;
+  const body = { to: withoutSlash(to), recursive: isFolder, folder_only: isFolder };
+  await checkAudience(path, body, warned);
+  return writeAll(path, body, "written");
 }
 
 export async function transfer(verb: "move" | "copy", place: Place): Promise<void> {
   const { path } = place;
   const [word, done] = verb === "move" ? ["Move", "Moved"] : ["Copy", "Copied"];
   const inputs = { to: { label: "New path", value: path, hint: "Versions, authors and labels come along. Nothing is overwritten." } };
+  const warned = new Set<string>();
   const submit = async (typed: { to: string }) => {
     const to = destination(path, typed.to);
-    const count = await transferTo(verb, path, to);
+    const count = await transferTo(verb, path, to, warned);
     go(secretLink(to));
     return `${done} ${counted(count, "secret")}`;
   };

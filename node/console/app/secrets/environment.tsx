@@ -66,7 +66,7 @@ export function confirmChange(
   const form = target ? (
     <DialogForm
       verb="Propose"
-      inputs={reasonInputs(target.project)}
+      inputs={reasonInputs(target.project, proposed.action)}
       submit={(grounds) =>
         propose(target, [{ ...proposed, secret: target.secret }], grounds).then((texts) => texts.length > 0 && <Warnings texts={texts} />)
       }

@@ -11,7 +11,7 @@ import { confirmThen, prompt } from "../ui/dialog.tsx";
 import type { Input } from "../ui/form.tsx";
 import { Page } from "../ui/page.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
-import { destination } from "./actions.tsx";
+import { checkAudience, destination } from "./actions.tsx";
 
 type Entry = {
   id: string;
@@ -40,12 +40,14 @@ const FORCE: Input = {
 function Actions({ entry: { id, path, object, key } }: { entry: Entry }) {
   const [restore = "", purge = ""] = ["restore", "purge"].map((verb) => `sys/trash/${verb}/${path.replace(/\/$/, "")}`);
   const may = useRights(restore, purge, `sys/history/versions/${path}`);
+  const warned = new Set<string>();
   const askWhere = () =>
     prompt(`Restore ${path}`, {
       inputs: { to: { label: "To", value: path, hint: "Nothing is overwritten. If the path is in use again, give another." } },
       verb: "Restore",
       submit: async (typed) => {
         const to = destination(path, typed.to);
+        if (to !== path) await checkAudience(restore, { id, to }, warned);
         await write(restore, { id, ...(to !== path && { to }) });
         await refreshSession();
         return `Restored ${to}`;

@@ -150,6 +150,8 @@ pub struct Reply {
     pub warnings: Vec<String>,
     /// The lease that the envelope reports.
     pub lease: ReplyLease,
+    /// What is left of the timed access with which it was read.
+    pub access_ttl_ms: Option<u64>,
     /// The request is done in part: once this part is committed, it is decided again if there is time; else
     /// this is the answer.
     pub has_more_steps: bool,
@@ -172,6 +174,7 @@ impl Reply {
             wrap_info: None,
             warnings: Vec::new(),
             lease: ReplyLease::default(),
+            access_ttl_ms: None,
             has_more_steps: false,
         }
     }

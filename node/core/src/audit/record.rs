@@ -18,6 +18,7 @@ use super::granted::{Granted, TokenPosition, Wrapped};
 use super::hash::{Salt, Texts};
 use super::headers::{AuditedHeader, write_headers};
 use super::memory::Memory;
+use super::path::without_tokens;
 use super::write::{OMITTED, member, member_if_any, object, raw, raw_hash, text, time, word};
 
 /// Longest data of a request or an answer in a record, in bytes; longer data is marked as omitted.
@@ -66,6 +67,8 @@ pub struct AuditedRequest<'a> {
     pub client: Option<SocketAddr>,
     pub token: Option<&'a str>,
     pub caller: Option<Caller<'a>>,
+    /// The display name of the cluster's own work, which has no caller.
+    pub task: Option<&'static str>,
     /// The request needs no token: its credentials, if any, are in its body.
     pub proves_identity_in_body: bool,
     pub mount: Option<MountPoint<'a>>,
@@ -139,9 +142,15 @@ impl AuditedRequest<'_> {
         };
         let mut out = Memory::default();
         out.extend_from_slice(AUTH);
-        match &caller {
-            Some((fields, granted_by)) => fields.write_auth(*granted_by, &mut out),
-            None => out.extend_from_slice(if self.proves_identity_in_body { ANYBODY } else { NOBODY }),
+        match (&caller, self.task) {
+            (None, Some(task)) => object(&mut out, |out| {
+                word("display_name", task, out);
+                word("token_type", "default", out);
+            }),
+            (Some((fields, granted_by)), _) => fields.write_auth(*granted_by, &mut out),
+            (None, None) => {
+                out.extend_from_slice(if self.proves_identity_in_body { ANYBODY } else { NOBODY })
+            }
         }
         let request_at = out.len();
         out.extend_from_slice(b",\"request\":");
@@ -180,7 +189,7 @@ impl AuditedRequest<'_> {
             (None, None) => {}
         }
         raw("namespace", b"{\"id\":\"root\"}", out);
-        member("path", self.path, out);
+        member("path", &without_tokens(self.path, salt), out);
         if let Some(operation) = self.cloud {
             member("action", &format_args!("{operation}"), out);
         }
@@ -217,7 +226,7 @@ impl AuditedRequest<'_> {
             if index > 0 {
                 out.push(b',');
             }
-            text(name, out);
+            text(&without_tokens(name, Some(salt)), out);
             out.push(b':');
             salt.write_value(Texts::Secrets, value, out);
         }

@@ -1,5 +1,7 @@
 //! `sys/projects/NAME/changes`: shows, writes or proposes a change of the secrets of one environment.
 
+use std::collections::BTreeSet;
+
 use conclave_access::policy::Caller;
 use conclave_kernel::backend::read_rights;
 use conclave_kernel::plan::Requester;
@@ -11,6 +13,7 @@ use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
 
 use crate::actor::Actor;
+use crate::project::audience::Audiences;
 use crate::project::{Project, unshared};
 use crate::request::{self, Asked};
 
@@ -36,6 +39,9 @@ pub fn handle(
     let (target, source) = (folder(&environment)?, from.as_deref().map(folder).transpose()?);
     let drafter = Drafter { caller, target, source, is_missing_only: flag("missing_only")? };
     let mut proposal = drafter.draft(ctx, body.get("changes"))?;
+    if flag("emergency")? {
+        proposal.declare_emergency()?;
+    }
     let needs_approval = match proposal.require_rights(ctx, table, caller) {
         Err(Error::Refused(_)) => true,
         held => held.map(|()| project.approves_changes(table, &environment))?,
@@ -48,21 +54,20 @@ pub fn handle(
             Err(Error::Invalid(reason) | Error::Refused(reason)) => {
                 ("preview", vec![format!("This would be refused: {reason}")])
             }
-            checked => ("preview", checked?),
+            checked => checked.map(|()| ("preview", Vec::new()))?,
         }
     } else if proposal.is_empty() {
         ("unchanged", Vec::new())
     } else if flag("propose")? || flag("emergency")? {
-        let warnings = proposal.check(ctx, rights)?;
+        proposal.check(ctx, rights)?;
         let made =
             request::open(ctx, actor, &project, &environment, Asked::Change(&mut proposal, caller), body)?;
         txn.append(made.txn);
         opened = made.shown;
-        (if flag("emergency")? { "written" } else { "proposed" }, [warnings, made.warnings].concat())
+        (if flag("emergency")? { "written" } else { "proposed" }, made.warnings)
     } else {
-        let (written, warnings) = proposal.write(ctx, rights, requester)?;
-        txn.append(written);
-        ("written", warnings)
+        txn.append(proposal.write(ctx, rights, requester)?);
+        ("written", Vec::new())
     };
     let changes = match opened.get("changes") {
         Some(rows) => rows.clone(),
@@ -71,6 +76,14 @@ pub fn handle(
     let data = json!({ "outcome": outcome, "needs_approval": needs_approval, "changes": changes, "request": opened });
     let mut reply = Reply { warnings, ..Reply::json(&data) };
     reply.warnings.extend(proposal.text_warnings());
+    // The rows of a pending request have these themselves, for its approvers.
+    if from.is_some() && outcome != "proposed" {
+        let audiences = Audiences::load(ctx)?;
+        let rows = changes.as_array().into_iter().flatten();
+        reply
+            .warnings
+            .extend(rows.flat_map(|row| audiences.promotion_warnings(row)).collect::<BTreeSet<_>>());
+    }
     if !txn.is_empty() {
         let writes = if outcome == "written" { proposal.writes() } else { Vec::new() };
         read_rights::report(&mut reply, &[proposal.sources(), writes].concat());

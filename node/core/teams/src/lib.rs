@@ -12,6 +12,7 @@ pub mod project;
 pub mod record_types;
 pub mod request;
 pub mod service;
+pub mod sharing;
 #[cfg(test)]
 mod testing;
 

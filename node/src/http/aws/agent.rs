@@ -1,11 +1,13 @@
 //! `GET /secretsmanager/get`: `GetSecretValue` for the agent's listener, with a token in place of a signature.
 //!
-//! AWS's JSON is in `data`. Beside it is what the agent's cache needs: the secret's `path` and `targets`, or Vault's status and `errors`.
+//! AWS's JSON is in `data`. Beside it is what the agent's cache needs: the secret's `path`, `targets` and `access_ttl_ms`,
+//! or Vault's status and `errors`.
 
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::mount::with_slash;
 use conclave_kv::aws::{self, Target};
-use conclave_proto::wire::HEADER_TOKEN;
+use conclave_proto::wire::{FIELD_ACCESS_TTL, HEADER_TOKEN};
+use conclave_teams::request::reads::end_warning;
 use hyper::{Method, Uri};
 use serde_json::{Map, json};
 
@@ -47,6 +49,10 @@ pub async fn answer(exchange: &Exchange) -> Result<Vec<u8>, AwsError> {
     if let Some(targets) = &request.targets {
         body.push(b",\"targets\":");
         body.push(targets.as_bytes());
+    }
+    if let Some(ttl_ms) = exchange.access_ttl_ms() {
+        body.push(format!(",\"{FIELD_ACCESS_TTL}\":{ttl_ms},\"warnings\":").as_bytes());
+        body.push_json(&[end_warning(ttl_ms)]);
     }
     [b",\"data\":".as_slice(), &value, b"}"].into_iter().for_each(|piece| body.push(piece));
     Ok(std::mem::take(&mut *body.into_bytes()))

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use conclave_access::token::Identified;
-use conclave_kernel::{Context, MountTable};
+use conclave_kernel::{Context, MountTable, fields};
+use conclave_teams::project::Project;
 use conclave_teams::request::reads::RecordingView;
 
 use super::super::decided::Decided;
@@ -22,8 +23,25 @@ impl Decision<'_> {
         let Some(view) = view else { return self.allowed(ctx, caller, table) };
         let mut decided =
             self.allowed(&mut Context { view: &view, rng: &mut *ctx.rng, ..*ctx }, caller, table)?;
-        view.record(ctx, table, &self.call.path, &mut decided.plan)?;
+        let copied_to = if decided.acts { self.copy_target(ctx)? } else { None };
+        view.record(ctx, table, &self.call.path, copied_to.as_deref(), &mut decided.plan)?;
         Ok(decided)
+    }
+
+    /// From the request, since the answer may be wrapped.
+    fn copy_target(&self, ctx: &Context<'_>) -> Result<Option<String>, Failure> {
+        let text =
+            |name| Ok::<_, Failure>(fields::text(self.call.json()?, name)?.filter(|text| !text.is_empty()));
+        match self.call.path.split('/').collect::<Vec<_>>()[..] {
+            ["sys", "secrets", "copy" | "move", ..] => text("to"),
+            ["sys", "projects", project, "changes", ..] if text("from")?.is_some() => {
+                let project = Project::find(ctx, project)?.map(|found| found.value);
+                Ok(project
+                    .zip(text("environment")?)
+                    .map(|(project, name)| format!("{}{}/", project.mount, project.folder(&name))))
+            }
+            _ => Ok(None),
+        }
     }
 
     /// These open values for the names of their keys, which all members may see.

@@ -9,6 +9,7 @@ use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, fields};
 use conclave_kv::trash::{self as secrets, Selection};
 use conclave_kv::{Location, search};
 use conclave_proto::log::Txn;
+use conclave_teams::project::audience;
 use serde_json::{Map, Value, json};
 
 use crate::service::plan::Permitted;
@@ -83,7 +84,8 @@ pub fn set_protected(
 }
 
 pub fn restore(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
-    let plan = plan_restore(ctx, request)?;
+    let mut plan = plan_restore(ctx, request)?;
+    plan.reply.warnings.extend(audience::request_warnings(ctx, request.captured, request.fields)?);
     request.pass_gate(ctx, plan)
 }
 

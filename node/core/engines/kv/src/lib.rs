@@ -28,11 +28,13 @@ pub mod transfer;
 mod transfer_tests;
 pub mod trash;
 mod trashed;
+pub mod unguarded;
 mod upgrade;
 mod v1;
 mod v2;
 mod whole;
 mod wiped;
+pub mod written;
 
 use std::collections::BTreeMap;
 
@@ -163,6 +165,7 @@ impl Engine for V2 {
     fn findings(&self, ctx: &Context<'_>, table: &MountTable, mount: &Mount) -> Result<Vec<Finding>, Error> {
         let mut findings = stale_replicas::findings(ctx, table, mount)?;
         findings.extend(references::findings(ctx, table, mount)?);
+        findings.extend(unguarded::findings(ctx, table, mount)?);
         Ok(findings)
     }
 

@@ -124,7 +124,11 @@ pub fn list(
     Ok(data)
 }
 
-fn find<'t>(ctx: &Context<'_>, table: &'t MountTable, typed: &str) -> Result<Option<Secret<'t>>, Error> {
+pub(crate) fn find<'t>(
+    ctx: &Context<'_>,
+    table: &'t MountTable,
+    typed: &str,
+) -> Result<Option<Secret<'t>>, Error> {
     match Location::find(table, typed) {
         Ok(Location { mount, path: Some(path) }) => Secret::find(ctx, mount, path),
         _ => Ok(None),

@@ -152,6 +152,9 @@ impl<'a> Transfer<'a> {
                         continue;
                     }
                 };
+                if self.moves || self.backup.is_some() {
+                    self.target.mount.check_no_approval(Some(path.as_str()), v2::whole::ARRIVAL)?;
+                }
                 self.target.mount.check_changeable(path.as_str())?;
                 if survey.warnings.len() < WARNINGS_MAX {
                     survey.warnings.extend(self.at_source(ctx, |ctx| self.loss(ctx, secret))?);
@@ -433,7 +436,7 @@ impl<'a> Transfer<'a> {
     fn check_move(&self, ctx: &Context<'_>, secret: &Secret<'_>, new_path: &SecretPath) -> Result<(), Error> {
         rights::require_delete(self.caller, secret.into())?;
         secret.mount.check_deletable(secret.path.as_str())?;
-        secret.mount.check_changeable(secret.path.as_str())?;
+        secret.mount.check_no_approval(Some(secret.path.as_str()), "a secret is moved away")?;
         if *new_path != secret.path && is_client_encrypted(ctx, secret)? {
             return Err(Error::invalid(format!(
                 "{} is encrypted by its client, and cannot be decrypted under another name: write it there with \

@@ -34,11 +34,16 @@ impl Mount {
 
     /// Refuses to change the values of a secret without approval.
     pub fn check_changeable(&self, path: &str) -> Result<(), Error> {
+        self.check_approved(path, "KEY=VALUE")
+    }
+
+    /// The same for an act that `project propose` names by the arguments `change`.
+    pub fn check_approved(&self, path: &str, change: &str) -> Result<(), Error> {
         let folder = self.approval_folder(path).filter(|_| !planted::is(Bug::ApprovalSkipped));
         let Some(folder) = folder else { return Ok(()) };
         Err(Error::refused(format!(
             "changes need approval in {folder}. To ask for it, run: {}",
-            propose_command(folder, path, "KEY=VALUE")
+            propose_command(folder, path, change)
         )))
     }
 

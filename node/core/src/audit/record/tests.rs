@@ -22,6 +22,7 @@ fn asked<'a>(
     entry: &'a Arc<TokenEntry>,
 ) -> AuditedRequest<'a> {
     AuditedRequest {
+        task: None,
         id: "r-1",
         operation: operation_name(Operation::Write),
         cloud: None,

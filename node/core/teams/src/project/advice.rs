@@ -67,6 +67,8 @@ pub fn refused(ctx: &Context<'_>, actor: &Actor<'_>, operation: Operation, api_p
             ));
         }
         (Operation::Write, "destroy") => "-destroy=VERSION",
+        (Operation::Write, "rotate") => "-rotate",
+        (Operation::Write, "confirm-rotation") => "-confirm-rotation",
         _ if role == Role::Developer && !is_production => return None,
         (Operation::Write | Operation::Patch, "data") => "KEY=VALUE",
         (Operation::Delete, "data") | (Operation::Write, "delete") => "-delete",

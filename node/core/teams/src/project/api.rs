@@ -2,10 +2,10 @@
 
 use conclave_access::policy::Right;
 use conclave_kernel::context::new_uuid;
-use conclave_kernel::mount::with_slash;
+use conclave_kernel::mount::{is_at_or_below, with_slash};
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply, fields};
-use conclave_kv::approval;
+use conclave_kv::{approval, unguarded};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
 
@@ -112,6 +112,8 @@ pub fn write(
     })?;
     if let Some(names) = settings::environments_in(&project, body, "approve_changes")? {
         set_approvals(ctx, actor, &mut draft, &project, &names)?;
+        let warnings = draft.read(ctx, |ctx| unguarded_warnings(ctx, &project))?;
+        draft.warnings.extend(warnings);
     }
     draft.warnings.extend(share::earlier_warning(ctx, before.as_ref(), &project)?);
     let reply = draft.read(ctx, |ctx| {
@@ -130,6 +132,7 @@ fn fresh(ctx: &mut Context<'_>, name: &str) -> Project {
         mount: MOUNT_DEFAULT.to_owned(),
         environments: Vec::new(),
         emergency_role: Some(Role::Maintainer),
+        has_emergency_reads: false,
         services: Vec::new(),
         created_ms: ctx.now_ms,
     }
@@ -208,6 +211,36 @@ fn set_approvals(
         })?;
     }
     Ok(())
+}
+
+/// About the ways round an approval that begin or end in this project. The secrets of other projects are only counted.
+fn unguarded_warnings(ctx: &Context<'_>, project: &Project) -> Result<Vec<String>, Error> {
+    let table = MountTable::load(ctx.view, ctx.barrier)?;
+    let own = format!("{}{}", project.mount, project.name);
+    let mut warnings = Vec::new();
+    let mut count = 0;
+    for mount in table.iter() {
+        unguarded::each(ctx, &table, mount, |secret, target| {
+            count += usize::from(is_at_or_below(secret, &own) || is_at_or_below(target, &own));
+            if is_at_or_below(secret, &own) && warnings.len() < NAMED_MAX {
+                warnings.push(unguarded::problem(secret, target));
+            }
+        })?;
+    }
+    warnings.extend((count > 0).then(|| {
+        format!(
+            "References that bypass an approval, which 'conclave doctor' lists: {count}. {}",
+            unguarded::REMEDY
+        )
+    }));
+    for one in &project.environments {
+        let shares = one
+            .shared
+            .iter()
+            .filter_map(|shared| share::unguarded_warning(&table, project, &one.name, shared));
+        warnings.extend(shares.take(NAMED_MAX));
+    }
+    Ok(warnings)
 }
 
 /// Its secrets stay. With its policies and groups it is one deletion in the trash.

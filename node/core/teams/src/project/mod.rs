@@ -2,6 +2,7 @@
 
 pub mod advice;
 pub mod api;
+pub mod audience;
 pub mod drift;
 mod generated;
 pub mod group;
@@ -18,7 +19,7 @@ pub mod sponsor;
 mod tests;
 pub mod unshared;
 
-pub(crate) use self::generated::{begin, plan_write, put};
+pub(crate) use self::generated::{begin, put, put_narrower};
 pub(crate) use self::object::RECORD_TYPES;
 pub(crate) use self::policies::check_literal;
 pub use self::record::{Environment, Project, Role, Service, ServiceMethod, Shared, checked_name};

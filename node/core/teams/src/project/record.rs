@@ -52,6 +52,9 @@ pub struct Project {
     pub environments: Vec<Environment>,
     /// The lowest role that may skip an approval in an emergency; `None`: no member may.
     pub emergency_role: Option<Role>,
+    /// Developers may do so too, but only to read. Release 0.4 ignores this, and so is stricter.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_emergency_reads: bool,
     pub services: Vec<Service>,
     pub created_ms: u64,
 }
@@ -97,6 +100,10 @@ impl Shared {
     /// As people type it.
     pub fn shown(&self) -> String {
         format!("{}{}", self.mount, self.path)
+    }
+
+    pub fn covers(&self, secret: &str) -> bool {
+        secret.strip_prefix(&self.shown()).is_some_and(|rest| rest.is_empty() || self.path.ends_with('/'))
     }
 }
 

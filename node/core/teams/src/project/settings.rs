@@ -18,8 +18,12 @@ pub const ENVIRONMENTS_DEFAULT: [&str; 3] = ["dev", "staging", "prod"];
 const FOR_TESTS: [&str; 11] =
     ["local", "dev", "development", "ci", "test", "testing", "qa", "preview", "stg", "stage", "staging"];
 const FOR_PRODUCTION: [&str; 4] = ["prod", "production", "prd", "live"];
-const EMERGENCY: [(&str, Option<Role>); 3] =
-    [("nobody", None), ("maintainers", Some(Role::Maintainer)), ("developers", Some(Role::Developer))];
+const EMERGENCY: [(&str, (Option<Role>, bool)); 4] = [
+    ("nobody", (None, false)),
+    ("maintainers", (Some(Role::Maintainer), false)),
+    ("developers-read", (Some(Role::Maintainer), true)),
+    ("developers", (Some(Role::Developer), false)),
+];
 
 pub fn show(project: &Project) -> Value {
     let environment = |one: &Environment| {
@@ -37,7 +41,7 @@ pub fn show(project: &Project) -> Value {
 
 /// Higher if more members may skip an approval.
 pub fn emergency_rank(project: &Project) -> Option<usize> {
-    EMERGENCY.iter().position(|(_, role)| *role == project.emergency_role)
+    EMERGENCY.iter().position(|(_, who)| *who == (project.emergency_role, project.has_emergency_reads))
 }
 
 /// Sets the environments. One that is new counts as production by its name; if it has secrets already, also in doubt.
@@ -76,8 +80,11 @@ pub fn apply(project: &mut Project, body: &Map<String, Value>) -> Result<(), Err
     }
     if let Some(who) = fields::text(body, "emergency")? {
         let found = EMERGENCY.iter().find(|(name, _)| name.eq_ignore_ascii_case(&who));
-        project.emergency_role =
-            found.ok_or_else(|| Error::invalid("emergency must be maintainers, developers or nobody"))?.1;
+        (project.emergency_role, project.has_emergency_reads) = found
+            .ok_or_else(|| {
+                Error::invalid("emergency must be maintainers, developers-read, developers or nobody")
+            })?
+            .1;
     }
     Ok(())
 }

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use conclave_kernel::mount::is_at_or_below;
-use conclave_kernel::{Context, Error, Plan, Reply, fields};
+use conclave_kernel::{Context, Error, MountTable, Plan, Reply};
 use conclave_kv::Location;
+use conclave_kv::unguarded::is_unguarded;
 use conclave_proto::log::Txn;
-use serde::Serialize;
-use serde_json::{Map, Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
 
 use super::record::{Environment, Project, Role, Shared};
 use super::{generated, policies, unshared};
@@ -16,94 +17,139 @@ use crate::actor::Actor;
 /// Of one environment.
 const SHARED_MAX: usize = 32;
 
-pub fn write(
-    ctx: &mut Context<'_>,
-    actor: &Actor<'_>,
-    project: &str,
-    environment: &str,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
-    let (mut draft, mut project) = generated::begin(ctx, actor, project)?;
-    let (folder, mut changed) = (project.folder(environment), project.environment(environment)?.clone());
-    let typed = fields::text(body, "path")?.unwrap_or_default();
-    let typed = typed.trim_start_matches('/');
-    policies::check_literal(typed)?;
-    if fields::boolean(body, "remove")? == Some(true) {
-        let found = changed.shared.iter().find(|one| one.shown() == typed).cloned();
-        let found = found.ok_or_else(|| Error::invalid(format!("{typed} is not shared with {folder}")))?;
-        changed.shared.remove(&found);
-        draft.warnings.extend(unshared::removal_warning(ctx, actor.mounts, (&project, &changed), &found)?);
-    } else {
-        let location = Location::find(actor.mounts, typed)?;
-        let shared = shared_at(&location, typed.ends_with('/'))?;
-        let source =
-            draft.step(ctx, &project.path(), |ctx, _, txn| check_source(ctx, txn, actor, &shared))?;
-        if source.is_some_and(|source| source.production) && !changed.production {
-            actor.require_administrator(
-                "share a production secret with an environment that all members read",
-            )?;
-            draft.warnings.push(format!(
-                "{typed} is in production, and all members of {} can read it now",
-                project.name
-            ));
-        }
-        if !location.has_secrets(ctx)? {
-            draft.warnings.push(format!("There is no secret at {typed} yet"));
-        }
-        changed.shared.insert(shared);
-        if changed.shared.len() > SHARED_MAX {
-            return Err(Error::invalid(format!(
-                "at most {SHARED_MAX} paths can be shared with an environment: share a folder"
-            )));
-        }
-    }
-    let reply = Reply::json(&json!({ "shared": Vec::from_iter(changed.shared.iter().map(Shared::shown)) }));
-    project
-        .environments
-        .iter_mut()
-        .filter(|one| one.name == environment)
-        .for_each(|one| one.clone_from(&changed));
-    generated::put(ctx, &mut draft, &project)?;
-    Ok(draft.finish(reply))
+/// The beginning or the end of a share with one environment. A request stores it until it is approved.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct ShareChange {
+    pub shared: Shared,
+    pub removes: bool,
+    is_by_administrator: bool,
 }
 
-/// The reverse of `write`, for the maintainers of the project that has the secret.
-pub fn withdraw(
-    ctx: &mut Context<'_>,
-    actor: &Actor<'_>,
-    owner: &str,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
-    let (mut txn, text) = (Txn::default(), |field| fields::text(body, field).map(Option::unwrap_or_default));
-    let (owner, wanted) = (
-        Project::require(ctx, &mut txn, owner)?,
-        Outgoing { environment: text("environment")?, path: text("path")? },
-    );
-    let is_shared = outgoing(ctx, &owner)?.contains(&wanted);
-    let (project, environment) =
-        wanted.environment.split_once('/').filter(|_| is_shared).ok_or_else(|| {
-            Error::invalid(format!(
-                "that is not among what 'conclave project show {}' lists as shared",
-                owner.name
-            ))
-        })?;
-    let body = Map::from_iter([("path".to_owned(), json!(wanted.path)), ("remove".to_owned(), true.into())]);
-    let removal = write(ctx, actor, project, environment, &body)?;
-    txn.append(removal.txn);
-    let mut reply = Reply { warnings: removal.reply.warnings, ..Reply::no_content() };
-    reply.show_warnings();
-    Ok(Plan { txn, reply })
+impl ShareChange {
+    pub(crate) fn new(
+        actor: &Actor<'_>,
+        project: &Project,
+        environment: &str,
+        typed: &str,
+        removes: bool,
+    ) -> Result<Self, Error> {
+        let present = &project.environment(environment)?.shared;
+        let typed = typed.trim_start_matches('/');
+        policies::check_literal(typed)?;
+        let shared = if removes {
+            let found = present.iter().find(|one| one.shown() == typed).cloned();
+            found.ok_or_else(|| {
+                Error::invalid(format!("{typed} is not shared with {}", project.folder(environment)))
+            })?
+        } else {
+            shared_at(&Location::find(actor.mounts, typed)?, typed.ends_with('/'))?
+        };
+        Ok(Self { shared, removes, is_by_administrator: actor.require_administrator("share").is_ok() })
+    }
+
+    /// `author_policies`: those that the person who has asked for it has now. Its approver need not maintain the source.
+    pub(crate) fn plan<'p>(
+        &self,
+        ctx: &mut Context<'_>,
+        actor: &Actor<'_>,
+        (project, environment): (&str, &str),
+        author_policies: impl Iterator<Item = &'p str>,
+    ) -> Result<Plan, Error> {
+        let (mut draft, mut project) = generated::begin(ctx, actor, project)?;
+        let mut changed = project.environment(environment)?.clone();
+        let typed = self.shared.shown();
+        if self.removes {
+            changed.shared.remove(&self.shared);
+            draft.warnings.extend(unshared::removal_warning(
+                ctx,
+                actor.mounts,
+                (&project, &changed),
+                &self.shared,
+            )?);
+        } else {
+            let source = draft
+                .step(ctx, &project.path(), |ctx, _, txn| self.check_source(ctx, txn, author_policies))?;
+            if source.is_some_and(|source| source.production) && !changed.production {
+                self.require_administrator("a production secret with an environment that all members read")?;
+                draft.warnings.push(format!(
+                    "{typed} is in production, and all members of {} can read it now",
+                    project.name
+                ));
+            }
+            if !Location::find(actor.mounts, &typed)?.has_secrets(ctx)? {
+                draft.warnings.push(format!("There is no secret at {typed} yet"));
+            }
+            draft.warnings.extend(unguarded_warning(actor.mounts, &project, environment, &self.shared));
+            changed.shared.insert(self.shared.clone());
+            if changed.shared.len() > SHARED_MAX {
+                return Err(Error::invalid(format!(
+                    "at most {SHARED_MAX} paths can be shared with an environment: share a folder"
+                )));
+            }
+        }
+        let reply =
+            Reply::json(&json!({ "shared": Vec::from_iter(changed.shared.iter().map(Shared::shown)) }));
+        project
+            .environments
+            .iter_mut()
+            .filter(|one| one.name == environment)
+            .for_each(|one| one.clone_from(&changed));
+        generated::put(ctx, &mut draft, &project)?;
+        Ok(draft.finish(reply))
+    }
+
+    /// To read a secret is not enough to pass it on. Returns the environment that has it.
+    fn check_source<'p>(
+        &self,
+        ctx: &Context<'_>,
+        txn: &mut Txn,
+        policies: impl Iterator<Item = &'p str>,
+    ) -> Result<Option<Environment>, Error> {
+        let mut segments = self.shared.path.split('/');
+        let name = segments.next().unwrap_or_default();
+        let environment = segments.next().unwrap_or_default();
+        let found = Project::find(ctx, name)?;
+        txn.require(Project::key(ctx.barrier, name), found.as_ref().map_or(0, |found| found.revision));
+        let owner = found.map(|found| found.value).filter(|owner| owner.mount == self.shared.mount);
+        let source = owner.as_ref().and_then(|owner| owner.environment(environment).ok()).cloned();
+        if source.is_none() || owner.and_then(|owner| owner.role_of(policies)) != Some(Role::Maintainer) {
+            self.require_administrator("a secret without being a maintainer of its project")?;
+        }
+        Ok(source)
+    }
+
+    fn require_administrator(&self, what: &str) -> Result<(), Error> {
+        match self.is_by_administrator {
+            true => Ok(()),
+            false => {
+                Err(Error::refused(format!("permission denied: only an administrator can share {what}")))
+            }
+        }
+    }
+}
+
+pub(crate) fn unguarded_warning(
+    table: &MountTable,
+    project: &Project,
+    environment: &str,
+    shared: &Shared,
+) -> Option<String> {
+    let folder = project.folder(environment);
+    let path = shared.shown();
+    is_unguarded(table, &format!("{}{folder}", project.mount), path.trim_end_matches('/')).then(|| {
+        format!("Changes of {path} need no approval, so one person can change what {folder} reads there")
+    })
 }
 
 /// A secret of a project that the readers of an environment get.
 #[derive(PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub(super) struct Outgoing {
-    path: String,
+pub(crate) struct Outgoing {
+    pub path: String,
     /// With its project.
-    environment: String,
+    pub environment: String,
 }
 
-pub(super) fn outgoing(ctx: &Context<'_>, owner: &Project) -> Result<BTreeSet<Outgoing>, Error> {
+pub(crate) fn outgoing(ctx: &Context<'_>, owner: &Project) -> Result<BTreeSet<Outgoing>, Error> {
     let (folder, mut all) = (format!("{}{}/", owner.mount, owner.name), BTreeSet::new());
     Project::each(ctx, |other| {
         for one in &other.environments {
@@ -146,23 +192,4 @@ fn shared_at(location: &Location<'_>, is_folder: bool) -> Result<Shared, Error> 
         mount: location.mount.path().to_owned(),
         path: [path.as_str(), if is_folder { "/" } else { "" }].concat(),
     })
-}
-
-/// To read a secret is not enough to pass it on. Returns the environment that has it.
-fn check_source(
-    ctx: &Context<'_>,
-    txn: &mut Txn,
-    actor: &Actor<'_>,
-    shared: &Shared,
-) -> Result<Option<Environment>, Error> {
-    let mut segments = shared.path.split('/');
-    let (name, environment) = (segments.next().unwrap_or_default(), segments.next().unwrap_or_default());
-    let found = Project::find(ctx, name)?;
-    txn.require(Project::key(ctx.barrier, name), found.as_ref().map_or(0, |found| found.revision));
-    let owner = found.map(|found| found.value).filter(|owner| owner.mount == shared.mount);
-    let source = owner.as_ref().and_then(|owner| owner.environment(environment).ok()).cloned();
-    if source.is_none() || owner.and_then(|owner| owner.role_of(actor.policies())) != Some(Role::Maintainer) {
-        actor.require_administrator("share a secret that is in no project which you maintain")?;
-    }
-    Ok(source)
 }

@@ -5,7 +5,7 @@ use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::{Error, Plan, Reply};
 use serde_json::{Value, json};
 
-use super::{api, group, member, share};
+use super::{api, group, member};
 use crate::draft::Draft;
 use crate::request::ask_for_access;
 use crate::testing::Team;
@@ -33,7 +33,9 @@ fn write_group(team: &mut Team, name: &str, body: Value) {
 
 fn share(team: &mut Team, token: &str, environment: &str, path: &str) -> Result<Value, Error> {
     let body = json!({ "path": path });
-    team.act(token, |ctx, actor| share::write(ctx, actor, "orders", environment, body.as_object().unwrap()))
+    team.act(token, |ctx, actor| {
+        crate::sharing::write(ctx, actor, "orders", environment, body.as_object().unwrap())
+    })
 }
 
 #[track_caller]

@@ -13,9 +13,11 @@ use conclave_kernel::shell::quoted;
 use conclave_kernel::{Context, Error, MountTable};
 use conclave_kv::proposal::Proposal;
 use conclave_kv::references::{self, Rights};
+use conclave_kv::unguarded::{self, is_unguarded};
 use conclave_proto::log::Txn;
 use serde_json::Value;
 
+use super::audience::Audiences;
 use super::record::{Environment, Project, Shared};
 
 /// References that one answer names.
@@ -36,7 +38,7 @@ impl Unshared {
     fn of(place: Place<'_>, secret: &str, target: &str) -> Option<Self> {
         let (project, environment) = place;
         let is_readable = is_at_or_below(target, &typed_folder(place))
-            || environment.shared.iter().any(|one| covers(one, target));
+            || environment.shared.iter().any(|one| one.covers(target));
         let folder = project.folder(&environment.name);
         (!is_readable).then(|| Self { secret: secret.to_owned(), target: target.to_owned(), folder })
     }
@@ -52,11 +54,18 @@ impl Unshared {
         Ok(targets.iter().filter_map(|target| Self::of(place, secret, &target.path)).collect())
     }
 
-    fn warning(&self) -> String {
+    /// `None`: to share the target would open a way round the approval of changes.
+    fn share_command(&self, table: &MountTable) -> Option<String> {
+        (!is_unguarded(table, &self.secret, &self.target)).then(|| command(&self.folder, &self.target))
+    }
+
+    fn warning(&self, table: &MountTable) -> String {
         let Self { secret, target, folder } = self;
+        let remedy = self
+            .share_command(table)
+            .map_or_else(|| unguarded::REMEDY.to_owned(), |command| format!("To let them: {command}"));
         format!(
-            "Services and members of {folder} cannot read {secret} unless they may read {target}, which it refers to. To let them: {}",
-            command(folder, target)
+            "Services and members of {folder} cannot read {secret} unless they may read {target}, which it refers to. {remedy}"
         )
     }
 }
@@ -93,10 +102,6 @@ fn typed_folder((project, environment): Place<'_>) -> String {
     format!("{}{}", project.mount, project.folder(&environment.name))
 }
 
-fn covers(shared: &Shared, target: &str) -> bool {
-    target.strip_prefix(&shared.shown()).is_some_and(|rest| rest.is_empty() || shared.path.ends_with('/'))
-}
-
 fn command(folder: &str, target: &str) -> String {
     format!("conclave project share {folder} {}", quoted(target))
 }
@@ -120,7 +125,7 @@ pub fn warnings(ctx: &mut Context<'_>, rights: &Rights<'_>, txn: &Txn) -> Result
     let rest = (unnamed > 0).then(|| {
         format!("References that are not named here lock out a project's services until 'conclave project share' gives them the target: {unnamed}. 'conclave doctor' finds them")
     });
-    Ok(tally.named.iter().map(Unshared::warning).chain(rest).collect())
+    Ok(tally.named.iter().map(|one| one.warning(rights.table)).chain(rest).collect())
 }
 
 /// The rows of a proposal for an environment, each with its `warnings`.
@@ -133,11 +138,14 @@ pub(crate) fn diff(
 ) -> Result<Vec<Value>, Error> {
     let (mut rows, environment) =
         (proposal.rows(ctx, table, is_pending)?, project.environment(environment).ok());
+    let audiences =
+        (is_pending && !proposal.sources().is_empty()).then(|| Audiences::load(ctx)).transpose()?;
     for (row, targets) in rows.iter_mut().zip(proposal.targets()) {
         ctx.view.spend(targets.len())?;
         let secret = row["path"].as_str().unwrap_or_default();
         let found = targets.iter().filter_map(|target| Unshared::of((project, environment?), secret, target));
-        row["warnings"] = found.take(NAMED_MAX).map(|one| one.warning()).collect();
+        let wider = audiences.as_ref().map(|audiences| audiences.promotion_warnings(row)).unwrap_or_default();
+        row["warnings"] = found.take(NAMED_MAX).map(|one| one.warning(table)).chain(wider).collect();
     }
     Ok(rows)
 }
@@ -152,7 +160,7 @@ pub(super) fn removal_warning(
     let mut is_needed = false;
     let searched = references::each_with_targets(ctx, table, &typed_folder(place), |secret| {
         is_needed = is_needed
-            || Unshared::all(ctx, table, place, secret)?.iter().any(|one| covers(removed, &one.target));
+            || Unshared::all(ctx, table, place, secret)?.iter().any(|one| removed.covers(&one.target));
         Ok(())
     });
     // A damaged secret must not keep a right alive.
@@ -183,8 +191,9 @@ pub fn finding(ctx: &Context<'_>, caller: &Caller, table: &MountTable) -> Result
     let mut problems =
         vec![format!("References lock out the services and members of an environment: {count}")];
     problems.extend(named.iter().map(|one| format!("{} refers to {}", one.secret, one.target)));
-    let commands: BTreeSet<_> = named.iter().map(|one| command(&one.folder, &one.target)).collect();
-    let remedy = "Share each target with the environment, or change the reference";
+    let commands: BTreeSet<_> = named.iter().filter_map(|one| one.share_command(table)).collect();
+    let remedy =
+        "Change the reference, or share its target with the environment if that bypasses no approval";
     let finding = Finding::new("unshared-reference", problems.join("; "), remedy);
     Ok((count > 0).then(|| commands.into_iter().fold(finding, Finding::with_command)))
 }

@@ -51,6 +51,10 @@ fn text(request: &Request, state: State) -> String {
             format!("access to {project}/{environment} for {}", format_short_s(i64::from(ttl_s)))
         }
         Subject::Change { .. } => format!("a change of {project}/{environment}"),
+        Subject::Share(ref change) => {
+            let end = if change.removes { "the end of " } else { "" };
+            format!("{end}a share of {} with {project}/{environment}", quoted(&change.shared.shown()))
+        }
     };
     let (requester, reason) = (quoted(&request.requester), quoted(&request.reason));
     let by = quoted(request.ended.as_ref().or(request.decided.as_ref()).map_or("", |step| &step.by));

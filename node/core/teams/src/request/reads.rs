@@ -16,6 +16,7 @@ use conclave_kernel::time::time_text;
 use conclave_kernel::view::{Cursor, Folder, OpenValue, ReadFolder, Record, Stamp, Value, ViewError};
 use conclave_kernel::{Context, Error, MountTable, Operation, Plan, View, stored};
 use conclave_proto::duration::format_short_s;
+use conclave_proto::log::Txn;
 use conclave_proto::wire::WARNING_ACCESS_ENDS;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -24,8 +25,10 @@ use super::record::KEPT_MS;
 
 /// Versions that one request may read for the first time.
 const NEW_READS_MAX: usize = 2_000;
+/// Of one version under one access request.
+const COPIES_MAX: usize = 32;
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 struct Read {
     path: String,
     /// `None`: the mount keeps no versions.
@@ -33,6 +36,45 @@ struct Read {
     time_ms: u64,
     /// The API path of the request.
     via: String,
+    /// The secrets or folders that the server has copied it to, or was asked to by a proposal.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    copied_to: BTreeSet<String>,
+}
+
+impl Read {
+    /// Returns whether the request did not have it yet.
+    fn plan(
+        &self,
+        ctx: &mut Context<'_>,
+        txn: &mut Txn,
+        access: &TimedAccess,
+        copied_to: Option<&str>,
+    ) -> Result<bool, Error> {
+        let name = format!("{}/{}", self.path, self.version.unwrap_or_default());
+        let key = ctx.barrier.key(Kind::TimedAccess, [access.id.as_str(), "reads", &name]);
+        let found = stored::load::<Self>(ctx.view, ctx.barrier, &key, 0)?;
+        let (revision, mut read) =
+            found.map_or_else(|| (0, self.clone()), |found| (found.revision, found.value));
+        let is_new = copied_to.is_some_and(|to| read.copied_to.insert(to.to_owned())) || revision == 0;
+        if read.copied_to.len() > COPIES_MAX {
+            return Err(Error::TooLarge(format!(
+                "with requested access, a secret is copied to at most {COPIES_MAX} places: ask a maintainer"
+            )));
+        }
+        if is_new {
+            txn.require(key.clone(), revision);
+            stored::put(ctx, txn, &key, &access.id, &read, access.ends_ms + KEPT_MS)?;
+        }
+        Ok(is_new)
+    }
+}
+
+/// For people, and for the caches of release 0.4.
+pub fn end_warning(ttl_ms: u64) -> String {
+    format!(
+        "{WARNING_ACCESS_ENDS}{}",
+        format_short_s(i64::try_from(ttl_ms.div_ceil(1_000)).unwrap_or_default())
+    )
 }
 
 /// A view that notes the keys of the values that are loaded from it.
@@ -52,12 +94,13 @@ impl<'a> RecordingView<'a> {
         (!active.is_empty()).then(|| Self { view, caller, active, loaded: RefCell::default() })
     }
 
-    /// Adds the new reads to the plan of a request to `via`, and the warning from which caches learn when the access ends.
+    /// Adds the new reads to the plan of a request to `via`, and tells caches when the access ends.
     pub fn record(
         self,
         ctx: &mut Context<'_>,
         mounts: &MountTable,
         via: &str,
+        copied_to: Option<&str>,
         plan: &mut Plan,
     ) -> Result<(), Error> {
         let (mut first_end_ms, mut count) = (None::<u64>, 0);
@@ -74,12 +117,7 @@ impl<'a> RecordingView<'a> {
                 // The answer must not leave if the access was ended meanwhile.
                 let granted = timed::key(ctx.barrier, &access.id);
                 let revision = ctx.view.stamp(&granted)?.ok_or(Error::Denied)?.revision;
-                let name = format!("{}/{}", read.path, read.version.unwrap_or_default());
-                let noted = ctx.barrier.key(Kind::TimedAccess, [access.id.as_str(), "reads", &name]);
-                if ctx.view.stamp(&noted)?.is_none() {
-                    count += 1;
-                    stored::put(ctx, &mut plan.txn, &noted, &access.id, &read, access.ends_ms + KEPT_MS)?;
-                }
+                count += usize::from(read.plan(ctx, &mut plan.txn, access, copied_to)?);
                 if !plan.txn.is_empty() {
                     plan.txn.require(granted, revision);
                 }
@@ -91,8 +129,12 @@ impl<'a> RecordingView<'a> {
             }
         }
         if let Some(ends_ms) = first_end_ms {
-            let left_s = i64::try_from((ends_ms - ctx.now_ms).div_ceil(1_000)).unwrap_or_default();
-            plan.reply.warnings.push(format!("{WARNING_ACCESS_ENDS}{}", format_short_s(left_s)));
+            plan.reply.access_ttl_ms = Some(ends_ms - ctx.now_ms);
+            plan.reply.warnings.push(end_warning(ends_ms - ctx.now_ms));
+            plan.reply.warnings.extend(
+                copied_to
+                    .map(|to| format!("The copy in {to} outlasts your access, and your request names it")),
+            );
         }
         Ok(())
     }
@@ -120,7 +162,13 @@ fn describe(
         _ => (rest, None),
     };
     let (top, data) = (mount.path(), if mount.is_versioned() { "data/" } else { "" });
-    let read = Read { path: format!("{top}{name}"), version, time_ms: ctx.now_ms, via: via.to_owned() };
+    let read = Read {
+        path: format!("{top}{name}"),
+        version,
+        time_ms: ctx.now_ms,
+        via: via.to_owned(),
+        copied_to: BTreeSet::new(),
+    };
     Ok(Some((read, format!("{top}{data}{name}"))))
 }
 
@@ -133,7 +181,13 @@ pub(super) fn list(ctx: &Context<'_>, id: &str) -> Result<Vec<serde_json::Value>
         Ok(())
     })?;
     reads.sort_by_cached_key(|read| (read.time_ms, read.path.clone(), read.version));
-    let row = |read: Read| json!({ "path": read.path, "version": read.version, "time": time_text(read.time_ms), "via": read.via });
+    let row = |read: Read| {
+        let mut row = json!({ "path": read.path, "version": read.version, "time": time_text(read.time_ms), "via": read.via });
+        if !read.copied_to.is_empty() {
+            row["copied_to"] = json!(read.copied_to);
+        }
+        row
+    };
     Ok(reads.into_iter().map(row).collect())
 }
 

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use crate::actor::Actor;
 use crate::project::Project;
+use crate::project::share::ShareChange;
 
 /// How long a request waits for a decision.
 const PENDING_MS: u64 = 7 * DAY_MS;
@@ -52,6 +53,8 @@ pub enum Subject {
     Change {
         secrets: Vec<String>,
     },
+    /// Since format 9.
+    Share(ShareChange),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -117,7 +120,7 @@ impl Request {
         stored::put(ctx, txn, &key, &self.id, self, self.created_ms + KEPT_MS)
     }
 
-    /// `None`: it asks for access, or has expired.
+    /// `None`: it is about access or a share, or has expired.
     pub fn proposal(&self, ctx: &Context<'_>) -> Result<Option<Proposal>, Error> {
         let key = ctx.barrier.key(Kind::Proposal, [self.id.as_str()]);
         Ok(stored::load(ctx.view, ctx.barrier, &key, ctx.now_ms)?.map(|found| found.value))
@@ -140,7 +143,7 @@ impl Request {
     }
 
     pub fn is_change(&self) -> bool {
-        matches!(self.subject, Subject::Change { .. })
+        !matches!(self.subject, Subject::Access { .. })
     }
 
     pub fn is_of(&self, actor: &Actor<'_>) -> bool {
@@ -195,12 +198,13 @@ impl Request {
         let (kind, ttl_s, secrets) = match &self.subject {
             Subject::Access { ttl_s } => ("access", Some(ttl_s), &[][..]),
             Subject::Change { secrets } => ("change", None, &secrets[..]),
+            Subject::Share(_) => ("change", None, &[][..]),
         };
         let (decided, ended) = (self.decided.as_ref(), self.ended.as_ref());
         // When access has ended with a membership, the time is not known.
         let planned_ms =
             self.granted_until_ms().filter(|ends_ms| state == State::Active || *ends_ms <= now_ms);
-        json!({
+        let mut shown = json!({
             "id": self.id,
             "project": self.project,
             "environment": self.environment,
@@ -220,6 +224,10 @@ impl Request {
             "end_time": ended.map(|step| step.at_ms).or(planned_ms).map(time_text),
             "ended_by": ended.map(|step| &step.by),
             "end_comment": ended.map_or("", |step| &step.comment),
-        })
+        });
+        if let Subject::Share(change) = &self.subject {
+            shown["share"] = json!({ "path": change.shared.shown(), "remove": change.removes });
+        }
+        shown
     }
 }

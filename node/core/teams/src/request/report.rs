@@ -11,9 +11,9 @@ use serde_json::{Map, Value, json};
 
 use super::approver::{self, manages};
 use super::reads;
-use super::record::{Request, State};
+use super::record::{Request, State, Subject};
 use crate::actor::Actor;
-use crate::project::{Project, unshared};
+use crate::project::{Project, share, unshared};
 
 const LISTED_MAX: usize = 1_000;
 
@@ -50,7 +50,9 @@ pub fn pending_proposal(
     if !request.is_pending(ctx.now_ms) {
         return Err(closed(&request, request.state(ctx)?));
     }
-    request.proposal(ctx)?.ok_or_else(|| Error::invalid("this request asks for access, and has no values"))
+    request
+        .proposal(ctx)?
+        .ok_or_else(|| Error::invalid("this request has no values: it is about access or a share"))
 }
 
 pub fn show(ctx: &Context<'_>, actor: &Actor<'_>, project: &str, id: &str) -> Result<Reply, Error> {
@@ -153,6 +155,14 @@ pub(super) fn details(
         let place = (project, request.environment.as_str());
         shown["changes"] =
             unshared::diff(ctx, actor.mounts, place, proposal, state == State::Pending)?.into();
+    }
+    if let (Subject::Share(change), State::Pending) = (&request.subject, state) {
+        shown["share"]["warning"] = match change.removes {
+            true => json!("Services and members lose it, and all secrets that refer to it"),
+            false => {
+                json!(share::unguarded_warning(actor.mounts, project, &request.environment, &change.shared))
+            }
+        };
     }
     if !request.is_change() {
         shown["reads"] = reads::list(ctx, &request.id)?.into();

@@ -89,7 +89,7 @@ pub fn known_secrets(
                 Subject::Change { secrets } if request.written_state == State::Applied => {
                     known.extend(secrets.into_iter().map(|path| (path, "has proposed a change of it")));
                 }
-                Subject::Change { .. } => {}
+                Subject::Change { .. } | Subject::Share(_) => {}
             }
             Ok(())
         })

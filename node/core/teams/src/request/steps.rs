@@ -13,6 +13,7 @@ use serde_json::{Map, Value, json};
 use super::record::{Request, State, Step, Subject};
 use super::{approver, notice, report};
 use crate::actor::Actor;
+use crate::project::share::ShareChange;
 use crate::project::{Project, Role, member, precedence};
 
 const TTL_S: u64 = 3_600;
@@ -29,6 +30,8 @@ pub enum Asked<'a> {
     },
     /// With the rights of the caller, for an emergency.
     Change(&'a mut Proposal, &'a Caller),
+    /// With the project that says whether the caller may declare an emergency. In one, the caller of [`open`] writes the share.
+    Share(ShareChange, &'a Project),
 }
 
 pub struct Opened {
@@ -85,7 +88,9 @@ pub fn open(
     asked: Asked<'_>,
     body: &Map<String, Value>,
 ) -> Result<Opened, Error> {
+    let callers_project = if let Asked::Share(_, own) = &asked { *own } else { project };
     let (subject, mut change) = match asked {
+        Asked::Share(change, _) => (Subject::Share(change), None),
         Asked::Access { ttl_s } => (Subject::Access { ttl_s }, None),
         Asked::Change(proposal, rights) => {
             (Subject::Change { secrets: proposal.secrets() }, Some((proposal, rights)))
@@ -111,9 +116,11 @@ pub fn open(
     let (mut txn, mut warnings) = (Txn::default(), Vec::new());
     txn.require(Request::key(ctx, project, &request.id), 0);
     if request.is_emergency {
+        admit_emergency(actor, callers_project, &request)?;
         request.decided = Some(Step { by: name_of(actor), at_ms: ctx.now_ms, comment: String::new() });
         match &mut change {
             Some((proposal, rights)) => txn.append(apply(ctx, actor, rights, &mut request, proposal)?),
+            None if request.is_change() => request.written_state = State::Applied,
             None => grant(
                 ctx,
                 &mut txn,
@@ -140,22 +147,35 @@ pub fn open(
     Ok(Opened { txn, shown, warnings })
 }
 
+fn admit_emergency(actor: &Actor<'_>, project: &Project, new: &Request) -> Result<(), Error> {
+    let only_reads = !new.is_change();
+    let lowest = if only_reads && project.has_emergency_reads {
+        Some(Role::Developer)
+    } else {
+        project.emergency_role
+    };
+    if (lowest.is_some() && project.role_of(actor.policies()) >= lowest) || actor.is_administrator() {
+        return Ok(());
+    }
+    let who = lowest.map_or("administrator", Role::name);
+    let setting = match lowest {
+        _ if only_reads => "developers-read",
+        Some(_) => "developers",
+        None => "maintainers",
+    };
+    Err(Error::refused(format!(
+        "permission denied: in {0}, such emergencies are for {who}s. Ask for an approval instead. An administrator can change that \
+         with 'conclave project update {0} -emergency={setting}'",
+        project.name
+    )))
+}
+
 /// Checks that the caller may open it.
 fn admit(ctx: &Context<'_>, actor: &Actor<'_>, project: &Project, new: &Request) -> Result<(), Error> {
     if new.reason.is_empty() {
         return Err(Error::invalid("a request needs a reason, which the maintainers will read"));
     }
-    if new.is_emergency {
-        let role = project.role_of(actor.policies());
-        if project.emergency_role.is_none_or(|lowest| role < Some(lowest)) && !actor.is_administrator() {
-            let who = project.emergency_role.map_or("administrator", Role::name);
-            return Err(Error::refused(format!(
-                "permission denied: in {0}, emergencies are for {who}s. Ask for an approval instead. An \
-                 administrator can change that with 'conclave project update {0} -emergency=developers'",
-                project.name
-            )));
-        }
-    } else if new.is_change() {
+    if new.is_change() && !new.is_emergency {
         // Else a maintainer could propose as a service or as root, and approve as themselves.
         approver::person(actor, "propose a change")?;
     }
@@ -208,12 +228,17 @@ pub fn decide(
             project.environment(&request.environment)?;
             request.maker.join(actor.caller.maker());
             request.decided = step;
-            match &mut proposal {
-                Some(proposal) => {
+            match (&mut proposal, &request.subject) {
+                (_, Subject::Share(change)) => {
+                    let policies = requester.policies.iter().map(String::as_str);
+                    txn.append(change.plan(ctx, actor, (&project.name, &request.environment), policies)?.txn);
+                    request.written_state = State::Applied;
+                }
+                (Some(proposal), _) => {
                     proposal.require_rights(ctx, actor.mounts, rights)?;
                     txn.append(apply(ctx, actor, rights, &mut request, proposal)?);
                 }
-                None => grant(ctx, &mut txn, &project, &mut request, &requester)?,
+                (None, _) => grant(ctx, &mut txn, &project, &mut request, &requester)?,
             }
         }
         (Verdict::Refuse, true) => (request.written_state, request.decided) = (State::Refused, step),

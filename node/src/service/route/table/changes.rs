@@ -43,12 +43,13 @@ const CHANGE: &[Field] = &[
     objects(
         "changes",
         "For each secret: `secret`, `base_version`, and an `action`. `patch` and `put` take `set`, `remove` and \
-         `references`; `promote` takes `keys` and `from_version`; `rollback` and `destroy` take `version`; `delete` takes nothing.",
+         `references`; `promote` takes `keys` and `from_version`; `rollback` and `destroy` take `version`; `delete`, `rotate` and \
+         `confirm-rotation` take nothing.",
     ),
     text("from", "The environment to promote. Without `changes`, all of it is promoted."),
     boolean("missing_only", "Promote only the keys that the environment lacks."),
     boolean("dry_run", "Report the diff, and change nothing."),
     boolean("propose", "Ask for approval instead of writing."),
-    boolean("emergency", "Write without approval, and raise an alert."),
+    boolean("emergency", "Write without approval, and raise an alert. It cannot destroy."),
     text("reason", "Required with `propose` and `emergency`."),
 ];

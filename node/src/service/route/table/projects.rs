@@ -5,9 +5,10 @@ use conclave_kernel::format::TEAMS;
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::trash::DELETION;
 use conclave_kernel::{Context, Error, Plan};
-use conclave_teams::project::{api, group, member, share};
+use conclave_teams::project::{api, group, member};
 use conclave_teams::request::approver;
 use conclave_teams::service::ServiceRequest;
+use conclave_teams::sharing;
 
 use super::super::Label::Sys;
 use super::super::row::Format::{Any, Since};
@@ -62,9 +63,9 @@ pub(super) const ROUTES: &[Route] = &[
         "Let all who read an environment read another secret too.",
     )
     .plan(Since(TEAMS), |ctx, request| {
-        share::write(ctx, &request.actor(), request.param("project"), request.captured, request.fields)
+        sharing::write(ctx, &request.actor(), request.param("project"), request.captured, request.fields)
     })
-    .fields(&[SHARED]),
+    .fields(&[SHARED, GROUNDS]),
     route(
         Sys,
         &[Write],
@@ -72,9 +73,9 @@ pub(super) const ROUTES: &[Route] = &[
         "Stop sharing a secret of this project with another one.",
     )
     .plan(Since(TEAMS), |ctx, request| {
-        share::withdraw(ctx, &request.actor(), request.captured, request.fields)
+        sharing::withdraw(ctx, &request.actor(), request.captured, request.fields)
     })
-    .fields(&[UNSHARE]),
+    .fields(&[UNSHARE, GROUNDS]),
     route(Sys, &[Read], SERVICE_PATH, "Read a service, with the lines that start it.")
         .reply(|ctx, request| service(request).read(ctx))
         .parameters(&[ADDRESS]),
@@ -105,7 +106,11 @@ const PROJECT: &[Field] = &[
     ),
     texts("production", "The environments whose values only maintainers read. Default: by their names."),
     texts("approve_changes", "The environments in which changes need approval. Default: none."),
-    choice("emergency", "maintainers developers nobody", "Who may skip an approval. Default: `maintainers`."),
+    choice(
+        "emergency",
+        "maintainers developers-read developers nobody",
+        "Who may skip an approval. With `developers-read`, developers may only to read. Default: `maintainers`.",
+    ),
     boolean("repair", "Generate its policies and groups again, also those that were edited."),
     boolean("dry_run", "Show the result, and change nothing."),
 ];
@@ -119,6 +124,13 @@ const SHARED: &[Field] = &[
     text("path", "A secret with its mount, or a folder with a slash at its end.").required(),
     boolean("remove", "Stop sharing it."),
 ];
+const GROUNDS: &[Field] = &[
+    text(
+        "reason",
+        "Proposes it, if changes need approval in the environment. The answer then has the request's `id`.",
+    ),
+    boolean("emergency", "With `reason`: skip the approval, and raise an alert."),
+];
 const UNSHARE: &[Field] = &[
     text("path", "The secret or folder, as `shared_with` has it.").required(),
     text("environment", "Who reads it, as `PROJECT/ENV`.").required(),
@@ -128,8 +140,15 @@ const SERVICE: &[Field] = &[
     text("mount", "The path of the login method. Default: `approle`, `kubernetes` or `github-actions`."),
     text("namespace", "For `kubernetes`: the namespace of its service account."),
     text("service_account", "For `kubernetes`. Default: the service's name."),
-    text("repository", "For `github`: `OWNER/NAME`, spelled as GitHub does."),
-    text("branch", "For `github`: only workflows of this branch. Production needs this or the next."),
+    text("repository", "For `github`: `OWNER/NAME`."),
+    text("repository_id", "For `github`: the repository's number. Default: that of the first login."),
+    text("repository_owner_id", "For `github`: its owner's number. Default: that of the first login."),
+    text("allow_events", "For `github`: `workflow_run` or `issue_comment`, or both with a comma."),
+    text(
+        "branch",
+        "For `github`: only workflows of this branch. Production needs this or one of the next two.",
+    ),
+    text("tag", "For `github`: only workflows of this tag, in which `*` stands for any text."),
     text("github_environment", "For `github`: only jobs in this environment of the repository."),
 ];
 const NEW_SECRET: &[Field] = &[boolean("keep_old", "Its earlier secrets and their tokens stay valid.")];

@@ -10,6 +10,7 @@ use conclave_kernel::{Context, Error, Plan, Reply};
 use conclave_kv::references::{self, Rights};
 use conclave_kv::search::Scope;
 use conclave_kv::{diff, transfer};
+use conclave_teams::project::audience;
 
 use super::super::Label::Sys;
 use super::super::row::Format::Since;
@@ -162,7 +163,9 @@ fn diff(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
 
 fn transfer(ctx: &mut Context<'_>, request: &Permitted<'_>, moves: bool) -> Result<Plan, Error> {
     let caller = (request.rights(ctx)?, request.author());
-    transfer::handle(ctx, caller, request.mounts, request.captured, request.fields, moves)
+    let mut plan = transfer::handle(ctx, caller, request.mounts, request.captured, request.fields, moves)?;
+    plan.reply.warnings.extend(audience::request_warnings(ctx, request.captured, request.fields)?);
+    Ok(plan)
 }
 
 /// Reads are noted in memory first, and a report must not call a secret unread for that.

@@ -23,6 +23,7 @@ use conclave_kv::transfer::{Selection, Transfer};
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
 use conclave_runtime::blocking::run_blocking;
+use conclave_teams::project::audience::Audiences;
 use serde::Serialize;
 use serde_json::json;
 
@@ -338,7 +339,8 @@ impl Part<'_> {
             };
             let rights = caller_of(ctx, caller, table, self.call.origin())?;
             let transfer = self.transfer((caller, &rights), target)?;
-            let survey = transfer.survey(ctx)?;
+            let mut survey = transfer.survey(ctx)?;
+            survey.warnings.extend(Audiences::load(ctx)?.warnings(self.path, self.to, true));
             let (to, warnings) =
                 (transfer.target.shown(), transfer.warning().into_iter().chain(survey.warnings).collect());
             let (secrets, versions, unchanged) = (survey.total, survey.versions, survey.unchanged);

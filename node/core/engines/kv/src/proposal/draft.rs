@@ -16,6 +16,7 @@ use super::{Action, BYTES_PER_STEP, Base, Edit, Proposal, fields_of};
 use crate::rights::{self, Place};
 use crate::store::{Location, Secret};
 use crate::transfer::is_client_encrypted;
+use crate::v2::rotation;
 use crate::v2::value::Value;
 use crate::wiped::WipedValue;
 use crate::{approval, reference_syntax};
@@ -62,7 +63,12 @@ impl Drafter<'_> {
             _ => return Err(malformed()),
         }
         edits.sort_by(|one, other| one.path.cmp(&other.path));
-        Ok(Proposal { mount: mount.path().to_owned(), mount_uuid: mount.uuid().to_owned(), edits })
+        Ok(Proposal {
+            mount: mount.path().to_owned(),
+            mount_uuid: mount.uuid().to_owned(),
+            edits,
+            is_emergency: false,
+        })
     }
 
     fn each_promotion(
@@ -113,7 +119,7 @@ impl Drafter<'_> {
             is_compared,
             ..Edit::default()
         };
-        let old = match found.as_ref().filter(|_| base.is_readable) {
+        let old = match found.as_ref().filter(|_| base.is_readable && !action.is_of_rotation()) {
             Some(found) if matches!(action, Action::Patch | Action::Promote) => {
                 read_plain(ctx, found, base.version)?
             }
@@ -123,6 +129,7 @@ impl Drafter<'_> {
         match action {
             Action::Patch | Action::Put => edit.set(&old, change)?,
             Action::Promote => self.promote(ctx, &mut edit, &old, change)?,
+            Action::Rotate | Action::ConfirmRotation => rotation::check_proposable(ctx, mount, &path)?,
             Action::Delete if !base.is_readable => {
                 return Err(Error::invalid(format!("{} does not exist, or is deleted already", edit.path)));
             }
@@ -252,13 +259,17 @@ pub(super) fn entries(fields: &WipedValue) -> BTreeMap<&str, &Json> {
 fn action_of(change: &Map<String, Json>) -> Result<Action, Error> {
     let action = change.get("action").filter(|action| !action.is_null()).map(Action::deserialize).transpose();
     let action = action
-        .map_err(|_| Error::invalid("action must be patch, put, promote, rollback, delete or destroy"))?
+        .map_err(|_| {
+            Error::invalid(
+                "action must be patch, put, promote, rollback, delete, destroy, rotate or confirm-rotation",
+            )
+        })?
         .unwrap_or_default();
     let own: &[&str] = match action {
         Action::Patch | Action::Put => &["set", "remove", "references"],
         Action::Promote => &["keys", "from_version"],
         Action::Rollback | Action::Destroy => &["version"],
-        Action::Delete => &[],
+        Action::Delete | Action::Rotate | Action::ConfirmRotation => &[],
     };
     let known = [&["secret", "action", "base_version"], own].concat();
     if change.iter().any(|(name, value)| !value.is_null() && !known.contains(&name.as_str())) {

@@ -25,9 +25,9 @@ use crate::rights::{self, Place};
 use crate::v2::details::VersionDetails;
 use crate::v2::expansion;
 use crate::v2::value::Value;
-use crate::v2::{self, Author, Meta, Slot, data, versions};
+use crate::v2::{self, Author, Meta, Slot, data, rotation, versions};
 use crate::wiped::WipedValue;
-use crate::{path_to_change, reference_syntax, whole};
+use crate::{path_to_change, reference_syntax, unguarded, whole};
 
 /// Bytes that take as long to decrypt, parse and encrypt as a record takes to read.
 const BYTES_PER_STEP: usize = 256;
@@ -38,6 +38,8 @@ pub struct Proposal {
     mount_uuid: String,
     /// Each for another secret.
     edits: Vec<Edit>,
+    #[serde(skip)]
+    is_emergency: bool,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,6 +52,16 @@ enum Action {
     Rollback,
     Delete,
     Destroy,
+    /// This and the next since format 9.
+    Rotate,
+    #[serde(rename = "confirm-rotation")]
+    ConfirmRotation,
+}
+
+impl Action {
+    fn is_of_rotation(self) -> bool {
+        matches!(self, Self::Rotate | Self::ConfirmRotation)
+    }
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -137,7 +149,7 @@ impl Proposal {
                 is_pending && self.mount(table).map_or(Ok(true), |mount| edit.is_stale(ctx, mount))?;
             let path = format!("{}{}", self.mount, edit.path);
             let unguarded: Vec<_> =
-                edit.targets.iter().filter(|target| expansion::is_unguarded(table, &path, target)).collect();
+                edit.targets.iter().filter(|target| unguarded::is_unguarded(table, &path, target)).collect();
             Ok(json!({
                 "secret": edit.secret,
                 "path": path,
@@ -191,7 +203,11 @@ impl Proposal {
             TargetRead {
                 path: format!("{}{}", self.mount, edit.path),
                 data_path: format!("{}data/{}", self.mount, edit.path),
-                version: edit.written_version.or(edit.version).or(Some(edit.base.version)),
+                version: edit
+                    .written_version
+                    .or(edit.version)
+                    .or(Some(edit.base.version))
+                    .filter(|_| !edit.action.is_of_rotation()),
                 operation: Some(operation.to_owned()),
             }
         };
@@ -200,6 +216,18 @@ impl Proposal {
 
     pub fn forget_values(&mut self) {
         self.edits.iter_mut().for_each(|edit| (edit.fields, edit.targets) = Default::default());
+    }
+
+    /// Nobody checks an emergency, so all that it does to the versions must be reversible: it neither destroys nor prunes any.
+    pub fn declare_emergency(&mut self) -> Result<(), Error> {
+        if self.edits.iter().any(|edit| edit.action == Action::Destroy) {
+            return Err(Error::refused(
+                "an emergency cannot destroy a version, since that cannot be undone. Replace the value or use -delete now, and \
+                 propose -destroy without -emergency",
+            ));
+        }
+        self.is_emergency = true;
+        Ok(())
     }
 
     /// Requires the rights of the single requests that would do the same.
@@ -224,24 +252,24 @@ impl Proposal {
         })
     }
 
-    /// Refuses now what could not be written later, as far as its author may know that. Returns warnings.
-    pub fn check(&mut self, ctx: &mut Context<'_>, rights: &Rights<'_>) -> Result<Vec<String>, Error> {
+    /// Refuses now what could not be written later, as far as its author may know that.
+    pub fn check(&mut self, ctx: &mut Context<'_>, rights: &Rights<'_>) -> Result<(), Error> {
         for edit in self.edits.iter_mut().filter(|edit| edit.has_references && !edit.fields.is_empty()) {
             let fields = WipedValue::parse(edit.fields.as_bytes())?;
             references::require_targets(ctx, rights, &format!("{}{}", self.mount, edit.path), &fields.0)?;
             let named = reference_syntax::targets(&fields.0)?.into_iter().flatten();
             edit.targets = named.filter(|path| !path.is_empty()).map(str::to_owned).collect();
         }
-        if self.edits.iter().any(|edit| !edit.is_compared) {
-            return Ok(Vec::new());
-        }
         let mount = self.mount(rights.table)?.approved();
+        if self.edits.iter().any(|edit| !edit.is_compared) {
+            return self.edits.iter_mut().try_for_each(|edit| edit.check_named_targets(ctx, rights, &mount));
+        }
         let mut trial = self.clone();
-        let (_, warnings) = trial.plan(ctx, rights, &mount, &Author::default())?;
+        trial.plan(ctx, rights, &mount, &Author::default())?;
         for (edit, tried) in self.edits.iter_mut().zip(trial.edits) {
             edit.targets = tried.targets;
         }
-        Ok(warnings)
+        Ok(())
     }
 
     /// Writes it as the caller's own change, which is refused where changes need approval.
@@ -250,9 +278,9 @@ impl Proposal {
         ctx: &mut Context<'_>,
         rights: &Rights<'_>,
         requester: Requester<'_>,
-    ) -> Result<(Txn, Vec<String>), Error> {
+    ) -> Result<Txn, Error> {
         self.each_place(ctx, rights.table, |edit, place| {
-            place.mount.check_changeable(&edit.path)?;
+            place.mount.check_approved(&edit.path, &edit.arguments())?;
             if edit.adds_version() && !edit.names_base && data::cas_is_required(place.mount, place.meta) {
                 return Err(Error::invalid(format!(
                     "{} requires check-and-set: send base_version",
@@ -277,7 +305,7 @@ impl Proposal {
     ) -> Result<Txn, Error> {
         self.refuse_denied(ctx, table, caller)?;
         let author = Author { actor: author.to_owned(), entity_id: entity_id.to_owned() };
-        let (txn, _) = self.plan(ctx, &Rights { caller, table }, &self.mount(table)?.approved(), &author)?;
+        let txn = self.plan(ctx, &Rights { caller, table }, &self.mount(table)?.approved(), &author)?;
         self.forget_values();
         Ok(txn)
     }
@@ -288,7 +316,7 @@ impl Proposal {
         rights: &Rights<'_>,
         mount: &Mount,
         author: &Author,
-    ) -> Result<(Txn, Vec<String>), Error> {
+    ) -> Result<Txn, Error> {
         let (mut txn, mut written) = (Txn::default(), Vec::new());
         for edit in &mut self.edits {
             if edit.is_stale(ctx, mount)? {
@@ -301,8 +329,11 @@ impl Proposal {
             let plan = match (edit.action, edit.version) {
                 (Action::Delete, _) => versions::delete_current(ctx, mount, &path)?,
                 (Action::Destroy, Some(number)) => versions::destroy_numbers(ctx, mount, &path, &[number])?,
+                (Action::Rotate, _) => rotation::rotate(ctx, mount, &path)?,
+                (Action::ConfirmRotation, _) => rotation::confirm(ctx, mount, &path)?,
                 _ => {
-                    let slot = Slot::load(ctx, mount, &path)?;
+                    let mut slot = Slot::load(ctx, mount, &path)?;
+                    slot.keeps_all_versions = self.is_emergency;
                     slot.meta.as_ref().map_or(Ok(()), Meta::check_not_deleted)?;
                     let value = edit.result(ctx, &slot)?;
                     ctx.view.spend(value.json.len() / BYTES_PER_STEP)?;
@@ -321,14 +352,14 @@ impl Proposal {
             }
         }
         // On the state afterwards, since one of these secrets may refer to another.
-        let (preview, mut warnings) = (Preview::new(ctx.view, &txn.writes, None), Vec::new());
-        let after = Context { view: &preview, rng: &mut *ctx.rng, ..*ctx };
+        let preview = Preview::new(ctx.view, &txn.writes, None);
         for (edit, path, mut value) in written {
-            let (found, targets) = expansion::check_write(&after, Some(rights), (mount, &path), &mut value)?;
-            warnings.extend(found);
+            let after = Context { view: &preview, rng: &mut *ctx.rng, ..*ctx };
+            let targets = expansion::check_write(&after, Some(rights), (mount, &path), &mut value)?;
             edit.targets = targets.0.into_iter().map(|target| target.path).collect();
+            unguarded::refuse_new(ctx, rights, &[mount.path(), &edit.path].concat(), &edit.targets)?;
         }
-        Ok((txn, warnings))
+        Ok(txn)
     }
 
     fn mount<'t>(&self, table: &'t MountTable) -> Result<&'t Mount, Error> {
@@ -353,7 +384,39 @@ impl Proposal {
 
 impl Edit {
     fn adds_version(&self) -> bool {
-        !matches!(self.action, Action::Delete | Action::Destroy)
+        matches!(self.action, Action::Patch | Action::Put | Action::Promote | Action::Rollback)
+    }
+
+    /// As `project propose` takes them.
+    fn arguments(&self) -> String {
+        let version = self.version.unwrap_or_default();
+        match self.action {
+            Action::Patch | Action::Put | Action::Promote => "KEY=VALUE".to_owned(),
+            Action::Rollback => format!("-rollback={version}"),
+            Action::Delete => "-delete".to_owned(),
+            Action::Destroy => format!("-destroy={version}"),
+            Action::Rotate => "-rotate".to_owned(),
+            Action::ConfirmRotation => "-confirm-rotation".to_owned(),
+        }
+    }
+
+    /// For an author who may not read the values. Targets of targets are checked when it is written.
+    fn check_named_targets(
+        &mut self,
+        ctx: &Context<'_>,
+        rights: &Rights<'_>,
+        mount: &Mount,
+    ) -> Result<(), Error> {
+        let mut targets = self.targets.clone();
+        if let (Action::Rollback, Some(number)) = (self.action, self.version)
+            && let Some(meta) = v2::whole::meta(ctx, mount, &path_to_change(&self.path)?)?
+        {
+            targets = meta.targets(number).map(str::to_owned).collect();
+            for target in &targets {
+                self.targets.extend(references::is_known(ctx, rights, target)?.then(|| target.clone()));
+            }
+        }
+        unguarded::refuse_new(ctx, rights, &[mount.path(), &self.path].concat(), &targets)
     }
 
     fn is_stale(&self, ctx: &Context<'_>, mount: &Mount) -> Result<bool, Error> {
@@ -371,6 +434,8 @@ impl Edit {
         let mut needed = match self.action {
             Action::Delete => return vec![right(Operation::Delete, "data")],
             Action::Destroy => return vec![right(Operation::Write, "destroy")],
+            Action::Rotate => return vec![right(Operation::Write, "rotate")],
+            Action::ConfirmRotation => return vec![right(Operation::Write, "confirm-rotation")],
             _ => vec![right(Operation::Write, "data")],
         };
         // As for a client that reads, changes and writes: the new version has values that the request has not sent.

@@ -132,7 +132,7 @@ fn a_write_that_was_planned_before_approval_was_demanded_conflicts() {
     let mut cluster = Cluster::new(json!({ "a": 1 }));
     let mut proposal = cluster.draft(&root(), "prod", json!([{ "set": { "b": 2 } }])).unwrap();
     let rights = Rights { caller: &root(), table: &cluster.0.table() };
-    let (txn, _) = proposal.write(&mut cluster.0.context(), &rights, Requester::default()).unwrap();
+    let txn = proposal.write(&mut cluster.0.context(), &rights, Requester::default()).unwrap();
     cluster.demand_approval();
     assert!(cluster.0.view.apply(&txn).is_err());
     let again = cluster.0.send(&format!(r#"POST {PROD} {{"data":{{"b":2}}}}"#));
@@ -149,15 +149,31 @@ fn promoted_references_lead_into_the_new_environment_and_text_stays_text() {
     let alone = json!([{ "action": "promote" }]);
     assert!(refusal(cluster.draft(&root(), "prod", alone.clone())).contains("missing or deleted"));
     assert!(refusal(cluster.draft(&developer(), "prod", alone)).contains("permission denied"));
-    cluster.demand_approval();
-    let (table, all) = (cluster.0.table(), cluster.draft(&root(), "prod", Json::Null).unwrap());
-    assert_eq!(
-        all.rows(&cluster.0.context(), &table, true).unwrap()[0]["unguarded_targets"],
-        json!(["v2/p/staging2"])
-    );
     cluster.change("prod", Json::Null);
     assert_eq!(cluster.raw(), json!({ "kept": "$${a/b#c}", "url": url("prod") }));
     assert!(cluster.draft(&root(), "prod", Json::Null).unwrap().is_empty());
+}
+
+#[test]
+fn a_guarded_secret_keeps_its_unguarded_targets_and_gets_no_new_one() {
+    let mut cluster = Cluster::new(json!({ "a": 1 }));
+    cluster.put(STAGING, json!({ "k": "v" }));
+    let refer = |secret: &str, to: &str| json!([{ "secret": secret, "set": { "k": format!("${{v2/p/{to}/app#k}}") }, "references": true }]);
+    cluster.change("prod", refer("app", "staging"));
+    let pending = cluster.draft(&root(), "prod", refer("other", "staging")).unwrap();
+    cluster.demand_approval();
+    let table = cluster.0.table();
+    let kept = cluster.draft(&root(), "prod", json!([{ "set": { "a": 2 } }])).unwrap();
+    assert_eq!(
+        kept.rows(&cluster.0.context(), &table, true).unwrap()[0]["unguarded_targets"],
+        json!(["v2/p/staging/app"])
+    );
+    assert!(refusal(cluster.plan(&root(), &pending)).contains("need no approval"));
+    for (caller, to) in [(root(), "staging"), (developer(), "staging"), (root(), "prod")] {
+        assert!(refusal(cluster.draft(&caller, "prod", refer("other", to))).contains("need no approval"));
+    }
+    cluster.change("prod", json!([{ "action": "delete" }]));
+    cluster.change("prod", json!([{ "action": "rollback", "version": 2 }]));
 }
 
 #[test]

@@ -14,7 +14,7 @@ use super::expansion::{self, Origin, Targets};
 use super::meta::{Meta, VersionJson};
 use super::schema::{DATA, RAW};
 use super::value::Value;
-use super::{Author, Slot};
+use super::{Author, Slot, VERSIONS_MAX};
 use crate::{records, reference_syntax};
 
 /// Approximate size of a read's answer without the secret, in bytes: custom metadata has no fixed
@@ -137,6 +137,9 @@ pub(crate) fn write_from(
             "from_version: version {number} is deleted or destroyed, or never existed"
         )));
     }
+    if let Some(number) = base.filter(|number| Some(*number) != meta.map(Meta::current)) {
+        slot.mount.check_approved(slot.path.as_str(), &format!("-rollback={number}"))?;
+    }
     let earlier = meta
         .filter(|meta| meta.is_used_by_clouds())
         .and_then(|meta| base.or(meta.readable_version(context.now_ms)));
@@ -148,8 +151,8 @@ pub(crate) fn write_from(
     // Not taken from `base`: a client that knows no references has read that expanded.
     let asked = references_option(request.body)?;
     let mut value = value.with_references(asked == Some(true));
-    let (mut warnings, _) =
-        expansion::check_write(context, request.read_rights, (slot.mount, slot.path), &mut value)?;
+    expansion::check_write(context, request.read_rights, (slot.mount, slot.path), &mut value)?;
+    let mut warnings = Vec::new();
     if asked.is_none() {
         warnings.extend(data_of(request.body)?.as_object().and_then(reference_syntax::text_warning));
     }
@@ -235,7 +238,8 @@ pub(crate) fn next_version(
     if value.has_references {
         meta.note_references(&value.json)?;
     }
-    let dropped = meta.prune(meta.versions_to_keep(config));
+    let dropped =
+        meta.prune(if slot.keeps_all_versions { VERSIONS_MAX } else { meta.versions_to_keep(config) });
     meta.set_author(number, author);
 
     let mut txn = slot.txn(context)?;

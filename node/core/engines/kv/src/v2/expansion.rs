@@ -7,7 +7,7 @@ use std::rc::Rc;
 use conclave_faults::{Bug, planted};
 use conclave_kernel::backend::read_rights::{self, ReadRights, TargetRead};
 use conclave_kernel::json_text::JsonText;
-use conclave_kernel::{Context, Error, Mount, MountTable, Reply, format};
+use conclave_kernel::{Context, Error, Mount, Reply, format};
 use conclave_proto::path::SecretPath;
 use conclave_proto::wire::RECORD_BYTES_MAX;
 use serde_json::Value as Json;
@@ -78,7 +78,7 @@ pub(crate) fn read(
     Ok(targets)
 }
 
-/// Refuses a new version that its writer could not read, and clears the flag of one that needs none. Returns warnings, and its targets.
+/// Refuses a new version that its writer could not read, and clears the flag of one that needs none. Returns its targets.
 ///
 /// Else a writer could have a service with more rights send a target anywhere, as a part of a URL.
 pub(crate) fn check_write(
@@ -86,7 +86,7 @@ pub(crate) fn check_write(
     rights: Option<&dyn ReadRights>,
     (mount, path): (&Mount, &SecretPath),
     value: &mut Value,
-) -> Result<(Vec<String>, Targets), Error> {
+) -> Result<Targets, Error> {
     if !value.has_references {
         return Ok(Default::default());
     }
@@ -103,19 +103,7 @@ pub(crate) fn check_write(
     }
     let (rights, own) = (rights.ok_or(Error::Denied)?, [mount.path(), path.as_str()].concat());
     require_targets(ctx, rights, &own, &fields.0)?;
-    let (_, targets) = expand(ctx, rights, Origin { mount, path, is_current: true }, fields)?;
-    let unguarded = targets.0.iter().filter(|target| is_unguarded(rights.mounts(), &own, &target.path));
-    let warnings = unguarded
-        .map(|target| format!("Changes of {} need no approval, and reach {own} by a reference", target.path))
-        .collect();
-    Ok((warnings, targets))
-}
-
-/// Whether changes of `own` need approval, and those of its target do not.
-pub(crate) fn is_unguarded(table: &MountTable, own: &str, target: &str) -> bool {
-    let needs_approval =
-        |typed: &str| table.resolve(typed).is_some_and(|(mount, path)| mount.needs_approval(path));
-    needs_approval(own) && !needs_approval(target)
+    Ok(expand(ctx, rights, Origin { mount, path, is_current: true }, fields)?.1)
 }
 
 /// Checks the syntax of fields for the secret at `own`, and the right to read what they name. It tells nothing of what exists.

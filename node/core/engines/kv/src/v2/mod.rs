@@ -25,6 +25,7 @@ mod metadata_fields;
 mod patch;
 pub(crate) mod referrers;
 pub(crate) mod removal;
+pub(crate) mod replaced;
 pub(crate) mod replicas;
 pub(crate) mod resource_policy;
 pub(crate) mod rotation;
@@ -62,6 +63,8 @@ pub(crate) struct Slot<'a> {
     /// 0: there is none.
     revision: u64,
     pub(crate) meta: Option<Meta>,
+    /// The next version pushes out no older one.
+    pub(crate) keeps_all_versions: bool,
     /// Some version has, as it is stored.
     has_references: bool,
     /// The mount was upgraded from KV v1, and the secret is still stored in the old format. Its first change
@@ -96,7 +99,16 @@ impl<'a> Slot<'a> {
             meta = unversioned.as_ref().map(|_| Meta::of_one(mount.upgraded_ms()));
         }
         let has_references = meta.as_ref().is_some_and(|meta| !meta.references.is_empty());
-        Ok(Self { mount, path, address, revision, meta, has_references, unversioned })
+        Ok(Self {
+            mount,
+            path,
+            address,
+            revision,
+            meta,
+            keeps_all_versions: false,
+            has_references,
+            unversioned,
+        })
     }
 
     /// The record of one version.
@@ -157,10 +169,18 @@ impl<'a> Slot<'a> {
         // An import can bring other values with the same metadata.
         let versions = Address::of(context.barrier, Kind::KvData, self.mount.uuid(), self.path).key;
         let writes_values = txn.writes.iter().any(|write| write.key.starts_with(&versions));
-        if writes_values || meta.without_annotations()? != before.without_annotations()? {
+        if writes_values {
             return Err(refusal);
         }
-        Ok(())
+        if meta.without_annotations()? == before.without_annotations()? {
+            return Ok(());
+        }
+        match meta.as_proposed(&before, context.now_ms) {
+            Some(change) => self.mount.check_approved(self.path.as_str(), &change),
+            None => self
+                .mount
+                .check_no_approval(Some(self.path.as_str()), "this change, which cannot be proposed"),
+        }
     }
 
     fn put_own_meta(&self, context: &mut Context<'_>, txn: &mut Txn, meta: &Meta) -> Result<(), Error> {

@@ -29,7 +29,8 @@ pub(super) fn patch(
     let earlier = data::read_value(context, &slot, current.number)?;
     let asked = data::references_option(request.body)?;
     let mut value = earlier.patched(patch, asked)?;
-    let (mut warnings, _) = expansion::check_write(context, request.read_rights, (mount, path), &mut value)?;
+    expansion::check_write(context, request.read_rights, (mount, path), &mut value)?;
+    let mut warnings = Vec::new();
     if asked.is_none() && !earlier.has_references {
         warnings.extend(patch.as_object().and_then(text_warning));
     }

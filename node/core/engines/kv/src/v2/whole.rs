@@ -28,6 +28,9 @@ pub(crate) fn export(
     Ok(Some(whole))
 }
 
+/// Completes "before", for a secret with its history, which no proposal can bring.
+pub(crate) const ARRIVAL: &str = "a secret is restored or moved there";
+
 /// Writes a secret at a path that must be free. `author` counts for one that had no versions.
 pub(crate) fn create(
     ctx: &mut Context<'_>,
@@ -36,6 +39,7 @@ pub(crate) fn create(
     secret: &WholeSecret,
     author: &Author,
 ) -> Result<(), Error> {
+    mount.check_no_approval(Some(path.as_str()), ARRIVAL)?;
     let slot = Slot::load(ctx, mount, path)?;
     let mut meta = match &secret.metadata {
         Some(payload) => Meta::from_payload(payload)?,
@@ -82,7 +86,7 @@ pub(super) fn remove_loaded(ctx: &mut Context<'_>, txn: &mut Txn, slot: &Slot<'_
     let (Some(meta), mount, path) = (&slot.meta, slot.mount, slot.path) else { return Ok(false) };
     meta.check_not_replicated()?;
     mount.check_deletable(path.as_str())?;
-    mount.check_changeable(path.as_str())?;
+    mount.check_approved(path.as_str(), "-delete")?;
     let mut own = slot.txn(ctx)?;
     own.delete(slot.address.key.clone());
     meta.stored_versions().for_each(|number| slot.delete_version(ctx, &mut own, number));
@@ -139,6 +143,22 @@ impl Meta {
         (meta.cas_required, meta.metadata_cas_required) = Default::default();
         (meta.resource_policy, meta.principal_bindings, meta.replicas) = Default::default();
         Ok(meta)
+    }
+
+    /// The arguments of `project propose` that come closest to the change from `before`, which adds no version.
+    pub(super) fn as_proposed(&self, before: &Self, now_ms: u64) -> Option<String> {
+        let changed = before.versions().find_map(|was| match self.version(was.number)? {
+            is if is.destroyed && !was.destroyed => Some(format!("-destroy={}", is.number)),
+            is if is.is_readable(now_ms) && !was.is_readable(now_ms) => {
+                Some(format!("-rollback={}", is.number))
+            }
+            _ => None,
+        });
+        changed.or_else(|| match self.readable_version(now_ms) {
+            current if current == before.readable_version(now_ms) => None,
+            Some(number) => Some(format!("-rollback={number}")),
+            None => Some("-delete".to_owned()),
+        })
     }
 
     /// Whether it has anything that only `metadata/` sets.

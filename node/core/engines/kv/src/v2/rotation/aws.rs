@@ -12,7 +12,7 @@ use super::following::FollowRequest;
 use super::rotators::Named;
 use super::steps::Target;
 use super::webhook::Step;
-use super::{Rotation, check_configurable, load, name_of, put, record_key};
+use super::{Rotation, check_approved, check_configurable, load, name_of, put, record_key};
 use crate::v2::Meta;
 
 /// What a rotation has once AWS's API has changed it. Since format 7.
@@ -158,6 +158,11 @@ impl<'a> Change<'a> {
         if let Some(source) = &rotation.follows {
             self.txn.append(source.plan_role(ctx, engines, schedule.as_ref(), next)?);
         } else {
+            let path = self.name.split_once('/').unwrap_or_default().1;
+            match (next, &schedule) {
+                (NextRotation::Now, None) => check_approved(ctx, self.mount, path, "-rotate")?,
+                _ => check_configurable(self.mount, path)?,
+            }
             rotation.plan(ctx, schedule, next)?;
         }
         if next != NextRotation::OnSchedule {

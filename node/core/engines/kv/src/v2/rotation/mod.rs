@@ -43,7 +43,7 @@ use conclave_kernel::reference::Reference;
 use conclave_kernel::scan::{any_below, scan};
 use conclave_kernel::time::agreed_time_text;
 use conclave_kernel::{
-    Barrier, Context, Error, Mount, MountTable, Plan, Reply, Request, Stored, fields, object, stored,
+    Barrier, Context, Error, Mount, MountTable, Plan, Reply, Request, Stored, fields, format, object, stored,
 };
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
@@ -408,6 +408,26 @@ fn check_configurable(mount: &Mount, path: &str) -> Result<(), Error> {
     mount.check_no_approval(Some(path), "a rotation is configured")
 }
 
+/// Members of release 0.4 cannot read the proposal of a rotation, so it is demanded only once they are gone.
+fn check_approved(ctx: &Context<'_>, mount: &Mount, path: &str, change: &str) -> Result<(), Error> {
+    if ctx.view.format() < format::GRANTS { Ok(()) } else { mount.check_approved(path, change) }
+}
+
+pub(crate) fn check_proposable(ctx: &Context<'_>, mount: &Mount, path: &SecretPath) -> Result<(), Error> {
+    if ctx.view.format() < format::GRANTS {
+        return Err(Error::invalid(
+            "a rotation cannot be proposed until all nodes are upgraded: use rotate/PATH or confirm-rotation/PATH",
+        ));
+    }
+    require_own(ctx, mount, path).map(drop)
+}
+
+/// A rotation that is not that of a static role.
+fn require_own(ctx: &Context<'_>, mount: &Mount, path: &SecretPath) -> Result<Stored<Rotation>, Error> {
+    let found = load(ctx, mount.uuid(), &name_of(path))?.ok_or_else(|| Error::invalid(NOT_CONFIGURED))?;
+    if found.value.follows.is_some() { Err(Error::invalid(FOLLOWS)) } else { Ok(found) }
+}
+
 /// The path of a rotation by a function, at or below a folder.
 pub(crate) fn find_function(
     ctx: &Context<'_>,
@@ -469,6 +489,10 @@ pub(super) fn write(
 pub(super) fn delete(ctx: &mut Context<'_>, mount: &Mount, path: &SecretPath) -> Result<Plan, Error> {
     let mut txn = mount.guarded_txn(ctx);
     end(ctx, &mut txn, mount, path)?;
+    if !txn.is_empty() {
+        // It revokes the earlier value at once, or leaves the secret behind its static role.
+        mount.check_no_approval(Some(path.as_str()), "a rotation is deleted")?;
+    }
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
@@ -502,13 +526,13 @@ pub(super) fn end(
 }
 
 /// `rotate/PATH`: begins a rotation now. One that is under way, and waits, goes on now.
-pub(super) fn rotate(ctx: &mut Context<'_>, mount: &Mount, path: &SecretPath) -> Result<Plan, Error> {
-    change_now(ctx, mount, path, |ctx, rotation| rotation.begin_now(ctx))
+pub(crate) fn rotate(ctx: &mut Context<'_>, mount: &Mount, path: &SecretPath) -> Result<Plan, Error> {
+    change_now(ctx, mount, path, "-rotate", |ctx, rotation| rotation.begin_now(ctx))
 }
 
 /// `confirm-rotation/PATH`: all consumers have the new value, so the earlier one ends now.
-pub(super) fn confirm(ctx: &mut Context<'_>, mount: &Mount, path: &SecretPath) -> Result<Plan, Error> {
-    change_now(ctx, mount, path, |ctx, rotation| {
+pub(crate) fn confirm(ctx: &mut Context<'_>, mount: &Mount, path: &SecretPath) -> Result<Plan, Error> {
+    change_now(ctx, mount, path, "-confirm-rotation", |ctx, rotation| {
         if let Some(retiring) = &mut rotation.retiring {
             retiring.ends_ms = ctx.now_ms.min(retiring.ends_ms);
         }
@@ -521,13 +545,12 @@ fn change_now(
     ctx: &mut Context<'_>,
     mount: &Mount,
     path: &SecretPath,
+    proposed_as: &str,
     change: impl FnOnce(&Context<'_>, &mut Rotation) -> Result<(), Error>,
 ) -> Result<Plan, Error> {
     let name = name_of(path);
-    let mut found = load(ctx, mount.uuid(), &name)?.ok_or_else(|| Error::invalid(NOT_CONFIGURED))?;
-    if found.value.follows.is_some() {
-        return Err(Error::invalid(FOLLOWS));
-    }
+    let mut found = require_own(ctx, mount, path)?;
+    check_approved(ctx, mount, path.as_str(), proposed_as)?;
     change(ctx, &mut found.value)?;
     found.value.hurry();
     let mut txn = mount.guarded_txn(ctx);

@@ -547,12 +547,12 @@ fn a_value_that_is_being_made_when_its_rotation_is_cancelled_is_revoked() {
 #[test]
 fn a_rotation_goes_on_where_changes_need_approval_but_cannot_be_redirected() {
     let (mut harness, mut service) = rotated();
+    rotate(&mut harness);
     let table = harness.table();
     let txn =
         crate::approval::plan_set(&mut harness.context(), &table, table.find("v2").unwrap(), "app", true);
     assert!(harness.view.apply(&txn.unwrap()).is_ok());
     assert!(harness.send(CONFIGURE).error.contains("changes need approval"));
-    rotate(&mut harness);
     settle(&mut harness, &mut service);
     assert_eq!(key(&mut harness), "key-1");
 }

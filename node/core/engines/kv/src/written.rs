@@ -1,0 +1,30 @@
+//! The versions that a transaction writes, for the audit records of work that no request stands for.
+
+use conclave_kernel::crypto::Kind;
+use conclave_kernel::{Context, Error, Mount, MountTable, stored};
+use conclave_proto::log::Txn;
+
+pub struct WrittenVersion {
+    pub mount: Mount,
+    /// The API path at which it is read.
+    pub data_path: String,
+    pub number: u64,
+}
+
+pub fn versions(ctx: &Context<'_>, txn: &Txn) -> Result<Vec<WrittenVersion>, Error> {
+    let mut written = Vec::new();
+    for write in txn.writes.iter().filter(|write| write.key.first() == Some(&Kind::KvData.byte())) {
+        let Some(sealed) = &write.value else { continue };
+        let sealed_path = ctx.barrier.open(&write.key, sealed)?.path;
+        let (uuid, rest) = sealed_path.split_once('/').ok_or_else(stored::unknown)?;
+        let (name, number) = rest.rsplit_once('/').ok_or_else(stored::unknown)?;
+        let number = number.parse().map_err(|_| stored::unknown())?;
+        let table = MountTable::load(ctx.view, ctx.barrier)?;
+        written.extend(table.iter().find(|mount| mount.uuid() == uuid).map(|mount| WrittenVersion {
+            mount: mount.clone(),
+            data_path: format!("{}data/{name}", mount.path()),
+            number,
+        }));
+    }
+    Ok(written)
+}

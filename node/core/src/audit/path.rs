@@ -1,0 +1,38 @@
+//! Paths are recorded in clear, but old clients and slips of the hand put tokens into them.
+
+use std::borrow::Cow;
+
+use conclave_access::identity::TOKEN_MOUNT_PATH;
+
+use super::hash::Salt;
+
+/// Early releases of Vault took a token behind these. An imported token can have any form.
+const TOKEN_ROUTES: [&str; 7] =
+    ["lookup/", "lookup-self/", "renew/", "renew-self/", "revoke/", "revoke-self/", "revoke-orphan/"];
+/// Ours, OpenBao's and Vault's, before the dot.
+const TOKEN_PREFIXES: [&str; 6] = ["s", "b", "r", "hvs", "hvb", "hvr"];
+const RANDOM_CHARACTERS_MIN: usize = 24;
+
+/// Replaces each token by its keyed hash, or without a salt by a word.
+pub fn without_tokens<'p>(path: &'p str, salt: Option<&Salt>) -> Cow<'p, str> {
+    let hidden = |token: &str| salt.map_or_else(|| "omitted".to_owned(), |salt| salt.hash(token));
+    let below = path.strip_prefix(TOKEN_MOUNT_PATH);
+    let token = below.and_then(|below| TOKEN_ROUTES.iter().find_map(|route| below.strip_prefix(route)));
+    if let Some(token) = token.filter(|token| !token.is_empty()) {
+        return [&path[..path.len() - token.len()], &hidden(token)].concat().into();
+    }
+    if !path.contains('.') || !path.split('/').any(is_token) {
+        return path.into();
+    }
+    let segments =
+        path.split('/').map(|segment| if is_token(segment) { hidden(segment) } else { segment.to_owned() });
+    segments.collect::<Vec<_>>().join("/").into()
+}
+
+fn is_token(segment: &str) -> bool {
+    let Some((prefix, rest)) = segment.split_once('.') else { return false };
+    let random = rest.bytes().take_while(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(byte));
+    TOKEN_PREFIXES.contains(&prefix)
+        && random.clone().any(|byte| byte.is_ascii_uppercase())
+        && random.count() >= RANDOM_CHARACTERS_MIN
+}

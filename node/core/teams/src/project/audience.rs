@@ -1,0 +1,92 @@
+//! Warns of copies that give the values of production to more readers, as far as projects say who reads what.
+
+use conclave_kernel::mount::is_at_or_below;
+use conclave_kernel::{Context, Error, fields};
+use conclave_proto::wire::WARNING_WIDER_AUDIENCE;
+use serde_json::{Map, Value};
+
+use super::record::{Environment, Project};
+
+/// Of one copy, which may be that of a whole mount.
+const WARNINGS_MAX: usize = 5;
+
+pub struct Audiences(Vec<Project>);
+
+/// For a request with the fields `to` and `recursive`, which the caller's rights have allowed.
+pub fn request_warnings(
+    ctx: &Context<'_>,
+    source: &str,
+    body: &Map<String, Value>,
+) -> Result<Vec<String>, Error> {
+    let Some(target) = fields::text(body, "to")?.filter(|to| !to.is_empty()) else { return Ok(Vec::new()) };
+    Ok(Audiences::load(ctx)?.warnings(source, &target, fields::boolean(body, "recursive")? == Some(true)))
+}
+
+impl Audiences {
+    pub fn load(ctx: &Context<'_>) -> Result<Self, Error> {
+        let mut projects = Vec::new();
+        Project::each(ctx, |project| {
+            projects.push(project);
+            Ok(())
+        })?;
+        Ok(Self(projects))
+    }
+
+    /// For a row of a proposal.
+    pub(crate) fn promotion_warnings(&self, row: &Value) -> Vec<String> {
+        let paths = row["from"].as_str().zip(row["path"].as_str());
+        paths.map(|(source, target)| self.warnings(source, target, false)).unwrap_or_default()
+    }
+
+    /// Both paths are as `kv get` takes them.
+    pub fn warnings(&self, source: &str, target: &str, is_recursive: bool) -> Vec<String> {
+        let [source, target] = [source, target].map(|path| path.trim_matches('/'));
+        let production = self.environments().filter(|(_, one, _)| one.production && source != target);
+        let warnings = production.filter_map(|(owner, one, folder)| {
+            let readers = if is_at_or_below(source, &folder) {
+                self.new_readers(owner, source, target)?
+            } else if is_recursive && is_at_or_below(&folder, source) {
+                self.new_readers(owner, &folder, &[target, &folder[source.len()..]].concat())?
+            } else {
+                return None;
+            };
+            Some(format!(
+                "{WARNING_WIDER_AUDIENCE}those of {} become readable for {readers}",
+                owner.folder(&one.name)
+            ))
+        });
+        warnings.take(WARNINGS_MAX).collect()
+    }
+
+    /// Each with its folder, as `kv list` takes it.
+    fn environments(&self) -> impl Iterator<Item = (&Project, &Environment, String)> {
+        self.0.iter().flat_map(|project| {
+            project
+                .environments
+                .iter()
+                .map(move |one| (project, one, format!("{}{}", project.mount, project.folder(&one.name))))
+        })
+    }
+
+    fn new_readers(&self, owner: &Project, source: &str, target: &str) -> Option<String> {
+        let is_wider = |project: &Project, one: &Environment| project.id != owner.id || !one.production;
+        let Some((project, one, _)) = self.environments().find(|(.., folder)| is_at_or_below(target, folder))
+        else {
+            return Some(format!("all whose policies allow {target}, which is in no environment"));
+        };
+        if is_wider(project, one) {
+            let people = if one.production { "the maintainers" } else { "all members" };
+            return Some(format!("{people} and services of {}", project.folder(&one.name)));
+        }
+        self.environments().filter(|(project, one, _)| is_wider(project, one)).find_map(
+            |(project, one, _)| {
+                let gets_target = one.shared.iter().any(|shared| {
+                    let path = shared.shown();
+                    is_at_or_below(target, path.trim_end_matches('/')) || is_at_or_below(&path, target)
+                });
+                (gets_target && !one.shared.iter().any(|shared| shared.covers(source)))
+                    .then(|| format!("{}, with which the target is shared", project.folder(&one.name)))
+            },
+        )
+    }
+}
