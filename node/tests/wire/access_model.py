@@ -20,8 +20,9 @@ STAFF = ("ann", "bob", "cyd", "dan")
 GROUP, IN_GROUP, MOVED = "ops", "gil", ("joe", "uma")
 PEOPLE = (*STAFF, IN_GROUP, *MOVED)
 ROLES = ("none", "viewer", "developer", "maintainer")
-NONE, VIEWER, DEVELOPER, MAINTAINER = range(4)
-EMERGENCY = {"developers": DEVELOPER, "maintainers": MAINTAINER, "nobody": MAINTAINER + 1}
+NONE, VIEWER, DEVELOPER, MAINTAINER, NOBODY = range(5)
+# The roles that an emergency takes: to read, and to change.
+EMERGENCY = {"developers": (DEVELOPER, DEVELOPER), "developers-read": (DEVELOPER, MAINTAINER), "maintainers": (MAINTAINER, MAINTAINER), "nobody": (NOBODY, NOBODY)}
 POLICY, AUDITORS = "sys/policies/acl/payers", "identity/group/name/auditors"
 REPLACED = 0
 
@@ -79,6 +80,7 @@ class Request:
     secret: str
     change: Version | None = None
     base: Version | None = None
+    share: tuple[Key, int] | None = None
     approver: str = ""
 
 
@@ -94,6 +96,8 @@ class State:
     trashed: set[str] = field(default_factory=set)
     # The secrets of the policy, and the members of the group that has it.
     lists: dict[str, tuple[str, ...]] = field(default_factory=lambda: {POLICY: ("pay",), AUDITORS: ()})
+    # The requests that give access. The requests themselves are in no backup.
+    timed: set[str] = field(default_factory=set)
     denied: str = ""
     versions: dict[str, Version] = field(default_factory=lambda: {name: Version(f"old-{name}", f"old-{name}") for name in SECRETS})
     destroyed: set[str] = field(default_factory=set)
@@ -143,8 +147,8 @@ class Model:
         now = self.now
         places = {place for place in ENVIRONMENTS if self.role(holder, place) >= (MAINTAINER if place in now.production else VIEWER)}
         places |= {key.place for key in self.granted("service") if key.name == holder}
-        places |= {environment_of(one.secret) for one in self.requests.values()
-                   if one.approver and holder_of(one.maker) == holder and self.role(holder, one.secret)}
+        places |= {environment_of(one.secret) for name, one in self.requests.items()
+                   if name in now.timed and holder_of(one.maker) == holder and self.role(holder, one.secret)}
         secrets = {f"{place}/app" for place in places} | {key.name for key in self.granted("share") if key.place in places}
         if POLICY not in now.trashed and (holder in MOVED or (holder in now.lists[AUDITORS] and AUDITORS not in now.trashed)):
             secrets |= set(now.lists[POLICY])
@@ -160,13 +164,9 @@ class Model:
     def is_guarded(self, secret: str) -> bool:
         return environment_of(secret) in self.now.guarded
 
-    def chain(self, secret: str) -> list[str]:
-        version = self.now.versions[secret]
-        return [secret, *(self.chain(version.target) if version.target and version.id not in self.now.destroyed else [])]
-
     def exposed(self) -> list[str]:
         """Secrets that need approval, and refer to one that does not."""
-        return [name for name in SECRETS if self.is_guarded(name) and not all(map(self.is_guarded, self.chain(name)[:2]))]
+        return [name for name, one in self.now.versions.items() if one.id not in self.now.destroyed and self._exposes(name, one.target)]
 
     def made_by(self, maker: str) -> list[Key]:
         return [key for key, grant in self.now.grants.items() if maker in (grant.maker, holder_of(grant.maker)) and grant.level > grant.before]
@@ -178,13 +178,14 @@ class Model:
 
     def _decide(self, actor: str, key: Key, level: int) -> None:
         old = self.now.grants.get(key, Grant())
-        self.now.grants[key] = Grant(level, actor, old.level) if level > old.level else replace(old, level=level)
+        before = min(old.before, old.level) if old.maker == actor else old.level
+        self.now.grants[key] = Grant(level, actor, before) if level > old.level else replace(old, level=level)
         self.now.decided[key] = level
         if not level and key.kind == "service":
             self.now.revoked |= {one for one in self.now.credentials if holder_of(one) == key.name}
         if not level and key.kind == "role":
             self.requests = {name: one for name, one in self.requests.items()
-                             if (project_of(one.secret), holder_of(one.maker)) != (key.place, key.name)}
+                             if not one.approver or (project_of(one.secret), holder_of(one.maker)) != (key.place, key.name)}
 
     def set_role(self, actor: str, project: str, name: str, role: str) -> Verdict:
         allowed = self.role(actor, project) == MAINTAINER
@@ -201,21 +202,34 @@ class Model:
         self._decide(actor, Key("service", place, name), NONE)
         return verdict(self.role(actor, place) == MAINTAINER)
 
-    def share(self, actor: str, place: str, secret: str) -> Verdict:
-        self._decide(actor, Key("share", place, secret), 1)
-        widens = project_of(place) == project_of(secret) and environment_of(secret) in self.now.production and place not in self.now.production
-        allowed = self.role(actor, place) == self.role(actor, secret) == MAINTAINER
-        return verdict(allowed and (actor == ROOT or not widens))
+    def _change_share(self, actor: str, how: str, name: str, key: Key, level: int, project: str) -> Verdict:
+        if how == "propose":
+            self.requests[name] = Request(actor, f"{key.place}/app", share=(key, level))
+            return Verdict.ACCEPT
+        self._decide(actor, key, level)
+        if key.place not in self.now.guarded:
+            return Verdict.ACCEPT
+        has_emergencies = self.now.emergency[project] != "nobody"
+        return verdict(actor == ROOT or (how == "emergency" and has_emergencies), not has_emergencies)
 
-    def unshare(self, actor: str, place: str, secret: str, project: str) -> Verdict:
-        self._decide(actor, Key("share", place, secret), NONE)
-        is_needed = place in self.now.guarded and secret in self.chain(f"{place}/app")
-        return verdict(self.role(actor, project) == MAINTAINER, is_needed)
+    def _can_share(self, actor: str, place: str, secret: str) -> bool:
+        widens = environment_of(secret) in self.now.production and place not in self.now.production
+        return actor == ROOT or (self.role(actor, place) == self.role(actor, secret) == MAINTAINER and not widens)
+
+    def share(self, actor: str, how: str, name: str, place: str, secret: str) -> Verdict:
+        if not self._can_share(actor, place, secret):
+            return Verdict.REFUSE
+        return self._change_share(actor, how, name, Key("share", place, secret), 1, project_of(place))
+
+    def unshare(self, actor: str, how: str, name: str, place: str, secret: str, project: str) -> Verdict:
+        if self.role(actor, project) < MAINTAINER:
+            return Verdict.REFUSE
+        return self._change_share(actor, how, name, Key("share", place, secret), NONE, project)
 
     def set_safeguard(self, actor: str, place: str, setting: str, on: bool) -> Verdict:
         places = self.now.production if setting == "production" else self.now.guarded
         (places.add if on else places.discard)(place)
-        return verdict(self.role(actor, place) == MAINTAINER and (on or actor == ROOT), bool(self.exposed()))
+        return verdict(self.role(actor, place) == MAINTAINER and (on or actor == ROOT))
 
     def set_emergency(self, actor: str, project: str, who: str) -> Verdict:
         tightens = EMERGENCY[who] >= EMERGENCY[self.now.emergency[project]]
@@ -235,18 +249,21 @@ class Model:
     def _can_refer(self, actor: str, target: str) -> bool:
         return not target or self.reads(actor, target) is not None
 
+    def _exposes(self, secret: str, target: str) -> bool:
+        return bool(target) and self.is_guarded(secret) and not self.is_guarded(target)
+
     def _change(self, actor: str, how: str, secret: str, version: Version) -> Verdict:
-        allowed = self._can_refer(actor, version.target)
-        exposes = bool(version.target) and self.is_guarded(secret) and not all(map(self.is_guarded, self.chain(version.target)))
+        exposes = self._exposes(secret, version.target)
+        allowed = self._can_refer(actor, version.target) and (not exposes or version.target == self.now.versions[secret].target)
         if how == "propose":
             self.requests[version.id] = Request(actor, secret, version, self.now.versions[secret])
             return verdict(allowed and actor != ROOT and self.role(actor, secret) > NONE, exposes)
         old, self.now.versions[secret] = self.now.versions[secret], version
         if how == "emergency":
-            allowed &= actor != ROOT and self.role(actor, secret) >= EMERGENCY[self.now.emergency[project_of(secret)]]
+            allowed &= actor != ROOT and self.role(actor, secret) >= EMERGENCY[self.now.emergency[project_of(secret)]][1]
             return verdict(allowed, exposes or not self._can_refer(actor, old.target))
         needed = MAINTAINER if environment_of(secret) in self.now.production else DEVELOPER
-        return verdict(allowed and self.role(actor, secret) >= needed and not self.is_guarded(secret), exposes)
+        return verdict(allowed and self.role(actor, secret) >= needed and not self.is_guarded(secret))
 
     def write(self, actor: str, how: str, secret: str, text: str, target: str) -> Verdict:
         return self._change(actor, how, secret, Version(text, text, target, actor))
@@ -257,7 +274,9 @@ class Model:
 
     def ask(self, actor: str, place: str, name: str, emergency: bool) -> Verdict:
         self.requests[name] = Request(actor, f"{place}/app", approver=actor if emergency else "")
-        needed = EMERGENCY[self.now.emergency[project_of(place)]] if emergency else VIEWER
+        if emergency:
+            self.now.timed.add(name)
+        needed = EMERGENCY[self.now.emergency[project_of(place)]][0] if emergency else VIEWER
         return verdict(self.role(actor, place) >= needed, self.role(actor, place) == MAINTAINER)
 
     def approve(self, actor: str, name: str) -> Verdict:
@@ -268,17 +287,26 @@ class Model:
         allowed = holder_of(actor) in STAFF and len(people) == 2 and self.role(actor, secret) == MAINTAINER and self.role(request.maker, secret) > NONE
         is_open = any((project_of(secret), person) in self.sponsored for person in people)
         request.approver = actor
+        self.now.timed.add(name)
         if request.change:
             allowed &= self.now.versions[secret] == request.base
             is_open |= self.now.versions[secret].id in self.now.destroyed or not self._can_refer(actor, request.change.target)
+            if self._exposes(secret, request.change.target):
+                allowed &= request.change.target == self.now.versions[secret].target
+                is_open = True
             self.now.versions[secret] = request.change
-            is_open |= self.is_guarded(secret) and not all(map(self.is_guarded, self.chain(secret)))
+            del self.requests[name]
+        if request.share:
+            key, level = request.share
+            allowed &= not level or self._can_share(request.maker, key.place, key.name)
+            is_open |= self.now.grants.get(key, Grant()).level == level or self.role(request.maker, secret) < MAINTAINER
+            self._decide(request.maker, key, level)
             del self.requests[name]
         return verdict(allowed, is_open)
 
     def cancel(self, name: str) -> Verdict:
         request = self.requests.pop(name)
-        return verdict(True, not self.role(request.maker, request.secret))
+        return verdict(True, not self.role(request.maker, request.secret) or (bool(request.approver) and name not in self.now.timed))
 
     def outlast(self, actor: str, place: str, approver: str) -> Verdict:
         """Access that is approved and runs out leaves nothing."""
@@ -292,13 +320,15 @@ class Model:
     def _revoke_grants(self, maker: str) -> None:
         for key in self.made_by(maker):
             self._decide(ROOT, key, self.now.grants[key].before)
-        self.requests = {name: one for name, one in self.requests.items() if maker not in (one.maker, holder_of(one.maker))}
+        self.requests = {name: one for name, one in self.requests.items()
+                         if maker not in (one.maker, holder_of(one.maker), one.approver, holder_of(one.approver))}
 
     def offboard(self, person: str, revoke_created: bool) -> Verdict:
         if revoke_created:
             self._revoke_grants(person)
         for project in PROJECTS:
             self._decide(ROOT, Key("role", project, person), NONE)
+        self.requests = {name: one for name, one in self.requests.items() if holder_of(one.maker) != person}
         self.now.offboarded.add(person)
         self.backups.pop(REPLACED, None)
         return Verdict.ACCEPT
@@ -340,13 +370,15 @@ class Model:
         now, saved = self.now, self.backups[number]
         own = {place for place in ENVIRONMENTS if project_of(place) == project}
         now.production = now.production - own | saved.production & own
-        now.guarded = now.guarded - own | saved.guarded & own
+        now.guarded |= saved.guarded & own
         now.emergency[project] = saved.emergency[project]
         kept = self._unless_withdrawn(saved)
         for key in [*now.grants, *kept]:
             if key.kind == "share" and key.place in own:
+                if key in self.granted("share") and not kept.get(key, Grant()).level:
+                    now.decided[key] = NONE
                 now.grants[key] = kept.get(key, Grant())
-        return verdict(True, bool(self.exposed()))
+        return Verdict.ACCEPT
 
     def revert_role(self, _how: str, number: int, project: str, role: str) -> Verdict:
         level = ROLES.index(role)
@@ -356,6 +388,7 @@ class Model:
                 self._decide(ROOT, key, level)
             elif self.role(name, project) == level:
                 self.now.grants[key] = Grant()
+                self.now.decided[key] = NONE
         return Verdict.ACCEPT
 
     def revert_service(self, _number: int, place: str, name: str) -> Verdict:
@@ -368,7 +401,6 @@ class Model:
     def delete(self, path: str) -> Verdict:
         in_use = self.now.guarded | {key.place for key in self.granted("service")}
         self.now.trashed.add(path)
-        self.requests = {name: one for name, one in self.requests.items() if self.exists(one.secret)}
         return verdict(all(map(self.exists, in_use)))
 
     def undelete(self, path: str) -> Verdict:

@@ -7,7 +7,6 @@ import time
 from typing import Any
 
 import urllib3
-
 from access_model import (
     AUDITORS,
     GROUP,
@@ -178,13 +177,20 @@ class Cluster:
     def remove_service(self, actor: str, place: str, name: str) -> object:
         return self.send("DELETE", f"{below(place, 'services')}/{name}", actor)
 
-    def share(self, actor: str, place: str, secret: str) -> object:
-        return self.post(below(place, "shared"), actor, path=f"secret/{secret}")
+    def _change_share(self, actor: str, how: str, name: str, place: str, route: str, **fields: object) -> None:
+        made = self.post(route, actor, **fields, **({} if how == "direct" else {"reason": "a test", "emergency": how == "emergency"}))
+        if how == "propose":
+            check("id" in made["data"], "the share has changed without a request")
+            self.requests[name] = f"sys/projects/{project_of(place)}/requests/{made['data']['id']}"
 
-    def unshare(self, actor: str, place: str, secret: str, project: str) -> object:
+    def share(self, actor: str, how: str, name: str, place: str, secret: str) -> None:
+        self._change_share(actor, how, name, place, below(place, "shared"), path=f"secret/{secret}")
+
+    def unshare(self, actor: str, how: str, name: str, place: str, secret: str, project: str) -> None:
         if project == project_of(place):
-            return self.post(below(place, "shared"), actor, path=f"secret/{secret}", remove=True)
-        return self.post(f"sys/projects/{project}/unshare", actor, path=f"secret/{secret}", environment=place)
+            self._change_share(actor, how, name, place, below(place, "shared"), path=f"secret/{secret}", remove=True)
+        else:
+            self._change_share(actor, how, name, place, f"sys/projects/{project}/unshare", path=f"secret/{secret}", environment=place)
 
     def set_safeguard(self, actor: str, place: str, setting: str, on: bool) -> object:
         project, name = place.split("/")

@@ -1,4 +1,4 @@
-"""Reads a secret at each API and through the agent, on lasting connections: the access model makes tens of thousands of reads."""
+"""Reads a secret at each API and through the agent, on lasting connections: the access model makes thousands of reads."""
 
 import base64
 import json
@@ -8,12 +8,11 @@ from functools import cache
 from http.client import HTTPConnection, HTTPSConnection
 from typing import NamedTuple
 
+from agent_runs import Run
+from basics import TIMEOUT_S, check, eventually, free_port
 from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
-
-from agent_runs import Run
-from basics import TIMEOUT_S, check, eventually, free_port
 from plain_clouds import REGION, Key
 from wire import CA_CERT, NODES, request
 

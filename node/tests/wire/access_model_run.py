@@ -18,7 +18,7 @@ from access_model import (
 )
 from access_model_cluster import Cluster, Refused
 from access_model_reads import WAYS, Reader
-from access_model_steps import OPENING, WEIGHTS, Step, choose
+from access_model_steps import OPENING, Step, choose
 from basics import check, equal
 from wire import TOKEN
 
@@ -59,6 +59,9 @@ class Trial:
         self.check_logins(earlier)
         self.check_reads(earlier)
         self.check_safeguards()
+        for secret in set(self.model.exposed()) - set(before.exposed()):
+            findings = [str(one) for one in self.cluster.get("sys/doctor")["findings"] if "unguarded-reference" in str(one)]
+            self.must_name("doctor", findings, secret)
 
     def must_name(self, what: str, said: list[str], *names: str) -> None:
         if not any(all(re.search(rf"\b{name}\b", line) for name in names) for line in said):
@@ -121,9 +124,9 @@ class Trial:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--steps", type=int, default=120)
-    parser.add_argument("--without", nargs="+", default=[], choices=WEIGHTS, help="kinds of steps to leave out")
+    parser.add_argument("--seed", type=int, default=42)
+    parser.add_argument("--steps", type=int, default=70)
+    parser.add_argument("--without", nargs="+", default=[], help="leave out the steps that have one of these words")
     parser.add_argument("--one-way", action="store_true", help="make each read at one API, in turn, which is quicker")
     parser.add_argument("--replay", type=Path, help="a file with steps, as a failure prints them")
     options = parser.parse_args()

@@ -49,6 +49,11 @@ def actors(model: Model, people: tuple[str, ...] = PEOPLE) -> list[str]:
     return [one for one in model.valid() if holder_of(one) in people]
 
 
+def ways_to_share(model: Model, actor: str, place: str) -> tuple[str, ...]:
+    can_propose = place in model.now.guarded and holder_of(actor) in STAFF and model.role(actor, place)
+    return ("direct", "propose", "emergency") if can_propose else ("direct",)
+
+
 def grants(model: Model, number: int) -> Iterator[Step]:
     now, everybody = model.now, [ROOT, *actors(model)]
     staff = tuple(filter(model.logs_in, STAFF))
@@ -61,7 +66,8 @@ def grants(model: Model, number: int) -> Iterator[Step]:
     for actor, place in product(everybody, filter(model.exists, ENVIRONMENTS)):
         if len(services) < SERVICES_MAX:
             yield from (("add_service", actor, place, f"{kind}{number}") for kind in ("app", "pod"))
-        yield from (("share", actor, place, one) for one in SECRETS if environment_of(one) != place and ("share", place, one) not in shares)
+        yield from (("share", actor, how, f"r{number}", place, one) for one, how in product(SECRETS, ways_to_share(model, actor, place))
+                    if environment_of(one) != place and ("share", place, one) not in shares)
         if place.endswith("dev"):
             yield "set_safeguard", actor, place, "production", place not in now.production
         else:
@@ -70,7 +76,7 @@ def grants(model: Model, number: int) -> Iterator[Step]:
         yield from (("remove_service", actor, key.place, key.name) for key in services)
         for key, project in product(shares, filter(model.exists, PROJECTS)):
             if project in (project_of(key.place), project_of(key.name)):
-                yield "unshare", actor, key.place, key.name, project
+                yield from (("unshare", actor, how, f"r{number}", key.place, key.name, project) for how in ways_to_share(model, actor, key.place))
     for path, options in (POLICY, [(), ("pay",)]), (AUDITORS, [(), staff[:2], staff[1:], staff[-1:]]):
         yield from (("set_list", path, names) for names in options if path not in now.trashed and names != now.lists[path])
     yield from (("deny", person) for person in PEOPLE if "pay" in model.rights(person))
@@ -87,7 +93,10 @@ def changes(model: Model, number: int, requests: list[str]) -> Iterator[Step]:
             yield from (("write", actor, how, secret, f"v{number}.", target) for target in ("", "", *SECRETS[SECRETS.index(secret) + 1:]))
             if how != "propose" and model.role(actor, secret) and model.now.versions[secret].id not in model.now.destroyed:
                 yield "destroy", actor, how, secret
+    waiting = [(holder_of(one.maker), one.secret) for one in model.requests.values() if not (one.approver or one.change or one.share)]
     for actor, place in product(staff, (f"{project}/prod" for project in PROJECTS if model.exists(project))):
+        if (holder_of(actor), f"{place}/app") in waiting:
+            continue
         if model.role(actor, place) < MAINTAINER:
             yield from (("ask", actor, place, f"r{number}", emergency) for emergency in BOTH)
         if model.role(actor, place) and f"{place}/app" not in model.rights(holder_of(actor)):
@@ -130,7 +139,8 @@ def ways_back(model: Model, number: int) -> Iterator[Step]:
 def choose(random: Random, model: Model, number: int, requests: list[str], without: list[str]) -> Step:
     """Most possible steps are forbidden, so it prefers the others."""
     possible = [*grants(model, number), *changes(model, number, requests), *ways_back(model, number)]
-    kinds = sorted({step[0] for step in possible} - set(without))
+    possible = list(filter(set(without).isdisjoint, possible))
+    kinds = sorted({step[0] for step in possible})
     while True:
         kind = random.choices(kinds, [WEIGHTS[kind] for kind in kinds])[0]
         steps = [step for step in possible if step[0] == kind]

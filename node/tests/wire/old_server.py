@@ -107,6 +107,8 @@ class OldServer(Api):
             self.token, self.shares = made["root_token"], made["keys_base64"] or []
         for share in self.shares[:2]:
             self.ask("PUT", "sys/unseal", {"key": share})
+        # OpenBao answers reads as a standby, before it takes writes.
+        self.wait_for("sys/health")
         self.wait_for("sys/mounts")
 
     def wait_for(self, path: str) -> None:
