@@ -23,8 +23,6 @@ pub struct Gate<'a> {
     /// With the rights of the caller, and the present mounts.
     pub review: Review<'a>,
     pub replay: Replay<'a>,
-    /// New users, roles and groups are the purpose of an import, so they are not reported.
-    pub is_import: bool,
 }
 
 /// What the gate has found.
@@ -51,7 +49,8 @@ impl Gate<'_> {
             passed.withheld.extend(withheld);
         }
         // An import sends thousands of requests, so it names a changed group or policy, and not each who has it.
-        let reaches_others = !self.is_import && writes_any(txn, &[Kind::Policy, Kind::Mounts, Kind::Group]);
+        let reaches_others =
+            !self.replay.is_import && writes_any(txn, &[Kind::Policy, Kind::Mounts, Kind::Group]);
         let written: Option<Keys> =
             (!reaches_others).then(|| txn.writes.iter().map(|write| write.key.to_vec()).collect());
         let before = Preview::new(ctx.view, &[], written.as_ref());
@@ -80,7 +79,8 @@ impl Gate<'_> {
         let mut report = baseline.gains(
             &on_view(ctx, after),
             Review { mounts: &table, ..self.review },
-            !self.is_import,
+            // New users, roles and groups are the purpose of an import.
+            !self.replay.is_import,
         )?;
         let mut logins = Vec::new();
         for mount in table.iter().filter(|mount| mount.is_auth()) {

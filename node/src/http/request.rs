@@ -31,6 +31,7 @@ const REQUEST_ID: HeaderName = HeaderName::from_static(wire::HEADER_REQUEST_ID);
 const CONSISTENCY: HeaderName = HeaderName::from_static(wire::HEADER_CONSISTENCY);
 const MAX_STALE: HeaderName = HeaderName::from_static(wire::HEADER_MAX_STALE);
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static(wire::HEADER_IDEMPOTENCY_KEY);
+const IMPORT: HeaderName = HeaderName::from_static(wire::HEADER_IMPORT);
 const REFUSE: HeaderName = HeaderName::from_static(wire::HEADER_REFUSE);
 const WARNINGS: HeaderName = HeaderName::from_static(wire::HEADER_WARNINGS);
 const WRAP_TTL: HeaderName = HeaderName::from_static(wire::HEADER_WRAP_TTL);
@@ -187,6 +188,7 @@ fn parse_headers(headers: &HeaderMap) -> Result<CallHeaders, Failure> {
             .and_then(|value| value.split(';').next())
             .is_some_and(|mime| mime.trim().eq_ignore_ascii_case("application/merge-patch+json")),
         refuse: text(REFUSE)?.map(request_syntax::refused_warning).transpose()?,
+        is_import: headers.contains_key(IMPORT),
         all_warnings: text(WARNINGS)? == Some(wire::WARNINGS_ALL),
         wrap_ttl_s: text(WRAP_TTL)?.map(wrap_ttl_s).transpose()?.flatten(),
         codes: codes(headers)?,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use conclave_access::policy::explain::CONDITIONS_UNKNOWN;
 use conclave_access::policy::iam::Origin;
-use conclave_access::policy::{Access, Caller, Identity, NO_PARAMETERS, Permit, Scope};
+use conclave_access::policy::{Access, Caller, Identity, NO_PARAMETERS, OwnRoute, Permit, Scope};
 use conclave_access::rights;
 use conclave_access::token::{self, Identified};
 use conclave_kernel::plan::Requester;
@@ -27,6 +27,7 @@ pub struct Target {
     pub creates: bool,
     /// [`Access::canonical_path`].
     pub canonical_path: Option<String>,
+    pub own_route: Option<OwnRoute>,
     /// Policies must grant `sudo`, which the route does not say.
     pub root_protected: bool,
     /// The body has no fields for policies to judge.
@@ -51,6 +52,11 @@ impl Target {
         let target = Self {
             creates,
             canonical_path: canonical_path(call.operation, &call.path, table),
+            own_route: OwnRoute::below_mount(
+                table,
+                &call.path,
+                by.entry.login.as_ref().map(|login| login.subject.as_str()),
+            ),
             root_protected: endpoint.is_some_and(|endpoint| endpoint.sudo.contains(&call.operation)),
             has_raw_body: endpoint.is_some_and(|endpoint| endpoint.takes_raw_body()),
             ..Self::default()
@@ -76,6 +82,7 @@ impl Target {
             operation: call.operation,
             path: &call.path,
             canonical_path: self.canonical_path.as_deref(),
+            own_route: self.own_route.as_ref(),
             creates: self.creates,
             root_protected: self.root_protected,
             parameters: None,

@@ -65,6 +65,8 @@ pub struct CallHeaders {
     pub merge_patch: bool,
     /// The client wants warnings also where Vault answers without a body.
     pub all_warnings: bool,
+    /// The change brings another server's state.
+    pub is_import: bool,
     /// The kind of warning for which the client wants a refusal instead.
     pub refuse: Option<&'static str>,
     /// The answer is to be wrapped for so long, in seconds.

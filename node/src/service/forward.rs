@@ -118,6 +118,7 @@ pub fn forwarded_call(
             wire::HEADER_TOKEN => headers.token = Some(value()?.to_owned().into()),
             wire::HEADER_IDEMPOTENCY_KEY => headers.idempotency_key = Some(idempotency_key(value()?)?),
             MERGE_PATCH => headers.merge_patch = true,
+            wire::HEADER_IMPORT => headers.is_import = true,
             wire::HEADER_WARNINGS => headers.all_warnings = true,
             wire::HEADER_REFUSE => headers.refuse = Some(request_syntax::refused_warning(value()?)?),
             OAUTH_CLIENT => headers.client = Some(value()?.to_owned().into()),
@@ -201,6 +202,9 @@ pub fn to_wire(call: &Call, attempt: &Bytes) -> ForwardRequest {
     }
     if let Some(kind) = call.headers.refuse {
         push(wire::HEADER_REFUSE, kind);
+    }
+    if call.headers.is_import {
+        push(wire::HEADER_IMPORT, "");
     }
     if call.headers.all_warnings {
         push(wire::HEADER_WARNINGS, wire::WARNINGS_ALL);

@@ -167,6 +167,11 @@ fn an_import_keeps_what_policies_and_ids_mean_and_names_what_stays_behind() {
 }
 
 #[test]
+fn an_import_undoes_no_withdrawal_and_widens_no_right() {
+    External.run(&["import_guards.py"]);
+}
+
+#[test]
 fn people_do_their_daily_work_in_the_console() {
     External.run_journeys(&["--daily"]);
 }

@@ -72,6 +72,12 @@ def from_aws() -> None:
     check(api("GET", "secret/metadata/shop/db")["has_resource_policy"], "its metadata does not show the policy")
     equal(imported("aws", "-overwrite", "-only=secret/taken", **account)["taken"], {"secrets": 1}, "one secret is overwritten")
     equal((api("GET", "secret/data/taken")["data"], len(here.describe_secret(SecretId="/prod/key")["Tags"])), ({"value": "theirs"}, 1), "after that")
+    conclave("trash", "restore", "-to=secret/ours", "secret/taken")
+    equal(api("GET", "secret/data/ours")["data"], {"value": "ours"}, "what was overwritten")
+    number = api("GET", "secret/metadata/taken")["current_version"]
+    api("POST", "secret/destroy/taken", {"versions": [number]})
+    check("destroyed here" in imported("aws", "-overwrite", "-only=secret/taken", **account)["notes"][0], "a destroyed version is not named")
+    check(api("GET", "secret/metadata/taken")["versions"][str(number)]["destroyed"], "a destroyed version is back")
 
     api("POST", "sys/mounts/short", {"type": "kv-v2"})
     api("POST", "short/config", {"max_versions": 1})

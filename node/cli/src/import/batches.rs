@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use conclave_client::{Client, Error, Request};
+use conclave_client::{Error, Request};
 use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 use super::importer::{DIFFERS, Importer, text};
 use super::journal::{BATCHED, Journal, Note, Removal};
 use super::ledger::{NAMED, NOT_SELECTED};
-use super::server::{reason, send};
+use super::server::{Writer, reason};
 use super::stored::Fate;
 
 /// A batch ends with so many items, or with the one that brings it to so many bytes.
@@ -117,7 +117,7 @@ impl Batches {
         self.wait(importer, if is_large { 0 } else { self.in_flight_max - 1 }).await?;
         let body = journal(importer)
             .batch(self.is_overwritable && importer.overwrites, self.is_overwritable && importer.revives());
-        let task = tokio::spawn(deliver(importer.to.clone(), self.route.clone(), body, entries));
+        let task = tokio::spawn(deliver(importer.writer.clone(), self.route.clone(), body, entries));
         self.in_flight.push_back((sent, task));
         Ok(())
     }
@@ -190,12 +190,12 @@ async fn foresee(journal: &Journal, entries: &[Value]) -> Result<Vec<Value>, Fai
 }
 
 /// Sends a batch. One item can spoil the whole request, by its size or depth, or because it is protected: then halves are sent.
-pub async fn deliver(client: Client, route: String, body: Value, entries: Vec<Value>) -> Results {
+pub async fn deliver(writer: Writer, route: String, body: Value, entries: Vec<Value>) -> Results {
     let (mut parts, mut results) = (vec![&entries[..]], Vec::new());
     while let Some(part) = parts.pop() {
         let mut body = body.clone();
         body["items"] = part.into();
-        match send(&client, Request::post(&route, body)).await {
+        match writer.send(Request::post(&route, body)).await {
             Ok(answer) => results.extend(answer.data()["results"].as_array().into_iter().flatten().cloned()),
             Err(error) => match error.refusal().filter(|refusal| matches!(refusal.status(), 400 | 413)) {
                 Some(refusal) if part.len() == 1 => {

@@ -57,6 +57,9 @@ pub async fn all(importer: &mut Importer, ids: &mut Ids) -> Result<(), Failure> 
         }
     }
     for (id, path, info) in selected(importer, "entity").await? {
+        if keep_out(importer, ids, &id, &path, &info).await? {
+            continue;
+        }
         let mut item = load(importer, ids, "entity", &id, path).await?;
         let is_complete = match &mut item {
             Some(item) => entity(importer, ids, item, &mut present).await?,
@@ -74,11 +77,19 @@ pub async fn all(importer: &mut Importer, ids: &mut Ids) -> Result<(), Failure> 
             importer.gaps.is_everywhere = true;
             continue;
         };
+        if let Some(members) = item.source["member_entity_ids"].as_array_mut() {
+            members.retain(|id| !importer.offboarded.entity_ids.contains(text(id)));
+        }
         let mut new = body(GROUP_FIELDS.map(|name| (name, &item.source[name])));
         let fields = new.clone();
         new["member_entity_ids"] = members(&item, "member_entity_ids", ids, &present).into();
+        // That new people get the rights of their groups is no news.
+        let has_only_new = texts(&new["member_entity_ids"]).all(|id| present.created.contains(id));
+        let writer = importer.mute(item.target.is_none() && has_only_new);
         let outcome = write(importer, ids, &mut item, "groups", fields, new).await?;
-        importer.gaps.is_everywhere |= is_gap(outcome, &item);
+        importer.writer = writer;
+        importer.gaps.is_everywhere |=
+            is_gap(outcome, &item) || importer.gaps.names_policy(&item.source["policies"]);
         if outcome != Outcome::Refused {
             present.add(&item);
             groups.push(item);
@@ -94,6 +105,30 @@ pub async fn all(importer: &mut Importer, ids: &mut Ids) -> Result<(), Failure> 
         importer.gaps.is_everywhere |= !is_complete;
     }
     Ok(())
+}
+
+/// Returns whether an entity was offboarded here. Its aliases are still sent, so that the cluster blocks those that it did not know.
+async fn keep_out(
+    importer: &mut Importer,
+    ids: &Ids,
+    id: &str,
+    path: &str,
+    info: &Value,
+) -> Result<bool, Failure> {
+    let aliases = info["aliases"].as_array().into_iter().flatten();
+    let mut logins = Vec::from_iter(
+        aliases.map(|alias| (ids.translate(text(&alias["mount_accessor"])), text(&alias["name"]))),
+    );
+    // First those by which the cluster knows the person.
+    logins.sort_by_key(|(accessor, name)| !importer.offboarded.has_login(accessor, name));
+    let Some(line) = importer.offboarded.recognise(path, id, &logins) else { return Ok(false) };
+    importer.skip(line);
+    for (accessor, name) in logins {
+        let alias = json!({ "id": id, "canonical_id": id, "mount_accessor": accessor, "name": name });
+        let sent = importer.attempt(Request::post("identity/import/entity-alias", alias)).await;
+        importer.or_skip(path, sent)?;
+    }
+    Ok(true)
 }
 
 /// The ID, the path by name and the summary of each selected entity or group of the other server.
@@ -195,7 +230,7 @@ async fn entity(
         return Ok(false);
     }
     present.add(item);
-    let mut is_complete = !is_gap(outcome, item);
+    let mut is_complete = !is_gap(outcome, item) && !importer.gaps.names_policy(&item.source["policies"]);
     for one in item.source["aliases"].as_array().into_iter().flatten() {
         is_complete &= alias(importer, ids, item, one).await?;
     }

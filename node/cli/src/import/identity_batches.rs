@@ -12,7 +12,7 @@ use super::ids::Ids;
 use super::importer::{Importer, has_members, text, texts};
 use super::journal::Removal;
 use super::stored::identity::{Alias, Entity, Group, entities, groups};
-use super::stored::{Folder, login_fields, mfa};
+use super::stored::{Folder, login_fields, mfa, qualify_policies};
 
 const ENTITIES: &str = "identity/entity/name/";
 const GROUPS: &str = "identity/group/name/";
@@ -67,7 +67,18 @@ pub async fn all(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
     let Some(folder) = importer.folder("identity/") else { return Ok(()) };
     let mut existing = IdSet::default();
     for bucket in entities(&folder) {
-        bucket?.1.iter().for_each(|one| existing.insert(&one.id));
+        for one in bucket?.1 {
+            existing.insert(&one.id);
+            let path = format!("{ENTITIES}{}", one.name);
+            let logins = Vec::from_iter(
+                one.aliases.iter().map(|alias| (ids.translate(&alias.accessor), alias.name.as_str())),
+            );
+            if let Some(line) = importer.offboarded.recognise(&path, &one.id, &logins)
+                && importer.selection.selects(&path)
+            {
+                importer.skip_one_of_many("offboarded people", line);
+            }
+        }
     }
     for bucket in groups(&folder) {
         bucket?.1.iter().for_each(|one| existing.insert(&one.id));
@@ -92,12 +103,17 @@ pub async fn all(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
         if matches!(split, Split::Group(_)) {
             batches = batches.serial();
         }
+        // That new people get the rights of their groups is no news.
+        let writer =
+            importer.mute(*route == "members" && failed.is_empty() && importer.has_only_new_identities());
         for items in source.items(split) {
-            for item in items? {
+            for mut item in items? {
+                qualify_policies(&source.folder.store, &mut item.body, &importer.gaps.policies)?;
                 batches.push(importer, item).await?;
             }
         }
         failed.extend(batches.finish(importer).await?);
+        importer.writer = writer;
     }
     if importer.selection.overlaps("auth") {
         let members = source.find_gaps_of_groups(importer, &failed).await?;
@@ -228,10 +244,11 @@ impl Source<'_> {
                         .alias
                         .as_ref()
                         .is_none_or(|alias| target["alias"]["name"] == alias.name)
-                        && one
-                            .entity_ids
-                            .iter()
-                            .all(|id| members.contains(id.as_str()) || !self.existing.contains(id));
+                        && one.entity_ids.iter().all(|id| {
+                            members.contains(id.as_str())
+                                || !self.existing.contains(id)
+                                || importer.offboarded.entity_ids.contains(id)
+                        });
                 }
                 for parent in parents {
                     children.entry(parent.clone()).or_default().push(one.id.clone());
@@ -275,6 +292,9 @@ impl Source<'_> {
             .for_each(|id| named.insert(id));
         for bucket in entities(&self.folder) {
             for one in bucket?.1 {
+                if importer.offboarded.entity_ids.contains(&one.id) {
+                    continue;
+                }
                 let has_notes = !one.metadata.is_empty()
                     || one.aliases.iter().any(|alias| !alias.custom_metadata.is_empty());
                 // A login that gets a new entity in place of such a one gains nothing.

@@ -10,9 +10,10 @@ use serde_json::{Map, Value, json};
 
 use super::journal::{Change, Journal, Removal};
 use super::ledger::{Balance, Ledger};
+use super::offboarded::Offboarded;
 use super::progress::Progress;
 use super::selection::Selection;
-use super::server::send;
+use super::server::Writer;
 pub use super::server::{ImportError, Server, read, read_item};
 use super::stored::{Fate, Folder};
 use crate::command::kv::object;
@@ -49,6 +50,10 @@ pub const WRITE_ONLY: &[&str] = &[
 pub struct Importer {
     from: Server,
     pub to: Client,
+    pub writer: Writer,
+    pub offboarded: Offboarded,
+    /// The other namespaces that were imported here, by the paths of their policies and mounts.
+    pub claims: BTreeMap<String, String>,
     /// `None`: the source is a running server.
     pub journal: Option<Journal>,
     pub ledger: Ledger,
@@ -121,7 +126,10 @@ impl Importer {
     pub fn new(from: Client, to: Client, selection: Selection) -> Self {
         Self {
             from: Server::Live(from),
+            writer: Writer::new(to.clone()),
             to,
+            offboarded: Offboarded::default(),
+            claims: BTreeMap::new(),
             journal: None,
             ledger: Ledger::default(),
             balance: None,
@@ -157,6 +165,26 @@ impl Importer {
 
     pub fn is_stored(&self) -> bool {
         self.journal.is_some()
+    }
+
+    /// The path of the source's namespace, unless that is the root.
+    pub fn namespace(&self) -> Option<&str> {
+        Some(self.journal.as_ref()?.source.store.namespace().path.as_str()).filter(|path| !path.is_empty())
+    }
+
+    /// Drops the cluster's warnings, if `is_muted`, until the returned writer is put back.
+    pub fn mute(&mut self, is_muted: bool) -> Writer {
+        let writer = if is_muted { Writer::new(self.to.clone()) } else { self.writer.clone() };
+        std::mem::replace(&mut self.writer, writer)
+    }
+
+    /// Whether a stored source has found no entity or group of its own here.
+    pub fn has_only_new_identities(&self) -> bool {
+        self.journal.as_ref().is_some_and(|journal| journal.is_first)
+            && !self.overwrites
+            && !["entities as they were", "groups as they were"]
+                .iter()
+                .any(|kind| self.imported.contains_key(*kind))
     }
 
     pub fn store(&self) -> Option<Store> {
@@ -343,9 +371,9 @@ impl Importer {
             self.count_written(kind, item);
             return Ok(Some(Value::Null));
         }
-        let mut sent = send(&self.to, import).await;
+        let mut sent = self.writer.send(import).await;
         if !self.is_stored() && sent.as_ref().is_err_and(|error| error.status() == Some(403)) {
-            sent = send(&self.to, plain).await;
+            sent = self.writer.send(plain).await;
             if sent.is_ok() && !self.has_new_ids {
                 self.has_new_ids = true;
                 self.note(NEW_IDS);
@@ -362,7 +390,7 @@ impl Importer {
     /// Changes this server, unless this is a dry run. Nothing is reported.
     pub async fn attempt(&self, request: Request) -> Result<(), ImportError> {
         if !self.is_dry_run {
-            send(&self.to, request).await?;
+            self.writer.send(request).await?;
         }
         Ok(())
     }
@@ -433,6 +461,7 @@ impl Importer {
     }
 
     pub fn report(mut self, from: &str) -> Report {
+        self.notes.extend(self.writer.take_warnings());
         if self.deleted_versions > 0 {
             let versions = self.deleted_versions;
             self.skip(format!(

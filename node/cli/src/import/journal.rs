@@ -24,7 +24,7 @@ use super::stored::Source;
 use crate::command::kv::object;
 use crate::output::Report;
 
-const JOURNALS: &str = "sys/import/journal";
+pub const JOURNALS: &str = "sys/import/journal";
 /// The groups of entries. Those of single items are few, and are all in memory.
 pub const SINGLE: &str = "s";
 pub const BATCHED: &str = "b";
@@ -97,6 +97,10 @@ struct State {
     taken_ms: i64,
     /// The last run that came to its end.
     finished: u64,
+    /// Empty for the root.
+    namespace: String,
+    /// The paths of the policies and mounts that a namespace has here. Imports from other sources leave them alone.
+    claims: BTreeSet<String>,
 }
 
 impl State {
@@ -108,7 +112,7 @@ impl State {
 pub struct Journal {
     pub source: Arc<Source>,
     client: Client,
-    name: String,
+    pub name: String,
     run: u64,
     state: State,
     /// No run came before this one, so nothing can be gone.
@@ -156,8 +160,12 @@ impl Journal {
             }
         };
         let last = State::deserialize(&head["state"]).unwrap_or_default();
-        let state =
-            State { index: origin.index, taken_ms: origin.taken.as_millisecond(), finished: last.finished };
+        let state = State {
+            index: origin.index,
+            taken_ms: origin.taken.as_millisecond(),
+            namespace: store.namespace().path.clone(),
+            ..last.clone()
+        };
         if state.is_older_than(&last) {
             return Err(Failure::refused(
                 "a later state of this server was imported already, and this one would bring back what has been revoked since: take a \
@@ -204,6 +212,11 @@ impl Journal {
 
     pub async fn finish(&mut self) -> Result<(), Failure> {
         self.state.finished = self.run;
+        self.advance().await
+    }
+
+    pub async fn claim(&mut self, claims: BTreeSet<String>) -> Result<(), Failure> {
+        self.state.claims = claims;
         self.advance().await
     }
 

@@ -13,9 +13,9 @@ use super::importer::{DIFFERS, Gaps, Importer, Outcome, differing, is_empty, nam
 use super::mounts::Mount;
 use super::remainder::{self, NotImported};
 use super::routed::{self, Routed, spare_replaced, was_brought};
-use super::secret_ids;
 use super::stored::fields::to_list;
 use super::stored::logins::has_own_mfa;
+use super::{offboarded, policy_text, secret_ids};
 use crate::command::kv::object;
 
 /// The paths below an auth mount of one type.
@@ -118,6 +118,9 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
         has_gap |= !crls(importer, mount).await? && importer.is_stored();
     }
     let (count, sound) = entries(importer, mount, paths.entries[0], has_gap).await?;
+    if mount.kind == "userpass" && count > 0 {
+        note_self_service(importer, mount).await?;
+    }
     match stored {
         _ if mount.kind != "approle" => {}
         Some(folder) => secret_ids::all(importer, &folder, &sound).await?,
@@ -129,6 +132,18 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
         )),
     }
     remainder::name(importer, &mount.path, paths.not_imported).await
+}
+
+async fn note_self_service(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
+    let default = importer.read_target("sys/policies/acl/default").await?.unwrap_or_default();
+    if policy_text::paths(text(&default["policy"])).iter().any(|path| path == "auth/+/change-password") {
+        importer.note(format!(
+            "Access is gained by the users at {0}: the default policy here lets them change their own password and second factor. \
+             For a shared account, deny {0}change-password and {0}second-factor",
+            mount.path
+        ));
+    }
+    Ok(())
 }
 
 /// Whether any login at the mount could get more rights than it has there.
@@ -168,7 +183,17 @@ async fn entries(
     has_gap: bool,
 ) -> Result<(usize, BTreeSet<String>), Failure> {
     let folder = format!("{}{folder}", mount.path);
-    let names = importer.names(&folder).await?;
+    let mut names = importer.names(&folder).await?;
+    if folder.ends_with("/users") {
+        let gone = Vec::from_iter(
+            names.extract_if(.., |name| importer.offboarded.has_login(&mount.accessor_here, name)),
+        );
+        for path in gone.iter().map(|name| format!("{folder}/{name}")) {
+            // A namesake who was created here is not the import's to delete.
+            importer.offer(&path, &path);
+            importer.skip_one_of_many("offboarded people", offboarded::line(&path));
+        }
+    }
     let (mut withheld, mut sound, mut with_batch_tokens) = (0, BTreeSet::new(), Vec::new());
     for name in &names {
         let path = format!("{folder}/{name}");

@@ -27,6 +27,8 @@ mod logins;
 mod mfa;
 mod mount_paths;
 mod mounts;
+mod namespaces;
+mod offboarded;
 mod oidc;
 mod policies;
 mod policy_text;
@@ -59,6 +61,7 @@ use serde_json::{Map, Value, json};
 use self::ids::Ids;
 use self::importer::Importer;
 use self::journal::Journal;
+use self::offboarded::Offboarded;
 use self::selection::Selection;
 use self::storage::StorageArgs;
 use crate::command::change;
@@ -331,6 +334,8 @@ async fn check_servers(from: &Client, to: &Client) -> Result<(), Failure> {
 }
 
 async fn import_all(importer: &mut Importer) -> Result<(), Failure> {
+    importer.offboarded = Offboarded::load(&importer.to).await?;
+    namespaces::load_claims(importer).await?;
     let auth_mounts = mounts::all(importer, mounts::AUTH).await?;
     let engines = mounts::all(importer, mounts::ENGINES).await?;
     let mut ids = Ids::load(importer).await?;
@@ -339,7 +344,10 @@ async fn import_all(importer: &mut Importer) -> Result<(), Failure> {
     if importer.has_new_ids {
         ids = Ids::load(importer).await?;
     }
-    policies::all(importer, &ids).await?;
+    let only_paths = namespaces::own_paths(importer, [&engines, &auth_mounts]);
+    policies::all(importer, &ids, only_paths.as_deref()).await?;
+    namespaces::claim(importer).await?;
+    namespaces::report_reach(importer, [&engines, &auth_mounts]).await?;
     identity_batches::all(importer, &ids).await?;
     mfa::all(importer, &ids).await?;
     for mount in &auth_mounts {

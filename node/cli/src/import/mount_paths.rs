@@ -59,7 +59,7 @@ pub async fn check(importer: &mut Importer) -> Result<Vec<Gone>, Failure> {
             lines.push(format!("{path}: it overlaps the mount {other} here: move that one away"));
         } else if target.is_object()
             && !is_imported
-            && !importer.overwrites
+            && (!importer.overwrites || importer.namespace().is_some())
             && !is_unused(&to, path, target).await?
         {
             lines.push(format!("{path}: another mount is at this path here: move it away"));
@@ -70,7 +70,7 @@ pub async fn check(importer: &mut Importer) -> Result<Vec<Gone>, Failure> {
     }
     Err(Failure::refused(format!(
         "nothing was imported, because paths are in use here:\n  {}\nconclave secrets move and conclave auth move change a mount's path. \
-         -overwrite imports into a mount of the same type, and replaces its settings and its items of the same names. -only=PATH \
+         Unless the source is a namespace, -overwrite imports into a mount of the same type, and replaces its settings and its items of the same names. -only=PATH \
          imports other paths.",
         lines.join("\n  ")
     )))

@@ -42,6 +42,7 @@ pub struct Mount {
     pub kind: String,
     /// On the other server.
     pub accessor: String,
+    pub accessor_here: String,
     pub is_versioned: bool,
     /// This import has created it, or an interrupted one from the same storage.
     pub is_new: bool,
@@ -65,6 +66,7 @@ pub async fn all(importer: &mut Importer, table: Table) -> Result<Vec<Mount>, Fa
             path: format!("{}{name}", table.prefix),
             kind: text(&source["type"]).to_owned(),
             accessor: text(&source["accessor"]).to_owned(),
+            accessor_here: text(target.get("accessor").unwrap_or(&source["accessor"])).to_owned(),
             is_versioned: is_versioned(source),
             is_new: !target.is_object(),
         };
@@ -74,6 +76,10 @@ pub async fn all(importer: &mut Importer, table: Table) -> Result<Vec<Mount>, Fa
         let is_complete = importer.selection.selects(&mount.path);
         let obstacle = (table.obstacle)(&mount.kind)
             .map(str::to_owned)
+            .or_else(|| {
+                let namespace = importer.claims.get(&mount.path)?;
+                Some(format!("policies of the namespace {namespace} grant this path here: move the mount there, and import again"))
+            })
             .or_else(|| conflict(name, source, &target_mounts));
         if let Some(cause) = obstacle {
             importer.skip(format!("the mount {} ({}): {cause}", mount.path, mount.kind));

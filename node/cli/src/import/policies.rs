@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 use super::ids::Ids;
 use super::importer::{DIFFERS, ImportError, Importer, has_members, names, read, set_members, text};
 use super::journal::{Change, Removal};
-use super::policy_text::{self, PLACEHOLDER};
+use super::namespaces;
+use super::policy_text::{self, PLACEHOLDER, Rewritten};
 use super::server::send;
 
 const KIND: &str = "policies";
@@ -21,9 +22,10 @@ const FIXED: [&str; 2] = ["response-wrapping", "root"];
 /// Read-only fields of a policy.
 const READ_ONLY_FIELDS: [&str; 3] = ["modified", "name", "version"];
 
-pub async fn all(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
+/// `only_paths`: to which the policies of a namespace are confined.
+pub async fn all(importer: &mut Importer, ids: &Ids, only_paths: Option<&[String]>) -> Result<(), Failure> {
     if importer.is_stored() {
-        stored(importer, ids).await?;
+        stored(importer, ids, only_paths).await?;
     } else if importer.selection.overlaps(ACL_POLICIES) {
         let listed = names(&importer.clients().0, ACL_POLICIES).await;
         importer.gaps.is_everywhere |= listed.is_err();
@@ -31,7 +33,7 @@ pub async fn all(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
             let path = format!("{ACL_POLICIES}/{name}");
             if importer.selection.selects(&path)
                 && !FIXED.contains(&name.as_str())
-                && !acl(importer, &path, ids).await?
+                && !acl(importer, &path, ids, None).await?
             {
                 importer.gaps.is_everywhere = true;
             }
@@ -47,7 +49,7 @@ pub async fn all(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
 }
 
 /// Imports the selected ACL policies, and finds all names that would give a token other rights here than it has there.
-async fn stored(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
+async fn stored(importer: &mut Importer, ids: &Ids, only_paths: Option<&[String]>) -> Result<(), Failure> {
     let (from, to) = importer.clients();
     let there = BTreeSet::from_iter(names(&from, ACL_POLICIES).await?);
     // One that is gone there must grant nothing to the tokens that come now.
@@ -58,18 +60,21 @@ async fn stored(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
     for name in there.union(&here).filter(|name| !FIXED.contains(&name.as_str())) {
         let path = format!("{ACL_POLICIES}/{name}");
         let is_sound = if there.contains(name) && importer.selection.selects(&path) {
-            acl(importer, &path, ids).await?
+            acl(importer, &path, ids, only_paths).await?
         } else if there.contains(name) {
             let source = read(&from, Request::get(&path)).await.ok().flatten().unwrap_or_default();
             let target = importer.read_target(&path).await?;
-            (path == DEFAULT && policy_text::is_unchanged_default(text(&source["policy"])))
+            keeps_default(importer, &path, text(&source["policy"])).await?
                 || target.is_some_and(|target| {
                     policy_text::rewrite(text(&source["policy"]), ids)
-                        .is_some_and(|own| target["policy"] == own.text)
+                        .is_some_and(|own| target["policy"] == confined(&own.text, only_paths))
                 })
         } else {
             let is_gone = importer.journal.as_ref().is_some_and(|journal| journal.knows(&path));
-            path == DEFAULT || (is_gone && importer.is_dry_run && importer.selection.covers(&path))
+            // In a namespace, such a name is qualified.
+            only_paths.is_some()
+                || path == DEFAULT
+                || (is_gone && importer.is_dry_run && importer.selection.covers(&path))
         };
         if !is_sound {
             importer.gaps.policies.insert(name.clone());
@@ -86,11 +91,16 @@ fn writable(policy: &Value) -> Value {
 
 /// Imports an ACL policy. Returns whether the target denies all that it denies; for a stored source also, that the
 /// policy here stems from it.
-async fn acl(importer: &mut Importer, path: &str, ids: &Ids) -> Result<bool, Failure> {
+async fn acl(
+    importer: &mut Importer,
+    path: &str,
+    ids: &Ids,
+    only_paths: Option<&[String]>,
+) -> Result<bool, Failure> {
     let Some(source) = importer.read_source(path).await? else { return Ok(false) };
     let original = text(&source["policy"]);
     let is_known = importer.journal.as_ref().is_some_and(|journal| journal.knows(path));
-    if path == DEFAULT && !is_known && policy_text::is_unchanged_default(original) {
+    if !is_known && keeps_default(importer, path, original).await? {
         importer.settle(path);
         return Ok(true);
     }
@@ -110,7 +120,7 @@ async fn acl(importer: &mut Importer, path: &str, ids: &Ids) -> Result<bool, Fai
         return Ok(false);
     };
     let mut body = writable(&source);
-    body["policy"] = rewritten.text.as_str().into();
+    body["policy"] = confined(&rewritten.text, only_paths).into();
     let target = importer.read_target(path).await?.unwrap_or_default();
     let present = text(&target["policy"]);
     let has_denies = policy_text::has_denies_of(present, &rewritten.text);
@@ -118,6 +128,10 @@ async fn acl(importer: &mut Importer, path: &str, ids: &Ids) -> Result<bool, Fai
     let is_missing = present.is_empty() || present.starts_with(PLACEHOLDER);
     let is_outdated = present == original && present != rewritten.text;
     let is_default = path == DEFAULT && policy_text::is_unchanged_default(present);
+    if body["policy"] != present && namespaces::is_taken(importer, path, !is_missing && !is_default).await? {
+        importer.gaps.policies.insert(path.trim_start_matches(namespaces::POLICIES).to_owned());
+        return Ok(!importer.is_stored());
+    }
     let change = match present.starts_with(PLACEHOLDER) {
         true => Change::New,
         false => importer.change(path, &body, target.is_object().then_some(&target)).await?,
@@ -157,6 +171,17 @@ async fn acl(importer: &mut Importer, path: &str, ids: &Ids) -> Result<bool, Fai
         let written = importer.read_target(path).await?.unwrap_or_default();
         importer.done(path, &body, &written).await?;
     }
+    note_changes(importer, path, original, &rewritten, only_paths);
+    Ok(true)
+}
+
+fn note_changes(
+    importer: &mut Importer,
+    path: &str,
+    original: &str,
+    rewritten: &Rewritten,
+    only_paths: Option<&[String]>,
+) {
     let plain = policy_text::without_recover(original);
     if plain != original {
         importer.note(format!(
@@ -172,7 +197,30 @@ async fn acl(importer: &mut Importer, path: &str, ids: &Ids) -> Result<bool, Fai
              Paths that it denied by the former IDs are denied to all its holders"
         ));
     }
-    Ok(true)
+    let beyond = only_paths.map(|only| policy_text::beyond(&rewritten.text, only)).unwrap_or_default();
+    if !beyond.is_empty() {
+        importer.note(format!(
+            "{path}: confined to the mounts of its namespace, without sudo, since its rules for {} would apply to the whole cluster. \
+             If they should, remove only_paths from it",
+            beyond.join(", ")
+        ));
+    }
+}
+
+fn confined(text: &str, only_paths: Option<&[String]>) -> String {
+    only_paths.map_or_else(|| text.to_owned(), |only| policy_text::confine(text, only))
+}
+
+/// Whether it is a default policy that nobody has changed, so that the one here serves. With a namespace, that must be unchanged too.
+async fn keeps_default(importer: &mut Importer, path: &str, source: &str) -> Result<bool, Failure> {
+    if path != DEFAULT || !policy_text::is_unchanged_default(source) {
+        return Ok(false);
+    }
+    if importer.namespace().is_none() && !importer.claims.contains_key(path) {
+        return Ok(true);
+    }
+    let target = importer.read_target(path).await?.unwrap_or_default();
+    Ok(policy_text::is_unchanged_default(text(&target["policy"])))
 }
 
 /// A dry run from storage has the text checked, because tokens and roles stay behind with their policy.

@@ -51,6 +51,9 @@ const OPTIONAL_DEFAULT_RULES: [(&str, &str); 14] = [
     ("sys/tools/hash/*", "update"),
 ];
 
+/// A rule has one of these.
+const RULE_KEYS: [&str; 2] = ["capabilities", "policy"];
+
 /// A comment, a string, a word or a brace.
 static TOKEN: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r#"(?s)#[^\n]*|//[^\n]*|/\*.*?\*/|"(?:[^"\\]|\\.)*"|[A-Za-z0-9_.-]+|[{}]"#)
@@ -74,8 +77,7 @@ struct Block {
 
 impl Block {
     fn is_rule(&self) -> bool {
-        !self.label.ends_with("_parameters")
-            && ["capabilities", "policy"].iter().any(|key| self.words.contains(*key))
+        !self.label.ends_with("_parameters") && RULE_KEYS.iter().any(|key| self.words.contains(*key))
     }
 
     fn denies(&self) -> bool {
@@ -104,6 +106,75 @@ fn rules(text: &str) -> Vec<Block> {
 /// The paths of a policy's rules.
 pub fn paths(text: &str) -> Vec<String> {
     rules(text).into_iter().map(|rule| rule.label).collect()
+}
+
+/// The paths at which a token acts only on itself. Its children have no other policies.
+pub fn self_service_paths() -> impl Iterator<Item = &'static str> {
+    let default = DEFAULT_RULES.iter().chain(&OPTIONAL_DEFAULT_RULES).map(|(path, _)| *path);
+    default.filter(|path| !path.contains("{{")).chain(["auth/token/create"])
+}
+
+/// The rules that grant more than every default policy does.
+fn grants(text: &str) -> impl Iterator<Item = Block> {
+    let is_default = |rule: &Block| {
+        DEFAULT_RULES.iter().chain(&OPTIONAL_DEFAULT_RULES).any(|(path, words)| {
+            rule.label == *path
+                && rule.words.iter().all(|word| word == "capabilities" || words.contains(word.as_str()))
+        })
+    };
+    // `deny` may also be the value of a parameter.
+    let only_denies = |rule: &Block| rule.denies() && rule.words.len() == 2;
+    rules(text).into_iter().filter(move |rule| !only_denies(rule) && !is_default(rule))
+}
+
+/// Whether a rule may grant something in a mount.
+pub fn grants_below(text: &str, mount: &str) -> bool {
+    grants(text).any(|rule| {
+        let mut parts = rule.label.split('/');
+        for name in mount.split_terminator('/') {
+            match parts.next() {
+                Some(part) if part == name || part == "+" || part.contains("{{") => {}
+                part => {
+                    return part
+                        .and_then(|part| part.strip_suffix('*'))
+                        .is_some_and(|start| name.starts_with(start));
+                }
+            }
+        }
+        true
+    })
+}
+
+/// Adds `only_paths`, unless the policy plainly grants nothing beyond them.
+pub fn confine(text: &str, only_paths: &[String]) -> String {
+    // Heredocs, interpolations and escapes could hide a rule from the tokens.
+    let is_plain = !["<<", "${", "\\"].iter().any(|sign| text.contains(sign))
+        && rules(text).len()
+            == TOKEN
+                .find_iter(text)
+                .filter(|token| RULE_KEYS.contains(&&*token.as_str().trim_matches('"').to_lowercase()))
+                .count();
+    if is_plain && beyond(text, only_paths).is_empty() {
+        return text.to_owned();
+    }
+    let list = json!(only_paths);
+    match text.trim_start().strip_prefix('{') {
+        Some(members) => format!("{{\"only_paths\": {list},{members}"),
+        None => format!("only_paths = {list}\n{text}"),
+    }
+}
+
+/// The paths of the rules that lose something by [`confine`].
+pub fn beyond(text: &str, only_paths: &[String]) -> Vec<String> {
+    let is_within = |path: &str| {
+        only_paths
+            .iter()
+            .any(|only| only.strip_suffix('*').map_or(path == only, |start| path.starts_with(start)))
+    };
+    grants(text)
+        .filter(|rule| rule.words.contains("sudo") || !is_within(&rule.label))
+        .map(|rule| rule.label)
+        .collect()
 }
 
 /// A policy for this server.
@@ -333,6 +404,19 @@ mod tests {
             text.replacen("[\"update\"]", "[\"update\"] max_wrapping_ttl = 5", 1),
         ] {
             assert!(!is_unchanged_default(&changed), "{changed}");
+        }
+    }
+
+    #[test]
+    fn a_policy_is_confined_if_it_may_grant_beyond_its_mounts() {
+        for (text, is_confined) in [
+            (r#"path "kv/a/*" { capabilities = ["read"] } path "*" { capabilities = ["deny"] }"#, false),
+            (r#"path "kv/*" { capabilities = ["sudo"] }"#, true),
+            (r#"path "kv*" { capabilities = ["read"] comment = "deny" }"#, true),
+            (r#"path "+/x_parameters" { capabilities = ["read"] }"#, true),
+            (r#"{"path": {"{{identity.entity.name}}/*": {"policy": "read"}}}"#, true),
+        ] {
+            assert_eq!(confine(text, &["kv/*".to_owned()]) != text, is_confined, "{text}");
         }
     }
 

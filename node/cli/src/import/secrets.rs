@@ -6,7 +6,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use conclave_client::{Client, Request};
+use conclave_client::Request;
 use conclave_toolkit::failure::Failure;
 use futures::stream::{self, StreamExt as _};
 use jiff::Timestamp;
@@ -14,7 +14,7 @@ use serde_json::{Map, Value, json};
 
 use super::importer::{DIFFERS, ImportError, Importer, Server, is_empty, names, read, set_members};
 use super::mounts::Mount;
-use super::server::send;
+use super::server::Writer;
 use crate::command::kv::object;
 
 /// Number of secrets that are copied concurrently.
@@ -38,7 +38,7 @@ enum SecretOutcome {
 struct Servers<'a> {
     from: &'a Server,
     to: &'a Server,
-    writer: Client,
+    writer: Writer,
     overwrites: bool,
     is_dry_run: bool,
     limits: RefCell<LowerLimits>,
@@ -108,7 +108,7 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
         limits: RefCell::new(LowerLimits::below(&settings.unwrap_or_default())),
         from: &from,
         to: &to,
-        writer: importer.to.clone(),
+        writer: importer.writer.clone(),
         overwrites: importer.overwrites,
         is_dry_run: importer.is_dry_run,
     };
@@ -174,7 +174,7 @@ async fn plain(servers: &Servers<'_>, path: &str) -> Result<SecretOutcome, Impor
         _ => {}
     }
     if !servers.is_dry_run {
-        send(&servers.writer, Request::put(path, source)).await?;
+        servers.writer.send(Request::put(path, source)).await?;
     }
     Ok(SecretOutcome::Imported { deleted: 0 })
 }
@@ -216,7 +216,7 @@ async fn versioned(servers: &Servers<'_>, mount: &str, name: &str) -> Result<Sec
     let cas = target.map(|target| target["current_version"].clone());
     let options = cas.map_or_else(Map::new, |cas| Map::from_iter([("cas".to_owned(), cas)]));
     let body = json!({ "metadata": source, "data": data, "options": options });
-    send(&servers.writer, Request::post(format!("{mount}import/{name}"), body)).await?;
+    servers.writer.send(Request::post(format!("{mount}import/{name}"), body)).await?;
     if cut > 0 {
         return Ok(SecretOutcome::Partial(format!(
             "its {cut} oldest versions were not imported: together the versions are too large"

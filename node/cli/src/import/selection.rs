@@ -33,6 +33,11 @@ impl Selection {
         self.0.is_empty() || self.0.iter().any(|(selected, is_found)| *is_found && is_within(path, selected))
     }
 
+    /// Whether this very path was given.
+    pub fn names(&self, path: &str) -> bool {
+        self.0.contains_key(path)
+    }
+
     /// Whether anything at or below a path can be selected.
     pub fn overlaps(&self, path: &str) -> bool {
         let path = path.trim_end_matches('/');

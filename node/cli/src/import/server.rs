@@ -1,9 +1,11 @@
-//! Reads of an import, from a running server or from the storage of one.
+//! The requests of an import: reads from a running server or from the storage of one, and writes to this cluster.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use conclave_client::{Answer, Client, Error, Refusal, Request};
+use conclave_proto::wire::{HEADER_IMPORT, WARNING_IMPORT};
 use conclave_toolkit::failure::Failure;
 use serde_json::Value;
 
@@ -25,6 +27,37 @@ impl Server {
             Self::Live(client) => Some(client),
             Self::Stored(_) => None,
         }
+    }
+}
+
+/// Sends changes through the cluster's gate, and collects what that reports.
+#[derive(Clone)]
+pub struct Writer {
+    client: Client,
+    warnings: Arc<Mutex<BTreeSet<String>>>,
+}
+
+impl Writer {
+    const WARNINGS_MAX: usize = 10_000;
+
+    pub fn new(client: Client) -> Self {
+        Self { client, warnings: Arc::default() }
+    }
+
+    pub async fn send(&self, request: Request) -> Result<Answer, Error> {
+        let answer = send(&self.client, request.header(HEADER_IMPORT, "true")).await?;
+        let mut warnings = self.warnings.lock().unwrap_or_else(PoisonError::into_inner);
+        for warning in answer.warnings().iter().filter_map(|warning| warning.strip_prefix(WARNING_IMPORT)) {
+            let has_room = warnings.len() < Self::WARNINGS_MAX;
+            warnings.insert(
+                if has_room { warning } else { "The cluster has sent more warnings than these" }.to_owned(),
+            );
+        }
+        Ok(answer)
+    }
+
+    pub fn take_warnings(&self) -> BTreeSet<String> {
+        std::mem::take(&mut self.warnings.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 

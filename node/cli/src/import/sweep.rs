@@ -12,7 +12,7 @@ use serde_json::json;
 use super::batches::deliver;
 use super::importer::{ImportError, Importer, read, read_item, text};
 use super::journal::{BATCHED, Journal, Note, Removal, SINGLE};
-use super::server::{reason, send};
+use super::server::reason;
 use super::stored::kv;
 
 const CONCURRENCY: usize = 32;
@@ -169,7 +169,7 @@ impl Importer {
             Removal::Delete(path) => Request::delete(path),
             Removal::Post(path, body) => Request::post(path, body.clone()),
         };
-        let Err(error) = send(&self.to, request).await else { return Ok(Swept::Removed) };
+        let Err(error) = self.writer.send(request).await else { return Ok(Swept::Removed) };
         match error.refusal().map(|refusal| (refusal.status(), reason(refusal))) {
             Some((status, cause)) if status == 404 || ABSENT.iter().any(|words| cause.contains(words)) => {
                 Ok(Swept::Forgotten)
@@ -185,7 +185,7 @@ impl Importer {
         let mut entry = journal.entry(BATCHED, id, None);
         entry["data"] = json!({ "path": note.path, "deleted": true });
         let body = journal.batch(self.overwrites, false);
-        let result = deliver(self.to.clone(), kv::ROUTE.to_owned(), body, vec![entry])
+        let result = deliver(self.writer.clone(), kv::ROUTE.to_owned(), body, vec![entry])
             .await?
             .pop()
             .unwrap_or_default();

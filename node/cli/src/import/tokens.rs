@@ -11,8 +11,8 @@ use super::importer::{Gaps, ImportError, Importer, is_empty, text, texts};
 use super::journal::Removal;
 use super::leases;
 use super::ledger::{NAMED, NOT_SELECTED};
-use super::stored::Fate;
 use super::stored::tokens::{LEASES, TOKENS, Token, TokenStore, duration_ms, time_ms};
+use super::stored::{Fate, qualify_policies};
 
 /// As many as the cluster allows.
 const ANCESTORS_MAX: u8 = 32;
@@ -174,12 +174,15 @@ impl Tokens<'_> {
             Fate::Needless(ENDED)
         } else if !importer.selection.selects(&path) {
             Fate::Left(NOT_SELECTED)
+        } else if importer.offboarded.entity_ids.contains(text(&token.entry["entity_id"])) {
+            Fate::Needless("a token of somebody who was offboarded here")
         } else if obstacle.is_some() || (importer.is_dry_run && has_ended(jiff::Timestamp::now())) {
             // It is valid there, so if an earlier run has brought it, it stays.
             importer.offer(&path, &id);
             obstacle.map_or(Fate::Needless(ENDED), |obstacle| leave(importer, token, obstacle))
         } else {
             let mut body = self.body(token, inherited);
+            qualify_policies(&self.source.store, &mut body, &importer.gaps.policies)?;
             body["cubbyhole"] = cubbyhole.into();
             let removal =
                 Removal::Post("sys/leases/revoke".to_owned(), json!({ "lease_id": token.lease_id }));

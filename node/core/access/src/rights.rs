@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 
 use crate::identity::ResolvedEntity;
 use crate::policy::iam::{Action, Origin};
-use crate::policy::{Access, Caller, Explanation, NO_PARAMETERS, Scope};
+use crate::policy::{Access, Caller, Explanation, NO_PARAMETERS, OwnRoute, Scope};
 use crate::token;
 
 /// Paths of one request at most.
@@ -117,7 +117,9 @@ fn capabilities(caller: &Caller, body: &Map<String, Value>, known: Paths<'_>) ->
     }
     let mut data = Map::new();
     for path in &paths {
-        let granted = caller.capabilities(path, |access| (known.scope)(caller, access, None))?;
+        let own_route = OwnRoute::below_mount(known.mounts, path.trim_start_matches('/'), None);
+        let granted =
+            caller.capabilities(path, own_route.as_ref(), |access| (known.scope)(caller, access, None))?;
         if paths.len() == 1 {
             data.insert("capabilities".to_owned(), json!(granted));
         }
@@ -161,10 +163,12 @@ fn explain(
         (paths.place_of)(operation, path);
     let api_path = equivalent.as_ref().map(|request| request.path.clone()).or(api_path);
     let limit = fields::text(parameters, "limit").unwrap_or_default();
+    let own_route = OwnRoute::below_mount(paths.mounts, api_path.as_deref().unwrap_or(path), None);
     let access = Access {
         operation,
         path: api_path.as_deref().unwrap_or(path),
         canonical_path: canonical_path.as_deref(),
+        own_route: own_route.as_ref(),
         creates: (asked == "create" && distinguishes_create) || action == Some(Action::CreateSecret),
         root_protected,
         parameters: Some(parameters),

@@ -96,7 +96,7 @@ impl TokenImport<'_> {
                 return Ok(Outcome::Differs);
             }
             let Some(here) = store::find(view, barrier, &hash, now_ms)? else { return Ok(Outcome::Ended) };
-            let lives = update(ctx, txn, item, &given, &here, contents)?;
+            let lives = update(ctx, txn, item, &given, &here, entry.policies, contents)?;
             return Ok(if lives { Outcome::Brought(mark) } else { Outcome::Ended });
         }
         let was_here = item.is_known
@@ -300,10 +300,13 @@ fn update(
     item: &Item<'_>,
     given: &Foreign,
     here: &StoredToken,
+    policies: Vec<String>,
     contents: CubbyholeContents,
 ) -> Result<bool, Error> {
     let (uses_before, contents_before) = item.mark.split_once(' ').unwrap_or_default();
     let (hash, mut entry, mut expires_ms) = (here.hash.as_str(), (*here.entry).clone(), here.expires_at_ms);
+    // In a namespace, the name of a policy is qualified while there is no such policy.
+    entry.policies = policies;
     if given.renewed_ms >= entry.renewed_ms {
         (entry.renewed_ms, entry.renewed_for_ms) = (given.renewed_ms.min(ctx.now_ms), given.renewed_for_ms);
         (entry.period_ms, entry.explicit_max_ttl_ms) = (given.period_ms, given.explicit_max_ttl_ms);

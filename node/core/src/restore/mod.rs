@@ -242,8 +242,13 @@ impl Merger {
         Gate {
             types: self.types,
             review: Review { acl: root, mounts: present.table, methods: self.administrators.methods },
-            replay: Replay { present: present.view, author, named: "", is_exact: self.mode.is_exact },
-            is_import: false,
+            replay: Replay {
+                present: present.view,
+                author,
+                named: "",
+                is_exact: self.mode.is_exact,
+                is_import: false,
+            },
         }
     }
 

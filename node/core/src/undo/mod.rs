@@ -20,7 +20,7 @@ mod track;
 mod trash;
 mod versions;
 
-use conclave_access::policy::{Acl, Caller, Right};
+use conclave_access::policy::{Acl, Caller, OwnRoute, Right};
 use conclave_access::rights::PathProperties;
 use conclave_kernel::plan::Requester;
 use conclave_kernel::{Context, Error, MountTable, Operation};
@@ -45,6 +45,7 @@ impl Undo<'_> {
         let path = self.realm.full_path(path);
         let place = (self.place_of)(ctx, operation, &path, self.realm.table, self.caller);
         Right {
+            own_route: OwnRoute::below_mount(self.realm.table, &path, None),
             operation,
             path,
             canonical_path: place.canonical_path,

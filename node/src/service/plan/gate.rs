@@ -1,15 +1,19 @@
 //! Where requests meet the gate for old and foreign state, and the ledger of grants.
 
+use conclave_access::policy::{Acl, Named, Subject, api};
 use conclave_access::review::Review;
 use conclave_access::token::Identified;
 use conclave_core::gate::Gate;
 use conclave_kernel::backend::Replay;
 use conclave_kernel::view::View;
-use conclave_kernel::{Context, Error, MountTable, Plan, PlanOutcome, fields};
+use conclave_kernel::{Context, Error, MountTable, Operation, Plan, PlanOutcome, fields};
+use conclave_kv::import::keep_unversioned;
 use conclave_proto::log::Txn;
+use conclave_proto::wire::WARNING_IMPORT;
 
 use super::{Decision, Permitted};
-use crate::registry::{METHODS, RECORD_TYPES};
+use crate::registry::{ENGINES, METHODS, RECORD_TYPES};
+use crate::service::route::{self, Special};
 
 /// `named`: the API path that the request asks for.
 pub fn gate<'a>(
@@ -26,8 +30,8 @@ pub fn gate<'a>(
             author: caller.requester(""),
             named: named.trim_matches('/'),
             is_exact: false,
+            is_import: false,
         },
-        is_import: false,
     }
 }
 
@@ -57,12 +61,66 @@ impl Decision<'_> {
         if plan.txn.is_empty() || self.has_passed_gate.get() {
             return Ok(());
         }
-        if !self.call.path.starts_with("sys/import/") {
+        if !self.is_import() {
             return conclave_teams::grant::track(ctx, &mut plan.txn, || caller.maker());
         }
-        let gate = Gate { is_import: true, ..gate(ctx.view, caller, table, "") };
-        plan.reply.warnings.extend(gate.pass(ctx, &mut plan.txn)?.warnings);
-        plan.reply.show_warnings();
+        let mut gate = gate(ctx.view, caller, table, "");
+        gate.replay.is_import = true;
+        let mut warnings = gate.pass(ctx, &mut plan.txn)?.warnings;
+        if self.call.operation == Operation::Write {
+            warnings.extend(self.own_routes_warning(ctx, caller, table)?);
+            plan.reply.warnings.extend(keep_unversioned(
+                ctx,
+                &mut plan.txn,
+                table,
+                &self.call.path,
+                gate.replay.author,
+            )?);
+        }
+        plan.reply.warnings.extend(warnings.iter().map(|warning| format!("{WARNING_IMPORT}{warning}")));
+        // Other programs rely on the status 204.
+        if self.call.headers.is_import {
+            plan.reply.show_warnings();
+        }
         Ok(())
+    }
+
+    fn is_import(&self) -> bool {
+        let is_below = |folder| self.call.path.starts_with(folder);
+        // No other server has projects, so what is granted there is always the caller's own decision.
+        (self.call.headers.is_import && !is_below("sys/projects/"))
+            || is_below("sys/import/")
+            || is_below("identity/import/")
+    }
+
+    /// What an imported policy allows only because this server has more routes.
+    fn own_routes_warning(
+        &self,
+        ctx: &Context<'_>,
+        caller: &Identified,
+        table: &MountTable,
+    ) -> Result<Option<String>, Error> {
+        let body = self.route.is(Special::WritesPolicy).then(|| self.call.json().ok()).flatten();
+        let Some(policy) = body.and_then(|body| api::written(api::Form::Policies, body)) else {
+            return Ok(None);
+        };
+        let name = self.captured();
+        let named = Named { name: name.into(), policy: policy.into(), expires_ms: None };
+        let acl = Acl::compile(&[named], &Subject::default(), ctx.now_ms)?;
+        let visible = table.iter().filter(|mount| caller.identity.acl().reaches_below(mount.path()));
+        let gained = acl.gained_routes(visible, &|operation, path| {
+            let route = route::find(operation, path).ok()?;
+            match ENGINES.resolve(table, path) {
+                Some(_) => Some(ENGINES.endpoint(table, operation, path)?.sudo.contains(&operation)),
+                None => (!route.is_engine()).then_some(route.sudo),
+            }
+        });
+        Ok((!gained.is_empty()).then(|| {
+            format!(
+                "Access is gained by all who have the policy {name:?}: its wildcards match routes that Vault or OpenBao lacks. Deny \
+                 those that they should not have: {}",
+                gained.join(", ")
+            )
+        }))
     }
 }

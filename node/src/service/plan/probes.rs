@@ -1,7 +1,7 @@
 //! The requests by which a path can be read or changed: what `sys/access/who` judges for everybody.
 
 use conclave_access::policy::iam::Action;
-use conclave_access::policy::{Caller, Right};
+use conclave_access::policy::{Caller, OwnRoute, Right};
 use conclave_access::review::who::Probe;
 use conclave_kernel::operation::Operation::{self, Delete, List, Patch, Read, Write};
 use conclave_kernel::{Context, Error, MountTable};
@@ -63,6 +63,7 @@ pub(super) fn of(
         let can_create = place.distinguishes_create && !only_updates(ctx, table, &path);
         let is_possible = (can_create || !creates) && is_served(operation, &path, table);
         let right = Right {
+            own_route: OwnRoute::below_mount(table, &path, None),
             operation,
             path,
             canonical_path: place.canonical_path,

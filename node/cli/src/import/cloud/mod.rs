@@ -21,6 +21,7 @@ use serde_json::{Value, json};
 use self::source::{Options, Secret, Store, Version};
 use super::importer::{DIFFERS, ImportError, Importer, text};
 use super::selection::Selection;
+use super::server::Writer;
 use crate::command::pages::counted;
 use crate::output::{Format, Report};
 
@@ -91,10 +92,11 @@ async fn copy_all(
     let mut listed = Vec::from_iter(list(store).await?);
     listed.retain(|(name, _)| importer.selection.selects(&place(name).shown()));
     eprintln!("Found {} at {}", counted(listed.len() as u64, "secret"), store.shown());
+    let writer = &importer.writer.clone();
     let mut was_refused = false;
     for only_new in [true, false] {
         let copies = std::mem::take(&mut listed).into_iter().map(|(name, entry)| async move {
-            let transfer = Transfer { client, flags, place: place(&name), name, entry };
+            let transfer = Transfer { writer, flags, place: place(&name), name, entry };
             (transfer.run(store, only_new).await, transfer)
         });
         // In order, so that the others do not use up each new quota while one waits for it.
@@ -131,7 +133,7 @@ async fn list(store: &impl Store) -> Result<BTreeMap<String, Value>, Failure> {
 
 /// One secret on its way.
 struct Transfer<'a> {
-    client: &'a Client,
+    writer: &'a Writer,
     flags: &'a Flags,
     place: Location,
     name: String,
@@ -209,6 +211,6 @@ impl Transfer<'_> {
 
     async fn send(&self, body: Value) -> Result<Value, conclave_client::Error> {
         let request = Request::post(self.place.path(Kind::Import), body).query("action", "import:Secret");
-        Ok(super::server::send(self.client, request).await?.data().clone())
+        Ok(self.writer.send(request).await?.data().clone())
     }
 }

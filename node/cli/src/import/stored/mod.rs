@@ -11,14 +11,14 @@ pub mod mfa;
 mod system;
 pub mod tokens;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use conclave_client::Request;
 use conclave_vault_storage::{Scan, Store};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
-use super::importer::ImportError;
+use super::importer::{ImportError, texts};
 
 const AREAS: &[Area] = &[
     engines::aws::AREA,
@@ -172,6 +172,13 @@ impl Source {
         let below = request.path().strip_prefix(&folder.path).unwrap_or_default();
         match folder.area(&folder.kind) {
             Some(area) if request.is_list() => (area.list)(folder, below.trim_end_matches('/')),
+            Some(area) if area.is_auth => {
+                let mut found = (area.read)(folder, below)?;
+                found
+                    .iter_mut()
+                    .try_for_each(|item| qualify_policies(&self.store, item, &BTreeSet::new()))?;
+                Ok(found)
+            }
             Some(area) => (area.read)(folder, below),
             None => Ok(None),
         }
@@ -191,6 +198,31 @@ impl Source {
             None => Class::Left("this server has no such type of mount: keep using the other server for it"),
         }
     }
+}
+
+/// Puts a namespace's path before the names of an item's policies that it lacks, or that are `foreign` here. Else they would mean the
+/// policies of others, now or after a later import.
+pub fn qualify_policies(
+    store: &Store,
+    item: &mut Value,
+    foreign: &BTreeSet<String>,
+) -> Result<(), ImportError> {
+    let namespace = &store.namespace().path;
+    for field in ["policies", "token_policies", "allowed_policies", "value"] {
+        let Some(value) = item.get_mut(field).filter(|value| !namespace.is_empty() && !value.is_null())
+        else {
+            continue;
+        };
+        let mut names = Vec::new();
+        for name in texts(&fields::to_list(value)) {
+            let stored = name.trim().to_lowercase();
+            let is_own = ["default", "root", "response-wrapping"].contains(&stored.as_str())
+                || (!foreign.contains(&stored) && system::has_policy(store, &stored)?);
+            names.push(if is_own { name.to_owned() } else { namespace.to_lowercase() + &stored });
+        }
+        *value = if value.is_string() { names.join(",").into() } else { names.into() };
+    }
+    Ok(())
 }
 
 fn innermost<'f>(folders: &'f BTreeMap<String, Folder>, path: &str) -> Option<&'f Folder> {

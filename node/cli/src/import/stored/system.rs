@@ -126,14 +126,23 @@ fn list(folder: &Folder, path: &str) -> Result<Option<Value>, ImportError> {
     Ok(Some(json!({ "keys": names })))
 }
 
+pub fn has_policy(store: &Store, name: &str) -> Result<bool, ImportError> {
+    let Some(system) = store.mounts().iter().find(|mount| mount.kind == "system") else { return Ok(false) };
+    Ok(store.json(&format!("{}policy/{name}", system.prefix))?.is_some_and(|policy| !has_expired(&policy)))
+}
+
+fn has_expired(policy: &Value) -> bool {
+    let end = text(&policy["Expiration"]);
+    end != ZERO_TIME && end.parse::<Timestamp>().is_ok_and(|end| end <= Timestamp::now())
+}
+
 fn classify(folder: &Folder, key: &str) -> Class {
     if let Some(name) = key.strip_prefix("policy/") {
         if INTERNAL_POLICIES.contains(&name) {
             return Class::Needless("policies that a server uses only internally");
         }
         let policy = folder.json(key).ok().flatten().unwrap_or_default();
-        let end = text(&policy["Expiration"]);
-        if end != ZERO_TIME && end.parse::<Timestamp>().is_ok_and(|end| end <= Timestamp::now()) {
+        if has_expired(&policy) {
             return Class::Needless("policies that have expired");
         }
     }

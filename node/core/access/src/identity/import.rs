@@ -11,6 +11,7 @@ use conclave_kernel::{Context, Error, Plan, Reply};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
 
+use super::offboarded::Offboarded;
 use super::record::{Alias, Entity, Group, GroupKind};
 use super::{alias, clear, group, login, member, name, policies, store};
 
@@ -29,6 +30,14 @@ pub fn entity(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, 
 }
 
 pub fn entity_alias(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
+    let alias = given_alias(ctx, body)?;
+    match Offboarded::load(ctx)?.lock_out(ctx, &name::imported_id(body, "canonical_id")?, &alias)? {
+        Some(txn) => Ok(Plan { txn, reply: Reply::json(&json!({ "offboarded": true })) }),
+        None => new_entity_alias(ctx, body),
+    }
+}
+
+pub(super) fn new_entity_alias(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
     let alias = given_alias(ctx, body)?;
     let owner = store::entity(ctx, &name::imported_id(body, "canonical_id")?)?;
     let owner = owner.ok_or_else(|| Error::invalid("invalid canonical ID"))?;

@@ -12,6 +12,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::merge::MERGED_MAX;
 use super::name::imported_id;
+use super::offboarded::Offboarded;
 use super::record::{Entity, EntityRecord, Group};
 use super::{former, group, import, member, store};
 
@@ -79,13 +80,11 @@ fn merge_entity(ctx: &mut Context<'_>, txn: &mut Txn, item: &Item<'_>) -> Result
         return Ok(Outcome::Ended);
     }
     let mut after = before.as_ref().map_or(&given, |before| &before.value).clone();
-    let stays_disabled = after.disabled && is_offboarded;
     let mut merge = Merge::new(item);
     merge.field(&mut after.name, given.name, false);
     merge.field(&mut after.metadata, given.metadata, false);
     merge.field(&mut after.policies, given.policies, false);
     merge.field(&mut after.disabled, given.disabled, given.disabled);
-    after.disabled |= stays_disabled;
     // A conflict must not hold up the disabling. It comes up again when the entity is enabled there.
     merge.has_conflict &= !(given.disabled && after.disabled);
     if store::entity_by_name(ctx, &after.name)?.is_some_and(|holder| holder.value.id != after.id) {
@@ -130,9 +129,19 @@ fn add_merged(
 }
 
 /// An alias that was renamed or moved on the other server is a new item, so only its metadata is updated.
-pub fn entity_alias(ctx: &mut Context<'_>, txn: &mut Txn, item: &Item<'_>) -> Result<Outcome, Error> {
+pub fn entity_alias(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    item: &Item<'_>,
+    offboarded: &Offboarded,
+) -> Result<Outcome, Error> {
     let given = import::given_alias(ctx, item.fields)?;
-    let owner = store::entity(ctx, &imported_id(item.fields, "canonical_id")?)?;
+    let owner_id = imported_id(item.fields, "canonical_id")?;
+    if let Some(lock_out) = offboarded.lock_out(ctx, &owner_id, &given)? {
+        txn.append(lock_out);
+        return Ok(Outcome::Ended);
+    }
+    let owner = store::entity(ctx, &owner_id)?;
     let present = owner.as_ref().and_then(|owner| owner.value.alias_at(&given.mount_accessor));
     let present = present.filter(|alias| alias.id == given.id && alias.is_same_login(&given));
     let (mut alias, mut merge) = (present.unwrap_or(&given).clone(), Merge::new(item));
@@ -141,7 +150,7 @@ pub fn entity_alias(ctx: &mut Context<'_>, txn: &mut Txn, item: &Item<'_>) -> Re
     match (&owner, present) {
         (_, None) if item.is_known => return Ok(Outcome::Ended),
         (None, _) => return Err(Error::invalid("its entity is not here")),
-        (Some(_), None) => txn.append(import::entity_alias(ctx, item.fields)?.txn),
+        (Some(_), None) => txn.append(import::new_entity_alias(ctx, item.fields)?.txn),
         (Some(_), Some(present)) if *present == alias => {}
         (Some(owner), Some(_)) => {
             alias.updated_ms = ctx.now_ms;

@@ -1,17 +1,27 @@
-//! The changes of an entity when a person leaves.
+//! The changes of an entity when a person leaves, or is locked out.
 
+use conclave_kernel::credential::revocation;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Context, Error, Stored};
 use conclave_proto::log::Txn;
 
 use super::entity::{self, OnDelete};
 use super::record::{Alias, Entity};
-use super::{name, store};
+use super::{former, name, store};
 
 /// Refuses all tokens and logins of the entity.
 pub fn plan_disable(ctx: &mut Context<'_>, txn: &mut Txn, found: &Stored<Entity>) -> Result<(), Error> {
     let disabled = Entity { disabled: true, updated_ms: ctx.now_ms, ..found.value.clone() };
     store::put_entity(ctx, txn, Some(found), &disabled)
+}
+
+/// Refuses all tokens that the entity has got so far, also those without a record. Returns its new `not_before_ms`, which differs each time.
+pub fn plan_refuse_tokens(ctx: &mut Context<'_>, txn: &mut Txn, id: &str) -> Result<u64, Error> {
+    let found = store::entity(ctx, id)?.ok_or(Error::NotFound)?;
+    let not_before_ms = found.value.not_before_ms.unwrap_or_default().max(ctx.now_ms) + 1;
+    let entity = Entity { not_before_ms: Some(not_before_ms), updated_ms: ctx.now_ms, ..found.value.clone() };
+    store::put_entity(ctx, txn, Some(&found), &entity)?;
+    Ok(not_before_ms)
 }
 
 /// What the names of the entities begin with that block the logins of people who have left.
@@ -51,6 +61,19 @@ pub(super) fn plan_block(
     }
     store::put_entity(ctx, txn, None, &barred)?;
     Ok(Some(name))
+}
+
+/// Remembers a user who has never logged in as those who have: by an entity that has ended.
+pub fn plan_former_user(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    mount_accessor: &str,
+    user: &str,
+) -> Result<(), Error> {
+    let mut entity = Entity::new(name::new_id(ctx), user.to_owned(), ctx.now_ms);
+    entity.aliases.push(Alias::new(name::new_id(ctx), mount_accessor, user, ctx.now_ms));
+    former::put(ctx, txn, &entity)?;
+    revocation::put(ctx, txn, &entity.id, false, 0)
 }
 
 /// Requires that no first login gives this alias an entity meanwhile.

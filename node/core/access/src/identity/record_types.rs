@@ -11,14 +11,15 @@ use conclave_kernel::{Context, Error, MountTable, Stored};
 use conclave_proto::log::Txn;
 
 use super::record::{Entity, EntityRecord};
-use super::{entity, former, group_object, name, offboard, store};
+use super::{entity, former, group_object, name, offboard, offboarded, store};
 
 /// The rule of entities updates their indexes.
 const INDEX: Class = Class::Derived(Merge::Backup);
 
 pub const RECORD_TYPES: &[RecordType] = &[
     RecordType::new(Kind::Entity, "entities", Class::Credential(None, Merge::With(merge)))
-        .with_references(references),
+        .with_references(references)
+        .with_gate_rule(offboarded::rule),
     RecordType::new(Kind::FormerEntity, "names of deleted entities", Class::Derived(Merge::Union)),
     RecordType::new(Kind::EntityName, "names of entities", INDEX),
     RecordType::new(Kind::EntityAlias, "aliases of entities", INDEX),
@@ -61,25 +62,25 @@ fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) 
     };
     let is_blocking =
         matches!(&present, Some(EntityRecord::Known(present)) if offboard::is_blocking(present));
-    let (disabled, restored_ms) = match present {
+    let (disabled, not_before_ms) = match present {
         _ if !difference.is_present_newer && !is_blocking => return Ok(()),
         Some(EntityRecord::Known(present)) if present.disabled && present.id == id => {
             return keep_disabled(ctx, txn, difference, restored.as_ref(), &present);
         }
-        Some(EntityRecord::Known(present)) => (present.disabled, present.restored_ms),
+        Some(EntityRecord::Known(present)) => (present.disabled, present.not_before_ms),
         _ => (former::load(now, ctx.barrier, &id)?.is_some_and(|last| last.disabled), Some(ctx.now_ms)),
     };
     let Some(restored) = restored else { return Ok(()) };
     let mut merged = restored.value.clone();
-    (merged.disabled, merged.restored_ms) =
-        (merged.disabled || disabled, merged.restored_ms.max(restored_ms));
-    if merged.restored_ms != restored.value.restored_ms {
+    (merged.disabled, merged.not_before_ms) =
+        (merged.disabled || disabled, merged.not_before_ms.max(not_before_ms));
+    if merged.not_before_ms != restored.value.not_before_ms {
         merged.timed_ids.clear();
     }
     if merged == restored.value {
         return Ok(());
     }
-    let what = if disabled { "disabled entities" } else { "sessions of deleted entities" };
+    let what = if disabled { "disabled entities" } else { "sessions of deleted or reset entities" };
     difference.count(Outcome::StaysEnded, what, 1);
     store::put_entity(ctx, txn, Some(&restored), &merged)
 }
@@ -118,7 +119,7 @@ fn keep_disabled(
             Entity::new(present.id.clone(), name, present.created_ms)
         }
     };
-    (merged.disabled, merged.restored_ms) = (true, merged.restored_ms.max(present.restored_ms));
+    (merged.disabled, merged.not_before_ms) = (true, merged.not_before_ms.max(present.not_before_ms));
     let mut others = BTreeMap::new();
     for alias in &present.aliases {
         let owner = store::entity_by_alias(ctx, &alias.mount_accessor, &alias.name)?;

@@ -6,6 +6,7 @@ use conclave_kernel::Operation;
 use serde_json::{Map, Value};
 
 use super::capability::Capability;
+use super::own_routes::OwnRoute;
 
 pub static NO_PARAMETERS: LazyLock<Map<String, Value>> = LazyLock::new(Map::new);
 
@@ -17,6 +18,8 @@ pub struct Access<'a> {
     pub path: &'a str,
     /// The path with its names as they are stored, if they differ: `Admin` is the policy `admin`.
     pub canonical_path: Option<&'a str>,
+    /// If the path is below a mount. Built-in paths need no lookup.
+    pub own_route: Option<&'a OwnRoute>,
     /// For a write: nothing exists there yet, so that `create` is needed and not `update`. Always false for
     /// endpoints that do not distinguish the two.
     pub creates: bool,
@@ -38,6 +41,7 @@ impl<'a> Access<'a> {
             operation,
             path,
             canonical_path: None,
+            own_route: None,
             creates: false,
             root_protected: false,
             parameters: Some(&NO_PARAMETERS),

@@ -13,10 +13,11 @@ use std::sync::Arc;
 use conclave_kernel::{Error, Operation};
 
 use super::access::Access;
-use super::capability::Capabilities;
+use super::capability::{Capabilities, Capability};
 use super::constraint::Constraints;
 use super::iam::Attached;
 use super::name::ROOT;
+use super::own_routes::OwnRoute;
 use super::parse::{Policy, Rule};
 use super::pattern::{self, Pattern};
 use super::template::Subject;
@@ -67,6 +68,8 @@ pub struct Grant {
     pub capabilities: Capabilities,
     pub constraints: Constraints,
     pub sources: Vec<Source>,
+    /// [`Policy::only_paths`].
+    pub only_paths: Option<Arc<[Pattern]>>,
 }
 
 /// A rule of a policy.
@@ -82,6 +85,20 @@ pub struct Source {
 }
 
 impl Grant {
+    /// Whether `is_meant` holds for a part of the paths to which it is confined.
+    pub(super) fn extends_to(&self, is_meant: impl Fn(&Pattern) -> bool) -> bool {
+        self.only_paths.as_ref().is_none_or(|only| only.iter().any(is_meant))
+    }
+
+    fn add_rights(&mut self, capabilities: Capabilities, constraints: &Constraints) {
+        self.capabilities = self.capabilities.united(capabilities);
+        if self.capabilities.denies() {
+            self.constraints = Constraints::default();
+        } else {
+            self.constraints.merge(constraints);
+        }
+    }
+
     /// Whether it decides where another matches too.
     pub(crate) fn outranks(&self, other: &Self) -> bool {
         let rank = |pattern: &Pattern| (pattern.is_exact(), pattern.head().len(), priority(pattern));
@@ -159,7 +176,23 @@ impl Acl {
     /// bypasses a rule.
     pub fn deciding(&self, access: &Access<'_>) -> Option<&Grant> {
         let canonical = access.canonical_path.and_then(|path| self.find(path, access.operation));
-        foremost(canonical, self.find(access.path, access.operation))
+        let grant = foremost(canonical, self.find(access.path, access.operation))?;
+        Some(self.restriction(access, grant).unwrap_or(grant))
+    }
+
+    /// The rule for a counterpart of the route that decides in the place of `grant`: it denies, or takes a change away from that grant.
+    pub(super) fn restriction(&self, access: &Access<'_>, grant: &Grant) -> Option<&Grant> {
+        let built_in = OwnRoute::built_in(access.path);
+        let route =
+            access.own_route.or(built_in.as_ref()).filter(|route| !route.is_named_by(&grant.pattern))?;
+        route.counterparts.iter().find_map(|path| {
+            let rule =
+                self.find(path, if path.ends_with('/') { Operation::List } else { Operation::Read })?;
+            let takes_away = access.operation.changes()
+                && !rule.capabilities.has(access.needed())
+                && grant.pattern.matches(path);
+            (rule.capabilities.denies() || takes_away).then_some(rule)
+        })
     }
 
     /// The rule that decides about `path`. Lists go by the path with a slash at its end, and then
@@ -223,6 +256,7 @@ impl Acl {
                 let grants = head.grants.iter().map(|&at| &self.grants[at as usize]);
                 grants.filter(move |grant| grant.pattern.matches_tail(rest))
             })
+            .filter(move |grant| grant.extends_to(|only| only.matches(path)))
     }
 }
 
@@ -234,9 +268,12 @@ fn foremost<'a>(canonical: Option<&'a Grant>, sent: Option<&'a Grant>) -> Option
     }
 }
 
+/// Rules are united if they have the same pattern, and the same [`Policy::only_paths`].
+type GrantKey = (Pattern, Option<Arc<[Pattern]>>);
+
 struct Compiler {
     acl: Acl,
-    known: HashMap<Pattern, u32>,
+    known: HashMap<GrantKey, u32>,
     rules: usize,
 }
 
@@ -256,7 +293,7 @@ impl Compiler {
         }
         for rule in &named.policy.rules {
             if self.counts(rule.expires_ms, now_ms) {
-                self.add_rule(&named.name, rule, subject);
+                self.add_rule(named, rule, subject);
             }
         }
         Ok(())
@@ -272,12 +309,14 @@ impl Compiler {
         true
     }
 
-    fn add_rule(&mut self, policy: &Arc<str>, rule: &Rule, subject: &Subject) {
+    fn add_rule(&mut self, named: &Named, rule: &Rule, subject: &Subject) {
+        let only_paths = named.policy.only_paths.clone().filter(|_| !rule.capabilities.denies());
+        let is_granted = |capability: &Capability| only_paths.is_none() || *capability != Capability::Sudo;
         let source = Source {
-            policy: policy.clone(),
+            policy: named.name.clone(),
             path: rule.path.text().to_owned(),
             line: rule.line,
-            capabilities: rule.capabilities,
+            capabilities: rule.capabilities.iter().filter(is_granted).collect(),
             comment: rule.comment.clone(),
         };
         let Ok(pattern) = rule.path.resolve(subject, rule.capabilities.denies()) else {
@@ -286,37 +325,47 @@ impl Compiler {
         };
         // A rule that denies a name denies it in every spelling.
         if let Some(canonical) = pattern.canonical().filter(|_| rule.capabilities.denies()) {
-            self.unite(canonical, rule, source.clone());
+            self.unite((canonical, None), rule, source.clone());
         }
-        self.unite(pattern, rule, source);
+        if !pattern.is_exact() {
+            self.unite((pattern, only_paths), rule, source);
+        } else if only_paths.is_none_or(|all| all.iter().any(|only| only.matches(&pattern.stem()))) {
+            self.unite((pattern, None), rule, source);
+        }
     }
 
     /// Adds a rule to what others say for the same pattern.
-    fn unite(&mut self, pattern: Pattern, rule: &Rule, source: Source) {
-        let Some(&at) = self.known.get(&pattern) else {
+    fn unite(&mut self, key: GrantKey, rule: &Rule, source: Source) {
+        let Some(&at) = self.known.get(&key) else {
             let at = u32::try_from(self.acl.grants.len()).expect("the number of rules is bounded");
-            self.known.insert(pattern.clone(), at);
+            self.known.insert(key.clone(), at);
+            let (pattern, only_paths) = key;
             self.acl.grants.push(Grant {
                 pattern,
-                capabilities: rule.capabilities,
+                capabilities: source.capabilities,
                 constraints: rule.constraints.clone(),
                 sources: vec![source],
+                only_paths,
             });
             return;
         };
         let grant = &mut self.acl.grants[at as usize];
+        grant.add_rights(source.capabilities, &rule.constraints);
         grant.sources.push(source);
-        grant.capabilities = grant.capabilities.united(rule.capabilities);
-        if grant.capabilities.denies() {
-            grant.constraints = Constraints::default();
-        } else {
-            grant.constraints.merge(&rule.constraints);
-        }
     }
 
     fn finish(mut self) -> Acl {
         let mut heads: HashMap<String, Vec<u32>> = HashMap::new();
-        for (pattern, at) in self.known {
+        for ((pattern, only_paths), &at) in &self.known {
+            // A confined grant comes before the general one of its pattern, so it must include that.
+            if only_paths.is_some()
+                && let Some(&general) = self.known.get(&(pattern.clone(), None))
+                && let Ok([confined, general]) =
+                    self.acl.grants.get_disjoint_mut([at as usize, general as usize])
+            {
+                confined.add_rights(general.capabilities, &general.constraints);
+                confined.sources.extend(general.sources.iter().cloned());
+            }
             if pattern.is_exact() {
                 self.acl.exact.insert(pattern.stem().into(), at);
             } else {
@@ -327,7 +376,10 @@ impl Compiler {
         let mut heads: Vec<Head> = heads
             .into_iter()
             .map(|(text, mut below)| {
-                below.sort_by_cached_key(|&at| std::cmp::Reverse(priority(&grants[at as usize].pattern)));
+                below.sort_by_cached_key(|&at| {
+                    let grant = &grants[at as usize];
+                    std::cmp::Reverse((priority(&grant.pattern), grant.only_paths.is_some(), at))
+                });
                 Head { text: text.into(), shorter: None, grants: below }
             })
             .collect();

@@ -412,3 +412,24 @@ fn a_rule_reaches_below_a_folder_if_something_there_can_match_it() {
     );
     assert!(!acl(&[]).reaches_below("a/"));
 }
+
+#[test]
+fn only_paths_confines_grants_and_keeps_their_priority() {
+    let confined = r#"
+        only_paths = ["kv/*"]
+        path "*" { capabilities = ["read", "sudo"] }
+        path "sys/audit" { capabilities = ["read"] }
+    "#;
+    let general = r#"
+        path "*" { capabilities = ["delete"] }
+        path "kv/+/pay/*" { capabilities = ["deny"] }
+    "#;
+    let both = acl(&[confined, general]);
+    for (path, expected) in
+        [("kv/a", "delete read"), ("kv/a/pay/b", "deny"), ("kv2/a", "delete"), ("sys/audit", "delete")]
+    {
+        assert_eq!(both.capabilities(path).join(" "), expected, "{path}");
+    }
+    assert_eq!(acl(&[confined, r#"path "*" { capabilities = ["deny"] }"#]).capabilities("kv/a"), ["deny"]);
+    assert_eq!(["kv/", "kv2/"].map(|mount| acl(&[confined]).reaches_below(mount)), [true, false]);
+}

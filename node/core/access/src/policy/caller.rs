@@ -10,6 +10,7 @@ use super::access::Access;
 use super::acl::Acl;
 use super::capability::Capability;
 use super::iam::{Asker, Profile, Truth};
+use super::own_routes::OwnRoute;
 use super::right::Right;
 use super::scope::Scope;
 use super::verdict::{self, Verdict};
@@ -73,6 +74,7 @@ impl Caller {
     pub fn capabilities(
         &self,
         path: &str,
+        own_route: Option<&OwnRoute>,
         scope: impl Fn(&Access<'_>) -> Result<Scope, Error>,
     ) -> Result<Vec<&'static str>, Error> {
         let mut names = self.acl.capabilities(path);
@@ -86,10 +88,16 @@ impl Caller {
             (List, false),
             (Scan, false),
         ] {
-            let access = Access { creates, ..Access::new(operation, path.trim_start_matches('/')) };
+            let access =
+                Access { creates, own_route, ..Access::new(operation, path.trim_start_matches('/')) };
             let (name, scope) = (access.needed().name(), scope(&access)?);
             let verdict = self.decide(&access, &scope);
-            if verdict.is_denied() {
+            let restriction =
+                self.acl.find(access.path, operation).and_then(|grant| self.acl.restriction(&access, grant));
+            if restriction.is_some_and(|rule| rule.capabilities.denies()) {
+                return Ok(vec![Capability::Deny.name()]);
+            }
+            if verdict.is_denied() || restriction.is_some() {
                 names.retain(|other| *other != name);
             } else if verdict.by_statements() == Truth::Yes && is_folder == matches!(operation, List | Scan) {
                 names.push(name);

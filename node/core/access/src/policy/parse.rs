@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use conclave_kernel::event::TypePattern;
-use conclave_kernel::fields;
+use conclave_kernel::{fields, format};
 use conclave_proto::duration;
 use serde_json::Value;
 
@@ -12,7 +12,8 @@ use super::capability::{Capabilities, Capability};
 use super::constraint::{Constraints, Values, WrapBounds};
 use super::document::{self, DocumentError, Entry, Node};
 use super::iam::{Attachment, Document, Effect};
-use super::pattern::PathTemplate;
+use super::pattern::{PathTemplate, Pattern};
+use super::template::Subject;
 
 /// Rules in one policy at most.
 pub const RULES_MAX: usize = 2_000;
@@ -31,6 +32,8 @@ const NOT_SUPPORTED: [&str; 3] = ["control_group", "mfa_methods", "list_scan_res
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Policy {
     pub rules: Vec<Rule>,
+    /// Its rules grant nothing beyond these paths, and no `sudo`. Unlike narrower patterns, this keeps their priority.
+    pub only_paths: Option<Arc<[Pattern]>>,
     /// It is in IAM's language, and has statements in place of rules.
     pub document: Option<Arc<Document>>,
 }
@@ -55,14 +58,16 @@ impl Policy {
     /// An error message for the author, with the line where it is known.
     pub fn parse(text: &str) -> Result<Self, DocumentError> {
         let mut rules = Vec::new();
+        let mut only_paths = None;
         for entry in document::parse(text)? {
             match entry.name.as_str() {
                 "path" => paths(entry, &mut rules)?,
+                "only_paths" if only_paths.is_none() => only_paths = Some(patterns(entry)?),
                 // Vault takes a name here and does not look at it.
                 "name" => {}
                 "Version" | "Statement" | "Id" => {
                     let document = Document::parse(text, Attachment::Caller).map_err(DocumentError::whole)?;
-                    return Ok(Self { rules: Vec::new(), document: Some(Arc::new(document)) });
+                    return Ok(Self { document: Some(Arc::new(document)), ..Self::default() });
                 }
                 "PolicyVersion" | "PolicyDocument" => {
                     return Err(DocumentError::whole(
@@ -76,7 +81,7 @@ impl Policy {
                 return Err(DocumentError::whole(format!("a policy has at most {RULES_MAX} rules")));
             }
         }
-        Ok(Self { rules, document: None })
+        Ok(Self { rules, only_paths, document: None })
     }
 
     /// The number of its rules or statements.
@@ -96,6 +101,9 @@ impl Policy {
         const EVENTS: u32 = 6;
         if let Some(document) = &self.document {
             return Some(document.since_format());
+        }
+        if self.only_paths.is_some() {
+            return Some(format::GRANTS);
         }
         let is_about_events = |rule: &Rule| {
             rule.capabilities.has(Capability::Subscribe) || !rule.constraints.event_types.is_empty()
@@ -129,6 +137,15 @@ fn paths(entry: Entry, rules: &mut Vec<Rule>) -> Result<(), DocumentError> {
         Node::Scalar(_) => return Err(refuse(entry.line)),
     }
     Ok(())
+}
+
+fn patterns(entry: Entry) -> Result<Arc<[Pattern]>, DocumentError> {
+    let line = entry.line;
+    let pattern = |text: &String| PathTemplate::parse(text).ok()?.resolve(&Subject::default(), false).ok();
+    let all: Option<Arc<[Pattern]>> = texts(entry)?.iter().map(pattern).collect();
+    all.filter(|all| all.len() <= RULES_MAX).ok_or_else(|| {
+        DocumentError::at(line, format!("only_paths must be up to {RULES_MAX} paths without templates"))
+    })
 }
 
 fn rule(entry: Entry) -> Result<Rule, DocumentError> {

@@ -277,12 +277,20 @@ impl Pattern {
         texts.join("/")
     }
 
+    pub fn matches(&self, path: &str) -> bool {
+        self.matches_segments(&self.segments, path)
+    }
+
     /// Whether `rest`, what follows its [`head`](Self::head) in a path, is matched by the segments after it.
     pub fn matches_tail(&self, rest: &str) -> bool {
         let tail = self.tail();
         if tail.is_empty() {
             return self.is_glob || rest.is_empty();
         }
+        self.matches_segments(tail, rest)
+    }
+
+    fn matches_segments(&self, tail: &[Segment], rest: &str) -> bool {
         let mut parts = rest.split('/');
         for (number, segment) in tail.iter().enumerate() {
             let Some(part) = parts.next() else { return false };

@@ -11,6 +11,10 @@ use super::parse::{Policy, Rule};
 
 impl Display for Policy {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        if let Some(only) = &self.only_paths {
+            let texts = Vec::from_iter(only.iter().map(|pattern| format!("/{pattern}")));
+            writeln!(f, "only_paths = {}", list(texts.iter().map(String::as_str)))?;
+        }
         for (number, rule) in self.rules.iter().enumerate() {
             if number > 0 {
                 f.write_str("\n")?;

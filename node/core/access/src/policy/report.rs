@@ -1,12 +1,14 @@
 //! Reports a caller's rights to clients, in Vault's shapes.
 
-use conclave_kernel::Operation;
 use conclave_kernel::event::TypePattern;
+use conclave_kernel::{Mount, Operation};
 use serde_json::{Map, Value, json};
 
 use super::acl::{Acl, Grant};
 use super::capability::Capability;
 use super::constraint::Parameters;
+use super::own_routes::{self, ANY, BUILT_IN, OwnRoute};
+use super::right::Right;
 
 impl Acl {
     /// Whether anything below `folder` may be granted: a mount is hidden from callers that can reach
@@ -14,7 +16,10 @@ impl Acl {
     pub fn reaches_below(&self, folder: &str) -> bool {
         let reaches = |grant: &Grant| {
             let granted = grant.capabilities.effective();
-            !granted.is_empty() && !granted.denies() && grant.pattern.reaches_below(folder)
+            !granted.is_empty()
+                && !granted.denies()
+                && grant.pattern.reaches_below(folder)
+                && grant.extends_to(|only| only.reaches_below(folder))
         };
         self.is_root() || self.grants().iter().any(reaches)
     }
@@ -27,6 +32,42 @@ impl Acl {
         let is_granted = |pattern: &TypePattern| pattern.matches(event_type);
         let subscribes = has(Capability::List) && has(Capability::Subscribe);
         has(Capability::Read) || (subscribes && grant.constraints.event_types.iter().any(is_granted))
+    }
+
+    /// The routes that Vault or OpenBao lacks and that a wildcard grants, unless their counterparts are granted too. `needs_sudo` is
+    /// `None` for a request that is not served.
+    pub fn gained_routes<'m>(
+        &self,
+        mounts: impl Iterator<Item = &'m Mount>,
+        needs_sudo: &dyn Fn(Operation, &str) -> Option<bool>,
+    ) -> Vec<String> {
+        let reached = mounts.filter(|mount| self.reaches_below(mount.path()));
+        let mut gained = Vec::new();
+        for (mount, rows) in
+            reached.map(|mount| (mount.path(), own_routes::of_mount(mount))).chain([("", BUILT_IN)])
+        {
+            for (name, rest, _) in rows {
+                let name = name.replace("{name}", ANY);
+                let below = name.clone() + &rest.replace("{name}", ANY).replace("{path}", ANY);
+                let Some(route) = OwnRoute::find(rows, mount, &below, None) else { continue };
+                let path = format!("{mount}{below}");
+                let is_gained = |operation| {
+                    let is_granted = |other: &String| self.could(&Right::new(operation, other));
+                    let right = Right { own_route: Some(route.clone()), ..Right::new(operation, &path) };
+                    self.find(&path, operation).is_some_and(|grant| !route.is_named_by(&grant.pattern))
+                        && (route.counterparts.is_empty() || !route.counterparts.iter().all(is_granted))
+                        && needs_sudo(operation, &path).is_some_and(|sudo| self.could(&right.with_sudo(sudo)))
+                };
+                if [Operation::Read, Operation::List, Operation::Write, Operation::Delete]
+                    .into_iter()
+                    .any(is_gained)
+                {
+                    gained.push(format!("{mount}{name}"));
+                }
+            }
+        }
+        gained.dedup();
+        gained
     }
 
     /// Whether `sudo` is granted at `path`.

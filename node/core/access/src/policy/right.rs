@@ -4,6 +4,7 @@ use conclave_kernel::{Error, Operation};
 
 use super::access::Access;
 use super::acl::Acl;
+use super::own_routes::OwnRoute;
 use super::scope::{NO_SECRET, Scope};
 use super::verdict::{self, Verdict};
 
@@ -14,13 +15,21 @@ pub struct Right {
     pub path: String,
     /// As [`Access::canonical_path`].
     pub canonical_path: Option<String>,
+    pub own_route: Option<OwnRoute>,
     pub creates: bool,
     pub needs_sudo: bool,
 }
 
 impl Right {
     pub fn new(operation: Operation, path: impl Into<String>) -> Self {
-        Self { operation, path: path.into(), canonical_path: None, creates: false, needs_sudo: false }
+        Self {
+            operation,
+            path: path.into(),
+            canonical_path: None,
+            own_route: None,
+            creates: false,
+            needs_sudo: false,
+        }
     }
 
     pub fn create(path: impl Into<String>) -> Self {
@@ -36,6 +45,7 @@ impl Right {
     pub fn access(&self) -> Access<'_> {
         Access {
             canonical_path: self.canonical_path.as_deref(),
+            own_route: self.own_route.as_ref(),
             creates: self.creates,
             root_protected: self.needs_sudo,
             parameters: None,

@@ -133,6 +133,7 @@ fn gained_by_rules(review: Review<'_>, before: &Acl, after: &Acl) -> Vec<String>
     let is_in = |acl: &Acl, grant: &Grant| {
         acl.grants().iter().any(|own| {
             own.pattern == grant.pattern
+                && own.only_paths == grant.only_paths
                 && own.capabilities == grant.capabilities
                 && own.constraints == grant.constraints
         })

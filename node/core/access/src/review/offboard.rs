@@ -270,6 +270,9 @@ impl<'a> Person<'a> {
             {
                 identity::offboard::require_no_entity(ctx, txn, user.mount.accessor(), &user.principal.name);
             }
+            if self.entities().all(|entity| entity.alias_at(user.mount.accessor()).is_none()) {
+                identity::offboard::plan_former_user(ctx, txn, user.mount.accessor(), &user.principal.name)?;
+            }
         }
         self.end_rolled_back(ctx, txn)?;
         let mut summary = self.to_json();

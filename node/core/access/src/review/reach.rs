@@ -81,7 +81,7 @@ fn row(review: Review<'_>, principal: &Principal, acl: &Acl) -> Value {
         paths.push(json!({
             "path": review.may_show(grant).then(|| grant.pattern.to_string()),
             "capabilities": grant.capabilities.names(),
-            "conditions": grant.constraints.restricts(),
+            "conditions": grant.constraints.restricts() || grant.only_paths.is_some(),
             "rules": rules,
         }));
     }

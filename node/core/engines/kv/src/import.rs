@@ -13,8 +13,8 @@ use zeroize::Zeroizing;
 
 use crate::rights::{self, Place};
 use crate::store::{Location, Secret};
-use crate::v2::Slot;
 use crate::v2::import::History;
+use crate::v2::{Slot, replaced};
 use crate::whole::{self, WholeSecret};
 use crate::{trashed, v1};
 
@@ -25,6 +25,7 @@ pub fn secret(
     (caller, requester): (&Caller, Requester<'_>),
     table: &MountTable,
     item: &Item<'_>,
+    warnings: &mut Vec<String>,
 ) -> Result<Outcome, Error> {
     let typed = fields::text(item.fields, "path")?.unwrap_or_default();
     let mount = Location::find(table, &typed)?.mount;
@@ -58,13 +59,7 @@ pub fn secret(
     let mut history =
         mount.is_versioned().then(|| History::of(item.fields, ctx.now_ms, whole::BYTES_MAX)).transpose()?;
     if let Some(history) = &mut history {
-        // The other server has none of these, and a resource policy may deny.
-        if let Some(own) = place.meta {
-            history.meta.resource_policy.clone_from(&own.resource_policy);
-            history.meta.principal_bindings.clone_from(&own.principal_bindings);
-            history.meta.former_paths.clone_from(&own.former_paths);
-            (history.meta.primary, history.meta.replicas) = (own.primary.clone(), own.replicas.clone());
-        }
+        warnings.extend(history.keep_safeguards(ctx, &Slot::load(ctx, mount, &path)?)?);
         history.meta.metadata_version = item.fields["metadata"]["current_metadata_version"]
             .as_u64()
             .unwrap_or_default()
@@ -80,10 +75,34 @@ pub fn secret(
         (_, Some(history)) => {
             let slot = Slot::load(ctx, mount, &path)?;
             txn.append(history.replace(ctx, &slot)?);
+            warnings.extend(replaced::keep_versions(ctx, txn, &slot, &history.meta, requester)?);
         }
-        (_, None) => v1::replace(ctx, txn, (mount, &path), data)?,
+        (_, None) => {
+            v1::replace(ctx, txn, (mount, &path), data)?;
+            warnings.extend(keep_unversioned(ctx, txn, table, &typed, requester)?);
+        }
     }
     Ok(Outcome::Brought(new_mark))
+}
+
+/// If an import's write to this API path replaces a secret without versions, moves that to the trash, and says so.
+pub fn keep_unversioned(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    table: &MountTable,
+    api_path: &str,
+    requester: Requester<'_>,
+) -> Result<Option<String>, Error> {
+    let Some((mount, rest)) =
+        table.resolve(api_path).filter(|(mount, _)| mount.is_kv() && !mount.is_versioned())
+    else {
+        return Ok(None);
+    };
+    let path = crate::path_to_change(rest)?;
+    let Some(secret) = Secret::find(ctx, mount, path.clone())? else { return Ok(None) };
+    secret.require(ctx, txn)?;
+    let whole = secret.export(ctx)?;
+    replaced::trash(ctx, txn, (mount, &path), requester, whole, "values").map(Some)
 }
 
 /// Those of the single requests. The answer tells whether a secret here is the same, which takes the right to read it.

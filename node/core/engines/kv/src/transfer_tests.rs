@@ -444,7 +444,7 @@ fn an_import_needs_the_rights_of_the_single_requests() {
     let request = object(json!({ "overwrite": true, "items": items.map(|data| json!({ "data": data })) }));
     let answer = cluster.apply(|ctx, caller, table| {
         conclave_core::import::batch(ctx, &request, &mut |ctx, txn, item| {
-            crate::import::secret(ctx, txn, (caller, Requester::default()), table, item)
+            crate::import::secret(ctx, txn, (caller, Requester::default()), table, item, &mut Vec::new())
         })
     });
     let results = &answer.unwrap()["results"];

@@ -51,6 +51,8 @@ pub struct Replay<'a> {
     pub named: &'a str,
     /// So does every other.
     pub is_exact: bool,
+    /// The state is that of another server.
+    pub is_import: bool,
 }
 
 /// A withdrawal or safeguard that a [`Replay`] would have undone.

@@ -86,7 +86,10 @@ const LOOKUP: &[Field] = &[
 
 fn secrets(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
     let caller = (request.rights(ctx)?, request.author());
-    import::batch(ctx, request.fields, &mut |ctx, txn, item| {
-        conclave_kv::import::secret(ctx, txn, caller, request.mounts, item)
-    })
+    let mut warnings = Vec::new();
+    let mut plan = import::batch(ctx, request.fields, &mut |ctx, txn, item| {
+        conclave_kv::import::secret(ctx, txn, caller, request.mounts, item, &mut warnings)
+    })?;
+    plan.reply.warnings = warnings;
+    Ok(plan)
 }

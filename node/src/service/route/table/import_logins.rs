@@ -1,14 +1,14 @@
 //! Logins and identities from another server's storage. Besides `sudo`, the caller needs the right to the ordinary route that does
 //! the same.
 
-use conclave_access::identity::import_batch;
+use conclave_access::identity::{Offboarded, import_batch};
 use conclave_access::mfa;
 use conclave_access::policy::Right;
 use conclave_kernel::backend::schema::{Field, text};
 use conclave_kernel::format::HISTORY;
 use conclave_kernel::import::{Item, Outcome};
-use conclave_kernel::operation::Operation::Write;
-use conclave_kernel::{Context, Error, Plan, fields};
+use conclave_kernel::operation::Operation::{Read, Write};
+use conclave_kernel::{Context, Error, Plan, Reply, fields};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
 
@@ -20,6 +20,15 @@ use super::mfa::{ENFORCEMENT, TOTP_METHOD};
 use crate::service::plan::Permitted;
 
 pub(super) const ROUTES: &[Route] = &[
+    route(
+        Identity,
+        &[Read],
+        "identity/import/offboarded",
+        "List the entities and logins that no import brings back.",
+    )
+    .plan(Since(HISTORY), |ctx, _| Ok(Reply::json(&Offboarded::load(ctx)?).into()))
+    .sudo()
+    .scanning(),
     route(Identity, &[Write], "identity/import/entities", "Create or update entities with given IDs.")
         .plan(Since(HISTORY), |ctx, request| {
             batch(ctx, request, "identity/entity/id/{id}", &import_batch::entity)
@@ -34,7 +43,10 @@ pub(super) const ROUTES: &[Route] = &[
         "Create or update entity aliases with given IDs.",
     )
     .plan(Since(HISTORY), |ctx, request| {
-        batch(ctx, request, "identity/entity-alias/id/{id}", &import_batch::entity_alias)
+        let offboarded = Offboarded::load(ctx)?;
+        batch(ctx, request, "identity/entity-alias/id/{id}", &|ctx, txn, item| {
+            import_batch::entity_alias(ctx, txn, item, &offboarded)
+        })
     })
     .fields(&[BATCH])
     .sudo()

@@ -17,7 +17,7 @@ use zeroize::Zeroizing;
 
 use super::{Action, CURRENT, NewVersion, PREVIOUS, Request, Secret, State, Value, reply};
 use crate::v2::details::SUFFIX_CHARS;
-use crate::v2::{Author, Meta, VERSIONS_MAX};
+use crate::v2::{Author, Meta, Slot, VERSIONS_MAX, replaced};
 
 pub const ACTIONS: &[Action] = &[Action::new("Secret", Operation::Write, "import", write)];
 
@@ -111,12 +111,18 @@ fn write(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
         before.check_deletable()?;
         keep_own_settings(&before.meta, &mut secret.meta);
     }
+    let path = secret.path.clone();
+    let slot = Slot::load(ctx, request.mount, &path)?;
+    let destroyed = replaced::keep_safeguards(ctx, &slot, &mut secret.meta)?;
     let dropped = secret.apply_limits(ctx)?;
     secret.set_setting(SETTING, &Digests { source, stored: secret.digest(), listing: listing.to_owned() })?;
     secret.waive_cas();
-    let txn = secret.save(ctx)?;
+    let mut txn = secret.save_without_tombstone(ctx, &slot)?;
+    let trashed = replaced::keep_versions(ctx, &mut txn, &slot, &secret.meta, request.inner.requester)?;
     let txn = if flag("dry_run")? { Txn::default() } else { txn };
-    Ok(reply(txn, &json!({ "outcome": "imported", "dropped_versions": dropped })))
+    let mut plan = reply(txn, &json!({ "outcome": "imported", "dropped_versions": dropped }));
+    plan.reply.warnings.extend(destroyed.into_iter().chain(trashed));
+    Ok(plan)
 }
 
 fn compare(before: Option<&Secret<'_>>, listing: &str) -> &'static str {
@@ -128,13 +134,9 @@ fn compare(before: Option<&Secret<'_>>, listing: &str) -> &'static str {
 
 /// What no cloud has, or what the import does not bring.
 fn keep_own_settings(before: &Meta, meta: &mut Meta) {
-    (meta.primary, meta.replicas) = (before.primary.clone(), before.replicas.clone());
     (meta.cas_required, meta.metadata_cas_required) = (before.cas_required, before.metadata_cas_required);
     (meta.max_versions, meta.delete_version_after_s) = (before.max_versions, before.delete_version_after_s);
     (meta.metadata_version, meta.expires_ms) = (before.metadata_version, before.expires_ms);
-    meta.resource_policy.clone_from(&before.resource_policy);
-    meta.principal_bindings.clone_from(&before.principal_bindings);
-    meta.former_paths.clone_from(&before.former_paths);
 }
 
 impl Given {

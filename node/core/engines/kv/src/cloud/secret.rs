@@ -155,7 +155,21 @@ impl<'a> Secret<'a> {
 
     /// The transaction that stores all changes, and conflicts with any other. It is empty if there are none.
     pub(crate) fn save(&mut self, ctx: &mut Context<'_>) -> Result<Txn, Error> {
-        let slot = Slot::load(ctx, self.mount, &self.path)?;
+        let path = self.path.clone();
+        let slot = Slot::load(ctx, self.mount, &path)?;
+        let mut txn = self.save_without_tombstone(ctx, &slot)?;
+        if let Some(before) = &slot.meta {
+            destroyed::note(ctx, &mut txn, &slot, before, &self.meta)?;
+        }
+        Ok(txn)
+    }
+
+    /// For an import: a version that its source withholds may come with the next.
+    pub(super) fn save_without_tombstone(
+        &mut self,
+        ctx: &mut Context<'_>,
+        slot: &Slot<'_>,
+    ) -> Result<Txn, Error> {
         self.meta.set_details(&self.details);
         let before = slot.meta.as_ref();
         if before == Some(&self.meta) {
@@ -180,9 +194,6 @@ impl<'a> Secret<'a> {
         for number in before.into_iter().flat_map(Meta::stored_versions).filter(|number| !is_stored(*number))
         {
             slot.delete_version(ctx, &mut txn, number);
-        }
-        if let Some(before) = before {
-            destroyed::note(ctx, &mut txn, &slot, before, &self.meta)?;
         }
         for (number, json) in self.added.iter().filter(|(number, _)| is_stored(*number)) {
             records::put(ctx, &mut txn, &slot.version_address(ctx, *number), json)

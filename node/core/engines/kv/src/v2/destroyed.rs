@@ -1,4 +1,4 @@
-//! Keeps destroyed versions from coming back with a restored backup.
+//! Keeps destroyed versions from coming back with a restored backup or an import.
 //!
 //! ```text
 //! EngineRecord [mount, "destroyed", path, id]  a tombstone: which versions one request has destroyed
@@ -19,7 +19,7 @@ use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use serde::{Deserialize, Serialize};
 
-use super::{Meta, Slot};
+use super::{Meta, Slot, resource_policy};
 use crate::{records, trashed};
 
 pub(crate) const AREA: &str = "destroyed";
@@ -49,8 +49,31 @@ pub(crate) fn note(
         return Ok(());
     }
     let (id, expires_ms) = (new_uuid(ctx), ctx.now_ms + KEPT_MS);
-    let key = ctx.barrier.key(Kind::EngineRecord, [slot.mount.uuid(), AREA, slot.path.as_str(), &id]);
-    stored::put(ctx, txn, &key, &id, &tombstone, expires_ms)
+    let mut places = BTreeSet::from([(slot.mount.uuid(), slot.path.as_str())]);
+    // An import brings the secret to the path that it was moved from.
+    let table =
+        (!after.former_paths.is_empty()).then(|| MountTable::load(ctx.view, ctx.barrier)).transpose()?;
+    let former = after.former_paths.iter().filter_map(|former| table.as_ref()?.resolve(former));
+    places.extend(former.filter(|(mount, _)| mount.is_versioned()).map(|(mount, path)| (mount.uuid(), path)));
+    for (mount_uuid, path) in places {
+        path.clone_into(&mut tombstone.path);
+        let key = ctx.barrier.key(Kind::EngineRecord, [mount_uuid, AREA, path, &id]);
+        stored::put(ctx, txn, &key, &id, &tombstone, expires_ms)?;
+    }
+    Ok(())
+}
+
+/// Destroys in an imported secret what was destroyed at its path, and returns the numbers. The present metadata cannot tell: it also
+/// has as destroyed what an earlier import could not read.
+pub(super) fn repeat(ctx: &Context<'_>, slot: &Slot<'_>, imported: &mut Meta) -> Result<Vec<u64>, Error> {
+    let prefix = ctx.barrier.key(Kind::EngineRecord, [slot.mount.uuid(), AREA, slot.path.as_str()]);
+    let mut numbers = Vec::new();
+    stored::each_below(ctx.view, ctx.barrier, &prefix, ctx.now_ms, |_, tombstone: Tombstone| {
+        numbers.extend(tombstone.destroy(imported, slot.meta.as_ref()));
+        Ok(())
+    })?;
+    numbers.sort_unstable();
+    Ok(numbers)
 }
 
 /// Whether a secret of a backup has a version that was destroyed at its path since.
@@ -93,7 +116,15 @@ pub(crate) fn merge_metadata(
     let Some(present) = difference.present else { return Ok(()) };
     let opened = ctx.barrier.open(difference.key, &present.sealed)?;
     let path = records::secret_path(&opened.path)?;
-    Tombstone::new(&path, &Meta::from_payload(&opened.payload)?).apply(ctx, txn, difference)
+    let meta = Meta::from_payload(&opened.payload)?;
+    if let Some((restored, mount)) = difference.restored.zip(difference.mount) {
+        let restored = Meta::from_payload(&ctx.barrier.open(difference.key, &restored.sealed)?.payload)?;
+        let gain = resource_policy::loosening(&meta, &restored);
+        difference.warnings.extend(gain.map(|how| {
+            format!("Access is gained to {}{}: its resource policy {how}", mount.path(), path.as_str())
+        }));
+    }
+    Tombstone::new(&path, &meta).apply(ctx, txn, difference)
 }
 
 impl Tombstone {

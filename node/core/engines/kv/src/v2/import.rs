@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 
 use super::meta::{Meta, Version};
 use super::metadata_fields::Changes;
-use super::{Author, Slot, VERSIONS_MAX, data};
+use super::{Author, Slot, VERSIONS_MAX, data, replaced};
 use crate::records;
 
 /// Maximum size of all versions together, in bytes: they are written in one log entry.
@@ -31,12 +31,21 @@ pub(super) fn write(
     request: &Request<'_>,
 ) -> Result<Plan, Error> {
     let cas = data::cas_of(request.body)?;
-    let history = History::of(request.body, context.now_ms, BYTES_MAX)?;
+    let mut history = History::of(request.body, context.now_ms, BYTES_MAX)?;
     let slot = Slot::load(context, mount, path)?;
     let before = slot.meta.as_ref();
-    let txn = history.replace(context, &slot)?;
+    let mut reply = Reply::no_content();
+    reply.warnings.extend(history.keep_safeguards(context, &slot)?);
+    let mut txn = history.replace(context, &slot)?;
+    reply.warnings.extend(replaced::keep_versions(
+        context,
+        &mut txn,
+        &slot,
+        &history.meta,
+        request.requester,
+    )?);
     Meta::check_cas(before.map_or(0, Meta::current), before.is_some(), cas)?;
-    Ok(Plan { txn, reply: Reply::no_content() })
+    Ok(Plan { txn, reply })
 }
 
 pub(crate) struct History {
@@ -46,8 +55,18 @@ pub(crate) struct History {
 }
 
 impl History {
+    pub(crate) fn keep_safeguards(
+        &mut self,
+        context: &Context<'_>,
+        slot: &Slot<'_>,
+    ) -> Result<Option<String>, Error> {
+        let warning = replaced::keep_safeguards(context, slot, &mut self.meta)?;
+        self.data.retain(|number, _| self.meta.version(*number).is_some_and(|version| !version.destroyed));
+        Ok(warning)
+    }
+
     /// Writes it in the place of the slot's secret, if there is one.
-    pub(crate) fn replace(mut self, context: &mut Context<'_>, slot: &Slot<'_>) -> Result<Txn, Error> {
+    pub(crate) fn replace(&self, context: &mut Context<'_>, slot: &Slot<'_>) -> Result<Txn, Error> {
         let before = slot.meta.as_ref();
         if before.is_some() {
             slot.mount.check_deletable(slot.path.as_str())?;
@@ -61,9 +80,6 @@ impl History {
             let address = slot.version_address(context, *number);
             slot.forget_write(&mut txn, &address.key);
             records::put(context, &mut txn, &address, text).map_err(crate::of_secret)?;
-        }
-        if let Some(before) = before {
-            (self.meta.primary, self.meta.replicas) = (before.primary.clone(), before.replicas.clone());
         }
         slot.put_meta(context, &mut txn, &self.meta)?;
         Ok(txn)

@@ -1,5 +1,6 @@
 //! Notes in the mount table that a mount has a secret with a resource policy. Requests to other mounts then need not look for one.
 
+use conclave_access::policy::iam::{Attachment, Document, Effect, Statement};
 use conclave_kernel::cloud_apis::CloudApis;
 use conclave_kernel::{Context, Error, Mount, MountTable};
 use conclave_proto::log::Txn;
@@ -25,4 +26,23 @@ pub(crate) fn note(ctx: &mut Context<'_>, txn: &mut Txn, mount: &Mount, meta: &M
     txn.writes.retain(|write| write.key != key);
     txn.append(table.into_txn(ctx)?);
     Ok(())
+}
+
+/// How the policy of `after` admits more than that of `before`, if it may.
+pub(super) fn loosening(before: &Meta, after: &Meta) -> Option<&'static str> {
+    if before.resource_policy == after.resource_policy {
+        return None;
+    }
+    let [old, new] = [before, after].map(|meta| match meta.resource_policy.as_str() {
+        "" => Ok(Vec::new()),
+        text => Document::parse(text, Attachment::Secret).map(|document| document.statements),
+    });
+    let (Ok(old), Ok(new)) = (old, new) else { return Some("is replaced") };
+    let has_more = |ones: &[Statement], others: &[Statement], effect| {
+        ones.iter().any(|one| one.effect == effect && !others.iter().any(|other| other.is_like(one)))
+    };
+    if has_more(&old, &new, Effect::Deny) {
+        return Some(if new.is_empty() { "is removed, with its Deny" } else { "loses a Deny" });
+    }
+    has_more(&new, &old, Effect::Allow).then_some("gets an Allow back")
 }

@@ -1,0 +1,91 @@
+//! What outlasts an import that replaces a secret, whatever its source. Each function returns lines for the import's report.
+
+use conclave_kernel::plan::Requester;
+use conclave_kernel::trash::Deletion;
+use conclave_kernel::{Context, Error, Mount};
+use conclave_proto::log::Txn;
+use conclave_proto::path::SecretPath;
+use conclave_proto::wire::WARNING_IMPORT;
+
+use super::{Meta, Slot, data, destroyed};
+use crate::trashed;
+use crate::whole::WholeSecret;
+
+/// Gives the imported secret the resource policy that is here, and destroys in it what was destroyed here.
+pub(crate) fn keep_safeguards(
+    ctx: &Context<'_>,
+    slot: &Slot<'_>,
+    imported: &mut Meta,
+) -> Result<Option<String>, Error> {
+    let mut deleted = None;
+    if let Some(own) = &slot.meta {
+        imported.former_paths.clone_from(&own.former_paths);
+        imported.primary.clone_from(&own.primary);
+        imported.replicas.clone_from(&own.replicas);
+    } else if slot.mount.record.has_resource_policies
+        && let Some(entry) = trashed::at(ctx, slot.mount, slot.path)?.pop()
+    {
+        deleted =
+            entry.value.metadata(ctx, slot.mount)?.map(|payload| Meta::from_payload(&payload)).transpose()?;
+    }
+    if let Some(own) = slot.meta.as_ref().or(deleted.as_ref()) {
+        imported.resource_policy.clone_from(&own.resource_policy);
+        imported.principal_bindings.clone_from(&own.principal_bindings);
+    }
+    let numbers = destroyed::repeat(ctx, slot, imported)?;
+    Ok((!numbers.is_empty()).then(|| {
+        line(slot.mount, slot.path, &format!("the versions {numbers:?} were destroyed here, and stay so"))
+    }))
+}
+
+/// Moves the versions that the imported secret lacks to the trash. The others are left out, so that destroying one leaves no copy.
+pub(crate) fn keep_versions(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    slot: &Slot<'_>,
+    imported: &Meta,
+    requester: Requester<'_>,
+) -> Result<Option<String>, Error> {
+    let Some(own) = &slot.meta else { return Ok(None) };
+    let mut lost = own.clone();
+    for version in own.versions() {
+        if imported.version(version.number).is_some_and(|theirs| theirs.created_ms == version.created_ms) {
+            lost.destroy(version.number);
+        }
+    }
+    let numbers = Vec::from_iter(lost.stored_versions());
+    if numbers.is_empty() {
+        return Ok(None);
+    }
+    let mut whole = WholeSecret { metadata: Some(lost.to_payload()), ..WholeSecret::default() };
+    for number in &numbers {
+        whole.add(ctx, *number, data::read_version(ctx, slot, *number)?.payload)?;
+    }
+    trash(ctx, txn, (slot.mount, slot.path), requester, whole, &format!("versions {numbers:?}")).map(Some)
+}
+
+pub(crate) fn trash(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    (mount, path): (&Mount, &SecretPath),
+    requester: Requester<'_>,
+    whole: WholeSecret,
+    what: &str,
+) -> Result<String, Error> {
+    trashed::keep_as(ctx, txn, (mount, path), Deletion { skips_trash: false, by: requester.name() }, |_| {
+        Ok(whole)
+    })?;
+    let fate = match mount.trash_retention_s {
+        0 => "for good, since the trash is turned off".to_owned(),
+        _ => format!(
+            "and are in the trash: conclave trash restore -to=NEW_PATH {}{}",
+            mount.path(),
+            path.as_str()
+        ),
+    };
+    Ok(line(mount, path, &format!("the {what} that were here are replaced, {fate}")))
+}
+
+fn line(mount: &Mount, path: &SecretPath, text: &str) -> String {
+    format!("{WARNING_IMPORT}{}{}: {text}", mount.path(), path.as_str())
+}
