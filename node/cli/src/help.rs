@@ -99,6 +99,7 @@ identity group add devs ann ldap/bo
 project invite -role=viewer orders,billing ann bo
 invitation create -administrator lea
 invitation revoke ann
+auth reset ann
 operator init -key-shares=5 -key-threshold=3
 operator unseal -address=https://n1.example:8200
 operator snapshot save backup.snap

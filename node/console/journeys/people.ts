@@ -27,11 +27,11 @@ async function reveal(page: Page, name: string): Promise<string> {
 }
 
 /** Ends logged in, and returns the secret of the second factor. */
-export async function accept(page: Page, link: string, password: string): Promise<string> {
+export async function accept(page: Page, link: string, password: string, verb = "Join"): Promise<string> {
   await page.goto(new URL(link, page.url()).href);
   const secret = await reveal(page, "key");
   await fill(page, { Password: password, "Password again": password, Passcode: passcode(secret) });
-  await press(page, "Join");
+  await press(page, verb);
   await see(page, /^Welcome, /);
   return secret;
 }
@@ -73,6 +73,37 @@ async function invited(): Promise<void> {
   await press(page, "Verify");
   await see(page, "atlas");
   await api("DELETE", "sys/projects/atlas");
+}
+
+async function lostPhone(): Promise<void> {
+  await api("POST", "sys/projects/kiln", {});
+  await api("POST", "auth/userpass/users/rex", { password: PASSWORD });
+  await api("POST", "sys/projects/kiln/members/rex", { role: "maintainer" });
+  const old = await logIn("rex");
+  await api("POST", "secret/data/kiln/dev/app", { data: { KEY: "of rex" } }, old);
+  await api("POST", "sys/projects/kiln/services/dev/oven", {}, old);
+  const page = await visit("/ui/access/of/rex", ROOT);
+  await press(page, "Reset login");
+  await submit(page, "Reset");
+  await see(page, "stays valid");
+  await inspect(page, "reset-link");
+  const link = new URL(await reveal(page, "the link for rex"));
+  await submit(page, "Done");
+  assert.equal(await statusOf("auth/token/lookup-self", old), 403);
+
+  const own = await visit(link.pathname + link.hash);
+  await see(own, "has reset your login");
+  await inspect(own, "reset");
+  await accept(own, link.href, `${PASSWORD}-2`, "Save");
+  await see(own, "kiln");
+
+  await press(page, "Offboard rex");
+  await see(page.getByRole("dialog").getByRole("row", { name: "secret/kiln/dev/app" }), "has written it");
+  await see(page.getByRole("dialog"), "the service oven of kiln/dev");
+  await inspect(page, "offboard-maintainer");
+  await api("POST", "identity/offboard/rex", { revoke_created: true });
+  await api("DELETE", "secret/metadata/kiln/dev/app");
+  await api("DELETE", "sys/projects/kiln");
 }
 
 async function directory(): Promise<void> {
@@ -124,5 +155,6 @@ async function directory(): Promise<void> {
 
 export const PEOPLE: Journey[] = [
   ["an invited person joins, and changes their password and device", invited],
+  ["a reset link lets a person in again, and offboarding names what they wrote and granted", lostPhone],
   ["users, groups and roles are made and changed by their names", directory],
 ];

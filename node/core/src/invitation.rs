@@ -1,4 +1,4 @@
-//! The record of an invitation, and how restores, offboarding and the answer to a leak treat it. `conclave-teams` has the rest.
+//! The record of an invitation or reset link, and how restores, offboarding and the answer to a leak treat it. `conclave-teams` has the rest.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,7 @@ pub const RECORDS: RecordType =
 
 pub const INVITATION: CredentialType = CredentialType {
     name: "invitation",
-    issued_at: &[(Operation::Write, "sys/invitations")],
+    issued_at: &[(Operation::Write, "sys/invitations"), (Operation::Write, "identity/reset/{path}")],
     tracking: Tracking::Stored {
         each: |ctx, _, _, visit| {
             Invitation::each(
@@ -57,6 +57,16 @@ pub struct Invitation {
     pub created_ms: u64,
     pub expires_ms: u64,
     pub accepted_ms: Option<u64>,
+    /// The link makes no account, but gives one that exists a new password and second factor.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reset: Option<Reset>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Reset {
+    pub entity_id: String,
+    /// That of the entity. A later reset raises it, and no restore lowers it, so only the newest link works.
+    pub not_before_ms: u64,
 }
 
 impl Invitation {
@@ -98,7 +108,10 @@ impl Invitation {
     fn describe(&self, ctx: &Context<'_>) -> Credential {
         Credential {
             id: self.id.clone(),
-            description: format!("{} as {}", self.name, self.role),
+            description: match self.reset {
+                Some(_) => format!("reset link for {}", self.name),
+                None => format!("{} as {}", self.name, self.role),
+            },
             holder: self.token.entity_id.clone(),
             maker: self.maker.clone(),
             issued_ms: self.created_ms,

@@ -23,6 +23,7 @@ pub mod mount;
 pub mod offboard;
 pub mod quota;
 pub mod record_types;
+pub mod reset;
 pub mod restore;
 pub mod seal;
 #[cfg(any(test, feature = "testing"))]

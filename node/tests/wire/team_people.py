@@ -6,12 +6,14 @@ import http.client
 import json
 import os
 import signal
+import subprocess
 import sys
 import tempfile
 import time
 from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
 from typing import Any
 
+import wire
 from tables import secrets_manager
 from wire import NODES, TOKEN, check, conclave, equal, eventually, request
 
@@ -29,6 +31,10 @@ def call(method: str, path: str, token: str = TOKEN, /, refused: str = "", **fie
     is_expected = answer.status in (400, 403) and refused in answer.body.decode() if refused else answer.status < 300
     check(is_expected, f"{method} {path}: expected {refused or 'success'}, got {answer.status} {answer.body[:400]!r}")
     return answer.json and (answer.json.get("auth") or answer.json.get("data"))
+
+
+def warnings_of(line: str) -> str:
+    return subprocess.run([os.environ["CONCLAVE"], *line.split()], env=wire.environment(NODES[0]), capture_output=True, text=True, check=True).stderr
 
 
 def invite(name: str, token: str = TOKEN, **fields: Any) -> str:

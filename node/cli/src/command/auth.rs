@@ -7,6 +7,7 @@ use serde_json::{Map, Value, json};
 
 use super::change_password::{self, ChangePassword};
 use super::deletion::Deletion;
+use super::invitation::{self, Reset};
 use super::lock_out::Guard;
 use super::secrets::{Marks, Settings, detailed_mounts, relocate, short_mounts};
 use super::totp::Totp;
@@ -41,6 +42,8 @@ pub enum Auth {
     Tune(Tune),
     /// Set up a second factor for a user: prints a QR code for an authenticator app
     Totp(Totp),
+    /// After the loss of a password or phone: end both and the person's tokens, and print a link that sets new ones
+    Reset(Reset),
     /// Change your own password, given the current one
     ChangePassword(ChangePassword),
 }
@@ -165,6 +168,7 @@ pub async fn run(auth: Auth, client: &Client) -> Result<Report, Failure> {
             let success = format!("Success! Moved the auth method {from}/ to {to}/");
             relocate(&format!("auth/{from}"), &format!("auth/{to}"), success, client).await
         }
+        Auth::Reset(args) => invitation::reset(args, client).await,
         Auth::ChangePassword(args) => change_password::run(args, client).await,
         Auth::Totp(args) => super::totp::run(args, client).await,
         Auth::Tune(args) => {

@@ -1,4 +1,4 @@
-//! `conclave invitation` and `conclave project invite`: links with which people make their own accounts.
+//! `conclave invitation`, `project invite` and `auth reset`: links with which people set their own password and second factor.
 
 use clap::{Args, Subcommand};
 use conclave_client::{Client, Request};
@@ -8,6 +8,7 @@ use serde_json::{Map, Value, json};
 
 use super::login::{OVERRIDDEN, mfa};
 use super::pages::{cell, items, time_cell};
+use super::project_api::without_nulls;
 use super::{change_password, totp};
 use crate::output::{Report, table};
 use crate::session::Session;
@@ -38,7 +39,7 @@ pub enum Invitation {
         /// The name of the invited person, or the ID of the invitation
         name: String,
     },
-    /// Choose a password, set up a second factor, and log in
+    /// Use an invitation or reset link: choose a password, set up a second factor, and log in
     Accept(Accept),
 }
 
@@ -61,6 +62,18 @@ pub struct Invite {
     /// viewer, developer or maintainer
     #[arg(long, default_value = "developer")]
     role: String,
+}
+
+#[derive(Args)]
+pub struct Reset {
+    /// The username, or METHOD/NAME if several people have it
+    name: String,
+    /// How long the link works [default: 24h]
+    #[arg(long, value_name = "DURATION")]
+    ttl: Option<String>,
+    /// Do not ask for confirmation at a terminal
+    #[arg(long, short)]
+    yes: bool,
 }
 
 #[derive(Args)]
@@ -122,12 +135,38 @@ async fn create(people: People, mut body: Value, client: &Client) -> Result<Repo
     Ok(report)
 }
 
+pub async fn reset(args: Reset, client: &Client) -> Result<Report, Failure> {
+    let name = terminal::printable(&args.name);
+    terminal::confirm(&format!("Lock {name} out until they have used the new link?"), args.yes)?;
+    let body = without_nulls(json!({ "ttl": args.ttl }));
+    let sent = client.send(Request::post(format!("identity/reset/{}", args.name), body).long_running()).await;
+    let answer = sent
+        .map_err(|error| Failure::with_permission_hint(error, "Only administrators can reset an account"))?;
+    let Some(path) = answer.data()["link"].as_str() else {
+        return Err(Failure::refused(answer.warnings().join("\n")));
+    };
+    let mut data = answer.data().clone();
+    data["link"] = format!("{}{path}", address(client)).into();
+    let shown = format!(
+        "Success! Ended the password, second factor, tokens and access keys of {name}\n\n{}\n\nSend this link to {name} \
+         alone, and not to a lost phone: the first to use it gets the account.\nIt is shown only now, and works once, until {}.\n",
+        cell(&data["link"]),
+        time_cell(&data["expire_time"])
+    );
+    let mut report = Report::new(shown, &data).with_fields(data.as_object().cloned().unwrap_or_default());
+    for warning in answer.warnings() {
+        report.warn(warning);
+    }
+    Ok(report)
+}
+
 fn address(client: &Client) -> &str {
     client.addresses().first().copied().unwrap_or_default().trim_end_matches('/')
 }
 
 fn role(invitation: &Value) -> String {
     match items(&invitation["projects"]) {
+        [] if invitation["reset"] == true => "with a new password and second factor".to_owned(),
         [] => "an administrator".to_owned(),
         _ => format!("a {} of {}", cell(&invitation["role"]), cell(&invitation["projects"])),
     }
@@ -167,6 +206,12 @@ async fn revoke(name: &str, client: &Client) -> Result<Report, Failure> {
     };
     for one in &meant {
         client.send(Request::delete(format!("{INVITATIONS}/{}", cell(&one["id"])))).await?;
+    }
+    if meant.iter().any(|one| one["reset"] == true) {
+        let name = cell(&first["name"]);
+        return Ok(Report::done(format!(
+            "Success! Revoked the reset link of {name}. The old password does not come back: 'conclave auth reset {name}' makes a new link"
+        )));
     }
     Ok(Report::done(format!("Success! Revoked the invitation of {}", cell(&first["name"]))))
 }
@@ -214,13 +259,18 @@ async fn accept(args: Accept, session: &Session) -> Result<Report, Failure> {
         return Ok(Report::done(joined));
     }
     let log_in = async {
-        let pending = client.send(Request::put(login_path, json!({ "password": sent["password"] }))).await?;
+        let pending = client.send(Request::put(&login_path, json!({ "password": sent["password"] }))).await?;
         let passcode = cell(&sent["passcode"]).split_whitespace().collect();
         session.store_token(token_of(&mfa::complete(&client, pending, Some(passcode)).await?)?.expose())
     };
-    let later = format!("conclave login -method=userpass username={name}");
+    let later = match login_path.strip_prefix("auth/").and_then(|path| path.rsplit_once("/login/")) {
+        Some(("userpass", _)) | None => format!("conclave login -method=userpass username={name}"),
+        Some((mount, _)) => {
+            format!("conclave login -method=userpass -path={} username={name}", terminal::quoted(mount))
+        }
+    };
     log_in.await.map_err(|failure: Failure| {
-        failure.with_hint(&format!("Your account was made. Log in with: {later}"))
+        failure.with_hint(&format!("Your account is ready. Log in with: {later}"))
     })?;
     let mut report = Report::done(format!("{joined}, and logged in.\nNext time: {later}"));
     if Session::has_token_in_environment()? {

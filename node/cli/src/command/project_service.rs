@@ -16,7 +16,7 @@ const UNFINISHED: u16 = 202;
 #[derive(Subcommand)]
 pub enum Service {
     /// Add a service, and print the lines that start it
-    Add(Add),
+    Add(Box<Add>),
     /// Print those lines again, without the secret
     Show(Named),
     /// Give a service a new secret, and end its earlier ones with their tokens
@@ -60,9 +60,21 @@ pub struct Add {
     /// It runs in GitHub Actions, in this repository
     #[arg(long, value_name = "OWNER/NAME")]
     github: Option<String>,
-    /// Only workflows of this branch; production needs this or -github-environment
+    /// The number of the repository at GitHub [default: that of the first login]
+    #[arg(long, value_name = "ID", requires = "github")]
+    repository_id: Option<u64>,
+    /// The number of its owner [default: that of the first login]
+    #[arg(long, value_name = "ID", requires = "github")]
+    repository_owner_id: Option<u64>,
+    /// Only workflows of this branch; production needs this, -tag or -github-environment
     #[arg(long, value_name = "NAME", requires = "github")]
     branch: Option<String>,
+    /// Only workflows of this tag; * stands for any text
+    #[arg(long, value_name = "PATTERN", requires = "github")]
+    tag: Option<String>,
+    /// Admit workflow_run or issue_comment, although a pull request from a fork can cause them
+    #[arg(long, value_name = "EVENTS", requires = "github")]
+    allow_events: Option<String>,
     /// Only jobs in this environment of the repository
     #[arg(long, value_name = "NAME", requires = "github")]
     github_environment: Option<String>,
@@ -90,6 +102,10 @@ impl Add {
             "namespace": namespace,
             "service_account": account,
             "repository": self.github,
+            "repository_id": self.repository_id.map(|id| id.to_string()),
+            "repository_owner_id": self.repository_owner_id.map(|id| id.to_string()),
+            "allow_events": self.allow_events,
+            "tag": self.tag,
             "branch": self.branch,
             "github_environment": self.github_environment,
             "mount": self.mount,

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::trimmed;
 use crate::output::Report;
+use crate::terminal::quoted;
 
 const METHODS: &str = "identity/mfa/method/totp";
 /// Name of the MFA method that this command creates and finds again.
@@ -25,7 +26,7 @@ pub struct Totp {
     /// Where the login method is mounted
     #[arg(long, default_value = "userpass")]
     path: String,
-    /// Remove the second factor, for example after the loss of a phone
+    /// Remove the second factor; after the loss of a phone, use 'auth reset' instead
     #[arg(long)]
     remove: bool,
 }
@@ -46,7 +47,21 @@ pub async fn run(args: Totp, client: &Client) -> Result<Report, Failure> {
     }
     let existing_entity = existing_entity(&user, accessor, client).await?;
     if remove {
-        return remove_factor(&user, existing_entity, client).await;
+        let remedy = match mount["type"] == "userpass" {
+            true => format!(
+                "end them and demand a new device: conclave auth reset {}",
+                quoted(&format!("{path}/{user}"))
+            ),
+            false => format!(
+                "repeat this command without -remove, and end them: conclave token revoke -entity={}",
+                existing_entity.as_deref().unwrap_or("ID")
+            ),
+        };
+        let mut report = remove_factor(&user, existing_entity, client).await?;
+        report.warn(format!(
+            "The password and the tokens of {user} stay valid. If the phone was lost, {remedy}"
+        ));
+        return Ok(report);
     }
     let entity = match existing_entity {
         Some(entity) => entity,

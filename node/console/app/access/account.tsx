@@ -58,7 +58,7 @@ function SecondFactor({ path }: { path: string }) {
             <p class="padded">
               <Badge tone={factor.required ? "good" : "warn"}>{factor.required ? "on" : "off"}</Badge>{" "}
               {factor.required
-                ? "Your logins need a passcode from your authenticator app. If you lose the device, ask an administrator."
+                ? "Your logins need a passcode from your authenticator app. If you lose the device, ask an administrator for a reset link."
                 : "Your password alone is enough to log in."}
             </p>
           ) : (

@@ -11,6 +11,7 @@ import { create } from "../ui/create.ts";
 import { prompt, show, succeed } from "../ui/dialog.tsx";
 import { Form, type Input, optionsOf } from "../ui/form.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
+import { reset } from "./reset.tsx";
 
 type Notes = string[] | null | undefined;
 
@@ -166,7 +167,7 @@ async function editPolicies(path: string, name: string, field: string): Promise<
 
 function setPassword(path: string, name: string): void {
   prompt(`Password of ${name}`, {
-    text: "They can replace it under “Your account”.",
+    text: "Their sessions and second factor stay valid, and you know the password. If it was lost or stolen, use “Reset login” instead.",
     inputs: { password: { ...NEW_PASSWORD, label: "New password" } },
     verb: "Save",
     submit: async (body) => outcome("Saved the password", (await call("POST", `${path}/password`, { body })).warnings),
@@ -175,7 +176,7 @@ function setPassword(path: string, name: string): void {
 
 /** The menu of the user with a password, AppRole, entity or group at `path`. */
 export function Edit({ path, name }: { path: string; name: string }) {
-  const type = me().logins.find((mount) => path.startsWith(`auth/${mount.path}`))?.type;
+  const { type, path: at } = me().logins.find((mount) => path.startsWith(`auth/${mount.path}`)) ?? {};
   const may = useRights(path, `${path}/password`, `${path}/secret-id`);
   const mayEdit = may(path, "read") && may(path, "update");
   const field = path.startsWith("identity/") ? "policies" : (type === "userpass" || type === "approle") && "token_policies";
@@ -189,6 +190,7 @@ export function Edit({ path, name }: { path: string; name: string }) {
           path.startsWith("identity/group/") && { name: "Members…", run: () => show(`Members of ${name}`, <Members path={path} />) },
         mayEdit && field && { name: "Policies…", run: () => editPolicies(path, name, field) },
         type === "userpass" && may(`${path}/password`, "update") && { name: "Password…", run: () => setPassword(path, name) },
+        type === "userpass" && me().isAdministrator && { name: "Reset login…", isDanger: true, run: () => reset(`auth/${at}`, name) },
         type === "approle" && may(`${path}/secret-id`, "update") && { name: "New secret ID…", run: newSecret },
       ]}
     />

@@ -22,6 +22,7 @@ type Plan = {
   held?: Tally;
   created?: Tally;
   without_maker?: Record<string, number>;
+  knows?: Record<string, string>;
   could_read_other?: { path: string }[];
 };
 type Reads = { summary: { path: string }[]; lacking: unknown[]; truncated: boolean };
@@ -42,7 +43,11 @@ async function survey(name: string, mount: string | undefined) {
   const query = { paths: ["*"], by: name, reads: true, summary: true, limit: 50_000 };
   const reads = me().may("sys/audit-query", "sudo") ? await write<Reads>("sys/audit-query", query).catch(() => null) : null;
   const hasRead = new Set(reads?.summary.map((row) => row.path));
-  const secrets = [...new Set([...hasRead, ...couldRead])].map((path) => ({ path, why: hasRead.has(path) ? "has read" : "could read" }));
+  const knows = new Map(Object.entries(plan.knows ?? {}));
+  const secrets = [...new Set([...hasRead, ...knows.keys(), ...couldRead])].map((path) => ({
+    path,
+    why: hasRead.has(path) ? "has read" : (knows.get(path) ?? "could read"),
+  }));
   const isCovered = reads && reads.lacking.length === 0 && !reads.truncated;
   const knowsMakers = plan.without_maker && Object.keys(plan.without_maker).length === 0;
   return {
@@ -51,7 +56,7 @@ async function survey(name: string, mount: string | undefined) {
     warnings: [
       ...(warnings ?? []),
       ...(isCovered ? [] : ["The audit log could not be searched in full, so “has read” may lack secrets."]),
-      ...(knowsMakers ? [] : ["Some credentials have no recorded maker, so this person may have made more."]),
+      ...(knowsMakers ? [] : ["Some credentials or grants have no recorded maker, so this person may have made more."]),
     ],
   };
 }
@@ -59,16 +64,16 @@ async function survey(name: string, mount: string | undefined) {
 function Created({ name, tally }: { name: string; tally: Tally | undefined }) {
   if (!tally?.total) return null;
   return (
-    <Card title={`Still valid: ${counted(tally.total, "credential")} made for others`}>
+    <Card title={`Still valid: credentials and access given to others (${tally.total})`}>
       <Table
         rows={tally.credentials}
         columns={[
           ["Type", ({ type }) => type],
           ["ID", ({ id }) => <code>{id}</code>],
-          ["For", ({ description }) => description],
+          ["What", ({ description }) => description],
         ]}
       />
-      <p>
+      <p class="padded">
         To end them: <code>conclave identity offboard -revoke-created {name}</code>
       </p>
     </Card>
@@ -84,7 +89,7 @@ async function offboard(name: string, mount: string | undefined): Promise<void> 
         rows={secrets}
         columns={[
           ["Secret", ({ path }) => <code>{path}</code>],
-          ["Why", ({ why }) => <Badge tone={why === "has read" ? "bad" : "warn"}>{why}</Badge>],
+          ["Why", ({ why }) => <Badge tone={why === "could read" ? "warn" : "bad"}>{why}</Badge>],
         ]}
       />
     </Card>

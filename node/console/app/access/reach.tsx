@@ -13,6 +13,7 @@ import { Table } from "../ui/table.tsx";
 import { Edit } from "./edit.tsx";
 import { Offboard } from "./offboard.tsx";
 import { Policies, type PolicyRule, type Principal, Rules } from "./principals.tsx";
+import { reset } from "./reset.tsx";
 
 type Reached = { path: string; capabilities: string[]; conditions: boolean; rules: PolicyRule[] };
 type Holder = Principal & { disabled: boolean; policies: string[]; groups?: string[]; paths: Reached[]; templates: PolicyRule[] };
@@ -22,6 +23,7 @@ function Paths({ holder }: { holder: Holder }) {
   const [showsDefault, setShowsDefault] = useState(false);
   const rows = holder.paths.filter((row) => showsDefault || row.rules.some((rule) => rule.policy !== "default"));
   const folder = holder.mount ? `${holder.mount}${holder.kind === "user" ? "users" : "role"}` : `identity/${holder.kind}/name`;
+  const hasPassword = me().logins.some(({ path, type }) => type === "userpass" && holder.mount === `auth/${path}`);
   const title = (
     <>
       The {holder.kind} {holder.name}
@@ -38,6 +40,7 @@ function Paths({ holder }: { holder: Holder }) {
               Rules of the default policy
             </Check>
           )}
+          {hasPassword && me().isAdministrator && <Button onClick={() => reset(holder.mount ?? "", holder.name)}>Reset login</Button>}
           {!holder.kind.startsWith("token") && <Edit path={`${folder}/${holder.name}`} name={holder.name} />}
         </>
       }

@@ -1,4 +1,4 @@
-//! The page that an invitation's link opens. Looking at it changes nothing, so previews do not use the link up.
+//! The page that an invitation or a reset link opens. Looking at it changes nothing, so previews do not use the link up.
 
 import { call } from "../lib/api.ts";
 import { useLoad } from "../lib/load.ts";
@@ -10,7 +10,7 @@ import { Form } from "../ui/form.tsx";
 import { Frame, useFragment } from "./frame.tsx";
 import { remember } from "./login.tsx";
 
-type Invited = { name: string; role: string; projects: string[]; invited_by: string; totp: Offer };
+type Invited = { name: string; role: string; projects: string[]; invited_by: string; totp: Offer; reset?: boolean };
 
 const post = <T,>(path: string, body: object) => call<T>("POST", path, { body, token: "" });
 
@@ -21,7 +21,7 @@ async function firstLogin(path: string, password: string, passcode: string): Pro
   await logIn(auth.client_token, true);
 }
 
-function Join({ code, invited: { name, role, projects, invited_by, totp } }: { code: string; invited: Invited }) {
+function Join({ code, invited: { name, role, projects, invited_by, totp, reset } }: { code: string; invited: Invited }) {
   const inputs = {
     password: { ...NEW_PASSWORD, label: "Password", hint: "At least 12 characters." },
     again: { ...NEW_PASSWORD, label: "Password again" },
@@ -35,16 +35,18 @@ function Join({ code, invited: { name, role, projects, invited_by, totp } }: { c
     await logOut().catch(() => null);
     await firstLogin(data.login_path, password, passcode).then(
       () => tell(`Welcome, ${name}`),
-      () => complain(`Your account was made, but the first login failed. Log in as ${name}.`),
+      () => complain(`Your account is ready, but the first login failed. Log in as ${name}.`),
     );
     go(link(""), true);
   };
+  const position = projects.length > 0 ? `a ${role} of ${new Intl.ListFormat("en").format(projects)}` : "an administrator";
+  const purpose = reset
+    ? "has reset your login. Choose a new password, and set up your authenticator app again"
+    : `invites you as ${position}`;
   return (
-    <Form focuses inputs={inputs} verb="Join" submit={submit}>
+    <Form focuses inputs={inputs} verb={reset ? "Save" : "Join"} submit={submit}>
       <p>
-        {invited_by} invites you as{" "}
-        {projects.length > 0 ? `a ${role} of ${new Intl.ListFormat("en").format(projects)}` : "an administrator"}. Your username is{" "}
-        <strong>{name}</strong>.
+        {invited_by} {purpose}. Your username is <strong>{name}</strong>.
       </p>
       {/* Password managers store it with the password. */}
       <input hidden readOnly autocomplete="username" value={name} />
@@ -57,7 +59,7 @@ export function Invitation() {
   const lookUp = async () => (code ? (await post<Invited>("sys/invitation/lookup", { code })).data : null);
   const { data, error, reload } = useLoad(code, lookUp, { once: true });
   return (
-    <Frame title="Your invitation">
+    <Frame title={data?.reset ? "Reset your login" : data ? "Your invitation" : "Your link"}>
       {data && <Join key={code} code={code} invited={data} />}
       {data === null && <Notice>Open the whole link that you were sent. This page does not keep it through a reload.</Notice>}
       {data === undefined && (error ? <Failure error={error} /> : <Loading />)}

@@ -13,7 +13,16 @@ import { ACTIONS, Table } from "../ui/table.tsx";
 import { post, ROLES } from "./api.ts";
 import { namesIn, PickSome } from "./parts.tsx";
 
-type Invitation = { id: string; name: string; projects: string[]; role: string; invited_by: string; expire_time: string; state: string };
+type Invitation = {
+  id: string;
+  name: string;
+  projects: string[];
+  role: string;
+  invited_by: string;
+  expire_time: string;
+  state: string;
+  reset?: boolean;
+};
 type Made = { invitations: (Invitation & { link: string })[] };
 
 const PATH = "sys/invitations";
@@ -81,10 +90,10 @@ export function makeOwnAccount(): void {
   });
 }
 
-function revoke({ id, name }: Invitation): void {
+function revoke({ id, name, reset }: Invitation): void {
   confirmThen(
     `Revoke the invitation of ${name}`,
-    "The link stops working, for all its projects.",
+    reset ? "The link stops working. The old password does not come back." : "The link stops working, for all its projects.",
     "Revoke",
     () => remove(`${PATH}/${id}`),
     "Revoked",
@@ -106,8 +115,10 @@ export function Invitations({ project }: { project?: string }) {
               ["Role", ({ role }) => <Badge>{role}</Badge>],
               [
                 "Projects",
-                ({ projects: all }) => (
-                  <span title={all.join(", ")}>{all.length > 3 ? `${all.length} projects` : all.join(", ") || "all"}</span>
+                ({ projects: all, reset }) => (
+                  <span title={all.join(", ")}>
+                    {all.length > 3 ? `${all.length} projects` : all.join(", ") || (reset ? "as before" : "all")}
+                  </span>
                 ),
               ],
               ["Invited by", (row) => row.invited_by],

@@ -71,9 +71,11 @@ function inputsOf(project: Project, method: Method, environments: string[]): Rec
   }
   if (method === "github") {
     inputs.repository = { label: "Repository", placeholder: "owner/name" };
+    inputs.repository_id = { label: "Repository's ID", optional: true, placeholder: "that of the first login" };
+    inputs.repository_owner_id = { label: "Owner's ID", optional: true, placeholder: "that of the first login" };
     for (const one of environments) {
       const value = project.environments.some(({ name, production }) => name === one && production) ? "main" : "";
-      inputs[`branch ${one}`] = { label: `Branch for ${one}`, value, optional: true, placeholder: "any" };
+      inputs[`branch ${one}`] = { label: `Branch for ${one}`, value, optional: true, placeholder: "any; or refs/tags/NAME" };
       inputs[`github_environment ${one}`] = { label: `GitHub environment for ${one}`, optional: true, placeholder: "any" };
     }
   }
@@ -199,7 +201,7 @@ export function Services({ project }: { project: Details }) {
                 {METHODS[method]}
                 <small>
                   {Object.entries(bound)
-                    .map(([name, value]) => `${name.replace("_", " ")} ${value}`)
+                    .map(([name, value]) => `${name.replaceAll("_", " ")} ${value}`)
                     .join(", ")}
                 </small>
               </>

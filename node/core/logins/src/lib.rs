@@ -31,10 +31,10 @@ pub use self::approle::clear::next_batch as clear_approles;
 pub use self::approle::import::import_secret_id;
 pub use self::aws::import_role as import_aws_role;
 pub use self::cert::import_crl;
-pub use self::jwt::{is_pending, since_format, trust_issuer};
+pub use self::jwt::{github_actions, is_pending, service_role, since_format, trust_issuer};
 pub use self::lockout::locked::{locked_users, unlock_user};
 pub use self::role_id::import_role_id;
-pub use self::userpass::create_user;
+pub use self::userpass::invited;
 
 pub const METHODS: LoginMethods = LoginMethods(&[
     &approle::AppRole,

@@ -66,6 +66,9 @@ impl Comparison<'_, '_, '_> {
                 ended(here, "disabled", &format!("conclave write {by_id} disabled=true"))
                     .map(|loss| Loss { replay: Some(Replay::DisableEntity(id.to_owned())), ..loss })
             }
+            (Some(old), Some(here)) if old.not_before_ms > here.not_before_ms => {
+                ended(here, "reset", &format!("conclave auth reset {}", quoted(id)))
+            }
             (Some(old), Some(here)) if access(old) != access(here) => changed(here, "changed"),
             // An offboarding leaves such a one, under another ID at each site.
             (Some(old), None) if old.disabled => self.open_login(old)?.and_then(|name| {

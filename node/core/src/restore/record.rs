@@ -123,11 +123,12 @@ impl Merger {
             _ if rolled_back.is_some() => with_content.is_some() && self.mode.is_known,
             _ => self.is_present_newer(ctx, present, row, pair)?,
         };
-        // It may have been rotated before it was deleted.
-        let may_have_secrets =
-            matches!(row.class, Class::KeyMaterial(..)) || (row.is_always_merged && row.object().is_some());
+        // It may have been rotated, or bound to a repository, before it was deleted.
+        let needs_last_form = matches!(row.class, Class::KeyMaterial(..))
+            || (row.is_always_merged && row.object().is_some())
+            || row.kind == Kind::JwtRole;
         let mut trashed = None;
-        if may_have_secrets && is_present_newer && pair.present.is_none() && pair.restored.is_some() {
+        if needs_last_form && is_present_newer && pair.present.is_none() && pair.restored.is_some() {
             let realm = Realm { types: self.types, table: present.table, mount: range.mount };
             trashed = undo::last_deleted(&on_view(ctx, present.view), realm, pair.key, self.mode.backup_ms)?;
         }

@@ -93,7 +93,7 @@ fn absorb(
         store::put_merged(ctx, txn, earlier, &target.id, None)?;
     }
     // Tokens that had ended with the source must not work for the target.
-    target.restored_ms = target.restored_ms.max(source.value.restored_ms);
+    target.not_before_ms = target.not_before_ms.max(source.value.not_before_ms);
     target.merged_ids.push(source.value.id.clone());
     target.merged_ids.extend(source.value.merged_ids.iter().cloned());
     Ok(())

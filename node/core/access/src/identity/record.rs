@@ -46,9 +46,9 @@ pub struct Entity {
     /// Entities that were merged into this one.
     #[serde(default)]
     pub merged_ids: Vec<String>,
-    /// When a restore brought it back after its deletion. What it had before stays ended.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub restored_ms: Option<u64>,
+    /// When a restore brought it back after its deletion, or its account was reset. Older tokens are refused.
+    #[serde(rename = "restored_ms", default, skip_serializing_if = "Option::is_none")]
+    pub not_before_ms: Option<u64>,
     /// Unix milliseconds of the cluster's time.
     pub created_ms: u64,
     pub updated_ms: u64,
@@ -134,7 +134,7 @@ impl Entity {
             group_ids: Vec::new(),
             timed_ids: Vec::new(),
             merged_ids: Vec::new(),
-            restored_ms: None,
+            not_before_ms: None,
             created_ms: now_ms,
             updated_ms: now_ms,
         }
@@ -146,7 +146,7 @@ impl Entity {
 
     /// Whether a token that was issued at this time belongs to it.
     pub fn admits(&self, issued_ms: u64) -> bool {
-        self.restored_ms.is_none_or(|restored_ms| restored_ms <= issued_ms)
+        self.not_before_ms.is_none_or(|not_before_ms| not_before_ms <= issued_ms)
     }
 
     /// Those of the entities that were merged into it, and its own.

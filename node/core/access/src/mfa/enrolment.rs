@@ -13,7 +13,7 @@ use zeroize::Zeroizing;
 
 use super::table::{Enforcement, Method, Table};
 use super::{check, secret};
-use crate::identity::{self, ResolvedEntity, new_id};
+use crate::identity::{self, Entity, ResolvedEntity, new_id};
 
 /// Of the method, the group and the enforcement.
 const NAME: &str = identity::SECOND_FACTOR_GROUP;
@@ -140,6 +140,14 @@ impl Enrolment {
         }
         Ok(txn)
     }
+}
+
+/// Whether the logins of this name need a second factor. One without an entity gets a new one, which is in no group.
+pub fn is_required_of(ctx: &Context<'_>, mount: &Mount, alias: &str) -> Result<bool, Error> {
+    let found = identity::entity_by_alias(ctx, mount.accessor(), alias)?;
+    let entity = found.map_or_else(|| Entity::new(String::new(), String::new(), 0), |found| found.value);
+    let who = ResolvedEntity::after_login(ctx.view, ctx.barrier, entity)?;
+    Ok(!Table::load(ctx)?.matching(mount, &who).is_empty())
 }
 
 /// Apps show a passcode with a space in it.

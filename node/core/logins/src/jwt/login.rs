@@ -35,7 +35,7 @@ pub fn login(
     request: &Request<'_>,
 ) -> Result<AcceptedLogin, Halt> {
     let config = config::load(ctx, mount)?.ok_or_else(|| Error::invalid("could not load configuration"))?;
-    let (name, role) = role_of(ctx, mount, &config.value, request)?;
+    let (name, mut role) = role_of(ctx, mount, &config.value, request)?;
     if role.value.role_type == RoleType::Oidc {
         return Err(Error::invalid("role with oidc role_type is not allowed").into());
     }
@@ -59,7 +59,12 @@ pub fn login(
         return Err(Error::invalid(message).into());
     }
     let access_token = fields::jwt(request.body, "distributed_claim_access_token")?.unwrap_or_default();
-    let proof = identity::Proof { claims: Value::Object(claims), access_token, is_from_provider: false };
+    let mut claims = Value::Object(claims);
+    let has_new_ids = match (&role.value.github_actions, &mut role.value.bound_claims) {
+        (Some(checks), Some(bound)) => checks.prepare(bound, &mut claims)?,
+        _ => false,
+    };
+    let proof = identity::Proof { claims, access_token, is_from_provider: false };
     let known = identity::known(ctx, &config.value, (&name, &role.value), request, proof, Error::Invalid)?;
     let warnings = body_warnings(request.body, &[LOGIN]);
     let mut plan = identity::plan(ctx, mount, method, request, (&name, &role.value), known, warnings)?;
@@ -67,6 +72,9 @@ pub fn login(
         plan.txn.require(config::key(ctx.barrier, mount.uuid()), config.revision);
     }
     plan.txn.require(named::key::<role::Role>(ctx, mount.uuid(), &name), role.revision);
+    if has_new_ids {
+        plan.txn.append(named::put(ctx, mount, &name, role.revision, &role.value)?);
+    }
     Ok(plan)
 }
 

@@ -5,6 +5,7 @@ mod claims;
 mod config;
 mod device;
 mod exchange;
+pub mod github_actions;
 mod identity;
 mod login;
 mod oidc;
@@ -12,6 +13,7 @@ mod provider;
 mod provider_config;
 mod role;
 mod schema;
+pub mod service_role;
 #[cfg(test)]
 mod tests;
 
@@ -22,7 +24,7 @@ use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::backend::{Class, Endpoint, RecordType};
 use conclave_kernel::credential::CredentialType;
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::object::{self, ObjectType, Source};
+use conclave_kernel::object::{ObjectType, Source};
 use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::reference::Reference;
 use conclave_kernel::restore::Merge;
@@ -113,14 +115,18 @@ fn kind(mount: &Mount) -> Result<Method, Error> {
 const RECORD_TYPES: &[RecordType] = &[
     RecordType::new(Kind::JwtConfig, objects::SETTINGS, Class::Configuration(&config::OBJECT, config::MERGE))
         .with_references(default_role),
-    RecordType::new(Kind::JwtRole, objects::ROLES, Class::Configuration(&ROLE, Merge::Backup))
-        .with_references(objects::role_references),
+    RecordType::new(
+        Kind::JwtRole,
+        objects::ROLES,
+        Class::Configuration(&ROLE, Merge::With(service_role::merge)),
+    )
+    .with_references(objects::role_references),
 ];
 
 const ROLE: ObjectType = ObjectType {
     patterns: objects::ROLE_PATTERNS,
     read: |_, source| objects::role(source, Role::show),
-    put_back: object::put_unchanged,
+    put_back: service_role::put_back,
 };
 
 fn default_role(

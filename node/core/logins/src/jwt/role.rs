@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::claims::{Comparison, listed};
+use super::github_actions::{GithubActions, keep_ids};
 use crate::named::{self, Named};
 
 /// Maximum number of entries in a list or map.
@@ -64,6 +65,9 @@ pub struct Role {
     /// Only stored, to be read back: claims are never logged.
     #[serde(default)]
     verbose_oidc_logging: bool,
+    /// Only projects set it, for their services.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub github_actions: Option<GithubActions>,
     pub params: TokenParams,
     /// The deprecated field names that a client used; responses have them too.
     #[serde(default)]
@@ -88,8 +92,19 @@ pub fn write(
 ) -> Result<Plan, Error> {
     let found = named::load::<Role>(ctx, mount.uuid(), name)?;
     let revision = found.as_ref().map_or(0, |found| found.revision);
-    let mut role = found.map_or_else(Role::new, |found| found.value);
+    update(ctx, mount, name, (revision, found.map_or_else(Role::new, |found| found.value)), body)
+}
+
+pub fn update(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    (revision, before): (u64, Role),
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    let mut role = before.clone();
     role.apply(body)?;
+    role.keep_github_checks(&before);
     role.check()?;
     let txn = named::put(ctx, mount, name, revision, &role)?;
     let mut warnings = Vec::new();
@@ -103,7 +118,7 @@ pub fn write(
 }
 
 impl Role {
-    fn new() -> Self {
+    pub fn new() -> Self {
         Self {
             version: Role::VERSION,
             role_type: RoleType::Oidc,
@@ -122,6 +137,7 @@ impl Role {
             is_device: false,
             poll_interval_s: 0,
             verbose_oidc_logging: false,
+            github_actions: None,
             params: TokenParams::default(),
             old_names: OldNames::default(),
         }
@@ -249,6 +265,14 @@ impl Role {
         Ok(())
     }
 
+    /// Takes over what another form of this role knows about its repository.
+    pub fn keep_github_checks(&mut self, known: &Self) {
+        if let (Some(checks), Some(claims)) = (&known.github_actions, &known.bound_claims) {
+            self.github_actions = Some(checks.clone());
+            keep_ids(self.bound_claims.get_or_insert_default(), claims);
+        }
+    }
+
     /// What the provider is asked for.
     pub fn scope(&self) -> String {
         let scopes = self.scopes.iter().flatten().map(String::as_str).filter(|scope| *scope != "openid");
@@ -283,6 +307,9 @@ impl Role {
         self.old_names.show(&mut shown);
         if self.poll_interval_s > 0 {
             shown.insert("poll_interval".to_owned(), self.poll_interval_s.into());
+        }
+        if let Some(checks) = &self.github_actions {
+            shown.insert("refused_events".to_owned(), json!(checks.refused_events));
         }
         if let Value::Object(own) = own {
             shown.extend(own);

@@ -1,5 +1,6 @@
 //! `userpass`: logins with a username and a password.
 
+pub mod invited;
 mod login;
 mod record_types;
 mod schema;
@@ -20,7 +21,6 @@ use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
 use conclave_kernel::{Context, Error, Mount};
 
 use self::user::User;
-pub use self::user::create_user;
 use crate::named;
 use crate::schema::{OLD_CIDRS, OLD_TTLS, TOKEN};
 

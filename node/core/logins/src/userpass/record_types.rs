@@ -7,12 +7,12 @@ use conclave_kernel::backend::{Class, RecordType};
 use conclave_kernel::credential::{Credential, CredentialType, Maker, Selection, Tracking, Visit};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::object::{Earlier, Object, ObjectType, PutBack};
-use conclave_kernel::password_hash::StoredHash;
 use conclave_kernel::restore::{Difference, Merge, Outcome};
 use conclave_kernel::{Context, Error, Mount};
 use conclave_proto::log::Txn;
 
-use super::user::User;
+use super::invited;
+use super::user::{User, unusable_hash};
 use crate::{named, objects};
 
 const USERS: &str = "users";
@@ -32,21 +32,17 @@ const USER: ObjectType = ObjectType {
     patterns: &["users/{name}"],
     read: |_, source| {
         let mut user: User = source.parse()?;
-        (user.hash, user.maker) = (no_password(), Maker::default());
+        (user.hash, user.maker) = (unusable_hash(), Maker::default());
         Ok(vec![Object::new("user", format!("{USERS}/{}", source.name()), &user, user.show())])
     },
     put_back,
 };
 
-/// Its salt and its hash are all zeros, so no password matches.
-fn no_password() -> StoredHash {
-    StoredHash::Bcrypt(format!("$2b$10${}", ".".repeat(53)))
-}
-
 fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
     let (mut user, mut warnings) = (earlier.parse::<User>()?, Vec::new());
     match earlier.present::<User>(ctx)? {
         Some(present) => {
+            user.is_invited |= present.is_invited;
             (user.hash, user.maker, user.created_ms) = (present.hash, present.maker, present.created_ms)
         }
         None => warnings.push(format!(
@@ -67,6 +63,7 @@ fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) 
         Some(present) if present.hash == user.hash || planted::is(Bug::OldPasswordRestored) => {}
         _ if !difference.is_present_newer => difference.count(Outcome::Unverified, "passwords", 1),
         Some(present) if present.created_ms == user.created_ms => {
+            user.is_invited |= present.is_invited;
             (user.hash, user.maker) = (present.hash, present.maker);
             difference.put(ctx, txn, &user)?;
             difference.count(Outcome::StaysEnded, "passwords", 1);
@@ -89,7 +86,7 @@ fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) 
 
 fn each(ctx: &Context<'_>, mount: &Mount, _: &Selection, visit: Visit<'_>) -> Result<(), Error> {
     named::each(ctx, mount, |name, user: User| {
-        if user.hash == no_password() {
+        if user.hash == unusable_hash() {
             return Ok(());
         }
         let entity = identity::entity_by_alias(ctx, mount.accessor(), &name)?;
@@ -107,9 +104,7 @@ fn each(ctx: &Context<'_>, mount: &Mount, _: &Selection, visit: Visit<'_>) -> Re
 /// The users keep their settings: they may be colleagues, who only need a new password.
 fn end(ctx: &mut Context<'_>, txn: &mut Txn, mount: &Mount, passwords: &[Credential]) -> Result<(), Error> {
     for password in passwords {
-        let mut found = named::load::<User>(ctx, mount.uuid(), &password.handle)?.ok_or(Error::NotFound)?;
-        found.value.hash = no_password();
-        txn.append(named::put(ctx, mount, &password.handle, found.revision, &found.value)?);
+        txn.append(invited::end_password(ctx, mount, &password.handle)?);
     }
     Ok(())
 }

@@ -41,7 +41,7 @@ pub fn set(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resul
             enrolment.check_present(ctx, &passcode_in(request.body, "current_passcode")?)?;
         if !is_right {
             let message = "the passcode of your present device is wrong or used: wait for its next code. If the device \
-                           is lost, ask an administrator";
+                           is lost, ask an administrator for a reset link";
             return Ok(PlanOutcome::Denied(checked, Error::invalid(message)));
         }
         // The old secret is replaced, so its code needs no mark.

@@ -1,10 +1,12 @@
 //! Users: their passwords and the settings of their tokens.
 
+use conclave_access::mfa::enrolment;
 use conclave_access::old_names::OldNames;
 use conclave_access::params::TokenParams;
 use conclave_kernel::credential::Maker;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::password_hash::{PasswordDone, PasswordWork, StoredHash};
+use conclave_kernel::shell::quoted;
 use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, fields, restore};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
@@ -13,6 +15,8 @@ use zeroize::Zeroizing;
 
 use crate::lockout::failures;
 use crate::named::{self, Named};
+
+const PASSWORD_CHARS_MIN: usize = 12;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct User {
@@ -24,6 +28,9 @@ pub struct User {
     /// Tells it from an earlier user of the same name. Unix milliseconds; 0: an earlier release has created it.
     #[serde(default)]
     pub created_ms: u64,
+    /// The person has chosen a password by an invitation or a reset link. Later ones must be as long.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_invited: bool,
     pub params: TokenParams,
     /// The deprecated field names that a client used; responses have them too.
     #[serde(default)]
@@ -40,12 +47,13 @@ impl Named for User {
 }
 
 impl User {
-    fn new(hash: StoredHash, created_ms: u64) -> Self {
+    pub fn new(hash: StoredHash, created_ms: u64) -> Self {
         Self {
             version: Self::VERSION,
             hash,
             maker: Maker::default(),
             created_ms,
+            is_invited: false,
             params: TokenParams::default(),
             old_names: OldNames::default(),
         }
@@ -65,6 +73,20 @@ impl User {
     }
 }
 
+/// Its salt and its hash are all zeros, so no password matches.
+pub fn unusable_hash() -> StoredHash {
+    StoredHash::Bcrypt(format!("$2b$10${}", ".".repeat(53)))
+}
+
+pub fn check_length(password: &str) -> Result<(), Error> {
+    if password.chars().count() < PASSWORD_CHARS_MIN {
+        return Err(Error::invalid(format!(
+            "the password must have at least {PASSWORD_CHARS_MIN} characters"
+        )));
+    }
+    Ok(())
+}
+
 /// The password in a body.
 enum PasswordInput {
     Nothing,
@@ -73,12 +95,16 @@ enum PasswordInput {
     Work(PasswordWork),
 }
 
-fn password_in(request: &Request<'_>) -> Result<PasswordInput, Error> {
+fn password_in(request: &Request<'_>, is_invited: bool) -> Result<PasswordInput, Error> {
     let text = |name| {
         let text = fields::text(request.body, name)?.map(Zeroizing::new);
         Ok::<_, Error>(text.filter(|text| !text.is_empty()))
     };
-    match (text("password")?, text("password_hash")?) {
+    let password = text("password")?;
+    if is_invited && let Some(password) = &password {
+        check_length(password)?;
+    }
+    match (password, text("password_hash")?) {
         (Some(_), Some(_)) => Err(Error::invalid("only one of password or password_hash may be provided")),
         (None, Some(hash)) => StoredHash::bcrypt(&hash).map(PasswordInput::Hash),
         (Some(password), None) => Ok(match request.password() {
@@ -105,7 +131,7 @@ pub fn write(
     request: &Request<'_>,
 ) -> Result<PlanOutcome, Error> {
     let found = named::load::<User>(ctx, mount.uuid(), name)?;
-    let given = password_in(request)?;
+    let given = password_in(request, found.as_ref().is_some_and(|found| found.value.is_invited))?;
     let old = match (&found, &given) {
         (Some(found), _) => found.value.clone(),
         (None, PasswordInput::Nothing) => return Err(no_password()),
@@ -126,11 +152,14 @@ pub fn write(
         }
         PasswordInput::Nothing => false,
     };
+    let is_replaced = found.as_ref().is_some_and(|found| found.value.hash != user.hash);
     let mut txn = put(ctx, mount, name, found.map_or(0, |found| found.revision), &user)?;
     if has_new {
         txn.delete(failures::key(ctx.barrier, mount.uuid(), name));
     }
-    Ok(done(txn, user.params.warnings(mount)))
+    let mut plan = done(txn, user.params.warnings(mount));
+    plan.reply.warnings.extend(is_replaced.then(|| left_open(mount, name)));
+    Ok(plan.into())
 }
 
 /// Changes a user's password, and resets the count of wrong ones.
@@ -141,7 +170,7 @@ pub fn write_password(
     request: &Request<'_>,
 ) -> Result<PlanOutcome, Error> {
     let found = named::load::<User>(ctx, mount.uuid(), name)?.ok_or_else(no_user)?;
-    let hash = match password_in(request)? {
+    let hash = match password_in(request, found.value.is_invited)? {
         PasswordInput::Nothing => return Err(no_password()),
         PasswordInput::Work(work) => return Ok(PlanOutcome::needs(work)),
         PasswordInput::Hash(hash) => hash,
@@ -149,7 +178,17 @@ pub fn write_password(
     let user = User { hash, maker: request.requester.maker(), ..found.value };
     let mut txn = put(ctx, mount, name, found.revision, &user)?;
     txn.delete(failures::key(ctx.barrier, mount.uuid(), name));
-    Ok(done(txn, Vec::new()))
+    let reply = Reply { warnings: vec![left_open(mount, name)], ..Reply::no_content() };
+    Ok(Plan { txn, reply }.into())
+}
+
+/// It leaves the status 204, so only clients that ask for all warnings get it.
+fn left_open(mount: &Mount, name: &str) -> String {
+    format!(
+        "The tokens and any second factor of {name} stay valid. If the password was lost or stolen, end them and let \
+         {name} choose a new one: conclave auth reset {}",
+        quoted(&format!("{}{name}", mount.own_path()))
+    )
 }
 
 /// Changes the password of the user whose login has made the caller's token. A stolen token must not become a lasting login, so the
@@ -167,6 +206,10 @@ pub fn change_own_password(
         return Err(Error::Denied);
     }
     let found = named::load::<User>(ctx, mount.uuid(), name)?.ok_or_else(no_user)?;
+    // Release 0.4 has not marked the people whom it invited, but all of them have got a second factor.
+    if found.value.is_invited || enrolment::is_required_of(ctx, mount, name)? {
+        check_length(&new)?;
+    }
     let hash = match request.password() {
         Some(PasswordDone::Changed { from, new }) if *from == found.value.hash => new.clone(),
         _ => return Ok(PlanOutcome::needs(PasswordWork::change(current, found.value.hash, new))),
@@ -180,7 +223,7 @@ pub fn change_own_password(
     let maker = Maker { chain: request.requester.maker().chain, ..found.value.maker.clone() };
     let mut txn = put(ctx, mount, name, found.revision, &User { hash, maker, ..found.value })?;
     failures::forget(ctx, mount, name, &counted, &mut txn);
-    Ok(done(txn, Vec::new()))
+    Ok(done(txn, Vec::new()).into())
 }
 
 /// The user whose login has made the caller's token.
@@ -192,20 +235,6 @@ pub fn own_name<'a>(mount: &Mount, request: &Request<'a>) -> Result<&'a str, Err
 pub fn required_secret(request: &Request<'_>, field: &str) -> Result<Zeroizing<String>, Error> {
     let text = fields::text(request.body, field)?.map(Zeroizing::new).filter(|text| !text.is_empty());
     text.ok_or_else(|| Error::invalid(format!("missing {field}")))
-}
-
-/// Creates a user without policies. The transaction conflicts if the name is taken.
-pub fn create_user(
-    ctx: &mut Context<'_>,
-    mount: &Mount,
-    name: &str,
-    hash: StoredHash,
-    maker: Maker,
-) -> Result<Txn, Error> {
-    let user = User { maker, ..User::new(hash, ctx.now_ms) };
-    let mut txn = put(ctx, mount, name, 0, &user)?;
-    txn.delete(failures::key(ctx.barrier, mount.uuid(), name));
-    Ok(txn)
 }
 
 /// Changes a user's policies.
@@ -243,7 +272,7 @@ fn put(ctx: &mut Context<'_>, mount: &Mount, name: &str, revision: u64, user: &U
     named::put(ctx, mount, name, revision, user)
 }
 
-fn done(txn: Txn, warnings: Vec<String>) -> PlanOutcome {
+fn done(txn: Txn, warnings: Vec<String>) -> Plan {
     let status = if warnings.is_empty() { 204 } else { 200 };
-    PlanOutcome::Ready(Plan { txn, reply: Reply { warnings, ..Reply::empty(status) } })
+    Plan { txn, reply: Reply { warnings, ..Reply::empty(status) } }
 }

@@ -7,14 +7,13 @@ use conclave_kernel::password_hash::{PasswordDone, PasswordWork};
 use conclave_kernel::plan::Requester;
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, fields};
+use conclave_logins::invited;
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use super::account;
 use super::standing::{self, State};
 use crate::Draft;
-
-const PASSWORD_CHARS_MIN: usize = 12;
 
 struct Opened {
     invitation: Invitation,
@@ -39,11 +38,7 @@ pub fn accept(
 ) -> Result<PlanOutcome, Error> {
     let Opened { mut invitation, mount, mut draft, enrolment } = open(ctx, types, body)?;
     let password = Zeroizing::new(fields::text(body, "password")?.unwrap_or_default());
-    if password.chars().count() < PASSWORD_CHARS_MIN {
-        return Err(Error::invalid(format!(
-            "the password must have at least {PASSWORD_CHARS_MIN} characters"
-        )));
-    }
+    invited::check_length(&password)?;
     draft
         .step(ctx, "identity", |ctx, _, txn| enrolment.plan(ctx, body).map(|planned| txn.append(planned)))?;
     let Some(PasswordDone::Hashed(hash)) = hashed else {
@@ -53,7 +48,7 @@ pub fn accept(
     // So the answer to a leak of the link, or of its maker's token, finds the password.
     let (name, maker) = (&invitation.name, invitation.maker.through(&invitation.id));
     draft.step(ctx, &format!("{}users/{name}", mount.path()), |ctx, _, txn| {
-        txn.append(conclave_logins::create_user(ctx, &mount, name, hash.clone(), maker)?);
+        txn.append(invited::set_password(ctx, &mount, name, hash.clone(), maker)?);
         invitation.put(ctx, txn)
     })?;
     let mut shown = standing::show(&invitation, State::Accepted);
@@ -87,12 +82,16 @@ fn open(ctx: &mut Context<'_>, types: RecordTypes, body: &Map<String, Value>) ->
 fn require_open(invitation: &Invitation, state: State) -> Result<(), Error> {
     let ended_ms = invitation.accepted_ms.unwrap_or(invitation.expires_ms);
     let (name, time) = (&invitation.name, time_text(ended_ms - ended_ms % 1_000));
+    let noun = if invitation.reset.is_some() { "reset link" } else { "invitation" };
     Err(Error::refused(match state {
         State::Open => return Ok(()),
         State::Accepted => format!(
-            "this invitation was already used at {time}. If that was you, log in as {name}. If not, tell the sender at once"
+            "this {noun} was already used at {time}. If that was you, log in as {name}. If not, tell the sender at once"
         ),
-        State::Expired => format!("this invitation expired at {time}: ask for a new one"),
+        State::Expired => format!("this {noun} expired at {time}: ask for a new one"),
+        State::Suspended if invitation.reset.is_some() => {
+            "the account was disabled or changed after this reset link was made, or its sender has lost the right to it: ask for a new one".to_owned()
+        }
         State::Suspended => {
             "the sender of this invitation can no longer invite you, or its project is gone: ask for a new one".to_owned()
         }

@@ -4,7 +4,7 @@
 use conclave_access::identity::{IdentityRequest, ResolvedEntity, former, oidc};
 use conclave_access::mfa::enrolment::Enrolment;
 use conclave_access::policy::{self, Rule};
-use conclave_access::{person, principals};
+use conclave_access::{mfa, person, principals};
 use conclave_core::invitation::Invitation;
 use conclave_kernel::{Context, Error, Mount, MountTable};
 use serde_json::json;
@@ -16,13 +16,17 @@ use crate::project::{Project, Role, member, sponsor};
 /// A rule of `default`, which leads to nothing but the caller's own entity.
 const OWN_ENTITY: &str = "identity/entity/name/{{identity.entity.name}}";
 
-/// Adds all but the password and the second factor to `draft`.
+/// Adds all but the password and the second factor to `draft`. An account that is reset only loses its old devices.
 pub fn plan(
     ctx: &mut Context<'_>,
     draft: &mut Draft<'_>,
     mount: &Mount,
     invitation: &Invitation,
 ) -> Result<Enrolment, Error> {
+    if let Some(reset) = &invitation.reset {
+        draft.step(ctx, "identity", |ctx, _, txn| mfa::forget_entity(ctx, txn, &reset.entity_id))?;
+        return draft.read(ctx, |ctx| Enrolment::of(ctx, mount, &reset.entity_id));
+    }
     let Invitation { name, sponsors, .. } = invitation;
     let id = draft.step(ctx, "identity", |ctx, mounts, txn| {
         require_free(ctx, mounts, name)?;

@@ -19,7 +19,7 @@ use crate::project::{Project, Role, checked_name, sponsor};
 use crate::{Actor, Draft};
 
 const CODE_CHARS: usize = 32;
-const DAY_S: u64 = 86_400;
+pub(super) const DAY_S: u64 = 86_400;
 const TTL_S_DEFAULT: u64 = 7 * DAY_S;
 const TTL_S_MAX: u64 = 30 * DAY_S;
 /// People, and projects, of one request.
@@ -51,11 +51,10 @@ pub fn create(ctx: &mut Context<'_>, actor: &Actor<'_>, body: &Map<String, Value
     let earlier = pending_within_limits(ctx, &common, &names)?;
     let mut rows = Vec::new();
     for name in &names {
-        let code = Zeroizing::new(format!("{CODE_PREFIX}{}", base62::random(CODE_CHARS, ctx.rng)));
-        let invitation =
-            Invitation { id: Invitation::id_of(ctx.barrier, &code), name: name.clone(), ..common.clone() };
+        let mut invitation = Invitation { name: name.clone(), ..common.clone() };
+        rows.push(new_link(ctx, &mut invitation));
         standing::rights(&invitation).iter().try_for_each(|right| actor.acl().require(right))?;
-        for old in earlier.iter().filter(|old| old.name == *name) {
+        for old in earlier.iter().filter(|old| old.name == *name && old.reset.is_none()) {
             replace(ctx, actor, &mut draft, old, &invitation)?;
         }
         draft.step(ctx, "sys/invitations", |ctx, _, txn| {
@@ -64,20 +63,37 @@ pub fn create(ctx: &mut Context<'_>, actor: &Actor<'_>, body: &Map<String, Value
             rehearsal.read(ctx, |ctx| enrolment.enforce(ctx))?;
             invitation.put(ctx, txn)
         })?;
-        let mut row = standing::show(&invitation, State::Open);
-        (row["code"], row["link"]) = (code.as_str().into(), format!("/ui/invite#{}", code.as_str()).into());
-        rows.push(row);
     }
-    if standing::state(ctx, &mut Txn::default(), actor.mounts, &common)? != State::Open {
+    check_maker(ctx, actor, &mut draft, &common)?;
+    Ok(draft.finish(Reply::json(&json!({ "invitations": rows }))))
+}
+
+/// Gives it the ID of a new code, which only the answer has.
+pub(super) fn new_link(ctx: &mut Context<'_>, invitation: &mut Invitation) -> Value {
+    let code = Zeroizing::new(format!("{CODE_PREFIX}{}", base62::random(CODE_CHARS, ctx.rng)));
+    invitation.id = Invitation::id_of(ctx.barrier, &code);
+    let mut row = standing::show(invitation, State::Open);
+    row["code"] = code.as_str().into();
+    row["link"] = format!("/ui/invite#{}", code.as_str()).into();
+    row
+}
+
+pub(super) fn check_maker(
+    ctx: &Context<'_>,
+    actor: &Actor<'_>,
+    draft: &mut Draft<'_>,
+    invitation: &Invitation,
+) -> Result<(), Error> {
+    if standing::maker_state(ctx, &mut Txn::default(), actor.mounts, invitation)? != State::Open {
         return Err(Error::invalid(
-            "the rights of this token cannot be checked again later: log in as yourself to invite",
+            "the rights of this token cannot be checked again later: log in as yourself to make links",
         ));
     }
-    if !standing::outlasts_token(ctx, &mut Txn::default(), actor.mounts, &common)? {
-        let warning = "Your right to invite comes with this token alone, so the links end when it expires or you log out";
+    if !standing::outlasts_token(ctx, &mut Txn::default(), actor.mounts, invitation)? {
+        let warning = "Your right to make links comes with this token alone, so they end when it expires or you log out";
         draft.warnings.push(warning.to_owned());
     }
-    Ok(draft.finish(Reply::json(&json!({ "invitations": rows }))))
+    Ok(())
 }
 
 fn listed(body: &Map<String, Value>, field: &str) -> Result<Vec<String>, Error> {
@@ -103,10 +119,6 @@ fn requested(
     name: &str,
     body: &Map<String, Value>,
 ) -> Result<(Invitation, Mount), Error> {
-    let ttl_s = fields::seconds(body, "ttl")?.unwrap_or(TTL_S_DEFAULT);
-    if !(1..=TTL_S_MAX).contains(&ttl_s) {
-        return Err(Error::invalid(format!("ttl must be between 1 second and {} days", TTL_S_MAX / DAY_S)));
-    }
     let (named, role) = (listed(body, "projects")?, fields::text(body, "role")?);
     let role = match (fields::boolean(body, ADMINISTRATOR)? == Some(true), named.is_empty()) {
         (true, true) if role.is_none() => {
@@ -131,21 +143,36 @@ fn requested(
         projects.insert(project.name, project.id);
     }
     let mount = draft.ensure_mount(ctx, actor, "auth/userpass/", "userpass")?;
-    let invitation = Invitation {
+    let blank = blank(ctx, actor, &mount, name, fields::seconds(body, "ttl")?.unwrap_or(TTL_S_DEFAULT))?;
+    Ok((Invitation { projects, role: role.to_owned(), sponsors, ..blank }, mount))
+}
+
+/// Without an ID, and without what it gives.
+pub(super) fn blank(
+    ctx: &Context<'_>,
+    actor: &Actor<'_>,
+    mount: &Mount,
+    name: &str,
+    ttl_s: u64,
+) -> Result<Invitation, Error> {
+    if !(1..=TTL_S_MAX).contains(&ttl_s) {
+        return Err(Error::invalid(format!("ttl must be between 1 second and {} days", TTL_S_MAX / DAY_S)));
+    }
+    Ok(Invitation {
         id: String::new(),
         name: name.to_owned(),
         mount_uuid: mount.uuid().to_owned(),
-        projects,
-        role: role.to_owned(),
-        sponsors,
+        projects: BTreeMap::new(),
+        role: String::new(),
+        sponsors: BTreeSet::new(),
         maker: actor.caller.maker(),
         token: (*actor.caller.entry).clone(),
         token_hash: actor.caller.hash(),
         created_ms: ctx.now_ms,
         expires_ms: ctx.now_ms + ttl_s * 1_000,
         accepted_ms: None,
-    };
-    Ok((invitation, mount))
+        reset: None,
+    })
 }
 
 /// A policy of this name that exists is left as it is.
@@ -170,7 +197,7 @@ fn ensure_administrator_policy(
 }
 
 /// The pending invitations of these people, if there is room for new ones.
-fn pending_within_limits(
+pub(super) fn pending_within_limits(
     ctx: &Context<'_>,
     new: &Invitation,
     names: &BTreeSet<String>,
@@ -235,6 +262,11 @@ pub fn revoke(ctx: &Context<'_>, actor: &Actor<'_>, id: &str) -> Result<Plan, Er
     let invitation = found.ok_or(Error::NotFound)?.value;
     if invitation.accepted_ms.is_some() {
         let name = invitation.name;
+        if invitation.reset.is_some() {
+            return Err(Error::invalid(format!(
+                "this reset link was already used. If that was a stranger, lock them out with 'conclave auth reset {name}'"
+            )));
+        }
         return Err(Error::invalid(format!(
             "this invitation was already used: remove the member {name}, or end the account with 'conclave identity \
              offboard {name}'"

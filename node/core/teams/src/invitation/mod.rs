@@ -7,13 +7,17 @@
 //! ```
 //!
 //! All three plan the account (`account`), so whatever would refuse it shows as early as it can.
+//!
+//! A reset link (`reset`) is an invitation to an account that exists.
 
 mod accept;
 mod account;
 mod manage;
+mod reset;
 mod standing;
 #[cfg(test)]
 mod tests;
 
 pub use self::accept::{accept, look_up};
 pub use self::manage::{create, list, revoke};
+pub use self::reset::{finding, reset};

@@ -1,14 +1,14 @@
 //! Whether an invitation still works. It acts for its maker, so it does only while they could make it again.
 
-use conclave_access::identity::ResolvedEntity;
+use conclave_access::identity::{self, ResolvedEntity};
 use conclave_access::policy::{self, Acl, Right};
 use conclave_access::review::lock_out;
 use conclave_access::token::{self, TokenEntry};
-use conclave_core::invitation::Invitation;
+use conclave_core::invitation::{Invitation, Reset};
 use conclave_faults::{Bug, planted};
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, MountTable, Operation};
-use conclave_logins::METHODS;
+use conclave_logins::{METHODS, invited};
 use conclave_proto::log::Txn;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -24,7 +24,7 @@ pub enum State {
     Open,
     Accepted,
     Expired,
-    /// Its maker has lost the right to it, or one of its projects is gone.
+    /// Its maker has lost the right to it, one of its projects is gone, or the account to reset has changed.
     Suspended,
 }
 
@@ -43,6 +43,38 @@ pub fn state(
             return Ok(State::Suspended);
         }
     }
+    if let Some(reset) = &invitation.reset
+        && !awaits_reset(ctx, mounts, invitation, reset)?
+    {
+        return Ok(State::Suspended);
+    }
+    maker_state(ctx, txn, mounts, invitation)
+}
+
+/// Whether the account is as the reset has left it. Accepting requires the user and the entity anyway.
+fn awaits_reset(
+    ctx: &Context<'_>,
+    mounts: &MountTable,
+    invitation: &Invitation,
+    reset: &Reset,
+) -> Result<bool, Error> {
+    let Some(mount) = mounts.iter().find(|mount| mount.uuid() == invitation.mount_uuid) else {
+        return Ok(false);
+    };
+    let entity = identity::entity_by_alias(ctx, mount.accessor(), &invitation.name)?.map(|found| found.value);
+    let is_same = entity.is_some_and(|entity| {
+        entity.id == reset.entity_id && !entity.disabled && entity.not_before_ms == Some(reset.not_before_ms)
+    });
+    Ok(is_same && invited::has_password(ctx, mount, &invitation.name)? == Some(false))
+}
+
+/// As far as it depends on the maker.
+pub fn maker_state(
+    ctx: &Context<'_>,
+    txn: &mut Txn,
+    mounts: &MountTable,
+    invitation: &Invitation,
+) -> Result<State, Error> {
     if planted::is(Bug::InviterNotRechecked) || outlasts_token(ctx, txn, mounts, invitation)? {
         return Ok(State::Open);
     }
@@ -107,6 +139,11 @@ fn require(ctx: &Context<'_>, txn: &mut Txn, key: Vec<u8>) -> Result<(), Error> 
 
 /// Its maker needs all of them.
 pub fn rights(invitation: &Invitation) -> Vec<Right> {
+    if invitation.reset.is_some() {
+        return vec![
+            Right::new(Operation::Write, format!("identity/reset/{}", invitation.name)).with_sudo(true),
+        ];
+    }
     if invitation.projects.is_empty() {
         return vec![Right::new(Operation::Write, format!("sys/policies/acl/{ADMINISTRATOR}"))];
     }
@@ -133,5 +170,6 @@ pub fn show(invitation: &Invitation, state: State) -> Value {
         "creation_time": time_text(invitation.created_ms),
         "expire_time": time_text(invitation.expires_ms),
         "state": state,
+        "reset": invitation.reset.is_some(),
     })
 }

@@ -6,7 +6,7 @@ use conclave_kernel::{Error, Plan, PlanOutcome, Reply};
 use conclave_keys::totp::{Algorithm, Scheme};
 use serde_json::{Value, json};
 
-use super::{accept, create, revoke};
+use super::{accept, create, reset, revoke};
 use crate::record_types;
 use crate::testing::{ENGINES, Team};
 
@@ -140,4 +140,27 @@ fn a_name_brings_nothing_with_it() {
     refused(acceptance(&mut team, &bo), "the policy default");
     let root = team.root.clone();
     invite(&mut team, &root, "cy").unwrap();
+}
+
+#[test]
+fn no_login_slips_through_a_reset_and_its_link_works_once() {
+    let (mut team, lea) = team();
+    let root = team.root.clone();
+    let password = json!({ "password": "long enough to pass" });
+    let mut tokens = vec![lea];
+    let mut link = Value::Null;
+    while link["code"].is_null() {
+        let step = team.plan(&root, |ctx, actor| reset(ctx, actor, "lea", &serde_json::Map::new())).unwrap();
+        team.world.now_ms += 100;
+        tokens.extend(
+            team.world.write("userpass/login/lea", password.clone()).map(|login| login.token().to_owned()),
+        );
+        link = team.world.take(step.into()).unwrap().data;
+    }
+    assert!(tokens.len() == 2 && !tokens.iter().any(|token| team.world.holds(token)));
+    let [first, second] = [(); 2].map(|()| acceptance(&mut team, &link).unwrap());
+    team.world.now_ms += 86_400_000;
+    refused(acceptance(&mut team, &link), "reset link expired");
+    team.world.state.apply(&first.txn).unwrap();
+    assert!(team.world.state.apply(&second.txn).is_err());
 }

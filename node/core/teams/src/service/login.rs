@@ -8,6 +8,7 @@ use conclave_kernel::mount::AUTH_PREFIX;
 use conclave_kernel::{Context, Error, Mount, Operation, fields};
 use serde_json::{Map, Value, json};
 
+use super::github;
 use crate::actor::Actor;
 use crate::draft::Draft;
 use crate::project::{Environment, Project, Service, ServiceMethod, check_literal};
@@ -15,11 +16,15 @@ use crate::project::{Environment, Project, Service, ServiceMethod, check_literal
 const GITHUB_ISSUER: &str = "https://token.actions.githubusercontent.com";
 const BOUND_BYTES_MAX: usize = 253;
 /// The fields that say who may log in, each with its method and the signs that it may have besides letters and digits.
-const BOUND: [(&str, ServiceMethod, &str); 5] = [
+const BOUND: [(&str, ServiceMethod, &str); 9] = [
     ("namespace", ServiceMethod::Kubernetes, "-"),
     ("service_account", ServiceMethod::Kubernetes, "-."),
     ("repository", ServiceMethod::GitHub, "-._/"),
     ("branch", ServiceMethod::GitHub, "-._/"),
+    ("tag", ServiceMethod::GitHub, "-._/*+@"),
+    ("repository_id", ServiceMethod::GitHub, ""),
+    ("repository_owner_id", ServiceMethod::GitHub, ""),
+    ("allow_events", ServiceMethod::GitHub, "_, "),
     ("github_environment", ServiceMethod::GitHub, "-._/ "),
 ];
 
@@ -52,23 +57,17 @@ pub fn bound(
         }
         bound.insert(field.to_owned(), text);
     }
-    let is_repository = |text: &String| text.split('/').map(str::is_empty).eq([false, false]);
-    Err(Error::invalid(match method {
+    match method {
         ServiceMethod::Kubernetes if !bound.contains_key("namespace") => {
-            "name the namespace that the service runs in"
+            return Err(Error::invalid("name the namespace that the service runs in"));
         }
         ServiceMethod::Kubernetes => {
             bound.entry("service_account".to_owned()).or_insert_with(|| name.replace('_', "-"));
-            return Ok(bound);
         }
-        ServiceMethod::GitHub if !bound.get("repository").is_some_and(is_repository) => {
-            "name the repository as OWNER/NAME"
-        }
-        ServiceMethod::GitHub if environment.production && bound.len() == 1 => {
-            "name a branch or a GitHub environment: else everybody who can push a branch could read production"
-        }
-        _ => return Ok(bound),
-    }))
+        ServiceMethod::GitHub => github::check(&bound, environment)?,
+        ServiceMethod::AppRole => {}
+    }
+    Ok(bound)
 }
 
 /// A maintainer may use the usual mount, and those that an administrator has chosen for another service of the project.
@@ -133,17 +132,7 @@ pub fn role(project: &Project, service: &Service) -> Value {
             "bound_service_account_namespaces": [bound("namespace")],
             "audience": audience,
         }),
-        ServiceMethod::GitHub => {
-            let branch =
-                bound("branch").map(|name| format!("refs/heads/{}", name.trim_start_matches("refs/heads/")));
-            let mut claims = BTreeMap::from([
-                ("repository", bound("repository")),
-                ("ref", branch),
-                ("environment", bound("github_environment")),
-            ]);
-            claims.retain(|_, value| value.is_some());
-            json!({ "role_type": "jwt", "user_claim": "sub", "bound_audiences": [audience], "bound_claims": claims })
-        }
+        ServiceMethod::GitHub => github::role(&service.bound, &audience),
     };
     role["token_policies"] = json!([project.reader_policy(&service.environment)]);
     role["token_type"] = "service".into();

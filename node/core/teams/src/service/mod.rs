@@ -1,5 +1,6 @@
 //! A project's services. Each is a role at a login mount, with the policy that reads one environment.
 
+mod github;
 mod instructions;
 mod login;
 #[cfg(test)]
@@ -10,8 +11,11 @@ use std::ops::ControlFlow;
 use conclave_access::token::{self, live};
 use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, fields};
+use conclave_logins::service_role;
 use serde_json::{Map, Value, json};
 
+use self::github::Admission;
+pub use self::github::finding;
 use self::instructions::Instructions;
 use crate::actor::Actor;
 use crate::draft::Draft;
@@ -65,7 +69,13 @@ impl ServiceRequest<'_> {
                 "{path} exists, and is not the project's: choose another name"
             )));
         }
-        draft.login_method(ctx, Write, &path, &login::role(&project, &service))?;
+        match (method, login::role(&project, &service)) {
+            (ServiceMethod::GitHub, Value::Object(role)) => draft.plan(ctx, &path, |ctx, _| {
+                let checks = github::checks(ctx, &service.bound);
+                service_role::create(ctx, &mount, &project.service_role(&service), &role, checks)
+            })?,
+            (_, role) => draft.login_method(ctx, Write, &path, &role)?,
+        };
         project.services.push(service);
         project.services.sort_by(|one, other| one.name.cmp(&other.name));
         project::put(ctx, &mut draft, &project)?;
@@ -172,6 +182,10 @@ impl ServiceRequest<'_> {
             if with_secret {
                 shown["secret_id"] = ask(Write, "secret-id")?["secret_id"].take();
             }
+        }
+        if let Some(admission) = draft.read(ctx, |ctx| Admission::of(ctx, mount, project, service))? {
+            shown["bound"] = json!(admission.bound());
+            draft.warnings.extend(admission.warnings());
         }
         let instructions = Instructions {
             project,

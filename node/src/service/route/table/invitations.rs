@@ -1,16 +1,17 @@
-//! Invitations: for those who invite, and for the invited person.
+//! Invitations and reset links: for those who invite, and for the invited person.
 
 use conclave_access::mfa::enrolment;
 use conclave_kernel::backend::schema::{Field, boolean, choice, duration, secret, text, texts};
-use conclave_kernel::format::TEAMS;
+use conclave_kernel::format::{GRANTS, TEAMS};
 use conclave_kernel::operation::Operation::{Delete, Read, Write};
 use conclave_teams::invitation;
 
-use super::super::Label::Sys;
+use super::super::Label::{Identity, Sys};
 use super::super::row::Format::{Any, Since};
 use super::super::row::{Route, route};
 use crate::registry::RECORD_TYPES;
 use crate::service::decided::{Decided, envelope};
+use crate::service::plan::review::refuse_unknown_fields;
 
 pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[Write], "sys/invitations", "Invite people, each with a link that works once.")
@@ -22,6 +23,19 @@ pub(super) const ROUTES: &[Route] = &[
         .scanning(),
     route(Sys, &[Delete], "sys/invitations/{id}", "Revoke an invitation.")
         .plan(Since(TEAMS), |ctx, request| invitation::revoke(ctx, &request.actor(), request.captured)),
+    route(
+        Identity,
+        &[Write],
+        "identity/reset/{path}",
+        "End a person's password, second factors and tokens, and make a link with which they set new ones.",
+    )
+    .plan(Since(GRANTS), |ctx, request| {
+        refuse_unknown_fields(request)?;
+        invitation::reset(ctx, &request.actor(), request.captured, request.fields)
+    })
+    .fields(&[&[duration("ttl", "How long the link works, up to 30 days. Default: 24 hours.")]])
+    .sudo()
+    .scanning(),
     // The code authorizes these two.
     route(Sys, &[Write], "sys/invitation/lookup", "Read an invitation, and get a new TOTP secret for it.")
         .anonymous(Any, |ctx, decision| {

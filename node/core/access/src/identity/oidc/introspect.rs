@@ -49,7 +49,9 @@ fn verdict(
     Ok(match ResolvedEntity::load(ctx.view, ctx.barrier, text("sub"))? {
         None => Err("entity was not found"),
         Some(who) if who.entity.disabled => Err("entity is disabled"),
-        Some(who) if !who.entity.admits(issued_ms) => Err("entity was deleted after the token was issued"),
+        Some(who) if !who.entity.admits(issued_ms) => {
+            Err("entity was deleted or reset after the token was issued")
+        }
         Some(_) => Ok(()),
     })
 }

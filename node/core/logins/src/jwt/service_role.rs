@@ -1,0 +1,79 @@
+//! The role of a service in GitHub Actions: how projects mark and read it, and how its IDs outlast a restore or rollback.
+
+use conclave_kernel::object::{Earlier, PutBack};
+use conclave_kernel::restore::{Difference, Outcome};
+use conclave_kernel::{Context, Error, Mount, Plan};
+use conclave_proto::log::Txn;
+use serde_json::{Map, Value};
+
+use super::github_actions::{BoundClaims, GithubActions, has_ids};
+use super::role::{self, Role};
+use crate::named;
+
+/// As a write of the role by the API, which cannot set `checks`.
+pub fn create(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    body: &Map<String, Value>,
+    checks: Option<GithubActions>,
+) -> Result<Plan, Error> {
+    let mut role = Role::new();
+    role.github_actions = checks;
+    role::update(ctx, mount, name, (0, role), body)
+}
+
+pub fn read(
+    ctx: &Context<'_>,
+    mount: &Mount,
+    name: &str,
+) -> Result<Option<(BoundClaims, Option<GithubActions>)>, Error> {
+    let found = named::load::<Role>(ctx, mount.uuid(), name)?;
+    Ok(found.map(|found| (found.value.bound_claims.unwrap_or_default(), found.value.github_actions)))
+}
+
+pub(super) fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
+    let mut role: Role = earlier.parse()?;
+    if let Some(present) = earlier.present::<Role>(ctx)? {
+        role.keep_github_checks(&present);
+    }
+    let warnings = Vec::from_iter(lacks_ids(&role).then(|| unbound(earlier.mount, earlier.path)));
+    Ok(PutBack { warnings, ..earlier.put(ctx, &role)? })
+}
+
+pub(super) fn merge(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    difference: &mut Difference<'_>,
+) -> Result<(), Error> {
+    let Some(restored) = difference.load_restored::<Role>(ctx)?.map(|found| found.value) else {
+        return Ok(());
+    };
+    let known = difference.load_last_known::<Role>(ctx)?;
+    let mut role = restored.clone();
+    if let Some(known) = &known {
+        role.keep_github_checks(known);
+    }
+    if role.bound_claims != restored.bound_claims || role.github_actions != restored.github_actions {
+        difference.put(ctx, txn, &role)?;
+        difference.count(Outcome::Kept, "bindings to GitHub repositories", 1);
+    }
+    if lacks_ids(&role) && !known.as_ref().is_some_and(lacks_ids) {
+        let warning = unbound(difference.mount, &difference.path(ctx)?);
+        difference.warnings.push(warning);
+    }
+    Ok(())
+}
+
+fn lacks_ids(role: &Role) -> bool {
+    role.github_actions.is_some() && !role.bound_claims.as_ref().is_some_and(has_ids)
+}
+
+fn unbound(mount: Option<&Mount>, path: &str) -> String {
+    format!(
+        "{}role/{} does not know the IDs of its repository, and takes them from its next login: check that the \
+         repository of that name is still yours",
+        mount.map_or("", Mount::path),
+        path.rsplit('/').next().unwrap_or_default()
+    )
+}

@@ -1,0 +1,52 @@
+//! Users who choose their own password, by an invitation or a reset link.
+
+use conclave_kernel::credential::Maker;
+use conclave_kernel::password_hash::StoredHash;
+use conclave_kernel::{Context, Error, Mount};
+use conclave_proto::log::Txn;
+
+pub use super::user::check_length;
+use super::user::{User, unusable_hash};
+use crate::lockout::failures;
+use crate::named;
+
+/// A user who does not exist is created, without policies.
+pub fn set_password(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    hash: StoredHash,
+    maker: Maker,
+) -> Result<Txn, Error> {
+    let found = named::load::<User>(ctx, mount.uuid(), name)?;
+    let revision = found.as_ref().map_or(0, |found| found.revision);
+    let mut user = found.map_or_else(|| User::new(unusable_hash(), ctx.now_ms), |found| found.value);
+    user.hash = hash;
+    user.maker = maker;
+    user.is_invited = true;
+    let mut txn = named::put(ctx, mount, name, revision, &user)?;
+    txn.delete(failures::key(ctx.barrier, mount.uuid(), name));
+    Ok(txn)
+}
+
+pub fn end_password(ctx: &mut Context<'_>, mount: &Mount, name: &str) -> Result<Txn, Error> {
+    let mut found = named::load::<User>(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?;
+    found.value.hash = unusable_hash();
+    named::put(ctx, mount, name, found.revision, &found.value)
+}
+
+/// `None`: there is no such user.
+pub fn has_password(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Option<bool>, Error> {
+    Ok(named::load::<User>(ctx, mount.uuid(), name)?.map(|found| found.value.hash != unusable_hash()))
+}
+
+/// Visits the names of those who have a password now.
+pub fn each(
+    ctx: &Context<'_>,
+    mount: &Mount,
+    mut visit: impl FnMut(String) -> Result<(), Error>,
+) -> Result<(), Error> {
+    named::each(ctx, mount, |name, user: User| {
+        if user.is_invited && user.hash != unusable_hash() { visit(name) } else { Ok(()) }
+    })
+}

@@ -1,0 +1,34 @@
+//! Which of a person's credentials end when their account is reset. Certificates, and what they made for others, may keep servers
+//! running, so a forgotten password does not end them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use conclave_access::identity::Entity;
+use conclave_kernel::credential::Selection;
+use conclave_kernel::{Context, Error};
+
+use crate::credentials::{Credentials, Tally, own_types};
+
+#[derive(Default)]
+pub struct Extent {
+    pub ending: Tally,
+    /// By the name of their type.
+    pub staying: BTreeMap<&'static str, u64>,
+}
+
+/// Reads every credential.
+pub fn extent(ctx: &Context<'_>, all: Credentials<'_>, entity: &Entity) -> Result<Extent, Error> {
+    let ids: BTreeSet<_> = entity.ids().cloned().collect();
+    let selection = Selection { holders: ids.clone(), makers: ids, everything: false };
+    let mut extent = Extent::default();
+    all.each(ctx, &selection, &mut |kind, mount, one| {
+        let is_held = selection.holders.contains(&one.holder);
+        if is_held && own_types().any(|own| own.name == kind.name) {
+            extent.ending.add(kind, mount, one);
+        } else if is_held || selection.is_maker(&one.maker) {
+            *extent.staying.entry(kind.name).or_default() += 1;
+        }
+        Ok(())
+    })?;
+    Ok(extent)
+}
