@@ -44,7 +44,7 @@ pub(super) fn review<'a>(request: &Permitted<'a>) -> Review<'a> {
 }
 
 /// A warning would come too late: without its `dry_run` or its `mount`, a request ends more than was meant.
-pub(super) fn refuse_unknown_fields(request: &Permitted<'_>) -> Result<(), Error> {
+pub fn refuse_unknown_fields(request: &Permitted<'_>) -> Result<(), Error> {
     if request.call.query.names().next().is_some() {
         return Err(Error::invalid("this request takes its fields in the body, not in the query"));
     }
