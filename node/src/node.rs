@@ -37,7 +37,7 @@ use crate::fault::Faults;
 use crate::formation::FormationState;
 use crate::identity::ca::certificates_in;
 use crate::identity::{
-    FileCertificate, Identity, IdentityError, IdentityStore, LiveTls, PeerIdentity, validity_of,
+    FileCertificate, Identity, IdentityError, IdentityStore, LiveTls, NodeKey, PeerIdentity, validity_of,
 };
 use crate::raft::fence::FENCE_FILE;
 use crate::raft::peer_book::{PEER_BOOK_FILE, PeerBook};
@@ -99,6 +99,8 @@ pub struct Bootstrap {
     storage: Option<Data>,
     /// Bound at startup, so that a port that is in use is reported immediately.
     cluster_port: Option<TcpListener>,
+    /// For all attempts with a join token, if its own key is of no use.
+    pub joining_key: Option<NodeKey>,
 }
 
 impl Node {
@@ -109,7 +111,8 @@ impl Node {
         // The store locks the directory, so it comes before anything else that writes there.
         let (storage, loss) = open_storage(&config.data_dir, &options)?;
         let cluster_port = bind_cluster_port(&config)?;
-        let bootstrap = Bootstrap { storage: Some(storage), cluster_port: Some(cluster_port) };
+        let bootstrap =
+            Bootstrap { storage: Some(storage), cluster_port: Some(cluster_port), joining_key: None };
         let executor = Arc::new(PooledExecutor::new(config.service_account_dir.clone()));
         Self::open_with(config, bootstrap, loss, Some(prometheus), None, executor)
     }
@@ -121,7 +124,8 @@ impl Node {
         config: Config,
         storage: Opened,
     ) -> Result<Arc<Self>, StartError> {
-        let bootstrap = Bootstrap { storage: Some(Data::Open(Box::new(storage))), cluster_port: None };
+        let bootstrap =
+            Bootstrap { storage: Some(Data::Open(Box::new(storage))), cluster_port: None, joining_key: None };
         Self::open_with(config, bootstrap, None, None, Some(environment), executor)
     }
 

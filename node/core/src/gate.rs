@@ -48,9 +48,12 @@ impl Gate<'_> {
             passed.warnings.push(message);
             passed.withheld.extend(withheld);
         }
-        // An import sends thousands of requests, so it names a changed group or policy, and not each who has it.
-        let reaches_others =
+        // An import sends thousands of requests, so only one that replaces a policy is compared for everybody.
+        let mut reaches_others =
             !self.replay.is_import && writes_any(txn, &[Kind::Policy, Kind::Mounts, Kind::Group]);
+        for write in txn.writes.iter().filter(|write| write.key.first() == Some(&Kind::Policy.byte())) {
+            reaches_others |= ctx.view.stamp(&write.key)?.is_some();
+        }
         let written: Option<Keys> =
             (!reaches_others).then(|| txn.writes.iter().map(|write| write.key.to_vec()).collect());
         let before = Preview::new(ctx.view, &[], written.as_ref());

@@ -6,10 +6,10 @@
 use std::fmt;
 
 use rustls_pki_types::CertificateDer;
+use rustls_pki_types::pem::PemObject;
 use sha2::{Digest, Sha256};
 
 use super::IdentityError;
-use super::ca::first_certificate;
 
 /// X.520's `generationQualifier`, which has the [`KeyOrigin`] in a certificate's subject.
 pub(super) const ORIGIN_ATTRIBUTE: [u64; 4] = [2, 5, 4, 44];
@@ -59,7 +59,8 @@ impl KeyPin {
     }
 
     pub fn of_pem(pem: &str) -> Result<Self, IdentityError> {
-        Self::of(&first_certificate(pem)?)
+        let certificate = CertificateDer::from_pem_slice(pem.as_bytes());
+        Self::of(&certificate.map_err(|_| IdentityError::Certificate("it is not PEM".into()))?)
     }
 
     /// `None` for a member that has no pin yet.

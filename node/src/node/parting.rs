@@ -126,7 +126,7 @@ impl Node {
 
     async fn begin_empty(&self, bootstrap: &mut Bootstrap, loss: &Loss) -> Result<(), StartError> {
         let data_dir = &self.config.data_dir;
-        *bootstrap = Bootstrap { storage: None, cluster_port: None };
+        *bootstrap = Bootstrap { storage: None, cluster_port: None, joining_key: None };
         when_released(|| loss.set_data_aside(data_dir)).await?;
         tracing::info!(kept = loss.aside(), reason = loss.reason(), "this node has set its data aside");
         let options = Options { block_cache_bytes: self.config.block_cache_bytes };

@@ -17,7 +17,7 @@ use crate::service::sys::{cluster_ca, peer_unseal};
 
 /// Pause between looks at the calendar.
 const PAUSE: Duration = Duration::from_secs(5);
-/// The pause grows to this while even new certificates are due, because this node's clock is wrong.
+/// The pause grows to this while even new certificates are due, because the clocks are wrong.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// Pause before a renewal that failed is tried again: clients may not get in until then.
 const RETRY: Duration = Duration::from_secs(1);
@@ -35,7 +35,7 @@ pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
         pause = match round(&service, &cluster).await {
             Ok(()) => {
                 last_logged.clear();
-                if is_certificate_due(node) { PAUSE_MAX.min(pause * 2) } else { PAUSE }
+                if is_certificate_due(node, &cluster) { PAUSE_MAX.min(pause * 2) } else { PAUSE }
             }
             Err(error) => {
                 let error = error.to_string();
@@ -65,12 +65,12 @@ async fn round(service: &Arc<Service>, cluster: &Cluster) -> Result<(), Error> {
         if cluster.leader() == Some(cluster.node_id) && !node.tls.lacks_peer_key() {
             cluster_ca::maintain(service, cluster).await?;
         }
-        if cluster.all_support_format(format::NODE_KEYS).await {
+        if node.tls.lacks_peer_key() || cluster.all_support_format(format::NODE_KEYS).await {
             return Ok(node_key::refresh(node, cluster).await?);
         }
     }
     if node.tls.identity().has_one_key()
-        && (is_certificate_due(node) || has_newer_authority(node, cluster) == Some(true))
+        && (is_certificate_due(node, cluster) || has_newer_authority(node, cluster) == Some(true))
     {
         renew_at_leader(node, cluster).await?;
         tracing::info!("renewed this node's certificate");

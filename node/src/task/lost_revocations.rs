@@ -61,8 +61,11 @@ async fn repeat_all(service: &Service, cluster: &Cluster, folder: &str) -> Resul
         let mut count = 0;
         for revocation in lost::revocations(service, cluster, folder, REVOCATIONS_MAX).await? {
             let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
-            match run_blocking(|| cluster.plan(&unsealed, |ctx| revocation.plan(ctx, RECORD_TYPES, METHODS)))
-            {
+            match run_blocking(|| {
+                cluster.plan(&unsealed, |ctx| {
+                    revocation.plan(ctx, RECORD_TYPES, METHODS, conclave_teams::grant::TYPES)
+                })
+            }) {
                 Ok(txn) if txn.is_empty() => {}
                 Ok(txn) => {
                     // After a conflict, the next comparison finds it again.

@@ -33,6 +33,12 @@ def person(name: str, *groups: str) -> str:
     return log_in("all", sub=name, groups=groups)
 
 
+def user(name: str) -> str:
+    """Only such a login may propose and approve."""
+    send("POST", f"auth/staff/users/{name}", {"password": "a long password"})
+    return str(send("POST", f"auth/staff/login/{name}", {"password": "a long password"})["auth"]["client_token"])
+
+
 def job(project: str) -> str:
     claims = {"repository": "own/tools", "repository_id": "1", "repository_owner_id": "2", "ref": "refs/heads/main", "event_name": "push"}
     return log_in(f"project.{project}.prod.job", sub=f"{project}-job", **claims)
@@ -56,14 +62,14 @@ def restore_only(path: str, saved: bytes) -> str:
 
 def open_four_doors(project: str) -> tuple[str, list[str]]:
     """Returns a maintainer's token, and one for each of their grants."""
+    boss = user(f"{project}-boss")
     for name in (project, f"{project}-side"):
         run(f"project create {name}")
-        run(f"project member add -role=maintainer {name} people/{project}-boss")
+        run(f"project member add -role=maintainer {name} {project}-boss")
     send("POST", f"secret/data/{project}/prod/app", {"data": {"KEY": project}})
     run(f"project service add -mount=people -github=shop/app {project}/dev first")
     run(f"project member add -role=viewer {project} people/{project}-friend")
     run(f"project member add -role=maintainer {project}-side people/{project}-neighbour")
-    boss = person(f"{project}-boss")
     run(f"project member add -role=maintainer {project} {project}-friend", boss)
     run(f"project group add -role=maintainer {project} people {project}-crowd", boss)
     run(f"project service add -mount=people -github=own/tools -branch=main {project}/prod job", boss)
@@ -103,7 +109,9 @@ def a_leavers_grants_end_and_stay_withdrawn() -> None:
 
     role = "auth/people/role/project.mill.prod.job"
     check("read on secret/data/mill/prod/*" in restore_only(role, saved) and reads(job("mill"), "mill"), "a role by its name")
-    check(f"conclave delete {role}" in conclave("doctor", code=2), "doctor names the role")
+    run("project service remove mill/prod job")
+    send("POST", role, {"role_type": "jwt", "user_claim": "sub", "bound_audiences": "any"})
+    check(f"conclave delete {role}" in conclave("doctor", code=2), "doctor names a role without a service")
     report = warnings(send("POST", "sys/storage/raft/snapshot?report=true&exact=true", saved))
     check('gained by the entity "mill-friend"' in report and reads(tokens[0], "mill"), report)
 
@@ -111,17 +119,35 @@ def a_leavers_grants_end_and_stay_withdrawn() -> None:
 def a_thiefs_grants_and_requests_end() -> None:
     stolen, tokens = open_four_doors("yard")
     proposed = run("project propose yard/prod KEY=planted -reason=routine", stolen)["request"]["id"]
+    run("protect auth/people/role")
+    policy = "sys/policies/acl/project.yard-side.maintainer"
+    restriction = 'path "secret/destroy/yard-side/prod/*" { capabilities = ["deny"] }'
+    send("PUT", policy, {"policy": send("GET", policy)["data"]["policy"] + restriction})
     answer = send("POST", "sys/leaked", {"credential": stolen, "revoke": True})["data"]
     equal((answer["created"]["counts"], answer["remaining"]), (GRANTS | {"project-request": 1}, 0), "what has ended")
     check_closed("yard", tokens, "after the leak")
     equal(send("GET", f"sys/projects/yard/requests/{proposed}")["data"]["state"], "cancelled", "the request")
+    check(restriction in send("GET", policy)["data"]["policy"], "an administrator's edit stays")
+
+
+def a_grant_that_only_a_backup_had_ends_too() -> None:
+    run("project create shed")
+    run("project member add -role=maintainer shed people/shed-boss")
+    stolen = person("shed-boss")
+    earlier = backup()
+    run("project member add shed people/shed-friend", stolen)
+    send("POST", "sys/storage/raft/snapshot", earlier)
+    send("POST", "sys/leaked", {"credential": stolen, "revoke": True})
+    send("POST", "sys/storage/raft/snapshot-undo", {})
+    equal([one["name"] for one in run("project show shed")["members"]], ["shed-boss"], "the members")
 
 
 def a_leaver_knows_what_they_wrote_proposed_and_read() -> None:
+    developer = user("farm-dev")
+    boss = user("farm-boss")
     run("project create farm")
-    run("project member add farm people/farm-dev")
-    run("project member add -role=maintainer farm people/farm-boss")
-    developer, boss = person("farm-dev"), person("farm-boss")
+    run("project member add farm farm-dev")
+    run("project member add -role=maintainer farm farm-boss")
     for name in ("read", "unknown"):
         send("POST", f"secret/data/farm/prod/{name}", {"data": {"KEY": name}})
     send("POST", "secret/data/farm/staging/promoted", {"data": {"KEY": "theirs"}}, developer)
@@ -154,11 +180,13 @@ def every_way_back_says_who_gains_what() -> None:
 
 
 def main() -> None:
+    send("POST", "sys/auth/staff", {"type": "userpass"})
     send("POST", "sys/auth/people", {"type": "jwt"})
     send("POST", "auth/people/config", {"jwt_validation_pubkeys": [public_key()]})
     send("POST", "auth/people/role/all", {"role_type": "jwt", "user_claim": "sub", "groups_claim": "groups", "bound_audiences": "all"})
     a_leavers_grants_end_and_stay_withdrawn()
     a_thiefs_grants_and_requests_end()
+    a_grant_that_only_a_backup_had_ends_too()
     a_leaver_knows_what_they_wrote_proposed_and_read()
     every_way_back_says_who_gains_what()
 

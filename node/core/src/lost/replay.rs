@@ -7,7 +7,7 @@ use conclave_access::review::offboard::Person;
 use conclave_access::review::{Review, lock_out};
 use conclave_access::token::credentials::{TOKEN, root_token};
 use conclave_kernel::backend::{RecordTypes, endpoint};
-use conclave_kernel::credential::Selection;
+use conclave_kernel::credential::{CredentialType, Selection};
 use conclave_kernel::plan::Requester;
 use conclave_kernel::{Context, Error, MountTable, Operation, PlanOutcome, Query, Request};
 use conclave_proto::log::Txn;
@@ -46,10 +46,12 @@ impl Replay {
         ctx: &mut Context<'_>,
         types: RecordTypes,
         methods: LoginMethods,
+        grants: &'static [CredentialType],
     ) -> Result<Txn, Error> {
         let mounts = &MountTable::load(ctx.view, ctx.barrier)?;
         let review = Review { acl: &Acl::root(), mounts, methods };
-        let txn = self.plan_step(ctx, types, review)?;
+        let all = Credentials { engines: types.engines, methods, mounts, grants };
+        let txn = self.plan_step(ctx, types, review, all)?;
         // Their successor may be among the lost writes.
         if lock_out::leaves_no_administrator(ctx, review, &txn)? {
             return Err(Error::invalid("it would take away the last administrator"));
@@ -57,13 +59,13 @@ impl Replay {
         Ok(txn)
     }
 
-    fn plan_step(&self, ctx: &mut Context<'_>, types: RecordTypes, review: Review<'_>) -> Result<Txn, Error> {
-        let all = Credentials {
-            engines: types.engines,
-            methods: review.methods,
-            mounts: review.mounts,
-            grants: &[],
-        };
+    fn plan_step(
+        &self,
+        ctx: &mut Context<'_>,
+        types: RecordTypes,
+        review: Review<'_>,
+        all: Credentials<'_>,
+    ) -> Result<Txn, Error> {
         let mut txn = Txn::default();
         match self {
             Self::End(found) => {

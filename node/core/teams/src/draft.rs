@@ -27,13 +27,15 @@ pub struct Draft<'a> {
     txn: Txn,
     types: RecordTypes,
     author: Requester<'a>,
+    /// For revocations, which no protection from deletion may hold up.
+    pub(crate) ignores_protection: bool,
     /// For the answer.
     pub warnings: Vec<String>,
 }
 
 impl<'a> Draft<'a> {
     pub fn new(types: RecordTypes, author: Requester<'a>) -> Self {
-        Self { txn: Txn::default(), types, author, warnings: Vec::new() }
+        Self { txn: Txn::default(), types, author, ignores_protection: false, warnings: Vec::new() }
     }
 
     pub fn of(actor: &Actor<'a>) -> Self {
@@ -60,8 +62,12 @@ impl<'a> Draft<'a> {
         ctx.view.spend(STEP_COST)?;
         let mut txn = Txn::default();
         let result = self.read(ctx, |ctx| {
-            let table = MountTable::load(ctx.view, ctx.barrier)?;
+            let mut table = MountTable::load(ctx.view, ctx.barrier)?;
             let result = plan(ctx, &table, &mut txn)?;
+            if self.ignores_protection {
+                table.protected.clear();
+                table.mounts.values_mut().for_each(|mount| mount.record.protected.clear());
+            }
             let (realm, path) = Realm::of(self.types, &table, path);
             let (query, author) = (&Query::default(), self.author);
             Tracker { realm, path, query, author, cause: VersionCause::Write }.track(ctx, &mut txn)?;

@@ -84,7 +84,7 @@ pub async fn answer(
     let keys = KeySettings::load(cluster)?;
     all.findings.extend(node_keys::examine(cluster, &keys));
     all.findings.extend(of_state.findings);
-    let all = json!({ "findings": all.findings, "notes": [node_keys::note(&keys)] });
+    let all = json!({ "findings": all.findings, "notes": [node_keys::note(cluster, &keys)] });
     Ok(Answer { index, ..Answer::of(Reply::json(&all), Shape::Envelope, stale_for) })
 }
 
@@ -101,6 +101,8 @@ pub fn of_state(
     let examiner = Examiner { types: RECORD_TYPES, review, caller, place_of, may_name_secret };
     let mut findings = examine(ctx, &examiner, cluster.backup.as_ref())?;
     findings.extend(conclave_teams::project::drift::finding(ctx, review.acl, mounts)?);
+    findings.extend(conclave_teams::service::finding(ctx, review.acl, mounts)?);
+    findings.extend(conclave_teams::invitation::finding(ctx, review.acl, mounts)?);
     findings.extend(conclave_teams::project::unshared::finding(ctx, caller, mounts)?);
     Ok(Reply::json(&Findings { findings }))
 }

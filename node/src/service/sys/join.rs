@@ -4,6 +4,7 @@
 //! removed from its cluster can join that again: once it is let in, its old data is set aside.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use conclave_core::seal::join_token::JoinToken;
@@ -19,7 +20,7 @@ use crate::failure::Failure;
 use crate::formation::patience;
 use crate::identity::ca::certificates_in;
 use crate::identity::tls::pinned_client;
-use crate::identity::{CaFingerprint, Identity, PeerIdentity, certificate_der};
+use crate::identity::{CaFingerprint, Identity, NodeKey, PeerIdentity, certificate_der};
 use crate::member_api::{self, MemberApiError};
 use crate::node::Node;
 use crate::service::Service;
@@ -119,7 +120,11 @@ pub async fn join_at(node: &Arc<Node>, addr: &str, token: &JoinToken) -> Result<
     }
     // The key that it has kept since it was first started: should the answer be lost, even in a crash, the member
     // knows by it that the same node asks again.
-    let key = node.tls.identity().key().clone();
+    let mut key = node.tls.identity().key().clone();
+    // A key that was replaced may be on other copies of its disk.
+    if node.must_join_anew.load(Ordering::Relaxed) {
+        key = bootstrap.joining_key.get_or_insert(NodeKey::generate().map_err(Failure::internal)?).clone();
+    }
     let mut request = JoinRequest::of(node, &key).map_err(Failure::internal)?;
     request.token = token.show(&request.sha256()).to_text();
     hit(Point::JoinAsk);

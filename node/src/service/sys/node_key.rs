@@ -38,9 +38,9 @@ impl KeySettings {
 }
 
 /// Whether this node's certificate ends soon, or lacks a name.
-pub fn is_certificate_due(node: &Node) -> bool {
+pub fn is_certificate_due(node: &Node, cluster: &Cluster) -> bool {
     let identity = node.tls.identity();
-    let now = SystemTime::now();
+    let now = members_time(cluster);
     identity.renew_at().is_ok_and(|at| at <= now)
         // It was issued while the clocks were ahead.
         || identity.validity().is_ok_and(|(from, _)| now < from)
@@ -95,7 +95,7 @@ fn is_key_due(node: &Node, cluster: &Cluster) -> Result<bool, Failure> {
     Ok(origin.start_id != cluster.raft().start_id()
         || cluster.now_ms().saturating_sub(origin.generation) >= KEY_LIFETIME_MS
         || !settings.authorities.fit(&node.tls.identity(), settings.is_strict)
-        || is_certificate_due(node))
+        || is_certificate_due(node, cluster))
 }
 
 /// Also for a sealed node, which may have crashed between saving and pinning.
@@ -119,7 +119,7 @@ pub async fn have_pinned(node: &Node, cluster: &Cluster) -> Result<(), Failure> 
     }
 }
 
-/// The leader's part. The certificate is the proof, whoever brings it.
+/// The leader's part. The certificate is the proof, so any member may bring it.
 pub async fn pin(node: &Node, cluster: &Cluster, certificate_pem: &str) -> Result<(), Failure> {
     let certificate = certificate_der(certificate_pem).unwrap_or_default().into();
     let holder = node.tls.verify_peer(&certificate).map_err(invalid)?;
@@ -160,14 +160,18 @@ fn terms<'a>(
     api_names: &'a [String],
     origin: Option<KeyOrigin>,
 ) -> Terms<'a> {
-    // By the members' clocks: if this node's own is wrong, clients would refuse the certificate.
-    let ahead_ms = cluster.contacts.clock_ahead_ms();
-    let off = Duration::from_millis(ahead_ms.unsigned_abs());
-    let now = if ahead_ms > 0 { SystemTime::now() - off } else { SystemTime::now() + off };
+    let now = members_time(cluster);
     // If all clocks are wrong, it must still be valid when they are set right: a sealed node cannot renew it.
     let cluster_time = SystemTime::UNIX_EPOCH + Duration::from_millis(cluster.now_ms());
     let apart = now.duration_since(cluster_time).unwrap_or_else(|behind| behind.duration());
     Terms { node_id, api_names, from: now.min(cluster_time), validity: NODE_VALIDITY + apart, origin }
+}
+
+/// By the members' clocks: if this node's own is wrong, clients would refuse its certificates.
+fn members_time(cluster: &Cluster) -> SystemTime {
+    let ahead_ms = cluster.contacts.clock_ahead_ms();
+    let off = Duration::from_millis(ahead_ms.unsigned_abs());
+    if ahead_ms > 0 { SystemTime::now() - off } else { SystemTime::now() + off }
 }
 
 fn invalid(error: impl ToString) -> Failure {

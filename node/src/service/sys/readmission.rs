@@ -15,6 +15,7 @@ use tonic::Status;
 
 use super::admission::{NAMES_MAX, address_is_bounded, commit, seat};
 use super::membership::load_ca;
+use super::node_key::KeySettings;
 use super::registry::Registry;
 use crate::cluster::Cluster;
 use crate::failure::Failure;
@@ -51,7 +52,12 @@ pub async fn readmit(
     let _no_other_change = cluster.admitting.lock().await;
     let (registry, _) =
         cluster.plan(&unsealed, |ctx| Registry::load(ctx)).map_err(|error| refusal(error.into()))?;
-    if registry.is_strict || has_former_key(cluster, &registry, caller, &request) {
+    let settings = KeySettings::load(cluster).map_err(|failure| refusal(failure.into()))?;
+    // While the CA is replaced, its certificates may be forged.
+    if settings.is_strict
+        || settings.authorities.trusts_both()
+        || has_former_key(cluster, &registry, caller, &request)
+    {
         return Err(crate::raft::replaced_key());
     }
     let granted = commit(cluster, || plan(cluster, &unsealed, caller, &request)).await.map_err(refusal)?;

@@ -73,7 +73,7 @@ async fn a_copy_gets_nothing_beside_its_original_nor_after_that_has_replaced_its
     cluster.stop(2).await;
     connected.is_refused_for("was replaced").await;
     CopiedNode::of(&older).is_refused_for("was replaced").await;
-    eventually("an alert", async || root.run("conclave alerts list", 0).contains("node-key")).await;
+    eventually("an alert", async || root.run("conclave audit alerts", 0).contains("node-key")).await;
 
     copy(&older, &cluster.nodes[2].data_dir);
     cluster.restart(2);

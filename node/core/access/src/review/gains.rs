@@ -41,12 +41,12 @@ impl Baseline {
         Ok(Self { principals, policies, texts })
     }
 
-    /// One sentence for each principal that has more rights in the state of `ctx`. `with_new`: also for those that the first lacks.
+    /// One warning for each principal that has more rights in the state of `ctx`. `with_new`: also for those that the first lacks.
     pub fn gains(&self, ctx: &Context<'_>, review: Review<'_>, with_new: bool) -> Result<Vec<String>, Error> {
         let texts = policy_texts(ctx)?;
         let is_changed = |name: &str| texts.get(name) != self.texts.get(name);
         let mut policies = PolicySet::default();
-        let mut sentences = BTreeSet::new();
+        let mut warnings = BTreeSet::new();
         let mut uncompared = 0_u64;
         let mut compare = |after: Principal| {
             let known = self.principals.get(&after.key());
@@ -60,14 +60,19 @@ impl Baseline {
             {
                 return Ok(());
             }
-            if sentences.len() == PRINCIPALS_MAX {
+            if warnings.len() == PRINCIPALS_MAX {
                 uncompared += 1;
                 return Ok(());
             }
             policies.add_of(ctx, &after)?;
             let old = before.map(|before| self.policies.compile(before, ctx.now_ms)).unwrap_or_default();
             let gained = gained(review, &old, &policies.compile(&after, ctx.now_ms), after.stands_for_many());
-            sentences
+            // Its rights may all come from the roles that it logs in with.
+            let has_logins =
+                after.identity.as_ref().is_some_and(|identity| !identity.entity.aliases.is_empty());
+            let is_back = after.kind == PrincipalKind::Entity && before.is_none() && has_logins;
+            let gained = gained.or_else(|| is_back.then(|| "what its logins give".to_owned()));
+            warnings
                 .extend(gained.map(|rights| format!("Access is gained by {}: {rights}", describe(&after))));
             Ok(())
         };
@@ -78,7 +83,7 @@ impl Baseline {
         let hidden = hidden.map(|_| {
             "Users, roles, groups and entities that you may not list may gain access too".to_owned()
         });
-        Ok(sentences.into_iter().chain(more).chain(hidden).collect())
+        Ok(warnings.into_iter().chain(more).chain(hidden).collect())
     }
 }
 

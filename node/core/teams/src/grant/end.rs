@@ -30,6 +30,7 @@ pub fn with_draft<T>(
 ) -> Result<T, Error> {
     let preview = Preview::new(ctx.view, &txn.writes, None);
     let mut draft = Draft::new(TYPES, author);
+    draft.ignores_protection = true;
     let result = plan(&mut on_view(ctx, &preview), &mut draft)?;
     append_step(txn, draft.finish(Reply::no_content()).txn);
     Ok(result)
@@ -59,17 +60,7 @@ pub fn lower(
             }
         }
     }
-    put(ctx, draft, &project)
-}
-
-/// Generates the policies again if one was edited: the edited text would keep the right.
-pub fn put(ctx: &mut Context<'_>, draft: &mut Draft<'_>, project: &Project) -> Result<(), Error> {
-    match project::put(ctx, draft, project) {
-        Err(Error::Invalid(_)) => draft.step(ctx, &project.path(), |ctx, mounts, txn| {
-            project::plan_write(ctx, mounts, txn, project, true)
-        }),
-        written => written,
-    }
+    project::put_narrower(ctx, draft, &project)
 }
 
 /// Returns whether it existed.

@@ -54,6 +54,13 @@ pub fn of(ctx: &Context<'_>, project: &str) -> Result<Grants, Error> {
     Ok(grants)
 }
 
+/// The service that a grant stands for.
+pub fn service(ctx: &Context<'_>, project: &str, grant: &Grant) -> Result<Option<Service>, Error> {
+    let Grant::Service(login) = grant else { return Ok(None) };
+    let Some(project) = Project::find(ctx, project)?.map(|found| found.value) else { return Ok(None) };
+    Ok(project.services.iter().find(|service| ServiceLogin::of(&project, service) == *login).cloned())
+}
+
 impl ServiceLogin {
     pub fn of(project: &Project, service: &Service) -> Self {
         let &Service { method, created_ms, .. } = service;

@@ -13,15 +13,17 @@ use super::end;
 use super::held::{self, Grant, Grants, ServiceLogin};
 use super::ledger::{self, Entry};
 use crate::draft::Draft;
-use crate::project::{Project, Role, emergency_rank};
+use crate::project::{self, Project, Role, emergency_rank};
 
 pub fn rule(ctx: &mut Context<'_>, txn: &mut Txn, replay: &Replay<'_>) -> Result<Vec<Kept>, Error> {
     // A whole restore has no transaction of its own, and decides nothing: its ledger is merged.
     let is_decision = !txn.is_empty();
     let mut kept = Vec::new();
-    if !replay.is_exact {
+    if is_decision || !replay.is_exact {
         end::with_draft(ctx, txn, replay.author, |ctx, draft| {
-            kept.extend(keep_safeguards(ctx, draft, replay)?);
+            if !replay.is_exact {
+                kept.extend(keep_safeguards(ctx, draft, replay)?);
+            }
             let mut by_project = BTreeMap::<_, Vec<_>>::new();
             stored::each(ctx.view, ctx.barrier, Kind::Grant, 0, |entry: Entry| {
                 by_project.entry(entry.project.clone()).or_default().push(entry);
@@ -46,19 +48,25 @@ fn keep_withdrawals(
     project: &str,
     entries: &[Entry],
 ) -> Result<Vec<Kept>, Error> {
-    let present = held::of(&on_view(ctx, replay.present), project)?;
+    let present = unless_damaged(held::of(&on_view(ctx, replay.present), project))?;
     let planned = held::of(ctx, project)?;
     let mut kept = Vec::new();
-    for Entry { grant, role: decided, .. } in entries {
-        let allowed = present.get(grant).copied().max(*decided);
+    for entry in entries {
+        let grant = &entry.grant;
+        let allowed = present.get(grant).copied().max(entry.valid_role(ctx)?);
         let (role, withheld) = match (planned.get(grant), grant) {
-            (Some(&role), _) if Some(role) > allowed && !names_group_of(ctx, replay, project, role)? => {
+            (Some(&role), _)
+                if Some(role) > allowed
+                    && !replay.is_exact
+                    && !names_group_of(ctx, replay, project, role)? =>
+            {
                 end::lower(ctx, draft, project, grant, allowed)?;
                 (role, None)
             }
             (None, Grant::Service(login)) if allowed.is_none() => {
                 let Some(path) = returning_role(ctx, replay, &planned, login)? else { continue };
-                if !end::delete_role(ctx, draft, login)? {
+                let is_asked = replay.is_exact || path.eq_ignore_ascii_case(replay.named);
+                if (is_asked && list_again(ctx, draft, entry)?) || !end::delete_role(ctx, draft, login)? {
                     continue;
                 }
                 (Role::Viewer, Some(path))
@@ -74,7 +82,7 @@ fn keep_withdrawals(
     Ok(kept)
 }
 
-/// The path of a removed service's role, if it would come back unasked.
+/// The path of a removed service's role, if it would come back.
 fn returning_role(
     ctx: &mut Context<'_>,
     replay: &Replay<'_>,
@@ -85,10 +93,26 @@ fn returning_role(
         |other: &ServiceLogin| other.role == login.role && other.mount_accessor == login.mount_accessor;
     let has_successor =
         planned.keys().any(|grant| matches!(grant, Grant::Service(other) if is_same_role(other)));
-    if has_successor || login.role_path(&on_view(ctx, replay.present))?.is_some() {
+    if has_successor || unless_damaged(login.role_path(&on_view(ctx, replay.present)))?.is_some() {
         return Ok(None);
     }
-    Ok(login.role_path(ctx)?.filter(|path| !path.eq_ignore_ascii_case(replay.named)))
+    login.role_path(ctx)
+}
+
+/// Makes the role of a removed service a service again. `false`: its environment is gone.
+fn list_again(ctx: &mut Context<'_>, draft: &mut Draft<'_>, entry: &Entry) -> Result<bool, Error> {
+    let project = draft.read(ctx, |ctx| Project::find(ctx, &entry.project))?.map(|found| found.value);
+    let found = project
+        .zip(entry.service.clone())
+        .filter(|(project, service)| project.environment(&service.environment).is_ok());
+    let Some((mut project, service)) = found else { return Ok(false) };
+    // Several removed services may have had this name.
+    project
+        .services
+        .retain(|other| (&other.environment, &other.name) != (&service.environment, &service.name));
+    project.services.push(service);
+    project.services.sort_by(|one, other| one.name.cmp(&other.name));
+    project::put(ctx, draft, &project).map(|()| true)
 }
 
 fn names_group_of(ctx: &Context<'_>, replay: &Replay<'_>, project: &str, role: Role) -> Result<bool, Error> {
@@ -110,7 +134,10 @@ fn keep_safeguards(
     })?;
     let mut messages = Vec::new();
     for mut project in projects {
-        let Some(present) = Project::find(&on_view(ctx, replay.present), &project.name)? else { continue };
+        let Some(present) = unless_damaged(Project::find(&on_view(ctx, replay.present), &project.name))?
+        else {
+            continue;
+        };
         let loosened = tighten(&mut project, &present.value).join(", and ");
         if loosened.is_empty() {
             continue;
@@ -120,7 +147,7 @@ fn keep_safeguards(
                 project.name
             ));
         } else {
-            end::put(ctx, draft, &project)?;
+            project::put_narrower(ctx, draft, &project)?;
             messages.push(format!("The project {} keeps its stricter settings: {loosened}", project.name));
         }
     }
@@ -132,6 +159,7 @@ fn tighten(project: &mut Project, present: &Project) -> Vec<String> {
     let mut stricter = Vec::new();
     if emergency_rank(project) > emergency_rank(present) {
         project.emergency_role = present.emergency_role;
+        project.has_emergency_reads = present.has_emergency_reads;
         stricter.push(format!(
             "an emergency is only for {}s",
             present.emergency_role.map_or("administrator", Role::name)
@@ -142,4 +170,12 @@ fn tighten(project: &mut Project, present: &Project) -> Vec<String> {
         stricter.extend(one.production.then(|| format!("{} is production", one.name)));
     }
     stricter
+}
+
+/// Damage of the present state may be the reason for a restore.
+fn unless_damaged<T: Default>(read: Result<T, Error>) -> Result<T, Error> {
+    match read {
+        Err(Error::Corrupt(_)) => Ok(T::default()),
+        read => read,
+    }
 }

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use conclave_access::identity::Group;
+use conclave_access::identity::{self, Group};
 use conclave_access::review::preview::{Preview, append_step};
 use conclave_core::gate::writes_any;
 use conclave_core::undo::on_view;
-use conclave_kernel::credential::Maker;
+use conclave_kernel::credential::{Maker, revocation};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::restore::Difference;
 use conclave_kernel::{Context, Error, format, stored};
@@ -14,7 +14,7 @@ use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
 use super::held::{self, Grant};
-use crate::project::Role;
+use crate::project::{Role, Service};
 
 #[derive(Serialize, Deserialize)]
 pub struct Entry {
@@ -24,14 +24,30 @@ pub struct Entry {
     pub role: Option<Role>,
     /// The steps that have led to that role, the lowest first.
     pub raises: Vec<Raise>,
+    /// Of a removed service, for the day when its role is asked back.
+    pub service: Option<Service>,
     changed_ms: u64,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct Raise {
     pub from: Option<Role>,
     pub maker: Maker,
     pub at_ms: u64,
+}
+
+impl Entry {
+    /// Without the raises of revoked makers. Their revocation has not found a grant that was in the trash or in a backup.
+    pub fn valid_role(&self, ctx: &Context<'_>) -> Result<Option<Role>, Error> {
+        let mut role = self.role;
+        for raise in self.raises.iter().rev() {
+            if !revocation::covers(ctx.view, ctx.barrier, &[], &raise.maker, raise.at_ms)? {
+                break;
+            }
+            role = raise.from;
+        }
+        Ok(role)
+    }
 }
 
 fn key(ctx: &Context<'_>, project: &str, grant: &Grant) -> Vec<u8> {
@@ -39,7 +55,23 @@ fn key(ctx: &Context<'_>, project: &str, grant: &Grant) -> Vec<u8> {
 }
 
 pub fn load(ctx: &Context<'_>, project: &str, grant: &Grant) -> Result<Option<Entry>, Error> {
-    Ok(stored::load(ctx.view, ctx.barrier, &key(ctx, project, grant), 0)?.map(|found| found.value))
+    for grant in with_merged(ctx, grant)? {
+        if let Some(found) = stored::load(ctx.view, ctx.barrier, &key(ctx, project, &grant), 0)? {
+            return Ok(Some(found.value));
+        }
+    }
+    Ok(None)
+}
+
+/// The grant, and then the same of each entity that was merged into its member: memberships move along.
+fn with_merged(ctx: &Context<'_>, grant: &Grant) -> Result<Vec<Grant>, Error> {
+    let mut all = vec![grant.clone()];
+    if let Grant::Member { entity_id } = grant
+        && let Some(entity) = identity::entity(ctx, entity_id)?
+    {
+        all.extend(entity.value.merged_ids.into_iter().map(|entity_id| Grant::Member { entity_id }));
+    }
+    Ok(all)
 }
 
 /// Notes what a transaction grants and withdraws, by whichever route.
@@ -84,17 +116,27 @@ fn note(
             let mut raises = known.map(|known| known.raises).unwrap_or_default();
             raises.retain(|raise| raise.from < from.min(role));
             raises.extend((from < role).then(|| Raise { from, maker: maker(), at_ms: ctx.now_ms }));
-            let key = key(ctx, &project, grant);
-            notes.require(key.clone(), ctx.view.stamp(&key)?.map_or(0, |stamp| stamp.revision));
-            let entry = Entry { project: project.clone(), grant: grant.clone(), role, raises, changed_ms };
-            stored::put(ctx, &mut notes, &key, &project, &entry, 0)?;
+            let service = held::service(ctx, &project, grant)?;
+            for grant in with_merged(ctx, grant)? {
+                let key = key(ctx, &project, &grant);
+                notes.require(key.clone(), ctx.view.stamp(&key)?.map_or(0, |stamp| stamp.revision));
+                let entry = Entry {
+                    project: project.clone(),
+                    grant,
+                    role,
+                    raises: raises.clone(),
+                    service: service.clone(),
+                    changed_ms,
+                };
+                stored::put(ctx, &mut notes, &key, &project, &entry, 0)?;
+            }
         }
     }
     append_step(txn, notes);
     Ok(())
 }
 
-/// A change of a group's members writes the group too.
+/// A request that changes a group's members writes the group too.
 fn changed_projects(ctx: &Context<'_>, txn: &Txn) -> Result<BTreeSet<String>, Error> {
     let mut projects = BTreeSet::new();
     for write in &txn.writes {

@@ -28,6 +28,30 @@ pub fn put(ctx: &mut Context<'_>, draft: &mut Draft<'_>, project: &Project) -> R
     draft.step(ctx, &project.path(), |ctx, mounts, txn| plan_write(ctx, mounts, txn, project, false))
 }
 
+/// As [`put`], for a change that only takes rights away. That must succeed also where a policy was edited.
+pub fn put_narrower(ctx: &mut Context<'_>, draft: &mut Draft<'_>, project: &Project) -> Result<(), Error> {
+    draft.step(ctx, &project.path(), |ctx, _, txn| {
+        let earlier = policies::of(&Project::require(ctx, txn, &project.name)?);
+        let key = Project::key(ctx.barrier, &project.name);
+        stored::put(ctx, txn, &key, &project.name, project, 0)?;
+        for (name, new) in policies::of(project) {
+            let Some(old) = earlier.get(&name).filter(|old| **old != new) else { continue };
+            let Some(present) = store::text(ctx.view, ctx.barrier, ctx.now_ms, &name)? else { continue };
+            let text = with_edits(old, &new, &present).unwrap_or(new);
+            append_planned(ctx, txn, |ctx| Ok(store::plan_write(ctx, &name, &text, &Terms::default())?.1))?;
+        }
+        Ok(())
+    })
+}
+
+/// `edited` without the rules that `old` has and `new` lacks. `None`: nothing was edited, or one of those very rules.
+fn with_edits(old: &str, new: &str, edited: &str) -> Option<String> {
+    let has = |text: &str, rule: &str| text.lines().any(|line| line == rule);
+    let removed: Vec<_> = old.lines().filter(|rule| !has(new, rule)).collect();
+    let kept = edited.lines().filter(|line| !removed.contains(line)).flat_map(|line| [line, "\n"]);
+    (edited != old && removed.iter().all(|rule| has(edited, rule))).then(|| kept.collect())
+}
+
 /// The API paths of its policies and groups.
 pub fn paths(project: &Project) -> Vec<String> {
     let policies = policies::of(project).into_keys().map(|name| format!("sys/policies/acl/{name}"));

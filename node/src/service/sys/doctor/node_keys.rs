@@ -12,21 +12,23 @@ const KEY_AGE_MS_MAX: u64 = 2 * 86_400_000;
 pub fn examine(cluster: &Cluster, settings: &KeySettings) -> Vec<Finding> {
     let mut findings = Vec::new();
     for member in cluster.members() {
-        let Some(made_ms) = KeyPin::parse(&member.node.key_pin).map(|pin| pin.origin.generation) else {
-            continue;
+        let since = match KeyPin::parse(&member.node.key_pin).map(|pin| pin.origin.generation) {
+            Some(made_ms) if cluster.now_ms().saturating_sub(made_ms) > KEY_AGE_MS_MAX => shown(made_ms),
+            // One that runs unsealed is about to replace it.
+            None if cluster.contacts.of(member.node_id).is_some_and(|contact| contact.is_dead()) => {
+                "it has joined".to_owned()
+            }
+            _ => continue,
         };
-        if cluster.now_ms().saturating_sub(made_ms) > KEY_AGE_MS_MAX && !settings.is_strict {
-            let problem = format!(
-                "Each copy of the disk of {} since {} can act as that member",
-                member.node.name,
-                shown(made_ms)
-            );
-            findings.push(Finding::new(
-                "node-key",
-                problem,
-                "Start and unseal it, so that it replaces its key, or remove it",
-            ));
-        }
+        let problem = format!(
+            "{} has had the same key since {since}, so old copies of its disk may act as that member",
+            member.node.name
+        );
+        findings.push(Finding::new(
+            "node-key",
+            problem,
+            "Start and unseal it, so that it replaces its key, or remove it",
+        ));
     }
     if settings.authorities.trusts_both() {
         let problem = "The nodes still trust the CA that is being replaced, and unseal no peer meanwhile";
@@ -50,8 +52,10 @@ pub fn examine(cluster: &Cluster, settings: &KeySettings) -> Vec<Finding> {
 }
 
 /// States a choice that has no wrong answer, so it is no finding.
-pub fn note(settings: &KeySettings) -> &'static str {
-    if settings.is_strict {
+pub fn note(cluster: &Cluster, settings: &KeySettings) -> &'static str {
+    if cluster.storage_format() < conclave_kernel::format::NODE_KEYS {
+        "Until the upgrade is finished, the nodes keep their keys: a copy of a disk of any age can take the place of a node that is down."
+    } else if settings.is_strict {
         "Strict mode is on: a disk alone opens nothing, and each restart needs the seal or key shares."
     } else {
         "Strict mode is off: restarts need nobody, and a copy of a disk from the last day can take the place of a node that is down. To \
