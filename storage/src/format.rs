@@ -80,7 +80,7 @@ mod tests {
         begin(path).unwrap();
         assert_eq!(fs::read_to_string(path.join(FILE)).unwrap(), "conclave storage 3\n");
         assert!(adopt(path, *READ.end()).unwrap());
-        assert_eq!(of(path).unwrap(), Some(8));
+        assert_eq!(of(path).unwrap(), Some(9));
         assert!(!adopt(path, *READ.end()).unwrap());
     }
 
@@ -88,7 +88,7 @@ mod tests {
     fn what_is_not_read_is_refused_with_what_to_do_and_left_alone() {
         let directory = tempfile::tempdir().unwrap();
         for (content, words) in [
-            ("conclave storage 9\n", "later release"),
+            ("conclave storage 10\n", "later release"),
             ("conclave storage 2\n", "conclave storage 2"),
             ("conclave storage 4", "restore"),
             ("", "restore"),

@@ -89,8 +89,12 @@ impl Gate<'_> {
         for mount in table.iter().filter(|mount| mount.is_auth()) {
             let realm = Realm { types: self.types, table: &table, mount: Some(mount) };
             for (path, mut fields) in realm.changed_fields(ctx, before, after)? {
-                // Those were compared above.
-                fields.retain(|field| !field.ends_with("policies"));
+                // Policies were compared above, and the terms of a token admit nobody.
+                fields.retain(|field| {
+                    !["policies", "ttl", "period", "num_uses", "token_type"]
+                        .iter()
+                        .any(|end| field.ends_with(end))
+                });
                 if !fields.is_empty() && may_name_by(self.review.acl, &path) {
                     logins.push(format!(
                         "Access may be gained by other logins than now: {path} changes in {}",

@@ -63,7 +63,7 @@ async fn repeat_all(service: &Service, cluster: &Cluster, folder: &str) -> Resul
             let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
             match run_blocking(|| {
                 cluster.plan(&unsealed, |ctx| {
-                    revocation.plan(ctx, RECORD_TYPES, METHODS, conclave_teams::grant::TYPES)
+                    revocation.plan(ctx, RECORD_TYPES, METHODS, conclave_teams::GRANT_TYPES)
                 })
             }) {
                 Ok(txn) if txn.is_empty() => {}

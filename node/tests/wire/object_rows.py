@@ -125,7 +125,7 @@ def access() -> None:
         lambda: read("secret/data/shop", sign_on()["client_token"])["data"])
     ROWS[-1].aliases = [f"identity/group/id/{read(ROWS[-1].path)['id']}"]
     viewer = write("auth/token/create", policies=["project.orders.viewer"])["client_token"]
-    add("", "sys/projects/orders", {"production": "prod"}, {"production": "dev,prod"}, lambda: read("secret/data/orders/dev/app", viewer)["data"])
+    add("", "sys/projects/orders", {"production": "prod"}, {"environments": "staging,prod"}, lambda: read("secret/data/orders/dev/app", viewer)["data"])
     write("secret/data/orders/dev/app", data={"key": "value"})
 
 

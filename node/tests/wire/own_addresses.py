@@ -1,5 +1,7 @@
 """Nodes take their addresses and certificate names from their entries in the list, and found nothing while a cluster port is silent."""
 
+import ssl
+
 from basics import check, equal, free_port
 from hosts import CONCLAVE, FIRST_LOGIN, Host, listed, new_folder, static_seal
 
@@ -54,7 +56,7 @@ for host in hosts:
     host.start()
 n1.serves()
 n1.until(lambda: addresses()[::2] == as_listed("127.0.8")[::2], "the members do not follow the list")
-n3.until(lambda: "renewed this node's certificate" in n3.log.read_text(), "its certificate is not renewed")
+n3.until(lambda: bytes([127, 0, 8, 3]) in ssl.PEM_cert_to_DER_cert((n3.data / "tls/node.pem").read_text()), "its certificate is not renewed")
 n3.serves()
 n3.run(CONCLAVE, "status")
 check(not (n2.data / "listed-as").exists(), "an earlier member has taken its entry")

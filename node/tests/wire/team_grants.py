@@ -48,6 +48,10 @@ def reads(token: str, project: str) -> bool:
     return bool(token and request(NODE, "GET", f"/v1/secret/data/{project}/prod/app", token=token).status == 200)
 
 
+def propose(secret: str, token: str) -> str:
+    return str(run(f"project propose {secret} KEY=new -reason=needed", token)["data"]["request"]["id"])
+
+
 def backup() -> bytes:
     return bytes(request(NODE, "GET", "/v1/sys/storage/raft/snapshot").body)
 
@@ -118,7 +122,7 @@ def a_leavers_grants_end_and_stay_withdrawn() -> None:
 
 def a_thiefs_grants_and_requests_end() -> None:
     stolen, tokens = open_four_doors("yard")
-    proposed = run("project propose yard/prod KEY=planted -reason=routine", stolen)["request"]["id"]
+    proposed = propose("yard/prod", stolen)
     run("protect auth/people/role")
     policy = "sys/policies/acl/project.yard-side.maintainer"
     restriction = 'path "secret/destroy/yard-side/prod/*" { capabilities = ["deny"] }'
@@ -145,6 +149,7 @@ def a_grant_that_only_a_backup_had_ends_too() -> None:
 def a_leaver_knows_what_they_wrote_proposed_and_read() -> None:
     developer = user("farm-dev")
     boss = user("farm-boss")
+    second = user("farm-second")
     run("project create farm")
     run("project member add farm farm-dev")
     run("project member add -role=maintainer farm farm-boss")
@@ -152,12 +157,17 @@ def a_leaver_knows_what_they_wrote_proposed_and_read() -> None:
         send("POST", f"secret/data/farm/prod/{name}", {"data": {"KEY": name}})
     send("POST", "secret/data/farm/staging/promoted", {"data": {"KEY": "theirs"}}, developer)
     run("project promote -yes farm/staging prod", boss)
-    change = run("project propose farm/prod/proposed KEY=new -reason=needed", developer)["request"]["id"]
+    change = propose("farm/prod/proposed", developer)
     access = send("POST", "sys/projects/farm/requests", {"environment": "prod", "reason": "needed"}, developer)["data"]["id"]
     for asked in (change, access):
         send("POST", f"sys/projects/farm/requests/{asked}/approve", {}, boss)
     send("GET", "secret/data/farm/prod/read", token=developer)
     send("POST", f"sys/projects/farm/requests/{access}/cancel", {}, developer)
+    run("project member add -role=maintainer farm farm-second")
+    run("project update farm -approve-changes=prod")
+    share = send("POST", "sys/projects/farm/shared/prod", {"path": "secret/farm/staging/", "reason": "needed"}, second)["data"]["id"]
+    send("POST", f"sys/projects/farm/requests/{share}/approve", {}, boss)
+    equal(run("identity offboard -dry-run farm-second")["created"]["counts"], {"project-share": 1}, "a share that another has approved")
     shown = conclave("identity", "offboard", "-yes", "farm-dev")
     equal([f"secret/farm/prod/{name}" in shown for name in ("promoted", "proposed", "read", "unknown")], [True, True, True, False], shown)
 

@@ -109,9 +109,11 @@ fn report(args: &Doctor, mut examined: Value, preface: &str) -> Result<Report, F
         all.iter().partition(|finding| args.ignore.iter().any(|code| finding["code"] == *code));
     examined["findings"] = json!(findings);
     examined["ignored"] = json!(ignored);
-    let notes = examined["notes"].as_array().into_iter().flatten().filter_map(Value::as_str);
-    let notes: String = notes.map(|note| format!("Note: {}\n\n", printable(note))).collect();
-    let report = Report::new(format!("{preface}{notes}{}", render(&findings, ignored.len())), &examined);
+    // Scripts read the verdict from standard output.
+    for note in examined["notes"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+        eprintln!("Note: {}\n", printable(note));
+    }
+    let report = Report::new(format!("{preface}{}", render(&findings, ignored.len())), &examined);
     Ok(report.with_code(if findings.is_empty() { 0 } else { CODE_FINDINGS }))
 }
 

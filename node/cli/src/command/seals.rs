@@ -134,7 +134,7 @@ pub async fn rotate_root(client: &Client, args: RotateRootArgs) -> Result<Report
         }
         Some(end) => format!(
             "The nodes have a new CA. Clients that trust the cluster's CA need it by {end}:\n  \
-             conclave read -field=certificate sys/cluster/ca > ca.pem\n"
+             conclave read -field=certificate sys/cluster/ca > both-cas.pem\n"
         ),
         None => {
             "The nodes have a new CA. Clients that trust the cluster's CA need tls/ca.pem of a node now.\n"

@@ -18,3 +18,7 @@ mod testing;
 
 pub use actor::Actor;
 pub use draft::Draft;
+
+/// What offboarding and the answer to a leak find beside credentials.
+pub const GRANT_TYPES: &[conclave_kernel::credential::CredentialType] =
+    &[grant::MEMBER, grant::GROUP, grant::SERVICE, grant::SHARE, request::revoke::REQUEST];

@@ -65,7 +65,10 @@ async fn an_older_copy_is_noticed_by_the_starts_that_others_heard_of() {
     let copy = cluster.copy_of(victim).await;
     // It starts, tells so, and does nothing else: neither its log nor its vote moves.
     assert_eq!(cluster.restart_and_recall(victim).await, None);
-    assert!(cluster.node(victim).read("nothing").await.is_none());
+    eventually("another member has heard of the start", || {
+        cluster.running().any(|node| node.book.heard(victim).starts == 2).then_some(())
+    })
+    .await;
     cluster.kill(victim).await;
     cluster.put_back(victim, &copy).await;
     let reason = cluster.restart_and_recall(victim).await.expect("an older copy takes part");

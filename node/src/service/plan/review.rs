@@ -102,7 +102,7 @@ pub fn offboard(ctx: &mut Context<'_>, permitted: &Permitted<'_>) -> Result<Plan
         engines: ENGINES,
         methods: METHODS,
         mounts: permitted.mounts,
-        grants: conclave_teams::grant::TYPES,
+        grants: conclave_teams::GRANT_TYPES,
     };
     let (txn, report) = match is_dry_run {
         true => (Txn::default(), Some(offboard::dry_run(ctx, all, &person)?)),

@@ -39,7 +39,7 @@ impl Service {
 }
 
 pub fn credentials(mounts: &MountTable) -> Credentials<'_> {
-    Credentials { engines: ENGINES, methods: METHODS, mounts, grants: conclave_teams::grant::TYPES }
+    Credentials { engines: ENGINES, methods: METHODS, mounts, grants: conclave_teams::GRANT_TYPES }
 }
 
 pub fn listing_accessors() -> Right {

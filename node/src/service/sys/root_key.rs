@@ -51,7 +51,7 @@ pub async fn rotate(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
         }
         let mut reply = confirm(service, cluster, &config, keep_batch_tokens).await?;
         reply.warnings.extend(missing.iter().map(|member| {
-            format!("The old CA is trusted until this member is unsealed or removed: {member}")
+            format!("A member still trusts the old CA: start and unseal it, or remove it ({member})")
         }));
         // OpenBao's clients expect no body.
         return Ok(match call.headers.all_warnings || replaces_ca {

@@ -81,7 +81,7 @@ async fn a_copy_gets_nothing_beside_its_original_nor_after_that_has_replaced_its
     assert_eq!(folders_aside(&cluster, 2), [""; 0]);
     unseal(&cluster, 2).await;
     cluster.wait_for_voters(0, 3).await;
-    CopiedNode::of(&older).is_refused_for("not a member").await;
+    CopiedNode::of(&older).is_refused_for("the node refused").await;
 }
 
 #[tokio::test]

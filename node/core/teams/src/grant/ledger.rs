@@ -101,7 +101,8 @@ fn note(
         for grant in before.keys().chain(after.keys()).collect::<BTreeSet<_>>() {
             let from = before.get(grant).copied();
             let role = after.get(grant).copied();
-            if from == role {
+            // A handler may have noted it already, with a maker that only it knows.
+            if from == role || (!is_replay && is_written(txn, &key(ctx, &project, grant))) {
                 continue;
             }
             let known = load(ctx, &project, grant)?;
@@ -134,6 +135,10 @@ fn note(
     }
     append_step(txn, notes);
     Ok(())
+}
+
+fn is_written(txn: &Txn, key: &[u8]) -> bool {
+    txn.writes.iter().any(|write| write.key == key)
 }
 
 /// A request that changes a group's members writes the group too.

@@ -17,7 +17,7 @@ use conclave_kernel::crypto::Kind;
 use conclave_kernel::restore::Merge;
 
 pub use self::ledger::track;
-pub use self::revoke::TYPES;
+pub(crate) use self::revoke::{GROUP, MEMBER, SERVICE, SHARE};
 
 pub(crate) const RECORD_TYPES: &[RecordType] = &[RecordType::new(
     Kind::Grant,

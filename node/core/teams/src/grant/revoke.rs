@@ -10,23 +10,20 @@ use super::held::{self, Grant, ServiceLogin};
 use super::{end, ledger};
 use crate::draft::Draft;
 use crate::project::{Project, Role};
-use crate::{request, service};
+use crate::service;
 
-pub const TYPES: &[CredentialType] = &[
-    of_kind("project-member", |ctx, _, _, visit| {
-        each(ctx, |grant| matches!(grant, Grant::Member { .. }), visit)
-    }),
-    of_kind("project-group", |ctx, _, _, visit| {
-        each(ctx, |grant| matches!(grant, Grant::Group { .. }), visit)
-    }),
-    of_kind("project-service", |ctx, _, _, visit| {
-        each(ctx, |grant| matches!(grant, Grant::Service(_)), visit)
-    }),
-    of_kind("project-share", |ctx, _, _, visit| {
-        each(ctx, |grant| matches!(grant, Grant::Share { .. }), visit)
-    }),
-    request::revoke::REQUEST,
-];
+pub const MEMBER: CredentialType = of_kind("project-member", |ctx, _, _, visit| {
+    each(ctx, |grant| matches!(grant, Grant::Member { .. }), visit)
+});
+pub const GROUP: CredentialType = of_kind("project-group", |ctx, _, _, visit| {
+    each(ctx, |grant| matches!(grant, Grant::Group { .. }), visit)
+});
+pub const SERVICE: CredentialType = of_kind("project-service", |ctx, _, _, visit| {
+    each(ctx, |grant| matches!(grant, Grant::Service(_)), visit)
+});
+pub const SHARE: CredentialType = of_kind("project-share", |ctx, _, _, visit| {
+    each(ctx, |grant| matches!(grant, Grant::Share { .. }), visit)
+});
 
 /// That one transaction ends. Each rewrites a group or policies.
 const ENDED_MAX: usize = 32;

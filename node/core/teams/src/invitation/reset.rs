@@ -20,7 +20,7 @@ use conclave_logins::{METHODS, invited};
 use serde_json::{Map, Value, json};
 
 use super::{account, manage, standing};
-use crate::{Actor, Draft, grant, service};
+use crate::{Actor, Draft, service};
 
 const TTL_S_DEFAULT: u64 = manage::DAY_S;
 /// People that one finding names.
@@ -71,7 +71,7 @@ pub fn reset(
         engines: actor.types.engines,
         methods: METHODS,
         mounts: actor.mounts,
-        grants: grant::TYPES,
+        grants: crate::GRANT_TYPES,
     };
     let extent = extent(ctx, all, &entity)?;
     draft.step(ctx, "auth/token", |ctx, _, txn| credentials::end(ctx, txn, &extent.ending.first))?;

@@ -232,6 +232,7 @@ pub fn decide(
                 (_, Subject::Share(change)) => {
                     let policies = requester.policies.iter().map(String::as_str);
                     txn.append(change.plan(ctx, actor, (&project.name, &request.environment), policies)?.txn);
+                    crate::grant::track(ctx, &mut txn, || request.maker.clone())?;
                     request.written_state = State::Applied;
                 }
                 (Some(proposal), _) => {
