@@ -6,6 +6,13 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .bytes(".")
         .btree_map(".")
         .type_attribute(".conclave.peer.Epoch", "#[derive(PartialOrd, Ord)]")
+        .type_attribute(".conclave.log.LogId", "#[derive(PartialOrd, Ord)]")
+        // The model checker compares states that contain these.
+        .type_attribute(".conclave.peer.Departure", "#[derive(Eq, Hash)]")
+        .type_attribute(".conclave.peer.EpochRecord", "#[derive(Eq, Hash)]")
+        .type_attribute(".conclave.peer.History", "#[derive(Eq, Hash)]")
+        .type_attribute(".conclave.peer.Promotion", "#[derive(Eq, Hash)]")
+        .type_attribute(".conclave.peer.Standing", "#[derive(Eq, Hash)]")
         // A derived Debug would print bodies, keys and values; secrets.rs gives these types a safe one.
         .skip_debug([
             "conclave.log.Write",

@@ -16,7 +16,7 @@ jobs:
       fail-fast: false
       matrix:
         # The upgrade from 0.3.0 changes the storage format.
-        target: [test-fresh DEBIAN=bookworm, test-fresh DEBIAN=trixie, test-all, upgrade, upgrade FROM=107a14b3, sim]
+        target: [test-fresh DEBIAN=bookworm, test-fresh DEBIAN=trixie, test-all, upgrade, upgrade FROM=107a14b3, sim, model]
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     # As in ci.yml.

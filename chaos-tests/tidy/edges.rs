@@ -72,7 +72,12 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
     ("conclave-drivers", &[BASE, "conclave-kernel", "conclave-cloud", "conclave-runtime"], &[]),
     ("conclave-node-audit", &[BASE, FLOORS, "conclave-core conclave-cloud conclave-runtime"], &[]),
     ("conclave-node-identity", &[BASE, "conclave-kernel conclave-runtime"], &[]),
-    ("conclave-node-raft", &[BASE, "conclave-node-identity conclave-runtime conclave-storage"], &[]),
+    ("conclave-consensus", &[BASE], &[]),
+    (
+        "conclave-node-raft",
+        &[BASE, "conclave-consensus conclave-node-identity conclave-runtime conclave-storage"],
+        &[],
+    ),
     // The one binary dispatches to the programs, so node names the CLI; only its tests speak as a client.
     (
         "conclave-node",
@@ -119,6 +124,7 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
         ],
         &[],
     ),
+    ("conclave-model", &[BASE, "conclave-consensus"], &[]),
     ("conclave-tidy", &[], &[]),
     ("conclave-workspace-hack", &[], &[]),
     ("conclave-mutants", &["conclave-faults"], &[]),

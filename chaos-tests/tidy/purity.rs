@@ -35,7 +35,12 @@ pub fn is_pure(name: &str) -> bool {
 
 #[test]
 fn pure_rules_and_apply_know_neither_clock_nor_chance() {
-    let pure = |name: &str| is_program(name) && (is_pure(name) || name.starts_with("storage/src/apply"));
+    let pure = |name: &str| {
+        is_program(name)
+            && (is_pure(name)
+                || name.starts_with("storage/src/apply")
+                || name.starts_with("node/raft/machine/"))
+    };
     check(pure, |text| rules::banned_words(text, CLOCK_AND_CHANCE, "is an argument here, never a call (I2)"));
 }
 

@@ -48,7 +48,6 @@ use crate::failure::Failure;
 use crate::fair::Queues;
 use crate::fault::Faults;
 use crate::identity::{ClusterId, IdentityError, LiveTls, certificate_der};
-use crate::raft::follower_lease::decision_time_ms;
 use crate::raft::{
     Deadlines, Environment, Fence, JumpLimit, Member, Membership, PeerBook, PeerError, Peers, ProposeError,
     Proposer, RaftError, RaftNode, RaftNodeConfig, ReadIndexError, ReadIndexService, Role, WallClock,
@@ -261,7 +260,7 @@ impl Cluster {
     /// reports an earlier time than the state will have at that index, at which records that have been
     /// deleted as expired would still be valid.
     fn time_at(&self, at_ms: Option<u64>, state_ms: u64) -> u64 {
-        decision_time_ms(at_ms.unwrap_or_else(|| self.raft.now_ms(state_ms))).max(state_ms)
+        at_ms.unwrap_or_else(|| self.raft.now_ms(state_ms)).max(state_ms)
     }
 
     fn replica<'a>(&'a self, view: &'a StateView<'a>) -> Replica<'a> {

@@ -89,7 +89,7 @@ pub fn ways(bug: Bug) -> Vec<Way> {
         | Bug::LonelyLeaderStays => vec![Way::Sim],
         Bug::SuspicionFixed => vec![test(
             RAFT,
-            "silence::tests::an_irregular_or_distant_leader_gets_more_time_until_it_has_been_calm",
+            "leadership::silence::tests::an_irregular_or_distant_leader_gets_more_time_until_it_has_been_calm",
         )],
         Bug::MembershipUnguarded
         | Bug::AnswerTakenForLife
@@ -373,20 +373,17 @@ fn cluster(bug: Bug) -> Vec<Way> {
             chaos("isolate"),
         ],
         Bug::VoteWithinLease => vec![consensus("tests::consensus::a_late_handover_overrides_no_lease")],
-        Bug::LeaseKeptInHandover => vec![consensus(
-            "tests::consensus::a_leader_that_began_to_hand_over_has_no_lease_any_more_in_its_term",
-        )],
-        Bug::FollowerLeaseBroken => {
-            vec![consensus("tests::follower_leases::a_write_is_seen_by_a_follower_that_had_a_lease")]
-        }
-        Bug::FollowerLeaseNeverExpires => {
-            vec![consensus("tests::follower_leases::a_follower_without_a_leader_stops_reading"), Way::Sim]
-        }
+        Bug::LeaseWithoutVote
+        | Bug::NonVoterLeads
+        | Bug::HandoverWithoutDeadline
+        | Bug::LongerLogFollows
+        | Bug::EpochsOrderedByBallot
+        | Bug::WriteBeforeEpochRecord => vec![test("model", "every_invariant_holds_within_the_small_bounds")],
         Bug::PromiseForgotten => vec![consensus(
             "tests::consensus::a_node_that_has_just_started_keeps_the_promise_of_its_former_life",
         )],
         Bug::LongerLeaseUntold => {
-            vec![consensus("tests::long_links::a_restarted_voter_waits_for_a_lease_that_has_grown")]
+            vec![consensus("tests::long_links::a_voter_waits_for_a_lease_that_has_grown")]
         }
         Bug::ProofForLatecomers => vec![consensus(
             "tests::consensus::in_a_crowd_of_readers_everyone_sees_what_was_acknowledged_before_they_asked",

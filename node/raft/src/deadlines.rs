@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_faults::{Bug, planted};
+use conclave_faults::plant;
 use conclave_proto::peer::PingResponse;
 use conclave_storage::DiskLatency;
 use tokio::time::error::Elapsed;
@@ -87,11 +87,12 @@ impl Deadlines {
     }
 
     fn grace(&self) -> Duration {
+        plant!(DeadlinesFixed => return Duration::ZERO);
         let syncs = self.syncs();
         let answers = |voter: u64| syncs.contains_key(&voter);
         let is_worth_waiting =
             is_quorum(&self.roster.effective(), answers) && self.disk.sustained() < SYNC_HUNG;
-        if self.is_fixed || !is_worth_waiting || planted::is(Bug::DeadlinesFixed) {
+        if self.is_fixed || !is_worth_waiting {
             return Duration::ZERO;
         }
         self.roster.health.slowest_sync() * SYNCS + self.roster.health.peak_call_grace() * CALLS

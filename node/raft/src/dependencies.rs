@@ -7,8 +7,9 @@ use conclave_storage::{Raft, StateReader};
 use super::clock::ClusterClock;
 use super::deadlines::Deadlines;
 use super::fence::Fence;
-use super::follower_lease::Grants;
-use super::leader_lease::LeaderLease;
+use super::leadership::Leadership;
+use super::leadership::lease::LeaderLease;
+use super::leadership::silence::Silence;
 use super::peers::Peers;
 use super::roster::Roster;
 
@@ -24,5 +25,6 @@ pub struct Dependencies {
     pub fence: Arc<Fence>,
     pub clock: Arc<ClusterClock>,
     pub lease: Arc<LeaderLease>,
-    pub grants: Arc<Grants>,
+    pub leadership: Arc<Leadership>,
+    pub silence: Arc<Silence>,
 }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use super::channel::Transport;
 use super::clock::WallClock;
-use super::follower_lease::Thresholds;
 use super::server::Services;
 
 /// A simulated node's network and clock. Such a node runs entirely on the runtime that it is started on.
@@ -14,8 +13,8 @@ pub struct Environment {
     pub clock: WallClock,
     /// Entries kept behind a snapshot: few, where logs are short and a node that was away is to need one.
     pub entries_kept: u64,
-    /// Low, where clients are few and leases are to be granted all the same.
-    pub follower_leases: Thresholds,
+    /// How fast the clock runs by which this node measures leases and promises.
+    pub clock_rate: f64,
 }
 
 /// A transport that also brings the calls of other nodes to this one.

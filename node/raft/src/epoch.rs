@@ -1,12 +1,11 @@
-//! The epoch that this node is in. Each promotion of a site begins one, and no message passes from one to another (I16).
-//!
-//! The epoch's number is also the high bits of Raft's terms, so it orders votes and log ids. This module keeps the record on disk, and
-//! labels and checks calls. [`super::promotion`] decides when the epoch changes.
+//! Keeps this node's epoch on disk, and labels and checks calls by it (I16). [`conclave_consensus`] decides when it changes.
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use conclave_faults::{Bug, planted};
+use conclave_consensus::epoch::EpochState;
+pub use conclave_consensus::epoch::{NUMBER_MAX, first_term, number_of};
 use conclave_proto::peer::{Departure, Epoch, EpochRecord, Promotion};
 use conclave_runtime::blocking::run_blocking;
 use conclave_storage::types::{LogId, Vote};
@@ -17,70 +16,21 @@ use tokio::sync::{Notify, watch};
 use tonic::Status;
 use tonic::metadata::{MetadataMap, MetadataValue};
 
-/// The bits of a term that count the elections within an epoch.
-const ELECTION_BITS: u32 = 40;
-/// With a higher number, terms would be too large for programs that read JSON's numbers as doubles.
-pub const NUMBER_MAX: u64 = (1 << (f64::MANTISSA_DIGITS - ELECTION_BITS)) - 1;
-
 /// The caller's epoch, as `TIME-NUMBER-FOUNDER`. Calls of the first epoch have no such header, like those of earlier releases.
 const EPOCH_KEY: &str = "conclave-epoch";
 /// Marks the refusal of a call from another epoch.
 const MISMATCH_KEY: &str = "conclave-other-epoch";
 
-/// The number of the epoch that a term belongs to.
-pub const fn number_of(term: u64) -> u64 {
-    term >> ELECTION_BITS
-}
-
-pub(super) const fn first_term(number: u64) -> u64 {
-    number << ELECTION_BITS
-}
-
 /// This node's epoch. It is the first until the stored one has been read.
 #[derive(Default)]
 pub struct Epochs {
-    state: watch::Sender<State>,
+    state: watch::Sender<EpochState>,
+    /// The node has neither a log nor a vote, and has taken no message of Raft.
+    is_blank: AtomicBool,
     /// Locked while the record changes.
     path: Mutex<PathBuf>,
     /// A node of another epoch was met, or this node's epoch has changed.
     pub(super) news: Notify,
-}
-
-#[derive(Clone, Default)]
-pub(super) struct State {
-    pub record: EpochRecord,
-    /// The number in Raft's vote. While it is above the record's, the node has left one epoch and entered no other.
-    pub ballot: u64,
-    /// No rival of this epoch was found at the last look.
-    pub is_unopposed: bool,
-    /// The node has neither a log nor a vote, and has taken no message of Raft.
-    is_blank: bool,
-}
-
-impl State {
-    pub fn epoch(&self) -> Epoch {
-        self.record.epoch.unwrap_or_default()
-    }
-
-    pub fn is_committed(&self) -> bool {
-        self.record.committed || self.epoch().number == 0
-    }
-
-    /// The epoch in which the node sends and takes messages.
-    pub fn active(&self) -> Option<Epoch> {
-        Some(self.epoch()).filter(|epoch| self.ballot <= epoch.number && self.record.departure.is_none())
-    }
-
-    /// Whether the node is in no promotion that may still fail.
-    pub fn is_settled(&self) -> bool {
-        self.is_committed() && self.active().is_some()
-    }
-
-    pub fn is_in_promotion(&self) -> bool {
-        // A node that was admitted into the epoch has no part in its promotion.
-        let is_newcomer = self.active().is_some() && self.record.promotion.is_none();
-        !self.is_settled() && !is_newcomer
-    }
 }
 
 impl Epochs {
@@ -90,7 +40,8 @@ impl Epochs {
         let is_blank = vote.is_none_or(|vote| vote.leader_id.term == 0) && record.epoch.is_none();
         *self.path.lock() = data_dir.join(EPOCH_FILE);
         let ballot = vote.map_or(0, |vote| number_of(vote.leader_id.term));
-        self.state.send_replace(State { record, ballot, is_unopposed: false, is_blank });
+        self.state.send_replace(EpochState { record, ballot });
+        self.is_blank.store(is_blank, Ordering::Release);
         Ok(())
     }
 
@@ -118,15 +69,16 @@ impl Epochs {
         self.state.borrow().is_in_promotion()
     }
 
-    pub(super) fn is_settled(&self) -> bool {
-        self.state.borrow().is_settled()
+    pub(super) fn takes_writes(&self) -> bool {
+        self.state.borrow().takes_writes()
     }
 
-    pub(super) async fn departed(&self) {
+    pub(super) async fn departed(&self) -> Departure {
         drop(self.state.subscribe().wait_for(|state| state.record.departure.is_some()).await);
+        self.departure().expect("a departure is final")
     }
 
-    pub(super) fn state(&self) -> State {
+    pub(super) fn state(&self) -> EpochState {
         self.state.borrow().clone()
     }
 
@@ -134,17 +86,8 @@ impl Epochs {
         self.state.borrow().active()
     }
 
-    /// Returns when the current epoch is not known to be committed.
-    pub(super) async fn uncommitted(&self) {
-        drop(self.state.subscribe().wait_for(|state| !state.is_committed()).await);
-    }
-
     pub(super) fn set_ballot(&self, ballot: u64) {
         self.state.send_modify(|state| state.ballot = ballot);
-    }
-
-    pub(super) fn set_unopposed(&self, is_unopposed: bool) {
-        self.state.send_modify(|state| state.is_unopposed = is_unopposed);
     }
 
     /// Changes the record: first on disk, then in memory.
@@ -165,13 +108,14 @@ impl Epochs {
             durable::write(path, &encode(&record))?;
             self.news.notify_one();
         }
-        self.state.send_modify(|state| (state.record, state.is_blank) = (record, false));
+        self.state.send_modify(|state| state.record = record);
+        self.is_blank.store(false, Ordering::Release);
         Ok(())
     }
 
     /// A node that was just admitted belongs to the epoch from which Raft first calls it.
     pub(super) fn adopt_if_blank(&self, call: &MetadataMap) -> io::Result<()> {
-        let is_blank = || self.state.borrow().is_blank;
+        let is_blank = || self.is_blank.load(Ordering::Acquire);
         let Some(epoch) = of_call(call).filter(|_| is_blank()) else { return Ok(()) };
         run_blocking(|| {
             let path = self.path.lock();
@@ -181,22 +125,8 @@ impl Epochs {
         })
     }
 
-    /// Whether a node whose log ends with `last` may be elected. Without an entry of the epoch it would count the voters of an earlier one.
-    pub(super) fn is_eligible(&self, last: Option<LogId>) -> bool {
-        self.is_own_term(last.map_or(0, |last| last.leader_id.term))
-    }
-
-    /// Whether this node, whose log ends with `last`, may begin an election.
-    pub(super) fn may_stand(&self, last: Option<LogId>) -> bool {
-        self.is_eligible(last) && {
-            let state = self.state.borrow();
-            state.is_committed() || state.is_unopposed
-        }
-    }
-
-    /// Whether Raft may see a message or an answer with this term.
     pub(super) fn is_own_term(&self, term: u64) -> bool {
-        self.active().is_some_and(|epoch| epoch.number == number_of(term)) || planted::is(Bug::EpochsMixed)
+        self.state.borrow().is_own_term(term)
     }
 
     /// Labels an outgoing call.
@@ -211,7 +141,7 @@ impl Epochs {
 
     /// Refuses a caller that is in another epoch, or in none.
     pub(super) fn admit(&self, theirs: Option<Epoch>) -> Result<(), Status> {
-        if theirs.is_some() && theirs == self.active() || planted::is(Bug::EpochsMixed) {
+        if self.state.borrow().admits(theirs) {
             return Ok(());
         }
         self.news.notify_one();

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use conclave_faults::failpoint::{Point, hit};
-use conclave_faults::{Bug, planted};
+use conclave_faults::plant;
 use conclave_runtime::blocking::run_blocking;
 use conclave_storage::durable;
 use conclave_storage::types::StoredMembership;
@@ -153,7 +153,8 @@ impl Fence {
     }
 
     fn close(&self, state: &mut State, reason: &str) {
-        if state.record.fenced || planted::is(Bug::RemovedNodeNotFenced) {
+        plant!(RemovedNodeNotFenced => return);
+        if state.record.fenced {
             return;
         }
         tracing::error!(

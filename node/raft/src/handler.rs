@@ -2,10 +2,9 @@
 
 use conclave_proto::peer::{
     AskRequest, AskResponse, CheckMembershipRequest, CheckMembershipResponse, ForwardRequest,
-    ForwardResponse, ProposeRequest, ProposeResponse, ReadIndexRequest, ReadIndexResponse, RejoinRequest,
-    RejoinResponse, RenewCertificateRequest, RenewCertificateResponse, ReportActivityRequest,
-    ReportActivityResponse, StatusRequest, StatusResponse, UnsealResponse, UpdateAddressRequest,
-    UpdateAddressResponse,
+    ForwardResponse, ProposeRequest, ProposeResponse, ReadIndexResponse, RejoinRequest, RejoinResponse,
+    RenewCertificateRequest, RenewCertificateResponse, ReportActivityRequest, ReportActivityResponse,
+    StatusRequest, StatusResponse, UnsealResponse, UpdateAddressRequest, UpdateAddressResponse,
 };
 use std::net::SocketAddr;
 use tonic::Status;
@@ -24,7 +23,7 @@ pub trait ClusterHandler: Send + Sync + 'static {
     fn is_sealed(&self) -> bool;
 
     /// [`super::ReadIndexService::answer_read_index`] is the whole answer.
-    async fn read_index(&self, peer: u64, request: ReadIndexRequest) -> Result<ReadIndexResponse, Status>;
+    async fn read_index(&self) -> Result<ReadIndexResponse, Status>;
 
     async fn forward(&self, peer: u64, request: ForwardRequest) -> Result<ForwardResponse, Status>;
 

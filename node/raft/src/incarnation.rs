@@ -15,6 +15,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use conclave_node_identity::pin::start_id_of;
+use conclave_proto::peer::RecallResponse;
 use http::{HeaderMap, HeaderValue};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, watch};
@@ -22,8 +23,10 @@ use tokio::time::Instant;
 use tonic::Status;
 use tonic::metadata::MetadataValue;
 
+use super::leadership::lease::MetricsWatch;
 use super::peer_book::{Heard, PeerBook};
 use super::progress::LocalProgress;
+use super::rollback_check::with_acknowledged;
 
 const INCARNATION_KEY: &str = "conclave-incarnation";
 /// Has the secret from which the start's ID is derived. Only calls carry it, so a copy cannot ask for it.
@@ -93,12 +96,12 @@ impl Incarnation {
     }
 
     /// Why it cannot be the successor of the incarnations that were heard.
-    fn contradicted_by(self, heard: Heard) -> Option<String> {
+    fn contradicted_by(self, heard: Heard, record: &RecallResponse) -> Option<String> {
         let is_known = heard.start_id == self.start_id;
         let is_empty = self.progress.starts == 0 && (heard.starts == 0 || !self.takes_part);
         // An earlier release has kept this record, and may have heard it from this very incarnation.
         let may_be_known = heard.start_id == 0 && self.takes_part && heard.starts <= self.progress.starts;
-        self.progress.contradicted_by(&heard.into()).filter(|_| !is_known && !is_empty && !may_be_known)
+        self.progress.contradicted_by(record).filter(|_| !is_known && !is_empty && !may_be_known)
     }
 }
 
@@ -140,6 +143,7 @@ pub struct Incarnations {
     own: RwLock<Option<HeaderValue>>,
     proof: RwLock<Option<HeaderValue>>,
     book: OnceLock<Arc<PeerBook>>,
+    pub(crate) metrics: OnceLock<MetricsWatch>,
     admitted: Mutex<BTreeMap<u64, Admitted>>,
     rivals: Mutex<Vec<Rival>>,
     unsaved: Notify,
@@ -239,7 +243,10 @@ impl Incarnations {
             }
             _ => {}
         }
-        if let Some(reason) = new.contradicted_by(book.heard(node_id)) {
+        let heard = book.heard(node_id);
+        let record =
+            self.metrics.get().map_or(heard.into(), |metrics| with_acknowledged(heard, metrics, node_id));
+        if let Some(reason) = new.contradicted_by(heard, &record) {
             return Err(refusal(OLDER_COPY, &reason));
         }
         if new.takes_part {

@@ -10,27 +10,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use conclave_consensus::Machine;
 use conclave_node_identity::KeyPin;
 use conclave_storage::Raft;
 use conclave_storage::types::{ChangeMembers, ClientWriteError, Node, RaftError};
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::ChangeMembershipError;
-use tokio::sync::Mutex;
-use tokio::time::{Instant, timeout_at};
+use tokio::sync::{Mutex, MutexGuard};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use self::guard::UnfitMembers;
+use self::guard::{POLL, UnfitMembers};
 use super::dependencies::Dependencies;
-use super::follower_lease::Grants;
-use super::leader_lease::LeaderLease;
+use super::leadership::Leadership;
 use super::{Peers, Proposer};
 
 /// How long a change may wait for a quorum: it has two entries, and each may wait for several slow syncs.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long another node may take to become leader: its vote, the others' and its first entry are synced in turn.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long a handover waits for a change. That may wait for a disk which is the reason for the handover.
-const CHANGE_PATIENCE: Duration = Duration::from_millis(500);
 
 /// A membership change was not made, or not certainly.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -106,26 +104,36 @@ pub struct Membership {
     raft: Raft,
     /// Held during a change: the next one begins when it is committed.
     changing: Arc<Mutex<()>>,
-    handing_over: Arc<Mutex<()>>,
     preferred: Arc<parking_lot::Mutex<BTreeSet<u64>>>,
-    lease: Arc<LeaderLease>,
-    grants: Arc<Grants>,
+    leadership: Arc<Leadership>,
     peers: Peers,
     proposer: Proposer,
 }
 
+/// The right to change the membership.
+struct Changing<'a> {
+    leadership: &'a Leadership,
+    _one_at_a_time: MutexGuard<'a, ()>,
+}
+
+impl Drop for Changing<'_> {
+    fn drop(&mut self) {
+        self.leadership.with(Machine::end_change);
+        self.leadership.request_step();
+    }
+}
+
 impl Membership {
     pub(super) fn new(dependencies: Dependencies, proposer: Proposer) -> Self {
-        let Dependencies { node_id, raft, lease, grants, peers, .. } = dependencies;
+        let Dependencies { node_id, raft, leadership, peers, .. } = dependencies;
         Self {
             node_id,
             raft,
-            lease,
-            grants,
+            leadership,
             peers,
             proposer,
             changing: Arc::default(),
-            handing_over: Arc::default(),
+
             preferred: Arc::default(),
         }
     }
@@ -318,8 +326,14 @@ impl Membership {
     /// # Errors
     /// [`MembershipError::NoSuccessor`] if there is none; [`MembershipError::NotTakenOver`].
     pub async fn transfer_leadership(&self) -> Result<(), MembershipError> {
-        self.lead()?;
-        self.transfer_leadership_to(self.successor(&self.voters()).await?).await
+        loop {
+            self.lead()?;
+            match self.transfer_leadership_to(self.successor(&self.voters()).await?).await {
+                // It has lost its vote meanwhile.
+                Err(MembershipError::NotMember(_)) => {}
+                outcome => return outcome,
+            }
+        }
     }
 
     /// Hands leadership to `node_id`, and waits until this node no longer leads.
@@ -331,49 +345,27 @@ impl Membership {
         if node_id == self.node_id {
             return Ok(());
         }
-        match self.member(node_id) {
-            Some(member) if member.role == Role::Voter => {}
-            _ => return Err(MembershipError::NotMember(node_id)),
-        }
-        // In a task of its own, so that a caller that is cancelled does not leave the lease given up for
-        // good.
-        let this = self.clone();
-        let handing = tokio::spawn(async move { this.hand_over(node_id).await });
-        handing.await.map_err(|error| MembershipError::Unknown(error.to_string()))?
+        timeout(TRANSFER_TIMEOUT, self.hand_over(node_id)).await.unwrap_or(Err(MembershipError::NotTakenOver))
     }
 
     async fn hand_over(&self, node_id: u64) -> Result<(), MembershipError> {
-        let _one_at_a_time = self.handing_over.lock().await;
-        let _no_change_meanwhile = tokio::time::timeout(CHANGE_PATIENCE, self.changing.lock()).await;
-        let vote = self.raft.server_metrics().borrow_watched().vote;
-        self.trigger_transfer(node_id).await?;
-        let deadline = Instant::now() + TRANSFER_TIMEOUT;
-        let mut metrics = self.raft.server_metrics();
+        let begun = self.leadership.ask(move |machine, situation| {
+            machine.hand_over(situation, node_id);
+            situation.raft.vote.leader.term
+        });
+        let term = begun.await.map_err(|_| MembershipError::NotLeader)?;
         loop {
-            let now = metrics.borrow_and_update().clone();
+            sleep(POLL).await;
+            let stays = self.leadership.with(|machine| machine.stays_leader());
+            let now = self.raft.server_metrics().borrow_watched().clone();
             match now.current_leader {
                 Some(leader) if leader != self.node_id => return Ok(()),
                 // This node was elected again. The caller repeats its request, as after any election.
-                Some(_) if now.vote != vote => return Err(MembershipError::NotLeader),
+                Some(_) if now.vote.leader_id.term > term => return Err(MembershipError::NotLeader),
+                Some(_) if stays => return Err(MembershipError::NotMember(node_id)),
                 _ => {}
             }
-            match timeout_at(deadline, metrics.changed()).await {
-                Ok(Ok(())) => {}
-                Ok(Err(_)) | Err(_) => return Err(MembershipError::NotTakenOver),
-            }
         }
-    }
-
-    /// The successor is elected while the lease of this term runs: it must be given up, and followers' leases
-    /// must have ended, before anybody hears of it.
-    pub(super) async fn trigger_transfer(&self, node_id: u64) -> Result<(), MembershipError> {
-        self.lease.give_up();
-        self.grants.over().await;
-        self.raft.trigger().transfer_leader(node_id).await.map_err(|error| refused(&error))?;
-        // Raft works through its queue in order: this answer comes after the transfer, from its term or a later one.
-        let term = self.raft.with_raft_state(|state| state.vote_ref().leader_id.term).await;
-        self.lease.resume_after(term.map_err(|error| refused(&error))?);
-        Ok(())
     }
 
     fn lead(&self) -> Result<(), MembershipError> {
@@ -394,9 +386,13 @@ impl Membership {
     }
 
     /// Waits for the change before, and completes it if a leader died in its middle.
-    async fn begin(&self) -> Result<tokio::sync::MutexGuard<'_, ()>, MembershipError> {
-        let guard = self.changing.lock().await;
+    async fn begin(&self) -> Result<Changing<'_>, MembershipError> {
+        let guard = Changing { leadership: &self.leadership, _one_at_a_time: self.changing.lock().await };
         self.lead()?;
+        if !matches!(timeout(CHANGE_TIMEOUT, self.leadership.ask(Machine::begin_change)).await, Ok(Ok(true)))
+        {
+            return Err(MembershipError::NotLeader);
+        }
         if self.is_joint() {
             let leaving =
                 self.quorum_sets().first().map(|before| before - &self.voters()).unwrap_or_default();
@@ -413,7 +409,6 @@ impl Membership {
 
     /// `retain`: whether nodes that lose their vote stay as learners.
     async fn change_and_retain(&self, change: ChangeMembers, retain: bool) -> Result<(), MembershipError> {
-        let _under_way = self.grants.begin_change().await;
         let deadline = Instant::now() + CHANGE_TIMEOUT;
         let pending = || {
             MembershipError::Pending(

@@ -10,13 +10,13 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_faults::{Bug, planted};
+use conclave_faults::plant;
 use conclave_proto::peer::raft_client::RaftClient;
 use conclave_proto::{log, peer};
 use conclave_storage::types::{
-    AppendEntriesRequest, AppendResult, LogId, NetworkError, Node, ReplicationClosed, RpcError,
-    SnapshotResponse, StreamingError, TransferLeaderRequest, TransferLeaderResponse, TypeConfig, Unreachable,
-    Vote, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, NetworkError, Node, ReplicationClosed, RpcError, SnapshotResponse,
+    StreamingError, TransferLeaderRequest, TransferLeaderResponse, TypeConfig, Unreachable, Vote,
+    VoteRequest, VoteResponse,
 };
 use conclave_storage::{Snapshot, SnapshotData};
 use futures::stream::BoxStream;
@@ -35,9 +35,7 @@ use super::clock::ClusterClock;
 use super::dial::{DialError, Dialer, Purpose};
 use super::epoch::number_of;
 use super::fence::Fence;
-use super::leader_lease::AnnouncedCommit;
-use super::lease_length::LeaseLength;
-use super::promise::Promise;
+use super::leadership::Leadership;
 use super::{refusal, transfer, wire};
 
 /// Largest append message, in bytes. The log reader and the proposer keep messages far below it.
@@ -63,29 +61,20 @@ pub struct Network {
     node_id: u64,
     dialer: Dialer,
     fence: Arc<Fence>,
-    announced: AnnouncedCommit,
     pub(super) catch_ups: CatchUps,
     clock: Arc<ClusterClock>,
-    promise: Arc<Promise>,
-    read_lease: Arc<LeaseLength>,
+    leadership: Arc<Leadership>,
 }
 
 impl Network {
-    /// `read_lease`: as this node has it when it leads.
     pub fn new(
         node_id: u64,
         dialer: Dialer,
         fence: Arc<Fence>,
         clock: Arc<ClusterClock>,
-        promise: Arc<Promise>,
-        read_lease: Arc<LeaseLength>,
+        leadership: Arc<Leadership>,
     ) -> Self {
-        let (announced, catch_ups) = (AnnouncedCommit::default(), CatchUps::default());
-        Self { node_id, dialer, fence, announced, catch_ups, clock, promise, read_lease }
-    }
-
-    pub fn announced(&self) -> AnnouncedCommit {
-        self.announced.clone()
+        Self { node_id, dialer, fence, catch_ups: CatchUps::default(), clock, leadership }
     }
 
     /// Asks a voter whether it would vote for this node.
@@ -221,8 +210,9 @@ impl PeerClient {
 
     /// A peer may leave the epoch while it answers. Raft must not take over the term that it has then.
     fn check_epoch(&self, vote: Option<&log::Vote>) -> Result<(), RpcError> {
+        plant!(EpochsMixed => return Ok(()));
         let own = self.network.dialer.roster().epochs.current().number;
-        if vote.is_some_and(|vote| number_of(vote.term) > own) && !planted::is(Bug::EpochsMixed) {
+        if vote.is_some_and(|vote| number_of(vote.term) > own) {
             return Err(Unreachable::from_string("the peer has left this node's epoch").into());
         }
         Ok(())
@@ -250,7 +240,7 @@ impl NetBackoff<TypeConfig> for PeerClient {
 impl NetVote<TypeConfig> for PeerClient {
     async fn vote(&mut self, request: VoteRequest, option: RPCOption) -> Result<VoteResponse, RpcError> {
         // This node has voted for itself, which must not count while the last leader may read.
-        self.network.promise.over().await;
+        self.network.leadership.hold_vote(request.vote.leader_id).await;
         let (mut client, asked) = (self.urgent(), self.network.clock.moment());
         let call = client.vote(wire::vote_request_to_proto(&request));
         let response = self.call(RPCTypes::Vote, &option, call).await?;
@@ -292,7 +282,9 @@ impl NetSnapshot<TypeConfig> for PeerClient {
         option: RPCOption,
     ) -> Result<SnapshotResponse, StreamingError> {
         // Raft takes the answer for that to a heartbeat, but it promises nothing. So it is held back until it can prove no lease.
-        let lease_over = tokio::time::sleep(self.network.read_lease.stated());
+        let leadership = &self.network.leadership;
+        let lease_over =
+            tokio::time::sleep(leadership.timer_for(leadership.with(|machine| machine.lease.stated())));
         let answered = tokio::select! {
             closed = cancel => return Err(closed.into()),
             answered = self.send_snapshot(&vote, snapshot.snapshot, &option) => answered?,
@@ -316,11 +308,9 @@ impl NetStreamAppend<TypeConfig> for PeerClient {
         S: Stream<Item = AppendEntriesRequest> + Send + Unpin + 'static,
     {
         let unanswered = watch::Sender::new(0);
-        let announced = self.network.announced.clone();
-        let read_lease = self.network.read_lease.clone();
+        let leadership = self.network.leadership.clone();
         let requests = Box::pin(limited(input, unanswered.clone()).map(move |request| {
-            announced.note(request.leader_commit.as_ref().map_or(0, LogId::index));
-            let lease_ms = read_lease.stated().as_millis() as u32;
+            let lease_ms = leadership.with(|machine| machine.lease.stated()).as_millis() as u32;
             peer::AppendRequest { read_lease_ms: Some(lease_ms), ..wire::append_to_proto(request) }
         }));
         Box::pin(async move {

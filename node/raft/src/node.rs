@@ -3,16 +3,20 @@
 //! The order is: storage, Raft, the parts, and only then the port, whose handler may need the parts. Dropping the
 //! node ends all of it at once, as a crash would; [`RaftNode::stop`] lets Raft finish what it is writing.
 
+use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use conclave_consensus::Machine;
 use conclave_runtime::dns::Names;
 use conclave_storage::types::{Fatal, RaftMetrics};
 use conclave_storage::{Opened, Raft, SnapshotInbox, StateReader};
+use futures::FutureExt as _;
 use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -21,22 +25,22 @@ use super::clock_check;
 use super::deadlines::Deadlines;
 use super::dependencies::Dependencies;
 use super::dial::Dialer;
-use super::election::Election;
 use super::environment::Environment;
 use super::fence::{Fence, FenceError};
-use super::follower_lease::Grants;
 use super::handler::ClusterHandler;
 use super::incarnation::{Incarnation, Rejection};
-use super::leader_lease::LeaderLease;
-use super::lease_length::LeaseLength;
+use super::leadership::driver::Driver;
+use super::leadership::lease::LeaderLease;
+use super::leadership::silence::{self, Silence};
+use super::leadership::{Call, Leadership, leader_check, leader_id};
 use super::log_bound;
 use super::membership::Membership;
 use super::network::Network;
 use super::options::{RaftOptions, RaftOptionsError};
 use super::peer_book::PeerBook;
 use super::peers::Peers;
+use super::ping;
 use super::progress::LocalProgress;
-use super::promise::Promise;
 use super::promotion::Promotions;
 use super::proposer::Proposer;
 use super::read_index::ReadIndexService;
@@ -45,8 +49,6 @@ use super::roster::{Memberships, Roster};
 use super::runtime::RaftRuntime;
 use super::server::{self, Services};
 use super::service::PeerService;
-use super::silence::Silence;
-use super::{leader_check, ping};
 use conclave_node_identity::{IdentityError, LiveTls};
 
 /// How often a node makes sure of its cluster: its clock, its age for stale reads, and whether it still belongs.
@@ -105,7 +107,7 @@ pub struct RaftNode {
     roster: Arc<Roster>,
     dialer: Dialer,
     clock: Arc<ClusterClock>,
-    pub(super) election: Arc<Election>,
+    pub(super) dependencies: Dependencies,
     pub deadlines: Deadlines,
     pub read_index: ReadIndexService,
     pub proposer: Proposer,
@@ -122,6 +124,8 @@ pub struct RaftNode {
     stop: CancellationToken,
     /// Cancelled when Raft has ended.
     ended: CancellationToken,
+    /// Cancelled when an invariant of consensus has failed.
+    broken: CancellationToken,
     /// Last, so that everything above is still there when its tasks end.
     runtime: Mutex<Option<RaftRuntime>>,
 }
@@ -138,24 +142,16 @@ impl RaftNode {
         let roster = Roster::new();
         roster.epochs.open(&data_dir, storage.log.vote()).map_err(StartError::Epoch)?;
         let is_real = environment.is_none();
-        let thresholds = environment.as_ref().map(|given| given.follower_leases).unwrap_or_default();
+        let clock_rate = environment.as_ref().map_or(1.0, |given| given.clock_rate);
         let clock = environment.as_ref().map_or(clock, |given| given.clock.clone());
         let (runtime, dialer) =
             runtime_and_dialer(environment, options.threads, &tls, book.names(), &calls, &roster)?;
         let steady = if is_real { boot_clock() } else { runtime_clock() };
         let clock = Arc::new(ClusterClock::new(clock, steady).with_limit(options.clock_jump_limit));
-        let promise = Arc::new(Promise::new(options.lease_promise()));
-        let silence = Arc::new(Silence::new(options.set_timeouts, promise.clone(), roster.health.clone()));
-        let lease_length = Arc::new(LeaseLength::new(&options));
-        let network = Network::new(
-            node_id,
-            dialer.clone(),
-            fence.clone(),
-            clock.clone(),
-            promise.clone(),
-            lease_length.clone(),
-        );
-        let announced = network.announced();
+        let vote = storage.log.vote().map(|vote| leader_id(vote.leader_id)).unwrap_or_default();
+        let machine = Machine::start(node_id, options.settings(), vote, book.promise());
+        let (leadership, machine_calls) = Leadership::new(machine, clock_rate);
+        let network = Network::new(node_id, dialer.clone(), fence.clone(), clock.clone(), leadership.clone());
         let own = roster.incarnations.begin(LocalProgress::of(&storage, book.count_start()?));
         let Opened { log, state_machine, reader, inbox } = storage;
         let raft = runtime
@@ -169,17 +165,12 @@ impl RaftNode {
             runtime.stop(STOP_TIMEOUT).await;
             return Err(StartError::LogLost);
         }
-        let promised = book.longest_promise(options.lease_promise());
-        // A node may still lead while it loses its vote.
-        if at_start.0.nodes().chain(at_start.1.nodes()).any(|(member, _)| *member != node_id) {
-            promise.resume(promised);
-        }
+        roster.incarnations.metrics.get_or_init(|| raft.metrics());
         let newcomer = (!fence.was_member()).then_some(node_id);
         roster.follow(raft.server_metrics(), at_start, newcomer);
-        let lease =
-            Arc::new(LeaderLease::new(raft.metrics(), reader.clone(), lease_length, announced, is_real));
+        let lease = Arc::new(LeaderLease::new(raft.clone(), leadership.clone(), is_real));
         let peers = Peers::new(dialer.clone(), fence.clone());
-        let grants = Arc::new(Grants::new(thresholds.quiet));
+        let silence = Silence::new(options.election_timeouts().map(|set| set.end), roster.health.clone());
         let disk = reader.disk_latency().clone();
         let deadlines =
             Deadlines { node_id, roster: roster.clone(), disk, is_fixed: options.set_request_wait };
@@ -193,16 +184,15 @@ impl RaftNode {
             fence: fence.clone(),
             clock: clock.clone(),
             lease: lease.clone(),
-            grants: grants.clone(),
+            leadership,
+            silence: Arc::new(silence),
         };
-        let read_index = ReadIndexService::start(dependencies.clone(), thresholds);
+        let read_index = ReadIndexService::start(dependencies.clone());
         let proposer = Proposer::start(runtime.handle(), dependencies.clone(), options.lease_promise());
-        let election = Arc::new(Election::new(dependencies, promise, silence, options.election_timeouts()));
-        let startup_gate = StartupGate::default();
         let node = Self {
             node_id,
-            membership: Membership::new(election.dependencies.clone(), proposer.clone()),
-            promotions: Promotions::new(election.clone(), read_index.clone(), startup_gate.clone()),
+            membership: Membership::new(dependencies.clone(), proposer.clone()),
+            promotions: Promotions::new(dependencies.clone(), read_index.clone()),
             lease,
             raft,
             reader,
@@ -210,7 +200,7 @@ impl RaftNode {
             roster,
             dialer,
             clock,
-            election,
+            dependencies,
             deadlines,
             read_index,
             proposer,
@@ -218,21 +208,22 @@ impl RaftNode {
             fence,
             book,
             own,
-            startup_gate,
+            startup_gate: StartupGate::default(),
             tls,
             calls,
             stop: CancellationToken::new(),
             ended: CancellationToken::new(),
+            broken: CancellationToken::new(),
             runtime: Mutex::new(Some(runtime)),
         };
-        node.begin_tasks(&options, network);
+        node.begin_tasks(&options, network, machine_calls);
         Ok(node)
     }
 
     /// Begins the tasks that go on by themselves until the node stops.
-    fn begin_tasks(&self, options: &RaftOptions, network: Network) {
+    fn begin_tasks(&self, options: &RaftOptions, network: Network, machine_calls: mpsc::Receiver<Call>) {
         self.spawn(self.roster.incarnations.clone().judge_by(self.book.clone()));
-        self.spawn(stop_when_rejected(self.election.dependencies.clone()));
+        self.spawn(stop_when_rejected(self.dependencies.clone()));
         let (roster, metrics, ended) =
             (self.roster.clone(), self.raft.server_metrics(), self.ended.clone().drop_guard());
         self.spawn(async move {
@@ -240,21 +231,27 @@ impl RaftNode {
             drop(ended);
         });
         self.spawn(network.catch_ups.clone().run(self.raft.clone(), self.reader.clone(), self.inbox.clone()));
-        let (election, dialer, gate) =
-            (self.election.clone(), self.dialer.clone(), self.startup_gate.clone());
+        let dependencies = &self.dependencies;
+        let driver = Driver {
+            dependencies: dependencies.clone(),
+            options: options.clone(),
+            network,
+            read_index: self.read_index.clone(),
+            book: self.book.clone(),
+            startup_gate: self.startup_gate.clone(),
+        };
+        let broken = self.broken.clone();
         self.spawn(async move {
-            gate.opened().await;
-            let _stopped = election.stand_when_needed(&network, &dialer).await;
+            if AssertUnwindSafe(driver.run(machine_calls)).catch_unwind().await.is_err() {
+                broken.cancel();
+            }
         });
-        let dependencies = &self.election.dependencies;
+        self.spawn(silence::watch(dependencies.clone(), self.dialer.clone()));
         self.spawn(ping::run(dependencies.clone()));
         self.spawn(ping::keep_connected(dependencies.clone()));
-        self.spawn(leader_check::resign_without_quorum(self.election.clone(), options.lease_promise()));
-        self.spawn(leader_check::hand_over_to_better(dependencies.clone(), self.membership.clone()));
+        self.spawn(leader_check::run(dependencies.clone(), self.membership.clone(), options.clone()));
         self.spawn(follow_membership(dependencies.clone(), self.dialer.clone(), self.book.clone()));
-        self.spawn(self.promotions.clone().run());
-        self.spawn(self.promotions.clone().watch_commits());
-        self.spawn(self.promotions.clone().announce_departure());
+        self.spawn(self.promotions.clone().run(self.startup_gate.clone()));
         self.spawn(pulse(self.read_index.clone()));
         self.spawn(inquire(dependencies.clone()));
         self.spawn(clock_check::run(
@@ -290,6 +287,7 @@ impl RaftNode {
     pub fn take_part(&self) {
         self.roster.incarnations.speak_as(Incarnation { takes_part: true, ..self.own });
         self.startup_gate.open();
+        self.dependencies.leadership.request_step();
     }
 
     /// Serves the cluster port until the node stops. Only [`RaftNode::take_part`] makes the node a part of its cluster.
@@ -319,7 +317,9 @@ impl RaftNode {
             raft: self.raft.clone(),
             roster: self.roster.clone(),
             inbox: self.inbox.clone(),
-            election: self.election.clone(),
+            reader: self.reader.clone(),
+            leadership: self.dependencies.leadership.clone(),
+            silence: self.dependencies.silence.clone(),
             promotions: self.promotions.clone(),
             book: self.book.clone(),
             startup_gate: self.startup_gate.clone(),
@@ -372,8 +372,11 @@ impl RaftNode {
     /// Completes when Raft has ended: with the reason, unless it was stopped on purpose.
     pub fn failure(&self) -> impl Future<Output = Option<String>> + use<> {
         let (ended, metrics) = (self.ended.clone(), self.raft.metrics());
+        let broken = self.broken.clone();
         async move {
-            ended.cancelled().await;
+            if broken.run_until_cancelled(ended.cancelled()).await.is_none() {
+                return Some("an invariant of consensus has failed, which is a bug: report it, and start the node again".to_owned());
+            }
             match &metrics.borrow_watched().running_state {
                 Ok(()) | Err(Fatal::Stopped) => None,
                 Err(error) => Some(error.to_string()),

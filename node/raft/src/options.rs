@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use conclave_consensus::Settings;
 use openraft::{Config, SnapshotPolicy};
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +18,7 @@ pub(super) const SNAPSHOT_TRANSFER_MS_MAX: u64 = 30 * 60 * 1000;
 /// Election timeouts where the operator has set only another one, in milliseconds.
 const SHORTEST_BESIDE_SET_MS: u64 = 150;
 const LONGEST_BESIDE_SET_MS: u64 = 300;
-/// Added to the election timeouts that openraft is given, in milliseconds. It times no election ([`super::election`]), but would refuse
+/// Added to the election timeouts that openraft is given, in milliseconds. It times no election ([`conclave_consensus`] does), but would refuse
 /// writes whenever a round trip takes longer than they, and a handover whenever a sync does.
 const OPENRAFT_SLACK_MS: u64 = 30_000;
 /// Waits between tries to reach a peer that does not answer.
@@ -111,10 +112,12 @@ impl RaftOptions {
         self.set_timeouts.then(|| Duration::from_millis(self.election_timeout_min_ms)..self.lease_promise())
     }
 
-    /// How long a leader may read after a quorum answered it; see [`super::leader_lease`].
-    pub fn read_lease(&self) -> Option<Duration> {
-        let lease = Duration::from_millis(self.election_timeout_min_ms);
-        (self.read_proof == ReadProof::Lease).then_some(lease)
+    pub(crate) fn settings(&self) -> Settings {
+        let lease = match self.read_proof {
+            ReadProof::Lease => Duration::from_millis(self.election_timeout_min_ms),
+            ReadProof::Quorum => Duration::ZERO,
+        };
+        Settings { lease, is_lease_fixed: self.set_timeouts, promise: self.lease_promise() }
     }
 
     /// How long a node that answers a leader neither votes for another node nor stands itself.
@@ -146,12 +149,13 @@ impl RaftOptions {
             replication_lag_threshold: self.snapshot_after_entries.saturating_add(self.entries_kept),
             purge_batch_size: self.entries_kept.clamp(1, PURGE_ENTRIES_MIN),
             backoff: Some(RETRY_SERIES.to_owned()),
-            // `election.rs` says when a node stands.
+            // The machine says when a node stands.
             enable_elect: false,
+            enable_local_lease_read: Some(true),
             // The state machine is not fsynced: a restarted leader must be elected before it serves.
             enable_leader_restore: Some(false),
-            // A follower that lost acknowledged entries is detected when it starts (`rollback_check`).
-            // Without this setting, one that is not detected would stop the leader too.
+            // A follower that has lost acknowledged entries is refused at its first contact, and rejoins. One of an
+            // earlier release may get through, and must not stop the leader.
             allow_log_reversion: Some(true),
             ..Config::default()
         };
@@ -185,12 +189,6 @@ mod tests {
             (40, 150, 300)
         );
         assert_eq!(set.election_timeouts(), Some(Duration::from_millis(150)..Duration::from_millis(300)));
-    }
-
-    #[test]
-    fn a_vote_is_promised_for_longer_than_a_leader_may_read() {
-        let defaults = RaftOptions::default();
-        assert!(defaults.lease_promise() * 3 >= defaults.read_lease().unwrap() * 4);
     }
 
     #[test]

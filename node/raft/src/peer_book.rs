@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use conclave_consensus::PROMISE_MAX;
 use conclave_storage::types::Node;
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
@@ -42,7 +43,7 @@ struct Record {
     /// Where their names led, for the day when no name server answers.
     #[serde(default)]
     reached: BTreeMap<String, IpAddr>,
-    /// The longest for which this node has promised its vote to any leader, in milliseconds.
+    /// For how long this node must hold back its vote after a start. Earlier releases read it too, after a downgrade.
     #[serde(default)]
     promise_ms: u64,
 }
@@ -54,7 +55,7 @@ pub struct PeerBook {
     /// Held while the file is written.
     saving: Mutex<()>,
     names: Names,
-    /// As on disk, or as this node's own settings have it if that is longer: asked at each message of a leader.
+    /// At most what is on disk: asked at each message of a leader.
     promise_ms: AtomicU64,
 }
 
@@ -75,15 +76,24 @@ impl PeerBook {
         }
         let names = Names::default();
         names.recall(&record.reached);
+        record.promise_ms = record.promise_ms.max(PROMISE_MAX.as_millis() as u64);
         let promise_ms = AtomicU64::new(record.promise_ms);
         let state = Mutex::new(State { record, unsaved: false });
         Ok(Self { path: data_dir.join(PEER_BOOK_FILE), state, saving: Mutex::default(), names, promise_ms })
     }
 
-    /// For how long this node may have promised its vote before it started, if its own settings say `own`.
-    pub fn longest_promise(&self, own: Duration) -> Duration {
-        let own_ms = u64::try_from(own.as_millis()).unwrap_or(u64::MAX);
-        Duration::from_millis(self.promise_ms.fetch_max(own_ms, Ordering::Relaxed).max(own_ms))
+    pub fn promise(&self) -> Duration {
+        Duration::from_millis(self.promise_ms.load(Ordering::Relaxed))
+    }
+
+    /// No leader relies on a longer promise any more; on disk with the next [`PeerBook::flush`].
+    pub fn lower_promise(&self, needed: Duration) {
+        let needed_ms = needed.as_millis() as u64;
+        let mut state = self.state.lock();
+        if self.promise_ms.fetch_min(needed_ms, Ordering::Relaxed) > needed_ms {
+            state.record.promise_ms = needed_ms;
+            state.unsaved = true;
+        }
     }
 
     /// Whether a restart would keep a promise of this length.
@@ -91,8 +101,7 @@ impl PeerBook {
         promised.as_millis() <= u128::from(self.promise_ms.load(Ordering::Relaxed))
     }
 
-    /// Remembers that this node keeps its vote for so long, before it says so: a restart must not shorten it. A leader whose
-    /// settings are other than this node's asks for longer than this node would know.
+    /// Remembers that this node keeps its vote for so long, before it says so: a restart must not shorten it.
     ///
     /// # Errors
     /// The disk's error: then nothing may be promised.
@@ -234,17 +243,18 @@ mod tests {
     }
 
     #[test]
-    fn a_longer_promise_than_this_node_would_make_outlasts_its_restart() {
+    fn a_long_promise_outlasts_restarts_until_it_is_lowered() {
         let dir = tempfile::tempdir().unwrap();
-        let ms = Duration::from_millis;
-        let book = PeerBook::open(dir.path(), 1).unwrap();
-        assert_eq!(book.longest_promise(ms(160)), ms(160));
-        book.note_promise(ms(160)).unwrap();
-        assert!(!dir.path().join(PEER_BOOK_FILE).exists(), "its own settings say that");
-        book.note_promise(ms(400)).unwrap();
-        book.note_promise(ms(200)).unwrap();
-        let book = PeerBook::open(dir.path(), 1).unwrap();
-        assert_eq!((book.longest_promise(ms(160)), book.longest_promise(ms(500))), (ms(400), ms(500)));
+        let open = || PeerBook::open(dir.path(), 1).unwrap();
+        let long = Duration::from_secs(20);
+        open().note_promise(PROMISE_MAX).unwrap();
+        assert!(!dir.path().join(PEER_BOOK_FILE).exists(), "every start keeps that one");
+        open().note_promise(long).unwrap();
+        let book = open();
+        assert_eq!(book.promise(), long);
+        book.lower_promise(PROMISE_MAX);
+        book.flush();
+        assert!(open().promise() <= PROMISE_MAX);
     }
 
     #[test]

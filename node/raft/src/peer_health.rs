@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use conclave_faults::{Bug, planted};
+use conclave_faults::plant;
 use conclave_proto::peer::PingResponse;
 use conclave_storage::DiskLatency;
 use conclave_storage::types::LeaderId;
@@ -30,6 +30,8 @@ const REACHED_FOR: Duration = Duration::from_millis(750);
 const MEMORY: Duration = Duration::from_secs(3);
 /// A slow ping lengthens deadlines for so long: the wait of a request that it met, and the time that TCP needs to recover.
 const SLOW_PING_MEMORY: Duration = Duration::from_secs(8);
+/// A leader that has handed over for its delay reports that for so long. The delay may end with its load, and begin at its successor.
+const HANDOVER_DELAY_MEMORY: Duration = Duration::from_secs(60);
 /// A disk that takes longer for a sync is not slow but hung, and not waited for.
 pub const SYNC_HUNG: Duration = Duration::from_secs(5);
 
@@ -44,6 +46,8 @@ pub struct PeerHealth {
     /// The members whose links play no part in elections and commits.
     non_voters: Mutex<BTreeSet<u64>>,
     quorum_distance: Mutex<Duration>,
+    delay: Mutex<Duration>,
+    delays_at_handovers: RecentMax,
 }
 
 /// The longest of the measurements that have not expired.
@@ -97,8 +101,8 @@ impl Peer {
 }
 
 fn if_long(round_trip: Duration) -> Duration {
-    let is_short = round_trip < ROUND_TRIP_MIN || planted::is(Bug::LinksUnmeasured);
-    if is_short { Duration::ZERO } else { round_trip.min(ROUND_TRIP_MAX) }
+    plant!(LinksUnmeasured => return Duration::ZERO);
+    if round_trip < ROUND_TRIP_MIN { Duration::ZERO } else { round_trip.min(ROUND_TRIP_MAX) }
 }
 
 impl PeerHealth {
@@ -153,6 +157,23 @@ impl PeerHealth {
 
     pub fn set_quorum_distance(&self, distance: Duration) {
         *self.quorum_distance.lock() = distance;
+    }
+
+    /// The round trip within which a majority answers now, with all queues on the way.
+    pub fn delay(&self) -> Duration {
+        *self.delay.lock()
+    }
+
+    pub fn set_delay(&self, delay: Duration) {
+        *self.delay.lock() = delay;
+    }
+
+    pub fn remember_delay(&self) {
+        self.delays_at_handovers.record(self.delay(), HANDOVER_DELAY_MEMORY);
+    }
+
+    pub fn reported_delay(&self) -> Duration {
+        self.delay().max(self.delays_at_handovers.max())
     }
 
     pub fn set_non_voters(&self, non_voters: BTreeSet<u64>) {

@@ -47,21 +47,29 @@ pub async fn run(dependencies: Dependencies) {
 
 /// Draws the conclusions that depend on which members vote.
 fn follow_voters(dependencies: &Dependencies) {
-    let Dependencies { node_id, roster, lease, .. } = dependencies;
+    let Dependencies { node_id, roster, leadership, .. } = dependencies;
     let (health, effective) = (&roster.health, roster.effective());
     let members = effective.membership();
     health.set_non_voters(members.non_write_voter_ids().collect());
-    let distance = |voter: u64| if voter == *node_id { Some(Duration::ZERO) } else { health.distance(voter) };
-    let is_enough =
-        |limit: &Duration| is_quorum(&effective, |voter| distance(voter).is_some_and(|own| own <= *limit));
-    if let Some(nearest) = members.voter_ids().filter_map(distance).filter(is_enough).min() {
-        health.set_quorum_distance(nearest);
+    let to_quorum = |time_to: &dyn Fn(u64) -> Option<Duration>| {
+        let time_to = |voter: u64| if voter == *node_id { Some(Duration::ZERO) } else { time_to(voter) };
+        let is_enough = |limit: &Duration| {
+            is_quorum(&effective, |voter| time_to(voter).is_some_and(|time| time <= *limit))
+        };
+        members.voter_ids().filter_map(time_to).filter(is_enough).min()
+    };
+    if let Some(distance) = to_quorum(&|voter| health.distance(voter)) {
+        health.set_quorum_distance(distance);
+    }
+    if let Some(delay) = to_quorum(&|voter| health.distance(voter).map(|_| health.round_trip(voter))) {
+        health.set_delay(delay);
     }
     // The first release ignores the lease that a leader states.
     let all_promise =
         members.voter_ids().all(|voter| voter == *node_id || health.reports(voter) == Some(true))
             && members.non_write_voter_ids().all(|learner| health.reports(learner) != Some(false));
-    lease.length.follow(if all_promise { health.quorum_distance() } else { Duration::ZERO });
+    let distance = if all_promise { health.quorum_distance() } else { Duration::ZERO };
+    leadership.with(|machine| machine.lease.follow(distance));
 }
 
 /// Keeps the connections open that a change of leader needs over long links, where each would take two round trips to open.

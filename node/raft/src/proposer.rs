@@ -15,7 +15,7 @@ mod duplicates;
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_faults::{Bug, planted};
+use conclave_faults::plant;
 use conclave_proto::log::{self, Txn};
 use conclave_proto::peer::ProposeRequest;
 use conclave_proto::txn::Outcome;
@@ -33,8 +33,7 @@ use self::duplicates::DuplicateFilter;
 use super::clock::ClusterClock;
 use super::deadlines::Deadlines;
 use super::dependencies::Dependencies;
-use super::follower_lease::Grants;
-use super::leader_lease::{MetricsWatch, leader_of, quorum_age};
+use super::leadership::lease::{MetricsWatch, leader_of, quorum_age};
 use super::peers::{PeerError, Peers};
 use super::roster::Roster;
 
@@ -56,8 +55,6 @@ const PARTS_OF_A_ROUND_TRIP: u32 = 10;
 /// How often a batch of this node's clients lets other tasks run before it is made up: clients that were answered together
 /// are back together.
 const GATHERING_YIELDS: usize = 4;
-/// With [`Bug::AckBeforeQuorum`], a write counts as made after this long.
-const EARLY_ACK: Duration = Duration::from_millis(5);
 /// How long the leader may take to take in another node's proposals.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(4);
 /// The pause before a batch is sent again.
@@ -112,20 +109,13 @@ struct Pending {
 impl Proposer {
     /// Starts the proposer on `runtime`, which must be Raft's.
     pub fn start(runtime: &Handle, dependencies: Dependencies, lease_promise: Duration) -> Self {
-        let Dependencies { node_id, raft, reader, peers, clock, grants, roster, deadlines, .. } =
-            dependencies;
+        let Dependencies { node_id, raft, reader, peers, clock, roster, deadlines, .. } = dependencies;
         let (append, to_append) = mpsc::channel(QUEUE_MAX);
         let (accepted, to_accept) = mpsc::channel(QUEUE_MAX);
         let (forward, to_forward) = mpsc::channel(QUEUE_MAX);
         let metrics = raft.metrics();
-        let appender = Appender {
-            node_id,
-            raft,
-            reader: reader.clone(),
-            clock: clock.clone(),
-            grants,
-            roster: roster.clone(),
-        };
+        let appender =
+            Appender { node_id, raft, reader: reader.clone(), clock: clock.clone(), roster: roster.clone() };
         let forwarder = Forwarder { peers, roster, reader: reader.clone(), clock: clock.clone() };
         // Proposals are gathered on the threads where they arrive: to wake another thread for each would cost more than all
         // else about it, and entries would be small.
@@ -168,17 +158,18 @@ impl Proposer {
         }
         let queue = if leader.node_id == self.node_id { &self.append } else { &self.forward };
         queue.try_send(Pending { txn, bytes, leader }).map_err(refused)?;
-        let early = Instant::now() + EARLY_ACK;
-        let deadline = if planted::is(Bug::AckBeforeQuorum) { early } else { deadline };
+        plant!(AckBeforeQuorum => return match tokio::time::timeout(Duration::from_millis(5), handle.outcome()).await {
+            Ok(ProposalOutcome::Applied(outcome)) => Ok(outcome),
+            _ => Ok(Outcome::Applied { revision: self.reader.applied_index() }),
+        });
         let outcome = self.deadlines.timeout_at(deadline, handle.outcome()).await;
         match outcome.unwrap_or_else(|_| handle.give_up()) {
             ProposalOutcome::Applied(outcome) => Ok(outcome),
-            ProposalOutcome::Discarded | ProposalOutcome::Unknown if planted::is(Bug::AckBeforeQuorum) => {
-                Ok(Outcome::Applied { revision: self.reader.applied_index() })
-            }
-            ProposalOutcome::Unknown if planted::is(Bug::UnknownToldAsFailed) => Err(ProposeError::NotTaken),
             ProposalOutcome::Discarded => Err(ProposeError::NotTaken),
-            ProposalOutcome::Unknown => Err(ProposeError::Unknown),
+            ProposalOutcome::Unknown => {
+                plant!(UnknownToldAsFailed => return Err(ProposeError::NotTaken));
+                Err(ProposeError::Unknown)
+            }
         }
     }
 
@@ -216,9 +207,8 @@ impl Proposer {
         let is_recent = |age: Duration| {
             age < self.lease_promise || age < self.lease_promise + self.deadlines.roster.health.call_grace()
         };
-        // A promotion can be given up until a node has recorded its commit, so no write is acknowledged before that.
         let may_append =
-            || quorum_age(&raft).is_some_and(is_recent) && self.deadlines.roster.epochs.is_settled();
+            || quorum_age(&raft).is_some_and(is_recent) && self.deadlines.roster.epochs.takes_writes();
         leader_of(&raft).filter(|leader| leader.node_id != self.node_id || may_append())
     }
 }
@@ -306,7 +296,6 @@ struct Appender {
     raft: Raft,
     reader: StateReader,
     clock: Arc<ClusterClock>,
-    grants: Arc<Grants>,
     roster: Arc<Roster>,
 }
 
@@ -322,7 +311,6 @@ impl Appender {
     async fn append(&self, leader: LeaderId, txns: Vec<Txn>, permit: OwnedSemaphorePermit) {
         let names: Vec<TxnId> = txns.iter().map(TxnId::from).collect();
         metrics::histogram!("conclave_proposed_txns_per_entry").record(names.len() as f64);
-        let change = self.grants.begin_change().await;
         let state_ms = self.reader.applied_time_ms();
         // Only a leader's entry is ever applied, so only then does its time count.
         let leads = leader.node_id == self.node_id && self.raft.is_leader();
@@ -343,7 +331,6 @@ impl Appender {
             if let Ok(Err(ClientWriteError::ForwardToLeader(_))) = applied {
                 refuse_all(reader.pending_proposals(), &names);
             }
-            drop(change);
         });
     }
 }

@@ -2,15 +2,15 @@
 //!
 //! Readers that arrive while a proof is under way wait for the next one and share it: an answer may only come from a
 //! proof that began after the question. So one proof at a time serves any number of readers. The leader proves
-//! itself by its lease, and without one by a round of heartbeats; a follower asks the leader, unless the last answer
-//! came with a lease that still holds ([`super::follower_lease`]). Then the reader waits until this node has applied that far.
+//! itself by its lease, and without one by a round of heartbeats; a follower asks the leader.
+//! Then the reader waits until this node has applied that far.
 //! Far from the leader, proofs overlap, so that a reader waits for one round trip and not for two.
 //! Nothing here trusts a belief about which node leads.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_faults::{Bug, planted};
+use conclave_faults::plant;
 use conclave_proto::peer::{ReadIndexRequest, ReadIndexResponse};
 use conclave_runtime::yielding::yield_now;
 use conclave_storage::types::{LinearizableReadError, RaftError};
@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use super::dependencies::Dependencies;
-use super::follower_lease::{self, FollowerLease, Thresholds};
+use super::leadership::lease::Permit;
 use super::peers::{PeerError, ReadIndexChannel};
 
 /// Readers that may wait for a proof at one node.
@@ -72,7 +72,6 @@ struct Inner {
     dependencies: Dependencies,
     /// When the last proof began whose read index this node has applied.
     confirmed: Mutex<Option<Instant>>,
-    follower_lease: Mutex<FollowerLease<Proof>>,
 }
 
 /// A read point, and when the question was put to the quorum.
@@ -84,10 +83,9 @@ struct Proof {
 
 impl ReadIndexService {
     /// Starts the service on the current runtime, that of the readers: a proof then wakes no other thread of this node.
-    pub fn start(dependencies: Dependencies, thresholds: Thresholds) -> Self {
+    pub fn start(dependencies: Dependencies) -> Self {
         let (waiting, readers) = mpsc::channel(READERS_MAX);
-        let follower_lease = Mutex::new(FollowerLease::new(thresholds));
-        let inner = Arc::new(Inner { dependencies, confirmed: Mutex::new(None), follower_lease });
+        let inner = Arc::new(Inner { dependencies, confirmed: Mutex::new(None) });
         tokio::spawn(prove_for_all(inner.clone(), readers));
         Self { inner, waiting }
     }
@@ -99,7 +97,7 @@ impl ReadIndexService {
     /// # Errors
     /// [`ReadIndexError`]: the obstacle at the deadline, or that this node must not answer at all.
     pub async fn catch_up(&self, deadline: Instant) -> Result<ReadIndex, ReadIndexError> {
-        if let Some(proof) = self.inner.by_leader_lease().or_else(|| self.inner.by_follower_lease()) {
+        if let Some(proof) = self.inner.by_leader_lease() {
             if self.inner.has_applied(&proof) {
                 return Ok(proof.point);
             }
@@ -135,31 +133,26 @@ impl ReadIndexService {
         self.inner.confirmed.lock().map(|begun| begun.elapsed())
     }
 
+    /// This node has all writes that were acknowledged before this time of the cluster.
+    pub fn complete_until_ms(&self) -> u64 {
+        let Dependencies { reader, clock, .. } = &self.inner.dependencies;
+        let applied_ms = reader.applied_time_ms();
+        let now_ms = clock.now_ms(applied_ms);
+        applied_ms.max(self.age().map_or(0, |age| now_ms.saturating_sub(age.as_millis() as u64)))
+    }
+
     /// Answers a follower that asks for the read index: the leader's side.
     ///
     /// # Errors
     /// `Unavailable` if this node does not lead or has no quorum.
-    pub async fn answer_read_index(&self, request: ReadIndexRequest) -> Result<ReadIndexResponse, Status> {
-        let Dependencies { lease, grants, .. } = &self.inner.dependencies;
-        let length = request.wants_lease.then(|| self.inner.lease_length());
-        let reserved = length.filter(|length| lease.is_used() && grants.reserve(*length));
-        let (point, granted) = match self.inner.by_leader_lease() {
-            Some(proof) => {
-                (proof.point, reserved.filter(|length| lease.covers(proof.begun.elapsed(), *length)))
-            }
+    pub async fn answer_read_index(&self) -> Result<ReadIndexResponse, Status> {
+        let point = match self.inner.by_leader_lease() {
+            Some(proof) => proof.point,
             None => {
-                let proven = self.inner.prove_leadership().await;
-                (proven.map_err(|error| Status::unavailable(error.to_string()))?, None)
+                self.inner.prove_leadership().await.map_err(|error| Status::unavailable(error.to_string()))?
             }
         };
-        let lease_ms = granted.unwrap_or_default().as_millis() as u32;
-        Ok(ReadIndexResponse { index: point.index, time_ms: point.time_ms, lease_ms })
-    }
-
-    /// Whether this node reads by a follower's lease at this moment.
-    #[cfg(test)]
-    pub(super) fn has_follower_lease(&self) -> bool {
-        self.inner.by_follower_lease().is_some()
+        Ok(ReadIndexResponse { index: point.index, time_ms: point.time_ms })
     }
 
     async fn share_proof(&self) -> Result<Proof, ReadIndexError> {
@@ -196,26 +189,16 @@ async fn prove_for_all(inner: Arc<Inner>, mut readers: mpsc::Receiver<Reader>) {
         }
         // Closes the streams to a leader that was far away.
         while overlapping.try_join_next().is_some() {}
-        // Readers that came during the last round need no round of their own if it brought a lease.
-        let proof = match inner.by_follower_lease() {
-            Some(proof) => Ok(proof),
-            None => {
-                // Readers come in bursts, woken by the proof before: those that are on their way share this one.
-                for _ in 0..GATHERING_YIELDS {
-                    yield_now().await;
-                }
-                for _ in 0..readers.len() {
-                    asking.extend(readers.try_recv());
-                }
-                let begun = Instant::now();
-                inner.prove(&mut line, begun).await.map(|point| Proof { point, begun })
-            }
-        };
-        while planted::is(Bug::ProofForLatecomers)
-            && let Ok(late) = readers.try_recv()
-        {
-            asking.push(late);
+        // Readers come in bursts, woken by the proof before: those that are on their way share this one.
+        for _ in 0..GATHERING_YIELDS {
+            yield_now().await;
         }
+        for _ in 0..readers.len() {
+            asking.extend(readers.try_recv());
+        }
+        let begun = Instant::now();
+        let proof = inner.prove(&mut line, begun).await.map(|point| Proof { point, begun });
+        plant!(ProofForLatecomers => asking.extend(std::iter::from_fn(|| readers.try_recv().ok())));
         tell(&mut asking, proof);
     }
 }
@@ -248,21 +231,9 @@ impl Inner {
         roster.leader().and_then(|leader| roster.health.distance(leader)).unwrap_or_default()
     }
 
-    fn by_follower_lease(&self) -> Option<Proof> {
-        let Dependencies { fence, clock, .. } = &self.dependencies;
-        self.follower_lease.lock().proof(clock.moment()).filter(|_| !fence.is_fenced())
-    }
-
-    /// How long a lease may last that this node grants now.
-    fn lease_length(&self) -> Duration {
-        let Dependencies { clock, reader, .. } = &self.dependencies;
-        follower_lease::length_at(clock.now_ms(reader.applied_time_ms()))
-    }
-
     fn by_leader_lease(&self) -> Option<Proof> {
         let Dependencies { lease, fence, reader, clock, .. } = &self.dependencies;
-        let age = lease.proven_for().filter(|_| !fence.is_fenced())?;
-        let index = lease.read_index();
+        let Permit { index, age } = lease.permit().filter(|_| !fence.is_fenced())?;
         let point = ReadIndex { index, time_ms: clock.lead_ms(reader.applied_time_ms()) };
         Some(Proof { point, begun: Instant::now() - age })
     }
@@ -308,24 +279,15 @@ impl Inner {
         leader: u64,
         begun: Instant,
     ) -> Result<ReadIndex, ReadIndexError> {
-        let Dependencies { clock, lease, .. } = &self.dependencies;
-        let asked = clock.moment();
-        // From far away a lease would arrive after its end, and only hold up writes.
-        let wants_lease =
-            lease.is_used() && self.follower_lease.lock().ask(asked) && self.leader_distance().is_zero();
-        let question = ReadIndexRequest { wants_lease };
         let answer = tokio::select! {
-            answer = line.ask(leader, question, begun + ROUND_TIMEOUT) => answer,
+            answer = line.ask(leader, ReadIndexRequest {}, begun + ROUND_TIMEOUT) => answer,
             // A leader that hangs would cost the whole round, though its successor is known.
             () = self.dependencies.roster.leader_changed(Some(leader)) => return Err(ReadIndexError::NoLeader),
         };
         match answer {
             Ok(answer) => {
-                clock.observe(answer.time_ms);
-                let point = ReadIndex { index: answer.index, time_ms: answer.time_ms };
-                let length = Duration::from_millis(answer.lease_ms.into());
-                self.follower_lease.lock().answered(Proof { point, begun }, length, asked, clock.moment());
-                Ok(point)
+                self.dependencies.clock.observe(answer.time_ms);
+                Ok(ReadIndex { index: answer.index, time_ms: answer.time_ms })
             }
             Err(_) if self.dependencies.fence.is_fenced() => Err(ReadIndexError::Fenced),
             Err(PeerError::Unknown(_)) => Err(ReadIndexError::Timeout),

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use conclave_proto::peer::{RecallRequest, RecallResponse};
-use conclave_storage::Raft;
+
 use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;
@@ -21,7 +21,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::incarnation::{CONTESTED, Incarnation, Rejection};
-use super::peer_book::PeerBook;
+use super::leadership::lease::MetricsWatch;
+use super::peer_book::{Heard, PeerBook};
 use super::peers::{PeerError, Peers};
 
 /// How long the others may take. All of a cluster may start at once, and some of it be gone.
@@ -61,13 +62,22 @@ pub async fn ask(peers: &Peers, own: Incarnation, others: Vec<u64>, patience: Du
 }
 
 /// This node's record of `peer`, which has just started.
-pub fn answer(book: &PeerBook, raft: &Raft, peer: u64, request: RecallRequest) -> RecallResponse {
+pub(crate) fn answer(
+    book: &PeerBook,
+    metrics: &MetricsWatch,
+    peer: u64,
+    request: RecallRequest,
+) -> RecallResponse {
     let mut heard = book.heard(peer);
     // It asks again, because the first answer was lost.
     if heard.start_id == request.start_id {
         heard.starts = heard.starts.saturating_sub(1);
     }
-    let metrics = raft.metrics();
+    with_acknowledged(heard, metrics, peer)
+}
+
+/// Adds what `peer` has acknowledged to this node as its leader.
+pub(crate) fn with_acknowledged(heard: Heard, metrics: &MetricsWatch, peer: u64) -> RecallResponse {
     let metrics = metrics.borrow_watched();
     let acknowledged = metrics.replication.as_ref().and_then(|all| all.get(&peer)).copied().flatten();
     let leads = metrics.current_leader == Some(metrics.id);

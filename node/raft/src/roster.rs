@@ -280,8 +280,7 @@ fn contains(membership: &StoredMembership, node_id: u64) -> bool {
 
 /// Whether the voters that `counts` are a majority; in the middle of a change, of the old and of the new voters.
 pub fn is_quorum(membership: &StoredMembership, counts: impl Fn(u64) -> bool) -> bool {
-    let mut sets = membership.membership().get_joint_config().iter();
-    sets.all(|voters| voters.iter().filter(|voter| counts(**voter)).count() > voters.len() / 2)
+    conclave_consensus::is_quorum(membership.membership().get_joint_config(), counts)
 }
 
 fn is_empty(membership: &StoredMembership) -> bool {

@@ -6,6 +6,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use conclave_proto::log;
 use conclave_proto::peer::cluster_server::Cluster;
@@ -19,9 +20,9 @@ use conclave_proto::peer::{
     SnapshotResponse, Standing, StatusRequest, StatusResponse, TransferLeaderRequest, TransferLeaderResponse,
     UnsealRequest, UnsealResponse, UpdateAddressRequest, UpdateAddressResponse, VoteRequest, VoteResponse,
 };
-use conclave_storage::convert::{stored_membership_to_proto, vote_to_proto};
+use conclave_storage::convert::{log_id_from_proto, stored_membership_to_proto, vote_to_proto};
 use conclave_storage::types::{self, AppendEntriesRequest};
-use conclave_storage::{Raft, SnapshotInbox};
+use conclave_storage::{Raft, SnapshotInbox, StateReader};
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use openraft::async_runtime::WatchReceiver as _;
@@ -31,9 +32,10 @@ use tonic::metadata::BinaryMetadataValue;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::clock::ClusterClock;
-use super::election::Election;
 use super::handler::ClusterHandler;
 use super::incarnation::{self, Rejection};
+use super::leadership::silence::Silence;
+use super::leadership::{self, Leadership, leader_id};
 use super::peer_book::PeerBook;
 use super::promotion::Promotions;
 use super::rollback_check::StartupGate;
@@ -57,7 +59,9 @@ pub struct PeerService {
     pub raft: Raft,
     pub roster: Arc<Roster>,
     pub inbox: SnapshotInbox,
-    pub election: Arc<Election>,
+    pub reader: StateReader,
+    pub leadership: Arc<Leadership>,
+    pub silence: Arc<Silence>,
     pub promotions: Arc<Promotions>,
     pub book: Arc<PeerBook>,
     pub startup_gate: StartupGate,
@@ -87,7 +91,7 @@ impl PeerService {
         let caller = self.raft_caller(request)?;
         check_vote(&self.roster, request.get_ref().vote.as_ref(), caller)?;
         let message = wire::vote_request_from_proto(request.get_ref()).map_err(malformed)?;
-        if !self.roster.epochs.is_eligible(message.last_log_id) {
+        if !self.roster.epochs.state().is_eligible(request.get_ref().last_log_id) {
             return Err(Status::failed_precondition("the candidate has no entry of this epoch"));
         }
         Ok(message)
@@ -104,16 +108,19 @@ impl PeerService {
     fn hear(&self, caller: u64, message: AppendRequest) -> Result<AppendEntriesRequest, Status> {
         check_vote(&self.roster, message.vote.as_ref(), caller)?;
         admit(&self.roster, caller)?;
-        let lease_ms = message.read_lease_ms;
+        let lease = Duration::from_millis(message.read_lease_ms().into());
         let request = wire::append_from_proto(message).map_err(malformed)?;
         self.check_history(&request)?;
         let leader = request.vote.leader_id;
-        // The promise must be on disk before Raft acknowledges the message. Raft refuses those of deposed leaders.
+        // Raft refuses the messages of deposed leaders.
         if leader.term >= self.roster.term() {
-            self.election.silence.hear(leader);
-            let promised = self.election.promise.renew(leader, lease_ms);
-            // All followers save a longer promise at once. On slow disks they would take that wait for the leader's silence.
-            let _saving = (!self.book.covers_promise(promised)).then(|| self.election.silence.owe_answer());
+            self.silence.hear(leader);
+            let promised = self.leadership.with(|machine| {
+                machine.promise.renew(leader_id(leader), lease);
+                machine.promise.after_restart()
+            });
+            // Only a leader of an earlier release makes this wait for the disk, and that wait is not its silence.
+            let _saving = (!self.book.covers_promise(promised)).then(|| self.silence.owe_answer());
             self.book
                 .note_promise(promised)
                 .map_err(|error| Status::unavailable(format!("this node cannot keep a promise: {error}")))?;
@@ -128,7 +135,7 @@ impl PeerService {
             return Ok(());
         };
         // Read second, so that it is at least the vote under which that entry was committed.
-        let vote = self.election.dependencies.reader.latest_vote();
+        let vote = self.reader.latest_vote();
         let leader = request.vote.leader_id;
         if !vote.is_for(leader) && leader.term <= vote.term() {
             return Ok(());
@@ -229,7 +236,7 @@ impl RaftRpc for PeerService {
                 let checked = message.and_then(|message| service.hear(caller, message));
                 let next = checked.map_err(|status| *failure.lock() = Some(status)).ok();
                 // Each heartbeat has a stream of its own.
-                let silence = &service.election.silence;
+                let silence = &service.silence;
                 let is_heartbeat = |request: &AppendEntriesRequest| {
                     request.entries.is_empty() && silence.leader() == Some(request.vote.leader_id)
                 };
@@ -251,13 +258,28 @@ impl RaftRpc for PeerService {
 
     async fn vote(&self, request: Request<VoteRequest>) -> Result<Response<VoteResponse>, Status> {
         let message = self.candidacy(&request)?;
-        let answer = self.election.vote(message).await.map_err(stopped)?;
+        let answer = leadership::vote(&self.raft, message).await.map_err(stopped)?;
+        if answer.vote_granted {
+            self.leadership.hold_vote(answer.vote.leader_id).await;
+        }
         Ok(Response::new(self.with_time(wire::vote_response_to_proto(&answer))))
     }
 
     async fn pre_vote(&self, request: Request<VoteRequest>) -> Result<Response<VoteResponse>, Status> {
-        let message = self.candidacy(&request)?;
-        let answer = self.election.pre_vote(message).await.map_err(stopped)?;
+        self.candidacy(&request)?;
+        let their_last = request.get_ref().last_log_id;
+        let answer = self
+            .leadership
+            .ask(move |machine, situation| {
+                let own = situation.raft.vote;
+                let vote = types::Vote {
+                    committed: own.is_committed,
+                    ..types::Vote::new(own.leader.term, own.leader.node_id)
+                };
+                let last = situation.raft.last().as_ref().map(log_id_from_proto);
+                types::VoteResponse::new(vote, last, machine.grants_pre_vote(situation, their_last))
+            })
+            .await?;
         Ok(Response::new(self.with_time(wire::vote_response_to_proto(&answer))))
     }
 
@@ -292,10 +314,7 @@ impl RaftRpc for PeerService {
         let caller = self.raft_caller(&request)?;
         check_vote(&self.roster, request.get_ref().from_leader.as_ref(), caller)?;
         let message = wire::transfer_from_proto(request.get_ref()).map_err(malformed)?;
-        let leader = message.from_leader().leader_id;
-        if self.election.dependencies.reader.latest_vote().is_for(leader) {
-            self.election.promise.release(leader);
-        }
+        self.leadership.release_promise(message.from_leader().leader_id);
         let answer = self.raft.handle_transfer_leader(message).await.map_err(stopped)?;
         Ok(Response::new(wire::transfer_response_to_proto(&answer)))
     }
@@ -317,7 +336,8 @@ impl Cluster for PeerService {
             async move {
                 service.roster.epochs.admit(theirs)?;
                 service.check_member(peer)?;
-                service.handler.read_index(peer, question?).await
+                question?;
+                service.handler.read_index().await
             }
         });
         Ok(Response::new(answers.boxed()))
@@ -345,12 +365,13 @@ impl Cluster for PeerService {
 
     async fn ping(&self, request: Request<PingRequest>) -> Result<Response<PingResponse>, Status> {
         self.member(&request)?;
-        let sync = self.election.dependencies.reader.disk_latency().peak();
+        let sync = self.reader.disk_latency().peak();
         Ok(Response::new(PingResponse {
             sync_ms: sync.as_millis().try_into().unwrap_or(u32::MAX),
             reached: self.roster.health.reached().into_keys().collect(),
             sealed: self.handler.is_sealed(),
             deduplicating_term: self.roster.term(),
+            delay_ms: Some(self.roster.health.reported_delay().as_millis() as u32),
         }))
     }
 
@@ -401,7 +422,7 @@ impl Cluster for PeerService {
     /// may be from before a promotion.
     async fn recall(&self, request: Request<RecallRequest>) -> Result<Response<RecallResponse>, Status> {
         let caller = self.member_of_any_epoch(&request)?;
-        let known = rollback_check::answer(&self.book, &self.raft, caller, *request.get_ref());
+        let known = rollback_check::answer(&self.book, &self.raft.metrics(), caller, *request.get_ref());
         // An earlier release names its start only here.
         let RecallRequest { starts, start_id } = *request.get_ref();
         if !incarnation::is_named(request.metadata()) && starts > known.starts {

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use conclave_proto::log::Txn;
 use conclave_proto::peer::{
     AskRequest, AskResponse, CheckMembershipRequest, CheckMembershipResponse, ForwardRequest,
-    ForwardResponse, PeerAddress, ProposeRequest, ProposeResponse, ReadIndexRequest, ReadIndexResponse,
-    RejoinRequest, RejoinResponse, RenewCertificateRequest, RenewCertificateResponse, ReportActivityRequest,
+    ForwardResponse, PeerAddress, ProposeRequest, ProposeResponse, ReadIndexResponse, RejoinRequest,
+    RejoinResponse, RenewCertificateRequest, RenewCertificateResponse, ReportActivityRequest,
     ReportActivityResponse, StatusRequest, StatusResponse, UnsealResponse, UpdateAddressRequest,
     UpdateAddressResponse,
 };
@@ -56,8 +56,8 @@ impl ClusterHandler for PeerService {
         self.0.node().cluster().is_none_or(|cluster| cluster.seal.is_sealed())
     }
 
-    async fn read_index(&self, _peer: u64, request: ReadIndexRequest) -> Result<ReadIndexResponse, Status> {
-        self.cluster()?.read_index.answer_read_index(request).await
+    async fn read_index(&self) -> Result<ReadIndexResponse, Status> {
+        self.cluster()?.read_index.answer_read_index().await
     }
 
     async fn forward(&self, _peer: u64, request: ForwardRequest) -> Result<ForwardResponse, Status> {

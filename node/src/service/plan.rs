@@ -190,7 +190,7 @@ pub(super) const PROMOTION_PATH: &str = "sys/cluster/promote";
 /// When the caller's token must have been valid, if not now. Without a leader nobody can renew a token or log in, so the request
 /// that brings one back goes by the time at which this node last had one.
 fn time_of_rights(cluster: &Cluster, call: &Call) -> Option<u64> {
-    (call.path == PROMOTION_PATH).then(|| cluster.raft().promotions.complete_until_ms())
+    (call.path == PROMOTION_PATH).then(|| cluster.raft().read_index.complete_until_ms())
 }
 
 /// Counts the use of a token that can be used only so often, and ties the writes to all records that they were decided by.

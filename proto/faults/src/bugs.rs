@@ -59,6 +59,8 @@ pub enum Checker {
     NeverLost,
     /// Memory, disk, open files and latency do not grow without a cause.
     Growth,
+    /// The model checker finds a trace that breaks an invariant of consensus.
+    Model,
 }
 
 impl Checker {
@@ -92,6 +94,7 @@ impl Checker {
             Self::NeverRevived => "never-revived",
             Self::NeverLost => "never-lost",
             Self::Growth => "growth",
+            Self::Model => "model",
         }
     }
 }
@@ -293,25 +296,25 @@ bugs! {
         needs "a late request for a vote"
         breaks "A follower's vote counts at once, while its leader may still read by its lease (I4)."
         caught by Linearizability;
-    LeaseKeptInHandover "lease-kept-in-handover" on Cluster
-        needs "leadership handed over under load"
-        breaks "A leader that hands over keeps its lease, though its successor is elected within it (I4)."
-        caught by Linearizability;
-    FollowerLeaseBroken "follower-lease-broken" on Cluster
-        needs "a write while a follower is busy with reads"
-        breaks "A leader commits a write while a follower still reads by its lease (I4)."
-        caught by Linearizability;
-    FollowerLeaseNeverExpires "follower-lease-never-expires" on Cluster
-        needs "a write after a follower was busy with reads"
-        breaks "A follower reads by its lease, however long ago that was granted (I4)."
-        caught by Linearizability;
+    LeaseWithoutVote "lease-without-vote" on Cluster
+        needs "a leader that was elected while it lost its vote, and a sole voter"
+        breaks "A leader without a vote reads by a lease, which a sole voter does not wait for (I4)."
+        caught by Model;
+    NonVoterLeads "non-voter-leads" on Cluster
+        needs "a leader that was elected while it lost its vote"
+        breaks "A leader without a vote stays."
+        caught by Model;
+    HandoverWithoutDeadline "handover-without-deadline" on Cluster
+        needs "a handover beside the removal of the successor"
+        breaks "A leader whose successor does not take over serves nothing, for ever."
+        caught by Model;
     PromiseForgotten "promise-forgotten" on Cluster
         needs "restarts within an election timeout while a leader is paused"
         breaks "A restarted node votes at once, although it had promised a leader not to before the restart \
             (I4)."
         caught by Linearizability;
     LongerLeaseUntold "longer-lease-untold" on Cluster
-        needs "long links, and a voter that restarts"
+        needs "long links, and a leader that is cut off"
         breaks "A leader lengthens its lease over long links, but asks the voters only for the short promise \
             (I4)."
         caught by Linearizability;
@@ -610,6 +613,18 @@ bugs! {
         needs "a promotion of a zone in which one node lags"
         breaks "A promotion begins from the zone's shortest log."
         caught by LostWrites;
+    LongerLogFollows "longer-log-follows" on Cluster
+        needs "a node of a promoted zone that was away, and has more of the old site's log"
+        breaks "A node truncates what may be the only copy of acknowledged writes."
+        caught by Model;
+    EpochsOrderedByBallot "epochs-ordered-by-ballot" on Cluster
+        needs "two zones that are promoted one after the other"
+        breaks "A node of an earlier promotion fences the later one."
+        caught by Model;
+    WriteBeforeEpochRecord "write-before-epoch-record" on Cluster
+        needs "a power cut just after a promotion, and an old site that returns"
+        breaks "A promotion is given up although it has acknowledged a write."
+        caught by Model;
 }
 
 #[cfg(test)]

@@ -7,6 +7,16 @@ pub const VARIABLE: &str = "CONCLAVE_PLANTED_BUG";
 /// Whether this build includes planted bugs.
 pub const BUILT_IN: bool = cfg!(feature = "planted-bugs");
 
+/// `plant!(Name => statement)` runs the statement if that bug is on. The code around it reads as if the line were not there.
+#[macro_export]
+macro_rules! plant {
+    ($bug:ident => $instead:expr) => {
+        if $crate::planted::is($crate::Bug::$bug) {
+            $instead;
+        }
+    };
+}
+
 /// The value of [`VARIABLE`] is not the name of a bug.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnknownBug(String);

@@ -18,7 +18,7 @@ fn sources() -> String {
         "node/src",
         "node/audit/src",
         "node/identity/src",
-        "node/raft/src",
+        "node/raft",
         "node/drivers/src",
         "node/core",
         "storage/src",
@@ -57,8 +57,10 @@ fn assert_document(path: &str, wanted: &str) {
 #[test]
 fn every_bug_has_its_place_in_the_code() {
     let sources = sources();
-    let missing =
-        BUGS.iter().filter(|row| calls(&sources, "planted::is", &format!("Bug::{:?}", row.bug)) == 0);
+    let missing = BUGS.iter().filter(|row| {
+        calls(&sources, "planted::is", &format!("Bug::{:?}", row.bug)) == 0
+            && !sources.contains(&format!("plant!({:?} =>", row.bug))
+    });
     assert_eq!(missing.map(|row| row.name).collect::<Vec<_>>(), Vec::<&str>::new());
 }
 

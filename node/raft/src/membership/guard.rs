@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use conclave_faults::{Bug, planted};
+use conclave_faults::plant;
 use conclave_proto::log::Txn;
 use conclave_proto::peer::{Reason, StatusResponse};
 use futures::StreamExt as _;
@@ -26,7 +26,7 @@ pub const SYNC_SLOW: Duration = Duration::from_millis(250);
 const STORE_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long a successor that is quick has to show up, before a slow one is taken.
 const HEAD_START: Duration = Duration::from_secs(1);
-const POLL: Duration = Duration::from_millis(5);
+pub(super) const POLL: Duration = Duration::from_millis(5);
 
 /// What the member's syncs take; `None`: it runs a release that does not say.
 pub fn sync_latency(status: &StatusResponse) -> Option<Duration> {
@@ -78,9 +78,7 @@ impl Membership {
     /// Refuses unless a majority of the present voters lives, a majority of `goal`, and every voter that is new in `goal`.
     /// It waits for no more members than that takes.
     pub(super) async fn guard(&self, goal: &BTreeSet<u64>) -> Result<(), MembershipError> {
-        if planted::is(Bug::MembershipUnguarded) {
-            return Ok(());
-        }
+        plant!(MembershipUnguarded => return Ok(()));
         let present = self.voters();
         let index = self.raft.metrics().borrow_watched().last_log_index.map_or(0, |last| last + 1);
         let (proposer, deadline) = (self.proposer.clone(), Instant::now() + STORE_TIMEOUT);
@@ -135,9 +133,7 @@ impl Membership {
             voters.iter().map(|member| member.last_log_index).max().ok_or(MembershipError::LastVoter)?;
         let deadline = Instant::now() + STORE_TIMEOUT;
         let examine = |node_id: u64| async move {
-            if planted::is(Bug::SuccessorUnasked) {
-                return Ok(node_id);
-            }
+            plant!(SuccessorUnasked => return Ok(node_id));
             let status = self.ask(node_id).await.map_err(|why| (node_id, why))?;
             if status.sealed {
                 return Err((node_id, Unfit::Sealed));
@@ -170,7 +166,8 @@ impl Membership {
 
     /// Waits until the member has synced the log up to `index`.
     async fn stores(&self, node_id: u64, index: Option<u64>, deadline: Instant) -> Result<(), Unfit> {
-        while self.synced_index(node_id) < index && !planted::is(Bug::AnswerTakenForLife) {
+        plant!(AnswerTakenForLife => return Ok(()));
+        while self.synced_index(node_id) < index {
             if Instant::now() >= deadline || self.lead().is_err() {
                 return Err(Unfit::Behind);
             }

@@ -1,18 +1,18 @@
 //! An operator's request for a promotion: whether it is allowed, which node founds the epoch, and the wait for its leader.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_faults::{Bug, planted};
+use conclave_faults::plant;
 use conclave_proto::peer::{FoundEpochRequest, Promotion, Standing};
 use conclave_storage::convert::log_id_from_proto;
 use conclave_storage::types::StoredMembership;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{PAUSE, Promotions, SURVEY_TIMEOUT, Standings, members_of};
+use super::{PAUSE, Promotions, SURVEY_TIMEOUT, Standings};
 use crate::dependencies::Dependencies;
 use crate::epoch::number_of;
+use crate::leadership::situation::members;
 use crate::roster::is_quorum;
 
 /// How long a request takes at most.
@@ -71,7 +71,7 @@ impl Promotions {
     ///
     /// # Errors
     /// [`PromotionError`].
-    pub async fn promote(self: &Arc<Self>, zone: &str, dry_run: bool) -> Result<Promotion, PromotionError> {
+    pub async fn promote(&self, zone: &str, dry_run: bool) -> Result<Promotion, PromotionError> {
         let mut has_begun = false;
         let outcome = timeout(REQUEST_TIMEOUT, self.pursue(zone, dry_run, &mut has_begun)).await;
         let late = || PromotionError::Failed("the zone has elected no leader in time".to_owned());
@@ -87,12 +87,12 @@ impl Promotions {
     }
 
     async fn pursue(
-        self: &Arc<Self>,
+        &self,
         zone: &str,
         dry_run: bool,
         has_begun: &mut bool,
     ) -> Result<Promotion, PromotionError> {
-        let Dependencies { node_id, roster, .. } = self.parts();
+        let Dependencies { node_id, roster, .. } = &self.dependencies;
         let electorate = members_of(&roster.effective(), zone);
         if electorate.is_empty() {
             return Err(PromotionError::UnknownZone(zone.to_owned()));
@@ -150,12 +150,8 @@ impl Promotions {
         }
     }
 
-    async fn found_at(
-        self: &Arc<Self>,
-        founder: u64,
-        request: FoundEpochRequest,
-    ) -> Result<Promotion, String> {
-        let Dependencies { node_id, peers, .. } = self.parts();
+    async fn found_at(&self, founder: u64, request: FoundEpochRequest) -> Result<Promotion, String> {
+        let Dependencies { node_id, peers, .. } = &self.dependencies;
         if founder == *node_id {
             return self.found(request).await.map_err(|status| status.message().to_owned());
         }
@@ -169,7 +165,7 @@ impl Promotions {
     async fn completed(&self, zone: &str, wait: Duration) -> Result<Option<Promotion>, PromotionError> {
         let deadline = Instant::now() + wait;
         loop {
-            let (state, membership) = (self.epochs().state(), self.parts().roster.effective());
+            let (state, membership) = (self.epochs().state(), self.dependencies.roster.effective());
             if let Some(departure) = &state.record.departure {
                 return Err(PromotionError::Departed(departure.reason()));
             }
@@ -201,22 +197,7 @@ fn choose(
     failed: &BTreeSet<u64>,
 ) -> Result<Ballot, PromotionError> {
     let electorate = members_of(membership, zone);
-    if !planted::is(Bug::PromotedWhileAnswering) {
-        let answering = standings.iter().filter(|(_, theirs)| theirs.votes).map(|(id, _)| id);
-        let reached = standings.values().flat_map(|theirs| &theirs.reached_voters);
-        let outside: Vec<u64> =
-            answering.chain(reached).filter(|id| !electorate.contains(id)).copied().collect();
-        if !outside.is_empty() {
-            return Err(PromotionError::StillAnswers(names(membership, outside)));
-        }
-        let number = membership.log_id().map_or(0, |id| number_of(id.leader_id.term));
-        let can_vote = |theirs: &Standing| theirs.votes && theirs.committed && theirs.ballot == number;
-        if standings.values().any(|theirs| theirs.has_leader)
-            || is_quorum(membership, |voter| standings.get(&voter).is_some_and(can_vote))
-        {
-            return Err(PromotionError::NotNeeded);
-        }
-    }
+    check_needed(membership, &electorate, standings)?;
     let (mut present, absent): (Vec<u64>, Vec<u64>) =
         electorate.iter().partition(|id| standings.contains_key(id));
     if present.len() <= absent.len() {
@@ -226,15 +207,43 @@ fn choose(
     present.sort_by_key(|id| {
         (standings[id].last_log_id.as_ref().map(log_id_from_proto), !failed.contains(id), *id)
     });
+    plant!(PromotedFromBehind => present.reverse());
     let can_go_on = |(id, theirs): (&u64, &Standing)| {
         let has_entry = theirs.last_log_id.is_some_and(|last| number_of(last.term) == theirs.ballot);
         !theirs.committed && (theirs.epoch().founder == *id || has_entry)
     };
     Ok(Ballot {
-        founder: present[if planted::is(Bug::PromotedFromBehind) { 0 } else { present.len() - 1 }],
+        founder: present[present.len() - 1],
         number: standings.values().map(|theirs| theirs.ballot).max().unwrap_or(0).saturating_add(1),
         has_forerunner: standings.iter().any(can_go_on),
     })
+}
+
+/// Refuses at any sign that the cluster can do without a promotion.
+fn check_needed(
+    membership: &StoredMembership,
+    electorate: &[u64],
+    standings: &Standings,
+) -> Result<(), PromotionError> {
+    plant!(PromotedWhileAnswering => return Ok(()));
+    let answering = standings.iter().filter(|(_, theirs)| theirs.votes).map(|(id, _)| id);
+    let reached = standings.values().flat_map(|theirs| &theirs.reached_voters);
+    let outside: Vec<u64> = answering.chain(reached).filter(|id| !electorate.contains(id)).copied().collect();
+    if !outside.is_empty() {
+        return Err(PromotionError::StillAnswers(names(membership, outside)));
+    }
+    let number = membership.log_id().map_or(0, |id| number_of(id.leader_id.term));
+    let can_vote = |theirs: &Standing| theirs.votes && theirs.committed && theirs.ballot == number;
+    if standings.values().any(|theirs| theirs.has_leader)
+        || is_quorum(membership, |voter| standings.get(&voter).is_some_and(can_vote))
+    {
+        return Err(PromotionError::NotNeeded);
+    }
+    Ok(())
+}
+
+fn members_of(membership: &StoredMembership, zone: &str) -> Vec<u64> {
+    members(membership).of_zone(zone)
 }
 
 fn names(membership: &StoredMembership, node_ids: impl IntoIterator<Item = u64>) -> String {

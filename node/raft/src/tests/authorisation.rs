@@ -1,6 +1,7 @@
 //! Which nodes may speak to the cluster port, and under which identity (I10).
 
 use conclave_proto::log;
+use conclave_proto::peer::ReadIndexRequest;
 use conclave_proto::peer::cluster_client::ClusterClient;
 use conclave_proto::peer::raft_client::RaftClient;
 use conclave_proto::peer::{AppendRequest, VoteRequest, append_response};

@@ -262,7 +262,8 @@ async fn a_leader_that_began_to_hand_over_has_no_lease_any_more_in_its_term() {
     let successor = cluster.follower().await.node_id();
     cluster.kill(successor).await;
     let leader = cluster.node(leader_id);
-    leader.membership.trigger_transfer(successor).await.unwrap();
+    let leadership = &leader.dependencies.leadership;
+    leadership.carry_out(move |machine, situation| machine.hand_over(situation, successor)).await.unwrap();
     let until = Instant::now() + Duration::from_secs(1);
     while Instant::now() < until && leader.metrics().current_term == term {
         let has_lease = leader.lease.proven_for().is_some();

@@ -3,7 +3,6 @@
 mod authorisation;
 mod broken_links;
 mod consensus;
-mod follower_leases;
 mod long_links;
 mod lost_proposals;
 mod members;
@@ -17,10 +16,9 @@ use std::time::{Duration, SystemTime};
 use conclave_proto::log::Txn;
 use conclave_proto::peer::{
     AskRequest, AskResponse, CheckMembershipRequest, CheckMembershipResponse, ForwardRequest,
-    ForwardResponse, ProposeRequest, ProposeResponse, ReadIndexRequest, ReadIndexResponse, RejoinRequest,
-    RejoinResponse, RenewCertificateRequest, RenewCertificateResponse, ReportActivityRequest,
-    ReportActivityResponse, StatusRequest, StatusResponse, UnsealResponse, UpdateAddressRequest,
-    UpdateAddressResponse,
+    ForwardResponse, ProposeRequest, ProposeResponse, ReadIndexResponse, RejoinRequest, RejoinResponse,
+    RenewCertificateRequest, RenewCertificateResponse, ReportActivityRequest, ReportActivityResponse,
+    StatusRequest, StatusResponse, UnsealResponse, UpdateAddressRequest, UpdateAddressResponse,
 };
 use conclave_proto::txn::Outcome;
 use conclave_storage::types::{Entry, EntryPayload, LogId, Node};
@@ -255,9 +253,7 @@ impl Cluster {
         let deadline = Instant::now() + PATIENCE;
         loop {
             for node in self.running() {
-                if node.raft().is_leader()
-                    && node.read_index.answer_read_index(ReadIndexRequest::default()).await.is_ok()
-                {
+                if node.raft().is_leader() && node.read_index.answer_read_index().await.is_ok() {
                     return node;
                 }
             }
@@ -370,8 +366,8 @@ impl ClusterHandler for TestHandler {
         false
     }
 
-    async fn read_index(&self, _peer: u64, request: ReadIndexRequest) -> Result<ReadIndexResponse, Status> {
-        self.read_index.answer_read_index(request).await
+    async fn read_index(&self) -> Result<ReadIndexResponse, Status> {
+        self.read_index.answer_read_index().await
     }
 
     async fn forward(&self, _peer: u64, request: ForwardRequest) -> Result<ForwardResponse, Status> {

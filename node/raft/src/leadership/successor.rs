@@ -3,21 +3,24 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use conclave_faults::{Bug, planted};
+use conclave_faults::plant;
 use conclave_proto::peer::PingResponse;
 use conclave_storage::DiskLatency;
 
-use super::peer_health::SYNC_HUNG;
-use super::peer_health::sync_of;
+use crate::peer_health::{SYNC_HUNG, sync_of};
 
-/// Disks that differ by less are equally good, so leadership does not move back and forth between them.
+/// Disks or links that differ by less are equally good, so leadership does not move back and forth between them.
 const SLOWER_TIMES: u32 = 4;
+/// The zone that should lead may be far from all others. A longer delay is not distance.
+const PREFERRED_DELAY_MAX: Duration = Duration::from_millis(450);
 
 /// Why a leader hands over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reason {
     /// Its disk is much slower than those of a majority, or hangs.
     Disk,
+    /// A majority answers it much later than they answer each other: its link is narrow or long, or it lacks processor time.
+    Delay,
     /// The successor is connected to all voters that the leader is, and to more.
     Links,
     /// The successor is in the zone that should lead, and as fit as the leader.
@@ -28,6 +31,10 @@ pub enum Reason {
 pub struct Survey {
     pub leader: u64,
     pub leaders_sync: Duration,
+    /// The round trip within which a majority answers the leader.
+    pub leaders_delay: Duration,
+    /// A shorter one is no reason to hand over.
+    pub tolerated_delay: Duration,
     pub voters: BTreeSet<u64>,
     /// The members that answer the leader.
     pub reached: BTreeMap<u64, Option<PingResponse>>,
@@ -38,34 +45,59 @@ pub struct Survey {
 
 impl Survey {
     pub fn better_leader(&self) -> Option<(u64, Reason)> {
-        let is_quicker = |report: &PingResponse| is_much_slower(self.leaders_sync, sync_of(report));
-        // If the majority needs this disk anyway, an election would only add to the wait.
-        let is_slow = self.reports().filter(|(_, report)| is_quicker(report)).count() > self.voters.len() / 2;
         let own_links = self.links(self.leader);
         let able = self.reports().filter(|(voter, report)| !report.sealed && self.caught_up.contains(voter));
         let mut able: Vec<_> = able.filter(|(voter, _)| self.links(*voter).is_superset(&own_links)).collect();
         able.sort_by_key(|(voter, report)| (!self.preferred.contains(voter), report.sync_ms));
         let fitter = able.iter().find_map(|&(voter, report)| {
-            if is_slow && is_quicker(report) && !planted::is(Bug::SlowLeaderStays) {
-                return Some((voter, Reason::Disk));
+            if self.has_quicker_disk(report) {
+                Some((voter, Reason::Disk))
+            } else if self.is_delayed(self.leader, self.leaders_delay) && self.would_stay(voter, report) {
+                Some((voter, Reason::Delay))
+            } else {
+                self.has_more_links(voter, report).then_some((voter, Reason::Links))
             }
-            let is_better_linked =
-                self.links(voter).len() > own_links.len() && !planted::is(Bug::CutLinksIgnored);
-            (is_better_linked && sync_of(report) < SYNC_HUNG).then_some((voter, Reason::Links))
         });
         if fitter.is_some() || self.preferred.contains(&self.leader) {
             return fitter;
         }
         let preferred = able
             .iter()
-            .find(|(voter, report)| self.preferred.contains(voter) && self.would_stay(sync_of(report)));
+            .find(|(voter, report)| self.preferred.contains(voter) && self.would_stay(*voter, report));
         preferred.map(|(voter, _)| (*voter, Reason::Zone))
     }
 
-    /// Whether a leader with such a disk would not hand over again.
-    fn would_stay(&self, sync: Duration) -> bool {
+    fn has_quicker_disk(&self, report: &PingResponse) -> bool {
+        plant!(SlowLeaderStays => return false);
+        // If the majority needs the leader's disk anyway, an election would only add to the wait.
+        self.is_slow(self.leaders_sync) && is_much_slower(self.leaders_sync, sync_of(report))
+    }
+
+    fn has_more_links(&self, voter: u64, report: &PingResponse) -> bool {
+        plant!(CutLinksIgnored => return false);
+        self.links(voter).len() > self.links(self.leader).len() && sync_of(report) < SYNC_HUNG
+    }
+
+    /// Whether that voter, as the leader, would not hand over again.
+    fn would_stay(&self, voter: u64, report: &PingResponse) -> bool {
+        let sync = sync_of(report);
+        sync < SYNC_HUNG
+            && !self.is_slow(sync)
+            && !delay_of(report).is_some_and(|delay| self.is_delayed(voter, delay))
+    }
+
+    /// Whether a majority has much quicker disks.
+    fn is_slow(&self, sync: Duration) -> bool {
         let all = self.reports().map(|(_, report)| sync_of(report)).chain([self.leaders_sync]);
-        sync < SYNC_HUNG && all.filter(|other| is_much_slower(sync, *other)).count() <= self.voters.len() / 2
+        all.filter(|other| is_much_slower(sync, *other)).count() > self.voters.len() / 2
+    }
+
+    /// Whether a majority has much shorter delays.
+    fn is_delayed(&self, node: u64, delay: Duration) -> bool {
+        let is_tolerated =
+            delay < self.tolerated_delay || self.preferred.contains(&node) && delay < PREFERRED_DELAY_MAX;
+        let all = self.reports().filter_map(|(_, report)| delay_of(report)).chain([self.leaders_delay]);
+        !is_tolerated && all.filter(|other| delay > *other * SLOWER_TIMES).count() > self.voters.len() / 2
     }
 
     fn reports(&self) -> impl Iterator<Item = (u64, &PingResponse)> {
@@ -87,6 +119,10 @@ impl Survey {
     }
 }
 
+fn delay_of(report: &PingResponse) -> Option<Duration> {
+    report.delay_ms.map(|ms| Duration::from_millis(ms.into()))
+}
+
 pub fn is_much_slower(sync: Duration, other: Duration) -> bool {
     sync >= DiskLatency::NOTICEABLE && sync > other * SLOWER_TIMES
 }
@@ -105,6 +141,8 @@ mod tests {
         Survey {
             leader: 1,
             leaders_sync: Duration::from_millis(leaders_sync_ms),
+            leaders_delay: Duration::ZERO,
+            tolerated_delay: Duration::from_millis(160),
             voters: [1, 2, 3].into(),
             reached: others
                 .iter()
@@ -137,6 +175,23 @@ mod tests {
             [better(20, 1, 1), better(700, 700, 700), better(700, 2, 700), better(400, 150, 150)],
             [None; 4]
         );
+    }
+
+    #[test]
+    fn a_delayed_leader_hands_over_only_if_a_majority_is_not() {
+        let better = |own_ms, others_ms, preferred: &[u64]| {
+            let mut survey = survey(1, &[(2, 1, &[1, 3]), (3, 1, &[1, 2])]);
+            survey.leaders_delay = Duration::from_millis(own_ms);
+            survey.preferred.extend(preferred);
+            survey.reached.values_mut().flatten().for_each(|report| report.delay_ms = others_ms);
+            survey.better_leader()
+        };
+        assert_eq!(better(300, Some(0), &[]), Some((2, Reason::Delay)));
+        assert_eq!(better(500, Some(0), &[1]), Some((2, Reason::Delay)));
+        assert_eq!(better(300, Some(0), &[1]), None, "the zone that should lead is far away");
+        assert_eq!(better(100, Some(0), &[]), None, "tolerated");
+        assert_eq!(better(400, Some(300), &[]), None, "all links are long");
+        assert_eq!(better(400, None, &[]), None, "an earlier release");
     }
 
     #[test]

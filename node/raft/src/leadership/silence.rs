@@ -1,4 +1,4 @@
-//! Decides when the leader counts as lost. This is about availability only: safety rests on [`super::promise`].
+//! Decides when the leader counts as lost. This is about availability only: safety rests on [`conclave_consensus::Promise`].
 //!
 //! The leader may be silent for some times the longest pause between its past messages, which holds the heartbeats' interval, the
 //! link, and the waiting for a processor at both ends. Only evidence makes it shorter: the leader's machine says that no process listens.
@@ -6,14 +6,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_faults::{Bug, planted};
+use conclave_faults::plant;
 use conclave_storage::types::LeaderId;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::dial::Dialer;
-use super::peer_health::PeerHealth;
-use super::promise::Promise;
+use super::driver::REPEAT;
+use crate::dependencies::Dependencies;
+use crate::dial::Dialer;
+use crate::peer_health::PeerHealth;
 
 /// A leader may be silent for this many times its longest pause.
 const PAUSES: u32 = 2;
@@ -33,11 +34,21 @@ const LATE: Duration = Duration::from_millis(20);
 /// How long that may take: about a heartbeat.
 const CATCHING_UP: Duration = Duration::from_millis(50);
 
+/// Has the machine take steps for as long as this node has no leader.
+pub async fn watch(dependencies: Dependencies, dialer: Dialer) {
+    let Dependencies { node_id, roster, fence, silence, leadership, .. } = dependencies;
+    while !fence.is_fenced() {
+        roster.leader_changed(Some(node_id)).await;
+        silence.lost(&dialer).await;
+        leadership.request_step();
+        sleep(REPEAT).await;
+    }
+}
+
 /// The messages that this node has heard of its leader.
 pub struct Silence {
-    /// The operator has set the timeouts: the leader is lost when the promise to it ends.
-    is_fixed: bool,
-    promise: Arc<Promise>,
+    /// How long the leader may be silent, if the operator has set that.
+    fixed: Option<Duration>,
     health: Arc<PeerHealth>,
     heard: Mutex<Heard>,
 }
@@ -82,8 +93,8 @@ impl Drop for Unanswered {
 }
 
 impl Silence {
-    pub fn new(is_fixed: bool, promise: Arc<Promise>, health: Arc<PeerHealth>) -> Self {
-        Self { is_fixed, promise, health, heard: Mutex::default() }
+    pub fn new(fixed: Option<Duration>, health: Arc<PeerHealth>) -> Self {
+        Self { fixed, health, heard: Mutex::default() }
     }
 
     /// Records a leader's message.
@@ -117,22 +128,20 @@ impl Silence {
     /// When the leader counts as lost, if it goes on to be silent.
     fn ends(&self) -> Instant {
         let heard = self.heard.lock();
-        let Some(last) = heard.last.filter(|last| !last.gone) else { return self.promise.until() };
-        let patience = if self.is_fixed {
-            CATCHING_UP
-        } else if planted::is(Bug::SuspicionFixed) {
-            SILENCE_MIN
-        } else {
-            let link = self.health.round_trip(last.leader.node_id) * ROUND_TRIPS;
-            let longest = heard.longest_pauses.into_iter().max().unwrap_or_default();
-            (longest * PAUSES).clamp(SILENCE_MIN + link, SILENCE_MAX + link)
-        };
+        let Some(last) = heard.last.filter(|last| !last.gone) else { return Instant::now() };
         let since = if heard.unanswered > 0 { Instant::now() } else { last.at };
-        self.promise.until().max(since + patience)
+        since + self.fixed.unwrap_or_else(|| self.patience(&heard, last.leader))
+    }
+
+    fn patience(&self, heard: &Heard, leader: LeaderId) -> Duration {
+        plant!(SuspicionFixed => return SILENCE_MIN);
+        let link = self.health.round_trip(leader.node_id) * ROUND_TRIPS;
+        let longest = heard.longest_pauses.into_iter().max().unwrap_or_default();
+        (longest * PAUSES).clamp(SILENCE_MIN + link, SILENCE_MAX + link)
     }
 
     /// Returns when this node would do without the leader that it heard last.
-    pub async fn lost(&self, dialer: &Dialer) {
+    async fn lost(&self, dialer: &Dialer) {
         while !self.is_over() {
             let next_look = self.look_for_process(dialer).await.min(self.ends());
             sleep_until(next_look).await;
@@ -147,7 +156,7 @@ impl Silence {
 
     /// If a heartbeat is overdue, finds out whether the leader's process has ended. Returns when to look again.
     async fn look_for_process(&self, dialer: &Dialer) -> Instant {
-        let last = self.heard.lock().last.filter(|last| !last.gone && !self.is_fixed);
+        let last = self.heard.lock().last.filter(|last| !last.gone && self.fixed.is_none());
         let Some(last) = last else { return Instant::now() + DOUBT };
         let overdue = last.at + DOUBT + self.health.round_trip(last.leader.node_id);
         if Instant::now() < overdue {
@@ -169,13 +178,13 @@ mod tests {
     const LEADER: LeaderId = LeaderId { term: 1, node_id: 1 };
 
     fn silence(is_fixed: bool) -> Arc<Silence> {
-        Arc::new(Silence::new(is_fixed, Arc::new(Promise::new(160 * MS)), Arc::default()))
+        Arc::new(Silence::new(is_fixed.then_some(160 * MS), Arc::default()))
     }
 
     /// How long the leader may be silent after a message that came after such a pause.
     async fn patience_after(silence: &Silence, pause: Duration) -> Duration {
         sleep(pause).await;
-        silence.promise.renew(LEADER, None);
+
         silence.hear(LEADER);
         silence.ends() - Instant::now()
     }

@@ -1,10 +1,51 @@
 //! How much two logs have in common, also if they are of different epochs and their beginnings are purged.
 
-use conclave_proto::peer::History;
-use conclave_storage::types::LogId;
+use conclave_faults::plant;
+use conclave_proto::log::LogId;
+use conclave_proto::peer::{CommittedPrefix, History, Promotion};
+
+use crate::Situation;
+use crate::epoch::number_of;
 
 /// Leaders whose last entry a history names. Earlier entries are committed, or do not count as shared.
 const LEADERS_MAX: usize = 64;
+
+impl Situation {
+    pub(crate) fn history(&self) -> History {
+        let index = self.raft.committed_index;
+        let own =
+            self.epoch.is_committed().then(|| CommittedPrefix { epoch: Some(self.epoch.epoch()), index });
+        let founders = self.epoch.record.promotion.iter().flat_map(|promotion| &promotion.history);
+        // This node may not have all that the founder had.
+        let earlier = founders
+            .flat_map(|history| &history.committed)
+            .map(|prefix| CommittedPrefix { index: prefix.index.min(index), ..*prefix });
+        History { ends: self.raft.ends.clone(), committed: earlier.chain(own).collect() }
+    }
+
+    pub(crate) fn shared_index(&self, promotion: &Promotion) -> u64 {
+        promotion.history.as_ref().map_or(0, |theirs| shared_index(&self.history(), theirs))
+    }
+
+    /// Whether the promoted history can continue this log.
+    pub(crate) fn fits(&self, promotion: &Promotion, is_committed: bool) -> bool {
+        plant!(PromotedFromBehind => return true);
+        let can_truncate = self.raft.fixed_index <= self.shared_index(promotion);
+        plant!(LongerLogFollows => return can_truncate && (is_committed || !self.is_ahead_of(promotion)));
+        can_truncate && !self.is_ahead_of(promotion)
+    }
+
+    /// As in any election, a node supports no candidate that has less than itself. Nor does it follow later: it may have the only copy
+    /// of acknowledged writes.
+    fn is_ahead_of(&self, promotion: &Promotion) -> bool {
+        // The entry of an interrupted promotion outranks all before it, though its founder may have lacked some of them.
+        let number = self.epoch.record.last_committed().number;
+        let last_settled = |ends: &[LogId]| ends.iter().copied().find(|end| number_of(end.term) <= number);
+        let theirs = promotion.history.as_ref().and_then(|history| last_settled(&history.ends));
+        let is_missing_there = |own: LogId| Some(own) > theirs && own.index > self.shared_index(promotion);
+        self.raft.last() > promotion.cut || last_settled(&self.raft.ends).is_some_and(is_missing_there)
+    }
+}
 
 /// An index up to which both logs are proven to be equal. They may be equal beyond it.
 pub fn shared_index(ours: &History, theirs: &History) -> u64 {
@@ -24,10 +65,10 @@ pub fn shared_index(ours: &History, theirs: &History) -> u64 {
 /// The last entry of each recent leader, newest first. `entry_at` gives nothing for a purged index.
 pub fn leader_ends(last: Option<LogId>, entry_at: impl Fn(u64) -> Option<LogId>) -> Vec<LogId> {
     let end_before = |end: &LogId| {
-        let (mut low, mut first) = (0, end.index());
+        let (mut low, mut first) = (0, end.index);
         while low < first {
             let middle = low.midpoint(first);
-            if entry_at(middle).is_some_and(|entry| entry.leader_id == end.leader_id) {
+            if entry_at(middle).is_some_and(|entry| (entry.term, entry.node_id) == (end.term, end.node_id)) {
                 first = middle;
             } else {
                 low = middle + 1;
@@ -40,9 +81,7 @@ pub fn leader_ends(last: Option<LogId>, entry_at: impl Fn(u64) -> Option<LogId>)
 
 #[cfg(test)]
 mod tests {
-    use conclave_proto::peer::{CommittedPrefix, Epoch};
-    use conclave_storage::convert::log_id_to_proto;
-    use conclave_storage::types::LeaderId;
+    use conclave_proto::peer::Epoch;
 
     use super::*;
 
@@ -50,17 +89,14 @@ mod tests {
     fn history(terms: &[u64], committed: &[(u64, u64)]) -> History {
         let entry_at = |index: u64| {
             let term = terms[index as usize];
-            (term > 0).then(|| LogId::new(LeaderId { term, node_id: 1 }, index))
+            (term > 0).then_some(LogId { term, node_id: 1, index })
         };
         let prefix = |&(founder, index)| CommittedPrefix {
             epoch: Some(Epoch { began_ms: 9, number: 1, founder }),
             index,
         };
         let ends = leader_ends(entry_at(terms.len() as u64 - 1), entry_at);
-        History {
-            ends: ends.iter().map(log_id_to_proto).collect(),
-            committed: committed.iter().map(prefix).collect(),
-        }
+        History { ends, committed: committed.iter().map(prefix).collect() }
     }
 
     #[test]

@@ -1,0 +1,272 @@
+//! A state of the whole cluster, and the moves that lead to the next.
+//!
+//! A node that is down, paused or cut off needs no move: the checker also tries all orders in which that node has no part.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use conclave_consensus::epoch::EpochState;
+use conclave_consensus::{Action, LeaderId, Settings, Standings, Vote};
+use conclave_proto::peer::{FoundEpochRequest, Standing};
+
+use crate::bounds::{Bounds, Budget};
+use crate::invariants::Past;
+use crate::message::{Kind, Message};
+use crate::node::{Change, Node, older};
+use crate::raft::{Membership, Nodes, Payload, Raft, Role};
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Cluster {
+    pub nodes: Vec<Arc<Node>>,
+    /// Any other move may overtake it.
+    pub delayed: Option<Arc<Message>>,
+    pub budget: Budget,
+    pub past: Past,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Move {
+    Tick,
+    DeliverDelayed,
+    At(u64, Event),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Event {
+    Send(Kind, u64),
+    SendDelayed(Kind, u64),
+    ReleaseVote,
+    CarryOutAction,
+    /// Rightly or not.
+    SuspectLeader,
+    GetPreVote(u64),
+    MeasureDistance(Duration),
+    Restart(Settings),
+    Write,
+    Resign,
+    HandOver(u64),
+    BeginChange,
+    ProposeChange(Membership),
+    EndChange,
+    FoundEpoch {
+        number: u64,
+    },
+    HearStanding(u64),
+    ConcludeSurvey {
+        answered: Nodes,
+    },
+}
+
+impl Cluster {
+    /// Node 1 leads, and all promises have run out.
+    pub fn new(bounds: &Bounds) -> Self {
+        let leader = LeaderId { term: 1, node_id: 1 };
+        let membership = Membership { voters: (1..=bounds.voters).collect(), members: bounds.nodes() };
+        let start = |id| {
+            let leading = Role::Leader { have_log: Nodes::default(), ages: Default::default() };
+            let role = if id == leader.node_id { leading } else { Role::Follower };
+            let mut raft =
+                Raft { id, vote: Vote { leader, is_committed: true }, log: Vec::new(), commit: 0, role };
+            raft.append(leader, Payload::Membership(membership));
+            let mut node = Node::start(raft, EpochState::default(), bounds.settings[0], bounds);
+            node.machine.promise.renew(leader, Duration::ZERO);
+            node.step(bounds, false);
+            Arc::new(node)
+        };
+        Self {
+            nodes: bounds.nodes().iter().map(start).collect(),
+            delayed: None,
+            budget: bounds.budget,
+            past: Past::default(),
+        }
+    }
+
+    pub fn node(&self, id: u64) -> &Node {
+        &self.nodes[id as usize - 1]
+    }
+
+    pub fn node_mut(&mut self, id: u64) -> &mut Node {
+        Arc::make_mut(&mut self.nodes[id as usize - 1])
+    }
+
+    /// `None`: the move is impossible, or beyond the budget.
+    pub fn after(&self, next_move: Move, bounds: &Bounds) -> Option<Self> {
+        let mut next = self.clone();
+        match next_move {
+            Move::Tick => {
+                bounds.nodes().iter().for_each(|id| next.node_mut(id).tick(bounds.tick));
+                if let Some(message) = next.delayed.as_mut().map(Arc::make_mut) {
+                    message.age = older(message.age, bounds.tick);
+                }
+            }
+            Move::DeliverDelayed => {
+                let message = next.delayed.take()?;
+                next.deliver(Arc::unwrap_or_clone(message));
+            }
+            Move::At(id, event) => next.apply(id, event, bounds)?,
+        }
+        next.forget_useless_votes();
+        for (before, node) in self.nodes.iter().zip(&mut next.nodes).filter(|(before, node)| before != node) {
+            let node = Arc::make_mut(node);
+            node.step(bounds, node.machine.is_canvassing());
+            if node.action == Some(Action::Elect) && before.action != node.action {
+                spend(&mut next.budget.elections)?;
+            }
+            next.past.record(before, node, bounds);
+        }
+        (next != *self).then_some(next)
+    }
+
+    fn apply(&mut self, id: u64, event: Event, bounds: &Bounds) -> Option<()> {
+        match event {
+            Event::Send(kind, to) => {
+                let message = self.send(kind, id, to)?;
+                self.deliver(message);
+            }
+            Event::SendDelayed(kind, to) => {
+                spend(&mut self.budget.delays)?;
+                self.delayed = Some(Arc::new(self.send(kind, id, to)?));
+            }
+            Event::ReleaseVote => {
+                let candidate = self.node(id).held_vote?;
+                require(self.node_mut(id).machine.promise.hold_vote(candidate).is_zero())?;
+                self.node_mut(id).held_vote = None;
+                self.node_mut(candidate.node_id).raft.count_vote(id);
+            }
+            Event::CarryOutAction => {
+                let action = self.node(id).action.clone()?;
+                self.node_mut(id).action = None;
+                self.node_mut(id).carry_out(action);
+            }
+            Event::SuspectLeader => {
+                require(self.budget.elections > 0)?;
+                self.idle(id)?.step(bounds, true);
+            }
+            Event::GetPreVote(voter) => {
+                let asker = self.node(id);
+                require(asker.machine.is_canvassing() && asker.raft.effective().voters.contains(voter))?;
+                require(self.node(voter).epoch.admits(asker.epoch.active()))?;
+                let last = Some(asker.raft.last());
+                let asked = self.idle(voter)?;
+                require(asked.machine.grants_pre_vote(&asked.situation(bounds, true), last))?;
+                self.idle(id)?.machine.count_pre_vote(voter);
+            }
+            Event::MeasureDistance(distance) => {
+                spend(&mut self.budget.distances)?;
+                let lease = &mut self.node_mut(id).machine.lease;
+                let before = lease.clone();
+                lease.follow(distance);
+                require(*lease != before)?;
+            }
+            Event::Restart(settings) => {
+                spend(&mut self.budget.restarts)?;
+                // A message belongs to its connection.
+                self.delayed.take_if(|message| message.to == id);
+                let node = self.node_mut(id);
+                node.raft.restart();
+                *node = Node::start(node.raft.clone(), node.epoch.clone(), settings, bounds);
+            }
+            Event::Write => {
+                spend(&mut self.budget.writes)?;
+                require(self.node(id).epoch.takes_writes())?;
+                self.node_mut(id).raft.propose(Payload::Write);
+            }
+            Event::Resign => {
+                spend(&mut self.budget.handovers)?;
+                self.node_mut(id).machine.resign();
+            }
+            Event::HandOver(successor) => {
+                spend(&mut self.budget.handovers)?;
+                let node = self.idle(id)?;
+                node.machine.hand_over(&node.situation(bounds, false), successor);
+            }
+            Event::BeginChange => {
+                spend(&mut self.budget.changes)?;
+                let node = self.idle(id)?;
+                require(node.machine.begin_change(&node.situation(bounds, false)))?;
+                node.change = Some(Change::Begun);
+            }
+            Event::ProposeChange(membership) => {
+                let node = self.node_mut(id);
+                require(node.raft.is_established() && node.raft.applied().1 == node.raft.effective())?;
+                node.raft.propose(Payload::Membership(membership));
+                node.change = Some(Change::Proposed);
+            }
+            Event::EndChange => {
+                self.node(id).change?;
+                self.node_mut(id).change = None;
+                self.node_mut(id).machine.end_change();
+            }
+            Event::FoundEpoch { number } => self.found_epoch(id, number, bounds)?,
+            Event::HearStanding(other) => {
+                let theirs = self.standing(other, bounds)?;
+                self.idle(id)?.machine.hear_standing(theirs);
+            }
+            Event::ConcludeSurvey { answered } => self.conclude_survey(id, answered, bounds)?,
+        }
+        Some(())
+    }
+
+    /// Any member may be asked at any time: safety must not rest on the checks of an operator's request.
+    fn found_epoch(&mut self, id: u64, number: u64, bounds: &Bounds) -> Option<()> {
+        spend(&mut self.budget.promotions)?;
+        // The members of a zone begin alike, so one of them stands for all as the first founder.
+        require(
+            !self.past.foundings.is_empty() || (1..id).all(|other| bounds.zone(other) != bounds.zone(id)),
+        )?;
+        let now_ms = (bounds.budget.promotions - self.budget.promotions).into();
+        self.past.foundings.push((id, number));
+        let node = self.idle(id)?;
+        node.now_ms = now_ms;
+        let request =
+            FoundEpochRequest { zone: bounds.zone(id).to_owned(), number, ..FoundEpochRequest::default() };
+        node.machine.found_epoch(&node.situation(bounds, false), request).ok().map(drop)
+    }
+
+    fn conclude_survey(&mut self, id: u64, answered: Nodes, bounds: &Bounds) -> Option<()> {
+        let standings = answered.iter().map(|other| Some((other, self.standing(other, bounds)?)));
+        let standings: Standings = standings.collect::<Option<_>>()?;
+        if standings.values().any(|theirs| theirs.has_leader) {
+            spend(&mut self.budget.sightings)?;
+        }
+        let node = self.idle(id)?;
+        let situation = node.situation(bounds, false);
+        // A survey has acted on each answer before.
+        for theirs in standings.values() {
+            node.machine.hear_standing(theirs.clone());
+            require(node.machine.step(&situation).is_none())?;
+        }
+        node.machine.conclude_survey(&situation, node.epoch.epoch(), standings);
+        Some(())
+    }
+
+    fn standing(&self, id: u64, bounds: &Bounds) -> Option<Standing> {
+        let node = self.node(id);
+        node.action.is_none().then(|| node.machine.standing(&node.situation(bounds, false)))
+    }
+
+    /// The node, if its driver takes a call now.
+    fn idle(&mut self, id: u64) -> Option<&mut Node> {
+        self.node(id).action.is_none().then(|| self.node_mut(id))
+    }
+
+    /// Raft ignores a vote for an election that has ended.
+    fn forget_useless_votes(&mut self) {
+        for id in 1..=self.nodes.len() as u64 {
+            let Some(candidate) = self.node(id).held_vote else { continue };
+            let theirs = &self.node(candidate.node_id).raft;
+            if theirs.vote.leader != candidate || !matches!(theirs.role, Role::Candidate { .. }) {
+                self.node_mut(id).held_vote = None;
+            }
+        }
+    }
+}
+
+fn spend(left: &mut u8) -> Option<()> {
+    *left = left.checked_sub(1)?;
+    Some(())
+}
+
+fn require(condition: bool) -> Option<()> {
+    condition.then_some(())
+}

@@ -1,0 +1,129 @@
+//! What must hold in every state. The machine's own assertions are checked too.
+
+use conclave_consensus::epoch::{first_term, number_of};
+use conclave_consensus::{LeaderId, PROMISE_MAX};
+use conclave_proto::log::LogId;
+use conclave_proto::peer::Epoch;
+use stateright::Property;
+
+use crate::bounds::{Bounds, Budget};
+use crate::cluster::Cluster;
+use crate::node::Node;
+use crate::raft::{Entry, Payload};
+use crate::recovery::recovers;
+
+/// What has happened, and the nodes may have forgotten.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub struct Past {
+    last_elected: LeaderId,
+    acknowledged: Vec<LogId>,
+    /// Founders and their ballots, in the order of time.
+    pub foundings: Vec<(u64, u64)>,
+    has_truncated_commit: bool,
+}
+
+impl Past {
+    pub fn record(&mut self, before: &Node, after: &Node, bounds: &Bounds) {
+        let raft = &after.raft;
+        if raft.is_leader() && bounds.has_leases() {
+            self.last_elected = self.last_elected.max(raft.vote.leader);
+        }
+        for Entry { id, payload } in &raft.log[..=raft.commit] {
+            if let (Payload::Write, Err(place)) = (payload, self.acknowledged.binary_search(id)) {
+                self.acknowledged.insert(place, *id);
+            }
+        }
+        let mut truncated =
+            before.raft.log.iter().filter(|entry| !raft.log.contains(entry)).map(|entry| entry.id);
+        self.has_truncated_commit |=
+            truncated.any(|id| id.index <= before.raft.commit as u64 || self.acknowledged.contains(&id));
+    }
+}
+
+pub fn all(bounds: &Bounds) -> Vec<Property<Bounds>> {
+    let mut all = vec![
+        Property::always("no lease outlasts the election of a later leader", no_lease_overlaps),
+        Property::always("a restart keeps every promise", restart_keeps_promises),
+        Property::always("the nodes of an epoch commit the same entries", commits_agree),
+        Property::always("no node truncates an acknowledged write", |_, cluster: &Cluster| {
+            !cluster.past.has_truncated_commit
+        }),
+        Property::always("one founder of a zone appends for each ballot", one_founder_appends),
+        Property::always("no promotion with an acknowledged write is given up", no_write_is_withdrawn),
+        Property::always("the later of two promotions prevails", later_promotion_prevails),
+    ];
+    // An interrupted promotion may need an operator.
+    if bounds.budget.promotions == 0 {
+        all.push(Property::always(
+            "a connected majority comes to serve, under a leader that votes",
+            recovers,
+        ));
+    }
+    // Else the bounds would say more than was checked.
+    all.push(Property::sometimes(
+        "the whole budget is spent, and a new leader commits",
+        |_, cluster: &Cluster| {
+            cluster.budget == Budget::NONE
+                && cluster
+                    .nodes
+                    .iter()
+                    .any(|node| node.raft.is_established() && node.raft.vote.leader.term > 1)
+        },
+    ));
+    all
+}
+
+fn no_lease_overlaps(bounds: &Bounds, cluster: &Cluster) -> bool {
+    !cluster
+        .nodes
+        .iter()
+        .any(|node| node.raft.vote.leader < cluster.past.last_elected && node.has_lease(bounds))
+}
+
+fn restart_keeps_promises(_: &Bounds, cluster: &Cluster) -> bool {
+    cluster.nodes.iter().all(|node| node.machine.promise.left() <= PROMISE_MAX)
+}
+
+fn all_pairs(cluster: &Cluster, holds: impl Fn(&Node, &Node) -> bool) -> bool {
+    cluster.nodes.iter().all(|one| cluster.nodes.iter().all(|other| holds(one, other)))
+}
+
+fn commits_agree(_: &Bounds, cluster: &Cluster) -> bool {
+    all_pairs(cluster, |one, other| {
+        let common = ..=one.raft.commit.min(other.raft.commit);
+        one.epoch.epoch() != other.epoch.epoch() || one.raft.log[common] == other.raft.log[common]
+    })
+}
+
+fn one_founder_appends(bounds: &Bounds, cluster: &Cluster) -> bool {
+    let are_rivals = |one: LogId, other: LogId| {
+        one.term == other.term && one != other && bounds.zone(one.node_id) == bounds.zone(other.node_id)
+    };
+    all_pairs(cluster, |one, other| {
+        let mut first_entries =
+            one.raft.log.iter().filter(|entry| entry.id.term == first_term(number_of(entry.id.term)));
+        !first_entries.any(|first| other.raft.log.iter().any(|entry| are_rivals(first.id, entry.id)))
+    })
+}
+
+fn no_write_is_withdrawn(_: &Bounds, cluster: &Cluster) -> bool {
+    cluster.nodes.iter().all(|node| {
+        let own = node.epoch.epoch();
+        let goes_back =
+            node.epoch.record.departure.as_ref().is_some_and(|departure| departure.epoch < Some(own));
+        let is_own_write = |entry: &Entry| {
+            number_of(entry.id.term) == own.number && cluster.past.acknowledged.contains(&entry.id)
+        };
+        !(goes_back && node.raft.log.iter().any(is_own_write))
+    })
+}
+
+fn later_promotion_prevails(_: &Bounds, cluster: &Cluster) -> bool {
+    let founded = |epoch: Epoch| {
+        cluster.past.foundings.iter().rposition(|founding| *founding == (epoch.founder, epoch.number))
+    };
+    cluster.nodes.iter().filter(|node| node.epoch.is_committed()).all(|node| {
+        let next = node.epoch.record.departure.as_ref().and_then(|departure| departure.epoch);
+        next.is_none_or(|next| founded(next) >= founded(node.epoch.epoch()))
+    })
+}

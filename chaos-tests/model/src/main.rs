@@ -1,0 +1,71 @@
+//! `make model`: runs the server's state machine of consensus in every order of events, within bounds.
+
+mod bounds;
+mod cluster;
+mod explore;
+mod invariants;
+mod message;
+mod node;
+mod raft;
+mod recovery;
+
+use std::process::ExitCode;
+use std::time::Instant;
+
+use clap::Parser as _;
+use stateright::{Checker as _, Expectation, HasDiscoveries, Model as _};
+
+use crate::bounds::Bounds;
+
+#[derive(clap::Parser)]
+#[command(about = "Check elections, leases, handovers and promotions exhaustively, within bounds")]
+struct Arguments {
+    /// Check the large bounds too.
+    #[arg(long)]
+    large: bool,
+    /// Check only the bounds of this name.
+    #[arg(long)]
+    only: Option<String>,
+    #[arg(long, default_value_t = 1)]
+    threads: usize,
+}
+
+fn main() -> ExitCode {
+    let Arguments { large, only, threads } = Arguments::parse();
+    let mut all = bounds::small();
+    if large || only.is_some() {
+        all.extend(bounds::large());
+    }
+    let names = all.iter().map(|bounds| bounds.name).collect::<Vec<_>>().join(", ");
+    all.retain(|bounds| only.as_ref().is_none_or(|name| name == bounds.name));
+    if all.is_empty() {
+        eprintln!("model: --only takes one of {names}");
+        return ExitCode::FAILURE;
+    }
+    if all.into_iter().all(|bounds| holds(bounds, threads)) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+fn holds(bounds: Bounds, threads: usize) -> bool {
+    let began = Instant::now();
+    // Breadth first, so that a trace is short.
+    let checker =
+        bounds.checker().threads(threads).finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
+    let Bounds { name, zones, budget, .. } = checker.model();
+    for property in checker.model().properties() {
+        match (property.expectation, checker.discovery(property.name)) {
+            (Expectation::Always, Some(trace)) => {
+                println!("{name}: VIOLATED: {}", property.name);
+                trace.into_actions().iter().for_each(|step| println!("  {step:?}"));
+                return false;
+            }
+            (Expectation::Sometimes, None) => {
+                println!("{name}: NEVER REACHED: {}", property.name);
+                return false;
+            }
+            _ => {}
+        }
+    }
+    let states = checker.unique_state_count();
+    println!("{name}: holds in {states} states ({:.0?}): {} nodes, {budget:?}", began.elapsed(), zones.len());
+    true
+}

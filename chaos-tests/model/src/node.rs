@@ -1,0 +1,128 @@
+//! One node: the server's own [`Machine`], with stand-ins for Raft, the disk and the driver.
+
+use std::time::Duration;
+
+use conclave_consensus::epoch::{EpochState, first_term};
+use conclave_consensus::history::leader_ends;
+use conclave_consensus::{
+    Action, LEASE_MAX, LeaderId, Machine, Measurements, NOBODY, PROMISE_MAX, RaftState, Settings, Situation,
+};
+
+use crate::bounds::Bounds;
+use crate::raft::{Membership, Payload, Raft, Role};
+
+/// A timeout that ends with the next tick. Any number of other moves may come first.
+const NEXT_TICK: Duration = Duration::from_nanos(1);
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Node {
+    pub machine: Machine,
+    pub raft: Raft,
+    pub epoch: EpochState,
+    /// Decided, and not carried out yet. Meanwhile Raft's messages arrive, but no step is taken.
+    pub action: Option<Action>,
+    /// A candidate that Raft has voted for, and that does not know yet.
+    pub held_vote: Option<LeaderId>,
+    pub change: Option<Change>,
+    /// The cluster's time when this node last founded an epoch.
+    pub now_ms: u64,
+}
+
+/// How far a membership change is that the machine has allowed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Change {
+    Begun,
+    Proposed,
+}
+
+impl Node {
+    pub fn start(raft: Raft, epoch: EpochState, settings: Settings, bounds: &Bounds) -> Self {
+        let mut machine = Machine::start(raft.id, settings, raft.vote.leader, Duration::ZERO);
+        if !bounds.has_leases() {
+            machine.advance(PROMISE_MAX);
+        }
+        Self { machine, raft, epoch, action: None, held_vote: None, change: None, now_ms: 0 }
+    }
+
+    pub fn situation(&self, bounds: &Bounds, is_leader_lost: bool) -> Situation {
+        let raft = &self.raft;
+        let (committed_at, committed) = raft.committed();
+        Situation {
+            raft: RaftState {
+                vote: raft.vote,
+                ends: leader_ends(Some(raft.last()), |index| Some(raft.log[index as usize].id)),
+                committed_index: raft.commit as u64,
+                fixed_index: committed_at.index.max(raft.commit as u64),
+                effective: bounds.members(raft.effective()),
+                committed: bounds.members(committed),
+                applied_membership_term: raft.applied().0.term,
+            },
+            epoch: self.epoch.clone(),
+            takes_part: true,
+            is_fenced: self.epoch.record.departure.is_some(),
+            // The other times are zero, which allows the most.
+            measured: Measurements {
+                is_leader_lost,
+                is_leader_confirmed: raft.is_established(),
+                reached: bounds.nodes().without(raft.id).iter().collect(),
+                canvass_timeout: NEXT_TICK,
+                handover_timeout: NEXT_TICK,
+                now_ms: self.now_ms,
+                ..Measurements::default()
+            },
+        }
+    }
+
+    /// Takes steps until the machine has no action, or one that takes time.
+    pub fn step(&mut self, bounds: &Bounds, is_leader_lost: bool) {
+        if self.action.is_none() {
+            let situation = self.situation(bounds, is_leader_lost);
+            self.action = std::iter::from_fn(|| self.machine.step(&situation))
+                .find(|action| *action != Action::Canvass);
+        }
+    }
+
+    pub fn carry_out(&mut self, action: Action) {
+        let nobody = |term| LeaderId { term, node_id: NOBODY };
+        match action {
+            Action::Elect => self.raft.elect(),
+            Action::Transfer { to } if self.raft.is_leader() => self.raft.role = Role::Transferring { to },
+            Action::Canvass | Action::Transfer { .. } => {}
+            Action::Resign { term } => drop(self.raft.vote_for(nobody(term))),
+            Action::LeaveEpoch { number, .. } => {
+                self.epoch.ballot = number;
+                self.raft.vote_for(nobody(first_term(number)));
+            }
+            Action::EnterEpoch(record) | Action::UpdateEpoch(record) => self.epoch.record = *record,
+            Action::AppendMembership { voters } => {
+                let membership = Membership { voters: voters.into_iter().collect(), ..self.raft.effective() };
+                let author = LeaderId { term: first_term(self.epoch.epoch().number), node_id: self.raft.id };
+                self.raft.append(author, Payload::Membership(membership));
+                self.raft.vote_for(nobody(self.raft.vote.leader.term + 2));
+            }
+            Action::Depart(departure) => self.epoch.record.departure = Some(*departure),
+        }
+    }
+
+    /// Clocks drift in the worst way: that of every other node runs a third faster than a leader's.
+    pub fn tick(&mut self, tick: Duration) {
+        if let Role::Leader { ages, .. } = &mut self.raft.role {
+            ages.iter_mut().for_each(|age| *age = older(*age, tick));
+            self.machine.advance(tick);
+        } else {
+            self.machine.advance(Duration::from_nanos((tick.as_nanos() as u64 * 4).div_ceil(3)));
+        }
+    }
+
+    pub fn has_lease(&self, bounds: &Bounds) -> bool {
+        self.raft.quorum_age().is_some_and(|age| {
+            bounds.tick * age.into()
+                < self.machine.lease.length(&bounds.members(self.raft.effective()).voter_sets)
+        })
+    }
+}
+
+/// The age of a message one tick later. `None`: it is too old for any lease.
+pub fn older(age: Option<u8>, tick: Duration) -> Option<u8> {
+    age.map(|age| age + 1).filter(|age| tick * u32::from(*age) < LEASE_MAX)
+}

@@ -1,0 +1,100 @@
+//! Liveness: when the faults end, in whatever state, the cluster comes to serve without an operator.
+
+use crate::bounds::Bounds;
+use crate::cluster::{Cluster, Event, Move};
+use crate::message::Kind;
+use crate::raft::Nodes;
+
+/// Each ends with a tick. Enough for a failed handover, a promise and two elections.
+const ROUNDS: usize = 12;
+
+/// With all nodes, and without the first leader if the others are a majority by every membership.
+pub fn recovers(bounds: &Bounds, cluster: &Cluster) -> bool {
+    let is_majority = |living: &Nodes| {
+        let mut memberships = cluster.nodes.iter().flat_map(|node| node.raft.memberships());
+        memberships.all(|(_, membership)| living.is_majority_of(membership.voters))
+    };
+    [bounds.nodes(), bounds.nodes().without(1)].into_iter().filter(is_majority).all(|living| {
+        let mut calm = Calm { bounds, cluster: cluster.clone(), living };
+        calm.cluster.budget.elections = u8::MAX;
+        (0..ROUNDS).any(|_| calm.serves_in_this_round())
+    })
+}
+
+/// All messages between the living arrive, and a node suspects its leader only if it hears none.
+struct Calm<'a> {
+    bounds: &'a Bounds,
+    cluster: Cluster,
+    living: Nodes,
+}
+
+impl Calm<'_> {
+    fn serves_in_this_round(&mut self) -> bool {
+        for id in self.living.iter() {
+            self.make(Move::At(id, Event::EndChange));
+            self.make(Move::At(id, Event::CarryOutAction));
+        }
+        for id in self.living.iter() {
+            self.send_all(id);
+        }
+        for id in self.living.iter() {
+            if !self.hears_leader(id) {
+                self.stand(id);
+            }
+        }
+        if self.living.iter().any(|id| self.serves(id)) {
+            return true;
+        }
+        self.make(Move::Tick);
+        false
+    }
+
+    fn make(&mut self, next_move: Move) {
+        if let Some(next) = self.cluster.after(next_move, self.bounds) {
+            self.cluster = next;
+        }
+    }
+
+    fn send_all(&mut self, id: u64) {
+        for kind in [Kind::VoteRequest, Kind::Append, Kind::Transfer] {
+            for to in self.living.without(id).iter() {
+                self.make(Move::At(id, Event::Send(kind, to)));
+                if self.cluster.node(to).held_vote.is_some_and(|candidate| candidate.node_id == id) {
+                    self.make(Move::At(to, Event::ReleaseVote));
+                }
+            }
+        }
+    }
+
+    fn stand(&mut self, id: u64) {
+        self.make(Move::At(id, Event::SuspectLeader));
+        for voter in self.living.without(id).iter() {
+            if !self.hears_leader(voter) {
+                self.make(Move::At(id, Event::GetPreVote(voter)));
+            }
+        }
+        self.make(Move::At(id, Event::CarryOutAction));
+        self.send_all(id);
+    }
+
+    fn hears_leader(&self, id: u64) -> bool {
+        self.living.iter().any(|leader| self.follows(id, leader))
+    }
+
+    fn follows(&self, id: u64, leader: u64) -> bool {
+        let leader = &self.cluster.node(leader).raft;
+        leader.is_leader()
+            && leader.effective().members.contains(id)
+            && self.cluster.node(id).raft.vote == leader.vote
+    }
+
+    fn serves(&self, id: u64) -> bool {
+        let node = self.cluster.node(id);
+        let voters = node.raft.effective().voters;
+        let followers: Nodes = self.living.iter().filter(|other| self.follows(*other, id)).collect();
+        node.raft.is_established()
+            && node.machine.stays_leader()
+            && voters.contains(id)
+            && followers.is_majority_of(voters)
+    }
+}

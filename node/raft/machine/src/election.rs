@@ -1,0 +1,113 @@
+//! When this node stands for election. Raft counts and stores the votes.
+//!
+//! Once the leader is lost, the voters stand in turns. Each first asks the others whether they would vote (pre-vote), so a node that is
+//! merely cut off deposes no leader.
+
+use std::collections::BTreeSet;
+
+use conclave_proto::log::LogId;
+
+use crate::handover::Duty;
+use crate::{Action, Machine, NOBODY, Role, Situation, is_quorum};
+
+/// An election gets twice the time for each earlier one that has failed, at most so often.
+const DOUBLINGS_MAX: u64 = 3;
+/// Round trips that an election may take.
+const ROUND_TRIPS: u32 = 3;
+
+impl Machine {
+    /// Answers a node that would like to stand. Its term does not matter: if that is too low, its election tells it.
+    pub fn grants_pre_vote(&mut self, situation: &Situation, their_last: Option<LogId>) -> bool {
+        self.observe(situation);
+        self.needs_leader(situation) && their_last >= situation.raft.last()
+    }
+
+    pub fn count_pre_vote(&mut self, voter: u64) {
+        if let Role::Canvassing { supporters, .. } = &mut self.role {
+            supporters.insert(voter);
+        }
+    }
+
+    pub fn is_canvassing(&self) -> bool {
+        matches!(self.role, Role::Canvassing { .. })
+    }
+
+    /// Takes the role that follows from Raft's vote and from the time that has passed.
+    pub(crate) fn observe(&mut self, situation: &Situation) {
+        let Situation { raft, measured, .. } = situation;
+        let leader = raft.vote.leader;
+        assert!(leader >= self.vote.leader, "Raft's vote went back from {:?} to {leader:?}", self.vote);
+        if raft
+            .effective
+            .zones
+            .keys()
+            .chain(raft.committed.zones.keys())
+            .all(|member| *member == self.node_id)
+        {
+            self.promise.observe_no_peers();
+        }
+        if raft.vote != self.vote {
+            self.vote = raft.vote;
+            self.promise.observe_vote(leader);
+            if raft.vote.is_committed {
+                self.led_term = leader.term;
+            }
+            self.role = if raft.vote.is_committed && leader.node_id == self.node_id {
+                self.promise.turn_to(leader);
+                Role::Leading(Duty::Serving)
+            } else if raft.vote.is_committed || leader.node_id == NOBODY {
+                Role::Following
+            } else {
+                let failed = leader.term.saturating_sub(self.led_term + 1).min(DOUBLINGS_MAX);
+                Role::Electing {
+                    left: measured.election_timeout * (1 << failed) + measured.round_trip * ROUND_TRIPS,
+                }
+            };
+        }
+        if matches!(self.role, Role::Electing { left } | Role::Canvassing { left, .. } if left.is_zero()) {
+            self.role = Role::Following;
+        }
+    }
+
+    pub(crate) fn campaign(&mut self, situation: &Situation) -> Option<Action> {
+        let Situation { raft, measured, .. } = situation;
+        match &self.role {
+            Role::Leading(_) | Role::Electing { .. } => None,
+            _ if !self.needs_leader(situation) || !self.may_stand(situation) => {
+                self.role = Role::Following;
+                None
+            }
+            Role::Following => {
+                self.role = Role::AwaitingTurn { left: measured.turn };
+                self.campaign(situation)
+            }
+            Role::AwaitingTurn { left } if left.is_zero() => {
+                let supporters = BTreeSet::from([self.node_id]);
+                self.role = Role::Canvassing { left: measured.canvass_timeout, supporters };
+                Some(Action::Canvass)
+            }
+            Role::Canvassing { supporters, .. }
+                if is_quorum(&raft.effective.voter_sets, |voter| supporters.contains(&voter)) =>
+            {
+                self.role = Role::Electing { left: measured.election_timeout };
+                Some(Action::Elect)
+            }
+            Role::AwaitingTurn { .. } | Role::Canvassing { .. } => None,
+        }
+    }
+
+    fn needs_leader(&self, situation: &Situation) -> bool {
+        !matches!(self.role, Role::Leading(_) | Role::Electing { .. })
+            && situation.measured.is_leader_lost
+            && self.promise.left().is_zero()
+    }
+
+    fn may_stand(&self, situation: &Situation) -> bool {
+        let Situation { raft, epoch, .. } = situation;
+        situation.takes_part
+            && !situation.is_fenced
+            && raft.may_lead(self.node_id)
+            && epoch.is_eligible(raft.last())
+            && (epoch.is_committed() || self.promoter.is_unopposed)
+    }
+}

@@ -1,0 +1,83 @@
+//! The epoch that a node is in. Each promotion of a site begins one, and no message passes from one to another (I16).
+//!
+//! The epoch's number is also the high bits of Raft's terms, so it orders votes and log ids.
+
+use conclave_faults::plant;
+use conclave_proto::log::LogId;
+use conclave_proto::peer::{Epoch, EpochRecord};
+
+/// The bits of a term that count the elections within an epoch.
+const ELECTION_BITS: u32 = 40;
+/// With a higher number, terms would be too large for programs that read JSON's numbers as doubles.
+pub const NUMBER_MAX: u64 = (1 << (f64::MANTISSA_DIGITS - ELECTION_BITS)) - 1;
+
+/// The number of the epoch that a term belongs to.
+pub const fn number_of(term: u64) -> u64 {
+    term >> ELECTION_BITS
+}
+
+pub const fn first_term(number: u64) -> u64 {
+    number << ELECTION_BITS
+}
+
+/// What is on disk.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub struct EpochState {
+    pub record: EpochRecord,
+    /// The number in Raft's vote. While it is above the record's, the node has left one epoch and entered no other.
+    pub ballot: u64,
+}
+
+impl EpochState {
+    pub fn epoch(&self) -> Epoch {
+        self.record.epoch.unwrap_or_default()
+    }
+
+    pub fn highest_ballot(&self) -> u64 {
+        self.ballot.max(self.epoch().number)
+    }
+
+    pub fn is_committed(&self) -> bool {
+        self.record.committed || self.epoch().number == 0
+    }
+
+    /// The epoch in which the node sends and takes messages.
+    pub fn active(&self) -> Option<Epoch> {
+        Some(self.epoch()).filter(|epoch| self.ballot <= epoch.number && self.record.departure.is_none())
+    }
+
+    /// Whether the node is in no promotion that may still fail.
+    pub fn is_settled(&self) -> bool {
+        self.is_committed() && self.active().is_some()
+    }
+
+    /// Whether the node has left its epoch for a promotion that may still fail.
+    pub fn is_in_promotion(&self) -> bool {
+        // A node that was admitted into the epoch has no part in its promotion.
+        let is_newcomer = self.active().is_some() && self.record.promotion.is_none();
+        !self.is_settled() && !is_newcomer
+    }
+
+    /// For a leader. A promotion can be given up until a node has recorded its commit, so no write is acknowledged before that.
+    pub fn takes_writes(&self) -> bool {
+        plant!(WriteBeforeEpochRecord => return true);
+        self.is_settled()
+    }
+
+    /// Whether a caller in that epoch is answered.
+    pub fn admits(&self, theirs: Option<Epoch>) -> bool {
+        plant!(EpochsMixed => return true);
+        theirs.is_some() && theirs == self.active()
+    }
+
+    /// Whether Raft may see a message with this term.
+    pub fn is_own_term(&self, term: u64) -> bool {
+        plant!(EpochsMixed => return true);
+        self.active().is_some_and(|epoch| epoch.number == number_of(term))
+    }
+
+    /// Whether a node whose log ends with `last` may be elected. Without an entry of the epoch it would count the voters of an earlier one.
+    pub fn is_eligible(&self, last: Option<LogId>) -> bool {
+        self.is_own_term(last.map_or(0, |last| last.term))
+    }
+}

@@ -1,0 +1,101 @@
+//! The leader's lease (I4): for a moment after a quorum has answered it, a leader may read without asking again.
+//!
+//! Each message states a length, and its answer is a [`crate::Promise`] for that long. An answer counts from the sending of its
+//! message, for no longer than any length that was stated since. The length grows with the distance to a majority, or the lease would
+//! run out between two heartbeats.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use conclave_faults::plant;
+
+use crate::Settings;
+
+/// No setting and no distance makes a lease longer. It is part of the protocol: restarted voters rely on it.
+pub const LEASE_MAX: Duration = Duration::from_millis(920);
+/// An answer is one round trip old when it arrives, and the next arrives one round trip later.
+const ROUND_TRIPS: u32 = 2;
+/// The length changes in such steps, because each growth shortens the lease for a moment.
+const STEP: Duration = Duration::from_millis(50);
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Lease {
+    node_id: u64,
+    least: Duration,
+    is_fixed: bool,
+    stated: Duration,
+    /// For how long no message has stated less, up to `stated`.
+    stated_for: Duration,
+}
+
+impl Lease {
+    pub(crate) fn new(node_id: u64, settings: Settings) -> Self {
+        let least = settings.lease.min(LEASE_MAX);
+        let is_fixed = settings.is_lease_fixed || least.is_zero();
+        Self { node_id, least, is_fixed, stated: least, stated_for: least }
+    }
+
+    pub(crate) fn advance(&mut self, elapsed: Duration) {
+        self.stated_for = (self.stated_for + elapsed).min(self.stated);
+    }
+
+    /// For a message that leaves now.
+    pub fn stated(&self) -> Duration {
+        plant!(LongerLeaseUntold => return self.least);
+        assert!(self.stated <= LEASE_MAX, "a restarted voter would break this lease");
+        self.stated
+    }
+
+    /// While Raft leads and does not hand over: it may read if a quorum has answered a message that is younger than this.
+    pub fn length(&self, voter_sets: &[BTreeSet<u64>]) -> Duration {
+        let promised = self.stated_for.clamp(self.least, self.stated);
+        plant!(LeaseNeverExpires => return Duration::MAX);
+        plant!(LeaseWithoutVote => return promised);
+        // A leader without a vote may depend on a sole voter, which elects itself without a message to hold back.
+        let keeps_vote = voter_sets.last().is_some_and(|voters| voters.contains(&self.node_id));
+        if keeps_vote { promised } else { Duration::ZERO }
+    }
+
+    /// `distance`: the round trip within which a majority answers.
+    pub fn follow(&mut self, distance: Duration) {
+        if self.is_fixed {
+            return;
+        }
+        let steps = (distance * ROUND_TRIPS).as_millis() / STEP.as_millis();
+        let length = LEASE_MAX.min(self.least + STEP * steps as u32);
+        if length > self.stated {
+            self.stated = length;
+            self.stated_for = Duration::ZERO;
+        } else if length + STEP < self.stated || distance.is_zero() {
+            self.stated = length;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    fn lease(least_ms: u32, is_lease_fixed: bool) -> Lease {
+        Lease::new(1, Settings { lease: least_ms * MS, is_lease_fixed, promise: Duration::ZERO })
+    }
+
+    #[test]
+    fn the_length_is_bounded_and_does_not_follow_jitter() {
+        let mut lease = lease(120, false);
+        for (distance, stated) in [(20, 120), (101, 320), (99, 320), (1000, 920), (25, 170), (0, 120)] {
+            lease.follow(distance * MS);
+            assert_eq!(lease.stated(), stated * MS, "at {distance} ms");
+        }
+    }
+
+    #[test]
+    fn the_settings_of_an_operator_are_kept_up_to_the_bound() {
+        for (mut lease, stated) in [(lease(0, false), 0), (lease(200, true), 200), (lease(5000, true), 920)] {
+            lease.follow(100 * MS);
+            assert_eq!(lease.stated(), stated * MS);
+        }
+    }
+}

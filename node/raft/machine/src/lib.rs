@@ -1,0 +1,173 @@
+//! What Conclave adds to Raft, as one state machine without IO: when a node stands for election, leases, handovers, their order
+//! with membership changes, and the promotion of a site.
+//!
+//! ```text
+//! time, messages, requests -> Machine -> step(Situation) -> Action -> openraft, the disk, other nodes
+//! ```
+//!
+//! A server and the model checker run this same code. `node/docs/internals/consensus.md` explains the whole.
+
+mod election;
+pub mod epoch;
+mod handover;
+pub mod history;
+mod lease;
+mod promise;
+mod promotion;
+mod situation;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use conclave_proto::peer::{Departure, EpochRecord};
+
+use self::handover::Duty;
+pub use self::lease::{LEASE_MAX, Lease};
+pub use self::promise::{PROMISE_MAX, Promise};
+use self::promotion::Promoter;
+pub use self::promotion::{FoundingRefused, Standings};
+pub use self::situation::{LeaderId, Measurements, Members, NOBODY, RaftState, Situation, Vote, is_quorum};
+
+/// May differ between nodes, and at each start.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct Settings {
+    /// The shortest lease of this node as a leader. Zero: every read asks a quorum.
+    pub lease: Duration,
+    /// The lease does not grow with the distance to a majority.
+    pub is_lease_fixed: bool,
+    /// The shortest promise of this node as a follower.
+    pub promise: Duration,
+}
+
+/// One node's state. None of it survives a restart. Timers count down, so equal states compare equal at any time.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Machine {
+    node_id: u64,
+    role: Role,
+    /// Raft's vote at the last step.
+    vote: Vote,
+    /// The newest term that is known to have had a leader.
+    led_term: u64,
+    pub promise: Promise,
+    pub lease: Lease,
+    promoter: Promoter,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+enum Role {
+    Following,
+    /// Has voted, for itself or another, in an election that may still succeed.
+    Electing {
+        left: Duration,
+    },
+    /// Has lost its leader, and lets other voters go first.
+    AwaitingTurn {
+        left: Duration,
+    },
+    /// Asks for pre-votes.
+    Canvassing {
+        left: Duration,
+        supporters: BTreeSet<u64>,
+    },
+    Leading(Duty),
+}
+
+/// What the caller must complete before the next step.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub enum Action {
+    /// Begin to ask the voters for their pre-votes, and go on while [`Machine::is_canvassing`].
+    Canvass,
+    /// Have Raft begin an election.
+    Elect,
+    /// Have Raft transfer its leadership.
+    Transfer { to: u64 },
+    /// Vote for [`NOBODY`] in this term.
+    Resign { term: u64 },
+    /// Refuse all calls of lower epochs, and then vote for [`NOBODY`] in the first term of this one.
+    LeaveEpoch { number: u64, is_committed: bool },
+    /// Save the record of a new epoch.
+    EnterEpoch(Box<EpochRecord>),
+    /// Save what was learnt of the present epoch.
+    UpdateEpoch(Box<EpochRecord>),
+    /// Append the epoch's first entry: a membership with these voters.
+    AppendMembership { voters: Vec<u64> },
+    /// Stop serving for good, and save why.
+    Depart(Box<Departure>),
+}
+
+impl Machine {
+    /// `vote` and `saved_promise` are from the disk.
+    pub fn start(node_id: u64, settings: Settings, vote: LeaderId, saved_promise: Duration) -> Self {
+        Self {
+            node_id,
+            role: Role::Following,
+            vote: Vote { leader: vote, is_committed: false },
+            led_term: vote.term,
+            promise: Promise::after_start(settings.promise, vote, saved_promise),
+            lease: Lease::new(node_id, settings),
+            promoter: Promoter::default(),
+        }
+    }
+
+    /// Lets time pass, as this node's monotonic clock has measured it. To be called before every other change.
+    pub fn advance(&mut self, elapsed: Duration) {
+        self.promise.advance(elapsed);
+        self.lease.advance(elapsed);
+        for left in self.role.timer().into_iter().chain(&mut self.promoter.withdraws_in) {
+            *left = left.saturating_sub(elapsed);
+        }
+    }
+
+    /// Decides what to do next. To be repeated, each time with a new situation, until it returns nothing.
+    pub fn step(&mut self, situation: &Situation) -> Option<Action> {
+        self.observe(situation);
+        let action = self
+            .pursue_promotion(situation)
+            .or_else(|| self.lead(situation))
+            .or_else(|| self.campaign(situation))
+            .or_else(|| promotion::record_commit(situation))?;
+        self.assert_allowed(&action, situation);
+        Some(action)
+    }
+
+    /// When another step is due if nothing changes.
+    pub fn timeout(&mut self, situation: &Situation) -> Option<Duration> {
+        let promised =
+            Some(self.promise.left()).filter(|left| situation.measured.is_leader_lost && !left.is_zero());
+        self.role.timer().copied().or(promised)
+    }
+
+    /// The invariants that one node can see. It is better for a node to end than to break one.
+    fn assert_allowed(&self, action: &Action, situation: &Situation) {
+        let Situation { raft, epoch, .. } = situation;
+        let is_allowed = match action {
+            Action::Canvass | Action::Elect => {
+                self.promise.left().is_zero() && epoch.is_eligible(raft.last())
+            }
+            Action::Transfer { to } => *to != self.node_id && raft.effective.keeps_vote(*to),
+            Action::Resign { term } => *term > raft.vote.leader.term,
+            Action::LeaveEpoch { number, .. } => *number > epoch.highest_ballot(),
+            Action::EnterEpoch(record) => record.epoch.is_some_and(|next| {
+                next > epoch.epoch() && next.number > epoch.epoch().number && next.number == epoch.ballot
+            }),
+            Action::UpdateEpoch(record) => {
+                record.epoch == epoch.record.epoch && record.committed >= epoch.record.committed
+            }
+            Action::AppendMembership { .. } => epoch.active().is_some_and(|own| own.founder == self.node_id),
+            Action::Depart(departure) => departure.epoch >= Some(epoch.record.last_committed()),
+        };
+        assert!(is_allowed, "{action:?} breaks an invariant of consensus: {self:?}, {situation:?}");
+    }
+}
+
+impl Role {
+    fn timer(&mut self) -> Option<&mut Duration> {
+        match self {
+            Self::Following | Self::Leading(Duty::Serving | Duty::Changing | Duty::Resigning) => None,
+            Self::Electing { left }
+            | Self::AwaitingTurn { left }
+            | Self::Canvassing { left, .. }
+            | Self::Leading(Duty::AwaitingChange { left, .. } | Duty::HandingOver { left }) => Some(left),
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! A follower's side of the leader's lease (I4): for a while after each message of a leader, its vote counts for no other node.
+//!
+//! A vote is not refused for that, but held back. Once Raft has saved it, it acknowledges nothing of the old leader any more, so the
+//! promise runs out, and then the vote may leave the node.
+
+use std::time::Duration;
+
+use conclave_faults::plant;
+
+use crate::{LEASE_MAX, LeaderId};
+
+/// Covers the lease of any leader of this release, so a restarted node need not know what it has promised.
+pub const PROMISE_MAX: Duration = covering(LEASE_MAX);
+
+/// A follower's clock may run a third faster than its leader's.
+const fn covering(lease: Duration) -> Duration {
+    Duration::from_nanos(lease.as_nanos() as u64 * 4 / 3)
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Promise {
+    /// As this node's settings have it.
+    least: Duration,
+    left: Duration,
+    /// `None`: it may have been made to any leader, before this node started.
+    to: Option<LeaderId>,
+    /// That leader has given up its lease.
+    is_released: bool,
+    /// Earlier leaders get no promise: Raft refuses them, here or at a quorum.
+    newest: LeaderId,
+    after_restart: Duration,
+}
+
+impl Promise {
+    pub(crate) fn after_start(least: Duration, vote: LeaderId, saved: Duration) -> Self {
+        let after_restart = saved.max(PROMISE_MAX);
+        let left = after_restart.max(least);
+        let promise = Self { least, left, to: None, is_released: false, newest: vote, after_restart };
+        plant!(PromiseForgotten => return Self { left: Duration::ZERO, ..promise });
+        promise
+    }
+
+    pub(crate) fn advance(&mut self, elapsed: Duration) {
+        self.left = self.left.saturating_sub(elapsed);
+    }
+
+    pub fn left(&self) -> Duration {
+        self.left
+    }
+
+    /// What must be on disk before a message is acknowledged. Only a leader of an earlier release raises it above [`PROMISE_MAX`].
+    pub fn after_restart(&self) -> Duration {
+        self.after_restart
+    }
+
+    /// To be called before Raft sees a leader's message. `lease`: as the message states it.
+    pub fn renew(&mut self, leader: LeaderId, lease: Duration) {
+        if leader < self.newest {
+            return;
+        }
+        self.turn_to(leader);
+        if !self.is_released {
+            self.left = self.left.max(self.least).max(covering(lease));
+            self.after_restart = self.after_restart.max(covering(lease));
+        }
+    }
+
+    /// `leader` itself says that it hands over. A candidate's word is never taken: its request may be from an earlier handover.
+    pub fn release(&mut self, leader: LeaderId) {
+        if leader >= self.newest {
+            self.turn_to(leader);
+        }
+        if self.to == Some(leader) {
+            self.left = Duration::ZERO;
+            self.is_released = true;
+        }
+    }
+
+    /// Raft has voted for `candidate`, which may be this node. Returns for how long no other node may learn of that.
+    pub fn hold_vote(&mut self, candidate: LeaderId) -> Duration {
+        plant!(VoteWithinLease => return Duration::ZERO);
+        self.observe_vote(candidate);
+        if self.to >= Some(candidate) { Duration::ZERO } else { self.left }
+    }
+
+    pub(crate) fn observe_vote(&mut self, candidate: LeaderId) {
+        self.newest = self.newest.max(candidate);
+    }
+
+    /// A node that knows no other member has followed no leader before its start.
+    pub(crate) fn observe_no_peers(&mut self) {
+        if self.to.is_none() {
+            self.left = Duration::ZERO;
+        }
+    }
+
+    /// Once a leader is elected, no earlier one has a lease. And it counts no answer for longer than any message that it has sent
+    /// since says, so its first message after a restart also replaces the promise that the node has forgotten.
+    pub(crate) fn turn_to(&mut self, leader: LeaderId) {
+        if self.to < Some(leader) {
+            self.to = Some(leader);
+            self.left = Duration::ZERO;
+            self.is_released = false;
+            self.after_restart = PROMISE_MAX;
+            self.observe_vote(leader);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    fn leader(term: u64) -> LeaderId {
+        LeaderId { term, node_id: 1 }
+    }
+
+    #[test]
+    fn the_long_lease_of_an_earlier_release_is_covered_until_another_node_leads() {
+        let mut promise = Promise::after_start(160 * MS, leader(7), Duration::ZERO);
+        promise.renew(leader(7), 15_000 * MS);
+        let mut restarted = Promise::after_start(160 * MS, leader(7), promise.after_restart());
+        restarted.renew(leader(6), 120 * MS);
+        assert_eq!(restarted.left(), 20_000 * MS);
+        restarted.renew(leader(8), 120 * MS);
+        assert_eq!((restarted.left(), restarted.after_restart()), (160 * MS, PROMISE_MAX));
+    }
+}

@@ -1,0 +1,267 @@
+//! Promotes a zone whose cluster has lost its voters, and fences the nodes that a promotion has left behind.
+//!
+//! A promotion is an election among the zone's members, with a new epoch as the ballot. The member with the most advanced log, the
+//! *founder*, enters the epoch first. When a majority has followed, it appends a membership with the zone's members as voters, which Raft
+//! then commits. Nodes only tell each other their [`Standing`], and each takes the step that follows from what it hears. So a promotion goes on
+//! after any crash. `node/docs/internals/promotion.md` has the argument for safety.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use conclave_faults::plant;
+use conclave_proto::peer::{Departure, Epoch, EpochRecord, FoundEpochRequest, Promotion, Standing};
+
+use crate::epoch::{NUMBER_MAX, number_of};
+use crate::{Action, Machine, Situation};
+
+/// The members that have answered, by node id.
+pub type Standings = BTreeMap<u64, Standing>;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum FoundingRefused {
+    #[error("another promotion is under way")]
+    Outbid,
+    #[error("it has a leader")]
+    HasLeader,
+    #[error("it is no member of the zone")]
+    OtherZone,
+    #[error("the cluster has used up its epochs: restore a backup into a new one")]
+    NoEpochLeft,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Promoter {
+    input: Option<Box<Input>>,
+    /// No rival of this epoch was found by the last survey.
+    pub is_unopposed: bool,
+    /// Runs while another epoch has a leader.
+    pub withdraws_in: Option<Duration>,
+}
+
+/// What the next steps act on.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+enum Input {
+    Request(FoundEpochRequest),
+    Heard { promotion: Promotion, is_committed: bool },
+    Survey(Standings),
+}
+
+impl Machine {
+    /// What this node tells other members.
+    pub fn standing(&self, situation: &Situation) -> Standing {
+        let Situation { raft, epoch, measured, .. } = situation;
+        Standing {
+            committed: epoch.is_committed(),
+            epoch: epoch.record.epoch,
+            ballot: epoch.highest_ballot(),
+            invites: self.promoter.is_unopposed && epoch.active().is_some(),
+            last_log_id: raft.last(),
+            has_leader: has_leader(situation),
+            fenced: situation.is_fenced,
+            votes: raft.effective.votes(self.node_id),
+            reached_voters: measured.reached.iter().copied().filter(|id| raft.effective.votes(*id)).collect(),
+            members: raft.effective.zones.keys().copied().collect(),
+            promotion: epoch.record.promotion.clone(),
+            superseded_by: epoch.record.departure.clone().and_then(|departure| departure.promotion),
+        }
+    }
+
+    /// Describes a promotion from this node's log, and begins it unless the request is a dry run.
+    pub fn found_epoch(
+        &mut self,
+        situation: &Situation,
+        request: FoundEpochRequest,
+    ) -> Result<Promotion, FoundingRefused> {
+        if request.number <= situation.epoch.highest_ballot() {
+            return Err(FoundingRefused::Outbid);
+        }
+        if has_leader(situation) {
+            return Err(FoundingRefused::HasLeader);
+        }
+        let draft = self.draft(situation, &request)?;
+        if !request.dry_run {
+            self.promoter.input = Some(Box::new(Input::Request(request)));
+        }
+        Ok(draft)
+    }
+
+    pub fn hear_standing(&mut self, theirs: Standing) {
+        let (promotion, is_committed) = match theirs {
+            Standing { superseded_by: Some(promotion), .. }
+            | Standing { promotion: Some(promotion), committed: true, .. } => (promotion, true),
+            Standing { promotion: Some(promotion), invites: true, .. } => (promotion, false),
+            _ => return,
+        };
+        self.promoter.input = Some(Box::new(Input::Heard { promotion, is_committed }));
+    }
+
+    /// All other members were asked since this node entered `epoch`, and each of these answers was heard.
+    pub fn conclude_survey(&mut self, situation: &Situation, epoch: Epoch, standings: Standings) {
+        if situation.epoch.is_in_promotion() && situation.epoch.epoch() == epoch {
+            self.promoter.input = Some(Box::new(Input::Survey(standings)));
+        }
+    }
+
+    /// The last action has failed. The next request or survey begins it again.
+    pub fn abandon_action(&mut self) {
+        self.promoter.input = None;
+    }
+
+    pub(crate) fn pursue_promotion(&mut self, situation: &Situation) -> Option<Action> {
+        if situation.epoch.is_settled() {
+            self.promoter.withdraws_in = None;
+        }
+        let input = self.promoter.input.take().filter(|_| !situation.is_fenced)?;
+        let action = match &*input {
+            Input::Request(request) => enter(situation, self.draft(situation, request).ok()?, false),
+            Input::Heard { promotion, is_committed } => self.meet(situation, promotion, *is_committed)?,
+            Input::Survey(standings) => {
+                return record_commit(situation).or_else(|| self.judge(situation, standings));
+            }
+        };
+        match action {
+            // A message that was on its way to Raft may change the log, so all is decided again afterwards.
+            Action::LeaveEpoch { .. } => self.promoter.input = Some(input),
+            Action::EnterEpoch(_) => self.promoter.is_unopposed = true,
+            _ => {}
+        }
+        Some(action)
+    }
+
+    fn draft(
+        &self,
+        situation: &Situation,
+        request: &FoundEpochRequest,
+    ) -> Result<Promotion, FoundingRefused> {
+        let Situation { raft, epoch, measured, .. } = situation;
+        let voters = raft.effective.of_zone(&request.zone);
+        if !voters.contains(&self.node_id) || situation.is_fenced {
+            return Err(FoundingRefused::OtherZone);
+        }
+        if request.number > NUMBER_MAX {
+            return Err(FoundingRefused::NoEpochLeft);
+        }
+        // A repeated promotion has no more of the old site than the first had, whatever the zone has written since.
+        let is_repeated = raft.effective.voter_sets.iter().flatten().all(|voter| voters.contains(voter));
+        let earlier =
+            epoch.record.promotion.as_ref().filter(|earlier| is_repeated && earlier.zone == request.zone);
+        let began_ms = beginning_ms(situation, request);
+        Ok(Promotion {
+            epoch: Some(Epoch { began_ms, number: request.number, founder: self.node_id }),
+            zone: request.zone.clone(),
+            voters,
+            cut: raft.last(),
+            history: Some(situation.history()),
+            complete_until_ms: earlier
+                .map_or(measured.complete_until_ms, |earlier| earlier.complete_until_ms),
+        })
+    }
+
+    /// Enters the promotion's epoch if this node can. If it cannot, and that epoch is committed, the node departs.
+    fn meet(&self, situation: &Situation, promotion: &Promotion, is_committed: bool) -> Option<Action> {
+        let own = &situation.epoch;
+        let theirs = promotion.epoch();
+        if theirs < own.epoch() || !(1..=NUMBER_MAX).contains(&theirs.number) {
+            return None;
+        }
+        if theirs == own.epoch() {
+            let mut record = own.record.clone();
+            record.committed |= is_committed;
+            record.promotion.get_or_insert_with(|| promotion.clone());
+            return (record != own.record).then(|| Action::UpdateEpoch(Box::new(record)));
+        }
+        let is_free = theirs.number > own.epoch().number && theirs.number >= own.ballot;
+        let is_willing = is_committed || !has_leader(situation);
+        if is_free
+            && is_willing
+            && promotion.voters.contains(&self.node_id)
+            && situation.fits(promotion, is_committed)
+        {
+            return situation.takes_part.then(|| enter(situation, promotion.clone(), is_committed));
+        }
+        plant!(OldSiteNotFenced => return None);
+        is_committed.then(|| depart(situation, theirs, Some(promotion.clone())))
+    }
+
+    /// The step that follows from a whole survey.
+    fn judge(&mut self, situation: &Situation, standings: &Standings) -> Option<Action> {
+        let own = &situation.epoch;
+        let epoch = own.epoch();
+        let voters = own.record.promotion.as_ref().map_or(&[][..], |promotion| &promotion.voters);
+        let has_entry = !own.is_committed()
+            && situation.raft.last().is_some_and(|last| number_of(last.term) == epoch.number);
+        let working =
+            standings.values().filter(|theirs| theirs.has_leader && Some(theirs.epoch()) != own.active());
+        // An epoch that this node knows to be superseded is no way back.
+        let working = working.filter(|theirs| theirs.epoch() >= own.record.last_committed());
+        if let Some(rival) = working.max_by_key(|theirs| (theirs.epoch(), theirs.promotion.is_some())) {
+            self.promoter.is_unopposed = false;
+            let is_due =
+                self.promoter.withdraws_in.get_or_insert(situation.measured.withdrawal_delay).is_zero();
+            // A voter that does not answer may have committed the entry with this node's help.
+            let is_missing = |voter: &u64| {
+                *voter != self.node_id && !standings.contains_key(voter) && rival.members.contains(voter)
+            };
+            if !is_due || has_entry && voters.iter().any(is_missing) {
+                return None;
+            }
+            // As long as this node acknowledges entries, the survey may be outdated. The next one decides.
+            if own.active().is_some() {
+                return Some(Action::LeaveEpoch { number: epoch.number + 1, is_committed: false });
+            }
+            // If the rival is another promotion, this log may have writes that it lacks.
+            let promotion = rival.promotion.clone().filter(|_| rival.epoch() > own.record.last_committed());
+            return Some(depart(situation, rival.epoch(), promotion));
+        }
+        self.promoter.withdraws_in = None;
+        // Of two zones that are promoted at once, the one that would be fenced waits.
+        let is_outbid = standings
+            .iter()
+            .any(|(id, theirs)| theirs.epoch() > epoch && theirs.invites && !voters.contains(id));
+        self.promoter.is_unopposed = !is_outbid;
+        let has_entered = |voter: &&u64| standings.get(voter).is_some_and(|theirs| theirs.epoch() == epoch);
+        let is_elected =
+            epoch.founder == self.node_id && 1 + voters.iter().filter(has_entered).count() > voters.len() / 2;
+        (is_elected && !is_outbid && !has_entry && own.active().is_some())
+            .then(|| Action::AppendMembership { voters: voters.to_vec() })
+    }
+}
+
+/// An epoch is committed as soon as this node has applied its membership.
+pub(crate) fn record_commit(situation: &Situation) -> Option<Action> {
+    let Situation { raft, epoch, is_fenced, .. } = situation;
+    let is_applied = number_of(raft.applied_membership_term) == epoch.epoch().number;
+    (is_applied && !epoch.is_committed() && !is_fenced)
+        .then(|| Action::UpdateEpoch(Box::new(EpochRecord { committed: true, ..epoch.record.clone() })))
+}
+
+fn has_leader(situation: &Situation) -> bool {
+    plant!(PromotedWhileAnswering => return false);
+    situation.epoch.is_settled() && situation.measured.is_leader_confirmed
+}
+
+/// Whatever this node's clock says, an epoch must outrank those that it follows.
+fn beginning_ms(situation: &Situation, request: &FoundEpochRequest) -> u64 {
+    plant!(EpochsOrderedByBallot => return 0);
+    let after_ms = request.after_ms.max(situation.epoch.epoch().began_ms);
+    situation.measured.now_ms.max(after_ms.saturating_add(1))
+}
+
+/// Takes two steps: the node first leaves all lower epochs, so that none of them can change its log any more.
+fn enter(situation: &Situation, promotion: Promotion, is_committed: bool) -> Action {
+    let number = promotion.epoch().number;
+    if situation.epoch.ballot < number {
+        return Action::LeaveEpoch { number, is_committed };
+    }
+    Action::EnterEpoch(Box::new(EpochRecord {
+        epoch: promotion.epoch,
+        promotion: Some(promotion),
+        committed: is_committed,
+        departure: None,
+    }))
+}
+
+fn depart(situation: &Situation, epoch: Epoch, promotion: Option<Promotion>) -> Action {
+    let shared_index = promotion.as_ref().map_or(0, |promotion| situation.shared_index(promotion));
+    Action::Depart(Box::new(Departure { epoch: Some(epoch), promotion, shared_index }))
+}

@@ -1,0 +1,133 @@
+//! Runs the state machine of [`conclave_consensus`]: gives it the time, and is the way to the one task that takes its steps.
+
+pub(crate) mod driver;
+pub(crate) mod leader_check;
+pub mod lease;
+pub(crate) mod silence;
+pub(crate) mod situation;
+mod sleep_watch;
+mod successor;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use conclave_consensus::{Machine, Situation};
+use conclave_storage::Raft;
+use conclave_storage::types::{LeaderId, RaftError, VoteRequest, VoteResponse};
+use parking_lot::RwLock;
+use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::time::{Instant, timeout};
+use tonic::Status;
+
+/// Further callers wait for a place.
+const CALLS_MAX: usize = 256;
+
+pub struct Leadership {
+    /// With the instant up to which its time has advanced.
+    machine: RwLock<(Machine, Instant)>,
+    /// How fast this node's monotonic clock runs: 1, except in a simulation.
+    clock_rate: f64,
+    calls: mpsc::Sender<Call>,
+    step_due: Notify,
+    promise_released: Notify,
+}
+
+type Input = Box<dyn FnOnce(&mut Machine, &Situation) + Send>;
+
+pub(crate) struct Call {
+    input: Input,
+    /// Gets the outcome of the actions that follow.
+    done: oneshot::Sender<Result<(), Status>>,
+}
+
+impl Leadership {
+    pub(crate) fn new(machine: Machine, clock_rate: f64) -> (Arc<Self>, mpsc::Receiver<Call>) {
+        let (calls, received) = mpsc::channel(CALLS_MAX);
+        let machine = RwLock::new((machine, Instant::now()));
+        let this =
+            Self { machine, clock_rate, calls, step_due: Notify::new(), promise_released: Notify::new() };
+        (Arc::new(this), received)
+    }
+
+    /// For what needs no situation, and must not wait for Raft.
+    pub(crate) fn with<T>(&self, change: impl FnOnce(&mut Machine) -> T) -> T {
+        let (machine, advanced) = &mut *self.machine.write();
+        let now = Instant::now();
+        machine.advance((now - *advanced).mul_f64(self.clock_rate));
+        *advanced = now;
+        change(machine)
+    }
+
+    pub(crate) fn request_step(&self) {
+        self.step_due.notify_one();
+    }
+
+    /// Runs `input` between two steps. Raft shows no situation while it saves a vote, so this may wait for the disk.
+    pub(crate) async fn ask<T: Send + 'static>(
+        &self,
+        input: impl FnOnce(&mut Machine, &Situation) -> T + Send + 'static,
+    ) -> Result<T, Status> {
+        self.call(input, oneshot::channel().0).await
+    }
+
+    /// As [`Leadership::ask`], and waits for the actions that follow. They are completed even if the caller is cancelled.
+    pub(crate) async fn carry_out<T: Send + 'static>(
+        &self,
+        input: impl FnOnce(&mut Machine, &Situation) -> T + Send + 'static,
+    ) -> Result<T, Status> {
+        let (done, outcome) = oneshot::channel();
+        let answer = self.call(input, done).await?;
+        outcome.await.map_err(stopped)?.map(|()| answer)
+    }
+
+    async fn call<T: Send + 'static>(
+        &self,
+        input: impl FnOnce(&mut Machine, &Situation) -> T + Send + 'static,
+        done: oneshot::Sender<Result<(), Status>>,
+    ) -> Result<T, Status> {
+        let (caller, answer) = oneshot::channel();
+        let input: Input = Box::new(move |machine, situation| {
+            if !caller.is_closed() {
+                let _gone = caller.send(input(machine, situation));
+            }
+        });
+        self.calls.send(Call { input, done }).await.map_err(stopped)?;
+        answer.await.map_err(stopped)
+    }
+
+    /// Returns when others may learn that Raft has voted for `candidate`.
+    pub(crate) async fn hold_vote(&self, candidate: LeaderId) {
+        loop {
+            let released = self.promise_released.notified();
+            let left = self.with(|machine| machine.promise.hold_vote(leader_id(candidate)));
+            if left.is_zero() {
+                return self.request_step();
+            }
+            let _ran_out = timeout(self.timer_for(left), released).await;
+        }
+    }
+
+    pub(crate) fn release_promise(&self, leader: LeaderId) {
+        self.with(|machine| machine.promise.release(leader_id(leader)));
+        self.promise_released.notify_waiters();
+    }
+
+    /// How long to sleep until the machine's time has advanced by `left`.
+    pub(crate) fn timer_for(&self, left: Duration) -> Duration {
+        left.div_f64(self.clock_rate).max(Duration::from_micros(1))
+    }
+}
+
+pub(crate) fn leader_id(raft: LeaderId) -> conclave_consensus::LeaderId {
+    conclave_consensus::LeaderId { term: raft.term, node_id: raft.node_id }
+}
+
+/// Has Raft vote as in a handover. That lifts openraft's own lease, which is far longer than the promise that stands in for it.
+pub(crate) async fn vote(raft: &Raft, mut request: VoteRequest) -> Result<VoteResponse, RaftError> {
+    request.leadership_transfer_from = Some(raft.with_raft_state(|state| *state.vote_ref()).await?);
+    raft.vote(request).await
+}
+
+fn stopped<E>(_closed: E) -> Status {
+    Status::unavailable("raft has stopped")
+}

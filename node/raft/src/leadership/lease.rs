@@ -1,0 +1,84 @@
+//! Checks the leader's lease for a read (I4), on the reader's thread. [`conclave_consensus::Lease`] has the rules.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use conclave_storage::Raft;
+use conclave_storage::types::{LeaderId, RaftMetrics, TypeConfig};
+use futures::FutureExt as _;
+use openraft::ReadPolicy;
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::async_runtime::instant::Instant as _;
+use openraft::type_config::alias::WatchReceiverOf;
+
+use super::Leadership;
+use super::sleep_watch::{Clocks, SleepWatch};
+use crate::roster::is_quorum;
+
+/// Raft's whole state of the moment.
+pub(crate) type MetricsWatch = WatchReceiverOf<TypeConfig, RaftMetrics>;
+
+pub struct LeaderLease {
+    raft: Raft,
+    metrics: MetricsWatch,
+    leadership: Arc<Leadership>,
+    /// `None`: the machine is simulated, and never sleeps.
+    sleep: Option<SleepWatch>,
+}
+
+/// Allows a read at the leader, once that has applied `index`.
+pub(crate) struct Permit {
+    pub index: u64,
+    /// Since the leader sent the message that a quorum has answered.
+    pub age: Duration,
+}
+
+impl LeaderLease {
+    pub(crate) fn new(raft: Raft, leadership: Arc<Leadership>, can_sleep: bool) -> Self {
+        let sleep = can_sleep.then(|| SleepWatch::new(Clocks::at_start()));
+        Self { metrics: raft.metrics(), raft, leadership, sleep }
+    }
+
+    /// If this node has the lease at this moment: for how long that has been proven.
+    pub fn proven_for(&self) -> Option<Duration> {
+        self.permit().map(|permit| permit.age)
+    }
+
+    pub(crate) fn permit(&self) -> Option<Permit> {
+        let (leader, length, age) = {
+            let raft = self.metrics.borrow_watched();
+            let leader = leader_of(&raft).filter(|leader| leader.node_id == raft.id)?;
+            let (machine, _) = &*self.leadership.machine.read();
+            // The clocks are read last: a pause before that makes the proof older, never younger.
+            (
+                leader,
+                machine.lease.length(raft.membership_config.membership().get_joint_config()),
+                quorum_age(&raft)?,
+            )
+        };
+        let awake = match &self.sleep {
+            Some(sleep) => sleep.awake_for(Clocks::read()?),
+            None => Duration::MAX,
+        };
+        if age.mul_f64(self.leadership.clock_rate) >= length.min(awake) {
+            return None;
+        }
+        // The metrics lag. This does not: Raft updates it before a commit index, a vote or a handover leaves the node.
+        let linearizer = self.raft.get_local_read_linearizer(ReadPolicy::LeaseRead).now_or_never()?.ok()?;
+        let point = linearizer.read_log_id();
+        (*point.committed_leader_id() == leader).then(|| Permit { index: point.index(), age })
+    }
+}
+
+/// At a leader: how long ago it sent the newest message that a quorum has answered. `None`: there is none yet.
+pub(crate) fn quorum_age(raft: &RaftMetrics) -> Option<Duration> {
+    if is_quorum(&raft.membership_config, |voter| voter == raft.id) {
+        return Some(Duration::ZERO);
+    }
+    raft.last_quorum_acked.map(|sent| sent.elapsed())
+}
+
+/// The leader that this node believes in. The vote among the metrics is what is on disk, and lags behind.
+pub(crate) fn leader_of(raft: &RaftMetrics) -> Option<LeaderId> {
+    raft.current_leader.map(|node_id| LeaderId { term: raft.current_term, node_id })
+}

@@ -1,0 +1,102 @@
+//! Notices that the machine has slept: the monotonic clock stands still meanwhile, and the boot clock does not.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use rustix::time::{ClockId, clock_gettime};
+
+/// How long reading the clocks may take.
+const READING_MAX: Duration = Duration::from_millis(1);
+/// More than this between the clocks, that was not there before, is sleep and not the time between two readings.
+const SLEEP_MIN: Duration = Duration::from_millis(5);
+
+/// Both clocks at about one moment, in nanoseconds.
+#[derive(Clone, Copy)]
+pub struct Clocks {
+    /// Stands still while the machine sleeps.
+    monotonic: u64,
+    /// Runs on.
+    boot: u64,
+}
+
+impl Clocks {
+    /// `None`: the process was paused between the readings, so that they do not belong together.
+    pub fn read() -> Option<Self> {
+        let before = nanoseconds(ClockId::Boottime);
+        let monotonic = nanoseconds(ClockId::Monotonic);
+        let boot = nanoseconds(ClockId::Boottime);
+        let together = boot.saturating_sub(before) <= READING_MAX.as_nanos() as u64;
+        together.then_some(Self { monotonic, boot })
+    }
+
+    pub fn at_start() -> Self {
+        loop {
+            if let Some(clocks) = Self::read() {
+                return clocks;
+            }
+        }
+    }
+}
+
+fn nanoseconds(clock: ClockId) -> u64 {
+    let time = clock_gettime(clock);
+    let nanoseconds = i128::from(time.tv_sec) * 1_000_000_000 + i128::from(time.tv_nsec);
+    u64::try_from(nanoseconds).unwrap_or(0)
+}
+
+pub struct SleepWatch {
+    /// How far the boot clock is ahead of the monotonic one, in nanoseconds.
+    slept: AtomicU64,
+    /// When sleep was noticed last, on the monotonic clock.
+    noticed: AtomicU64,
+}
+
+impl SleepWatch {
+    pub fn new(clocks: Clocks) -> Self {
+        let slept = clocks.boot.saturating_sub(clocks.monotonic);
+        Self { slept: AtomicU64::new(slept), noticed: AtomicU64::new(0) }
+    }
+
+    /// For how long the machine has been awake, as far as this watch knows.
+    pub fn awake_for(&self, now: Clocks) -> Duration {
+        let slept = now.boot.saturating_sub(now.monotonic);
+        let known = self.slept.load(Ordering::Acquire);
+        if slept > known.saturating_add(SLEEP_MIN.as_nanos() as u64) {
+            // In this order: a reader that sees the new difference also sees when it was noticed.
+            self.noticed.fetch_max(now.monotonic, Ordering::Release);
+            self.slept.store(slept, Ordering::Release);
+        }
+        Duration::from_nanos(now.monotonic.saturating_sub(self.noticed.load(Ordering::Acquire)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: u64 = 1_000_000_000;
+
+    fn at(monotonic: u64, slept: u64) -> Clocks {
+        Clocks { monotonic, boot: monotonic + slept }
+    }
+
+    #[test]
+    fn a_machine_that_never_slept_since_the_start_is_awake() {
+        let watch = SleepWatch::new(at(10 * SECOND, 3 * SECOND));
+        assert_eq!(watch.awake_for(at(11 * SECOND, 3 * SECOND)), Duration::from_secs(11));
+    }
+
+    #[test]
+    fn sleep_is_noticed_at_the_first_look_and_counts_from_there() {
+        let watch = SleepWatch::new(at(10 * SECOND, 0));
+        assert_eq!(watch.awake_for(at(11 * SECOND, SECOND)), Duration::ZERO);
+        assert_eq!(watch.awake_for(at(12 * SECOND, SECOND)), Duration::from_secs(1));
+        assert_eq!(watch.awake_for(at(13 * SECOND, 2 * SECOND)), Duration::ZERO, "a second sleep");
+    }
+
+    #[test]
+    fn the_time_between_two_readings_is_no_sleep() {
+        let watch = SleepWatch::new(at(10 * SECOND, 0));
+        assert!(watch.awake_for(at(11 * SECOND, SLEEP_MIN.as_nanos() as u64 / 2)) > Duration::ZERO);
+    }
+}
