@@ -5,6 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::*;
 
 const UNLUCKY: &str = "unlucky";
+/// How often the write of [`UNLUCKY`] was sent to a leader.
+static ATTEMPTS: AtomicUsize = AtomicUsize::new(0);
 
 fn write(key: &str, value: &str) -> Txn {
     let mut txn = Txn::default();
@@ -14,7 +16,6 @@ fn write(key: &str, value: &str) -> Txn {
 
 /// The first attempt to write [`UNLUCKY`] is lost, and the second is refused.
 pub fn interfere(request: &ProposeRequest) -> Result<(), Status> {
-    static ATTEMPTS: AtomicUsize = AtomicUsize::new(0);
     if !request.txns.iter().any(|txn| txn.writes == write(UNLUCKY, "v").writes) {
         return Ok(());
     }
@@ -31,6 +32,8 @@ async fn a_lost_proposal_is_sent_again_and_a_refusal_then_decides_nothing() {
     let follower = cluster.follower().await;
     let outcome = follower.proposer.propose(write(UNLUCKY, "v"), Instant::now() + PATIENCE).await;
     assert!(matches!(outcome, Ok(Outcome::Applied { .. })), "{outcome:?}");
+    let attempts = ATTEMPTS.load(Ordering::Relaxed);
+    assert!(attempts >= 3, "one attempt must be lost, one refused and one taken, but there were {attempts}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
