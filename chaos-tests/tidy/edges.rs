@@ -105,8 +105,8 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
         &[],
     ),
     ("conclave-stress", &[], &[]),
-    ("conclave-oracle", &[], &[]),
-    ("conclave-drills", &["conclave-oracle"], &[]),
+    ("conclave-oracle", &["conclave-faults"], &[]),
+    ("conclave-drills", &["conclave-oracle", "conclave-faults"], &[]),
     // Judges from outside: nothing that it believes comes from the server.
     ("conclave-chaos", &["conclave-oracle", "conclave-drills", "conclave-faults", "conclave-stress"], &[]),
     // The server itself in other surroundings, judged as from outside.
@@ -115,7 +115,7 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
         &[
             "conclave-oracle",
             "conclave-drills",
-            "conclave-proto",
+            BASE,
             "conclave-storage",
             FLOORS,
             "conclave-core",

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use conclave_faults::Checker;
 use conclave_oracle::history::{Operation, Outcome};
 
 const MISSES_TOLD: usize = 5;
@@ -55,7 +56,8 @@ impl Findings {
             let is_done = matches!(operation.outcome, Outcome::Ok(_)) || operation.invoked_us < from_us;
             let late_us = is_done.then(|| operation.returned_us.saturating_sub(due_us));
             if late_us != Some(0) {
-                let what = format!("not served by {} ms: {operation}", due_us / 1_000);
+                let what =
+                    format!("{}: not served by {} ms: {operation}", Checker::Availability, due_us / 1_000);
                 let during_us = from_us..operation.returned_us.min(due_us);
                 self.misses.push(Miss { during_us, late_us, what });
             }

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use anyhow::{Context as _, Result, ensure};
+use conclave_faults::Checker;
 use conclave_oracle::fork::{Fork, position};
 use conclave_oracle::history::{Operation, Outcome};
 use conclave_oracle::judge::{Judgement, judge};
@@ -192,7 +193,7 @@ impl<'a> Operator<'a> {
         self.eventually(|operator| {
             let response = operator.ask(node, request())?;
             let why = format!("it is not true that {event}: {} answers {response}", name(node));
-            ensure!(!response.is_success(), why);
+            ensure!(!response.is_success(), "{}: {why}", Checker::Refusal);
             Ok(if response.status == 400 && response.to_string().contains(reason) {
                 Ok(())
             } else {

@@ -2,6 +2,7 @@
 //! promotion admits to, and no two states may ever be merged.
 
 use anyhow::{Context as _, Result, ensure};
+use conclave_faults::Checker;
 use conclave_oracle::fork::{Fork, position};
 use serde_json::{Value, json};
 
@@ -101,14 +102,19 @@ fn undisturbed(operator: &mut Operator<'_>, zone: char, old_epoch: u64) -> Resul
     let (_, shown) = shown.context("the second site has served nothing")?;
 
     let draft = operator.insist(behind, || dry_run(zone))?;
-    ensure!(draft["cut_index"].as_u64() >= Some(shown), "a promotion would lose entry {shown}: {draft}");
+    ensure!(
+        draft["cut_index"].as_u64() >= Some(shown),
+        "{}: a promotion would lose entry {shown}: {draft}",
+        Checker::LostWrites
+    );
     let answer = operator.command("a promotion", behind, || promote(zone))?;
     let promoted_us = operator.now_us();
     operator.note("a site was promoted");
     let cut_index = answer["cut_index"].as_u64();
     ensure!(
         cut_index >= Some(shown),
-        "a node of the zone had entry {shown}, but the promotion lacks it: {answer}"
+        "{}: a node of the zone had entry {shown}, but the promotion lacks it: {answer}",
+        Checker::LostWrites
     );
     let fork = Fork { cut_index, ..fork_of(operator, &answer, old_epoch, apart_us)? };
     operator.time(
@@ -162,17 +168,27 @@ fn reunite(operator: &mut Operator<'_>, site: &[usize], old_epoch: u64) -> Resul
     operator.cut(&[])?;
     operator.note("the old site met the promoted one");
     let met_us = operator.now_us();
-    operator.await_voters(&[site]).context("the old site does not return as the second")?;
-    time_fencing(operator, &old, old_epoch, met_us);
+    let returned = operator.await_voters(&[site]).context("the old site does not return as the second");
+    let unfenced_us = time_fencing(operator, &old, old_epoch, met_us);
+    // A slow machine may excuse late fencing, but only if the site has returned in the end.
+    if returned.is_err() && unfenced_us > FENCING_US {
+        let seconds = unfenced_us / SECOND_US;
+        return returned.map(drop).context(format!(
+            "{}: the old site served its old state {seconds} s after it met the promoted one",
+            Checker::Fencing
+        ));
+    }
+    returned?;
     operator.wait(2 * SECOND_US)
 }
 
-/// Stale answers must end too.
-fn time_fencing(operator: &mut Operator<'_>, old: &[usize], old_epoch: u64, met_us: u64) {
+/// Returns how long the old site went on answering in its epoch. Stale answers must end too.
+fn time_fencing(operator: &mut Operator<'_>, old: &[usize], old_epoch: u64, met_us: u64) -> u64 {
     let served = operator.served(&Role::ALL, old);
     let unfenced = served.filter(|request| position(request).is_some_and(|(epoch, _)| epoch == old_epoch));
     let last_us = unfenced.map(|request| request.invoked_us).max().unwrap_or(0);
     operator.time("fencing the old site", met_us..last_us, FENCING_US);
+    last_us.saturating_sub(met_us)
 }
 
 /// Something happens in the middle of a promotion.

@@ -14,7 +14,7 @@ pub fn judge(operations: &[Operation]) -> Vec<String> {
         let undecided = verdict
             .undecided
             .iter()
-            .map(move |of| format!("{checker}, undecided: {}: {}", of.key, of.reason));
+            .map(move |of| format!("{checker}: undecided: {}: {}", of.key, of.reason));
         violated.chain(undecided).take(FINDINGS_MAX)
     });
     findings.collect()
@@ -47,6 +47,6 @@ mod tests {
         assert_eq!(judge(&good), Vec::<String>::new());
         let lost = [write((0, 10), 7, 1), write((11, 20), 8, 2), read((21, 22), 7, 1)];
         let findings = judge(&lost);
-        assert!(findings.iter().any(|finding| finding.starts_with("linearizable")), "{findings:?}");
+        assert!(findings.iter().any(|finding| finding.starts_with("linearizability: ")), "{findings:?}");
     }
 }

@@ -4,15 +4,13 @@ use std::io::{BufRead as _, BufReader};
 use std::ops::Range;
 use std::path::Path;
 
+use conclave_faults::Checker;
+
+/// The nodes compare their state hashes themselves.
+const STATE_DIFFERS: &str = "state differs from a peer's";
 /// Log messages of a faulty server, whatever its clients saw.
-const ALARMS: &[&str] = &[
-    "panicked at",
-    "a task panicked",
-    "state differs from a peer's",
-    "has diverged",
-    "assertion",
-    "RUST_BACKTRACE",
-];
+const ALARMS: &[&str] =
+    &["panicked at", "a task panicked", STATE_DIFFERS, "has diverged", "assertion", "RUST_BACKTRACE"];
 /// Log messages that are right only after a fault has damaged the server's disk.
 const COMPLAINTS: &[&str] = &["is damaged"];
 /// Most lines of one log that are reported.
@@ -31,7 +29,11 @@ pub fn search(log: &Path, excused: &[Range<u64>]) -> anyhow::Result<Vec<String>>
         let alarming = ALARMS.iter().any(|alarm| text.contains(alarm));
         let complains = !excused && COMPLAINTS.iter().any(|complaint| text.contains(complaint));
         if (alarming || complains) && found.len() < REPORTED_MAX {
-            found.push(format!("{name}: {text}"));
+            found.push(if text.contains(STATE_DIFFERS) {
+                format!("{}: {name}: {text}", Checker::StateHash)
+            } else {
+                format!("{name}: {text}")
+            });
         }
     }
     Ok(found)

@@ -1,6 +1,6 @@
 //! Tries one way of noticing one planted bug.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::process::{End, run};
 use crate::programs::Program;
+use crate::verdict::catch;
 use crate::ways::{CALM, FEW, Way};
 
 /// A test that takes longer waits for an event that never comes, which is a failure too.
@@ -29,6 +30,8 @@ const CHAOS_NODES: &str = "3";
 /// Simulated clusters in which a bug must show itself, and those that must be clean without it.
 const SIM_SEEDS: u64 = 1000;
 const SIM_CLEAN_SEEDS: u64 = 20;
+/// After so many seeds that fail in another way, the bug counts as missed.
+const SIM_MISSES_MAX: usize = 20;
 /// How long they may take, on a machine that is busy.
 const SIM_MAX: Duration = Duration::from_secs(3600);
 
@@ -41,8 +44,8 @@ pub struct Harness {
     pub sim: PathBuf,
     pub out: PathBuf,
     pub seed: u64,
-    /// Ways that were found to be clean without a bug.
-    pub controlled: BTreeSet<String>,
+    /// By way, the result of its run without a bug.
+    pub controls: BTreeMap<String, Result<(), String>>,
 }
 
 /// The result of one way.
@@ -73,6 +76,7 @@ struct Operations {
 /// The part of a simulation's report that is of interest here.
 #[derive(Deserialize)]
 struct SimReport {
+    seeds: u64,
     operations: u64,
     violations: Vec<SimViolation>,
     failures: Vec<String>,
@@ -84,9 +88,9 @@ struct SimViolation {
     violation: Option<String>,
 }
 
-/// How a run ended: its first violation, and its number of operations.
+/// How a run ended: all that was wrong, and its number of operations.
 struct RunResult {
-    wrong: Option<String>,
+    wrong: Vec<String>,
     operations: Option<u64>,
 }
 
@@ -95,26 +99,43 @@ impl Harness {
     /// The way itself does not work: nothing was found out about the bug.
     pub fn try_way(&mut self, row: &PlantedBug, way: Way) -> anyhow::Result<Finding> {
         let name = describe(way);
-        if self.controlled.insert(name.clone())
-            && let Some(wrong) = self.once(None, way, 0)?.wrong
-        {
-            anyhow::bail!("{name} fails without any bug: {wrong}");
-        }
+        self.control(way).map_err(|wrong| anyhow::anyhow!("{name} fails without any bug: {wrong}"))?;
         let began = Instant::now();
-        let runs = if matches!(way, Way::Sim | Way::Drill(_)) { 1 } else { RUNS };
+        let runs = if matches!(way, Way::Sim | Way::SimOnly(_) | Way::Drill(_)) { 1 } else { RUNS };
         let mut operations = None;
-        let mut said = String::from("nothing");
+        let mut wrong: Vec<String> = Vec::new();
+        let mut said = String::new();
         let mut caught = false;
         for run in 0..runs {
             let seen = self.once(Some(row), way, run)?;
             operations = seen.operations;
-            if let Some(wrong) = seen.wrong {
-                (caught, said) = (true, wrong);
+            wrong.extend(seen.wrong);
+            let verdict = match (way, wrong.first()) {
+                (Way::Test { .. }, Some(failure)) => Ok(failure.as_str()),
+                _ => catch(row.caught_by, &wrong),
+            };
+            caught = verdict.is_ok();
+            said = verdict.map_or_else(|instead| one_line(&instead), one_line);
+            if caught {
                 break;
             }
         }
         let seconds = began.elapsed().as_secs_f64();
         Ok(Finding { bug: row.name, way: name, caught, said, seconds, operations })
+    }
+
+    /// Runs the way without a bug, once for all bugs.
+    fn control(&mut self, way: Way) -> Result<(), String> {
+        let name = describe(way);
+        if let Some(known) = self.controls.get(&name) {
+            return known.clone();
+        }
+        let result = match self.once(None, way, 0) {
+            Ok(seen) => seen.wrong.first().map_or(Ok(()), |wrong| Err(one_line(wrong))),
+            Err(error) => Err(format!("{error:#}")),
+        };
+        self.controls.insert(name, result.clone());
+        result
     }
 
     fn once(&self, bug: Option<&PlantedBug>, way: Way, run: u32) -> anyhow::Result<RunResult> {
@@ -126,8 +147,13 @@ impl Harness {
                 self.chaos(bug, way, faults, clients, &folder.join(file_name(faults)), run)
             }
             Way::Soak => self.chaos(bug, way, CALM, FEW, &folder.join("soak"), run),
-            Way::Sim => self.simulate(bug, None, &folder.join("sim")),
-            Way::Drill(name) => self.simulate(bug, Some(name), &folder.join(name)),
+            Way::Sim => self.simulate(bug, &[], SIM_SEEDS, &folder.join("sim")),
+            Way::SimOnly(part) => {
+                self.simulate(bug, &[format!("--only-{part}").as_str()], SIM_SEEDS, &folder.join(part))
+            }
+            Way::Drill(name) => {
+                self.simulate(bug, &["--only-sites", "--drill", name], SIM_CLEAN_SEEDS, &folder.join(name))
+            }
         }
     }
 
@@ -151,9 +177,9 @@ impl Harness {
         let text = String::from_utf8_lossy(&std::fs::read(&output)?).into_owned();
         anyhow::ensure!(text.contains("running 1 test"), "{program} has no test {name}");
         let wrong = match end {
-            End::Good => None,
-            End::Bad => Some(complaint(&text)),
-            End::Overdue => Some(format!("it waits for ever (longer than {TEST_MAX:?})")),
+            End::Good => Vec::new(),
+            End::Bad => vec![complaint(&text)],
+            End::Overdue => vec![format!("it waits for ever (longer than {TEST_MAX:?})")],
         };
         Ok(RunResult { wrong, operations: None })
     }
@@ -192,52 +218,66 @@ impl Harness {
         let end = run(command, &folder.join("output.txt"), limit)?;
         anyhow::ensure!(end != End::Overdue, "chaos did not end within {limit:?}");
         let Ok(report) = std::fs::read(&report) else {
-            // A cluster that cannot even be founded, or ends on the way: clients noticed nothing,
-            // but the harness did.
+            // The cluster could not be founded, or ended on the way.
             let said = std::fs::read_to_string(folder.join("output.txt"))?;
             let last = said.lines().last().unwrap_or_default().to_owned();
             anyhow::ensure!(end == End::Bad && bug.is_some(), "chaos wrote no report: {last}");
-            return Ok(RunResult { wrong: Some(last), operations: None });
+            return Ok(RunResult {
+                wrong: vec![format!("undecided: the run broke off: {last}")],
+                operations: None,
+            });
         };
         let report: ChaosReport = serde_json::from_slice(&report)?;
-        let wrong = report.violations.first().map(|first| one_line(first));
-        Ok(RunResult { wrong, operations: Some(report.operations.all) })
+        Ok(RunResult { wrong: report.violations, operations: Some(report.operations.all) })
     }
 
+    /// A seed ends at its first violation. If that is no catch, the seeds after it are tried.
     fn simulate(
         &self,
         bug: Option<&PlantedBug>,
-        drill: Option<&str>,
+        arguments: &[&str],
+        seeds: u64,
         folder: &Path,
     ) -> anyhow::Result<RunResult> {
         std::fs::create_dir_all(folder)?;
-        let report = folder.join("report.json");
-        let seeds = if bug.is_some() && drill.is_none() { SIM_SEEDS } else { SIM_CLEAN_SEEDS };
-        let mut command = Command::new(&self.sim);
-        command.args(["many", "--stop", "--seeds", &seeds.to_string(), "--from", &self.seed.to_string()]);
-        command.args(drill.into_iter().flat_map(|name| ["--only-sites", "--drill", name]));
-        command.arg("--out").arg(&report).env_remove(planted::VARIABLE);
-        if let Some(row) = bug {
-            command.env(planted::VARIABLE, row.name);
-            command.args(
-                row.caught_by
-                    .contains(&conclave_faults::Checker::Availability)
-                    .then_some("--only-availability"),
-            );
-            command.args(
-                row.caught_by.contains(&conclave_faults::Checker::OneCluster).then_some("--only-first-start"),
-            );
+        let path = folder.join("report.json");
+        let until = self.seed + if bug.is_some() { seeds } else { SIM_CLEAN_SEEDS };
+        let began = Instant::now();
+        let mut from = self.seed;
+        let mut wrong: Vec<String> = Vec::new();
+        let mut operations = 0;
+        while from < until {
+            if path.exists() {
+                std::fs::remove_file(&path)?;
+            }
+            let mut command = Command::new(&self.sim);
+            command.args([
+                "many",
+                "--stop",
+                "--seeds",
+                &(until - from).to_string(),
+                "--from",
+                &from.to_string(),
+            ]);
+            command.args(arguments).arg("--out").arg(&path).env_remove(planted::VARIABLE);
+            if let Some(row) = bug {
+                command.env(planted::VARIABLE, row.name);
+            }
+            let end = run(command, &folder.join("output.txt"), SIM_MAX.saturating_sub(began.elapsed()))?;
+            anyhow::ensure!(end != End::Overdue, "the simulation did not end within {SIM_MAX:?}");
+            let report: SimReport = serde_json::from_slice(&std::fs::read(&path)?)?;
+            from += report.seeds;
+            operations += report.operations;
+            for SimViolation { seed, violation } in report.violations {
+                wrong.push(format!("seed {seed}: {}", violation.unwrap_or_default()));
+            }
+            // A seed whose process broke off is neither clean nor a catch.
+            wrong.extend(report.failures.iter().map(|failure| format!("undecided: {}", one_line(failure))));
+            if wrong.len() >= SIM_MISSES_MAX || bug.is_none_or(|row| catch(row.caught_by, &wrong).is_ok()) {
+                break;
+            }
         }
-        let end = run(command, &folder.join("output.txt"), SIM_MAX)?;
-        anyhow::ensure!(end != End::Overdue, "the simulation did not end within {SIM_MAX:?}");
-        let report: SimReport = serde_json::from_slice(&std::fs::read(&report)?)?;
-        let violation = report.violations.first().map(|first| {
-            let said = first.violation.as_deref().unwrap_or_default();
-            format!("seed {}: {said}", first.seed)
-        });
-        // A seed whose process broke off is not clean either.
-        let wrong = violation.or_else(|| report.failures.first().cloned());
-        Ok(RunResult { wrong: wrong.map(|wrong| one_line(&wrong)), operations: Some(report.operations) })
+        Ok(RunResult { wrong, operations: Some(operations) })
     }
 }
 
@@ -248,6 +288,7 @@ pub fn describe(way: Way) -> String {
         Way::Soak => "a short soak".to_owned(),
         Way::Drill(name) => format!("the simulated drill {name}"),
         Way::Sim => "simulated clusters".to_owned(),
+        Way::SimOnly(part) => format!("simulated clusters, only {part}"),
     }
 }
 
@@ -273,6 +314,25 @@ fn file_name(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_control_that_has_failed_fails_for_the_next_bug_too() {
+        let out = std::env::temp_dir().join(format!("conclave-mutants-control-{}", std::process::id()));
+        let mut harness = Harness {
+            programs: BTreeMap::new(),
+            conclave: PathBuf::new(),
+            chaos: PathBuf::new(),
+            sim: PathBuf::new(),
+            out,
+            seed: 1,
+            controls: BTreeMap::new(),
+        };
+        for row in &conclave_faults::BUGS[..2] {
+            let error = harness.try_way(row, Way::Test { program: "missing", name: "any" }).unwrap_err();
+            assert!(error.to_string().contains("fails without any bug"), "{error}");
+        }
+        std::fs::remove_dir_all(&harness.out).unwrap();
+    }
 
     #[test]
     fn a_complaint_is_what_follows_the_place_of_a_panic() {

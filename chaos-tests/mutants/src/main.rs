@@ -6,9 +6,10 @@ mod check;
 mod process;
 mod programs;
 mod report;
+mod verdict;
 mod ways;
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 
@@ -84,7 +85,7 @@ fn mutants(arguments: &Arguments) -> anyhow::Result<bool> {
         sim: arguments.sim.clone(),
         out: arguments.out.canonicalize()?,
         seed: arguments.seed,
-        controlled: BTreeSet::new(),
+        controls: BTreeMap::new(),
     };
     let (mut findings, mut broken) = (Vec::new(), Vec::new());
     for row in BUGS {
@@ -95,7 +96,7 @@ fn mutants(arguments: &Arguments) -> anyhow::Result<bool> {
             let kind = match way {
                 Way::Test { .. } => Only::Tests,
                 Way::Chaos { .. } | Way::Soak => Only::Chaos,
-                Way::Sim | Way::Drill(_) => Only::Sim,
+                Way::Sim | Way::SimOnly(_) | Way::Drill(_) => Only::Sim,
             };
             if arguments.only.is_some_and(|only| only != kind) {
                 continue;
@@ -104,8 +105,8 @@ fn mutants(arguments: &Arguments) -> anyhow::Result<bool> {
                 Ok(finding) => {
                     let verdict = if finding.caught { "caught" } else { "MISSED" };
                     eprintln!(
-                        "mutants: {}: {verdict} after {:.1} s by {}",
-                        row.name, finding.seconds, finding.way
+                        "mutants: {}: {verdict} after {:.1} s by {}: {}",
+                        row.name, finding.seconds, finding.way, finding.said
                     );
                     findings.push(finding);
                 }

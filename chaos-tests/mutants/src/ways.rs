@@ -11,12 +11,14 @@ use conclave_faults::Bug;
 pub enum Way {
     /// A test passes without the bug and fails with it.
     Test { program: &'static str, name: &'static str },
-    /// A run of `conclave-chaos` ends with a violation, and without one if no node has the bug.
+    /// A run of `conclave-chaos` ends with a violation from a checker that the bug names, and with none if no node has the bug.
     Chaos { faults: &'static str, clients: u8 },
     /// The same with `--soak`, and without faults.
     Soak,
-    /// Simulated clusters: some seed is not clean, and all are without the bug.
+    /// Simulated clusters: some seed has such a violation, and all are clean without the bug.
     Sim,
+    /// The same with only this part of the simulation.
+    SimOnly(&'static str),
     /// The same with only this drill of sites.
     Drill(&'static str),
 }
@@ -86,7 +88,7 @@ pub fn ways(bug: Bug) -> Vec<Way> {
         | Bug::PurgeBlocksRaft
         | Bug::SlowLeaderStays
         | Bug::CutLinksIgnored
-        | Bug::LonelyLeaderStays => vec![Way::Sim],
+        | Bug::LonelyLeaderStays => vec![Way::SimOnly("availability")],
         Bug::SuspicionFixed => vec![test(
             RAFT,
             "leadership::silence::tests::an_irregular_or_distant_leader_gets_more_time_until_it_has_been_calm",
@@ -415,7 +417,10 @@ fn cluster(bug: Bug) -> Vec<Way> {
             chaos(CALM),
         ],
         Bug::SilenceTakenForEmpty => {
-            vec![test("cluster", "founding::an_emptied_first_node_founds_no_second_cluster"), Way::Sim]
+            vec![
+                test("cluster", "founding::an_emptied_first_node_founds_no_second_cluster"),
+                Way::SimOnly("first-start"),
+            ]
         }
         // Only plans that were overtaken are forwarded, and hardly ever to a leader that dies right
         // then: chaos meets it in every second run of two minutes.
@@ -440,6 +445,14 @@ mod tests {
             for (place, way) in ways.iter().enumerate() {
                 assert!(!ways[..place].contains(way), "{}: {way:?} twice", row.name);
             }
+        }
+    }
+
+    #[test]
+    fn a_bug_names_checkers_exactly_if_a_way_runs_them() {
+        for row in BUGS {
+            let has_only_tests = ways(row.bug).iter().all(|way| matches!(way, Way::Test { .. }));
+            assert_eq!(row.caught_by.is_empty(), has_only_tests, "{}", row.name);
         }
     }
 

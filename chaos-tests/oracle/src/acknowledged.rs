@@ -6,6 +6,8 @@
 
 use std::collections::BTreeMap;
 
+use conclave_faults::Checker;
+
 use crate::history::Freshness;
 use crate::order::Order;
 use crate::register::{Read, Register};
@@ -13,7 +15,7 @@ use crate::verdict::Verdict;
 
 #[must_use]
 pub fn check(registers: &BTreeMap<&str, Register<'_>>) -> Verdict {
-    let mut verdict = Verdict::new("acknowledged");
+    let mut verdict = Verdict::new(Checker::LostWrites.name());
     for register in registers.values() {
         let attempts = register.writes.iter().flat_map(|write| &write.attempts).copied();
         let marks = register.marks.iter().map(|mark| mark.operation);

@@ -3,13 +3,15 @@
 
 use std::collections::BTreeMap;
 
+use conclave_faults::Checker;
+
 use crate::history::Operation;
 use crate::register::{Register, Write};
 use crate::verdict::Verdict;
 
 #[must_use]
 pub fn check(registers: &BTreeMap<&str, Register<'_>>) -> Verdict {
-    let mut verdict = Verdict::new("cas");
+    let mut verdict = Verdict::new(Checker::CasOnce.name());
     for register in registers.values() {
         let mut winners: BTreeMap<u64, &Write<'_>> = BTreeMap::new();
         for write in &register.writes {

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use conclave_faults::Checker;
+
 use crate::history::Operation;
 use crate::location::Location;
 use crate::register::{Act, Read, Register};
@@ -16,7 +18,7 @@ const US_PER_MS: u64 = 1_000;
 /// Of keys whose [`Location`] is fleeting.
 #[must_use]
 pub fn check(registers: &BTreeMap<&str, Register<'_>>) -> Verdict {
-    let mut verdict = Verdict::new("expiry");
+    let mut verdict = Verdict::new(Checker::Expiry.name());
     for register in registers.values() {
         let Location::Fleeting { after_ms, .. } = Location::of(register.key) else { continue };
         let span = Span { after_us: after_ms * US_PER_MS, slack_us: SLACK_MS * US_PER_MS };

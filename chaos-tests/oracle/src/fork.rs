@@ -3,6 +3,8 @@
 //! An answer's index says which branch gave it. The promoted branch must have all that the promotion said it has, and neither
 //! branch may show what was written to the other once they were apart.
 
+use conclave_faults::Checker;
+
 use crate::history::{Action, Operation, Outcome};
 use crate::judge::{Report, judge};
 
@@ -37,7 +39,8 @@ impl Fork {
             )
         });
         // The old branch ends without final reads.
-        for verdict in old.verdicts.iter_mut().filter(|verdict| verdict.checker == "acknowledged") {
+        for verdict in old.verdicts.iter_mut().filter(|verdict| verdict.checker == Checker::LostWrites.name())
+        {
             verdict.undecided.clear();
         }
         [old, promoted]

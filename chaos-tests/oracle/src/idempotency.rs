@@ -7,13 +7,15 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use conclave_faults::Checker;
+
 use crate::history::{Operation, Outcome};
 use crate::register::{Read, Register, Write};
 use crate::verdict::Verdict;
 
 #[must_use]
 pub fn check(registers: &BTreeMap<&str, Register<'_>>) -> Verdict {
-    let mut verdict = Verdict::new("idempotency");
+    let mut verdict = Verdict::new(Checker::IdempotentOnce.name());
     let mut used: HashMap<&str, (&str, &Write<'_>)> = HashMap::new();
     for register in registers.values() {
         verdict.checked += register.writes.len();

@@ -122,16 +122,16 @@ impl fmt::Display for Report {
             let (violated, undecided) = (verdict.violations.len(), verdict.undecided.len());
             writeln!(
                 f,
-                "{:<13} {:>9} checked {:>6} violated {:>6} undecided",
+                "{:<15} {:>9} checked {:>6} violated {:>6} undecided",
                 verdict.checker, verdict.checked, violated, undecided
             )?;
         }
         for verdict in &self.verdicts {
             for violation in verdict.violations.iter().take(PRINTED_MAX) {
-                write!(f, "\n{} violated on {violation}", verdict.checker)?;
+                write!(f, "\n{}: {violation}", verdict.checker)?;
             }
             for undecided in verdict.undecided.iter().take(PRINTED_MAX) {
-                writeln!(f, "\n{} undecided on {}: {}", verdict.checker, undecided.key, undecided.reason)?;
+                writeln!(f, "\n{}: undecided: {}: {}", verdict.checker, undecided.key, undecided.reason)?;
             }
         }
         Ok(())
@@ -148,6 +148,7 @@ mod tests {
         let report = judge(&[ok(0..10, write(1)), read(20..30, 2)]);
         assert_eq!(report.judgement(), Judgement::Violated);
         assert!(report.to_string().contains("read k -> ok, value 2"), "{report}");
+        assert!(report.to_string().contains("\nlinearizability: k: "), "{report}");
     }
 
     #[test]

@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use conclave_faults::Checker;
+
 use crate::access::Access;
 use crate::history::{Action, Operation, Outcome};
 use crate::tokens::Tokens;
@@ -17,7 +19,7 @@ pub const STATUS_FULL: u16 = 429;
 
 #[must_use]
 pub fn check(history: &[Operation]) -> Verdict {
-    let mut verdict = Verdict::new("lease-count");
+    let mut verdict = Verdict::new(Checker::LeaseCount.name());
     let mut roles: BTreeMap<&str, Vec<&Operation>> = BTreeMap::new();
     for operation in history {
         if let Action::Access(Access::CreateToken { role: Some(role), .. }) = &operation.action {

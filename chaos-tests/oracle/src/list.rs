@@ -6,6 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use conclave_faults::Checker;
+
 use crate::history::{Action, Operation, Outcome};
 use crate::location::{Location, METADATA};
 use crate::register::{Act, Register};
@@ -14,7 +16,7 @@ use crate::verdict::Verdict;
 /// Lists must be linearizable.
 #[must_use]
 pub fn check(history: &[Operation], registers: &BTreeMap<&str, Register<'_>>) -> Verdict {
-    let mut verdict = Verdict::new("list");
+    let mut verdict = Verdict::new(Checker::List.name());
     let mut folders: BTreeMap<&str, BTreeMap<&str, Presence<'_>>> = BTreeMap::new();
     for (key, register) in registers {
         let secret = match Location::of(key) {

@@ -7,6 +7,8 @@
 
 use std::collections::BTreeMap;
 
+use conclave_faults::Checker;
+
 use crate::access::Access;
 use crate::history::{Action, Operation, Outcome};
 use crate::tokens::SLACK_MS;
@@ -22,7 +24,7 @@ const STATUS_LOCKED: u16 = 403;
 
 #[must_use]
 pub fn check(history: &[Operation]) -> Verdict {
-    let mut verdict = Verdict::new("lockout");
+    let mut verdict = Verdict::new(Checker::Lockout.name());
     let mut users: BTreeMap<&str, Vec<Login<'_>>> = BTreeMap::new();
     for operation in history {
         let Action::Access(Access::Login { user, right }) = &operation.action else { continue };

@@ -9,6 +9,8 @@
 
 use std::collections::BTreeMap;
 
+use conclave_faults::Checker;
+
 use crate::history::{Action, Freshness, Operation, Outcome};
 use crate::verdict::Verdict;
 
@@ -17,7 +19,7 @@ const TIME_SLACK_MS: u64 = 2_000;
 
 #[must_use]
 pub fn check(history: &[Operation]) -> Verdict {
-    let mut verdict = Verdict::new("monotonic");
+    let mut verdict = Verdict::new(Checker::NeverBackwards.name());
     let mut indexes = Vec::new();
     let mut times = Vec::new();
     let mut versions: BTreeMap<&str, Vec<Numbered<'_>>> = BTreeMap::new();

@@ -4,6 +4,8 @@
 //! A refusal of a token without any revocation is not judged here: its lifetime decides
 //! ([`crate::token_life`]).
 
+use conclave_faults::Checker;
+
 use crate::history::Operation;
 use crate::tokens::{Ended, Token, TokenOutcome, Tokens, Usage};
 use crate::verdict::Verdict;
@@ -12,7 +14,7 @@ const US_PER_MS: u64 = 1_000;
 
 #[must_use]
 pub fn check(history: &[Operation]) -> Verdict {
-    let mut verdict = Verdict::new("revocation");
+    let mut verdict = Verdict::new(Checker::Revocation.name());
     let tokens = Tokens::of(history);
     for usage in &tokens.uses {
         let Some(line) = tokens.line(usage.token) else {

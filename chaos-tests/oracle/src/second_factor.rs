@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use conclave_faults::Checker;
+
 use crate::access::Access;
 use crate::history::{Action, Operation, Outcome};
 use crate::tokens::{TokenOutcome, is_ok, treated};
@@ -12,7 +14,7 @@ use crate::verdict::Verdict;
 
 #[must_use]
 pub fn check(history: &[Operation]) -> Verdict {
-    let mut verdict = Verdict::new("second-factor");
+    let mut verdict = Verdict::new(Checker::SecondFactor.name());
     let mut people: BTreeMap<&str, Vec<(u64, &Operation)>> = BTreeMap::new();
     for operation in history {
         if let Action::Access(Access::SecondFactor { person, code }) = &operation.action {

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use conclave_faults::Checker;
+
 use crate::access::Access;
 use crate::history::{Action, Operation, Outcome};
 use crate::tokens::{TokenOutcome, surely, treated};
@@ -17,7 +19,7 @@ struct Mount<'h> {
 
 #[must_use]
 pub fn check(history: &[Operation]) -> Verdict {
-    let mut verdict = Verdict::new("signed-login");
+    let mut verdict = Verdict::new(Checker::SignedLogin.name());
     let mut mounts: BTreeMap<&str, Mount<'_>> = BTreeMap::new();
     for operation in history {
         match &operation.action {

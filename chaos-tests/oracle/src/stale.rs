@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use conclave_faults::Checker;
+
 use crate::history::{Freshness, Operation};
 use crate::order::Order;
 use crate::register::{Read, Register};
@@ -12,7 +14,7 @@ const ROUNDING_US: u64 = 1000;
 
 #[must_use]
 pub fn check(registers: &BTreeMap<&str, Register<'_>>) -> Verdict {
-    let mut verdict = Verdict::new("stale");
+    let mut verdict = Verdict::new(Checker::StaleBound.name());
     for register in registers.values() {
         let order = Order::of(register);
         for read in &register.reads {

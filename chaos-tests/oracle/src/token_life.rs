@@ -3,13 +3,15 @@
 //! [`crate::tokens`] says which clock counts: however clocks are changed, up to
 //! [`SLACK_MS`](crate::tokens::SLACK_MS).
 
+use conclave_faults::Checker;
+
 use crate::history::Operation;
 use crate::tokens::{TokenOutcome, Tokens};
 use crate::verdict::Verdict;
 
 #[must_use]
 pub fn check(history: &[Operation]) -> Verdict {
-    let mut verdict = Verdict::new("token-life");
+    let mut verdict = Verdict::new(Checker::TokenLife.name());
     let tokens = Tokens::of(history);
     for usage in &tokens.uses {
         // The checker of revocations reports a token whose creation is missing.

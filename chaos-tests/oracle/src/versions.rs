@@ -6,6 +6,8 @@
 
 use std::collections::BTreeMap;
 
+use conclave_faults::Checker;
+
 use crate::history::Operation;
 use crate::location::METADATA;
 use crate::register::{Act, Read, Register, Write};
@@ -18,7 +20,7 @@ pub const KEPT_LEAST: u64 = 4;
 
 #[must_use]
 pub fn check(registers: &BTreeMap<&str, Register<'_>>) -> Verdict {
-    let mut verdict = Verdict::new("versions");
+    let mut verdict = Verdict::new(Checker::Versions.name());
     for register in registers.values() {
         let note = registers.get(format!("{METADATA}/{}", register.key).as_str());
         for read in &register.version_reads {

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use conclave_faults::Checker;
+
 use crate::access::Access;
 use crate::history::{Action, Operation, Outcome};
 use crate::tokens::SLACK_MS;
@@ -22,7 +24,7 @@ struct Wrapped<'h> {
 
 #[must_use]
 pub fn check(history: &[Operation]) -> Verdict {
-    let mut verdict = Verdict::new("wrapping");
+    let mut verdict = Verdict::new(Checker::Wrapping.name());
     let mut all: BTreeMap<&str, Wrapped<'_>> = BTreeMap::new();
     for operation in history {
         match (&operation.action, &operation.outcome) {

@@ -80,35 +80,35 @@ fn also_with_many_clients_on_one_key() {
 
 #[test]
 fn a_follower_that_answers_without_asking_the_leader_is_refused() {
-    refused(Bug::StaleFollower, true, "linearizable");
-    refused(Bug::StaleFollower, false, "linearizable");
-    refused(Bug::StaleFollower, true, "monotonic");
+    refused(Bug::StaleFollower, true, "linearizability");
+    refused(Bug::StaleFollower, false, "linearizability");
+    refused(Bug::StaleFollower, true, "never-backwards");
 }
 
 #[test]
 fn a_lost_acknowledged_write_is_refused() {
-    refused(Bug::LostWrite, true, "linearizable");
-    refused(Bug::LostWrite, false, "linearizable");
-    refused(Bug::LostWrite, true, "monotonic");
-    refused(Bug::LostWrite, true, "acknowledged");
+    refused(Bug::LostWrite, true, "linearizability");
+    refused(Bug::LostWrite, false, "linearizability");
+    refused(Bug::LostWrite, true, "never-backwards");
+    refused(Bug::LostWrite, true, "lost-writes");
 }
 
 #[test]
 fn a_write_applied_twice_is_refused() {
-    refused(Bug::DoubleApply, true, "linearizable");
-    refused(Bug::DoubleApply, true, "idempotency");
+    refused(Bug::DoubleApply, true, "linearizability");
+    refused(Bug::DoubleApply, true, "idempotent-once");
 }
 
 #[test]
 fn a_cas_checked_against_an_old_version_is_refused() {
-    refused(Bug::OldCas, true, "linearizable");
-    refused(Bug::OldCas, true, "cas");
+    refused(Bug::OldCas, true, "linearizability");
+    refused(Bug::OldCas, true, "cas-once");
 }
 
 #[test]
 fn a_stale_answer_that_lies_about_its_age_is_refused() {
-    refused(Bug::FalseAge, true, "stale");
-    refused(Bug::FalseAge, false, "stale");
+    refused(Bug::FalseAge, true, "stale-bound");
+    refused(Bug::FalseAge, false, "stale-bound");
 }
 
 /// Many small runs as one history, each with a key and clients of its own.

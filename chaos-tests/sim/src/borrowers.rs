@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
+use conclave_faults::Checker;
 use http::Method;
 use serde_json::{Value, json};
 
@@ -65,7 +66,11 @@ impl Borrowers {
                     && now_us < sent_us + TWO_USERS.1 * 500_000
                 {
                     let body = request::json_of(&answer)?;
-                    ensure!(self.database.lets_in_with(&body), "a password does not hold: {body}");
+                    ensure!(
+                        self.database.lets_in_with(&body),
+                        "{}: a password does not hold: {body}",
+                        Checker::ExternalUsers
+                    );
                 }
                 if kind == RequestKind::User && answer.status == 200 {
                     let body = request::json_of(&answer)?;
@@ -74,7 +79,8 @@ impl Borrowers {
                         // On slow disks, these short leases can end before their answers arrive.
                         self.database.has(user)
                             || now_us >= sent_us + (crate::database::TTL_S - 1) * 1_000_000,
-                        "the user of a new lease does not exist: {}",
+                        "{}: the user of a new lease does not exist: {}",
+                        Checker::ExternalUsers,
                         body["lease_id"]
                     );
                     borrower.lease = body["lease_id"].as_str().map(str::to_owned);

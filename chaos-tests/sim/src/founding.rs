@@ -6,6 +6,7 @@
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use conclave_faults::Checker;
 use conclave_node::health;
 use conclave_node::raft::follower_lease::Thresholds;
 use http::Method;
@@ -131,7 +132,8 @@ impl FirstStart {
             let first = self.authority.get_or_insert_with(|| identity.ca_pem().to_owned());
             ensure!(
                 first == identity.ca_pem(),
-                "two clusters: node {} is part of a second one",
+                "{}: node {} is part of a second cluster",
+                Checker::OneCluster,
                 host.node_id
             );
         }

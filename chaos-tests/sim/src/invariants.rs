@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, bail, ensure};
+use conclave_faults::Checker;
 
 use crate::host::Host;
 use crate::random::Trace;
@@ -68,7 +69,12 @@ impl Invariants {
             (known.life, known.applied, known.time_ms, known.checked_entries) = (host.lives, 0, 0, 0);
         }
         let vote = (raft.vote.leader_id.term, raft.vote.leader_id.node_id);
-        ensure!(vote >= known.vote, "the vote of node {node_id} went back from {:?} to {vote:?}", known.vote);
+        ensure!(
+            vote >= known.vote,
+            "{}: the vote of node {node_id} went back from {:?} to {vote:?}",
+            Checker::NeverBackwards,
+            known.vote
+        );
         self.checked.votes += u64::from(vote > known.vote);
         known.vote = vote;
         // Both values come from one report: two reports may be of different moments.
@@ -79,16 +85,26 @@ impl Invariants {
         let time_ms = cluster.reader.applied_time_ms();
         ensure!(
             applied >= known.applied,
-            "node {node_id} went back from entry {} to {applied}",
+            "{}: node {node_id} went back from entry {} to {applied}",
+            Checker::NeverBackwards,
             known.applied
         );
-        ensure!(time_ms >= known.time_ms, "the time of node {node_id} went back to {time_ms}");
+        ensure!(
+            time_ms >= known.time_ms,
+            "{}: the time of node {node_id} went back to {time_ms}",
+            Checker::NeverBackwards
+        );
         let moved = applied > known.applied;
         (known.applied, known.time_ms) = (applied, time_ms);
         if moved {
             let at = cluster.reader.state_hash()?;
             let hash = *self.hashes.entry(at.index).or_insert(at.hash);
-            ensure!(hash == at.hash, "node {node_id} has another state than others at entry {}", at.index);
+            ensure!(
+                hash == at.hash,
+                "{}: node {node_id} has another state than others at entry {}",
+                Checker::StateHash,
+                at.index
+            );
             self.checked.hashes += 1;
             self.check_log(host, applied)?;
             self.trace.note(&[now_us, node_id, vote.0, vote.1, applied]);
@@ -113,7 +129,12 @@ impl Invariants {
         for (key, entry) in entries.range(from.to_vec()..=applied.to_be_bytes().to_vec()) {
             let index = u64::from_be_bytes(key.as_slice().try_into()?);
             let first = self.entries.entry(index).or_insert_with(|| entry.clone());
-            ensure!(first == entry, "node {} has another committed entry {index} than others", host.node_id);
+            ensure!(
+                first == entry,
+                "{}: node {} has another committed entry {index} than others",
+                Checker::StateHash,
+                host.node_id
+            );
             self.checked.entries += 1;
         }
         known.checked_entries = applied;

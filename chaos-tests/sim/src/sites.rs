@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use conclave_drills::{Drill, Findings, Pending, Plan, Request, Response, STALE_S, Suffrage, Testbed};
+use conclave_faults::Checker;
 use conclave_node::raft::RaftOptions;
+use conclave_node::raft::epoch::number_of;
 use conclave_node::raft::follower_lease::Thresholds;
 use conclave_proto::peer::Epoch;
 use conclave_storage::types::Suffrage as Stored;
@@ -123,7 +125,17 @@ impl Testbed for Sites {
             let epochs = cluster.epochs();
             let (epoch, departure) = (epochs.current(), epochs.departure());
             let has_departed = cluster.raft().promotions.has_departed();
+            let vote = cluster.raft_metrics().vote.leader_id;
             drop(cluster);
+            // A node leaves its epoch by a vote for node 0. Any other vote of a later epoch came with a message from there.
+            ensure!(
+                vote.node_id == 0 || number_of(vote.term) <= epoch.number,
+                "{}: node {} is in epoch {}, but has taken a vote of epoch {}",
+                Checker::EpochIsolation,
+                host.node_id,
+                epoch.number,
+                number_of(vote.term)
+            );
             let Some(departure) = departure else {
                 self.invariants
                     .entry((epoch.number, epoch.founder))

@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use conclave_drills::Drill;
+use conclave_faults::Checker;
 use conclave_node::identity::ClusterCa;
 use conclave_node::raft::follower_lease::Thresholds;
 use conclave_node::raft::{MembershipError, RaftOptions};
@@ -375,7 +376,11 @@ impl World {
             Ok(applied.all(|other| Some(other) == first))
         })?;
         self.database.calm_down();
-        self.until(REVOKING_US, "no user outlasts its lease", |world| Ok(world.database.count().0 == 0))?;
+        let deadline = self.now_us + REVOKING_US;
+        while self.database.count().0 > 0 {
+            ensure!(self.now_us < deadline, "{}: a user outlasts its lease", Checker::ExternalUsers);
+            self.tick(None)?;
+        }
         let (asked, deadline) = (database::one_users_password(), self.now_us + HEALING_US);
         let host = self.hosts.iter().position(|host| !host.lost).context("all nodes are lost")?;
         loop {
@@ -383,7 +388,11 @@ impl World {
             if self.database.lets_in_with(&told) {
                 break;
             }
-            ensure!(self.now_us < deadline, "the password that is told does not hold: {told}");
+            ensure!(
+                self.now_us < deadline,
+                "{}: the password that is told does not hold: {told}",
+                Checker::ExternalUsers
+            );
         }
         self.until(HEALING_US, "every node has applied that too", |world| {
             let mut applied = world.hosts.iter().filter(|host| !host.lost).map(applied);
@@ -393,7 +402,11 @@ impl World {
         let members = self.hosts.iter().filter(|host| !host.lost);
         let hashes: Result<Vec<_>> =
             members.map(|host| Ok(host.cluster().context("down")?.reader.state_hash()?)).collect();
-        ensure!(hashes?.windows(2).all(|pair| pair[0] == pair[1]), "the states differ in the end");
+        ensure!(
+            hashes?.windows(2).all(|pair| pair[0] == pair[1]),
+            "{}: the states differ in the end",
+            Checker::StateHash
+        );
         Ok(())
     }
 }

@@ -1,103 +1,6 @@
 //! The table of planted bugs: what each breaks, and which checkers must notice it.
 
-/// The checker that must notice a bug. The names are those of the chaos tests' checkers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Checker {
-    /// The history of each key is linearizable.
-    Linearizability,
-    /// No acknowledged write is lost.
-    LostWrites,
-    /// Of writes that expect the same version at most one wins.
-    CasOnce,
-    /// A request that is repeated with an idempotency key is applied once.
-    IdempotentOnce,
-    /// States are equal at an equal index.
-    StateHash,
-    /// Neither revision nor time runs backwards.
-    NeverBackwards,
-    /// Records disappear when they expire, and not earlier.
-    Expiry,
-    /// No file, log or metric contains a canary, and no ciphertext decrypts in another place.
-    Secrecy,
-    /// A stale response is not older than it says.
-    StaleBound,
-    /// A node that is removed, sealed or damaged refuses requests.
-    Refusal,
-    /// After all faults are repaired, every node serves all data.
-    AllServed,
-    /// While a majority works, its clients are served in time.
-    Availability,
-    /// Revoked tokens and rights are refused at every node, and all others are accepted.
-    Revocation,
-    /// A token is valid for exactly its lifetime.
-    TokenLife,
-    /// Users are locked out after wrong passwords, and for no other reason.
-    Lockout,
-    /// A wrapped response can be unwrapped once.
-    Wrapping,
-    /// There are never more leases than a quota allows.
-    LeaseCount,
-    /// An MFA code is accepted once.
-    SecondFactor,
-    /// Tokens of an external signer are verified with the key that was configured last.
-    SignedLogin,
-    /// Transit ciphertexts can be decrypted exactly as long as their key version exists.
-    TransitKeys,
-    /// Users that are made in another system end with their leases, and not earlier.
-    ExternalUsers,
-    /// Certificates are as their roles allow, and revoked ones stay revoked.
-    Certificates,
-    /// Each change of a watched secret is told once, in order.
-    Events,
-    /// The hash chains of audit logs are intact.
-    Trail,
-    /// Nodes with one configuration never form two clusters.
-    OneCluster,
-    /// A credential that was withdrawn never works again, also after a restore.
-    NeverRevived,
-    /// No key is lost, and no credential that nobody has withdrawn, also by a restore.
-    NeverLost,
-    /// Memory, disk, open files and latency do not grow without a cause.
-    Growth,
-    /// The model checker finds a trace that breaks an invariant of consensus.
-    Model,
-}
-
-impl Checker {
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Linearizability => "linearizability",
-            Self::LostWrites => "lost-writes",
-            Self::CasOnce => "cas-once",
-            Self::IdempotentOnce => "idempotent-once",
-            Self::StateHash => "state-hash",
-            Self::NeverBackwards => "never-backwards",
-            Self::Expiry => "expiry",
-            Self::Secrecy => "secrecy",
-            Self::StaleBound => "stale-bound",
-            Self::Refusal => "refusal",
-            Self::AllServed => "all-served",
-            Self::Availability => "availability",
-            Self::Revocation => "revocation",
-            Self::TokenLife => "token-life",
-            Self::Lockout => "lockout",
-            Self::Wrapping => "wrapping",
-            Self::LeaseCount => "lease-count",
-            Self::SecondFactor => "second-factor",
-            Self::SignedLogin => "signed-login",
-            Self::TransitKeys => "transit-keys",
-            Self::ExternalUsers => "external-users",
-            Self::Certificates => "certificates",
-            Self::Events => "events",
-            Self::Trail => "audit-log",
-            Self::OneCluster => "one-cluster",
-            Self::NeverRevived => "never-revived",
-            Self::NeverLost => "never-lost",
-            Self::Growth => "growth",
-            Self::Model => "model",
-        }
-    }
-}
+use crate::checker::Checker;
 
 /// The nodes on which a bug must be active to be noticed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -128,12 +31,12 @@ pub struct PlantedBug {
     pub needs: &'static str,
     /// The effect of the bug, and the guarantee that it breaks.
     pub breaks: &'static str,
-    /// The checkers that can notice the bug. One is enough.
+    /// In chaos, a drill or the simulation, one of these must report the bug. Empty if only a test catches it.
     pub caught_by: &'static [Checker],
 }
 
 macro_rules! bugs {
-    ($($bug:ident $name:literal on $scope:ident needs $needs:literal breaks $breaks:literal caught by $($checker:ident),+;)+) => {
+    ($($bug:ident $name:literal on $scope:ident needs $needs:literal breaks $breaks:literal $(caught by $($checker:ident),+)?;)+) => {
         /// Every bug that can be planted.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
         pub enum Bug {
@@ -147,7 +50,7 @@ macro_rules! bugs {
             scope: Scope::$scope,
             needs: $needs,
             breaks: $breaks,
-            caught_by: &[$(Checker::$checker),+],
+            caught_by: &[$($(Checker::$checker),+)?],
         },)+];
     };
 }
@@ -156,40 +59,32 @@ bugs! {
     // The log.
     AckBeforeFsync "ack-before-fsync" on Cluster
         needs "power cut on all nodes"
-        breaks "The log reports an append as durable before it is synced (I6)."
-        caught by LostWrites, Linearizability;
+        breaks "The log reports an append as durable before it is synced (I6).";
     SyncErrorIgnored "sync-error-ignored" on Cluster
         needs "EIO at a sync, then a power cut"
-        breaks "A sync that failed is reported as done, and the log goes on (I12)."
-        caught by LostWrites, Refusal;
+        breaks "A sync that failed is reported as done, and the log goes on (I12).";
     VoteUnsynced "vote-unsynced" on Cluster
         needs "power cuts during elections"
-        breaks "A vote is answered before it is on disk: a node can vote twice in one term (I6)."
-        caught by LostWrites, StateHash;
+        breaks "A vote is answered before it is on disk: a node can vote twice in one term (I6).";
     VoteInTwoWrites "vote-in-two-writes" on Cluster
         needs "power cuts during elections"
-        breaks "The term is synced with the candidate of the term before, the new candidate comes in a write of its own (I6)."
-        caught by LostWrites, StateHash, AllServed;
+        breaks "The term is synced with the candidate of the term before, the new candidate comes in a write of its own (I6).";
     LastRecordForgotten "last-record-forgotten" on Cluster
         needs "kill of all nodes under load"
         breaks "A restarted node believes that its log ends one entry earlier than it does (I6)."
         caught by LostWrites, Linearizability;
     ReplayedRecordEmptied "replayed-record-emptied" on Node
         needs "a restart, or a follower that lags"
-        breaks "Every eighth entry that is read back from disk has lost its transactions."
-        caught by StateHash, LostWrites;
+        breaks "Every eighth entry that is read back from disk has lost its transactions.";
     WalDamageTolerated "wal-damage-tolerated" on Node
         needs "flipped bits in the log"
-        breaks "Damage in the middle of the write-ahead log ends it silently: the node votes with a shortened log (I12)."
-        caught by Refusal, LostWrites;
+        breaks "Damage in the middle of the write-ahead log ends it silently: the node votes with a shortened log (I12).";
     LogHoleAccepted "log-hole-accepted" on Node
         needs "a log file that was truncated or swapped"
-        breaks "A log with a hole near its end is opened as if it were whole (I12)."
-        caught by Refusal, LostWrites;
+        breaks "A log with a hole near its end is opened as if it were whole (I12).";
     LogLossAccepted "log-loss-accepted" on Node
         needs "a log that is gone or older than the state"
-        breaks "A starting node does not check that log, state and snapshot are consistent (I12)."
-        caught by Refusal, LostWrites;
+        breaks "A starting node does not check that log, state and snapshot are consistent (I12).";
 
     // Applying.
     PreconditionsIgnored "preconditions-ignored" on Cluster
@@ -212,16 +107,13 @@ bugs! {
         caught by StateHash, Expiry;
     TimeRunsBackwards "time-runs-backwards" on Cluster
         needs "clocks that differ, and a new leader"
-        breaks "The cluster's time is that of the last entry, whatever came before (I2)."
-        caught by NeverBackwards, Expiry;
+        breaks "The cluster's time is that of the last entry, whatever came before (I2).";
     DeletesIgnored "deletes-ignored" on Node
         needs "deletes"
-        breaks "Deletes are not applied on this node (I2)."
-        caught by StateHash, Linearizability;
+        breaks "Deletes are not applied on this node (I2).";
     AppliedToldEarly "applied-told-early" on Cluster
         needs "reads beside writes"
-        breaks "Readers are told that entries are applied before the state has them (I4)."
-        caught by Linearizability;
+        breaks "Readers are told that entries are applied before the state has them (I4).";
 
     // Reading.
     CacheNotUpdated "cache-not-updated" on Cluster
@@ -231,44 +123,35 @@ bugs! {
     GlanceNotRepeated "glance-not-repeated" on Cluster
         needs "reads beside writes"
         breaks "A decision may mix records of two states, because the reader does not check whether the \
-            state has changed meanwhile (I7)."
-        caught by Linearizability, CasOnce;
+            state has changed meanwhile (I7).";
     ExpiredServed "expired-served" on Cluster
         needs "more than 256 records that expire at once"
-        breaks "A record is still answered after it has expired, until it is dropped."
-        caught by Expiry;
+        breaks "A record is still answered after it has expired, until it is dropped.";
 
     // Snapshots.
     SnapshotWithoutMembership "snapshot-without-membership" on Cluster
         needs "a snapshot that is installed, or a restart from one"
-        breaks "A snapshot lacks the membership as of its last log entry (I6)."
-        caught by AllServed, LostWrites;
+        breaks "A snapshot lacks the membership as of its last log entry (I6).";
     SnapshotNotFlushed "snapshot-not-flushed" on Cluster
         needs "power cut after a snapshot"
-        breaks "The log is purged up to a snapshot before the state it was made from is on disk (I6)."
-        caught by AllServed;
+        breaks "The log is purged up to a snapshot before the state it was made from is on disk (I6).";
     SnapshotUnchecked "snapshot-unchecked" on Node
         needs "a damaged snapshot, sent"
-        breaks "A received snapshot is installed without verifying its checksums (I12)."
-        caught by Refusal, StateHash;
+        breaks "A received snapshot is installed without verifying its checksums (I12).";
     InstallKeepsSummary "install-keeps-summary" on Cluster
         needs "a snapshot that is installed"
-        breaks "After a snapshot is installed, the old time and state hash are kept (I2)."
-        caught by StateHash, NeverBackwards;
+        breaks "After a snapshot is installed, the old time and state hash are kept (I2).";
     InstallKeepsState "install-keeps-state" on Cluster
         needs "a snapshot that is installed"
-        breaks "After a snapshot is installed, readers still use the old state (I4)."
-        caught by Linearizability, StateHash;
+        breaks "After a snapshot is installed, readers still use the old state (I4).";
 
     // Secrets.
     ContextDropped "context-dropped" on Cluster
         needs "records swapped on disk"
-        breaks "The context is left out of the AEAD: a record opens under another key or path (I1)."
-        caught by Secrecy;
+        breaks "The context is left out of the AEAD: a record opens under another key or path (I1).";
     NonceReused "nonce-reused" on Cluster
         needs "two writes of one value"
-        breaks "Every record is sealed under the same nonce (I1)."
-        caught by Secrecy;
+        breaks "Every record is sealed under the same nonce (I1).";
     PathInLog "path-in-log" on Cluster
         needs "any request"
         breaks "The path of every request is written to the server's log (I1)."
@@ -286,66 +169,52 @@ bugs! {
     UnknownToldAsFailed "unknown-told-as-failed" on Cluster
         needs "a quorum lost for longer than a request waits"
         breaks "A write whose outcome is unknown counts as failed: the client is told so, or the write is \
-            made again (I5)."
-        caught by Linearizability, CasOnce;
+            made again (I5).";
     LeaseNeverExpires "lease-never-expires" on Cluster
         needs "a leader that is paused or cut off"
         breaks "A leader serves reads by its lease, however long no quorum has answered it (I4)."
         caught by Linearizability;
     VoteWithinLease "vote-within-lease" on Cluster
         needs "a late request for a vote"
-        breaks "A follower's vote counts at once, while its leader may still read by its lease (I4)."
-        caught by Linearizability;
+        breaks "A follower's vote counts at once, while its leader may still read by its lease (I4).";
     LeaseWithoutVote "lease-without-vote" on Cluster
         needs "a leader that was elected while it lost its vote, and a sole voter"
-        breaks "A leader without a vote reads by a lease, which a sole voter does not wait for (I4)."
-        caught by Model;
+        breaks "A leader without a vote reads by a lease, which a sole voter does not wait for (I4).";
     NonVoterLeads "non-voter-leads" on Cluster
         needs "a leader that was elected while it lost its vote"
-        breaks "A leader without a vote stays."
-        caught by Model;
+        breaks "A leader without a vote stays.";
     HandoverWithoutDeadline "handover-without-deadline" on Cluster
         needs "a handover beside the removal of the successor"
-        breaks "A leader whose successor does not take over serves nothing, for ever."
-        caught by Model;
+        breaks "A leader whose successor does not take over serves nothing, for ever.";
     PromiseForgotten "promise-forgotten" on Cluster
         needs "restarts within an election timeout while a leader is paused"
         breaks "A restarted node votes at once, although it had promised a leader not to before the restart \
-            (I4)."
-        caught by Linearizability;
+            (I4).";
     LongerLeaseUntold "longer-lease-untold" on Cluster
         needs "long links, and a leader that is cut off"
         breaks "A leader lengthens its lease over long links, but asks the voters only for the short promise \
-            (I4)."
-        caught by Linearizability;
+            (I4).";
     ProofForLatecomers "proof-for-latecomers" on Cluster
         needs "reads at followers beside writes"
-        breaks "A read index is also given to reads that arrived after its confirmation had begun (I4)."
-        caught by Linearizability;
+        breaks "A read index is also given to reads that arrived after its confirmation had begun (I4).";
     RemovedNodeNotFenced "removed-node-not-fenced" on Cluster
         needs "removal of a node"
-        breaks "A node that learns that it was removed goes on answering from its state (I10)."
-        caught by Refusal, StaleBound;
+        breaks "A node that learns that it was removed goes on answering from its state (I10).";
     MembershipUnguarded "membership-unguarded" on Cluster
         needs "a dead node, and the removal of a living one"
-        breaks "Voters are removed without a look at which of the others live."
-        caught by AllServed;
+        breaks "Voters are removed without a look at which of the others live.";
     AnswerTakenForLife "answer-taken-for-life" on Cluster
         needs "a disk that hangs, and the removal of another node"
-        breaks "A node that answers counts as living, although it stores nothing."
-        caught by AllServed;
+        breaks "A node that answers counts as living, although it stores nothing.";
     SuccessorUnasked "successor-unasked" on Cluster
         needs "a dead or sealed node, and a leader that steps down"
-        breaks "Leadership is handed to a voter without asking whether it can lead."
-        caught by AllServed;
+        breaks "Leadership is handed to a voter without asking whether it can lead.";
     MinQuorumIgnored "min-quorum-ignored" on Cluster
         needs "dead nodes, with the cleanup of dead servers turned on"
-        breaks "Autopilot removes dead voters below its configured minimum."
-        caught by AllServed;
+        breaks "Autopilot removes dead voters below its configured minimum.";
     StrangersAdmitted "strangers-admitted" on Cluster
         needs "removal of a node"
-        breaks "A valid certificate is enough to call a node: membership is not checked (I10)."
-        caught by Refusal;
+        breaks "A valid certificate is enough to call a node: membership is not checked (I10).";
 
     // Request handling.
     ReadWithoutBarrier "read-without-barrier" on Cluster
@@ -358,16 +227,14 @@ bugs! {
         caught by StaleBound;
     SealedInNameOnly "sealed-in-name-only" on Cluster
         needs "a seal"
-        breaks "A seal request succeeds, but the node keeps its keys in memory and continues to answer (I1)."
-        caught by Refusal;
+        breaks "A seal request succeeds, but the node keeps its keys in memory and continues to answer (I1).";
     IdempotencyIgnored "idempotency-ignored" on Cluster
         needs "repeated requests"
         breaks "A repeat under an idempotency key is applied again (I5)."
         caught by IdempotentOnce;
     AttemptIgnored "attempt-ignored" on Cluster
         needs "a leader that dies with a forwarded write"
-        breaks "A forwarded write that is sent again to the next leader is applied again (I5)."
-        caught by IdempotentOnce, CasOnce;
+        breaks "A forwarded write that is sent again to the next leader is applied again (I5).";
 
     // Permissions.
     EndedTokenRemembered "ended-token-remembered" on Cluster
@@ -410,8 +277,7 @@ bugs! {
         needs "a signer's key that is replaced, and tokens signed by the old one at other nodes right \
             afterwards"
         breaks "A login with a signed token has no precondition on the settings that it was verified with: a \
-            replaced key is still accepted (I7)."
-        caught by SignedLogin;
+            replaced key is still accepted (I7).";
     OldVersionForgotten "old-version-forgotten" on Cluster
         needs "a transit key that is rotated"
         breaks "A rotation forgets the oldest version of a transit key: its ciphertexts cannot be decrypted any more."
@@ -431,20 +297,16 @@ bugs! {
         caught by ExternalUsers;
     CrlUnguarded "crl-unguarded" on Cluster
         needs "certificates of one issuer that are revoked at several nodes at once"
-        breaks "A CRL is published without a precondition on the previous one: two lists get one number (I7)."
-        caught by Certificates;
+        breaks "A CRL is published without a precondition on the previous one: two lists get one number (I7).";
     RevocationsNotCarried "revocations-not-carried" on Cluster
         needs "a certificate that is revoked after a backup, and a restore of that backup"
-        breaks "A restore makes certificates valid again that were revoked since the backup (I8)."
-        caught by Certificates;
+        breaks "A restore makes certificates valid again that were revoked since the backup (I8).";
     RequestedNamesUnchecked "requested-names-unchecked" on Cluster
         needs "a CSR with an alternative name that the role does not allow"
-        breaks "The alternative names of a CSR enter the certificate after the role's check."
-        caught by Certificates;
+        breaks "The alternative names of a CSR enter the certificate after the role's check.";
     IssuingShared "issuing-shared" on Cluster
         needs "certificates that are issued at several nodes at once"
-        breaks "Issuing rewrites the record of the mount's issuers, so concurrent requests conflict."
-        caught by Certificates;
+        breaks "Issuing rewrites the record of the mount's issuers, so concurrent requests conflict.";
     ChangeUntold "change-untold" on Cluster
         needs "a secret that is watched"
         breaks "Of the changes that a node applies, one in sixteen is not told to its watchers."
@@ -461,8 +323,7 @@ bugs! {
         caught by Availability;
     SuspicionFixed "suspicion-fixed" on Cluster
         needs "a distant or irregular leader"
-        breaks "A leader counts as lost after 300 ms, whatever was measured."
-        caught by Availability;
+        breaks "A leader counts as lost after 300 ms, whatever was measured.";
     DeadlinesFixed "deadlines-fixed" on Cluster
         needs "slow disks and an election"
         breaks "Requests fail after the usual wait, although a majority works slowly."
@@ -491,20 +352,16 @@ bugs! {
     // Floods.
     CallersShareOneQueue "callers-share-one-queue" on Cluster
         needs "a client that floods a node"
-        breaks "Requests for what is scarce are served in the order of their arrival, so all clients wait behind a flood."
-        caught by AllServed;
+        breaks "Requests for what is scarce are served in the order of their arrival, so all clients wait behind a flood.";
     MadeUpNamesWin "made-up-names-win" on Cluster
         needs "a flood of logins with ever new names"
-        breaks "Each name of a login counts as a caller, so a client gets as many shares as it makes up names."
-        caught by AllServed;
+        breaks "Each name of a login counts as a caller, so a client gets as many shares as it makes up names.";
     QueueUnbounded "queue-unbounded" on Cluster
         needs "a flood of large requests"
-        breaks "A full queue refuses nobody (I11)."
-        caught by AllServed;
+        breaks "A full queue refuses nobody (I11).";
     GoneClientsQueued "gone-clients-queued" on Cluster
         needs "clients that give up while they wait"
-        breaks "A request keeps its place in a queue after its client has gone."
-        caught by AllServed;
+        breaks "A request keeps its place in a queue after its client has gone.";
     MemoryLeaked "memory-leaked" on Cluster
         needs "minutes of requests"
         breaks "Each request leaves memory behind (I11)."
@@ -513,40 +370,31 @@ bugs! {
     // Founding, joining, and the way back in.
     FoundedWithoutPorts "founded-without-ports" on Cluster
         needs "a listed node whose cluster port cannot be reached"
-        breaks "A cluster is founded although its nodes cannot reach each other's cluster ports."
-        caught by AllServed;
+        breaks "A cluster is founded although its nodes cannot reach each other's cluster ports.";
     OwnEntryIgnored "own-entry-ignored" on Cluster
         needs "a host that is listed under another name than its own"
-        breaks "A new node takes its addresses from its host's name, not from its entry in the list."
-        caught by AllServed;
+        breaks "A new node takes its addresses from its host's name, not from its entry in the list.";
     JoinsBackupsCluster "joins-backups-cluster" on Cluster
         needs "a join by key shares after a restore into a new cluster"
-        breaks "A node that was given key shares asks to join the cluster that made the backup."
-        caught by AllServed;
+        breaks "A node that was given key shares asks to join the cluster that made the backup.";
     UnknownFieldsTaken "unknown-fields-taken" on Cluster
         needs "a misspelled field in an initialize block"
-        breaks "A request of an initialize block takes effect without its unknown fields."
-        caught by Refusal;
+        breaks "A request of an initialize block takes effect without its unknown fields.";
     TargetRightsIgnored "target-rights-ignored" on Cluster
         needs "a reference to a secret that the caller may not read"
-        breaks "References are expanded without the right to read their targets."
-        caught by Refusal;
+        breaks "References are expanded without the right to read their targets.";
     AdministratorAssumed "administrator-assumed" on Cluster
         needs "a change that takes away the last administrator"
-        breaks "An administrator who was found once is taken to remain after every change."
-        caught by Lockout;
+        breaks "An administrator who was found once is taken to remain after every change.";
     RootWithoutData "root-without-data" on Cluster
         needs "somebody who has the seal and not the node's data"
-        breaks "The seal alone gives a root token."
-        caught by Secrecy;
+        breaks "The seal alone gives a root token.";
     RootRecoveryReplayed "root-recovery-replayed" on Cluster
         needs "a recorded request for a root token"
-        breaks "A request that has recovered a root token makes another when it is repeated."
-        caught by Refusal;
+        breaks "A request that has recovered a root token makes another when it is repeated.";
     SealTokenEndUntold "seal-token-end-untold" on Cluster
         needs "a transit seal whose token has a maximum lifetime"
-        breaks "Nothing warns before the token of a transit seal ends."
-        caught by AllServed;
+        breaks "Nothing warns before the token of a transit seal ends.";
     SilenceTakenForEmpty "silence-taken-for-empty" on Cluster
         needs "a first node whose disk is emptied while the others cannot be reached"
         breaks "The first listed node founds a cluster although other listed nodes have not answered."
@@ -571,40 +419,33 @@ bugs! {
         caught by NeverRevived, NeverLost;
     OffboardingSkipsTrash "offboarding-skips-trash" on Cluster
         needs "an offboarding while a mount is in the trash"
-        breaks "Offboarding ends no credential of a mount that is in the trash."
-        caught by NeverRevived;
+        breaks "Offboarding ends no credential of a mount that is in the trash.";
     InviterNotRechecked "inviter-not-rechecked" on Cluster
         needs "an invitation whose maker has lost the right to it"
-        breaks "An invitation is accepted without a look at its maker's present rights."
-        caught by Revocation;
+        breaks "An invitation is accepted without a look at its maker's present rights.";
     MaintainerUnlimited "maintainer-unlimited" on Cluster
         needs "a maintainer who loosens a setting of their project"
-        breaks "A maintainer may do in a project what only administrators may."
-        caught by Refusal;
+        breaks "A maintainer may do in a project what only administrators may.";
     SecondLoginApproves "second-login-approves" on Cluster
         needs "a requester with a second login"
-        breaks "An approver counts as somebody else if their entity is another."
-        caught by Refusal;
+        breaks "An approver counts as somebody else if their entity is another.";
     ApprovalSkipped "approval-skipped" on Cluster
         needs "a write to an environment that demands approval"
-        breaks "Secrets change without the approval that their environment demands."
-        caught by Refusal;
+        breaks "Secrets change without the approval that their environment demands.";
     ObjectsUnprotected "objects-unprotected" on Cluster
         needs "the deletion of a key in a protected mount"
-        breaks "Protection does not cover keys, roles and other objects."
-        caught by NeverLost;
+        breaks "Protection does not cover keys, roles and other objects.";
     DataKeyKept "data-key-kept" on Cluster
         needs "a replaced root key, and a backup from before"
-        breaks "After the root key is replaced, records are still encrypted by a key that the old one opens."
-        caught by Secrecy;
+        breaks "After the root key is replaced, records are still encrypted by a key that the old one opens.";
     OldSiteNotFenced "old-site-not-fenced" on Cluster
         needs "an old site that returns after a promotion"
         breaks "A node goes on although it has met a committed later epoch."
-        caught by Refusal;
+        caught by Fencing;
     EpochsMixed "epochs-mixed" on Cluster
         needs "an old site that returns after a promotion"
         breaks "Nodes act on messages of other epochs."
-        caught by StateHash;
+        caught by EpochIsolation;
     PromotedWhileAnswering "promoted-while-answering" on Cluster
         needs "a promotion while the first site works"
         breaks "A zone is promoted although the voters still answer."
@@ -615,16 +456,13 @@ bugs! {
         caught by LostWrites;
     LongerLogFollows "longer-log-follows" on Cluster
         needs "a node of a promoted zone that was away, and has more of the old site's log"
-        breaks "A node truncates what may be the only copy of acknowledged writes."
-        caught by Model;
+        breaks "A node truncates what may be the only copy of acknowledged writes.";
     EpochsOrderedByBallot "epochs-ordered-by-ballot" on Cluster
         needs "two zones that are promoted one after the other"
-        breaks "A node of an earlier promotion fences the later one."
-        caught by Model;
+        breaks "A node of an earlier promotion fences the later one.";
     WriteBeforeEpochRecord "write-before-epoch-record" on Cluster
         needs "a power cut just after a promotion, and an old site that returns"
-        breaks "A promotion is given up although it has acknowledged a write."
-        caught by Model;
+        breaks "A promotion is given up although it has acknowledged a write.";
 }
 
 #[cfg(test)]

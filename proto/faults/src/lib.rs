@@ -10,9 +10,11 @@
 #[cfg(feature = "fail-points")]
 mod armed;
 mod bugs;
+mod checker;
 pub mod failpoint;
 pub mod planted;
 mod points;
 mod setting;
 
-pub use bugs::{BUGS, Bug, Checker, PlantedBug, Scope};
+pub use bugs::{BUGS, Bug, PlantedBug, Scope};
+pub use checker::Checker;

@@ -71,10 +71,11 @@ fn the_document_of_the_planted_bugs_is_the_table() {
          built with the Cargo feature `planted-bugs` and\nstarted with `CONCLAVE_PLANTED_BUG=<name>` has \
          exactly one of these bugs. Without the feature none of them is compiled in;\n`conclave \
          --version` shows whether a server has it. The column \"on\" says at which nodes the bug must be \
-         active to have an effect,\nand \"caught by\" lists the checkers that are meant to \
-         report it. `make chaos-mutants` plants one bug after another, and\naccepts any violation that \
-         the same check does not find without the bug. `old-site-not-fenced` and `epochs-mixed` show \
-         only as an old site that does not rejoin.\n\n\
+         active to have an effect.\n\n`make chaos-mutants` plants one bug after another, and runs the checks \
+         that `chaos-tests/mutants/src/ways.rs` lists for it.\nEach check must pass without the bug. A test \
+         catches the bug if it then fails. Chaos, a drill or the simulation catches it only if\na checker in \
+         the column \"caught by\" reports a violation. Another checker's violation, an undecided case and a \
+         run that breaks off\ndo not count.\n\n\
          The table is generated from `proto/faults/src/bugs.rs`; a test keeps the two equal.\n\n| \
          name | on | what it breaks | needs | caught by |\n|---|---|---|---|---|\n",
     );
@@ -86,7 +87,7 @@ fn the_document_of_the_planted_bugs_is_the_table() {
             row.scope.name(),
             row.breaks,
             row.needs,
-            checkers.join(", ")
+            if checkers.is_empty() { "only a test".to_owned() } else { checkers.join(", ") }
         ));
     }
     assert_document("chaos-tests/PLANTED.md", &text);

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::{Duration, Instant};
 
+use conclave_faults::Checker;
 use conclave_oracle::availability::{Effect, bound};
 use conclave_stress::client::{Attempt, PATIENCE};
 use serde::Serialize;
@@ -82,7 +83,8 @@ impl Seen {
         }
         let violations = misses.iter().map(|(episode, all)| {
             format!(
-                "availability, episode {episode}: {} requests failed or were late. The first: {}",
+                "{}: episode {episode}: {} requests failed or were late. The first: {}",
+                Checker::Availability,
                 all.len(),
                 all[0]
             )

@@ -6,6 +6,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use conclave_faults::Checker;
 use reqwest::Method;
 use serde_json::Value;
 
@@ -79,7 +80,7 @@ impl Verified {
         self.lines += lines;
         self.anchors += report["anchors_met"].as_u64().unwrap_or(0);
         if lines == 0 {
-            self.violations.push(format!("{node}: its audit log is empty"));
+            self.violations.push(format!("{}: {node}: its audit log is empty", Checker::Trail));
         }
         if report["whole"] == true {
             return;
@@ -90,7 +91,11 @@ impl Verified {
             format!("line {}: {}", found["line"], found["sentence"].as_str().unwrap_or_default())
         });
         let told: Vec<String> = told.collect();
-        self.violations.push(format!("{node}: its audit log is not intact: {}", told.join("; ")));
+        self.violations.push(format!(
+            "{}: {node}: its audit log is not intact: {}",
+            Checker::Trail,
+            told.join("; ")
+        ));
     }
 }
 
@@ -135,7 +140,10 @@ mod tests {
         assert_eq!((verified.lines, verified.anchors, verified.violations.len()), (7, 1, 0));
         let found = json!([{"file": 1, "line": 3, "sentence": "this line was changed"}]);
         verified.add("n2", &json!({"whole": false, "lines": 4, "anchors_met": 0, "findings": found}));
-        assert_eq!(verified.violations, ["n2: its audit log is not intact: line 3: this line was changed"]);
+        assert_eq!(
+            verified.violations,
+            ["audit-log: n2: its audit log is not intact: line 3: this line was changed"]
+        );
         verified.add("n3", &json!({"whole": true, "lines": 0}));
         assert_eq!(verified.violations.len(), 2);
     }

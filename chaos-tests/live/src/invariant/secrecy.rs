@@ -6,6 +6,7 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use conclave_faults::Checker;
 use conclave_oracle::location::PLAIN;
 use reqwest::Method;
 use serde_json::json;
@@ -102,7 +103,7 @@ impl Canary {
             }
             let mut news = self.in_bytes(&window, &path.display().to_string());
             if path.to_string_lossy().ends_with(LOG_SUFFIX) {
-                news.retain(|new| !new.starts_with(PATH));
+                news.retain(|new| !new.contains(PATH));
             }
             // What lies in the overlap is found twice.
             found.extend(news.into_iter().filter(|new| !found.contains(new)).collect::<Vec<_>>());
@@ -111,7 +112,7 @@ impl Canary {
 
     fn in_bytes(&self, bytes: &[u8], place: &str) -> Vec<String> {
         let words = self.words.iter().filter(|(_, word)| holds(bytes, word.as_bytes()));
-        words.map(|(what, _)| format!("{what} stands in clear in {place}")).collect()
+        words.map(|(what, _)| format!("{}: {what} stands in clear in {place}", Checker::Secrecy)).collect()
     }
 }
 
@@ -138,7 +139,7 @@ mod tests {
         found.sort_unstable();
         let places: Vec<&str> = found.iter().map(|found| found.rsplit('/').next().unwrap()).collect();
         assert_eq!(places, ["n1.log", "n1.audit.log", "n1.log"], "{found:?}");
-        assert!(found[0].starts_with(PATH) && found[1].starts_with("a canary value"), "{found:?}");
+        assert!(found[0].contains(PATH) && found[1].contains("a canary value"), "{found:?}");
         std::fs::remove_dir_all(&folder).unwrap();
     }
 
@@ -155,7 +156,7 @@ mod tests {
             file.write_all(b"canary-value-1 and more").unwrap();
             let (bytes, found) = canary.search(&folder).unwrap();
             assert_eq!(bytes, before as u64 + 23);
-            assert_eq!(found, [format!("a canary value stands in clear in {}", path.display())]);
+            assert_eq!(found, [format!("secrecy: a canary value stands in clear in {}", path.display())]);
         }
         std::fs::remove_dir_all(&folder).unwrap();
     }

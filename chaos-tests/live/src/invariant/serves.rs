@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use conclave_faults::Checker;
 use conclave_oracle::history::{Action, Freshness, Operation, Outcome};
 
 use crate::client::{Client, Shared, folders, keys};
@@ -27,7 +28,11 @@ pub async fn everywhere(cluster: &Cluster, shared: &Arc<Shared>) -> anyhow::Resu
             while !matches!(client.ask(node, &action).await?, Outcome::Ok(_)) {
                 lost = lost_before + began.elapsed();
                 if lost > cluster.heal_max() {
-                    return Ok(Some(format!("{} does not serve everything after healing", name(node))));
+                    return Ok(Some(format!(
+                        "{}: {} does not serve everything after healing",
+                        Checker::AllServed,
+                        name(node)
+                    )));
                 }
                 tokio::time::sleep(PAUSE).await;
             }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use conclave_faults::Checker;
 use reqwest::Method;
 use serde_json::Value;
 
@@ -25,7 +26,11 @@ pub async fn compare(cluster: &Cluster) -> Compared {
     for node in 0..cluster.nodes() {
         match cluster.api(node).metric(MISMATCHES).await {
             Ok(count) if count > 0.0 => {
-                compared.violations.push(format!("{}: its state differs from a peer's", name(node)));
+                compared.violations.push(format!(
+                    "{}: {}: its state differs from a peer's",
+                    Checker::StateHash,
+                    name(node)
+                ));
             }
             Ok(_) => {}
             Err(error) => compared.violations.push(format!("{error:#}")),
@@ -51,7 +56,10 @@ fn compare_hashes(nodes: &[(String, BTreeMap<u64, String>)], compared: &mut Comp
                 let Some(other) = theirs.get(index) else { continue };
                 compared.pairs += 1;
                 if hash != other {
-                    let found = format!("the states of {first} and {second} differ at index {index}");
+                    let found = format!(
+                        "{}: the states of {first} and {second} differ at index {index}",
+                        Checker::StateHash
+                    );
                     compared.violations.push(found);
                 }
             }
@@ -77,6 +85,6 @@ mod tests {
         let mut compared = Compared::default();
         compare_hashes(&nodes, &mut compared);
         assert_eq!(compared.pairs, 2);
-        assert_eq!(compared.violations, ["the states of n2 and n3 differ at index 3"]);
+        assert_eq!(compared.violations, ["state-hash: the states of n2 and n3 differ at index 3"]);
     }
 }

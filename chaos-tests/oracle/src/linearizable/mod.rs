@@ -23,6 +23,8 @@ mod tests;
 
 use std::collections::BTreeMap;
 
+use conclave_faults::Checker;
+
 use self::problem::Problem;
 use self::search::{SearchResult, search};
 use crate::history::Operation;
@@ -45,7 +47,7 @@ pub fn check(registers: &BTreeMap<&str, Register<'_>>) -> Verdict {
 /// Judges every register, each in at most `steps_max` places of the search.
 #[must_use]
 pub fn check_within(registers: &BTreeMap<&str, Register<'_>>, steps_max: u64) -> Verdict {
-    let mut verdict = Verdict::new("linearizable");
+    let mut verdict = Verdict::new(Checker::Linearizability.name());
     for register in registers.values() {
         if let Some(value) = register.ambiguous {
             verdict.undecided(register.key, format!("the value {value} was written by more than one write"));

@@ -6,6 +6,7 @@
 mod fault;
 
 use anyhow::{Context as _, Result, ensure};
+use conclave_faults::Checker;
 use http::Method;
 use serde_json::{Value, json};
 
@@ -95,14 +96,20 @@ impl Judge<'_> {
         if self.probes.is_empty() {
             return Ok(());
         }
-        let (term, leader) = self.leader().context("there is no leader")?;
+        let (term, leader) =
+            self.leader().with_context(|| format!("{}: there is no leader", Checker::Availability))?;
         ensure!(
             !self.damage.should_replace(leader, &self.nodes),
-            "node {leader} leads on with its slow disk"
+            "{}: node {leader} leads on with its slow disk",
+            Checker::Availability
         );
         self.purge_logs();
         self.serve_until(self.settled_us + 2 * SECOND_US + bound_us(&self.damage, true))?;
-        ensure!(self.leader() == Some((term, leader)), "node {leader} was deposed without a new fault");
+        ensure!(
+            self.leader() == Some((term, leader)),
+            "{}: node {leader} was deposed without a new fault",
+            Checker::Availability
+        );
         Ok(())
     }
 
@@ -139,7 +146,8 @@ impl Judge<'_> {
                     .with_context(|| {
                         let what = if probe.writes { "write" } else { "read" };
                         format!(
-                            "a {what} at node {}, from {} to {} ms",
+                            "{}: a {what} at node {}, from {} to {} ms",
+                            Checker::Availability,
                             probe.node,
                             probe.begins_us / 1_000,
                             now_us / 1_000
