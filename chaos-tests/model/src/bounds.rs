@@ -17,7 +17,7 @@ pub struct Budget {
     /// Of the membership.
     pub changes: u8,
     pub restarts: u8,
-    /// Messages that arrive late, one at a time.
+    /// Messages that arrive late, one at a time, or whose answer is lost.
     pub delays: u8,
     /// Measurements that change the length of the lease.
     pub distances: u8,
@@ -52,6 +52,8 @@ pub struct Bounds {
     /// All nodes begin with the first, and may restart with any.
     pub settings: Vec<Settings>,
     pub budget: Budget,
+    /// Else a zone has the same founder each time.
+    pub has_rival_founders: bool,
     members: HashMap<Membership, Arc<Members>>,
 }
 
@@ -76,6 +78,10 @@ pub fn small() -> Vec<Bounds> {
             1,
             Budget { elections: 1, writes: 1, promotions: 1, sightings: 2, ..none },
         ),
+        Bounds {
+            has_rival_founders: false,
+            ..Bounds::new("repeated", "-bbb", 1, Budget { elections: 1, writes: 1, promotions: 2, ..none })
+        },
         Bounds::new("rival-zones", "-bc", 1, Budget { elections: 2, promotions: 2, sightings: 2, ..none }),
     ]
 }
@@ -111,6 +117,12 @@ pub fn large() -> Vec<Bounds> {
             Budget { elections: 1, restarts: 1, writes: 1, promotions: 1, sightings: 2, ..none },
         ),
         Bounds::new(
+            "withdrawals",
+            "-bb",
+            1,
+            Budget { elections: 1, delays: 1, writes: 1, promotions: 1, sightings: 4, ..none },
+        ),
+        Bounds::new(
             "three-zones",
             "abc",
             1,
@@ -122,8 +134,16 @@ pub fn large() -> Vec<Bounds> {
 impl Bounds {
     fn new(name: &'static str, zones: &'static str, voters: u64, budget: Budget) -> Self {
         let settings = vec![with_lease(Duration::ZERO)];
-        let mut bounds =
-            Self { name, zones, voters, tick: LEASE_MAX, settings, budget, members: HashMap::new() };
+        let mut bounds = Self {
+            name,
+            zones,
+            voters,
+            tick: LEASE_MAX,
+            settings,
+            budget,
+            has_rival_founders: true,
+            members: HashMap::new(),
+        };
         for members in bounds.nodes().subsets() {
             for voters in members.subsets() {
                 let zones = members.iter().map(|id| (id, bounds.zone(id).to_owned())).collect();

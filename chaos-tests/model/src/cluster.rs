@@ -35,6 +35,8 @@ pub enum Move {
 pub enum Event {
     Send(Kind, u64),
     SendDelayed(Kind, u64),
+    /// The answer is lost.
+    SendOneWay(Kind, u64),
     ReleaseVote,
     CarryOutAction,
     /// Rightly or not.
@@ -127,6 +129,13 @@ impl Cluster {
                 spend(&mut self.budget.delays)?;
                 self.delayed = Some(Arc::new(self.send(kind, id, to)?));
             }
+            Event::SendOneWay(kind, to) => {
+                spend(&mut self.budget.delays)?;
+                let message = self.send(kind, id, to)?;
+                let sender = self.node(id).clone();
+                self.deliver(message);
+                *self.node_mut(id) = sender;
+            }
             Event::ReleaseVote => {
                 let candidate = self.node(id).held_vote?;
                 require(self.node_mut(id).machine.promise.hold_vote(candidate).is_zero())?;
@@ -211,9 +220,8 @@ impl Cluster {
     fn found_epoch(&mut self, id: u64, number: u64, bounds: &Bounds) -> Option<()> {
         spend(&mut self.budget.promotions)?;
         // The members of a zone begin alike, so one of them stands for all as the first founder.
-        require(
-            !self.past.foundings.is_empty() || (1..id).all(|other| bounds.zone(other) != bounds.zone(id)),
-        )?;
+        let may_be_any = bounds.has_rival_founders && !self.past.foundings.is_empty();
+        require(may_be_any || (1..id).all(|other| bounds.zone(other) != bounds.zone(id)))?;
         let now_ms = (bounds.budget.promotions - self.budget.promotions).into();
         self.past.foundings.push((id, number));
         let node = self.idle(id)?;

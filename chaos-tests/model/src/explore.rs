@@ -52,7 +52,9 @@ impl Bounds {
             Role::Transferring { .. } => &[Kind::Append, Kind::Transfer],
         };
         for &kind in kinds {
-            events.extend(others.iter().flat_map(|to| [Event::Send(kind, to), Event::SendDelayed(kind, to)]));
+            events.extend(others.iter().flat_map(|to| {
+                [Event::Send(kind, to), Event::SendDelayed(kind, to), Event::SendOneWay(kind, to)]
+            }));
         }
         if node.raft.is_leader() {
             events.extend([Event::Write, Event::Resign]);

@@ -1,7 +1,9 @@
 //! What must hold in every state. The machine's own assertions are checked too.
 
+use std::time::Duration;
+
 use conclave_consensus::epoch::{first_term, number_of};
-use conclave_consensus::{LeaderId, PROMISE_MAX};
+use conclave_consensus::{LeaderId, Machine, Settings};
 use conclave_proto::log::LogId;
 use conclave_proto::peer::Epoch;
 use stateright::Property;
@@ -80,8 +82,17 @@ fn no_lease_overlaps(bounds: &Bounds, cluster: &Cluster) -> bool {
         .any(|node| node.raft.vote.leader < cluster.past.last_elected && node.has_lease(bounds))
 }
 
-fn restart_keeps_promises(_: &Bounds, cluster: &Cluster) -> bool {
-    cluster.nodes.iter().all(|node| node.machine.promise.left() <= PROMISE_MAX)
+fn restart_keeps_promises(bounds: &Bounds, cluster: &Cluster) -> bool {
+    cluster.nodes.iter().all(|node| {
+        let restarted = |settings: &Settings| {
+            Machine::start(node.raft.id, *settings, node.raft.vote.leader, Duration::ZERO)
+        };
+        bounds
+            .settings
+            .iter()
+            .map(restarted)
+            .all(|machine| machine.promise.left() >= node.machine.promise.left())
+    })
 }
 
 fn all_pairs(cluster: &Cluster, holds: impl Fn(&Node, &Node) -> bool) -> bool {

@@ -8,17 +8,23 @@ use crate::raft::Nodes;
 /// Each ends with a tick. Enough for a failed handover, a promise and two elections.
 const ROUNDS: usize = 12;
 
-/// With all nodes, and without the first leader if the others are a majority by every membership.
+/// With all nodes, and without each one if the others are a majority by every membership.
 pub fn recovers(bounds: &Bounds, cluster: &Cluster) -> bool {
     let is_majority = |living: &Nodes| {
         let mut memberships = cluster.nodes.iter().flat_map(|node| node.raft.memberships());
         memberships.all(|(_, membership)| living.is_majority_of(membership.voters))
     };
-    [bounds.nodes(), bounds.nodes().without(1)].into_iter().filter(is_majority).all(|living| {
-        let mut calm = Calm { bounds, cluster: cluster.clone(), living };
-        calm.cluster.budget.elections = u8::MAX;
-        (0..ROUNDS).any(|_| calm.serves_in_this_round())
-    })
+    bounds
+        .nodes()
+        .iter()
+        .map(|dead| bounds.nodes().without(dead))
+        .chain([bounds.nodes()])
+        .filter(is_majority)
+        .all(|living| {
+            let mut calm = Calm { bounds, cluster: cluster.clone(), living };
+            calm.cluster.budget.elections = u8::MAX;
+            (0..ROUNDS).any(|_| calm.serves_in_this_round())
+        })
 }
 
 /// All messages between the living arrive, and a node suspects its leader only if it hears none.

@@ -16,7 +16,7 @@ fn every_invariant_holds_within_the_small_bounds() {
 #[test]
 fn each_mistake_breaks_its_invariant() {
     for (bug, bounds, invariant) in [
-        ("promise-forgotten", "restart", "no lease outlasts"),
+        ("promise-forgotten", "restart", "a restart keeps"),
         ("vote-within-lease", "restart", "no lease outlasts"),
         ("longer-lease-untold", "drift", "no lease outlasts"),
         ("lease-without-vote", "two-voters", "no lease outlasts"),
@@ -24,6 +24,8 @@ fn each_mistake_breaks_its_invariant() {
         ("handover-without-deadline", "two-voters", "a connected majority"),
         ("longer-log-follows", "promotion", "no node truncates"),
         ("write-before-epoch-record", "power-cut", "no promotion with an acknowledged write"),
+        ("withdrawal-while-acknowledging", "withdrawal", "no promotion with an acknowledged write"),
+        ("repeated-promotion-truncates", "repeated", "no node truncates"),
         ("epochs-ordered-by-ballot", "rival-zones", "the later of two promotions"),
     ] {
         let output =

@@ -380,6 +380,8 @@ fn cluster(bug: Bug) -> Vec<Way> {
         | Bug::HandoverWithoutDeadline
         | Bug::LongerLogFollows
         | Bug::EpochsOrderedByBallot
+        | Bug::WithdrawalWhileAcknowledging
+        | Bug::RepeatedPromotionTruncates
         | Bug::WriteBeforeEpochRecord => vec![test("model", "every_invariant_holds_within_the_small_bounds")],
         Bug::PromiseForgotten => vec![consensus(
             "tests::consensus::a_node_that_has_just_started_keeps_the_promise_of_its_former_life",

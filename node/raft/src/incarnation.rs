@@ -14,16 +14,18 @@ use std::net::IpAddr;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use conclave_consensus::LEASE_MAX;
 use conclave_node_identity::pin::start_id_of;
 use conclave_proto::peer::RecallResponse;
 use http::{HeaderMap, HeaderValue};
+use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tonic::Status;
 use tonic::metadata::MetadataValue;
 
-use super::leadership::lease::MetricsWatch;
+use super::leadership::lease::{MetricsWatch, quorum_age};
 use super::peer_book::{Heard, PeerBook};
 use super::progress::LocalProgress;
 use super::rollback_check::with_acknowledged;
@@ -244,8 +246,12 @@ impl Incarnations {
             _ => {}
         }
         let heard = book.heard(node_id);
-        let record =
-            self.metrics.get().map_or(heard.into(), |metrics| with_acknowledged(heard, metrics, node_id));
+        // A successor may have had it truncate what it acknowledged to a leader without a quorum.
+        let leading = self
+            .metrics
+            .get()
+            .filter(|raft| quorum_age(&raft.borrow_watched()).is_some_and(|age| age < LEASE_MAX));
+        let record = leading.map_or(heard.into(), |metrics| with_acknowledged(heard, metrics, node_id));
         if let Some(reason) = new.contradicted_by(heard, &record) {
             return Err(refusal(OLDER_COPY, &reason));
         }

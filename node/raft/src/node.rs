@@ -239,10 +239,16 @@ impl RaftNode {
             read_index: self.read_index.clone(),
             book: self.book.clone(),
             startup_gate: self.startup_gate.clone(),
+            updating_epoch: Arc::default(),
         };
         let broken = self.broken.clone();
         self.spawn(async move {
-            if AssertUnwindSafe(driver.run(machine_calls)).catch_unwind().await.is_err() {
+            if let Err(panic) = AssertUnwindSafe(driver.run(machine_calls)).catch_unwind().await {
+                // Unlike other panics, this one may be logged: the machine sees no secret.
+                tracing::error!(
+                    reason = panic.downcast_ref::<String>(),
+                    "an invariant of consensus has failed"
+                );
                 broken.cancel();
             }
         });

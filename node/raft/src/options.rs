@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_consensus::Settings;
-use openraft::{Config, SnapshotPolicy};
+use openraft::{Config, SnapshotPolicy, StepDownPolicy};
 use serde::{Deserialize, Serialize};
 
 /// Entries in one replication message at most; the log reader bounds the bytes.
@@ -149,8 +149,9 @@ impl RaftOptions {
             replication_lag_threshold: self.snapshot_after_entries.saturating_add(self.entries_kept),
             purge_batch_size: self.entries_kept.clamp(1, PURGE_ENTRIES_MIN),
             backoff: Some(RETRY_SERIES.to_owned()),
-            // The machine says when a node stands.
+            // The machine says when a node stands, and when a leader gives way.
             enable_elect: false,
+            removed_leader_step_down: StepDownPolicy::Never,
             enable_local_lease_read: Some(true),
             // The state machine is not fsynced: a restarted leader must be elected before it serves.
             enable_leader_restore: Some(false),

@@ -314,6 +314,7 @@ impl RaftRpc for PeerService {
         let caller = self.raft_caller(&request)?;
         check_vote(&self.roster, request.get_ref().from_leader.as_ref(), caller)?;
         let message = wire::transfer_from_proto(request.get_ref()).map_err(malformed)?;
+        self.silence.hear_handover(message.from_leader().leader_id);
         self.leadership.release_promise(message.from_leader().leader_id);
         let answer = self.raft.handle_transfer_leader(message).await.map_err(stopped)?;
         Ok(Response::new(wire::transfer_response_to_proto(&answer)))

@@ -463,6 +463,12 @@ bugs! {
     WriteBeforeEpochRecord "write-before-epoch-record" on Cluster
         needs "a power cut just after a promotion, and an old site that returns"
         breaks "A promotion is given up although it has acknowledged a write.";
+    WithdrawalWhileAcknowledging "withdrawal-while-acknowledging" on Cluster
+        needs "a promotion that commits while one of its nodes withdraws"
+        breaks "A node acknowledges writes of a promotion that it has decided to give up.";
+    RepeatedPromotionTruncates "repeated-promotion-truncates" on Cluster
+        needs "an interrupted promotion, and a node with more of the old log"
+        breaks "A repeated promotion truncates what may be the only copy of acknowledged writes.";
 }
 
 #[cfg(test)]

@@ -38,6 +38,7 @@ impl Situation {
     /// As in any election, a node supports no candidate that has less than itself. Nor does it follow later: it may have the only copy
     /// of acknowledged writes.
     fn is_ahead_of(&self, promotion: &Promotion) -> bool {
+        plant!(RepeatedPromotionTruncates => return self.raft.last() > promotion.cut);
         // The entry of an interrupted promotion outranks all before it, though its founder may have lacked some of them.
         let number = self.epoch.record.last_committed().number;
         let last_settled = |ends: &[LogId]| ends.iter().copied().find(|end| number_of(end.term) <= number);

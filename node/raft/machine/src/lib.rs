@@ -87,7 +87,7 @@ pub enum Action {
     LeaveEpoch { number: u64, is_committed: bool },
     /// Save the record of a new epoch.
     EnterEpoch(Box<EpochRecord>),
-    /// Save what was learnt of the present epoch.
+    /// Save what was learnt of the present epoch. This one may complete later, and is repeated until then.
     UpdateEpoch(Box<EpochRecord>),
     /// Append the epoch's first entry: a membership with these voters.
     AppendMembership { voters: Vec<u64> },

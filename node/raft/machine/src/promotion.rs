@@ -187,6 +187,11 @@ impl Machine {
     fn judge(&mut self, situation: &Situation, standings: &Standings) -> Option<Action> {
         let own = &situation.epoch;
         let epoch = own.epoch();
+        // This node is about to record that too.
+        if !own.is_committed() && standings.values().any(|theirs| theirs.epoch() == epoch && theirs.committed)
+        {
+            return None;
+        }
         let voters = own.record.promotion.as_ref().map_or(&[][..], |promotion| &promotion.voters);
         let has_entry = !own.is_committed()
             && situation.raft.last().is_some_and(|last| number_of(last.term) == epoch.number);
@@ -205,6 +210,7 @@ impl Machine {
             if !is_due || has_entry && voters.iter().any(is_missing) {
                 return None;
             }
+            plant!(WithdrawalWhileAcknowledging => return Some(depart(situation, rival.epoch(), None)));
             // As long as this node acknowledges entries, the survey may be outdated. The next one decides.
             if own.active().is_some() {
                 return Some(Action::LeaveEpoch { number: epoch.number + 1, is_committed: false });

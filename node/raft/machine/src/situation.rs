@@ -97,7 +97,7 @@ pub struct Measurements {
     pub is_leader_lost: bool,
     /// A quorum has confirmed a leader within the last seconds.
     pub is_leader_confirmed: bool,
-    /// The other members that answer.
+    /// The other members that answer, the fittest first.
     pub reached: Vec<u64>,
     /// The longest to a voter.
     pub round_trip: Duration,

@@ -9,7 +9,7 @@ use conclave_storage::types::{Fatal, LeaderId, LogId, Vote, VoteRequest, VoteRes
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
-use tokio::sync::mpsc;
+use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, sleep};
 use tonic::Status;
 
@@ -36,6 +36,7 @@ pub(crate) struct Driver {
     pub read_index: ReadIndexService,
     pub book: Arc<PeerBook>,
     pub startup_gate: StartupGate,
+    pub updating_epoch: Arc<Mutex<()>>,
 }
 
 impl Driver {
@@ -92,9 +93,12 @@ impl Driver {
                 Action::Resign { term } => drop(self.vote_for_nobody(term).await?),
                 Action::LeaveEpoch { number, is_committed } => self.leave_epoch(number, is_committed).await?,
                 Action::EnterEpoch(record) => self.enter_epoch(*record)?,
-                Action::UpdateEpoch(record) => self.update_epoch(*record)?,
+                Action::UpdateEpoch(record) => {
+                    self.update_epoch(*record);
+                    break;
+                }
                 Action::AppendMembership { voters } => self.append_membership(situation, &voters).await?,
-                Action::Depart(departure) => self.depart(*departure),
+                Action::Depart(departure) => self.depart(*departure).await,
             }
             *situation = self.situation().await.map_err(failed)?;
         }

@@ -49,6 +49,9 @@ impl LeaderLease {
             let raft = self.metrics.borrow_watched();
             let leader = leader_of(&raft).filter(|leader| leader.node_id == raft.id)?;
             let (machine, _) = &*self.leadership.machine.read();
+            if !machine.stays_leader() {
+                return None;
+            }
             // The clocks are read last: a pause before that makes the proof older, never younger.
             (
                 leader,

@@ -56,6 +56,7 @@ pub struct Silence {
 #[derive(Default)]
 struct Heard {
     last: Option<Message>,
+    handing_over: Option<LeaderId>,
     /// Heartbeats that this node has not answered yet.
     unanswered: usize,
     /// The longest pause in the older and in the newer half of the remembered time.
@@ -110,6 +111,10 @@ impl Silence {
         heard.last = Some(Message { leader, at: now, gone: false });
     }
 
+    pub fn hear_handover(&self, leader: LeaderId) {
+        self.heard.lock().handing_over = Some(leader);
+    }
+
     pub fn owe_answer(self: &Arc<Self>) -> Unanswered {
         self.heard.lock().unanswered += 1;
         Unanswered(Arc::clone(self))
@@ -130,7 +135,13 @@ impl Silence {
         let heard = self.heard.lock();
         let Some(last) = heard.last.filter(|last| !last.gone) else { return Instant::now() };
         let since = if heard.unanswered > 0 { Instant::now() } else { last.at };
-        since + self.fixed.unwrap_or_else(|| self.patience(&heard, last.leader))
+        since
+            + match self.fixed {
+                // The successor has the time until another node's turn.
+                Some(_) if heard.handing_over == Some(last.leader) => CATCHING_UP,
+                Some(fixed) => fixed,
+                None => self.patience(&heard, last.leader),
+            }
     }
 
     fn patience(&self, heard: &Heard, leader: LeaderId) -> Duration {

@@ -11,11 +11,14 @@ use conclave_storage::convert::log_id_from_proto;
 use conclave_storage::types::{
     AppendEntriesRequest, Entry, EntryPayload, LeaderId, LogId, Membership, Node, Suffrage, Vote,
 };
+use tokio::time::{sleep, timeout};
 use tonic::Status;
 
 use crate::leadership::driver::{Driver, failed};
 
-/// Pause after a departure could not be recorded.
+/// How long the fence waits for the record, from which clients are told its reason.
+const DEPARTURE_PATIENCE: Duration = Duration::from_millis(200);
+/// Pause after the record could not be saved.
 const DISK_PAUSE: Duration = Duration::from_secs(1);
 
 impl Driver {
@@ -51,9 +54,24 @@ impl Driver {
         Ok(())
     }
 
-    pub fn update_epoch(&self, updated: EpochRecord) -> Result<(), Status> {
-        hit(Point::EpochCommitted);
-        self.dependencies.roster.epochs.save(|record| *record = updated).map_err(failed)
+    /// In a task of its own: a leader whose disk hangs here must still hand over.
+    pub fn update_epoch(&self, updated: EpochRecord) {
+        let Ok(one_at_a_time) = self.updating_epoch.clone().try_lock_owned() else { return };
+        let epochs = self.dependencies.roster.epochs.clone();
+        tokio::spawn(async move {
+            hit(Point::EpochCommitted);
+            let saved = epochs.save(|record| {
+                if record.epoch == updated.epoch {
+                    record.committed |= updated.committed;
+                    record.promotion = record.promotion.take().or(updated.promotion);
+                }
+            });
+            if let Err(error) = saved {
+                tracing::warn!(%error, "this node cannot record its promotion: check its disk");
+                sleep(DISK_PAUSE).await;
+            }
+            drop(one_at_a_time);
+        });
     }
 
     /// Appends it as if a leader had sent it. The other members stay, without a vote.
@@ -84,21 +102,17 @@ impl Driver {
         self.vote_for_nobody(term + 2).await.map(drop)
     }
 
-    /// Fences the node even if that cannot be saved yet: a full disk must not keep an old site serving.
-    pub fn depart(&self, departure: Departure) {
+    /// Fences the node even if that cannot be saved yet: a full or hung disk must not keep an old site serving.
+    pub async fn depart(&self, departure: Departure) {
         let epochs = self.dependencies.roster.epochs.clone();
-        let save = move || {
-            epochs.save(|record| record.departure = Some(departure.clone())).map(|()| hit(Point::EpochDeparted)).inspect_err(|error| {
+        let saved = tokio::spawn(async move {
+            while let Err(error) = epochs.save(|record| record.departure = Some(departure.clone())) {
                 tracing::error!(%error, reason = departure.reason(), "this node is fenced and cannot record that: check its disk");
-            })
-        };
-        if save().is_err() {
-            tokio::spawn(async move {
-                while save().is_err() {
-                    tokio::time::sleep(DISK_PAUSE).await;
-                }
-            });
-        }
+                sleep(DISK_PAUSE).await;
+            }
+            hit(Point::EpochDeparted);
+        });
+        let _late = timeout(DEPARTURE_PATIENCE, saved).await;
         self.dependencies.fence.fence_in_memory();
     }
 }

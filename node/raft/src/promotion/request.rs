@@ -102,6 +102,7 @@ impl Promotions {
         }
         let (began, mut wait, mut has_waited) = (Instant::now(), Duration::ZERO, false);
         let mut failed = BTreeSet::new();
+        let mut founded = None;
         loop {
             if let Some(promotion) = self.completed(zone, std::mem::replace(&mut wait, PAUSE)).await? {
                 return Ok(promotion);
@@ -123,6 +124,9 @@ impl Promotions {
                     continue;
                 }
                 Ok(Ballot { founder, number, .. }) => {
+                    if let Some(earlier) = founded {
+                        check_followed(&membership, &electorate, &standings, earlier)?;
+                    }
                     *has_begun |= !dry_run;
                     let after_ms =
                         standings.values().map(|theirs| theirs.epoch().began_ms).max().unwrap_or(0);
@@ -131,6 +135,7 @@ impl Promotions {
                         Ok(draft) if dry_run => return Ok(draft),
                         Ok(_) => {
                             (wait, has_waited) = (BALLOT_PATIENCE, true);
+                            founded = Some(number);
                             continue;
                         }
                         Err(_) if failed.insert(founder) => continue,
@@ -240,6 +245,25 @@ fn check_needed(
         return Err(PromotionError::NotNeeded);
     }
     Ok(())
+}
+
+/// Refuses another ballot if the last one has failed for members that answer and do not follow.
+fn check_followed(
+    membership: &StoredMembership,
+    electorate: &[u64],
+    standings: &Standings,
+    ballot: u64,
+) -> Result<(), PromotionError> {
+    let answering = electorate.iter().filter(|id| standings.contains_key(id));
+    let (following, others): (Vec<u64>, Vec<u64>) = answering.partition(|id| standings[id].ballot >= ballot);
+    if following.len() > electorate.len() / 2 {
+        return Ok(());
+    }
+    Err(PromotionError::Failed(format!(
+        "{} cannot take part, because of a failing disk or of writes that the promotion lacks. Start the zone's other \
+         members. If they are lost for good, use 'conclave operator recover' on the node with the most data",
+        names(membership, others)
+    )))
 }
 
 fn members_of(membership: &StoredMembership, zone: &str) -> Vec<u64> {

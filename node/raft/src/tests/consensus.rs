@@ -146,7 +146,7 @@ async fn fates_around_the_leaders_death() -> (usize, usize) {
         })
     });
     let writers: Vec<_> = writers.collect();
-    tokio::time::sleep(Duration::from_millis(30)).await;
+    eventually("a proposal is applied", || cluster.node(proposer_id).read_stale("0-1")).await;
     cluster.kill(leader).await;
     // Another one leads and commits.
     cluster.put("after", "v").await;

@@ -96,9 +96,9 @@ async fn an_older_copy_is_noticed_by_what_was_acknowledged_to_the_leader() {
     assert!(reason.contains("acknowledged to the leader"), "{reason}");
 }
 
-/// The witnesses may be gone. An old copy that is then not noticed must at least not bring the leader down.
+/// It has reached nobody when it started, and its count of starts is right.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_survives_a_follower_whose_log_went_back() {
+async fn a_leader_refuses_a_follower_whose_log_went_back() {
     let mut cluster = Cluster::start(3).await;
     let victim = cluster.follower().await.node_id();
     cluster.kill(victim).await;
@@ -114,7 +114,7 @@ async fn a_leader_survives_a_follower_whose_log_went_back() {
     cluster.restart(victim).await;
     cluster.put("after", "v").await;
     assert!(cluster.node(leader).metrics().running_state.is_ok(), "the leader's Raft has ended");
-    for key in ["later-0", "later-19", "after"] {
-        assert!(cluster.node(victim).read(key).await.is_some(), "{key}");
-    }
+    let rejection =
+        eventually("it is refused", || cluster.node(victim).roster().incarnations.rejection()).await;
+    assert!(rejection.to_string().contains("was acknowledged to the leader"), "{rejection}");
 }
