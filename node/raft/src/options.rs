@@ -15,7 +15,8 @@ const REPLICATION_ENTRIES_MAX: u64 = 256;
 const PURGE_ENTRIES_MIN: u64 = 1024;
 /// How long sending and installing one snapshot may take, in milliseconds.
 pub(super) const SNAPSHOT_TRANSFER_MS_MAX: u64 = 30 * 60 * 1000;
-/// Election timeouts where the operator has set only another one, in milliseconds.
+/// The times where the operator has set only another one, in milliseconds.
+const HEARTBEAT_BESIDE_SET_MS: u64 = 50;
 const SHORTEST_BESIDE_SET_MS: u64 = 150;
 const LONGEST_BESIDE_SET_MS: u64 = 300;
 /// Added to the election timeouts that openraft is given, in milliseconds. It times no election ([`conclave_consensus`] does), but would refuse
@@ -66,7 +67,8 @@ pub struct RaftOptions {
 impl Default for RaftOptions {
     fn default() -> Self {
         Self {
-            heartbeat_ms: 50,
+            // As rarely as the lease allows: heartbeats are the largest cost of an idle cluster.
+            heartbeat_ms: 90,
             election_timeout_min_ms: 120,
             election_timeout_max_ms: 160,
             set_timeouts: false,
@@ -99,7 +101,7 @@ impl RaftOptions {
             return self;
         }
         Self {
-            heartbeat_ms: heartbeat.unwrap_or(self.heartbeat_ms),
+            heartbeat_ms: heartbeat.unwrap_or(HEARTBEAT_BESIDE_SET_MS),
             election_timeout_min_ms: shortest.unwrap_or(SHORTEST_BESIDE_SET_MS),
             election_timeout_max_ms: longest.unwrap_or(LONGEST_BESIDE_SET_MS),
             set_timeouts: true,

@@ -27,11 +27,11 @@ const ROUND_TRIPS: u32 = 2;
 /// Pauses are remembered for once to twice as long.
 const MEMORY: Duration = Duration::from_secs(120);
 /// After this much silence, check whether the leader's port still accepts connections.
-const DOUBT: Duration = Duration::from_millis(100);
+const DOUBT: Duration = Duration::from_millis(120);
 /// A timer that is later than this shows that this node itself was starved: queued messages are handled
 /// first.
 const LATE: Duration = Duration::from_millis(20);
-/// How long that may take: about a heartbeat.
+/// How long that may take.
 const CATCHING_UP: Duration = Duration::from_millis(50);
 
 /// Has the machine take steps for as long as this node has no leader.
