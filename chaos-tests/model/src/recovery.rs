@@ -11,8 +11,9 @@ const ROUNDS: usize = 12;
 /// With all nodes, and without each one if the others are a majority by every membership.
 pub fn recovers(bounds: &Bounds, cluster: &Cluster) -> bool {
     let is_majority = |living: &Nodes| {
+        let electing: Nodes = living.iter().filter(|id| !is_non_voter_ahead(cluster, *id, *living)).collect();
         let mut memberships = cluster.nodes.iter().flat_map(|node| node.raft.memberships());
-        memberships.all(|(_, membership)| living.is_majority_of(membership.voters))
+        memberships.all(|(_, membership)| electing.is_majority_of(membership.voters))
     };
     bounds
         .nodes()
@@ -25,6 +26,14 @@ pub fn recovers(bounds: &Bounds, cluster: &Cluster) -> bool {
             calm.cluster.budget.elections = u8::MAX;
             (0..ROUNDS).any(|_| calm.serves_in_this_round())
         })
+}
+
+/// A limit of Raft: such a node does not stand, and votes for nobody, not even for one whose older log has made it a voter.
+fn is_non_voter_ahead(cluster: &Cluster, id: u64, living: Nodes) -> bool {
+    let own = &cluster.node(id).raft;
+    !own.effective().voters.contains(id)
+        && !own.committed().1.voters.contains(id)
+        && living.without(id).iter().all(|other| cluster.node(other).raft.last() < own.last())
 }
 
 /// All messages between the living arrive, and a node suspects its leader only if it hears none.
