@@ -80,8 +80,7 @@ impl<'a> Ended<'a> {
         let (mut selection, mut names) = (Selection::default(), BTreeSet::new());
         let (preview, mut leaves_logins) = (Preview::new(ctx.view, &txn.writes, None), false);
         for write in &txn.writes {
-            let [is_entity, is_token] =
-                [Kind::Entity, Kind::Token].map(|kind| write.key.first() == Some(&kind.byte()));
+            let [is_entity, is_token] = [Kind::Entity, Kind::Token].map(|kind| kind.matches(&write.key));
             let record = if is_entity || is_token { ctx.view.get(&write.key)? } else { None };
             let Some(record) = record else { continue };
             let id = ctx.barrier.open(&write.key, &record.sealed)?.path;

@@ -135,7 +135,7 @@ pub fn next_step(ctx: &mut Context<'_>, root_key: &RootKey) -> Result<Option<Txn
     for kind in kinds(Backup::Transient) {
         let mut from = plain_key(kind);
         while txn.writes.len() < PIECE_DELETES {
-            let found = cursor.seek(&from)?.filter(|(key, _)| key.first() == Some(&kind.byte()));
+            let found = cursor.seek(&from)?.filter(|(key, _)| kind.matches(key));
             let Some((key, _)) = found else { break };
             from = [&key[..], &[0]].concat();
             txn.delete(key);

@@ -48,10 +48,6 @@ fn subject_kind(method: Method) -> Kind {
     }
 }
 
-fn is_of(write: &Write, kind: Kind) -> bool {
-    write.key.first() == Some(&kind.byte())
-}
-
 /// Adds the records of the names that `txn` releases or takes. Returns warnings for the holder of `acl`.
 ///
 /// `is_undo`: the users and roles that it creates are those that were deleted.
@@ -62,7 +58,7 @@ pub fn follow(
     txn: &mut Txn,
     is_undo: bool,
 ) -> Result<Vec<String>, Error> {
-    let touches = |kind| txn.writes.iter().any(|write| is_of(write, kind));
+    let touches = |kind: Kind| txn.writes.iter().any(|write| kind.matches(&write.key));
     let may_rename = [Kind::Mounts, Kind::CloudApis, Kind::EntityName].into_iter().any(touches);
     if !may_rename && !touches(Kind::TokenRole) && !Method::ALL.map(subject_kind).into_iter().any(touches) {
         return Ok(Vec::new());
@@ -195,23 +191,23 @@ fn held(ctx: &Context<'_>, writes: &[Write]) -> Result<Held, Error> {
             let Some(record) = ctx.view.get(&write.key)? else { return Ok(None) };
             Ok(Some(ctx.barrier.open(&write.key, &record.sealed)?.path))
         };
-        if is_of(write, Kind::Mounts) {
+        if Kind::Mounts.matches(&write.key) {
             let mounts = MountTable::load(ctx.view, ctx.barrier)?;
             let logins = mounts.iter().filter(|mount| mount.is_auth());
             held.extend(
                 logins.map(|mount| (Name::Mount(mount.own_path().to_owned()), mount.uuid().to_owned())),
             );
-        } else if is_of(write, Kind::CloudApis) {
+        } else if Kind::CloudApis.matches(&write.key) {
             let account = CloudApis::load(ctx.view, ctx.barrier)?.value.aws_account_id.clone();
             held.insert((Name::Account(account), CLUSTER.to_owned()));
-        } else if is_of(write, Kind::Entity) {
+        } else if Kind::Entity.matches(&write.key) {
             let entity = path()?.map(|id| identity::entity(ctx, &id)).transpose()?.flatten();
             held.extend(entity.map(|found| (Name::Entity(found.value.name), found.value.id)));
-        } else if is_of(write, Kind::TokenRole) {
+        } else if Kind::TokenRole.matches(&write.key) {
             held.extend(path()?.map(|name| (Name::TokenRole(name), String::new())));
-        } else if is_of(write, Kind::MappedUser) {
+        } else if Kind::MappedUser.matches(&write.key) {
             // The user lives in another system, and keeps their name without this record.
-        } else if Method::ALL.into_iter().any(|method| is_of(write, subject_kind(method))) {
+        } else if Method::ALL.into_iter().any(|method| subject_kind(method).matches(&write.key)) {
             held.extend(path()?.map(|name| (Name::Subject(name), String::new())));
         }
     }

@@ -30,7 +30,7 @@ impl Comparison<'_, '_, '_> {
         // These are listed as objects.
         let is_user = |key: &[u8]| matches!(class(key), Some(Class::Credential(Some(_), _)));
         let is_settings = |key: &[u8]| {
-            let is_index = key.first() == Some(&Kind::LeaseOwner.byte());
+            let is_index = Kind::LeaseOwner.matches(key);
             !is_index && class(key).is_some_and(|class| !matches!(class, Class::Credential(..)))
         };
 

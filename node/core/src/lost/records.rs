@@ -277,7 +277,7 @@ impl Comparison<'_, '_, '_> {
     ) -> Result<Vec<Loss>, Error> {
         let (old, present) =
             (realm.objects_at(self.old, pair.key)?, realm.objects_at(self.present, pair.key)?);
-        let login_secret = LOGIN_SECRETS.iter().find(|(kind, ..)| pair.key.first() == Some(&kind.byte()));
+        let login_secret = LOGIN_SECRETS.iter().find(|(kind, ..)| kind.matches(pair.key));
         let (is_changed_here, mut losses) = (self.is_changed_here(pair), Vec::new());
         let loss = |object: &Object, change: &str, advice: &str| {
             let category = if is_key(object) { Category::Key } else { Category::Object };

@@ -34,7 +34,7 @@ impl Merger {
         else {
             return Ok(false);
         };
-        if pair.key.first() == Some(&Kind::Due.byte()) {
+        if Kind::Due.matches(pair.key) {
             let takes_present = match due::item(ctx.barrier, pair.key, record)? {
                 Item::Lease(_) => false,
                 // A token keeps its present expiry, which may be earlier than in the backup.

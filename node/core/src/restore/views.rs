@@ -36,7 +36,7 @@ impl Pending {
     /// Leaves out the kinds that both states share, such as events: they would take effect before the switch.
     pub fn add(&mut self, txn: Txn) {
         let is_restored = |key: &[u8]| {
-            let kind = Kind::ALL.iter().find(|kind| key.first() == Some(&kind.byte()));
+            let kind = Kind::ALL.iter().find(|kind| kind.matches(key));
             kind.is_some_and(|kind| matches!(kind.lifecycle().backup, Backup::Restored(_)))
         };
         for write in txn.writes.into_iter().filter(|write| is_restored(&write.key)) {

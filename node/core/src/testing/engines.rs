@@ -238,7 +238,7 @@ impl Harness {
     /// Also checks that the engine has declared what it writes.
     fn commit(&mut self, txn: &Txn) -> Result<(), usize> {
         let written = txn.writes.iter().filter(|write| write.value.is_some());
-        for write in written.filter(|write| write.key.first() == Some(&Kind::EngineRecord.byte())) {
+        for write in written.filter(|write| Kind::EngineRecord.matches(&write.key)) {
             let table = self.table();
             let mount = table
                 .iter()

@@ -108,9 +108,8 @@ impl<'a> Realm<'a> {
 
     /// The type of the objects in a record. For most kinds of records it computes no hash.
     pub(super) fn type_of(&self, barrier: &Barrier, key: &[u8]) -> Option<&'static ObjectType> {
-        let has = |row: &&RecordType| {
-            key.first() == Some(&row.kind.byte()) && key.starts_with(&row.prefix(barrier, self.mount))
-        };
+        let has =
+            |row: &&RecordType| row.kind.matches(key) && key.starts_with(&row.prefix(barrier, self.mount));
         self.object_rows().find(has)?;
         self.types.rows(self.mount).filter(has).max_by_key(|row| row.area.len())?.object()
     }

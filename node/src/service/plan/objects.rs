@@ -42,7 +42,7 @@ impl Decision<'_> {
 
 /// Whether all engine records that a request writes below its mount have a type.
 fn is_declared(ctx: &Context<'_>, table: &MountTable, path: &str, txn: &Txn) -> bool {
-    let is_engine_record = |key: &[u8]| key.first() == Some(&Kind::EngineRecord.byte());
+    let is_engine_record = |key: &[u8]| Kind::EngineRecord.matches(key);
     txn.writes.iter().filter(|write| write.value.is_some() && is_engine_record(&write.key)).all(|write| {
         table.resolve(path).is_none_or(|(mount, _)| {
             !write.key.starts_with(&ctx.barrier.key(Kind::EngineRecord, [mount.uuid()]))

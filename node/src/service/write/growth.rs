@@ -70,8 +70,7 @@ fn ends_something(view: &StateView<'_>, slot: Slot, txn: &Txn) -> Result<bool, S
     let mut deletes = false;
     for write in &txn.writes {
         let before = view.get(&write.key)?;
-        let is_idempotency_key =
-            slot.key_at(&write.key).is_some_and(|key| key.first() == Some(&Kind::Dedup.byte()));
+        let is_idempotency_key = slot.key_at(&write.key).is_some_and(|key| Kind::Dedup.matches(&key));
         adds |= before.is_none() && write.value.is_some() && !is_idempotency_key;
         deletes |= before.is_some() && write.value.is_none();
         freed += before.map_or(0, |record| record.sealed.len());

@@ -102,15 +102,11 @@ pub fn leaves_no_administrator(ctx: &mut Context<'_>, review: Review<'_>, txn: &
     Ok(find(ctx, review, &[], concerned)?.is_some() && find(ctx, review, &txn.writes, Among::All)?.is_none())
 }
 
-fn is_of(write: &Write, kind: Kind) -> bool {
-    write.key.first() == Some(&kind.byte())
-}
-
 fn changes_rights(ctx: &Context<'_>, txn: &Txn) -> Result<bool, Error> {
     for write in &txn.writes {
-        let gives_rights = GIVE_RIGHTS.iter().any(|kind| is_of(write, *kind));
+        let gives_rights = GIVE_RIGHTS.iter().any(|kind| kind.matches(&write.key));
         // A new alias can tie a user to an entity that is disabled, or has a policy that denies.
-        let binds = is_of(write, Kind::Policy) || is_of(write, Kind::EntityAlias);
+        let binds = Kind::Policy.matches(&write.key) || Kind::EntityAlias.matches(&write.key);
         if binds || (gives_rights && ctx.view.stamp(&write.key)?.is_some()) {
             return Ok(true);
         }
@@ -120,8 +116,8 @@ fn changes_rights(ctx: &Context<'_>, txn: &Txn) -> Result<bool, Error> {
 
 fn revoked_tokens(txn: &Txn) -> Keys {
     // The record of a token whose children live on is replaced.
-    let replaces = txn.writes.iter().any(|write| is_of(write, Kind::TokenReplaced));
-    let revokes = |write: &&Write| is_of(write, Kind::Token) && (replaces || write.value.is_none());
+    let replaces = txn.writes.iter().any(|write| Kind::TokenReplaced.matches(&write.key));
+    let revokes = |write: &&Write| Kind::Token.matches(&write.key) && (replaces || write.value.is_none());
     txn.writes.iter().filter(revokes).map(|write| write.key.to_vec()).collect()
 }
 
@@ -160,7 +156,7 @@ fn find(
     let preview = Preview::new(ctx.view, writes, only);
     let (barrier, now_ms, agreed_ms) = (ctx.barrier, ctx.now_ms, ctx.agreed_ms);
     let ctx = &Context { view: &preview, barrier, now_ms, agreed_ms, rng: &mut *ctx.rng };
-    let changes_mounts = writes.iter().any(|write| is_of(write, Kind::Mounts));
+    let changes_mounts = writes.iter().any(|write| Kind::Mounts.matches(&write.key));
     let changed = changes_mounts.then(|| MountTable::load(ctx.view, barrier)).transpose()?;
     let review = Review {
         acl: review.acl,

@@ -159,7 +159,7 @@ fn piece(ctx: &Context<'_>, prefix: &[u8], from: &str) -> Result<Piece, Error> {
             return Ok(ControlFlow::Break(()));
         }
         let path = ctx.barrier.open(key, &record.sealed)?.path;
-        let is_lease = key.first() == Some(&Kind::Lease.byte());
+        let is_lease = Kind::Lease.matches(key);
         let hash = if is_lease { super::lease::hash_of(ctx.view, ctx.barrier, &path)? } else { None };
         index.push((key.to_vec(), hash.unwrap_or(path)));
         Ok(ControlFlow::Continue(()))

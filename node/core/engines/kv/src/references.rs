@@ -213,7 +213,7 @@ pub fn warning(
     let preview = Preview::new(ctx.view, &txn.writes, None);
     let (mut changed, mut new_table) = (Vec::new(), None);
     for write in &txn.writes {
-        let is = |kind: Kind| write.key.first() == Some(&kind.byte());
+        let is = |kind: Kind| kind.matches(&write.key);
         if is(Kind::Mounts) {
             let after = new_table.insert(MountTable::load(&preview, ctx.barrier)?);
             let gone = table.iter().filter(|mount| mount.is_kv() && after.find(mount.path()).is_none());
@@ -258,9 +258,7 @@ fn has_targets(secret: &Secret<'_>) -> bool {
 
 /// Whether a secret gets a target that it did not have. This opens no record.
 pub fn adds_target(txn: &Txn) -> bool {
-    txn.writes
-        .iter()
-        .any(|write| write.value.is_some() && write.key.first() == Some(&Kind::KvReference.byte()))
+    txn.writes.iter().any(|write| write.value.is_some() && Kind::KvReference.matches(&write.key))
 }
 
 /// The secrets with targets that `txn` writes, and those that lead to them; at most `TRIED_MAX`. `ctx` has the state after it.
@@ -270,7 +268,7 @@ pub fn written_referrers(
     txn: &Txn,
 ) -> Result<BTreeSet<String>, Error> {
     let mut seen = BTreeSet::new();
-    for write in txn.writes.iter().filter(|write| write.key.first() == Some(&Kind::KvMeta.byte())) {
+    for write in txn.writes.iter().filter(|write| Kind::KvMeta.matches(&write.key)) {
         if let Some(typed) = typed_at(ctx, table, &write.key)?
             && seen.len() < TRIED_MAX
             && find(ctx, table, &typed)?.is_some_and(|found| has_targets(&found))

@@ -13,7 +13,7 @@ pub struct WrittenVersion {
 
 pub fn versions(ctx: &Context<'_>, txn: &Txn) -> Result<Vec<WrittenVersion>, Error> {
     let mut written = Vec::new();
-    for write in txn.writes.iter().filter(|write| write.key.first() == Some(&Kind::KvData.byte())) {
+    for write in txn.writes.iter().filter(|write| Kind::KvData.matches(&write.key)) {
         let Some(sealed) = &write.value else { continue };
         let sealed_path = ctx.barrier.open(&write.key, sealed)?.path;
         let (uuid, rest) = sealed_path.split_once('/').ok_or_else(stored::unknown)?;

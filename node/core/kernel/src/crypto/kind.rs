@@ -271,6 +271,11 @@ impl Kind {
     pub fn byte(self) -> u8 {
         self as u8
     }
+
+    /// Whether the record at `key` is of this kind.
+    pub fn matches(self, key: &[u8]) -> bool {
+        key.first() == Some(&self.byte())
+    }
 }
 
 /// The key of the only record of `kind`: it needs no key material, so a sealed node can find it.
