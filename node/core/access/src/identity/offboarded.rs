@@ -1,45 +1,72 @@
 //! Keeps offboarded people out of imports. The other server still has them, perhaps under another ID or with further logins.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use conclave_kernel::backend::{Kept, Replay};
 use conclave_kernel::credential::revocation;
 use conclave_kernel::crypto::{Kind, plain_key};
+use conclave_kernel::view::Folder;
 use conclave_kernel::{Context, Error, MountTable, stored};
 use conclave_proto::log::Txn;
-use serde::Serialize;
+use serde_json::{Value, json};
 
 use super::name::normal;
 use super::record::{Alias, Entity, EntityRecord};
 use super::{former, offboard, store};
 
-/// All whose names are still known.
-#[derive(Default, Serialize)]
+/// Finds them by their logins.
 pub struct Offboarded {
-    entity_ids: BTreeSet<String>,
-    /// Names in lower case, by the accessors of their mounts.
-    logins: BTreeMap<String, BTreeSet<String>>,
+    /// Each alias of a former entity, as its [`login_prefix`] and the entity's ID.
+    former_logins: Arc<Folder>,
 }
 
 impl Offboarded {
+    /// The view keeps the result until a former entity changes, so the requests of an import share one scan.
     pub fn load(ctx: &Context<'_>) -> Result<Self, Error> {
-        let mut all = Self::default();
+        let former_logins = ctx.view.folder(&plain_key(Kind::FormerEntity), &mut || {
+            let mut names = Vec::new();
+            stored::each(ctx.view, ctx.barrier, Kind::FormerEntity, ctx.now_ms, |entity: Entity| {
+                let aliases = entity.aliases.iter();
+                names.extend(
+                    aliases.map(|alias| login_prefix(&alias.mount_accessor, &alias.name) + &entity.id),
+                );
+                Ok(())
+            })?;
+            names.sort_unstable();
+            // A name may count until its expired record is deleted.
+            Ok(Folder { names, expires: false })
+        })?;
+        Ok(Self { former_logins })
+    }
+
+    /// All whose names are still known. The names are in lower case, by the accessors of their mounts.
+    pub fn list(ctx: &Context<'_>) -> Result<Value, Error> {
+        let mut entity_ids = BTreeSet::new();
+        let mut logins = BTreeMap::<_, BTreeSet<_>>::new();
         stored::each(ctx.view, ctx.barrier, Kind::FormerEntity, ctx.now_ms, |entity: Entity| {
             if former::is_offboarded(ctx.view, ctx.barrier, &entity.id)? {
-                all.entity_ids.extend(entity.ids().cloned());
+                entity_ids.extend(entity.ids().cloned());
                 for alias in entity.aliases {
-                    all.logins.entry(alias.mount_accessor).or_default().insert(normal(&alias.name));
+                    logins.entry(alias.mount_accessor).or_default().insert(normal(&alias.name));
                 }
             }
             Ok(())
         })?;
-        Ok(all)
+        Ok(json!({ "entity_ids": entity_ids, "logins": logins }))
     }
 
     fn has_login(&self, ctx: &Context<'_>, accessor: &str, name: &str) -> Result<bool, Error> {
-        Ok(self.logins.get(accessor).is_some_and(|names| names.contains(&normal(name)))
-            || store::entity_by_alias(ctx, accessor, name)?
-                .is_some_and(|owner| offboard::is_blocking(&owner.value)))
+        let prefix = login_prefix(accessor, name);
+        let all = &self.former_logins.names;
+        let first = all.partition_point(|login| *login < prefix);
+        for id in all[first..].iter().map_while(|login| login.strip_prefix(&prefix)) {
+            if former::is_offboarded(ctx.view, ctx.barrier, id)? {
+                return Ok(true);
+            }
+        }
+        Ok(store::entity_by_alias(ctx, accessor, name)?
+            .is_some_and(|owner| offboard::is_blocking(&owner.value)))
     }
 
     /// An imported alias says that a login and an entity are one person. If either was offboarded, this locks both out, in the place of
@@ -75,24 +102,23 @@ impl Offboarded {
     }
 }
 
+fn login_prefix(accessor: &str, name: &str) -> String {
+    format!("{accessor}\0{}\0", normal(name))
+}
+
 /// The rule at the gate. It refuses the write, since each is about one person; a client splits a refused batch.
 pub(super) fn rule(ctx: &mut Context<'_>, txn: &mut Txn, replay: &Replay<'_>) -> Result<Vec<Kept>, Error> {
-    if !replay.is_import {
+    let is_person = |key: &[u8]| Kind::Entity.matches(key) || Kind::UserpassUser.matches(key);
+    if !replay.is_import || !txn.writes.iter().any(|write| is_person(&write.key)) {
         return Ok(Vec::new());
     }
+    let table = MountTable::load(ctx.view, ctx.barrier)?;
     let mut logins = Vec::new();
-    let mut is_about_people = false;
-    for write in &txn.writes {
-        let is_of = |kind: Kind| write.key.first() == Some(&kind.byte());
-        let Some(sealed) = write.value.as_ref().filter(|_| is_of(Kind::Entity) || is_of(Kind::UserpassUser))
-        else {
-            continue;
-        };
+    for write in txn.writes.iter().filter(|write| is_person(&write.key)) {
+        let Some(sealed) = &write.value else { continue };
         let opened = ctx.barrier.open(&write.key, sealed)?;
-        is_about_people = true;
-        if is_of(Kind::UserpassUser) {
+        if Kind::UserpassUser.matches(&write.key) {
             let (uuid, name) = opened.path.split_once('/').ok_or_else(stored::unknown)?;
-            let table = MountTable::load(ctx.view, ctx.barrier)?;
             let mount = table.iter().find(|mount| mount.uuid() == uuid);
             logins.extend(mount.map(|mount| (mount.accessor().to_owned(), name.to_owned())));
         } else if let EntityRecord::Known(entity) =
@@ -103,18 +129,16 @@ pub(super) fn rule(ctx: &mut Context<'_>, txn: &mut Txn, replay: &Replay<'_>) ->
             );
         }
     }
-    let offboarded = if logins.is_empty() { Offboarded::default() } else { Offboarded::load(ctx)? };
+    let offboarded = Offboarded::load(ctx)?;
     for (accessor, name) in &logins {
         if offboarded.has_login(ctx, accessor, name)? {
             return Err(refusal(name));
         }
     }
-    if is_about_people {
-        // Each offboarding writes this record.
-        let newest = plain_key(Kind::Revocation);
-        let revision = ctx.view.stamp(&newest)?.map_or(0, |stamp| stamp.revision);
-        txn.require(newest, revision);
-    }
+    // Each offboarding writes this record.
+    let newest = plain_key(Kind::Revocation);
+    let revision = ctx.view.stamp(&newest)?.map_or(0, |stamp| stamp.revision);
+    txn.require(newest, revision);
     Ok(Vec::new())
 }
 
@@ -136,4 +160,50 @@ fn opened_logins(ctx: &Context<'_>, after: Entity) -> Result<Vec<Alias>, Error> 
 
 fn refusal(name: &str) -> Error {
     Error::invalid(format!("{name:?} was offboarded here, and no import lets them in again"))
+}
+
+#[cfg(test)]
+mod tests {
+    use conclave_kernel::view::{Cursor, ReadFolder, Record, View, ViewError};
+
+    use super::super::testing::{JWT, UP, World};
+    use super::*;
+
+    /// Has one folder in its cache, and cannot scan.
+    struct Cached<'a>(&'a dyn View, Arc<Folder>);
+
+    impl View for Cached<'_> {
+        fn get(&self, key: &[u8]) -> Result<Option<Record>, ViewError> {
+            self.0.get(key)
+        }
+
+        fn cursor(&self) -> Box<dyn Cursor + '_> {
+            panic!("a second scan")
+        }
+
+        fn folder(&self, _: &[u8], _: &mut ReadFolder<'_>) -> Result<Arc<Folder>, Error> {
+            Ok(Arc::clone(&self.1))
+        }
+    }
+
+    #[test]
+    fn one_scan_serves_later_requests_and_misses_no_later_offboarding() {
+        let mut world = World::new();
+        world.login(UP, "Ann", None).unwrap();
+        let id = world.plan(|ctx| store::entity_by_alias(ctx, UP, "Ann")).unwrap().unwrap().value.id;
+        world.run(super::super::IdentityRequest::EntityDeleteById, &id, json!({})).unwrap();
+        let scanned = world.plan(|ctx| Offboarded::load(ctx)).unwrap().former_logins;
+        let refused = |ctx: &mut Context<'_>| {
+            let view = Cached(ctx.view, Arc::clone(&scanned));
+            let ctx = Context { view: &view, rng: &mut *ctx.rng, ..*ctx };
+            let offboarded = Offboarded::load(&ctx).unwrap();
+            [(UP, "ANN"), (UP, "an"), (JWT, "ann")]
+                .map(|(mount, name)| offboarded.has_login(&ctx, mount, name).unwrap())
+        };
+        assert_eq!(world.plan(refused), [false; 3]);
+        let mut txn = Txn::default();
+        world.plan(|ctx| revocation::put(ctx, &mut txn, &id, false, 0)).unwrap();
+        world.state.apply(&txn).unwrap();
+        assert_eq!(world.plan(refused), [true, false, false]);
+    }
 }

@@ -182,7 +182,11 @@ impl Acl {
 
     /// The rule for a counterpart of the route that decides in the place of `grant`: it denies, or takes a change away from that grant.
     pub(super) fn restriction(&self, access: &Access<'_>, grant: &Grant) -> Option<&Grant> {
-        let built_in = OwnRoute::built_in(access.path);
+        // A rule without wildcards names its route.
+        if grant.pattern.is_exact() {
+            return None;
+        }
+        let built_in = if access.own_route.is_none() { OwnRoute::built_in(access.path) } else { None };
         let route =
             access.own_route.or(built_in.as_ref()).filter(|route| !route.is_named_by(&grant.pattern))?;
         route.counterparts.iter().find_map(|path| {

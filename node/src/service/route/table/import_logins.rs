@@ -26,7 +26,7 @@ pub(super) const ROUTES: &[Route] = &[
         "identity/import/offboarded",
         "List the entities and logins that no import brings back.",
     )
-    .plan(Since(HISTORY), |ctx, _| Ok(Reply::json(&Offboarded::load(ctx)?).into()))
+    .plan(Since(HISTORY), |ctx, _| Ok(Reply::json(&Offboarded::list(ctx)?).into()))
     .sudo()
     .scanning(),
     route(Identity, &[Write], "identity/import/entities", "Create or update entities with given IDs.")
