@@ -109,11 +109,10 @@ fn report(args: &Doctor, mut examined: Value, preface: &str) -> Result<Report, F
         all.iter().partition(|finding| args.ignore.iter().any(|code| finding["code"] == *code));
     examined["findings"] = json!(findings);
     examined["ignored"] = json!(ignored);
-    // Scripts read the verdict from standard output.
+    let mut report = Report::new(format!("{preface}{}", render(&findings, ignored.len())), &examined);
     for note in examined["notes"].as_array().into_iter().flatten().filter_map(Value::as_str) {
-        eprintln!("Note: {}\n", printable(note));
+        report = report.with_hint(format!("Note: {note}"));
     }
-    let report = Report::new(format!("{preface}{}", render(&findings, ignored.len())), &examined);
     Ok(report.with_code(if findings.is_empty() { 0 } else { CODE_FINDINGS }))
 }
 
