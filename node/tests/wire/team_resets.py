@@ -29,6 +29,23 @@ def look_up(code: str, refused: str = "") -> None:
     call("POST", "sys/invitation/lookup", "", refused, code=code)
 
 
+def renewal(code: str) -> dict[str, str]:
+    return acceptance(code, password=NEW_PASSWORD, totp_secret=OTHER_SEED, passcode=passcode(OTHER_SEED))
+
+
+def only_a_new_password_and_device_are_taken(home: str) -> None:
+    join(invite("eve", projects="raft"))
+    call("POST", "auth/userpass/users/eve", token_ttl="1h")
+    conclave("operator", "snapshot", "save", f"{home}/eve")
+    reset("eve")
+    for line in ("invitation revoke eve", "history rollback -version=1 auth/userpass/users/eve", f"operator snapshot restore -yes {home}/eve"):
+        conclave(*line.split())
+        fields = renewal(reset("eve"))
+        call("POST", "sys/invitation/accept", "", "old password", **fields | {"password": PASSWORD})
+        call("POST", "sys/invitation/accept", "", "old second factor", **fields | {"totp_secret": SEED.lower(), "passcode": passcode(SEED)})
+    call("POST", "sys/invitation/accept", "", **fields)
+
+
 def all_that_was_lost_ends(home: str) -> None:
     login = join(invite("ann", projects="raft"))
     call("POST", "sys/policies/acl/tokens", policy='path "auth/token/create*" { capabilities = ["update"] }')
@@ -84,7 +101,7 @@ def only_administrators_reset() -> None:
     call("POST", "identity/reset/bo", administrator, "ttl must be", ttl="9999h")
     call("POST", "identity/reset/bo", administrator, "unknown field", dry_run=True)
     call("GET", SECRET, invited)
-    join(reset("bo", administrator))
+    call("POST", "sys/invitation/accept", "", **renewal(reset("bo", administrator)))
     sponsors = {member["name"]: member["sponsors"] for member in call("GET", "sys/projects/raft")["members"]}
     equal(sponsors["bo"], ["max"], "the sponsors after a reset")
     code = reset("bo", administrator)
@@ -123,7 +140,7 @@ def the_old_commands_say_what_they_leave_open() -> None:
     call("POST", "auth/userpass/change-password", token, "12 characters", current_password=PASSWORD, password="y")
     call("POST", "auth/userpass/users/di/password", refused="12 characters", password="x")
     equal(remedies(), [[remedy]], "doctor's remedy")
-    join(reset("di"))
+    call("POST", "sys/invitation/accept", "", **renewal(reset("di")))
     equal(remedies(), [], "after the remedy")
 
 
@@ -131,6 +148,7 @@ conclave("project", "create", "raft")
 call("POST", SECRET, data={"key": "value"})
 with tempfile.TemporaryDirectory() as folder:
     all_that_was_lost_ends(folder)
+    only_a_new_password_and_device_are_taken(folder)
 only_administrators_reset()
 links_end()
 the_old_commands_say_what_they_leave_open()

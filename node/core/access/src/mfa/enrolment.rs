@@ -150,6 +150,12 @@ pub fn is_required_of(ctx: &Context<'_>, mount: &Mount, alias: &str) -> Result<b
     Ok(!Table::load(ctx)?.matching(mount, &who).is_empty())
 }
 
+/// The keyed hash of the secret that `body` would set up.
+pub fn fingerprint_in(ctx: &Context<'_>, body: &Map<String, Value>) -> Result<Option<String>, Error> {
+    let text = fields::text(body, "totp_secret")?.map(Zeroizing::new);
+    Ok(text.and_then(|text| otpauth::secret(&text)).map(|bytes| secret::fingerprint(ctx.barrier, &bytes)))
+}
+
 /// Apps show a passcode with a space in it.
 pub fn passcode_in(body: &Map<String, Value>, field: &str) -> Result<String, Error> {
     let passcode: String = fields::text(body, field)?.unwrap_or_default().split_whitespace().collect();

@@ -30,4 +30,4 @@ pub use enforcement::import as import_enforcement;
 pub use method::import as import_method;
 pub use pending_login::validate;
 pub use record_types::RECORD_TYPES;
-pub use secret::{forget_entity, import as import_secret};
+pub use secret::{fingerprints, forget_entity, import as import_secret};

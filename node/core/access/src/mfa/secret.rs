@@ -124,6 +124,19 @@ pub fn replace(
     stored::put(ctx, txn, &key, &format!("{method}/{entity}"), &secret, 0)
 }
 
+pub fn fingerprint(barrier: &Barrier, bytes: &[u8]) -> String {
+    barrier.token_hash(&Zeroizing::new([b"\0totp/".as_slice(), bytes].concat()))
+}
+
+/// The keyed hashes of an entity's secrets.
+pub fn fingerprints(ctx: &Context<'_>, entity: &str) -> Result<Vec<String>, Error> {
+    let mut all = Vec::new();
+    for method in Table::load(ctx)?.methods.keys() {
+        all.extend(load(ctx, method, entity)?.map(|found| fingerprint(ctx.barrier, &found.value.bytes)));
+    }
+    Ok(all)
+}
+
 /// The secret that a device shares with another server. Its mark is a keyed hash of it.
 pub fn import(ctx: &mut Context<'_>, txn: &mut Txn, item: &Item<'_>) -> Result<Outcome, Error> {
     let table = Table::load(ctx)?;
@@ -133,7 +146,7 @@ pub fn import(ctx: &mut Context<'_>, txn: &mut Txn, item: &Item<'_>) -> Result<O
     let bytes = otpauth::secret(&text).filter(|bytes| !bytes.is_empty());
     let bytes = bytes.ok_or_else(|| Error::invalid("key must be in base32"))?;
     let barrier = ctx.barrier;
-    let mark = |bytes: &[u8]| barrier.token_hash(&Zeroizing::new([b"\0totp/".as_slice(), bytes].concat()));
+    let mark = |bytes: &[u8]| fingerprint(barrier, bytes);
     let revision = match load(ctx, method, &entity)? {
         Some(present) if mark(&present.value.bytes) == mark(&bytes) => {
             return Ok(Outcome::Brought(mark(&bytes)));

@@ -5,7 +5,7 @@ use conclave_kernel::password_hash::StoredHash;
 use conclave_kernel::{Context, Error, Mount};
 use conclave_proto::log::Txn;
 
-pub use super::user::check_length;
+pub use super::user::{Revoked, check_length};
 use super::user::{User, unusable_hash};
 use crate::lockout::failures;
 use crate::named;
@@ -24,15 +24,33 @@ pub fn set_password(
     user.hash = hash;
     user.maker = maker;
     user.is_invited = true;
+    user.revoked = None;
     let mut txn = named::put(ctx, mount, name, revision, &user)?;
     txn.delete(failures::key(ctx.barrier, mount.uuid(), name));
     Ok(txn)
 }
 
-pub fn end_password(ctx: &mut Context<'_>, mount: &Mount, name: &str) -> Result<Txn, Error> {
+/// `totp_fingerprints`: those of the second factors that end with it.
+pub fn end_password(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    totp_fingerprints: &[String],
+) -> Result<Txn, Error> {
     let mut found = named::load::<User>(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?;
-    found.value.hash = unusable_hash();
+    let hash = std::mem::replace(&mut found.value.hash, unusable_hash());
+    let revoked = found.value.revoked.get_or_insert_default();
+    if hash != unusable_hash() {
+        revoked.password = Some(hash);
+    }
+    revoked.totp_fingerprints.extend(totp_fingerprints.iter().cloned());
     named::put(ctx, mount, name, found.revision, &found.value)
+}
+
+pub fn revoked(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Revoked, Error> {
+    Ok(named::load::<User>(ctx, mount.uuid(), name)?
+        .and_then(|found| found.value.revoked)
+        .unwrap_or_default())
 }
 
 /// `None`: there is no such user.

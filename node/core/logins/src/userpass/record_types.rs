@@ -33,6 +33,7 @@ const USER: ObjectType = ObjectType {
     read: |_, source| {
         let mut user: User = source.parse()?;
         (user.hash, user.maker) = (unusable_hash(), Maker::default());
+        user.revoked = None;
         Ok(vec![Object::new("user", format!("{USERS}/{}", source.name()), &user, user.show())])
     },
     put_back,
@@ -43,6 +44,7 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
     match earlier.present::<User>(ctx)? {
         Some(present) => {
             user.is_invited |= present.is_invited;
+            user.revoked = present.revoked;
             (user.hash, user.maker, user.created_ms) = (present.hash, present.maker, present.created_ms)
         }
         None => warnings.push(format!(
@@ -64,6 +66,7 @@ fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) 
         _ if !difference.is_present_newer => difference.count(Outcome::Unverified, "passwords", 1),
         Some(present) if present.created_ms == user.created_ms => {
             user.is_invited |= present.is_invited;
+            user.revoked = present.revoked;
             (user.hash, user.maker) = (present.hash, present.maker);
             difference.put(ctx, txn, &user)?;
             difference.count(Outcome::StaysEnded, "passwords", 1);
@@ -104,7 +107,7 @@ fn each(ctx: &Context<'_>, mount: &Mount, _: &Selection, visit: Visit<'_>) -> Re
 /// The users keep their settings: they may be colleagues, who only need a new password.
 fn end(ctx: &mut Context<'_>, txn: &mut Txn, mount: &Mount, passwords: &[Credential]) -> Result<(), Error> {
     for password in passwords {
-        txn.append(invited::end_password(ctx, mount, &password.handle)?);
+        txn.append(invited::end_password(ctx, mount, &password.handle, &[])?);
     }
     Ok(())
 }

@@ -1,5 +1,7 @@
 //! Users: their passwords and the settings of their tokens.
 
+use std::collections::BTreeSet;
+
 use conclave_access::mfa::enrolment;
 use conclave_access::old_names::OldNames;
 use conclave_access::params::TokenParams;
@@ -31,10 +33,20 @@ pub struct User {
     /// The person has chosen a password by an invitation or a reset link. Later ones must be as long.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_invited: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revoked: Option<Revoked>,
     pub params: TokenParams,
     /// The deprecated field names that a client used; responses have them too.
     #[serde(default)]
     old_names: OldNames,
+}
+
+/// What a stranger may have, so that a reset link must not set it again.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Revoked {
+    pub password: Option<StoredHash>,
+    /// Keyed hashes of the secrets.
+    pub totp_fingerprints: BTreeSet<String>,
 }
 
 impl Named for User {
@@ -54,6 +66,7 @@ impl User {
             maker: Maker::default(),
             created_ms,
             is_invited: false,
+            revoked: None,
             params: TokenParams::default(),
             old_names: OldNames::default(),
         }

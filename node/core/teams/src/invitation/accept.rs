@@ -1,6 +1,6 @@
 //! The requests of the invited person, who has no token: the code is their credential.
 
-use conclave_access::mfa::enrolment::Enrolment;
+use conclave_access::mfa::enrolment::{Enrolment, fingerprint_in};
 use conclave_core::invitation::Invitation;
 use conclave_kernel::backend::RecordTypes;
 use conclave_kernel::password_hash::{PasswordDone, PasswordWork};
@@ -41,8 +41,19 @@ pub fn accept(
     invited::check_length(&password)?;
     draft
         .step(ctx, "identity", |ctx, _, txn| enrolment.plan(ctx, body).map(|planned| txn.append(planned)))?;
-    let Some(PasswordDone::Hashed(hash)) = hashed else {
-        return Ok(PlanOutcome::needs(PasswordWork::hash(password)));
+    let revoked = invited::revoked(ctx, &mount, &invitation.name)?;
+    if fingerprint_in(ctx, body)?.is_some_and(|given| revoked.totp_fingerprints.contains(&given)) {
+        return Err(Error::invalid("this is your old second factor: set up the secret that is offered"));
+    }
+    let hash = match hashed {
+        None if revoked.password.is_some() => {
+            return Ok(PlanOutcome::needs(PasswordWork::verify(password, revoked.password)));
+        }
+        Some(PasswordDone::Verified { matches: true, .. }) => {
+            return Err(Error::invalid("this is your old password: choose a new one"));
+        }
+        Some(PasswordDone::Hashed(hash)) => hash,
+        _ => return Ok(PlanOutcome::needs(PasswordWork::hash(password))),
     };
     invitation.accepted_ms = Some(ctx.now_ms);
     // So the answer to a leak of the link, or of its maker's token, finds the password.

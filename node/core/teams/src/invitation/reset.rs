@@ -7,7 +7,7 @@
 //! The sender can use the link themselves. So only an administrator makes one, who could get the person's rights anyway.
 
 use conclave_access::identity::{self, Entity};
-use conclave_access::mfa::enrolment;
+use conclave_access::mfa::{self, enrolment};
 use conclave_access::person;
 use conclave_access::policy::{Acl, Right};
 use conclave_core::credentials::{self, Credentials};
@@ -49,7 +49,8 @@ pub fn reset(
     let not_before_ms =
         draft.step(ctx, "identity", |ctx, _, txn| identity::plan_refuse_tokens(ctx, txn, &entity.id))?;
     draft.step(ctx, &user_path, |ctx, _, txn| {
-        invited::end_password(ctx, mount, &name).map(|ended| txn.append(ended))
+        let devices = mfa::fingerprints(ctx, &entity.id)?;
+        invited::end_password(ctx, mount, &name, &devices).map(|ended| txn.append(ended))
     })?;
     let mut link = Invitation {
         role: "reset".to_owned(),
