@@ -49,6 +49,9 @@ def only_the_meant_jobs_log_in() -> None:
     check(not admits("given", ref="refs/tags/v2", repository_id="12") and not admits("given", ref="refs/heads/v2"), "given IDs, and tags")
     check(admits("given", ref="refs/tags/v2", event_name="workflow_run"), "an allowed event")
     check("tag ruleset" in str(shown("given")["warnings"]), "the rule for tags")
+    for fields in ({"role_type": "jwt"}, {}):
+        call("POST", f"{MOUNT}/role/project.ship.prod.given", token_ttl="2h", **fields)
+        check(admits("given", ref="refs/tags/v3"), f"tags after a partial write with {fields}")
     add("race", "-branch=refs/tags/v1")
     with ThreadPoolExecutor(6) as pool:
         equal(sum(pool.map(lambda number: admits("race", ref="refs/tags/v1", repository_id=number), "123456")), 1, "winners of first logins")

@@ -144,9 +144,10 @@ impl Role {
     }
 
     /// Sets the fields that `body` has. `role_type`, `callback_mode` and `bound_claims_type` are reset to their
-    /// defaults if `body` does not have them.
+    /// defaults if `body` does not have them. A service's role keeps both types, which its project has chosen.
     fn apply(&mut self, body: &Map<String, Value>) -> Result<(), Error> {
         self.role_type = match fields::text(body, "role_type")?.as_deref() {
+            None if self.github_actions.is_some() => self.role_type,
             None | Some("" | "oidc") => RoleType::Oidc,
             Some("jwt") => RoleType::Jwt,
             Some(_) => return Err(Error::invalid("invalid 'role_type': it must be jwt or oidc")),
@@ -207,6 +208,7 @@ impl Role {
 
     fn apply_claims(&mut self, body: &Map<String, Value>) -> Result<(), Error> {
         self.comparison = match fields::text(body, "bound_claims_type")?.as_deref() {
+            None if self.github_actions.is_some() => self.comparison,
             None | Some("string") => Comparison::String,
             Some("glob") => Comparison::Glob,
             Some(_) => return Err(Error::invalid("invalid 'bound_claims_type': it must be string or glob")),
