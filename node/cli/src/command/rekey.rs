@@ -115,7 +115,8 @@ pub async fn run(args: Rekey, client: &Client) -> Result<Report, Failure> {
             let answer = client.first_node().send(Request::put("sys/rotate/recovery/init", body)).await?;
             return Ok(first_keys(answer.data()));
         }
-        return Ok(report(&client.send(Request::put(path, body)).await?.into_body(), false));
+        let answer = client.send(Request::put(path, body)).await?.into_body();
+        return Ok(with_warnings(report(&answer, false), &answer));
     }
     if args.status {
         return Ok(report(&client.send(Request::get(path)).await?.into_body(), args.verify));
@@ -136,11 +137,19 @@ pub async fn run(args: Rekey, client: &Client) -> Result<Report, Failure> {
     let body = json!({ "key": quorum::key(args.key)?, "nonce": nonce });
     let update = args.target.path(if args.verify { "verify" } else { "update" });
     let answer = client.send(Request::put(update, body)).await?.into_body();
-    Ok(match (answer["complete"] == true, args.verify) {
+    let shown = match (answer["complete"] == true, args.verify) {
         (true, true) => Report::new("Success! The new keys have replaced the old ones.\n", &answer),
         (true, false) => new_keys(&answer),
         (false, verify) => report(&answer, verify),
-    })
+    };
+    Ok(with_warnings(shown, &answer))
+}
+
+fn with_warnings(mut report: Report, answer: &Value) -> Report {
+    for warning in answer["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+        report.warn(warning);
+    }
+    report
 }
 
 async fn running(client: &Client, path: String) -> Result<String, Failure> {

@@ -61,6 +61,9 @@ pub struct Dev {
     /// Number of unseal keys that unseal a node
     #[arg(long, value_name = "NUMBER", default_value_t = 3)]
     key_threshold: u32,
+    /// To restart a cluster after a rekey: its new unseal keys, separated by commas. They replace those in cluster.json
+    #[arg(long, value_name = "KEYS", value_delimiter = ',', requires = "dir")]
+    unseal_keys: Vec<String>,
     /// Run the cluster in the background, and return when it is ready
     #[arg(long)]
     detach: bool,

@@ -24,14 +24,15 @@ pub async fn run(
     }
     // Saved now, so that `--stop` finds the processes even if the rest fails.
     file.save(folder)?;
-    unseal(&file, servers).await?;
+    unseal(&mut file, &dev.unseal_keys, servers).await?;
     let first = file.nodes.first().ok_or_else(|| Failure::local("cluster.json lists no nodes"))?;
     // The CA may have been renewed since it was copied, or be renewed now.
     let ca_cert = api::authority_of(first);
     api::wait_until(&format!("{} serves", first.id), &file.nodes, servers, async || {
         api::health(first, &ca_cert).await == Health::Serving
     })
-    .await?;
+    .await
+    .map_err(with_rekey_hint)?;
     copy_authority(&ca_cert, folder, file.ca_cert.is_none())?;
     let client = api::client(first, &ca_cert, Some(&file.root_token))?;
     await_members(&file.nodes, &ca_cert, &client, servers).await?;
@@ -57,8 +58,10 @@ fn check_same(dev: &Dev, file: &ClusterFile) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Unseals the nodes with the stored keys, unless a peer has done so.
-async fn unseal(file: &ClusterFile, servers: &mut Servers) -> Result<(), Failure> {
+/// Unseals the nodes, unless a peer has done so. `new_keys` replace the stored ones if a node takes only them.
+async fn unseal(file: &mut ClusterFile, new_keys: &[String], servers: &mut Servers) -> Result<(), Failure> {
+    // A node that has missed the rekey still needs these.
+    let stored_keys = file.unseal_keys.clone();
     let mut refusals = Vec::new();
     for node in &file.nodes {
         let (ca_cert, mut health) = (api::authority_of(node), Health::Unreachable);
@@ -68,10 +71,20 @@ async fn unseal(file: &ClusterFile, servers: &mut Servers) -> Result<(), Failure
         })
         .await?;
         if health == Health::Sealed {
-            refusals.extend(api::unseal(&api::client(node, &ca_cert, None)?, &file.unseal_keys).await.err());
+            let client = api::client(node, &ca_cert, None)?;
+            let mut unsealed = api::unseal(&client, &stored_keys).await;
+            if unsealed.is_err() && !new_keys.is_empty() {
+                unsealed =
+                    api::unseal(&client, new_keys).await.map(|()| file.unseal_keys = new_keys.to_vec());
+            }
+            refusals.extend(unsealed.err());
         }
     }
     // A node that waits to be readmitted takes no keys. The others unseal it afterwards.
     let is_any_unsealed = refusals.len() < file.nodes.len();
-    refusals.pop().filter(|_| !is_any_unsealed).map_or(Ok(()), Err)
+    refusals.pop().filter(|_| !is_any_unsealed).map(with_rekey_hint).map_or(Ok(()), Err)
+}
+
+fn with_rekey_hint(failure: Failure) -> Failure {
+    failure.with_hint("After a rekey, give the new keys once: --unseal-keys=KEY,KEY,...")
 }

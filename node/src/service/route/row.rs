@@ -25,6 +25,7 @@ use crate::failure::Failure;
 use crate::node::Node;
 use crate::service::decided::Decided;
 use crate::service::plan::{Decision, Permitted};
+use crate::service::sys::strict_mode;
 use crate::service::write::AttemptError;
 use crate::service::{Answer, Call, Service};
 
@@ -185,7 +186,15 @@ impl Unhandled {
     }
 
     pub const fn ceremony(self, step: Step, form: ceremony::Form) -> Route {
-        self.handled(Format::OfCeremony(step), Handler::Ceremony(step, form))
+        let route = self.handled(Format::OfCeremony(step), Handler::Ceremony(step, form));
+        match step {
+            Step::RekeyInit(_) | Step::RekeyUpdate(_) | Step::RekeyVerify(_) => {
+                route.middleware(|service, cluster, route, call| {
+                    Box::pin(strict_mode::rekey(service, cluster, route, call))
+                })
+            }
+            _ => route,
+        }
     }
 
     pub const fn any_token(self, handler: AnyTokenFn) -> Route {

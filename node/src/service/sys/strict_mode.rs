@@ -1,6 +1,7 @@
 //! `sys/cluster/strict`: whether a disk alone is worth nothing, at the price that each restart needs the seal or key shares.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use conclave_kernel::{Error, Reply, fields, format};
 use conclave_proto::txn::Outcome;
@@ -17,6 +18,10 @@ use crate::service::Service;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
 use crate::service::question::Question;
+use crate::service::route::Route;
+
+/// How long the answer to a step of a rekey waits for the members.
+const REKEY_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub async fn answer(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> Result<Answer, Failure> {
     let mut warnings = Vec::new();
@@ -54,6 +59,43 @@ async fn check_restarts(service: &Arc<Service>, cluster: &Cluster) -> Result<Opt
     Ok(Some(format!(
         "Each restart of {manual} now needs key shares, and a sealed node does not vote: unseal one before you restart the next"
     )))
+}
+
+/// Answers a step of a rekey, and warns of the members that would miss it: in strict mode no peer will unseal them.
+pub async fn rekey(
+    service: &Arc<Service>,
+    cluster: &Arc<Cluster>,
+    route: &'static Route,
+    call: &Call,
+) -> Result<Answer, Failure> {
+    if !call.changes() {
+        return service.read(cluster, route, call).await;
+    }
+    let answer = service.write(cluster, route, call, None).await?;
+    // The answer may have the new shares, which no failure here may lose.
+    if answer.status != 200 || !KeySettings::load(cluster).is_ok_and(|keys| keys.is_strict) {
+        return Ok(answer);
+    }
+    let answers = service.ask_members(cluster, &Question::RootKeyTerm, REKEY_TIMEOUT).await;
+    let missing = answers.into_iter().filter_map(|(member, answer)| answer.is_err().then_some(member));
+    let missing = Vec::from_iter(missing).join(", ");
+    if missing.is_empty() {
+        return Ok(answer);
+    }
+    let index = answer.index;
+    let mut reply = answer.into_reply()?;
+    reply.warnings.push(format!(
+        "In strict mode, a node that misses a rekey takes only the old key shares. Keep them until these \
+         nodes are started and unsealed: {missing}"
+    ));
+    // Vault's routes have no envelope, so the warnings become the last member of the data.
+    if route.shape == Shape::Bare
+        && let Some(data) = &mut reply.data
+        && let Some(members) = data.trim_ascii_end().strip_suffix(b"}")
+    {
+        *data = [members, format!(",\"warnings\":{}}}", json!(reply.warnings)).as_bytes()].concat().into();
+    }
+    Ok(Answer { index, ..Answer::of(reply, route.shape, None) })
 }
 
 async fn store(cluster: &Cluster, is_strict: bool) -> Result<(), Failure> {

@@ -163,6 +163,28 @@ async fn in_strict_mode_no_disk_has_a_key_for_the_cluster_port() {
 }
 
 #[tokio::test]
+async fn a_rekey_in_strict_mode_warns_of_a_stopped_node_and_dev_takes_the_new_keys() {
+    let mut cluster = settled(Cluster::start(3)).await;
+    let root = shell(&cluster, 1);
+    root.run("conclave write sys/cluster/strict enabled=true", 0);
+    assert!(!root.run("conclave operator rekey -init -key-shares=1 -key-threshold=1", 0).contains("Warning"));
+    cluster.stop(2).await;
+    let mut shown = String::new();
+    for key in &cluster.unseal_keys[..3] {
+        shown = root.run(&format!("conclave operator rekey {key}"), 0);
+        assert!(shown.contains("started and unsealed: n3"), "{shown}");
+    }
+    let new_key = shown.lines().find_map(|line| line.strip_prefix("Key 1: ")).unwrap();
+
+    let folder = cluster.nodes[0].data_dir.parent().unwrap().display();
+    let stop = format!("conclave dev --stop {folder}");
+    let start = format!("conclave dev --detach --dir {folder}");
+    root.run(&stop, 0);
+    root.run(&format!("{start} --unseal-keys={new_key} && {stop}"), 0);
+    root.run(&format!("{start} && {stop}"), 0);
+}
+
+#[tokio::test]
 async fn the_ca_is_replaced_while_clients_of_the_old_one_write() {
     let mut cluster = settled(Cluster::start_with(3, LONG_TIMEOUTS)).await;
     let root = shell(&cluster, 0);
