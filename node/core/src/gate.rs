@@ -4,9 +4,13 @@
 //! the planned state -> keep: withdrawals and safeguards, by the rows' rules -> report: who gains which access
 //! ```
 
+use std::collections::BTreeMap;
+
+use conclave_access::policy::{Acl, Caller};
 use conclave_access::review::Review;
-use conclave_access::review::gains::Baseline;
-use conclave_access::review::preview::{Keys, Preview};
+use conclave_access::review::gains::{Baseline, SecretChange, gains_at_secrets};
+use conclave_access::review::preview::{Keys, Preview, Writes};
+use conclave_access::review::who::Probe;
 use conclave_kernel::backend::{Kept, RecordTypes, Replay};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::view::View;
@@ -17,6 +21,13 @@ use crate::undo::{Realm, may_name_by, on_view};
 
 /// Objects of login methods that a report names.
 const LOGINS_MAX: usize = 50;
+/// Secrets whose resource policies are compared for everybody.
+const SECRETS_MAX: usize = 20;
+/// Fields that admit no other logins, with or without `token_` before them. Policies are compared by the rights that they give.
+const TOKEN_TERMS: [&str; 6] = ["policies", "ttl", "max_ttl", "explicit_max_ttl", "period", "num_uses"];
+
+/// The requests by which a secret can be read or changed. Only the server knows all routes.
+pub type ProbesFn = fn(&Context<'_>, &str, &MountTable, &Caller) -> Result<Vec<Probe>, Error>;
 
 pub struct Gate<'a> {
     pub types: RecordTypes,
@@ -40,7 +51,10 @@ impl Gate<'_> {
         let mut kinds =
             vec![Kind::Policy, Kind::Mounts, Kind::Entity, Kind::Group, Kind::TokenRole, Kind::Project];
         kinds.extend(logins.flat_map(|mount| (self.types.of_login_mount)(mount)).map(|row| row.kind));
-        if !writes_any(txn, &kinds) {
+        // A project may differ from its backup only in its approvals, which the mount table has.
+        let restores_project =
+            self.replay.backup_mounts.is_some() && self.replay.named.starts_with("sys/projects/");
+        if !writes_any(txn, &kinds) && !restores_project {
             return Ok(Passed::default());
         }
         let mut passed = Passed::default();
@@ -51,7 +65,7 @@ impl Gate<'_> {
         // An import sends thousands of requests, so only one that replaces a policy is compared for everybody.
         let mut reaches_others =
             !self.replay.is_import && writes_any(txn, &[Kind::Policy, Kind::Mounts, Kind::Group]);
-        for write in txn.writes.iter().filter(|write| write.key.first() == Some(&Kind::Policy.byte())) {
+        for write in txn.writes.iter().filter(|write| Kind::Policy.matches(&write.key)) {
             reaches_others |= ctx.view.stamp(&write.key)?.is_some();
         }
         let written: Option<Keys> =
@@ -89,12 +103,7 @@ impl Gate<'_> {
         for mount in table.iter().filter(|mount| mount.is_auth()) {
             let realm = Realm { types: self.types, table: &table, mount: Some(mount) };
             for (path, mut fields) in realm.changed_fields(ctx, before, after)? {
-                // Policies were compared above, and the terms of a token admit nobody.
-                fields.retain(|field| {
-                    !["policies", "ttl", "period", "num_uses", "token_type"]
-                        .iter()
-                        .any(|end| field.ends_with(end))
-                });
+                fields.retain(|field| !is_token_term(field));
                 if !fields.is_empty() && may_name_by(self.review.acl, &path) {
                     logins.push(format!(
                         "Access may be gained by other logins than now: {path} changes in {}",
@@ -110,8 +119,36 @@ impl Gate<'_> {
         );
         Ok(report)
     }
+
+    /// Who gains by the resource policies that `ctx` has in the place of the present ones. `secrets` has the keys of their records.
+    pub(crate) fn report_secrets(
+        &self,
+        ctx: &mut Context<'_>,
+        secrets: &BTreeMap<String, Vec<u8>>,
+        probes_of: ProbesFn,
+    ) -> Result<Vec<String>, Error> {
+        let table = MountTable::load(ctx.view, ctx.barrier)?;
+        let root = Caller::of_acl(Acl::root().into());
+        let mut changes = Vec::new();
+        for (path, key) in secrets.iter().take(SECRETS_MAX) {
+            let present = Writes::from([(key.clone(), self.replay.present.get(key)?)]);
+            let unchanged = Preview::over(ctx.view, &present);
+            let before = probes_of(&on_view(ctx, &unchanged), path, &table, &root)?;
+            changes.push(SecretChange { path, before, after: probes_of(ctx, path, &table, &root)? });
+        }
+        let mut report = gains_at_secrets(ctx, Review { mounts: &table, ..self.review }, &changes)?;
+        let more = secrets.len() - changes.len();
+        report.extend((more > 0).then(|| {
+            format!("The resource policies of {more} more secrets get looser: see 'conclave access who'")
+        }));
+        Ok(report)
+    }
+}
+
+fn is_token_term(field: &str) -> bool {
+    field == "token_type" || TOKEN_TERMS.contains(&field.trim_start_matches("token_"))
 }
 
 pub fn writes_any(txn: &Txn, kinds: &[Kind]) -> bool {
-    txn.writes.iter().any(|write| kinds.iter().any(|kind| write.key.first() == Some(&kind.byte())))
+    txn.writes.iter().any(|write| kinds.iter().any(|kind| kind.matches(&write.key)))
 }

@@ -34,6 +34,7 @@ use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
 
 pub(super) use self::gate::gate;
+pub(super) use self::probes::of as probes_of;
 pub(super) use self::system::Permitted;
 pub use self::watching::{may_see, notification, watched_path};
 use super::access::{Target, permit};

@@ -93,6 +93,8 @@ def secrets(name: str, bring: Callable[..., Report]) -> None:
         OLD.write(f"secret/data/{name}/{path}", {"data": {"from": "there"}})
     flags = ["-overwrite", f"-only=secret/{name}", f"-only={name}", f"-only=sys/policies/acl/{name}"]
     bring(*flags)
+    HERE.write("identity/entity", {"name": f"{name}-reader", "policies": name})
+    HERE.write("identity/entity", {"name": f"{name}-bystander"})
     backup = HERE.send("GET", "sys/storage/raft/snapshot").content
     aws_client().put_resource_policy(SecretId=f"{name}/denied", ResourcePolicy=DENY)
     OLD.write(f"secret/data/{name}/denied", {"data": {"from": "later"}})
@@ -112,6 +114,9 @@ def secrets(name: str, bring: Callable[..., Report]) -> None:
         conclave("trash", "restore", f"-to={path}-kept", path)
         equal([conclave("kv", "get", "-field=from", one).strip() for one in (path, f"{path}-kept")], ["there", "here"], path)
     expect([HERE.send("POST", "sys/storage/raft/snapshot-dry-run", data=backup).text], f"secret/{name}/denied: its resource policy is removed")
+    for exact in ("false", "true"):
+        report = HERE.send("POST", f"sys/storage/raft/snapshot-dry-run?exact={exact}", data=backup).text.replace('\\"', "")
+        check(f"entity {name}-reader: read on secret/{name}/denied" in report and "bystander" not in report, f"who gains: {report}")
 
 
 def own_routes() -> None:

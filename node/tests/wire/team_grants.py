@@ -189,6 +189,63 @@ def every_way_back_says_who_gains_what() -> None:
     check("auth/people/config changes in bound_issuer" in restore_only("auth/people/config", saved), "the trust of a login method")
 
 
+def only_the_terms_of_tokens_go_back_in_silence() -> None:
+    role = "auth/approle/role/till"
+    send("POST", role, {"token_ttl": "2h"})
+    for field in ("token_ttl", "secret_id_ttl", "secret_id_num_uses"):
+        send("POST", role, {field: 60})
+        report = warnings(send("POST", f"sys/history/rollback/{role}", {"version": 1}))
+        equal(report.split("changes in ")[-1], "" if field == "token_ttl" else field, report)
+
+
+def a_project_comes_back_with_its_approvals() -> None:
+    def approvals() -> list[bool]:
+        return [one["approve_changes"] for one in run("project show dock")["environments"]]
+
+    send("POST", "sys/projects/dock", {"approve_changes": ["prod"]})
+    saved = backup()
+    send("POST", "sys/projects/dock", {"approve_changes": ["staging"]})
+    restore_only("sys/projects", saved)
+    check("dock/prod need approval again" in restore_only("sys/projects/dock?dry_run=true", saved), "the report")
+    equal(approvals(), [False, True, False], "before the project is restored")
+    for count in (1, 0):
+        equal(send("POST", "sys/storage/raft/snapshot-part/sys/projects/dock", saved)["data"]["objects"], count, "restored objects")
+    equal(approvals(), [False, True, True], "those of both states")
+    send("POST", "sys/projects/dock", {"approve_changes": []})
+    send("DELETE", "sys/projects/dock")
+    restore_only("sys/projects", saved)
+    equal(approvals(), [False, False, True], "those of a deleted project")
+
+
+def a_generated_policy_brings_back_nothing_that_was_withdrawn() -> None:
+    for name in ("barn", "silo"):
+        send("POST", f"sys/projects/{name}", {"production": []})
+        send("POST", f"secret/data/{name}/prod/app", {"data": {"KEY": name}})
+    run("project member add -role=viewer barn people/barn-hand")
+    run("project share barn/dev secret/silo/prod/")
+    hand = person("barn-hand")
+    saved = backup()
+    run("project share -remove barn/dev secret/silo/prod/")
+    run("project update barn -production=prod")
+    policy = "sys/policies/acl/project.barn.viewer"
+    for path in ("sys/policies/acl", policy):
+        send("DELETE", policy)
+        check("no longer shared" in restore_only(path, saved), f"the report of {path}")
+        equal((reads(hand, "silo"), reads(hand, "barn"), run("project show barn")["drift"]), (False, False, []), f"after restoring {path}")
+    restore_only(f"{policy}?exact=true", saved)
+    check(reads(hand, "silo") and reads(hand, "barn"), "an exact restore")
+
+
+def members_are_shown_with_the_maker_of_their_present_role() -> None:
+    def friend() -> list[str]:
+        return next(line.split()[-2:] for line in conclave("project", "member", "list", "pier").splitlines() if "pier-friend" in line)
+
+    open_four_doors("pier")
+    equal(friend(), ["pier-boss", "pier-boss"], "who has let them in, and their sponsor")
+    run("identity offboard -yes -revoke-created pier-boss")
+    equal(friend(), ["root", "pier-boss"], "after the raise was revoked")
+
+
 def main() -> None:
     send("POST", "sys/auth/staff", {"type": "userpass"})
     send("POST", "sys/auth/people", {"type": "jwt"})
@@ -199,6 +256,10 @@ def main() -> None:
     a_grant_that_only_a_backup_had_ends_too()
     a_leaver_knows_what_they_wrote_proposed_and_read()
     every_way_back_says_who_gains_what()
+    only_the_terms_of_tokens_go_back_in_silence()
+    a_project_comes_back_with_its_approvals()
+    a_generated_policy_brings_back_nothing_that_was_withdrawn()
+    members_are_shown_with_the_maker_of_their_present_role()
 
 
 main()

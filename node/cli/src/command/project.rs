@@ -336,9 +336,9 @@ fn section<const N: usize>(
 }
 
 fn members(project: &Value) -> Option<String> {
-    section(["Member", "Role", "By group", "Let in by"], &project["members"], |one| {
+    section(["Member", "Role", "By group", "Let in by", "Not independent of"], &project["members"], |one| {
         let name = cell(&one["name"]) + if one["disabled"] == true { " (disabled)" } else { "" };
-        [name, cell(&one["role"]), cell(&one["via"]), cell(&one["sponsors"])]
+        [name, cell(&one["role"]), cell(&one["via"]), cell(&one["granted_by"]), cell(&one["sponsors"])]
     })
 }
 

@@ -67,6 +67,8 @@ pub struct Difference<'a> {
     pub counts: Vec<(Outcome, &'static str, u64)>,
     /// For what an operator must act on. They may name API paths, but no values.
     pub warnings: Vec<String>,
+    /// The secret whose resource policy is in this record, if the restored one may admit more.
+    pub loosened_secret: Option<String>,
 }
 
 impl Difference<'_> {

@@ -186,6 +186,7 @@ pub fn merge_batch(
             trashed: None,
             counts: Vec::new(),
             warnings: Vec::new(),
+            loosened_secret: None,
         };
         match row.merge() {
             Merge::With(rule) => rule(&mut on_view(ctx, &restored_view), &mut merged, &mut difference)?,

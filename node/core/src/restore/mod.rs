@@ -40,7 +40,7 @@ pub use self::lineage::{Lineage, Recovery};
 use self::mounts::{Fate, Mounts};
 pub use self::report::Report;
 use self::views::Pending;
-use crate::gate::Gate;
+use crate::gate::{Gate, ProbesFn};
 use crate::undo::on_view;
 
 /// A batch ends after this many records, or bytes to write.
@@ -141,6 +141,9 @@ pub struct Merger {
     administrators: Administrators,
     /// Records that stay as they are at present, whatever their rule says.
     pinned: BTreeSet<Vec<u8>>,
+    /// The secrets whose resource policies may admit more, each with the key of its record.
+    loosened: BTreeMap<String, Vec<u8>>,
+    probes_of: Option<ProbesFn>,
     pending: Pending,
     /// A dry run has had to forget writes.
     is_approximate: bool,
@@ -163,6 +166,8 @@ impl Merger {
             mounts: Mounts::new(MountTable::load(ctx.view, ctx.barrier)?),
             administrators: Administrators::new(methods, caller),
             pinned: BTreeSet::new(),
+            loosened: BTreeMap::new(),
+            probes_of: None,
             pending: Pending::default(),
             is_approximate: false,
             report: Report::default(),
@@ -170,6 +175,12 @@ impl Merger {
         merger.follow(None);
         merger.tasks.extend((mode.served_since == 0).then_some(Task::Warnings));
         Ok(merger)
+    }
+
+    /// Lets the report say who gains by a secret's resource policy.
+    #[must_use]
+    pub fn with_probes(self, probes_of: ProbesFn) -> Self {
+        Self { probes_of: Some(probes_of), ..self }
     }
 
     /// Queues the present records that have changed since they were merged; `None`: any may have.
@@ -244,6 +255,7 @@ impl Merger {
             review: Review { acl: root, mounts: present.table, methods: self.administrators.methods },
             replay: Replay {
                 present: present.view,
+                backup_mounts: None,
                 author,
                 named: "",
                 is_exact: self.mode.is_exact,
@@ -270,7 +282,19 @@ impl Merger {
         {
             warnings.extend(of_row(&mut on_view(ctx, &restored), present.view)?);
         }
-        warnings.extend(match self.gate(present, &Acl::root()).report(ctx, present.view, &restored) {
+        let root = Acl::root();
+        let gate = self.gate(present, &root);
+        let report = gate.report(ctx, present.view, &restored).and_then(|mut report| {
+            if let Some(probes_of) = self.probes_of.filter(|_| !self.loosened.is_empty()) {
+                report.extend(gate.report_secrets(
+                    &mut on_view(ctx, &restored),
+                    &self.loosened,
+                    probes_of,
+                )?);
+            }
+            Ok(report)
+        });
+        warnings.extend(match report {
             // Damage may be the reason for the restore.
             Err(Error::Corrupt(_)) => {
                 vec!["Who gains access is not known: a record cannot be read".to_owned()]
@@ -365,5 +389,5 @@ fn is_same(one: Option<&Record>, other: Option<&Record>) -> bool {
 }
 
 fn is_of(key: &[u8], kinds: &[Kind]) -> bool {
-    kinds.iter().any(|kind| key.first() == Some(&kind.byte()))
+    kinds.iter().any(|kind| kind.matches(key))
 }

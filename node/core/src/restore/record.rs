@@ -142,6 +142,7 @@ impl Merger {
             is_present_newer,
             counts: Vec::new(),
             warnings: Vec::new(),
+            loosened_secret: None,
         };
         if is_same(difference.restored, difference.present) {
             return Ok(());
@@ -155,6 +156,7 @@ impl Merger {
         {
             difference.count(outcome, row.name, 1);
         }
+        self.loosened.extend(difference.loosened_secret.take().map(|secret| (secret, pair.key.to_vec())));
         let has_keys = matches!(row.class, Class::KeyMaterial(..)) && txn.values() > 0;
         let newer_with_keys = range.mount.filter(|_| fate == Fate::Newer && has_keys);
         if fate == Fate::Newer {

@@ -27,6 +27,7 @@ pub fn gate<'a>(
         review: Review { acl: caller.identity.acl(), mounts, methods: METHODS },
         replay: Replay {
             present,
+            backup_mounts: None,
             author: caller.requester(""),
             named: named.trim_matches('/'),
             is_exact: false,

@@ -45,12 +45,7 @@ const PLAIN: &[Way] = &[
 ];
 
 /// `typed` is a secret as `kv get` takes it, or any other path of the API.
-pub(super) fn of(
-    ctx: &Context<'_>,
-    typed: &str,
-    table: &MountTable,
-    caller: &Caller,
-) -> Result<Vec<Probe>, Error> {
+pub fn of(ctx: &Context<'_>, typed: &str, table: &MountTable, caller: &Caller) -> Result<Vec<Probe>, Error> {
     let versioned = Location::find(table, typed).ok().filter(|location| location.mount.is_versioned());
     let (ways, mount, rest) = match &versioned {
         Some(Location { mount, path: Some(path) }) => (VERSIONED, mount.path(), path.as_str()),

@@ -31,7 +31,7 @@ impl From<Acl> for Caller {
 
 impl Caller {
     /// Costs nothing to make. It is denied whatever a statement would have to decide.
-    pub(crate) fn of_acl(acl: Arc<Acl>) -> Self {
+    pub fn of_acl(acl: Arc<Acl>) -> Self {
         Self { acl, profile: Profile::default(), setting: None }
     }
 

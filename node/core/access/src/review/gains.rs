@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use conclave_kernel::cloud_apis::CloudApis;
 use conclave_kernel::{Context, Error};
 
 use super::Review;
@@ -11,9 +12,10 @@ use super::dry_run::change_at;
 use super::overlap::PathSet;
 use super::policy_set::PolicySet;
 use super::principal::{Principal, PrincipalKind};
+use super::who::Probe;
 use crate::person::display_name;
 use crate::policy::iam::{Effect, Statement};
-use crate::policy::{Acl, Grant, Subject, name, store};
+use crate::policy::{Acl, Caller, Grant, Subject, name, store};
 
 /// Principals, and paths of each, that a report names.
 const PRINCIPALS_MAX: usize = 100;
@@ -87,6 +89,52 @@ impl Baseline {
     }
 }
 
+/// The same requests to a secret, under two resource policies.
+pub struct SecretChange<'a> {
+    pub path: &'a str,
+    pub before: Vec<Probe>,
+    pub after: Vec<Probe>,
+}
+
+impl SecretChange<'_> {
+    fn gained_by(&self, caller: &Caller) -> Option<String> {
+        let allowed = |probe: &Probe| caller.decide(&probe.right.access(), &probe.scope).allowed();
+        let gained =
+            self.before.iter().zip(&self.after).filter(|(before, after)| allowed(after) > allowed(before));
+        let mut verbs = Vec::from_iter(gained.map(|(_, after)| after.verb));
+        verbs.dedup();
+        (!verbs.is_empty()).then(|| format!("{} on {}", verbs.join(", "), self.path))
+    }
+}
+
+/// One warning for each principal that may do more with one of these secrets.
+pub fn gains_at_secrets(
+    ctx: &Context<'_>,
+    review: Review<'_>,
+    changes: &[SecretChange<'_>],
+) -> Result<Vec<String>, Error> {
+    let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
+    let mut policies = PolicySet::default();
+    let mut warnings = Vec::new();
+    let mut compare = |principal: Principal| {
+        if principal.is_disabled() || warnings.len() > PRINCIPALS_MAX {
+            return Ok(());
+        }
+        policies.add_of(ctx, &principal)?;
+        let caller = policies.caller(ctx, &principal, (review.mounts, &settings))?;
+        let rights = summary(changes.iter().filter_map(|change| change.gained_by(&caller)).collect());
+        warnings
+            .extend(rights.map(|rights| format!("Access is gained by {}: {rights}", describe(&principal))));
+        Ok(())
+    };
+    review.each_principal(ctx, &PrincipalKind::NAMED, &mut compare)?;
+    policy_texts(ctx)?.keys().try_for_each(|name| compare(holder_of(name)))?;
+    if let Some(last) = warnings.get_mut(PRINCIPALS_MAX) {
+        "More users, roles, groups and entities gain access by resource policies".clone_into(last);
+    }
+    Ok(warnings)
+}
+
 fn policy_texts(ctx: &Context<'_>) -> Result<BTreeMap<String, Option<String>>, Error> {
     let names =
         store::names(ctx.view, ctx.barrier, ctx.now_ms)?.into_iter().filter(|name| !name::is_fixed(name));
@@ -127,6 +175,10 @@ fn gained(review: Review<'_>, before: &Acl, after: &Acl, has_templates_open: boo
     {
         rights.insert(0, "secrets, by statements in IAM's language".to_owned());
     }
+    summary(rights)
+}
+
+fn summary(mut rights: Vec<String>) -> Option<String> {
     let more = rights.len().saturating_sub(PATHS_MAX);
     rights.truncate(PATHS_MAX);
     rights.extend((more > 0).then(|| format!("and {more} more")));

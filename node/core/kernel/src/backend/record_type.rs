@@ -46,6 +46,8 @@ pub type GateRule = fn(&mut Context<'_>, &mut Txn, &Replay<'_>) -> Result<Vec<Ke
 pub struct Replay<'a> {
     /// The state that is being served.
     pub present: &'a dyn View,
+    /// If a part of a backup is restored.
+    pub backup_mounts: Option<&'a MountTable>,
     pub author: Requester<'a>,
     /// The API path that the request names. An object at this very path comes back as it was.
     pub named: &'a str,

@@ -3,27 +3,34 @@
 use std::collections::BTreeMap;
 
 use conclave_access::identity;
+use conclave_access::policy::store;
+use conclave_access::policy::terms::Terms;
+use conclave_core::gate::writes_any;
 use conclave_core::undo::on_view;
 use conclave_kernel::backend::{Kept, Replay};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Context, Error, stored};
+use conclave_kv::approval;
 use conclave_proto::log::Txn;
 
 use super::end;
 use super::held::{self, Grant, Grants, ServiceLogin};
 use super::ledger::{self, Entry};
 use crate::draft::Draft;
+use crate::project::policies::{self, has_rule};
 use crate::project::{self, Project, Role, emergency_rank};
 
 pub fn rule(ctx: &mut Context<'_>, txn: &mut Txn, replay: &Replay<'_>) -> Result<Vec<Kept>, Error> {
     // A whole restore has no transaction of its own, and decides nothing: its ledger is merged.
-    let is_decision = !txn.is_empty();
+    let is_decision = !txn.is_empty() || replay.backup_mounts.is_some();
+    let brings_policies = !is_decision || writes_any(txn, &[Kind::Policy]);
     let mut kept = Vec::new();
     if is_decision || !replay.is_exact {
         end::with_draft(ctx, txn, replay.author, |ctx, draft| {
             if !replay.is_exact {
                 kept.extend(keep_safeguards(ctx, draft, replay)?);
             }
+            kept.extend(restore_approvals(ctx, draft, replay)?);
             let mut by_project = BTreeMap::<_, Vec<_>>::new();
             stored::each(ctx.view, ctx.barrier, Kind::Grant, 0, |entry: Entry| {
                 by_project.entry(entry.project.clone()).or_default().push(entry);
@@ -31,6 +38,12 @@ pub fn rule(ctx: &mut Context<'_>, txn: &mut Txn, replay: &Replay<'_>) -> Result
             })?;
             for (project, entries) in &by_project {
                 kept.extend(keep_withdrawals(ctx, draft, replay, project, entries)?);
+            }
+            if brings_policies && !replay.is_exact {
+                for project in draft.read(ctx, |ctx| all_projects(ctx))? {
+                    let entries = by_project.remove(&project.name).unwrap_or_default();
+                    kept.extend(narrow_policies(ctx, draft, replay, &project, &entries)?);
+                }
             }
             Ok(())
         })?;
@@ -127,13 +140,8 @@ fn keep_safeguards(
     draft: &mut Draft<'_>,
     replay: &Replay<'_>,
 ) -> Result<Vec<Kept>, Error> {
-    let mut projects = Vec::new();
-    Project::each(ctx, |project| {
-        projects.push(project);
-        Ok(())
-    })?;
     let mut messages = Vec::new();
-    for mut project in projects {
+    for mut project in all_projects(ctx)? {
         let Some(present) = unless_damaged(Project::find(&on_view(ctx, replay.present), &project.name))?
         else {
             continue;
@@ -152,6 +160,101 @@ fn keep_safeguards(
         }
     }
     Ok(messages.into_iter().map(|message| Kept { message, withheld: None }).collect())
+}
+
+/// Turns on the approvals that the backup has for a project that is named or was missing.
+fn restore_approvals(
+    ctx: &mut Context<'_>,
+    draft: &mut Draft<'_>,
+    replay: &Replay<'_>,
+) -> Result<Vec<Kept>, Error> {
+    let Some(backup_mounts) = replay.backup_mounts else { return Ok(Vec::new()) };
+    let mut kept = Vec::new();
+    for project in all_projects(ctx)? {
+        if replay.named != project.path()
+            && replay.present.stamp(&Project::key(ctx.barrier, &project.name))?.is_some()
+        {
+            continue;
+        }
+        for one in
+            project.environments.iter().filter(|one| project.approves_changes(backup_mounts, &one.name))
+        {
+            let folder = project.folder(&one.name);
+            let turned_on = draft.step(ctx, &project.path(), |ctx, mounts, txn| {
+                let mount = mounts
+                    .find(&project.mount)
+                    .ok_or_else(|| Error::invalid(format!("restore {} first", project.mount)))?;
+                txn.append(approval::plan_set(ctx, mounts, mount, &folder, true)?);
+                Ok(!txn.is_empty())
+            });
+            let message = match turned_on {
+                Ok(false) => continue,
+                Ok(true) => format!("Changes in {folder} need approval again, as in the backup"),
+                Err(Error::Invalid(why)) => {
+                    format!("Changes in {folder} need no approval, unlike in the backup: {why}")
+                }
+                Err(error) => return Err(error),
+            };
+            kept.push(Kept { message, withheld: None });
+        }
+    }
+    Ok(kept)
+}
+
+/// A generated policy can come back without its project. It loses the rules for shares that have ended, and for environments that
+/// have become production. What an administrator has added stays.
+fn narrow_policies(
+    ctx: &mut Context<'_>,
+    draft: &mut Draft<'_>,
+    replay: &Replay<'_>,
+    project: &Project,
+    entries: &[Entry],
+) -> Result<Vec<Kept>, Error> {
+    let mut kept = Vec::new();
+    let widest = policies::of(&widest_form(project, entries));
+    for (name, generated) in policies::of(project) {
+        let planned = draft.read(ctx, |ctx| store::text(ctx.view, ctx.barrier, ctx.now_ms, &name))?;
+        let Some(planned) = planned.filter(|planned| *planned != generated) else { continue };
+        let present =
+            unless_damaged(store::text(replay.present, ctx.barrier, ctx.now_ms, &name))?.unwrap_or_default();
+        let (withdrawn, rest): (Vec<_>, Vec<_>) = planned.lines().partition(|rule| {
+            has_rule(&widest[&name], rule) && !has_rule(&generated, rule) && !has_rule(&present, rule)
+        });
+        if withdrawn.is_empty() {
+            continue;
+        }
+        draft.step(ctx, &project.path(), |ctx, _, txn| {
+            txn.append(store::plan_write(ctx, &name, &(rest.join("\n") + "\n"), &Terms::default())?.1);
+            Ok(())
+        })?;
+        let message = format!(
+            "The policy {name} comes back without its rules for what is no longer shared, or has become production"
+        );
+        kept.push(Kept { message, withheld: None });
+    }
+    Ok(kept)
+}
+
+/// The project without production, and with all shares that it has ever had.
+fn widest_form(project: &Project, entries: &[Entry]) -> Project {
+    let mut widest = project.clone();
+    for one in &mut widest.environments {
+        one.production = false;
+        one.shared.extend(entries.iter().filter_map(|entry| match &entry.grant {
+            Grant::Share { shared, .. } => Some(shared.clone()),
+            _ => None,
+        }));
+    }
+    widest
+}
+
+fn all_projects(ctx: &Context<'_>) -> Result<Vec<Project>, Error> {
+    let mut projects = Vec::new();
+    Project::each(ctx, |project| {
+        projects.push(project);
+        Ok(())
+    })?;
+    Ok(projects)
 }
 
 /// Takes over the stricter settings of `present`, and names them.

@@ -63,6 +63,12 @@ pub fn load(ctx: &Context<'_>, project: &str, grant: &Grant) -> Result<Option<En
     Ok(None)
 }
 
+/// Who has raised a grant to `role`. Earlier releases have not noted that.
+pub fn maker(ctx: &Context<'_>, project: &str, grant: &Grant, role: Role) -> Result<Option<Maker>, Error> {
+    let raises = load(ctx, project, grant)?.map(|entry| entry.raises).unwrap_or_default();
+    Ok(raises.into_iter().rfind(|raise| raise.from < Some(role)).map(|raise| raise.maker))
+}
+
 /// The grant, and then the same of each entity that was merged into its member: memberships move along.
 fn with_merged(ctx: &Context<'_>, grant: &Grant) -> Result<Vec<Grant>, Error> {
     let mut all = vec![grant.clone()];
@@ -146,9 +152,9 @@ fn changed_projects(ctx: &Context<'_>, txn: &Txn) -> Result<BTreeSet<String>, Er
     let mut projects = BTreeSet::new();
     for write in &txn.writes {
         let Some(sealed) = &write.value else { continue };
-        if write.key.first() == Some(&Kind::Project.byte()) {
+        if Kind::Project.matches(&write.key) {
             projects.insert(ctx.barrier.open(&write.key, sealed)?.path);
-        } else if write.key.first() == Some(&Kind::Group.byte()) {
+        } else if Kind::Group.matches(&write.key) {
             let group: Group = serde_json::from_slice(&ctx.barrier.open(&write.key, sealed)?.payload)
                 .map_err(|_| stored::unknown())?;
             projects.extend(

@@ -16,6 +16,8 @@ use conclave_kernel::backend::{Class, RecordType};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::restore::Merge;
 
+pub(crate) use self::held::Grant;
+pub(crate) use self::ledger::maker;
 pub use self::ledger::track;
 pub(crate) use self::revoke::{GROUP, MEMBER, SERVICE, SHARE};
 

@@ -51,6 +51,9 @@ pub fn read(ctx: &Context<'_>, actor: &Actor<'_>, name: &str) -> Result<Reply, E
     let mut shown = summary(ctx, actor, &project)?;
     let members = member::all(ctx, &project)?;
     shown["members"] = members.iter().map(|one| one.show(ctx, mounts, &project)).collect::<Result<_, _>>()?;
+    for (at, one) in members.iter().enumerate() {
+        shown["members"][at]["granted_by"] = one.granted_by(ctx, &project)?.into();
+    }
     shown["groups"] = group::show_all(ctx, mounts, &project)?;
     shown["services"] = project.services.iter().map(|one| one.show(one.mount(mounts), &project)).collect();
     shown["shared_with"] = json!(share::outgoing(ctx, &project)?);

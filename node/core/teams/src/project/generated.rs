@@ -8,7 +8,7 @@ use conclave_kernel::{Context, Error, MountTable, stored};
 use conclave_proto::log::Txn;
 use serde_json::{Map, json};
 
-use super::policies;
+use super::policies::{self, has_rule};
 use super::record::{Project, Role};
 use crate::actor::Actor;
 use crate::draft::{Draft, append_planned};
@@ -46,10 +46,9 @@ pub fn put_narrower(ctx: &mut Context<'_>, draft: &mut Draft<'_>, project: &Proj
 
 /// `edited` without the rules that `old` has and `new` lacks. `None`: nothing was edited, or one of those very rules.
 fn with_edits(old: &str, new: &str, edited: &str) -> Option<String> {
-    let has = |text: &str, rule: &str| text.lines().any(|line| line == rule);
-    let removed: Vec<_> = old.lines().filter(|rule| !has(new, rule)).collect();
+    let removed: Vec<_> = old.lines().filter(|rule| !has_rule(new, rule)).collect();
     let kept = edited.lines().filter(|line| !removed.contains(line)).flat_map(|line| [line, "\n"]);
-    (edited != old && removed.iter().all(|rule| has(edited, rule))).then(|| kept.collect())
+    (edited != old && removed.iter().all(|rule| has_rule(edited, rule))).then(|| kept.collect())
 }
 
 /// The API paths of its policies and groups.

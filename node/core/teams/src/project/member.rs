@@ -15,6 +15,7 @@ use super::sponsor::{self, Sponsors};
 use super::{generated, precedence, share};
 use crate::actor::Actor;
 use crate::draft::Draft;
+use crate::grant::{self, Grant};
 
 /// That can be added to one role, and that are shown of one group.
 pub(super) const MEMBERS_MAX: usize = 1_000;
@@ -92,7 +93,24 @@ pub(crate) fn origin<'a>(mounts: &'a MountTable, group: &'a Group) -> [&'a str; 
     ]
 }
 
+/// Also of an entity that was deleted.
+fn name_of(ctx: &Context<'_>, id: &str) -> Result<Option<String>, Error> {
+    let known =
+        identity::entity(ctx, id)?.map(|found| found.value).or(former::load(ctx.view, ctx.barrier, id)?);
+    Ok(known.map(|known| display_name(&known).to_owned()))
+}
+
 impl Member {
+    /// Who has given them their present role. Their sponsors also include those of earlier roles.
+    pub(super) fn granted_by(&self, ctx: &Context<'_>, project: &Project) -> Result<Option<String>, Error> {
+        let grant = match &self.via {
+            Some(group) => Grant::Group { group_id: group.id.clone() },
+            None => Grant::Member { entity_id: self.person.entity.id.clone() },
+        };
+        let Some(maker) = grant::maker(ctx, &project.name, &grant, self.role)? else { return Ok(None) };
+        Ok(name_of(ctx, &maker.entity_id)?.or(Some(maker.name)).filter(|name| !name.is_empty()))
+    }
+
     pub(super) fn show(
         &self,
         ctx: &Context<'_>,
@@ -101,12 +119,7 @@ impl Member {
     ) -> Result<Value, Error> {
         let mut sponsors = BTreeSet::new();
         for id in sponsor::of(ctx, &mut Txn::default(), project, &self.person)? {
-            let known = identity::entity(ctx, &id)?.map(|found| found.value).or(former::load(
-                ctx.view,
-                ctx.barrier,
-                &id,
-            )?);
-            sponsors.insert(known.map_or(id, |known| display_name(&known).to_owned()));
+            sponsors.insert(name_of(ctx, &id)?.unwrap_or(id));
         }
         let entity = &self.person.entity;
         Ok(json!({

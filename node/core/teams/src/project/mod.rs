@@ -8,7 +8,7 @@ mod generated;
 pub mod group;
 pub mod member;
 mod object;
-mod policies;
+pub(crate) mod policies;
 pub(crate) mod precedence;
 mod record;
 

@@ -21,6 +21,11 @@ pub fn of(project: &Project) -> BTreeMap<String, String> {
     roles.into_iter().chain(readers).collect()
 }
 
+/// Each generated rule is one line.
+pub fn has_rule(text: &str, rule: &str) -> bool {
+    text.lines().any(|line| line == rule)
+}
+
 /// Refuses a path that a policy would not take literally.
 pub fn check_literal(path: &str) -> Result<(), Error> {
     let is_literal = |sign: char| sign.is_alphanumeric() || "/-_.@=:".contains(sign);

@@ -264,6 +264,11 @@ impl Part<'_> {
                 let mut batch = undo.restore_from(ctx, &self.records, below, from.as_deref())?;
                 let mut txn = std::mem::take(&mut batch.txn);
                 let passed = self.pass_gate(ctx, &mut txn, caller, table, &realm.full_path(below))?;
+                // The gate alone brings back a project's approvals.
+                if batch.paths.is_empty() && !txn.is_empty() {
+                    batch.paths.push(realm.full_path(below));
+                    batch.skipped = 0;
+                }
                 batch.paths.retain(|path| !passed.withheld.contains(path));
                 batch.warnings.extend(passed.warnings);
                 let review = Review { acl: rights.acl(), mounts: table, methods: METHODS };
@@ -308,6 +313,7 @@ impl Part<'_> {
     ) -> Result<Passed, Error> {
         let mut gate = plan::gate(ctx.view, caller, table, named);
         gate.replay.is_exact = self.is_exact;
+        gate.replay.backup_mounts = Some(self.mounts);
         gate.pass(ctx, txn)
     }
 

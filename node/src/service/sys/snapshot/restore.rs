@@ -297,7 +297,7 @@ impl Job {
         let (unsealed, caller) = (newest_keys(&self.cluster)?, Some(self.caller.clone()));
         let now_ms = self.cluster.optimistic_now(|_, now_ms| now_ms);
         let new = |ctx: &mut Context<'_>| Merger::new(ctx, RECORD_TYPES, METHODS, self.mode, caller);
-        Ok(self.cluster.plan_on(restored, now_ms, &unsealed.barrier, new)?)
+        Ok(self.cluster.plan_on(restored, now_ms, &unsealed.barrier, new)?.with_probes(plan::probes_of))
     }
 
     /// The dry run. Blocks.

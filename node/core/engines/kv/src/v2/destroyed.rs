@@ -119,10 +119,11 @@ pub(crate) fn merge_metadata(
     let meta = Meta::from_payload(&opened.payload)?;
     if let Some((restored, mount)) = difference.restored.zip(difference.mount) {
         let restored = Meta::from_payload(&ctx.barrier.open(difference.key, &restored.sealed)?.payload)?;
-        let gain = resource_policy::loosening(&meta, &restored);
-        difference.warnings.extend(gain.map(|how| {
-            format!("Access is gained to {}{}: its resource policy {how}", mount.path(), path.as_str())
-        }));
+        if let Some(how) = resource_policy::loosening(&meta, &restored) {
+            let secret = [mount.path(), path.as_str()].concat();
+            difference.warnings.push(format!("Access is gained to {secret}: its resource policy {how}"));
+            difference.loosened_secret = Some(secret);
+        }
     }
     Tombstone::new(&path, &meta).apply(ctx, txn, difference)
 }
