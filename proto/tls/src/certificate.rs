@@ -118,9 +118,10 @@ impl<'a> Certificate<'a> {
         Some((algorithm.0, parts.last(BIT_STRING)?.0.strip_prefix(&[0])?))
     }
 
-    /// Refuses extensions that are repeated, malformed, or critical and unknown.
-    pub fn check_extensions(&self) -> Result<(), CertificateError> {
+    /// Refuses extensions that are repeated or malformed. Returns whether all critical ones are known.
+    pub fn check_extensions(&self) -> Result<bool, CertificateError> {
         let mut seen = BTreeSet::new();
+        let mut is_understood = true;
         for &Extension { id, is_critical, value, .. } in &self.extensions {
             let is_well_formed = match id {
                 BASIC_CONSTRAINTS => self.basic_constraints().is_some(),
@@ -130,14 +131,16 @@ impl<'a> Certificate<'a> {
                     value.last(SEQUENCE).and_then(Reader::all).is_some()
                 }
                 INHIBIT_ANY_POLICY => value.last(INTEGER).is_some(),
-                _ if is_critical => return Err(CertificateError::UnhandledCriticalExtension),
-                _ => true,
+                _ => {
+                    is_understood &= !is_critical;
+                    true
+                }
             };
             if !is_well_formed || !seen.insert(id) {
                 return Err(CertificateError::BadEncoding);
             }
         }
-        Ok(())
+        Ok(is_understood)
     }
 
     pub fn is_authority(&self) -> bool {

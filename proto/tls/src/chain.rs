@@ -11,8 +11,9 @@ use rustls::{CertificateError, OtherError};
 use webpki::{ALL_VERIFICATION_ALGS, EndEntityCert, RawPublicKeyEntity};
 
 use crate::certificate::{Certificate, SUBJECT_ALT_NAME};
+use crate::explain::broken_limit;
 use crate::limits::{self, Usage};
-use crate::names::Budget;
+use crate::names::{Budget, Reading};
 
 /// Further ones are ignored: the peer chooses how many it sends.
 const INTERMEDIATES_MAX: usize = 32;
@@ -33,7 +34,7 @@ pub fn verify(
     if !trusted.iter().any(|one| one.as_ref() == leaf) {
         return find_issuer(leaf, intermediates, trusted, usage, now).map(drop);
     }
-    limits::check(&[], &Certificate::parse(leaf)?, usage, now, &mut Budget::new())
+    limits::check(&[], &Certificate::parse(leaf)?, usage, now, &mut Budget::new()).map(drop)
 }
 
 /// The certificate that has signed `leaf`, on a valid path to one of the `trusted`.
@@ -49,13 +50,13 @@ pub fn find_issuer<'a>(
 ) -> Result<&'a [u8], CertificateError> {
     let leaf = Certificate::parse(leaf)?;
     let intermediates: Vec<_> =
-        intermediates.iter().take(INTERMEDIATES_MAX).flat_map(|der| Certificate::parse(der)).collect();
+        intermediates.iter().take(INTERMEDIATES_MAX).map(|der| parse_whole(der)).collect::<Result<_, _>>()?;
+    let trusted: Vec<_> = trusted.iter().flat_map(|der| Certificate::parse(der)).collect();
     // A server whose own certificate is trusted must not vouch for others.
-    let roots: Vec<_> =
-        trusted.iter().flat_map(|der| Certificate::parse(der)).filter(Certificate::is_authority).collect();
+    let roots = trusted.iter().filter(|one| one.is_authority());
 
     // From the top, so that no key is used before a trusted one has vouched for it.
-    let mut paths: VecDeque<_> = roots.iter().map(|root| vec![root]).collect();
+    let mut paths: VecDeque<_> = roots.map(|root| vec![root]).collect();
     let (mut signatures, mut budget) = (0, Budget::new());
     let (mut fault, mut no_path) = (None, CertificateError::UnknownIssuer);
     while let Some(path) = paths.pop_front() {
@@ -76,7 +77,11 @@ pub fn find_issuer<'a>(
             }
             match (has_signed(issuer, next), intermediate) {
                 (Ok(true), None) => match limits::check(&path, &leaf, usage, now, &mut budget) {
-                    Ok(()) => return Ok(issuer.der),
+                    Ok(Reading::Strict) if !is_first_choice(&path, &trusted, &intermediates, now) => {
+                        let why = "its chain has two certificates of one authority: leave out the first";
+                        fault = fault.or_else(|| Some(broken_limit(why)));
+                    }
+                    Ok(_) => return Ok(issuer.der),
                     Err(error) => fault = fault.or(Some(error)),
                 },
                 (Ok(true), Some(next)) => paths.push_back([&path[..], &[next]].concat()),
@@ -86,6 +91,33 @@ pub fn find_issuer<'a>(
         }
     }
     Err(fault.unwrap_or(no_path))
+}
+
+/// As in Go, a chain is refused for a malformed certificate even if no path needs that.
+pub fn is_well_formed(certificate: &[u8]) -> bool {
+    parse_whole(certificate).is_ok()
+}
+
+fn parse_whole(der: &[u8]) -> Result<Certificate<'_>, CertificateError> {
+    let certificate = Certificate::parse(der)?;
+    certificate.check_extensions().map(|_| certificate)
+}
+
+/// Whether the path has the first current certificate of each authority. OpenSSL tries no other, so a path that Go could not judge
+/// must not pass by Go's wider search.
+fn is_first_choice(
+    path: &[&Certificate<'_>],
+    trusted: &[Certificate<'_>],
+    intermediates: &[Certificate<'_>],
+    now: UnixTime,
+) -> bool {
+    path.iter().all(|authority| {
+        let first = trusted.iter().chain(intermediates).find(|one| {
+            (one.subject, one.public_key) == (authority.subject, authority.public_key)
+                && one.check_validity(now).is_ok()
+        });
+        first.is_some_and(|first| first.der == authority.der)
+    })
 }
 
 /// A path that meets a holder twice has a loop (RFC 4158, 5.2).

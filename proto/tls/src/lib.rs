@@ -18,7 +18,7 @@ mod verifier;
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::aws_lc_rs::{default_provider, kx_group};
 
-pub use chain::{find_issuer, is_signed_by, verify_name};
+pub use chain::{find_issuer, is_signed_by, is_well_formed, verify_name};
 pub use explain::{OTHER_PROTOCOL, UNTRUSTED, explain, explain_to_holder};
 pub use limits::Usage;
 pub use pem::{Error, Identity, Roots, certificates, private_key_der};

@@ -42,11 +42,13 @@ pub fn check(
     usage: Usage,
     now: UnixTime,
     budget: &mut Budget,
-) -> Result<(), CertificateError> {
+) -> Result<Reading, CertificateError> {
     let path = [authorities, &[leaf]].concat();
     for certificate in path.iter().rev() {
         certificate.check_validity(now)?;
-        certificate.check_extensions()?;
+        if !certificate.check_extensions()? {
+            return Err(CertificateError::UnhandledCriticalExtension);
+        }
     }
     if path[1..].iter().any(|one| demands_policy(one)) {
         return Err(broken_limit("its chain has a critical requireExplicitPolicy, which is not supported"));
@@ -76,7 +78,7 @@ pub fn check(
     if reading == Reading::Strict && !leaf.allows_key_usage(key_usage) {
         return Err(broken_limit("its certificate has a key usage without digitalSignature"));
     }
-    if usage.is_allowed_by(leaf, reading) { Ok(()) } else { Err(CertificateError::InvalidPurpose) }
+    if usage.is_allowed_by(leaf, reading) { Ok(reading) } else { Err(CertificateError::InvalidPurpose) }
 }
 
 /// Without this demand, policies and their mappings cannot make a path invalid (RFC 5280, 6.1.5).

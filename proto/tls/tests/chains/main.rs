@@ -33,9 +33,6 @@ fn what_openssl_and_openbao_agree_on_holds_here() {
                 "refused, and they agree on no path"
             }
             [Err(_), Ok(()), Ok(())] => "WRONG: refused",
-            [Ok(()), Err(_), Err(_)] if is_accepted_without_one(&chain, &bao) => {
-                "accepted by another only without a spare certificate"
-            }
             [Ok(()), Err(_), Err(_)] => "WRONG: accepted",
             [Ok(()), Ok(()), Err(_)] => "accepted as by OpenSSL",
             [Ok(()), Err(_), Ok(())] => "accepted as by OpenBao",
@@ -62,12 +59,6 @@ fn is_documented(why: &str, drafts: &[Draft]) -> bool {
     why.contains("critical requireExplicitPolicy")
         || why.contains(r#"\"@shop.example" cannot be compared"#)
         || why.contains('@') && why.contains("is excluded") && words.any(|word| word == "-mail:")
-}
-
-/// OpenSSL judges only the first path that it finds, and OpenBao stops at a malformed certificate that no path needs.
-fn is_accepted_without_one(chain: &Chain, bao: &OpenBao) -> bool {
-    without_one(chain)
-        .any(|rest| rest.verify().is_ok() && openssl(&rest).or_else(|_| bao.verify(&rest)).is_ok())
 }
 
 fn they_need_different_paths(chain: &Chain, bao: &OpenBao) -> bool {

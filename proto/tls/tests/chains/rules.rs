@@ -132,6 +132,23 @@ fn one_valid_path_is_enough_and_only_a_holder_learns_a_fault() {
 }
 
 #[test]
+fn a_spare_certificate_must_be_well_formed_and_not_hide_a_path_that_go_refuses() {
+    for (root, spare, place, fault) in [
+        ("ca", "ca -1", 2, "malformed"),
+        ("ca", "ca; !unknown", 1, ""),
+        ("ca; !nc +dir:O=Shop", "ca; ku crl", 1, "keyCertSign"),
+        ("ca; !nc +dir:O=Shop", "ca; ku crl", 2, ""),
+        ("ca; !nc +dir:O=Shop", "ca; expired", 1, ""),
+    ] {
+        let path = drafts(&format!("{root} > ca > no-ca"));
+        let mut chain = Chain::of(&path, Usage::Client);
+        chain.shown.insert(place, Draft::new(&path[1].subject, 1, spare).signed_by(&path[0]));
+        let error = chain.verify().err().unwrap_or_default();
+        assert!(error.contains(fault) && error.is_empty() == fault.is_empty(), "{root}, {spare}: {error:?}");
+    }
+}
+
+#[test]
 fn work_is_bounded() {
     let peers: Vec<_> = (0..6).map(|key| Draft::new("CN=peer", key, "ca")).collect();
     let mut mesh = Chain::of(&drafts("ca > no-ca"), Usage::Client);

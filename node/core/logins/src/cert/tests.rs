@@ -159,6 +159,8 @@ fn a_path_to_the_authority_is_followed_through_what_else_is_shown() {
     let leaf = middle.issue(&client("alice"));
     assert_eq!(world.show(std::slice::from_ref(&leaf)), refused(UNTRUSTED));
     assert_eq!(world.show(&[leaf.clone(), middle.der()]), Ok("web".to_owned()));
+    let damaged = root.der().slice(..100);
+    assert!(world.show(&[leaf.clone(), middle.der(), damaged]).unwrap_err().contains("malformed"));
     // A role can trust an intermediate authority only.
     world.role("web", json!({ "certificate": middle.pem() }));
     assert_eq!(world.show(&[leaf]), Ok("web".to_owned()));

@@ -38,6 +38,9 @@ impl PeerChain {
                 "failed to verify client's certificate: it has expired or is not yet valid",
             ));
         }
+        if !others.iter().all(|der| conclave_tls::is_well_formed(der)) {
+            return Err(Error::invalid("a certificate of the client's chain is malformed: leave it out"));
+        }
         Ok(Self { leaf, others: others.iter().filter_map(|der| Certificate::parse(der)).collect(), now_ms })
     }
 
