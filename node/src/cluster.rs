@@ -165,7 +165,7 @@ impl Cluster {
             membership: raft.membership.clone(),
             fence: Arc::clone(&raft.fence),
             book: Arc::clone(&raft.book),
-            seal: SealState::new(&config.data_dir, config.seals.clone()),
+            seal: SealState::new(&config.data_dir, config.seals.clone(), config.cache),
             contacts: Contacts::default(),
             admitting: tokio::sync::Mutex::default(),
             replacing_key: tokio::sync::Mutex::default(),

@@ -24,6 +24,7 @@ use std::time::Duration;
 use conclave_core::backup_schedule::Schedule;
 use conclave_kernel::mount::MountDefaults;
 use conclave_proto::secret::Secret;
+use conclave_storage::CacheBudget;
 use conclave_storage::types::Suffrage;
 
 pub use self::block::{Block, ConfigError};
@@ -50,8 +51,6 @@ const REQUEST_WAIT_MS: u64 = 5_000;
 const STALE_MAX_S: u64 = 3_600;
 /// Where Kubernetes mounts a pod's service account, by default.
 const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
-/// Memory for RocksDB's block cache, by default.
-const BLOCK_CACHE_MIB: usize = 64;
 
 /// What Vault and OpenBao keep in the folder of `storage "raft"` or `storage "file"`.
 const VAULTS_DATA: [&str; 4] = ["vault.db", "raft/raft.db", "core/_keyring", "core/_seal-config"];
@@ -100,7 +99,7 @@ pub struct Config {
     pub election_timeout_max_ms: Option<u64>,
     pub snapshot_after_entries: Option<u64>,
     pub entries_kept: Option<u64>,
-    pub block_cache_bytes: usize,
+    pub cache: CacheBudget,
     pub log_level: String,
     pub log_format: LogFormat,
     pub audit: AuditSettings,
@@ -307,7 +306,7 @@ impl Config {
             election_timeout_max_ms: settings.election_timeout_max_ms,
             snapshot_after_entries: settings.snapshot_after_entries,
             entries_kept: settings.entries_kept,
-            block_cache_bytes: settings.block_cache_mib.unwrap_or(BLOCK_CACHE_MIB) * 1024 * 1024,
+            cache: cache_budget(settings.cache_mib, settings.block_cache_mib)?,
             log_level: logging::filter_of(&settings.log_level.unwrap_or_default()).map_err(ConfigError)?,
             log_format: settings.log_format.unwrap_or(LogFormat::Text),
             service_account_dir: settings
@@ -432,6 +431,13 @@ pub fn is_node_name(name: &str) -> bool {
 /// Whether `zone` is the name of a zone, or empty for none.
 pub fn is_zone(zone: &str) -> bool {
     zone.is_empty() || is_node_name(zone)
+}
+
+fn cache_budget(mib: Option<usize>, block_mib: Option<usize>) -> Result<CacheBudget, ConfigError> {
+    let budget = mib.map_or(Some(CacheBudget::default()), CacheBudget::new).ok_or_else(|| {
+        ConfigError(format!("cache_mib must be from {} to {}", CacheBudget::MIB_MIN, CacheBudget::MIB_MAX))
+    })?;
+    Ok(block_mib.map_or(budget, |mib| budget.with_block_mib(mib)))
 }
 
 fn max_clock_jump(seconds: Option<u64>) -> Result<Option<Duration>, ConfigError> {

@@ -105,7 +105,7 @@ pub struct Bootstrap {
 
 impl Node {
     pub fn open(config: Config, prometheus: PrometheusHandle) -> Result<Arc<Self>, StartError> {
-        let options = Options { block_cache_bytes: config.block_cache_bytes };
+        let options = Options { cache: config.cache };
         ballast::release_for_start(&config.data_dir)?;
         finish_leaving(&config)?;
         // The store locks the directory, so it comes before anything else that writes there.

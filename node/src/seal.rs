@@ -22,6 +22,7 @@ use conclave_kernel::view::Values;
 use conclave_kernel::{Barrier, Error, MountTable, View};
 use conclave_proto::log::Txn;
 use conclave_runtime::per_cpu::PerCpu;
+use conclave_storage::CacheBudget;
 use conclave_storage::durable;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -77,8 +78,7 @@ impl Unsealed {
 /// conflict anyway, but the log would keep their values.
 pub fn redact_outdated(txns: &mut [Txn], revision: u64) {
     for txn in txns {
-        let guard =
-            txn.preconditions.iter_mut().find(|guard| guard.key.first() == Some(&Kind::Keyring.byte()));
+        let guard = txn.preconditions.iter_mut().find(|guard| Kind::Keyring.matches(&guard.key));
         if let Some(guard) = guard.filter(|guard| (1..revision).contains(&guard.revision)) {
             // No record has this revision, so the empty transaction never counts as applied.
             guard.revision = u64::MAX;
@@ -99,9 +99,9 @@ pub struct Caches {
     pub administrator: Mutex<LastSearch>,
 }
 
-impl Default for Caches {
-    fn default() -> Self {
-        let tokens = TokenCaches::default();
+impl Caches {
+    fn new(budget: CacheBudget) -> Self {
+        let tokens = TokenCaches::new(budget.decoded_entries());
         Self {
             tokens: PerCpu::new(|| tokens.sharing_rights()),
             mounts: ArcSwapOption::default(),
@@ -109,7 +109,7 @@ impl Default for Caches {
             signing_keys: PerCpu::default(),
             folders: Folders::default(),
             listings: Default::default(),
-            values: PerCpu::default(),
+            values: PerCpu::new(|| Values::new(budget.decoded_entries())),
             administrator: Mutex::default(),
         }
     }
@@ -133,6 +133,7 @@ pub struct SealState {
     /// The automatic seals of this node's settings.
     pub configured: Vec<Seal>,
     pub proofs: Proofs,
+    cache_budget: CacheBudget,
 }
 
 /// The keys of another cluster's backup, after an operator has supplied them ([`crate::backup::handover`]).
@@ -158,7 +159,7 @@ pub struct AttemptStatus {
 }
 
 impl SealState {
-    pub fn new(data_dir: &Path, configured: Vec<Seal>) -> Self {
+    pub fn new(data_dir: &Path, configured: Vec<Seal>, cache_budget: CacheBudget) -> Self {
         Self {
             unsealed: ArcSwapOption::empty(),
             attempt: Mutex::new(None),
@@ -170,6 +171,7 @@ impl SealState {
             by_operator: AtomicBool::new(data_dir.join(MARKER).exists()),
             configured,
             proofs: Proofs::default(),
+            cache_budget,
         }
     }
 
@@ -292,7 +294,7 @@ impl SealState {
                 barrier,
                 root_key,
                 keyring_revision,
-                caches: Caches::default(),
+                caches: Caches::new(self.cache_budget),
             })));
             self.sealed.send_replace(false);
         }
@@ -414,11 +416,11 @@ mod tests {
     #[test]
     fn an_operators_seal_outlives_the_process() {
         let dir = tempfile::tempdir().unwrap();
-        let seal = SealState::new(dir.path(), Vec::new());
+        let seal = SealState::new(dir.path(), Vec::new(), CacheBudget::default());
         assert!(!seal.stays_sealed());
         seal.seal().unwrap();
-        assert!(SealState::new(dir.path(), Vec::new()).stays_sealed());
+        assert!(SealState::new(dir.path(), Vec::new(), CacheBudget::default()).stays_sealed());
         seal.allow_self_unseal();
-        assert!(!SealState::new(dir.path(), Vec::new()).stays_sealed());
+        assert!(!SealState::new(dir.path(), Vec::new(), CacheBudget::default()).stays_sealed());
     }
 }

@@ -1,7 +1,7 @@
 //! The latest changes of some kinds of records, in the order of the log, for watchers.
 //!
 //! Each node has the same changes at the same positions, so a watcher can resume at another node. They are kept in memory,
-//! within [`KEPT_BYTES`]; a request for older ones fails with [`ChangesMissed`].
+//! within their share of the cache budget; a request for older ones fails with [`ChangesMissed`].
 
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock, Weak};
@@ -14,8 +14,6 @@ use tokio::sync::watch;
 use crate::changed_keys::ChangedKeys;
 use crate::record::EncodedRecord;
 
-/// Memory limit for changes.
-const KEPT_BYTES: usize = 16 * 1024 * 1024;
 /// Approximate size of a change without its key and values.
 const CHANGE_BYTES: usize = 200;
 /// Small keys and values share blocks of this size, which are freed whole. Allocated one by one, they leave holes between
@@ -73,6 +71,7 @@ struct Recent {
 
 pub struct ChangeFeed {
     recent: Mutex<Recent>,
+    bytes_max: usize,
     /// The unused rest of the newest block.
     block: Mutex<BytesMut>,
     /// The first bytes of the keys of the kinds that are followed.
@@ -83,11 +82,12 @@ pub struct ChangeFeed {
 }
 
 impl ChangeFeed {
-    pub(crate) fn new(index: u64) -> Self {
+    pub(crate) fn new(index: u64, bytes_max: usize) -> Self {
         let start = Position::end_of(index);
         let recent = Recent { complete_after: start, end: start, ..Recent::default() };
         Self {
             recent: Mutex::new(recent),
+            bytes_max,
             block: Mutex::default(),
             kinds: OnceLock::new(),
             added: watch::Sender::new(0),
@@ -137,7 +137,7 @@ impl ChangeFeed {
             recent.bytes += change.size();
             recent.changes.push_back(change);
         }
-        while recent.bytes > KEPT_BYTES {
+        while recent.bytes > self.bytes_max {
             let Some(oldest) = recent.changes.pop_front() else { break };
             recent.bytes -= oldest.size();
             recent.complete_after = oldest.at;
@@ -241,6 +241,8 @@ impl<'f> PendingChanges<'f> {
 mod tests {
     use super::*;
 
+    const KEPT_BYTES: usize = 1024 * 1024;
+
     fn change(index: u64, write: u32, bytes: usize) -> Change {
         let after = Some(Bytes::from(vec![0; bytes]));
         Change {
@@ -263,7 +265,7 @@ mod tests {
 
     #[test]
     fn changes_are_told_from_any_position_on_and_in_parts() {
-        let feed = ChangeFeed::new(4);
+        let feed = ChangeFeed::new(4, KEPT_BYTES);
         assert_eq!(told(&feed, Position::end_of(3), 9), Err(ChangesMissed), "it began at 4");
         feed.add(vec![change(5, 0, 1), change(5, 2, 1), change(7, 1, 1)], 8);
         let whole = (vec![(5, 0), (5, 2), (7, 1)], Position::end_of(8));
@@ -280,7 +282,7 @@ mod tests {
 
     #[test]
     fn copies_of_any_size_outlast_those_that_follow() {
-        let feed = ChangeFeed::new(0);
+        let feed = ChangeFeed::new(0, KEPT_BYTES);
         let values: Vec<_> = (0..=u8::MAX).map(|byte| vec![byte; usize::from(byte) * 20]).collect();
         let copies: Vec<_> = values.iter().map(|value| feed.copy(value)).collect();
         assert!(copies == values);
@@ -289,7 +291,7 @@ mod tests {
 
     #[test]
     fn what_is_too_old_or_was_skipped_is_gone() {
-        let feed = ChangeFeed::new(0);
+        let feed = ChangeFeed::new(0, KEPT_BYTES);
         let added = feed.added();
         feed.add(vec![change(1, 0, KEPT_BYTES / 2), change(2, 0, KEPT_BYTES / 2)], 2);
         assert_eq!(told(&feed, Position::end_of(0), 9), Err(ChangesMissed));

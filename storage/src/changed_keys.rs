@@ -43,7 +43,7 @@ mod tests {
 
     #[test]
     fn a_reader_gets_every_wanted_key_or_learns_that_it_has_missed_some() {
-        let feed = ChangeFeed::new(0);
+        let feed = ChangeFeed::new(0, 16 << 20);
         let changed = feed.collect_keys(|key| key != b"x");
         let write = |keys: &str| {
             let mut pending = PendingChanges::new(&feed);

@@ -9,8 +9,9 @@ use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use rocksdb::checkpoint::Checkpoint;
-use rocksdb::{Cache, ColumnFamily, DB, DBPinnableSlice, DBRawIterator, ReadOptions, Snapshot, WriteBatch};
+use rocksdb::{ColumnFamily, DB, DBPinnableSlice, DBRawIterator, ReadOptions, Snapshot, WriteBatch};
 
+use crate::cache_budget::CacheBudget;
 use crate::disk::{Change, Content, Disk, Instance};
 use crate::error::StorageError;
 use crate::rocks;
@@ -22,22 +23,32 @@ const NEVER_FLUSH: u64 = u64::MAX;
 /// The disk that instances are opened on.
 #[derive(Clone)]
 pub enum Backing {
-    /// RocksDB, with this cache for all instances.
-    Rocks(Cache),
+    Rocks(rocks::Memory),
     Custom(Arc<dyn Disk>),
 }
 
 impl Backing {
+    pub fn rocks(budget: CacheBudget) -> Self {
+        Self::Rocks(rocks::Memory::new(budget))
+    }
+
+    pub fn budget(&self) -> CacheBudget {
+        match self {
+            Self::Rocks(memory) => memory.budget,
+            Self::Custom(_) => CacheBudget::default(),
+        }
+    }
+
     pub fn open_log(&self, path: &Path, create: bool) -> Result<Db, StorageError> {
         match self {
-            Self::Rocks(cache) => rocks::open_log(path, cache, create).map(Db::Rocks),
+            Self::Rocks(memory) => rocks::open_log(path, memory, create).map(Db::Rocks),
             Self::Custom(disk) => open_custom(&**disk, path, create),
         }
     }
 
     pub fn open_state(&self, path: &Path, create: bool) -> Result<Db, StorageError> {
         match self {
-            Self::Rocks(cache) => rocks::open_state(path, cache, create).map(Db::Rocks),
+            Self::Rocks(memory) => rocks::open_state(path, memory, create).map(Db::Rocks),
             Self::Custom(disk) => open_custom(&**disk, path, create),
         }
     }

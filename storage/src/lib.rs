@@ -16,6 +16,7 @@
 pub mod apply;
 mod batch;
 mod blocking;
+mod cache_budget;
 mod cache_version;
 mod change_feed;
 mod changed_keys;
@@ -68,6 +69,7 @@ mod wal_padding;
 mod watched;
 
 pub use blocking::blocking;
+pub use cache_budget::CacheBudget;
 pub use change_feed::{Change, ChangeFeed, ChangesMissed, Position};
 pub use changed_keys::ChangedKeys;
 pub use chunk::{STATE_HASH_INTERVAL_ENTRIES, STATE_HASHES_KEPT};

@@ -354,8 +354,8 @@ mod tests {
     #[tokio::test]
     async fn after_one_failure_nothing_is_reported_as_synced() {
         let directory = tempfile::tempdir().unwrap();
-        let cache = rocksdb::Cache::new_lru_cache(1 << 20);
-        let db = Db::Rocks(crate::rocks::open_log(directory.path(), &cache, true).unwrap());
+        let memory = crate::rocks::Memory::new(crate::CacheBudget::default());
+        let db = Db::Rocks(crate::rocks::open_log(directory.path(), &memory, true).unwrap());
         let io = LogIo::start(Arc::new(db), 0).unwrap();
         io.sync().await.unwrap();
         io.fail(&io::Error::other("no space left on device"));

@@ -599,7 +599,6 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 mod tests {
     use openraft::storage::{RaftLogStorageExt as _, RaftStateMachine as _};
     use openraft::vote::RaftLeaderId as _;
-    use rocksdb::Cache;
 
     use super::*;
     use crate::store::{Opened, Options, Store};
@@ -607,7 +606,11 @@ mod tests {
 
     fn open_with(indexes: &[u64], purged: Option<u64>) -> Result<LogStore, StorageError> {
         let directory = tempfile::tempdir().unwrap();
-        let db = Db::Rocks(rocks::open_log(directory.path(), &Cache::new_lru_cache(1 << 20), true)?);
+        let db = Db::Rocks(rocks::open_log(
+            directory.path(),
+            &rocks::Memory::new(crate::CacheBudget::default()),
+            true,
+        )?);
         let mut batch = db.changes();
         let id = |index| LogId::new(LeaderId::new(1, 1), index);
         for index in indexes {
@@ -623,7 +626,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_state_may_be_ahead_of_its_log_only_by_what_it_knew_to_be_unsynced() {
-        let options = Options { block_cache_bytes: 1 << 20 };
+        let options = Options::default();
         let entry =
             |index| Entry { log_id: LogId::new(LeaderId::new(0, 1), index), payload: EntryPayload::Blank };
         for (last_kept, opens) in [(2, true), (1, true), (0, false)] {

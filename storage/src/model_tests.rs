@@ -10,7 +10,7 @@ use openraft::storage::{
 use openraft::vote::RaftLeaderId as _;
 use proptest::collection::vec;
 use proptest::prelude::*;
-use rocksdb::{Cache, ReadOptions};
+use rocksdb::ReadOptions;
 
 use crate::apply::apply;
 use crate::chunk::{Chunk, ExpiryFloor};
@@ -133,7 +133,7 @@ struct Replica {
 impl Replica {
     fn new() -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let backing = Backing::Rocks(Cache::new_lru_cache(1 << 20));
+        let backing = Backing::rocks(crate::CacheBudget::SMALLEST);
         let state = StateDb::open(directory.path().join("state"), &backing, true).unwrap();
         Self { _directory: directory, state, progress: Progress::default(), floor: ExpiryFloor::default() }
     }

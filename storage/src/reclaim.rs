@@ -86,7 +86,7 @@ impl Reclaimer {
 }
 
 fn has_room(rewritten_bytes: u64, free_bytes: u64) -> bool {
-    rewritten_bytes.min(MANUAL_COMPACTION_BYTES_MAX) + rocks::RECORDS_MEMTABLE_BYTES as u64 <= free_bytes
+    rewritten_bytes.min(MANUAL_COMPACTION_BYTES_MAX) + rocks::MEMTABLE_BYTES_MAX as u64 <= free_bytes
 }
 
 fn compact(db: &Db, families: &[&'static str]) -> Result<(), StorageError> {

@@ -26,8 +26,6 @@ use crate::error::StorageError;
 use crate::recent_stamps;
 use crate::record::{EncodedRecord, Stamp};
 
-/// Memory for cached records, including their keys and the approximate overhead of the cache.
-const CACHE_BYTES: u64 = 64 * 1024 * 1024;
 /// Overhead of one record: two allocations, and its slots in the table and the list.
 const OVERHEAD_BYTES: usize = 128;
 /// Typical size of a record: key, path and a few short values.
@@ -39,12 +37,6 @@ const USED_KEYS: usize = 1 << 16;
 const SHARDS: usize = 8;
 /// Maximum size of a cached record: a larger one would evict thousands. A record of a secret is never larger.
 const RECORD_BYTES_MAX: usize = 1024 * 1024;
-/// Maximum length of a cached key, in bytes.
-const KEY_BYTES_MAX: usize = 64 * 1024;
-
-// A cached record must fit into a shard: the cache would drop a larger one without voiding the
-// reservation of a reader.
-const _: () = assert!(RECORD_BYTES_MAX + KEY_BYTES_MAX + OVERHEAD_BYTES < CACHE_BYTES as usize / SHARDS / 2);
 
 /// `None`: there is no record at the key.
 pub type CachedRecord = Option<EncodedRecord>;
@@ -61,6 +53,8 @@ pub struct RecordCache {
     /// Unique among the caches of this process.
     id: u64,
     records: Cache<Vec<u8>, CachedRecord, ByteWeighter>,
+    /// Of a record with its key. It must fit into a shard: the cache would drop a larger one without voiding the reservation of a reader.
+    entry_bytes_max: usize,
     /// Odd while a chunk is being written.
     changes: AtomicU64,
     /// Fingerprints of the keys that the writer has used. One half of a hash selects the slot and the other is stored
@@ -78,13 +72,14 @@ impl Weighter<Vec<u8>, CachedRecord> for ByteWeighter {
     }
 }
 
-impl Default for RecordCache {
-    fn default() -> Self {
+impl RecordCache {
+    /// `bytes` includes the keys and the approximate overhead of the cache.
+    pub fn new(bytes: usize) -> Self {
         static NEXT_ID: AtomicU64 = AtomicU64::new(0);
         let options = OptionsBuilder::new()
             .shards(SHARDS)
-            .estimated_items_capacity(CACHE_BYTES as usize / (OVERHEAD_BYTES + RECORD_BYTES_EXPECTED))
-            .weight_capacity(CACHE_BYTES)
+            .estimated_items_capacity(bytes / (OVERHEAD_BYTES + RECORD_BYTES_EXPECTED))
+            .weight_capacity(bytes as u64)
             .build()
             .expect("both capacities are given");
         let records = Cache::with_options(
@@ -96,14 +91,13 @@ impl Default for RecordCache {
         Self {
             id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
             records,
+            entry_bytes_max: RECORD_BYTES_MAX.min(bytes / SHARDS / 4),
             changes: AtomicU64::new(0),
             used_keys: (0..USED_KEYS).map(|_| AtomicU32::new(0)).collect(),
             hasher: DefaultHashBuilder::default(),
         }
     }
-}
 
-impl RecordCache {
     pub fn bytes(&self) -> u64 {
         self.records.weight()
     }
@@ -129,7 +123,7 @@ impl RecordCache {
             GuardResult::Value(latest) => Ok(latest),
             GuardResult::Guard(reservation) => {
                 let latest = load()?;
-                if fits(key, &latest) {
+                if self.fits(key, &latest) {
                     // This fails if the writer has inserted a newer record meanwhile, which the
                     // caller will notice.
                     let _newer = reservation.insert(latest.clone());
@@ -166,7 +160,7 @@ impl RecordCache {
     /// Caches a record that the writer has read and not changed, if it did so lately too: most transactions require the same
     /// few records, which no reader may ask for at this node.
     pub fn admit(&self, key: &[u8], latest: &CachedRecord) {
-        if fits(key, latest) && !self.records.contains_key(key) && self.mark_used(key) {
+        if self.fits(key, latest) && !self.records.contains_key(key) && self.mark_used(key) {
             self.records.insert(key.to_vec(), latest.clone());
         }
     }
@@ -185,7 +179,7 @@ impl RecordCache {
                 continue;
             }
             let key = Vec::from(key);
-            if existed && latest.is_some() && fits(&key, &latest) && self.mark_used(&key) {
+            if existed && latest.is_some() && self.fits(&key, &latest) && self.mark_used(&key) {
                 self.records.insert(key, latest);
             } else {
                 // A reader may have reserved the slot, and must not fill it with the old record.
@@ -202,16 +196,17 @@ impl RecordCache {
         let (slot, fingerprint) = (hash as usize % USED_KEYS, (hash >> 32) as u32);
         self.used_keys[slot].swap(fingerprint, Ordering::Relaxed) == fingerprint
     }
-}
 
-fn fits(key: &[u8], latest: &CachedRecord) -> bool {
-    key.len() <= KEY_BYTES_MAX
-        && latest.as_ref().is_none_or(|record| record.as_stored().len() <= RECORD_BYTES_MAX)
+    fn fits(&self, key: &[u8], latest: &CachedRecord) -> bool {
+        key.len() + latest.as_ref().map_or(0, |record| record.as_stored().len()) <= self.entry_bytes_max
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const CACHE_BYTES: usize = 64 * 1024 * 1024;
 
     fn record(revision: u64) -> CachedRecord {
         Some(EncodedRecord::new(revision, 0, b"sealed"))
@@ -235,7 +230,7 @@ mod tests {
 
     #[test]
     fn a_record_is_loaded_once_and_its_absence_too() {
-        let cache = RecordCache::default();
+        let cache = RecordCache::new(CACHE_BYTES);
         assert_eq!(revision(&cache.get(b"a", || Ok(record(1))).unwrap()), 1);
         assert_eq!(revision(&cache.get(b"a", never).unwrap()), 1);
         assert_eq!(revision(&cache.get(b"b", || Ok(None)).unwrap()), 0);
@@ -244,7 +239,7 @@ mod tests {
 
     #[test]
     fn a_stamp_is_that_of_its_own_key_in_its_own_cache_since_the_last_change() {
-        let (one, other) = (RecordCache::default(), RecordCache::default());
+        let (one, other) = (RecordCache::new(CACHE_BYTES), RecordCache::new(CACHE_BYTES));
         let stamp = |cache: &RecordCache, key: &str, stored| {
             let stamp = cache.stamp(cache.version().unwrap(), key.as_bytes(), || Ok(record(stored)));
             stamp.unwrap().unwrap().revision
@@ -258,7 +253,7 @@ mod tests {
 
     #[test]
     fn what_was_loaded_before_a_change_does_not_hide_it() {
-        let cache = RecordCache::default();
+        let cache = RecordCache::new(CACHE_BYTES);
         for (newer, existed) in [(record(2), true), (record(2), false), (None, true), (None, false)] {
             let version = cache.version().unwrap();
             let late = || {
@@ -274,7 +269,7 @@ mod tests {
 
     #[test]
     fn only_records_that_are_read_or_change_often_are_kept() {
-        let cache = RecordCache::default();
+        let cache = RecordCache::new(CACHE_BYTES);
         let is_kept = || cache.peek(b"a").is_some();
         change(&cache, "a", record(1), false);
         assert!(!is_kept(), "a new one");
@@ -290,7 +285,7 @@ mod tests {
 
     #[test]
     fn a_record_that_transactions_require_again_is_kept_and_follows_changes() {
-        let cache = RecordCache::default();
+        let cache = RecordCache::new(CACHE_BYTES);
         cache.admit(b"a", &record(1));
         assert!(cache.peek(b"a").is_none());
         cache.admit(b"a", &record(1));
@@ -301,7 +296,7 @@ mod tests {
 
     #[test]
     fn no_moment_begins_while_a_chunk_is_written_nor_after_it_failed() {
-        let cache = RecordCache::default();
+        let cache = RecordCache::new(CACHE_BYTES);
         let version = cache.version().unwrap();
         let write = |_: &[RecordUpdate]| {
             assert!(cache.version().is_none());
@@ -319,8 +314,8 @@ mod tests {
     /// standing then.
     #[test]
     fn the_largest_record_that_is_kept_replaces_what_a_reader_has_reserved() {
-        let cache = RecordCache::default();
-        let largest = RECORD_BYTES_MAX - record(1).unwrap().as_stored().len();
+        let cache = RecordCache::new(crate::CacheBudget::SMALLEST.record_bytes());
+        let largest = cache.entry_bytes_max - b"a".len() - record(1).unwrap().as_stored().len();
         let newer = Some(EncodedRecord::new(2, 0, &vec![0; largest]));
         put(&cache, "a", record(0));
         let late = || {
@@ -333,7 +328,7 @@ mod tests {
 
     #[test]
     fn large_records_are_not_kept() {
-        let cache = RecordCache::default();
+        let cache = RecordCache::new(CACHE_BYTES);
         let large = || Ok(Some(EncodedRecord::new(1, 0, &vec![0; RECORD_BYTES_MAX])));
         cache.get(b"a", large).unwrap();
         assert!(cache.peek(b"a").is_none());

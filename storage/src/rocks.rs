@@ -1,7 +1,7 @@
 //! The configuration of RocksDB. Log and state are separate instances, so that syncing the log
 //! writes no state.
 //!
-//! With these limits and the default block cache, both instances together need far less than 1 GiB
+//! With these limits and the default cache budget, both instances together need far less than 1 GiB
 //! of memory at a million records, and replaying a memtable at start takes well under a second.
 
 use std::fs::File;
@@ -13,6 +13,7 @@ use rocksdb::{
     DEFAULT_COLUMN_FAMILY_NAME, ErrorKind, Options,
 };
 
+use crate::cache_budget::CacheBudget;
 use crate::error::StorageError;
 use crate::files::{self, Directory};
 use crate::{high_water, torn};
@@ -29,16 +30,13 @@ pub const LOG_FAMILIES: [&str; 2] = [ENTRIES, META];
 pub const STATE_FAMILIES: [&str; 3] = [RECORDS, EXPIRY, META];
 
 const MIB: usize = 1024 * 1024;
-/// Purged entries occupy space in the memtable and the write-ahead log until it is flushed.
-const LOG_MEMTABLE_BYTES: usize = 8 * MIB;
 /// Number of flushed memtables of entries that trigger a compaction, which removes purged entries.
 const LOG_LEVEL_0_FILES: i32 = 2;
 /// Small, because writing to a skip list that exceeds the CPU cache costs several times as much.
-pub const RECORDS_MEMTABLE_BYTES: usize = 8 * MIB;
-const EXPIRY_MEMTABLE_BYTES: usize = 8 * MIB;
-const META_MEMTABLE_BYTES: usize = 4 * MIB;
-/// Maximum number of memtables in a family: one is written to, the others are being flushed.
-const MEMTABLES_MAX: i32 = 3;
+/// Also, purged entries occupy space in the memtable and the write-ahead log until it is flushed.
+pub const MEMTABLE_BYTES_MAX: usize = 8 * MIB;
+/// Maximum number of such memtables in a family: one is written to, the others are being flushed.
+const MEMTABLES_MAX: usize = 3;
 /// A write-ahead log of this size triggers a flush, so that little has to be replayed at start.
 pub const WAL_BYTES_MAX: u64 = 96 * MIB as u64;
 /// Number of flushed memtables of records that trigger a compaction. With small memtables a lower
@@ -61,7 +59,20 @@ const NO_SUCH_FILE: &str = "No such file or directory";
 /// Files are synced incrementally after this number of bytes, so that a flush does not delay the log's fsync.
 const BYTES_PER_SYNC: u64 = MIB as u64;
 
-pub fn open_log(path: &Path, cache: &Cache, create: bool) -> Result<DB, StorageError> {
+/// The memory that the instances of one store share.
+#[derive(Clone)]
+pub struct Memory {
+    blocks: Cache,
+    pub budget: CacheBudget,
+}
+
+impl Memory {
+    pub fn new(budget: CacheBudget) -> Self {
+        Self { blocks: Cache::new_lru_cache(budget.block_bytes()), budget }
+    }
+}
+
+pub fn open_log(path: &Path, memory: &Memory, create: bool) -> Result<DB, StorageError> {
     let mut options = database_options(create);
     // Records that a power cut has torn were never acknowledged, and are dropped before
     // (`torn.rs`). Any other unreadable record may have been acknowledged. Dropping it, as
@@ -78,23 +89,23 @@ pub fn open_log(path: &Path, cache: &Cache, create: bool) -> Result<DB, StorageE
         }
         torn::drop_torn_end(path, flushed)?;
     }
-    let mut entries = family_options(cache, LOG_MEMTABLE_BYTES, false);
+    let mut entries = family_options(memory, false);
     entries.set_level_zero_file_num_compaction_trigger(LOG_LEVEL_0_FILES);
     // The transactions of an entry usually share preconditions and key prefixes.
     entries.set_compression_type(DBCompressionType::Lz4);
-    let meta = family_options(cache, META_MEMTABLE_BYTES, false);
+    let meta = meta_options(memory);
     open(&options, path, vec![(ENTRIES, entries), (META, meta)])
 }
 
-pub fn open_state(path: &Path, cache: &Cache, create: bool) -> Result<DB, StorageError> {
+pub fn open_state(path: &Path, memory: &Memory, create: bool) -> Result<DB, StorageError> {
     let mut options = database_options(create);
     // The state may be older after a crash, as long as it is consistent: the log is applied again from there.
     options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
-    let mut records = family_options(cache, RECORDS_MEMTABLE_BYTES, true);
+    let mut records = family_options(memory, true);
     let (deletions, window) = DELETIONS;
     records.add_compact_on_deletion_collector_factory(window, deletions, 0.0);
-    let expiry = family_options(cache, EXPIRY_MEMTABLE_BYTES, false);
-    let meta = family_options(cache, META_MEMTABLE_BYTES, false);
+    let expiry = family_options(memory, false);
+    let meta = meta_options(memory);
     open(&options, path, vec![(RECORDS, records), (EXPIRY, expiry), (META, meta)])
 }
 
@@ -137,7 +148,7 @@ fn open(options: &Options, path: &Path, families: Vec<(&str, Options)>) -> Resul
     // RocksDB always opens the default family, and allocates space for the write-ahead log by the
     // largest memtable: 70 MiB with the default size.
     let mut unused = Options::default();
-    unused.set_write_buffer_size(META_MEMTABLE_BYTES);
+    unused.set_write_buffer_size(MIB);
     let families = families.into_iter().chain([(DEFAULT_COLUMN_FAMILY_NAME, unused)]);
     let descriptors = families.map(|(name, options)| ColumnFamilyDescriptor::new(name, options));
     DB::open_cf_descriptors(options, path, descriptors).map_err(of_opening)
@@ -172,9 +183,15 @@ fn database_options(create: bool) -> Options {
     options
 }
 
-fn family_options(cache: &Cache, memtable_bytes: usize, point_lookups: bool) -> Options {
+fn meta_options(memory: &Memory) -> Options {
+    let mut options = family_options(memory, false);
+    options.set_write_buffer_size(memory.budget.memtable_bytes() / 2);
+    options
+}
+
+fn family_options(memory: &Memory, point_lookups: bool) -> Options {
     let mut table = BlockBasedOptions::default();
-    table.set_block_cache(cache);
+    table.set_block_cache(&memory.blocks);
     table.set_block_size(BLOCK_BYTES);
     if point_lookups {
         table.set_bloom_filter(BLOOM_BITS_PER_KEY, false);
@@ -189,8 +206,10 @@ fn family_options(cache: &Cache, memtable_bytes: usize, point_lookups: bool) -> 
     options.set_block_based_table_factory(&table);
     // Ciphertext and keyed hashes cannot be compressed; trying costs time at every flush.
     options.set_compression_type(DBCompressionType::None);
+    let memtable_bytes = memory.budget.memtable_bytes();
     options.set_write_buffer_size(memtable_bytes);
-    options.set_max_write_buffer_number(MEMTABLES_MAX);
+    // As many bytes may wait for a slow disk with any budget: else a small one would stop writes sooner.
+    options.set_max_write_buffer_number((MEMTABLES_MAX * MEMTABLE_BYTES_MAX / memtable_bytes) as i32);
     options
 }
 
@@ -207,10 +226,10 @@ mod tests {
     #[test]
     fn a_new_instance_takes_little_of_the_disk() {
         let directory = tempfile::tempdir().unwrap();
-        let cache = Cache::new_lru_cache(MIB);
+        let memory = Memory::new(CacheBudget::default());
         for open in [open_log, open_state] {
             let path = directory.path().join("instance");
-            let db = open(&path, &cache, true).unwrap();
+            let db = open(&path, &memory, true).unwrap();
             db.put_cf(db.cf_handle(META).unwrap(), "key", "value").unwrap();
             let files = std::fs::read_dir(&path).unwrap();
             let taken: u64 = files.map(|file| file.unwrap().metadata().unwrap().blocks() * BLOCK).sum();

@@ -6,8 +6,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use rocksdb::Cache;
-
+use crate::cache_budget::CacheBudget;
 use crate::db::Backing;
 use crate::error::StorageError;
 use crate::files::{self, DirectoryLock};
@@ -72,7 +71,7 @@ fn apply(repair: Repair, copy: &Path) -> Result<(), StorageError> {
     if !matches!(format::of(copy), Ok(Some(_))) {
         format::begin(copy)?;
     }
-    let backing = Backing::Rocks(Cache::new_lru_cache(0));
+    let backing = Backing::rocks(CacheBudget::default());
     let states = StateFolder::new(copy.join("state"), backing.clone());
     states.repair_pointer()?;
     files::remove_all(&copy.join("snapshots"))?;

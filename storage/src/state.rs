@@ -13,6 +13,7 @@ use conclave_proto::log;
 use prost::Message as _;
 use tokio::sync::watch;
 
+use crate::cache_budget::CacheBudget;
 use crate::change_feed::ChangeFeed;
 use crate::convert::{
     log_id_from_proto, log_id_to_proto, stored_membership_from_proto, stored_membership_to_proto,
@@ -115,7 +116,7 @@ impl StateDb {
         Ok(Self {
             db,
             directory: Directory::kept(path),
-            record_cache: RecordCache::default(),
+            record_cache: RecordCache::new(backing.budget().record_bytes()),
             watched: PrefixWatches::default(),
             deleted_bytes: AtomicU64::default(),
         })
@@ -252,6 +253,7 @@ impl SharedState {
         log: Arc<Db>,
         log_store: &LogStore,
         lock: Arc<DirectoryLock>,
+        budget: CacheBudget,
     ) -> Self {
         Self {
             state: ArcSwap::from_pointee(state),
@@ -260,7 +262,7 @@ impl SharedState {
             applied_time_ms: AtomicU64::new(progress.summary.time_ms),
             applied: watch::Sender::new(progress.index()),
             membership: ArcSwap::from_pointee(membership),
-            changes: ChangeFeed::new(progress.index()),
+            changes: ChangeFeed::new(progress.index(), budget.change_feed_bytes()),
             pending_proposals: PendingProposals::new(progress.leader()),
             latest_vote: log_store.latest_vote(),
             log_size: log_store.size(),

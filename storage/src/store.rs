@@ -17,8 +17,8 @@ use std::sync::Arc;
 
 use conclave_faults::failpoint::{Point, hit};
 use conclave_faults::{Bug, planted};
-use rocksdb::Cache;
 
+use crate::cache_budget::CacheBudget;
 use crate::db::Backing;
 use crate::disk::Disk;
 use crate::error::StorageError;
@@ -33,18 +33,9 @@ use crate::state::SharedState;
 use crate::state_machine::StateMachine;
 use crate::types::LogId;
 
-const BLOCK_CACHE_BYTES_DEFAULT: usize = 64 * 1024 * 1024;
-
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct Options {
-    /// Memory for blocks that were read from disk, in bytes, shared by log and state.
-    pub block_cache_bytes: usize,
-}
-
-impl Default for Options {
-    fn default() -> Self {
-        Self { block_cache_bytes: BLOCK_CACHE_BYTES_DEFAULT }
-    }
+    pub cache: CacheBudget,
 }
 
 /// The node writes this file. It describes the log, so it is moved and erased with that.
@@ -106,7 +97,7 @@ impl Store {
 
     /// Opens the directory, or creates a new one. Blocks on the disk.
     pub fn open(directory: &Path, options: &Options) -> Result<Opened, StorageError> {
-        Self::open_on(Backing::Rocks(Cache::new_lru_cache(options.block_cache_bytes)), directory)
+        Self::open_on(Backing::rocks(options.cache), directory)
     }
 
     /// As [`Store::open`], but stores the log and the state on `disk`. Only snapshots and folders
@@ -122,6 +113,7 @@ impl Store {
 
         let log_db = Arc::new(backing.open_log(&directory.join("log"), is_new)?);
         let log = LogStore::open(log_db.clone(), lock.clone())?;
+        let budget = backing.budget();
         let folder = StateFolder::new(directory.join("state"), backing);
         let state = folder.open(is_new)?;
         let (progress, membership) = (state.progress()?, state.membership()?);
@@ -143,7 +135,7 @@ impl Store {
         check_agreement(&log, progress.last_applied.as_ref(), &snapshots)?;
 
         let on_disk = log.on_disk();
-        let shared = Arc::new(SharedState::new(state, &progress, membership, log_db, &log, lock));
+        let shared = Arc::new(SharedState::new(state, &progress, membership, log_db, &log, lock, budget));
         Ok(Opened {
             log,
             state_machine: StateMachine::new(shared.clone(), folder, snapshots.clone(), progress, on_disk),

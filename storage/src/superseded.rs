@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use crate::cache_budget::CacheBudget;
 use crate::chunk::{Chunk, ExpiryFloor};
 use crate::error::StorageError;
 use crate::format;
@@ -9,9 +10,6 @@ use crate::log_store::READ_BYTES_MAX;
 use crate::reader::StateReader;
 use crate::store::{Opened, Options, Store};
 use crate::types::{Entry, LogId};
-
-/// It is opened beside a running node's own data, and read from end to end.
-const BLOCK_CACHE_BYTES: usize = 8 * 1024 * 1024;
 
 /// The folder is locked until this is dropped. All functions block on the disk.
 pub struct SupersededStore(Opened);
@@ -22,7 +20,7 @@ impl SupersededStore {
         if format::of(folder)?.is_none() {
             return Err(StorageError::damaged("the file FORMAT is missing"));
         }
-        let store = Self(Store::open(folder, &Options { block_cache_bytes: BLOCK_CACHE_BYTES })?);
+        let store = Self(Store::open(folder, &Options { cache: CacheBudget::SMALLEST })?);
         let shared = store.0.reader.shared();
         let (state, first) = (shared.state(), shared.applied_index() + 1);
         if store.first_index() > first {

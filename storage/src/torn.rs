@@ -309,7 +309,7 @@ fn masked(checksum: u32) -> u32 {
 
 #[cfg(test)]
 mod tests {
-    use rocksdb::{Cache, DB, IteratorMode, WriteBatch};
+    use rocksdb::{DB, IteratorMode, WriteBatch};
 
     use super::*;
     use crate::rocks;
@@ -319,7 +319,7 @@ mod tests {
     const PADDINGS: [usize; 2] = [0, BLOCK_BYTES + 3];
 
     fn open(directory: &Path) -> Result<DB, StorageError> {
-        rocks::open_log(directory, &Cache::new_lru_cache(1 << 20), true)
+        rocks::open_log(directory, &rocks::Memory::new(crate::CacheBudget::default()), true)
     }
 
     fn write(db: &DB, synced: u64, bytes: usize) {

@@ -205,6 +205,9 @@ async fn broken(
     };
     let delays_syncs = settings.points.is_empty() && settings.kinds.iter().any(|kind| kind.delays_syncs());
     let mut environment = arguments.env.clone();
+    if settings.is_soak {
+        environment.extend(soak::small_caches(net.nodes()));
+    }
     if let Some(plan) = &settings.drill {
         environment.extend(sites::lay_out(plan, &net).await?);
     }

@@ -357,7 +357,7 @@ impl Host {
             election_timeout_max_ms: None,
             snapshot_after_entries: Some(settings.snapshot_after_entries),
             entries_kept: Some(settings.entries_kept),
-            block_cache_bytes: 0,
+            cache: conclave_storage::CacheBudget::default(),
             audit: conclave_node::audit::settings::Settings::default(),
             backup: None,
             log_level: String::new(),

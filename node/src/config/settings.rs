@@ -209,7 +209,10 @@ pub(super) struct Settings {
     /// snapshot to catch up.
     #[arg(long, env = "CONCLAVE_ENTRIES_KEPT")]
     pub entries_kept: Option<u64>,
-    /// Memory for RocksDB's block cache, in MiB [default: 64].
+    /// Memory that the caches share, in MiB; at least 16 [default: 256].
+    #[arg(long, env = "CONCLAVE_CACHE_MIB")]
+    pub cache_mib: Option<usize>,
+    /// Memory for RocksDB's block cache, in MiB [default: a quarter of `cache_mib`].
     #[arg(long, env = "CONCLAVE_BLOCK_CACHE_MIB")]
     pub block_cache_mib: Option<usize>,
     /// Log level: error, warn, info, debug, trace, or a filter such as `info,conclave_node::task=debug` [default: info].
@@ -281,6 +284,7 @@ impl Settings {
             election_timeout_max_ms,
             snapshot_after_entries,
             entries_kept,
+            cache_mib,
             block_cache_mib,
             log_level,
             log_format,

@@ -129,7 +129,7 @@ impl Node {
         *bootstrap = Bootstrap { storage: None, cluster_port: None, joining_key: None };
         when_released(|| loss.set_data_aside(data_dir)).await?;
         tracing::info!(kept = loss.aside(), reason = loss.reason(), "this node has set its data aside");
-        let options = Options { block_cache_bytes: self.config.block_cache_bytes };
+        let options = Options { cache: self.config.cache };
         bootstrap.storage = Some(Data::open(data_dir, &options)?);
         bootstrap.cluster_port = Some(bind_cluster_port(&self.config)?);
         Ok(())

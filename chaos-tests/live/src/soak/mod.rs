@@ -16,7 +16,7 @@ use reqwest::Method;
 use serde_json::json;
 
 use crate::client::{CERTIFICATES_KEPT, Shared};
-use crate::cluster::{AUDIT_CONFIG, AUDIT_LOG, Cluster, minority};
+use crate::cluster::{AUDIT_CONFIG, AUDIT_LOG, Cluster, Variable, minority};
 use crate::fault::Kind;
 use crate::node::name;
 use crate::say;
@@ -62,8 +62,17 @@ pub const STARVED: &str =
 const SAMPLES_MAX: u32 = 240;
 /// The size of an audit log's file, for each second of the run: so short runs delete old files too.
 const AUDIT_BYTES_PER_S: u64 = 3_000;
+/// The smallest budget of a node's caches. With so little, they need excuse no growth.
+const CACHE_MIB: f64 = 16.0;
+/// The share of it for the changes that are kept for watchers.
+const CHANGE_FEED_BYTES: f64 = CACHE_MIB * sample::MIB / 16.0;
 const WARM_UP_SECRETS: usize = 64;
 const WARM_UP_ROUNDS_MAX: usize = 1_000;
+
+/// As variables, which an earlier release ignores.
+pub fn small_caches(nodes: usize) -> impl Iterator<Item = Variable> {
+    (0..nodes).map(|node| Variable::of(node, "CONCLAVE_CACHE_MIB", &CACHE_MIB.to_string()))
+}
 
 /// Hours of audit records would take gigabytes.
 pub fn rotate_audit_logs(folder: &Path, lasts: Duration) -> std::io::Result<()> {
@@ -79,8 +88,7 @@ pub fn rotate_audit_logs(folder: &Path, lasts: Duration) -> std::io::Result<()> 
 async fn fill_change_feeds(cluster: &Cluster) -> anyhow::Result<()> {
     let (api, body) = (&cluster.api(0), &json!({"data": {"value": 0}}));
     for _ in 0..WARM_UP_ROUNDS_MAX {
-        let (name, mib) = sample::CHANGE_FEED;
-        if api.metric(name).await? > 0.99 * mib * sample::MIB {
+        if api.metric("conclave_change_feed_bytes").await? > 0.99 * CHANGE_FEED_BYTES {
             return Ok(());
         }
         let writes = (0..WARM_UP_SECRETS).map(|number| async move {

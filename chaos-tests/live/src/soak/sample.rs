@@ -17,9 +17,6 @@ const KIB: f64 = 1024.0;
 pub const MIB: f64 = KIB * KIB;
 /// Requests whose median is a sample.
 const PROBES: usize = 9;
-/// The server's own caches, each with its limit in MiB. What goes beyond that has no cause.
-const OWN_CACHES: [(&str, f64); 2] = [("conclave_record_cache_bytes", 64.0), CHANGE_FEED];
-pub const CHANGE_FEED: (&str, f64) = ("conclave_change_feed_bytes", 16.0);
 /// The state is on disk as itself, and as a snapshot.
 const COPIES_ON_DISK: f64 = 2.0;
 
@@ -65,7 +62,7 @@ pub struct Sample {
     pub at_s: f64,
     pub pid: u32,
     pub values: BTreeMap<Quantity, f64>,
-    /// The part of a value that the stored data and the bounded caches account for.
+    /// The part of a value that the stored data accounts for.
     pub causes: BTreeMap<Quantity, f64>,
 }
 
@@ -101,9 +98,8 @@ impl Sample {
                 .sum()
         };
         let state = mib(&["state_files", "state_memtables"]);
-        let caches = mib(&["block_cache", "state_table_readers", "state_memtables", "log_memtables"]);
-        let own: f64 = OWN_CACHES.iter().map(|(name, max)| max.min(metric_in(&metrics, name) / MIB)).sum();
-        sample.causes.extend([(Quantity::Memory, caches + own), (Quantity::Disk, state * COPIES_ON_DISK)]);
+        let indexes = mib(&["state_table_readers"]);
+        sample.causes.extend([(Quantity::Memory, indexes), (Quantity::Disk, state * COPIES_ON_DISK)]);
         let secret = format!("secret/data/harness/probe-{node}");
         let write = median_ms(&api, Method::POST, &secret, Some(&json!({"data": {"value": 0}}))).await?;
         let read = median_ms(&api, Method::GET, &secret, None).await?;

@@ -39,7 +39,7 @@ pub fn sanitized(node: &Node) -> Value {
             "type": "raft",
             "raft": { "node_id": config.node_name, "path": config.data_dir.to_string_lossy() },
         },
-        "block_cache_bytes": config.block_cache_bytes,
+        "block_cache_bytes": config.cache.block_bytes(),
         "election_timeout_max_ms": config.election_timeout_max_ms,
         "election_timeout_min_ms": config.election_timeout_min_ms,
         "heartbeat_ms": config.heartbeat_ms,

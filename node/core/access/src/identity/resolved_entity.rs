@@ -13,8 +13,6 @@ use super::store;
 use super::timed::{self, TimedAccess};
 use crate::policy::{Subject, name, template};
 
-/// Entities that are kept resolved at most.
-const CACHED_ENTITIES_MAX: usize = 10_000;
 /// Groups of one entity at most, inherited ones too.
 pub const GROUPS_MAX: usize = 1_000;
 
@@ -50,13 +48,11 @@ impl ResolvedEntity {
 /// Recently resolved entities, by the ID in their tokens.
 pub struct EntityCache(Cache<String, Arc<ResolvedEntity>>);
 
-impl Default for EntityCache {
-    fn default() -> Self {
-        Self(Cache::new(CACHED_ENTITIES_MAX))
-    }
-}
-
 impl EntityCache {
+    pub fn new(capacity: usize) -> Self {
+        Self(Cache::new(capacity))
+    }
+
     /// The entity `id` with its groups, as of `view`; `None`: there is none. For one that was
     /// merged it is the one that it was merged into.
     pub fn resolve(

@@ -14,12 +14,6 @@ use super::entry::TokenEntry;
 use crate::identity::ResolvedEntity;
 use crate::policy::{Acl, CALLER_RULES_MAX, Named, RULES_MAX, Subject, store as policies};
 
-/// Maximum number of cached ACLs. Nearly every entity has its own, since the policy `default`
-/// refers to the entity.
-const CACHED_ACLS_MAX: usize = 4_000;
-/// Maximum number of cached policies.
-const CACHED_POLICIES_MAX: usize = 4_000;
-
 /// How long a caller with too many rules is refused before they are counted again: a policy may
 /// have expired.
 const REFUSED_MS: u64 = 10_000;
@@ -75,13 +69,11 @@ struct Parsed {
     named: Option<Named>,
 }
 
-impl Default for AclCache {
-    fn default() -> Self {
-        Self { acls: Cache::new(CACHED_ACLS_MAX), policies: Cache::new(CACHED_POLICIES_MAX) }
-    }
-}
-
 impl AclCache {
+    pub fn new(capacity: usize) -> Self {
+        Self { acls: Cache::new(capacity), policies: Cache::new(capacity) }
+    }
+
     /// The rights of the token, and the precondition that no policy has changed since.
     pub fn acl(
         &self,

@@ -29,8 +29,8 @@ use crate::policy::Identity;
 
 /// Longest service token, in bytes.
 pub const TOKEN_BYTES_MAX: usize = 256;
-/// Maximum number of cached token records.
-const CACHED_TOKENS_MAX: usize = 10_000;
+/// Of caches that have no share of a budget.
+const CAPACITY_DEFAULT: usize = 10_000;
 
 /// Caches the contents of recently used records. It has no tokens, only keyed hashes; still, drop
 /// it with the keys.
@@ -42,16 +42,25 @@ pub struct TokenCaches {
 
 impl Default for TokenCaches {
     fn default() -> Self {
-        Self { tokens: Cache::new(CACHED_TOKENS_MAX), entities: Arc::default(), acls: Arc::default() }
+        Self::new(CAPACITY_DEFAULT)
     }
 }
 
 impl TokenCaches {
+    /// For `capacity` tokens and entities, and fewer ACLs, which are larger.
+    pub fn new(capacity: usize) -> Self {
+        Self {
+            tokens: Cache::new(capacity),
+            entities: Arc::new(EntityCache::new(capacity)),
+            acls: Arc::new(AclCache::new(capacity * 2 / 5)),
+        }
+    }
+
     /// Caches with tokens of their own, and the same entities and ACLs: those are large, and slow to make.
     #[must_use]
     pub fn sharing_rights(&self) -> Self {
         let (entities, acls) = (Arc::clone(&self.entities), Arc::clone(&self.acls));
-        Self { tokens: Cache::new(CACHED_TOKENS_MAX), entities, acls }
+        Self { tokens: Cache::new(self.tokens.capacity() as usize), entities, acls }
     }
 }
 

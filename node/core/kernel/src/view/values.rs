@@ -6,19 +6,14 @@ use quick_cache::sync::Cache;
 use super::{OpenValue, Stamp, Value};
 use crate::error::Error;
 
-/// Values that are kept at most.
-const VALUES_MAX: usize = 10_000;
-
 /// By the records' keys.
 pub struct Values(Cache<Vec<u8>, Value>);
 
-impl Default for Values {
-    fn default() -> Self {
-        Self(Cache::new(VALUES_MAX))
-    }
-}
-
 impl Values {
+    pub fn new(capacity: usize) -> Self {
+        Self(Cache::new(capacity))
+    }
+
     /// The value that `open` makes of the record at `key`, whose revision is that of `stamp`.
     pub fn opened(&self, key: &[u8], stamp: Stamp, open: &mut OpenValue<'_>) -> Result<Option<Value>, Error> {
         let is_current =
@@ -42,7 +37,7 @@ mod tests {
 
     #[test]
     fn a_value_is_made_once_for_each_revision() {
-        let values = Values::default();
+        let values = Values::new(100);
         let mut made = 0;
         for (revision, expected) in [(1, 1), (1, 1), (2, 2), (2, 2), (1, 3)] {
             let stamp = Stamp { revision, expires_at_ms: 0 };

@@ -1,0 +1,86 @@
+//! Divides one amount of memory among the caches of a node.
+//!
+//! | part | share |
+//! |---|---|
+//! | RocksDB's blocks | 4/16 |
+//! | RocksDB's memtables, with those that are being flushed | 4/16 |
+//! | encrypted records | 4/16 |
+//! | decoded records, such as tokens and policies | 3/16 |
+//! | changes that are kept for watchers | 1/16 |
+
+use crate::rocks::MEMTABLE_BYTES_MAX;
+
+const MIB: usize = 1024 * 1024;
+/// An estimate for one entry in each cache of decoded records, all together. Those caches count entries.
+const DECODED_BYTES: usize = 5_000;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CacheBudget {
+    bytes: usize,
+    block_bytes: usize,
+}
+
+impl Default for CacheBudget {
+    fn default() -> Self {
+        Self::from_mib(256)
+    }
+}
+
+impl CacheBudget {
+    pub const MIB_MIN: usize = 16;
+    pub const MIB_MAX: usize = 1024 * 1024;
+    pub const SMALLEST: Self = Self::from_mib(Self::MIB_MIN);
+
+    /// `None`: it is out of range.
+    pub fn new(mib: usize) -> Option<Self> {
+        (Self::MIB_MIN..=Self::MIB_MAX).contains(&mib).then(|| Self::from_mib(mib))
+    }
+
+    const fn from_mib(mib: usize) -> Self {
+        Self { bytes: mib * MIB, block_bytes: mib * MIB / 4 }
+    }
+
+    /// Replaces the share of the blocks, and leaves the others as they are.
+    #[must_use]
+    pub fn with_block_mib(self, mib: usize) -> Self {
+        Self { block_bytes: mib.saturating_mul(MIB), ..self }
+    }
+
+    pub fn block_bytes(self) -> usize {
+        self.block_bytes
+    }
+
+    /// The capacity of each cache of decoded records.
+    pub fn decoded_entries(self) -> usize {
+        self.bytes / 16 * 3 / DECODED_BYTES
+    }
+
+    /// Of one memtable. Log and state write to three of this size, and two of half of it.
+    pub(crate) fn memtable_bytes(self) -> usize {
+        (self.bytes / 32).clamp(MIB, MEMTABLE_BYTES_MAX)
+    }
+
+    pub(crate) fn record_bytes(self) -> usize {
+        self.bytes / 4
+    }
+
+    pub(crate) fn change_feed_bytes(self) -> usize {
+        self.bytes / 16
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_shares_fit_into_the_budget() {
+        for mib in [CacheBudget::MIB_MIN, 17, 256, CacheBudget::MIB_MAX] {
+            let budget = CacheBudget::new(mib).unwrap();
+            let rocksdb = budget.block_bytes() + 4 * budget.memtable_bytes();
+            let records = budget.record_bytes() + budget.decoded_entries() * DECODED_BYTES;
+            assert!(rocksdb + records + budget.change_feed_bytes() <= mib * MIB, "{mib} MiB");
+        }
+        assert_eq!(CacheBudget::new(CacheBudget::MIB_MIN - 1), None);
+    }
+}
