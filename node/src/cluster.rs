@@ -1,5 +1,6 @@
 //! The running Raft node of a member: its replica, its peers, and how to read, propose and find the leader.
 
+pub mod behind;
 pub mod clock;
 pub mod contacts;
 pub mod cuts;
@@ -80,6 +81,7 @@ pub struct Cluster {
     pub seal: SealState,
     /// The last status heard of each other member.
     pub contacts: Contacts,
+    pub behind: behind::Behind,
     /// Held while this node, as leader, adds an admitted node to the membership or removes one.
     pub admitting: tokio::sync::Mutex<()>,
     /// Held while this node replaces its key or certificate.
@@ -167,6 +169,7 @@ impl Cluster {
             book: Arc::clone(&raft.book),
             seal: SealState::new(&config.data_dir, config.seals.clone(), config.cache),
             contacts: Contacts::default(),
+            behind: behind::Behind::default(),
             admitting: tokio::sync::Mutex::default(),
             replacing_key: tokio::sync::Mutex::default(),
             queues: Queues::default(),

@@ -1,11 +1,12 @@
 //! Building transactions, and their outcomes.
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use crate::log::{Limit, Precondition, Txn, Write};
 
 /// The outcome of a transaction, which is the same on every replica.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
     /// All writes are in the state, at this revision (the log index of the entry).
     Applied { revision: u64 },

@@ -13,12 +13,13 @@ use std::hash::{BuildHasher as _, RandomState};
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
 use crate::types::{Entry, EntryPayload, LeaderId};
 
 /// The outcome of a proposed transaction.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ProposalOutcome {
     /// The transaction was committed, and applied on this node with this result.
     Applied(Outcome),
@@ -106,19 +107,34 @@ impl PendingProposals {
         Self { proposer: RandomState::new().hash_one(0), waiting: Mutex::new(waiting) }
     }
 
+    /// Gives `txn` its ID before it is registered, for a caller that may have to ask another node about it.
+    pub fn assign_id(&self, txn: &mut Txn) -> TxnId {
+        let mut waiting = self.waiting.lock();
+        waiting.last_number += 1;
+        txn.proposer = self.proposer;
+        txn.number = waiting.last_number;
+        TxnId::from(&*txn)
+    }
+
+    /// The term in which alone a transaction of this node may be appended, while it is awaited.
+    pub fn term(&self, txn: &TxnId) -> Option<u64> {
+        self.waiting.lock().handles.get(&txn.number).map(|waiter| waiter.rank.term)
+    }
+
     /// Registers `txn` for `leader`, which alone may append it, and returns a handle for its
     /// outcome. `None`: an entry of a later leader has already been applied.
     pub fn register(&self, txn: &mut Txn, leader: LeaderId) -> Option<ProposalHandle<'_>> {
+        if txn.proposer != self.proposer {
+            self.assign_id(txn);
+        }
         let (sender, outcome) = oneshot::channel();
         let mut waiting = self.waiting.lock();
         let rank = Rank::from(leader);
         if waiting.applied > rank {
             return None;
         }
-        waiting.last_number += 1;
-        let number = waiting.last_number;
+        let number = txn.number;
         waiting.handles.insert(number, Waiter { rank, sender, claimed: false });
-        (txn.proposer, txn.number) = (self.proposer, number);
         Some(ProposalHandle { pending: self, number, outcome })
     }
 
@@ -185,7 +201,7 @@ impl PendingProposals {
 }
 
 /// Identifies a transaction in the whole cluster.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TxnId {
     proposer: u64,
     number: u64,

@@ -21,7 +21,8 @@ use crate::expiry::{index_key, parse_index_key};
 use crate::hash::{HASH_BYTES, StateHash};
 use crate::log_size::LogSize;
 use crate::log_store::LatestVote;
-use crate::pending_proposals::PendingProposals;
+use crate::pending_proposals::{PendingProposals, ProposalOutcome};
+use crate::recent_outcomes::Proposal;
 use crate::record::{EncodedRecord, Stamp, StoredRecord, is_live};
 use crate::rocks;
 use crate::state::{HASH_KEY_PREFIX, Progress, SharedState, StateDb};
@@ -120,6 +121,11 @@ impl StateReader {
     /// The transactions of this node whose outcomes are pending.
     pub fn pending_proposals(&self) -> &PendingProposals {
         &self.shared.pending_proposals
+    }
+
+    /// The outcome of any node's recent transaction, as far as this node has applied the log.
+    pub fn outcome(&self, proposal: &Proposal) -> ProposalOutcome {
+        self.shared.recent_outcomes.lock().find(proposal)
     }
 
     /// The latest changes of the kinds of records that the feed follows.

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use conclave_proto::log;
+use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::sync::watch;
 
@@ -27,6 +28,7 @@ use crate::keyspace::Summary;
 use crate::log_size::LogSize;
 use crate::log_store::{LatestVote, LogStore};
 use crate::pending_proposals::PendingProposals;
+use crate::recent_outcomes::RecentOutcomes;
 use crate::record::EncodedRecord;
 use crate::record_cache::{RecordCache, RecordUpdate};
 use crate::rocks;
@@ -235,6 +237,7 @@ pub struct SharedState {
     membership: ArcSwap<StoredMembership>,
     pub changes: ChangeFeed,
     pub pending_proposals: PendingProposals,
+    pub recent_outcomes: Mutex<RecentOutcomes>,
     pub latest_vote: Arc<LatestVote>,
     pub log_size: Arc<LogSize>,
     pub on_disk: SyncWaiter,
@@ -264,6 +267,7 @@ impl SharedState {
             membership: ArcSwap::from_pointee(membership),
             changes: ChangeFeed::new(progress.index(), budget.change_feed_bytes()),
             pending_proposals: PendingProposals::new(progress.leader()),
+            recent_outcomes: Mutex::new(RecentOutcomes::new(progress.index())),
             latest_vote: log_store.latest_vote(),
             log_size: log_store.size(),
             on_disk: log_store.on_disk(),

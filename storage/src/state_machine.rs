@@ -23,7 +23,8 @@ use crate::chunk::{Chunk, ExpiryFloor};
 use crate::disk_latency::DiskLatency;
 use crate::error::StorageError;
 use crate::install::StateFolder;
-use crate::pending_proposals::OwnTxns;
+use crate::pending_proposals::{OwnTxns, TxnId};
+use crate::recent_outcomes::{AppliedTxn, RecentOutcomes};
 use crate::snapshot::{Draft, Snapshot, SnapshotData, SnapshotStore};
 use crate::state::{Progress, SharedState, StateDb};
 use crate::synced::SyncWaiter;
@@ -76,11 +77,16 @@ impl StateMachine {
             .with_change_feed(&self.shared.changes);
         let mut answers: Vec<(ApplyResponder<TypeConfig>, Response)> = Vec::new();
         let mut resolved: Vec<(LeaderId, OwnTxns, Vec<Outcome>)> = Vec::new();
+        let mut txns = Vec::new();
         let mut next = Some(first);
         while let Some((entry, responder)) = next.take() {
             let own = self.shared.pending_proposals.own(&entry);
             let leader = *entry.log_id.committed_leader_id();
+            let index = entry.log_id.index();
+            let ids = txn_ids(&entry);
             let mut response = chunk.apply(entry)?;
+            let outcomes = ids.into_iter().zip(response.outcomes.iter().cloned());
+            txns.extend(outcomes.map(|(id, outcome)| AppliedTxn { index, id, outcome }));
             if planted::is(Bug::ConflictToldAsDone) {
                 response.outcomes.fill(Outcome::Applied { revision: response.revision });
             }
@@ -117,6 +123,7 @@ impl StateMachine {
         }
         self.shared.publish_applied(&self.progress);
         hit(Point::ChunkPublished);
+        self.shared.recent_outcomes.lock().add(txns, self.progress.leader().map_or(0, |leader| leader.term));
         for (leader, own, outcomes) in resolved {
             self.shared.pending_proposals.applied(leader, &own, &outcomes);
         }
@@ -155,6 +162,11 @@ impl StateMachine {
         self.failure = Some(why);
         error.into()
     }
+}
+
+fn txn_ids(entry: &Entry) -> Vec<TxnId> {
+    let EntryPayload::Normal(batch) = &entry.payload else { return Vec::new() };
+    batch.txns().iter().map(TxnId::from).collect()
 }
 
 fn log_unreadable(source: io::Error) -> StorageError {
@@ -239,6 +251,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         }
         self.shared.publish_membership(membership);
         self.shared.changes.skip_to(self.progress.index());
+        *self.shared.recent_outcomes.lock() = RecentOutcomes::new(self.progress.index());
         self.shared.publish_applied(&self.progress);
         self.shared.pending_proposals.skipped(self.progress.leader());
         Ok(())

@@ -133,6 +133,7 @@ pub fn parse_head(
         client: None,
         certificates: None,
         opens_metrics: false,
+        relayed: false.into(),
         request_id,
         attempt: OnceLock::new(),
         results: Default::default(),

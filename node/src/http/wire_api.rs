@@ -20,7 +20,7 @@ use super::response::{self, Payload};
 use super::{body, client, request};
 use crate::config::listener::ListenerSettings;
 use crate::failure::Failure;
-use crate::service::{Answer, AnswerBody, Body, Call, RejectedRequest, Service, Unread, plan};
+use crate::service::{Answer, AnswerBody, Body, Call, RejectedRequest, Service, Unread, plan, remote_view};
 
 /// The future of a wire API's response.
 pub type Responding = Pin<Box<dyn Future<Output = Response<Payload>> + Send>>;
@@ -133,30 +133,57 @@ impl Exchange {
         }
     }
 
-    /// Reads this node's state, which may lag: see [`Exchange::catch_up`].
+    /// Reads this node's state, which may lag: see [`Exchange::read_recent`].
     pub fn read_state<T>(&self, read: impl Fn(&mut Context<'_>) -> Result<T, Error>) -> Result<T, Failure> {
         plan::read_state(&*self.service.unsealed_cluster()?, read)
     }
 
-    /// Waits until this node has all that was committed before.
-    pub async fn catch_up(&self) -> Result<(), Failure> {
+    /// Reads a state that has all that was committed before: this node's, or the leader's while this node is behind.
+    async fn read_current<T>(
+        &self,
+        read: impl Fn(&mut Context<'_>) -> Result<T, Error>,
+    ) -> Result<T, Failure> {
         let cluster = self.service.unsealed_cluster()?;
-        Box::pin(self.service.read_index(&cluster)).await.map(drop)
+        let mut barrier = Box::pin(self.service.read_index(&cluster));
+        if let Some(confirmed) = cluster.behind.interrupt(&mut barrier).await {
+            confirmed?;
+        } else if let Some(found) = Box::pin(remote_view::read(&cluster, &read)).await {
+            return Ok(found);
+        } else {
+            barrier.await?;
+        }
+        self.read_state(read)
     }
 
-    /// As this node knows them now.
-    pub fn settings(&self) -> Result<Arc<CloudApis>, Failure> {
-        self.read_state(|ctx| Ok(CloudApis::load(ctx.view, ctx.barrier)?.value))
+    /// Reads a state that is as new as the answers to this request's calls, also if those were relayed.
+    pub async fn read_recent<T>(
+        &self,
+        read: impl Fn(&mut Context<'_>) -> Result<T, Error>,
+    ) -> Result<T, Failure> {
+        if self.is_behind() { Box::pin(self.read_current(read)).await } else { self.read_state(read) }
+    }
+
+    pub fn is_behind(&self) -> bool {
+        self.service.node().borrow_cluster().as_ref().is_some_and(|cluster| cluster.behind.get())
+    }
+
+    /// By [`Exchange::read_recent`].
+    pub async fn settings(&self) -> Result<Arc<CloudApis>, Failure> {
+        self.read_recent(load_settings).await
+    }
+
+    /// Also if they were changed at another node a moment ago.
+    pub async fn current_settings(&self) -> Result<Arc<CloudApis>, Failure> {
+        Box::pin(self.read_current(load_settings)).await
     }
 
     /// Also finds a key that was created at another node a moment ago. Whether the key still works is decided with its token.
     pub async fn access_key(&self, id: &str) -> Result<Option<Arc<AccessKey>>, Failure> {
-        let load = || self.read_state(|ctx| AccessKey::load(ctx.view, ctx.barrier, id));
-        if let Some(key) = load()? {
+        let load = |ctx: &mut Context<'_>| AccessKey::load(ctx.view, ctx.barrier, id);
+        if let Some(key) = self.read_state(load)? {
             return Ok(Some(key));
         }
-        self.catch_up().await?;
-        load()
+        Box::pin(self.read_current(load)).await
     }
 
     /// With the headers that all answers of this node have.
@@ -169,4 +196,8 @@ impl Exchange {
             Answer { content_type: content_type.into(), stale_for, headers, ..Answer::new(status, body) };
         response::write(answer, false, &self.request_id, self.service.node_name())
     }
+}
+
+fn load_settings(ctx: &mut Context<'_>) -> Result<Arc<CloudApis>, Error> {
+    Ok(CloudApis::load(ctx.view, ctx.barrier)?.value)
 }

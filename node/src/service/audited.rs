@@ -335,7 +335,9 @@ impl Trace {
         let seen = self.seen.lock();
         let nothing = AuditContext::default();
         let seen = seen.as_ref().unwrap_or(&nothing);
-        let caller = seen.caller.as_ref().map(|known| Caller {
+        // A node that is behind denies nothing: the leader's records have the verdict.
+        let known = seen.caller.as_ref().filter(|known| known.granted_by.is_some() || !call.is_relayed());
+        let caller = known.map(|known| Caller {
             entry: &known.entry,
             resolved: known.resolved.as_ref(),
             granted_by: known.granted_by.as_deref(),
@@ -374,7 +376,7 @@ impl Trace {
             None if seen.as_ref().is_some_and(|seen| seen.proves_identity_in_body) => false,
             None => self.salts.is_some() && !(self.open && call.headers.token.is_none()),
         };
-        denied.then_some(DENIED)
+        (denied && !call.is_relayed()).then_some(DENIED)
     }
 }
 

@@ -1,6 +1,7 @@
 //! A request as the service sees it: parsed, bounded and canonical, whether a client sent it or a node forwarded it.
 
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -50,6 +51,8 @@ pub struct Call {
     pub request_id: String,
     /// Names a write that may be repeated, so that it is applied at most once: set when it is forwarded.
     pub attempt: OnceLock<Bytes>,
+    /// Set once this node leaves the request to the leader, because it is behind.
+    pub relayed: AtomicBool,
     /// Each effect is run once, however often the request is planned.
     pub results: Mutex<EffectResults>,
     /// The data for its audit records, if there is an audit log at this node and a client of this node asked.
@@ -115,6 +118,7 @@ impl Call {
             client: None,
             certificates: None,
             opens_metrics: false,
+            relayed: false.into(),
             request_id,
             attempt: OnceLock::new(),
             results: Mutex::default(),
@@ -183,6 +187,10 @@ impl Call {
 
     pub fn origin(&self) -> Origin {
         Origin { address: self.client.map(|client| client.ip()), is_tls: Some(self.certificates.is_some()) }
+    }
+
+    pub fn is_relayed(&self) -> bool {
+        self.relayed.load(Ordering::Relaxed)
     }
 
     pub fn changes(&self) -> bool {

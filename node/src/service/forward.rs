@@ -53,9 +53,13 @@ impl Service {
         deadline: Instant,
     ) -> Forwarded {
         let mut request = to_wire(call, attempt);
-        let endpoint = known_endpoint(cluster, call);
-        let sent = call.sent_headers(endpoint.map_or(&[], |endpoint| endpoint.headers));
-        request.headers.extend(sent.into_iter().map(own_header));
+        if call.is_relayed() {
+            request.headers.extend(relay_headers(call));
+        } else {
+            let endpoint = known_endpoint(cluster, call);
+            let sent = call.sent_headers(endpoint.map_or(&[], |endpoint| endpoint.headers));
+            request.headers.extend(sent.into_iter().map(own_header));
+        }
         let answer = tokio::select! {
             answer = cluster.peers.forward(leader, request, deadline, &cluster.deadlines) => answer,
             // An act on the cluster may be what has replaced the leader, and must not be repeated for that.
@@ -77,10 +81,17 @@ impl Service {
         if cluster.leader() != Some(cluster.node_id) || cluster.fence.is_fenced() {
             return Err(Unanswered::NotTaken);
         }
+        let is_relayed = has_header(&request, RELAYED);
+        if is_relayed && cluster.seal.is_sealed() {
+            return Err(Unanswered::NotTaken);
+        }
         let deadline = Instant::now() + self.node.config.request_wait;
         let request_id = request.request_id.clone();
         let answer = match forwarded_call(request, &self.body_budget) {
             Err(failure) => Answer::failure(&failure),
+            Ok((route, call)) if is_relayed && route.scope() == route::Scope::Replicated => {
+                Box::pin(self.answer_relayed(route, call)).await
+            }
             Ok((route, call)) => match self.attempt(&cluster, route, &call, deadline).await {
                 Ok(answer) => answer,
                 Err(AttemptError::Failed(failure)) => refusal(&failure),
@@ -134,7 +145,7 @@ pub fn forwarded_call(
                     // A peer may send more than a map can hold.
                     headers
                         .sent
-                        .try_insert(name, value)
+                        .try_append(name, value)
                         .map_err(|_| Failure::invalid("too many forwarded headers"))?;
                 }
             }
@@ -143,7 +154,7 @@ pub fn forwarded_call(
     let call = Call {
         operation,
         cloud: Call::take_cloud(&mut query)?,
-        head: false,
+        head: has_header(&request, HEAD),
         path,
         query,
         headers,
@@ -152,6 +163,7 @@ pub fn forwarded_call(
         client: request.client_addr.parse().ok(),
         certificates: certificates.map(Into::into),
         opens_metrics: false,
+        relayed: false.into(),
         request_id: request.request_id,
         attempt: OnceLock::from(request.attempt_id),
         results: Default::default(),
@@ -167,6 +179,10 @@ pub enum Unanswered {
     Unknown,
 }
 
+/// Marks a request of a node that is behind (`relay.rs`).
+const RELAYED: &str = "relayed";
+/// Marks a read by the method HEAD.
+const HEAD: &str = "head";
 /// Stands for the content type of a merge patch.
 const MERGE_PATCH: &str = "merge-patch";
 /// The credentials by which an OAuth client proves its identity.
@@ -223,6 +239,20 @@ pub fn to_wire(call: &Call, attempt: &Bytes) -> ForwardRequest {
         request_id: call.request_id.clone(),
         attempt_id: attempt.clone(),
     }
+}
+
+/// With all of the client's headers: this node may not know yet which of them the endpoint reads, or the audit log records.
+fn relay_headers(call: &Call) -> impl Iterator<Item = Header> {
+    let marks = [RELAYED].into_iter().chain(call.head.then_some(HEAD));
+    let sent = call.headers.sent.iter().map(|(name, value)| Header {
+        name: format!("{OWN_PREFIX}{name}"),
+        value: Bytes::copy_from_slice(value.as_bytes()),
+    });
+    marks.map(|name| Header { name: name.to_owned(), value: Bytes::new() }).chain(sent)
+}
+
+fn has_header(request: &ForwardRequest, name: &str) -> bool {
+    request.headers.iter().any(|header| header.name == name)
 }
 
 fn own_header((name, value): (String, String)) -> Header {

@@ -6,6 +6,7 @@
 //!   Replicated: read:  read barrier -> view -> plan -> answer            (read.rs, plan.rs)
 //!               write: view -> plan -> Raft -> answer, at the same node  (write.rs, write/commit.rs, plan.rs)
 //!               to the leader, if it changes another system or keeps conflicting (forward.rs)
+//!               to the leader, while this node is behind                 (relay.rs)
 //!   Leader:     the leader acts on the cluster itself                    (forward.rs, sys/)
 //! ```
 //!
@@ -25,10 +26,12 @@ mod in_flight;
 mod local;
 pub mod peer;
 pub mod plan;
-mod question;
+pub(crate) mod question;
 mod queueing;
 mod quotas;
 mod read;
+mod relay;
+pub(crate) mod remote_view;
 mod revocation;
 pub mod route;
 pub mod sys;
@@ -325,6 +328,9 @@ impl Service {
             _ if endpoint.is_some_and(|endpoint| endpoint.at_leader)
                 && cluster.leader() != Some(cluster.node_id) =>
             {
+                if relay::is_needed(&cluster, route, call) {
+                    return Box::pin(self.relay(&cluster, route, call)).await;
+                }
                 Box::pin(self.forward_external_change(&cluster, route, call)).await
             }
             _ if !call.changes() || endpoint.is_some_and(|endpoint| endpoint.only_reads) => {

@@ -7,11 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_proto::peer::AskRequest;
+use conclave_storage::Proposal;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{Service, sys};
+use super::{Service, remote_view, sys};
 use crate::audit::search::{Folder, Query};
 use crate::auto_seal;
 use crate::cluster::Cluster;
@@ -20,6 +22,8 @@ use crate::failure::Failure;
 /// How often a member is checked while it works on an answer, and how long it may take to respond to that check.
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long the leader may take to answer a node that is behind.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Sent as JSON. A member that does not know the kind says that it runs an earlier release.
 #[derive(Clone, Serialize, Deserialize)]
@@ -68,6 +72,12 @@ pub enum Question {
     DeleteSuperseded {
         folder: String,
     },
+    /// To the leader: how far it has applied the log.
+    AppliedIndex,
+    /// To the leader: what has become of a transaction.
+    Outcome(Proposal),
+    /// To the leader: the current records at these keys, still encrypted.
+    Records(Vec<Vec<u8>>),
 }
 
 impl Service {
@@ -101,6 +111,14 @@ impl Service {
         let reason = |failure: Failure| failure.messages().concat();
         let cluster = self.unsealed_cluster().map_err(reason)?;
         match question {
+            // So no node relays requests that this one would refuse.
+            Question::AppliedIndex if self.node.audit().is_blocked() => Err(reason(Failure::Unrecorded)),
+            Question::AppliedIndex => Ok(cluster.reader.applied_index().into()),
+            Question::Outcome(proposal) => Ok(json!(cluster.reader.outcome(&proposal))),
+            Question::Records(keys) => {
+                self.read_index(&cluster).await.map_err(reason)?;
+                remote_view::records(&cluster, &keys).map_err(reason)
+            }
             Question::PinKey { certificate_pem } => {
                 sys::node_key::pin(&self.node, &cluster, &certificate_pem)
                     .await
@@ -149,6 +167,13 @@ impl Service {
         self.adopt_audit_devices().await;
         self.node.audit().folder()
     }
+}
+
+/// `None`: no other node leads, or it has not answered.
+pub async fn ask_leader<T: DeserializeOwned>(cluster: &Cluster, question: &Question) -> Option<T> {
+    let leader = cluster.leader().filter(|leader| *leader != cluster.node_id)?;
+    let answer = ask_peer(cluster, leader, question, Instant::now() + LEADER_TIMEOUT).await.ok()?;
+    serde_json::from_value(answer).ok()
 }
 
 pub(super) async fn ask_peer(

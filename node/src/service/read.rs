@@ -1,5 +1,6 @@
 //! Reads, at whichever node was asked: a proven read point, one view, one decision on it.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use tokio::time::Instant;
 use super::answer::Answer;
 use super::call::{Call, Consistency};
 use super::route::{Route, Special};
-use super::{Service, plan};
+use super::{Service, plan, relay};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::metrics;
@@ -38,7 +39,41 @@ impl Service {
         route: &'static Route,
         call: &Call,
     ) -> Result<Answer, Failure> {
-        let (index, time_ms, stale_for) = match call.headers.consistency {
+        let basis = relay::unless_needed(cluster, route, call, pin!(self.basis(cluster, route, call))).await;
+        let accepts_stale = matches!(call.headers.consistency, Consistency::Stale { .. });
+        let (index, time_ms, stale_for) = match basis {
+            Some(basis) => basis?,
+            None => match Box::pin(self.relay(cluster, route, call)).await {
+                Ok(answer) => {
+                    return Ok(Answer { stale_for: accepts_stale.then_some(Duration::ZERO), ..answer });
+                }
+                Err(_) if accepts_stale || self.fallback_age(cluster).is_some() => {
+                    Box::pin(self.basis(cluster, route, call)).await?
+                }
+                Err(failure) => return Err(failure),
+            },
+        };
+        // Agents ask the moment that a site is promoted, and only its hold withholds a password that may be outdated.
+        if stale_for.is_none() && call.path.contains("/static-creds/") {
+            Box::pin(super::sys::promoted::settle(cluster)).await?;
+        }
+        let answer = match plan::decide(cluster, route, call, time_ms).await {
+            // The read turns out to need a commit (its token has limited uses) or an external call.
+            Ok(decided) if !decided.plan.txn.is_empty() || decided.is_blocked() => {
+                // A decision on a stale state must not be reused as one that was made behind a read barrier.
+                let first = stale_for.is_none().then(|| Box::new(decided));
+                return Box::pin(self.write(cluster, route, call, first)).await;
+            }
+            Ok(decided) => decided.into_answer(stale_for),
+            Err(failure) if failure.is_fault() => return Err(failure),
+            // A "not found" was read from the state too, and is as stale as any other answer.
+            Err(failure) => Answer { stale_for, ..Answer::failure(&failure) },
+        };
+        Ok(Answer { index: Some(index), ..answer })
+    }
+
+    async fn basis(&self, cluster: &Cluster, route: &Route, call: &Call) -> Result<Basis, Failure> {
+        Ok(match call.headers.consistency {
             Consistency::Linearizable | Consistency::Unspecified if planted::is(Bug::ReadWithoutBarrier) => {
                 (cluster.reader.applied_index(), None, None)
             }
@@ -68,24 +103,7 @@ impl Service {
                     (cluster.reader.applied_index(), None, Some(age(cluster, bound)?))
                 }
             },
-        };
-        // Agents ask the moment that a site is promoted, and only its hold withholds a password that may be outdated.
-        if stale_for.is_none() && call.path.contains("/static-creds/") {
-            Box::pin(super::sys::promoted::settle(cluster)).await?;
-        }
-        let answer = match plan::decide(cluster, route, call, time_ms).await {
-            // The read turns out to need a commit (its token has limited uses) or an external call.
-            Ok(decided) if !decided.plan.txn.is_empty() || decided.is_blocked() => {
-                // A decision on a stale state must not be reused as one that was made behind a read barrier.
-                let first = stale_for.is_none().then(|| Box::new(decided));
-                return Box::pin(self.write(cluster, route, call, first)).await;
-            }
-            Ok(decided) => decided.into_answer(stale_for),
-            Err(failure) if failure.is_fault() => return Err(failure),
-            // A "not found" was read from the state too, and is as stale as any other answer.
-            Err(failure) => Answer { stale_for, ..Answer::failure(&failure) },
-        };
-        Ok(Answer { index: Some(index), ..answer })
+        })
     }
 
     /// Waits for a read index as any read does, also through an election, but only until this node turns out to be cut off.

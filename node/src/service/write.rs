@@ -24,7 +24,7 @@ use super::call::Call;
 use super::decided::Decided;
 use super::forward::{ATTEMPT_ID_BYTES, Forwarded};
 use super::route::{Handler, Route, Scope};
-use super::{Service, plan, sys};
+use super::{Service, plan, relay, sys};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::raft::proposer::ProposeError;
@@ -43,7 +43,7 @@ const TRY_TIME: Duration = Duration::from_millis(100);
 pub enum AttemptError {
     /// The request was refused.
     Failed(Failure),
-    /// Nothing was done: this node does not lead, or leads but is sealed. Safe to try elsewhere.
+    /// Nothing was done: this node does not lead, is behind, or leads but is sealed. Safe to try elsewhere.
     NotLeader,
     /// It may have been done.
     Unknown,
@@ -82,10 +82,17 @@ impl Service {
         if !cluster.knows_time() {
             // The node has just started. A transaction planned by its own clock would outlast a correction of
             // that clock.
-            self.read_index(cluster).await?;
+            let barrier = Box::pin(self.read_index(cluster));
+            let Some(confirmed) = relay::unless_needed(cluster, route, call, barrier).await else {
+                return self.relay(cluster, route, call).await;
+            };
+            confirmed?;
         }
         cluster.learn_format().await;
         loop {
+            if relay::is_needed(cluster, route, call) {
+                return self.relay(cluster, route, call).await;
+            }
             let leads = cluster.leader() == Some(cluster.node_id);
             let plans_max = if leads { PLANS_MAX } else { PLANS_AT_FOLLOWER_MAX };
             match self.plan_and_commit(cluster, route, call, first.take(), plans_max, deadline).await {
@@ -154,7 +161,12 @@ impl Service {
         extra: Duration,
     ) -> Result<Answer, Failure> {
         let waited = self.node.config.request_wait;
-        let attempt = Bytes::copy_from_slice(&rand::random::<[u8; ATTEMPT_ID_BYTES]>());
+        // A request that was relayed to this node keeps its name.
+        let attempt = call
+            .attempt
+            .get()
+            .cloned()
+            .unwrap_or_else(|| Bytes::copy_from_slice(&rand::random::<[u8; ATTEMPT_ID_BYTES]>()));
         let (began, mut may_be_applied) = (Instant::now(), false);
         // The node that the client asked writes the audit records, and the leader may act as soon as it has
         // the request (I9).

@@ -59,7 +59,7 @@ impl ContactLog {
         self.update_members(cluster);
         // A new node can prove nothing until it has its snapshot, which may take minutes.
         let awaits_state = cluster.reader.applied_index() == 0 && cluster.leader().is_some();
-        let problem = health::without_leader(cluster).filter(|_| !awaits_state);
+        let problem = health::without_leader(cluster).filter(|_| !awaits_state && !cluster.behind.get());
         let suspected = std::mem::replace(&mut self.suspects, problem.is_some());
         match (problem, self.cut_off_since) {
             (Some(problem), None) if suspected => {

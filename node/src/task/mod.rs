@@ -9,6 +9,7 @@ mod audit;
 mod autopilot;
 mod background_job;
 mod backup;
+mod behind;
 mod bulk_revocation;
 mod certificates;
 mod clock;
@@ -89,6 +90,7 @@ fn begin(service: &Arc<Service>, cluster: Arc<Cluster>) -> JoinSet<()> {
         tasks.spawn(lost_revocations::run(Arc::clone(service), Arc::clone(&cluster)));
         tasks.spawn(storage::reclaim_space(Arc::clone(&node), Arc::clone(&cluster)));
     }
+    tasks.spawn(behind::run(Arc::clone(&cluster)));
     tasks.spawn(clock::run(Arc::clone(&cluster)));
     tasks.spawn(activity::run(Arc::clone(&node), Arc::clone(&cluster)));
     tasks.spawn(alerts::run(Arc::clone(&node), Arc::clone(&cluster)));

@@ -90,11 +90,11 @@ async fn armable() -> Cluster {
     cluster
 }
 
-fn file(cluster: &Cluster, node: usize) -> PathBuf {
+pub fn file(cluster: &Cluster, node: usize) -> PathBuf {
     cluster.dir.path().join(format!("{node}.points"))
 }
 
-fn arm(cluster: &Cluster, node: usize, points: &str) {
+pub fn arm(cluster: &Cluster, node: usize, points: &str) {
     let (file, draft) = (file(cluster, node), cluster.dir.path().join("points-draft"));
     std::fs::write(&draft, points).expect("the file can be written");
     std::fs::rename(draft, file).expect("the file can be replaced");

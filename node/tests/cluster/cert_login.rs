@@ -31,7 +31,7 @@ pub fn authority() -> Authority {
     CertifiedIssuer::self_signed(params, KeyPair::generate().expect("a key")).expect("an authority")
 }
 
-fn holder(authority: &Authority, name: &str) -> Holder {
+pub fn holder(authority: &Authority, name: &str) -> Holder {
     issue(authority, name, ExtendedKeyUsagePurpose::ClientAuth, None)
 }
 

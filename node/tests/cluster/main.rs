@@ -12,6 +12,8 @@ mod audit_query;
 mod backups;
 mod bad_input;
 mod balancers;
+#[cfg(feature = "fail-points")]
+mod behind;
 mod cert_login;
 mod cert_ocsp;
 mod consistency;

@@ -30,7 +30,7 @@ pub async fn answer(exchange: &Exchange) -> Result<Vec<u8>, AwsError> {
     let given = |name: &str| Some((name.to_owned(), query.first(name)?.into()));
     let mut fields: Map<_, _> =
         ["SecretId", "VersionId", "VersionStage"].into_iter().filter_map(given).collect();
-    let caller = Caller::from_token(exchange, exchange.header(HEADER_TOKEN).ok_or(Failure::NoToken)?)?;
+    let caller = Caller::from_token(exchange, exchange.header(HEADER_TOKEN).ok_or(Failure::NoToken)?).await?;
     let no_body = Body::default();
     let mut request = Signed::new(exchange, &no_body, caller);
     request.own_mount = query.first("mount").map(with_slash);
@@ -39,7 +39,7 @@ pub async fn answer(exchange: &Exchange) -> Result<Vec<u8>, AwsError> {
     if !request.own_mount.as_deref().is_none_or(is_plain_mount) {
         return Err(AwsError::new(Reason::Invalid, "mount must be the path of a KV version 2 mount."));
     }
-    if let Some(id) = request.look_up(&target, Target::renamed_version)? {
+    if let Some(id) = request.look_up(&target, Target::renamed_version).await? {
         fields.insert("VersionId".to_owned(), id.into());
     }
     let value = zeroize::Zeroizing::new(request.perform(ACTION, &fields).await?);

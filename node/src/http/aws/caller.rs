@@ -66,9 +66,9 @@ impl Headers for Sent<'_> {
 
 impl Caller {
     /// It must make no change, since it has no signature that could stop a replay.
-    pub fn from_token(exchange: &Exchange, token: &str) -> Result<Self, Failure> {
+    pub async fn from_token(exchange: &Exchange, token: &str) -> Result<Self, Failure> {
         let signer = Signer::Agent(token.to_owned().into());
-        Ok(Self { signer, signature: [0; 32], region: String::new(), settings: exchange.settings()? })
+        Ok(Self { signer, signature: [0; 32], region: String::new(), settings: exchange.settings().await? })
     }
 
     pub async fn verify(exchange: &Exchange, api: Api, body: &[u8]) -> Result<Self, AwsError> {

@@ -76,11 +76,11 @@ impl<'a> Signed<'a> {
     async fn call_either(&mut self, target: &Target, fallback: &Target) -> Result<Vec<u8>, AwsError> {
         let is_elsewhere = |error: &AwsError| error.reason == Reason::Denied || error.has_code(NOT_FOUND);
         // This node may lag before a call, and does not after one.
-        let means_fallback = |this: &Self| this.look_up(target, Target::means_fallback);
-        if means_fallback(self)? {
+        if self.means_fallback(target).await? {
             return match self.call_at_mount(fallback).await {
                 Err(error)
-                    if error.reason == Reason::Denied || (is_elsewhere(&error) && !means_fallback(self)?) =>
+                    if error.reason == Reason::Denied
+                        || (is_elsewhere(&error) && !self.means_fallback(target).await?) =>
                 {
                     self.call_at_mount(target).await
                 }
@@ -90,7 +90,7 @@ impl<'a> Signed<'a> {
         let outcome = self.call_at_mount(target).await;
         // A forced deletion succeeds once both readings have found nothing.
         if outcome.as_ref().is_err_and(is_elsewhere)
-            && (target.cloud.name == "DeleteSecret" || means_fallback(self)?)
+            && (target.cloud.name == "DeleteSecret" || self.means_fallback(target).await?)
         {
             let second = self.call_at_mount(fallback).await;
             if !second.as_ref().is_err_and(is_elsewhere) {
@@ -100,8 +100,12 @@ impl<'a> Signed<'a> {
         outcome
     }
 
-    /// Asks this node's state about a target, with the mount table of the last decision.
-    pub fn look_up<T>(
+    async fn means_fallback(&self, target: &Target) -> Result<bool, Failure> {
+        self.look_up(target, Target::means_fallback).await
+    }
+
+    /// Asks the state about a target, with the mount table of the last decision unless this node is behind.
+    pub async fn look_up<T>(
         &self,
         target: &Target,
         ask: fn(&Target, &Context<'_>, &MountTable, &str) -> Result<T, Error>,
@@ -109,10 +113,13 @@ impl<'a> Signed<'a> {
         let cluster = self.exchange.service.unsealed_cluster()?;
         let cached =
             cluster.seal.borrow_unsealed().as_ref().and_then(|unsealed| unsealed.caches.mounts.load_full());
-        self.exchange.read_state(|ctx| match &cached {
-            Some(table) => ask(target, ctx, table, self.mount(target)),
-            None => ask(target, ctx, &MountTable::load(ctx.view, ctx.barrier)?, self.mount(target)),
-        })
+        let cached = cached.filter(|_| !self.exchange.is_behind());
+        self.exchange
+            .read_recent(|ctx| match &cached {
+                Some(table) => ask(target, ctx, table, self.mount(target)),
+                None => ask(target, ctx, &MountTable::load(ctx.view, ctx.barrier)?, self.mount(target)),
+            })
+            .await
     }
 
     fn mount(&self, target: &Target) -> &str {
@@ -128,16 +135,17 @@ impl<'a> Signed<'a> {
     /// A region may have been given another mount a moment ago, at another node. A change waits to know that; a read has its
     /// barrier anyway, and is made again if it went to the wrong mount.
     async fn call_at_mount(&mut self, target: &Target) -> Result<Vec<u8>, AwsError> {
-        if target.operation.changes() {
-            self.exchange.catch_up().await?;
+        self.caller.settings = if target.operation.changes() {
+            self.exchange.current_settings().await?
         } else {
             let outcome = self.call(target).await;
-            // A node that was sealed meanwhile has said so.
-            if self.exchange.settings().ok().is_none_or(|now| now == self.caller.settings) {
-                return outcome;
+            match self.exchange.settings().await {
+                Ok(now) if now != self.caller.settings => now,
+                // A node that was sealed meanwhile has said so.
+                Ok(_) | Err(Failure::Sealed) => return outcome,
+                Err(failure) => return outcome.and(Err(AwsError::from(failure).recorded())),
             }
-        }
-        self.caller.settings = self.exchange.settings()?;
+        };
         Box::pin(self.call(target)).await
     }
 

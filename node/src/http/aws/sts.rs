@@ -82,9 +82,9 @@ async fn caller_identity(exchange: &Exchange, body: &[u8]) -> Result<String, Aws
         Ok(_) | Err(AwsError { reason: Reason::Denied, .. }) => {}
         Err(error) => return Err(error.recorded()),
     }
-    caller.settings = exchange.settings()?;
+    caller.settings = exchange.settings().await?;
     let Principal { arn, user_id } =
-        exchange.read_state(|ctx| caller.principal(ctx))?.ok_or_else(AwsError::unknown_key)?;
+        exchange.read_recent(|ctx| caller.principal(ctx)).await?.ok_or_else(AwsError::unknown_key)?;
     Ok(elements(&[("Arn", &arn), ("UserId", &user_id), ("Account", &caller.settings.aws_account_id)]))
 }
 
@@ -97,8 +97,7 @@ struct LoggedIn {
 
 /// A login at a `kubernetes` or `jwt` mount. The request is not signed: the JWT is its proof.
 async fn assume_role(exchange: &Exchange, form: &Query) -> Result<String, AwsError> {
-    exchange.catch_up().await?;
-    let settings = exchange.settings()?;
+    let settings = exchange.current_settings().await?;
     let asked = WebIdentity::parse(form, &settings)?;
     let mut call = exchange.call(Operation::Write, asked.login_path.clone(), Query::default())?;
     call.body = json!({ "role": asked.role, "jwt": asked.jwt }).to_string().into();

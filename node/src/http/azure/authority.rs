@@ -91,8 +91,7 @@ async fn token(exchange: &mut Exchange) -> Result<Value, Refused> {
         let help = "send the role ID of an AppRole as client_id, and a secret ID as client_secret";
         return Err(Failure::invalid(help).into());
     };
-    exchange.catch_up().await?;
-    let path = format!("auth/{}login", exchange.settings()?.azure_approle_mount);
+    let path = format!("auth/{}login", exchange.current_settings().await?.azure_approle_mount);
     let mut call = exchange.call(Operation::Write, path, Query::default())?;
     let login = json!({ "role_id": role_id, "secret_id": secret_id }).to_string();
     let reply = bearer::answer(exchange, &mut call, login.into_bytes()).await.map_err(|mut refused| {

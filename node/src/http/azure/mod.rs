@@ -42,10 +42,12 @@ async fn reply(exchange: &mut Exchange) -> Result<Reply, Refused> {
     let request =
         wire::request(head.method.as_str(), head.uri.path(), &query, &authority::url(exchange)?, &body)?;
     // A change must not go to the mount of outdated settings.
-    if request.operation.changes() {
-        exchange.catch_up().await?;
-    }
-    bearer::perform(exchange, Secret::new(token.to_owned()), &exchange.settings()?.azure_mount, request).await
+    let settings = if request.operation.changes() {
+        exchange.current_settings().await?
+    } else {
+        exchange.settings().await?
+    };
+    bearer::perform(exchange, Secret::new(token.to_owned()), &settings.azure_mount, request).await
 }
 
 fn refuse(exchange: &Exchange, refused: &Refused) -> Response<Payload> {

@@ -20,6 +20,10 @@ pub(super) fn count(node: &Node, call: &Call, trace: &Trace, answer: &Answer) {
     if call.client.is_none() && call.request_id.starts_with(REQUEST_ID_PREFIX) {
         return;
     }
+    // The leader has counted it.
+    if call.is_relayed() {
+        return;
+    }
     let (status, is_login) = (answer.status, trace.is_login() && !answer.is_pending_login());
     let seen = trace.seen.lock();
     let Some(context) = seen.as_ref() else { return };

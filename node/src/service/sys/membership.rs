@@ -147,6 +147,7 @@ pub async fn leave(service: &Arc<Service>, call: &Call) -> Result<Answer, Failur
         client: call.client,
         certificates: None,
         opens_metrics: false,
+        relayed: false.into(),
         request_id: call.request_id.clone(),
         attempt: Default::default(),
         results: Default::default(),

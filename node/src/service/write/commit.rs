@@ -6,6 +6,7 @@
 //!        -> has nothing to commit, or fails  -> final only behind a read barrier    -> answer
 //! ```
 
+use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -31,7 +32,7 @@ use crate::service::call::Call;
 use crate::service::decided::Decided;
 use crate::service::queueing::caller_of;
 use crate::service::route::{Route, Special};
-use crate::service::{Service, known_endpoint, known_mounts, plan};
+use crate::service::{Service, known_endpoint, known_mounts, plan, relay};
 
 /// A decision that takes longer has computed something, such as a new key.
 const LONG_DECISION: Duration = Duration::from_secs(1);
@@ -67,6 +68,9 @@ impl Service {
         };
         write.lock_secret().await?;
         while write.may_plan(plans_max) {
+            if relay::is_needed(cluster, route, call) {
+                return Err(AttemptError::NotLeader);
+            }
             if let Some(answer) = write.step(first.take()).await? {
                 return Ok(answer);
             }
@@ -167,7 +171,10 @@ impl PendingWrite<'_> {
     }
 
     async fn confirm(&mut self) -> Result<(), AttemptError> {
-        read_barrier(self.cluster, self.deadline).await?;
+        let barrier = pin!(read_barrier(self.cluster, self.deadline));
+        relay::unless_needed(self.cluster, self.route, self.call, barrier)
+            .await
+            .ok_or(AttemptError::NotLeader)??;
         self.is_confirmed = true;
         Ok(())
     }
@@ -227,7 +234,9 @@ impl PendingWrite<'_> {
             self.service.write_groups.gather().await;
         }
         self.deadline += began.elapsed();
-        let outcome = self.cluster.propose_stored_until(decided.plan.txn.clone(), self.deadline).await?;
+        let outcome =
+            relay::propose(self.cluster, self.route, self.call, decided.plan.txn.clone(), self.deadline)
+                .await?;
         self.locked_out |= matches!(outcome, Outcome::Applied { .. }) && decided.locks_out();
         match outcome {
             Outcome::Applied { .. }

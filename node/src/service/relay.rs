@@ -1,0 +1,109 @@
+//! Serves clients at a node that is behind, as while it installs a snapshot: it relays their requests to the leader.
+//!
+//! Unlike a write that is only forwarded, a relayed request is audited at both nodes, since this one may not know the caller yet.
+//! A write that was already proposed cannot be relayed. The leader is asked for its outcome instead.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use conclave_proto::log::Txn;
+use conclave_proto::txn::Outcome;
+use conclave_storage::{Proposal, ProposalOutcome};
+use tokio::time::Instant;
+
+use super::Service;
+use super::answer::Answer;
+use super::call::Call;
+use super::question::{Question, ask_leader};
+use super::route::{Route, Scope, Special};
+use crate::cluster::Cluster;
+use crate::failure::Failure;
+use crate::raft::ProposeError;
+
+/// Between two questions for the outcome of a transaction.
+const ASK_PAUSE: Duration = Duration::from_millis(100);
+
+impl Service {
+    pub(super) async fn relay(
+        &self,
+        cluster: &Arc<Cluster>,
+        route: &'static Route,
+        call: &Call,
+    ) -> Result<Answer, Failure> {
+        call.relayed.store(true, Ordering::Relaxed);
+        // This node's mount table may be too old to tell whether another system is involved.
+        self.forward_external_change(cluster, route, call).await
+    }
+
+    /// The leader's side. Rate limits and metrics are those of the node that the client has asked.
+    pub(super) async fn answer_relayed(self: &Arc<Self>, route: &'static Route, mut call: Call) -> Answer {
+        let lookup = Ok(route);
+        call.trace = self.trace(&lookup).await;
+        self.recorded(&lookup, &call).await
+    }
+}
+
+fn is_possible(route: &Route, call: &Call) -> bool {
+    // Middleware and this node's own requests go on with its state, and the list of members has its contacts.
+    let needs_this_node =
+        route.middleware.is_some() || call.client.is_none() || route.is(Special::ListsMembers);
+    // The leader could not get a private response again: its code is accepted only once, say.
+    route.scope() == Scope::Replicated && !needs_this_node && !call.results.lock().responses.has_private()
+}
+
+pub(super) fn is_needed(cluster: &Cluster, route: &Route, call: &Call) -> bool {
+    cluster.behind.get() && is_possible(route, call)
+}
+
+/// Runs a wait for this node's state. `None`: it was given up, and the request is to be relayed.
+pub(super) async fn unless_needed<T>(
+    cluster: &Cluster,
+    route: &Route,
+    call: &Call,
+    wait: impl Future<Output = T> + Unpin,
+) -> Option<T> {
+    if is_possible(route, call) { cluster.behind.interrupt(wait).await } else { Some(wait.await) }
+}
+
+/// As [`Cluster::propose_stored_until`], but this node may not have applied the transaction when it returns.
+pub(super) async fn propose(
+    cluster: &Cluster,
+    route: &Route,
+    call: &Call,
+    mut txn: Txn,
+    deadline: Instant,
+) -> Result<Outcome, ProposeError> {
+    if !is_possible(route, call) {
+        return cluster.propose_stored_until(txn, deadline).await;
+    }
+    let pending = cluster.reader.pending_proposals();
+    let mut proposal =
+        Proposal { id: pending.assign_id(&mut txn), after_index: cluster.reader.applied_index(), term: None };
+    let from_leader = async {
+        proposal.term = pending.term(&proposal.id);
+        cluster.behind.detected().await;
+        Box::pin(ask_outcome(cluster, proposal)).await
+    };
+    let outcome = tokio::select! {
+        biased;
+        outcome = cluster.propose_stored_until(txn, deadline) => outcome,
+        outcome = from_leader => outcome,
+    };
+    if outcome != Err(ProposeError::Unknown) || cluster.deadlines.has_passed(deadline) {
+        return outcome;
+    }
+    // A snapshot has taken the place of the entries.
+    cluster.deadlines.timeout_at(deadline, Box::pin(ask_outcome(cluster, proposal))).await.unwrap_or(outcome)
+}
+
+/// Asks until it is known.
+async fn ask_outcome(cluster: &Cluster, proposal: Proposal) -> Result<Outcome, ProposeError> {
+    loop {
+        match ask_leader(cluster, &Question::Outcome(proposal)).await {
+            Some(ProposalOutcome::Applied(outcome)) => return Ok(outcome),
+            Some(ProposalOutcome::Discarded) => return Err(ProposeError::NotTaken),
+            Some(ProposalOutcome::Unknown) | None => tokio::time::sleep(ASK_PAUSE).await,
+        }
+    }
+}
