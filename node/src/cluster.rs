@@ -82,6 +82,8 @@ pub struct Cluster {
     /// The last status heard of each other member.
     pub contacts: Contacts,
     pub behind: behind::Behind,
+    /// When Raft was started.
+    pub started: Instant,
     /// Held while this node, as leader, adds an admitted node to the membership or removes one.
     pub admitting: tokio::sync::Mutex<()>,
     /// Held while this node replaces its key or certificate.
@@ -170,6 +172,7 @@ impl Cluster {
             seal: SealState::new(&config.data_dir, config.seals.clone(), config.cache),
             contacts: Contacts::default(),
             behind: behind::Behind::default(),
+            started: Instant::now(),
             admitting: tokio::sync::Mutex::default(),
             replacing_key: tokio::sync::Mutex::default(),
             queues: Queues::default(),

@@ -20,9 +20,11 @@ use crate::identity::tls::Dates;
 use crate::member_api::{self, MemberApiError};
 use crate::raft::PeerError;
 use crate::raft::roster::Access;
+use crate::task::pace::Pace;
 
 /// Pause between rounds.
 const PAUSE: Duration = Duration::from_millis(250);
+const IDLE_PERIOD: Duration = Duration::from_secs(1);
 /// How long a member may take to answer, on a new connection over a long link.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -41,6 +43,7 @@ pub async fn run(
     own_addr: impl Fn() -> String,
 ) -> Infallible {
     let mut last_logged = String::new();
+    let mut pace = Pace::new(cluster, PAUSE, IDLE_PERIOD);
     loop {
         let own_addr = own_addr();
         if !cluster.fence.is_fenced() && address_has_changed(&own_addr, cluster) {
@@ -53,8 +56,9 @@ pub async fn run(
                 );
             }
             last_logged = reason;
+            pace.stay_active();
         }
-        tokio::time::sleep(PAUSE).await;
+        pace.wait().await;
     }
 }
 

@@ -2,6 +2,7 @@
 //! or what an abandoned restore has left.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use conclave_core::restore::{Lineage, Merger, Mode};
 use conclave_kernel::crypto::{Kind, plain_key};
@@ -10,6 +11,7 @@ use conclave_kernel::{Error, View, format};
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
 use conclave_runtime::blocking::run_blocking;
+use tokio::time::Instant;
 
 use super::Cluster;
 use crate::backup::slot::{self, RestoreMarker};
@@ -21,8 +23,8 @@ use crate::registry::{METHODS, RECORD_TYPES};
 const PIECE_DELETES: usize = 1000;
 /// Pieces of one round: clients' requests go on beside it.
 const PIECES_PER_ROUND_MAX: usize = 4;
-/// An empty slot is looked at again after so many rounds: a restore may begin and fail between two of them.
-const IDLE_ROUNDS: usize = 3_000;
+/// An empty slot is looked at again after so long: a restore may begin and fail between two rounds.
+const EMPTY_PAUSE: Duration = Duration::from_secs(600);
 
 #[derive(Default)]
 pub struct Sweep {
@@ -30,7 +32,7 @@ pub struct Sweep {
     marker: u64,
     /// How far the records are deleted.
     from: Vec<u8>,
-    idle_rounds: usize,
+    found_empty: Option<Instant>,
 }
 
 impl Sweep {
@@ -69,19 +71,18 @@ impl Sweep {
         for key in &guards {
             if !marker.is_whole() || cluster.optimistic_now(|view, _| view.stamp(key))?.is_some() {
                 // A restore is filling the spare slot, or may be undone with it.
-                (self.from, self.idle_rounds) = (Vec::new(), 0);
+                (self.from, self.found_empty) = (Vec::new(), None);
                 return Ok(None);
             }
         }
-        if self.idle_rounds > 0 {
-            self.idle_rounds -= 1;
+        if self.found_empty.is_some_and(|at| at.elapsed() < EMPTY_PAUSE) {
             return Ok(None);
         }
         let (spare, nothing) = (marker.slot.other(), &mut VecDeque::new());
         let mut txn = cluster
             .view_of(spare, |view| slot::overwrite(spare, view, &mut self.from, nothing, PIECE_DELETES))?;
         if txn.is_empty() {
-            (self.from, self.idle_rounds) = (Vec::new(), IDLE_ROUNDS);
+            (self.from, self.found_empty) = (Vec::new(), Some(Instant::now()));
             return Ok(None);
         }
         txn.require(plain_key(Kind::RestoreMarker), marker.revision);

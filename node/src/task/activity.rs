@@ -15,6 +15,7 @@ use conclave_runtime::blocking::run_blocking;
 use prost::Message as _;
 use tokio::time::Instant;
 
+use super::pace::tick;
 use crate::audit::{ClientActivity, Reads};
 use crate::cluster::Cluster;
 use crate::cluster::reported::{WAITING_MAX, WHAT};
@@ -37,7 +38,7 @@ const MESSAGE_BYTES: usize = 1024 * 1024;
 pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
     let mut reporter = Reporter::default();
     loop {
-        tokio::time::sleep(PAUSE).await;
+        tick(&cluster, PAUSE).await;
         let client_activity = node.activities.take();
         // Without keys nobody can read a secret here.
         let Some(unsealed) = cluster.seal.unsealed() else { continue };

@@ -19,6 +19,7 @@ use tokio::time::Instant;
 
 use super::activity::refresh;
 use super::background_job::commit;
+use super::pace::Pace;
 use crate::audit::Records;
 use crate::cluster::Cluster;
 use crate::metrics;
@@ -26,6 +27,7 @@ use crate::node::Node;
 use crate::seal::Unsealed;
 
 const PAUSE: Duration = Duration::from_millis(500);
+const IDLE_PERIOD: Duration = Duration::from_secs(1);
 /// How long a new leader may take to have applied all that earlier ones have written.
 const CATCH_UP: Duration = Duration::from_secs(2);
 /// Messages that wait for the webhook. Those that come after them are dropped.
@@ -42,8 +44,9 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
     let mut sending = JoinSet::new();
     sending.spawn(send(messages));
     let (mut detector, mut settings, mut is_known_to_all) = (None, Settings::default(), false);
+    let mut pace = Pace::new(&cluster, PAUSE, IDLE_PERIOD);
     loop {
-        tokio::time::sleep(PAUSE).await;
+        pace.wait().await;
         let leads = cluster.leader() == Some(cluster.node_id) && !cluster.fence.is_fenced();
         let Some(unsealed) = cluster.seal.unsealed().filter(|_| leads) else {
             // The next leader goes on from what the state has.
@@ -68,6 +71,7 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
         let activities = cluster.reported.take();
         refresh(&cluster, &unsealed, &mut settings);
         if !activities.is_empty() {
+            pace.stay_active();
             run_blocking(|| cluster.plan(&unsealed, |ctx| detect(ctx, detector, &settings, &activities)));
         }
         if has_queued {

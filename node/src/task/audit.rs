@@ -9,6 +9,7 @@ use conclave_core::audit::plan_anchors;
 use conclave_proto::txn::Outcome;
 use tokio::time::Instant;
 
+use super::pace::tick;
 use crate::audit::AuditLog;
 use crate::cluster::Cluster;
 use crate::service::{Service, plan};
@@ -24,7 +25,7 @@ pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
     let audit_log = Arc::clone(service.node().audit());
     let mut due = Instant::now();
     loop {
-        tokio::time::sleep(POLL_PAUSE).await;
+        tick(&cluster, POLL_PAUSE).await;
         if !audit_log.is_lacking() {
             service.adopt_audit_devices().await;
         } else if let Ok(Some(table)) = plan::audit_devices(&cluster, None) {

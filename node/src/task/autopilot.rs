@@ -9,6 +9,7 @@ use conclave_faults::{Bug, planted};
 use conclave_storage::types::Suffrage;
 use tokio::time::Instant;
 
+use super::pace::Pace;
 use crate::cluster::Cluster;
 use crate::raft::membership::guard::{STATUS_TIMEOUT, is_disk_full};
 use crate::raft::membership::placement::spare_for;
@@ -19,6 +20,7 @@ use crate::service::write::AttemptError;
 
 /// Pause between rounds.
 const PAUSE: Duration = Duration::from_millis(200);
+const IDLE_PERIOD: Duration = Duration::from_secs(1);
 /// A leader removes no member before it has led this long, unless the threshold is shorter: after a long outage, all nodes
 /// are overdue, and they come back one by one.
 const GRACE: Duration = Duration::from_secs(600);
@@ -26,13 +28,18 @@ const GRACE: Duration = Duration::from_secs(600);
 const REQUEST_HEAD_START: Duration = Duration::from_secs(2);
 
 pub async fn run(cluster: Arc<Cluster>) {
-    let (mut leads_since, mut healthy_since) = (Instant::now(), BTreeMap::new());
+    let (mut leads_since, mut healthy_since) = (None, BTreeMap::new());
+    let mut pace = Pace::new(&cluster, PAUSE, IDLE_PERIOD);
     loop {
-        tokio::time::sleep(PAUSE).await;
+        pace.wait().await;
         if cluster.leader() != Some(cluster.node_id) || crate::health::lacks_majority(&cluster) {
-            (leads_since, healthy_since) = (Instant::now(), BTreeMap::new());
+            (leads_since, healthy_since) = (None, BTreeMap::new());
             cluster.membership.prefer_leaders(BTreeSet::new());
             continue;
+        }
+        let leads_since = *leads_since.get_or_insert_with(Instant::now);
+        if cluster.members().iter().any(Member::awaits_vote) {
+            pace.stay_active();
         }
         if let Err(error) = cluster.membership.complete().await {
             tracing::debug!(%error, "a change of the membership is not completed yet");

@@ -14,6 +14,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::pace::tick;
 use crate::backup_schedule::{Job, Stop};
 use crate::cluster::Cluster;
 use crate::node::Node;
@@ -38,7 +39,7 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
     let mut running = BTreeMap::<String, AbortOnDropHandle<()>>::new();
     let mut seen = BTreeSet::new();
     loop {
-        tokio::time::sleep(PAUSE).await;
+        tick(&cluster, PAUSE).await;
         running.retain(|_, job| !job.is_finished());
         if cluster.fence.is_fenced() || cluster.leader().is_none() || !knows_time(&cluster).await {
             continue;

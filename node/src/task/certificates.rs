@@ -8,6 +8,7 @@ use conclave_kernel::format;
 use conclave_proto::peer::RenewCertificateRequest;
 use tokio::time::Instant;
 
+use super::pace::tick;
 use crate::cluster::Cluster;
 use crate::identity::validity_of;
 use crate::node::Node;
@@ -103,7 +104,7 @@ async fn renew_at_leader(node: &Node, cluster: &Cluster) -> Result<(), Error> {
 pub async fn report_copies(cluster: Arc<Cluster>) {
     let mut reported = BTreeSet::new();
     loop {
-        tokio::time::sleep(RETRY).await;
+        tick(&cluster, RETRY).await;
         let copies = cluster.raft().roster().incarnations.duplicates();
         reported.retain(|start_id| copies.iter().any(|copy| copy.start_id == *start_id));
         // One at a time, so that a flood of copies cannot push all other alerts out at once.

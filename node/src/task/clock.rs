@@ -4,20 +4,28 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::leadership;
+use super::pace::Pace;
 use crate::cluster::Cluster;
 use crate::cluster::clock::{ACCEPT_COMMAND, ACCEPTED_AFTER_MS, RecordedJump};
 use crate::failure::Failure;
 
 const PAUSE: Duration = Duration::from_millis(250);
+const IDLE_PERIOD: Duration = Duration::from_secs(1);
 /// The state's time is never older than this while the cluster runs.
 const IDLE_MS_MAX: u64 = 10 * 60 * 1_000;
 
 pub async fn run(cluster: Arc<Cluster>) {
+    let mut pace = Pace::new(&cluster, PAUSE, IDLE_PERIOD);
     loop {
         if let Err(error) = round(&cluster).await {
             tracing::debug!(%error, "the state of the clocks is not recorded yet");
         }
-        cluster.leader_change(PAUSE).await;
+        tokio::select! {
+            biased;
+            () = pace.wait() => {}
+            // A new leader looks at the clocks at once.
+            () = cluster.leader_change(2 * IDLE_PERIOD) => {}
+        }
     }
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::pace::tick;
 use crate::cluster::Cluster;
 use crate::cluster::contacts::SILENCE_MAX;
 use crate::health::{self, Problem};
@@ -29,7 +30,7 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
         if began.elapsed() > SILENCE_MAX && !cluster.fence.is_fenced() {
             log.update(&cluster);
         }
-        tokio::time::sleep(PAUSE).await;
+        tick(&cluster, PAUSE).await;
     }
 }
 

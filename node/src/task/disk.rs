@@ -7,6 +7,7 @@ use std::time::Duration;
 use conclave_proto::peer::DiskSpace;
 use conclave_storage::reclaim;
 
+use super::pace::tick;
 use crate::disk::MIB;
 use crate::node::{Node, ballast};
 
@@ -49,7 +50,7 @@ pub async fn run(node: Arc<Node>, volume: Volume) {
                 None => tracing::info!("the cluster has room for all writes again"),
             }
         }
-        tokio::time::sleep(PAUSE).await;
+        node.cluster().map_or_else(|| tokio::time::sleep(PAUSE), |cluster| tick(&cluster, PAUSE)).await;
     }
 }
 

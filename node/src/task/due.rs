@@ -21,6 +21,7 @@ use super::bulk_revocation::{BulkRevocation, Revoked};
 use super::due_queue::DueQueue;
 use super::due_shares::Shares;
 use super::leadership;
+use super::pace::Pace;
 use crate::backup::slot::RestoreMarker;
 use crate::cluster::Cluster;
 use crate::failure::Failure;
@@ -32,6 +33,7 @@ use crate::service::effects::EffectRunner;
 
 /// Pause between looks at the index.
 const PAUSE: Duration = Duration::from_millis(200);
+const IDLE_PERIOD: Duration = Duration::from_secs(2);
 /// Pause before an item is decided about again that cannot be read.
 const FAILURE_PAUSE: Duration = Duration::from_secs(10);
 /// Items that are worked off at a time, without those that wait for a slow system.
@@ -57,6 +59,7 @@ pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
     let slots = Arc::new(Semaphore::new(AT_ONCE_MAX));
     let shares = Arc::new(Shares::default());
     let slot_freed = Arc::new(Notify::new());
+    let mut pace = Pace::new(&cluster, PAUSE, IDLE_PERIOD);
     loop {
         tokio::select! {
             Some(done) = working.join_next() => {
@@ -76,7 +79,7 @@ pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
             }
             () = slot_freed.notified() => {}
             Some(_) = asking.join_next() => {}
-            () = tokio::time::sleep(PAUSE) => {}
+            () = pace.wait() => {}
         }
         let leads = cluster.leader() == Some(cluster.node_id) && !cluster.fence.is_fenced();
         if !leads {
@@ -90,6 +93,12 @@ pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
         }
         has_led = true;
         executor.release(false);
+        let horizon_ms = pace.horizon_ms();
+        if !working.is_empty()
+            || cluster.view(|view| conclave_kernel::due::late_ms(view, horizon_ms)) != Ok(0)
+        {
+            pace.stay_active();
+        }
         match next(&cluster, &mut queue, &items, slots.available_permits()) {
             Ok(entries) if entries.is_empty() && working.is_empty() => bulk.forget(),
             Ok(entries) => {

@@ -10,6 +10,7 @@ use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
 
 use super::background_job::{BackgroundJob, commit};
+use super::pace::Pace;
 use crate::cluster::Cluster;
 use crate::cluster::sweep::Sweep;
 use crate::raft::MembershipError;
@@ -19,6 +20,7 @@ use crate::service::sys::promoted;
 
 /// Pause between rounds.
 const PAUSE: Duration = Duration::from_millis(200);
+const IDLE_PERIOD: Duration = Duration::from_secs(4);
 
 /// How often a round goes on dropping expired records.
 const PIECES_PER_ROUND_MAX: usize = 32;
@@ -33,8 +35,9 @@ pub async fn run(cluster: Arc<Cluster>) {
     let mut dropped_until_ms = 0;
     let mut jobs = BackgroundJob::all();
     let mut sweep = Sweep::default();
+    let mut pace = Pace::new(&cluster, PAUSE, IDLE_PERIOD);
     loop {
-        tokio::time::sleep(PAUSE).await;
+        pace.wait().await;
         let leads = cluster.leader() == Some(cluster.node_id);
         drop_expired(&cluster, leads, &mut dropped_until_ms).await;
         if !leads {
@@ -43,15 +46,21 @@ pub async fn run(cluster: Arc<Cluster>) {
             sweep = Sweep::default();
             continue;
         }
+        if matches!(cluster.reader.next_expiry_ms(dropped_until_ms), Ok(Some(due_ms)) if due_ms < pace.horizon_ms())
+        {
+            pace.stay_active();
+        }
         sweep.round(&cluster).await;
         if cluster.seal.is_sealed() {
             // Unsealing makes a new barrier, whose count starts at zero.
             reserved = None;
             step_aside(&cluster).await;
+            pace.stay_active();
             continue;
         }
         if let Err(error) = promoted::settle(&cluster).await {
             tracing::warn!(%error, "the promotion is not settled yet, and due work waits");
+            pace.stay_active();
             continue;
         }
         if let Err(error) = cluster.refresh_keys() {

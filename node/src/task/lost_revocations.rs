@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use conclave_kernel::promotion;
 use conclave_runtime::blocking::run_blocking;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
+use super::pace::tick;
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::node::aside::SUPERSEDED_PREFIX;
@@ -15,7 +16,7 @@ use crate::registry::{METHODS, RECORD_TYPES};
 use crate::service::Service;
 use crate::service::sys::{lost, promoted};
 
-const PAUSE: Duration = Duration::from_millis(500);
+const PAUSE: Duration = Duration::from_secs(1);
 /// After failures in a row. Each attempt reads both states.
 const PAUSE_MAX: Duration = Duration::from_secs(3_600);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -29,7 +30,7 @@ pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
     let mut done = BTreeSet::new();
     let mut pause = PAUSE;
     loop {
-        sleep(pause).await;
+        tick(&cluster, pause).await;
         let mut folders = cluster.files.set_aside.lock().clone();
         folders.retain(|folder| folder.starts_with(SUPERSEDED_PREFIX) && !done.contains(folder));
         if folders.is_empty()

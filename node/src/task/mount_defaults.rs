@@ -7,12 +7,14 @@ use std::time::Duration;
 use conclave_kernel::{Context, MountTable};
 
 use super::background_job::commit;
+use super::pace::Pace;
 use crate::backup::slot::RestoreMarker;
 use crate::cluster::Cluster;
 use crate::node::Node;
 
 /// Pause between two looks at the table.
 const PAUSE: Duration = Duration::from_millis(500);
+const IDLE_PERIOD: Duration = Duration::from_secs(4);
 /// Earlier releases would neither follow the defaults nor keep them.
 const SINCE_FORMAT: u32 = 7;
 
@@ -29,8 +31,9 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
         let is_due = table.defaults != defaults && RestoreMarker::load(ctx.view)?.is_whole();
         is_due.then(|| MountTable { defaults, ..table }.into_txn(ctx)).transpose()
     };
+    let mut pace = Pace::new(&cluster, PAUSE, IDLE_PERIOD);
     loop {
-        tokio::time::sleep(PAUSE).await;
+        pace.wait().await;
         if cluster.leader() == Some(cluster.node_id)
             && let Some(unsealed) = cluster.seal.unsealed()
             && let Ok(Some(txn)) = cluster.plan(&unsealed, plan)

@@ -8,6 +8,7 @@ use conclave_proto::peer::{StateHash, StatusResponse, UpdateAddressRequest};
 use conclave_storage::StateHashAt;
 use tokio::time::Instant;
 
+use super::pace::Pace;
 use crate::cluster::Cluster;
 use crate::node::Node;
 use crate::raft::Rejection;
@@ -16,15 +17,18 @@ use crate::service::sys::autopilot::PLACEMENT_SINCE_FORMAT;
 
 /// Pause between rounds.
 const PAUSE: Duration = Duration::from_millis(500);
+const IDLE_PERIOD: Duration = Duration::from_secs(1);
 /// How long a round may wait for the leader.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Rounds between two comparisons of state hashes.
-const COMPARE_EVERY: u64 = 20;
+/// Between two comparisons of state hashes.
+const COMPARE_EVERY: Duration = Duration::from_secs(10);
 
 pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
     let mut last_logged = String::new();
-    for round in 0_u64.. {
-        tokio::time::sleep(PAUSE).await;
+    let mut next_comparison = Instant::now();
+    let mut pace = Pace::new(&cluster, PAUSE, IDLE_PERIOD);
+    loop {
+        pace.wait().await;
         if cluster.fence.is_fenced() || cluster.leader().is_none() {
             continue;
         }
@@ -36,7 +40,8 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
             tracing::warn!(error = error_text, "this node's new address is not saved in the cluster yet");
         }
         last_logged = error_text;
-        if round % COMPARE_EVERY == 0 {
+        if next_comparison <= Instant::now() {
+            next_comparison = Instant::now() + COMPARE_EVERY;
             compare_states(&cluster).await;
         }
     }

@@ -8,19 +8,26 @@ use conclave_teams::request::notice::{self, Waiting};
 
 use super::alerts::post;
 use super::background_job::{Failed, commit};
+use super::pace::Pace;
 use crate::cluster::Cluster;
 use crate::metrics;
 
 /// It doubles with each failure in a row, up to the longest.
 const PAUSE: Duration = Duration::from_millis(500);
+const IDLE_PERIOD: Duration = Duration::from_secs(4);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// The name of this work in logs and metrics.
 const WHAT: &str = "announcing requests";
 
 pub async fn run(cluster: Arc<Cluster>) {
     let (client, mut pause) = (ExternalClient::default(), PAUSE);
+    let mut pace = Pace::new(&cluster, PAUSE, IDLE_PERIOD);
     loop {
-        tokio::time::sleep(pause).await;
+        if pause == PAUSE {
+            pace.wait().await;
+        } else {
+            tokio::time::sleep(pause).await;
+        }
         pause = match send_next(&cluster, &client).await {
             Ok(true) => Duration::ZERO,
             Ok(false) => PAUSE,

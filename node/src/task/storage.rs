@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use conclave_storage::reclaim::Reclaimer;
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
 
+use super::pace::tick;
 use crate::cluster::Cluster;
 use crate::node::{Node, aside};
 
@@ -15,16 +15,18 @@ const RECLAIM_PAUSE: Duration = Duration::from_secs(4);
 
 pub async fn guard_files(node: Arc<Node>, cluster: Arc<Cluster>) {
     loop {
-        let (node, cluster) = (Arc::clone(&node), Arc::clone(&cluster));
-        let round = move || {
-            cluster.files.round();
-            restore_identity(&node, &cluster);
-            if let Ok(folders) = aside::folders(&node.config.data_dir) {
-                *cluster.files.set_aside.lock() = folders;
+        let round = {
+            let (node, cluster) = (Arc::clone(&node), Arc::clone(&cluster));
+            move || {
+                cluster.files.round();
+                restore_identity(&node, &cluster);
+                if let Ok(folders) = aside::folders(&node.config.data_dir) {
+                    *cluster.files.set_aside.lock() = folders;
+                }
             }
         };
         let _stopping = spawn_blocking(round).await;
-        sleep(GUARD_PAUSE).await;
+        tick(&cluster, GUARD_PAUSE).await;
     }
 }
 
@@ -42,7 +44,7 @@ pub fn restore_identity(node: &Node, cluster: &Cluster) {
 pub async fn reclaim_space(node: Arc<Node>, cluster: Arc<Cluster>) {
     let mut reclaimer = Reclaimer::default();
     loop {
-        sleep(RECLAIM_PAUSE).await;
+        tick(&cluster, RECLAIM_PAUSE).await;
         let free = node.disk.space().map_or(u64::MAX, |space| space.free);
         let is_short = cluster.space.own().is_some_and(|own| own.headroom_bytes < own.margin_bytes);
         let reader = cluster.reader.clone();
