@@ -156,7 +156,8 @@ soak: setup build ## one cluster of seven lives for HOURS (2) after an upgrade f
 		--hours $(if $(filter file,$(origin HOURS)),2,$(HOURS)) $(CHAOS_ARGS)
 
 sim: build-tools ## SEEDS (1000) clusters in simulated time, from SEED on; a seed that fails is repeated by its number
-	cargo build --locked --release -p conclave-sim
+	cargo build --locked --release -p conclave-sim \
+		--config profile.release.package.openraft.debug-assertions=true --config profile.release.package.validit.debug-assertions=true
 	@$(TARGET_DIR)/release/conclave-sim many --seeds $(SEEDS) --from $(SEED) --out "$(TARGET_DIR)/sim.json" $(SIM_ARGS)
 
 model: build-tools ## check elections, leases, handovers and promotions in every order of events, within bounds

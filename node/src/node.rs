@@ -18,7 +18,8 @@ use conclave_drivers::{ExternalExecutor, PooledExecutor};
 use conclave_faults::failpoint::{Point, hit};
 use conclave_proto::peer::RejoinResponse;
 use conclave_storage::types::Node as Address;
-use conclave_storage::{Opened, Options, Store, durable};
+use conclave_storage::{Opened, Options, StorageError, Store, durable};
+use futures::FutureExt as _;
 use metrics_exporter_prometheus::PrometheusHandle;
 use tokio::sync::{Mutex, watch};
 
@@ -60,7 +61,7 @@ pub struct Node {
     /// `None` in a simulation, which has no metrics.
     pub prometheus: Option<PrometheusHandle>,
     /// Set in a simulation.
-    environment: Option<Environment>,
+    pub(crate) environment: Option<Environment>,
     /// Makes changes in other systems.
     pub executor: Arc<dyn ExternalExecutor>,
     cluster: ArcSwapOption<Cluster>,
@@ -105,11 +106,10 @@ pub struct Bootstrap {
 
 impl Node {
     pub fn open(config: Config, prometheus: PrometheusHandle) -> Result<Arc<Self>, StartError> {
-        let options = Options { cache: config.cache };
         ballast::release_for_start(&config.data_dir)?;
         finish_leaving(&config)?;
         // The store locks the directory, so it comes before anything else that writes there.
-        let (storage, loss) = open_storage(&config.data_dir, &options)?;
+        let (storage, loss) = open_storage(&config.data_dir, || open_store(&config, None))?;
         let cluster_port = bind_cluster_port(&config)?;
         let bootstrap =
             Bootstrap { storage: Some(storage), cluster_port: Some(cluster_port), joining_key: None };
@@ -117,16 +117,16 @@ impl Node {
         Self::open_with(config, bootstrap, loss, Some(prometheus), None, executor)
     }
 
-    /// As [`Node::open`], for a simulation: no port is opened, and a node that lost its data does not rejoin.
+    /// As [`Node::open`], for a simulation: no port is opened.
     pub fn open_in(
         environment: Environment,
         executor: Arc<dyn ExternalExecutor>,
         config: Config,
-        storage: Opened,
     ) -> Result<Arc<Self>, StartError> {
-        let bootstrap =
-            Bootstrap { storage: Some(Data::Open(Box::new(storage))), cluster_port: None, joining_key: None };
-        Self::open_with(config, bootstrap, None, None, Some(environment), executor)
+        finish_leaving(&config)?;
+        let (storage, loss) = open_storage(&config.data_dir, || open_store(&config, Some(&environment)))?;
+        let bootstrap = Bootstrap { storage: Some(storage), cluster_port: None, joining_key: None };
+        Self::open_with(config, bootstrap, loss, None, Some(environment), executor)
     }
 
     fn open_with(
@@ -301,7 +301,10 @@ impl Node {
                 let cluster_port = bootstrap.cluster_port.take().ok_or(StartError::Again)?;
                 cluster.raft().serve(cluster_port, Arc::clone(peer_service))?;
             }
-            Some(given) => given.transport.serve(cluster.raft().services(Arc::clone(peer_service))),
+            Some(given) => {
+                let stopped = cluster.raft().failure().map(drop).boxed();
+                given.transport.serve(cluster.raft().services(Arc::clone(peer_service)), stopped);
+            }
         }
         let patience = if self.has_moved { MOVED_PATIENCE } else { ROLLBACK_CHECK_WAIT };
         let recalled = tokio::select! {
@@ -437,6 +440,14 @@ fn identity_from(own: &Identity, response: RejoinResponse) -> Result<Identity, S
     let peer = own.peer().ok_or(IdentityError::NotMember)?;
     let peer = PeerIdentity { node_id: response.node_id, ..peer };
     Ok(Identity::member(own.name(), peer, own.key().clone(), response.certificate_pem, response.ca_pem)?)
+}
+
+fn open_store(config: &Config, environment: Option<&Environment>) -> Result<Box<Opened>, StorageError> {
+    let opened = match environment {
+        None => Store::open(&config.data_dir, &Options { cache: config.cache }),
+        Some(given) => Store::open_with_disk(&config.data_dir, Arc::clone(&given.disk)),
+    };
+    opened.map(Box::new)
 }
 
 fn bind_cluster_port(config: &Config) -> Result<TcpListener, StartError> {

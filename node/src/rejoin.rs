@@ -30,11 +30,35 @@ const PAUSE: Duration = Duration::from_secs(1);
 const NO_KEY: &str = "it has no current key, so it joins by the cluster's seal, by key shares ('conclave operator unseal'), or with a \
     token from 'conclave join-token -replace=NAME'";
 
+/// Lets a member take part again. Returns the loss that it must recover from first, if there is one.
+pub async fn resume(node: &Arc<Node>) -> Result<Option<Loss>, StartError> {
+    let loss = node.take_loss();
+    if loss.is_some() || node.tls.identity().peer().is_none() {
+        return Ok(loss);
+    }
+    let mut bootstrap = node.lock_bootstrap().await;
+    match node.start_cluster(&mut bootstrap).await {
+        Err(StartError::Rejected(rejection)) => node.stand_down(&mut bootstrap, rejection).await,
+        started => started.map(|_| None),
+    }
+}
+
+/// Whenever the node has lost its data or set it aside, has the cluster readmit it. Returns only if that is impossible.
+pub async fn readmit(node: Arc<Node>, loss: Option<Loss>) -> Result<std::convert::Infallible, StartError> {
+    if let Some(loss) = loss {
+        run(Arc::clone(&node), loss).await?;
+    }
+    loop {
+        let loss = next_loss(&node).await?;
+        run(Arc::clone(&node), loss).await?;
+    }
+}
+
 /// Asks until the cluster readmits the node, and makes it a member again.
 ///
 /// # Errors
 /// The fault of this node itself: asking again would not help.
-pub async fn run(node: Arc<Node>, loss: Loss) -> Result<(), StartError> {
+async fn run(node: Arc<Node>, loss: Loss) -> Result<(), StartError> {
     tracing::error!(
         reason = loss.reason(),
         "this node's data cannot be used; the node keeps it, and asks its cluster to readmit it. If no majority of the nodes \
@@ -79,7 +103,7 @@ pub async fn run(node: Arc<Node>, loss: Loss) -> Result<(), StartError> {
 ///
 /// # Errors
 /// As [`Node::depart`].
-pub async fn next_loss(node: &Node) -> Result<Loss, StartError> {
+async fn next_loss(node: &Node) -> Result<Loss, StartError> {
     loop {
         let incarnations = node.cluster().map(|cluster| Arc::clone(&cluster.raft().roster().incarnations));
         let rejected = tokio::time::timeout(PAUSE, incarnations.unwrap_or_default().rejected()).await;
@@ -105,7 +129,10 @@ async fn ask_members(
     let own = node.tls.identity();
     let names = PeerBook::names_at(data_dir).map_err(StartError::Rejoining)?;
     let (tls, here) = (Arc::clone(&node.tls), Handle::current());
-    let dialer = Dialer::new(tls, names, Arc::clone(roster), here.clone(), here);
+    let dialer = match &node.environment {
+        None => Dialer::new(tls, names, Arc::clone(roster), here.clone(), here),
+        Some(given) => Dialer::over(given.transport.clone(), Arc::clone(roster)),
+    };
     let fence = Fence::open(data_dir, loss.node_id()).map_err(crate::raft::RaftError::from)?;
     let peers = Peers::new(dialer, Arc::new(fence));
     let Address { api_addr, cluster_addr, .. } = node.address();

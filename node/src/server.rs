@@ -24,7 +24,7 @@ use crate::config::{ApiTls, Config, ServerArgs, with_two_dashes};
 use crate::fault::Fault;
 use crate::http::Listener;
 use crate::metrics;
-use crate::node::{Loss, Node, StartError};
+use crate::node::{Node, StartError};
 use crate::rejoin;
 use crate::service::peer::PeerService;
 use crate::service::{Service, sys};
@@ -181,7 +181,7 @@ async fn serve(config: Config, dev: Option<&Dev>) -> Result<(), StartError> {
     });
     let mut stop_signal = std::pin::pin!(stop_signal);
     let loss = tokio::select! {
-        resumed = resume(&node) => resumed?,
+        resumed = rejoin::resume(&node) => resumed?,
         () = &mut stop_signal => return Ok(()),
     };
     tracing::info!(
@@ -205,7 +205,7 @@ async fn serve(config: Config, dev: Option<&Dev>) -> Result<(), StartError> {
     drop(service);
     open.send_replace(true);
     notify(State::Ready);
-    let rejoining = readmit(Arc::clone(&node), loss);
+    let rejoining = rejoin::readmit(Arc::clone(&node), loss);
     let stopped_by = tokio::select! {
         () = stop_signal => Ok(()),
         fault = node.faults.first() => Err(fault),
@@ -231,19 +231,6 @@ async fn serve(config: Config, dev: Option<&Dev>) -> Result<(), StartError> {
     }
     tracing::info!("stopped");
     Ok(())
-}
-
-/// Lets a member take part again. Returns the loss that it must recover from first, if there is one.
-async fn resume(node: &Arc<Node>) -> Result<Option<Loss>, StartError> {
-    let loss = node.take_loss();
-    if loss.is_some() || node.tls.identity().peer().is_none() {
-        return Ok(loss);
-    }
-    let mut bootstrap = node.lock_bootstrap().await;
-    match node.start_cluster(&mut bootstrap).await {
-        Err(StartError::Rejected(rejection)) => node.stand_down(&mut bootstrap, rejection).await,
-        started => started.map(|_| None),
-    }
 }
 
 /// The file goes with it.
@@ -291,17 +278,6 @@ async fn reload_on_hangup(node: Arc<Node>, mut hangup: Signal) {
             tracing::error!(%error, "the node's files could not be reloaded");
         }
         notify(State::Ready);
-    }
-}
-
-/// Whenever the node has lost its data or set it aside, has the cluster readmit it. Returns only if that is impossible.
-async fn readmit(node: Arc<Node>, loss: Option<Loss>) -> Result<std::convert::Infallible, StartError> {
-    if let Some(loss) = loss {
-        rejoin::run(Arc::clone(&node), loss).await?;
-    }
-    loop {
-        let loss = rejoin::next_loss(&node).await?;
-        rejoin::run(Arc::clone(&node), loss).await?;
     }
 }
 

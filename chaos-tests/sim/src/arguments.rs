@@ -39,6 +39,9 @@ pub struct Trouble {
     /// Simulate only the drills of clusters that span sites.
     #[arg(long, conflicts_with_all = ["only_first_start", "only_availability", "bug"])]
     pub only_sites: bool,
+    /// Simulate only churn: members, settings and disks change. It has one round for each second of `--trouble-ms`.
+    #[arg(long, conflicts_with_all = ["only_first_start", "only_availability", "only_sites", "bug"])]
+    pub only_churn: bool,
     /// Run only this drill, such as `promotion`.
     #[arg(long, requires = "only_sites")]
     pub drill: Option<Drill>,

@@ -83,10 +83,14 @@ impl Clients {
     ///
     /// # Errors
     /// The request cannot be made.
-    pub fn final_reads(&self, now_us: u64, hosts: &[Host]) -> Result<Vec<FinalRead>> {
+    pub fn final_reads<'h>(
+        &self,
+        now_us: u64,
+        hosts: impl Iterator<Item = &'h Host>,
+    ) -> Result<Vec<FinalRead>> {
         let first = self.clients.len() as u32;
         let mut reads = Vec::new();
-        for host in hosts.iter().filter(|host| host.serves()) {
+        for host in hosts.filter(|host| host.serves()) {
             for key in &self.keys {
                 let action = Action::Read { key: key.clone(), freshness: Freshness::Linearizable };
                 let slot = host.ask(request::of_action(&action)?);
@@ -95,6 +99,24 @@ impl Clients {
             }
         }
         Ok(reads)
+    }
+
+    /// Moves the final reads that are answered to the history. Returns whether one was refused.
+    ///
+    /// # Errors
+    /// An answer that cannot be read.
+    pub fn collect_final(&mut self, now_us: u64, reads: &mut Vec<FinalRead>) -> Result<bool> {
+        let mut refused = false;
+        for read in std::mem::take(reads) {
+            match read.collect(now_us)? {
+                Some(operation) => {
+                    refused |= !matches!(operation.outcome, Outcome::Ok(_));
+                    self.history.push(operation);
+                }
+                None => reads.push(read),
+            }
+        }
+        Ok(refused)
     }
 
     fn collect(&mut self, at: usize, now_us: u64, hosts: &[Host]) -> Result<()> {
@@ -194,7 +216,7 @@ impl FinalRead {
     ///
     /// # Errors
     /// The answer cannot be read.
-    pub fn collect(&self, now_us: u64) -> Result<Option<Operation>> {
+    fn collect(&self, now_us: u64) -> Result<Option<Operation>> {
         let Some(answer) = self.slot.lock().take() else { return Ok(None) };
         Ok(Some(Operation {
             client: self.client,

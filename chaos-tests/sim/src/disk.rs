@@ -46,6 +46,7 @@ pub struct SimDisk {
     bug: Option<Bug>,
 }
 
+#[derive(Clone)]
 struct State {
     dice: Dice,
     instances: BTreeMap<u64, Stored>,
@@ -57,7 +58,7 @@ struct State {
     lost_writes: u64,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Stored {
     content: Content,
     durable: Content,
@@ -98,6 +99,12 @@ impl SimDisk {
     /// The interface that Conclave's storage opens.
     pub fn handle(self: &Arc<Self>) -> Arc<dyn Disk> {
         Arc::new(Handle(Arc::clone(self)))
+    }
+
+    /// Another disk with the same content. No process has this one open.
+    pub fn copy(&self) -> Arc<Self> {
+        let state = State { slowness_us: 0, ..self.state.lock().clone() };
+        Arc::new(Self { state: Mutex::new(state), bug: self.bug })
     }
 
     /// Makes each sync take so much longer, also those that are under way.
@@ -141,7 +148,8 @@ impl SimDisk {
     /// The log's entries as a process would read them, by index.
     pub fn log_entries(&self) -> Option<conclave_storage::disk::Rows> {
         let state = self.state.lock();
-        state.instances.values().find(|stored| stored.is_log).map(|stored| stored.content.rows("entries"))
+        // Earlier logs were set aside.
+        state.instances.values().rfind(|stored| stored.is_log).map(|stored| stored.content.rows("entries"))
     }
 
     /// Syncs that were waited for, and writes that power cuts took.
@@ -156,6 +164,11 @@ struct Handle(Arc<SimDisk>);
 impl Disk for Handle {
     fn open(&self, path: &Path, create: bool) -> io::Result<Arc<dyn Instance>> {
         let mut state = self.0.state.lock();
+        let is_log = path.ends_with("log");
+        // A server's parts hold the directory's lock until its threads end, and here none ends.
+        if is_log {
+            conclave_storage::durable::remove(&path.with_file_name("LOCK"))?;
+        }
         let name_file = path.join(NAME_FILE);
         let name = match fs::read_to_string(&name_file) {
             Ok(text) => text.parse().map_err(io::Error::other)?,
@@ -169,7 +182,6 @@ impl Disk for Handle {
                 state.next += 1;
                 fs::create_dir_all(path)?;
                 fs::write(&name_file, name.to_string())?;
-                let is_log = path.ends_with("log");
                 state.instances.insert(name, Stored { content, is_log, ..Stored::default() });
                 name
             }

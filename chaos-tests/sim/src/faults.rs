@@ -20,6 +20,8 @@ pub struct Faults {
     pub power_cuts_of_all: u64,
     pub partitions: u64,
     pub one_way: u64,
+    /// Partitions at which connections were refused.
+    pub refusals: u64,
     pub pauses: u64,
     pub leader_pauses: u64,
     pub slow_disks: u64,
@@ -63,14 +65,27 @@ impl Schedule {
         net: &Net,
         settings: &Settings,
     ) -> anyhow::Result<()> {
+        self.undo_due(now_us, hosts, net, settings)?;
+        if now_us >= self.next_us {
+            self.next_us = now_us + self.dice.range(CALM_US.0, CALM_US.1);
+            self.break_something(now_us, hosts, net);
+        }
+        Ok(())
+    }
+
+    /// # Errors
+    /// A node does not start again.
+    pub fn undo_due(
+        &mut self,
+        now_us: u64,
+        hosts: &mut [Host],
+        net: &Net,
+        settings: &Settings,
+    ) -> anyhow::Result<()> {
         let (due, later) = self.undo.iter().copied().partition(|(at, _)| *at <= now_us);
         self.undo = later;
         for (_, undo) in due as Vec<(u64, Undo)> {
             self.undo_one(undo, now_us, hosts, net, settings)?;
-        }
-        if now_us >= self.next_us {
-            self.next_us = now_us + self.dice.range(CALM_US.0, CALM_US.1);
-            self.break_something(now_us, hosts, net);
         }
         Ok(())
     }
@@ -119,11 +134,11 @@ impl Schedule {
         Ok(())
     }
 
-    fn break_something(&mut self, now_us: u64, hosts: &mut [Host], net: &Net) {
+    pub fn break_something(&mut self, now_us: u64, hosts: &mut [Host], net: &Net) {
         let until = now_us + self.dice.range(LASTING_US.0, LASTING_US.1);
         match self.dice.range(0, 112) {
-            0..18 => self.crash_one(now_us, until, hosts, false),
-            18..36 => self.crash_one(now_us, until, hosts, true),
+            0..18 => self.crash_one(until, hosts, false),
+            18..36 => self.crash_one(until, hosts, true),
             36..42 => self.cut_power_of_all(until, hosts),
             42..60 => self.part(until, hosts, net),
             60..78 => self.pause(until, hosts, net),
@@ -136,9 +151,8 @@ impl Schedule {
 
     /// Any node that runs; often the leader, which matters most.
     fn victim<'h>(&mut self, hosts: &'h mut [Host]) -> Option<(&'h mut Host, bool)> {
-        let leads = |host: &Host| host.cluster().is_some_and(|cluster| cluster.raft().raft().is_leader());
         let up: Vec<usize> = (0..hosts.len()).filter(|at| hosts[*at].runs()).collect();
-        let leader = up.iter().copied().find(|at| leads(&hosts[*at]));
+        let leader = up.iter().copied().find(|at| hosts[*at].leads());
         let place = match leader {
             Some(leader) if self.dice.chance(500) => leader,
             _ if up.is_empty() => return None,
@@ -147,14 +161,19 @@ impl Schedule {
         Some((&mut hosts[place], leader == Some(place)))
     }
 
-    fn crash_one(&mut self, _now_us: u64, until: u64, hosts: &mut [Host], power: bool) {
-        let Some((host, leads)) = self.victim(hosts) else { return };
-        host.crash(power);
-        let node_id = host.node_id;
-        self.undo.push((until, Undo::Start(node_id)));
+    fn crash_one(&mut self, until: u64, hosts: &mut [Host], power: bool) {
+        if let Some((host, _)) = self.victim(hosts) {
+            self.crash(until, host, power);
+        }
+    }
+
+    pub fn crash(&mut self, until: u64, host: &mut Host, power: bool) {
+        tracing::info!(n = host.node_id, power, until_ms = until / 1_000, "a crash");
         self.done.kills += u64::from(!power);
         self.done.power_cuts += u64::from(power);
-        self.done.leader_kills += u64::from(leads);
+        self.done.leader_kills += u64::from(host.leads());
+        host.crash(power);
+        self.undo.push((until, Undo::Start(host.node_id)));
     }
 
     fn cut_power_of_all(&mut self, until: u64, hosts: &mut [Host]) {
@@ -169,7 +188,16 @@ impl Schedule {
         let mut ids: Vec<u64> = hosts.iter().map(|host| host.node_id).collect();
         self.dice.shuffle(&mut ids);
         let (some, others) = ids.split_at(self.dice.range(1, ids.len() as u64) as usize);
-        let one_way = self.dice.chance(350);
+        self.cut(until, some, others, net);
+    }
+
+    pub fn cut(&mut self, until: u64, some: &[u64], others: &[u64], net: &Net) {
+        let (one_way, refuses) = (self.dice.chance(350), self.dice.chance(400));
+        tracing::info!(?some, ?others, one_way, refuses, until_ms = until / 1_000, "a partition");
+        if refuses {
+            net.reject_blocked();
+            self.done.refusals += 1;
+        }
         for (one, other) in some.iter().flat_map(|one| others.iter().map(move |other| (*one, *other))) {
             net.block(one, other);
             if !one_way {

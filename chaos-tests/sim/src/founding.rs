@@ -8,7 +8,6 @@ use std::path::Path;
 use anyhow::{Context as _, Result, bail, ensure};
 use conclave_faults::Checker;
 use conclave_node::health;
-use conclave_node::raft::follower_lease::Thresholds;
 use http::Method;
 use serde_json::Value;
 
@@ -68,12 +67,7 @@ pub fn run(seed: u64, directory: &Path, counts: &mut Counts) -> Result<()> {
     let count = if dice.chance(250) { 5 } else { 3 };
     let mut start =
         FirstStart { fleet: Fleet::new(&mut dice, directory, count, INITIALIZE)?, authority: None };
-    let settings = Settings {
-        snapshot_after_entries: 50,
-        entries_kept: 10,
-        follower_leases: Thresholds::default(),
-        waits_as_default: false,
-    };
+    let settings = Settings { snapshot_after_entries: 50, entries_kept: 10, waits_as_default: false };
     counts.first_starts += 1;
     let (kept, empties) = (dice.range(0, count) as usize, dice.chance(700));
     let starts: Vec<_> = (0..count).map(|_| dice.range(0, STARTS_US)).collect();

@@ -2,12 +2,12 @@
 //! is the simulation's.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail};
 use conclave_drivers::ExternalExecutor;
 use conclave_node::auto_seal::Seal;
 use conclave_node::cluster::Cluster;
@@ -16,15 +16,13 @@ use conclave_node::config::{ApiTls, Config};
 use conclave_node::formation::transport::Transport;
 use conclave_node::identity::{ClusterCa, Identity, NodeKey, PeerIdentity};
 use conclave_node::logging::LogFormat;
-use conclave_node::node::{Node, StartError};
-use conclave_node::raft::ReadProof;
-use conclave_node::raft::follower_lease::Thresholds;
+use conclave_node::node::{Loss, Node, StartError};
 use conclave_node::raft::{Environment, RaftError};
 use conclave_node::service::peer::PeerService;
 use conclave_node::service::{Answer, Call, Service};
-use conclave_node::task;
+use conclave_node::{rejoin, task};
 use conclave_proto::secret::Secret;
-use conclave_storage::Store;
+use conclave_storage::durable;
 use conclave_storage::types::Suffrage;
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
@@ -34,6 +32,8 @@ use tokio::time::Instant;
 use crate::database::SimDatabase;
 use crate::disk::SimDisk;
 use crate::net::Net;
+use crate::random::Dice;
+use crate::tuning::Tuning;
 
 /// The root token of every simulated cluster.
 pub const ROOT_TOKEN: &str = "simulated-root-token";
@@ -48,11 +48,14 @@ const DEFAULT_REQUEST_WAIT: Duration = Duration::from_secs(5);
 /// A machine whose runtime is this far behind was paused.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 
+/// The rates of monotonic clocks, in thousandths. Leases allow one clock to be 4/3 as fast as another.
+const CLOCK_RATES: [u32; 3] = [870, 1_000, 1_150];
+
 /// Settings that all machines share.
+#[derive(Default)]
 pub struct Settings {
     pub snapshot_after_entries: u64,
     pub entries_kept: u64,
-    pub follower_leases: Thresholds,
     /// Requests wait as long as with default settings.
     pub waits_as_default: bool,
 }
@@ -62,6 +65,12 @@ pub struct Host {
     pub zone: String,
     pub suffrage: Suffrage,
     pub stale_fallback: Duration,
+    /// For its next start.
+    pub tuning: Tuning,
+    /// Draws the rate of its monotonic clock at each start. `None`: that clock is exact.
+    pub drift: Option<Dice>,
+    /// Whether it comes back under another id after it has lost its data.
+    pub rejoins: bool,
     pub disk: Arc<SimDisk>,
     directory: PathBuf,
     net: Arc<Net>,
@@ -74,8 +83,7 @@ pub struct Host {
     /// How often the server was started.
     pub lives: u64,
     pub paused: bool,
-    /// The server judged its stored data to be lost. It would have to come back under another id,
-    /// which is not simulated, so it stays away.
+    /// The server judged its stored data to be lost, and stays away.
     pub lost: bool,
     /// How it forms a cluster by itself, and its way to the others' APIs.
     pub formation: Option<(Formation, Arc<dyn Transport>)>,
@@ -87,8 +95,9 @@ struct Running {
     /// The runtime's time that stands for the simulation's at `began_us`.
     base: Instant,
     began_us: u64,
-    /// The error that kept it from starting its part of the cluster.
-    failed: Arc<Mutex<Option<StartError>>>,
+    tuning: Tuning,
+    /// The result of [`serve`].
+    ended: Arc<Mutex<Option<Result<Loss, StartError>>>>,
     /// Held for the server's own tasks.
     _stop: watch::Sender<bool>,
 }
@@ -109,6 +118,9 @@ impl Host {
             zone: String::new(),
             suffrage: Suffrage::Voter,
             stale_fallback: Duration::ZERO,
+            tuning: Tuning::default(),
+            drift: None,
+            rejoins: false,
             disk,
             directory,
             net,
@@ -149,6 +161,19 @@ impl Host {
         Some(self.running.as_ref()?.service.node())
     }
 
+    pub fn raft_id(&self) -> Option<u64> {
+        self.node()?.tls.peer().ok().map(|peer| peer.node_id)
+    }
+
+    pub fn leads(&self) -> bool {
+        self.cluster().is_some_and(|cluster| cluster.raft().raft().is_leader())
+    }
+
+    /// That with which the server has started.
+    pub fn present_tuning(&self) -> Option<Tuning> {
+        Some(self.running.as_ref()?.tuning)
+    }
+
     /// Looks at the node by its own clock.
     pub fn inside<T>(&self, look: impl FnOnce(&Node) -> T) -> Option<T> {
         let running = self.running.as_ref()?;
@@ -168,6 +193,18 @@ impl Host {
         Ok(())
     }
 
+    /// Copies the data of a server that is down, in place of the last copy.
+    pub fn copy_data(&self) -> Result<Arc<SimDisk>> {
+        replace_folder(&self.directory.with_extension("copy"), &self.directory)?;
+        Ok(self.disk.copy())
+    }
+
+    /// Gives a server that is down the data of the last [`Host::copy_data`].
+    pub fn put_back(&mut self, copy: Arc<SimDisk>) -> Result<()> {
+        self.disk = copy;
+        replace_folder(&self.directory, &self.directory.with_extension("copy"))
+    }
+
     /// Starts the server on what the disk holds. It takes part in its cluster when it has asked the others.
     ///
     /// # Errors
@@ -179,53 +216,45 @@ impl Host {
         let runtime = Builder::new_current_thread().enable_time().start_paused(true).build()?;
         // The server's parts hold one another until its process ends, and with them the lock; here
         // no process ends.
-        if self.lives > 0 {
-            std::fs::remove_file(self.directory.join("LOCK"))?;
-        }
-        let (stop, stopping) = watch::channel(false);
+        durable::remove(&self.directory.join("LOCK"))?;
         self.now_us.store(now_us, Ordering::Relaxed);
-        let opened = {
-            let _entered = runtime.enter();
-            Store::open_with_disk(&self.directory, self.disk.handle())
+        tracing::info!(n = self.node_id, ms = now_us / 1_000, tuning = ?self.tuning, "a start");
+        let entered = runtime.enter();
+        let executor = Arc::clone(&self.database) as Arc<dyn ExternalExecutor>;
+        let node = match Node::open_in(self.environment(settings), executor, self.config(settings)) {
+            Ok(node) => node,
+            Err(error) => return self.lose(Err(error)),
         };
-        let opened = match opened {
-            Ok(opened) => opened,
-            Err(error) => return self.lose(error.into()),
-        };
-        let failed = Arc::new(Mutex::new(None));
-        let (service, base) = runtime.block_on(async {
-            let executor = Arc::clone(&self.database) as Arc<dyn ExternalExecutor>;
-            let node = Node::open_in(self.environment(settings), executor, self.config(settings), opened)?;
-            if let Some((_, transport)) = &self.formation {
-                node.formation.use_transport(Arc::clone(transport));
-            }
-            let service = Arc::new(Service::new(Arc::clone(&node)));
-            node.serve_peers(Arc::new(PeerService(Arc::clone(&service))));
-            if node.tls.identity().peer().is_some() {
-                let failed = Arc::clone(&failed);
-                tokio::spawn(async move {
-                    let mut bootstrap = node.lock_bootstrap().await;
-                    *failed.lock() = node.start_cluster(&mut bootstrap).await.err();
-                });
-            }
-            tokio::spawn(task::run(Arc::clone(&service), stopping));
-            anyhow::Ok((service, Instant::now()))
-        })?;
-        self.running = Some(Running { service, runtime, base, began_us: now_us, failed, _stop: stop });
+        if let Some((_, transport)) = &self.formation {
+            node.formation.use_transport(Arc::clone(transport));
+        }
+        let service = Arc::new(Service::new(Arc::clone(&node)));
+        node.serve_peers(Arc::new(PeerService(Arc::clone(&service))));
+        let (stop, stopping) = watch::channel(false);
+        let ended = Arc::new(Mutex::new(None));
+        let (serving, end) = (serve(Arc::clone(&service), stopping, self.rejoins), Arc::clone(&ended));
+        tokio::spawn(async move { *end.lock() = Some(serving.await) });
+        let (base, tuning) = (Instant::now(), self.tuning);
+        drop(entered);
+        self.running = Some(Running { service, runtime, base, began_us: now_us, tuning, ended, _stop: stop });
         self.lives += 1;
         self.paused = false;
         Ok(())
     }
 
     /// Records that the server gave its data up, if that is why it did not start.
-    fn lose(&mut self, error: StartError) -> Result<()> {
-        let gave_up = match &error {
+    fn lose(&mut self, ended: Result<Loss, StartError>) -> Result<()> {
+        let gave_up = |error: &StartError| match error {
             StartError::Storage(storage) => storage.is_damage(),
-            StartError::Raft(RaftError::LogLost) | StartError::Rejected(_) => true,
+            StartError::Raft(RaftError::LogLost) | StartError::DamagedAlone { .. } => true,
             _ => false,
         };
-        ensure!(gave_up, "node {} does not start: {error}", self.node_id);
-        tracing::info!(node_id = self.node_id, %error, "lost what it had stored");
+        let reason = match ended {
+            Ok(loss) => loss.reason().to_owned(),
+            Err(error) if gave_up(&error) && !self.rejoins => error.to_string(),
+            Err(error) => bail!("node {} cannot run: {error}", self.node_id),
+        };
+        tracing::info!(node_id = self.node_id, reason, "lost what it had stored");
         self.lost = true;
         Ok(())
     }
@@ -246,7 +275,7 @@ impl Host {
     /// # Errors
     /// The server cannot start its part of the cluster.
     pub fn step(&mut self, now_us: u64) -> Result<()> {
-        let _machine = tracing::error_span!("host", n = self.node_id).entered();
+        let _machine = tracing::error_span!("host", n = self.node_id, ms = now_us / 1_000).entered();
         self.now_us.store(now_us, Ordering::Relaxed);
         if let Some(running) = self.running.as_ref().filter(|_| !self.paused) {
             let until = running.base + Duration::from_micros(now_us.saturating_sub(running.began_us));
@@ -258,10 +287,10 @@ impl Host {
                 }
                 tokio::time::sleep_until(until).await;
             });
-            let failed = running.failed.lock().take();
-            if let Some(error) = failed {
+            let ended = running.ended.lock().take();
+            if let Some(ended) = ended {
                 self.crash(false);
-                return self.lose(error);
+                return self.lose(ended);
             }
         }
         Ok(())
@@ -305,17 +334,19 @@ impl Host {
         }
     }
 
-    fn environment(&self, settings: &Settings) -> Environment {
+    fn environment(&mut self, settings: &Settings) -> Environment {
         let (now_us, offset_ms) = (Arc::clone(&self.now_us), Arc::clone(&self.wall_offset_ms));
         let clock = move || {
             let true_ms = EPOCH_MS + now_us.load(Ordering::Relaxed) / 1_000;
             true_ms.wrapping_add(offset_ms.load(Ordering::Relaxed))
         };
+        let rate = self.drift.as_mut().map_or(1_000, |dice| *dice.pick(&CLOCK_RATES));
         Environment {
             transport: self.net.transport(self.node_id),
+            disk: self.disk.handle(),
             clock: Arc::new(clock),
+            clock_rate: f64::from(rate) / 1_000.0,
             entries_kept: settings.entries_kept,
-            follower_leases: settings.follower_leases,
         }
     }
 
@@ -350,11 +381,11 @@ impl Host {
             stale_fallback: self.stale_fallback,
             max_clock_jump: Some(Duration::from_secs(3 * 86_400)),
             max_storage_format: None,
-            read_proof: ReadProof::Lease,
+            read_proof: self.tuning.read_proof,
             unauthenticated_metrics_access: false,
-            heartbeat_ms: None,
-            election_timeout_min_ms: None,
-            election_timeout_max_ms: None,
+            heartbeat_ms: self.tuning.heartbeat_ms,
+            election_timeout_min_ms: self.tuning.election_timeouts_ms.map(|(shortest, _)| shortest),
+            election_timeout_max_ms: self.tuning.election_timeouts_ms.map(|(_, longest)| longest),
             snapshot_after_entries: Some(settings.snapshot_after_entries),
             entries_kept: Some(settings.entries_kept),
             cache: conclave_storage::CacheBudget::default(),
@@ -365,6 +396,43 @@ impl Host {
             dev_root_token: Some(Secret::new(ROOT_TOKEN.to_owned())),
         }
     }
+}
+
+/// Runs a node as its process does. Unless it `rejoins`, it ends with a loss that it finds at its start.
+async fn serve(
+    service: Arc<Service>,
+    stopping: watch::Receiver<bool>,
+    rejoins: bool,
+) -> Result<Loss, StartError> {
+    let node = Arc::clone(service.node());
+    let loss = match rejoin::resume(&node).await? {
+        Some(loss) if !rejoins => return Ok(loss),
+        loss => loss,
+    };
+    tokio::spawn(task::run(service, stopping));
+    tokio::select! {
+        fault = node.faults.first() => Err(StartError::Fault(fault.message)),
+        Err(error) = rejoin::readmit(Arc::clone(&node), loss), if rejoins => Err(error),
+    }
+}
+
+fn replace_folder(folder: &Path, original: &Path) -> Result<()> {
+    if folder.exists() {
+        std::fs::remove_dir_all(folder)?;
+    }
+    std::fs::create_dir(folder)?;
+    for entry in std::fs::read_dir(original)? {
+        let name = entry?.file_name();
+        let (from, to) = (original.join(&name), folder.join(&name));
+        if from.is_symlink() {
+            std::os::unix::fs::symlink(from.read_link()?, to)?;
+        } else if from.is_dir() {
+            replace_folder(&to, &from)?;
+        } else {
+            std::fs::copy(from, to)?;
+        }
+    }
+    Ok(())
 }
 
 pub fn name(node_id: u64) -> String {

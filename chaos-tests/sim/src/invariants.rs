@@ -30,10 +30,13 @@ pub struct Checked {
     pub hashes: u64,
     pub entries: u64,
     pub votes: u64,
+    /// Looks at the lease of a deposed leader that still believed to lead.
+    pub leases: u64,
 }
 
 #[derive(Default)]
 struct LastObserved {
+    raft_id: u64,
     life: u64,
     vote: Vote,
     applied: u64,
@@ -59,11 +62,17 @@ impl Invariants {
     pub fn check_node(&mut self, now_us: u64, host: &Host) -> Result<()> {
         let Some(cluster) = host.cluster() else { return Ok(()) };
         let node_id = host.node_id;
+        if host.rejoins && cluster.raft().roster().incarnations.rejection().is_some() {
+            return Ok(());
+        }
         let raft = cluster.raft_metrics();
         if let Err(fatal) = &raft.running_state {
             bail!("node {node_id} has stopped: {fatal}");
         }
         let known = self.nodes.entry(node_id).or_default();
+        if known.raft_id != raft.id {
+            *known = LastObserved { raft_id: raft.id, ..LastObserved::default() };
+        }
         if known.life != host.lives {
             // Applied entries may be lost with the power: the log has them.
             (known.life, known.applied, known.time_ms, known.checked_entries) = (host.lives, 0, 0, 0);
@@ -78,8 +87,15 @@ impl Invariants {
         self.checked.votes += u64::from(vote > known.vote);
         known.vote = vote;
         // Both values come from one report: two reports may be of different moments.
-        if raft.state.is_leader() && raft.current_leader == Some(node_id) {
-            self.checked.leaders += u64::from(self.leaders.insert((raft.current_term, node_id)));
+        if raft.state.is_leader() && raft.current_leader == Some(raft.id) {
+            self.checked.leaders += u64::from(self.leaders.insert((raft.current_term, raft.id)));
+        }
+        if let Some((term, leader)) = self.leaders.last().filter(|(_, leader)| *leader != raft.id) {
+            ensure!(
+                host.inside(|_| cluster.raft().lease.proven_for()).flatten().is_none(),
+                "node {node_id} has a lease, though Raft id {leader} was elected in term {term}"
+            );
+            self.checked.leases += u64::from(raft.state.is_leader());
         }
         let applied = cluster.reader.applied_index();
         let time_ms = cluster.reader.applied_time_ms();

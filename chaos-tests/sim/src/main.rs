@@ -8,6 +8,7 @@
 mod api;
 mod arguments;
 mod borrowers;
+mod churn;
 mod clients;
 mod database;
 mod disk;
@@ -22,6 +23,7 @@ mod random;
 mod request;
 mod runner;
 mod sites;
+mod tuning;
 mod world;
 
 use std::process::ExitCode;

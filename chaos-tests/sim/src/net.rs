@@ -74,6 +74,10 @@ struct State {
     trace: Trace,
     /// Pairs of sender and receiver between which nothing passes.
     blocked: BTreeSet<(u64, u64)>,
+    /// What blocks them refuses connections, as a firewall may: a node behind it seems to have ended.
+    rejects: bool,
+    /// Machines without power, which refuse nothing.
+    dark: BTreeSet<u64>,
     /// Paused nodes: frames to them are kept, and they answer nothing.
     frozen: BTreeSet<u64>,
     up: BTreeMap<u64, Up>,
@@ -92,6 +96,7 @@ struct State {
 struct Up {
     services: Services,
     runtime: Handle,
+    since_us: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -112,6 +117,8 @@ enum Packet {
 struct Call {
     from: u64,
     to: u64,
+    /// Of the caller, and of the node that it means.
+    raft_ids: (Option<u64>, u64),
     purpose: u8,
     /// What has been sent, with the time at which it arrives.
     there: Line,
@@ -148,6 +155,8 @@ impl Net {
             sites_round_trip_us: 0,
             trace: Trace::default(),
             blocked: BTreeSet::new(),
+            rejects: false,
+            dark: BTreeSet::new(),
             frozen: BTreeSet::new(),
             up: BTreeMap::new(),
             connected: BTreeSet::new(),
@@ -194,8 +203,15 @@ impl Net {
         self.0.lock().raft_ids.as_ref().map_or(raft_id, find)
     }
 
+    /// Until it is healed, a blocked link seems to lead to a closed port.
+    pub fn reject_blocked(&self) {
+        self.0.lock().rejects = true;
+    }
+
     pub fn heal(&self) {
-        self.0.lock().blocked.clear();
+        let mut state = self.0.lock();
+        state.blocked.clear();
+        state.rejects = false;
     }
 
     pub fn freeze(&self, node_id: u64, frozen: bool) {
@@ -213,6 +229,7 @@ impl Net {
         let mut _gone = None;
         let mut state = self.0.lock();
         _gone = state.up.remove(&node_id);
+        state.dark.extend(silently.then_some(node_id));
         let now_us = state.now_us;
         let after = if silently { KEEPALIVE_US } else { state.delay() };
         state.connected.retain(|(from, to, _)| *from != node_id && *to != node_id);
@@ -297,6 +314,7 @@ impl Net {
         &self,
         from: u64,
         to: u64,
+        raft_ids: (Option<u64>, u64),
         purpose: Purpose,
         parts: request::Parts,
     ) -> (u64, oneshot::Receiver<Result<response::Parts, io::Error>>, Pipe) {
@@ -305,6 +323,7 @@ impl Net {
         let call = Call {
             from,
             to,
+            raft_ids,
             purpose: purpose as u8,
             there: Line::default(),
             back: Line::default(),
@@ -368,6 +387,18 @@ impl State {
         self.dice.range(low, high) + if lost { self.dice.range(LOSS_US.0, LOSS_US.1) } else { 0 }
     }
 
+    fn raft_id(&self, machine: u64) -> Option<u64> {
+        self.raft_ids.as_ref().map_or(Some(machine), |ids| ids.get(&machine).copied())
+    }
+
+    /// Whether a new connection is refused; `None`: nothing answers.
+    fn refuses(&self, from: u64, to: u64) -> Option<bool> {
+        if self.blocked.contains(&(from, to)) || self.blocked.contains(&(to, from)) {
+            return self.rejects.then_some(true);
+        }
+        (!self.dark.contains(&to)).then(|| !self.up.contains_key(&to))
+    }
+
     /// What the way between two sites adds.
     fn distance_us(&self, from: u64, to: u64) -> u64 {
         let zone = |machine: u64| self.zones.get((machine as usize).checked_sub(1)?);
@@ -416,7 +447,8 @@ impl State {
             self.due.insert((self.now_us + RETRY_US, id, direction));
             return;
         }
-        let up = self.up.get(&to).cloned();
+        // As with TLS, a machine that has become another node gets no call for the former one.
+        let up = self.up.get(&to).filter(|_| self.raft_id(to) == Some(call.raft_ids.1)).cloned();
         let Some(call) = self.calls.get_mut(&id) else { return };
         let line = if direction == Direction::There { &mut call.there } else { &mut call.back };
         // A line that was held back has more than one entry in the calendar.
@@ -445,8 +477,7 @@ impl State {
                 };
                 let body = Body::new(PipeBody::new(call.request.clone(), ()));
                 let request = Request::from_parts(*parts, body);
-                let caller = self.raft_ids.as_ref().map_or(Some(from), |ids| ids.get(&from).copied());
-                match caller {
+                match call.raft_ids.0 {
                     Some(from) => acts.push(Act::Spawn { up, from, call: id, request }),
                     None => call.breaks_at = Some(now_us),
                 }
@@ -516,11 +547,12 @@ impl conclave_node::raft::Transport for Transport {
         purpose: Purpose,
         request: Request<Body>,
     ) -> BoxFuture<'static, Result<Response<Body>, BoxError>> {
+        let raft_ids = (self.net.0.lock().raft_id(self.node_id), to);
         let (net, from, to) = (Arc::clone(&self.net), self.node_id, self.net.machine_of(to));
         async move {
             net.connect(from, to, purpose).await?;
             let (parts, body) = request.into_parts();
-            let (call, told, response) = net.open(from, to, purpose, parts);
+            let (call, told, response) = net.open(from, to, raft_ids, purpose, parts);
             let sending = Arc::clone(&net);
             let pump = tokio::spawn(async move { sending.pump(call, Direction::There, body).await });
             let guard = Caller { net, call, pump: pump.abort_handle() };
@@ -529,12 +561,30 @@ impl conclave_node::raft::Transport for Transport {
         }
         .boxed()
     }
+
+    fn is_refused(&self, to: u64) -> BoxFuture<'static, bool> {
+        let (from, to) = (self.node_id, self.net.machine_of(to));
+        let mut state = self.net.0.lock();
+        let Some(is_refused) = state.refuses(from, to) else { return std::future::pending().boxed() };
+        let round_trip_us = 2 * (state.delay() + state.distance_us(from, to));
+        tokio::time::sleep(Duration::from_micros(round_trip_us)).map(move |()| is_refused).boxed()
+    }
 }
 
 impl conclave_node::raft::ServerTransport for Transport {
-    fn serve(&self, services: Services) {
-        let up = Up { services, runtime: Handle::current() };
-        self.net.0.lock().up.insert(self.node_id, up);
+    fn serve(&self, services: Services, stopped: BoxFuture<'static, ()>) {
+        let (net, machine) = (Arc::clone(&self.net), self.node_id);
+        let since_us = net.0.lock().now_us;
+        net.0.lock().dark.remove(&machine);
+        let _former = net.0.lock().up.insert(machine, Up { services, runtime: Handle::current(), since_us });
+        tokio::spawn(async move {
+            stopped.await;
+            // The machine may serve as another node by now.
+            let is_open = net.0.lock().up.get(&machine).is_some_and(|up| up.since_us == since_us);
+            if is_open {
+                net.down(machine, false);
+            }
+        });
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
@@ -35,17 +36,32 @@ pub fn one(one: &One) -> Result<bool> {
     // A name without random parts: a collision must not shift later random numbers.
     let name = format!("conclave-sim-{}-{}", one.seed, std::process::id());
     let directory = tempfile::Builder::new().prefix(&name).rand_bytes(0).tempdir_in(parent)?;
-    let Trouble { trouble_ms, bug, only_first_start, only_availability, only_sites, drill } =
+    let Trouble { trouble_ms, bug, only_first_start, only_availability, only_sites, only_churn, drill } =
         one.trouble.clone();
     // A thread of its own, so that its hash maps do not depend on the main thread's past.
     let path = directory.path().to_owned();
-    let plan =
-        Plan { seed: one.seed, trouble_ms, bug, only_first_start, only_availability, only_sites, drill };
-    let ran = std::thread::spawn(move || world::run(plan, &path)).join();
-    let report = match ran {
-        Ok(report) => report?,
-        Err(_) => bail!("the simulation panicked"),
+    let plan = Plan {
+        seed: one.seed,
+        trouble_ms,
+        bug,
+        only_first_start,
+        only_availability,
+        only_sites,
+        only_churn,
+        drill,
     };
+    // The runtime would catch the panic of a task, and with it a failed assertion.
+    static PANIC: OnceLock<String> = OnceLock::new();
+    let print = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        PANIC.get_or_init(|| panic.to_string());
+        print(panic);
+    }));
+    let Ok(report) = std::thread::spawn(move || world::run(plan, &path)).join() else {
+        bail!("the simulation panicked")
+    };
+    let mut report = report?;
+    report.violation = PANIC.get().cloned().or(report.violation);
     println!("{}", serde_json::to_string(&report)?);
     Ok(report.violation.is_none())
 }
@@ -125,6 +141,7 @@ impl Sum {
             serde_json::to_value(report.checked),
             serde_json::to_value(report.founding),
             serde_json::to_value(report.availability),
+            serde_json::to_value(report.churn),
             serde_json::to_value(&report.sites),
         ] {
             let Ok(serde_json::Value::Object(counts)) = part else { continue };
@@ -172,6 +189,7 @@ fn spawn(seed: u64, trouble: &Trouble) -> Result<Report> {
     command.args(trouble.only_first_start.then_some("--only-first-start"));
     command.args(trouble.only_availability.then_some("--only-availability"));
     command.args(trouble.only_sites.then_some("--only-sites"));
+    command.args(trouble.only_churn.then_some("--only-churn"));
     command.args(trouble.drill.map(|drill| format!("--drill={}", drill.name())));
     let done = command.stdin(Stdio::null()).stderr(Stdio::piped()).output()?;
     let said = String::from_utf8_lossy(&done.stdout);

@@ -11,7 +11,6 @@ use conclave_drills::{Drill, Findings, Pending, Plan, Request, Response, STALE_S
 use conclave_faults::Checker;
 use conclave_node::raft::RaftOptions;
 use conclave_node::raft::epoch::number_of;
-use conclave_node::raft::follower_lease::Thresholds;
 use conclave_proto::peer::Epoch;
 use conclave_storage::types::Suffrage as Stored;
 use http::Method;
@@ -41,11 +40,9 @@ pub fn run(seed: u64, plan: &Plan, directory: &Path) -> Result<(Findings, u64)> 
     let mut dice = Dice::new(seed);
     let mut fleet = Fleet::new(&mut dice, directory, plan.nodes.len() as u64, "")?;
     fleet.net.set_sites(plan.nodes.iter().map(|(zone, _)| *zone).collect(), plan.round_trip_us);
-    let eager = Thresholds { quiet: Duration::ZERO, questions: 0 };
     let settings = Settings {
         snapshot_after_entries: dice.range(100, 400),
         entries_kept: *dice.pick(&[200, RaftOptions::default().entries_kept]),
-        follower_leases: *dice.pick(&[Thresholds::default(), eager]),
         waits_as_default: true,
     };
     for (host, (zone, suffrage)) in fleet.hosts.iter_mut().zip(&plan.nodes) {
@@ -115,7 +112,6 @@ impl Testbed for Sites {
     }
 
     fn tick(&mut self) -> Result<()> {
-        let _time = tracing::error_span!("at", ms = self.fleet.now_us / 1_000).entered();
         self.fleet.tick()?;
         let Fleet { now_us, hosts, dice, .. } = &mut self.fleet;
         for node in 0..hosts.len() {

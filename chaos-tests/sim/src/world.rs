@@ -5,15 +5,14 @@ mod availability;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use conclave_drills::Drill;
 use conclave_faults::Checker;
 use conclave_node::identity::ClusterCa;
-use conclave_node::raft::follower_lease::Thresholds;
 use conclave_node::raft::{MembershipError, RaftOptions};
-use conclave_oracle::history::Outcome;
+use conclave_oracle::history::{Operation, Outcome};
 use conclave_oracle::judge::{Judgement, judge};
 use conclave_storage::types::Node as Address;
 use http::Method;
@@ -21,6 +20,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::borrowers::Borrowers;
+use crate::churn::{self, Churn};
 use crate::clients::Clients;
 use crate::database::{self, SimDatabase};
 use crate::disk::{Bug, SimDisk};
@@ -42,6 +42,8 @@ const REVOKING_US: u64 = 300_000_000;
 /// Clients that have database users made.
 const BORROWERS: usize = 2;
 
+/// Every so many seeds have churn in place of fixed members.
+const CHURN_EVERY: u64 = 2;
 /// Every so many seeds also simulate a first start.
 const FIRST_START_EVERY: u64 = 4;
 /// And so many, lasting faults.
@@ -59,6 +61,7 @@ pub struct Plan {
     pub only_first_start: bool,
     pub only_availability: bool,
     pub only_sites: bool,
+    pub only_churn: bool,
     pub drill: Option<Drill>,
 }
 
@@ -84,6 +87,7 @@ pub struct Report {
     pub checked: Checked,
     pub founding: founding::Counts,
     pub availability: availability::Counts,
+    pub churn: churn::Counts,
     /// The events of its drill, and the times that were measured in it.
     pub sites: BTreeMap<String, u64>,
     pub sites_ms: BTreeMap<String, Vec<u64>>,
@@ -105,11 +109,14 @@ struct World {
 /// # Errors
 /// The simulation itself failed.
 pub fn run(plan: Plan, directory: &Path) -> Result<Report> {
-    let mut report = match plan.only_first_start || plan.only_sites {
-        true => Report { seed: plan.seed, ..Report::default() },
-        false => run_with_clients(plan, directory)?,
+    let is_whole = !plan.only_first_start && !plan.only_availability && !plan.only_sites && !plan.only_churn;
+    let mut report = if plan.only_first_start || plan.only_sites {
+        Report { seed: plan.seed, ..Report::default() }
+    } else if plan.only_churn || is_whole && plan.bug.is_none() && plan.seed.is_multiple_of(CHURN_EVERY) {
+        run_churn(plan, directory)?
+    } else {
+        run_with_clients(plan, directory)?
     };
-    let is_whole = !plan.only_first_start && !plan.only_availability && !plan.only_sites;
     let is_due =
         |report: &Report, every| is_whole && report.violation.is_none() && plan.seed.is_multiple_of(every);
     if is_due(&report, AVAILABILITY_EVERY) {
@@ -148,30 +155,56 @@ fn run_with_clients(plan: Plan, directory: &Path) -> Result<Report> {
     let mut report = Report { seed: plan.seed, nodes: world.hosts.len() as u64, ..Report::default() };
     let mut clients = Clients::new(5, 4, &mut world.dice);
     let violation = world.live(plan, &mut clients, &mut report);
-    let passed = world.net.summary();
     report.simulated_ms = world.now_us / 1_000;
     (report.database_users, report.leases_received) = (world.database.count().1, world.borrowers.received);
-    report.checked = world.invariants.checked;
-    (report.frames, report.broken_calls) = (passed.frames, passed.broken_calls);
-    report.faults.snapshots_sent = passed.snapshots_sent;
-    report.faults.lost_nodes = world.hosts.iter().filter(|host| host.lost).count() as u64;
-    for host in &world.hosts {
-        let (syncs, lost) = host.disk.counts();
-        report.syncs += syncs;
-        report.faults.lost_writes += lost;
-    }
-    let judged = judge(&clients.history);
-    (report.operations, report.ok) = (judged.operations as u64, judged.ok as u64);
-    report.unknown = judged.unknown as u64;
-    let mut all = world.invariants.trace;
-    all.note(&[passed.trace, report.operations, report.ok, report.unknown]);
-    report.trace = all.0;
-    report.violation = match violation {
-        Err(error) => Some(format!("{error:#}")),
-        Ok(()) if judged.judgement() != Judgement::Clean => Some(judged.to_string()),
-        Ok(()) => None,
-    };
+    report.count(&world.hosts, &world.net, &world.invariants);
+    report.judge(violation, &clients.history);
     Ok(report)
+}
+
+fn run_churn(plan: Plan, directory: &Path) -> Result<Report> {
+    let mut churn = Churn::new(plan.seed, directory)?;
+    let violation = churn.run(plan.trouble_ms / 1_000);
+    let mut report = Report {
+        seed: plan.seed,
+        nodes: churn.fleet.hosts.len() as u64,
+        simulated_ms: churn.fleet.now_us / 1_000,
+        faults: churn.faults(),
+        churn: churn.counts,
+        ..Report::default()
+    };
+    report.count(&churn.fleet.hosts, &churn.fleet.net, &churn.invariants);
+    report.judge(violation, churn.history());
+    Ok(report)
+}
+
+impl Report {
+    fn count(&mut self, hosts: &[Host], net: &Net, invariants: &Invariants) {
+        let passed = net.summary();
+        self.checked = invariants.checked;
+        (self.frames, self.broken_calls) = (passed.frames, passed.broken_calls);
+        self.faults.snapshots_sent = passed.snapshots_sent;
+        self.faults.lost_nodes = hosts.iter().filter(|host| host.lost).count() as u64;
+        for host in hosts {
+            let (syncs, lost) = host.disk.counts();
+            self.syncs += syncs;
+            self.faults.lost_writes += lost;
+        }
+        self.trace = invariants.trace.0 ^ passed.trace;
+    }
+
+    fn judge(&mut self, violation: Result<()>, history: &[Operation]) {
+        let judged = judge(history);
+        (self.operations, self.ok) = (judged.operations as u64, judged.ok as u64);
+        self.unknown = judged.unknown as u64;
+        // Without a majority there are no final reads.
+        let is_excused = self.churn.majorities_lost > 0 && judged.judgement() == Judgement::Undecided;
+        self.violation = match violation {
+            Err(error) => Some(format!("{error:#}")),
+            Ok(()) if judged.judgement() != Judgement::Clean && !is_excused => Some(judged.to_string()),
+            Ok(()) => None,
+        };
+    }
 }
 
 impl World {
@@ -186,13 +219,10 @@ impl World {
             std::fs::create_dir_all(&home)?;
             std::fs::write(directory.join("seal-key"), SEAL_KEY)?;
             let disk = SimDisk::new(dice.split(), plan.bug);
-            hosts.push(Host::new(node_id, home, Arc::clone(&net), disk, Arc::clone(&database)));
+            let mut host = Host::new(node_id, home, Arc::clone(&net), disk, Arc::clone(&database));
+            host.drift = (!plan.only_availability).then(|| dice.split());
+            hosts.push(host);
         }
-        // With the usual thresholds, these few clients would never get a lease.
-        let follower_leases = match plan.seed % 2 {
-            0 => Thresholds::default(),
-            _ => Thresholds { quiet: Duration::ZERO, questions: 0 },
-        };
         let settings = Settings {
             snapshot_after_entries: dice.range(20, 200),
             // A follower that gets a snapshot cannot tell its clients what became of their writes.
@@ -202,7 +232,6 @@ impl World {
                 dice.range(1, 60)
             },
             waits_as_default: plan.only_availability,
-            follower_leases,
         };
         let borrowers = Borrowers::new(BORROWERS, &database, &mut dice);
         let invariants = Invariants::default();
@@ -348,22 +377,12 @@ impl World {
         self.tick(None)?;
         // A read that is refused proves nothing yet: it is asked again.
         loop {
-            let mut reads = clients.final_reads(self.now_us, &self.hosts)?;
+            let mut reads = clients.final_reads(self.now_us, self.hosts.iter())?;
             let mut refused = false;
             while !reads.is_empty() {
                 ensure!(self.now_us < deadline + HEALING_US, "final reads are not answered");
                 self.tick(None)?;
-                let mut waiting = Vec::new();
-                for read in reads {
-                    match read.collect(self.now_us)? {
-                        Some(operation) => {
-                            refused |= !matches!(operation.outcome, Outcome::Ok(_));
-                            clients.history.push(operation);
-                        }
-                        None => waiting.push(read),
-                    }
-                }
-                reads = waiting;
+                refused |= clients.collect_final(self.now_us, &mut reads)?;
             }
             if !refused {
                 break;

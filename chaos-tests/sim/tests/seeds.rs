@@ -26,7 +26,13 @@ fn run(seed: u64, trouble_ms: &str, arguments: &[&str]) -> Value {
 
 #[test]
 fn seeds_are_clean() {
-    are_clean(REGRESSIONS);
+    let reports = are_clean(REGRESSIONS);
+    for name in ["commands", "changes_of_voters", "absences", "older_copies", "recoveries"] {
+        assert!(
+            reports.iter().any(|report| report["churn"][name].as_u64().unwrap() > 0),
+            "no seed had {name}"
+        );
+    }
 }
 
 /// Only `make test-all` runs it.
@@ -36,22 +42,25 @@ fn more_seeds_are_clean_and_serve_their_clients() {
     serve_their_clients(7..=12);
 }
 
-fn are_clean(seeds: impl IntoIterator<Item = u64>) {
+fn are_clean(seeds: impl IntoIterator<Item = u64>) -> Vec<Value> {
+    let mut reports = Vec::new();
     for seed in seeds {
         // The faults of this seed leave its cluster little time to serve.
         let report = run(seed, if seed == 135 { "24000" } else { TROUBLE_MS }, &[]);
         assert_eq!(report["violation"], Value::Null, "seed {seed}");
         assert!(report["ok"].as_u64().unwrap() > 30, "seed {seed} did hardly anything: {report}");
         assert!(report["checked"]["hashes"].as_u64().unwrap() > 10, "seed {seed} compared hardly any states");
+        reports.push(report);
     }
+    reports
 }
 
 #[test]
 fn a_seed_gives_the_same_run_each_time() {
-    for seed in [1, 2] {
-        assert_eq!(run(seed, TROUBLE_MS, &[]), run(seed, TROUBLE_MS, &[]));
-    }
-    assert_ne!(run(1, TROUBLE_MS, &[])["trace"], run(2, TROUBLE_MS, &[])["trace"]);
+    let runs = || [1, 2].map(|seed| run(seed, TROUBLE_MS, &[]));
+    let first = runs();
+    assert_eq!(first, runs());
+    assert_ne!(first[0]["trace"], first[1]["trace"]);
 }
 
 #[test]
@@ -99,8 +108,9 @@ fn all_drills_of_sites_are_clean_and_repeatable() {
 fn is_found(bug: &str) {
     let violated =
         |seed, arguments: &[&str]| run(seed, BUG_TROUBLE_MS, arguments)["violation"] != Value::Null;
-    // A seed that is not clean anyway proves nothing.
-    let found = (1..=BUG_SEEDS).any(|seed| violated(seed, &["--bug", bug]) && !violated(seed, &[]));
+    // A seed that is not clean anyway proves nothing. Without a bug, an even seed would be another run: churn.
+    let found =
+        (1..2 * BUG_SEEDS).step_by(2).any(|seed| violated(seed, &["--bug", bug]) && !violated(seed, &[]));
     assert!(found, "{BUG_SEEDS} seeds did not notice {bug}");
 }
 

@@ -52,6 +52,9 @@ pub trait Transport: Send + Sync {
         purpose: Purpose,
         request: Request<Body>,
     ) -> BoxFuture<'static, Result<Response<Body>, BoxError>>;
+
+    /// Whether a connection to the node is refused. Never returns if its machine does not answer.
+    fn is_refused(&self, node_id: u64) -> BoxFuture<'static, bool>;
 }
 
 /// Carries the calls for one purpose to one node, and labels each with this node's epoch and incarnation. Cheap to clone.

@@ -122,7 +122,13 @@ impl Dialer {
     /// Whether no process listens at any address of the node: its process has ended. One that merely waits for a
     /// processor is answered for by its system. No answer within `REFUSAL_TIMEOUT` is no refusal.
     pub async fn is_refused(&self, node_id: u64) -> bool {
-        let Connectivity::Tls(tls) = &self.inner.connectivity else { return false };
+        let tls = match &self.inner.connectivity {
+            Connectivity::Tls(tls) => tls,
+            Connectivity::Given(transport) => {
+                return tokio::time::timeout(REFUSAL_TIMEOUT, transport.is_refused(node_id)).await
+                    == Ok(true);
+            }
+        };
         let addresses = self.inner.roster.addresses(node_id);
         let asked = addresses.iter().map(|address| tls.names.is_refused(address, REFUSAL_TIMEOUT));
         let refused = futures::future::join_all(asked).await;

@@ -6,7 +6,7 @@
 use std::path::Path;
 
 use conclave_proto::peer::{Departure, Epoch};
-use conclave_storage::{DirectoryLock, Opened, Options, StorageError, Store, durable};
+use conclave_storage::{DirectoryLock, Opened, StorageError, Store, durable};
 use serde::{Deserialize, Serialize};
 
 use super::StartError;
@@ -54,12 +54,6 @@ pub enum Data {
     Open(Box<Opened>),
     /// It must not be used, and is kept until the cluster offers other data.
     Kept(#[expect(dead_code, reason = "holds the directory's lock")] DirectoryLock),
-}
-
-impl Data {
-    pub fn open(data_dir: &Path, options: &Options) -> Result<Self, StorageError> {
-        Store::open(data_dir, options).map(|opened| Self::Open(Box::new(opened)))
-    }
 }
 
 impl Loss {
@@ -160,14 +154,17 @@ impl Loss {
 ///
 /// # Errors
 /// As [`Store::open`]; damage only of a node that cannot rejoin by itself.
-pub fn open_storage(data_dir: &Path, options: &Options) -> Result<(Data, Option<Loss>), StartError> {
+pub fn open_storage(
+    data_dir: &Path,
+    open: impl Fn() -> Result<Box<Opened>, StorageError>,
+) -> Result<(Data, Option<Loss>), StartError> {
     let loss = match Loss::pending(data_dir)? {
         Some(loss) if has_another_id(data_dir, &loss)? => {
             Loss::settle(data_dir)?;
-            return Ok((Data::open(data_dir, options)?, None));
+            return Ok((Data::Open(open()?), None));
         }
         Some(loss) if !loss.may_be_repaired(data_dir) => loss,
-        pending => match open_checked(data_dir, options) {
+        pending => match open_checked(data_dir, &open) {
             Ok(data) => {
                 durable::remove(&data_dir.join(LOSS_FILE)).map_err(StartError::Rejoining)?;
                 return Ok((data, None));
@@ -182,15 +179,18 @@ pub fn open_storage(data_dir: &Path, options: &Options) -> Result<(Data, Option<
         return Ok((Data::Kept(DirectoryLock::take(data_dir)?), Some(loss)));
     }
     loss.set_data_aside(data_dir)?;
-    Ok((Data::open(data_dir, options)?, Some(loss)))
+    Ok((Data::Open(open()?), Some(loss)))
 }
 
-fn open_checked(data_dir: &Path, options: &Options) -> Result<Data, StartError> {
-    let opened = Store::open(data_dir, options)?;
+fn open_checked(
+    data_dir: &Path,
+    open: impl Fn() -> Result<Box<Opened>, StorageError>,
+) -> Result<Data, StartError> {
+    let opened = open()?;
     if opened.log.last().is_none() && was_member(data_dir)? {
         return Err(StorageError::Damaged("this node was a member, and its log is gone".to_owned()).into());
     }
-    Ok(Data::Open(Box::new(opened)))
+    Ok(Data::Open(opened))
 }
 
 fn has_another_id(data_dir: &Path, loss: &Loss) -> Result<bool, StartError> {
@@ -225,6 +225,8 @@ pub fn may_rejoin(data_dir: &Path, node_id: u64) -> Result<bool, StartError> {
 
 #[cfg(test)]
 mod tests {
+    use conclave_storage::Options;
+
     use super::*;
 
     #[test]

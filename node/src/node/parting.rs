@@ -5,11 +5,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use conclave_runtime::blocking::run_blocking;
-use conclave_storage::{DirectoryLock, Options, StorageError, durable};
+use conclave_storage::{DirectoryLock, StorageError, durable};
 use tokio::time::Instant;
 
 use super::loss::{Cause, Data, may_rejoin};
-use super::{Bootstrap, Loss, NOT_ASKED_YET, Node, StartError, bind_cluster_port};
+use super::{Bootstrap, Loss, NOT_ASKED_YET, Node, StartError, bind_cluster_port, open_store};
 use crate::cluster::Cluster;
 use crate::raft::Rejection;
 
@@ -129,9 +129,10 @@ impl Node {
         *bootstrap = Bootstrap { storage: None, cluster_port: None, joining_key: None };
         when_released(|| loss.set_data_aside(data_dir)).await?;
         tracing::info!(kept = loss.aside(), reason = loss.reason(), "this node has set its data aside");
-        let options = Options { cache: self.config.cache };
-        bootstrap.storage = Some(Data::open(data_dir, &options)?);
-        bootstrap.cluster_port = Some(bind_cluster_port(&self.config)?);
+        bootstrap.storage = Some(Data::Open(open_store(&self.config, self.environment.as_ref())?));
+        if self.environment.is_none() {
+            bootstrap.cluster_port = Some(bind_cluster_port(&self.config)?);
+        }
         Ok(())
     }
 }

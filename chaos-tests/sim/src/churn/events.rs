@@ -1,0 +1,242 @@
+//! What operators and accidents do to a cluster in churn.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use anyhow::Result;
+use http::Method;
+use serde_json::{Value, json};
+
+use super::Churn;
+use crate::disk::SimDisk;
+use crate::host::{Host, name};
+use crate::random::Dice;
+use crate::request;
+
+const RESTART_US: (u64, u64) = (1_000, 300_000);
+const ABSENT_ROUNDS: (u64, u64) = (1, 9);
+const STEP_DOWN: &str = "sys/step-down";
+const LEAVE: &str = "sys/cluster/leave";
+const REMOVE: &str = "sys/storage/raft/remove-peer";
+const DEMOTE: &str = "sys/storage/raft/demote";
+const PROMOTE: &str = "sys/storage/raft/promote";
+
+#[derive(Debug, Clone, Copy)]
+pub enum Event {
+    /// Any of [`crate::faults`].
+    Fault,
+    /// A group is cut off for the rest of the burst, and may restart behind the cut.
+    Partition,
+    /// Of a group.
+    Restart,
+    /// Up to three, within a few round trips.
+    Commands,
+    /// A step in replacing all machines: one joins a small cluster, and the oldest leaves a large one.
+    Turnover,
+    Absence,
+    /// A member's data is copied, or an earlier copy is put back.
+    Copy,
+}
+
+impl Event {
+    /// The events of one run, each as often as its weight. A rare sequence is likelier in a run that has few kinds (swarm testing).
+    pub fn draw_mix(dice: &mut Dice) -> Vec<Self> {
+        let weights = [
+            (Self::Fault, 2),
+            (Self::Partition, 3),
+            (Self::Restart, 1),
+            (Self::Commands, 5),
+            (Self::Turnover, 4),
+            (Self::Absence, 2),
+            (Self::Copy, 2),
+        ];
+        let drawn = weights.into_iter().filter(|_| dice.chance(600));
+        let mut mix: Vec<_> = drawn.flat_map(|(event, weight)| vec![event; weight]).collect();
+        mix.push(Self::Turnover);
+        mix
+    }
+}
+
+pub struct OlderCopy {
+    disk: Arc<SimDisk>,
+    raft_id: u64,
+    starts: u64,
+    voters: BTreeSet<u64>,
+}
+
+impl Churn {
+    pub(super) fn cause(&mut self, event: Event) -> Result<()> {
+        let members = self.running_members();
+        let Some(&oldest) = members.first() else { return Ok(()) };
+        let any = *self.dice.pick(&members);
+        match event {
+            Event::Fault => {
+                self.schedule.break_something(self.fleet.now_us, &mut self.fleet.hosts, &self.fleet.net)
+            }
+            Event::Partition => {
+                let (group, others) = self.draw_group();
+                self.schedule.cut(u64::MAX, &group, &others, &self.fleet.net);
+                if self.dice.chance(500) {
+                    self.restart(&group);
+                }
+            }
+            Event::Restart => {
+                let (group, others) = self.draw_group();
+                self.restart(&group);
+                if self.dice.chance(500) {
+                    self.restart(&others);
+                }
+            }
+            Event::Commands => self.send_commands(&members)?,
+            Event::Turnover if members.len() < 3 || self.dice.chance(200) => self.join()?,
+            Event::Turnover => self.command(REMOVE, oldest, any)?,
+            Event::Absence => self.begin_absence(any)?,
+            Event::Copy => self.copy_or_put_back(&members)?,
+        }
+        Ok(())
+    }
+
+    /// The oldest first.
+    fn running_members(&self) -> Vec<usize> {
+        let machine_of = |raft_id: u64| {
+            self.fleet.hosts.iter().position(|host| host.serves() && host.raft_id() == Some(raft_id))
+        };
+        self.committed.membership().nodes().filter_map(|(raft_id, _)| machine_of(*raft_id)).collect()
+    }
+
+    /// The numbers of some machines, and of the others. Often the line runs between the leader and the rest.
+    fn draw_group(&mut self) -> (Vec<u64>, Vec<u64>) {
+        let kind = self.dice.range(0, 4);
+        (1..=super::MACHINES).partition(|number| {
+            match (kind, self.fleet.hosts[*number as usize - 1].leads()) {
+                (0, _) => self.dice.chance(500),
+                (1, leads) => leads,
+                (_, leads) => !leads,
+            }
+        })
+    }
+
+    fn restart(&mut self, group: &[u64]) {
+        for host in self.fleet.hosts.iter_mut().filter(|host| host.is_up() && group.contains(&host.node_id)) {
+            let until = self.fleet.now_us + self.dice.range(RESTART_US.0, RESTART_US.1);
+            self.schedule.crash(until, host, self.dice.chance(300));
+        }
+    }
+
+    fn send_commands(&mut self, members: &[usize]) -> Result<()> {
+        if members.len() == 1 {
+            return self.join();
+        }
+        for _ in 0..*self.dice.pick(&[1, 2, 2, 3]) {
+            let path = *self
+                .dice
+                .pick(&[STEP_DOWN, STEP_DOWN, STEP_DOWN, PROMOTE, PROMOTE, DEMOTE, DEMOTE, REMOVE, LEAVE]);
+            let is_learner = |machine: &usize| {
+                let raft_id = self.fleet.hosts[*machine].raft_id();
+                self.committed.membership().voter_ids().all(|voter| Some(voter) != raft_id)
+            };
+            let learner = members.iter().copied().find(is_learner).filter(|_| path == PROMOTE);
+            let (subject, asked) = (learner.unwrap_or(*self.dice.pick(members)), *self.dice.pick(members));
+            self.command(path, subject, asked)?;
+            let pause_us = self.dice.range(0, 3 * (self.round_trip_us + 5_000));
+            self.work_for(pause_us)?;
+        }
+        Ok(())
+    }
+
+    /// Any answer is right, so none is waited for.
+    fn command(&mut self, path: &str, subject: usize, asked: usize) -> Result<()> {
+        let server_id = name(self.fleet.hosts[subject].node_id);
+        tracing::info!(path, server_id, ms = self.fleet.now_us / 1_000, "a command");
+        let (asked, body) = match path {
+            STEP_DOWN | LEAVE => (subject, Value::Null),
+            _ => (asked, json!({ "server_id": server_id })),
+        };
+        self.fleet.hosts[asked].ask(request::call(&Method::POST, path, &[], &body)?);
+        self.counts.commands += 1;
+        Ok(())
+    }
+
+    /// Starts a machine that is empty, or still has the disk of a removed member. `retry_join` does the rest.
+    pub(super) fn join(&mut self) -> Result<()> {
+        if self.unused.is_empty() {
+            return Ok(());
+        }
+        let machine = self.unused.remove(0);
+        if self.dice.chance(500) {
+            self.fleet.hosts[machine].empty(SimDisk::new(self.dice.split(), None))?;
+        }
+        self.start(machine)
+    }
+
+    /// Some removed nodes run on for another round.
+    pub(super) fn switch_off_removed(&mut self) {
+        for machine in 0..self.fleet.hosts.len() {
+            if self.is_removed(&self.fleet.hosts[machine]) && self.dice.chance(700) {
+                self.fleet.hosts[machine].crash(false);
+                self.unused.push(machine);
+            }
+        }
+    }
+
+    /// A member that is away already often comes back at that moment.
+    fn begin_absence(&mut self, machine: usize) -> Result<()> {
+        if self.dice.chance(500) {
+            self.shorten_absences(u64::MAX)?;
+        }
+        if self.absent.is_empty() {
+            tracing::info!(n = self.fleet.hosts[machine].node_id, "an absence");
+            self.fleet.hosts[machine].crash(self.dice.chance(500));
+            self.absent.insert(machine, self.dice.range(ABSENT_ROUNDS.0, ABSENT_ROUNDS.1));
+            self.counts.absences += 1;
+        }
+        Ok(())
+    }
+
+    pub(super) fn shorten_absences(&mut self, rounds: u64) -> Result<()> {
+        for (machine, left) in std::mem::take(&mut self.absent) {
+            if left > rounds {
+                self.absent.insert(machine, left - rounds);
+            } else {
+                self.start(machine)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn copy_or_put_back(&mut self, members: &[usize]) -> Result<()> {
+        let noticed = members.iter().copied().find(|machine| self.is_copy_noticed(*machine, members));
+        let machine = noticed.unwrap_or(*self.dice.pick(members));
+        let host = &mut self.fleet.hosts[machine];
+        let Some(cluster) = host.cluster() else { return Ok(()) };
+        let (raft_id, starts, voters) = (cluster.node_id, cluster.book.starts(), cluster.membership.voters());
+        drop(cluster);
+        self.schedule.crash(self.fleet.now_us + self.dice.range(RESTART_US.0, RESTART_US.1), host, false);
+        if let Some(copy) = noticed.and_then(|machine| self.copies.remove(&machine)) {
+            tracing::info!(n = host.node_id, "an older copy is put back");
+            host.put_back(copy.disk)?;
+            self.invariants.forget(host.node_id);
+            self.rolled_back.insert(raft_id);
+            self.counts.older_copies += 1;
+        } else {
+            self.copies.insert(machine, OlderCopy { disk: host.copy_data()?, raft_id, starts, voters });
+        }
+        Ok(())
+    }
+
+    /// Whether all other members have heard of a later start than the machine's copy has, and can do without it. A copy that goes
+    /// unnoticed may lose writes, as `rejoining.md` says.
+    fn is_copy_noticed(&self, machine: usize, members: &[usize]) -> bool {
+        let (hosts, membership) = (&self.fleet.hosts, self.committed.membership());
+        let Some(copy) = self.copies.get(&machine) else { return false };
+        let knows = |host: &Host| {
+            host.cluster().is_some_and(|cluster| cluster.book.heard(copy.raft_id).starts > copy.starts)
+        };
+        hosts[machine].raft_id() == Some(copy.raft_id)
+            && members.len() == membership.nodes().count()
+            && copy.voters.len() >= 3
+            && copy.voters == membership.voter_ids().collect::<BTreeSet<_>>()
+            && copy.voters.is_disjoint(&self.rolled_back)
+            && members.iter().all(|other| *other == machine || knows(&hosts[*other]))
+    }
+}
