@@ -12,6 +12,7 @@ use rcgen::string::Ia5String;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData, SanType, SerialNumber,
+    SigningKey as _,
 };
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, DnsName};
@@ -33,6 +34,8 @@ pub const CSR_BYTES_MAX: usize = 16 * 1024;
 /// Most DNS names and addresses in one certificate.
 pub const NAMES_MAX: usize = 64;
 const SERIAL_BYTES: usize = 16;
+/// Precedes a signed statement, so that its signature fits no certificate.
+pub(super) const STATEMENT_CONTEXT: &[u8] = b"conclave statement\0";
 
 /// SHA-256 of an authority's certificate (DER): the fingerprint that a join token pins.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -153,6 +156,11 @@ impl ClusterCa {
 
     pub fn fingerprint(&self) -> CaFingerprint {
         fingerprint_of_pem(&self.certificate_pem).expect("the certificate was parsed or made by this type")
+    }
+
+    /// Signs for the cluster. [`super::LiveTls::is_signed_by_ca`] checks it.
+    pub fn sign(&self, statement: &[u8]) -> Result<Vec<u8>, IdentityError> {
+        self.key.sign(&[STATEMENT_CONTEXT, statement].concat()).map_err(certificate_error)
     }
 
     /// Issues the certificate of node `node_id` for the key that signed `csr_pem`.

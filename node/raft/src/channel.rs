@@ -89,6 +89,7 @@ impl Service<Request<Body>> for PeerChannel {
         roster.epochs.label(request.headers_mut());
         roster.incarnations.label(request.headers_mut());
         roster.incarnations.prove(request.headers_mut());
+        roster.attach_introduction(node_id, request.headers_mut());
         let call = match &mut self.carrier {
             Carrier::Tls(channel) => channel.call(request).map_err(BoxError::from).left_future(),
             Carrier::Given { transport, purpose } => {
@@ -97,6 +98,7 @@ impl Service<Request<Body>> for PeerChannel {
         };
         Box::pin(async move {
             let response = call.await?;
+            roster.observe_answer(node_id, response.headers());
             // Not passed on as a status, which would say that the peer has done nothing.
             let admitted = roster.admit_incarnation(node_id, response.headers(), None);
             admitted.map_err(|refusal| {

@@ -140,6 +140,7 @@ impl RaftNode {
         let fence = Arc::new(Fence::open(&data_dir, node_id)?);
         let book = Arc::new(PeerBook::open(&data_dir, node_id)?);
         let roster = Roster::new();
+        roster.trust(tls.clone());
         roster.epochs.open(&data_dir, storage.log.vote()).map_err(StartError::Epoch)?;
         let is_real = environment.is_none();
         let clock_rate = environment.as_ref().map_or(1.0, |given| given.clock_rate);

@@ -10,8 +10,9 @@
 //! log from any node of its cluster, which is what a certificate proves.
 //!
 //! A node that was away may not know the present leader at all. It then asks the members it does know
-//! ([`Roster::vouch`]); it never lets anybody in merely because the authority signed the certificate.
+//! ([`Roster::vouch`]), or is shown a signed membership (`introductions`). It never lets anybody in merely because the authority signed the certificate.
 
+pub(crate) mod introductions;
 mod whereabouts;
 
 use std::collections::BTreeMap;
@@ -26,6 +27,7 @@ use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::RwLock;
 use tokio::sync::{Notify, watch};
 
+use self::introductions::Introductions;
 use self::whereabouts::ReportedAddresses;
 use super::ServerMetricsWatch;
 use super::epoch::Epochs;
@@ -55,6 +57,7 @@ pub struct Roster {
     /// Addresses that Raft named before this node's own membership did.
     hints: RwLock<BTreeMap<u64, Node>>,
     whereabouts: ReportedAddresses,
+    introductions: Introductions,
     pub health: Arc<PeerHealth>,
     pub epochs: Arc<Epochs>,
     pub incarnations: Arc<Incarnations>,
@@ -83,6 +86,7 @@ impl Roster {
             vouched: RwLock::new(None),
             hints: RwLock::new(BTreeMap::new()),
             whereabouts: ReportedAddresses::default(),
+            introductions: Introductions::default(),
             health: Arc::default(),
             epochs: Arc::default(),
             incarnations: Arc::default(),
@@ -185,6 +189,9 @@ impl Roster {
             && log_index(&membership) > log_index(newest(&committed, vouched.as_ref()))
         {
             *vouched = Some(membership);
+            drop(vouched);
+            // Its pins close the connections of replaced keys.
+            self.changes.send_replace(());
         }
     }
 

@@ -248,6 +248,7 @@ impl Services {
         B::Error: Into<super::channel::BoxError> + Send,
     {
         request.extensions_mut().insert(caller);
+        self.roster.hear_introduction(request.headers());
         let admitted = self.roster.admit_incarnation(caller.node_id, request.headers(), origin);
         let mut response = match admitted.map(|()| request.uri().path().split('/').nth(1)) {
             Ok(Some(RAFT_SERVICE)) => self.raft.call(request).await?,

@@ -22,6 +22,7 @@ mod failing;
 mod format;
 mod formation;
 mod initialize;
+mod introductions;
 mod last_reads;
 mod leader;
 mod leadership;
@@ -109,6 +110,7 @@ fn begin(service: &Arc<Service>, cluster: Arc<Cluster>) -> JoinSet<()> {
     tasks.spawn(backup::run(Arc::clone(&node), Arc::clone(&cluster)));
     tasks.spawn(seals::run(Arc::clone(service), Arc::clone(&cluster)));
     tasks.spawn(contact::run(Arc::clone(&node), Arc::clone(&cluster)));
+    tasks.spawn(introductions::run(Arc::clone(&cluster)));
     tasks.spawn(format::run(Arc::clone(&cluster)));
     tasks.spawn(audit::run(Arc::clone(service), Arc::clone(&cluster)));
     tasks.spawn(due::run(Arc::clone(service), Arc::clone(&cluster)));

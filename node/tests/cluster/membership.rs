@@ -186,3 +186,22 @@ async fn join_tokens_work_once_and_only_here() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_returns_after_all_that_it_knew_were_replaced() {
+    let mut cluster = Cluster::start(3);
+    cluster.kill(2).await;
+    for (old, name) in [(0, "fourth"), (1, "fifth")] {
+        let new = cluster.grow(name).await;
+        cluster.wait_for_voters(new, 4).await;
+        let body = json!({ "server_id": cluster.nodes[old].id });
+        cluster.call(new, "POST", "sys/storage/raft/remove-peer", body).await.expect(204);
+        cluster.kill(old).await;
+    }
+    cluster.put(4, "a", "1").await.expect(200);
+    // The majority now needs the member that was away.
+    cluster.kill(3).await;
+    cluster.restart(2);
+    cluster.wait_for_health(2, &[429, 200]).await;
+    assert_eq!(cluster.get(2, "a").await.as_deref(), Some("1"));
+}

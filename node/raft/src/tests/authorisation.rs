@@ -4,10 +4,12 @@ use conclave_proto::log;
 use conclave_proto::peer::ReadIndexRequest;
 use conclave_proto::peer::cluster_client::ClusterClient;
 use conclave_proto::peer::raft_client::RaftClient;
-use conclave_proto::peer::{AppendRequest, VoteRequest, append_response};
+use conclave_proto::peer::{AppendRequest, Epoch, VoteRequest, append_response};
 use conclave_runtime::dns::Names;
 use conclave_storage::convert::vote_to_proto;
+use conclave_storage::types::StoredMembership;
 use tonic::Code;
+use tonic::metadata::MetadataMap;
 
 use super::*;
 use crate::channel::PeerChannel;
@@ -16,7 +18,8 @@ use crate::fence::Fence;
 use crate::membership::MembershipError;
 use crate::peers::{PeerError, Peers};
 use crate::roster::Roster;
-use conclave_node_identity::ClusterId;
+use crate::roster::introductions::introduction;
+use conclave_node_identity::{ClusterId, KeyOrigin, KeyPin};
 
 /// A channel to `to`, under `identity`, believing that it speaks to node `expected`.
 pub(super) fn dial(
@@ -58,6 +61,72 @@ async fn a_certificate_of_this_cluster_alone_lets_nobody_in() {
     let refused = ClusterClient::new(channel).status(StatusRequest {}).await.unwrap_err();
     assert_eq!(refused.code(), Code::PermissionDenied);
     assert_eq!(cluster.node(1).metrics().current_term, 1, "a stranger's vote counted");
+}
+
+/// Whether node `to` answers a call of `node_id` that has these headers.
+async fn is_admitted(cluster: &Cluster, node_id: u64, to: u64, headers: http::HeaderMap) -> bool {
+    let (_dialer, channel) = dial(cluster.identity(node_id), cluster.member(to), to, Purpose::Calls);
+    let mut request = tonic::Request::new(StatusRequest {});
+    *request.metadata_mut() = MetadataMap::from_headers(headers);
+    let answer = ClusterClient::new(channel).status(request).await;
+    answer.inspect_err(|refusal| assert_eq!(refusal.code(), Code::PermissionDenied, "{refusal}")).is_ok()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_voters_that_never_met_serve_after_an_introduction_and_removed_nodes_stay_out() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.node(3).read("key").await;
+    cluster.kill(3).await;
+    cluster.add(4).await;
+    cluster.add(5).await;
+    let with_removed = cluster.leader().await.roster().committed();
+    for removed in [1, 5] {
+        cluster.change(|membership| async move { membership.remove(removed).await }).await;
+    }
+    cluster.put("key", "value").await;
+    cluster.node(4).read("key").await;
+    cluster.leave_alone(4).await;
+    cluster.restart(3).await;
+
+    let other_ca = ClusterCa::generate(cluster.ca.cluster_id(), SystemTime::now()).unwrap();
+    let signed = |ca: &ClusterCa, number| {
+        introduction(ca, Epoch { number, ..Epoch::default() }, &with_removed).unwrap()
+    };
+    for headers in [http::HeaderMap::new(), signed(&other_ca, 0), signed(&cluster.ca, 1)] {
+        assert!(!is_admitted(&cluster, 5, 3, headers).await);
+    }
+    let roster = cluster.node(4).roster();
+    tokio::time::timeout(PATIENCE, roster.introduction_needed()).await.expect("node 3 refuses node 4");
+    roster.introduce(&cluster.ca).unwrap();
+    assert_eq!(cluster.node(3).read("key").await.as_deref(), Some("value"));
+    for removed in [1, 5] {
+        assert!(!is_admitted(&cluster, removed, 3, signed(&cluster.ca, 0)).await);
+    }
+}
+
+/// As nodes would make it that `operator recover` has left out.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_introduction_from_another_history_lets_nobody_in() {
+    let of_node_9 = |cluster: &Cluster, first: Node| {
+        let nodes = std::collections::BTreeMap::from([(1, first), (9, Node::default())]);
+        let members = openraft::Membership::new(vec![[1, 9].into()], nodes).unwrap();
+        let later = LogId::new(conclave_storage::types::LeaderId { term: 1_000, node_id: 9 }, 1_000);
+        introduction(&cluster.ca, Epoch::default(), &StoredMembership::new(Some(later), members)).unwrap()
+    };
+    let mut cluster = Cluster::start(1).await;
+    assert!(
+        !is_admitted(&cluster, 9, 1, of_node_9(&cluster, cluster.info(1))).await,
+        "a sole voter misses nothing"
+    );
+
+    cluster.add(2).await;
+    let mut key = KeyPin::of_pem(cluster.member(1).tls.identity().certificate_pem()).unwrap();
+    key.origin = KeyOrigin { generation: 1, start_id: cluster.node(1).start_id() };
+    cluster.change(|membership| async move { membership.pin_key(1, key).await }).await;
+    cluster.node(1).read("key").await;
+    assert!(!is_admitted(&cluster, 9, 1, of_node_9(&cluster, cluster.info(1))).await, "it lacks a pin");
+    let pinned = Node { key_pin: key.to_string(), ..cluster.info(1) };
+    assert!(is_admitted(&cluster, 9, 1, of_node_9(&cluster, pinned)).await);
 }
 
 #[tokio::test(flavor = "multi_thread")]

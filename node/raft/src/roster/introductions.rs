@@ -1,0 +1,128 @@
+//! How a node makes itself known to a member that was away when it joined, though no node runs that both know.
+//!
+//! When that member refuses it by an older membership, its next call carries an *introduction*: the committed membership, signed with
+//! the key of the cluster's CA. Checking one needs no secret, so the member may be sealed. Only an unsealed node can make one, and none
+//! is stored, so the disk of a removed node has none (I10).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, OnceLock};
+
+use conclave_node_identity::{ClusterCa, IdentityError, KeyPin, LiveTls};
+use conclave_proto::peer::Epoch;
+use conclave_storage::convert::stored_membership_to_proto;
+use conclave_storage::types::{Node, StoredMembership};
+use http::HeaderMap;
+use parking_lot::Mutex;
+use prost::Message as _;
+use tokio::sync::Notify;
+use tonic::Status;
+use tonic::metadata::{BinaryMetadataValue, MetadataMap};
+
+use super::{Roster, contains, is_quorum, log_index};
+use crate::refusal;
+use crate::wire::{MEMBERSHIP_KEY, membership_of};
+
+const SIGNATURE_KEY: &str = "conclave-membership-signature-bin";
+
+#[derive(Default)]
+pub struct Introductions {
+    tls: OnceLock<Arc<LiveTls>>,
+    /// Members that have refused this node by an older membership.
+    outdated: Mutex<BTreeSet<u64>>,
+    needed: Notify,
+    /// The headers for the next call to each of them.
+    unsent: Mutex<BTreeMap<u64, HeaderMap>>,
+}
+
+impl Roster {
+    /// From now on introductions count, if a CA has signed them that `tls` trusts.
+    pub(crate) fn trust(&self, tls: Arc<LiveTls>) {
+        self.introductions.tls.get_or_init(|| tls);
+    }
+
+    /// Waits until [`Roster::introduce`] has something to do.
+    pub async fn introduction_needed(&self) {
+        self.introductions.needed.notified().await;
+    }
+
+    /// Prepares an introduction for the members that do not know this node.
+    pub fn introduce(&self, ca: &ClusterCa) -> Result<(), IdentityError> {
+        // In the middle of a promotion, the committed membership is still that of the epoch before.
+        let Some(epoch) = self.epochs.active().filter(|_| self.epochs.state().is_committed()) else {
+            return Ok(());
+        };
+        let committed = self.committed();
+        let headers = introduction(ca, epoch, &committed)?;
+        let outdated = std::mem::take(&mut *self.introductions.outdated.lock());
+        // A removed node fences itself only when it is refused by a membership that it does not know.
+        let members = outdated.into_iter().filter(|node_id| contains(&committed, *node_id));
+        *self.introductions.unsent.lock() = members.map(|node_id| (node_id, headers.clone())).collect();
+        Ok(())
+    }
+
+    pub(crate) fn attach_introduction(&self, node_id: u64, call: &mut HeaderMap) {
+        if let Some(headers) = self.introductions.unsent.lock().remove(&node_id) {
+            call.extend(headers);
+        }
+    }
+
+    /// Notes whether the answer of `node_id` calls for an introduction.
+    pub(crate) fn observe_answer(&self, node_id: u64, answer: &HeaderMap) {
+        let refused_by =
+            Status::from_header_map(answer).and_then(|status| refusal::membership_index(&status));
+        if refused_by.is_some() && refused_by < log_index(&self.committed()) {
+            self.introductions.outdated.lock().insert(node_id);
+            self.introductions.needed.notify_one();
+        }
+    }
+
+    /// Takes over the membership of the call's introduction, if it has a valid one.
+    pub(crate) fn hear_introduction(&self, call: &HeaderMap) {
+        if call.contains_key(SIGNATURE_KEY)
+            && let Some(epoch) = self.epochs.active()
+            && let Some(membership) = self.verify(&MetadataMap::from_headers(call.clone()), epoch)
+        {
+            self.vouch(membership, epoch);
+        }
+    }
+
+    fn verify(&self, call: &MetadataMap, epoch: Epoch) -> Option<StoredMembership> {
+        let tls = self.introductions.tls.get()?;
+        let bytes = |key: &'static str| call.get_bin(key)?.to_bytes().ok();
+        let is_signed =
+            tls.is_signed_by_ca(&statement(epoch, &bytes(MEMBERSHIP_KEY)?), &bytes(SIGNATURE_KEY)?);
+        let this_node = tls.peer().ok()?.node_id;
+        membership_of(call).filter(|membership| is_signed && self.may_have_missed(membership, this_node))
+    }
+
+    /// Nodes that `operator recover` has left out have the same CA and epoch, but another history. The recovered node is at first the
+    /// only voter, without which nothing is committed. Then it pins a key that they never hear of.
+    fn may_have_missed(&self, membership: &StoredMembership, this_node: u64) -> bool {
+        let known = self.committed();
+        let generation = |node: &Node| KeyPin::parse(&node.key_pin).map(|pin| pin.origin.generation);
+        let no_pin_is_older = membership.membership().nodes().all(|(node_id, node)| {
+            generation(node) >= known.membership().get_node(node_id).and_then(generation)
+        });
+        no_pin_is_older
+            && membership.log_id() > known.log_id()
+            && !is_quorum(&self.effective(), |voter| voter == this_node)
+    }
+}
+
+pub(crate) fn introduction(
+    ca: &ClusterCa,
+    epoch: Epoch,
+    membership: &StoredMembership,
+) -> Result<HeaderMap, IdentityError> {
+    let membership = stored_membership_to_proto(membership).encode_to_vec();
+    let signature = ca.sign(&statement(epoch, &membership))?;
+    let mut headers = MetadataMap::new();
+    headers.insert_bin(MEMBERSHIP_KEY, BinaryMetadataValue::from_bytes(&membership));
+    headers.insert_bin(SIGNATURE_KEY, BinaryMetadataValue::from_bytes(&signature));
+    Ok(headers.into_headers())
+}
+
+/// What is signed.
+fn statement(epoch: Epoch, membership: &[u8]) -> Vec<u8> {
+    [b"membership".as_slice(), epoch.encode_length_delimited_to_vec().as_slice(), membership].concat()
+}

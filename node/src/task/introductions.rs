@@ -1,0 +1,28 @@
+//! Signs the membership for members that were away when this node joined, and therefore refuse it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::cluster::Cluster;
+use crate::failure::Failure;
+use crate::service::sys::node_key::KeySettings;
+
+/// A member of an earlier release goes on refusing.
+const PAUSE: Duration = Duration::from_millis(500);
+
+pub async fn run(cluster: Arc<Cluster>) {
+    let roster = cluster.raft().roster();
+    loop {
+        roster.introduction_needed().await;
+        if cluster.fence.is_fenced() {
+            return;
+        }
+        let introduced = KeySettings::load(&cluster).and_then(|keys| {
+            roster.introduce(keys.authorities.issuer_for_peers()).map_err(Failure::internal)
+        });
+        if let Err(error) = introduced {
+            tracing::debug!(%error, "this node cannot prove its membership to a member that was away");
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
