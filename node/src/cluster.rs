@@ -9,6 +9,7 @@ mod format;
 pub mod lag;
 pub mod last_reads;
 pub mod long_read;
+pub mod pace;
 mod replica;
 pub mod reported;
 pub mod slowness;
@@ -83,7 +84,7 @@ pub struct Cluster {
     pub contacts: Contacts,
     pub behind: behind::Behind,
     /// When Raft was started.
-    pub started: Instant,
+    started: Instant,
     /// Held while this node, as leader, adds an admitted node to the membership or removes one.
     pub admitting: tokio::sync::Mutex<()>,
     /// Held while this node replaces its key or certificate.

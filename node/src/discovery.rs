@@ -13,6 +13,7 @@ use serde::Deserialize;
 use tokio::time::Instant;
 
 use crate::cluster::Cluster;
+use crate::cluster::pace::Pace;
 use crate::config::Config;
 use crate::config::formation::Target;
 use crate::identity::LiveTls;
@@ -20,7 +21,6 @@ use crate::identity::tls::Dates;
 use crate::member_api::{self, MemberApiError};
 use crate::raft::PeerError;
 use crate::raft::roster::Access;
-use crate::task::pace::Pace;
 
 /// Pause between rounds.
 const PAUSE: Duration = Duration::from_millis(250);

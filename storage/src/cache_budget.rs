@@ -8,9 +8,10 @@
 //! | decoded records, such as tokens and policies | 3/16 |
 //! | changes that are kept for watchers | 1/16 |
 
-use crate::rocks::MEMTABLE_BYTES_MAX;
-
 const MIB: usize = 1024 * 1024;
+/// Small, because writing to a skip list that exceeds the CPU cache costs several times as much.
+/// Also, purged entries occupy space in the memtable and the write-ahead log until it is flushed.
+pub const MEMTABLE_BYTES_MAX: usize = 8 * MIB;
 /// An estimate for one entry in each cache of decoded records, all together. Those caches count entries.
 const DECODED_BYTES: usize = 5_000;
 

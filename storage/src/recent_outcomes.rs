@@ -1,4 +1,4 @@
-//! The outcomes of the last transactions that this node has applied, whoever proposed them.
+//! The outcomes of the last transactions that this node has applied, also those of other nodes.
 //!
 //! A proposer that gets a snapshot instead of the log cannot see the outcomes of its own transactions, and asks for them here.
 

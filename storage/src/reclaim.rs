@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use rocksdb::{BottommostLevelCompaction, CompactOptions, DB};
 
+use crate::cache_budget::MEMTABLE_BYTES_MAX;
 use crate::db::Db;
 use crate::error::StorageError;
 use crate::reader::StateReader;
@@ -86,7 +87,7 @@ impl Reclaimer {
 }
 
 fn has_room(rewritten_bytes: u64, free_bytes: u64) -> bool {
-    rewritten_bytes.min(MANUAL_COMPACTION_BYTES_MAX) + rocks::MEMTABLE_BYTES_MAX as u64 <= free_bytes
+    rewritten_bytes.min(MANUAL_COMPACTION_BYTES_MAX) + MEMTABLE_BYTES_MAX as u64 <= free_bytes
 }
 
 fn compact(db: &Db, families: &[&'static str]) -> Result<(), StorageError> {

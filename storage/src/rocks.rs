@@ -13,7 +13,7 @@ use rocksdb::{
     DEFAULT_COLUMN_FAMILY_NAME, ErrorKind, Options,
 };
 
-use crate::cache_budget::CacheBudget;
+use crate::cache_budget::{CacheBudget, MEMTABLE_BYTES_MAX};
 use crate::error::StorageError;
 use crate::files::{self, Directory};
 use crate::{high_water, torn};
@@ -32,10 +32,7 @@ pub const STATE_FAMILIES: [&str; 3] = [RECORDS, EXPIRY, META];
 const MIB: usize = 1024 * 1024;
 /// Number of flushed memtables of entries that trigger a compaction, which removes purged entries.
 const LOG_LEVEL_0_FILES: i32 = 2;
-/// Small, because writing to a skip list that exceeds the CPU cache costs several times as much.
-/// Also, purged entries occupy space in the memtable and the write-ahead log until it is flushed.
-pub const MEMTABLE_BYTES_MAX: usize = 8 * MIB;
-/// Maximum number of such memtables in a family: one is written to, the others are being flushed.
+/// Maximum number of memtables of the largest size in a family: one is written to, the others are being flushed.
 const MEMTABLES_MAX: usize = 3;
 /// A write-ahead log of this size triggers a flush, so that little has to be replayed at start.
 pub const WAL_BYTES_MAX: u64 = 96 * MIB as u64;

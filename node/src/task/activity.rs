@@ -15,9 +15,9 @@ use conclave_runtime::blocking::run_blocking;
 use prost::Message as _;
 use tokio::time::Instant;
 
-use super::pace::tick;
 use crate::audit::{ClientActivity, Reads};
 use crate::cluster::Cluster;
+use crate::cluster::pace::tick;
 use crate::cluster::reported::{WAITING_MAX, WHAT};
 use crate::metrics;
 use crate::node::Node;

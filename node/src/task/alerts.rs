@@ -19,9 +19,9 @@ use tokio::time::Instant;
 
 use super::activity::refresh;
 use super::background_job::commit;
-use super::pace::Pace;
 use crate::audit::Records;
 use crate::cluster::Cluster;
+use crate::cluster::pace::Pace;
 use crate::metrics;
 use crate::node::Node;
 use crate::seal::Unsealed;

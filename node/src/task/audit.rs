@@ -9,9 +9,9 @@ use conclave_core::audit::plan_anchors;
 use conclave_proto::txn::Outcome;
 use tokio::time::Instant;
 
-use super::pace::tick;
 use crate::audit::AuditLog;
 use crate::cluster::Cluster;
+use crate::cluster::pace::tick;
 use crate::service::{Service, plan};
 
 /// Interval at which heads are saved. Only the hash chain itself protects lines that were written since the

@@ -9,8 +9,8 @@ use conclave_faults::{Bug, planted};
 use conclave_storage::types::Suffrage;
 use tokio::time::Instant;
 
-use super::pace::Pace;
 use crate::cluster::Cluster;
+use crate::cluster::pace::Pace;
 use crate::raft::membership::guard::{STATUS_TIMEOUT, is_disk_full};
 use crate::raft::membership::placement::spare_for;
 use crate::raft::{Member, MembershipError, Role};

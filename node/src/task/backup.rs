@@ -14,9 +14,9 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::pace::tick;
 use crate::backup_schedule::{Job, Stop};
 use crate::cluster::Cluster;
+use crate::cluster::pace::tick;
 use crate::node::Node;
 use crate::raft::ProposeError;
 

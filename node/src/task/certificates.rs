@@ -8,8 +8,8 @@ use conclave_kernel::format;
 use conclave_proto::peer::RenewCertificateRequest;
 use tokio::time::Instant;
 
-use super::pace::tick;
 use crate::cluster::Cluster;
+use crate::cluster::pace::tick;
 use crate::identity::validity_of;
 use crate::node::Node;
 use crate::service::Service;

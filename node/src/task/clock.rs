@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::leadership;
-use super::pace::Pace;
 use crate::cluster::Cluster;
 use crate::cluster::clock::{ACCEPT_COMMAND, ACCEPTED_AFTER_MS, RecordedJump};
+use crate::cluster::pace::Pace;
 use crate::failure::Failure;
 
 const PAUSE: Duration = Duration::from_millis(250);

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::pace::tick;
 use crate::cluster::Cluster;
 use crate::cluster::contacts::SILENCE_MAX;
+use crate::cluster::pace::tick;
 use crate::health::{self, Problem};
 use crate::node::Node;
 use crate::raft::Member;

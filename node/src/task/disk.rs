@@ -7,7 +7,7 @@ use std::time::Duration;
 use conclave_proto::peer::DiskSpace;
 use conclave_storage::reclaim;
 
-use super::pace::tick;
+use crate::cluster::pace::tick;
 use crate::disk::MIB;
 use crate::node::{Node, ballast};
 

@@ -10,8 +10,8 @@ use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
 
 use super::background_job::{BackgroundJob, commit};
-use super::pace::Pace;
 use crate::cluster::Cluster;
+use crate::cluster::pace::Pace;
 use crate::cluster::sweep::Sweep;
 use crate::raft::MembershipError;
 use crate::seal::Unsealed;

@@ -8,8 +8,8 @@ use conclave_kernel::promotion;
 use conclave_runtime::blocking::run_blocking;
 use tokio::time::Instant;
 
-use super::pace::tick;
 use crate::cluster::Cluster;
+use crate::cluster::pace::tick;
 use crate::failure::Failure;
 use crate::node::aside::SUPERSEDED_PREFIX;
 use crate::registry::{METHODS, RECORD_TYPES};

@@ -28,7 +28,6 @@ mod leader;
 mod leadership;
 mod lost_revocations;
 mod mount_defaults;
-pub(crate) mod pace;
 mod replica;
 mod request_notices;
 mod seals;

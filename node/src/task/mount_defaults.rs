@@ -7,9 +7,9 @@ use std::time::Duration;
 use conclave_kernel::{Context, MountTable};
 
 use super::background_job::commit;
-use super::pace::Pace;
 use crate::backup::slot::RestoreMarker;
 use crate::cluster::Cluster;
+use crate::cluster::pace::Pace;
 use crate::node::Node;
 
 /// Pause between two looks at the table.

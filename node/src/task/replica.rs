@@ -8,8 +8,8 @@ use conclave_proto::peer::{StateHash, StatusResponse, UpdateAddressRequest};
 use conclave_storage::StateHashAt;
 use tokio::time::Instant;
 
-use super::pace::Pace;
 use crate::cluster::Cluster;
+use crate::cluster::pace::Pace;
 use crate::node::Node;
 use crate::raft::Rejection;
 use crate::raft::roster::is_quorum;

@@ -8,8 +8,8 @@ use conclave_teams::request::notice::{self, Waiting};
 
 use super::alerts::post;
 use super::background_job::{Failed, commit};
-use super::pace::Pace;
 use crate::cluster::Cluster;
+use crate::cluster::pace::Pace;
 use crate::metrics;
 
 /// It doubles with each failure in a row, up to the longest.

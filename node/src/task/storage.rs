@@ -6,8 +6,8 @@ use std::time::Duration;
 use conclave_storage::reclaim::Reclaimer;
 use tokio::task::spawn_blocking;
 
-use super::pace::tick;
 use crate::cluster::Cluster;
+use crate::cluster::pace::tick;
 use crate::node::{Node, aside};
 
 const GUARD_PAUSE: Duration = Duration::from_secs(1);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
-use crate::cluster::Cluster;
+use super::Cluster;
 
 /// A task keeps its short pause for so long after a change.
 const IDLE_AFTER: Duration = Duration::from_secs(3);
