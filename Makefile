@@ -31,7 +31,7 @@ DEBIAN ?= bookworm trixie
 # Some tests need the faults, which do nothing until they are turned on: so one build serves all tests. Only `make test-all` adds jemalloc.
 TEST_FEATURES := --no-default-features --features conclave-drivers/all-databases,conclave-node/planted-bugs,conclave-node/fail-points
 
-.PHONY: help setup build-tools release-tools image-tools try client build optimised package image dist dist-client release-client cross demo quick verify test test-external test-all test-setup test-fresh fix bench fuzz chaos chaos-mutants chaos-crashes soak sim model upgrade record audit
+.PHONY: help setup build-tools release-tools image-tools try client build optimised package image dist dist-client release-client cross demo docs quick verify test test-external test-all test-setup test-fresh fix bench fuzz chaos chaos-mutants chaos-crashes soak sim model upgrade record audit
 # Targets share the setup and the build folder. Cargo uses all processors by itself.
 .NOTPARALLEL:
 
@@ -95,6 +95,11 @@ demo: ## three nodes, a killed leader, nothing lost: a minute's tour; PROGRAM na
 	@deploy/setup "$(VENV)" demo
 	$(if $(PROGRAM),,$(build-trial))
 	deploy/demo "$(or $(PROGRAM),$(TRY)/conclave)" "$(VENV)"
+
+docs: ## the manual as a searchable site, with its links checked: target/docs
+	@deploy/setup "$(VENV)" docs
+	"$(TARGET_DIR)/docs-venv/bin/mkdocs" build --config-file deploy/manual/mkdocs.yml --site-dir "$$(realpath -m "$(TARGET_DIR)/docs")"
+	@echo 'To read it at http://127.0.0.1:8000, run: python3 -m http.server --bind 127.0.0.1 --directory "$(TARGET_DIR)/docs"'
 
 quick: build-tools ## the unit tests of the crates P, or of those that have changed; T selects tests by name
 	@deploy/quick "$(P)" "$(T)" $(TEST_FEATURES)

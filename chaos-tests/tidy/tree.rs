@@ -91,7 +91,7 @@ fn ci_runs_the_one_door_and_nothing_else() {
                 && !line.starts_with("cd ")
         })
         .collect();
-    assert_eq!(commands, ["exec make --keep-going test-setup verify test test-external"]);
+    assert_eq!(commands, ["exec make --keep-going test-setup verify docs test test-external"]);
 }
 
 #[test]
