@@ -34,5 +34,5 @@ jobs:
       - run: rustup component add rustfmt clippy
       - run: make ${{ matrix.target }}
         env:
-          # GitHub's runners have version 2, so real pods are tried by hand (node/docs/internals/releasing.md).
+          # GitHub's runners have version 2, so real pods are tried by hand (node/docs/internals/building.md).
           EXPECTED_SKIP: this harness needs cgroups of version 1

@@ -1,7 +1,7 @@
 //! What a node keeps while it forms a cluster with others: proofs, its vote, and what it waits for.
 //!
 //! The nodes' requests to each other are in `service/sys/handshake.rs`, the decisions in `task/formation.rs`.
-//! `docs/internals/founding.md` has the rules.
+//! `docs/internals/membership.md` has the rules.
 
 pub mod mark;
 pub mod patience;

@@ -59,7 +59,7 @@ fn record_lanes(key: &[u8], stored: &[u8]) -> [u64; LANES] {
     // The length makes the boundary between key and record unambiguous.
     hasher.update(&(key.len() as u64).to_be_bytes());
     hasher.update(key);
-    // Piece by piece: `node/docs/internals/hashing.md` says why.
+    // Piece by piece: `node/docs/internals/cryptography.md` says why.
     for piece in stored.chunks(CHUNK_LEN) {
         hasher.update(piece);
     }

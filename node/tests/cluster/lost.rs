@@ -1,4 +1,4 @@
-//! Every command of `node/docs/operating/when-everything-is-lost.md`, exactly as printed there: machines are
+//! Every command of "All nodes are lost" in `node/docs/operating/disaster-recovery.md`, as printed: machines are
 //! folders here, and the placeholders (names of hosts, keys, tokens) are filled in.
 
 use std::collections::BTreeMap;
@@ -7,7 +7,12 @@ use std::process::{Child, Command, Stdio};
 use super::harness::{CONCLAVE, Cluster, eventually, free_port};
 use super::snapshot::run;
 
-const PAGE: &str = include_str!("../../docs/operating/when-everything-is-lost.md");
+const PAGE: &str = include_str!("../../docs/operating/disaster-recovery.md");
+
+/// The text from this heading of the page to the next of its level.
+pub fn recovery_section(heading: &str) -> &'static str {
+    PAGE.split("\n## ").find_map(|section| section.strip_prefix(heading)).expect("the page has the heading")
+}
 
 /// One command of the page, and the machine that it is typed at.
 struct Typed {
@@ -18,7 +23,7 @@ struct Typed {
 /// All commands, in the order of the page; a line that ends in a backslash goes on in the next.
 fn commands() -> Vec<Typed> {
     let mut commands: Vec<Typed> = Vec::new();
-    for block in PAGE.split("```console\n").skip(1) {
+    for block in recovery_section("All nodes are lost").split("```console\n").skip(1) {
         let block = block.split("```").next().expect("a split has a first part");
         for line in block.lines() {
             match line.split_once("$ ") {

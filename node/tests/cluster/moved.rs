@@ -125,7 +125,7 @@ async fn a_removed_node_finds_no_way_back_by_a_move() {
 /// The commands of the page, with the node that each is typed at. Long ones go on behind a
 /// backslash, and comments are not typed.
 fn commands_of_the_page() -> Vec<(usize, String)> {
-    let page = include_str!("../../docs/operating/moved-nodes.md").replace("\\\n", "");
+    let page = super::lost::recovery_section("New addresses for all nodes").replace("\\\n", "");
     let typed = page.lines().filter_map(|line| line.strip_prefix('n')?.split_once("$ "));
     typed
         .map(|(node, line)| {

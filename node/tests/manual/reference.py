@@ -55,9 +55,9 @@ The token comes from `CONCLAVE_TOKEN`, `VAULT_TOKEN` or `BAO_TOKEN`, or else fro
 The flags of `conclave server` are in the [configuration reference](configuration.md)."""
 
 CONFIGURATION_INTRODUCTION = """\
-`conclave server --config FILE` (or `CONCLAVE_CONFIG`) reads a TOML file, such as [this sample](../operating/sample-configuration.md).
+`conclave server --config FILE` (or `CONCLAVE_CONFIG`) reads a TOML file, such as [this sample](../operating/operating.md#a-sample-configuration-with-tls).
 Each setting is also a flag and a variable. A flag wins over a variable, and a variable over the file. An unknown key is an error.
-It also reads [Vault's HCL and JSON](../operating/vault-configuration.md); that page has the blocks, and the flags of `--dev`.
+It also reads [Vault's HCL and JSON](../start/coming-from-vault.md#vaults-configuration-files); that page has the blocks, and the flags of `--dev`.
 `--check` [judges the settings without starting the node](../operating/doctor.md#check-a-configuration)."""
 
 

@@ -70,6 +70,11 @@ def rabbitmq(sandbox: Sandbox) -> None:
     sandbox.replacements["broker.example:15671"] = f"127.0.0.1:{broker.tls_port}"
 
 
+def postgresql_and_rabbitmq(sandbox: Sandbox) -> None:
+    postgresql(sandbox)
+    rabbitmq(sandbox)
+
+
 def aws_user(sandbox: Sandbox) -> None:
     port = free_port()
     url = f"http://127.0.0.1:{port}"
@@ -191,14 +196,11 @@ def aws_account(sandbox: Sandbox) -> None:
 
 
 # `make test` leaves out the pages that have one of these.
-OUTSIDE_SERVERS = {aws_account, aws_cli_and_static_role, aws_user, postgresql, rabbitmq, slapd, webhook_and_static_role}
+OUTSIDE_SERVERS = {aws_account, aws_cli_and_static_role, aws_user, postgresql_and_rabbitmq, slapd}
 STAND_INS: dict[str, Callable[[Sandbox], None]] = {
     "agent-cache.md": agent_port,
-    "aws-rotation-replication.md": aws_cli_and_static_role,
     "aws-secrets-manager.md": aws_cli,
-    "aws-secrets.md": aws_cli,
-    "database.md": postgresql,
-    "exporting.md": openbao,
+    "database.md": postgresql_and_rabbitmq,
     "github.md": github,
     "iam-policies.md": aws_cli,
     "importing-from-clouds.md": aws_account,
@@ -207,6 +209,5 @@ STAND_INS: dict[str, Callable[[Sandbox], None]] = {
     "jwt-oidc-kubernetes-login.md": token_issuer,
     "aws-engine.md": aws_user,
     "kubernetes-engine.md": kubernetes_account,
-    "rabbitmq.md": rabbitmq,
-    "rotation.md": webhook_and_static_role,
+    "rotation.md": aws_cli_and_static_role,
 }

@@ -23,7 +23,7 @@ from wire import (
     request,
 )
 
-DOCUMENT = os.path.join(os.path.dirname(__file__), "../../docs/operating/rehearsing-a-restore.md")
+DOCUMENT = os.path.join(os.path.dirname(__file__), "../../docs/operating/backups.md")
 # What the backup has is due so soon. Production puts it off before that.
 SOON_S = 10
 # The leader looks for due work five times a second.
@@ -44,7 +44,8 @@ class Copy:
 
     def __init__(self, folder: str) -> None:
         with open(DOCUMENT, encoding="utf-8") as file:
-            self.commands = re.findall(r"^\$ (.*)$", file.read(), re.MULTILINE)
+            section = file.read().split("\n## Rehearsing a restore\n")[1]
+        self.commands = re.findall(r"^\$ (.*)$", section, re.MULTILINE)
         self.folder = folder
         typed(self.command("dev --nodes").replace("--base-port 8300", "--base-port 0 --no-tls"), folder)
         with open(os.path.join(folder, "rehearsal/cluster.json"), encoding="utf-8") as file:

@@ -296,7 +296,7 @@ mod tests {
 
     const REQUEST: &[u8] = b"{\"type\":\"request\"}";
 
-    /// The hash as Python makes it: `node/docs/internals/hashing.md`.
+    /// The hash as Python makes it: `node/docs/internals/cryptography.md`.
     #[test]
     fn others_can_make_the_same_hash() {
         let answer = format!("{{\"type\":\"response\",\"text\":\"{}\"}}", "x".repeat(1000));

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! A method accepts a login without creating its token (`login::plan_login`). Only this module
-//! creates one, so no method can skip the check. Design: `node/docs/guides/login-mfa.md`.
+//! creates one, so no method can skip the check. Design: `node/docs/guides/userpass.md`.
 
 pub mod api;
 mod basis;

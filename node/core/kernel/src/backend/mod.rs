@@ -8,7 +8,7 @@
 //! A backend never commits or reads a clock, and its errors never contain a path or a value. A plan names the revisions of all
 //! records that it was decided from, the mount table's included, so that nothing lands in a mount that is gone (I7).
 //!
-//! `node/docs/internals/adding-an-engine.md` adds an engine step by step.
+//! `node/docs/internals/engines.md` adds an engine step by step.
 
 pub mod endpoint;
 mod engine;
