@@ -96,10 +96,11 @@ demo: ## three nodes, a killed leader, nothing lost: a minute's tour; PROGRAM na
 	$(if $(PROGRAM),,$(build-trial))
 	deploy/demo "$(or $(PROGRAM),$(TRY)/conclave)" "$(VENV)"
 
-docs: ## the manual as a searchable site, with its links checked: target/docs
+docs: ## the manual as a searchable site, with its links checked: target/docs/site
 	@deploy/setup "$(VENV)" docs
-	"$(TARGET_DIR)/docs-venv/bin/mkdocs" build --config-file deploy/manual/mkdocs.yml --site-dir "$$(realpath -m "$(TARGET_DIR)/docs")"
-	@echo 'To read it at http://127.0.0.1:8000, run: python3 -m http.server --bind 127.0.0.1 --directory "$(TARGET_DIR)/docs"'
+	@"$(TARGET_DIR)/docs-venv/bin/python" deploy/manual/stage.py "$(TARGET_DIR)/docs"
+	"$(TARGET_DIR)/docs-venv/bin/zensical" build --strict --clean --config-file "$(TARGET_DIR)/docs/mkdocs.yml"
+	@echo 'To read it at http://127.0.0.1:8000, run: python3 -m http.server --bind 127.0.0.1 --directory "$(TARGET_DIR)/docs/site"'
 
 quick: build-tools ## the unit tests of the crates P, or of those that have changed; T selects tests by name
 	@deploy/quick "$(P)" "$(T)" $(TEST_FEATURES)

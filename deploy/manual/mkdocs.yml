@@ -1,19 +1,13 @@
-# The site of `make docs`. Its navigation comes from node/docs/README.md: see hooks.py.
+# Zensical's settings for `make docs`. stage.py adds the navigation, from node/docs/README.md.
 site_name: Conclave
-docs_dir: ../../node/docs
-hooks: [hooks.py]
+docs_dir: pages
 use_directory_urls: false
 
-# A broken link, a missing heading, or a page that the index lacks fails the build.
-strict: true
 validation:
-  omitted_files: warn
-  absolute_links: warn
-  unrecognized_links: warn
-  anchors: warn
+  invalid_links: true
+  invalid_link_anchors: true
 
 theme:
-  name: material
   # The site loads nothing from other hosts.
   font: false
   features: [navigation.tabs, navigation.sections, navigation.footer, search.highlight]
