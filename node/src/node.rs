@@ -40,10 +40,11 @@ use crate::identity::ca::certificates_in;
 use crate::identity::{
     FileCertificate, Identity, IdentityError, IdentityStore, LiveTls, NodeKey, PeerIdentity, validity_of,
 };
-use crate::raft::fence::FENCE_FILE;
-use crate::raft::peer_book::{PEER_BOOK_FILE, PeerBook};
-use crate::raft::rollback_check::ROLLBACK_CHECK_WAIT;
-use crate::raft::{ClusterHandler, Environment, epoch};
+use crate::raft::roster::epoch;
+use crate::raft::roster::fence::FENCE_FILE;
+use crate::raft::roster::peer_book::{PEER_BOOK_FILE, PeerBook};
+use crate::raft::transport::rollback_check::ROLLBACK_CHECK_WAIT;
+use crate::raft::{ClusterHandler, Environment};
 
 /// How long a node that moved may take to find another member, before it takes part without having asked any.
 const MOVED_PATIENCE: Duration = Duration::from_secs(8);

@@ -21,8 +21,9 @@ use tokio::time::Instant;
 use self::inventory::StoppedNode;
 use crate::identity::{Identity, Link, LiveTls};
 use crate::node::{LOSS_FILE, Loss, aside};
-use crate::raft::peer_book::PeerBook;
-use crate::raft::{dial, epoch};
+use crate::raft::roster::epoch;
+use crate::raft::roster::peer_book::PeerBook;
+use crate::raft::transport::dial;
 use crate::recoveries::{RECOVERIES_FILE, note};
 
 /// How long each of the other members is given to answer, all at once.

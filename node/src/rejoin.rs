@@ -19,9 +19,9 @@ use crate::discovery;
 use crate::formation::patience;
 use crate::identity::tls::Dates;
 use crate::node::{Loss, Node, StartError};
-use crate::raft::dial::Dialer;
-use crate::raft::peer_book::PeerBook;
-use crate::raft::progress::LocalProgress;
+use crate::raft::roster::peer_book::PeerBook;
+use crate::raft::roster::progress::LocalProgress;
+use crate::raft::transport::dial::Dialer;
 use crate::raft::{Fence, Peers, Rejection, Roster};
 
 /// Pause between rounds over all members.

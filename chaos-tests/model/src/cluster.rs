@@ -2,6 +2,8 @@
 //!
 //! A node that is down, paused or cut off needs no move: the checker also tries all orders in which that node has no part.
 
+pub mod message;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,10 +11,10 @@ use conclave_consensus::epoch::EpochState;
 use conclave_consensus::{Action, LeaderId, Settings, Standings, Vote};
 use conclave_proto::peer::{FoundEpochRequest, Standing};
 
+use self::message::{Kind, Message};
 use crate::bounds::{Bounds, Budget};
-use crate::invariants::Past;
-use crate::message::{Kind, Message};
 use crate::node::{Change, Node, older};
+use crate::past::Past;
 use crate::raft::{Membership, Nodes, Payload, Raft, Role};
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]

@@ -6,9 +6,9 @@ use conclave_consensus::LEASE_MAX;
 use stateright::{Model, Property};
 
 use crate::bounds::Bounds;
+use crate::cluster::message::Kind;
 use crate::cluster::{Cluster, Event, Move};
 use crate::invariants;
-use crate::message::Kind;
 use crate::node::Change;
 use crate::raft::{Membership, Role};
 

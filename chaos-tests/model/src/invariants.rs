@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use conclave_consensus::epoch::{first_term, number_of};
-use conclave_consensus::{LeaderId, Machine, Settings};
+use conclave_consensus::{Machine, Settings};
 use conclave_proto::log::LogId;
 use conclave_proto::peer::Epoch;
 use stateright::Property;
@@ -11,36 +11,8 @@ use stateright::Property;
 use crate::bounds::{Bounds, Budget};
 use crate::cluster::Cluster;
 use crate::node::Node;
-use crate::raft::{Entry, Payload};
+use crate::raft::Entry;
 use crate::recovery::recovers;
-
-/// What has happened, and the nodes may have forgotten.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub struct Past {
-    last_elected: LeaderId,
-    acknowledged: Vec<LogId>,
-    /// Founders and their ballots, in the order of time.
-    pub foundings: Vec<(u64, u64)>,
-    has_truncated_commit: bool,
-}
-
-impl Past {
-    pub fn record(&mut self, before: &Node, after: &Node, bounds: &Bounds) {
-        let raft = &after.raft;
-        if raft.is_leader() && bounds.has_leases() {
-            self.last_elected = self.last_elected.max(raft.vote.leader);
-        }
-        for Entry { id, payload } in &raft.log[..=raft.commit] {
-            if let (Payload::Write, Err(place)) = (payload, self.acknowledged.binary_search(id)) {
-                self.acknowledged.insert(place, *id);
-            }
-        }
-        let mut truncated =
-            before.raft.log.iter().filter(|entry| !raft.log.contains(entry)).map(|entry| entry.id);
-        self.has_truncated_commit |=
-            truncated.any(|id| id.index <= before.raft.commit as u64 || self.acknowledged.contains(&id));
-    }
-}
 
 pub fn all(bounds: &Bounds) -> Vec<Property<Bounds>> {
     let mut all = vec![

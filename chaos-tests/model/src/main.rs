@@ -4,8 +4,8 @@ mod bounds;
 mod cluster;
 mod explore;
 mod invariants;
-mod message;
 mod node;
+mod past;
 mod raft;
 mod recovery;
 

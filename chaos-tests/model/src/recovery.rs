@@ -1,8 +1,8 @@
 //! Liveness: when the faults end, in whatever state, the cluster comes to serve without an operator.
 
 use crate::bounds::Bounds;
+use crate::cluster::message::Kind;
 use crate::cluster::{Cluster, Event, Move};
-use crate::message::Kind;
 use crate::raft::Nodes;
 
 /// Each ends with a tick. Enough for a failed handover, a promise and two elections.

@@ -91,7 +91,7 @@ pub fn ways(bug: Bug) -> Vec<Way> {
         | Bug::LonelyLeaderStays => vec![Way::SimOnly("availability")],
         Bug::SuspicionFixed => vec![test(
             RAFT,
-            "leadership::silence::tests::an_irregular_or_distant_leader_gets_more_time_until_it_has_been_calm",
+            "timing::silence::tests::an_irregular_or_distant_leader_gets_more_time_until_it_has_been_calm",
         )],
         Bug::MembershipUnguarded
         | Bug::AnswerTakenForLife

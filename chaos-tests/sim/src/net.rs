@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use conclave_node::raft::Services;
-use conclave_node::raft::dial::{DialError, Purpose};
+use conclave_node::raft::transport::dial::{DialError, Purpose};
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _};
 use http::{Request, Response, request, response};

@@ -10,7 +10,7 @@ use anyhow::{Result, ensure};
 use conclave_drills::{Drill, Findings, Pending, Plan, Request, Response, STALE_S, Suffrage, Testbed};
 use conclave_faults::Checker;
 use conclave_node::raft::RaftOptions;
-use conclave_node::raft::epoch::number_of;
+use conclave_node::raft::roster::epoch::number_of;
 use conclave_proto::peer::Epoch;
 use conclave_storage::types::Suffrage as Stored;
 use http::Method;

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use conclave_storage::{Raft, StateReader};
 
-use super::clock::ClusterClock;
-use super::deadlines::Deadlines;
-use super::fence::Fence;
-use super::leadership::Leadership;
-use super::leadership::lease::LeaderLease;
-use super::leadership::silence::Silence;
-use super::peers::Peers;
-use super::roster::Roster;
+use crate::leadership::Leadership;
+use crate::leadership::lease::LeaderLease;
+use crate::roster::Roster;
+use crate::roster::deadlines::Deadlines;
+use crate::roster::fence::Fence;
+use crate::timing::clock::ClusterClock;
+use crate::timing::silence::Silence;
+use crate::transport::peers::Peers;
 
 /// The parts of a node that they all work with.
 #[derive(Clone)]

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use conclave_storage::disk::Disk;
 use futures::future::BoxFuture;
 
-use super::channel::Transport;
-use super::clock::WallClock;
-use super::server::Services;
+use crate::server::Services;
+use crate::timing::clock::WallClock;
+use crate::transport::channel::Transport;
 
 /// A simulated node's network, disk and clocks. Such a node runs entirely on the runtime that it is started on.
 #[derive(Clone)]

@@ -1,19 +1,14 @@
 //! Runs the state machine of [`conclave_consensus`]: gives it the time, and is the way to the one task that takes its steps.
 
-pub(crate) mod driver;
-pub(crate) mod leader_check;
 pub mod lease;
-pub(crate) mod silence;
-pub(crate) mod situation;
 mod sleep_watch;
-mod successor;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_consensus::{Machine, Situation};
+use conclave_consensus::{Machine, Members, Situation};
 use conclave_storage::Raft;
-use conclave_storage::types::{LeaderId, RaftError, VoteRequest, VoteResponse};
+use conclave_storage::types::{LeaderId, RaftError, StoredMembership, VoteRequest, VoteResponse};
 use parking_lot::RwLock;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{Instant, timeout};
@@ -130,4 +125,11 @@ pub(crate) async fn vote(raft: &Raft, mut request: VoteRequest) -> Result<VoteRe
 
 fn stopped<E>(_closed: E) -> Status {
     Status::unavailable("raft has stopped")
+}
+
+pub(crate) fn members(stored: &StoredMembership) -> Arc<Members> {
+    Arc::new(Members {
+        voter_sets: stored.membership().get_joint_config().clone(),
+        zones: stored.membership().nodes().map(|(node_id, node)| (*node_id, node.zone.clone())).collect(),
+    })
 }

@@ -21,9 +21,9 @@ use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use self::guard::{POLL, UnfitMembers};
-use super::dependencies::Dependencies;
-use super::leadership::Leadership;
-use super::{Peers, Proposer};
+use crate::dependencies::Dependencies;
+use crate::leadership::Leadership;
+use crate::{Peers, Proposer};
 
 /// How long a change may wait for a quorum: it has two entries, and each may wait for several slow syncs.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -124,7 +124,7 @@ impl Drop for Changing<'_> {
 }
 
 impl Membership {
-    pub(super) fn new(dependencies: Dependencies, proposer: Proposer) -> Self {
+    pub(crate) fn new(dependencies: Dependencies, proposer: Proposer) -> Self {
         let Dependencies { node_id, raft, leadership, peers, .. } = dependencies;
         Self {
             node_id,

@@ -20,35 +20,36 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::clock::{ClusterClock, WallClock, boot_clock, runtime_clock};
-use super::clock_check;
-use super::deadlines::Deadlines;
-use super::dependencies::Dependencies;
-use super::dial::Dialer;
-use super::environment::Environment;
-use super::fence::{Fence, FenceError};
-use super::handler::ClusterHandler;
-use super::incarnation::{Incarnation, Rejection};
-use super::leadership::driver::Driver;
-use super::leadership::lease::LeaderLease;
-use super::leadership::silence::{self, Silence};
-use super::leadership::{Call, Leadership, leader_check, leader_id};
-use super::log_bound;
-use super::membership::Membership;
-use super::network::Network;
-use super::options::{RaftOptions, RaftOptionsError};
-use super::peer_book::PeerBook;
-use super::peers::Peers;
-use super::ping;
-use super::progress::LocalProgress;
-use super::promotion::Promotions;
-use super::proposer::Proposer;
-use super::read_index::ReadIndexService;
-use super::rollback_check::{self, ROLLBACK_CHECK_WAIT, StartupGate};
-use super::roster::{Memberships, Roster};
-use super::runtime::RaftRuntime;
-use super::server::{self, Services};
-use super::service::PeerService;
+use crate::dependencies::Dependencies;
+use crate::environment::Environment;
+use crate::leadership::lease::LeaderLease;
+use crate::leadership::{Call, Leadership, leader_id};
+use crate::membership::Membership;
+use crate::options::{RaftOptions, RaftOptionsError};
+use crate::promotion::Promotions;
+use crate::proposer::Proposer;
+use crate::read_index::ReadIndexService;
+use crate::roster::deadlines::Deadlines;
+use crate::roster::fence::{Fence, FenceError};
+use crate::roster::incarnation::{Incarnation, Rejection};
+use crate::roster::peer_book::PeerBook;
+use crate::roster::progress::LocalProgress;
+use crate::roster::{Memberships, Roster};
+use crate::runtime::RaftRuntime;
+use crate::server::handler::ClusterHandler;
+use crate::server::service::PeerService;
+use crate::server::{self, Services};
+use crate::tasks::clock_check;
+use crate::tasks::driver::{Driver, watch_leader};
+use crate::tasks::leader_check;
+use crate::tasks::ping;
+use crate::timing::clock::{ClusterClock, WallClock, boot_clock, runtime_clock};
+use crate::timing::silence::Silence;
+use crate::transport::dial::Dialer;
+use crate::transport::log_bound;
+use crate::transport::network::Network;
+use crate::transport::peers::Peers;
+use crate::transport::rollback_check::{self, ROLLBACK_CHECK_WAIT, StartupGate};
 use conclave_node_identity::{IdentityError, LiveTls};
 
 /// How often a node makes sure of its cluster: its clock, its age for stale reads, and whether it still belongs.
@@ -107,7 +108,7 @@ pub struct RaftNode {
     roster: Arc<Roster>,
     dialer: Dialer,
     clock: Arc<ClusterClock>,
-    pub(super) dependencies: Dependencies,
+    pub(crate) dependencies: Dependencies,
     pub deadlines: Deadlines,
     pub read_index: ReadIndexService,
     pub proposer: Proposer,
@@ -161,7 +162,7 @@ impl RaftNode {
             .map_err(|error| StartError::Raft(error.to_string()))?
             .map_err(|error| StartError::Raft(error.to_string()))?;
         let at_start = memberships(&raft).await?;
-        if fence.was_member() && super::roster::log_index(&at_start.0).is_none() {
+        if fence.was_member() && crate::roster::log_index(&at_start.0).is_none() {
             let _stopped = raft.shutdown().await;
             runtime.stop(STOP_TIMEOUT).await;
             return Err(StartError::LogLost);
@@ -253,7 +254,7 @@ impl RaftNode {
                 broken.cancel();
             }
         });
-        self.spawn(silence::watch(dependencies.clone(), self.dialer.clone()));
+        self.spawn(watch_leader(dependencies.clone(), self.dialer.clone()));
         self.spawn(ping::run(dependencies.clone()));
         self.spawn(ping::keep_connected(dependencies.clone()));
         self.spawn(leader_check::run(dependencies.clone(), self.membership.clone(), options.clone()));

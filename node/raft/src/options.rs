@@ -14,7 +14,7 @@ const REPLICATION_ENTRIES_MAX: u64 = 256;
 /// Entries that one purge removes at least, if so many are kept: each purge is a write, so few and large.
 const PURGE_ENTRIES_MIN: u64 = 1024;
 /// How long sending and installing one snapshot may take, in milliseconds.
-pub(super) const SNAPSHOT_TRANSFER_MS_MAX: u64 = 30 * 60 * 1000;
+pub(crate) const SNAPSHOT_TRANSFER_MS_MAX: u64 = 30 * 60 * 1000;
 /// The times where the operator has set only another one, in milliseconds.
 const HEARTBEAT_BESIDE_SET_MS: u64 = 50;
 const SHORTEST_BESIDE_SET_MS: u64 = 150;
@@ -48,18 +48,18 @@ pub struct RaftOptions {
     pub election_timeout_max_ms: u64,
     /// The three above are the operator's, and nothing that is measured changes them.
     pub set_timeouts: bool,
-    /// The operator has set how long requests wait: see [`super::deadlines`].
+    /// The operator has set how long requests wait: see [`crate::roster::deadlines`].
     pub set_request_wait: bool,
     /// A snapshot is built when the log has grown by this many entries.
     pub snapshot_after_entries: u64,
     /// Entries that openraft keeps behind a snapshot, so that a node that was away for a moment needs no snapshot; large ones
-    /// go before that ([`super::log_bound`]).
+    /// go before that ([`crate::transport::log_bound`]).
     pub entries_kept: u64,
-    /// The newest entries of so many bytes are kept at least when the log is shortened by its size ([`super::log_bound`]).
+    /// The newest entries of so many bytes are kept at least when the log is shortened by its size ([`crate::transport::log_bound`]).
     pub log_bytes_kept: u64,
     pub read_proof: ReadProof,
     #[serde(skip)]
-    pub clock_jump_limit: Option<super::clock::JumpLimit>,
+    pub clock_jump_limit: Option<crate::timing::clock::JumpLimit>,
     /// Threads of Raft's own runtime.
     pub threads: usize,
 }

@@ -1,6 +1,5 @@
 //! Carries standings between the members. What follows from them is decided by [`conclave_consensus`].
 
-mod actions;
 mod request;
 
 use std::sync::Arc;
@@ -15,10 +14,10 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 pub use self::request::PromotionError;
-use super::dependencies::Dependencies;
-use super::epoch::Epochs;
-use super::read_index::ReadIndexService;
-use super::rollback_check::StartupGate;
+use crate::dependencies::Dependencies;
+use crate::read_index::ReadIndexService;
+use crate::roster::epoch::Epochs;
+use crate::transport::rollback_check::StartupGate;
 
 /// How long a member may take to answer, on a new connection over a long link.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -34,7 +33,7 @@ pub struct Promotions {
 }
 
 impl Promotions {
-    pub(super) fn new(dependencies: Dependencies, read_index: ReadIndexService) -> Arc<Self> {
+    pub(crate) fn new(dependencies: Dependencies, read_index: ReadIndexService) -> Arc<Self> {
         if dependencies.roster.epochs.departure().is_some() {
             dependencies.fence.fence_in_memory();
         }
@@ -45,7 +44,7 @@ impl Promotions {
         &self.dependencies.roster.epochs
     }
 
-    pub(super) async fn run(self: Arc<Self>, startup_gate: StartupGate) {
+    pub(crate) async fn run(self: Arc<Self>, startup_gate: StartupGate) {
         let departure = tokio::select! {
             biased;
             departure = self.epochs().departed() => departure,
@@ -85,7 +84,7 @@ impl Promotions {
     }
 
     /// Exchanges standings with all other members, and acts on each answer as it arrives.
-    pub(super) async fn survey(&self, wait: Duration) -> Standings {
+    pub(crate) async fn survey(&self, wait: Duration) -> Standings {
         let Dependencies { node_id, peers, .. } = &self.dependencies;
         let Ok(own) = &self.standing().await else { return Standings::new() };
         let deadline = Instant::now() + wait;
@@ -97,7 +96,7 @@ impl Promotions {
         join_all(asked).await.into_iter().flatten().collect()
     }
 
-    pub(super) async fn standing(&self) -> Result<Standing, Status> {
+    pub(crate) async fn standing(&self) -> Result<Standing, Status> {
         let Dependencies { leadership, roster, .. } = &self.dependencies;
         let mut standing = leadership.ask(|machine, situation| machine.standing(situation)).await?;
         standing.members.extend(roster.committed().membership().nodes().map(|(member, _)| *member));
@@ -106,13 +105,13 @@ impl Promotions {
         Ok(standing)
     }
 
-    pub(super) async fn hear(&self, theirs: Standing) {
+    pub(crate) async fn hear(&self, theirs: Standing) {
         let _logged =
             self.dependencies.leadership.carry_out(|machine, _| machine.hear_standing(theirs)).await;
     }
 
     /// Begins a promotion from this node's log, or only describes it.
-    pub(super) async fn found(&self, request: FoundEpochRequest) -> Result<Promotion, Status> {
+    pub(crate) async fn found(&self, request: FoundEpochRequest) -> Result<Promotion, Status> {
         let leadership = &self.dependencies.leadership;
         let draft =
             leadership.carry_out(|machine, situation| machine.found_epoch(situation, request)).await?;

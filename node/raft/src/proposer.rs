@@ -30,12 +30,12 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::Instant;
 
 use self::duplicates::DuplicateFilter;
-use super::clock::ClusterClock;
-use super::deadlines::Deadlines;
-use super::dependencies::Dependencies;
-use super::leadership::lease::{MetricsWatch, leader_of, quorum_age};
-use super::peers::{PeerError, Peers};
-use super::roster::Roster;
+use crate::dependencies::Dependencies;
+use crate::roster::Roster;
+use crate::roster::deadlines::Deadlines;
+use crate::roster::raft_metrics::{MetricsWatch, leader_of, quorum_age};
+use crate::timing::clock::ClusterClock;
+use crate::transport::peers::{PeerError, Peers};
 
 /// Transactions that may wait in one queue.
 const QUEUE_MAX: usize = 16_384;

@@ -21,9 +21,9 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::dependencies::Dependencies;
-use super::leadership::lease::Permit;
-use super::peers::{PeerError, ReadIndexChannel};
+use crate::dependencies::Dependencies;
+use crate::leadership::lease::Permit;
+use crate::transport::peers::{PeerError, ReadIndexChannel};
 
 /// Readers that may wait for a proof at one node.
 const READERS_MAX: usize = 65_536;
@@ -92,7 +92,7 @@ impl ReadIndexService {
 
     /// Waits until this node's state is as new as the cluster's was when this was called.
     ///
-    /// Tries again until `deadline` while the leader changes, and longer while the cluster is slow ([`super::deadlines`]).
+    /// Tries again until `deadline` while the leader changes, and longer while the cluster is slow ([`crate::roster::deadlines`]).
     ///
     /// # Errors
     /// [`ReadIndexError`]: the obstacle at the deadline, or that this node must not answer at all.

@@ -12,14 +12,21 @@
 //! A node that was away may not know the present leader at all. It then asks the members it does know
 //! ([`Roster::vouch`]), or is shown a signed membership (`introductions`). It never lets anybody in merely because the authority signed the certificate.
 
+pub mod deadlines;
+pub mod epoch;
+pub mod fence;
+pub mod incarnation;
 pub(crate) mod introductions;
+pub mod peer_book;
+pub mod progress;
+pub(crate) mod raft_metrics;
 mod whereabouts;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use conclave_faults::{Bug, planted};
+use conclave_faults::plant;
 use conclave_node_identity::KeyPin;
 use conclave_proto::peer::Epoch;
 use conclave_storage::types::{Node, StoredMembership};
@@ -27,12 +34,12 @@ use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::RwLock;
 use tokio::sync::{Notify, watch};
 
+use self::epoch::Epochs;
+use self::incarnation::{Incarnations, Origin};
 use self::introductions::Introductions;
 use self::whereabouts::ReportedAddresses;
-use super::ServerMetricsWatch;
-use super::epoch::Epochs;
-use super::incarnation::{Incarnations, Origin};
-use super::peer_health::PeerHealth;
+use crate::ServerMetricsWatch;
+use crate::timing::peer_health::PeerHealth;
 
 /// Far more than a cluster has members. Each node that is replaced leaves one behind.
 const HINTS_MAX: usize = 1024;
@@ -138,9 +145,7 @@ impl Roster {
 
     /// Whether `node_id` may call this node, decided on the membership of this moment.
     pub fn access(&self, node_id: u64) -> Access {
-        if planted::is(Bug::StrangersAdmitted) {
-            return Access::Member;
-        }
+        plant!(StrangersAdmitted => return Access::Member);
         let (effective, committed) = self.memberships();
         if is_empty(&effective) && is_empty(&committed) {
             return Access::NothingKnown;
@@ -161,7 +166,7 @@ impl Roster {
     }
 
     /// Refuses a call or an answer that comes from a copy of the member `node_id`.
-    pub(super) fn admit_incarnation(
+    pub(crate) fn admit_incarnation(
         &self,
         node_id: u64,
         headers: &http::HeaderMap,
@@ -196,7 +201,7 @@ impl Roster {
     }
 
     /// To be called between two epochs.
-    pub(super) fn forget_vouched(&self) {
+    pub(crate) fn forget_vouched(&self) {
         *self.vouched.write() = None;
     }
 
@@ -215,7 +220,7 @@ impl Roster {
     }
 
     /// Forgets what was heard of nodes that are no longer members: their ids never come back.
-    pub(super) fn retain(&self, is_member: impl Fn(u64) -> bool) {
+    pub(crate) fn retain(&self, is_member: impl Fn(u64) -> bool) {
         let vouched = self.committed();
         let stays = |node_id| is_member(node_id) || contains(&vouched, node_id);
         self.whereabouts.retain(stays);
@@ -261,7 +266,7 @@ impl Roster {
         self.raft.get().map_or(0, |raft| raft.metrics.borrow_watched().vote.leader_id.term)
     }
 
-    pub(super) fn memberships(&self) -> Memberships {
+    pub(crate) fn memberships(&self) -> Memberships {
         let Some(raft) = self.raft.get() else { return Memberships::default() };
         let metrics = raft.metrics.borrow_watched();
         if is_empty(&metrics.membership_config) && is_empty(&metrics.committed_membership_config) {

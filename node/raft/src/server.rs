@@ -5,6 +5,12 @@
 //! its caller agreed in the handshake. A failing `accept` (out of file descriptors, say) slows the port down and
 //! never ends it.
 
+pub(crate) mod divergence;
+pub mod handler;
+pub(crate) mod handshakes;
+pub(crate) mod key_check;
+pub(crate) mod service;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,21 +32,21 @@ use tonic::Status;
 use tonic::body::Body;
 use tower::Service as _;
 
-use super::dial::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES, Socket, buffered};
-use super::handshakes::{Handshake, Handshakes};
-use super::incarnation::Origin;
-use super::key_check::KeyCheck;
-use super::network::APPEND_MESSAGE_BYTES_MAX;
-use super::roster::{Access, Roster};
-use super::service::{Caller, PeerService};
-use super::wire::CALL_MESSAGE_BYTES_MAX;
+use self::handshakes::{Handshake, Handshakes};
+use self::key_check::KeyCheck;
+use self::service::{Caller, PeerService};
+use crate::roster::incarnation::Origin;
+use crate::roster::{Access, Roster};
+use crate::transport::dial::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES, Socket, buffered};
+use crate::transport::network::APPEND_MESSAGE_BYTES_MAX;
+use crate::transport::wire::CALL_MESSAGE_BYTES_MAX;
 use conclave_node_identity::tls::peer_has_expired;
 use conclave_node_identity::{Link, LiveTls, PeerIdentity};
 
 /// Open connections of nodes of this cluster at most. A member uses five.
 const CONNECTIONS_MAX: usize = 512;
 /// Besides those, with replaced keys, or of former members whose certificates have expired: they only come to learn that, or to be readmitted.
-pub(super) const EXPIRED_CONNECTIONS_MAX: usize = 32;
+pub(crate) const EXPIRED_CONNECTIONS_MAX: usize = 32;
 /// How long a handshake may take.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// First and longest pause after `accept` failed.
@@ -218,7 +224,7 @@ pub struct Services {
 }
 
 impl Services {
-    pub(super) fn new(service: PeerService) -> Self {
+    pub(crate) fn new(service: PeerService) -> Self {
         let roster = Arc::clone(&service.roster);
         let raft = RaftServer::new(service.clone())
             .max_decoding_message_size(APPEND_MESSAGE_BYTES_MAX)
@@ -245,7 +251,7 @@ impl Services {
     ) -> Result<Response<Body>, std::convert::Infallible>
     where
         B: hyper::body::Body<Data = bytes::Bytes> + Send + 'static,
-        B::Error: Into<super::channel::BoxError> + Send,
+        B::Error: Into<crate::transport::channel::BoxError> + Send,
     {
         request.extensions_mut().insert(caller);
         self.roster.hear_introduction(request.headers());

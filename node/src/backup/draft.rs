@@ -14,7 +14,7 @@ use super::contents::part_of;
 use super::file::{self, Meta};
 use super::room;
 use super::slot::Slot;
-use crate::raft::epoch;
+use crate::raft::roster::epoch;
 
 /// The disk must have room for the copy, and for as much again.
 const COPIES: u64 = 2;

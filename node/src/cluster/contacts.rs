@@ -13,8 +13,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::lag::Lags;
-use crate::raft::epoch::number_of;
 use crate::raft::membership::guard::sync_latency;
+use crate::raft::roster::epoch::number_of;
 
 /// After this long without an answer, a member or a leader counts as lost. Answers come every second or two.
 pub const SILENCE_MAX: Duration = Duration::from_secs(4);

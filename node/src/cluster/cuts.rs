@@ -6,7 +6,7 @@ use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
 use super::Cluster;
-use crate::raft::epoch::Epochs;
+use crate::raft::roster::epoch::Epochs;
 
 /// As all records of this kind, it is not sealed, in no backup, and outlasts restores.
 const KEY: &[u8] = &[Kind::RestoreMarker as u8, b'c'];

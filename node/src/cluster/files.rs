@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::disk::Space;
-use crate::raft::fence::FENCE_FILE;
-use crate::raft::peer_book::PEER_BOOK_FILE;
+use crate::raft::roster::fence::FENCE_FILE;
+use crate::raft::roster::peer_book::PEER_BOOK_FILE;
 
 const REPORTED_FOR: Duration = Duration::from_secs(24 * 3_600);
 /// RocksDB may remove a file between two looks of one round.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Cluster;
-use crate::raft::epoch::number_of;
+use crate::raft::roster::epoch::number_of;
 
 /// Beyond this many marks, the older ones are thinned out.
 const MARKS_MAX: usize = 1024;

@@ -12,8 +12,9 @@ use serde::{Deserialize, Serialize};
 use super::StartError;
 use super::aside::{self, DAMAGED_PREFIX, DIVERGED_PREFIX, SUPERSEDED_PREFIX, WITHDRAWN_PREFIX};
 use crate::identity::IdentityStore;
-use crate::raft::fence::FENCE_FILE;
-use crate::raft::{Fence, PeerBook, RaftError, epoch};
+use crate::raft::roster::epoch;
+use crate::raft::roster::fence::FENCE_FILE;
+use crate::raft::{Fence, PeerBook, RaftError};
 
 pub const LOSS_FILE: &str = "rejoin.json";
 /// Directories of damaged data that are kept for an operator to look at; the oldest beyond go.

@@ -17,7 +17,7 @@ use super::write::{AttemptError, too_many_conflicts};
 use super::{Service, known_endpoint, refusal};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
-use crate::raft::peers::PeerError;
+use crate::raft::transport::peers::PeerError;
 use crate::request_syntax::{
     self, canonical_path, idempotency_key, is_request_id, parse_query, target, wrap_ttl_s,
 };

@@ -4,19 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_storage::Raft;
-use conclave_storage::types::{LeaderId, RaftMetrics, TypeConfig};
 use futures::FutureExt as _;
 use openraft::ReadPolicy;
 use openraft::async_runtime::WatchReceiver as _;
-use openraft::async_runtime::instant::Instant as _;
-use openraft::type_config::alias::WatchReceiverOf;
 
 use super::Leadership;
 use super::sleep_watch::{Clocks, SleepWatch};
-use crate::roster::is_quorum;
-
-/// Raft's whole state of the moment.
-pub(crate) type MetricsWatch = WatchReceiverOf<TypeConfig, RaftMetrics>;
+use crate::roster::raft_metrics::{MetricsWatch, leader_of, quorum_age};
 
 pub struct LeaderLease {
     raft: Raft,
@@ -71,17 +65,4 @@ impl LeaderLease {
         let point = linearizer.read_log_id();
         (*point.committed_leader_id() == leader).then(|| Permit { index: point.index(), age })
     }
-}
-
-/// At a leader: how long ago it sent the newest message that a quorum has answered. `None`: there is none yet.
-pub(crate) fn quorum_age(raft: &RaftMetrics) -> Option<Duration> {
-    if is_quorum(&raft.membership_config, |voter| voter == raft.id) {
-        return Some(Duration::ZERO);
-    }
-    raft.last_quorum_acked.map(|sent| sent.elapsed())
-}
-
-/// The leader that this node believes in. The vote among the metrics is what is on disk, and lags behind.
-pub(crate) fn leader_of(raft: &RaftMetrics) -> Option<LeaderId> {
-    raft.current_leader.map(|node_id| LeaderId { term: raft.current_term, node_id })
 }

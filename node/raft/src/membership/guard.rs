@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{Membership, MembershipError};
 use crate::ProposeError;
-pub use crate::peer_health::SYNC_HUNG;
+pub use crate::timing::peer_health::SYNC_HUNG;
 
 /// How long a member may take to say how it is. On a new connection that takes four round trips.
 pub const STATUS_TIMEOUT: Duration = Duration::from_secs(3);

@@ -11,8 +11,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{PAUSE, Promotions, SURVEY_TIMEOUT, Standings};
 use crate::dependencies::Dependencies;
-use crate::epoch::number_of;
-use crate::leadership::situation::members;
+use crate::leadership::members;
+use crate::roster::epoch::number_of;
 use crate::roster::is_quorum;
 
 /// How long a request takes at most.

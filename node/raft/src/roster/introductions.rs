@@ -19,8 +19,8 @@ use tonic::Status;
 use tonic::metadata::{BinaryMetadataValue, MetadataMap};
 
 use super::{Roster, contains, is_quorum, log_index};
-use crate::refusal;
-use crate::wire::{MEMBERSHIP_KEY, membership_of};
+use crate::transport::refusal;
+use crate::transport::wire::{MEMBERSHIP_KEY, membership_of};
 
 const SIGNATURE_KEY: &str = "conclave-membership-signature-bin";
 

@@ -12,13 +12,13 @@ use tonic::Code;
 use tonic::metadata::MetadataMap;
 
 use super::*;
-use crate::channel::PeerChannel;
-use crate::dial::{Dialer, Purpose};
-use crate::fence::Fence;
 use crate::membership::MembershipError;
-use crate::peers::{PeerError, Peers};
 use crate::roster::Roster;
+use crate::roster::fence::Fence;
 use crate::roster::introductions::introduction;
+use crate::transport::channel::PeerChannel;
+use crate::transport::dial::{Dialer, Purpose};
+use crate::transport::peers::{PeerError, Peers};
 use conclave_node_identity::{ClusterId, KeyOrigin, KeyPin};
 
 /// A channel to `to`, under `identity`, believing that it speaks to node `expected`.
@@ -225,7 +225,7 @@ async fn an_expired_certificate_counts_only_where_its_holder_is_known_as_a_membe
     cluster.member(1).tls.replace(expired(&cluster, 1)).unwrap();
     let (_dialer, of_new_node) = dial(cluster.identity(2), cluster.member(1), 1, Purpose::Calls);
     let refused = ClusterClient::new(of_new_node).status(StatusRequest {}).await.unwrap_err();
-    assert!(crate::network::describe(&refused).contains("expired"), "{refused}");
+    assert!(crate::transport::network::describe(&refused).contains("expired"), "{refused}");
     let (tls, roster) = (cluster.member(2).tls.clone(), Arc::clone(cluster.node(2).roster()));
     let member = Dialer::new(tls, Names::default(), roster, Handle::current(), Handle::current());
     ClusterClient::new(member.channel(1, Purpose::Calls)).status(StatusRequest {}).await.unwrap();
@@ -253,7 +253,7 @@ async fn a_caller_refuses_a_node_that_is_not_the_one_it_means() {
     // Node 2's address now leads to node 1.
     let (_dialer, channel) = dial(cluster.identity(2), cluster.member(1), 2, Purpose::Calls);
     let refused = ClusterClient::new(channel).status(StatusRequest {}).await.unwrap_err();
-    let text = crate::network::describe(&refused);
+    let text = crate::transport::network::describe(&refused);
     assert!(text.contains("WrongHolder"), "{text}");
 }
 

@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use super::authorisation::{dial, vote};
 use super::*;
 use crate::ReadProof;
-use crate::dial::Purpose;
+use crate::transport::dial::Purpose;
 use crate::{RaftError, ReadIndexError};
 
 /// How often a leader is killed until its death takes something with it.

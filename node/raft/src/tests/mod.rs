@@ -29,8 +29,8 @@ use tokio::runtime::Handle;
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::rollback_check::ROLLBACK_CHECK_WAIT;
-use super::{
+use crate::transport::rollback_check::ROLLBACK_CHECK_WAIT;
+use crate::{
     ClusterHandler, Membership, ProposeError, Proposer, RaftNode, RaftNodeConfig, RaftOptions,
     ReadIndexService, WallClock, system_clock,
 };
@@ -104,7 +104,7 @@ impl Cluster {
     /// Repeats a change of the membership at the present leader until it is made.
     async fn change<F>(&self, change: impl Fn(Membership) -> F)
     where
-        F: Future<Output = Result<(), super::MembershipError>>,
+        F: Future<Output = Result<(), crate::MembershipError>>,
     {
         let deadline = Instant::now() + PATIENCE;
         loop {

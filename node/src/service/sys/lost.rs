@@ -29,7 +29,7 @@ use crate::cluster::{Cluster, long_read};
 use crate::envelope::Shape;
 use crate::failure::Failure;
 use crate::fair::Resource;
-use crate::raft::epoch;
+use crate::raft::roster::epoch;
 use crate::registry::{METHODS, RECORD_TYPES};
 use crate::service::answer::Answer;
 use crate::service::call::Call;

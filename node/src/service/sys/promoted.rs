@@ -10,7 +10,7 @@ use super::registry::Registry;
 use crate::cluster::Cluster;
 use crate::cluster::cuts::Cuts;
 use crate::failure::Failure;
-use crate::raft::epoch::number_of;
+use crate::raft::roster::epoch::number_of;
 use crate::seal::Unsealed;
 
 /// Each epoch takes its Raft ids from a random range, since two zones that are promoted apart have the same number.

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use conclave_node::identity::{IdentityStore, LiveTls};
-use conclave_node::raft::dial::Dialer;
-use conclave_node::raft::progress::LocalProgress;
+use conclave_node::raft::roster::progress::LocalProgress;
+use conclave_node::raft::transport::dial::Dialer;
 use conclave_node::raft::{Fence, PeerBook, Peers, Roster};
 use tokio::runtime::Handle;
 use tokio::time::Instant;

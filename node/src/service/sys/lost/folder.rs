@@ -18,7 +18,7 @@ use crate::backup::slot::{RestoreMarker, Slot};
 use crate::cluster::record;
 use crate::failure::Failure;
 use crate::node::aside::SUPERSEDED_PREFIX;
-use crate::raft::epoch;
+use crate::raft::roster::epoch;
 
 /// Deleted keys of the log that are kept in memory.
 const DELETED_MAX: usize = 500_000;

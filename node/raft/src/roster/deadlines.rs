@@ -1,0 +1,120 @@
+//! Deadlines are meant for quick disks and short links. While a majority works, but slowly, they get a grace period.
+//!
+//! It is looked up when a deadline has come, so a request also outlasts a slowness that began after it.
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use conclave_faults::plant;
+use conclave_proto::peer::PingResponse;
+use conclave_storage::DiskLatency;
+use tokio::time::error::Elapsed;
+use tokio::time::{Instant, timeout_at};
+
+use crate::roster::{Roster, is_quorum};
+use crate::timing::peer_health::{SYNC_HUNG, sync_of};
+
+/// A former leader whose sync takes longer is not waited for.
+const STUCK: Duration = Duration::from_secs(1);
+/// Syncs, one after the other, of an election and a write.
+const SYNCS: u32 = 10;
+/// The same in calls between nodes.
+const CALLS: u32 = 3;
+/// How often a grace period is looked up again while it runs.
+const RECHECK: Duration = Duration::from_millis(250);
+
+/// Bounds waits for the cluster. Cheap to clone.
+#[derive(Clone)]
+pub struct Deadlines {
+    pub(crate) node_id: u64,
+    pub(crate) roster: Arc<Roster>,
+    pub(crate) disk: Arc<DiskLatency>,
+    /// The operator has set how long requests wait.
+    pub(crate) is_fixed: bool,
+}
+
+impl Deadlines {
+    /// As [`timeout_at`], with the grace period.
+    pub fn timeout_at<F: Future>(
+        &self,
+        deadline: Instant,
+        wait: F,
+    ) -> impl Future<Output = Result<F::Output, Elapsed>> {
+        timeout_with_grace(deadline, || self.grace(), wait)
+    }
+
+    /// Whether the deadline and its grace period are over.
+    pub fn has_passed(&self, deadline: Instant) -> bool {
+        let now = Instant::now();
+        now >= deadline && now >= deadline + self.grace()
+    }
+
+    /// Returns when another node leads in the place of `leader`, and that is cut off or waits for its disk.
+    pub async fn replaced_and_stuck(&self, leader: u64) {
+        self.roster.leader_replaced(leader).await;
+        let works =
+            |report: &Option<PingResponse>| report.as_ref().is_none_or(|report| sync_of(report) < STUCK);
+        while self.roster.health.reached().get(&leader).is_some_and(works) {
+            tokio::time::sleep(RECHECK).await;
+        }
+    }
+
+    /// Whether neither a leader nor a majority answers this node, so that waiting for an election is of no use.
+    pub fn is_isolated(&self) -> bool {
+        let reached = self.roster.health.reached();
+        self.roster.leader().is_none_or(|leader| !reached.contains_key(&leader))
+            && !is_quorum(&self.roster.effective(), |voter| {
+                voter == self.node_id || reached.contains_key(&voter)
+            })
+    }
+
+    /// What syncs take at the quickest majority; zero if none answers.
+    pub(crate) fn quorum_sync(&self) -> Duration {
+        let (syncs, membership) = (self.syncs(), self.roster.effective());
+        let is_enough = |limit: &&Duration| {
+            is_quorum(&membership, |voter| syncs.get(&voter).is_some_and(|sync| sync <= *limit))
+        };
+        syncs.values().filter(is_enough).min().map_or(Duration::ZERO, |sync| SYNC_HUNG.min(*sync))
+    }
+
+    /// Of this node, and of the members that answer it.
+    fn syncs(&self) -> BTreeMap<u64, Duration> {
+        let mut syncs = self.roster.health.syncs();
+        syncs.insert(self.node_id, self.disk.peak());
+        syncs
+    }
+
+    fn grace(&self) -> Duration {
+        plant!(DeadlinesFixed => return Duration::ZERO);
+        let syncs = self.syncs();
+        let answers = |voter: u64| syncs.contains_key(&voter);
+        let is_worth_waiting =
+            is_quorum(&self.roster.effective(), answers) && self.disk.sustained() < SYNC_HUNG;
+        if self.is_fixed || !is_worth_waiting {
+            return Duration::ZERO;
+        }
+        self.roster.health.slowest_sync() * SYNCS + self.roster.health.peak_call_grace() * CALLS
+    }
+}
+
+/// Waits until `deadline`, and then for as long as `grace` says.
+pub(crate) async fn timeout_with_grace<F: Future>(
+    deadline: Instant,
+    grace: impl Fn() -> Duration,
+    wait: F,
+) -> Result<F::Output, Elapsed> {
+    let (mut wait, mut until) = (pin!(wait), deadline);
+    loop {
+        let elapsed = match timeout_at(until, &mut wait).await {
+            Err(elapsed) => elapsed,
+            done => return done,
+        };
+        let now = Instant::now();
+        until = (deadline + grace()).min(now + RECHECK);
+        if until <= now {
+            return Err(elapsed);
+        }
+    }
+}

@@ -1,0 +1,437 @@
+//! Tells the processes apart that speak under one node id: each start of a node is an *incarnation* (I12).
+//!
+//! A recent copy of a data directory has the node's current key, so its certificate proves nothing. Every call and every answer therefore names its
+//! incarnation, and what that had on its disk when it started. A member admits a new incarnation only if
+//!
+//! - the one before it is no longer connected: else the new one is a duplicate;
+//! - it has all that the earlier ones have reported ([`crate::roster::progress`]): else it is an older copy.
+//!
+//! Until then none of its votes, acknowledgements or addresses count, and nothing that it says is saved. Earlier releases name no
+//! incarnation, and are checked only when they start.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use conclave_consensus::LEASE_MAX;
+use conclave_node_identity::pin::start_id_of;
+use conclave_proto::peer::RecallResponse;
+use http::{HeaderMap, HeaderValue};
+use openraft::async_runtime::WatchReceiver as _;
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
+use tonic::Status;
+use tonic::metadata::MetadataValue;
+
+use crate::roster::peer_book::{Heard, PeerBook};
+use crate::roster::progress::LocalProgress;
+use crate::roster::raft_metrics::{MetricsWatch, quorum_age, with_acknowledged};
+
+const INCARNATION_KEY: &str = "conclave-incarnation";
+/// Has the secret from which the start's ID is derived. Only calls carry it, so a copy cannot ask for it.
+const PROOF_KEY: &str = "conclave-incarnation-proof";
+const REJECTION_KEY: &str = "conclave-rejection";
+const OLDER_COPY: &str = "older-copy";
+const REPLACED_KEY: &str = "replaced-key";
+const DUPLICATE: &str = "duplicate";
+/// The refusal while it is open whether the earlier incarnation still runs.
+pub(crate) const CONTESTED: &str = "another process with this node's identity is still connected";
+/// Both run if the earlier one calls in so many intervals after the new one has. The last calls of a dead process arrive together.
+const OVERLAPS: u32 = 3;
+const OVERLAP_INTERVAL: Duration = Duration::from_millis(300);
+/// Rivals that are remembered, and for how long a duplicate is reported.
+const RIVALS_MAX: usize = 32;
+const REPORTED_FOR: Duration = Duration::from_secs(24 * 3_600);
+
+/// Why this node must not take part with its data.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Rejection {
+    #[error("this node's data is an older copy: {0}")]
+    OlderCopy(String),
+    #[error("this node is a copy of a member that is running")]
+    Duplicate,
+    #[error("this node's data has diverged from its cluster's: {0}")]
+    Diverged(String),
+    #[error("this node's key was replaced: its data is an older copy, or a copy has taken its place")]
+    ReplacedKey,
+}
+
+impl Rejection {
+    pub(crate) fn in_answer(headers: &HeaderMap) -> Option<Self> {
+        match headers.get(REJECTION_KEY)?.to_str().ok()? {
+            DUPLICATE => Some(Self::Duplicate),
+            REPLACED_KEY => Some(Self::ReplacedKey),
+            OLDER_COPY => Some(Self::OlderCopy(Status::from_header_map(headers)?.message().to_owned())),
+            _ => None,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+pub struct Incarnation {
+    pub start_id: u64,
+    /// `starts` is 0 for a node without data.
+    pub progress: LocalProgress,
+    /// `false` while it asks whether it may.
+    pub takes_part: bool,
+}
+
+impl Incarnation {
+    fn label(self) -> HeaderValue {
+        let LocalProgress { starts, vote_term, last_index } = self.progress;
+        let text =
+            format!("{}-{starts}-{vote_term}-{last_index}-{}", self.start_id, u8::from(self.takes_part));
+        HeaderValue::try_from(text).expect("digits and dashes are a header's value")
+    }
+
+    fn parse(label: &HeaderValue) -> Option<Self> {
+        let mut parts = label.to_str().ok()?.split('-');
+        let mut next = || parts.next()?.parse::<u64>().ok();
+        Some(Self {
+            start_id: next()?,
+            progress: LocalProgress { starts: next()?, vote_term: next()?, last_index: next()? },
+            takes_part: next()? == 1,
+        })
+    }
+
+    /// Why it cannot be the successor of the incarnations that were heard.
+    fn contradicted_by(self, heard: Heard, record: &RecallResponse) -> Option<String> {
+        let is_known = heard.start_id == self.start_id;
+        let is_empty = self.progress.starts == 0 && (heard.starts == 0 || !self.takes_part);
+        // An earlier release has kept this record, and may have heard it from this very incarnation.
+        let may_be_known = heard.start_id == 0 && self.takes_part && heard.starts <= self.progress.starts;
+        self.progress.contradicted_by(record).filter(|_| !is_known && !is_empty && !may_be_known)
+    }
+}
+
+/// The connection that a call came on.
+#[derive(Clone)]
+pub struct Origin {
+    pub address: IpAddr,
+    /// Lives as long as the connection is open.
+    pub connection: Weak<()>,
+}
+
+/// A process that has called with the identity of a running member, or with a key that was replaced.
+pub struct Duplicate {
+    pub node_id: u64,
+    pub start_id: u64,
+    pub address: IpAddr,
+}
+
+struct Admitted {
+    label: HeaderValue,
+    start_id: u64,
+    calls: u64,
+    /// That of its last call.
+    connection: Weak<()>,
+}
+
+struct Rival {
+    node_id: u64,
+    start_id: u64,
+    address: IpAddr,
+    overlaps: u32,
+    /// When the last overlap was counted, and the calls of the admitted incarnation by then.
+    counted: (Instant, u64),
+}
+
+/// This node's incarnation, and those of its peers.
+#[derive(Default)]
+pub struct Incarnations {
+    own: RwLock<Option<HeaderValue>>,
+    proof: RwLock<Option<HeaderValue>>,
+    book: OnceLock<Arc<PeerBook>>,
+    pub(crate) metrics: OnceLock<MetricsWatch>,
+    admitted: Mutex<BTreeMap<u64, Admitted>>,
+    rivals: Mutex<Vec<Rival>>,
+    unsaved: Notify,
+    rejection: watch::Sender<Option<Rejection>>,
+}
+
+impl Incarnations {
+    /// Gives this node a new incarnation, which does not take part yet.
+    pub fn begin(&self, progress: LocalProgress) -> Incarnation {
+        let secret = format!("{:032x}", rand::random::<u128>());
+        let own = Incarnation { start_id: start_id_of(secret.as_bytes()), progress, takes_part: false };
+        *self.proof.write() = HeaderValue::try_from(secret).ok();
+        self.speak_as(own);
+        own
+    }
+
+    pub(crate) fn speak_as(&self, own: Incarnation) {
+        *self.own.write() = Some(own.label());
+    }
+
+    /// Judges peers by `book` from now on. The future saves those that are admitted, so that no call waits for the disk.
+    pub(crate) fn judge_by(self: Arc<Self>, book: Arc<PeerBook>) -> impl Future<Output = ()> {
+        self.book.get_or_init(|| book.clone());
+        async move {
+            loop {
+                self.unsaved.notified().await;
+                book.flush();
+            }
+        }
+    }
+
+    pub(crate) fn label(&self, headers: &mut HeaderMap) {
+        if let Some(own) = &*self.own.read() {
+            headers.insert(INCARNATION_KEY, own.clone());
+        }
+    }
+
+    pub(crate) fn prove(&self, call: &mut HeaderMap) {
+        if let Some(proof) = &*self.proof.read() {
+            call.insert(PROOF_KEY, proof.clone());
+        }
+    }
+
+    /// Notes and refuses a caller that has an earlier key of `node_id`.
+    pub(crate) fn refuse_replaced_key(&self, node_id: u64, start_id: u64, address: IpAddr) -> Status {
+        // Beside its original it must not join anew: it would take that one's place at the next restart.
+        if let Some(known) = self
+            .admitted
+            .lock()
+            .get(&node_id)
+            .filter(|known| known.start_id != start_id && known.connection.strong_count() > 0)
+        {
+            return contested(self.overlaps(node_id, start_id, address, known.calls));
+        }
+        let mut rivals = self.rivals.lock();
+        if !rivals.iter().any(|rival| rival.start_id == start_id && rival.overlaps >= OVERLAPS) {
+            tracing::warn!(node_id, %address, "refused a member's key that was replaced");
+            rivals.insert(
+                0,
+                Rival { node_id, start_id, address, overlaps: OVERLAPS, counted: (Instant::now(), 0) },
+            );
+            rivals.truncate(RIVALS_MAX);
+        }
+        replaced_key()
+    }
+
+    /// Checks a call or an answer of `node_id`. `is_stranger`: whether it is no member, which is refused elsewhere.
+    pub(crate) fn admit(
+        &self,
+        node_id: u64,
+        headers: &HeaderMap,
+        origin: Option<Origin>,
+        is_stranger: impl FnOnce() -> bool,
+    ) -> Result<(), Status> {
+        let (Some(label), Some(book)) = (headers.get(INCARNATION_KEY), self.book.get()) else {
+            return Ok(());
+        };
+        if let Some(known) = self.admitted.lock().get_mut(&node_id).filter(|known| known.label == label) {
+            if let Some(origin) = origin {
+                known.calls += 1;
+                known.connection = origin.connection;
+            }
+            return Ok(());
+        }
+        if is_stranger() {
+            return Ok(());
+        }
+        let new =
+            Incarnation::parse(label).ok_or_else(|| Status::invalid_argument("malformed incarnation"))?;
+        let mut admitted = self.admitted.lock();
+        match admitted.get(&node_id) {
+            Some(known) if known.start_id == new.start_id => return Ok(()),
+            Some(known) if known.connection.strong_count() > 0 => {
+                let both_run = origin
+                    .is_some_and(|origin| self.overlaps(node_id, new.start_id, origin.address, known.calls));
+                return Err(contested(both_run));
+            }
+            _ => {}
+        }
+        let heard = book.heard(node_id);
+        // A successor may have had it truncate what it acknowledged to a leader without a quorum.
+        let leading = self
+            .metrics
+            .get()
+            .filter(|raft| quorum_age(&raft.borrow_watched()).is_some_and(|age| age < LEASE_MAX));
+        let record = leading.map_or(heard.into(), |metrics| with_acknowledged(heard, metrics, node_id));
+        if let Some(reason) = new.contradicted_by(heard, &record) {
+            return Err(refusal(OLDER_COPY, &reason));
+        }
+        if new.takes_part {
+            book.hear_start(node_id, new.progress.starts, new.start_id);
+            self.unsaved.notify_one();
+            let connection = origin.map(|origin| origin.connection).unwrap_or_default();
+            admitted.insert(
+                node_id,
+                Admitted { label: label.clone(), start_id: new.start_id, calls: 0, connection },
+            );
+        }
+        Ok(())
+    }
+
+    /// Notes a call of a new incarnation, when the admitted incarnation has made `calls`. Returns whether it is certain that both run.
+    fn overlaps(&self, node_id: u64, start_id: u64, address: IpAddr, calls: u64) -> bool {
+        let mut rivals = self.rivals.lock();
+        let counted = (Instant::now(), calls);
+        let Some(rival) = rivals.iter_mut().find(|rival| rival.start_id == start_id) else {
+            rivals.insert(0, Rival { node_id, start_id, address, overlaps: 0, counted });
+            rivals.truncate(RIVALS_MAX);
+            return false;
+        };
+        if rival.counted.0.elapsed() >= OVERLAP_INTERVAL && rival.counted.1 != calls {
+            rival.counted = counted;
+            rival.overlaps += 1;
+            if rival.overlaps == OVERLAPS {
+                tracing::warn!(node_id, %address, "refused a copy of a member that is running");
+            }
+        }
+        rival.overlaps >= OVERLAPS
+    }
+
+    /// The duplicates that this node has refused lately.
+    pub fn duplicates(&self) -> Vec<Duplicate> {
+        let rivals = self.rivals.lock();
+        let recent = rivals
+            .iter()
+            .filter(|rival| rival.overlaps >= OVERLAPS && rival.counted.0.elapsed() < REPORTED_FOR);
+        recent
+            .map(|rival| Duplicate {
+                node_id: rival.node_id,
+                start_id: rival.start_id,
+                address: rival.address,
+            })
+            .collect()
+    }
+
+    pub(crate) fn retain(&self, stays: impl Fn(u64) -> bool) {
+        self.admitted.lock().retain(|node_id, _| stays(*node_id));
+    }
+
+    /// Ends this node's part in its cluster. The first reason counts.
+    pub fn reject(&self, rejection: Rejection) {
+        self.rejection.send_modify(|first| {
+            first.get_or_insert(rejection);
+        });
+    }
+
+    pub fn rejection(&self) -> Option<Rejection> {
+        self.rejection.borrow().clone()
+    }
+
+    pub async fn rejected(&self) -> Rejection {
+        let mut changes = self.rejection.subscribe();
+        loop {
+            if let Some(rejection) = self.rejection() {
+                return rejection;
+            }
+            // An error is impossible: `self` holds the sender.
+            let _changed = changes.changed().await;
+        }
+    }
+}
+
+/// Whether a caller names its incarnation.
+pub(crate) fn is_named(call: &tonic::metadata::MetadataMap) -> bool {
+    call.contains_key(INCARNATION_KEY)
+}
+
+/// The ID of the start that a call names.
+pub(crate) fn claimed_start(call: &HeaderMap) -> Option<u64> {
+    call.get(INCARNATION_KEY)?.to_str().ok()?.split('-').next()?.parse().ok()
+}
+
+pub(crate) fn proven_start(call: &HeaderMap) -> Option<u64> {
+    call.get(PROOF_KEY).map(|secret| start_id_of(secret.as_bytes()))
+}
+
+/// Makes the caller stop using its key, and join again.
+pub fn replaced_key() -> Status {
+    refusal(REPLACED_KEY, "the key of this node was replaced")
+}
+
+fn contested(both_run: bool) -> Status {
+    if both_run { refusal(DUPLICATE, CONTESTED) } else { Status::unavailable(CONTESTED) }
+}
+
+fn refusal(kind: &'static str, reason: &str) -> Status {
+    let mut status = Status::failed_precondition(reason);
+    status.metadata_mut().insert(REJECTION_KEY, MetadataValue::from_static(kind));
+    status
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PEER: u64 = 2;
+
+    fn running(starts: u64, last_index: u64) -> Incarnation {
+        Incarnation {
+            takes_part: true,
+            ..Incarnations::default().begin(LocalProgress { starts, vote_term: 1, last_index })
+        }
+    }
+
+    fn judge(book: &Arc<PeerBook>) -> Arc<Incarnations> {
+        let judge = Arc::<Incarnations>::default();
+        drop(judge.clone().judge_by(book.clone()));
+        judge
+    }
+
+    /// `Err` has what the caller makes of its refusal.
+    fn call(judge: &Incarnations, from: Incarnation, connection: &Arc<()>) -> Result<(), Option<Rejection>> {
+        let caller = Incarnations::default();
+        let mut headers = HeaderMap::new();
+        caller.speak_as(from);
+        caller.label(&mut headers);
+        let origin = Origin { address: [10, 0, 0, 7].into(), connection: Arc::downgrade(connection) };
+        judge
+            .admit(PEER, &headers, Some(origin), || false)
+            .map_err(|status| Rejection::in_answer(status.into_http::<()>().headers()))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_successor_waits_for_a_silent_connection_and_a_duplicate_is_rejected() {
+        for original_runs in [false, true] {
+            let dir = tempfile::tempdir().unwrap();
+            let book = Arc::new(PeerBook::open(dir.path(), 1).unwrap());
+            let judge = judge(&book);
+            let [original, second] = [running(5, 100), running(6, 100)];
+            let connection = Arc::default();
+            call(&judge, original, &connection).unwrap();
+            for _ in 0..OVERLAPS {
+                assert_eq!(call(&judge, second, &Arc::default()), Err(None));
+                tokio::time::sleep(OVERLAP_INTERVAL).await;
+                if original_runs {
+                    call(&judge, original, &connection).unwrap();
+                }
+            }
+            assert_eq!(
+                call(&judge, second, &Arc::default()),
+                Err(original_runs.then_some(Rejection::Duplicate))
+            );
+            assert_eq!(judge.duplicates().len(), usize::from(original_runs));
+            assert_eq!(book.heard(PEER).starts, 5);
+            drop(connection);
+            call(&judge, running(6, 100), &Arc::default()).unwrap();
+        }
+    }
+
+    #[test]
+    fn progress_counts_against_later_incarnations_only() {
+        let dir = tempfile::tempdir().unwrap();
+        let book = Arc::new(PeerBook::open(dir.path(), 1).unwrap());
+        let first = running(5, 100);
+        // As an earlier release leaves it.
+        book.hear_start(PEER, 5, 0);
+        book.hear_progress(PEER, 200, 1);
+        for _restart_of_the_judge in 0..2 {
+            call(&judge(&book), first, &Arc::default()).unwrap();
+        }
+        for older in [running(5, 200), running(6, 199), running(0, 0)] {
+            assert!(matches!(
+                call(&judge(&book), older, &Arc::default()),
+                Err(Some(Rejection::OlderCopy(_)))
+            ));
+        }
+        call(&judge(&book), Incarnation { takes_part: false, ..running(9, 200) }, &Arc::default()).unwrap();
+        call(&judge(&book), running(6, 200), &Arc::default()).unwrap();
+    }
+}

@@ -1,0 +1,40 @@
+//! Reads from Raft's metrics who leads, and what the members have answered.
+
+use std::time::Duration;
+
+use conclave_proto::peer::RecallResponse;
+use conclave_storage::types::{LeaderId, RaftMetrics, TypeConfig};
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::async_runtime::instant::Instant as _;
+use openraft::type_config::alias::WatchReceiverOf;
+
+use crate::roster::is_quorum;
+use crate::roster::peer_book::Heard;
+
+/// Raft's whole state of the moment.
+pub(crate) type MetricsWatch = WatchReceiverOf<TypeConfig, RaftMetrics>;
+
+/// At a leader: how long ago it sent the newest message that a quorum has answered. `None`: there is none yet.
+pub(crate) fn quorum_age(raft: &RaftMetrics) -> Option<Duration> {
+    if is_quorum(&raft.membership_config, |voter| voter == raft.id) {
+        return Some(Duration::ZERO);
+    }
+    raft.last_quorum_acked.map(|sent| sent.elapsed())
+}
+
+/// The leader that this node believes in. The vote among the metrics is what is on disk, and lags behind.
+pub(crate) fn leader_of(raft: &RaftMetrics) -> Option<LeaderId> {
+    raft.current_leader.map(|node_id| LeaderId { term: raft.current_term, node_id })
+}
+
+/// Adds what `peer` has acknowledged to this node as its leader.
+pub(crate) fn with_acknowledged(heard: Heard, metrics: &MetricsWatch, peer: u64) -> RecallResponse {
+    let metrics = metrics.borrow_watched();
+    let acknowledged = metrics.replication.as_ref().and_then(|all| all.get(&peer)).copied().flatten();
+    let leads = metrics.current_leader == Some(metrics.id);
+    RecallResponse {
+        leader_term: if leads { metrics.current_term } else { 0 },
+        acknowledged_index: acknowledged.filter(|_| leads).map_or(0, |id| id.index()),
+        ..heard.into()
+    }
+}

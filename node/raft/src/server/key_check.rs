@@ -1,0 +1,75 @@
+//! Holds a connection of the cluster port to its caller's pinned key, for as long as it is open (I10).
+
+use std::sync::{Arc, OnceLock};
+
+use conclave_node_identity::{IdentityError, KeyPin, LiveTls};
+use http::HeaderMap;
+use rustls_pki_types::CertificateDer;
+use tonic::Status;
+
+use crate::roster::Roster;
+use crate::roster::incarnation::{claimed_start, proven_start};
+use crate::server::service::Caller;
+
+pub struct KeyCheck {
+    caller: Caller,
+    certificate: CertificateDer<'static>,
+    key: KeyPin,
+    roster: Arc<Roster>,
+    /// The start that the first call has proven, and whether that call was admitted.
+    first_call: OnceLock<(Option<u64>, bool)>,
+}
+
+impl KeyCheck {
+    pub fn new(
+        caller: Caller,
+        certificate: CertificateDer<'static>,
+        roster: Arc<Roster>,
+    ) -> Result<Self, IdentityError> {
+        Ok(Self { caller, key: KeyPin::of(&certificate)?, certificate, roster, first_call: OnceLock::new() })
+    }
+
+    pub fn is_replaced(&self) -> bool {
+        self.roster.key_pin(self.caller.node_id).is_some_and(|pin| pin.supersedes(&self.key))
+    }
+
+    pub fn admit(&self, call: &HeaderMap) -> Result<(), Status> {
+        let &(start_id, is_admitted) = self.first_call.get_or_init(|| {
+            let start_id = proven_start(call);
+            (start_id, self.is_current(start_id, || true))
+        });
+        if is_admitted && (start_id.is_none() || start_id == claimed_start(call)) {
+            return Ok(());
+        }
+        let Caller { node_id, address } = self.caller;
+        Err(self.roster.incarnations.refuse_replaced_key(
+            node_id,
+            start_id.unwrap_or(0),
+            address.ip().to_canonical(),
+        ))
+    }
+
+    /// Returns when another process has replaced the key, so that open streams end too.
+    pub async fn revoked(&self, tls: &LiveTls) {
+        let is_trusted = || tls.verify_peer(&self.certificate).is_ok();
+        let mut changes = self.roster.changes();
+        while changes.changed().await.is_ok() {
+            let stays = self
+                .first_call
+                .get()
+                .map_or_else(is_trusted, |(start_id, _)| self.is_current(*start_id, is_trusted));
+            if !stays {
+                return;
+            }
+        }
+    }
+
+    /// `is_trusted`: whether the CA of the certificate still is.
+    fn is_current(&self, start_id: Option<u64>, is_trusted: impl FnOnce() -> bool) -> bool {
+        // Earlier releases prove no start, and have no pin.
+        let Some(pin) = self.roster.key_pin(self.caller.node_id) else { return true };
+        start_id.is_some_and(|start_id| {
+            start_id == pin.origin.start_id || (!pin.supersedes(&self.key) && is_trusted())
+        })
+    }
+}

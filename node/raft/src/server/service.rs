@@ -1,0 +1,471 @@
+//! The gRPC services of the cluster port: every call is authorised by the membership of its moment (I10).
+//!
+//! The caller's node id comes from its certificate and from nowhere else; a Raft message that claims to be from
+//! another node is refused. Streams are checked at each message, so that a node that is removed is cut off in the
+//! middle of a stream it opened before. The same holds for a caller of another epoch (I16).
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use conclave_proto::log;
+use conclave_proto::peer::cluster_server::Cluster;
+use conclave_proto::peer::raft_server::Raft as RaftRpc;
+use conclave_proto::peer::{
+    AppendRequest, AppendResponse, AskRequest, AskResponse, CheckMembershipRequest, CheckMembershipResponse,
+    ForwardRequest, ForwardResponse, FoundEpochRequest, KnownAddresses, PingRequest, PingResponse, Promotion,
+    ProposeRequest, ProposeResponse, ReadIndexRequest, ReadIndexResponse, RecallRequest, RecallResponse,
+    RejoinRequest, RejoinResponse, RenewCertificateRequest, RenewCertificateResponse, ReportActivityRequest,
+    ReportActivityResponse, SnapshotPart, SnapshotProgressRequest, SnapshotProgressResponse,
+    SnapshotResponse, Standing, StatusRequest, StatusResponse, TransferLeaderRequest, TransferLeaderResponse,
+    UnsealRequest, UnsealResponse, UpdateAddressRequest, UpdateAddressResponse, VoteRequest, VoteResponse,
+};
+use conclave_storage::convert::{log_id_from_proto, stored_membership_to_proto, vote_to_proto};
+use conclave_storage::types::{self, AppendEntriesRequest};
+use conclave_storage::{Raft, SnapshotInbox, StateReader};
+use futures::StreamExt as _;
+use futures::stream::BoxStream;
+use openraft::async_runtime::WatchReceiver as _;
+use parking_lot::Mutex;
+use prost::Message as _;
+use tonic::metadata::BinaryMetadataValue;
+use tonic::{Request, Response, Status, Streaming};
+
+use crate::leadership::{self, Leadership, leader_id};
+use crate::promotion::Promotions;
+use crate::roster::epoch;
+use crate::roster::incarnation::{self, Rejection};
+use crate::roster::peer_book::PeerBook;
+use crate::roster::{Access, Roster};
+use crate::server::divergence;
+use crate::server::handler::ClusterHandler;
+use crate::timing::clock::ClusterClock;
+use crate::timing::silence::Silence;
+use crate::transport::rollback_check::StartupGate;
+use crate::transport::{refusal, rollback_check, transfer, wire};
+
+/// Elections that may have been held while a node was away: at one each 100 ms it would have been for 13 years.
+const TERMS_AHEAD_MAX: u64 = 1 << 32;
+
+/// The node at the other end of a connection, by its certificate. In the extensions of every request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Caller {
+    pub node_id: u64,
+    pub address: SocketAddr,
+}
+
+/// Both services of one node.
+#[derive(Clone)]
+pub struct PeerService {
+    pub node_id: u64,
+    pub raft: Raft,
+    pub roster: Arc<Roster>,
+    pub inbox: SnapshotInbox,
+    pub reader: StateReader,
+    pub leadership: Arc<Leadership>,
+    pub silence: Arc<Silence>,
+    pub promotions: Arc<Promotions>,
+    pub book: Arc<PeerBook>,
+    pub startup_gate: StartupGate,
+    pub clock: Arc<ClusterClock>,
+    pub handler: Arc<dyn ClusterHandler>,
+}
+
+impl PeerService {
+    /// The caller's node id, if it may speak Raft with this node.
+    fn raft_caller<T>(&self, request: &Request<T>) -> Result<u64, Status> {
+        let node_id = caller(request)?;
+        self.takes_part()?;
+        let epochs = &self.roster.epochs;
+        // The node that founds a cluster has started blank too.
+        if self.roster.access(node_id) == Access::NothingKnown {
+            epochs
+                .adopt_if_blank(request.metadata())
+                .map_err(|error| Status::unavailable(error.to_string()))?;
+        }
+        epochs.admit(epoch::of_call(request.metadata()))?;
+        admit(&self.roster, node_id)?;
+        Ok(node_id)
+    }
+
+    /// Checks a candidate's message.
+    fn candidacy(&self, request: &Request<VoteRequest>) -> Result<types::VoteRequest, Status> {
+        let caller = self.raft_caller(request)?;
+        check_vote(&self.roster, request.get_ref().vote.as_ref(), caller)?;
+        let message = wire::vote_request_from_proto(request.get_ref()).map_err(malformed)?;
+        if !self.roster.epochs.state().is_eligible(request.get_ref().last_log_id) {
+            return Err(Status::failed_precondition("the candidate has no entry of this epoch"));
+        }
+        Ok(message)
+    }
+
+    fn takes_part(&self) -> Result<(), Status> {
+        if self.startup_gate.is_open() {
+            return Ok(());
+        }
+        Err(Status::unavailable("this node has just started and is checking its state with other members"))
+    }
+
+    /// Checks a leader's message, and makes the promise that it asks for.
+    fn hear(&self, caller: u64, message: AppendRequest) -> Result<AppendEntriesRequest, Status> {
+        check_vote(&self.roster, message.vote.as_ref(), caller)?;
+        admit(&self.roster, caller)?;
+        let lease = Duration::from_millis(message.read_lease_ms().into());
+        let request = wire::append_from_proto(message).map_err(malformed)?;
+        self.check_history(&request)?;
+        let leader = request.vote.leader_id;
+        // Raft refuses the messages of deposed leaders.
+        if leader.term >= self.roster.term() {
+            self.silence.hear(leader);
+            let promised = self.leadership.with(|machine| {
+                machine.promise.renew(leader_id(leader), lease);
+                machine.promise.after_restart()
+            });
+            // Only a leader of an earlier release makes this wait for the disk, and that wait is not its silence.
+            let _saving = (!self.book.covers_promise(promised)).then(|| self.silence.owe_answer());
+            self.book
+                .note_promise(promised)
+                .map_err(|error| Status::unavailable(format!("this node cannot keep a promise: {error}")))?;
+        }
+        Ok(request)
+    }
+
+    /// Ends this node's part if the current leader lacks an entry that it has applied.
+    fn check_history(&self, request: &AppendEntriesRequest) -> Result<(), Status> {
+        let applied = self.raft.metrics().borrow_watched().last_applied;
+        let Some(reason) = applied.and_then(|applied| divergence::find(request, applied)) else {
+            return Ok(());
+        };
+        // Read second, so that it is at least the vote under which that entry was committed.
+        let vote = self.reader.latest_vote();
+        let leader = request.vote.leader_id;
+        if !vote.is_for(leader) && leader.term <= vote.term() {
+            return Ok(());
+        }
+        let rejection = Rejection::Diverged(reason);
+        self.roster.incarnations.reject(rejection.clone());
+        Err(Status::failed_precondition(rejection.to_string()))
+    }
+
+    fn with_time(&self, answer: VoteResponse) -> VoteResponse {
+        VoteResponse { time_ms: self.clock.led_ms().unwrap_or(0), wall_ms: self.clock.wall_ms(), ..answer }
+    }
+
+    /// The caller's node id, if it may ask this node for anything else.
+    fn member<T>(&self, request: &Request<T>) -> Result<u64, Status> {
+        let node_id = caller(request)?;
+        self.takes_part()?;
+        self.roster.epochs.admit(epoch::of_call(request.metadata()))?;
+        self.check_member(node_id)?;
+        Ok(node_id)
+    }
+
+    /// The node id of a member that may be in another epoch. A refusal names no index then, which would be of another log than the caller's.
+    fn member_of_any_epoch<T>(&self, request: &Request<T>) -> Result<u64, Status> {
+        let node_id = caller(request)?;
+        if let Err(refusal) = self.check_member(node_id) {
+            self.roster.epochs.admit(epoch::of_call(request.metadata()))?;
+            return Err(refusal);
+        }
+        Ok(node_id)
+    }
+
+    fn check_member(&self, node_id: u64) -> Result<(), Status> {
+        match self.roster.access(node_id) {
+            Access::Member => Ok(()),
+            Access::NothingKnown => Err(Status::unavailable("this node does not know its cluster yet")),
+            Access::Refused { membership_index } => Err(refusal::not_a_member(node_id, membership_index)),
+        }
+    }
+}
+
+fn caller<T>(request: &Request<T>) -> Result<u64, Status> {
+    // The server puts it there for every connection; without it nothing is known of the caller.
+    let caller = request.extensions().get::<Caller>();
+    caller.map(|caller| caller.node_id).ok_or_else(|| Status::unauthenticated("no certificate"))
+}
+
+/// A node that was just added has no membership until the leader's first append: it then takes any node of this
+/// cluster, which is what its certificate proves.
+fn admit(roster: &Roster, node_id: u64) -> Result<(), Status> {
+    match roster.access(node_id) {
+        Access::Member | Access::NothingKnown => Ok(()),
+        Access::Refused { membership_index } => Err(refusal::not_a_member(node_id, membership_index)),
+    }
+}
+
+/// Refuses a message that one node sends in another's name, or of a term that no elections lead to: a node that believed in
+/// one would spread it, and there would soon be no later one to elect a leader in.
+pub(crate) fn check_vote(roster: &Roster, vote: Option<&log::Vote>, caller: u64) -> Result<(), Status> {
+    let own_term = roster.term().max(epoch::first_term(roster.epochs.current().number));
+    match vote {
+        Some(vote) if vote.term > own_term.saturating_add(TERMS_AHEAD_MAX) => {
+            Err(Status::invalid_argument("the term is too far ahead of this node's"))
+        }
+        Some(vote) if !roster.epochs.is_own_term(vote.term) => {
+            Err(Status::failed_precondition("the term is of another epoch"))
+        }
+        Some(vote) if vote.node_id == caller => Ok(()),
+        Some(_) => Err(Status::permission_denied("a node may only send its own vote")),
+        None => Err(Status::invalid_argument("the message has no vote")),
+    }
+}
+
+fn malformed(error: impl std::error::Error) -> Status {
+    Status::invalid_argument(error.to_string())
+}
+
+fn stopped(error: impl std::error::Error) -> Status {
+    Status::unavailable(format!("raft has stopped: {error}"))
+}
+
+#[tonic::async_trait]
+impl RaftRpc for PeerService {
+    type AppendStream = BoxStream<'static, Result<AppendResponse, Status>>;
+
+    async fn append(
+        &self,
+        request: Request<Streaming<AppendRequest>>,
+    ) -> Result<Response<Self::AppendStream>, Status> {
+        let caller = self.raft_caller(&request)?;
+        // Why the input ended. It is sent to the caller after the answers to earlier messages.
+        let failure = Arc::new(Mutex::new(None));
+        let owed = Arc::new(Mutex::new(None));
+        let input = {
+            let (service, failure, owed) = (self.clone(), failure.clone(), owed.clone());
+            // Ends at the first message that is not good: skipping one would leave a gap in the log.
+            request.into_inner().scan(true, move |is_first, message| {
+                let checked = message.and_then(|message| service.hear(caller, message));
+                let next = checked.map_err(|status| *failure.lock() = Some(status)).ok();
+                // Each heartbeat has a stream of its own.
+                let silence = &service.silence;
+                let is_heartbeat = |request: &AppendEntriesRequest| {
+                    request.entries.is_empty() && silence.leader() == Some(request.vote.leader_id)
+                };
+                if std::mem::take(is_first) && next.as_ref().is_some_and(is_heartbeat) {
+                    *owed.lock() = Some(silence.owe_answer());
+                }
+                futures::future::ready(next)
+            })
+        };
+        let answers = self.raft.stream_append(input).map(move |result| {
+            owed.lock().take();
+            result.map(|result| wire::append_result_to_proto(&result)).map_err(stopped)
+        });
+        let last = futures::stream::once(async move { failure.lock().take().map(Err) })
+            .filter_map(futures::future::ready);
+        // At once, before the first message: the caller's stream opens only with this answer.
+        Ok(Response::new(answers.chain(last).boxed()))
+    }
+
+    async fn vote(&self, request: Request<VoteRequest>) -> Result<Response<VoteResponse>, Status> {
+        let message = self.candidacy(&request)?;
+        let answer = leadership::vote(&self.raft, message).await.map_err(stopped)?;
+        if answer.vote_granted {
+            self.leadership.hold_vote(answer.vote.leader_id).await;
+        }
+        Ok(Response::new(self.with_time(wire::vote_response_to_proto(&answer))))
+    }
+
+    async fn pre_vote(&self, request: Request<VoteRequest>) -> Result<Response<VoteResponse>, Status> {
+        self.candidacy(&request)?;
+        let their_last = request.get_ref().last_log_id;
+        let answer = self
+            .leadership
+            .ask(move |machine, situation| {
+                let own = situation.raft.vote;
+                let vote = types::Vote {
+                    committed: own.is_committed,
+                    ..types::Vote::new(own.leader.term, own.leader.node_id)
+                };
+                let last = situation.raft.last().as_ref().map(log_id_from_proto);
+                types::VoteResponse::new(vote, last, machine.grants_pre_vote(situation, their_last))
+            })
+            .await?;
+        Ok(Response::new(self.with_time(wire::vote_response_to_proto(&answer))))
+    }
+
+    async fn snapshot_progress(
+        &self,
+        request: Request<SnapshotProgressRequest>,
+    ) -> Result<Response<SnapshotProgressResponse>, Status> {
+        self.raft_caller(&request)?;
+        Ok(Response::new(transfer::progress(self.inbox.clone()).await?))
+    }
+
+    async fn snapshot(
+        &self,
+        request: Request<Streaming<SnapshotPart>>,
+    ) -> Result<Response<SnapshotResponse>, Status> {
+        let caller = self.raft_caller(&request)?;
+        let (roster, theirs) = (self.roster.clone(), epoch::of_call(request.metadata()));
+        let allowed = move |vote: Option<&log::Vote>| {
+            roster.epochs.admit(theirs)?;
+            admit(&roster, caller)?;
+            vote.map_or(Ok(()), |vote| check_vote(&roster, Some(vote), caller))
+        };
+        let (inbox, raft) = (self.inbox.clone(), self.raft.clone());
+        let answer = transfer::receive(request.into_inner(), allowed, inbox, raft).await?;
+        Ok(Response::new(SnapshotResponse { vote: Some(vote_to_proto(&answer.vote)) }))
+    }
+
+    async fn transfer_leader(
+        &self,
+        request: Request<TransferLeaderRequest>,
+    ) -> Result<Response<TransferLeaderResponse>, Status> {
+        let caller = self.raft_caller(&request)?;
+        check_vote(&self.roster, request.get_ref().from_leader.as_ref(), caller)?;
+        let message = wire::transfer_from_proto(request.get_ref()).map_err(malformed)?;
+        self.silence.hear_handover(message.from_leader().leader_id);
+        self.leadership.release_promise(message.from_leader().leader_id);
+        let answer = self.raft.handle_transfer_leader(message).await.map_err(stopped)?;
+        Ok(Response::new(wire::transfer_response_to_proto(&answer)))
+    }
+}
+
+#[tonic::async_trait]
+impl Cluster for PeerService {
+    type ReadIndexStream = BoxStream<'static, Result<ReadIndexResponse, Status>>;
+
+    async fn read_index(
+        &self,
+        request: Request<Streaming<ReadIndexRequest>>,
+    ) -> Result<Response<Self::ReadIndexStream>, Status> {
+        let peer = self.member(&request)?;
+        let (service, theirs) = (self.clone(), epoch::of_call(request.metadata()));
+        // The first answer that is a refusal ends the stream.
+        let answers = request.into_inner().then(move |question| {
+            let service = service.clone();
+            async move {
+                service.roster.epochs.admit(theirs)?;
+                service.check_member(peer)?;
+                question?;
+                service.handler.read_index().await
+            }
+        });
+        Ok(Response::new(answers.boxed()))
+    }
+
+    async fn forward(&self, request: Request<ForwardRequest>) -> Result<Response<ForwardResponse>, Status> {
+        let peer = self.member(&request)?;
+        Ok(Response::new(self.handler.forward(peer, request.into_inner()).await?))
+    }
+
+    async fn propose(&self, request: Request<ProposeRequest>) -> Result<Response<ProposeResponse>, Status> {
+        let peer = self.member(&request)?;
+        Ok(Response::new(self.handler.propose(peer, request.into_inner()).await?))
+    }
+
+    async fn status(&self, request: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
+        let peer = self.member(&request)?;
+        let mut response = Response::new(self.handler.status(peer, request.into_inner()).await?);
+        let membership = stored_membership_to_proto(&self.roster.committed()).encode_to_vec();
+        response
+            .metadata_mut()
+            .insert_bin(wire::MEMBERSHIP_KEY, BinaryMetadataValue::from_bytes(&membership));
+        Ok(response)
+    }
+
+    async fn ping(&self, request: Request<PingRequest>) -> Result<Response<PingResponse>, Status> {
+        self.member(&request)?;
+        let sync = self.reader.disk_latency().peak();
+        Ok(Response::new(PingResponse {
+            sync_ms: sync.as_millis().try_into().unwrap_or(u32::MAX),
+            reached: self.roster.health.reached().into_keys().collect(),
+            sealed: self.handler.is_sealed(),
+            deduplicating_term: self.roster.term(),
+            delay_ms: Some(self.roster.health.reported_delay().as_millis() as u32),
+        }))
+    }
+
+    async fn unseal(&self, request: Request<UnsealRequest>) -> Result<Response<UnsealResponse>, Status> {
+        let peer = self.member(&request)?;
+        let address = request.extensions().get::<Caller>().map(|caller| caller.address);
+        Ok(Response::new(self.handler.unseal(peer, address).await?))
+    }
+
+    async fn renew_certificate(
+        &self,
+        request: Request<RenewCertificateRequest>,
+    ) -> Result<Response<RenewCertificateResponse>, Status> {
+        let peer = self.member(&request)?;
+        Ok(Response::new(self.handler.renew_certificate(peer, request.into_inner()).await?))
+    }
+
+    async fn update_address(
+        &self,
+        request: Request<UpdateAddressRequest>,
+    ) -> Result<Response<UpdateAddressResponse>, Status> {
+        let peer = self.member(&request)?;
+        Ok(Response::new(self.handler.update_address(peer, request.into_inner()).await?))
+    }
+
+    async fn check_membership(
+        &self,
+        request: Request<CheckMembershipRequest>,
+    ) -> Result<Response<CheckMembershipResponse>, Status> {
+        let peer = self.member(&request)?;
+        Ok(Response::new(self.handler.check_membership(peer, request.into_inner()).await?))
+    }
+
+    async fn report_activity(
+        &self,
+        request: Request<ReportActivityRequest>,
+    ) -> Result<Response<ReportActivityResponse>, Status> {
+        let peer = self.member(&request)?;
+        Ok(Response::new(self.handler.report_activity(peer, request.into_inner()).await?))
+    }
+
+    async fn ask(&self, request: Request<AskRequest>) -> Result<Response<AskResponse>, Status> {
+        let peer = self.member(&request)?;
+        Ok(Response::new(self.handler.ask(peer, request.into_inner()).await?))
+    }
+
+    /// Answered also before this node takes part: all of a cluster may start at once. And across epochs: an older copy of a node
+    /// may be from before a promotion.
+    async fn recall(&self, request: Request<RecallRequest>) -> Result<Response<RecallResponse>, Status> {
+        let caller = self.member_of_any_epoch(&request)?;
+        let known = rollback_check::answer(&self.book, &self.raft.metrics(), caller, *request.get_ref());
+        // An earlier release names its start only here.
+        let RecallRequest { starts, start_id } = *request.get_ref();
+        if !incarnation::is_named(request.metadata()) && starts > known.starts {
+            self.book.hear_start(caller, starts, start_id);
+            self.book.flush();
+        }
+        Ok(Response::new(known))
+    }
+
+    /// Answered also before this node takes part: one that starts looks for the others first.
+    async fn exchange_addresses(
+        &self,
+        request: Request<KnownAddresses>,
+    ) -> Result<Response<KnownAddresses>, Status> {
+        let caller = self.member_of_any_epoch(&request)?;
+        self.roster.hear_addresses(request.into_inner(), Some(caller), self.node_id);
+        Ok(Response::new(self.roster.known_addresses()))
+    }
+
+    async fn rejoin(&self, request: Request<RejoinRequest>) -> Result<Response<RejoinResponse>, Status> {
+        let caller = caller(&request)?;
+        self.takes_part()?;
+        let (own, theirs) = (self.roster.epochs.active(), epoch::of_call(request.metadata()));
+        if own.is_none() || own < theirs {
+            return Err(Status::failed_precondition("a promotion has left this node behind"));
+        }
+        Ok(Response::new(self.handler.rejoin(caller, request.into_inner()).await?))
+    }
+
+    /// Answered also before this node takes part, and to former members: they must learn that they are left behind.
+    async fn exchange_standings(&self, request: Request<Standing>) -> Result<Response<Standing>, Status> {
+        if self.roster.access(caller(&request)?) == Access::Member {
+            self.promotions.hear(request.into_inner()).await;
+        }
+        Ok(Response::new(self.promotions.standing().await?))
+    }
+
+    async fn found_epoch(&self, request: Request<FoundEpochRequest>) -> Result<Response<Promotion>, Status> {
+        self.member_of_any_epoch(&request)?;
+        self.takes_part()?;
+        Ok(Response::new(self.promotions.found(request.into_inner()).await?))
+    }
+}

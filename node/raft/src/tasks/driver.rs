@@ -1,0 +1,163 @@
+//! The one task that takes the machine's steps, and carries out its actions, one after the other.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use conclave_consensus::{Action, Machine, NOBODY, Situation};
+use conclave_storage::convert::log_id_from_proto;
+use conclave_storage::types::{Fatal, LeaderId, LogId, Vote, VoteRequest, VoteResponse};
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
+use tokio::sync::{Mutex, mpsc};
+use tokio::time::{Instant, sleep};
+use tonic::Status;
+
+use crate::dependencies::Dependencies;
+use crate::leadership::{self, Call};
+use crate::options::RaftOptions;
+use crate::read_index::ReadIndexService;
+use crate::roster::peer_book::PeerBook;
+use crate::transport::dial::Dialer;
+use crate::transport::network::Network;
+use crate::transport::rollback_check::StartupGate;
+
+/// Pause before a voter that has refused is asked again, and between steps while there is no leader or the epoch is not committed.
+const REPEAT: Duration = Duration::from_millis(25);
+/// Least time between two log lines about failed actions, which are repeated.
+const LOG_PAUSE: Duration = Duration::from_secs(10);
+
+/// Each completes with a voter that has given its pre-vote.
+type PreVotes = FuturesUnordered<BoxFuture<'static, u64>>;
+
+pub(crate) struct Driver {
+    pub dependencies: Dependencies,
+    pub options: RaftOptions,
+    pub network: Network,
+    pub read_index: ReadIndexService,
+    pub book: Arc<PeerBook>,
+    pub startup_gate: StartupGate,
+    pub updating_epoch: Arc<Mutex<()>>,
+}
+
+impl Driver {
+    /// Ends with Raft.
+    pub async fn run(self, mut calls: mpsc::Receiver<Call>) -> Result<(), Fatal> {
+        let Dependencies { leadership, roster, .. } = &self.dependencies;
+        let mut changes = roster.changes();
+        let mut pre_votes = PreVotes::new();
+        let mut call = None;
+        let mut silent_until = Instant::now();
+        loop {
+            let mut situation = self.situation().await?;
+            let done = call.take().map(|Call { input, done }| {
+                leadership.with(|machine| input(machine, &situation));
+                done
+            });
+            let outcome = self.take_steps(&mut situation, &mut pre_votes).await;
+            if let Err(status) = &outcome {
+                leadership.with(Machine::abandon_action);
+                if Instant::now() >= silent_until {
+                    silent_until = Instant::now() + LOG_PAUSE;
+                    tracing::warn!(
+                        error = status.message(),
+                        "a step of an election or promotion has failed, and will be repeated"
+                    );
+                }
+            }
+            let retry = (outcome.is_err() || !situation.epoch.is_committed()).then_some(REPEAT);
+            if let Some(done) = done {
+                let _gone = done.send(outcome);
+            }
+            let timeout = leadership.with(|machine| {
+                self.book.lower_promise(machine.promise.after_restart());
+                machine.timeout(&situation).into_iter().chain(retry).min()
+            });
+            tokio::select! {
+                biased;
+                Some(voter) = pre_votes.next() => leadership.with(|machine| machine.count_pre_vote(voter)),
+                next = calls.recv() => call = next,
+                _ = changes.changed() => {}
+                () = leadership.step_due.notified() => {}
+                () = sleep(leadership.timer_for(timeout.unwrap_or_default())), if timeout.is_some() => {}
+            }
+        }
+    }
+
+    async fn take_steps(&self, situation: &mut Situation, pre_votes: &mut PreVotes) -> Result<(), Status> {
+        let Dependencies { leadership, raft, .. } = &self.dependencies;
+        while let Some(action) = leadership.with(|machine| machine.step(situation)) {
+            match action {
+                Action::Canvass => *pre_votes = self.canvass(situation),
+                Action::Elect => raft.trigger().elect(false).await.map_err(failed)?,
+                Action::Transfer { to } => raft.trigger().transfer_leader(to).await.map_err(failed)?,
+                Action::Resign { term } => drop(self.vote_for_nobody(term).await?),
+                Action::LeaveEpoch { number, is_committed } => self.leave_epoch(number, is_committed).await?,
+                Action::EnterEpoch(record) => self.enter_epoch(*record)?,
+                Action::UpdateEpoch(record) => {
+                    self.update_epoch(*record);
+                    break;
+                }
+                Action::AppendMembership { voters } => self.append_membership(situation, &voters).await?,
+                Action::Depart(departure) => self.depart(*departure).await,
+            }
+            *situation = self.situation().await.map_err(failed)?;
+        }
+        if !leadership.with(|machine| machine.is_canvassing()) {
+            pre_votes.clear();
+        }
+        Ok(())
+    }
+
+    fn canvass(&self, situation: &Situation) -> PreVotes {
+        let node_id = self.dependencies.node_id;
+        let raft = &situation.raft;
+        let vote = Vote::new(raft.vote.leader.term + 1, node_id);
+        let ask = |&voter: &u64| {
+            let network = self.network.clone();
+            let request = VoteRequest::new(vote, raft.last().as_ref().map(log_id_from_proto));
+            async move {
+                while !network.pre_vote(voter, &request).await.is_ok_and(|answer| supports(&answer, &request))
+                {
+                    sleep(REPEAT).await;
+                }
+                voter
+            }
+            .boxed()
+        };
+        raft.effective
+            .zones
+            .keys()
+            .filter(|id| **id != node_id && raft.effective.votes(**id))
+            .map(ask)
+            .collect()
+    }
+
+    /// Returns the vote that Raft has afterwards.
+    pub async fn vote_for_nobody(&self, term: u64) -> Result<Vote, Status> {
+        let unbeatable = LogId::new(LeaderId { term, node_id: NOBODY }, 0);
+        let request = VoteRequest::new(Vote::new(term, NOBODY), Some(unbeatable));
+        Ok(leadership::vote(&self.dependencies.raft, request).await.map_err(failed)?.vote)
+    }
+}
+
+/// Has the machine take steps for as long as this node has no leader.
+pub async fn watch_leader(dependencies: Dependencies, dialer: Dialer) {
+    let Dependencies { node_id, roster, fence, silence, leadership, .. } = dependencies;
+    while !fence.is_fenced() {
+        roster.leader_changed(Some(node_id)).await;
+        silence.lost(|leader| dialer.is_refused(leader)).await;
+        leadership.request_step();
+        sleep(REPEAT).await;
+    }
+}
+
+/// Earlier releases also refuse a pre-vote for its term. An election cannot disturb such a node, and is the way to learn that term.
+fn supports(answer: &VoteResponse, request: &VoteRequest) -> bool {
+    answer.vote_granted
+        || answer.vote.leader_id > request.vote.leader_id && answer.last_log_id <= request.last_log_id
+}
+
+pub(crate) fn failed(error: impl std::fmt::Display) -> Status {
+    Status::unavailable(error.to_string())
+}

@@ -1,0 +1,118 @@
+//! The machine's actions that change the epoch.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use conclave_consensus::epoch::{first_term, number_of};
+use conclave_consensus::{NOBODY, Situation};
+use conclave_faults::failpoint::{Point, hit};
+use conclave_proto::peer::{Departure, EpochRecord};
+use conclave_storage::convert::log_id_from_proto;
+use conclave_storage::types::{
+    AppendEntriesRequest, Entry, EntryPayload, LeaderId, LogId, Membership, Node, Suffrage, Vote,
+};
+use tokio::time::{sleep, timeout};
+use tonic::Status;
+
+use crate::tasks::driver::{Driver, failed};
+
+/// How long the fence waits for the record, from which clients are told its reason.
+const DEPARTURE_PATIENCE: Duration = Duration::from_millis(200);
+/// Pause after the record could not be saved.
+const DISK_PAUSE: Duration = Duration::from_secs(1);
+
+impl Driver {
+    pub async fn leave_epoch(&self, number: u64, is_committed: bool) -> Result<(), Status> {
+        let epochs = &self.dependencies.roster.epochs;
+        if !is_committed {
+            epochs.check_disk().map_err(failed)?;
+        }
+        epochs.set_ballot(number);
+        epochs.news.notify_one();
+        let ballot = number_of(self.vote_for_nobody(first_term(number)).await?.leader_id.term);
+        epochs.set_ballot(ballot);
+        if ballot != number {
+            return Err(Status::unavailable("a new leader has called meanwhile"));
+        }
+        hit(Point::EpochVoted);
+        Ok(())
+    }
+
+    pub fn enter_epoch(&self, entered: EpochRecord) -> Result<(), Status> {
+        let roster = &self.dependencies.roster;
+        if let Some(promotion) = &entered.promotion {
+            tracing::warn!(
+                zone = promotion.zone,
+                epoch = promotion.epoch().number,
+                cut = promotion.cut_index(),
+                "this node takes part in the promotion of its zone"
+            );
+        }
+        roster.forget_vouched();
+        roster.epochs.save(|record| *record = entered).map_err(failed)?;
+        hit(Point::EpochEntered);
+        Ok(())
+    }
+
+    /// In a task of its own: a leader whose disk hangs here must still hand over.
+    pub fn update_epoch(&self, updated: EpochRecord) {
+        let Ok(one_at_a_time) = self.updating_epoch.clone().try_lock_owned() else { return };
+        let epochs = self.dependencies.roster.epochs.clone();
+        tokio::spawn(async move {
+            hit(Point::EpochCommitted);
+            let saved = epochs.save(|record| {
+                if record.epoch == updated.epoch {
+                    record.committed |= updated.committed;
+                    record.promotion = record.promotion.take().or(updated.promotion);
+                }
+            });
+            if let Err(error) = saved {
+                tracing::warn!(%error, "this node cannot record its promotion: check its disk");
+                sleep(DISK_PAUSE).await;
+            }
+            drop(one_at_a_time);
+        });
+    }
+
+    /// Appends it as if a leader had sent it. The other members stay, without a vote.
+    pub async fn append_membership(&self, situation: &Situation, voters: &[u64]) -> Result<(), Status> {
+        let raft = &self.dependencies.raft;
+        let before =
+            raft.with_raft_state(|state| state.membership_state.effective().clone()).await.map_err(failed)?;
+        let placed = |(node_id, node): (&u64, &Node)| {
+            let suffrage = if voters.contains(node_id) { Suffrage::Voter } else { Suffrage::NonVoter };
+            (*node_id, Node { suffrage, ..node.clone() })
+        };
+        let nodes: BTreeMap<u64, Node> = before.membership().nodes().map(placed).collect();
+        let membership = Membership::new(vec![voters.iter().copied().collect()], nodes).map_err(failed)?;
+        let epoch = situation.epoch.epoch();
+        let term = situation.raft.vote.leader.term;
+        let last = situation.raft.last();
+        let author = LeaderId { term: first_term(epoch.number), node_id: epoch.founder };
+        let log_id = LogId::new(author, last.map_or(0, |last| last.index + 1));
+        let request = AppendEntriesRequest {
+            vote: Vote::new_committed(term + 1, NOBODY),
+            prev_log_id: last.as_ref().map(log_id_from_proto),
+            entries: vec![Entry { log_id, payload: EntryPayload::Membership(membership) }],
+            leader_commit: None,
+        };
+        raft.append_entries(request).await.map_err(failed)?.map_err(failed)?;
+        hit(Point::EpochAppended);
+        // Else the node would believe in that leader until the election.
+        self.vote_for_nobody(term + 2).await.map(drop)
+    }
+
+    /// Fences the node even if that cannot be saved yet: a full or hung disk must not keep an old site serving.
+    pub async fn depart(&self, departure: Departure) {
+        let epochs = self.dependencies.roster.epochs.clone();
+        let saved = tokio::spawn(async move {
+            while let Err(error) = epochs.save(|record| record.departure = Some(departure.clone())) {
+                tracing::error!(%error, reason = departure.reason(), "this node is fenced and cannot record that: check its disk");
+                sleep(DISK_PAUSE).await;
+            }
+            hit(Point::EpochDeparted);
+        });
+        let _late = timeout(DEPARTURE_PATIENCE, saved).await;
+        self.dependencies.fence.fence_in_memory();
+    }
+}

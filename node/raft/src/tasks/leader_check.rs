@@ -1,0 +1,141 @@
+//! A leader checks itself: it resigns if no quorum answers it, and hands over to a clearly better node ([`crate::tasks::successor`]).
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use conclave_consensus::Machine;
+use openraft::async_runtime::WatchReceiver as _;
+use tokio::time::{Instant, sleep};
+
+use crate::dependencies::Dependencies;
+use crate::membership::Membership;
+use crate::options::RaftOptions;
+use crate::roster::is_quorum;
+use crate::tasks::successor::{Reason, Survey};
+
+const INTERVAL: Duration = Duration::from_millis(100);
+/// A late check counts for no longer, so that one pause of the leader's own process is no evidence.
+const INTERVAL_MAX: Duration = Duration::from_millis(400);
+/// How long a leader does without a quorum at least, beside the time for calls and syncs.
+const QUORUM_TIMEOUT: Duration = Duration::from_millis(1500);
+/// How long another node must have been better, beside the time for calls: longer than reports take to agree.
+const EVIDENCE: Duration = Duration::from_secs(1);
+/// The same for a node that is only in the better zone: that can wait until a link has stopped flapping, or a shutdown is over.
+const ZONE_EVIDENCE: Duration = Duration::from_secs(10);
+/// A successor is at most so many entries behind.
+const LAG_ENTRIES_MAX: u64 = 1_000;
+/// Pause after a handover, whether it succeeded or not.
+const HANDOVER_PAUSE: Duration = Duration::from_secs(5);
+
+pub(crate) fn quorum_timeout(dependencies: &Dependencies, options: &RaftOptions) -> Duration {
+    let Dependencies { roster, deadlines, .. } = dependencies;
+    QUORUM_TIMEOUT.max(2 * options.lease_promise()) + roster.health.call_grace() + 2 * deadlines.quorum_sync()
+}
+
+pub async fn run(dependencies: Dependencies, membership: Membership, options: RaftOptions) {
+    let Dependencies { node_id, roster, .. } = &dependencies;
+    let mut next_handover = Instant::now();
+    loop {
+        drop(roster.changes().wait_for(|()| roster.leader() == Some(*node_id)).await);
+        tokio::select! {
+            biased;
+            () = roster.leader_changed(Some(*node_id)) => {}
+            () = resign_without_quorum(&dependencies, &options) => {}
+            () = hand_over_to_better(&dependencies, &membership, &options, &mut next_handover) => {}
+        }
+    }
+}
+
+/// The time is counted in checks, so that the answers which have arrived during a pause are seen first.
+async fn resign_without_quorum(dependencies: &Dependencies, options: &RaftOptions) {
+    let Dependencies { node_id, raft, roster, leadership, .. } = dependencies;
+    let mut newest = None;
+    let mut unanswered = Duration::ZERO;
+    while unanswered <= quorum_timeout(dependencies, options) {
+        sleep(INTERVAL).await;
+        let answered = raft.metrics().borrow_watched().last_quorum_acked;
+        let needs_others = !is_quorum(&roster.effective(), |voter| voter == *node_id);
+        unanswered = if needs_others && answered == newest { unanswered + INTERVAL } else { Duration::ZERO };
+        newest = answered;
+    }
+    tracing::warn!("no majority answers this node: it gives up leadership");
+    leadership.with(Machine::resign);
+    leadership.request_step();
+}
+
+/// A handover needs nothing of the leader's disk: the others have its entries, and elect the successor among themselves.
+async fn hand_over_to_better(
+    dependencies: &Dependencies,
+    membership: &Membership,
+    options: &RaftOptions,
+    not_before: &mut Instant,
+) {
+    let Dependencies { roster, leadership, .. } = dependencies;
+    // A starved or congested leader misses reports now and then, so a check without a finding takes back only its own time.
+    let mut unfit_for = Duration::ZERO;
+    let mut misplaced_for = Duration::ZERO;
+    let (successor, reason) = loop {
+        let began = Instant::now();
+        sleep(INTERVAL).await;
+        let elapsed = began.elapsed().min(INTERVAL_MAX);
+        let better = survey(dependencies, membership.preferred_leaders(), options)
+            .and_then(|survey| survey.better_leader());
+        let is_misplaced = matches!(better, Some((_, Reason::Zone)));
+        misplaced_for = if is_misplaced { misplaced_for + elapsed } else { Duration::ZERO };
+        unfit_for = if better.is_some() && !is_misplaced {
+            unfit_for + elapsed
+        } else {
+            unfit_for.saturating_sub(elapsed)
+        };
+        let grace = roster.health.call_grace();
+        let is_evident = |(_, reason): &(u64, Reason)| match reason {
+            Reason::Zone => misplaced_for >= ZONE_EVIDENCE + grace,
+            // The grace grows with the very delay.
+            Reason::Delay => unfit_for >= EVIDENCE + grace / 3,
+            Reason::Disk | Reason::Links => unfit_for >= EVIDENCE + grace,
+        };
+        if let Some(better) = better.filter(is_evident).filter(|_| Instant::now() >= *not_before) {
+            break better;
+        }
+    };
+    let to = roster.node(successor).unwrap_or_default().name;
+    match reason {
+        Reason::Disk => {
+            tracing::warn!(to, "transferring leadership, because this node's disk is slow or hangs")
+        }
+        Reason::Delay => {
+            roster.health.remember_delay();
+            tracing::warn!(
+                to,
+                "transferring leadership, because this node's link or processor delays its messages"
+            );
+        }
+        Reason::Links => tracing::warn!(to, "transferring leadership, because that node reaches more voters"),
+        Reason::Zone => tracing::info!(to, "transferring leadership to the zone that should lead"),
+    }
+    *not_before = Instant::now() + HANDOVER_PAUSE;
+    let _stopped = leadership.ask(move |machine, situation| machine.hand_over(situation, successor)).await;
+}
+
+/// `None`: this node does not lead.
+fn survey(dependencies: &Dependencies, preferred: BTreeSet<u64>, options: &RaftOptions) -> Option<Survey> {
+    let Dependencies { node_id, raft, roster, reader, .. } = dependencies;
+    let metrics = raft.metrics();
+    let metrics = metrics.borrow_watched();
+    let needed = metrics.last_log_index?.saturating_sub(LAG_ENTRIES_MAX);
+    let caught_up = metrics
+        .replication
+        .as_ref()?
+        .iter()
+        .filter(|(_, stored)| stored.is_some_and(|last| last.index() >= needed));
+    Some(Survey {
+        leader: *node_id,
+        leaders_sync: reader.disk_latency().sustained(),
+        leaders_delay: roster.health.delay(),
+        tolerated_delay: options.lease_promise(),
+        voters: metrics.membership_config.membership().voter_ids().collect(),
+        reached: roster.health.reached(),
+        caught_up: caught_up.map(|(voter, _)| *voter).collect(),
+        preferred,
+    })
+}

@@ -1,0 +1,95 @@
+//! Every member pings every other, on Raft's threads and over the connection of heartbeats and votes.
+//!
+//! So a follower knows its link to the other followers, and has it open, before it needs it for an election.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use tokio::time::{Instant, MissedTickBehavior};
+
+use crate::dependencies::Dependencies;
+use crate::roster::is_quorum;
+use crate::timing::peer_health::PING_INTERVAL;
+use crate::transport::dial::Purpose;
+
+/// How often the other connections over long links are checked.
+const CONNECT_INTERVAL: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Keeps [`crate::timing::peer_health`] up to date, with at most one ping under way to each member.
+pub async fn run(dependencies: Dependencies) {
+    let Dependencies { node_id, roster, peers, fence, reader, .. } = &dependencies;
+    let ping = |peer: u64| async move {
+        let sent = Instant::now();
+        if let Ok(report) = peers.ping(peer, sent + TIMEOUT).await {
+            roster.health.hear(peer, sent.elapsed(), report);
+        }
+        peer
+    };
+    let mut ticks = tokio::time::interval(PING_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut asked, mut under_way) = (BTreeSet::new(), FuturesUnordered::new());
+    while !fence.is_fenced() {
+        tokio::select! {
+            _ = ticks.tick() => {
+                roster.health.record_sync(reader.disk_latency().peak());
+                follow_voters(&dependencies);
+                let members = roster.effective();
+                let members = members.membership().nodes().map(|(peer, _)| *peer);
+                under_way.extend(members.filter(|peer| peer != node_id && asked.insert(*peer)).map(ping));
+            }
+            Some(peer) = under_way.next() => drop(asked.remove(&peer)),
+        }
+    }
+}
+
+/// Draws the conclusions that depend on which members vote.
+fn follow_voters(dependencies: &Dependencies) {
+    let Dependencies { node_id, roster, leadership, .. } = dependencies;
+    let (health, effective) = (&roster.health, roster.effective());
+    let members = effective.membership();
+    health.set_non_voters(members.non_write_voter_ids().collect());
+    let to_quorum = |time_to: &dyn Fn(u64) -> Option<Duration>| {
+        let time_to = |voter: u64| if voter == *node_id { Some(Duration::ZERO) } else { time_to(voter) };
+        let is_enough = |limit: &Duration| {
+            is_quorum(&effective, |voter| time_to(voter).is_some_and(|time| time <= *limit))
+        };
+        members.voter_ids().filter_map(time_to).filter(is_enough).min()
+    };
+    if let Some(distance) = to_quorum(&|voter| health.distance(voter)) {
+        health.set_quorum_distance(distance);
+    }
+    if let Some(delay) = to_quorum(&|voter| health.distance(voter).map(|_| health.round_trip(voter))) {
+        health.set_delay(delay);
+    }
+    // The first release ignores the lease that a leader states.
+    let all_promise =
+        members.voter_ids().all(|voter| voter == *node_id || health.reports(voter) == Some(true))
+            && members.non_write_voter_ids().all(|learner| health.reports(learner) != Some(false));
+    let distance = if all_promise { health.quorum_distance() } else { Duration::ZERO };
+    leadership.with(|machine| machine.lease.follow(distance));
+}
+
+/// Keeps the connections open that a change of leader needs over long links, where each would take two round trips to open.
+pub async fn keep_connected(dependencies: Dependencies) {
+    let Dependencies { node_id, roster, peers, fence, .. } = &dependencies;
+    while !fence.is_fenced() {
+        let (effective, deadline) = (roster.effective(), Instant::now() + TIMEOUT);
+        let voters: BTreeSet<u64> = effective.membership().voter_ids().collect();
+        let mut calls = Vec::new();
+        for (peer, _) in effective.membership().nodes() {
+            let is_far = roster.health.distance(*peer).is_some_and(|distance| !distance.is_zero());
+            for (purpose, leader) in
+                [(Purpose::Replication, node_id), (Purpose::Proposals, peer), (Purpose::ReadIndex, peer)]
+            {
+                if is_far && voters.contains(leader) {
+                    calls.push(peers.connect(*peer, purpose, deadline));
+                }
+            }
+        }
+        futures::future::join_all(calls).await;
+        tokio::time::sleep(CONNECT_INTERVAL).await;
+    }
+}

@@ -1,0 +1,217 @@
+//! Whether another voter would be a clearly better leader than this node.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use conclave_faults::plant;
+use conclave_proto::peer::PingResponse;
+use conclave_storage::DiskLatency;
+
+use crate::timing::peer_health::{SYNC_HUNG, sync_of};
+
+/// Disks or links that differ by less are equally good, so leadership does not move back and forth between them.
+const SLOWER_TIMES: u32 = 4;
+/// The zone that should lead may be far from all others. A longer delay is not distance.
+const PREFERRED_DELAY_MAX: Duration = Duration::from_millis(450);
+
+/// Why a leader hands over.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reason {
+    /// Its disk is much slower than those of a majority, or hangs.
+    Disk,
+    /// A majority answers it much later than they answer each other: its link is narrow or long, or it lacks processor time.
+    Delay,
+    /// The successor is connected to all voters that the leader is, and to more.
+    Links,
+    /// The successor is in the zone that should lead, and as fit as the leader.
+    Zone,
+}
+
+/// What a leader knows of the voters.
+pub struct Survey {
+    pub leader: u64,
+    pub leaders_sync: Duration,
+    /// The round trip within which a majority answers the leader.
+    pub leaders_delay: Duration,
+    /// A shorter one is no reason to hand over.
+    pub tolerated_delay: Duration,
+    pub voters: BTreeSet<u64>,
+    /// The members that answer the leader.
+    pub reached: BTreeMap<u64, Option<PingResponse>>,
+    pub caught_up: BTreeSet<u64>,
+    /// Those of the zone that should lead.
+    pub preferred: BTreeSet<u64>,
+}
+
+impl Survey {
+    pub fn better_leader(&self) -> Option<(u64, Reason)> {
+        let own_links = self.links(self.leader);
+        let able = self.reports().filter(|(voter, report)| !report.sealed && self.caught_up.contains(voter));
+        let mut able: Vec<_> = able.filter(|(voter, _)| self.links(*voter).is_superset(&own_links)).collect();
+        able.sort_by_key(|(voter, report)| (!self.preferred.contains(voter), report.sync_ms));
+        let fitter = able.iter().find_map(|&(voter, report)| {
+            if self.has_quicker_disk(report) {
+                Some((voter, Reason::Disk))
+            } else if self.is_delayed(self.leader, self.leaders_delay) && self.would_stay(voter, report) {
+                Some((voter, Reason::Delay))
+            } else {
+                self.has_more_links(voter, report).then_some((voter, Reason::Links))
+            }
+        });
+        if fitter.is_some() || self.preferred.contains(&self.leader) {
+            return fitter;
+        }
+        let preferred = able
+            .iter()
+            .find(|(voter, report)| self.preferred.contains(voter) && self.would_stay(*voter, report));
+        preferred.map(|(voter, _)| (*voter, Reason::Zone))
+    }
+
+    fn has_quicker_disk(&self, report: &PingResponse) -> bool {
+        plant!(SlowLeaderStays => return false);
+        // If the majority needs the leader's disk anyway, an election would only add to the wait.
+        self.is_slow(self.leaders_sync) && is_much_slower(self.leaders_sync, sync_of(report))
+    }
+
+    fn has_more_links(&self, voter: u64, report: &PingResponse) -> bool {
+        plant!(CutLinksIgnored => return false);
+        self.links(voter).len() > self.links(self.leader).len() && sync_of(report) < SYNC_HUNG
+    }
+
+    /// Whether that voter, as the leader, would not hand over again.
+    fn would_stay(&self, voter: u64, report: &PingResponse) -> bool {
+        let sync = sync_of(report);
+        sync < SYNC_HUNG
+            && !self.is_slow(sync)
+            && !delay_of(report).is_some_and(|delay| self.is_delayed(voter, delay))
+    }
+
+    /// Whether a majority has much quicker disks.
+    fn is_slow(&self, sync: Duration) -> bool {
+        let all = self.reports().map(|(_, report)| sync_of(report)).chain([self.leaders_sync]);
+        all.filter(|other| is_much_slower(sync, *other)).count() > self.voters.len() / 2
+    }
+
+    /// Whether a majority has much shorter delays.
+    fn is_delayed(&self, node: u64, delay: Duration) -> bool {
+        let is_tolerated =
+            delay < self.tolerated_delay || self.preferred.contains(&node) && delay < PREFERRED_DELAY_MAX;
+        let all = self.reports().filter_map(|(_, report)| delay_of(report)).chain([self.leaders_delay]);
+        !is_tolerated && all.filter(|other| delay > *other * SLOWER_TIMES).count() > self.voters.len() / 2
+    }
+
+    fn reports(&self) -> impl Iterator<Item = (u64, &PingResponse)> {
+        self.voters.iter().filter_map(|voter| Some((*voter, self.reached.get(voter)?.as_ref()?)))
+    }
+
+    /// The voters that can call `node` and be called by it, as far as the leader knows, and `node` itself.
+    fn links(&self, node: u64) -> BTreeSet<u64> {
+        let calls = |from: u64, to: u64| match self.reached.get(&from) {
+            _ if from == self.leader => self.reached.contains_key(&to),
+            Some(Some(report)) => report.reached.contains(&to),
+            _ => true,
+        };
+        self.voters
+            .iter()
+            .copied()
+            .filter(|voter| *voter == node || calls(node, *voter) && calls(*voter, node))
+            .collect()
+    }
+}
+
+fn delay_of(report: &PingResponse) -> Option<Duration> {
+    report.delay_ms.map(|ms| Duration::from_millis(ms.into()))
+}
+
+pub fn is_much_slower(sync: Duration, other: Duration) -> bool {
+    sync >= DiskLatency::NOTICEABLE && sync > other * SLOWER_TIMES
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Node 1 leads three. Of each other one that answers: its id, its syncs, and the nodes that answer it.
+    fn survey(leaders_sync_ms: u64, others: &[(u64, u32, &[u64])]) -> Survey {
+        let report = |sync_ms, reached: &[u64]| PingResponse {
+            sync_ms,
+            reached: reached.to_vec(),
+            ..Default::default()
+        };
+        Survey {
+            leader: 1,
+            leaders_sync: Duration::from_millis(leaders_sync_ms),
+            leaders_delay: Duration::ZERO,
+            tolerated_delay: Duration::from_millis(160),
+            voters: [1, 2, 3].into(),
+            reached: others
+                .iter()
+                .map(|(id, sync_ms, reached)| (*id, Some(report(*sync_ms, reached))))
+                .collect(),
+            caught_up: [2, 3].into(),
+            preferred: BTreeSet::new(),
+        }
+    }
+
+    #[test]
+    fn the_preferred_zone_leads_unless_it_would_hand_over_again() {
+        let better = |preferred: &[u64], sync_ms, reached: &[u64]| {
+            let preferred = preferred.iter().copied().collect();
+            Survey { preferred, ..survey(1, &[(2, 1, &[1, 3]), (3, sync_ms, reached)]) }.better_leader()
+        };
+        assert_eq!(better(&[3], 2, &[1, 2]), Some((3, Reason::Zone)));
+        assert_eq!(better(&[1, 3], 1, &[1, 2]), None, "the leader is there");
+        assert_eq!(better(&[3], 400, &[1, 2]), None, "a slow disk");
+        assert_eq!(better(&[3], 1, &[1]), None, "a cut link");
+        assert_eq!(better(&[4], 1, &[1, 2]), None, "no voter");
+    }
+
+    #[test]
+    fn a_slow_leader_hands_over_only_if_a_majority_is_much_quicker() {
+        let better =
+            |own, second, third| survey(own, &[(2, second, &[1, 3]), (3, third, &[1, 2])]).better_leader();
+        assert_eq!(better(400, 2, 2), Some((2, Reason::Disk)));
+        assert_eq!(
+            [better(20, 1, 1), better(700, 700, 700), better(700, 2, 700), better(400, 150, 150)],
+            [None; 4]
+        );
+    }
+
+    #[test]
+    fn a_delayed_leader_hands_over_only_if_a_majority_is_not() {
+        let better = |own_ms, others_ms, preferred: &[u64]| {
+            let mut survey = survey(1, &[(2, 1, &[1, 3]), (3, 1, &[1, 2])]);
+            survey.leaders_delay = Duration::from_millis(own_ms);
+            survey.preferred.extend(preferred);
+            survey.reached.values_mut().flatten().for_each(|report| report.delay_ms = others_ms);
+            survey.better_leader()
+        };
+        assert_eq!(better(300, Some(0), &[]), Some((2, Reason::Delay)));
+        assert_eq!(better(500, Some(0), &[1]), Some((2, Reason::Delay)));
+        assert_eq!(better(300, Some(0), &[1]), None, "the zone that should lead is far away");
+        assert_eq!(better(100, Some(0), &[]), None, "tolerated");
+        assert_eq!(better(400, Some(300), &[]), None, "all links are long");
+        assert_eq!(better(400, None, &[]), None, "an earlier release");
+    }
+
+    #[test]
+    fn a_successor_is_unsealed_and_has_the_log() {
+        let mut survey = survey(400, &[(2, 1, &[1, 3]), (3, 1, &[1, 2])]);
+        survey.caught_up.remove(&2);
+        assert_eq!(survey.better_leader(), Some((3, Reason::Disk)));
+        survey.reached.values_mut().flatten().for_each(|report| report.sealed = true);
+        assert_eq!(survey.better_leader(), None);
+    }
+
+    #[test]
+    fn the_node_between_two_that_are_cut_off_from_each_other_leads() {
+        assert_eq!(survey(1, &[(2, 1, &[1, 3])]).better_leader(), Some((2, Reason::Links)));
+        assert_eq!(
+            survey(1, &[(2, 1, &[1, 3]), (3, 1, &[2])]).better_leader(),
+            Some((2, Reason::Links)),
+            "one way"
+        );
+        assert_eq!(survey(1, &[(2, 1, &[1])]).better_leader(), None, "the third is dead");
+        assert_eq!(survey(1, &[(2, 1, &[1]), (3, 1, &[1])]).better_leader(), None, "the leader is that node");
+    }
+}

@@ -1,0 +1,328 @@
+//! What this node has measured of the links to the other members, and what they report of themselves (`ping.rs`).
+//!
+//! Timeouts and the choice of a leader follow from it. Nothing's safety rests on a measurement.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use conclave_faults::plant;
+use conclave_proto::peer::PingResponse;
+use conclave_storage::DiskLatency;
+use conclave_storage::types::LeaderId;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+/// No link counts as longer, so that no timeout grows without a bound.
+const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
+/// A shorter round trip lengthens no timeout.
+const ROUND_TRIP_MIN: Duration = Duration::from_millis(15);
+/// Round trips that a call may take: two to connect, its own, and those of a proof at the other end.
+const ROUND_TRIPS_OF_A_CALL: u32 = 6;
+/// The pause between two pings of a member.
+pub const PING_INTERVAL: Duration = Duration::from_millis(250);
+/// How late an answer to a ping may be before it is overdue.
+const PING_SLACK: Duration = Duration::from_millis(50);
+/// A member is far away only if so many pings in a row were slow.
+const PINGS_KEPT: usize = 8;
+/// A member is reached for so long after an answer, and two round trips.
+const REACHED_FOR: Duration = Duration::from_millis(750);
+/// Measurements count for so long.
+const MEMORY: Duration = Duration::from_secs(3);
+/// A slow ping lengthens deadlines for so long: the wait of a request that it met, and the time that TCP needs to recover.
+const SLOW_PING_MEMORY: Duration = Duration::from_secs(8);
+/// A leader that has handed over for its delay reports that for so long. The delay may end with its load, and begin at its successor.
+const HANDOVER_DELAY_MEMORY: Duration = Duration::from_secs(60);
+/// A disk that takes longer for a sync is not slow but hung, and not waited for.
+pub const SYNC_HUNG: Duration = Duration::from_secs(5);
+
+/// The newest measurements.
+#[derive(Default)]
+pub struct PeerHealth {
+    /// By node id.
+    peers: Mutex<BTreeMap<u64, Peer>>,
+    /// Of all members, this one too.
+    slow_syncs: RecentMax,
+    slow_pings: RecentMax,
+    /// The members whose links play no part in elections and commits.
+    non_voters: Mutex<BTreeSet<u64>>,
+    quorum_distance: Mutex<Duration>,
+    delay: Mutex<Duration>,
+    delays_at_handovers: RecentMax,
+}
+
+/// The longest of the measurements that have not expired.
+#[derive(Default)]
+struct RecentMax(Mutex<Vec<(Duration, Instant)>>);
+
+impl RecentMax {
+    fn record(&self, took: Duration, lifetime: Duration) {
+        let (mut kept, now) = (self.0.lock(), Instant::now());
+        kept.retain(|(older, expiry)| *older > took && now < *expiry);
+        kept.push((took, now + lifetime));
+    }
+
+    fn max(&self) -> Duration {
+        let (kept, now) = (self.0.lock(), Instant::now());
+        kept.iter().filter(|(_, expiry)| now < *expiry).map(|(took, _)| *took).max().unwrap_or_default()
+    }
+}
+
+struct Peer {
+    /// The newest first; zero where there is none yet.
+    round_trips: [Duration; PINGS_KEPT],
+    answered: Instant,
+    /// `None`: it is of an earlier release, or has only shaken hands so far.
+    report: Option<PingResponse>,
+    has_answered_ping: bool,
+}
+
+impl Peer {
+    fn new(round_trip: Duration) -> Self {
+        let mut round_trips = [Duration::ZERO; PINGS_KEPT];
+        round_trips[..3].fill(round_trip);
+        Self { round_trips, answered: Instant::now(), report: None, has_answered_ping: false }
+    }
+
+    /// The median of the last three, so that one pause at either end is no long link.
+    fn round_trip(&self) -> Duration {
+        let [first, second, third, ..] = self.round_trips;
+        let mut sorted = [first, second, third];
+        sorted.sort_unstable();
+        if_long(sorted[1])
+    }
+
+    fn distance(&self) -> Duration {
+        if_long(self.round_trips.into_iter().min().unwrap_or_default())
+    }
+
+    fn is_recent(&self) -> bool {
+        self.answered.elapsed() < MEMORY
+    }
+}
+
+fn if_long(round_trip: Duration) -> Duration {
+    plant!(LinksUnmeasured => return Duration::ZERO);
+    if round_trip < ROUND_TRIP_MIN { Duration::ZERO } else { round_trip.min(ROUND_TRIP_MAX) }
+}
+
+impl PeerHealth {
+    /// Records the answer to a ping.
+    pub fn hear(&self, node_id: u64, round_trip: Duration, report: Option<PingResponse>) {
+        self.record_sync(report.as_ref().map(sync_of).unwrap_or_default());
+        self.slow_pings.record(if_long(round_trip), SLOW_PING_MEMORY);
+        let mut peers = self.peers.lock();
+        let peer = peers.entry(node_id).or_insert_with(|| Peer::new(round_trip));
+        peer.has_answered_ping = true;
+        peer.round_trips.rotate_right(1);
+        (peer.round_trips[0], peer.answered, peer.report) = (round_trip, Instant::now(), report);
+    }
+
+    /// Forgets the other nodes, once they have fallen silent.
+    pub(crate) fn retain(&self, stays: impl Fn(u64) -> bool) {
+        self.peers.lock().retain(|node_id, peer| stays(*node_id) || peer.is_recent());
+    }
+
+    /// Records what a sync of any member takes.
+    pub fn record_sync(&self, sync: Duration) {
+        if (DiskLatency::NOTICEABLE..SYNC_HUNG).contains(&sync) {
+            self.slow_syncs.record(sync, MEMORY);
+        }
+    }
+
+    /// Zero if no disk was slow lately. It outlasts the slowness, because a disk that has recovered still has a backlog.
+    pub fn slowest_sync(&self) -> Duration {
+        self.slow_syncs.max()
+    }
+
+    /// A first estimate, for the calls of a node that has just started: TCP and TLS take one round trip each.
+    pub fn hear_handshake(&self, node_id: u64, took: Duration) {
+        self.peers.lock().entry(node_id).or_insert_with(|| Peer::new(took / 2));
+    }
+
+    /// Zero for a short link, and for one that was never measured.
+    pub fn round_trip(&self, node_id: u64) -> Duration {
+        self.peers.lock().get(&node_id).map(Peer::round_trip).unwrap_or_default()
+    }
+
+    /// The quickest of the last round trips to a member, which a busy moment does not lengthen. Zero for a short link. `None`: it has
+    /// not answered lately.
+    pub fn distance(&self, node_id: u64) -> Option<Duration> {
+        self.peers.lock().get(&node_id).filter(|peer| peer.is_recent()).map(Peer::distance)
+    }
+
+    /// The distance within which a majority answered last.
+    pub fn quorum_distance(&self) -> Duration {
+        *self.quorum_distance.lock()
+    }
+
+    pub fn set_quorum_distance(&self, distance: Duration) {
+        *self.quorum_distance.lock() = distance;
+    }
+
+    /// The round trip within which a majority answers now, with all queues on the way.
+    pub fn delay(&self) -> Duration {
+        *self.delay.lock()
+    }
+
+    pub fn set_delay(&self, delay: Duration) {
+        *self.delay.lock() = delay;
+    }
+
+    pub fn remember_delay(&self) {
+        self.delays_at_handovers.record(self.delay(), HANDOVER_DELAY_MEMORY);
+    }
+
+    pub fn reported_delay(&self) -> Duration {
+        self.delay().max(self.delays_at_handovers.max())
+    }
+
+    pub fn set_non_voters(&self, non_voters: BTreeSet<u64>) {
+        *self.non_voters.lock() = non_voters;
+    }
+
+    /// Whether a member's last answer had a report, as none of an earlier release has. `None`: it has answered no ping, as while it joins.
+    pub fn reports(&self, node_id: u64) -> Option<bool> {
+        self.peers
+            .lock()
+            .get(&node_id)
+            .filter(|peer| peer.has_answered_ping)
+            .map(|peer| peer.report.is_some())
+    }
+
+    /// Whether a proposal may be sent to this leader twice. One of an earlier release would append it twice.
+    pub fn deduplicates(&self, leader: LeaderId) -> bool {
+        let peers = self.peers.lock();
+        let report = peers.get(&leader.node_id).and_then(|peer| peer.report.as_ref());
+        report.is_some_and(|report| report.deduplicating_term == leader.term)
+    }
+
+    /// Whether a member that used to answer has missed a ping.
+    pub fn is_overdue(&self, node_id: u64) -> bool {
+        let is_late = |peer: &Peer| peer.answered.elapsed() > PING_INTERVAL + PING_SLACK + peer.round_trip();
+        self.peers.lock().get(&node_id).is_some_and(is_late)
+    }
+
+    /// Of the links to voters that have worked lately.
+    pub fn longest_round_trip(&self) -> Duration {
+        let non_voters = self.non_voters.lock();
+        self.longest_of(|node_id| !non_voters.contains(&node_id))
+    }
+
+    /// How much longer a call to a voter may take than over a short link.
+    pub fn call_grace(&self) -> Duration {
+        self.longest_round_trip() * ROUND_TRIPS_OF_A_CALL
+    }
+
+    /// The same for any member. For how long an answer may take, never for when to act.
+    pub fn member_call_grace(&self) -> Duration {
+        self.longest_of(|_| true) * ROUND_TRIPS_OF_A_CALL
+    }
+
+    /// The same by the slowest ping of the last seconds, for a request that has waited through a congestion.
+    pub fn peak_call_grace(&self) -> Duration {
+        self.member_call_grace().max(self.slow_pings.max() * ROUND_TRIPS_OF_A_CALL)
+    }
+
+    fn longest_of(&self, counts: impl Fn(u64) -> bool) -> Duration {
+        let peers = self.peers.lock();
+        let counted = peers.iter().filter(|(node_id, peer)| peer.is_recent() && counts(**node_id));
+        counted.map(|(_, peer)| peer.round_trip()).max().unwrap_or_default()
+    }
+
+    /// The members that have answered lately, with what their syncs take.
+    pub fn syncs(&self) -> BTreeMap<u64, Duration> {
+        let sync = |peer: &Peer| peer.report.as_ref().map(sync_of).unwrap_or_default();
+        self.peers
+            .lock()
+            .iter()
+            .filter(|(_, peer)| peer.is_recent())
+            .map(|(id, peer)| (*id, sync(peer)))
+            .collect()
+    }
+
+    /// The members that answer now, with their reports.
+    pub fn reached(&self) -> BTreeMap<u64, Option<PingResponse>> {
+        let peers = self.peers.lock();
+        let reached =
+            peers.iter().filter(|(_, peer)| peer.answered.elapsed() < REACHED_FOR + 2 * peer.round_trip());
+        reached.map(|(id, peer)| (*id, peer.report.clone())).collect()
+    }
+}
+
+pub fn sync_of(report: &PingResponse) -> Duration {
+    Duration::from_millis(report.sync_ms.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    #[tokio::test(start_paused = true)]
+    async fn a_far_non_voter_gets_time_to_answer_and_delays_no_election() {
+        let health = PeerHealth::default();
+        health.hear(2, MS, None);
+        health.hear(3, 300 * MS, None);
+        assert_eq!(health.longest_round_trip(), 300 * MS);
+        health.set_non_voters([3].into());
+        assert_eq!((health.call_grace(), health.member_call_grace()), (Duration::ZERO, 1800 * MS));
+        tokio::time::advance(500 * MS).await;
+        assert_eq!([2, 3, 4].map(|node_id| health.is_overdue(node_id)), [true, false, false]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_congestion_that_is_over_lengthens_deadlines_and_delays_no_election() {
+        let health = PeerHealth::default();
+        [MS, 500 * MS, MS, MS].into_iter().for_each(|round_trip| health.hear(2, round_trip, None));
+        assert_eq!((health.call_grace(), health.peak_call_grace()), (Duration::ZERO, 3000 * MS));
+        tokio::time::advance(SLOW_PING_MEMORY).await;
+        assert_eq!(health.peak_call_grace(), Duration::ZERO);
+    }
+
+    #[test]
+    fn a_leader_deduplicates_only_in_the_term_that_it_has_reported() {
+        let health = PeerHealth::default();
+        health.hear(2, MS, Some(PingResponse { deduplicating_term: 5, ..Default::default() }));
+        health.hear(3, MS, None);
+        let leaders = [(2, 5), (2, 6), (3, 5)].map(|(node_id, term)| LeaderId { term, node_id });
+        assert_eq!(leaders.map(|leader| health.deduplicates(leader)), [true, false, false]);
+    }
+
+    #[test]
+    fn a_handshake_does_not_tell_a_members_release() {
+        let health = PeerHealth::default();
+        health.hear_handshake(2, MS);
+        health.hear(3, MS, None);
+        health.hear(4, MS, Some(PingResponse::default()));
+        assert_eq!([2, 3, 4].map(|node_id| health.reports(node_id)), [None, Some(false), Some(true)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_busy_member_is_not_far_away() {
+        let health = PeerHealth::default();
+        let after = |count: usize, round_trip: Duration| {
+            (0..count).for_each(|_| health.hear(2, round_trip, None));
+            health.distance(2).unwrap()
+        };
+        assert_eq!(after(1, 100 * MS), Duration::ZERO, "the first ping also connects");
+        assert_eq!(after(PINGS_KEPT, 100 * MS), 100 * MS);
+        assert_eq!([after(1, MS), after(PINGS_KEPT - 1, 100 * MS)], [Duration::ZERO; 2]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_sync_counts_for_a_while_after_the_disk_has_recovered() {
+        let health = PeerHealth::default();
+        let report =
+            |sync_ms| health.hear(2, Duration::ZERO, Some(PingResponse { sync_ms, ..Default::default() }));
+        report(2_000);
+        tokio::time::advance(MEMORY / 2).await;
+        for sync_ms in [500, 1, 60_000] {
+            report(sync_ms);
+        }
+        for slowest_ms in [2_000, 500, 0] {
+            assert_eq!(health.slowest_sync(), Duration::from_millis(slowest_ms));
+            tokio::time::advance(MEMORY / 2).await;
+        }
+    }
+}

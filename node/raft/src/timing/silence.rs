@@ -1,0 +1,224 @@
+//! Decides when the leader counts as lost. This is about availability only: safety rests on [`conclave_consensus::Promise`].
+//!
+//! The leader may be silent for some times the longest pause between its past messages, which holds the heartbeats' interval, the
+//! link, and the waiting for a processor at both ends. Only evidence makes it shorter: the leader's machine says that no process listens.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use conclave_faults::plant;
+use conclave_storage::types::LeaderId;
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::timing::peer_health::PeerHealth;
+
+/// A leader may be silent for this many times its longest pause.
+const PAUSES: u32 = 2;
+/// Any leader may be silent for so long, beside its round trips.
+const SILENCE_MIN: Duration = Duration::from_millis(300);
+/// No leader may be silent for longer, beside its round trips, however irregular it was.
+const SILENCE_MAX: Duration = Duration::from_secs(1);
+/// A heartbeat waits for the answer to the one before, and may have to be sent twice.
+const ROUND_TRIPS: u32 = 2;
+/// Pauses are remembered for once to twice as long.
+const MEMORY: Duration = Duration::from_secs(120);
+/// After this much silence, check whether the leader's port still accepts connections.
+const DOUBT: Duration = Duration::from_millis(120);
+/// A timer that is later than this shows that this node itself was starved: queued messages are handled
+/// first.
+const LATE: Duration = Duration::from_millis(20);
+/// How long that may take.
+const CATCHING_UP: Duration = Duration::from_millis(50);
+
+/// The messages that this node has heard of its leader.
+pub struct Silence {
+    /// How long the leader may be silent, if the operator has set that.
+    fixed: Option<Duration>,
+    health: Arc<PeerHealth>,
+    heard: Mutex<Heard>,
+}
+
+#[derive(Default)]
+struct Heard {
+    last: Option<Message>,
+    handing_over: Option<LeaderId>,
+    /// Heartbeats that this node has not answered yet.
+    unanswered: usize,
+    /// The longest pause in the older and in the newer half of the remembered time.
+    longest_pauses: [Duration; 2],
+    newer_since: Option<Instant>,
+}
+
+#[derive(Clone, Copy)]
+struct Message {
+    leader: LeaderId,
+    at: Instant,
+    /// No process listened at its address since.
+    gone: bool,
+}
+
+impl Heard {
+    fn note_pause(&mut self, pause: Duration, now: Instant) {
+        if self.newer_since.is_none_or(|since| now - since > MEMORY) {
+            self.longest_pauses = [self.longest_pauses[1], Duration::ZERO];
+            self.newer_since = Some(now);
+        }
+        self.longest_pauses[1] = self.longest_pauses[1].max(pause);
+    }
+}
+
+/// A heartbeat whose answer may wait for this node's disk. The leader sends no other meanwhile, so its silence begins when this is dropped.
+pub struct Unanswered(Arc<Silence>);
+
+impl Drop for Unanswered {
+    fn drop(&mut self) {
+        let mut heard = self.0.heard.lock();
+        heard.unanswered -= 1;
+        heard.last.iter_mut().for_each(|last| last.at = Instant::now());
+    }
+}
+
+impl Silence {
+    pub fn new(fixed: Option<Duration>, health: Arc<PeerHealth>) -> Self {
+        Self { fixed, health, heard: Mutex::default() }
+    }
+
+    /// Records a leader's message.
+    pub fn hear(&self, leader: LeaderId) {
+        let now = Instant::now();
+        let mut heard = self.heard.lock();
+        match heard.last {
+            // It was deposed, and does not know yet.
+            Some(last) if last.leader > leader => return,
+            Some(last) if last.leader == leader => heard.note_pause(now - last.at, now),
+            _ => {}
+        }
+        heard.last = Some(Message { leader, at: now, gone: false });
+    }
+
+    pub fn hear_handover(&self, leader: LeaderId) {
+        self.heard.lock().handing_over = Some(leader);
+    }
+
+    pub fn owe_answer(self: &Arc<Self>) -> Unanswered {
+        self.heard.lock().unanswered += 1;
+        Unanswered(Arc::clone(self))
+    }
+
+    /// The leader that was heard last.
+    pub fn leader(&self) -> Option<LeaderId> {
+        self.heard.lock().last.map(|last| last.leader)
+    }
+
+    /// Whether this node would do without that leader.
+    pub fn is_over(&self) -> bool {
+        self.ends() <= Instant::now()
+    }
+
+    /// When the leader counts as lost, if it goes on to be silent.
+    fn ends(&self) -> Instant {
+        let heard = self.heard.lock();
+        let Some(last) = heard.last.filter(|last| !last.gone) else { return Instant::now() };
+        let since = if heard.unanswered > 0 { Instant::now() } else { last.at };
+        since
+            + match self.fixed {
+                // The successor has the time until another node's turn.
+                Some(_) if heard.handing_over == Some(last.leader) => CATCHING_UP,
+                Some(fixed) => fixed,
+                None => self.patience(&heard, last.leader),
+            }
+    }
+
+    fn patience(&self, heard: &Heard, leader: LeaderId) -> Duration {
+        plant!(SuspicionFixed => return SILENCE_MIN);
+        let link = self.health.round_trip(leader.node_id) * ROUND_TRIPS;
+        let longest = heard.longest_pauses.into_iter().max().unwrap_or_default();
+        (longest * PAUSES).clamp(SILENCE_MIN + link, SILENCE_MAX + link)
+    }
+
+    /// Returns when this node would do without the leader that it heard last.
+    /// `is_refused`: whether that node's machine says that no process listens.
+    pub async fn lost<F: Future<Output = bool>>(&self, is_refused: impl Fn(u64) -> F) {
+        while !self.is_over() {
+            let next_look = self.look_for_process(&is_refused).await.min(self.ends());
+            sleep_until(next_look).await;
+            let late = next_look.elapsed();
+            if late > LATE && self.is_over() && self.heard.lock().last.is_some_and(|last| !last.gone) {
+                // As if a heartbeat had been so late: the leader may wait for its processor as long.
+                self.heard.lock().note_pause(CATCHING_UP + late, Instant::now());
+                sleep(CATCHING_UP).await;
+            }
+        }
+    }
+
+    /// If a heartbeat is overdue, finds out whether the leader's process has ended. Returns when to look again.
+    async fn look_for_process<F: Future<Output = bool>>(&self, is_refused: impl Fn(u64) -> F) -> Instant {
+        let last = self.heard.lock().last.filter(|last| !last.gone && self.fixed.is_none());
+        let Some(last) = last else { return Instant::now() + DOUBT };
+        let overdue = last.at + DOUBT + self.health.round_trip(last.leader.node_id);
+        if Instant::now() < overdue {
+            return overdue;
+        }
+        let gone = is_refused(last.leader.node_id).await;
+        if let Some(newest) = self.heard.lock().last.as_mut().filter(|newest| newest.at == last.at) {
+            newest.gone = gone;
+        }
+        Instant::now() + DOUBT
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+    const LEADER: LeaderId = LeaderId { term: 1, node_id: 1 };
+
+    fn silence(is_fixed: bool) -> Arc<Silence> {
+        Arc::new(Silence::new(is_fixed.then_some(160 * MS), Arc::default()))
+    }
+
+    /// How long the leader may be silent after a message that came after such a pause.
+    async fn patience_after(silence: &Silence, pause: Duration) -> Duration {
+        sleep(pause).await;
+
+        silence.hear(LEADER);
+        silence.ends() - Instant::now()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_irregular_or_distant_leader_gets_more_time_until_it_has_been_calm() {
+        let silence = silence(false);
+        assert!(silence.is_over(), "none was heard");
+        for (pause, patience) in [(50, 300), (150, 300), (400, 800), (900, 1000), (50, 1000)] {
+            assert_eq!(patience_after(&silence, pause * MS).await, patience * MS);
+        }
+        let calm = Instant::now();
+        while calm.elapsed() <= 2 * MEMORY {
+            patience_after(&silence, 100 * MS).await;
+        }
+        assert_eq!(patience_after(&silence, 50 * MS).await, 300 * MS);
+        silence.health.hear(LEADER.node_id, 400 * MS, None);
+        assert_eq!(patience_after(&silence, 50 * MS).await, 1100 * MS);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_leader_that_waits_for_this_nodes_answer_is_not_silent() {
+        let silence = silence(false);
+        silence.hear(LEADER);
+        let owed = silence.owe_answer();
+        sleep(2000 * MS).await;
+        assert!(!silence.is_over());
+        drop(owed);
+        assert_eq!(silence.ends() - Instant::now(), 300 * MS);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn nothing_that_is_measured_changes_timeouts_that_were_set() {
+        let silence = silence(true);
+        for pause in [50, 900] {
+            assert_eq!(patience_after(&silence, pause * MS).await, 160 * MS);
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! A leader keeps a snapshot, and the log after it, for each member that catches up by it.
+//!
+//! Sending a large state can take longer than a busy cluster needs to purge its log. The member would then get one snapshot after the
+//! other. The leader's disk pays for what it keeps, so that is bounded in time and bytes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use conclave_proto::peer::{SnapshotPart, snapshot_part::Part};
+use conclave_storage::{Raft, SnapshotData, SnapshotHold, SnapshotInbox, StateReader};
+use openraft::async_runtime::WatchReceiver as _;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::transport::log_bound::{index, kept_for_members};
+
+const INTERVAL: Duration = Duration::from_millis(500);
+/// How long a link may stay broken.
+const STALLED_MAX: Duration = Duration::from_secs(15 * 60);
+/// A member that lacks no more entries has caught up.
+const LAG_ENTRIES_MAX: u64 = 1024;
+
+/// By member. Cheap to clone.
+#[derive(Clone, Default)]
+pub struct CatchUps(Arc<Mutex<BTreeMap<u64, (Progress, SnapshotHold)>>>);
+
+struct Progress {
+    /// The snapshot's last entry.
+    snapshot: Option<u64>,
+    /// The furthest file and offset: attempts that fail at the same place are no progress.
+    sent: (u32, u64),
+    /// The member's last entry.
+    matched: Option<u64>,
+    advanced: Instant,
+}
+
+impl Progress {
+    fn new(snapshot: Option<u64>) -> Self {
+        Self { snapshot, sent: (0, 0), matched: None, advanced: Instant::now() }
+    }
+
+    fn is_stalled(&self) -> bool {
+        self.advanced.elapsed() > STALLED_MAX
+    }
+
+    /// Takes note of the last entries of the member and the leader.
+    fn is_over(&mut self, matched: Option<u64>, last: u64) -> bool {
+        if matched > self.matched {
+            (self.matched, self.advanced) = (matched, Instant::now());
+        }
+        let goal = self.snapshot.max(last.checked_sub(LAG_ENTRIES_MAX));
+        matched >= goal || self.is_stalled()
+    }
+}
+
+impl CatchUps {
+    /// Call it only for a member that has just answered: Raft also tries to send to one that is gone for good.
+    pub fn begin(&self, member: u64, snapshot: &SnapshotData) {
+        let (last, mut all) = (index(snapshot.meta().last_log_id), self.0.lock());
+        if all.get(&member).is_none_or(|(progress, _)| progress.snapshot != last) {
+            all.insert(member, (Progress::new(last), snapshot.hold()));
+        }
+    }
+
+    pub fn note_sent(&self, member: u64, part: &SnapshotPart) {
+        if let Some(Part::Chunk(chunk)) = &part.part
+            && let Some((progress, _)) = self.0.lock().get_mut(&member)
+            && progress.sent < (chunk.file, chunk.offset)
+        {
+            (progress.sent, progress.advanced) = ((chunk.file, chunk.offset), Instant::now());
+        }
+    }
+
+    /// Releases what is no longer needed, at the sender and at the receiver.
+    pub async fn run(self, raft: Raft, reader: StateReader, inbox: SnapshotInbox) {
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            inbox.forget_before(reader.applied_index()).await;
+            if self.0.lock().is_empty() {
+                continue;
+            }
+            // Twice, because the log may have had that much for the member when the snapshot was made.
+            let is_too_long = reader.log_size().bytes() > 2 * kept_for_members(reader.state_files_bytes());
+            let ended = self.take_ended(&raft, is_too_long);
+            let is_stalled = ended.iter().any(|(progress, _)| progress.is_stalled());
+            if !ended.is_empty() {
+                // The last user of a snapshot removes its files.
+                let _stopping = conclave_storage::blocking(move || drop(ended)).await;
+            }
+            if is_too_long {
+                tracing::warn!(
+                    "the cluster writes faster than a member catches up, so that member will need another \
+                     snapshot: give it a faster link or disk, or add it while less is written"
+                );
+            }
+            if is_too_long || is_stalled {
+                // At once, before the next attempt to send holds the old one again.
+                let _stopping = raft.trigger().snapshot().await;
+            }
+        }
+    }
+
+    fn take_ended(&self, raft: &Raft, is_too_long: bool) -> Vec<(Progress, SnapshotHold)> {
+        let metrics = raft.metrics().borrow_watched().clone();
+        let last = metrics.last_log_index.unwrap_or(0);
+        let mut all = self.0.lock();
+        let ended = all.extract_if(.., |member, (progress, _)| {
+            // There is none if the member was removed, or another node leads.
+            let matched = metrics.replication.as_ref().and_then(|members| members.get(member));
+            is_too_long || matched.is_none_or(|matched| progress.is_over(index(*matched), last))
+        });
+        ended.map(|(_, ended)| ended).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn progress() -> Progress {
+        Progress::new(Some(100))
+    }
+
+    #[test]
+    fn a_member_has_caught_up_with_the_snapshot_and_most_of_the_log_after_it() {
+        assert!(!progress().is_over(None, 100));
+        assert!(!progress().is_over(Some(99), 100));
+        assert!(progress().is_over(Some(100), 100));
+        assert!(!progress().is_over(Some(100), 50_000));
+        assert!(progress().is_over(Some(49_000), 50_000));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_member_is_waited_for_while_it_advances() {
+        let mut progress = progress();
+        for (matched, is_over) in [(100, false), (101, false), (101, false), (101, true)] {
+            tokio::time::advance(STALLED_MAX).await;
+            assert_eq!(progress.is_over(Some(matched), 50_000), is_over);
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! Keeps the log short by its bytes. openraft counts entries only, and an entry holds one small write or hundreds: the
+//! limits on entries ([`crate::options`]) alone let a busy cluster's log grow to many times its state.
+//!
+//! Purged entries are in the state on disk: openraft purges no entry after its last snapshot. How much of the
+//! log is kept depends on the state's size, because a member that needs more of the log must be sent the
+//! whole state.
+
+use std::time::Duration;
+
+use conclave_storage::types::{LogId, RaftMetrics};
+use conclave_storage::{LogSize, Raft, StateReader};
+use openraft::async_runtime::WatchReceiver as _;
+
+/// How often the size is looked at.
+const INTERVAL: Duration = Duration::from_millis(500);
+/// The part of the state's size that stays of the log, if that is more than the least.
+const PART_OF_STATE: u64 = 4;
+/// The log that a leader keeps for members that are behind, in bytes, or as much as the state has if that is more. Those
+/// that are further behind get a snapshot.
+const KEPT_FOR_MEMBERS_BYTES: u64 = 256 * 1024 * 1024;
+
+/// Shortens the log to its newest entries whenever it has twice as many bytes as are kept: `kept_bytes_min` at least.
+pub async fn run(raft: Raft, reader: StateReader, kept_bytes_min: u64) {
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        let log_bytes = reader.log_size().bytes();
+        if log_bytes < kept_bytes_min.saturating_mul(2) {
+            continue;
+        }
+        let state_bytes = reader.state_files_bytes();
+        let kept_bytes = kept_bytes_min.max(state_bytes / PART_OF_STATE);
+        if log_bytes < kept_bytes.saturating_mul(2) {
+            continue;
+        }
+        let metrics = raft.metrics().borrow_watched().clone();
+        let Some(upto) = purgeable(reader.log_size(), &metrics, kept_bytes, state_bytes) else { continue };
+        let on_disk = index(metrics.snapshot);
+        // Both at a time: under a load that writes more than is kept between two looks, no snapshot ever reaches `upto`.
+        let purge = on_disk.min(Some(upto)).filter(|covered| index(metrics.purged) < Some(*covered));
+        if let Some(covered) = purge
+            && raft.trigger().purge_log(covered).await.is_err()
+        {
+            return;
+        }
+        if on_disk < Some(upto) && raft.trigger().snapshot().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// The entry up to which no member needs the log.
+fn purgeable(size: &LogSize, metrics: &RaftMetrics, kept_bytes: u64, state_bytes: u64) -> Option<u64> {
+    let old = size.last_before_newest(kept_bytes)?;
+    // Only a leader knows how far the others are.
+    let behind = metrics.replication.iter().flatten().map(|(_, matched)| index(*matched)).min();
+    let needed_by_none = behind.map_or(Some(old), |behind| behind.map(|behind| behind.min(old)));
+    needed_by_none.max(size.last_before_newest(kept_for_members(state_bytes)))
+}
+
+pub(crate) fn kept_for_members(state_bytes: u64) -> u64 {
+    KEPT_FOR_MEMBERS_BYTES.max(state_bytes)
+}
+
+pub(crate) fn index(log_id: Option<LogId>) -> Option<u64> {
+    log_id.map(|log_id| log_id.index())
+}
