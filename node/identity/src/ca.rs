@@ -14,6 +14,7 @@ use rcgen::{
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData, SanType, SerialNumber,
     SigningKey as _,
 };
+use rustls::crypto::CryptoProvider;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, DnsName};
 use sha2::{Digest, Sha256};
@@ -35,7 +36,7 @@ pub const CSR_BYTES_MAX: usize = 16 * 1024;
 pub const NAMES_MAX: usize = 64;
 const SERIAL_BYTES: usize = 16;
 /// Precedes a signed statement, so that its signature fits no certificate.
-pub(super) const STATEMENT_CONTEXT: &[u8] = b"conclave statement\0";
+const STATEMENT_CONTEXT: &[u8] = b"conclave statement\0";
 
 /// SHA-256 of an authority's certificate (DER): the fingerprint that a join token pins.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -350,6 +351,22 @@ fn set_validity(params: &mut CertificateParams, now: SystemTime, validity: Durat
 
 fn certificate_error(error: rcgen::Error) -> IdentityError {
     IdentityError::Certificate(error.to_string())
+}
+
+/// Verifies what [`ClusterCa::sign`] has made.
+pub(crate) fn is_signed_by_any(
+    ca_pem: &str,
+    provider: &CryptoProvider,
+    statement: &[u8],
+    signature: &[u8],
+) -> bool {
+    let message = [STATEMENT_CONTEXT, statement].concat();
+    let algorithms = provider.signature_verification_algorithms.all;
+    CertificateDer::pem_slice_iter(ca_pem.as_bytes()).map_while(Result::ok).any(|ca| {
+        let Ok((_, ca)) = x509_parser::parse_x509_certificate(&ca) else { return false };
+        let key = &ca.public_key().subject_public_key.data;
+        algorithms.iter().any(|algorithm| algorithm.verify_signature(key, &message, signature).is_ok())
+    })
 }
 
 #[cfg(test)]

@@ -32,8 +32,7 @@ use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 
 use super::NodeKey;
-use super::ca::validity_of_der;
-use super::ca::{STATEMENT_CONTEXT, first_certificate, is_for_peers};
+use super::ca::{first_certificate, is_for_peers, is_signed_by_any, validity_of_der};
 use super::{CaFingerprint, Identity, IdentityError, PeerIdentity};
 
 const ALPN_HTTP2: &[u8] = b"h2";
@@ -153,13 +152,7 @@ impl LiveTls {
     /// Whether a CA that this node trusts for its peers has made `signature` by [`super::ClusterCa::sign`].
     pub fn is_signed_by_ca(&self, statement: &[u8], signature: &[u8]) -> bool {
         let Some(credential) = self.identity().peer_credential() else { return false };
-        let message = [STATEMENT_CONTEXT, statement].concat();
-        let algorithms = self.provider.signature_verification_algorithms.all;
-        CertificateDer::pem_slice_iter(credential.ca_pem.as_bytes()).map_while(Result::ok).any(|ca| {
-            let Ok((_, ca)) = x509_parser::parse_x509_certificate(&ca) else { return false };
-            let key = &ca.public_key().subject_public_key.data;
-            algorithms.iter().any(|algorithm| algorithm.verify_signature(key, &message, signature).is_ok())
-        })
+        is_signed_by_any(&credential.ca_pem, &self.provider, statement, signature)
     }
 
     /// For one connection to the cluster port of node `node_id`, and of no other.

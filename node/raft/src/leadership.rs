@@ -23,16 +23,16 @@ pub struct Leadership {
     /// How fast this node's monotonic clock runs: 1, except in a simulation.
     clock_rate: f64,
     calls: mpsc::Sender<Call>,
-    step_due: Notify,
+    pub(crate) step_due: Notify,
     promise_released: Notify,
 }
 
 type Input = Box<dyn FnOnce(&mut Machine, &Situation) + Send>;
 
 pub(crate) struct Call {
-    input: Input,
+    pub input: Input,
     /// Gets the outcome of the actions that follow.
-    done: oneshot::Sender<Result<(), Status>>,
+    pub done: oneshot::Sender<Result<(), Status>>,
 }
 
 impl Leadership {

@@ -20,6 +20,7 @@ pub(crate) mod introductions;
 pub mod peer_book;
 pub mod progress;
 pub(crate) mod raft_metrics;
+pub mod refusal;
 mod whereabouts;
 
 use std::collections::BTreeMap;
@@ -28,11 +29,15 @@ use std::sync::{Arc, OnceLock};
 
 use conclave_faults::plant;
 use conclave_node_identity::KeyPin;
+use conclave_proto::log;
 use conclave_proto::peer::Epoch;
+use conclave_storage::convert::stored_membership_from_proto;
 use conclave_storage::types::{Node, StoredMembership};
 use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::RwLock;
+use prost::Message as _;
 use tokio::sync::{Notify, watch};
+use tonic::metadata::MetadataMap;
 
 use self::epoch::Epochs;
 use self::incarnation::{Incarnations, Origin};
@@ -41,6 +46,8 @@ use self::whereabouts::ReportedAddresses;
 use crate::ServerMetricsWatch;
 use crate::timing::peer_health::PeerHealth;
 
+/// Carries the membership that the answering node knows to be committed, for a caller that was away.
+pub const MEMBERSHIP_KEY: &str = "conclave-membership-bin";
 /// Far more than a cluster has members. Each node that is replaced leaves one behind.
 const HINTS_MAX: usize = 1024;
 
@@ -302,4 +309,10 @@ fn is_empty(membership: &StoredMembership) -> bool {
 /// The log index that set the membership; committed memberships of all nodes are ordered by it.
 pub fn log_index(membership: &StoredMembership) -> Option<u64> {
     membership.log_id().as_ref().map(|id| id.index())
+}
+
+/// The membership in an answer's metadata, if there is one that can be read.
+pub fn membership_of(metadata: &MetadataMap) -> Option<StoredMembership> {
+    let bytes = metadata.get_bin(MEMBERSHIP_KEY)?.to_bytes().ok()?;
+    stored_membership_from_proto(log::StoredMembership::decode(bytes).ok()?).ok()
 }

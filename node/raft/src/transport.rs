@@ -6,7 +6,6 @@ pub mod dial;
 pub mod log_bound;
 pub mod network;
 pub mod peers;
-pub mod refusal;
 pub mod rollback_check;
 pub(crate) mod transfer;
 pub mod wire;

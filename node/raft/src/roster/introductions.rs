@@ -18,9 +18,7 @@ use tokio::sync::Notify;
 use tonic::Status;
 use tonic::metadata::{BinaryMetadataValue, MetadataMap};
 
-use super::{Roster, contains, is_quorum, log_index};
-use crate::transport::refusal;
-use crate::transport::wire::{MEMBERSHIP_KEY, membership_of};
+use super::{MEMBERSHIP_KEY, Roster, contains, is_quorum, log_index, membership_of, refusal};
 
 const SIGNATURE_KEY: &str = "conclave-membership-signature-bin";
 

@@ -33,16 +33,18 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::leadership::{self, Leadership, leader_id};
 use crate::promotion::Promotions;
+use crate::roster::MEMBERSHIP_KEY;
 use crate::roster::epoch;
 use crate::roster::incarnation::{self, Rejection};
 use crate::roster::peer_book::PeerBook;
+use crate::roster::refusal;
 use crate::roster::{Access, Roster};
 use crate::server::divergence;
 use crate::server::handler::ClusterHandler;
 use crate::timing::clock::ClusterClock;
 use crate::timing::silence::Silence;
 use crate::transport::rollback_check::StartupGate;
-use crate::transport::{refusal, rollback_check, transfer, wire};
+use crate::transport::{rollback_check, transfer, wire};
 
 /// Elections that may have been held while a node was away: at one each 100 ms it would have been for 13 years.
 const TERMS_AHEAD_MAX: u64 = 1 << 32;
@@ -360,9 +362,7 @@ impl Cluster for PeerService {
         let peer = self.member(&request)?;
         let mut response = Response::new(self.handler.status(peer, request.into_inner()).await?);
         let membership = stored_membership_to_proto(&self.roster.committed()).encode_to_vec();
-        response
-            .metadata_mut()
-            .insert_bin(wire::MEMBERSHIP_KEY, BinaryMetadataValue::from_bytes(&membership));
+        response.metadata_mut().insert_bin(MEMBERSHIP_KEY, BinaryMetadataValue::from_bytes(&membership));
         Ok(response)
     }
 

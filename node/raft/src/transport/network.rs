@@ -32,11 +32,12 @@ use tonic::{Code, Status, Streaming};
 use crate::leadership::Leadership;
 use crate::roster::epoch::number_of;
 use crate::roster::fence::Fence;
+use crate::roster::refusal;
 use crate::timing::clock::ClusterClock;
 use crate::transport::catch_up::CatchUps;
 use crate::transport::channel::PeerChannel;
 use crate::transport::dial::{DialError, Dialer, Purpose};
-use crate::transport::{refusal, transfer, wire};
+use crate::transport::{transfer, wire};
 
 /// Largest append message, in bytes. The log reader and the proposer keep messages far below it.
 pub const APPEND_MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;

@@ -24,11 +24,12 @@ use tonic::{Code, Status, Streaming};
 
 use crate::roster::deadlines::{Deadlines, timeout_with_grace};
 use crate::roster::fence::Fence;
+use crate::roster::membership_of;
+use crate::roster::refusal;
 use crate::transport::channel::PeerChannel;
 use crate::transport::dial::{Dialer, Purpose};
 use crate::transport::network::{describe, is_dial_error};
-use crate::transport::refusal;
-use crate::transport::wire::{CALL_MESSAGE_BYTES_MAX, membership_of};
+use crate::transport::wire::CALL_MESSAGE_BYTES_MAX;
 
 /// A call to another node failed.
 #[derive(Debug, Clone, thiserror::Error)]

@@ -1,28 +1,18 @@
 //! Raft's messages to and from `peer.proto`. Decoding refuses a message that lacks a field; it never fills in a default.
 
-use conclave_proto::{log, peer};
+use conclave_proto::peer;
 use conclave_storage::convert::{
-    ConvertError, entry_from_proto, entry_to_proto, log_id_from_proto, log_id_to_proto,
-    stored_membership_from_proto, vote_from_proto, vote_to_proto,
+    ConvertError, entry_from_proto, entry_to_proto, log_id_from_proto, log_id_to_proto, vote_from_proto,
+    vote_to_proto,
 };
 use conclave_storage::types::{
-    AppendEntriesRequest, AppendError, AppendResult, StoredMembership, TransferLeaderError,
-    TransferLeaderRequest, TransferLeaderResponse, Vote, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
+    TransferLeaderResponse, Vote, VoteRequest, VoteResponse,
 };
 use openraft::raft::ConflictHint;
-use prost::Message as _;
-use tonic::metadata::MetadataMap;
 
 /// Largest message of a call that is not Raft's, in bytes: a forwarded request with a full body and its headers.
 pub const CALL_MESSAGE_BYTES_MAX: usize = conclave_proto::wire::BODY_BYTES_MAX + 1024 * 1024;
-/// Carries the membership that the answering node knows to be committed, for a caller that was away.
-pub const MEMBERSHIP_KEY: &str = "conclave-membership-bin";
-
-/// The membership in an answer's metadata, if there is one that can be read.
-pub fn membership_of(metadata: &MetadataMap) -> Option<StoredMembership> {
-    let bytes = metadata.get_bin(MEMBERSHIP_KEY)?.to_bytes().ok()?;
-    stored_membership_from_proto(log::StoredMembership::decode(bytes).ok()?).ok()
-}
 
 pub fn append_to_proto(request: AppendEntriesRequest) -> peer::AppendRequest {
     peer::AppendRequest {

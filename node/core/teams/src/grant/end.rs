@@ -10,8 +10,8 @@ use conclave_logins::METHODS;
 use conclave_proto::log::Txn;
 use serde_json::{Value, json};
 
-use super::held::{Grant, ServiceLogin};
 use crate::draft::Draft;
+use crate::project::held::{Grant, ServiceLogin};
 use crate::project::{self, Project, Role};
 
 /// Those of the objects that grants consist of.

@@ -14,9 +14,9 @@ use conclave_kv::approval;
 use conclave_proto::log::Txn;
 
 use super::end;
-use super::held::{self, Grant, Grants, ServiceLogin};
-use super::ledger::{self, Entry};
 use crate::draft::Draft;
+use crate::project::held::{self, Grant, Grants, ServiceLogin};
+use crate::project::ledger::{self, Entry};
 use crate::project::policies::{self, has_rule};
 use crate::project::{self, Project, Role, emergency_rank};
 

@@ -7,19 +7,16 @@
 //! ```
 
 mod end;
-mod held;
 mod keep;
-mod ledger;
 mod revoke;
 
 use conclave_kernel::backend::{Class, RecordType};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::restore::Merge;
 
-pub(crate) use self::held::Grant;
-pub(crate) use self::ledger::maker;
-pub use self::ledger::track;
 pub(crate) use self::revoke::{GROUP, MEMBER, SERVICE, SHARE};
+use crate::project::ledger;
+pub use crate::project::ledger::track;
 
 pub(crate) const RECORD_TYPES: &[RecordType] = &[RecordType::new(
     Kind::Grant,

@@ -6,9 +6,9 @@ use conclave_kernel::{Context, Error, Mount, MountTable, stored};
 use conclave_proto::log::Txn;
 use serde_json::json;
 
-use super::held::{self, Grant, ServiceLogin};
 use super::{end, ledger};
 use crate::draft::Draft;
+use crate::project::held::{self, Grant, ServiceLogin};
 use crate::project::{Project, Role};
 use crate::service;
 

@@ -10,12 +10,12 @@ use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, fields};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
 
+use super::held::Grant;
 use super::record::{Project, Role};
 use super::sponsor::{self, Sponsors};
-use super::{generated, precedence, share};
+use super::{generated, ledger, precedence, share};
 use crate::actor::Actor;
 use crate::draft::Draft;
-use crate::grant::{self, Grant};
 
 /// That can be added to one role, and that are shown of one group.
 pub(super) const MEMBERS_MAX: usize = 1_000;
@@ -107,7 +107,7 @@ impl Member {
             Some(group) => Grant::Group { group_id: group.id.clone() },
             None => Grant::Member { entity_id: self.person.entity.id.clone() },
         };
-        let Some(maker) = grant::maker(ctx, &project.name, &grant, self.role)? else { return Ok(None) };
+        let Some(maker) = ledger::maker(ctx, &project.name, &grant, self.role)? else { return Ok(None) };
         Ok(name_of(ctx, &maker.entity_id)?.or(Some(maker.name)).filter(|name| !name.is_empty()))
     }
 

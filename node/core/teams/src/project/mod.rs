@@ -6,6 +6,8 @@ pub mod audience;
 pub mod drift;
 mod generated;
 pub mod group;
+pub(crate) mod held;
+pub(crate) mod ledger;
 pub mod member;
 mod object;
 pub(crate) mod policies;
