@@ -131,7 +131,8 @@ async fn a_late_voter_is_not_replaced_while_the_threshold_cannot_be_read() {
 
 #[tokio::test]
 async fn a_non_voter_outlasts_a_restore_and_the_cleanup_and_can_be_recovered() {
-    let mut cluster = Cluster::start_in_zones("a,b,b", "b");
+    // The spare is in the leader's zone, because those of a site that is cut off stay.
+    let mut cluster = Cluster::start_in_zones("a,b,a", "b");
     cluster.put(0, "key", "saved").await.expect(200);
     let backup = cluster.dir.path().join("backup.snap");
     for line in [
