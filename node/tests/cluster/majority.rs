@@ -148,6 +148,8 @@ async fn a_removal_that_a_death_interrupts_is_called_pending_and_completed_later
     prints(&cluster, leader, "members", &[name, "removal pending"]).await;
     drop(operator);
     cluster.wait_for_end(dying).await;
+    // If only the leader has the entry, this node could be elected without it.
+    cluster.kill(removed).await;
     cluster.restart_in(dying, LONG_TIMEOUTS);
     cluster.wait_for_voters(leader, 2).await;
 }
