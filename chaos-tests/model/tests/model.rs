@@ -16,7 +16,7 @@ fn every_invariant_holds_within_the_small_bounds() {
 #[test]
 fn each_mistake_breaks_its_invariant() {
     for (bug, bounds, invariant) in [
-        ("promise-forgotten", "restart", "a restart keeps"),
+        ("promise-forgotten", "restart", "no lease outlasts"),
         ("vote-within-lease", "restart", "no lease outlasts"),
         ("longer-lease-untold", "drift", "no lease outlasts"),
         ("lease-without-vote", "two-voters", "no lease outlasts"),
