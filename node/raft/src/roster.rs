@@ -26,6 +26,7 @@ mod whereabouts;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use conclave_faults::plant;
 use conclave_node_identity::KeyPin;
@@ -300,6 +301,16 @@ fn contains(membership: &StoredMembership, node_id: u64) -> bool {
 /// Whether the voters that `counts` are a majority; in the middle of a change, of the old and of the new voters.
 pub fn is_quorum(membership: &StoredMembership, counts: impl Fn(u64) -> bool) -> bool {
     conclave_consensus::is_quorum(membership.membership().get_joint_config(), counts)
+}
+
+/// The time within which the quickest majority of the voters is done. `None`: too few have a time.
+pub(crate) fn quorum_time(
+    membership: &StoredMembership,
+    time_of: impl Fn(u64) -> Option<Duration>,
+) -> Option<Duration> {
+    let is_enough =
+        |limit: &Duration| is_quorum(membership, |voter| time_of(voter).is_some_and(|time| time <= *limit));
+    membership.membership().voter_ids().filter_map(&time_of).filter(is_enough).min()
 }
 
 fn is_empty(membership: &StoredMembership) -> bool {

@@ -13,7 +13,7 @@ use conclave_storage::DiskLatency;
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout_at};
 
-use crate::roster::{Roster, is_quorum};
+use crate::roster::{Roster, is_quorum, quorum_time};
 use crate::timing::peer_health::{SYNC_HUNG, sync_of};
 
 /// A former leader whose sync takes longer is not waited for.
@@ -72,11 +72,10 @@ impl Deadlines {
 
     /// What syncs take at the quickest majority; zero if none answers.
     pub(crate) fn quorum_sync(&self) -> Duration {
-        let (syncs, membership) = (self.syncs(), self.roster.effective());
-        let is_enough = |limit: &&Duration| {
-            is_quorum(&membership, |voter| syncs.get(&voter).is_some_and(|sync| sync <= *limit))
-        };
-        syncs.values().filter(is_enough).min().map_or(Duration::ZERO, |sync| SYNC_HUNG.min(*sync))
+        let syncs = self.syncs();
+        quorum_time(&self.roster.effective(), |voter| syncs.get(&voter).copied())
+            .unwrap_or_default()
+            .min(SYNC_HUNG)
     }
 
     /// Of this node, and of the members that answer it.

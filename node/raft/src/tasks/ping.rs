@@ -10,7 +10,7 @@ use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::dependencies::Dependencies;
-use crate::roster::is_quorum;
+use crate::roster::quorum_time;
 use crate::timing::peer_health::PING_INTERVAL;
 use crate::transport::dial::Purpose;
 
@@ -51,17 +51,11 @@ fn follow_voters(dependencies: &Dependencies) {
     let (health, effective) = (&roster.health, roster.effective());
     let members = effective.membership();
     health.set_non_voters(members.non_write_voter_ids().collect());
-    let to_quorum = |time_to: &dyn Fn(u64) -> Option<Duration>| {
-        let time_to = |voter: u64| if voter == *node_id { Some(Duration::ZERO) } else { time_to(voter) };
-        let is_enough = |limit: &Duration| {
-            is_quorum(&effective, |voter| time_to(voter).is_some_and(|time| time <= *limit))
-        };
-        members.voter_ids().filter_map(time_to).filter(is_enough).min()
-    };
-    if let Some(distance) = to_quorum(&|voter| health.distance(voter)) {
-        health.set_quorum_distance(distance);
+    let distance = |voter: u64| if voter == *node_id { Some(Duration::ZERO) } else { health.distance(voter) };
+    if let Some(nearest) = quorum_time(&effective, distance) {
+        health.set_quorum_distance(nearest);
     }
-    if let Some(delay) = to_quorum(&|voter| health.distance(voter).map(|_| health.round_trip(voter))) {
+    if let Some(delay) = quorum_time(&effective, |voter| distance(voter).map(|_| health.round_trip(voter))) {
         health.set_delay(delay);
     }
     // The first release ignores the lease that a leader states.
