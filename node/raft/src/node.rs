@@ -423,6 +423,7 @@ impl RaftNode {
         if let Err(error) = self.raft.shutdown().await {
             tracing::warn!(%error, "raft did not stop cleanly");
         }
+        self.dialer.close();
         let runtime = self.runtime.lock().take();
         if let Some(runtime) = runtime {
             runtime.stop(STOP_TIMEOUT).await;

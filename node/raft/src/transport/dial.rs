@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use conclave_node_identity::KeyPin;
 use conclave_runtime::dns::Names;
-use futures::future::select_ok;
+use futures::future::{BoxFuture, select_ok};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use rustls_pki_types::ServerName;
@@ -20,6 +20,7 @@ use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::transport::Endpoint;
 
 use crate::roster::{Access, Roster};
@@ -85,11 +86,28 @@ struct Tls {
     /// Where connections are driven.
     raft: Handle,
     calls: Handle,
+    closed: CancellationToken,
+    _closes_on_drop: DropGuard,
+}
+
+/// Runs the tasks of a channel, which own its connection, until the dialer is closed.
+#[derive(Clone)]
+struct ChannelExecutor {
+    runtime: Handle,
+    closed: CancellationToken,
+}
+
+impl hyper::rt::Executor<BoxFuture<'static, ()>> for ChannelExecutor {
+    fn execute(&self, task: BoxFuture<'static, ()>) {
+        self.runtime.spawn(self.closed.clone().run_until_cancelled_owned(task));
+    }
 }
 
 impl Dialer {
     pub fn new(tls: Arc<LiveTls>, names: Names, roster: Arc<Roster>, raft: Handle, calls: Handle) -> Self {
-        Self::of(Connectivity::Tls(Tls { live: tls, names, raft, calls }), roster)
+        let closed = CancellationToken::new();
+        let tls = Tls { live: tls, names, raft, calls, _closes_on_drop: closed.clone().drop_guard(), closed };
+        Self::of(Connectivity::Tls(tls), roster)
     }
 
     /// Reaches other nodes by other means.
@@ -111,6 +129,13 @@ impl Dialer {
         let carrier =
             channels.entry((node_id, purpose)).or_insert_with(|| self.open(node_id, purpose)).clone();
         PeerChannel { carrier, node_id, roster: Arc::clone(&self.inner.roster) }
+    }
+
+    /// Ends all connections for good. While one is open, its peer refuses this node's next incarnation.
+    pub fn close(&self) {
+        if let Connectivity::Tls(tls) = &self.inner.connectivity {
+            tls.closed.cancel();
+        }
     }
 
     /// Forgets the nodes that are no longer members, and the channels to them.
@@ -169,8 +194,8 @@ impl Dialer {
             Purpose::Calls | Purpose::ReadIndex => &tls.calls,
             Purpose::Replication | Purpose::Heartbeat | Purpose::Snapshot | Purpose::Proposals => &tls.raft,
         };
-        let _entered = runtime.enter();
-        Carrier::Tls(endpoint.connect_with_connector_lazy(connector))
+        let executor = ChannelExecutor { runtime: runtime.clone(), closed: tls.closed.clone() };
+        Carrier::Tls(endpoint.executor(executor).connect_with_connector_lazy(connector))
     }
 }
 
