@@ -46,6 +46,7 @@ pub struct Node {
     pub id: String,
     pub api_addr: String,
     pub cluster_addr: String,
+    /// 0 while the node has no process.
     pid: i32,
     pub data_dir: PathBuf,
     pub log: PathBuf,
@@ -287,7 +288,7 @@ impl Cluster {
     }
 
     pub fn is_running(&self, node: usize) -> bool {
-        test_kill_process(self.pid(node)).is_ok()
+        Pid::from_raw(self.nodes[node].pid).is_some_and(|pid| test_kill_process(pid).is_ok())
     }
 
     pub fn signal(&self, node: usize, signal: Signal) {
@@ -322,24 +323,25 @@ impl Cluster {
     }
 
     pub async fn wait_for_end(&mut self, node: usize) {
-        let pid = self.nodes[node].pid;
-        for child in &mut self.children {
-            if child.id() as i32 == pid {
-                // Not `wait`: a node that stops waits for this thread to close its connections.
-                while child.try_wait().expect("a child can be waited for").is_none() {
-                    tokio::time::sleep(Duration::from_millis(5)).await;
-                }
-                return;
-            }
+        let began = Instant::now();
+        // Not `wait`: a node that stops waits for this thread to close its connections.
+        while !self.has_ended(node) {
+            assert!(began.elapsed() < PATIENCE, "{} does not end", self.nodes[node].id);
+            tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        eventually("the process ends", async || !self.is_running(node)).await;
     }
 
-    /// Whether a node that this test started has ended by itself.
+    /// Forgets a process that has ended, since the system soon gives its ID to another.
     pub fn has_ended(&mut self, node: usize) -> bool {
         let pid = self.nodes[node].pid;
-        let child = self.children.iter_mut().find(|child| child.id() as i32 == pid);
-        child.is_some_and(|child| child.try_wait().is_ok_and(|status| status.is_some()))
+        self.children.retain_mut(|child| {
+            child.id() as i32 != pid || child.try_wait().expect("a child can be waited for").is_none()
+        });
+        let has_ended = !self.is_running(node);
+        if has_ended {
+            self.nodes[node].pid = 0;
+        }
+        has_ended
     }
 
     /// Starts the node again, as it was.
@@ -433,7 +435,7 @@ impl Cluster {
     }
 
     fn pid(&self, node: usize) -> Pid {
-        Pid::from_raw(self.nodes[node].pid).expect("a process id is positive")
+        Pid::from_raw(self.nodes[node].pid).expect("the node has a process")
     }
 }
 
