@@ -24,10 +24,9 @@ pub async fn run(node_id: u64, roster: Arc<Roster>, peers: Peers, clock: Arc<Clu
         let voters: Vec<u64> = roster.committed().membership().voter_ids().collect();
         let others = voters.iter().filter(|voter| **voter != node_id);
         join_all(others.map(|voter| async {
-            let asked = clock.moment();
             let status = peers.status(*voter, Instant::now() + TIMEOUT).await;
             if let Ok(StatusResponse { wall_clock_ms, .. }) = status {
-                clock.hear(*voter, wall_clock_ms, asked);
+                clock.hear(*voter, wall_clock_ms);
             }
         }))
         .await;

@@ -138,11 +138,6 @@ impl ClusterClock {
         (self.wall)()
     }
 
-    /// A moment, for [`ClusterClock::hear`].
-    pub fn moment(&self) -> Duration {
-        (self.steady)()
-    }
-
     /// Takes note of the time that the leader says it is now. Unix milliseconds.
     ///
     /// Not for the times of replicated entries: those may be hours old when a node catches up.
@@ -158,16 +153,14 @@ impl ClusterClock {
         }
     }
 
-    /// Records another member's wall clock, from the response to a request sent at `asked`. 0: it reported
-    /// none.
-    pub fn hear(&self, node_id: u64, wall_ms: u64, asked: Duration) {
-        if wall_ms == 0 {
-            return;
+    /// Records another member's wall clock, from an answer that has just arrived. 0: it reported none.
+    ///
+    /// Nothing is added for the way back. The request may have taken nearly all of a slow round trip, and only a time that is
+    /// too early mends itself.
+    pub fn hear(&self, node_id: u64, wall_ms: u64) {
+        if wall_ms > 0 {
+            self.state.lock().heard.insert(node_id, Moment { time_ms: wall_ms, at: (self.steady)() });
         }
-        let mut state = self.state.lock();
-        // The other clock was most likely read halfway through the round trip.
-        let at = asked + (self.steady)().saturating_sub(asked) / 2;
-        state.heard.insert(node_id, Moment { time_ms: wall_ms, at });
     }
 
     /// Compares the clocks of these members, of which this node is `own`, and goes by the time that most of them agree on.
@@ -224,7 +217,7 @@ impl ClusterClock {
     pub fn unaccepted_jump_ms(&self, state_ms: u64) -> Option<u64> {
         let ignored = self.state.lock().ignored;
         let ahead_ms =
-            ignored.map(|clocks| clocks.time_at(self.moment()).saturating_sub(self.now_ms(state_ms)));
+            ignored.map(|clocks| clocks.time_at((self.steady)()).saturating_sub(self.now_ms(state_ms)));
         ahead_ms.filter(|ahead_ms| *ahead_ms > SUDDEN_MS).or_else(|| self.excessive_jump_ms(state_ms))
     }
 

@@ -164,11 +164,11 @@ impl PeerClient {
 
     /// A node that restarted and is elected before it has heard of a leader has only its wall clock, which may be wrong.
     /// The nodes that elect it know better.
-    fn hear_time(&self, response: &peer::VoteResponse, asked: Duration) {
+    fn hear_time(&self, response: &peer::VoteResponse) {
         if response.time_ms > 0 {
             self.network.clock.observe(response.time_ms);
         }
-        self.network.clock.hear(self.target, response.wall_ms, asked);
+        self.network.clock.hear(self.target, response.wall_ms);
     }
 
     /// The connection that is always open, and on which nothing waits behind log entries.
@@ -242,19 +242,19 @@ impl NetVote<TypeConfig> for PeerClient {
     async fn vote(&mut self, request: VoteRequest, option: RPCOption) -> Result<VoteResponse, RpcError> {
         // This node has voted for itself, which must not count while the last leader may read.
         self.network.leadership.hold_vote(request.vote.leader_id).await;
-        let (mut client, asked) = (self.urgent(), self.network.clock.moment());
+        let mut client = self.urgent();
         let call = client.vote(wire::vote_request_to_proto(&request));
         let response = self.call(RPCTypes::Vote, &option, call).await?;
         self.check_epoch(response.vote.as_ref())?;
-        self.hear_time(&response, asked);
+        self.hear_time(&response);
         wire::vote_response_from_proto(&response).map_err(Self::malformed)
     }
 
     async fn pre_vote(&mut self, request: VoteRequest, option: RPCOption) -> Result<VoteResponse, RpcError> {
-        let (mut client, asked) = (self.urgent(), self.network.clock.moment());
+        let mut client = self.urgent();
         let call = client.pre_vote(wire::vote_request_to_proto(&request));
         let response = self.call(RPCTypes::Vote, &option, call).await?;
-        self.hear_time(&response, asked);
+        self.hear_time(&response);
         wire::vote_response_from_proto(&response).map_err(Self::malformed)
     }
 }

@@ -49,7 +49,7 @@ impl World {
     }
 
     fn hear(&self, node_id: u64, wall_ms: u64) {
-        self.clock.hear(node_id, wall_ms, self.clock.moment());
+        self.clock.hear(node_id, wall_ms);
     }
 
     /// All other clocks say this.
