@@ -54,7 +54,11 @@ impl Machine {
             }
             self.role = if raft.vote.is_committed && leader.node_id == self.node_id {
                 self.promise.turn_to(leader);
-                Role::Leading(Duty::Serving)
+                match self.role {
+                    // The order to hand over may have reached Raft only in this term, and still needs its deadline.
+                    Role::Leading(duty @ Duty::HandingOver { .. }) => Role::Leading(duty),
+                    _ => Role::Leading(Duty::Serving),
+                }
             } else if raft.vote.is_committed || leader.node_id == NOBODY {
                 Role::Following
             } else {
