@@ -138,6 +138,12 @@ impl Damage {
         self.round_trip_us + if self.throttled.is_empty() { 0 } else { THROTTLE_PERIOD_US }
     }
 
+    /// Whether `leader` runs, and is cut off from every majority.
+    pub fn should_resign(&self, leader: u64, nodes: &[u64]) -> bool {
+        let linked = nodes.iter().filter(|node| !self.cut.contains(&(leader, **node))).count();
+        !self.stopped.contains(&leader) && linked <= nodes.len() / 2
+    }
+
     /// Whether a majority with good disks could do without `leader`, whose disk is not.
     pub fn should_replace(&self, leader: u64, nodes: &[u64]) -> bool {
         let is_good = |node: &u64| !self.syncs_us.contains_key(node) && !self.throttled.contains(node);

@@ -93,6 +93,13 @@ impl Judge<'_> {
             self.probes.retain(|probe| working.contains(&probe.node));
         }
         self.serve_until(self.settled_us)?;
+        for (_, leader) in self.leaders() {
+            ensure!(
+                !self.damage.should_resign(leader, &self.nodes),
+                "{}: node {leader} leads on without a majority",
+                Checker::Availability
+            );
+        }
         if self.probes.is_empty() {
             return Ok(());
         }
@@ -120,8 +127,13 @@ impl Judge<'_> {
 
     /// The newest leader, with its term.
     fn leader(&self) -> Option<(u64, u64)> {
+        self.leaders().max()
+    }
+
+    /// The term and ID of each node that believes that it leads.
+    fn leaders(&self) -> impl Iterator<Item = (u64, u64)> {
         let all = self.world.hosts.iter().filter_map(|host| Some(host.cluster()?.raft_metrics()));
-        all.filter(|raft| raft.state.is_leader()).map(|raft| (raft.current_term, raft.id)).max()
+        all.filter(|raft| raft.state.is_leader()).map(|raft| (raft.current_term, raft.id))
     }
 
     /// These logs are too short to be purged by themselves.
