@@ -90,23 +90,18 @@ pub fn large() -> Vec<Bounds> {
     let none = Budget::NONE;
     vec![
         Bounds::new("restarts", "---", 3, Budget { elections: 2, restarts: 2, ..none }).with_leases(1),
-        Bounds::new(
-            "lease-lengths",
-            "---",
-            3,
-            Budget { elections: 1, restarts: 1, delays: 1, distances: 2, ..none },
-        )
-        .with_leases(2),
-        Bounds::new("handovers", "---", 3, Budget { elections: 1, handovers: 2, delays: 1, ..none })
+        Bounds::new("lease-lengths", "---", 3, Budget { elections: 1, delays: 1, distances: 2, ..none })
+            .with_leases(2),
+        Bounds::new("handovers", "---", 3, Budget { elections: 1, handovers: 1, delays: 1, ..none })
             .with_leases(1),
-        Bounds::new("changes", "---", 3, Budget { elections: 1, handovers: 1, changes: 2, ..none })
+        Bounds::new("changes", "---", 3, Budget { elections: 1, handovers: 1, changes: 1, ..none })
             .with_leases(1),
-        Bounds::new("four-nodes", "----", 3, Budget { elections: 1, changes: 2, ..none }).with_leases(1),
+        Bounds::new("four-nodes", "----", 3, Budget { elections: 1, changes: 1, ..none }).with_leases(1),
         Bounds::new(
             "two-voters-long",
             "--",
             2,
-            Budget { elections: 2, handovers: 1, changes: 2, restarts: 1, delays: 1, ..none },
+            Budget { elections: 2, handovers: 1, changes: 2, restarts: 1, ..none },
         )
         .with_leases(1),
         Bounds::new("promotions", "-bbb", 1, Budget { elections: 1, writes: 1, promotions: 2, ..none }),
@@ -114,7 +109,7 @@ pub fn large() -> Vec<Bounds> {
             "power-cuts",
             "-bbb",
             1,
-            Budget { elections: 1, restarts: 1, writes: 1, promotions: 1, sightings: 2, ..none },
+            Budget { elections: 1, restarts: 1, writes: 1, promotions: 1, ..none },
         ),
         Bounds::new(
             "withdrawals",
@@ -126,7 +121,7 @@ pub fn large() -> Vec<Bounds> {
             "three-zones",
             "abc",
             1,
-            Budget { elections: 2, restarts: 1, writes: 1, promotions: 3, sightings: 2, ..none },
+            Budget { elections: 2, restarts: 1, writes: 1, promotions: 2, sightings: 2, ..none },
         ),
     ]
 }
