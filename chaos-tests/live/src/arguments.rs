@@ -59,6 +59,9 @@ pub struct Arguments {
     /// Environment variables for the servers: NAME=VALUE, or n2:NAME=VALUE for one node.
     #[arg(long)]
     pub env: Vec<Variable>,
+    /// The same, set by a rolling restart once the clients work: for a planted bug with which no cluster can be set up.
+    #[arg(long)]
+    pub late_env: Vec<Variable>,
     /// Stop after the first run with a violation.
     #[arg(long)]
     pub until_violation: bool,

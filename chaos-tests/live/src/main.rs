@@ -235,7 +235,7 @@ async fn broken(
     say("the cluster serves");
     match &settings.drill {
         Some(plan) => sites::run(Arc::new(cluster), plan, settings, folder).await,
-        None => run::run(&cluster, settings, folder, database).await,
+        None => run::run(&cluster, settings, folder, database, &arguments.late_env).await,
     }
 }
 

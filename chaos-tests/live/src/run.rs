@@ -17,7 +17,7 @@ use crate::client::{
     Agent, Application, AwsKey, Client, Consumer, Custodian, Holder, KeyOwner, Mover, Shared, Subscriber,
     Watcher, Witness as _,
 };
-use crate::cluster::{Cluster, Way};
+use crate::cluster::{Cluster, Variable, Way};
 use crate::crash::{self, Hits};
 use crate::database::Database;
 use crate::episode::{self, Event};
@@ -87,6 +87,7 @@ pub async fn run(
     settings: &Settings,
     folder: &Path,
     database: Option<Arc<Database>>,
+    late_env: &[Variable],
 ) -> anyhow::Result<Report> {
     let recorder = Recorder::new(&folder.join("history.jsonl"))?;
     let urls = (0..cluster.nodes()).map(|node| cluster.url(node)).collect();
@@ -109,6 +110,7 @@ pub async fn run(
     };
     let watch = Watch::begin(shared.clone())?;
     let mut clients = start_clients(cluster, settings, &shared, agent).await?;
+    cluster.restart_with(late_env).await?;
     let modest = ModestClients::start(&shared, folder)?;
     let began = Instant::now();
     tokio::time::sleep(SETTLE).await;

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::process::{End, run};
 use crate::programs::Program;
 use crate::verdict::catch;
-use crate::ways::{CALM, FEW, Way};
+use crate::ways::{BREAK_THE_SETUP, CALM, FEW, Way};
 
 /// A test that takes longer waits for an event that never comes, which is a failure too.
 const TEST_MAX: Duration = Duration::from_secs(180);
@@ -208,7 +208,8 @@ impl Harness {
         command.arg(if way == Way::Soak { "--soak".to_owned() } else { format!("--run-seconds={seconds}") });
         command.arg("--until-violation").env_remove(planted::VARIABLE);
         if let Some(row) = bug {
-            command.args(["--env", &format!("{}={}", planted::VARIABLE, row.name)]);
+            let flag = if BREAK_THE_SETUP.contains(&row.bug) { "--late-env" } else { "--env" };
+            command.args([flag, &format!("{}={}", planted::VARIABLE, row.name)]);
         }
         let report = folder.join("report.json");
         if report.exists() {

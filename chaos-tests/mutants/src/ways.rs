@@ -26,6 +26,9 @@ pub enum Way {
 /// Only clients, and an operator that fetches snapshots now and then.
 pub const CALM: &str = "snapshot-save";
 
+/// Chaos plants these once its clients work: otherwise it would end before any checker has run.
+pub const BREAK_THE_SETUP: [Bug; 3] = [Bug::CacheNotUpdated, Bug::RevisionsRounded, Bug::AckBeforeQuorum];
+
 /// Clients at each node.
 pub const FEW: u8 = 3;
 

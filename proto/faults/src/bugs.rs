@@ -72,7 +72,7 @@ bugs! {
     LastRecordForgotten "last-record-forgotten" on Cluster
         needs "kill of all nodes under load"
         breaks "A restarted node believes that its log ends one entry earlier than it does (I6)."
-        caught by LostWrites, Linearizability;
+        caught by AllServed, LostWrites;
     ReplayedRecordEmptied "replayed-record-emptied" on Node
         needs "a restart, or a follower that lags"
         breaks "Every eighth entry that is read back from disk has lost its transactions.";

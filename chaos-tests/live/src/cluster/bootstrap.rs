@@ -36,7 +36,7 @@ impl Cluster {
             net,
             program: program.to_owned(),
             folder: folder.to_owned(),
-            environment,
+            environment: Mutex::new(environment),
             http,
             clocks,
             heal_max,

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use conclave_faults::Checker;
 use conclave_stress::syncs::Syncs;
 use parking_lot::Mutex;
 use reqwest::Method;
@@ -85,7 +86,7 @@ pub struct Cluster {
     pub net: Arc<Net>,
     program: PathBuf,
     folder: PathBuf,
-    environment: Vec<Variable>,
+    environment: Mutex<Vec<Variable>>,
     http: reqwest::Client,
     clocks: Option<Arc<Clocks>>,
     /// How long a cluster that was healed may take until all nodes serve.
@@ -113,7 +114,7 @@ impl Cluster {
 
     /// How many nodes join without a vote.
     fn voteless(&self) -> usize {
-        self.environment.iter().filter(|set| [NON_VOTER, SPARE].contains(&set.name.as_str())).count()
+        self.environment.lock().iter().filter(|set| [NON_VOTER, SPARE].contains(&set.name.as_str())).count()
     }
 
     pub fn token(&self) -> String {
@@ -220,7 +221,7 @@ impl Cluster {
         if let Some(clocks) = &self.clocks {
             clocks.bend(&mut command, node);
         }
-        for variable in self.environment.iter().filter(|variable| variable.is_for(node)) {
+        for variable in self.environment.lock().iter().filter(|variable| variable.is_for(node)) {
             command.env(&variable.name, &variable.value);
         }
         if self.has_points {
@@ -298,6 +299,16 @@ impl Cluster {
         }
     }
 
+    /// Restarts one node after another, with further variables.
+    pub async fn restart_with(&self, variables: &[Variable]) -> anyhow::Result<()> {
+        self.environment.lock().extend_from_slice(variables);
+        for node in (0..self.nodes()).filter(|node| variables.iter().any(|variable| variable.is_for(*node))) {
+            self.terminate(node).await?;
+            self.heal().await?;
+        }
+        Ok(())
+    }
+
     /// Ends every fault and waits until all nodes serve; returns how long that took.
     pub async fn heal(&self) -> anyhow::Result<Duration> {
         let began = Instant::now();
@@ -337,7 +348,8 @@ impl Cluster {
         }
         let voters = self.voters().await;
         anyhow::bail!(
-            "not all nodes serve and vote {:?} after every fault has ended: {healths:?}, {voters} voters",
+            "{}: not all nodes serve and vote {:?} after every fault has ended: {healths:?}, {voters} voters",
+            Checker::AllServed,
             self.heal_max
         )
     }
