@@ -10,6 +10,8 @@ import { Table } from "../ui/table.tsx";
 
 export type Rotation = {
   url?: string;
+  rotator?: string;
+  field?: string;
   rotator_name?: string;
   paused?: boolean;
   mount?: string;
@@ -44,6 +46,7 @@ export function RotationState({ rotation, newest }: { rotation: Rotation; newest
               </Badge>,
             ],
             !!rotation.rotator_name && ["Rotator", rotation.rotator_name],
+            rotation.rotator === "random" && ["Random values in", rotation.field],
             !!rotation.url && ["Webhook", <code key="url">{rotation.url}</code>],
             !!rotation.next_rotation && ["Next rotation", <Time key="next" at={rotation.next_rotation} />],
             !!rotation.step && ["Current step", rotation.step],

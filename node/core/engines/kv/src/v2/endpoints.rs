@@ -113,7 +113,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
     // Needs sudo because it has the secret's values sent to a URL.
     Endpoint::new(
         "rotation/{path}",
-        "Have a secret replaced through a webhook, or follow a static role of a database, or see \
+        "Have a secret replaced through a webhook or by random values, or follow a static role of a database, or see \
          how far that is.",
         &[
             on(Read, |ctx, mount, request| rotation::read(ctx, request.engines, mount, &to_read(request)?)),

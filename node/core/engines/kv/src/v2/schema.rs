@@ -45,7 +45,7 @@ pub const IMPORT: &[Field] = &[
 ];
 
 pub const ROTATOR: &[Field] = &[
-    choice("rotator", "webhook database", "What replaces the secret. Default: `webhook`."),
+    choice("rotator", "webhook random database", "What replaces the secret. Default: `webhook`."),
     ignored("path"),
 ];
 
@@ -56,7 +56,10 @@ pub const WEBHOOK: &[Field] = &[
 ];
 
 pub const NEW_VALUE: &[Field] = &[
-    text("field", "The field of the secret that gets a new value. Default: `password`."),
+    text(
+        "field",
+        "The field of the secret that gets a new value; for `random` also several, with commas. Default: `password`.",
+    ),
     text("password_policy", "The password policy for that value."),
 ];
 

@@ -99,7 +99,7 @@ pub fn source_path(body: &Map<String, Value>) -> Result<Option<String>, Error> {
 /// Has a secret that is there follow a static role, and gives it the credentials of now. `None`: the request asks for another rotator.
 ///
 /// # Errors
-/// [`Error::Invalid`]: there is no such role, or a webhook rotates the secret.
+/// [`Error::Invalid`]: there is no such role, or the secret has another rotator.
 pub fn write(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -118,7 +118,7 @@ pub fn write(
         return Ok(None);
     };
     if follows == Some(false) {
-        return Err(Error::invalid("a webhook rotates this secret: delete rotation/PATH first"));
+        return Err(Error::invalid("this secret has another rotator: delete rotation/PATH first"));
     }
     let (revision, mut rotation) =
         found.map_or((0, Rotation::never()), |found| (found.revision, found.value));

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! A secret can follow a static role of a database instead, which has steps of its own (`following.rs`), or be rotated by a function
-//! that was written for AWS (`function.rs`).
+//! that was written for AWS (`function.rs`), or get random values (`random.rs`).
 //!
 //! The leader works it off (`steps.rs`, `conclave_kernel::due`). Each step is asked for until it is answered, with the same values, by the next
 //! leader as well. A value that was made and is not taken into use is revoked, too.
@@ -21,6 +21,7 @@ mod carried;
 mod consumers;
 mod following;
 mod function;
+mod random;
 pub(crate) mod rotators;
 mod settings;
 mod steps;
@@ -470,6 +471,9 @@ pub(super) fn write(
     let made_key = rotation.settings.configure(ctx, request.body, is_new)?;
     if is_new || rotation.settings.schedule != schedule || rotation.settings.is_paused != was_paused {
         rotation.plan_next(ctx);
+    }
+    if rotation.settings.is_random {
+        rotation.prepare_random(ctx, &steps::Target::new(mount, &name))?;
     }
     let mut txn = mount.guarded_txn(ctx);
     // It must not be deleted meanwhile.

@@ -1,7 +1,7 @@
 //! How a secret is rotated, as it was configured.
 
 use conclave_credentials::schedule::Schedule;
-use conclave_kernel::{Context, Error, fields, webhook};
+use conclave_kernel::{Context, Error, fields, format, webhook};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
@@ -10,6 +10,7 @@ use super::rotators::{Named, Type};
 
 const ADDRESS: [&str; 3] = ["url", "ca_cert", "secret_key"];
 const WEBHOOK: &str = "webhook";
+const RANDOM: &str = "random";
 /// The field that gets a new value, unless the webhook makes it.
 const FIELD: &str = "password";
 /// Shortest time between two rotations, in seconds.
@@ -34,6 +35,9 @@ pub struct Settings {
     /// Stands for the address. Since format 7.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub named: Option<Named>,
+    /// It has no address: the cluster makes the values. Since format 9.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_random: bool,
     /// The schedule begins no rotation, until one is given again. Since format 7.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_paused: bool,
@@ -96,10 +100,9 @@ impl Settings {
         body: &Map<String, Value>,
         is_new: bool,
     ) -> Result<Option<Zeroizing<String>>, Error> {
-        if fields::text(body, "rotator")?.is_some_and(|rotator| rotator != WEBHOOK) {
-            return Err(Error::invalid("rotator must be webhook or database"));
-        }
+        self.choose_rotator(ctx, body, is_new)?;
         let made_key = match &self.named {
+            None if self.is_random => None,
             None => self.address.configure(ctx, body)?,
             Some(Named { name, .. }) if ADDRESS.iter().any(|field| body.contains_key(*field)) => {
                 return Err(Error::invalid(format!(
@@ -130,6 +133,46 @@ impl Settings {
         Ok(made_key)
     }
 
+    fn choose_rotator(
+        &mut self,
+        ctx: &Context<'_>,
+        body: &Map<String, Value>,
+        is_new: bool,
+    ) -> Result<(), Error> {
+        let is_random = match fields::text(body, "rotator")?.as_deref() {
+            None => self.is_random,
+            Some(WEBHOOK) => false,
+            Some(RANDOM) => true,
+            Some(_) => return Err(Error::invalid("rotator must be webhook, random or database")),
+        };
+        let has_address = ADDRESS.iter().any(|field| body.contains_key(*field));
+        let problem = match is_random {
+            _ if !is_new && is_random != self.is_random => {
+                "this secret has another rotator: delete rotation/PATH first"
+            }
+            true if ctx.view.format() < format::RANDOM_ROTATION => {
+                "rotator=random needs all nodes to be upgraded"
+            }
+            true if has_address => "rotator=random calls no webhook: leave out url, ca_cert and secret_key",
+            false if is_new && !has_address => {
+                "url is missing: the address of the webhook. For a value such as a session key, give rotator=random"
+            }
+            _ => {
+                self.is_random = is_random;
+                return Ok(());
+            }
+        };
+        Err(Error::invalid(problem))
+    }
+
+    /// When a value ends that is replaced now; `u64::MAX`: at the next rotation.
+    pub fn grace_ends_ms(&self, now_ms: u64) -> u64 {
+        match self.grace_period_s {
+            0 => u64::MAX,
+            grace_s => now_ms.saturating_add(grace_s.saturating_mul(1_000)),
+        }
+    }
+
     pub fn check_period(&self) -> Result<(), Error> {
         if let Some(seconds) = self.schedule.period_s() {
             if seconds < PERIOD_S_MIN {
@@ -145,7 +188,7 @@ impl Settings {
     }
 
     pub fn set_named(&mut self, named: Named) {
-        (self.address, self.named) = (Address::default(), Some(named));
+        (self.address, self.named, self.is_random) = (Address::default(), Some(named), false);
         if self.field.is_empty() {
             FIELD.clone_into(&mut self.field);
         }
@@ -157,7 +200,13 @@ impl Settings {
 
     /// All but the key.
     pub fn describe(&self, data: &mut Map<String, Value>) {
-        let rotator = if self.is_function() { "function" } else { WEBHOOK };
+        let rotator = if self.is_function() {
+            "function"
+        } else if self.is_random {
+            RANDOM
+        } else {
+            WEBHOOK
+        };
         for (field, value) in
             [("rotator", rotator), ("field", &self.field), ("password_policy", &self.password_policy)]
         {
@@ -165,6 +214,7 @@ impl Settings {
         }
         match &self.named {
             Some(named) => drop(data.insert("rotator_name".to_owned(), json!(named.name))),
+            None if self.is_random => {}
             None => self.address.describe(data),
         }
         if self.is_paused {

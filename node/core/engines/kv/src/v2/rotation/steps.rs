@@ -172,12 +172,15 @@ fn go_on(
     mut found: Stored<Rotation>,
 ) -> Result<due::Step, Error> {
     let (uuid, rotation) = (place.mount.uuid(), &mut found.value);
+    if rotation.settings.is_random {
+        rotation.advance_random(ctx, &mut txn, place)?;
+    }
     if place.path.is_none() && rotation.run.is_none() && rotation.retiring.is_none() {
         delete_record(ctx, &mut txn, uuid, place.name, &found);
         return Ok(due::Step::Commit(txn));
     }
     let mut asked = None;
-    while asked.is_none() && rotation.next_ms() <= ctx.now_ms {
+    while !rotation.settings.is_random && asked.is_none() && rotation.next_ms() <= ctx.now_ms {
         asked = rotation.next_request(ctx, place)?;
     }
     if asked.is_some() {
@@ -382,10 +385,7 @@ impl Rotation {
             token: run.token.clone(),
             secret_id: run.secret_id.clone(),
             fields: text_of(present.value.json)?,
-            ends_ms: match self.settings.grace_period_s {
-                0 => u64::MAX,
-                grace_s => ctx.now_ms.saturating_add(grace_s.saturating_mul(1_000)),
-            },
+            ends_ms: self.settings.grace_ends_ms(ctx.now_ms),
         });
         self.plan_next(ctx);
         Ok(())

@@ -556,3 +556,46 @@ fn a_rotation_goes_on_where_changes_need_approval_but_cannot_be_redirected() {
     settle(&mut harness, &mut service);
     assert_eq!(key(&mut harness), "key-1");
 }
+
+#[test]
+fn a_random_value_is_replaced_without_a_request_and_the_previous_one_stays_for_its_grace_period() {
+    let (mut harness, mut service) = (Harness::with_mounts(crate::ENGINES), Service::default());
+    harness.send(r#"POST v2/data/app/key {"data": {"key": "first", "user": "app"}}"#);
+    for wrong in [r#""url": "https://h/""#, r#""password_policy": "none""#, r#""field": ",""#] {
+        assert_eq!(
+            harness.send(&format!(r#"POST v2/rotation/app/key {{"rotator": "random", {wrong}}}"#)).status,
+            400,
+            "{wrong}"
+        );
+    }
+    let settings =
+        r#"{"rotator": "random", "field": "key, NEW", "rotation_period": "1h", "grace_period": "10m"}"#;
+    assert_eq!(harness.send(&format!("POST v2/rotation/app/key {settings}")).status, 204);
+    assert!(harness.send(CONFIGURE).error.contains("another rotator"));
+    let mut after = |harness: &mut Harness, minutes: u64| {
+        harness.now_ms += minutes * 60_000;
+        settle(harness, &mut service);
+        harness.send("GET v2/data/app/key").data["data"].clone()
+    };
+    let begun = after(&mut harness, 0);
+    assert_eq!(
+        (&begun["key_previous"], &begun["user"], &begun["NEW_PREVIOUS"]),
+        (&json!("first"), &json!("app"), &begun["NEW"])
+    );
+    assert!(begun["key"].as_str().is_some_and(|key| key.len() == 64) && begun["key"] != begun["NEW"]);
+    assert_eq!(after(&mut harness, 9), begun);
+    let retired = after(&mut harness, 1);
+    assert_eq!((&retired["key"], &retired["key_previous"]), (&begun["key"], &begun["key"]));
+    let next = after(&mut harness, 50);
+    assert!(next["key"] != begun["key"] && next["key_previous"] == begun["key"]);
+
+    harness.send("DELETE v2/data/app/key");
+    after(&mut harness, 60);
+    assert!(status(&mut harness)["failure"].as_str().unwrap().contains("deleted"));
+    harness.send(r#"POST v2/data/app/key {"data": {"key": "again"}}"#);
+    let last = after(&mut harness, 1);
+    assert_eq!(last["key_previous"], "again");
+    harness.send("DELETE v2/rotation/app/key");
+    assert_eq!(after(&mut harness, 600), last);
+    assert!(service.steps.is_empty());
+}

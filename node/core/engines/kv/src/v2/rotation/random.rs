@@ -1,0 +1,127 @@
+//! `rotator=random`: for a value that no other system must learn, such as a session key. Each step is one new version, and no request.
+//!
+//! The replaced value moves to a second field. When its grace period ends, that field gets the current value: so applications always
+//! find both.
+
+use conclave_credentials::password;
+use conclave_kernel::context::new_uuid;
+use conclave_kernel::{Context, Error};
+use conclave_proto::log::Txn;
+use serde_json::Value;
+use zeroize::Zeroizing;
+
+use super::settings::Settings;
+use super::steps::Target;
+use super::{Retiring, Rotation, webhook};
+use crate::v2::value::Value as SecretValue;
+use crate::wiped::WipedValue;
+
+/// Of a value without a password policy. In hex, it suits AES-256 and HMAC keys and the frameworks' session keys.
+const VALUE_BYTES: usize = 32;
+
+impl Settings {
+    /// Each rotated field, with the one that has its previous value.
+    fn random_fields(&self) -> impl Iterator<Item = (&str, String)> {
+        let names = self.field.split(',').map(str::trim).filter(|name| !name.is_empty());
+        names.map(|name| {
+            (name, [name, if name.contains(char::is_lowercase) { "_previous" } else { "_PREVIOUS" }].concat())
+        })
+    }
+
+    fn random_value(&self, ctx: &mut Context<'_>) -> Result<Value, Error> {
+        if !self.password_policy.is_empty() {
+            return Ok(password::generate(ctx, &self.password_policy)?.as_str().into());
+        }
+        let mut bytes = Zeroizing::new([0; VALUE_BYTES]);
+        ctx.rng.fill_bytes(&mut *bytes);
+        Ok(hex::encode(&bytes[..]).into())
+    }
+}
+
+impl Rotation {
+    /// Refuses settings with which every rotation would fail. A field that has no value yet gets one at once.
+    pub(super) fn prepare_random(&mut self, ctx: &mut Context<'_>, place: &Target<'_>) -> Result<(), Error> {
+        if self.settings.random_fields().next().is_none() {
+            return Err(Error::invalid("field must name the fields that get random values"));
+        }
+        let is_rotated = |name: &str| self.settings.random_fields().any(|(field, _)| field == name);
+        if let Some((field, previous)) =
+            self.settings.random_fields().find(|(_, previous)| is_rotated(previous))
+        {
+            return Err(Error::invalid(format!(
+                "field must not name {previous}, which gets the previous value of {field}"
+            )));
+        }
+        let (_, lacks_field) = self.next_value(ctx, place, true)?;
+        if lacks_field {
+            self.begin_now(ctx)?;
+            self.hurry();
+        }
+        Ok(())
+    }
+
+    /// Takes the step that is due.
+    pub(super) fn advance_random(
+        &mut self,
+        ctx: &mut Context<'_>,
+        txn: &mut Txn,
+        place: &Target<'_>,
+    ) -> Result<(), Error> {
+        let rotates = self.begins_ms <= ctx.now_ms;
+        if place.path.is_none() {
+            self.retiring = None;
+            return Ok(());
+        }
+        if self.next_ms() > ctx.now_ms || (rotates && !self.may_begin(ctx, place.meta(ctx)?.as_ref())) {
+            return Ok(());
+        }
+        let id = if rotates { self.take_token() } else { None };
+        let written = self
+            .next_value(ctx, place, rotates)
+            .and_then(|(value, _)| place.put_version(ctx, txn, &value, id));
+        let version = match written {
+            Ok(version) => version,
+            Err(error @ (Error::Corrupt(_) | Error::View(_))) => return Err(error),
+            Err(error) => {
+                self.retry_ms = ctx.now_ms + self.note_failure(ctx.now_ms, error.to_string());
+                return Ok(());
+            }
+        };
+        self.recover();
+        (self.completed, self.retiring, self.retry_ms) = (Some((new_uuid(ctx), version)), None, 0);
+        if rotates {
+            let (fields, ends_ms) = ("null".to_owned().into(), self.settings.grace_ends_ms(ctx.now_ms));
+            self.retiring =
+                Some(Retiring { token: String::new(), secret_id: String::new(), fields, ends_ms });
+            self.note(ctx.now_ms, Some(version), None);
+            self.plan_next(ctx);
+        }
+        Ok(())
+    }
+
+    /// The secret after a step, and whether it lacks a rotated field now.
+    fn next_value(
+        &self,
+        ctx: &mut Context<'_>,
+        place: &Target<'_>,
+        rotates: bool,
+    ) -> Result<(SecretValue, bool), Error> {
+        let present = place
+            .present(ctx)?
+            .ok_or_else(|| Error::invalid("the secret's current version is deleted: write a new one"))?;
+        let (fields, mut patch, mut lacks_field) =
+            (WipedValue::parse(&present.value.json)?, WipedValue(Value::Null), false);
+        for (field, previous) in self.settings.random_fields() {
+            let before = fields.0.get(field).filter(|value| !value.is_null() && *value != "");
+            lacks_field |= before.is_none();
+            patch.0[field] = match before {
+                Some(before) if !rotates => before.clone(),
+                _ => self.settings.random_value(ctx)?,
+            };
+            patch.0[previous] = before.unwrap_or(&patch.0[field]).clone();
+        }
+        let merged = webhook::merged(&present.value.json, &patch.0)
+            .and_then(|json| present.next(&json, self.aws.is_some()));
+        Ok((merged.map_err(Error::invalid)?, lacks_field))
+    }
+}
