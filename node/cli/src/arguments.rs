@@ -31,6 +31,7 @@ use crate::command::policy::Policy;
 use crate::command::print::Print;
 use crate::command::project::Project;
 use crate::command::protect::{Protect, Unprotect};
+use crate::command::receiver::Receiver;
 use crate::command::run::Run;
 use crate::command::secrets::Secrets;
 use crate::command::setup::Setup;
@@ -147,6 +148,9 @@ pub enum Command {
     Status,
     /// Find what would hurt on a bad day, with the remedies (exit code 2: findings, 1: no answer)
     Doctor(Doctor),
+    /// Send alerts, requests and findings to Slack, Teams, Discord, Google Chat or a webhook
+    #[command(subcommand)]
+    Receiver(Receiver),
     /// Say whose a leaked credential is and what it has read and created, or end all that (needs sudo)
     Leaked(Leaked),
     /// Print the log of a node, as it is written

@@ -9,7 +9,7 @@ use crate::command::{
     audit, auth, cluster, doctor, history, kv, lease, logical, login, operator, policy, print, protect,
     secrets, status, token, trash, watch,
 };
-use crate::command::{pki, plugin, project, ssh, transit};
+use crate::command::{pki, plugin, project, receiver, ssh, transit};
 use crate::local::Local;
 use crate::output::Report;
 use crate::session::Session;
@@ -64,6 +64,7 @@ pub async fn run(command: Command, session: &Session, local: &Local) -> Result<R
             doctor::run_offline(&args, local.require_server()?.examine_data)
         }
         Command::Doctor(args) => doctor::run(args, &session.client()?).await,
+        Command::Receiver(args) => receiver::run(args, &session.client()?).await,
         Command::Leaked(args) => leak::run(args, &session.client()?).await,
         Command::Monitor(args) => monitor::run(args, &session.client()?).await,
         Command::Debug(args) => debug::run(args, &session.client()?, local.version).await,

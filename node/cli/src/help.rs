@@ -44,6 +44,9 @@ kv metadata put -max-versions=20 -custom-metadata=owner=ann secret/shop/db
 kv metadata delete secret/shop/db
 leaked
 leaked -revoke AKIAIOSFODNN7EXAMPLE
+receiver add ops url=@slack-url
+receiver add siem url=https://siem.example/conclave topics=alerts
+receiver test ops
 trash list secret/shop
 trash restore secret/shop/db
 trash restore transit/keys/orders

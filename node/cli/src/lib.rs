@@ -36,6 +36,7 @@ use std::io::Write as _;
 use std::process::ExitCode;
 
 use clap::FromArgMatches as _;
+pub use conclave_toolkit::called_as;
 use conclave_toolkit::failure::{self, Failure};
 pub use conclave_toolkit::{service_manager, yaml};
 
@@ -46,12 +47,6 @@ pub use self::local::{Local, OwnNode, Server};
 use self::output::{Format, Report};
 use self::session::Session;
 pub use self::token_file::store as store_token;
-
-/// `vault` or `bao`, if the program was started by a link of that name.
-pub fn called_as() -> Option<&'static str> {
-    let program = std::path::PathBuf::from(std::env::args_os().next()?);
-    ["vault", "bao"].into_iter().find(|name| program.file_name().is_some_and(|own| own == *name))
-}
 
 /// Runs the program. `args` begins with the program's name.
 pub fn run(args: impl IntoIterator<Item = OsString>, local: &Local) -> ExitCode {

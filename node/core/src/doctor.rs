@@ -8,7 +8,7 @@ use conclave_access::policy::{Caller, Right};
 use conclave_access::review::Review;
 use conclave_access::review::principal::{Principal, PrincipalKind};
 use conclave_access::rights::PathProperties;
-use conclave_kernel::backend::RecordTypes;
+use conclave_kernel::backend::{Engines, RecordTypes};
 use conclave_kernel::failing::{self, Work};
 pub use conclave_kernel::finding::{Finding, shown};
 use conclave_kernel::hold::Hold;
@@ -27,6 +27,7 @@ const BACKUP_INTERVALS_MAX: u64 = 2;
 const BACKUP_GRACE_MS: u64 = 600_000;
 /// Examples in one finding.
 const NAMED_MAX: usize = 5;
+const ROTATIONS_MAX: usize = 100;
 
 /// Who asks, and what only the server knows.
 pub struct Examiner<'a> {
@@ -77,19 +78,19 @@ impl Examiner<'_> {
     }
 }
 
-/// `configured`: the backup schedule of the node's configuration.
-pub fn examine(
+/// The cluster's own work. It takes no scan. `configured`: the backup schedule of the node's configuration.
+pub fn examine_work(
     ctx: &Context<'_>,
-    examiner: &Examiner<'_>,
+    mounts: &MountTable,
     configured: Option<&Schedule>,
 ) -> Result<Vec<Finding>, Error> {
-    let (review, mut findings) = (examiner.review, backups(ctx, configured)?);
+    let mut findings = backups(ctx, configured)?;
     if Hold::load(ctx.view, ctx.barrier)?.is_some() {
         let problem = "The cluster is held: rotations, revocations or backups wait";
         let finding = Finding::new("hold", problem, "If no other cluster does this work, activate this one");
         findings.push(finding.with_command("conclave operator activate"));
     }
-    if review.mounts.trash_retention_s == 0 {
+    if mounts.trash_retention_s == 0 {
         let problem = "There is no trash: one command deletes a mount or a secret for good";
         let finding = Finding::new("trash", problem, "Keep what is deleted for some days");
         findings.push(finding.with_command("conclave write sys/trash/config retention=168h"));
@@ -104,7 +105,29 @@ pub fn examine(
         let finding = Finding::new("failing", problem, "List them, and repair the connections that they use");
         findings.push(finding.with_command("conclave lease failing"));
     }
-    findings.extend(examiner.of_engines(ctx)?);
+    findings.extend(crate::alert::outbox::failing(ctx)?);
+    Ok(findings)
+}
+
+/// Each rotation or password that keeps failing, by name. [`examine_work`] only counts them, since its caller may not list them.
+pub fn failing_rotations(
+    ctx: &Context<'_>,
+    engines: Engines,
+    mounts: &MountTable,
+) -> Result<Vec<Finding>, Error> {
+    let describe = |(work, path, since_ms): (Work, String, u64)| {
+        let problem = format!("The {} at {path} has been failing since {}", work.name(), shown(since_ms));
+        Finding::new("failing", problem, "Read that path for the reason").about(path)
+    };
+    Ok(crate::lease::failing::rotations(ctx, engines, mounts, ROTATIONS_MAX)?
+        .into_iter()
+        .map(describe)
+        .collect())
+}
+
+/// Secrets, tokens and roles.
+pub fn examine_contents(ctx: &Context<'_>, examiner: &Examiner<'_>) -> Result<Vec<Finding>, Error> {
+    let (review, mut findings) = (examiner.review, examiner.of_engines(ctx)?);
     findings.extend(examiner.missing_targets(ctx)?);
     let mut access = AccessFindings::default();
     let hidden = review.each_principal(ctx, &PrincipalKind::ALL, &mut |principal| {

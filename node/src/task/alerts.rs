@@ -1,24 +1,25 @@
 //! The leader checks the client activity of all nodes and raises alerts. Each goes to the audit log, the log,
-//! the metrics and the webhook. Watchers at every node learn of them from the replicated state.
+//! the metrics and the outbox. Watchers at every node learn of them from the replicated state.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use conclave_core::alert::outbox::Topic;
 use conclave_core::alert::{Alert, Detector, SINCE_FORMAT, Settings, queue};
 use conclave_core::audit::write_alert;
-use conclave_drivers::external_client::ExternalClient;
 use conclave_kernel::Context;
-use conclave_kernel::external_call::ExternalRequest;
+use conclave_kernel::format::OUTBOX;
 use conclave_proto::peer::Activity;
 use conclave_proto::txn::Outcome;
 use conclave_runtime::blocking::run_blocking;
 use conclave_runtime::clock::wall_clock_ns;
-use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::activity::refresh;
 use super::background_job::commit;
+use super::leadership::unsealed_leader;
+use super::outbox::{WHAT, send_unqueued};
 use crate::audit::Records;
 use crate::cluster::Cluster;
 use crate::cluster::pace::Pace;
@@ -30,25 +31,16 @@ const PAUSE: Duration = Duration::from_millis(500);
 const IDLE_PERIOD: Duration = Duration::from_secs(1);
 /// How long a new leader may take to have applied all that earlier ones have written.
 const CATCH_UP: Duration = Duration::from_secs(2);
-/// Messages that wait for the webhook. Those that come after them are dropped.
-const MESSAGES_MAX: usize = 64;
-const TRIES: u32 = 4;
-const TRY_PAUSE: Duration = Duration::from_secs(2);
-const TRY_TIMEOUT: Duration = Duration::from_secs(11);
-/// The name of this work in logs and metrics.
-const WHAT: &str = "sending alerts";
+/// Messages that are being sent without the outbox. Those that come after them are dropped.
+const UNQUEUED_MAX: usize = 64;
 
 pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
-    let (sender, messages) = mpsc::channel(MESSAGES_MAX);
-    // In a set, so that it is aborted together with this task.
-    let mut sending = JoinSet::new();
-    sending.spawn(send(messages));
+    let mut unqueued = JoinSet::new();
     let (mut detector, mut settings, mut is_known_to_all) = (None, Settings::default(), false);
     let mut pace = Pace::new(&cluster, PAUSE, IDLE_PERIOD);
     loop {
         pace.wait().await;
-        let leads = cluster.leader() == Some(cluster.node_id) && !cluster.fence.is_fenced();
-        let Some(unsealed) = cluster.seal.unsealed().filter(|_| leads) else {
+        let Some(unsealed) = unsealed_leader(&cluster) else {
             // The next leader goes on from what the state has.
             detector = None;
             drop(cluster.reported.take());
@@ -80,9 +72,19 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
         }
         for alert in detector.take_raised() {
             publish(&node, &unsealed, &alert);
-            let unix_s = u64::try_from(wall_clock_ns() / 1_000_000_000).unwrap_or_default();
-            let message = settings.webhook.as_ref().and_then(|webhook| alert.message(webhook, unix_s).ok());
-            if message.is_some_and(|message| sender.try_send(message).is_err()) {
+            if cluster.storage_format() >= OUTBOX {
+                continue;
+            }
+            while unqueued.try_join_next().is_some() {}
+            if unqueued.len() < UNQUEUED_MAX {
+                unqueued.spawn(send_unqueued(
+                    &cluster,
+                    &unsealed,
+                    &settings,
+                    Topic::Alerts,
+                    &alert.message(),
+                ));
+            } else {
                 metrics::background_failure(WHAT, "overload");
             }
         }
@@ -130,30 +132,5 @@ async fn write(cluster: &Cluster, unsealed: &Unsealed, detector: &mut Detector) 
             }
         }
         Err(error) => tracing::debug!(%error, "the alerts are not written yet"),
-    }
-}
-
-/// One try. It fails with the status, if there is one: a URL may hold a secret, so no error text may be logged.
-pub(super) async fn post(client: &ExternalClient, message: &ExternalRequest) -> Result<(), Option<u16>> {
-    let outcome = client.run(message, Instant::now() + TRY_TIMEOUT).await;
-    match outcome.ok().and_then(|outcome| outcome.as_ref().as_ref().ok().map(|answer| answer.status)) {
-        Some(200..300) => Ok(()),
-        status => Err(status),
-    }
-}
-
-/// Sends messages to the webhook, one after the other.
-async fn send(mut messages: mpsc::Receiver<ExternalRequest>) {
-    let client = ExternalClient::default();
-    while let Some(message) = messages.recv().await {
-        for number in 1..=TRIES {
-            let Err(status) = post(&client, &message).await else { break };
-            metrics::background_failure(WHAT, "error");
-            if number == TRIES {
-                tracing::warn!(status, "the webhook did not accept an alert");
-            } else {
-                tokio::time::sleep(TRY_PAUSE * number).await;
-            }
-        }
     }
 }

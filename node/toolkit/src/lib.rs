@@ -13,3 +13,9 @@ pub mod project_file;
 pub mod service_manager;
 pub mod text_file;
 pub mod yaml;
+
+/// `vault` or `bao`, if the program was started by a link of that name.
+pub fn called_as() -> Option<&'static str> {
+    let program = std::path::PathBuf::from(std::env::args_os().next()?);
+    ["vault", "bao"].into_iter().find(|name| program.file_name().is_some_and(|own| own == *name))
+}

@@ -55,6 +55,7 @@ pub mod protect;
 mod quorum;
 mod raft;
 mod raft_join;
+pub mod receiver;
 mod reconcile;
 mod recover;
 mod recover_root;

@@ -18,7 +18,12 @@ pub enum Service {
     /// Add a service, and print the lines that start it
     Add(Box<Add>),
     /// Print those lines again, without the secret
-    Show(Named),
+    Show {
+        #[command(flatten)]
+        named: Named,
+        #[command(flatten)]
+        lines: Lines,
+    },
     /// Give a service a new secret, and end its earlier ones with their tokens
     NewSecret {
         #[command(flatten)]
@@ -50,10 +55,22 @@ pub struct Named {
     service: String,
 }
 
+#[derive(Args, Clone, Default)]
+pub struct Lines {
+    /// In Kubernetes: print only the manifest for this way of delivery
+    #[arg(long = "for", value_name = "TOOL", value_parser = ["run", "sync", "csi", "injector", "external-secrets", "vault-operator"])]
+    tool: Option<String>,
+    /// The address at which the service reaches the cluster [default: the one that you use]
+    #[arg(long, value_name = "URL")]
+    service_address: Option<String>,
+}
+
 #[derive(Args)]
 pub struct Add {
     #[command(flatten)]
     named: Named,
+    #[command(flatten)]
+    lines: Lines,
     /// It runs in Kubernetes, with this service account [default account: the service's name]
     #[arg(long, value_name = "NAMESPACE[/ACCOUNT]", conflicts_with = "github")]
     kubernetes: Option<String>,
@@ -116,14 +133,24 @@ impl Add {
 
 pub async fn run(command: Service, client: &Client) -> Result<Report, Failure> {
     let urls = client.addresses().into_iter().filter(|address| address.starts_with("http"));
-    let address = Vec::from_iter(urls.map(|url| url.trim_end_matches('/'))).join(",");
+    let lines = match &command {
+        Service::Add(args) if args.lines.tool.is_some() && args.kubernetes.is_none() => {
+            return Err(Failure::usage("-for needs -kubernetes"));
+        }
+        Service::Add(args) => args.lines.clone(),
+        Service::Show { lines, .. } => lines.clone(),
+        _ => Lines::default(),
+    };
+    let address = lines
+        .service_address
+        .unwrap_or_else(|| Vec::from_iter(urls.map(|url| url.trim_end_matches('/'))).join(","));
     let (request, lead) = match command {
         Service::Add(args) => (
             Request::post(args.named.path(), args.body(&address)),
             format!("Success! Added {}", args.named.shown()),
         ),
-        Service::Show(named) => {
-            (Request::get(named.path()).query("address", address), format!("For {}", named.shown()))
+        Service::Show { named, .. } => {
+            (Request::get(named.path()).query("address", &address), format!("For {}", named.shown()))
         }
         Service::NewSecret { named, keep_old, yes } => {
             terminal::confirm(
@@ -143,7 +170,30 @@ pub async fn run(command: Service, client: &Client) -> Result<Report, Failure> {
     if answer.status() == UNFINISHED {
         return Err(Failure::refused(answer.warnings().join("\n")));
     }
-    Ok(with_instructions(&answer, lead))
+    let report = match lines.tool {
+        Some(tool) => manifest(&answer, &tool)?,
+        None => with_instructions(&answer, lead),
+    };
+    if answer.data()["method"] == "kubernetes"
+        && ["//127.", "//localhost", "//[::1]"].iter().any(|host| address.contains(host))
+    {
+        eprintln!(
+            "Warning: no pod reaches {address}. With the chart, add -service-address=https://conclave.conclave.svc:8200"
+        );
+    }
+    Ok(report)
+}
+
+/// Nothing else is printed, so that `kubectl apply` can read it.
+fn manifest(answer: &Answer, tool: &str) -> Result<Report, Failure> {
+    let found = items(&answer.data()["instructions"])
+        .iter()
+        .rfind(|one| one["tool"] == tool)
+        .and_then(|one| one["text"].as_str());
+    let text = found.ok_or_else(|| {
+        Failure::refused(format!("the service has no manifest for {tool}: show it without -for"))
+    })?;
+    Ok(report(answer, printable_lines(text) + "\n"))
 }
 
 fn with_instructions(answer: &Answer, lead: String) -> Report {

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::time::time_text;
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct Finding {
     /// Stays the same, so that scripts can ignore it.
     pub code: String,

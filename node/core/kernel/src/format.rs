@@ -11,3 +11,7 @@ pub const DUE_TOKENS: u32 = 8;
 pub const NODE_KEYS: u32 = 9;
 /// Brought the makers and withdrawals of grants, and reset links.
 pub const GRANTS: u32 = 9;
+/// Brought named receivers, and their queues.
+pub const OUTBOX: u32 = 9;
+/// Brought `rotator=random`.
+pub const RANDOM_ROTATION: u32 = 9;

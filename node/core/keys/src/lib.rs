@@ -5,6 +5,7 @@ pub mod aead;
 pub mod ec;
 pub mod ed25519;
 pub mod encoded;
+pub mod expiry;
 pub mod hash;
 pub mod jose;
 pub mod key_type;

@@ -1,12 +1,12 @@
 //! `sys/alerts`: recent alerts, and their rules, silences and webhook.
 
 use conclave_kernel::time::time_text;
-use conclave_kernel::{Context, Error, Plan, Reply, fields, webhook};
+use conclave_kernel::{Context, Error, Plan, Reply, fields};
 use serde_json::{Map, Value, json};
 
 use super::rule::{Measure, Rule, Tuning};
 use super::settings::{Settings, Silence, Webhook};
-use super::{Alert, load};
+use super::{Alert, load, outbox};
 
 const NAME_BYTES_MAX: usize = 128;
 const TEXT_BYTES_MAX: usize = 1_024;
@@ -93,7 +93,7 @@ pub fn handle(
             return saved(ctx, &settings);
         }
         AlertRequest::WebhookRead | AlertRequest::WebhookWrite | AlertRequest::WebhookDelete => {
-            return handle_webhook(ctx, request, |settings| &mut settings.webhook, body);
+            return handle_webhook(ctx, request, outbox::ALERTS_WEBHOOK, body);
         }
     };
     Ok(Reply::json(&reply).into())
@@ -103,17 +103,19 @@ pub fn handle(
 pub fn handle_webhook(
     ctx: &mut Context<'_>,
     request: AlertRequest,
-    which: fn(&mut Settings) -> &mut Option<Webhook>,
+    name: &str,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
     let mut settings = Settings::load(ctx.view, ctx.barrier)?;
-    let webhook = which(&mut settings);
+    let webhook =
+        if name == outbox::ALERTS_WEBHOOK { &mut settings.webhook } else { &mut settings.request_webhook };
     let reply = match request {
-        AlertRequest::WebhookWrite => write_webhook(ctx, webhook, body)?,
-        AlertRequest::WebhookDelete => {
-            *webhook = None;
-            Reply::no_content()
+        AlertRequest::WebhookWrite => {
+            let (configured, reply) = Webhook::configured(ctx, webhook.take(), body, &[])?;
+            *webhook = Some(configured);
+            reply
         }
+        AlertRequest::WebhookDelete => return outbox::api::delete(ctx, name),
         _ => {
             let Webhook { url, authorities, .. } = webhook.as_ref().ok_or(Error::NotFound)?;
             return Ok(Reply::json(&json!({ "url": url, "ca_cert": authorities })).into());
@@ -247,40 +249,4 @@ fn silence(
     }
     let ends_ms = now_ms + ttl_s * 1_000;
     Ok(Silence { rule, entity_id, accessor, path, comment: text("comment")?, ends_ms })
-}
-
-/// Fields that the body omits keep their values. A generated key is returned only once.
-fn write_webhook(
-    ctx: &mut Context<'_>,
-    stored: &mut Option<Webhook>,
-    body: &Map<String, Value>,
-) -> Result<Reply, Error> {
-    const KNOWN: [&str; 3] = ["url", "ca_cert", "secret_key"];
-    if let Some(unknown) = body.keys().find(|name| !KNOWN.contains(&name.as_str())) {
-        let known = KNOWN.join(", ");
-        return Err(Error::invalid(format!("the webhook has no field {unknown:?}: it has {known}")));
-    }
-    let before = stored.take();
-    let url = match fields::text(body, "url")? {
-        Some(url) => webhook::checked_url(url)?,
-        None => before.as_ref().map(|before| before.url.clone()).unwrap_or_default(),
-    };
-    if url.is_empty() {
-        return Err(Error::invalid("url is missing: the address of the webhook"));
-    }
-    let authorities = webhook::authorities(body)?;
-    let authorities =
-        authorities.or_else(|| before.as_ref().map(|before| before.authorities.clone())).unwrap_or_default();
-    let given = fields::text(body, "secret_key")?.map(zeroize::Zeroizing::new);
-    let (secret_key, made) = match (given.filter(|key| !key.is_empty()), before) {
-        (Some(key), _) => {
-            webhook::key_bytes(&key)?;
-            (key, false)
-        }
-        (None, Some(before)) if !body.contains_key("secret_key") => (before.secret_key, false),
-        _ => (webhook::make_key(ctx.rng), true),
-    };
-    let reply = if made { Reply::json(&json!({ "secret_key": *secret_key })) } else { Reply::no_content() };
-    *stored = Some(Webhook { url, authorities, secret_key });
-    Ok(reply)
 }

@@ -5,12 +5,14 @@ use std::hash::Hasher as _;
 
 use conclave_access::token;
 use conclave_kernel::crypto::Kind;
+use conclave_kernel::format::OUTBOX;
 use conclave_kernel::time::DAY_MS;
 use conclave_kernel::{Barrier, Context, Error, View, job_queue, stored};
 use conclave_proto::log::Txn;
 use conclave_proto::peer::{Act, Activity};
 use siphasher::sip::SipHasher13;
 
+use super::outbox::{self, Topic};
 use super::rule::{Measure, Rule, Tuning};
 use super::settings::Settings;
 use super::usual::{BATCH_MAX, Familiarity, ResourceKind, Usual};
@@ -18,6 +20,8 @@ use super::{ALERTS_MAX, Alert, Client, EXAMPLES_MAX, key_of, load};
 
 /// Clients whose recent requests are counted, and tokens that are remembered: those that were used last.
 const CLIENTS_MAX: usize = 20_000;
+/// New alerts in one transaction, which has a copy of each for each receiver. The others follow in the next.
+const MESSAGES_MAX: usize = 16;
 const TOKENS_MAX: usize = 50_000;
 /// Different secrets that are remembered of a client, unless a threshold asks for more.
 const SECRETS_MAX: usize = 200;
@@ -463,12 +467,23 @@ impl Detector {
         }
         let mut txn = Txn::default();
         let mut written = Written::default();
+        let (settings, mut messages) = (Settings::load(ctx.view, ctx.barrier)?, Vec::new());
+        let is_sent = ctx.view.format() >= OUTBOX && settings.receivers_of(Topic::Alerts).next().is_some();
         for kept in self.alerts.iter().filter(|kept| kept.has_changed) {
+            if is_sent && kept.written_ms == 0 {
+                if messages.len() == MESSAGES_MAX {
+                    continue;
+                }
+                messages.push(kept.alert.message());
+            }
             let id = kept.alert.id;
             let key = key_of(ctx.barrier, id);
             txn.require(key.clone(), self.revisions[place(id)]);
             stored::put(ctx, &mut txn, &key, "alert", &kept.alert, 0)?;
             written.alerts.push(id);
+        }
+        if !messages.is_empty() {
+            outbox::plan(ctx, &mut txn, &settings, Topic::Alerts, &messages)?;
         }
         written.usual = self.usual.plan(ctx, &mut txn)?;
         self.written = written;

@@ -11,21 +11,21 @@
 
 pub mod api;
 mod detector;
+pub mod outbox;
 pub mod queue;
 mod rule;
 mod settings;
 mod usual;
 
 use conclave_kernel::crypto::{Kind, plain_key};
-use conclave_kernel::external_call::ExternalRequest;
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Barrier, Error, View, stored};
 use conclave_proto::peer::Activity;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
-use zeroize::Zeroizing;
 
 pub use self::detector::Detector;
+use self::outbox::{Message, quoted};
 pub use self::rule::{Rule, Tuning};
 pub use self::settings::{Settings, Silence, Webhook};
 
@@ -125,18 +125,23 @@ impl Alert {
         shown.into()
     }
 
-    /// The request that notifies a webhook.
-    ///
-    /// # Errors
-    /// [`Error::Invalid`]: the webhook's key is invalid.
-    pub fn message(&self, webhook: &Webhook, unix_s: u64) -> Result<ExternalRequest, Error> {
-        let body = json!({
-            "type": EVENT_TYPE,
-            "timestamp": time_text(self.first_ms),
-            "data": self.described(),
-        });
-        let id = format!("alert-{}-{}", self.id, self.first_ms);
-        webhook.receiver().request(&id, unix_s, Zeroizing::new(body.to_string().into_bytes()))
+    pub fn message(&self) -> Message {
+        let client = [&self.client.display_name, &self.client.entity_id]
+            .into_iter()
+            .chain(&self.networks)
+            .find(|name| !name.is_empty());
+        let mut text = format!("Conclave has raised an alert: {}", self.rule.summary());
+        for (label, value) in [("Client", client), ("Path", self.paths.first())] {
+            text.extend(value.map(|value| format!(" {label}: {}.", quoted(value))));
+        }
+        text += " Details: `conclave audit alerts`";
+        Message::new(
+            format!("alert-{}-{}", self.id, self.first_ms),
+            EVENT_TYPE,
+            self.first_ms,
+            &text,
+            &self.described().into(),
+        )
     }
 }
 

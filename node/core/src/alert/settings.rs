@@ -1,15 +1,16 @@
-//! What operators have set: tuned rules, silences, and the webhook.
+//! What operators have set: tuned rules, silences, and receivers.
 
 use std::collections::BTreeMap;
 
 use conclave_kernel::crypto::{Kind, plain_key};
-use conclave_kernel::webhook::Receiver;
-use conclave_kernel::{Barrier, Context, Error, View, stored};
+use conclave_kernel::{Barrier, Context, Error, Reply, View, fields, stored, webhook};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
 use super::Client;
+use super::outbox::{ALERTS_WEBHOOK, Format, REQUESTS_WEBHOOK, Receiver, Topic};
 use super::rule::{Rule, Tuning};
 
 /// All settings, in one record: every node looks at it every second.
@@ -25,6 +26,8 @@ pub struct Settings {
     /// Gets the access and change requests of projects.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request_webhook: Option<Webhook>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) named_receivers: BTreeMap<String, Receiver>,
     /// Only in the record: what is set for rules that are [later](Rule::is_later).
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     later_rules: BTreeMap<Rule, Tuning>,
@@ -34,7 +37,7 @@ pub struct Settings {
     revision: u64,
 }
 
-/// Where alerts are posted to.
+/// Where messages are posted to.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Webhook {
     pub url: String,
@@ -44,8 +47,51 @@ pub struct Webhook {
 }
 
 impl Webhook {
-    pub fn receiver(&self) -> Receiver<'_> {
-        Receiver { url: &self.url, authorities: &self.authorities, secret_key: &self.secret_key }
+    /// Fields that the body omits keep their values. A generated key is in the reply, and never shown again.
+    pub(super) fn configured(
+        ctx: &mut Context<'_>,
+        before: Option<Self>,
+        body: &Map<String, Value>,
+        further_fields: &[&str],
+    ) -> Result<(Self, Reply), Error> {
+        let known = [&["url", "ca_cert", "secret_key"], further_fields].concat();
+        if let Some(unknown) = body.keys().find(|name| !known.contains(&name.as_str())) {
+            return Err(Error::invalid(format!(
+                "the webhook has no field {unknown:?}: it has {}",
+                known.join(", ")
+            )));
+        }
+        let url = match fields::text(body, "url")? {
+            Some(url) => webhook::checked_url(url.trim().to_owned())?,
+            None => before.as_ref().map(|before| before.url.clone()).unwrap_or_default(),
+        };
+        if url.is_empty() {
+            return Err(Error::invalid("url is missing: the address of the webhook"));
+        }
+        let authorities = webhook::authorities(body)?;
+        let authorities = authorities
+            .or_else(|| before.as_ref().map(|before| before.authorities.clone()))
+            .unwrap_or_default();
+        let given = fields::text(body, "secret_key")?.map(Zeroizing::new);
+        let (secret_key, made) = match (given.filter(|key| !key.is_empty()), before) {
+            (Some(key), _) => {
+                webhook::key_bytes(&key)?;
+                (key, false)
+            }
+            (None, Some(before)) if !body.contains_key("secret_key") => (before.secret_key, false),
+            _ => (webhook::make_key(ctx.rng), true),
+        };
+        let reply =
+            if made { Reply::json(&json!({ "secret_key": *secret_key })) } else { Reply::no_content() };
+        Ok((Self { url, authorities, secret_key }, reply))
+    }
+
+    pub(super) fn host(&self) -> String {
+        url::Url::parse(&self.url).ok().and_then(|url| url.host_str().map(str::to_owned)).unwrap_or_default()
+    }
+
+    pub fn receiver(&self) -> webhook::Receiver<'_> {
+        webhook::Receiver { url: &self.url, authorities: &self.authorities, secret_key: &self.secret_key }
     }
 }
 
@@ -112,6 +158,7 @@ impl Settings {
             silences,
             webhook: self.webhook.clone(),
             request_webhook: self.request_webhook.clone(),
+            named_receivers: self.named_receivers.clone(),
             later_rules,
             later_silences,
             revision: 0,
@@ -120,6 +167,26 @@ impl Settings {
         txn.require(record_key(), self.revision);
         stored::put(ctx, &mut txn, &record_key(), "alerts", &record, 0)?;
         Ok(txn)
+    }
+
+    /// The named ones, and the two webhooks.
+    pub fn receivers(&self) -> impl Iterator<Item = (&str, Receiver)> {
+        let webhooks = [
+            (ALERTS_WEBHOOK, &self.webhook, Topic::Alerts),
+            (REQUESTS_WEBHOOK, &self.request_webhook, Topic::Requests),
+        ];
+        let webhooks = webhooks.into_iter().filter_map(|(name, webhook, topic)| {
+            Some((name, Receiver { webhook: webhook.clone()?, format: Format::Json, topics: vec![topic] }))
+        });
+        self.named_receivers.iter().map(|(name, receiver)| (name.as_str(), receiver.clone())).chain(webhooks)
+    }
+
+    pub fn receivers_of(&self, topic: Topic) -> impl Iterator<Item = (&str, Receiver)> {
+        self.receivers().filter(move |(_, receiver)| receiver.topics.contains(&topic))
+    }
+
+    pub fn receiver(&self, name: &str) -> Option<Receiver> {
+        self.receivers().find(|(own, _)| *own == name).map(|(_, receiver)| receiver)
     }
 
     pub fn tuning(&self, rule: Rule) -> Tuning {

@@ -413,7 +413,8 @@ fn a_message_is_signed_and_has_no_accessor() {
     let mut leader = Leader::new();
     leader.ask(AlertRequest::WebhookWrite, "", json!({"url": "https://siem.example/"})).unwrap();
     let ctx = leader.harness.context();
-    let webhook = Settings::load(ctx.view, ctx.barrier).unwrap().webhook.unwrap();
+    let webhook =
+        Settings::load(ctx.view, ctx.barrier).unwrap().receiver(super::outbox::ALERTS_WEBHOOK).unwrap();
     let client = Client { accessor: "canary".to_owned(), ..Client::default() };
     let alert = Alert {
         id: 7,
@@ -426,7 +427,7 @@ fn a_message_is_signed_and_has_no_accessor() {
         first_ms: START_MS,
         last_ms: START_MS,
     };
-    let request = alert.message(&webhook, START_MS / 1_000).unwrap();
+    let request = alert.message().request(&ctx, &webhook).unwrap();
     let headers: BTreeMap<_, _> =
         request.headers.iter().map(|(name, value)| (name.as_str(), value)).collect();
     assert!(headers["webhook-signature"].starts_with("v1,"));

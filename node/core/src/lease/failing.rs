@@ -32,6 +32,27 @@ pub fn read(ctx: &Context<'_>, engines: Engines, table: &MountTable, query: &Que
     let revocations =
         overview(ctx.view, ctx.barrier, Work::Revocation, ctx.now_ms)?.count + unreadable.len() as u64;
     unreadable.into_iter().take(limit).for_each(|id| tell(Work::Revocation, id, None));
+    for (work, path, since_ms) in rotations(ctx, engines, table, limit)? {
+        tell(work, path, Some(since_ms));
+    }
+    let count = |work| overview(ctx.view, ctx.barrier, work, ctx.now_ms).map(|seen| seen.count);
+    let data = json!({
+        "failing": Value::from(failing),
+        "revocations": revocations,
+        "rotations": count(Work::Rotation)?,
+        "passwords": count(Work::Password)?,
+    });
+    Ok(Reply::json(&data).into())
+}
+
+/// The paths of the oldest rotations and passwords, and since when they fail.
+pub fn rotations(
+    ctx: &Context<'_>,
+    engines: Engines,
+    table: &MountTable,
+    limit: usize,
+) -> Result<Vec<(Work, String, u64)>, Error> {
+    let mut found = Vec::new();
     for work in [Work::Rotation, Work::Password] {
         for (since_ms, name) in oldest(ctx, work, limit)? {
             let (mount_uuid, name) = name.split_once('/').ok_or_else(stored::unknown)?;
@@ -42,16 +63,9 @@ pub fn read(ctx: &Context<'_>, engines: Engines, table: &MountTable, query: &Que
                     .schedule()
                     .ok_or_else(stored::unknown)?
                     .rotation_path(ctx, mount, name)?;
-                tell(work, format!("{}{below}", mount.path()), Some(since_ms));
+                found.push((work, format!("{}{below}", mount.path()), since_ms));
             }
         }
     }
-    let count = |work| overview(ctx.view, ctx.barrier, work, ctx.now_ms).map(|seen| seen.count);
-    let data = json!({
-        "failing": Value::from(failing),
-        "revocations": revocations,
-        "rotations": count(Work::Rotation)?,
-        "passwords": count(Work::Password)?,
-    });
-    Ok(Reply::json(&data).into())
+    Ok(found)
 }

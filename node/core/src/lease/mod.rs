@@ -4,7 +4,7 @@ mod api;
 pub mod bulk;
 pub mod credential;
 pub(crate) mod expiry;
-mod failing;
+pub(crate) mod failing;
 pub mod import;
 #[cfg(test)]
 mod import_tests;

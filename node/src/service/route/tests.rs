@@ -99,6 +99,7 @@ fn only_these_routes_need_no_token() {
 #[test]
 fn only_these_routes_need_no_policy() {
     let expected = [
+        "sys/environment Read",
         "sys/internal/path-help/{path} Read",
         "sys/internal/ui/mounts Read",
         "sys/internal/ui/mounts/{path} Read",
@@ -137,6 +138,9 @@ const NEED_SUDO: &[&str] = &[
     "sys/access-keys Write List",
     "sys/activate Write",
     "sys/alerts Read",
+    "sys/alerts/receivers List",
+    "sys/alerts/receivers/{name} Read Write Delete",
+    "sys/alerts/receivers/{name}/test Write",
     "sys/alerts/rules List",
     "sys/alerts/rules/{name} Read Write Delete",
     "sys/alerts/silences List",

@@ -9,9 +9,10 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use conclave_access::policy::iam::Origin;
+use conclave_access::policy::{Acl, Caller};
 use conclave_access::review::Review;
 use conclave_access::token::Identified;
-use conclave_core::doctor::{Examiner, Finding, examine, quoted, shown};
+use conclave_core::doctor::{Examiner, Finding, examine_contents, examine_work, quoted, shown};
 use conclave_kernel::time::DAY_MS;
 use conclave_kernel::{Context, Error, MountTable, Reply};
 use conclave_runtime::clock::wall_clock_ms;
@@ -80,11 +81,9 @@ pub async fn answer(
     let reply = of_state.into_reply()?;
     let data = reply.data.as_deref().map_or(&[][..], Vec::as_slice);
     let of_state: Findings = serde_json::from_slice(data).map_err(Failure::internal)?;
-    let mut all = of_members(service, cluster).await;
-    let keys = KeySettings::load(cluster)?;
-    all.findings.extend(node_keys::examine(cluster, &keys));
-    all.findings.extend(of_state.findings);
-    let all = json!({ "findings": all.findings, "notes": [node_keys::note(cluster, &keys)] });
+    let findings = [of_nodes(service, cluster).await?, of_state.findings].concat();
+    let all =
+        json!({ "findings": findings, "notes": [node_keys::note(cluster, &KeySettings::load(cluster)?)] });
     Ok(Answer { index, ..Answer::of(Reply::json(&all), Shape::Envelope, stale_for) })
 }
 
@@ -95,16 +94,37 @@ pub fn of_state(
     caller: &Identified,
     mounts: &MountTable,
 ) -> Result<Reply, Error> {
-    let review = Review { acl: caller.identity.acl(), mounts, methods: METHODS };
-    let (caller, may_name_secret) =
-        (&caller_of(ctx, caller, mounts, Origin::default())?, conclave_kv::search::may_name);
+    let mut findings = examine_work(ctx, mounts, cluster.backup.as_ref())?;
+    findings.extend(of_contents(
+        ctx,
+        caller.identity.acl(),
+        &caller_of(ctx, caller, mounts, Origin::default())?,
+        mounts,
+    )?);
+    Ok(Reply::json(&Findings { findings }))
+}
+
+/// Scans secrets, tokens, roles and projects.
+pub fn of_contents(
+    ctx: &Context<'_>,
+    acl: &Acl,
+    caller: &Caller,
+    mounts: &MountTable,
+) -> Result<Vec<Finding>, Error> {
+    let (review, may_name_secret) = (Review { acl, mounts, methods: METHODS }, conclave_kv::search::may_name);
     let examiner = Examiner { types: RECORD_TYPES, review, caller, place_of, may_name_secret };
-    let mut findings = examine(ctx, &examiner, cluster.backup.as_ref())?;
+    let mut findings = examine_contents(ctx, &examiner)?;
     findings.extend(conclave_teams::project::drift::finding(ctx, review.acl, mounts)?);
     findings.extend(conclave_teams::service::finding(ctx, review.acl, mounts)?);
     findings.extend(conclave_teams::invitation::finding(ctx, review.acl, mounts)?);
     findings.extend(conclave_teams::project::unshared::finding(ctx, caller, mounts)?);
-    Ok(Reply::json(&Findings { findings }))
+    Ok(findings)
+}
+
+pub async fn of_nodes(service: &Arc<Service>, cluster: &Cluster) -> Result<Vec<Finding>, Failure> {
+    let mut findings = of_members(service, cluster).await.findings;
+    findings.extend(node_keys::examine(cluster, &KeySettings::load(cluster)?));
+    Ok(findings)
 }
 
 async fn of_members(service: &Arc<Service>, cluster: &Cluster) -> Findings {
@@ -253,7 +273,7 @@ fn of_remote_audit(node: &Node) -> Option<Finding> {
 }
 
 /// Says which data the members have that answer.
-async fn of_lost_majority(cluster: &Cluster, members: &[Member]) -> Option<Finding> {
+pub async fn of_lost_majority(cluster: &Cluster, members: &[Member]) -> Option<Finding> {
     let problem = health::without_leader(cluster).filter(|_| health::lacks_majority(cluster))?;
     let deadline = tokio::time::Instant::now() + STATUS_TIMEOUT;
     let describe = async |member: &Member| {

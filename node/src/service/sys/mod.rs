@@ -32,6 +32,7 @@ pub mod plugins;
 pub mod promoted;
 pub mod promotion;
 pub mod readmission;
+pub mod receivers;
 pub mod registry;
 pub mod root_key;
 pub mod root_recovery;

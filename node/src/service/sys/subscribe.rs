@@ -46,11 +46,14 @@ pub struct Subscriber {
 /// # Errors
 /// [`Failure::Rule`]: a parameter is malformed or not supported.
 pub fn subscribe(cluster: &Arc<Cluster>, call: &Call, pattern: &str) -> Result<Answer, Failure> {
-    for (name, instead) in [("filter", "path"), ("namespaces", "path")] {
-        if call.query.first(name).is_some_and(|value| !value.is_empty()) {
-            return Err(Failure::invalid(format!(
-                "the parameter {name} is not supported: use {instead}=PATH"
-            )));
+    for name in ["filter", "namespaces"] {
+        // `vault proxy` asks for all namespaces, and there is only the root.
+        if call
+            .query
+            .first(name)
+            .is_some_and(|value| !value.is_empty() && (name, value) != ("namespaces", "*"))
+        {
+            return Err(Failure::invalid(format!("the parameter {name} is not supported: use path=PATH")));
         }
     }
     if cluster.watchers.count() >= WATCHERS_MAX {

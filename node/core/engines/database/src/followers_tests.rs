@@ -212,5 +212,5 @@ fn mistakes_in_what_to_follow_are_named() {
         200
     );
     let answer = harness.send(&FOLLOW.replace("rotation/shop", "rotation/other/shop"));
-    assert!(answer.error.contains("a webhook rotates this secret"), "{}", answer.error);
+    assert!(answer.error.contains("has another rotator"), "{}", answer.error);
 }

@@ -7,6 +7,7 @@ pub mod azure;
 pub mod cloud;
 pub mod dialects;
 pub mod diff;
+mod expiry;
 pub mod gcp;
 pub mod import;
 pub mod last_read;
@@ -97,6 +98,10 @@ impl Engine for V1 {
         &[]
     }
 
+    fn findings(&self, ctx: &Context<'_>, _: &MountTable, mount: &Mount) -> Result<Vec<Finding>, Error> {
+        expiry::findings(ctx, mount)
+    }
+
     fn types(&self) -> Vec<&'static str> {
         vec![KV_TYPE, "kv-v1", GENERIC_TYPE]
     }
@@ -166,6 +171,7 @@ impl Engine for V2 {
         let mut findings = stale_replicas::findings(ctx, table, mount)?;
         findings.extend(references::findings(ctx, table, mount)?);
         findings.extend(unguarded::findings(ctx, table, mount)?);
+        findings.extend(expiry::findings(ctx, mount)?);
         Ok(findings)
     }
 

@@ -246,6 +246,8 @@ kinds! {
     Alert = 0x99,
     /// The baseline of clients' behaviour: keyed hashes, in batches.
     AlertUsual = 0x9a,
+    /// For one receiver: a message that waits, its last failure, or the findings that it was sent.
+    Outbox = 0x9b,
     /// A project, under its name.
     Project = 0xc0,
     /// To whom an entity or a group owes its account and its roles in projects.
@@ -403,6 +405,7 @@ mod tests {
         (Kind::AlertSettings, 0x98),
         (Kind::Alert, 0x99),
         (Kind::AlertUsual, 0x9a),
+        (Kind::Outbox, 0x9b),
         (Kind::Project, 0xc0),
         (Kind::Sponsors, 0xc1),
         (Kind::Invitation, 0xc2),

@@ -77,7 +77,7 @@ impl Kind {
             | Self::ImportJournal | Self::ImportedAccessor | Self::ImportedToken
             | Self::Project | Self::Sponsors | Self::Grant | Self::Invitation
             | Self::Request | Self::Proposal | Self::TimedAccess | Self::RequestNotice | Self::QueuedAlert
-            | Self::AuthorizationCode | Self::AlertSettings | Self::Alert | Self::AlertUsual => Owner::Cluster,
+            | Self::AuthorizationCode | Self::AlertSettings | Self::Alert | Self::AlertUsual | Self::Outbox => Owner::Cluster,
         }
     }
 
@@ -122,7 +122,7 @@ impl Kind {
             | Self::BackupStatus | Self::OidcState | Self::TokenReplaced | Self::TotpAttempts
             | Self::EngineMoment | Self::AuthorizationCode | Self::PendingMfaLogin | Self::Alert
             | Self::Request | Self::Proposal | Self::TimedAccess | Self::RequestNotice | Self::QueuedAlert
-            | Self::AlertUsual => Backup::Transient,
+            | Self::AlertUsual | Self::Outbox => Backup::Transient,
         }
     }
 }

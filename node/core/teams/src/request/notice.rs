@@ -1,17 +1,10 @@
-//! Messages about requests, for the cluster's webhook. Each is queued by the transaction that it tells of, and the leader deletes
-//! it once it was accepted. So it arrives at least once, also after a failover. None has a value.
-
-use std::ops::ControlFlow;
+//! Messages about requests, for the outbox. None has a value.
 
 use conclave_core::alert::Settings;
-use conclave_kernel::crypto::{Kind, plain_key};
-use conclave_kernel::external_call::ExternalRequest;
-use conclave_kernel::scan::scan;
-use conclave_kernel::time::{DAY_MS, time_text};
-use conclave_kernel::{Context, Error, stored};
+use conclave_core::alert::outbox::{self, Message, Topic, quoted};
+use conclave_kernel::{Context, Error};
 use conclave_proto::duration::format_short_s;
 use conclave_proto::log::Txn;
-use serde_json::json;
 
 use super::approver;
 use super::record::{Request, State, Subject};
@@ -23,24 +16,16 @@ pub(super) fn plan(
     project: &Project,
     request: &Request,
 ) -> Result<(), Error> {
-    if Settings::load(ctx.view, ctx.barrier)?.request_webhook.is_none() {
+    let settings = Settings::load(ctx.view, ctx.barrier)?;
+    if settings.receivers_of(Topic::Requests).next().is_none() {
         return Ok(());
     }
     let state = request.written_state;
     let mut data = request.to_json(state, ctx.now_ms);
     data["approvers"] = approver::candidates(ctx, project, request)?.into();
-    let body = json!({
-        "type": "conclave/request",
-        "timestamp": time_text(ctx.now_ms),
-        "text": text(request, state),
-        "data": data,
-    });
     let id = format!("request-{}-{}", request.id, state.name());
-    // By time, so that the oldest comes first.
-    let hashed = ctx.barrier.key(Kind::RequestNotice, [id.as_str()]);
-    let key = [&plain_key(Kind::RequestNotice)[..], &ctx.now_ms.to_be_bytes(), &hashed].concat();
-    let until_ms = ctx.now_ms + DAY_MS;
-    stored::put(ctx, txn, &key, &id, &body, until_ms)
+    let message = Message::new(id, "conclave/request", ctx.now_ms, &text(request, state), &data);
+    outbox::plan(ctx, txn, &settings, Topic::Requests, &[message])
 }
 
 /// One line, which the incoming webhooks of chat servers show.
@@ -67,42 +52,4 @@ fn text(request: &Request, state: State) -> String {
         _ => format!("{by} {} the request of {requester} for {what}", state.name()),
     };
     format!("{line}. Details: `conclave access show {id}`")
-}
-
-/// A code span that the text cannot leave, without the angle brackets of Slack's links and mentions.
-fn quoted(text: &str) -> String {
-    let plain = |sign: char| match sign {
-        '`' => '\'',
-        '<' => '‹',
-        '>' => '›',
-        sign if sign.is_control() => ' ',
-        sign => sign,
-    };
-    format!("`{}`", text.chars().map(plain).collect::<String>())
-}
-
-/// The oldest message that waits.
-pub struct Waiting {
-    /// `None`: the webhook was deleted.
-    pub message: Option<ExternalRequest>,
-    /// Takes it out of the queue.
-    pub sent: Txn,
-}
-
-pub fn next(ctx: &Context<'_>) -> Result<Option<Waiting>, Error> {
-    let mut waiting = None;
-    scan(ctx.view, &plain_key(Kind::RequestNotice), None, |key, record| {
-        if stored::has_expired(record.expires_at_ms, ctx.now_ms) {
-            return Ok(ControlFlow::Continue(()));
-        }
-        let opened = ctx.barrier.open(key, &record.sealed)?;
-        let webhook = Settings::load(ctx.view, ctx.barrier)?.request_webhook;
-        let message = webhook
-            .map(|webhook| webhook.receiver().request(&opened.path, ctx.agreed_ms / 1_000, opened.payload));
-        let mut sent = Txn::default();
-        sent.delete(key.to_vec());
-        waiting = Some(Waiting { message: message.transpose()?, sent });
-        Ok(ControlFlow::Break(()))
-    })?;
-    Ok(waiting)
 }

@@ -6,10 +6,31 @@ use conclave_kernel::shell::quoted;
 use conclave_kernel::{Context, Error, MountTable, fields};
 use serde_json::{Map, Value, json};
 
-use crate::project::{Project, Service, ServiceMethod};
+use crate::project::{Project, Service, ServiceMethod, check_literal};
 
 const ADDRESS_BYTES_MAX: usize = 1_024;
 const SECRET_DEFAULT: &str = "app";
+/// The ways to give a pod its secrets: the tool, a title, and the manifest.
+const MANIFESTS: [(&str, &str, &str); 6] = [
+    ("run", "In the pod's spec, with conclave in the image", include_str!("manifests/run.yaml")),
+    ("sync", "Or as a Secret, by Conclave's sync", include_str!("manifests/sync.yaml")),
+    ("csi", "Or as files, by the Secrets Store CSI driver", include_str!("manifests/csi.yaml")),
+    (
+        "injector",
+        "Or as a file, by Vault's injector: in the pod's template",
+        include_str!("manifests/injector.yaml"),
+    ),
+    (
+        "external-secrets",
+        "Or as a Secret, by External Secrets",
+        include_str!("manifests/external-secrets.yaml"),
+    ),
+    (
+        "vault-operator",
+        "Or as a Secret, by Vault Secrets Operator",
+        include_str!("manifests/vault-operator.yaml"),
+    ),
+];
 
 /// Only the client knows by which address the cluster is reached. There may be several, with commas.
 pub fn address(body: &Map<String, Value>) -> Result<String, Error> {
@@ -54,65 +75,60 @@ impl Instructions<'_> {
     pub fn all(&self) -> Value {
         let blocks = match self.service.method {
             ServiceMethod::AppRole => vec![
-                ("Once, where the service runs", self.secret_file()),
-                (
-                    "Start the service",
-                    self.start("approle", &format!("role_id={} secret_id=@secret-id", quoted(self.role_id))),
-                ),
+                ("run", "Once, where the service runs", self.secret_file()),
+                ("run", "Start the service", self.start()),
             ],
-            ServiceMethod::Kubernetes => vec![("In the pod's spec, with conclave in the image", self.pod())],
-            ServiceMethod::GitHub => vec![("In the workflow's job", self.job())],
+            ServiceMethod::Kubernetes => {
+                MANIFESTS.map(|(tool, title, text)| (tool, title, self.manifest(text))).into()
+            }
+            ServiceMethod::GitHub => vec![("github", "In the workflow's job", self.job())],
         };
-        blocks.into_iter().map(|(title, text)| json!({ "title": title, "text": text })).collect()
+        blocks
+            .into_iter()
+            .map(|(tool, title, text)| json!({ "tool": tool, "title": title, "text": text }))
+            .collect()
     }
 
     fn secret_file(&self) -> String {
         format!("(umask 077; printf %s {} > secret-id)", self.secret_id.unwrap_or("SECRET_ID"))
     }
 
-    /// If the login fails, nothing runs: not with another token of the shell either.
-    fn start(&self, method: &str, proof: &str) -> String {
+    fn start(&self) -> String {
+        let login_path = match self.login_mount {
+            "approle" => String::new(),
+            other => format!(" CONCLAVE_LOGIN_PATH={}", quoted(other)),
+        };
         format!(
             "export CONCLAVE_ADDR={}\n\
              # For a cluster with its own certificate authority: export CONCLAVE_CACERT=FILE\n\
-             token=$(conclave login -token-only -method={method} -path={} {proof}) &&\n  \
-             CONCLAVE_TOKEN=$token {}conclave run -without-token -path={} -- YOUR_COMMAND",
+             CONCLAVE_ROLE_ID={} CONCLAVE_SECRET_ID_FILE=secret-id{login_path} \\\n  \
+             conclave run -- YOUR_COMMAND",
             quoted(self.address),
-            quoted(self.login_mount),
-            // The process of a container must get its signals.
-            if self.service.method == ServiceMethod::Kubernetes { "exec " } else { "" },
-            quoted(&[&self.project.mount, self.secret].concat()),
+            quoted(self.role_id),
         )
+    }
+
+    fn manifest(&self, template: &str) -> String {
+        let bound = |field: &str| self.service.bound.get(field).map_or("", String::as_str);
+        // The other values were checked when they were given. A mount may have been moved since.
+        let login_mount = check_literal(self.login_mount).map_or("LOGIN_PATH", |()| self.login_mount);
+        [
+            ("$account", bound("service_account")),
+            ("$addresses", self.address),
+            ("$first_address", self.address.split(',').next().unwrap_or_default()),
+            ("$login_mount", login_mount),
+            ("$mount", self.project.mount.trim_end_matches('/')),
+            ("$namespace", bound("namespace")),
+            ("$name", &self.service.name.replace('_', "-")),
+            ("$role", &self.project.service_role(self.service)),
+            ("$secret", self.secret),
+            ("$version", env!("CARGO_PKG_VERSION")),
+        ]
+        .iter()
+        .fold(template.trim_end().to_owned(), |text, (placeholder, value)| text.replace(placeholder, value))
     }
 
     // In YAML, a text in JSON's quotes stays a text.
-    fn pod(&self) -> String {
-        let (role, account) =
-            (self.project.service_role(self.service), json!(self.service.bound.get("service_account")));
-        let script = self
-            .start("kubernetes", &format!("role={role} jwt=@/var/run/conclave/token"))
-            .replace('\n', "\n        ");
-        format!(
-            "\
-serviceAccountName: {account}
-containers:
-  - name: app
-    image: YOUR_IMAGE
-    command:
-      - sh
-      - -c
-      - |
-        {script}
-    volumeMounts:
-      - {{ name: conclave, mountPath: /var/run/conclave }}
-volumes:
-  - name: conclave
-    projected:
-      sources:
-        - serviceAccountToken: {{ path: token, audience: {role} }}"
-        )
-    }
-
     fn job(&self) -> String {
         let environment = self.service.bound.get("github_environment");
         let environment =

@@ -97,8 +97,10 @@ pub fn mount(
     };
     if method == ServiceMethod::Kubernetes && !has(Kind::KubernetesConfig)? {
         return Err(Error::invalid(format!(
-            "no Kubernetes cluster is connected at {path}. An administrator does that once: 'conclave auth enable kubernetes', \
-             then 'conclave write {path}config kubernetes_host=URL'"
+            "no Kubernetes cluster is connected at {path}. An administrator does that once: 'conclave auth enable -path={} kubernetes', \
+             then 'conclave write {path}config kubernetes_host=URL kubernetes_ca_cert=@FILE token_reviewer_jwt=@FILE'. \
+             Servers that run in that cluster need only the URL",
+            path.trim_start_matches("auth/").trim_end_matches('/')
         )));
     }
     let (config, lacks_issuer) =

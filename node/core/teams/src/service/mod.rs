@@ -201,6 +201,20 @@ impl ServiceRequest<'_> {
     }
 }
 
+/// The environment of the service whose token asks, and its main secret.
+pub fn own_environment(ctx: &Context<'_>, actor: &Actor<'_>) -> Result<Reply, Error> {
+    let login = actor.caller.entry.login.as_ref().ok_or(Error::NotFound)?;
+    let name = login.subject.split('.').nth(1).ok_or(Error::NotFound)?;
+    let project = Project::find(ctx, name)?.ok_or(Error::NotFound)?.value;
+    let is_caller = |service: &&Service| {
+        project.service_role(service) == login.subject
+            && service.mount(actor.mounts).is_some_and(|mount| mount.uuid() == login.mount_uuid)
+    };
+    let Service { environment, .. } = project.services.iter().find(is_caller).ok_or(Error::NotFound)?;
+    let path = project.mount.clone() + &instructions::main_secret(ctx, actor.mounts, &project, environment)?;
+    Ok(Reply::json(&json!({ "project": project.name, "environment": environment, "path": path })))
+}
+
 fn role_path(mount: &Mount, project: &Project, service: &Service) -> String {
     format!("{}role/{}", mount.path(), project.service_role(service))
 }

@@ -23,6 +23,7 @@ mod oidc;
 mod oversight;
 mod policy;
 mod projects;
+mod receivers;
 mod requests;
 mod review;
 mod secrets;
@@ -58,6 +59,7 @@ pub fn routes() -> impl Iterator<Item = &'static Route> {
         secrets::ROUTES,
         projects::ROUTES,
         invitations::ROUTES,
+        receivers::ROUTES,
         requests::ROUTES,
         changes::ROUTES,
     ];

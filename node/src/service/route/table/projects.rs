@@ -7,7 +7,7 @@ use conclave_kernel::trash::DELETION;
 use conclave_kernel::{Context, Error, Plan};
 use conclave_teams::project::{api, group, member};
 use conclave_teams::request::approver;
-use conclave_teams::service::ServiceRequest;
+use conclave_teams::service::{ServiceRequest, own_environment};
 use conclave_teams::sharing;
 
 use super::super::Label::Sys;
@@ -22,6 +22,13 @@ const SERVICE_PATH: &str = "sys/projects/{project}/services/{environment}/{name}
 pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[Read, List], "sys/projects", "List the caller's projects.")
         .personal(Any, |ctx, actor, _| Ok(api::list(ctx, actor)?.into())),
+    route(
+        Sys,
+        &[Read],
+        "sys/environment",
+        "Read which environment of a project the calling service was added to.",
+    )
+    .personal(Any, |ctx, actor, _| Ok(own_environment(ctx, actor)?.into())),
     route(Sys, &[Read], PROJECT_PATH, "Read a project, with its members and services.")
         .reply(|ctx, request| api::read(ctx, &request.actor(), request.captured)),
     route(Sys, &[Write], PROJECT_PATH, "Create, adopt or update a project.")

@@ -1,6 +1,7 @@
 //! Requests for access and for changes, and their webhook.
 
 use conclave_core::alert::api::{AlertRequest, handle_webhook};
+use conclave_core::alert::outbox::REQUESTS_WEBHOOK;
 use conclave_kernel::backend::schema::{Field, boolean, choice, duration, text};
 use conclave_kernel::format::TEAMS;
 use conclave_kernel::operation::Operation::{Delete, Read, Write};
@@ -86,7 +87,7 @@ fn decide(ctx: &mut Context<'_>, request: &Permitted<'_>, verdict: Verdict<'_>) 
 }
 
 fn webhook(ctx: &mut Context<'_>, request: &Permitted<'_>, kind: AlertRequest) -> Result<Plan, Error> {
-    handle_webhook(ctx, kind, |settings| &mut settings.request_webhook, request.fields)
+    handle_webhook(ctx, kind, REQUESTS_WEBHOOK, request.fields)
 }
 
 const FILTER: &[Field] = &[choice(

@@ -1,0 +1,118 @@
+//! `conclave receiver`: the chats and webhooks that are told of alerts, requests and findings.
+
+use clap::Subcommand;
+use conclave_client::{Client, Request};
+use conclave_toolkit::failure::Failure;
+use conclave_toolkit::text_file;
+use serde_json::{Value, json};
+
+use super::pages::{cell, items};
+use crate::input;
+use crate::output::{Report, table};
+
+const API: &str = "sys/alerts/receivers";
+
+#[derive(Subcommand)]
+pub enum Receiver {
+    /// Add or change a receiver, and send it a test message
+    Add {
+        /// A name of your choice, such as ops
+        #[arg(value_parser = name)]
+        name: String,
+        /// url=URL or url=@FILE; optionally topics=alerts,requests,findings, ca_cert=@FILE, and format=slack, teams, discord,
+        /// google-chat or json
+        #[arg(required = true, value_name = "KEY=VALUE")]
+        fields: Vec<String>,
+    },
+    /// List the receivers, with the messages that wait and the last failures
+    List,
+    /// Send a test message, and wait until it is accepted
+    Test {
+        /// The receiver's name
+        #[arg(value_parser = name)]
+        name: String,
+    },
+    /// Remove a receiver, with the messages that wait for it
+    Remove {
+        /// The receiver's name
+        #[arg(value_parser = name)]
+        name: String,
+    },
+}
+
+fn name(text: &str) -> Result<String, &'static str> {
+    let is_plain =
+        !text.is_empty() && text.chars().all(|sign| sign.is_ascii_alphanumeric() || "_-.".contains(sign));
+    is_plain.then(|| text.to_owned()).ok_or("a name has letters, digits and _-.")
+}
+
+pub async fn run(command: Receiver, client: &Client) -> Result<Report, Failure> {
+    match command {
+        Receiver::Add { name, fields } => {
+            let answer = client.send(Request::post(format!("{API}/{name}"), settings(&fields)?)).await?;
+            let key = answer.data()["secret_key"].as_str();
+            if let Err(failure) = test(client, &name).await {
+                let remedy = if key.is_some() {
+                    "Correct it by the same command, with secret_key= to get a new signing key or give your own"
+                } else {
+                    "Correct it by the same command"
+                };
+                return Err(failure.with_hint(&format!("The receiver was saved. {remedy}")));
+            }
+            let key = key
+                .map(|key| format!("Messages are signed with this key, which is not shown again: {key}\n"))
+                .unwrap_or_default();
+            Ok(Report::new(
+                format!("Success! Saved the receiver {name}, which has accepted a test message\n{key}"),
+                answer.data(),
+            ))
+        }
+        Receiver::List => {
+            let answer = client.send(Request::list(API)).await?;
+            let all = &answer.data()["key_info"];
+            let shown = match Vec::from_iter(all.as_object().into_iter().flatten().map(row)).as_slice() {
+                [] => "There are no receivers. To add one: conclave receiver add NAME url=URL\n".to_owned(),
+                rows => table::columns(["Name", "Host", "Format", "Topics", "Waiting", "Failure"], rows),
+            };
+            Ok(Report::new(shown, all))
+        }
+        Receiver::Test { name } => {
+            test(client, &name).await?;
+            Ok(Report::text(format!("Success! The receiver {name} has accepted a test message\n")))
+        }
+        Receiver::Remove { name } => {
+            let path = format!("{API}/{name}");
+            client.send(Request::get(&path)).await.map_err(|error| Failure::at(&path, error))?;
+            client.send(Request::delete(path)).await?;
+            Ok(Report::text(format!("Success! Removed the receiver {name}\n")))
+        }
+    }
+}
+
+/// A URL is text, so its file may be saved by any editor.
+fn settings(fields: &[String]) -> Result<Value, Failure> {
+    let with_url = |field: &String| {
+        let Some(file) = field.strip_prefix("url=@") else { return Ok(field.clone()) };
+        let text =
+            text_file::read(file.as_ref()).map_err(|reason| Failure::usage(format!("{file}: {reason}")))?;
+        match Vec::from_iter(text.split_whitespace())[..] {
+            [url] if url.starts_with("http") => Ok(format!("url={url}")),
+            _ => Err(Failure::usage(format!(
+                "{file} must have one URL and nothing else: no quotes or comments"
+            ))),
+        }
+    };
+    Ok(input::data(&fields.iter().map(with_url).collect::<Result<Vec<_>, _>>()?)?.into())
+}
+
+async fn test(client: &Client, name: &str) -> Result<(), Failure> {
+    client.send(Request::post(format!("{API}/{name}/test"), json!({})).long_running()).await?;
+    Ok(())
+}
+
+fn row((name, receiver): (&String, &Value)) -> [String; 6] {
+    let topics = Vec::from_iter(items(&receiver["topics"]).iter().map(cell)).join(",");
+    let [host, format, waiting, failure] =
+        ["host", "format", "waiting", "failure"].map(|field| cell(&receiver[field]));
+    [name.clone(), host, format, topics, waiting, failure]
+}

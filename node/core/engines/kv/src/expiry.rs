@@ -1,0 +1,126 @@
+//! Finds the secrets that expire soon: by a date that was set, or by that of a stored certificate or JWT. Reads never stop for it.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+use conclave_kernel::finding::{Finding, shown};
+use conclave_kernel::shell::quoted;
+use conclave_kernel::time::DAY_MS;
+use conclave_kernel::{Context, Error, Mount};
+use conclave_keys::expiry::{expiry, may_expire};
+use jiff::Timestamp;
+use serde_json::Value;
+
+use crate::store::{Location, Secret};
+use crate::wiped::WipedValue;
+
+/// The custom metadata with the date of a secret. That of one field is `expires.FIELD`.
+const LABEL: &str = "expires";
+const NEVER: &str = "never";
+const WARNING_MS: u64 = 14 * DAY_MS;
+/// Of one mount and one code, so that old certificates do not hide those that can still be replaced in time.
+const FINDINGS_MAX: usize = 100;
+
+/// What expires, and when in Unix seconds; `None`: its label has no date.
+type Date = (&'static str, Option<i64>);
+
+pub(crate) fn findings(ctx: &Context<'_>, mount: &Mount) -> Result<Vec<Finding>, Error> {
+    let (mut findings, mut counts) = (Vec::new(), BTreeMap::<String, usize>::new());
+    Location { mount, path: None }.each(ctx, None, |secret| {
+        for finding in
+            dates(ctx, &secret)?.iter().filter_map(|(label, date)| finding(ctx, &secret, label, *date))
+        {
+            let count = counts.entry(finding.code.clone()).or_default();
+            *count += 1;
+            findings.extend((*count <= FINDINGS_MAX).then_some(finding));
+        }
+        Ok(ControlFlow::Continue(()))
+    })?;
+    findings.extend(counts.iter().filter(|(_, count)| **count > FINDINGS_MAX).map(|(code, count)| {
+        Finding::new(
+            code,
+            format!("{} has {} more of these", mount.path(), count - FINDINGS_MAX),
+            "They are named once the others are replaced",
+        )
+    }));
+    Ok(findings)
+}
+
+/// By the labels that would set them.
+fn dates(ctx: &Context<'_>, secret: &Secret<'_>) -> Result<BTreeMap<String, Date>, Error> {
+    let mut dates = BTreeMap::new();
+    let is_replica = secret.meta.as_ref().is_some_and(|meta| meta.primary.is_some());
+    let Some(number) = secret.readable_version(ctx.now_ms).filter(|_| !is_replica) else { return Ok(dates) };
+    if let Some(end_s) = secret.details()?.versions.get(&number).and_then(|version| version.properties().exp)
+    {
+        dates.insert(LABEL.to_owned(), ("value", Some(end_s)));
+    }
+    let json = secret.read(ctx, number)?;
+    if str::from_utf8(&json).is_ok_and(may_expire)
+        && let Ok(fields) = WipedValue::parse(&json)
+    {
+        for (field, value) in fields.0.as_object().into_iter().flatten() {
+            dates.extend(
+                earliest(value).map(|(kind, end_s)| (format!("{LABEL}.{field}"), (kind, Some(end_s)))),
+            );
+        }
+    }
+    let labels = secret.meta.iter().flat_map(|meta| &meta.custom_metadata);
+    for (label, text) in labels.filter(|(label, _)| label.split('.').next() == Some(LABEL)) {
+        match text.trim() {
+            never if never.eq_ignore_ascii_case(NEVER) => {
+                dates.retain(|other, _| label != LABEL && other != label)
+            }
+            text => {
+                let time =
+                    text.parse().or_else(|_| format!("{text}T00:00Z").parse()).map(Timestamp::as_second);
+                dates.insert(label.clone(), ("value", time.ok()));
+            }
+        }
+    }
+    Ok(dates)
+}
+
+fn earliest(value: &Value) -> Option<(&'static str, i64)> {
+    match value {
+        Value::String(text) => expiry(text),
+        Value::Array(items) => items.iter().filter_map(earliest).min_by_key(|(_, end_s)| *end_s),
+        Value::Object(fields) => fields.values().filter_map(earliest).min_by_key(|(_, end_s)| *end_s),
+        _ => None,
+    }
+}
+
+fn finding(ctx: &Context<'_>, secret: &Secret<'_>, label: &str, (kind, end_s): Date) -> Option<Finding> {
+    let name = secret.shown() + &label[LABEL.len()..].replacen('.', "#", 1);
+    let end_ms = end_s.map(|end_s| u64::try_from(end_s).unwrap_or(0).saturating_mul(1_000));
+    let (code, problem) = match end_ms {
+        None => {
+            ("secret-expiry", format!("The expiry date of {name} cannot be read: write it as 2030-12-31"))
+        }
+        Some(end_ms) if end_ms <= ctx.agreed_ms => {
+            ("secret-expired", format!("The {kind} in {name} expired at {}", shown(end_ms)))
+        }
+        Some(end_ms) if end_ms <= ctx.agreed_ms + WARNING_MS => {
+            ("secret-expiry", format!("The {kind} in {name} expires at {}", shown(end_ms)))
+        }
+        Some(_) => return None,
+    };
+    if secret.meta.is_none() {
+        return Some(Finding::new(code, problem, "Replace it").about(secret.shown()));
+    }
+    let (remedy, date) = match kind {
+        _ if end_ms.is_none() => ("Correct it", "DATE"),
+        "value" => ("Replace it, and set its new date", "DATE"),
+        _ => ("Replace it. If its date does not matter, turn this warning off", NEVER),
+    };
+    let command = format!(
+        "conclave kv metadata patch -custom-metadata={} {}",
+        quoted(&format!("{label}={date}")),
+        quoted(&secret.shown())
+    );
+    Some(Finding::new(code, problem, remedy).with_command(command).about(format!(
+        "{}metadata/{}",
+        secret.mount.path(),
+        secret.path.as_str()
+    )))
+}

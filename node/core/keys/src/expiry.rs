@@ -1,0 +1,57 @@
+//! When a text expires, if it is a certificate or a JWT. Nothing is verified.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use x509_parser::parse_x509_certificate;
+use zeroize::Zeroizing;
+
+const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
+/// How a PEM text begins in Base64, as Kubernetes has it, and how a JWT begins.
+const ENCODED_PEM: &str = "LS0tLS1CRUdJTi";
+const JWT: &str = "eyJ";
+
+/// A quick test of a whole document. False: [`expiry`] finds nothing in any text of it.
+pub fn may_expire(document: &str) -> bool {
+    [BEGIN, ENCODED_PEM, JWT].iter().any(|marker| document.contains(marker))
+}
+
+/// What the text is, and its end in Unix seconds.
+pub fn expiry(text: &str) -> Option<(&'static str, i64)> {
+    let text = text.trim().trim_start_matches("Bearer ");
+    if text.starts_with(JWT) {
+        return Some(("JWT", of_jwt(text)?));
+    }
+    let decoded = text.starts_with(ENCODED_PEM).then(|| decode(text)).flatten();
+    Some((
+        "certificate",
+        of_certificates(decoded.as_ref().map_or(Ok(text), |bytes| str::from_utf8(bytes)).ok()?)?,
+    ))
+}
+
+/// A `.env` file often has the line breaks escaped.
+fn decode(base64: &str) -> Option<Zeroizing<Vec<u8>>> {
+    let joined = Zeroizing::new(base64.split("\\n").flat_map(str::split_whitespace).collect::<String>());
+    STANDARD.decode(&*joined).ok().map(Zeroizing::new)
+}
+
+fn of_jwt(token: &str) -> Option<i64> {
+    #[derive(serde::Deserialize)]
+    struct Claims {
+        exp: serde_json::Number,
+    }
+    let payload =
+        Zeroizing::new(URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?.trim_end_matches('=')).ok()?);
+    let Claims { exp } = serde_json::from_slice(&payload).ok()?;
+    Some(exp.as_f64()? as i64).filter(|end| *end > 0)
+}
+
+/// A chain ends with its first certificate to expire, and a bundle of authorities with its last.
+fn of_certificates(text: &str) -> Option<i64> {
+    let all = Vec::from_iter(text.split(BEGIN).skip(1).filter_map(|rest| {
+        let der = decode(rest.split_once('-')?.0)?;
+        let (_, certificate) = parse_x509_certificate(&der).ok()?;
+        Some((certificate.validity().not_after.timestamp(), certificate.is_ca()))
+    }));
+    let ends = all.iter().map(|(end, _)| *end);
+    if all.iter().all(|(_, is_authority)| *is_authority) { ends.max() } else { ends.min() }
+}

@@ -1,0 +1,110 @@
+//! `sys/alerts/receivers`: where messages go.
+
+use conclave_kernel::context::new_uuid;
+use conclave_kernel::external_call::ExternalRequest;
+use conclave_kernel::time::time_text;
+use conclave_kernel::{Context, Error, Plan, Reply, fields};
+use serde::Deserialize as _;
+use serde_json::{Map, Value, json};
+
+use super::{ALERTS_WEBHOOK, Format, Message, Queue, REQUESTS_WEBHOOK, Receiver, Topic, quoted};
+use crate::alert::{Settings, Webhook};
+
+const RECEIVERS_MAX: usize = 16;
+const NAME_BYTES_MAX: usize = 64;
+
+pub fn list(ctx: &Context<'_>) -> Result<Reply, Error> {
+    let mut all = Map::new();
+    for (name, receiver) in Settings::load(ctx.view, ctx.barrier)?.receivers() {
+        all.insert(name.to_owned(), describe(ctx, name, &receiver)?);
+    }
+    Ok(Reply::json(&json!({ "keys": Vec::from_iter(all.keys()), "key_info": all })))
+}
+
+pub fn read(ctx: &Context<'_>, name: &str) -> Result<Reply, Error> {
+    let receiver = Settings::load(ctx.view, ctx.barrier)?.receiver(name).ok_or(Error::NotFound)?;
+    Ok(Reply::json(&describe(ctx, name, &receiver)?))
+}
+
+/// Whoever has a chat's URL can post there, so only its host is shown.
+fn describe(ctx: &Context<'_>, name: &str, receiver: &Receiver) -> Result<Value, Error> {
+    let (since, failure) = Queue(name)
+        .failure(ctx)?
+        .map(|failure| (time_text(failure.since_ms), failure.rejection.reason))
+        .unzip();
+    Ok(json!({
+        "host": receiver.webhook.host(), "ca_cert": receiver.webhook.authorities, "format": receiver.format, "topics": receiver.topics,
+        "waiting": Queue(name).count(ctx)?, "failure": failure, "failing_since": since,
+    }))
+}
+
+/// Fields that the body omits keep their values.
+pub fn write(ctx: &mut Context<'_>, name: &str, body: &Map<String, Value>) -> Result<Plan, Error> {
+    if [ALERTS_WEBHOOK, REQUESTS_WEBHOOK].contains(&name) {
+        return Err(Error::invalid(format!(
+            "{name} is configured at sys/{}: choose another name",
+            name.replace('-', "/")
+        )));
+    }
+    if !fields::is_name(name) || name.len() > NAME_BYTES_MAX {
+        return Err(Error::invalid(format!(
+            "a receiver's name has up to {NAME_BYTES_MAX} letters, digits and _, with - or . between them"
+        )));
+    }
+    let mut settings = Settings::load(ctx.view, ctx.barrier)?;
+    let before = settings.named_receivers.remove(name);
+    if settings.named_receivers.len() >= RECEIVERS_MAX {
+        return Err(Error::invalid(format!("a cluster has at most {RECEIVERS_MAX} receivers: remove one")));
+    }
+    let (webhook, reply) = Webhook::configured(
+        ctx,
+        before.as_ref().map(|before| before.webhook.clone()),
+        body,
+        &["format", "topics"],
+    )?;
+    let format = match fields::text(body, "format")? {
+        Some(format) => Format::deserialize(json!(format))
+            .map_err(|_| Error::invalid("format must be json, slack, teams, discord or google-chat"))?,
+        None => match before.as_ref().filter(|before| before.webhook.host() == webhook.host()) {
+            Some(before) => before.format,
+            None => Format::of_host(&webhook.host()).unwrap_or(Format::Json),
+        },
+    };
+    let topics = match fields::texts(body, "topics")? {
+        Some(topics) => Vec::<Topic>::deserialize(json!(topics))
+            .ok()
+            .filter(|topics| !topics.is_empty())
+            .ok_or_else(|| Error::invalid("topics must be some of alerts, requests and findings"))?,
+        None => before.map_or(vec![Topic::Alerts, Topic::Requests, Topic::Findings], |before| before.topics),
+    };
+    settings.named_receivers.insert(name.to_owned(), Receiver { webhook, format, topics });
+    // No chat checks signatures.
+    Ok(Plan {
+        txn: settings.plan_save(ctx)?,
+        reply: if format == Format::Json { reply } else { Reply::no_content() },
+    })
+}
+
+pub fn delete(ctx: &mut Context<'_>, name: &str) -> Result<Plan, Error> {
+    let mut settings = Settings::load(ctx.view, ctx.barrier)?;
+    match name {
+        ALERTS_WEBHOOK => settings.webhook = None,
+        REQUESTS_WEBHOOK => settings.request_webhook = None,
+        _ => drop(settings.named_receivers.remove(name)),
+    }
+    let mut txn = settings.plan_save(ctx)?;
+    Queue(name).clear(ctx, &mut txn)?;
+    Ok(Plan { txn, reply: Reply::no_content() })
+}
+
+/// The request that sends a test message.
+pub fn test_request(ctx: &mut Context<'_>, name: &str) -> Result<ExternalRequest, Error> {
+    let receiver = Settings::load(ctx.view, ctx.barrier)?.receiver(name);
+    let receiver = receiver
+        .ok_or_else(|| Error::invalid("there is no such receiver: 'conclave receiver list' shows them"))?;
+    let (id, text) = (
+        format!("test-{}", new_uuid(ctx)),
+        format!("Conclave can reach the receiver {}. This is a test.", quoted(name)),
+    );
+    Message::new(id, "conclave/test", ctx.now_ms, &text, &json!({ "receiver": name })).request(ctx, &receiver)
+}

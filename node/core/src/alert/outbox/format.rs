@@ -1,0 +1,93 @@
+//! The bodies that the incoming webhooks of chats take.
+//!
+//! A message's text is plain, except for code spans. What users have chosen is only in these, where no chat looks for markup.
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+/// Of one code span, in characters.
+const QUOTED_MAX: usize = 300;
+/// Of a whole text, in bytes. Discord takes the fewest characters: 2,000.
+const TEXT_BYTES_MAX: usize = 1_990;
+const HOSTS: [(&str, Format); 7] = [
+    ("hooks.slack.com", Format::Slack),
+    ("discord.com", Format::Discord),
+    ("discordapp.com", Format::Discord),
+    ("chat.googleapis.com", Format::GoogleChat),
+    ("webhook.office.com", Format::Teams),
+    ("logic.azure.com", Format::Teams),
+    ("api.powerplatform.com", Format::Teams),
+];
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Format {
+    Json,
+    Slack,
+    Teams,
+    Discord,
+    GoogleChat,
+}
+
+impl Format {
+    pub(super) fn of_host(host: &str) -> Option<Self> {
+        let is_in = |domain: &str| {
+            host.strip_suffix(domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
+        };
+        HOSTS.into_iter().find(|(domain, _)| is_in(domain)).map(|(_, format)| format)
+    }
+
+    pub(super) fn render(self, body: &Value) -> Value {
+        let text = body["text"].as_str().unwrap_or_default();
+        match self {
+            Self::Json => body.clone(),
+            Self::Slack => {
+                let text = shortened(&text.replace('&', "&amp;"));
+                // Only `verbatim` keeps Slack from making links of host names, and mentions of names.
+                let section = json!({ "type": "section", "text": { "type": "mrkdwn", "text": text, "verbatim": true } });
+                json!({ "text": text, "blocks": [section], "unfurl_links": false, "unfurl_media": false })
+            }
+            Self::Teams => {
+                let lines = Value::from_iter(shortened(text).lines().map(rich_text));
+                let card = json!({ "type": "AdaptiveCard", "version": "1.2", "body": lines });
+                json!({ "type": "message", "attachments": [{ "contentType": "application/vnd.microsoft.card.adaptive", "content": card }] })
+            }
+            Self::Discord => json!({ "content": shortened(text), "allowed_mentions": { "parse": [] } }),
+            Self::GoogleChat => json!({ "text": shortened(text) }),
+        }
+    }
+}
+
+/// Adaptive Cards have no code spans, but a `TextRun` is never read as Markdown.
+fn rich_text(line: &str) -> Value {
+    let parts = line
+        .split('`')
+        .zip(["default", "monospace"].into_iter().cycle())
+        .filter(|(text, _)| !text.is_empty());
+    let runs = parts.map(|(text, font)| json!({ "type": "TextRun", "text": text, "fontType": font }));
+    json!({ "type": "RichTextBlock", "inlines": Value::from_iter(runs) })
+}
+
+/// A code span that is cut is closed again.
+fn shortened(text: &str) -> String {
+    let kept = &text[..text.floor_char_boundary(TEXT_BYTES_MAX)];
+    if kept.len() == text.len() {
+        return text.to_owned();
+    }
+    format!("{kept}…{}", "`".repeat(kept.matches('`').count() % 2))
+}
+
+/// A code span that the text cannot leave, without URLs, and without the angle brackets of links and mentions.
+pub fn quoted(text: &str) -> String {
+    let plain = |sign: char| match sign {
+        '`' => '\'',
+        '<' => '‹',
+        '>' => '›',
+        '\\' => '∖',
+        sign if sign.is_control() || sign.is_whitespace() => ' ',
+        sign => sign,
+    };
+    let kept = text.chars().take(QUOTED_MAX).map(plain).collect::<String>().replace("://", "[:]//");
+    let end = if text.chars().nth(QUOTED_MAX).is_some() || kept.trim().is_empty() { "…" } else { "" };
+    format!("`{}{end}`", kept.trim())
+}

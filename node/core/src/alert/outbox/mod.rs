@@ -1,0 +1,256 @@
+//! The one queue of messages to people: alerts, requests and findings.
+//!
+//! ```text
+//! Outbox [receiver, "queue"] time, ID   a message that waits
+//!        [receiver, "failure"]          why the last one was not accepted
+//!        [receiver, "sent", scope]      the findings that it knows of
+//! ```
+//!
+//! A message is queued for each receiver by the transaction that it tells of, and the leader deletes it once it was accepted. So it
+//! arrives at least once, also after a failover, and a receiver that fails holds up no other.
+
+pub mod api;
+pub mod findings;
+mod format;
+#[cfg(test)]
+mod tests;
+
+use std::ops::ControlFlow;
+
+use conclave_kernel::crypto::{Kind, plain_key};
+use conclave_kernel::external_call::{ExternalRequest, ExternalResult};
+use conclave_kernel::finding::{Finding, shown};
+use conclave_kernel::format::OUTBOX;
+use conclave_kernel::scan::scan;
+use conclave_kernel::time::{DAY_MS, time_text};
+use conclave_kernel::{Context, Error, stored};
+use conclave_proto::log::Txn;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+pub use self::format::{Format, quoted};
+use super::{Settings, Webhook};
+
+/// The receivers that `sys/alerts/webhook` and `sys/requests/webhook` configure.
+pub const ALERTS_WEBHOOK: &str = "alerts-webhook";
+pub const REQUESTS_WEBHOOK: &str = "requests-webhook";
+/// How long a message waits for its receiver, and a failure is remembered: longer than a weekend.
+const RETENTION_MS: u64 = 3 * DAY_MS;
+/// Strangers can raise alerts, so no more of these are queued for a receiver with so many messages.
+const WAITING_MAX: usize = 1_000;
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Topic {
+    Alerts,
+    Requests,
+    Findings,
+}
+
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Receiver {
+    pub webhook: Webhook,
+    pub format: Format,
+    pub topics: Vec<Topic>,
+}
+
+#[derive(Clone)]
+pub struct Message {
+    /// A repeat has the same.
+    id: String,
+    /// As the format `json` sends it.
+    body: Value,
+}
+
+impl Message {
+    /// `text`: for a chat. All in it that users have chosen must be [`quoted`].
+    pub fn new(id: String, event_type: &str, at_ms: u64, text: &str, data: &Value) -> Self {
+        Self {
+            id,
+            body: json!({ "type": event_type, "timestamp": time_text(at_ms), "text": text, "data": data }),
+        }
+    }
+
+    /// The signed request that sends it.
+    pub fn request(&self, ctx: &Context<'_>, receiver: &Receiver) -> Result<ExternalRequest, Error> {
+        let body = receiver.format.render(&self.body).to_string().into_bytes();
+        receiver.webhook.receiver().request(&self.id, ctx.agreed_ms / 1_000, body.into())
+    }
+}
+
+/// Why a message was not accepted. It quotes neither the URL, which may be a secret, nor the response.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rejection {
+    pub reason: String,
+    /// This one message is at fault. It is dropped, so that it does not hold up the others.
+    pub is_final: bool,
+}
+
+impl Rejection {
+    /// `None`: it was accepted.
+    pub fn of(result: &ExternalResult) -> Option<Self> {
+        let status = match result {
+            Ok(response) if response.is_success() => return None,
+            Ok(response) => response.status,
+            Err(reason) => return Some(Self { reason: reason.clone(), is_final: false }),
+        };
+        let is_final = matches!(status, 400 | 413 | 422);
+        let advice = match status {
+            _ if is_final => ": check its format",
+            300..=399 => ", and redirects are not followed",
+            401 | 403 | 404 | 410 => ": check its URL",
+            _ => "",
+        };
+        Some(Self { reason: format!("it answered with status {status}{advice}"), is_final })
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct Failure {
+    since_ms: u64,
+    rejection: Rejection,
+}
+
+/// The messages of the receiver with this name.
+#[derive(Clone, Copy)]
+pub struct Queue<'a>(pub &'a str);
+
+/// The oldest message of a queue.
+pub struct Waiting {
+    pub key: Vec<u8>,
+    pub message: Message,
+}
+
+/// Queues messages for all receivers of their topic.
+pub fn plan(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    settings: &Settings,
+    topic: Topic,
+    messages: &[Message],
+) -> Result<(), Error> {
+    for (name, _) in settings.receivers_of(topic) {
+        let queue = Queue(name);
+        if topic != Topic::Alerts || queue.count(ctx)? < WAITING_MAX {
+            messages.iter().try_for_each(|message| queue.push(ctx, txn, message))?;
+        }
+    }
+    Ok(())
+}
+
+impl Queue<'_> {
+    fn prefix(self, ctx: &Context<'_>) -> Vec<u8> {
+        // Where release 0.4 has this queue: during an upgrade, leaders of both releases send from it.
+        if self.0 == REQUESTS_WEBHOOK {
+            plain_key(Kind::RequestNotice)
+        } else {
+            ctx.barrier.key(Kind::Outbox, [self.0, "queue"])
+        }
+    }
+
+    fn failure_key(self, ctx: &Context<'_>) -> Vec<u8> {
+        ctx.barrier.key(Kind::Outbox, [self.0, "failure"])
+    }
+
+    fn failure(self, ctx: &Context<'_>) -> Result<Option<Failure>, Error> {
+        Ok(stored::load(ctx.view, ctx.barrier, &self.failure_key(ctx), ctx.now_ms)?.map(|found| found.value))
+    }
+
+    fn push(self, ctx: &mut Context<'_>, txn: &mut Txn, message: &Message) -> Result<(), Error> {
+        let hashed_id = ctx.barrier.key(Kind::Outbox, [message.id.as_str()]);
+        let key = [&self.prefix(ctx)[..], &ctx.now_ms.to_be_bytes(), &hashed_id].concat();
+        let until_ms = ctx.now_ms + RETENTION_MS;
+        stored::put(ctx, txn, &key, &message.id, &message.body, until_ms)
+    }
+
+    /// The keys of the oldest messages.
+    fn keys(self, ctx: &Context<'_>, count_max: usize) -> Result<Vec<Vec<u8>>, Error> {
+        let mut keys = Vec::new();
+        scan(ctx.view, &self.prefix(ctx), None, |key, record| {
+            keys.extend((!stored::has_expired(record.expires_at_ms, ctx.now_ms)).then(|| key.to_vec()));
+            Ok(if keys.len() < count_max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+        })?;
+        Ok(keys)
+    }
+
+    fn count(self, ctx: &Context<'_>) -> Result<usize, Error> {
+        Ok(self.keys(ctx, WAITING_MAX)?.len())
+    }
+
+    pub fn next(self, ctx: &Context<'_>) -> Result<Option<Waiting>, Error> {
+        let Some(key) = self.keys(ctx, 1)?.pop() else { return Ok(None) };
+        let found = stored::load_named(ctx.view, ctx.barrier, &key, ctx.now_ms)?;
+        Ok(found.map(|(id, found)| Waiting { key, message: Message { id, body: found.value } }))
+    }
+
+    /// Records an attempt to send the message at `key`; `None`: a test message. Only a test clears the failure of a dropped message.
+    pub fn plan_outcome(
+        self,
+        ctx: &mut Context<'_>,
+        key: Option<Vec<u8>>,
+        rejection: Option<Rejection>,
+    ) -> Result<Option<Txn>, Error> {
+        let (mut txn, before, failure_key, is_test) =
+            (Txn::default(), self.failure(ctx)?, self.failure_key(ctx), key.is_none());
+        if let Some(key) = key.filter(|_| rejection.as_ref().is_none_or(|rejection| rejection.is_final)) {
+            txn.delete(key);
+        }
+        match (rejection, before) {
+            (None, Some(before)) if is_test || !before.rejection.is_final => {
+                txn.delete(failure_key);
+            }
+            (Some(rejection), Some(before)) if !rejection.is_final && rejection == before.rejection => {}
+            (Some(rejection), before) if ctx.view.format() >= OUTBOX => {
+                let (since_ms, until_ms) =
+                    (before.map_or(ctx.now_ms, |before| before.since_ms), ctx.now_ms + RETENTION_MS);
+                stored::put(
+                    ctx,
+                    &mut txn,
+                    &failure_key,
+                    "failure",
+                    &Failure { since_ms, rejection },
+                    until_ms,
+                )?;
+            }
+            _ => {}
+        }
+        Ok(Some(txn).filter(|txn| !txn.is_empty()))
+    }
+
+    /// For a receiver that is deleted: a later one of its name begins afresh.
+    pub(super) fn clear(self, ctx: &Context<'_>, txn: &mut Txn) -> Result<(), Error> {
+        let others = findings::Scope::ALL
+            .map(|scope| scope.key(ctx, self.0))
+            .into_iter()
+            .chain([self.failure_key(ctx)]);
+        for key in others.filter(|_| ctx.view.format() >= OUTBOX).chain(self.keys(ctx, 2 * WAITING_MAX)?) {
+            txn.delete(key);
+        }
+        Ok(())
+    }
+}
+
+/// The receivers that fail.
+pub fn failing(ctx: &Context<'_>) -> Result<Vec<Finding>, Error> {
+    let mut findings = Vec::new();
+    for (name, _) in Settings::load(ctx.view, ctx.barrier)?.receivers() {
+        let problem = match Queue(name).failure(ctx)? {
+            Some(Failure { since_ms, rejection }) => {
+                let what = if rejection.is_final {
+                    "has refused messages, which are lost,"
+                } else {
+                    "has accepted no message"
+                };
+                format!("The receiver {name} {what} since {}: {}", shown(since_ms), rejection.reason)
+            }
+            None if Queue(name).count(ctx)? >= WAITING_MAX => {
+                format!("The receiver {name} is too slow, so alerts are dropped")
+            }
+            None => continue,
+        };
+        let finding =
+            Finding::new("receiver", problem, "Repair or remove it. A test that succeeds ends this finding");
+        findings.push(finding.with_command(format!("conclave receiver test {name}")));
+    }
+    Ok(findings)
+}

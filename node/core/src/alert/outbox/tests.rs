@@ -1,0 +1,116 @@
+use super::findings::Scope;
+use super::*;
+use crate::testing::engines::Harness;
+
+const OPS: Queue<'_> = Queue("ops");
+
+fn commit(harness: &mut Harness, plan: impl FnOnce(&mut Context<'_>) -> Result<Option<Txn>, Error>) {
+    if let Some(txn) = plan(&mut harness.context()).unwrap() {
+        assert!(harness.view.apply(&txn).is_ok());
+    }
+}
+
+fn add(harness: &mut Harness, name: &str, body: &Value) {
+    commit(harness, |ctx| Ok(Some(api::write(ctx, name, body.as_object().unwrap())?.txn)));
+}
+
+fn with_receiver() -> Harness {
+    let mut harness = Harness::new(crate::tests::ENGINES);
+    add(&mut harness, "ops", &json!({ "url": "https://hooks.slack.com/services/canary" }));
+    harness
+}
+
+/// Answers the oldest message, and returns its text.
+fn answer(harness: &mut Harness, rejection: Option<Rejection>) -> Option<String> {
+    let waiting = OPS.next(&harness.context()).unwrap()?;
+    commit(harness, |ctx| OPS.plan_outcome(ctx, Some(waiting.key), rejection));
+    waiting.message.body["text"].as_str().map(str::to_owned)
+}
+
+fn examine(harness: &mut Harness, found: &[Finding]) {
+    harness.now_ms += 1;
+    commit(harness, |ctx| findings::plan(ctx, Scope::Health, found, |_| true));
+}
+
+#[test]
+fn a_finding_is_sent_when_it_is_new_has_come_back_or_has_lasted_a_week() {
+    let mut harness = with_receiver();
+    let disk = |free: &str| Finding::new("disk", free, "");
+    for (found, days, is_sent) in [
+        (vec![Finding::new("voters", "", "")], 0, false),
+        (vec![disk("9 %")], 0, true),
+        (vec![disk("8 %")], 6, false),
+        (vec![disk("8 %")], 1, true),
+        (vec![], 0, false),
+        (vec![disk("8 %")], 0, true),
+    ] {
+        harness.now_ms += days * DAY_MS;
+        examine(&mut harness, &found);
+        assert_eq!(answer(&mut harness, None).is_some(), is_sent);
+    }
+}
+
+#[test]
+fn neither_an_accessor_nor_a_chats_url_is_shown() {
+    let mut harness = with_receiver();
+    examine(
+        &mut harness,
+        &[Finding::new("token-expiry", "canary (ci)", "")
+            .with_command("conclave token renew -accessor canary")],
+    );
+    let ctx = harness.context();
+    let listed = String::from_utf8(api::list(&ctx).unwrap().data.unwrap().to_vec()).unwrap();
+    assert!(listed.contains(r#""format":"slack""#) && !listed.contains("canary"), "{listed}");
+    assert!(!OPS.next(&ctx).unwrap().unwrap().message.body.to_string().contains("canary"));
+}
+
+#[test]
+fn a_failure_is_a_finding_until_the_message_arrives_and_a_lost_message_until_a_test() {
+    let mut harness = with_receiver();
+    for code in ["first", "second", "third"] {
+        examine(&mut harness, &[Finding::new(code, "", "")]);
+    }
+    for (is_final, code, is_finding) in [
+        (Some(false), "first", true),
+        (None, "first", false),
+        (Some(true), "second", true),
+        (None, "third", true),
+    ] {
+        let rejection = is_final.map(|is_final| Rejection { reason: "no".to_owned(), is_final });
+        assert!(answer(&mut harness, rejection).unwrap().contains(code));
+        assert_eq!(failing(&harness.context()).unwrap().len(), usize::from(is_finding), "{code}");
+    }
+    commit(&mut harness, |ctx| OPS.plan_outcome(ctx, None, None));
+    assert!(failing(&harness.context()).unwrap().is_empty());
+}
+
+#[test]
+fn a_new_receiver_gets_no_message_of_an_earlier_one_of_its_name() {
+    let mut harness = with_receiver();
+    examine(&mut harness, &[Finding::new("disk", "", "")]);
+    commit(&mut harness, |ctx| Ok(Some(api::delete(ctx, "ops")?.txn)));
+    add(&mut harness, "ops", &json!({ "url": "https://other.example/", "topics": "alerts" }));
+    examine(&mut harness, &[Finding::new("disk", "", "")]);
+    assert_eq!(answer(&mut harness, None), None);
+}
+
+#[test]
+fn what_users_have_chosen_stays_in_its_code_span_wherever_the_text_is_cut() {
+    for chosen in ["", " ", "@all`@all", "<!channel>\n@all", "[a](https://b) @all\\", &"@ä&".repeat(400)] {
+        for offset in 0..8 {
+            let text = "x".repeat(offset) + &format!("{} and ", quoted(chosen)).repeat(9);
+            for (format, field) in
+                [(Format::Slack, "text"), (Format::Discord, "content"), (Format::GoogleChat, "text")]
+            {
+                let body = format.render(&json!({ "text": text }));
+                let sent = body[field].as_str().unwrap();
+                assert!(sent.len() <= 2_000 && sent.matches('`').count().is_multiple_of(2), "{sent}");
+                assert!(sent.split('`').step_by(2).all(|outside| !outside.contains('@')), "{sent}");
+                assert!(
+                    ["<", "://", "``", "\\`", "\n"].iter().all(|markup| !sent.contains(markup)),
+                    "{sent}"
+                );
+            }
+        }
+    }
+}

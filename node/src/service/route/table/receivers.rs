@@ -1,0 +1,45 @@
+//! The receivers of alerts, requests and findings.
+
+use conclave_core::alert::outbox::api;
+use conclave_kernel::backend::schema::{Field, choice, texts};
+use conclave_kernel::format::OUTBOX;
+use conclave_kernel::operation::Operation::{Delete, List, Read, Write};
+
+use super::super::Label::Sys;
+use super::super::row::Format::Since;
+use super::super::row::{Route, route};
+use super::oversight::WEBHOOK;
+use crate::service::sys::receivers::test;
+
+const PATH: &str = "sys/alerts/receivers/{name}";
+
+pub(super) const ROUTES: &[Route] = &[
+    route(Sys, &[List], "sys/alerts/receivers", "List the receivers of messages, with their failures.")
+        .reply(|ctx, _| api::list(ctx))
+        .sudo()
+        .scanning(),
+    route(
+        Sys,
+        &[Write],
+        "sys/alerts/receivers/{name}/test",
+        "Send a test message, and wait until it is accepted.",
+    )
+    .local(|_, cluster, _, name| Box::pin(test(cluster, name)))
+    .no_fields()
+    .sudo(),
+    route(Sys, &[Read], PATH, "Read a receiver, without its URL and key.")
+        .reply(|ctx, request| api::read(ctx, request.captured))
+        .sudo(),
+    route(Sys, &[Write], PATH, "Have alerts, requests and findings sent to a chat or a webhook.")
+        .plan(Since(OUTBOX), |ctx, request| api::write(ctx, request.captured, request.fields))
+        .unchecked_fields(&[WEBHOOK, RECEIVER])
+        .sudo(),
+    route(Sys, &[Delete], PATH, "Remove a receiver, with the messages that wait for it.")
+        .plan(Since(OUTBOX), |ctx, request| api::delete(ctx, request.captured))
+        .sudo(),
+];
+
+const RECEIVER: &[Field] = &[
+    choice("format", "json slack teams discord google-chat", "Default: that of the URL's host, or `json`."),
+    texts("topics", "Some of `alerts`, `requests` and `findings`. Default: all."),
+];

@@ -1,0 +1,41 @@
+//! Posts a message to a receiver, for the outbox and for `sys/alerts/receivers/NAME/test`.
+
+use std::time::Duration;
+
+use conclave_core::alert::outbox::{Queue, Rejection, api};
+use conclave_drivers::external_client::ExternalClient;
+use conclave_kernel::Reply;
+use conclave_kernel::external_call::ExternalRequest;
+use tokio::time::Instant;
+
+use crate::cluster::Cluster;
+use crate::envelope::Shape;
+use crate::failure::Failure;
+use crate::service::Answer;
+
+const TIMEOUT: Duration = Duration::from_secs(11);
+
+/// One attempt. `None`: the message was accepted.
+pub async fn post(client: &ExternalClient, request: &ExternalRequest) -> Option<Rejection> {
+    let result = client.run(request, Instant::now() + TIMEOUT).await;
+    Rejection::of(&result.unwrap_or_else(|overloaded| Err(overloaded.to_string()).into()))
+}
+
+/// Sends a message past the queue, and answers with what the receiver has made of it.
+pub async fn test(cluster: &Cluster, name: &str) -> Result<Answer, Failure> {
+    let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
+    let request = cluster.plan(&unsealed, |ctx| api::test_request(ctx, name))?;
+    let rejection = post(&ExternalClient::default(), &request).await;
+    if let Some(txn) =
+        cluster.plan(&unsealed, |ctx| Queue(name).plan_outcome(ctx, None, rejection.clone()))?
+        && let Err(error) = cluster.propose(txn).await
+    {
+        tracing::warn!(%error, "the result of a receiver's test was not recorded");
+    }
+    match rejection {
+        None => Ok(Answer::of(Reply::no_content(), Shape::Envelope, None)),
+        Some(Rejection { reason, .. }) => {
+            Err(Failure::invalid(format!("the receiver did not accept the message: {reason}")))
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! Runs the examinations of `doctor` for the receivers of findings, so that a team without Prometheus is warned too.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use conclave_access::policy::Acl;
+use conclave_core::alert::Settings;
+use conclave_core::alert::outbox::Topic;
+use conclave_core::alert::outbox::findings::{self, Scope, identity};
+use conclave_core::doctor::{Finding, examine_work, failing_rotations};
+use conclave_kernel::{Context, Error, MountTable};
+use conclave_runtime::blocking::run_blocking;
+use tokio::time::Instant;
+
+use super::activity::refresh;
+use super::background_job::{Failed, commit};
+use super::leadership::unsealed_leader;
+use super::outbox::send_unqueued;
+use crate::backup::slot::RestoreMarker;
+use crate::cluster::Cluster;
+use crate::cluster::pace::tick;
+use crate::health;
+use crate::registry::ENGINES;
+use crate::service::Service;
+use crate::service::sys::doctor;
+
+const PERIOD: Duration = Duration::from_secs(4);
+const INTERVAL: Duration = Duration::from_secs(30);
+/// A scan is followed by a pause that is so many times as long, within these bounds.
+const SCAN_PAUSE_FACTOR: u32 = 1_000;
+const SCAN_PAUSE_MAX: Duration = Duration::from_secs(6 * 60 * 60);
+/// The name of this work in logs and metrics.
+const WHAT: &str = "announcing findings";
+
+pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
+    let (mut settings, mut seen) = (Settings::default(), BTreeSet::new());
+    let (mut health_at, mut scan_at) = (Instant::now(), Instant::now());
+    // `None`: the present outage was announced.
+    let mut outage_at = Some(Instant::now() + INTERVAL);
+    loop {
+        tick(&cluster, PERIOD).await;
+        cluster.seal.unsealed().inspect(|unsealed| refresh(&cluster, unsealed, &mut settings));
+        let is_wanted = settings.receivers_of(Topic::Findings).next().is_some();
+        if !is_wanted || !health::lacks_majority(&cluster) {
+            outage_at = Some(Instant::now() + INTERVAL);
+        } else if outage_at.is_some_and(|at| at <= Instant::now()) {
+            outage_at = (!announce_outage(&cluster, &settings).await).then(|| Instant::now() + INTERVAL);
+        }
+        if !is_wanted || unsealed_leader(&cluster).is_none() {
+            seen.clear();
+            continue;
+        }
+        if health_at <= Instant::now() {
+            seen = examine_health(&service, &cluster, &seen).await;
+            health_at = Instant::now() + INTERVAL;
+        }
+        if scan_at <= Instant::now() {
+            scan_at = Instant::now() + examine_contents(&cluster).await.clamp(INTERVAL, SCAN_PAUSE_MAX);
+        }
+    }
+}
+
+/// Returns the identities of the findings. Only those that were `seen` the last time too are sent: a restart is no news.
+async fn examine_health(
+    service: &Arc<Service>,
+    cluster: &Cluster,
+    seen: &BTreeSet<String>,
+) -> BTreeSet<String> {
+    let mut found = BTreeSet::new();
+    let Ok(mut all) = doctor::of_nodes(service, cluster).await else { return found };
+    let examine = |ctx: &Context<'_>, mounts: &MountTable| {
+        all.extend(examine_work(ctx, mounts, cluster.backup.as_ref())?);
+        all.extend(failing_rotations(ctx, ENGINES, mounts)?);
+        found.extend(all.iter().map(identity));
+        Ok(all)
+    };
+    let _repeated_in_the_next_round =
+        announce(cluster, Scope::Health, examine, |finding| seen.contains(&identity(finding))).await;
+    found
+}
+
+/// Returns the pause until the next scan.
+async fn examine_contents(cluster: &Cluster) -> Duration {
+    let mut took = Duration::ZERO;
+    let examine = |ctx: &Context<'_>, mounts: &MountTable| {
+        let began = Instant::now();
+        let found = doctor::of_contents(ctx, &Acl::root(), &Acl::root().into(), mounts);
+        took = began.elapsed();
+        found
+    };
+    let _repeated_in_the_next_round = announce(cluster, Scope::Contents, examine, |_| true).await;
+    took * SCAN_PAUSE_FACTOR
+}
+
+async fn announce(
+    cluster: &Cluster,
+    scope: Scope,
+    examine: impl FnOnce(&Context<'_>, &MountTable) -> Result<Vec<Finding>, Error>,
+    is_confirmed: impl Fn(&Finding) -> bool,
+) -> Result<bool, Failed> {
+    let Some(unsealed) = unsealed_leader(cluster) else { return Ok(false) };
+    let plan = |ctx: &mut Context<'_>| {
+        if !RestoreMarker::load(ctx.view)?.is_whole() {
+            return Ok(None);
+        }
+        let found = examine(ctx, &MountTable::load(ctx.view, ctx.barrier)?)?;
+        findings::plan(ctx, scope, &found, is_confirmed)
+    };
+    commit(cluster, run_blocking(|| cluster.plan(&unsealed, plan)), WHAT).await
+}
+
+/// Without a majority there is no leader and no queue, so each node that is left says so itself.
+async fn announce_outage(cluster: &Cluster, settings: &Settings) -> bool {
+    let finding = doctor::of_lost_majority(cluster, &cluster.members()).await;
+    let Some((finding, unsealed)) = finding.zip(cluster.seal.unsealed()) else { return false };
+    let message = cluster.plan(&unsealed, |ctx| findings::message(ctx, &finding.code, &[&finding]));
+    let sending = send_unqueued(cluster, &unsealed, settings, Topic::Findings, &message);
+    drop(unsealed);
+    sending.await
+}
