@@ -6,13 +6,16 @@ metadata:
   name: conclave-csi
   namespace: kube-system
 ---
-# The provider asks for a pod's token if the driver passes none. This right lets it act as any service account: leave out the role and its
-# binding if the driver passes tokens for the audience "vault" (tokenRequests).
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: conclave-csi
 rules:
+  # Leases are renewed while their pod runs, and it is warned if that fails.
+  - {apiGroups: [""], resources: [pods], verbs: [get]}
+  - {apiGroups: [""], resources: [events], verbs: [create]}
+  - {apiGroups: [secrets-store.csi.x-k8s.io], resources: [secretproviderclasses], verbs: [get]}
+  # This lets the provider act as any service account. Leave it out if the driver passes tokens (tokenRequests).
   - apiGroups: [""]
     resources: [serviceaccounts/token]
     verbs: [create]

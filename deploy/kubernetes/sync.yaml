@@ -13,10 +13,13 @@ rules:
   - apiGroups: [""]
     resources: [secrets]
     verbs: [get, create, update, delete]
-  # Owners of Secrets, with which they go.
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [create]
+  # Owners of Secrets, and workloads that are restarted.
   - apiGroups: [apps]
     resources: [deployments, statefulsets, daemonsets]
-    verbs: [get]
+    verbs: [get, patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -43,9 +46,11 @@ data:
     auto_auth {
       method "kubernetes" { config = { role = "shop" } }
     }
+    kubernetes { state_secret = "conclave-sync" }
     kubernetes_secret "shop" {
-      path  = "secret/shop"
-      owner = "deployment/shop"
+      path    = "secret/shop"
+      owner   = "deployment/shop"
+      restart = ["deployment/shop"]
     }
 ---
 apiVersion: apps/v1
@@ -54,6 +59,7 @@ metadata:
   name: conclave-sync
 spec:
   replicas: 1
+  strategy: {type: Recreate}
   selector:
     matchLabels: {app: conclave-sync}
   template:

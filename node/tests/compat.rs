@@ -295,3 +295,9 @@ fn secrets_are_rotated_through_webhooks_without_a_failed_request() {
 fn key_shares_and_root_tokens_are_encrypted_to_keys_of_gpg() {
     Basic.run(&["pgp.py"]);
 }
+
+/// It kills nodes.
+#[test]
+fn chats_get_alerts_requests_and_findings_also_after_a_failover() {
+    Basic.run_with_faults(&["receivers.py"]);
+}

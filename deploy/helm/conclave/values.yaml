@@ -135,8 +135,11 @@ csi:
 # Secrets of Kubernetes that are kept equal to secrets of Conclave. Add their paths to the policy `sync`.
 sync:
   enabled: false
-  # For example: [{namespace: prod, name: shop, path: secret/shop}]
+  # For example: [{namespace: prod, name: shop, path: secret/shop, restart: [deployment/shop]}]
+  # An entry may also have a `type`, and templates by their keys in `data`.
   secrets: []
+  # Deletes a Secret whose entry or source is gone. The sync may then delete any Secret in the entries' namespaces.
+  prune: false
   # As for `hook`.
   resources: {}
   podAnnotations: {}

@@ -7,7 +7,7 @@ use aws_lc_rs::hmac;
 use conclave_client::{OfflineCache, Secret};
 use conclave_toolkit::failure::Failure;
 
-use crate::config::Method;
+use crate::cache::{Partition, Persistence};
 
 /// It cannot be read on another machine, or without the folder's key.
 pub struct DiskCache {
@@ -16,8 +16,8 @@ pub struct DiskCache {
 }
 
 impl DiskCache {
-    /// Reads the key in this folder, and makes one if there is none.
-    pub fn open(folder: &Path, age_max: Duration) -> Result<Self, Failure> {
+    /// Reads the key in this folder, and makes one if there is none. Age limits are left to the cache, which has one for each path.
+    pub fn open(folder: &Path) -> Result<Self, Failure> {
         let path = folder.join("key");
         let fault = |error: std::io::Error| Failure::local(format!("{}: {error}", path.display()));
         let key = match std::fs::read(&path) {
@@ -35,7 +35,7 @@ impl DiskCache {
         let machine = std::fs::read("/etc/machine-id").unwrap_or_default();
         let root = hmac::Key::new(hmac::HMAC_SHA256, &key);
         let key = hmac::Key::new(hmac::HMAC_SHA256, hmac::sign(&root, &machine).as_ref());
-        Ok(Self { key, answers: OfflineCache::new(folder.join("answers"), age_max) })
+        Ok(Self { key, answers: OfflineCache::new(folder.join("answers"), Duration::MAX) })
     }
 
     /// Derives a key for another purpose.
@@ -48,32 +48,27 @@ impl DiskCache {
         self.part(&format!("token {token}"))
     }
 
-    /// The agent's own partition. Its token changes, so the partition is bound to its login method and role.
-    pub fn own(&self, method: &Method) -> OfflineCache {
-        self.of_method("agent", method)
-    }
-
-    /// The partition for the saved login, which survives when the agent's answers are dropped.
-    pub fn login(&self, method: &Method) -> OfflineCache {
-        self.of_method("login", method)
-    }
-
-    fn of_method(&self, purpose: &str, method: &Method) -> OfflineCache {
-        let role = method
-            .options
-            .get("role_id_file_path")
-            .and_then(|path| std::fs::read_to_string(path.as_str()?).ok());
-        let options = serde_json::Value::Object(method.options.clone());
-        self.part(&format!(
-            "{purpose} {} {} {options} {}",
-            method.kind,
-            method.mount,
-            role.unwrap_or_default().trim()
-        ))
+    /// For a login and its answers. The login has its own partition, which survives when the answers are dropped.
+    pub fn of_login(&self, identity: &str) -> Persistence {
+        let login = Some(Partition::Disk(self.part(&format!("login {identity}"))));
+        Persistence { login, ..Persistence::of_answers(Some(self.part(&format!("agent {identity}")))) }
     }
 
     pub fn part(&self, owner: &str) -> OfflineCache {
         self.answers.for_owner(Secret::new(hex::encode(hmac::sign(&self.key, owner.as_bytes()))))
+    }
+}
+
+/// A list of what must be renewed after a restart.
+pub fn load_list(partition: Option<&OfflineCache>, name: &[u8]) -> Vec<String> {
+    let kept = partition.and_then(|partition| partition.find(name));
+    kept.and_then(|kept| serde_json::from_slice(&kept.content).ok()).unwrap_or_default()
+}
+
+pub fn save_list(partition: Option<OfflineCache>, name: &[u8], items: impl IntoIterator<Item = String>) {
+    let Some(partition) = partition else { return };
+    if let Err(error) = partition.keep(name, serde_json::Value::from_iter(items).to_string().as_bytes()) {
+        warn!("Renewals would not go on after a restart: {error}");
     }
 }
 
@@ -84,7 +79,7 @@ mod tests {
     #[test]
     fn an_answer_is_read_by_its_agent_on_its_machine_alone() {
         let folder = tempfile::tempdir().unwrap();
-        let open = || DiskCache::open(folder.path(), Duration::from_secs(60)).unwrap();
+        let open = || DiskCache::open(folder.path()).unwrap();
         open().of_token("s.a").keep(b"q", b"answer").unwrap();
         assert_eq!(open().of_token("s.a").find(b"q").unwrap().content, b"answer");
         assert!(open().of_token("s.b").find(b"q").is_none());

@@ -1,4 +1,4 @@
-//! Turns the queries of templates into requests to the cluster.
+//! Turns the queries of templates and volumes into requests to the cluster.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -33,7 +33,7 @@ pub struct Fetched {
     secret_path: SecretPath,
     /// The body of the cluster's answer, decrypted; or the fields of a certificate.
     #[serde(rename = "told")]
-    response: Json,
+    pub response: Json,
 }
 
 impl Fetched {
@@ -108,7 +108,7 @@ impl cache::Query for Query {
         let name = match self {
             Self::Read { path } => json!(["template", "read", path]),
             Self::List { path } => json!(["template", "list", path]),
-            Self::Write { path, fields } => json!(["template", "write", path, fields]),
+            Self::Write { path, body } => json!(["template", "write", path, body.parse::<Json>().ok()]),
             Self::Certificate { path, fields, file } => {
                 json!(["template", "certificate", path, fields, file.as_deref().map(Path::to_string_lossy)])
             }
@@ -175,9 +175,8 @@ fn request(query: &Query, secret_path: &SecretPath) -> Request {
             let pairs = url::form_urlencoded::parse(query.as_bytes());
             pairs.fold(Request::get(&secret_path.path), |request, (name, value)| request.query(name, value))
         }
-        Query::Write { fields, .. } | Query::Certificate { fields, .. } => {
-            Request::put(&secret_path.path, json!(fields))
-        }
+        Query::Write { body, .. } => Request::put(&secret_path.path, body.parse().unwrap_or_default()),
+        Query::Certificate { fields, .. } => Request::put(&secret_path.path, json!(fields)),
     }
 }
 

@@ -1,5 +1,5 @@
 //! `conclave agent` logs in for programs and gives them their secrets: as files, as environment variables, or on request. `conclave run`
-//! does the same for one command, with the caller's token.
+//! does the same for one command, with the caller's token or a service's credential.
 //!
 //! ```text
 //! login -> token -> sinks
@@ -36,4 +36,4 @@ mod undelivered;
 mod usage;
 
 pub use self::command::{Agent, run_agent};
-pub use self::run::{Run, run_command};
+pub use self::run::{Credential, Identity, Run, RunSession, run_command};

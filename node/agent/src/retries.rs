@@ -30,9 +30,8 @@ impl Retries {
     }
 
     pub fn succeeded(&mut self, name: &str) {
-        if self.failing.remove(name).is_some() {
-            self.undelivered.set(name, false);
-        }
+        self.failing.remove(name);
+        self.undelivered.set(name, false);
     }
 
     /// Logs a failure and schedules a retry. An attempt that a change has triggered before its time is not counted.

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use conclave_client::{Client, OfflineCache};
+use conclave_client::Client;
 use conclave_toolkit::failure::Failure;
 use gotmpl::Value;
 use tokio::sync::watch;
 
-use crate::cache::{Access, Cache, Refresh, Settings, Upstream};
+use crate::cache::{Access, Cache, Persistence, Refresh, Settings, Upstream};
 use crate::fetch::{self, Fetched};
 use crate::template::{Query, SecretMap};
 use crate::usage::UsageReports;
@@ -37,12 +37,10 @@ pub struct Secrets {
 }
 
 impl Secrets {
-    pub fn new(upstream: Upstream, disk: Option<OfflineCache>, settings: Settings) -> Self {
-        let legacy = disk
-            .as_ref()
-            .map(|disk| upstream.client.with_offline_cache(disk.with_age_max(Duration::MAX)).offline());
+    pub fn new(upstream: Upstream, persistence: Persistence, settings: Settings) -> Self {
+        let legacy = persistence.reads.clone().map(|disk| upstream.client.with_offline_cache(disk).offline());
         let refresh = settings.refresh;
-        let cache = Cache::open(upstream.clone(), disk, settings, false);
+        let cache = Cache::open(upstream.clone(), persistence, settings);
         let updates = cache.updates();
         Self { upstream, cache, updates, legacy, refresh, known: Arc::default(), origins: BTreeMap::new() }
     }
@@ -63,6 +61,10 @@ impl Secrets {
             () = connectivity.lost(), if self.legacy.is_some() => {}
             true = is_slow => connectivity.timed_out(),
         }
+    }
+
+    pub fn warn_of_expiry(&self, remedy: &str) {
+        self.cache.warn_of_expiry(remedy);
     }
 
     pub fn known(&self) -> &Arc<SecretMap> {

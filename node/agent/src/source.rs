@@ -29,10 +29,13 @@ pub struct Source<'s> {
 }
 
 impl<'s> Source<'s> {
-    /// Waits until secrets can be read: from the cluster, or without a token from the cache.
-    pub async fn open(secrets: Secrets, reports: &'s UsageReports) -> Self {
-        secrets.ready().await;
+    pub fn new(secrets: Secrets, reports: &'s UsageReports) -> Self {
         Self { reports, secrets }
+    }
+
+    /// For an agent that exits.
+    pub fn warn_of_expiry(&self) {
+        self.secrets.warn_of_expiry("an agent must keep running, or take over from this one");
     }
 
     /// The output of a template, once all secrets are there that it needs.

@@ -6,10 +6,11 @@ use std::time::Duration;
 use conclave_client::Environment;
 use conclave_toolkit::failure::Failure;
 
-use crate::cache::{CHECK_INTERVAL, Connectivity, Purpose, Settings, TokenState, Upstream, connect};
-use crate::config::Config;
+use crate::cache::{CHECK_INTERVAL, Persistence, Purpose, Settings, Upstream, connect};
+use crate::config::{Config, Method};
 use crate::disk_cache::DiskCache;
-use crate::login::Login;
+use crate::kubernetes::sync::SecretSync;
+use crate::login::{Login, keep_given_token};
 use crate::proxy::Caches;
 use crate::secrets::Secrets;
 use crate::undelivered::Undelivered;
@@ -32,18 +33,32 @@ pub async fn run(
     }
     let has_login = config.method.is_some() || fixed_token.is_some();
     let environment = with_connection(&config, environment);
-    let client = connect(environment.clone())?;
-    let token = TokenState::new(fixed_token);
-    let upstream = Upstream { client: client.clone(), connectivity: Connectivity::open(client), token };
+    let upstream = Upstream::new(connect(environment.clone())?, fixed_token);
     let mut proxy = std::mem::take(&mut config.proxy);
     let rules = proxy.cache.take().map(Arc::new);
     let folder = rules.as_ref().and_then(|rules| rules.folder.as_ref());
-    // The disk cache gets no age limit: `Store` applies one for each path.
-    let disk = folder.map(|folder| DiskCache::open(folder, Duration::MAX)).transpose()?;
+    let disk = folder.map(|folder| DiskCache::open(folder)).transpose()?;
+    let identity = config.method.as_ref().map(Method::identity);
+    let on_disk = match (&disk, &identity) {
+        (Some(disk), Some(identity)) => disk.of_login(identity),
+        (Some(disk), None) => {
+            Persistence::of_answers(upstream.token.token().map(|token| disk.of_token(token.expose())))
+        }
+        (None, _) => Persistence::default(),
+    };
+    let (mut persistence, undelivered) = (on_disk.clone(), Undelivered::default());
+    let sync = SecretSync::open(&config.kubernetes, &undelivered).await?;
+    if let Some(sync) = &sync {
+        sync.keep_state(&mut persistence, &identity.unwrap_or_default());
+    }
     let login = config
         .method
         .as_ref()
-        .map(|method| Login::new(method, &upstream, environment, disk.as_ref()))
+        .map(|method| {
+            let proof = sync.as_ref().and_then(|sync| sync.proof(method.options.get("role")?));
+            Login::new(method, &upstream, environment, persistence.clone())
+                .map(|login| login.with_proof(proof))
+        })
         .transpose()?;
     let ttl = config.method.as_ref().and_then(|method| method.wrap_ttl.as_ref());
     let login = match (login, ttl) {
@@ -53,10 +68,6 @@ pub async fn run(
         }
         (login, _) => login,
     };
-    let own_disk = disk.as_ref().and_then(|disk| match &config.method {
-        Some(method) => Some(disk.own(method)),
-        None => Some(disk.of_token(upstream.token.token()?.expose())),
-    });
     let limits = rules.clone();
     let settings = Settings {
         purpose: Purpose::Delivery,
@@ -66,29 +77,27 @@ pub async fn run(
         refresh: config.refresh,
         scope: String::new(),
     };
-    let secrets = Secrets::new(upstream.clone(), own_disk.clone(), settings.clone());
-    let undelivered = Undelivered::default();
+    let secrets = Secrets::new(upstream.clone(), persistence, settings.clone());
     let login = async {
         match login {
             Some(login) => login.keep_logged_in().await,
-            None => Ok(upstream
-                .token
-                .monitor_fixed(&upstream.client, &upstream.connectivity, CHECK_INTERVAL)
-                .await),
+            None => {
+                Ok(keep_given_token(&upstream, CHECK_INTERVAL, "with auto_auth, the agent logs in again")
+                    .await)
+            }
         }
     };
     let serving = async {
         if proxy.listeners.is_empty() && proxy.aws.is_none() {
             return std::future::pending().await;
         }
-        let caches = rules.map(|rules| Caches::new(&upstream, &rules, settings, disk, own_disk));
+        let caches = rules.map(|rules| Caches::new(&upstream, &rules, settings, disk, on_disk.reads));
         proxy::serve(proxy, upstream.clone(), caches, has_login, undelivered.clone()).await
     };
-    let access = upstream.token.access.subscribe();
     tokio::select! {
         ended = login => ended.map(|never| match never {}),
         ended = serving => ended.map(|()| 0),
-        ended = delivery::deliver(&config, &upstream.client, access, secrets, reports, &undelivered, exits) => ended,
+        ended = delivery::deliver(&config, &upstream, sync, secrets, reports, &undelivered, exits) => ended,
     }
 }
 

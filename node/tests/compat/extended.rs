@@ -193,6 +193,16 @@ fn pods_of_a_real_kubernetes_get_secrets_also_without_any_node() {
 }
 
 #[test]
+fn a_csi_provider_keeps_a_thousand_volumes_in_little_memory() {
+    Extended.run_on_one_node(&["many_volumes.py"]);
+}
+
+#[test]
+fn the_charts_sync_csi_and_injected_agents_keep_valid_what_a_pod_was_given() {
+    Extended.run_alone("delivery_in_pods.py");
+}
+
+#[test]
 fn the_charts_pods_form_a_cluster_and_serve_through_upgrades_and_scaling() {
     Extended.run_alone("in_pods.py serving");
 }

@@ -43,6 +43,11 @@ fn the_agent_and_run_come_back_from_revocations_restores_and_outages() {
 }
 
 #[test]
+fn the_agent_and_run_keep_valid_what_an_application_was_given() {
+    External.run_with_faults(&["delivery_on_host.py"]);
+}
+
+#[test]
 fn a_leader_without_a_majority_drops_no_database_user() {
     External.run_with_faults(&["unconfirmed_leader.py"]);
 }

@@ -12,6 +12,7 @@ import tempfile
 
 import grpc
 
+from csi_driver import call_mount, connect, fields
 from kubernetes_server import PROGRAMS, Kubernetes
 from wire import CA_CERT, NODES, bao, bao_write, check, equal, eventually, request
 
@@ -103,52 +104,13 @@ kubernetes_secret "others" {{ path = "secret/shop" }}
         equal(agent.wait(30), 0, f"the agent's exit code: {log()}")
 
 
-# Just enough of Protocol Buffers to play the driver.
-
-def text_field(number, text):
-    data, length = text.encode(), b""
-    size = len(data)
-    while size > 0x7F:
-        length, size = length + bytes([size & 0x7F | 0x80]), size >> 7
-    return bytes([number << 3 | 2]) + length + bytes([size]) + data
-
-
-def fields(data):
-    def number():
-        nonlocal at
-        value, shift = 0, 0
-        while True:
-            value, shift, at = value | (data[at] & 0x7F) << shift, shift + 7, at + 1
-            if data[at - 1] < 0x80:
-                return value
-
-    at, found = 0, []
-    while at < len(data):
-        tag = number()
-        if tag & 7 == 0:
-            found.append((tag >> 3, number()))
-        else:
-            size = number()
-            found.append((tag >> 3, data[at:at + size]))
-            at += size
-    return found
-
-
 def mount(channel, kubernetes, account, objects, further=()):
     """As the driver asks: the files by their paths, with mode and content; or the error."""
     tokens = {"vault": {"token": kubernetes.token(account), "expirationTimestamp": "2030-01-01T00:00:00Z"}}
     attributes = {"roleName": "shop", "objects": objects, "csi.storage.k8s.io/pod.namespace": "default",
                   "csi.storage.k8s.io/serviceAccount.name": account, "csi.storage.k8s.io/serviceAccount.tokens": json.dumps(tokens)}
     attributes.update(further)
-    asked = text_field(1, json.dumps(attributes)) + text_field(3, "/target") + text_field(4, "420")
-    call = channel.unary_unary("/v1alpha1.CSIDriverProvider/Mount")
-    try:
-        answer = fields(call(asked, timeout=60))
-    except grpc.RpcError as error:
-        return error
-    files = [dict(fields(value)) for number, value in answer if number == 3]
-    check(len([number for number, _ in answer if number == 1]) == len(files), "each file has a version")
-    return {file[1].decode(): (file[2], file[3].decode()) for file in files}
+    return call_mount(channel, attributes)
 
 
 def as_volumes(kubernetes):
@@ -156,7 +118,7 @@ def as_volumes(kubernetes):
         file.write(kubernetes.run("create", "token", "conclave-csi", "-n", "kube-system"))
     provider = start("kubernetes-csi", f"-endpoint={FOLDER}/conclave.sock", f"-cache={FOLDER}/cache", f"-kubernetes-host={kubernetes.host}",
                      f"-kubernetes-ca-cert={kubernetes.ca_cert}", f"-kubernetes-token-path={FOLDER}/provider")
-    channel = grpc.insecure_channel(f"unix:{FOLDER}/conclave.sock", options=[("grpc.default_authority", "localhost")])
+    channel = connect(f"{FOLDER}/conclave.sock")
     password = "- objectName: db/password\n  secretPath: secret/data/shop\n  secretKey: password\n  filePermission: 0400\n"
     whole = "- objectName: all\n  secretPath: secret/data/shop\n"
     try:
@@ -178,7 +140,7 @@ def as_volumes(kubernetes):
         equal(mount(channel, kubernetes, "shop", password, no_token), {"db/password": (0o400, "second")}, "the driver passes no token")
         for node in NODES:
             os.kill(node["pid"], signal.SIGKILL)
-        equal(mount(channel, kubernetes, "shop", password), {"db/password": (0o400, "second")}, "a pod that starts while no node responds")
+        equal(mount(channel, kubernetes, "shop", password, {"csi.storage.k8s.io/pod.uid": "new"}), {"db/password": (0o400, "second")}, "a pod that starts while no node responds")
         equal(mount(channel, kubernetes, "stranger", password).code(), grpc.StatusCode.UNAVAILABLE, "somebody who had no files before")
     finally:
         provider.terminate()

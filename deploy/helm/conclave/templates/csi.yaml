@@ -4,7 +4,6 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   {{- include "conclave.metadata" (list . "csi" "-csi") | nindent 2 }}
-{{- if .Values.csi.requestTokens }}
 {{- $role := printf "%s:%s-csi" .Release.Namespace $name }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -13,7 +12,13 @@ metadata:
   name: {{ $role | quote }}
   labels: {{ include "conclave.labels" (list . "csi") }}
 rules:
+  # Leases are renewed while their pod runs, and it is warned if that fails.
+  - {apiGroups: [""], resources: [pods], verbs: [get]}
+  - {apiGroups: [""], resources: [events], verbs: [create]}
+  - {apiGroups: [secrets-store.csi.x-k8s.io], resources: [secretproviderclasses], verbs: [get]}
+  {{- if .Values.csi.requestTokens }}
   - {apiGroups: [""], resources: [serviceaccounts/token], verbs: [create]}
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -21,7 +26,6 @@ metadata:
   name: {{ $role | quote }}
   labels: {{ include "conclave.labels" (list . "csi") }}
 {{ include "conclave.binding" (list . "ClusterRole" $role "-csi") }}
-{{- end }}
 ---
 apiVersion: apps/v1
 kind: DaemonSet
@@ -58,9 +62,9 @@ spec:
       volumes:
         - name: providers
           hostPath: {path: {{ .Values.csi.providersDir | quote }}, type: DirectoryOrCreate}
-        # The last secrets, for pods that start while no node responds. They never reach the machine's disk.
+        # Logins, leases and the last secrets. /run is in memory, and outlives this pod.
         - name: cache
-          emptyDir: {medium: Memory}
+          hostPath: {path: /run/conclave-csi/{{ .Release.Namespace }}/{{ $name }}, type: DirectoryOrCreate}
         - name: ca
           configMap: {name: {{ $name }}-cluster, items: [{key: ca.crt, path: ca.crt}]}
 {{- end }}

@@ -6,10 +6,23 @@ vault {
 auto_auth {
   method "kubernetes" { config = { role = "sync", token_path = "/conclave/login/token" } }
 }
+listener "tcp" { address = "127.0.0.1:8100", role = "metrics_only", tls_disable = true }
+kubernetes {
+  state_secret = "{{ include "conclave.name" . }}-sync"
+  prune        = {{ .Values.sync.prune | default false }}
+}
 {{- range .Values.sync.secrets }}
 kubernetes_secret {{ .name | quote }} {
-  namespace = {{ .namespace | quote }}
-  path      = {{ .path | quote }}
+  {{- range $key, $value := omit . "name" "data" }}
+  {{ $key }} = {{ toRawJson $value }}
+  {{- end }}
+  {{- with .data }}
+  data = {
+    {{- range $key, $template := . }}
+    {{ quote $key }} = {{ quote $template }}
+    {{- end }}
+  }
+  {{- end }}
 }
 {{- end }}
 {{- end -}}
@@ -19,12 +32,19 @@ kubernetes_secret {{ .name | quote }} {
 {{- end }}
 {{- $name := include "conclave.name" . -}}
 {{- $role := printf "%s:%s-sync" .Release.Namespace $name -}}
-{{- $byNamespace := dict -}}
+{{- $byNamespace := dict .Release.Namespace list -}}
 {{- range .Values.sync.secrets }}
 {{- $_ := set $byNamespace .namespace (append (get $byNamespace .namespace | default list) .name) }}
 {{- end -}}
 apiVersion: v1
 kind: ServiceAccount
+metadata:
+  {{- include "conclave.metadata" (list . "sync" "-sync") | nindent 2 }}
+---
+# The sync keeps its login and leases here. If it could create Secrets in this namespace, it could get the servers' tokens.
+apiVersion: v1
+kind: Secret
+type: conclave/sync-state
 metadata:
   {{- include "conclave.metadata" (list . "sync" "-sync") | nindent 2 }}
 {{- range $namespace, $names := $byNamespace }}
@@ -33,8 +53,23 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: {name: {{ $role | quote }}, namespace: {{ $namespace | quote }}, labels: {{ include "conclave.labels" (list $ "sync") }}}
 rules:
+  - {apiGroups: [""], resources: [events], verbs: [create]}
+  {{- if eq $namespace $.Release.Namespace }}
+  - {apiGroups: [""], resources: [secrets], verbs: [get, update], resourceNames: [{{ $name }}-sync]}
+  {{- end }}
+  {{- if $names }}
   - {apiGroups: [""], resources: [secrets], verbs: [create]}
   - {apiGroups: [""], resources: [secrets], verbs: [get, update, delete], resourceNames: {{ toJson $names }}}
+  {{- end }}
+  {{- /* The names of removed entries are not known here. Never in the namespace that has the seal key. */}}
+  {{- if and $.Values.sync.prune (ne $namespace $.Release.Namespace) }}
+  - {apiGroups: [""], resources: [secrets], verbs: [delete]}
+  {{- end }}
+  {{- range $.Values.sync.secrets }}
+  {{- range eq .namespace $namespace | ternary .restart list }}
+  - {apiGroups: [apps], resources: [{{ dir . }}s], verbs: [patch], resourceNames: [{{ base . | quote }}]}
+  {{- end }}
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -70,6 +105,8 @@ spec:
         - name: agent
           {{- include "conclave.container" . | nindent 10 }}
           args: [conclave, agent, kubernetes-sync, -config=/conclave/config/agent.hcl]
+          # Ready while every Secret is current.
+          readinessProbe: {exec: {command: [wget, -qO-, "http://127.0.0.1:8100/agent/v1/health"]}}
           resources: {{ include "conclave.resources" (list . .Values.sync) }}
           volumeMounts:
             - {name: config, mountPath: /conclave/config, readOnly: true}

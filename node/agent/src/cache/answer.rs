@@ -55,7 +55,7 @@ pub struct Answer {
     /// A hash of the data alone: two bodies always differ in their request ID.
     #[serde(skip)]
     pub digest: Vec<u8>,
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revocable: Option<Revocable>,
     /// How old the node said that it may be.
     #[serde(skip)]

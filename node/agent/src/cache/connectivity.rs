@@ -9,7 +9,7 @@ use std::time::Duration;
 use conclave_client::Client;
 use conclave_proto::duration::format_s;
 use parking_lot::Mutex;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
 
 use super::backoff::{Backoff, jittered};
@@ -24,6 +24,9 @@ const OUTAGE_MIN: Duration = Duration::from_secs(1);
 const HEALTH_LAG: Duration = Duration::from_secs(5);
 /// For this long, a response outweighs failing health checks: a node with a full disk still serves reads.
 const RESPONSE_GRACE: Duration = Duration::from_secs(12);
+/// Of background requests. One that takes longer than `TURN_MAX` no longer counts, so that a hung database holds up no others.
+const TURNS: usize = 64;
+const TURN_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Clone)]
 struct Outage {
@@ -37,10 +40,11 @@ pub struct Connectivity {
     outage: watch::Sender<Option<Outage>>,
     responded_at: Mutex<Option<Instant>>,
     probe_now: Notify,
+    turns: Semaphore,
 }
 
 impl Connectivity {
-    /// Starts health checks, which go on for as long as the program runs.
+    /// Starts health checks, which go on for as long as somebody has the result.
     pub fn open(client: Client) -> Arc<Self> {
         let connectivity = Arc::new(Self::new());
         tokio::spawn(Arc::clone(&connectivity).monitor(client));
@@ -48,7 +52,23 @@ impl Connectivity {
     }
 
     pub(super) fn new() -> Self {
-        Self { outage: watch::Sender::new(None), responded_at: Mutex::new(None), probe_now: Notify::new() }
+        Self {
+            outage: watch::Sender::new(None),
+            responded_at: Mutex::new(None),
+            probe_now: Notify::new(),
+            turns: Semaphore::new(TURNS),
+        }
+    }
+
+    /// Makes a background request when its turn has come. After a restart or an outage, those of all volumes are due at once.
+    pub async fn in_turn<F: Future>(&self, request: impl FnOnce() -> F) -> F::Output {
+        let turn = self.turns.acquire().await;
+        let mut request = Box::pin(request());
+        if let Ok(output) = tokio::time::timeout(TURN_MAX, &mut request).await {
+            return output;
+        }
+        drop(turn);
+        request.await
     }
 
     pub fn is_up(&self) -> bool {
@@ -115,7 +135,7 @@ impl Connectivity {
     async fn monitor(self: Arc<Self>, client: Client) {
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         let mut failing_since = None;
-        loop {
+        while Arc::strong_count(&self) > 1 {
             let began = Instant::now();
             match client.find_serving_node().await {
                 Ok(()) => {

@@ -62,9 +62,13 @@ impl Entry {
         self.answer.as_ref().is_some_and(|answer| answer.lease.is_some())
     }
 
+    pub fn can_be_checked(&self) -> bool {
+        self.has_lease() || self.answer.as_ref().is_none_or(Answer::can_be_checked)
+    }
+
     /// Schedules a new read, or a lookup of the lease or certificate, by `due`. It never causes a new credential to be issued.
     pub fn invalidate(&mut self, due: Instant) {
-        if self.has_lease() || self.answer.as_ref().is_none_or(Answer::can_be_checked) {
+        if self.can_be_checked() {
             self.is_invalidated = true;
             self.due = self.due.min(due);
         }

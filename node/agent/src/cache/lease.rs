@@ -84,7 +84,8 @@ impl Lease {
     fn renewed(&mut self, at: SystemTime, granted: Duration) {
         // Less than half of the TTL means that the lease has reached its maximum.
         self.is_renewable = granted >= self.ttl / 2;
-        self.due_at = if self.is_renewable { at + granted.mul_f64(RENEWAL_PART) } else { at };
+        self.due_at =
+            if self.is_renewable { at + granted - self.ttl.mul_f64(1.0 - RENEWAL_PART) } else { at };
         self.ends_at = at + granted;
     }
 

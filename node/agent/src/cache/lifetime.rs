@@ -24,6 +24,11 @@ impl Default for Refresh {
 }
 
 impl Refresh {
+    /// Leaves the time that a restart, a rollout, or the CSI driver's next poll, takes.
+    pub fn early() -> Self {
+        Self { threshold: 2.0 / 3.0, ..Self::default() }
+    }
+
     /// How long the secret in this answer, which has no lease, is used before it is read again.
     pub fn after(self, answer: &Json, now: Timestamp) -> Duration {
         let data = &answer["data"];

@@ -56,7 +56,8 @@ impl<Q: Query> Store<Q> {
         loop {
             let state = access.borrow_and_update().clone();
             match state {
-                Access::Refused => self.forget_all(&refusal()),
+                Access::Refused => self.forget_all(&self.token.refusal()),
+                Access::Offline | Access::Failed => self.updates.send_replace(()),
                 Access::Revoked => {
                     self.forget(|answer| answer.kind == Kind::Issued);
                     self.updates.send_replace(());
@@ -67,8 +68,8 @@ impl<Q: Query> Store<Q> {
             self.switch_token(caller.as_ref());
             let watching = async {
                 match &caller {
-                    Some(caller) if self.settings.purpose != Purpose::Once => {
-                        self.watch(&caller.client, &mut has_warned).await
+                    Some(caller) if matches!(self.settings.purpose, Purpose::Delivery | Purpose::Proxy) => {
+                        Box::pin(self.watch(&caller.client, &mut has_warned)).await
                     }
                     _ => std::future::pending().await,
                 }
@@ -113,7 +114,7 @@ impl<Q: Query> Store<Q> {
                 let permits = &permits;
                 in_flight.push(async move {
                     let _permit = permits.acquire().await;
-                    self.refresh(&query, caller).await;
+                    self.connectivity.in_turn(|| self.refresh(&query, caller)).await;
                     if let Some(entry) = self.entries.lock().get_mut(&query) {
                         entry.is_busy = false;
                     }
@@ -250,6 +251,10 @@ impl<Q: Query> Store<Q> {
             entry.due = entry.due.min(Instant::now() + entry.backoff.pause());
         } else if entry.fault.is_none() {
             entry.backoff.reset();
+            entry.read_at = Some(Instant::now());
+        }
+        if !entry.has_lease() && !std::mem::replace(&mut entry.is_settled, true) {
+            self.updates.send_replace(());
         }
         Verdict::Keep
     }
@@ -393,11 +398,4 @@ impl<Q: Query> Store<Q> {
             }
         }
     }
-}
-
-pub fn refusal() -> Fault {
-    Fault::new(
-        Cause::Refused,
-        "the cluster refuses the token or the login, so nothing that was read before is used",
-    )
 }

@@ -1,4 +1,4 @@
-//! The one cache behind files, processes, the proxy and `conclave run`. Its rules are in `docs/guides/agent-cache.md`.
+//! The one cache behind files, processes, the proxy, Kubernetes and `conclave run`. Its rules are in `docs/guides/agent-cache.md`.
 //!
 //! ```text
 //! get, fresh, last <- store: answers in memory and on disk <- maintenance: refreshes, watches, renews <- cluster
@@ -15,6 +15,7 @@ mod fault;
 mod lease;
 mod lifetime;
 mod maintenance;
+mod persistence;
 mod revocation;
 mod store;
 #[cfg(test)]
@@ -25,7 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use conclave_client::{Client, Environment, OfflineCache, Secret};
+use conclave_client::{Client, Environment, Secret};
 use conclave_toolkit::failure::Failure;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -41,9 +42,10 @@ pub use self::entry::Mark;
 pub use self::fault::{Cause, Fault};
 pub use self::lifetime::{REFRESH_MIN, Refresh};
 pub use self::maintenance::Caller;
+pub use self::persistence::{Mirror, Mirrored, Partition, Persistence, fingerprint};
 pub use self::revocation::{Revocable, is_revoked, status_path};
-pub use self::store::format_duration;
-use self::store::{PROXY_CHECK_INTERVAL, Store, holder};
+pub use self::store::{PROXY_CHECK_INTERVAL, format_duration};
+use self::store::{Store, holder};
 pub use self::token::{Access, CHECK_INTERVAL, TokenState, look_up};
 
 /// A request whose answer can be cached and fetched again.
@@ -67,6 +69,8 @@ pub trait Query: Clone + Ord + Send + Sync + 'static {
 pub enum Purpose {
     /// Answers are in files or processes, so those that expire are replaced.
     Delivery,
+    /// The same, but the holder asks for changes by [`Cache::confirm`]: nothing is watched, and leases are seldom looked up.
+    Volume,
     /// One read, without a watch.
     Once,
     /// Answers are served to clients on request, so those that expire are dropped.
@@ -92,6 +96,32 @@ pub struct Upstream {
     pub client: Client,
     pub connectivity: Arc<Connectivity>,
     pub token: TokenState,
+}
+
+impl Upstream {
+    /// `fixed_token`: `None` if a login provides the tokens.
+    pub fn new(client: Client, fixed_token: Option<Secret<String>>) -> Self {
+        Self { connectivity: Connectivity::open(client.clone()), client, token: TokenState::new(fixed_token) }
+    }
+}
+
+/// A background task that ends when this is dropped.
+pub struct Task(AbortHandle);
+
+impl Task {
+    pub fn spawn(work: impl Future<Output: Send> + Send + 'static) -> Self {
+        Self(tokio::spawn(work).abort_handle())
+    }
+
+    pub fn stop(&self) {
+        self.0.abort();
+    }
+}
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.stop();
+    }
 }
 
 /// A client for an [`Upstream`]. It fails over to another node within about a second. It gets no stale answers, which would pass
@@ -123,31 +153,19 @@ impl CacheHit {
 
 pub struct Cache<Q> {
     store: Arc<Store<Q>>,
-    maintenance: AbortHandle,
-}
-
-impl<Q> Drop for Cache<Q> {
-    fn drop(&mut self) {
-        self.maintenance.abort();
-    }
+    _maintenance: Task,
 }
 
 impl<Q: Query> Cache<Q> {
-    /// Starts the maintenance task, which runs until the cache is dropped. `disk`: this caller's partition.
-    /// `checks_token`: the token is fixed, and nothing else monitors it.
-    pub fn open(
-        upstream: Upstream,
-        disk: Option<OfflineCache>,
-        settings: Settings,
-        checks_token: bool,
-    ) -> Self {
+    /// Starts the maintenance task, which runs until the cache is dropped.
+    pub fn open(upstream: Upstream, persistence: Persistence, settings: Settings) -> Self {
         let Upstream { client, connectivity, token } = upstream;
         let store = Arc::new(Store {
             settings,
             client,
             connectivity,
             token,
-            disk,
+            persistence,
             entries: Mutex::default(),
             changes: Mutex::default(),
             watched_since: Mutex::default(),
@@ -156,13 +174,7 @@ impl<Q: Query> Cache<Q> {
             has_save_failed: false.into(),
         });
         let own = Arc::clone(&store);
-        let maintenance = tokio::spawn(async move {
-            tokio::select! {
-                _ = own.maintain() => {}
-                _ = own.token.monitor_fixed(&own.client, &own.connectivity, PROXY_CHECK_INTERVAL), if checks_token => {}
-            }
-        });
-        Self { store, maintenance: maintenance.abort_handle() }
+        Self { store, _maintenance: Task::spawn(async move { own.maintain().await }) }
     }
 
     pub fn token(&self) -> &TokenState {
@@ -177,7 +189,7 @@ impl<Q: Query> Cache<Q> {
     /// Migrates an answer from the storage of an earlier release, unless there is a newer one.
     pub fn adopt(&self, query: &Q, answer: Answer) {
         let store = &self.store;
-        if store.disk.as_ref().is_some_and(|disk| disk.find(&query.name()).is_none()) {
+        if store.persistence.find(&query.name()).is_none() {
             store.save(query, &mut Entry { answer: Some(answer), ..Entry::new() });
         }
     }
@@ -202,11 +214,53 @@ impl<Q: Query> Cache<Q> {
         self.current(query)
     }
 
-    /// Resolves once the cluster has answered or refused the query, or the request has timed out.
-    pub async fn settled(&self, query: &Q) {
+    /// As [`Cache::get`], but it also waits for a slow login or request if there is no cached answer to fall back to.
+    pub async fn get_patiently(&self, query: &Q, fallback_delay: Duration) -> Result<CacheHit, Fault> {
+        match self.get(query, fallback_delay).await {
+            Err(fault) if fault.cause == Cause::Outage => self.settled(query).await,
+            result => return result,
+        }
+        self.current(query)
+    }
+
+    /// Makes the next [`Cache::get`] wait until the cluster has confirmed or replaced the answer.
+    pub fn confirm(&self, query: &Q) {
+        if let Some(entry) = self.store.entries.lock().get_mut(query).filter(|entry| entry.can_be_checked()) {
+            entry.is_settled = false;
+            entry.invalidate(Instant::now());
+            self.store.due.notify_one();
+        }
+    }
+
+    /// Takes up the renewal of an answer from before a restart.
+    pub fn resume(&self, query: &Q) {
+        self.store.load_entry(&mut self.store.entries.lock(), query);
+    }
+
+    /// The answers that expire, with their queries.
+    pub fn expiring(&self) -> Vec<(Q, Answer)> {
+        let entries = self.store.entries.lock();
+        let answers = entries.iter().filter_map(|(query, entry)| Some((query, entry.answer.as_ref()?)));
+        let expiring = answers.filter(|(_, answer)| !answer.is_read() && answer.ends_at().is_some());
+        expiring.map(|(query, answer)| (query.clone(), answer.clone())).collect()
+    }
+
+    /// For a holder that ends while its credentials stay in use.
+    pub fn warn_of_expiry(&self, remedy: &str) {
+        for (query, answer) in self.expiring() {
+            let left = format_duration(answer.ends_at().map(time_until).unwrap_or_default());
+            warn!(
+                "Warning: the secret from {} expires within {left}, and is not renewed: {remedy}",
+                query.path()
+            );
+        }
+    }
+
+    /// Resolves once the cluster has answered or refused the query, or the request or the login has failed.
+    async fn settled(&self, query: &Q) {
         let mut updates = self.updates();
         let is_settled = || self.store.entries.lock().get(query).is_none_or(|entry| entry.is_settled);
-        while !is_settled() && !self.store.token.is_refused() && updates.changed().await.is_ok() {}
+        while !is_settled() && !self.store.token.has_failed() && updates.changed().await.is_ok() {}
     }
 
     /// As [`Cache::get`], without waiting.
@@ -219,14 +273,14 @@ impl<Q: Query> Cache<Q> {
             && entry.is_some_and(|entry| entry.read_at.is_some() && entry.fault.is_none());
         let fault = entry.and_then(|entry| entry.fault.clone());
         if store.token.is_refused() {
-            return Err(fault.unwrap_or_else(maintenance::refusal));
+            return Err(fault.unwrap_or_else(|| store.token.refusal()));
         }
         if let Some(answer) = answer.filter(|answer| is_confirmed || store.may_serve(answer)) {
             return Ok(CacheHit::of(answer, !is_confirmed));
         }
         let mut fault = fault.unwrap_or_else(|| {
-            let reason =
-                store.connectivity.outage_reason().unwrap_or_else(|| "there is no valid token".to_owned());
+            let reason = store.connectivity.outage_reason().or_else(|| store.token.login_failure());
+            let reason = reason.unwrap_or_else(|| "there is no valid token".to_owned());
             Fault::new(Cause::Outage, format!("{} cannot be read: {reason}", query.path()))
         });
         if let Some(answer) = answer {
@@ -327,6 +381,6 @@ impl<Q: Query> Cache<Q> {
     }
 
     pub fn forget_all(&self) {
-        self.store.forget_all(&maintenance::refusal());
+        self.store.forget_all(&self.store.token.refusal());
     }
 }

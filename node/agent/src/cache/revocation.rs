@@ -3,12 +3,13 @@
 use std::time::SystemTime;
 
 use conclave_client::{Client, Request};
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::fault::{Cause, Fault};
 
 /// The certificate of an answer.
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct Revocable {
     /// `MOUNT/cert/SERIAL`: it has the time of the revocation, and is the path of its event.
     pub path: String,

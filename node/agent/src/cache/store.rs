@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use aws_lc_rs::digest::{SHA256, digest};
-use conclave_client::{Client, OfflineCache, Secret};
+use conclave_client::{Client, Secret};
 use conclave_proto::duration::format_s;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -18,6 +18,7 @@ use super::connectivity::Connectivity;
 use super::entry::{ChangeLog, Entry, Mark, affects_any};
 use super::fault::{Cause, Fault};
 use super::lifetime::REFRESH_MIN;
+use super::persistence::{Partition, Persistence};
 use super::revocation::Revocable;
 use super::token::{Access, TokenState};
 use super::{Purpose, Query, Settings};
@@ -28,7 +29,7 @@ const BYTES_MAX: usize = 64 * 1024 * 1024;
 /// How often the lease of a delivered secret is looked up.
 const LEASE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const LEASE_CHECK_MIN: Duration = Duration::from_millis(100);
-/// How often the proxy checks what a watch does not cover.
+/// How often the proxy and the CSI provider check what a watch does not cover.
 pub const PROXY_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// The longest pause after a failure like an outage: only a database may be down, and then no health check signals its return.
 const OUTAGE_PAUSE_MAX: Duration = Duration::from_secs(10);
@@ -45,7 +46,7 @@ pub struct Store<Q> {
     pub client: Client,
     pub connectivity: Arc<Connectivity>,
     pub token: TokenState,
-    pub disk: Option<OfflineCache>,
+    pub persistence: Persistence,
     pub entries: Mutex<BTreeMap<Q, Entry>>,
     pub changes: Mutex<ChangeLog>,
     /// Since when the watch has been open without a gap.
@@ -100,7 +101,7 @@ impl<Q: Query> Store<Q> {
 
     fn load(&self, query: &Q) -> Entry {
         let mut entry = Entry::new();
-        let kept = self.disk.as_ref().and_then(|disk| disk.with_age_max(Duration::MAX).find(&query.name()));
+        let kept = self.persistence.find(&query.name());
         entry.answer = kept.and_then(|kept| Answer::decode(kept, &query.path(), self.settings.refresh));
         let Some(answer) = &entry.answer else { return entry };
         // Leases end with the token that they were issued to, so a credential of another token must not be served.
@@ -118,7 +119,8 @@ impl<Q: Query> Store<Q> {
 
     /// Writes the entry's answer to disk, unless it may not be used during an outage.
     pub fn save(&self, query: &Q, entry: &mut Entry) {
-        let Some((disk, answer)) = self.disk.as_ref().zip(entry.answer.as_ref()) else { return };
+        let Some(answer) = &entry.answer else { return };
+        let Some(disk) = self.persistence.partition(answer.is_read()) else { return };
         if self.offline_max(answer).is_zero() {
             return;
         }
@@ -140,14 +142,17 @@ impl<Q: Query> Store<Q> {
         answer.verified_at = SystemTime::now();
         let batches = u32::try_from(1 + count / SAVED_TOGETHER).unwrap_or(u32::MAX);
         let interval = (SAVE_INTERVAL * batches).min(self.offline_max(answer) / 4);
-        if entry.saved_at.is_none_or(|at| at.elapsed() >= interval) {
+        // Each write to a mirror is a request to another server.
+        let keeps_age =
+            answer.is_read() || !matches!(self.persistence.issued, Some(Partition::Mirror { .. }));
+        if entry.saved_at.is_none_or(|at| keeps_age && at.elapsed() >= interval) {
             self.save(query, entry);
         }
     }
 
     pub fn drop_answer(&self, query: &Q, entry: &mut Entry) {
         (entry.answer, entry.saved_at, entry.due) = (None, None, Instant::now());
-        self.disk.iter().for_each(|disk| disk.forget(&query.name()));
+        self.persistence.forget(&query.name());
     }
 
     pub fn expire(&self, query: &Q, entry: &mut Entry) {
@@ -211,7 +216,9 @@ impl<Q: Query> Store<Q> {
         let of_proxy = || jittered(PROXY_CHECK_INTERVAL);
         let mut after = match &answer.lease {
             Some(lease) if self.is_proxy() && lease.is_exhausted() => of_proxy(),
-            Some(lease) if self.is_proxy() => of_proxy().min(time_until(lease.due_at)),
+            Some(lease) if matches!(self.settings.purpose, Purpose::Proxy | Purpose::Volume) => {
+                of_proxy().min(time_until(lease.due_at))
+            }
             Some(lease) => jittered(LEASE_CHECK_INTERVAL).min(time_until(lease.due_at)),
             None if self.is_proxy() && self.watched_since.lock().is_none() => {
                 of_proxy().min(answer.refresh_after)
@@ -240,7 +247,7 @@ impl<Q: Query> Store<Q> {
         let mut entries = self.entries.lock();
         let Some(entry) = entries.get_mut(query) else {
             if !matches!(fault.cause, Cause::Outage | Cause::InvalidToken) {
-                self.disk.iter().for_each(|disk| disk.forget(&query.name()));
+                self.persistence.forget(&query.name());
             }
             return;
         };
@@ -286,7 +293,7 @@ impl<Q: Query> Store<Q> {
 
     /// Also drops the answers on disk that were not loaded since the start.
     pub fn forget_all(&self, reason: &Fault) {
-        self.disk.iter().for_each(OfflineCache::forget_all);
+        self.persistence.forget_answers();
         self.entries.lock().retain(|_, entry| {
             // The server's message is more specific than `reason`.
             let refusal = entry.fault.take().filter(|fault| fault.cause == Cause::InvalidToken);

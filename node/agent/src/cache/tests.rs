@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::SystemTime;
 
+use conclave_client::OfflineCache;
 use serde_json::{Value, json};
 
 use super::*;
@@ -68,7 +69,7 @@ fn open(folder: &Path) -> Cache<Stub> {
         refresh: Refresh::default(),
         scope: String::new(),
     };
-    Cache::open(upstream, Some(disk(folder)), settings, false)
+    Cache::open(upstream, Persistence::of_answers(Some(disk(folder))), settings)
 }
 
 #[tokio::test]

@@ -54,6 +54,8 @@ pub struct TokenState {
     pub access: watch::Sender<Access>,
     /// The token, if no login replaces it.
     fixed: Option<Secret<String>>,
+    /// Why the last login has failed.
+    login_failure: Arc<Mutex<Option<String>>>,
     check_now: Arc<Notify>,
     watched_at: Arc<Mutex<Option<Instant>>>,
 }
@@ -62,7 +64,13 @@ impl TokenState {
     /// `fixed`: `None` if a login provides the tokens.
     pub fn new(fixed: Option<Secret<String>>) -> Self {
         let access = watch::Sender::new(fixed.clone().map_or(Access::Pending, Access::Token));
-        Self { access, fixed, check_now: Arc::default(), watched_at: Arc::default() }
+        Self {
+            access,
+            fixed,
+            login_failure: Arc::default(),
+            check_now: Arc::default(),
+            watched_at: Arc::default(),
+        }
     }
 
     pub fn token(&self) -> Option<Secret<String>> {
@@ -71,6 +79,26 @@ impl TokenState {
 
     pub fn is_refused(&self) -> bool {
         matches!(*self.access.borrow(), Access::Refused)
+    }
+
+    /// Whether there is no token, and the last attempt to get one has failed.
+    pub fn has_failed(&self) -> bool {
+        matches!(*self.access.borrow(), Access::Offline | Access::Failed | Access::Refused)
+    }
+
+    pub fn login_failure(&self) -> Option<String> {
+        self.login_failure.lock().clone()
+    }
+
+    pub fn set_login_failure(&self, fault: Option<&Fault>) {
+        *self.login_failure.lock() = fault.map(|fault| format!("the login has failed: {fault}"));
+    }
+
+    /// The fault of all queries while the token or the login is refused.
+    pub fn refusal(&self) -> Fault {
+        let unexplained =
+            "the cluster refuses the token or the login, so nothing that was read before is used";
+        Fault::new(Cause::Refused, self.login_failure().unwrap_or_else(|| unexplained.to_owned()))
     }
 
     /// Triggers a check of the token.
@@ -109,7 +137,7 @@ impl TokenState {
                     }
                 }
             }
-            match look_up(client).await.map_err(|fault| fault.cause) {
+            match connectivity.in_turn(|| look_up(client)).await.map_err(|fault| fault.cause) {
                 Ok(_) => {
                     was_allowed = true;
                     connectivity.record_response();
@@ -157,5 +185,5 @@ impl TokenState {
 }
 
 pub async fn look_up(client: &Client) -> Result<Answer, Fault> {
-    Ok(client.send(Request::get("auth/token/lookup-self").unwrapped()).await?)
+    Ok(Box::pin(client.send(Request::get("auth/token/lookup-self").unwrapped())).await?)
 }

@@ -10,23 +10,42 @@ use std::time::Duration;
 
 use conclave_toolkit::failure::Failure;
 use futures::FutureExt as _;
-use rustix::process::Signal;
+use rustix::process::{Resource, Signal, getrlimit};
 use tokio::signal::unix::{Signal as Received, SignalKind, signal};
 
 use self::group::Group;
 
 /// The grace period before SIGKILL.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+const PAGE_BYTES_MAX: usize = 64 * 1024;
 
-/// Refuses names and values that no environment can hold, without quoting them.
+/// Refuses names and values that no environment can hold, so that a running command is not stopped for them. It quotes no value.
 pub fn check(variables: &[(String, String)]) -> Result<(), Failure> {
-    if variables
-        .iter()
-        .any(|(name, value)| name.is_empty() || name.contains(['=', '\0']) || value.contains('\0'))
-    {
-        return Err(Failure::refused(
-            "a field cannot be an environment variable: its name has a '=', or its value a NUL character",
-        ));
+    // Linux's limits: see execve(2). The block size of /proc is that of a page.
+    let page = rustix::fs::statvfs("/proc").ok().and_then(|found| usize::try_from(found.f_bsize).ok());
+    let one_max = 32 * page.unwrap_or(PAGE_BYTES_MAX).min(PAGE_BYTES_MAX);
+    let stack = getrlimit(Resource::Stack).current.and_then(|bytes| usize::try_from(bytes).ok());
+    let (all_max, mut total) = ((stack.unwrap_or(usize::MAX) / 4).clamp(one_max, 6 << 20), 0);
+    for (name, value) in variables {
+        if name.is_empty() || name.contains(['=', '\0']) {
+            return Err(Failure::refused(
+                "a field cannot be an environment variable: its name is empty, or has a '='",
+            ));
+        }
+        let size = name.len() + value.len() + "=\0".len();
+        total += size;
+        let reason = if value.contains('\0') {
+            "has a NUL character".to_owned()
+        } else if size > one_max {
+            format!("is larger than {} KiB", one_max / 1024)
+        } else if total > all_max {
+            format!("brings all of them to more than {} KiB", all_max / 1024)
+        } else {
+            continue;
+        };
+        return Err(Failure::refused(format!(
+            "{name:?} cannot be an environment variable: it {reason}. The agent can write it to a file"
+        )));
     }
     Ok(())
 }

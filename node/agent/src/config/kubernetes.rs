@@ -8,6 +8,10 @@ use super::Content;
 use super::section::Section;
 
 const KIND: &str = "Opaque";
+/// Kinds of objects, with the versions of their APIs.
+const WORKLOADS: [(&str, &str); 3] =
+    [("Deployment", "apps/v1"), ("StatefulSet", "apps/v1"), ("DaemonSet", "apps/v1")];
+const OTHER_OWNERS: [(&str, &str); 2] = [("ConfigMap", "v1"), ("ServiceAccount", "v1")];
 
 #[derive(Default)]
 pub struct Kubernetes {
@@ -15,6 +19,12 @@ pub struct Kubernetes {
     pub host: Option<String>,
     pub ca_cert: Option<PathBuf>,
     pub token_path: Option<PathBuf>,
+    /// The service account and the audience of the tokens that the agent requests for its logins.
+    pub login_as: Option<(String, String)>,
+    /// The Secret that keeps the login and the leases for the next pod.
+    pub state_secret: Option<String>,
+    /// A Secret is deleted when its block or its source is gone.
+    pub prunes: bool,
     pub secrets: Vec<KubernetesSecret>,
 }
 
@@ -22,12 +32,49 @@ pub struct KubernetesSecret {
     pub name: String,
     pub namespace: Option<String>,
     pub kind: String,
-    /// Such as `deployment/shop`.
-    pub owner: Option<String>,
+    pub owner: Option<ObjectName>,
+    /// The workloads that are restarted when it changes.
+    pub restart: Vec<ObjectName>,
     /// A secret whose fields are all copied.
     pub path: Option<String>,
     /// Further values, by their keys.
     pub data: Vec<(String, Content)>,
+}
+
+/// Such as `deployment/shop`.
+pub struct ObjectName {
+    pub kind: &'static str,
+    pub version: &'static str,
+    pub name: String,
+}
+
+impl ObjectName {
+    fn parse(key: &str, text: &str, kinds: &[(&'static str, &'static str)]) -> Result<Self, Failure> {
+        let found = text.split_once('/').filter(|(_, name)| !name.is_empty()).and_then(|(typed, name)| {
+            let (kind, version) = kinds.iter().find(|(kind, _)| kind.eq_ignore_ascii_case(typed))?;
+            Some(Self { kind, version, name: name.to_owned() })
+        });
+        found.ok_or_else(|| {
+            let forms = Vec::from_iter(kinds.iter().map(|(kind, _)| format!("{}/NAME", kind.to_lowercase())));
+            Failure::usage(format!("kubernetes_secret.{key} {text:?} must be one of {}", forms.join(", ")))
+        })
+    }
+
+    pub fn path(&self, namespace: &str) -> String {
+        let group = if self.version == "v1" { "api" } else { "apis" };
+        format!(
+            "/{group}/{}/namespaces/{namespace}/{}s/{}",
+            self.version,
+            self.kind.to_lowercase(),
+            self.name
+        )
+    }
+}
+
+impl std::fmt::Display for ObjectName {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}/{}", self.kind.to_lowercase(), self.name)
+    }
 }
 
 pub fn read(root: &mut Section) -> Result<Kubernetes, Failure> {
@@ -36,6 +83,17 @@ pub fn read(root: &mut Section) -> Result<Kubernetes, Failure> {
         kubernetes.host = section.text("host")?;
         kubernetes.ca_cert = section.path("ca_cert")?;
         kubernetes.token_path = section.path("token_path")?;
+        if let Some(mut login) = section.section("login_as")? {
+            kubernetes.login_as = Some((login.required("service_account")?, login.required("audience")?));
+            login.end_strictly()?;
+        }
+        kubernetes.state_secret = section.text("state_secret")?;
+        kubernetes.prunes = section.boolean("prune")?.unwrap_or(false);
+        if kubernetes.prunes && kubernetes.state_secret.is_none() {
+            return Err(Failure::usage(
+                "kubernetes.prune needs state_secret, which records what was written",
+            ));
+        }
         section.end_strictly()?;
     }
     for (name, mut section) in root.labelled("kubernetes_secret")? {
@@ -44,10 +102,19 @@ pub fn read(root: &mut Section) -> Result<Kubernetes, Failure> {
             let text = text.as_str()?.to_owned();
             Some((key.clone(), Content::new(format!("{name}, {key}"), text)))
         });
+        let (owners, restart) =
+            ([&WORKLOADS[..], &OTHER_OWNERS].concat(), section.texts("restart")?.unwrap_or_default());
         let secret = KubernetesSecret {
             namespace: section.text("namespace")?,
             kind: section.text("type")?.unwrap_or_else(|| KIND.to_owned()),
-            owner: section.text("owner")?,
+            owner: section
+                .text("owner")?
+                .map(|text| ObjectName::parse("owner", &text, &owners))
+                .transpose()?,
+            restart: restart
+                .iter()
+                .map(|text| ObjectName::parse("restart", text, &WORKLOADS))
+                .collect::<Result<_, _>>()?,
             path: section.text("path")?,
             data: data.collect(),
             name,

@@ -16,7 +16,7 @@ use conclave_toolkit::failure::Failure;
 use conclave_toolkit::text_file;
 use serde_json::{Map, Value};
 
-pub use self::kubernetes::{Kubernetes, KubernetesSecret};
+pub use self::kubernetes::{Kubernetes, KubernetesSecret, ObjectName};
 pub use self::log::LogFlags;
 pub use self::proxy::{Aws, Cache, Listener, Proxy, Socket, UseAgentToken};
 use self::section::Section;
@@ -76,6 +76,33 @@ pub struct Method {
     pub options: Map<String, Value>,
 }
 
+impl Method {
+    /// With the default settings. `mount` may lack `auth/`.
+    pub fn at(kind: &str, mount: &str) -> Self {
+        let mount = mount.trim_matches('/');
+        Self {
+            kind: kind.to_owned(),
+            mount: format!("auth/{}", mount.strip_prefix("auth/").unwrap_or(mount)),
+            wrap_ttl: None,
+            backoff: (BACKOFF_MIN, BACKOFF_MAX),
+            exit_on_error: false,
+            renewal_threshold: None,
+            reauthenticates: false,
+            options: Map::new(),
+        }
+    }
+
+    /// Stays the same when the token changes.
+    pub fn identity(&self) -> String {
+        let role = self
+            .options
+            .get("role_id_file_path")
+            .and_then(|path| std::fs::read_to_string(path.as_str()?).ok());
+        let options = Value::Object(self.options.clone());
+        format!("{} {} {options} {}", self.kind, self.mount, role.unwrap_or_default().trim())
+    }
+}
+
 /// A file that gets the token.
 pub struct Sink {
     pub path: PathBuf,
@@ -126,7 +153,8 @@ impl Config {
         }
         let (connection, retries) = root.section("vault")?.map(connection).transpose()?.unwrap_or_default();
         let (method, sinks) = root.section("auto_auth")?.map(auto_auth).transpose()?.unwrap_or_default();
-        let (mut exit_on_failure, mut refresh) = (false, Refresh::default());
+        let mut exit_on_failure = false;
+        let mut refresh = if root.has("kubernetes_secret") { Refresh::early() } else { Refresh::default() };
         if let Some(mut section) = root.section("template_config")? {
             exit_on_failure = section.boolean("exit_on_retry_failure")?.unwrap_or(false);
             let interval = section.duration("static_secret_render_interval")?;

@@ -85,7 +85,7 @@ pub fn read(root: &mut Section) -> Result<(Vec<Template>, Option<Process>), Fail
     }
     let templates = templates.into_iter().collect::<Result<_, _>>()?;
     let variables = root.labelled("env_template")?.into_iter().map(|(name, mut section)| {
-        let content = content(&mut section, &name)?;
+        let content = content(&mut section, &name, AbsentFields::Unprinted)?;
         section.end_strictly()?;
         Ok::<_, Failure>((name, content))
     });
@@ -97,7 +97,7 @@ pub fn read(root: &mut Section) -> Result<(Vec<Template>, Option<Process>), Fail
     Ok((templates, exec.map(|section| process(section, variables)).transpose()?))
 }
 
-fn content(section: &mut Section, name: &str) -> Result<Content, Failure> {
+fn content(section: &mut Section, name: &str, by_default: AbsentFields) -> Result<Content, Failure> {
     let (source, contents) = (section.path("source")?, section.text("contents")?);
     let text = match (&source, contents) {
         (Some(path), None) => std::fs::read(path)
@@ -122,7 +122,7 @@ fn content(section: &mut Section, name: &str) -> Result<Content, Failure> {
         ),
         absent_fields: match section.boolean("error_on_missing_key")? {
             Some(true) => AbsentFields::Refused,
-            None => AbsentFields::Unprinted,
+            None => by_default,
             Some(false) => AbsentFields::Printed,
         },
         file: None,
@@ -133,7 +133,13 @@ fn content(section: &mut Section, name: &str) -> Result<Content, Failure> {
 
 fn template(mut section: Section) -> Result<Template, Failure> {
     let path: PathBuf = section.required("destination")?.into();
-    let content = Content { file: Some(path.clone()), ..content(&mut section, &path.display().to_string())? };
+    // Vault's injector runs `vault`, and has no way to say `error_on_missing_key = false`.
+    let absent_fields =
+        if conclave_toolkit::called_as().is_some() { AbsentFields::Printed } else { AbsentFields::Unprinted };
+    let content = Content {
+        file: Some(path.clone()),
+        ..content(&mut section, &path.display().to_string(), absent_fields)?
+    };
     let command = command(&mut section)?;
     wait(&mut section)?;
     let destination = Destination {

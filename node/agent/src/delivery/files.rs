@@ -4,11 +4,10 @@ use std::collections::BTreeSet;
 
 use conclave_toolkit::failure::Failure;
 
-use super::{Delivery, DeliveryError, command};
-use crate::config::{KubernetesSecret, Template};
+use super::{Delivery, DeliveryError, command, kubernetes};
+use crate::config::{AbsentFields, Template};
 use crate::file::{self, Destination};
-use crate::kubernetes::secrets::{Data, SecretWriter};
-use crate::source::RenderError;
+use crate::kubernetes::sync::SecretSync;
 use crate::template::{Query, Rendering};
 
 /// A template, and the state of its file.
@@ -33,7 +32,7 @@ enum State {
 /// Returns once all is written if `exits`.
 pub async fn keep(
     delivery: &mut Delivery<'_>,
-    mut writer: Option<SecretWriter>,
+    mut sync: Option<SecretSync<'_>>,
     exits: bool,
 ) -> Result<(), Failure> {
     let config = delivery.config;
@@ -43,24 +42,17 @@ pub async fn keep(
         write_files(delivery, &mut targets, is_for_all, exits).await?;
         // In an init container, the program that a command is to reload does not run yet.
         let is_in_use = run_commands(&mut targets, config.exit_on_failure && !exits).await?;
-        if let Some(writer) = &mut writer {
-            for secret in &config.kubernetes.secrets {
-                let name = format!("Secret {}", writer.qualified_name(secret));
-                if is_for_all || delivery.retries.is_due(&name) {
-                    match write_secret(delivery, writer, &name, secret).await {
-                        Ok(()) => delivery.retries.succeeded(&name),
-                        Err(fault) => delivery.failed(&name, fault, true)?,
-                    }
-                }
-            }
+        if let Some(sync) = &mut sync {
+            kubernetes::write_secrets(delivery, sync, is_for_all).await?;
         }
         if exits && delivery.retries.is_empty() {
+            delivery.source.warn_of_expiry();
             return Ok(());
         }
         if is_in_use && delivery.retries.is_empty() {
             delivery.source.report().await;
         }
-        is_for_all = delivery.wait().await;
+        is_for_all = delivery.wait(sync.as_ref().map(SecretSync::check_at)).await;
     }
 }
 
@@ -131,6 +123,13 @@ impl Target<'_> {
             self.is_command_pending |= !matches!(written, Ok(false));
             if written.map_err(|error| Failure::local(format!("cannot write {path}: {error}")))? {
                 info!("Wrote {path}");
+                if self.template.content.absent_fields == AbsentFields::Printed
+                    && String::from_utf8_lossy(&content).contains("<no value>")
+                {
+                    warn!(
+                        "Warning: {path} contains \"<no value>\": its template prints a field that the secret lacks"
+                    );
+                }
             }
         }
         self.state = State::Written;
@@ -179,25 +178,4 @@ async fn run_commands(targets: &mut [Target<'_>], ends_on_failure: bool) -> Resu
         }
     }
     Ok(have_succeeded)
-}
-
-async fn write_secret(
-    delivery: &mut Delivery<'_>,
-    writer: &mut SecretWriter,
-    name: &str,
-    secret: &KubernetesSecret,
-) -> Result<(), DeliveryError> {
-    let mut data = Data::new();
-    if let Some(path) = &secret.path {
-        let fields = delivery.source.fields(path).await;
-        let fields = fields.map_err(|failure| DeliveryError::Render(RenderError::Unavailable(failure)))?;
-        data.extend(fields.into_iter().map(|(key, value)| (key, value.into_bytes())));
-    }
-    for (key, content) in &secret.data {
-        data.insert(key.clone(), delivery.render(&format!("{name}, {key}"), content).await?.content);
-    }
-    if writer.put(secret, &data).await.map_err(DeliveryError::Write)? {
-        info!("Wrote the Secret {}", secret.name);
-    }
-    Ok(())
 }

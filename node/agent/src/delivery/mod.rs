@@ -2,18 +2,18 @@
 
 mod command;
 mod files;
+mod kubernetes;
 mod process;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use conclave_client::Client;
 use conclave_toolkit::failure::Failure;
-use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
 
-use crate::cache::Access;
+use crate::cache::{Access, Upstream};
 use crate::config::{Config, Content};
-use crate::kubernetes::secrets::SecretWriter;
+use crate::kubernetes::sync::SecretSync;
 use crate::retries::{READ_PAUSE_MAX, Retries, WRITE_PAUSE_MAX};
 use crate::secrets::Secrets;
 use crate::sink::Sinks;
@@ -26,34 +26,38 @@ use crate::usage::UsageReports;
 const INCLUDED_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Writes all sinks and renders all templates of the configuration, for as long as the agent runs, or once if `exits`. Returns an exit
-/// code. `client`: without a token.
+/// code.
 pub async fn deliver(
     config: &Config,
-    client: &Client,
-    mut access: watch::Receiver<Access>,
+    upstream: &Upstream,
+    sync: Option<SecretSync<'_>>,
     secrets: Secrets,
     reports: &UsageReports,
     undelivered: &Undelivered,
     exits: bool,
 ) -> Result<i32, Failure> {
-    let mut sinks = Sinks::new(&config.sinks, client, access.clone(), undelivered);
+    let mut access = upstream.token.access.subscribe();
+    let mut sinks = Sinks::new(&config.sinks, &upstream.client, access.clone(), undelivered);
     let exits = exits && config.process.is_none();
     if exits {
         sinks.check_folders()?;
     }
     let contents = async {
-        let kubernetes = &config.kubernetes;
-        if config.templates.is_empty() && config.process.is_none() && kubernetes.secrets.is_empty() {
+        if config.templates.is_empty() && config.process.is_none() && sync.is_none() {
             let has_token = access.wait_for(|access| access.token().is_some()).await.is_ok();
             return if exits && has_token { Ok(0) } else { std::future::pending().await };
         }
-        let writer = (!kubernetes.secrets.is_empty()).then(|| SecretWriter::new(kubernetes)).transpose()?;
-        let source = Source::open(secrets, reports).await;
+        tokio::select! {
+            () = secrets.ready() => {}
+            // Each Secret then gets an Event with the reason.
+            _ = access.wait_for(|access| matches!(access, Access::Refused | Access::Failed)), if sync.is_some() => {}
+        }
+        let source = Source::new(secrets, reports);
         let mut delivery =
             Delivery { config, source, retries: Retries::new(undelivered), included: BTreeMap::new() };
         match &config.process {
             Some(process) => process::run(&mut delivery, process).await,
-            None => files::keep(&mut delivery, writer, exits).await.map(|()| 0),
+            None => files::keep(&mut delivery, sync, exits).await.map(|()| 0),
         }
     };
     let code = tokio::select! {
@@ -108,8 +112,8 @@ impl Delivery<'_> {
         Ok(())
     }
 
-    /// Waits for work. Returns true if all templates must be rendered again, and false if only a retry is due.
-    async fn wait(&mut self) -> bool {
+    /// Waits for work. Returns true if all templates must be rendered again, and false if only a retry or the check is due.
+    async fn wait(&mut self, check_at: Option<Instant>) -> bool {
         let included = async {
             if self.included.is_empty() {
                 return std::future::pending().await;
@@ -124,6 +128,7 @@ impl Delivery<'_> {
         let other = async {
             tokio::select! {
                 () = self.retries.due() => false,
+                () = sleep_until(check_at.unwrap_or_else(Instant::now)), if check_at.is_some() => false,
                 () = included => true,
             }
         };

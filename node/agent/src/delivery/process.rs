@@ -18,7 +18,7 @@ pub async fn run(delivery: &mut Delivery<'_>, process: &Process) -> Result<i32, 
     let mut variables = loop {
         match render_all(delivery, process, true).await? {
             Some(variables) => break variables,
-            None => delivery.wait().await,
+            None => delivery.wait(None).await,
         };
     };
     loop {
@@ -58,7 +58,7 @@ async fn changed(
         if has_newest {
             delivery.source.report().await;
         }
-        delivery.wait().await;
+        delivery.wait(None).await;
         let newest = render_all(delivery, process, false).await?;
         has_newest = newest.as_ref() == Some(present);
         if let Some(newest) = newest.filter(|_| process.restarts && !has_newest) {

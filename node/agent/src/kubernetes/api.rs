@@ -6,14 +6,26 @@ use std::time::Duration;
 use conclave_cloud::http::{Client, Method};
 use conclave_cloud::{Variables, kubernetes};
 use conclave_toolkit::failure::Failure;
-use serde_json::Value;
+use jiff::Timestamp;
+use serde_json::{Value, json};
 
 use crate::config::Kubernetes;
 
 /// Where a pod finds its token, its namespace and the CA certificate of the API.
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+const EVENT_BYTES_MAX: usize = 1_024;
+/// The least that Kubernetes allows.
+const TOKEN_SECONDS: u32 = 600;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The type of an Event.
+#[derive(Clone, Copy, PartialEq, Eq, serde::Serialize)]
+pub enum Severity {
+    Normal,
+    Warning,
+}
+
+#[derive(Clone)]
 pub struct Api {
     http: Client,
     host: String,
@@ -49,7 +61,17 @@ impl Api {
 
     /// `None`: there is no object at this path.
     pub async fn find(&self, path: &str) -> Result<Option<Value>, Failure> {
-        match self.exchange(Method::GET, path, None).await? {
+        self.send_if_present(Method::GET, path, None).await
+    }
+
+    /// As [`Api::send`]. `None`: there is no object at this path.
+    pub async fn send_if_present(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<Option<Value>, Failure> {
+        match self.exchange(method, path, body).await? {
             (404, _) => Ok(None),
             (status, answer) => accepted(path, status, answer).map(Some),
         }
@@ -59,6 +81,40 @@ impl Api {
     pub async fn send(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Value, Failure> {
         let (status, answer) = self.exchange(method, path, body).await?;
         accepted(path, status, answer)
+    }
+
+    /// A token of a service account, for one login. It ends with the object `bound_to`, if there is one.
+    pub async fn request_token(
+        &self,
+        (namespace, account): (&str, &str),
+        audience: Option<&str>,
+        bound_to: Option<Value>,
+    ) -> Result<String, Failure> {
+        let spec = json!({ "audiences": audience.as_slice(), "expirationSeconds": TOKEN_SECONDS, "boundObjectRef": bound_to });
+        let body = json!({ "apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest", "spec": spec });
+        let path = format!("/api/v1/namespaces/{namespace}/serviceaccounts/{account}/token");
+        let answer = self.send(Method::POST, &path, Some(&body)).await?;
+        answer["status"]["token"]
+            .as_str()
+            .map(str::to_owned)
+            .ok_or_else(|| Failure::refused("Kubernetes has answered without a token"))
+    }
+
+    /// Records an Event. `about`: a reference to an object, which need not exist.
+    pub async fn event(&self, about: Value, severity: Severity, reason: &str, message: &str) {
+        let path = format!("/api/v1/namespaces/{}/events", about["namespace"].as_str().unwrap_or_default());
+        let now = format!("{:.0}", Timestamp::now());
+        let message = Vec::from_iter(message.split_whitespace()).join(" ");
+        let event = json!({
+            "apiVersion": "v1", "kind": "Event", "metadata": { "generateName": "conclave-" }, "involvedObject": about,
+            "type": severity, "reason": reason, "message": message[..message.floor_char_boundary(EVENT_BYTES_MAX)],
+            "source": { "component": "conclave" }, "firstTimestamp": now, "lastTimestamp": now, "count": 1,
+        });
+        if let Err(failure) = self.send(Method::POST, &path, Some(&event)).await
+            && severity == Severity::Warning
+        {
+            warn!("No Event can be recorded: {failure}");
+        }
     }
 
     async fn exchange(

@@ -10,14 +10,14 @@ use tokio::time::sleep;
 
 use crate::cache::{Backoff, Cause, Fault, Upstream, seconds, time_until};
 
-const PAUSE_MIN: Duration = Duration::from_millis(250);
-const PAUSE_MAX: Duration = Duration::from_secs(10);
+pub const PAUSE_MIN: Duration = Duration::from_millis(250);
+pub const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// The server reports TTLs in whole seconds.
 const SECOND: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub struct TokenLease {
-    /// The TTL that was granted last.
+    /// The last TTL that its maximum has not shortened.
     #[serde(rename = "lasts")]
     ttl: Duration,
     /// `None`: never, as far as is known.
@@ -41,7 +41,11 @@ impl TokenLease {
     }
 
     pub fn has_ended(&self) -> bool {
-        self.ends_at.is_some_and(|end| time_until(end).is_zero())
+        self.time_left() == Some(Duration::ZERO)
+    }
+
+    pub fn time_left(&self) -> Option<Duration> {
+        self.ends_at.map(time_until)
     }
 
     /// Resolves when this fraction of the TTL has passed.
@@ -59,8 +63,8 @@ impl TokenLease {
     }
 }
 
-/// Renews the token of `client` for as long as possible. Returns when it must be replaced: after the fraction
-/// `threshold` of its last TTL.
+/// Renews the token of `client` for as long as possible. Returns when it must be replaced: when no more is left
+/// than after the fraction `threshold` of a whole TTL.
 pub async fn renew(client: &Client, upstream: &Upstream, lease: &watch::Sender<TokenLease>, threshold: f64) {
     let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
     loop {
@@ -71,11 +75,17 @@ pub async fn renew(client: &Client, upstream: &Upstream, lease: &watch::Sender<T
         // Leaves a third of the time for an outage.
         before.reach(2.0 / 3.0).await;
         let began = SystemTime::now();
-        match client.send(Request::post("auth/token/renew-self", json!({}))).await.map_err(Fault::from) {
+        match Box::pin(client.send(Request::post("auth/token/renew-self", json!({}))))
+            .await
+            .map_err(Fault::from)
+        {
             Ok(answer) => {
                 backoff.reset();
                 let mut next = TokenLease::granted(&answer.body()["auth"], began);
-                next.is_renewable &= !next.is_last(before);
+                if next.is_last(before) {
+                    // Its holder needs as long to take up a successor, however short the last TTL is.
+                    (next.is_renewable, next.ttl) = (false, before.ttl);
+                }
                 next.ends_at = next.ends_at.or(before.ends_at);
                 lease.send_replace(next);
             }

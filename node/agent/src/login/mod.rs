@@ -1,27 +1,32 @@
 //! Logs in by itself, keeps the token alive, and logs in again when it ends or is refused.
 
 mod credentials;
+mod given;
 mod lease;
 
 use std::convert::Infallible;
 use std::time::{Duration, SystemTime};
 
-use conclave_client::{Client, Environment, OfflineCache, Secret};
+use conclave_client::{Client, Environment, Request, Secret};
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::login::token_of;
+use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use self::credentials::{Consumed, Credentials};
+pub use self::given::{keep_given_token, renew_given_token};
 use self::lease::TokenLease;
-use crate::cache::{Access, Backoff, CHECK_INTERVAL, Cause, Fault, Upstream, connect, look_up};
+use crate::cache::{
+    Access, Backoff, CHECK_INTERVAL, Cause, Fault, Persistence, Task, Upstream, connect, look_up,
+};
 use crate::config::{Method, Sink};
-use crate::disk_cache::DiskCache;
 use crate::secrets::FALLBACK_DELAY;
 use crate::sink;
 
-/// The default fraction of its last TTL after which a token is replaced.
+/// The default fraction of its TTL after which a token is replaced.
 const THRESHOLD: f64 = 0.7;
 /// A token that is refused sooner than this makes the next login wait longer.
 const TOKEN_AGE_MIN: Duration = Duration::from_secs(5);
@@ -51,6 +56,28 @@ enum TokenEnd {
     Refused,
 }
 
+/// Makes the body of each login, for a credential that no configuration names.
+pub type Proof = Box<dyn Fn() -> BoxFuture<'static, Result<Value, Fault>> + Send + Sync>;
+
+/// Keeps a valid token in `upstream`. The failure of the first login is not logged: the caller gets it from its cache.
+pub fn spawn(
+    method: Method,
+    proof: Proof,
+    upstream: Upstream,
+    persistence: Persistence,
+    check_interval: Duration,
+) -> Task {
+    Task::spawn(async move {
+        let work = async {
+            let login = Login::new(&method, &upstream, Environment::default(), persistence)?;
+            Login { proof: Some(proof), check_interval, is_quiet: true, ..login }.keep_logged_in().await
+        };
+        let Err(failure) = work.await;
+        upstream.token.set_login_failure(Some(&failure.into()));
+        upstream.token.access.send_replace(Access::Failed);
+    })
+}
+
 pub struct Login<'l> {
     method: &'l Method,
     credentials: Credentials<'l>,
@@ -59,9 +86,12 @@ pub struct Login<'l> {
     connection: Option<Environment>,
     /// The client for logins and renewals, built from `connection` on first use.
     client: Option<Client>,
-    disk: Option<OfflineCache>,
-    /// The cached answers that were read with this login.
-    answers: Option<OfflineCache>,
+    persistence: Persistence,
+    /// Takes the place of the method's credentials.
+    proof: Option<Proof>,
+    check_interval: Duration,
+    /// Failures are not logged until there has been a token.
+    is_quiet: bool,
     saved_login: SavedLogin,
 }
 
@@ -71,21 +101,38 @@ impl<'l> Login<'l> {
         method: &'l Method,
         upstream: &'l Upstream,
         environment: Environment,
-        cache: Option<&DiskCache>,
+        persistence: Persistence,
     ) -> Result<Self, Failure> {
         let credentials = Credentials::new(method)?;
         let connection = credentials.connection(environment);
-        let (disk, answers) = cache.map(|cache| (cache.login(method), cache.own(method))).unzip();
+
         // Earlier releases stored the login in the partition of the answers.
-        let found = [&disk, &answers].into_iter().flatten().find_map(|part| part.find(SAVED_LOGIN));
+        let found = persistence
+            .login
+            .as_ref()
+            .and_then(|own| own.find(SAVED_LOGIN).or_else(|| persistence.find(SAVED_LOGIN)));
         let saved_login =
             found.and_then(|found| serde_json::from_slice(&found.content).ok()).unwrap_or_default();
-        let login =
-            Self { method, credentials, upstream, connection, client: None, disk, answers, saved_login };
+        let login = Self {
+            method,
+            credentials,
+            upstream,
+            connection,
+            client: None,
+            persistence,
+            proof: None,
+            check_interval: CHECK_INTERVAL,
+            is_quiet: false,
+            saved_login,
+        };
         if login.save() {
-            login.answers.iter().for_each(|answers| answers.forget(SAVED_LOGIN));
+            login.persistence.forget(SAVED_LOGIN);
         }
         Ok(login)
+    }
+
+    pub fn with_proof(self, proof: Option<Proof>) -> Self {
+        Self { proof, ..self }
     }
 
     /// Keeps a valid token in `upstream`. Fails if the method is misconfigured, or if a login fails and `exit_on_err` is set.
@@ -154,11 +201,14 @@ impl<'l> Login<'l> {
             return None;
         }
         let client = self.upstream.client.with_token(&secret).ok()?;
-        let looked_up = tokio::select! {
-            looked_up = look_up(&client) => looked_up.map_err(|fault| fault.cause),
-            () = self.upstream.connectivity.fallback_due(FALLBACK_DELAY) => Err(Cause::Outage),
-        };
-        let lease = match looked_up {
+        let connectivity = &self.upstream.connectivity;
+        let looked_up = connectivity.in_turn(|| async {
+            tokio::select! {
+                looked_up = look_up(&client) => looked_up.map_err(|fault| fault.cause),
+                () = connectivity.fallback_due(FALLBACK_DELAY) => Err(Cause::Outage),
+            }
+        });
+        let lease = match looked_up.await {
             Ok(answer) => TokenLease::looked_up(answer.data()),
             Err(Cause::Outage | Cause::Forbidden) => self.saved_login.lease,
             Err(_) => {
@@ -171,7 +221,8 @@ impl<'l> Login<'l> {
 
     /// Publishes a token, and renews and checks it until it is replaced or has ended.
     async fn hold(&mut self, token: Token) -> Result<TokenEnd, Failure> {
-        let (upstream, began) = (self.upstream, Instant::now());
+        let (upstream, check_interval, began) = (self.upstream, self.check_interval, Instant::now());
+        self.is_quiet = false;
         let client =
             self.client(false).unwrap_or_else(|_| upstream.client.clone()).with_token(&token.secret)?;
         let (lease, mut renewed) = watch::channel(token.lease);
@@ -203,7 +254,7 @@ impl<'l> Login<'l> {
         tokio::select! {
             next = replacement => next.map(TokenEnd::Replaced),
             () = lease::ended(lease.subscribe()) => Ok(TokenEnd::Expired),
-            () = upstream.token.until_refused(&client, &upstream.connectivity, CHECK_INTERVAL) => Ok(TokenEnd::Refused),
+            () = upstream.token.until_refused(&client, &upstream.connectivity, check_interval) => Ok(TokenEnd::Refused),
         }
     }
 
@@ -213,7 +264,10 @@ impl<'l> Login<'l> {
         loop {
             let replaced = self.credentials.replaced();
             let began_in_outage = !self.upstream.connectivity.is_up();
-            let fault = match self.log_in().await {
+            // Boxed, because a CSI provider has a login for each volume, and each seldom runs.
+            let attempt = Box::pin(self.log_in()).await;
+            self.upstream.token.set_login_failure(attempt.as_ref().err());
+            let fault = match attempt {
                 Ok(token) => {
                     self.upstream.connectivity.record_response();
                     return Ok(token);
@@ -229,7 +283,7 @@ impl<'l> Login<'l> {
                     Cause::Outage => Access::Offline,
                     Cause::Local | Cause::Other => Access::Failed,
                     Cause::InvalidToken | Cause::Forbidden | Cause::Denied | Cause::Refused => {
-                        self.answers.iter().for_each(OfflineCache::forget_all);
+                        self.persistence.forget_answers();
                         Access::Refused
                     }
                 });
@@ -249,7 +303,10 @@ impl<'l> Login<'l> {
             };
             return Ok(Token { secret, lease });
         }
-        let request = self.credentials.request(&client, &mut self.saved_login.consumed).await?;
+        let request = match &self.proof {
+            Some(proof) => Request::put(format!("{}/login", self.method.mount), proof().await?),
+            None => self.credentials.request(&client, &mut self.saved_login.consumed).await?,
+        };
         // The credential file may have been removed, so its content is saved before the login can fail.
         self.save();
         let answer = client.send(request).await.map_err(Fault::from).map_err(|mut fault| {
@@ -290,7 +347,9 @@ impl<'l> Login<'l> {
             return Err(fault.into());
         }
         let pause = backoff.pause();
-        warn!("Login failed, next attempt in {:.0} s: {fault}", pause.as_secs_f64().ceil());
+        if !self.is_quiet {
+            warn!("Login failed, next attempt in {:.0} s: {fault}", pause.as_secs_f64().ceil());
+        }
         let connectivity = &self.upstream.connectivity;
         if fault.cause == Cause::Outage {
             connectivity.record_failure();
@@ -314,7 +373,7 @@ impl<'l> Login<'l> {
     /// Returns whether it has succeeded.
     fn save(&self) -> bool {
         let content = serde_json::to_vec(&self.saved_login).expect("texts become JSON");
-        let saved = self.disk.as_ref().map_or(Ok(()), |disk| disk.keep(SAVED_LOGIN, &content));
+        let saved = self.persistence.login.as_ref().map_or(Ok(()), |disk| disk.keep(SAVED_LOGIN, &content));
         saved
             .inspect_err(|error| warn!("The login cannot be kept for the agent's next start: {error}"))
             .is_ok()

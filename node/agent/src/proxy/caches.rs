@@ -1,6 +1,7 @@
 //! The proxy's caches: one for the agent's own token, and one for each token that clients send.
 //!
-//! An answer is served only to the token that it was given to, and is dropped once that token is refused.
+//! An answer is served only to the token that it was given to, and is dropped once that token is refused. Tokens of
+//! logins through the proxy are renewed, as Vault Agent renews them.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,14 +11,31 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::query::Query;
-use crate::cache::{Answer, Cache, Purpose, Refresh, Settings, TokenState, Upstream};
+use crate::cache::{
+    Answer, Cache, PROXY_CHECK_INTERVAL, Persistence, Purpose, Query as _, Refresh, Settings, Task,
+    TokenState, Upstream,
+};
 use crate::config;
-use crate::disk_cache::DiskCache;
+use crate::disk_cache::{DiskCache, load_list, save_list};
+use crate::login::renew_given_token;
 
 /// The number of tokens whose answers are kept in memory.
 const CALLERS_MAX: usize = 1_000;
 
+/// Records on disk, from which renewals go on after a restart without waiting for a request.
+const LEASES: &[u8] = b"leases of the proxy";
+const LOGINS: &str = "logins of the proxy";
+
 pub type Answers = Arc<Cache<Query>>;
+
+struct Caller {
+    answers: Answers,
+    used_at: Instant,
+    /// It has been given a lease, which ends if the caller is dropped.
+    has_had_lease: bool,
+    _checks: Task,
+    renewal: Option<Task>,
+}
 
 pub struct Caches {
     pub own: Answers,
@@ -26,8 +44,9 @@ pub struct Caches {
     pub has_static_secrets: bool,
     upstream: Upstream,
     disk: Option<DiskCache>,
-    /// With the time of their last use.
-    others: Mutex<HashMap<String, (Answers, Instant)>>,
+    own_disk: Option<OfflineCache>,
+    /// By token.
+    others: Mutex<HashMap<String, Caller>>,
 }
 
 impl Caches {
@@ -40,40 +59,99 @@ impl Caches {
         own_disk: Option<OfflineCache>,
     ) -> Self {
         let settings = Settings { purpose: Purpose::Proxy, refresh: Refresh::default(), ..settings };
-        Self {
-            own: Arc::new(Cache::open(upstream.clone(), own_disk, settings.clone(), false)),
+        let caches = Self {
+            own: open(upstream.clone(), own_disk.clone(), &settings),
             settings,
             has_static_secrets: rules.has_static_secrets,
             upstream: upstream.clone(),
             disk,
+            own_disk,
             others: Mutex::default(),
-        }
+        };
+        let logins =
+            load_list(caches.disk.as_ref().map(|disk| disk.part(LOGINS)).as_ref(), LOGINS.as_bytes());
+        logins.into_iter().for_each(|token| caches.renew(&Secret::new(token)));
+        caches
     }
 
     pub fn of_token(&self, token: &Secret<String>) -> Answers {
         let mut others = self.others.lock();
-        if let Some((answers, used_at)) = others.get_mut(token.expose())
-            && !answers.token().is_refused()
+        if let Some(caller) = others.get_mut(token.expose())
+            && !caller.answers.token().is_refused()
         {
-            *used_at = Instant::now();
-            return Arc::clone(answers);
+            caller.used_at = Instant::now();
+            return Arc::clone(&caller.answers);
         }
-        others.retain(|_, (answers, _)| !answers.token().is_refused());
+        others.retain(|_, caller| !caller.answers.token().is_refused());
         if others.len() >= CALLERS_MAX {
-            let oldest =
-                others.iter().min_by_key(|(_, (_, used_at))| *used_at).map(|(token, _)| token.clone());
-            oldest.map(|token| others.remove(&token));
+            let oldest = others.iter().min_by_key(|(_, caller)| (caller.has_had_lease, caller.used_at));
+            let dropped = oldest.map(|(token, _)| token.clone()).and_then(|token| others.remove(&token));
+            if let Some(caller) = dropped {
+                caller.answers.warn_of_expiry(&format!("the proxy serves more than {CALLERS_MAX} tokens"));
+            }
         }
         let upstream = Upstream { token: TokenState::new(Some(token.clone())), ..self.upstream.clone() };
         let disk = self.disk.as_ref().map(|disk| disk.of_token(token.expose()));
-        let answers = Arc::new(Cache::open(upstream, disk, self.settings.clone(), true));
-        others.insert(token.expose().clone(), (Arc::clone(&answers), Instant::now()));
+        let answers = open(upstream.clone(), disk, &self.settings);
+        let caller = Caller {
+            answers: Arc::clone(&answers),
+            used_at: Instant::now(),
+            has_had_lease: !answers.expiring().is_empty(),
+            _checks: Task::spawn(async move {
+                upstream
+                    .token
+                    .monitor_fixed(&upstream.client, &upstream.connectivity, PROXY_CHECK_INTERVAL)
+                    .await
+            }),
+            renewal: None,
+        };
+        others.insert(token.expose().clone(), caller);
         answers
+    }
+
+    /// A client has got this token by a login through the proxy.
+    pub fn logged_in(&self, token: &Secret<String>) {
+        self.renew(token);
+        let others = self.others.lock();
+        let tokens =
+            others.iter().filter(|(_, caller)| caller.renewal.is_some()).map(|(token, _)| token.clone());
+        save_list(self.disk.as_ref().map(|disk| disk.part(LOGINS)), LOGINS.as_bytes(), tokens);
+    }
+
+    fn renew(&self, token: &Secret<String>) {
+        let answers = self.of_token(token);
+        let upstream = Upstream { token: answers.token().clone(), ..self.upstream.clone() };
+        let renewal = Task::spawn(async move {
+            let Some(problem) = renew_given_token(&upstream).await else { return };
+            for (query, _) in answers.expiring() {
+                warn!(
+                    "Warning: the token that has read {} {problem}: its client must log in again",
+                    query.path()
+                );
+            }
+        });
+        if let Some(caller) = self.others.lock().get_mut(token.expose()) {
+            caller.renewal = Some(renewal);
+        }
+    }
+
+    /// `answers` has got a new lease with this token.
+    pub fn leased(&self, answers: &Answers, token: &Secret<String>) {
+        if let Some(caller) = self.others.lock().get_mut(token.expose()) {
+            caller.has_had_lease = true;
+        }
+        let disk = match Arc::ptr_eq(answers, &self.own) {
+            true => self.own_disk.clone(),
+            false => self.disk.as_ref().map(|disk| disk.of_token(token.expose())),
+        };
+        let names =
+            answers.expiring().into_iter().filter_map(|(query, _)| String::from_utf8(query.name()).ok());
+        save_list(disk, LEASES, names);
     }
 
     pub fn all(&self) -> Vec<Answers> {
         let others = self.others.lock();
-        others.values().map(|(answers, _)| answers).chain([&self.own]).cloned().collect()
+        others.values().map(|caller| &caller.answers).chain([&self.own]).cloned().collect()
     }
 
     /// Invalidates the answers that a forwarded write to this path may affect.
@@ -100,4 +178,11 @@ impl Caches {
             }
         }
     }
+}
+
+fn open(upstream: Upstream, disk: Option<OfflineCache>, settings: &Settings) -> Answers {
+    let leases = load_list(disk.as_ref(), LEASES);
+    let answers = Cache::open(upstream, Persistence::of_answers(disk), settings.clone());
+    leases.iter().filter_map(|name| Query::named(name.as_bytes())).for_each(|query| answers.resume(&query));
+    Arc::new(answers)
 }

@@ -33,6 +33,13 @@ fn count(counter: &AtomicU64) {
     counter.fetch_add(1, Ordering::Relaxed);
 }
 
+/// A token of `auth/token/create` is made for somebody else, so its TTL stays as it was chosen.
+fn is_login(path: &str) -> bool {
+    path.starts_with("auth/")
+        && !path.starts_with("auth/token/")
+        && path.split('/').any(|part| part == "login")
+}
+
 fn stale_for(response: &Response<Body>) -> Option<Duration> {
     conclave_proto::duration::parse(response.headers().get(HEADER_STALE_FOR)?.to_str().ok()?).ok()
 }
@@ -161,6 +168,7 @@ impl Proxy {
         let names_consistency = request.headers().contains_key(HEADER_CONSISTENCY);
         let is_change = !matches!(request.method().as_str(), "GET" | "LIST" | "HEAD");
         let changed = is_change.then(|| request.uri().path().trim_start_matches("/v1/").to_owned());
+        let is_login = changed.as_deref().is_some_and(is_login);
         let mark = read.map(|read| read.answers.mark());
         let has_last = read.is_some_and(|read| read.answers.last(read.query).is_some());
         let outage_timeout = async {
@@ -180,7 +188,7 @@ impl Proxy {
             Ok(response) if !names_consistency && stale_for(&response).is_some() => {
                 return (self.newer_of(response, read), None);
             }
-            Ok(response) => match self.handle_response(response, read.zip(token).zip(mark)).await {
+            Ok(response) => match self.handle_response(response, read.zip(token).zip(mark), is_login).await {
                 Some(handled) => return handled,
                 None => None,
             },
@@ -210,6 +218,7 @@ impl Proxy {
         &self,
         response: Response<Body>,
         cacheable: Option<((&Read<'_>, &Secret<String>), Mark)>,
+        is_login: bool,
     ) -> Option<(Response<Payload>, Option<Cause>)> {
         count(&self.counters.cluster);
         let status = response.status();
@@ -218,7 +227,7 @@ impl Proxy {
             .get(CONTENT_LENGTH)
             .and_then(|length| length.to_str().ok()?.parse::<usize>().ok());
         let is_cacheable = status == StatusCode::OK
-            && cacheable.is_some()
+            && (cacheable.is_some() || is_login)
             && length.is_some_and(|length| length <= ANSWER_BYTES_MAX);
         if !is_cacheable && !status.is_client_error() {
             if let Some(((read, _), _)) = cacheable {
@@ -237,13 +246,24 @@ impl Proxy {
             (Some(((read, token), mark)), None, Some(caches)) => {
                 let settings = &caches.settings;
                 let cacheable = read.query.answer(body.clone(), mark.time(), settings.refresh);
-                let is_useful = cacheable.lease.is_some()
+                let has_lease = cacheable.lease.is_some();
+                let is_useful = has_lease
                     || caches.has_static_secrets
                     || cacheable.paths.iter().all(|path| !(settings.offline_max)(path).is_zero());
                 if is_useful {
                     read.answers.insert(read.query, cacheable, token, mark);
                 }
+                if has_lease {
+                    caches.leased(&read.answers, token);
+                }
                 answer.headers_mut().insert(HEADER_CACHE, HeaderValue::from_static("MISS"));
+            }
+            (None, None, Some(caches)) => {
+                let login: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
+                if let Some(token) = login["auth"]["client_token"].as_str().filter(|token| !token.is_empty())
+                {
+                    caches.logged_in(&Secret::new(token.to_owned()));
+                }
             }
             _ => {}
         }

@@ -24,6 +24,8 @@ pub async fn answer(
 ) -> Response<Payload> {
     match (method.as_str(), path) {
         ("GET", "metrics") => Response::new(Either::Left(Full::new(metrics(proxy).into()))),
+        // For probes: without the names of files and Secrets.
+        ("GET", "health") if listener.is_metrics_only => json_answer(health(proxy).status(), &json!({})),
         _ if listener.is_metrics_only => refusal(StatusCode::NOT_FOUND, "this listener has metrics alone"),
         ("GET", "health") => health(proxy),
         ("POST" | "PUT", "quit") if listener.allows_quit => {

@@ -51,6 +51,13 @@ impl Query {
         Self { is_list: false, target, namespace: None }
     }
 
+    /// The plain read that has this [name](cache::Query::name).
+    pub fn named(name: &[u8]) -> Option<Self> {
+        let (target, namespace) = str::from_utf8(name).ok()?.strip_prefix("GET ")?.split_once('\n')?;
+        let namespace = HeaderValue::from_str(namespace).ok().filter(|name| !name.is_empty());
+        Some(Self { namespace, ..Self::get(target.to_owned()) })
+    }
+
     /// The request, without a token.
     pub fn request(&self) -> hyper::Request<Bytes> {
         let method = if self.is_list { "LIST" } else { "GET" };

@@ -1,5 +1,7 @@
 //! `conclave run`: runs a command with fields of secrets as environment variables, also while the cluster is unreachable.
 
+mod credential;
+mod session;
 mod values;
 
 use std::convert::Infallible;
@@ -10,11 +12,13 @@ use std::process::Command;
 use std::time::Duration;
 
 use clap::Args;
-use conclave_client::{Client, Environment, Secret};
+use conclave_client::{Client, Environment};
 use conclave_toolkit::env_file::{self, EnvFile};
 use conclave_toolkit::failure::Failure;
 use serde_json::{Map, Value};
 
+pub use self::credential::Credential;
+pub use self::session::{Identity, RunSession};
 use self::values::Values;
 use crate::cache::{Purpose, look_up};
 use crate::child::{self, Child};
@@ -23,6 +27,7 @@ const STOP_SIGNAL: i32 = 15;
 /// Changes that come together cause one restart.
 const CHANGES_SETTLE: Duration = Duration::from_millis(200);
 const TOKEN_VARIABLES: [&str; 3] = ["CONCLAVE_TOKEN", "VAULT_TOKEN", "BAO_TOKEN"];
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Args)]
@@ -33,7 +38,7 @@ pub struct Run {
     /// How old the last values may be that are used while no node responds; 0: they are not kept
     #[arg(long, value_name = "DURATION", default_value = "24h")]
     offline_max: String,
-    /// Restart the command when its variables change
+    /// Renew the token and the leases, and restart the command when its variables change
     #[arg(long)]
     watch: bool,
     /// Keep the token from the command: remove CONCLAVE_TOKEN, VAULT_TOKEN and BAO_TOKEN from its environment
@@ -44,33 +49,50 @@ pub struct Run {
     command: Vec<OsString>,
 }
 
-/// Returns only if the command cannot be started: otherwise this process exits as the command does. `token`: that of `client`.
+impl Run {
+    /// Begins to log in, if `identity` is a service's.
+    pub fn open(&self, client: &Client, identity: Identity) -> Result<RunSession, Failure> {
+        let offline_max = conclave_proto::duration::parse(&self.offline_max)
+            .map_err(|_| Failure::usage("--offline-max must be a duration, such as 24h, or 0"))?;
+        Ok(RunSession::open(
+            client,
+            identity,
+            offline_max,
+            if self.watch { Purpose::Delivery } else { Purpose::Once },
+        ))
+    }
+}
+
+/// Returns only if the command cannot be started: otherwise this process exits as the command does.
 /// `overrides` are set whatever the secrets at `paths` have.
 pub async fn run_command(
     args: Run,
     paths: &[String],
     overrides: &Map<String, Value>,
-    client: &Client,
-    token: Option<Secret<String>>,
+    mut session: RunSession,
 ) -> Result<Infallible, Failure> {
-    let offline_max = conclave_proto::duration::parse(&args.offline_max)
-        .map_err(|_| Failure::usage("--offline-max must be a duration, such as 24h, or 0"))?;
     let template = args.env_file.as_deref().map(env_file::read).transpose()?;
-    let purpose = if args.watch { Purpose::Delivery } else { Purpose::Once };
-    let mut values = Values::open(client, token, paths, offline_max, purpose);
+    let mut values = Values::open(&session, paths);
     let (fields, is_from_the_cluster) = values.first().await?;
     let variables = |fields: &Map<String, Value>| variables(fields, template.as_ref(), overrides);
     let mut current = variables(&fields)?;
     let mut command = Command::new(&args.command[0]);
     command.args(&args.command[1..]);
-    if args.without_token {
+    if session.credential.is_some() {
+        credential::VARIABLES.iter().for_each(|name| _ = command.env_remove(name));
+    }
+    if args.without_token || session.credential.is_some() {
         TOKEN_VARIABLES.iter().for_each(|name| _ = command.env_remove(name));
-    } else if is_from_the_cluster && Environment::read()?.token.is_some() && is_root(client).await {
+    } else if is_from_the_cluster
+        && Environment::read()?.token.is_some()
+        && is_root(&session.upstream.client).await
+    {
         eprintln!(
             "Warning: the command inherits a root token from the environment: -without-token keeps it back"
         );
     }
     if !args.watch {
+        values.warn_of_expiry();
         // `exec` replaces this process, so signals and the exit code need no forwarding.
         let error = command.envs(current).exec();
         return Err(not_started(&args.command[0], &error));
@@ -78,13 +100,41 @@ pub async fn run_command(
     loop {
         let started = Child::start(&mut command, &current);
         let mut child = started.map_err(|error| not_started(&args.command[0], &error))?;
-        current = tokio::select! {
-            code = child.wait() => std::process::exit(code),
-            changed = changed_variables(&mut values, &current, variables) => changed,
+        current = loop {
+            tokio::select! {
+                code = child.wait() => std::process::exit(code),
+                changed = changed_variables(&mut values, &current, variables) => break changed,
+                (next, its_values) = next_session(&session, paths) => {
+                    values = its_values;
+                    std::mem::replace(&mut session, next).forget();
+                }
+            }
         };
         eprintln!("The values have changed: restarting the command");
         if let Some(code) = child.stop(STOP_SIGNAL).await {
             std::process::exit(code);
+        }
+    }
+}
+
+/// Waits for a new secret ID with which all secrets can be read. It gets a cache of its own, which the old ID cannot open.
+async fn next_session(session: &RunSession, paths: &[String]) -> (RunSession, Values) {
+    loop {
+        let next = session.with_credential(session.new_credential().await);
+        let values = Values::open(&next, paths);
+        let ready = async {
+            if let Err(fault) = values.first().await {
+                eprintln!("The new secret ID is not in use yet: {fault}");
+            }
+            while values.first().await.is_err() {
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+            // For a start during an outage. Only a project's service has one.
+            let _is_cached = next.service_environment().await.is_ok();
+        };
+        tokio::select! {
+            () = ready => return (next, values),
+            _ = next.new_credential() => {}
         }
     }
 }
@@ -205,7 +255,8 @@ mod tests {
 
     #[test]
     fn what_cannot_be_a_variable_is_refused_without_its_value() {
-        for fields in [json!({"a": "canary\u{0}"}), json!({"a=b": "canary"}), json!({"": "canary"})] {
+        let long = json!({ "a": "canary".repeat(400_000) });
+        for fields in [long, json!({"a": "canary\u{0}"}), json!({"a=b": "canary"}), json!({"": "canary"})] {
             let failure = variables(fields.as_object().unwrap(), None, &Map::new()).unwrap_err().to_string();
             assert!(!failure.contains("canary"), "{failure}");
         }

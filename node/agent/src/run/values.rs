@@ -1,28 +1,18 @@
 //! The secrets of `conclave run`, read through the cache, which serves the last values during an outage.
-//!
-//! On disk they are encrypted with a key derived from the token, so that only a caller with this token can read them.
 
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use aws_lc_rs::hmac;
-use conclave_client::{Client, OfflineCache, Request, SealedFile, Secret};
+use conclave_client::{Request, SealedFile, Secret};
 use conclave_toolkit::mount::{Kind, Location, Version};
 use futures::future::BoxFuture;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use tokio::sync::watch;
 
-use crate::cache::{
-    Answer, Cache, CacheHit, Caller, Cause, Connectivity, Fault, Purpose, Query, Refresh, Settings,
-    TokenState, Upstream, format_duration,
-};
-
-/// How long a start waits for the cluster if there are earlier values.
-const FALLBACK_DELAY: Duration = Duration::from_millis(2_300);
-const NOTHING_KEPT: &str = "\n  There are no earlier values to start with: these come from a run with the same login and \
-    secrets, within -offline-max. Check the connection: conclave status";
+use super::session::{RunSession, first};
+use crate::cache::{Answer, Cache, CacheHit, Caller, Fault, Query, Refresh, format_duration};
 
 /// One of the secrets of a command.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -70,32 +60,16 @@ pub struct Values {
 }
 
 impl Values {
-    pub fn open(
-        client: &Client,
-        token: Option<Secret<String>>,
-        paths: &[String],
-        offline_max: Duration,
-        purpose: Purpose,
-    ) -> Self {
-        let command = json!([client.addresses(), paths]).to_string();
+    pub fn open(session: &RunSession, paths: &[String]) -> Self {
+        let command = json!([session.upstream.client.addresses(), paths]).to_string();
         let queries: Vec<_> =
             paths.iter().map(|path| SecretQuery { command: command.clone(), path: path.clone() }).collect();
-        let owner = folder().zip(token.clone()).filter(|_| !offline_max.is_zero());
-        let disk =
-            owner.clone().map(|(folder, token)| OfflineCache::new(folder, Duration::MAX).for_owner(token));
-        let client = client.with_fast_failover().without_stale_fallback();
-        // Requests are sent even without a token: an agent's proxy may add one.
-        let token = TokenState::new(Some(token.unwrap_or_else(|| Secret::new(String::new()))));
-        let upstream = Upstream { connectivity: Connectivity::open(client.clone()), client, token };
-        let settings = Settings {
-            purpose,
-            offline_max: Arc::new(move |_| offline_max),
-            refresh: Refresh::default(),
-            scope: if let [path] = paths { path.trim_matches('/').to_owned() } else { String::new() },
-        };
-        let cache = Cache::open(upstream, disk, settings, purpose == Purpose::Delivery);
-        if let Some(answer) =
-            owner.and_then(|(folder, token)| take_legacy(&legacy_file(&folder, &command, &token)))
+        let cache =
+            session.cache(if let [path] = paths { path.trim_matches('/').to_owned() } else { String::new() });
+        if let Some(answer) = session
+            .legacy_owner
+            .as_ref()
+            .and_then(|(folder, token)| take_legacy(&legacy_file(folder, &command, token)))
         {
             queries.iter().for_each(|query| cache.adopt(query, answer.clone()));
         }
@@ -104,26 +78,17 @@ impl Values {
 
     /// The fields of all secrets, and whether they are current. Prints a notice if they are stale.
     pub async fn first(&self) -> Result<(Map<String, Value>, bool), Fault> {
-        let read = self.queries.iter().map(|query| async move {
-            match self.cache.get(query, FALLBACK_DELAY).await {
-                // There is no cached answer to fall back to, so it waits for the request.
-                Err(fault) if fault.cause == Cause::Outage => self.cache.settled(query).await,
-                result => return result,
-            }
-            self.cache.current(query).map_err(|mut fault| {
-                // The cache itself speaks of values that are too old.
-                if fault.cause == Cause::Outage && !fault.message.contains("(offline max)") {
-                    fault.message += NOTHING_KEPT;
-                }
-                fault
-            })
-        });
+        let read = self.queries.iter().map(|query| first(&self.cache, query));
         let hits = futures::future::try_join_all(read).await?;
         let age = hits.iter().filter(|one| one.is_stale).map(|one| one.age).max();
         if let Some(age) = age {
             eprintln!("Using the values of {} ago", format_duration(age));
         }
         Ok((merged(&hits), age.is_none()))
+    }
+
+    pub fn warn_of_expiry(&self) {
+        self.cache.warn_of_expiry("-watch renews it");
     }
 
     /// Resolves when one of the secrets may have changed.
@@ -145,11 +110,6 @@ fn merged(hits: &[CacheHit]) -> Map<String, Value> {
     hits.iter()
         .flat_map(|one| serde_json::from_slice::<Map<String, Value>>(&one.body).unwrap_or_default())
         .collect()
-}
-
-fn folder() -> Option<PathBuf> {
-    let variable = |name: &str| std::env::var_os(name).filter(|path| !path.is_empty()).map(PathBuf::from);
-    Some(variable("XDG_CACHE_HOME").or_else(|| Some(variable("HOME")?.join(".cache")))?.join("conclave/run"))
 }
 
 /// Where earlier releases kept the values.

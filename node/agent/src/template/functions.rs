@@ -116,7 +116,11 @@ pub fn all(
         "secret".into(),
         Arc::new(move |args| {
             let (path, fields) = path_and_fields(args)?;
-            Ok(resolve(if args.len() == 1 { Query::Read { path } } else { Query::Write { path, fields } }))
+            Ok(resolve(if args.len() == 1 {
+                Query::Read { path }
+            } else {
+                Query::Write { path, body: json!(fields).to_string() }
+            }))
         }),
     );
     let (sandbox, effects) = (content.sandbox.clone(), Arc::clone(effects));

@@ -49,7 +49,8 @@ pub enum Query {
     /// A request that makes something, such as a token.
     Write {
         path: String,
-        fields: BTreeMap<String, String>,
+        /// A JSON object.
+        body: String,
     },
     /// `file` may hold a certificate from before the restart.
     Certificate {

@@ -1,10 +1,11 @@
-//! `conclave run`: finds out which secrets the command gets, by flags or by the project file. `conclave-agent` runs it.
+//! `conclave run`: finds out which secrets the command gets, by flags, the project file or a service's credential. `conclave-agent` runs it.
 
 use std::convert::Infallible;
 use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
+use conclave_agent::{Credential, Identity, run_command};
 use conclave_client::{Client, Request};
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::{env_file, project_file};
@@ -25,7 +26,7 @@ const HINT_TIMEOUT: Duration = Duration::from_secs(3);
 #[group(skip)]
 pub struct Run {
     /// A secret whose fields become variables, such as secret/shop; can be repeated: the last one counts
-    /// [default: those of the project file]
+    /// [default: those of the project file, or of the service that CONCLAVE_ROLE_ID and CONCLAVE_SECRET_ID log in as]
     #[arg(long, value_name = "PATH")]
     path: Vec<String>,
     /// Environment of the project, such as staging [env: CONCLAVE_ENV] [default: that of the project file]
@@ -36,15 +37,37 @@ pub struct Run {
 }
 
 pub async fn run(args: Run, session: &Session) -> Result<Infallible, Failure> {
-    let (client, token) = (session.client()?, session.token()?);
+    let credential = Credential::of_process()?;
+    let is_service = credential.is_some();
+    let (client, identity) = match credential {
+        Some(credential) => (session.client_with(None)?, Identity::Service(Box::new(credential))),
+        None => (session.client()?, Identity::Token(session.token()?)),
+    };
+    let reader = args.process.open(&client, identity)?;
     if !args.path.is_empty() {
-        return conclave_agent::run_command(args.process, &args.path, &Map::new(), &client, token).await;
+        return run_command(args.process, &args.path, &Map::new(), reader).await;
     }
     let nearest = session.project_files()?;
+    let mut environment =
+        args.env.or_else(|| std::env::var("CONCLAVE_ENV").ok().filter(|name| !name.is_empty()));
+    if is_service && (environment.is_none() || nearest.project.is_none()) {
+        let own = reader.service_environment().await?;
+        if let Some(asked) =
+            environment.replace(own.environment.clone()).filter(|asked| *asked != own.environment)
+        {
+            return Err(Failure::usage(printable(&format!(
+                "this service reads {}/{}, not {asked}",
+                own.project, own.environment
+            ))));
+        }
+        if nearest.project.as_ref().is_none_or(|(_, project)| project.name != own.project) {
+            eprintln!("Using {}", printable(&own.path));
+            return run_command(args.process, &[own.path], &Map::new(), reader).await;
+        }
+    }
     let (file, project) = nearest.project.as_ref().ok_or_else(|| {
         Failure::usage("name a secret with -path, or write a project file: conclave setup PROJECT")
     })?;
-    let environment = args.env.or_else(|| std::env::var("CONCLAVE_ENV").ok().filter(|name| !name.is_empty()));
     let environment = environment.as_ref().unwrap_or(&project.environment);
     let paths = project.paths(environment).map_err(Failure::usage)?;
     let overrides = overrides(file, environment)?;
@@ -60,7 +83,10 @@ pub async fn run(args: Run, session: &Session) -> Result<Infallible, Failure> {
     }
     eprintln!("{}", printable(&notice));
 
-    let Err(failure) = conclave_agent::run_command(args.process, &paths, &overrides, &client, token).await;
+    let Err(failure) = run_command(args.process, &paths, &overrides, reader).await;
+    if is_service {
+        return Err(failure);
+    }
     Err(explain(failure, &client, &project.name, environment, &paths[0]).await)
 }
 

@@ -1,0 +1,55 @@
+//! Renders the Secrets of Kubernetes, and has each one written or its failure reported.
+
+use conclave_toolkit::failure::Failure;
+
+use super::{Delivery, DeliveryError};
+use crate::config::KubernetesSecret;
+use crate::kubernetes::sync::{Data, SecretSync};
+use crate::source::RenderError;
+
+pub async fn write_secrets(
+    delivery: &mut Delivery<'_>,
+    sync: &mut SecretSync<'_>,
+    is_for_all: bool,
+) -> Result<(), Failure> {
+    let is_check = sync.begin_check_if_due();
+    for secret in &delivery.config.kubernetes.secrets {
+        let name = sync.title(secret);
+        if !(is_for_all || is_check || delivery.retries.is_due(&name)) {
+            continue;
+        }
+        let Err(error) = write(delivery, sync, &name, secret).await else {
+            delivery.retries.succeeded(&name);
+            continue;
+        };
+        let (DeliveryError::Write(failure)
+        | DeliveryError::Render(RenderError::Invalid(failure) | RenderError::Unavailable(failure))) = &error;
+        sync.report(secret, failure).await;
+        delivery.failed(&name, error, true)?;
+    }
+    if is_check {
+        sync.tidy(delivery.retries.is_empty()).await;
+    }
+    Ok(())
+}
+
+async fn write(
+    delivery: &mut Delivery<'_>,
+    sync: &mut SecretSync<'_>,
+    name: &str,
+    secret: &KubernetesSecret,
+) -> Result<(), DeliveryError> {
+    let mut data = Data::new();
+    if let Some(path) = &secret.path {
+        let fields = delivery.source.fields(path).await;
+        if fields.as_ref().is_err_and(|failure| failure.to_string().starts_with("No value found")) {
+            sync.source_is_gone(secret).await.map_err(DeliveryError::Write)?;
+        }
+        let fields = fields.map_err(|failure| DeliveryError::Render(RenderError::Unavailable(failure)))?;
+        data.extend(fields.into_iter().map(|(key, value)| (key, value.into_bytes())));
+    }
+    for (key, content) in &secret.data {
+        data.insert(key.clone(), delivery.render(&format!("{name}, {key}"), content).await?.content);
+    }
+    sync.put(secret, &data).await.map_err(DeliveryError::Write)
+}

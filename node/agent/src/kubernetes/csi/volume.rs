@@ -1,0 +1,271 @@
+//! One volume of one pod: its login, and the cache that renews what it was given.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use conclave_client::Request;
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::parameters::{Mount, Parameters};
+use crate::cache::{
+    Access, Answer, Cache, Cause, Fault, PROXY_CHECK_INTERVAL, Partition, Persistence, Query as _, Refresh,
+    Settings, Task, Upstream,
+};
+use crate::config::Method;
+use crate::fetch::{self, Fetched};
+use crate::kubernetes::api::{Api, Severity};
+use crate::login;
+use crate::template::Query;
+
+/// How long a mount waits for the cluster if there are earlier answers, and at most.
+const FALLBACK_DELAY: Duration = Duration::from_secs(5);
+const WAIT_MAX: Duration = Duration::from_secs(45);
+
+/// Kubernetes' API, or why the provider has none.
+pub type MaybeApi = Arc<Result<Api, String>>;
+
+pub struct Volume {
+    pub upstream: Upstream,
+    /// Volumes with the same one share their connections.
+    pub connection_id: String,
+    /// The driver's last call, which has the pod's newest token.
+    pub mount: Arc<Mutex<Arc<Mount>>>,
+    /// When the driver or Kubernetes last confirmed that the pod is there.
+    pub seen_at: Mutex<Instant>,
+    api: MaybeApi,
+    persistence: Persistence,
+    cache: Cache<Query>,
+    /// The credentials that expire, as the driver got them.
+    delivered: Mutex<BTreeMap<Query, Delivered>>,
+    /// The reasons of the warnings that were given.
+    warned: Mutex<BTreeSet<&'static str>>,
+    login: Task,
+}
+
+struct Delivered {
+    body: Bytes,
+    /// The driver has asked again, so its rotation is on.
+    is_rotated: bool,
+}
+
+impl Volume {
+    pub fn open(
+        mount: Arc<Mount>,
+        (upstream, connection_id): (Upstream, String),
+        api: MaybeApi,
+        persistence: Persistence,
+        settings: Settings,
+    ) -> Self {
+        let method = Method::at("jwt", mount.parameters.mount());
+        let mount = Arc::new(Mutex::new(mount));
+        let (newest, own_api) = (Arc::clone(&mount), Arc::clone(&api));
+        let proof: login::Proof = Box::new(move || {
+            let (mount, api) = (Arc::clone(&newest.lock()), Arc::clone(&own_api));
+            Box::pin(async move {
+                let token = token_of_pod(&mount.parameters, &api)
+                    .await
+                    .map_err(|reason| Fault::new(Cause::Other, reason))?;
+                Ok(json!({ "role": mount.parameters.role, "jwt": token }))
+            })
+        });
+        Self {
+            login: login::spawn(method, proof, upstream.clone(), persistence.clone(), PROXY_CHECK_INTERVAL),
+            cache: Cache::open(upstream.clone(), persistence.clone(), settings),
+            seen_at: Mutex::new(Instant::now()),
+            delivered: Mutex::default(),
+            warned: Mutex::default(),
+            upstream,
+            connection_id,
+            mount,
+            api,
+            persistence,
+        }
+    }
+
+    pub fn last_mount(&self) -> Arc<Mount> {
+        Arc::clone(&self.mount.lock())
+    }
+
+    /// Takes up the renewals from before a restart.
+    pub fn resume(&self) {
+        self.last_mount().objects.iter().for_each(|(_, query)| self.cache.resume(query));
+        self.note_delivery(false);
+    }
+
+    /// Whether it has no token for another reason than an outage.
+    pub fn is_locked_out(&self) -> bool {
+        matches!(*self.upstream.token.access.borrow(), Access::Refused | Access::Failed)
+    }
+
+    /// The responses for a call of the driver.
+    pub async fn read(&self, mount: &Mount) -> Result<BTreeMap<Query, Value>, Fault> {
+        let queries = BTreeSet::from_iter(mount.objects.iter().map(|(_, query)| query));
+        self.cache.give_up(|query| queries.contains(query));
+        let reads = futures::future::try_join_all(
+            queries.into_iter().map(|query| self.read_one(query, &mount.parameters)),
+        );
+        let responses = tokio::time::timeout(WAIT_MAX, reads).await;
+        // The reads of the account's other pods are for an outage, and no way around a login.
+        if self.is_locked_out() {
+            let mut fault = self.upstream.token.refusal();
+            if fault.message.contains("invalid audience") {
+                fault.message +=
+                    "\n  Give the SecretProviderClass the parameter audience, with that of the role";
+            }
+            return Err(fault);
+        }
+        let responses =
+            responses.map_err(|_| Fault::new(Cause::Outage, "no node has answered in time"))??;
+        self.note_delivery(true);
+        Ok(BTreeMap::from_iter(responses))
+    }
+
+    async fn read_one(&self, query: &Query, parameters: &Parameters) -> Result<(Query, Value), Fault> {
+        if let Some(disk) = self.persistence.reads.clone() {
+            let legacy = self.upstream.client.with_offline_cache(disk).offline();
+            if let Some(answer) =
+                Box::pin(fetch::take_legacy(&legacy, query, Refresh::default())).await.filter(Answer::is_read)
+            {
+                self.cache.adopt(query, answer);
+            }
+        }
+        self.cache.confirm(query);
+        let hit = self.cache.get_patiently(query, FALLBACK_DELAY).await?;
+        if hit.is_stale && !self.is_locked_out() {
+            warn!(
+                "{}/{} gets the last known answer of {}",
+                parameters.namespace,
+                parameters.service_account,
+                query.path()
+            );
+        }
+        Ok((query.clone(), Fetched::decode(&hit.body).response))
+    }
+
+    fn note_delivery(&self, is_call: bool) {
+        let mut delivered = self.delivered.lock();
+        for (query, answer) in self.cache.expiring() {
+            let is_rotated = is_call && delivered.contains_key(&query);
+            delivered.insert(query, Delivered { body: answer.body, is_rotated });
+        }
+    }
+
+    pub fn has_leases(&self) -> bool {
+        self.cache.expiring().iter().any(|(_, answer)| answer.lease.is_some())
+    }
+
+    /// Warns of whatever will leave the pod with a credential that has ended.
+    pub async fn warn_of_expiry(&self) {
+        let is_stranded = |(query, delivered): &(&Query, &Delivered)| {
+            !delivered.is_rotated && self.cache.current(query).is_ok_and(|hit| hit.body != delivered.body)
+        };
+        let stranded = self.delivered.lock().iter().find(is_stranded).map(|(query, _)| query.path());
+        if let Some(path) = stranded {
+            let remedy = "restart the pod, and turn on the driver's enableSecretRotation";
+            self.warn(
+                "SecretExpiring",
+                &format!(
+                    "The secret from {path} ends, and the driver has not asked for its successor: {remedy}"
+                ),
+            )
+            .await;
+        }
+        let has_credentials = !self.delivered.lock().is_empty();
+        if let Some(failure) = self
+            .upstream
+            .token
+            .login_failure()
+            .filter(|_| has_credentials && self.upstream.connectivity.is_up())
+        {
+            self.warn("LoginFailed", &format!("The volume's secrets cannot be renewed: {failure}")).await;
+        }
+        if !self.has_leases() {
+            return;
+        }
+        if self.persistence.issued.is_none() {
+            self.warn(
+                "LeasesNotKept",
+                "The volume's leases would not survive a restart of the provider: give it -cache",
+            )
+            .await;
+        }
+        if self.is_copied_to_secret().await {
+            let problem = "secretObjects gives all pods the lease of one, which ends with that pod: use Conclave's sync for it";
+            self.warn("LeaseShared", problem).await;
+        }
+    }
+
+    async fn is_copied_to_secret(&self) -> bool {
+        let mount = self.last_mount();
+        let Parameters { namespace, class, .. } = &mount.parameters;
+        let (Ok(api), false) = (&*self.api, class.is_empty()) else { return false };
+        let path = format!(
+            "/apis/secrets-store.csi.x-k8s.io/v1/namespaces/{namespace}/secretproviderclasses/{class}"
+        );
+        let class = api.find(&path).await.ok().flatten().unwrap_or_default();
+        let leased = Vec::from_iter(
+            self.cache
+                .expiring()
+                .into_iter()
+                .filter(|(_, answer)| answer.lease.is_some())
+                .map(|(query, _)| query),
+        );
+        let secrets = class["spec"]["secretObjects"].as_array().into_iter().flatten();
+        secrets.filter_map(|secret| secret["data"].as_array()).flatten().any(|copied| {
+            mount
+                .objects
+                .iter()
+                .any(|(object, query)| copied["objectName"] == *object.object_name && leased.contains(query))
+        })
+    }
+
+    /// In the log and as an Event of the pod, once for each reason.
+    pub async fn warn(&self, reason: &'static str, message: &str) {
+        if !self.warned.lock().insert(reason) {
+            return;
+        }
+        let mount = self.last_mount();
+        let Parameters { namespace, pod, .. } = &mount.parameters;
+        warn!("Pod {namespace}/{pod}: {message}");
+        if let Ok(api) = &*self.api {
+            api.event(mount.parameters.pod_reference(), Severity::Warning, reason, message).await;
+        }
+    }
+
+    /// Revokes its token, and so its leases. Returns false if that must be repeated.
+    pub async fn revoke(&self) -> bool {
+        self.login.stop();
+        let Some(Ok(client)) =
+            self.upstream.token.token().map(|token| self.upstream.client.with_token(&token))
+        else {
+            return true;
+        };
+        // What a refusal leaves ends with its TTL.
+        let revocation = client.send(Request::post("auth/token/revoke-self", json!({})));
+        self.upstream.connectivity.is_up() && !revocation.await.is_err_and(|error| error.is_outage())
+    }
+
+    /// The reads stay for the account's next pod.
+    pub fn forget(&self) {
+        self.persistence.login.iter().chain(&self.persistence.issued).for_each(Partition::forget_all);
+    }
+}
+
+async fn token_of_pod(parameters: &Parameters, api: &Result<Api, String>) -> Result<String, String> {
+    let not_passed = match parameters.token() {
+        Ok(token) => return Ok(token),
+        Err(reason) => reason,
+    };
+    let request = async {
+        parameters.pod_path()?;
+        let account = (&*parameters.namespace, &*parameters.service_account);
+        let token =
+            api.as_ref()?.request_token(account, parameters.audience(), Some(parameters.pod_reference()));
+        token.await.map_err(|failure| failure.to_string())
+    };
+    request.await.map_err(|reason| format!("{not_passed}\n  {reason}"))
+}

@@ -1,0 +1,291 @@
+//! Keeps Kubernetes' Secrets equal to what templates and paths give, restarts the workloads that use them, and records Events.
+
+mod secret;
+mod state;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use conclave_cloud::http::Method;
+use conclave_toolkit::failure::Failure;
+use jiff::Timestamp;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+pub use self::secret::Data;
+use self::secret::{SecretName, data_of};
+use self::state::State;
+use super::api::{Api, Severity};
+use crate::cache::{Cause, Fault, Partition, Persistence, fingerprint};
+use crate::config::{Kubernetes, KubernetesSecret, ObjectName};
+use crate::login::Proof;
+use crate::undelivered::Undelivered;
+
+/// How often all Secrets are read back, because another client may have changed them. Many Secrets lengthen it.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL_PER_SECRET: Duration = Duration::from_millis(200);
+/// Kubernetes keeps an Event for an hour, so a lasting failure is reported again.
+const REPORT_INTERVAL: Duration = Duration::from_secs(10 * 60);
+/// Written together with new values, and removed once the workloads were restarted: a crash in between loses no restart.
+const RESTART_PENDING: &str = "conclave/restart-pending";
+const RESTARTED_AT: &str = "conclave/restarted-at";
+/// The owner and the name of the state's record of all Secrets that were written.
+const INVENTORY: &str = "inventory";
+
+#[derive(Default)]
+struct Status {
+    /// What the workloads were last given.
+    delivered: Option<Data>,
+    /// The Secret has had that since the last check began.
+    is_checked: bool,
+    reported_at: Option<Instant>,
+}
+
+pub struct SecretSync<'s> {
+    settings: &'s Kubernetes,
+    api: Api,
+    state: Option<State>,
+    statuses: BTreeMap<SecretName, Status>,
+    /// The UIDs of the Secrets that this sync has written, also with earlier configurations.
+    inventory: BTreeMap<SecretName, Value>,
+    check_at: Instant,
+}
+
+impl<'s> SecretSync<'s> {
+    /// `None`: no Secret is configured.
+    pub async fn open(settings: &'s Kubernetes, undelivered: &Undelivered) -> Result<Option<Self>, Failure> {
+        if settings.secrets.is_empty() {
+            return Ok(None);
+        }
+        let (api, statuses, inventory) = (Api::new(settings)?, BTreeMap::new(), BTreeMap::new());
+        let mut sync = Self { settings, api, state: None, statuses, inventory, check_at: Instant::now() };
+        let state = settings
+            .state_secret
+            .clone()
+            .map(|name| SecretName { namespace: sync.api.namespace.clone(), name });
+        let mut names = BTreeSet::from_iter(state.clone());
+        for name in settings.secrets.iter().map(|secret| sync.name(secret)) {
+            undelivered.set(&name.to_string(), true);
+            if let Some(name) = names.replace(name) {
+                return Err(Failure::usage(format!(
+                    "the {name} is configured twice: each would overwrite the other"
+                )));
+            }
+        }
+        if let Some(name) = state {
+            sync.state = Some(State::open(sync.api.clone(), name, undelivered.clone()).await?);
+        }
+        if let Some(kept) =
+            sync.inventory_partition().and_then(|partition| partition.find(INVENTORY.as_bytes()))
+        {
+            sync.inventory.extend(
+                serde_json::from_slice::<Vec<(SecretName, Value)>>(&kept.content).unwrap_or_default(),
+            );
+        }
+        Ok(Some(sync))
+    }
+
+    /// Directs a login and its leases to the state's Secret, if there is one.
+    pub fn keep_state(&self, persistence: &mut Persistence, identity: &str) {
+        if let Some(state) = &self.state {
+            persistence.login = Some(state.partition(format!("login {identity}")));
+            persistence.issued = Some(state.partition(format!("agent {identity}")));
+        }
+    }
+
+    /// Logs in as the application, whose service account then needs no rights in Kubernetes.
+    pub fn proof(&self, role: &Value) -> Option<Proof> {
+        let login = (self.api.clone(), self.settings.login_as.clone()?, role.clone());
+        Some(Box::new(move || {
+            let (api, (account, audience), role) = login.clone();
+            Box::pin(async move {
+                let token = api.request_token((&api.namespace, &account), Some(&audience), None).await;
+                Ok(
+                    json!({ "role": role, "jwt": token.map_err(|failure| Fault::new(Cause::Other, failure.to_string()))? }),
+                )
+            })
+        }))
+    }
+
+    fn name(&self, secret: &KubernetesSecret) -> SecretName {
+        let namespace = secret.namespace.as_ref().unwrap_or(&self.api.namespace).clone();
+        SecretName { namespace, name: secret.name.clone() }
+    }
+
+    /// Its name in the log and in the agent's health.
+    pub fn title(&self, secret: &KubernetesSecret) -> String {
+        self.name(secret).to_string()
+    }
+
+    pub fn check_at(&self) -> Instant {
+        self.check_at
+    }
+
+    /// If this returns true, the next `put` of each Secret reads it back.
+    pub fn begin_check_if_due(&mut self) -> bool {
+        let is_due = self.check_at <= Instant::now();
+        if is_due {
+            let count = u32::try_from(self.settings.secrets.len()).unwrap_or(u32::MAX);
+            self.check_at = Instant::now() + CHECK_INTERVAL.max(CHECK_INTERVAL_PER_SECRET * count);
+            self.statuses.values_mut().for_each(|status| status.is_checked = false);
+        }
+        is_due
+    }
+
+    /// Creates, updates or repairs a Secret.
+    pub async fn put(&mut self, secret: &KubernetesSecret, data: &Data) -> Result<(), Failure> {
+        let name = self.name(secret);
+        let status = self.statuses.entry(name.clone()).or_default();
+        let is_delivered = status.delivered.as_ref() == Some(data);
+        if !(std::mem::take(&mut status.is_checked) && is_delivered) {
+            let written = self.write(secret, data, is_delivered).await?;
+            let uid = &written["metadata"]["uid"];
+            if self.inventory.insert(name.clone(), uid.clone()).as_ref() != Some(uid) {
+                self.save_inventory();
+            }
+            self.restart_if_pending(secret, written).await?;
+        }
+        let current = Status { delivered: Some(data.clone()), is_checked: true, reported_at: None };
+        if self.statuses.insert(name.clone(), current).is_some_and(|before| before.reported_at.is_some()) {
+            self.api.event(name.reference(), Severity::Normal, "Synced", "The Secret is current again").await;
+        }
+        Ok(())
+    }
+
+    async fn write(
+        &self,
+        secret: &KubernetesSecret,
+        data: &Data,
+        is_delivered: bool,
+    ) -> Result<Value, Failure> {
+        let name = self.name(secret);
+        let present = name.read(&self.api).await?;
+        let mut desired = name.desired(present.as_ref(), &secret.kind, data);
+        if let Some(owner) = &secret.owner {
+            desired["metadata"]["ownerReferences"] = json!([self.owner(&name.namespace, owner).await?]);
+        }
+        let differs = present.as_ref().is_none_or(|present| data_of(present) != *data);
+        if differs && !is_delivered && !secret.restart.is_empty() {
+            desired["metadata"]["annotations"][RESTART_PENDING] = Timestamp::now().to_string().into();
+        }
+        let written = name.write(&self.api, present.as_ref(), desired).await?;
+        if differs {
+            info!("Wrote the Secret {}", secret.name);
+            let (severity, reason, message) = if is_delivered {
+                (
+                    Severity::Warning,
+                    "Repaired",
+                    "The Secret was changed or deleted in Kubernetes: change it in Conclave",
+                )
+            } else if present.is_some() && secret.restart.is_empty() {
+                (
+                    Severity::Normal,
+                    "Updated",
+                    "Variables of running pods keep the old values: name their workloads in restart",
+                )
+            } else {
+                (Severity::Normal, "Updated", "The Secret has new values")
+            };
+            self.api.event(name.reference(), severity, reason, message).await;
+        }
+        Ok(written)
+    }
+
+    /// An owner reference. Kubernetes deletes the Secret with its owner.
+    async fn owner(&self, namespace: &str, owner: &ObjectName) -> Result<Value, Failure> {
+        let found = self.api.find(&owner.path(namespace)).await?;
+        let found = found.ok_or_else(|| {
+            Failure::refused(format!("{owner} does not exist in the namespace {namespace}"))
+        })?;
+        Ok(
+            json!({ "apiVersion": owner.version, "kind": owner.kind, "name": owner.name, "uid": found["metadata"]["uid"] }),
+        )
+    }
+
+    /// A repeat sets the same annotation, and so restarts no workload twice.
+    async fn restart_if_pending(&self, secret: &KubernetesSecret, mut written: Value) -> Result<(), Failure> {
+        let annotations = written["metadata"]["annotations"].as_object_mut();
+        let Some(at) = annotations.and_then(|all| all.remove(RESTART_PENDING)) else { return Ok(()) };
+        let (name, mut outcome) = (self.name(secret), Ok(()));
+        // One for each Secret: two that are repeated must not undo each other.
+        let key = format!("{RESTARTED_AT}-{}", &fingerprint(name.name.as_bytes())[..8]);
+        let patch = json!({ "spec": { "template": { "metadata": { "annotations": { key: at } } } } });
+        for workload in &secret.restart {
+            match self.api.send_if_present(Method::PATCH, &workload.path(&name.namespace), Some(&patch)).await
+            {
+                Ok(Some(_)) => info!("Restarted {workload} for the {name}"),
+                Ok(None) => self.warn(&name, "RestartFailed", &format!("{workload} does not exist")).await,
+                Err(failure) => outcome = Err(failure.with_hint(&format!("{workload} keeps the old values"))),
+            }
+        }
+        outcome?;
+        self.api.send(Method::PUT, &name.path(), Some(&written)).await.map(drop)
+    }
+
+    /// Records a failure as an Event.
+    pub async fn report(&mut self, secret: &KubernetesSecret, failure: &Failure) {
+        let name = self.name(secret);
+        let status = self.statuses.entry(name.clone()).or_default();
+        if status.reported_at.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL) {
+            status.reported_at = Some(Instant::now());
+            self.api.event(name.reference(), Severity::Warning, "SyncFailed", &failure.to_string()).await;
+        }
+    }
+
+    async fn warn(&self, name: &SecretName, reason: &str, message: &str) {
+        warn!("{name}: {message}");
+        self.api.event(name.reference(), Severity::Warning, reason, message).await;
+    }
+
+    /// A path that has had no value since the start may be misspelt, so that deletes nothing.
+    pub async fn source_is_gone(&mut self, secret: &KubernetesSecret) -> Result<(), Failure> {
+        let name = self.name(secret);
+        if self.settings.prunes && self.statuses.get(&name).is_some_and(|status| status.delivered.is_some()) {
+            self.delete(&name).await?;
+            self.statuses.remove(&name);
+        }
+        Ok(())
+    }
+
+    /// Only the very Secret that was written, and no other of its name.
+    async fn delete(&self, name: &SecretName) -> Result<(), Failure> {
+        let options = json!({ "preconditions": { "uid": self.inventory[name] } });
+        if self.api.send_if_present(Method::DELETE, &name.path(), Some(&options)).await?.is_some() {
+            info!("Deleted the {name}");
+        }
+        Ok(())
+    }
+
+    /// Deals with what earlier configurations have left. `are_all_current`: no record of the state is still to be read.
+    pub async fn tidy(&mut self, are_all_current: bool) {
+        let configured = BTreeSet::from_iter(self.settings.secrets.iter().map(|secret| self.name(secret)));
+        for name in Vec::from_iter(self.inventory.keys().filter(|name| !configured.contains(name)).cloned()) {
+            let deleted = match self.settings.prunes {
+                true => self.delete(&name).await,
+                false => Err(Failure::refused("prune is off")),
+            };
+            if let Err(failure) = deleted {
+                self.warn(
+                    &name,
+                    "Abandoned",
+                    &format!("It is no longer kept current. Delete it yourself: {failure}"),
+                )
+                .await;
+            }
+            self.inventory.remove(&name);
+            self.save_inventory();
+        }
+        self.state.iter().filter(|_| are_all_current).for_each(State::drop_unused);
+    }
+
+    fn inventory_partition(&self) -> Option<Partition> {
+        Some(self.state.as_ref()?.partition(INVENTORY.to_owned()))
+    }
+
+    fn save_inventory(&self) {
+        let content = json!(Vec::from_iter(&self.inventory)).to_string();
+        let _is_in_memory = self
+            .inventory_partition()
+            .map(|partition| partition.keep(INVENTORY.as_bytes(), content.as_bytes()));
+    }
+}

@@ -1,0 +1,106 @@
+//! Reads and writes one Secret, if it is the agent's.
+
+use std::collections::BTreeMap;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use conclave_cloud::http::Method;
+use conclave_toolkit::failure::Failure;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::kubernetes::api::Api;
+
+const LABEL: &str = "app.kubernetes.io/managed-by";
+const MANAGER: &str = "conclave";
+/// Marks the state's Secret, also if Helm has made it and so set the label.
+pub const STATE_TYPE: &str = "conclave/sync-state";
+
+/// The values of a Secret, by their keys.
+pub type Data = BTreeMap<String, Vec<u8>>;
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct SecretName {
+    pub namespace: String,
+    pub name: String,
+}
+
+impl std::fmt::Display for SecretName {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Secret {}/{}", self.namespace, self.name)
+    }
+}
+
+impl SecretName {
+    fn folder(&self) -> String {
+        format!("/api/v1/namespaces/{}/secrets", self.namespace)
+    }
+
+    pub fn path(&self) -> String {
+        format!("{}/{}", self.folder(), self.name)
+    }
+
+    pub fn reference(&self) -> Value {
+        json!({ "apiVersion": "v1", "kind": "Secret", "namespace": self.namespace, "name": self.name })
+    }
+
+    /// Refuses one that is somebody else's.
+    pub async fn read(&self, api: &Api) -> Result<Option<Value>, Failure> {
+        match api.find(&self.path()).await? {
+            Some(present)
+                if present["metadata"]["labels"][LABEL] != MANAGER && present["type"] != STATE_TYPE =>
+            {
+                Err(Failure::refused(format!(
+                    "the {self} exists, and is not the agent's: delete it, or give it the label {LABEL}={MANAGER}"
+                )))
+            }
+            present => Ok(present),
+        }
+    }
+
+    /// The Secret with these values. Labels and annotations that others have added are kept.
+    pub fn desired(&self, present: Option<&Value>, kind: &str, data: &Data) -> Value {
+        let mut desired = present.cloned().unwrap_or_else(|| {
+            let metadata =
+                json!({ "name": self.name, "namespace": self.namespace, "labels": { LABEL: MANAGER } });
+            json!({ "apiVersion": "v1", "kind": "Secret", "metadata": metadata })
+        });
+        desired["type"] = kind.into();
+        if data_of(&desired) != *data {
+            desired["data"] = data.iter().map(|(key, value)| (key.clone(), STANDARD.encode(value))).collect();
+        }
+        desired
+    }
+
+    /// Returns the Secret as it is afterwards.
+    pub async fn write(
+        &self,
+        api: &Api,
+        present: Option<&Value>,
+        mut desired: Value,
+    ) -> Result<Value, Failure> {
+        match present {
+            Some(present) if *present == desired => return Ok(desired),
+            Some(present) if present["type"] == desired["type"] => {
+                return api.send(Method::PUT, &self.path(), Some(&desired)).await;
+            }
+            // The type of a Secret is immutable. The old one goes only if Kubernetes would accept the new one.
+            Some(_) => {
+                for field in ["uid", "resourceVersion", "creationTimestamp", "managedFields"] {
+                    desired["metadata"][field].take();
+                }
+                let mut trial = desired.clone();
+                trial["metadata"] = json!({ "generateName": "conclave-" });
+                api.send(Method::POST, &format!("{}?dryRun=All", self.folder()), Some(&trial)).await?;
+                api.send(Method::DELETE, &self.path(), None).await?;
+            }
+            None => {}
+        }
+        api.send(Method::POST, &self.folder(), Some(&desired)).await
+    }
+}
+
+pub fn data_of(secret: &Value) -> Data {
+    let values = secret["data"].as_object().into_iter().flatten();
+    values.filter_map(|(key, value)| Some((key.clone(), STANDARD.decode(value.as_str()?).ok()?))).collect()
+}

@@ -1,0 +1,44 @@
+//! A token that somebody else has got: it is renewed, but no login can replace it.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use super::lease::{PAUSE_MAX, PAUSE_MIN, TokenLease, renew};
+use crate::cache::{Backoff, Cause, Upstream, format_duration, look_up};
+
+/// Renews and checks the fixed token of `upstream`, and warns as soon as its end is certain.
+pub async fn keep_given_token(upstream: &Upstream, check_interval: Duration, remedy: &str) -> Infallible {
+    let renewing = async {
+        if let Some(problem) = renew_given_token(upstream).await {
+            warn!("Warning: the token {problem}. Its leases end with it: {remedy}");
+        }
+    };
+    let checking = upstream.token.monitor_fixed(&upstream.client, &upstream.connectivity, check_interval);
+    tokio::select! {
+        never = async { renewing.await; std::future::pending().await } => never,
+        never = checking => never,
+    }
+}
+
+/// Renews it for as long as possible. Returns why it has stopped, unless there is no valid token.
+pub async fn renew_given_token(upstream: &Upstream) -> Option<String> {
+    let token = upstream.token.token().filter(|token| !token.expose().is_empty())?;
+    let client = upstream.client.with_token(&token).ok()?;
+    let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
+    let lease = loop {
+        match look_up(&client).await.map_err(|fault| fault.cause) {
+            Ok(answer) => break watch::Sender::new(TokenLease::looked_up(answer.data())),
+            Err(Cause::Outage) => tokio::select! {
+                () = backoff.wait() => {}
+                () = upstream.connectivity.restored() => {}
+            },
+            Err(Cause::InvalidToken) => return None,
+            Err(_) => return Some("is not renewed, because it lacks the policy default".to_owned()),
+        }
+    };
+    renew(&client, upstream, &lease, 0.0).await;
+    let left = lease.borrow().time_left().filter(|_| !upstream.token.is_refused())?;
+    Some(format!("cannot be renewed any further, and expires in {}", format_duration(left)))
+}

@@ -1,0 +1,120 @@
+//! A service's credential in the environment, with which `conclave run` logs in by itself.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use conclave_client::{OfflineCache, Secret};
+use conclave_toolkit::failure::Failure;
+use conclave_toolkit::text_file;
+use serde_json::{Value, json};
+
+use crate::cache::{Cause, Fault, Partition, Persistence};
+use crate::config::Method;
+use crate::disk_cache::DiskCache;
+use crate::login::Proof;
+
+/// The command inherits none of them.
+pub const VARIABLES: [&str; 6] = [
+    "CONCLAVE_ROLE_ID",
+    "CONCLAVE_SECRET_ID",
+    "CONCLAVE_SECRET_ID_FILE",
+    "CONCLAVE_ROLE",
+    "CONCLAVE_JWT_FILE",
+    "CONCLAVE_LOGIN_PATH",
+];
+
+/// How often the file of a secret ID is read again.
+const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+#[derive(Clone)]
+pub struct Credential {
+    kind: &'static str,
+    mount: String,
+    /// The fields of a login, except for a JWT. They never change, because the cache's key is derived from them.
+    fields: Value,
+    secret_file: Option<PathBuf>,
+    /// It is read at each login.
+    jwt_file: Option<PathBuf>,
+}
+
+impl Credential {
+    /// `None`: the environment has none.
+    pub fn of_process() -> Result<Option<Self>, Failure> {
+        let [role_id, secret_id, secret_file, role, jwt_file, mount] = VARIABLES
+            .map(|name| Some(std::env::var(name).ok()?.trim().to_owned()).filter(|text| !text.is_empty()));
+        let [secret_file, jwt_file] = [secret_file, jwt_file].map(|file| file.map(PathBuf::from));
+        let (kind, fields) = match (role_id, secret_id, &secret_file, role, &jwt_file) {
+            (None, None, None, _, None) => return Ok(None),
+            (Some(role_id), None, None, _, None) => ("approle", json!({ "role_id": role_id })),
+            (Some(role_id), Some(secret_id), None, _, None) => {
+                ("approle", json!({ "role_id": role_id, "secret_id": secret_id }))
+            }
+            (Some(role_id), None, Some(file), _, None) => {
+                ("approle", json!({ "role_id": role_id, "secret_id": read(file).map_err(Failure::usage)? }))
+            }
+            (None, None, None, Some(role), Some(_)) => ("kubernetes", json!({ "role": role })),
+            _ => {
+                return Err(Failure::usage(
+                    "set CONCLAVE_ROLE_ID with either CONCLAVE_SECRET_ID or CONCLAVE_SECRET_ID_FILE, or else CONCLAVE_ROLE with CONCLAVE_JWT_FILE",
+                ));
+            }
+        };
+        // `project service add` prints the path with this ending.
+        let path = Method::at(kind, mount.as_deref().unwrap_or(kind)).mount;
+        let mount = path.strip_suffix("/login").filter(|mount| *mount != "auth").unwrap_or(&path).to_owned();
+        let credential = Self { kind, mount, fields, secret_file, jwt_file };
+        credential.body().map_err(Failure::usage)?;
+        Ok(Some(credential))
+    }
+
+    fn body(&self) -> Result<Value, String> {
+        let mut body = self.fields.clone();
+        if let Some(file) = &self.jwt_file {
+            body["jwt"] = read(file)?.into();
+        }
+        Ok(body)
+    }
+
+    /// Resolves when the file has another secret ID.
+    pub(super) async fn replaced(&self) -> Self {
+        let Some(file) = &self.secret_file else { return std::future::pending().await };
+        let mut next = self.clone();
+        while next.fields == self.fields {
+            tokio::time::sleep(FILE_CHECK_INTERVAL).await;
+            if let Ok(secret_id) = read(file) {
+                next.fields["secret_id"] = secret_id.into();
+            }
+        }
+        next
+    }
+
+    /// A secret ID is the key of its cache. A platform's token does not last, so there the key is in the folder.
+    pub(super) fn persistence(&self, folder: &Path, addresses: &[&str]) -> Result<Persistence, Failure> {
+        let identity = json!([addresses, self.mount, self.fields]).to_string();
+        if self.fields["secret_id"].is_null() {
+            return Ok(DiskCache::open(folder)?.of_login(&identity));
+        }
+        let [login, answers] = ["login", "answers"].map(|purpose| {
+            OfflineCache::new(folder, Duration::MAX).for_owner(Secret::new(format!("{purpose} {identity}")))
+        });
+        Ok(Persistence { login: Some(Partition::Disk(login)), ..Persistence::of_answers(Some(answers)) })
+    }
+
+    pub(super) fn into_login(self) -> (Method, Proof) {
+        let method = Method::at(self.kind, &self.mount);
+        (
+            method,
+            Box::new(move || {
+                Box::pin(std::future::ready(self.body().map_err(|reason| Fault::new(Cause::Other, reason))))
+            }),
+        )
+    }
+}
+
+fn read(file: &Path) -> Result<String, String> {
+    let text = text_file::read(file).map_err(|reason| format!("{}: {reason}", file.display()))?;
+    match text.trim() {
+        "" => Err(format!("{} is empty", file.display())),
+        line => Ok(line.to_owned()),
+    }
+}

@@ -1,0 +1,193 @@
+//! The token or the login of `conclave run`, and where its answers are kept.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use conclave_client::{Client, OfflineCache, Request, Secret};
+use conclave_toolkit::failure::Failure;
+use futures::future::BoxFuture;
+use serde::Deserialize;
+
+use super::credential::Credential;
+use crate::cache::{
+    Answer, CHECK_INTERVAL, Cache, CacheHit, Caller, Cause, Fault, PROXY_CHECK_INTERVAL, Partition,
+    Persistence, Purpose, Query, Refresh, Settings, Task, Upstream,
+};
+use crate::login;
+
+/// How long a start waits for the cluster if there are earlier values.
+const FALLBACK_DELAY: Duration = Duration::from_millis(2_300);
+const NOTHING_KEPT: &str = "\n  There are no earlier values to start with: these come from a run with the same login and \
+    secrets, within -offline-max. Check the connection: conclave status";
+const OWN_ENVIRONMENT: &str = "sys/environment";
+
+/// With what the secrets are read.
+pub enum Identity {
+    /// Requests are sent even without a token: an agent's proxy may add one.
+    Token(Option<Secret<String>>),
+    Service(Box<Credential>),
+}
+
+/// The environment that a service was added to.
+#[derive(Deserialize)]
+pub struct ServiceEnvironment {
+    pub project: String,
+    pub environment: String,
+    /// Of its main secret.
+    pub path: String,
+}
+
+pub struct RunSession {
+    pub(super) upstream: Upstream,
+    /// The folder of the cache, and the caller's own token.
+    pub(super) legacy_owner: Option<(PathBuf, Secret<String>)>,
+    pub(super) credential: Option<Box<Credential>>,
+    persistence: Persistence,
+    offline_max: Duration,
+    purpose: Purpose,
+    _renewal: Option<Task>,
+}
+
+impl RunSession {
+    pub(super) fn open(client: &Client, identity: Identity, offline_max: Duration, purpose: Purpose) -> Self {
+        let client = client.with_fast_failover().without_stale_fallback();
+        let (folder, stays) = (folder().filter(|_| !offline_max.is_zero()), purpose == Purpose::Delivery);
+        let credential =
+            if let Identity::Service(credential) = &identity { Some(credential.clone()) } else { None };
+        let (upstream, persistence, legacy_owner, renewal) = match identity {
+            Identity::Token(token) => {
+                let owner = folder.zip(token.clone());
+                let disk = owner
+                    .clone()
+                    .map(|(folder, token)| OfflineCache::new(folder, Duration::MAX).for_owner(token));
+                let upstream =
+                    Upstream::new(client, Some(token.unwrap_or_else(|| Secret::new(String::new()))));
+                let (own, remedy) =
+                    (upstream.clone(), "with CONCLAVE_ROLE_ID and CONCLAVE_SECRET_ID, run logs in by itself");
+                let renewal =
+                    async move { login::keep_given_token(&own, PROXY_CHECK_INTERVAL, remedy).await };
+                (upstream, Persistence::of_answers(disk), owner, stays.then(|| Task::spawn(renewal)))
+            }
+            Identity::Service(credential) => {
+                let kept = match folder {
+                    Some(folder) => credential.persistence(&folder, &client.addresses()),
+                    None if offline_max.is_zero() => Ok(Persistence::default()),
+                    None => Err(Failure::local("set XDG_CACHE_HOME to a folder")),
+                };
+                let mut persistence = kept
+                    .inspect_err(|failure| warn!("The values cannot be kept for an outage: {failure}"))
+                    .unwrap_or_default();
+                // Leases end with their token. So where nothing renews it, it must be a new one.
+                persistence.login.take_if(|_| !stays);
+                let (upstream, (method, proof)) = (Upstream::new(client, None), credential.into_login());
+                let renewal =
+                    login::spawn(method, proof, upstream.clone(), persistence.clone(), CHECK_INTERVAL);
+                (upstream, persistence, None, Some(renewal))
+            }
+        };
+        Self { upstream, legacy_owner, credential, persistence, offline_max, purpose, _renewal: renewal }
+    }
+
+    /// Resolves when the service has another secret ID.
+    pub(super) async fn new_credential(&self) -> Credential {
+        match &self.credential {
+            Some(credential) => credential.replaced().await,
+            None => std::future::pending().await,
+        }
+    }
+
+    pub(super) fn with_credential(&self, credential: Credential) -> Self {
+        Self::open(
+            &self.upstream.client,
+            Identity::Service(credential.into()),
+            self.offline_max,
+            self.purpose,
+        )
+    }
+
+    /// Deletes what its credential could open.
+    pub(super) fn forget(self) {
+        self.persistence.forget_answers();
+        self.persistence.login.inspect(Partition::forget_all);
+    }
+
+    /// `scope`: the path that is watched.
+    pub(super) fn cache<Q: Query>(&self, scope: String) -> Cache<Q> {
+        self.cache_for(self.purpose, self.offline_max, scope)
+    }
+
+    fn cache_for<Q: Query>(&self, purpose: Purpose, offline_max: Duration, scope: String) -> Cache<Q> {
+        let settings = Settings {
+            purpose,
+            offline_max: Arc::new(move |_| offline_max),
+            refresh: Refresh::early(),
+            scope,
+        };
+        Cache::open(self.upstream.clone(), self.persistence.clone(), settings)
+    }
+
+    pub async fn service_environment(&self) -> Result<ServiceEnvironment, Failure> {
+        // It is no secret, and a service never moves: so it may be of any age.
+        let hit =
+            first(&self.cache_for(Purpose::Once, Duration::MAX, String::new()), &OwnEnvironment).await?;
+        serde_json::from_slice(&hit.body)
+            .map_err(|_| Failure::refused("the server did not report an environment"))
+    }
+}
+
+/// The answer that a command starts with.
+pub(super) async fn first<Q: Query>(cache: &Cache<Q>, query: &Q) -> Result<CacheHit, Fault> {
+    cache.get_patiently(query, FALLBACK_DELAY).await.map_err(|mut fault| {
+        // The cache itself speaks of values that are too old.
+        if fault.cause == Cause::Outage && !fault.message.contains("(offline max)") {
+            fault.message += NOTHING_KEPT;
+        }
+        fault
+    })
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct OwnEnvironment;
+
+impl Query for OwnEnvironment {
+    fn name(&self) -> Vec<u8> {
+        OWN_ENVIRONMENT.into()
+    }
+
+    fn path(&self) -> String {
+        OWN_ENVIRONMENT.to_owned()
+    }
+
+    fn fetch<'a>(
+        &'a self,
+        caller: &'a Caller,
+        _: Option<&'a Answer>,
+        refresh: Refresh,
+    ) -> BoxFuture<'a, Result<Answer, Fault>> {
+        Box::pin(async move {
+            let answer =
+                caller.client.send(Request::get(OWN_ENVIRONMENT)).await.map_err(Fault::from).map_err(
+                    |mut fault| {
+                        if fault.cause != Cause::Outage {
+                            fault.message +=
+                                "\n  The service's environment is not known: name its secret with -path";
+                        }
+                        fault
+                    },
+                )?;
+            Ok(Answer::new(
+                OWN_ENVIRONMENT,
+                answer.data().to_string().into(),
+                answer.body(),
+                SystemTime::now(),
+                refresh,
+            ))
+        })
+    }
+}
+
+fn folder() -> Option<PathBuf> {
+    let variable = |name: &str| std::env::var_os(name).filter(|path| !path.is_empty()).map(PathBuf::from);
+    Some(variable("XDG_CACHE_HOME").or_else(|| Some(variable("HOME")?.join(".cache")))?.join("conclave/run"))
+}
