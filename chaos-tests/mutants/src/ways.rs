@@ -108,10 +108,9 @@ pub fn ways(bug: Bug) -> Vec<Way> {
             NODE,
             "fair::tests::no_flood_from_the_same_address_delays_a_login_by_more_than_a_few_turns",
         )],
-        Bug::GoneClientsQueued => vec![test(
-            "cluster",
-            "floods::a_login_passes_a_flood_from_its_own_address_which_ends_with_its_client",
-        )],
+        Bug::GoneClientsQueued => {
+            vec![test(NODE, "fair::tests::a_turn_that_is_dropped_at_any_stage_leaves_nothing_behind")]
+        }
         Bug::FoundedWithoutPorts
         | Bug::OwnEntryIgnored
         | Bug::JoinsBackupsCluster
