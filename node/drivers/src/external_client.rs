@@ -272,7 +272,8 @@ impl ExternalClient {
 
     async fn send(&self, external: &ExternalRequest, limit: Duration, retries: u32) -> ExternalResult {
         if let Task::Ldap(session) = &external.task {
-            let outcome = self.directories.ask(external, session, limit).await;
+            // It has its mount's timeouts.
+            let outcome = self.directories.ask(external, session).await;
             return outcome.inspect_err(|error| self.warn(&external.url, error));
         }
         let url = parse_url(&external.url)?;

@@ -6,8 +6,9 @@ import json
 import socket
 import sys
 import threading
+import time
 from typing import Any
-from urllib.parse import quote
+from urllib.parse import quote, urlsplit
 
 from basics import eventually
 from directories import (
@@ -216,6 +217,41 @@ def broken_directories(slapd: Slapd) -> None:
     eventually(lambda: HERE.status("POST", f"{behind.path}/login/ann", {"password": PASSWORD}) == 200, "a silent server hides the next")
 
 
+def slow_to_bind(slapd: Slapd, delay_s: float, binds: list[bytes]) -> str:
+    """The URL of a relay that holds up each bind with a user's password, and adds it to `binds`."""
+    listener = socket.create_server(("127.0.0.1", 0))
+
+    def copy(source: socket.socket, target: socket.socket) -> None:
+        with contextlib.suppress(OSError):
+            while data := source.recv(65536):
+                if data.endswith(PASSWORD.encode()):
+                    binds.append(data)
+                    time.sleep(delay_s)
+                target.sendall(data)
+
+    def serve() -> None:
+        while True:
+            ends = listener.accept()[0], socket.create_connection(("127.0.0.1", urlsplit(slapd.url).port))
+            for pair in (ends, ends[::-1]):
+                threading.Thread(target=copy, args=pair, daemon=True).start()
+
+    threading.Thread(target=serve, daemon=True).start()
+    return f"ldap://127.0.0.1:{listener.getsockname()[1]}"
+
+
+def slow_directories(slapd: Slapd) -> None:
+    """Slower than a client with several addresses waits for a node."""
+    binds: list[bytes] = []
+    mount = Mount(HERE, slapd, url=",".join(slow_to_bind(slapd, 11, binds) for _ in range(2)))
+    login = ("login", "-token-only", "-method=ldap", f"-path={mount.name}", "username=ann", "password=-")
+    addresses = f"{HERE.address},{HERE.address.replace('127.0.0.1', 'localhost')}"
+    conclave(*login, stdin=PASSWORD, BAO_ADDR=addresses)
+    equal(len(binds), 1, "the binds of a slow login")
+    mount.write("config", request_timeout=3)
+    has(conclave(*login, stdin=PASSWORD, BAO_ADDR=addresses, code=2), "it was not repeated")
+    equal(len(binds), 2, "the binds after one that timed out")
+
+
 def commands(slapd: Slapd) -> None:
     mount = Mount(HERE, slapd, userattr="cn", userfilter="(uid={{.Username}})", max_page_size=5)
     mount.write("users/leaver", policies="misspelled")
@@ -265,7 +301,7 @@ def main() -> None:
     if api is HERE:
         for name in ("admin", "all", "developer", "outer", "own", "research", "two"):
             HERE.policy(name, {f"secret/data/{name}": ["read"]})
-        for part in (bad_names_and_lockout, second_factor, alias_of_an_earlier_vault, broken_directories, commands):
+        for part in (bad_names_and_lockout, second_factor, alias_of_an_earlier_vault, broken_directories, slow_directories, commands):
             part(slapd)
 
 

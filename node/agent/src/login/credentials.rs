@@ -156,7 +156,7 @@ impl<'c> Credentials<'c> {
             "ldap" => {
                 let path = format!("{}/login/{}", self.method.mount, self.required("username")?);
                 self.consume("password", self.required("password_file_path")?, &mut consumed.password)?;
-                return Ok(Request::put(path, json!({ "password": consumed.password })));
+                return Ok(Request::put(path, json!({ "password": consumed.password })).long_running());
             }
             "kubernetes" => {
                 json!({ "role": self.required("role")?, "jwt": read(self.option("token_path").unwrap_or(POD_TOKEN))? })

@@ -9,7 +9,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_kernel::external_call::ldap::{Operation, Outcome, SEQUENCE, Session};
+use conclave_kernel::external_call::ldap::{
+    BROKEN_OFF, Operation, Outcome, SEQUENCE, Search, Session, element,
+};
 use conclave_kernel::external_call::{ExternalRequest, ExternalResponse, ExternalResult};
 use conclave_runtime::dns::{OTHERS, without_brackets};
 use conclave_tls::{Identity, Roots, Verify};
@@ -20,7 +22,7 @@ use rustls::ProtocolVersion;
 use rustls_pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsConnector;
 
 pub use self::message::response;
@@ -34,6 +36,11 @@ const SEARCHES_AT_ONCE_MAX: usize = 16;
 const DEMOTED: Duration = Duration::from_secs(5 * 60);
 /// The result codes `busy` and `unavailable`: another server may do better.
 const OUT_OF_SERVICE: [u32; 2] = [51, 52];
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(90);
+/// How long a server may take to show that it is alive, while there is another to try.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The tag of the filter `(ATTRIBUTE=*)`.
+const PRESENT: u8 = 0x87;
 
 #[derive(Default)]
 pub struct Directories {
@@ -47,18 +54,11 @@ impl Directories {
         &'a self,
         request: &'a ExternalRequest,
         session: &'a Session,
-        limit: Duration,
     ) -> BoxFuture<'a, ExternalResult> {
-        Box::pin(self.try_each(request, session, limit))
+        Box::pin(self.try_each(request, session))
     }
 
-    async fn try_each(
-        &self,
-        request: &ExternalRequest,
-        session: &Session,
-        limit: Duration,
-    ) -> ExternalResult {
-        let deadline = Instant::now() + limit;
+    async fn try_each(&self, request: &ExternalRequest, session: &Session) -> ExternalResult {
         let mut urls: Vec<&str> = request.url.split(',').map(str::trim).collect();
         {
             let mut failed = self.failed.lock();
@@ -67,35 +67,44 @@ impl Directories {
         }
         let mut failures = Vec::new();
         for (tried, url) in urls.iter().enumerate() {
-            let left = deadline.saturating_duration_since(Instant::now());
-            if left.is_zero() && tried > 0 {
-                break;
+            let mut has_sent_password = false;
+            let attempt = async {
+                let connection = connect(url, &request.authorities, session, tried + 1 < urls.len()).await?;
+                has_sent_password = session.tries_password;
+                connection.converse(session).await
+            };
+            let error =
+                match timeout(limit_of(session.request_timeout_s), attempt).await.unwrap_or_else(silent) {
+                    Ok(outcomes) => {
+                        self.failed.lock().remove(*url);
+                        return to_response(&outcomes);
+                    }
+                    Err(error) => error,
+                };
+            self.failed.lock().insert((*url).to_owned(), Instant::now());
+            let reason = match error.kind() {
+                io::ErrorKind::UnexpectedEof => "it closed the connection".to_owned(),
+                _ => crate::trust::explain(&error).unwrap_or_else(|| error.to_string()),
+            };
+            if has_sent_password && error.kind() != io::ErrorKind::ResourceBusy {
+                return to_response(&[Outcome {
+                    code: BROKEN_OFF,
+                    reason: format!("{url}: {reason}"),
+                    entries: Vec::new(),
+                }]);
             }
-            // A server that has answered once may take all the time. A silent one must leave some for the others.
-            let share = left / (urls.len() - tried) as u32;
-            let attempt = converse(url, &request.authorities, session, share);
-            match timeout(within(left, session.request_timeout_s), attempt).await.unwrap_or_else(silent) {
-                Ok(outcomes) => {
-                    self.failed.lock().remove(*url);
-                    let body = serde_json::to_vec(&outcomes).map_err(|error| error.to_string())?;
-                    return Ok(ExternalResponse::of_file(body));
-                }
-                Err(error) => {
-                    self.failed.lock().insert((*url).to_owned(), Instant::now());
-                    let reason = match error.kind() {
-                        io::ErrorKind::UnexpectedEof => "it closed the connection".to_owned(),
-                        _ => crate::trust::explain(&error).unwrap_or_else(|| error.to_string()),
-                    };
-                    failures.push(format!("{url}: {reason}"));
-                }
-            }
+            failures.push(format!("{url}: {reason}"));
         }
         Err(failures.join("; "))
     }
 }
 
-fn within(limit: Duration, setting_s: u64) -> Duration {
-    if setting_s == 0 { limit } else { limit.min(Duration::from_secs(setting_s)) }
+fn to_response(outcomes: &[Outcome]) -> ExternalResult {
+    serde_json::to_vec(outcomes).map(ExternalResponse::of_file).map_err(|error| error.to_string())
+}
+
+fn limit_of(setting_s: u64) -> Duration {
+    if setting_s == 0 { DEFAULT_TIMEOUT } else { Duration::from_secs(setting_s) }
 }
 
 fn silent<T>(_: tokio::time::error::Elapsed) -> io::Result<T> {
@@ -106,37 +115,30 @@ fn malformed() -> io::Error {
     io::Error::other("its answer is not valid LDAP")
 }
 
-async fn converse(
-    url: &str,
-    authorities: &str,
-    session: &Session,
-    share: Duration,
-) -> io::Result<Vec<Outcome>> {
-    let mut first_answer_by = Some(Instant::now() + share);
+/// `has_next`: another server can be tried. This one must then answer a search of its root entry, before it gets any password.
+async fn connect(url: &str, authorities: &str, session: &Session, has_next: bool) -> io::Result<Connection> {
     let url = Url::parse(url).map_err(io::Error::other)?;
     let (host, is_tls) = (url.host_str().unwrap_or_default(), url.scheme() == "ldaps");
     let authority = format!("{host}:{}", url.port().unwrap_or(if is_tls { 636 } else { 389 }));
-    let limit = within(share, session.connect_timeout_s);
-    let connect =
-        OTHERS.connect(&authority, limit, |stream| secure(stream, host, is_tls, authorities, session));
-    let stream = timeout(limit, connect).await.unwrap_or_else(silent)?;
-    let mut connection = Connection::new(Box::new(BufReader::new(stream)));
-    let mut outcomes = Vec::new();
-    let is_search = |operation: &Operation| matches!(operation, Operation::Search(_));
-    let mut rest = session.operations.as_slice();
-    while !rest.is_empty() {
-        let searches = rest.iter().take(SEARCHES_AT_ONCE_MAX).take_while(|one| is_search(one)).count();
-        let (batch, later) = rest.split_at(searches.max(1));
-        let run = connection.run(batch, session.dereference);
-        let done = match first_answer_by.take() {
-            Some(deadline) => timeout_at(deadline, run).await.unwrap_or_else(silent)?,
-            None => run.await?,
-        };
-        rest = if searches == 0 && done[0].code != 0 { &[] } else { later };
-        outcomes.extend(done);
-    }
-    let _closed_anyway = connection.send(message::unbind).await;
-    Ok(outcomes)
+    let limit =
+        limit_of(session.connect_timeout_s).min(if has_next { PROBE_TIMEOUT } else { DEFAULT_TIMEOUT });
+    let connecting = async {
+        let stream = OTHERS
+            .connect(&authority, limit, |stream| secure(stream, host, is_tls, authorities, session))
+            .await?;
+        let mut connection = Connection::new(Box::new(BufReader::new(stream)));
+        if has_next {
+            // "1.1" asks for no attributes.
+            let root = Search {
+                filter: element(PRESENT, &[b"objectClass"]),
+                attributes: vec!["1.1".to_owned()],
+                ..Search::default()
+            };
+            connection.run(&[Operation::Search(root)], 0).await?;
+        }
+        Ok(connection)
+    };
+    timeout(limit, connecting).await.unwrap_or_else(silent)
 }
 
 trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
@@ -188,6 +190,21 @@ impl Connection {
         Self { stream, last_id: 0, bytes_left: RESPONSE_BYTES_MAX }
     }
 
+    async fn converse(mut self, session: &Session) -> io::Result<Vec<Outcome>> {
+        let mut outcomes = Vec::new();
+        let is_search = |operation: &Operation| matches!(operation, Operation::Search(_));
+        let mut rest = session.operations.as_slice();
+        while !rest.is_empty() {
+            let searches = rest.iter().take(SEARCHES_AT_ONCE_MAX).take_while(|one| is_search(one)).count();
+            let (batch, later) = rest.split_at(searches.max(1));
+            let done = self.run(batch, session.dereference).await?;
+            rest = if searches == 0 && done[0].code != 0 { &[] } else { later };
+            outcomes.extend(done);
+        }
+        let _closed_anyway = self.send(message::unbind).await;
+        Ok(outcomes)
+    }
+
     /// Returns the message's ID.
     async fn send(&mut self, encode: impl FnOnce(u32) -> message::Request) -> io::Result<u32> {
         self.last_id += 1;
@@ -227,7 +244,9 @@ impl Connection {
         while !pending.is_empty() {
             let (id, response) = self.receive().await?;
             if matches!(&response, Response::Done { code, .. } if id == 0 || OUT_OF_SERVICE.contains(code)) {
-                return Err(io::Error::other("it is busy or shutting down"));
+                // A notice of disconnection does not say what has become of the operation.
+                let kind = if id == 0 { io::ErrorKind::Other } else { io::ErrorKind::ResourceBusy };
+                return Err(io::Error::new(kind, "it is busy or shutting down"));
             }
             let index = *pending.get(&id).ok_or_else(malformed)?;
             match (&batch[index], response) {

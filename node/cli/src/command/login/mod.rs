@@ -188,7 +188,8 @@ async fn by_method(
         "ldap" => {
             options.or_environment("username", &["LOGNAME", "USER"]);
             options.or_environment("password", &["VAULT_LDAP_PASSWORD"]);
-            client.send(by_password("ldap", mount, options)?).await?
+            // Another node would send the directory a second bind.
+            client.send(by_password("ldap", mount, options)?.long_running()).await?
         }
         "github" => {
             options.only("github", &["token"])?;

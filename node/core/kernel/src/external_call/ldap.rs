@@ -12,13 +12,18 @@ pub struct Session {
     pub needs_tls13: bool,
     /// The client's certificate and key, in PEM; empty: none.
     pub identity: Zeroizing<String>,
-    /// For each server, within the time of the request; 0: no limit of its own.
+    /// For each server; 0: the default.
     pub connect_timeout_s: u64,
     pub request_timeout_s: u64,
     /// `derefAliases` of all searches.
     pub dereference: u8,
     pub operations: Vec<Operation>,
+    /// The first operation is a user's bind. Each may count towards a lockout or ring a phone, so it is sent only once.
+    pub tries_password: bool,
 }
+
+/// The code of a user's bind that was sent in a session which then broke off.
+pub const BROKEN_OFF: u32 = u32::MAX;
 
 #[derive(Clone, PartialEq, Eq)]
 pub enum Operation {
@@ -43,6 +48,9 @@ pub struct Outcome {
     /// 0: success.
     pub code: u32,
     pub entries: Vec<Entry>,
+    /// Of [`BROKEN_OFF`].
+    #[serde(default)]
+    pub reason: String,
 }
 
 #[derive(Default, Serialize, Deserialize)]

@@ -59,9 +59,8 @@ pub fn authorize(
     let interval_s = Some(role.poll_interval_s).filter(|seconds| *seconds > 0).or(seconds("interval"));
     let mut shown =
         json!({ "auth_url": page, "poll_interval": interval_s.unwrap_or(INTERVAL_S).to_string() });
-    if complete.is_none() {
-        shown["user_code"] = text("user_code").into();
-    }
+    // Also if the link has it: users compare it with the page, against phishing (RFC 8628, 3.3.1).
+    shown["user_code"] = text("user_code").into();
     let lifetime_s = seconds("expires_in").map_or(LIFETIME_S_MAX, |seconds| seconds.min(LIFETIME_S_MAX));
     Ok(Authorization { device_code: device_code.to_owned(), lifetime_s, shown })
 }

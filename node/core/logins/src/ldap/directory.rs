@@ -1,7 +1,7 @@
 //! What a login or a renewal asks the directory: first who the user is, then whether the password is theirs, and their groups.
 
 use conclave_kernel::Error;
-use conclave_kernel::external_call::ldap::{Entry, Operation, Outcome, Search, Session, element};
+use conclave_kernel::external_call::ldap::{BROKEN_OFF, Entry, Operation, Outcome, Search, Session, element};
 use conclave_kernel::external_call::{ExternalRequest, ExternalResponses, Halt, Task};
 
 use super::config::{Config, DEREFERENCES, Settings};
@@ -12,6 +12,8 @@ use super::user::{self, User};
 /// Result codes (RFC 4511, appendix A).
 const SIZE_LIMIT: u32 = 4;
 const NEEDS_TLS: [u32; 2] = [8, 13];
+/// `operationsError`, `timeLimitExceeded` and `other`, which say nothing about a password.
+const OWN_FAILURES: [u32; 3] = [1, 3, 80];
 const REFERRAL: u32 = 10;
 const NO_SUCH_OBJECT: u32 = 32;
 const TOKEN_GROUPS: &str = "tokenGroups";
@@ -171,13 +173,17 @@ impl Directory<'_> {
         operations.extend(as_mount);
         let (binds, expected) = (operations.len(), operations.len() + searches.len());
         operations.extend(searches.into_iter().map(Operation::Search));
-        let response = self.responses.outcome(self.request(operations))?.as_ref();
+        let response = self.responses.outcome(self.request(operations, as_user.is_some()))?.as_ref();
         let response = response.map_err(|cause| failed(&format!("no server could be used: {cause}")))?;
         let mut outcomes: Vec<Outcome> = serde_json::from_slice(&response.body).unwrap_or_default();
         match outcomes.iter().take(binds).map(|outcome| outcome.code).enumerate().find(|(_, code)| *code != 0)
         {
             Some((_, code)) if NEEDS_TLS.contains(&code) => {
                 Err(failed("the directory demands TLS: set starttls, or use ldaps://").into())
+            }
+            Some((0, BROKEN_OFF)) => Err(failed_after_bind(&outcomes[0].reason).into()),
+            Some((0, code)) if as_user.is_some() && OWN_FAILURES.contains(&code) => {
+                Err(failed_after_bind(&format!("the bind ended with result code {code}")).into())
             }
             Some((0, _)) if as_user.is_some() => Ok(None),
             Some((_, code)) => {
@@ -189,7 +195,7 @@ impl Directory<'_> {
         }
     }
 
-    fn request(&self, operations: Vec<Operation>) -> ExternalRequest {
+    fn request(&self, operations: Vec<Operation>, tries_password: bool) -> ExternalRequest {
         let Config { settings, secrets, .. } = self.config;
         let identity = match secrets.client_tls_key.as_str() {
             "" => String::new(),
@@ -205,6 +211,7 @@ impl Directory<'_> {
             request_timeout_s: settings.request_timeout,
             dereference: dereference.unwrap_or_default() as u8,
             operations,
+            tries_password,
         };
         let urls = Vec::from_iter(settings.urls()).join(",");
         ExternalRequest::new(&urls, &settings.certificate, Task::Ldap(Box::new(session)))
@@ -241,4 +248,11 @@ fn too_many_groups() -> Error {
 
 fn failed(cause: &str) -> Error {
     Error::Upstream(format!("ldap operation failed: {cause}"))
+}
+
+/// With status 400, as in Vault: clients repeat a request that gets 502.
+fn failed_after_bind(cause: &str) -> Error {
+    Error::invalid(format!(
+        "ldap operation failed: {cause}. The directory may have counted this attempt, so it was not repeated"
+    ))
 }

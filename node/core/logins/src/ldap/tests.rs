@@ -19,7 +19,7 @@ fn entry(dn: &str, attribute: &str, value: &[u8]) -> Entry {
 }
 
 fn found(entry: Entry) -> Outcome {
-    Outcome { code: 0, entries: vec![entry] }
+    Outcome { entries: vec![entry], ..Outcome::default() }
 }
 
 /// The settings for a directory in which each bind succeeds, and each search finds `web`.
@@ -98,6 +98,7 @@ fn disabled_and_expired_accounts_are_recognised() {
         ("accountExpires", "116444736020000000", false),
         ("accountExpires", "116444736000000000", true),
         ("pwdAccountLockedTime", "000001010000Z", true),
+        ("pwdAccountLockedTime", "20260101120000Z", false),
         ("nsAccountLock", "FALSE", false),
         ("nsaccountlock", "TRUE", true),
     ] {

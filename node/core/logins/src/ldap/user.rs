@@ -7,6 +7,8 @@ const CHANGED: [&str; 3] = ["pwdLastSet", "pwdChangedTime", "krbLastPwdChange"];
 const CONTROL: &str = "userAccountControl";
 const EXPIRES: &str = "accountExpires";
 const LOCKED_AT: &str = "pwdAccountLockedTime";
+/// An administrator's lock. Any other time is that of wrong passwords, and stays in the entry after the lockout has ended.
+const PERMANENT: &str = "00000101";
 const LOCK: &str = "nsAccountLock";
 pub const ATTRIBUTES: [&str; 7] = [CHANGED[0], CHANGED[1], CHANGED[2], CONTROL, EXPIRES, LOCKED_AT, LOCK];
 /// The flag in `userAccountControl`.
@@ -51,7 +53,7 @@ impl User {
         let number = |attribute| self.entry.texts(attribute).concat().parse::<u64>().unwrap_or(0);
         number(CONTROL) & DISABLED != 0
             || (1..=MS_BEFORE_1970 + now_ms).contains(&number(EXPIRES).div_ceil(STEPS_PER_MS))
-            || !self.entry.values(LOCKED_AT).is_empty()
+            || self.entry.texts(LOCKED_AT).concat().starts_with(PERMANENT)
             || self.entry.texts(LOCK).concat().eq_ignore_ascii_case("true")
     }
 }
