@@ -90,6 +90,10 @@ fn observe_members(cluster: &Cluster) {
     gauge!("conclave_members").set(members.len() as f64);
     let reached = members.iter().filter(|member| reaches(member.node_id)).count();
     gauge!("conclave_members_reachable").set(reached as f64);
+    let tolerance = cluster.membership.quorum_sets().into_iter().map(|voters| {
+        voters.iter().filter(|voter| reaches(**voter)).count().saturating_sub(voters.len() / 2 + 1)
+    });
+    gauge!("conclave_raft_failure_tolerance").set(tolerance.min().unwrap_or_default() as f64);
     let remote = cluster.remote_from(cluster.node_id);
     for member in members {
         let seconds = |took: Option<Duration>| took.map_or(f64::NAN, |took| took.as_secs_f64());

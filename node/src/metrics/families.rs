@@ -148,6 +148,7 @@ const GAUGES: &[(&str, &str)] = &[
     ("conclave_raft_applied_index", "Index of the last entry applied to the state."),
     ("conclave_raft_snapshot_index", "Last index covered by the newest snapshot."),
     ("conclave_raft_voters", "Voting members."),
+    ("conclave_raft_failure_tolerance", "Further voters that may fail, of those that this node reaches."),
     ("conclave_key_term", "Active key term."),
     ("conclave_key_term_seals", "Encryptions under the active key term, as an upper bound."),
     ("conclave_record_cache_bytes", "Memory that the cache of records holds."),
@@ -248,7 +249,12 @@ mod tests {
              [Monitoring](../operating/monitoring.md#metrics) says how to collect them. Some appear only \
              after their first use.\n",
         );
-        for (title, families) in [("Gauges", GAUGES), ("Counters", COUNTERS), ("Histograms", HISTOGRAMS)] {
+        for (title, families) in [
+            ("Gauges", GAUGES),
+            ("Counters", COUNTERS),
+            ("Histograms", HISTOGRAMS),
+            ("Vault's names", &super::super::vault_names::described()),
+        ] {
             page.extend(["\n## ", title, "\n\n| name | meaning |\n|---|---|\n"]);
             page.extend(families.iter().flat_map(|&(name, help)| ["| `", name, "` | ", help, " |\n"]));
         }

@@ -6,6 +6,7 @@
 
 mod families;
 mod samples;
+mod vault_names;
 
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use metrics_exporter_prometheus::PrometheusHandle;
 
 pub use families::{install, public_only};
 pub use samples::{barrier, request};
+pub use vault_names::with_vault_names;
 
 const REQUESTS: &str = "conclave_requests_total";
 const REQUEST_SECONDS: &str = "conclave_request_seconds";

@@ -82,9 +82,8 @@ struct Prometheus {
 }
 
 impl Prometheus {
-    fn start(cluster: &Cluster) -> Self {
+    fn start(cluster: &Cluster, rules: &str) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
-        let rules = read("rules.yml");
         let quick =
             |line: &str| if line.trim().starts_with("for: ") { FOR.to_owned() } else { line.to_owned() };
         let rules: Vec<_> = rules.lines().map(quick).collect();
@@ -166,7 +165,7 @@ async fn a_real_prometheus_alerts_of_a_dead_member_and_of_a_lost_majority() {
         return;
     }
     let mut cluster = Cluster::start(3);
-    let prometheus = Prometheus::start(&cluster);
+    let prometheus = Prometheus::start(&cluster, &read("rules.yml"));
     eventually("all nodes are scraped", async || {
         let answer = prometheus.ask("query?query=sum(conclave_serving)").await;
         answer["data"]["result"][0]["value"][1] == "3"
@@ -204,6 +203,26 @@ async fn a_real_prometheus_alerts_of_a_dead_member_and_of_a_lost_majority() {
         disks["data"]["result"][0]["value"][1] == "3" && !lacking.iter().any(|alert| firing.contains(alert))
     })
     .await;
+}
+
+#[tokio::test]
+async fn the_usual_rules_for_vault_fire_too() {
+    if Suite::External.is_skipped() {
+        return;
+    }
+    let rules = [
+        ("Sealed", "vault_core_unsealed == 0"),
+        ("NoActiveNode", "sum(vault_core_active) < 1"),
+        ("Unhealthy", "vault_autopilot_healthy < 1"),
+        ("NoTolerance", "vault_autopilot_failure_tolerance < 1"),
+    ];
+    let rules = rules.map(|(alert, expr)| json!({ "alert": alert, "expr": expr }));
+    let cluster = Cluster::start(1);
+    let prometheus =
+        Prometheus::start(&cluster, &json!({ "groups": [{ "name": "vault", "rules": rules }] }).to_string());
+    prometheus.expect(&["NoTolerance".to_owned()]).await;
+    cluster.call(0, "PUT", "sys/seal", json!({})).await.expect(204);
+    prometheus.expect(&["NoTolerance", "Sealed", "NoActiveNode"].map(str::to_owned)).await;
 }
 
 fn percent(text: &str) -> String {

@@ -53,7 +53,10 @@ fn render_answer(service: &Service, call: &Call, filter: impl Fn(&str) -> String
     let text = node.prometheus.as_ref().map(metrics::render);
     let text = filter(&text.unwrap_or_default());
     match call.query.first("format") {
-        Some("prometheus") => Ok(Answer { content_type: PROMETHEUS.into(), ..Answer::new(200, text) }),
+        Some("prometheus") => Ok(Answer {
+            content_type: PROMETHEUS.into(),
+            ..Answer::new(200, metrics::with_vault_names(text))
+        }),
         None | Some("") => Ok(Answer::bare(200, &as_json(&text))),
         Some(_) => Err(Failure::invalid("the query parameter 'format' must be 'prometheus' or absent")),
     }
