@@ -107,6 +107,10 @@ pub struct Config {
     pub backup: Option<Schedule>,
     /// Directory with `ca.crt` and `token` of the node's pod, if it runs in one.
     pub service_account_dir: PathBuf,
+    /// The name of a namespace that stands for the root.
+    pub namespace_alias: Option<String>,
+    /// It is the node of `import vault -rehearse`: it calls no other system, and ends with its standard input.
+    pub is_rehearsal: bool,
     /// The root token that `init` makes; only `conclave dev` and `server -dev` set it.
     pub dev_root_token: Option<Secret<String>>,
     pub service_registration: Option<ServiceRegistration>,
@@ -312,6 +316,8 @@ impl Config {
             service_account_dir: settings
                 .service_account_dir
                 .unwrap_or_else(|| PathBuf::from(SERVICE_ACCOUNT_DIR)),
+            namespace_alias: settings.namespace_alias,
+            is_rehearsal: settings.rehearsal == Some(true),
             dev_root_token: settings.dev_root_token.map(Secret::new),
             service_registration: declared.service_registration,
             ui: declared.ui.unwrap_or(true),

@@ -371,6 +371,8 @@ impl Host {
             mount_defaults: Default::default(),
             warnings: Vec::new(),
             service_account_dir: self.directory.clone(),
+            namespace_alias: None,
+            is_rehearsal: false,
             join: None,
             formation: self.formation.as_ref().map(|(formation, _)| formation.clone()).unwrap_or_default(),
             seals: vec![Seal::key_file(self.directory.with_file_name("seal-key"))],

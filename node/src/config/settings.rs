@@ -241,6 +241,12 @@ pub(super) struct Settings {
     /// tokens of clients that log in [default: /var/run/secrets/kubernetes.io/serviceaccount].
     #[arg(long, env = "CONCLAVE_SERVICE_ACCOUNT_DIR")]
     pub service_account_dir: Option<PathBuf>,
+    /// A name in X-Vault-Namespace that stands for the root, for the clients of an imported namespace.
+    #[arg(long, env = "CONCLAVE_NAMESPACE_ALIAS")]
+    pub namespace_alias: Option<String>,
+    #[arg(long, hide = true)]
+    #[serde(skip)]
+    pub rehearsal: Option<bool>,
     #[arg(long, env = "CONCLAVE_DEV_ROOT_TOKEN", hide = true, hide_env_values = true)]
     #[serde(skip)]
     pub dev_root_token: Option<String>,
@@ -294,6 +300,8 @@ impl Settings {
             audit,
             backup,
             service_account_dir,
+            namespace_alias,
+            rehearsal,
             dev_root_token
         )
     }

@@ -201,6 +201,9 @@ fn handle(
     let cross_origin = CrossOrigin::of(&request, &session.service);
     let websocket = events::WebSocketRequest::of(&mut request);
     let proxies = &session.settings.proxies;
+    if let Some(alias) = &session.service.node().config.namespace_alias {
+        request::remove_namespace(request.headers_mut(), alias);
+    }
     let mut parsed = request::parse(request, peer, proxies);
     if let Ok(call) = &mut parsed {
         call.opens_metrics = session.settings.unauthenticated_metrics_access;

@@ -215,11 +215,21 @@ fn codes(headers: &HeaderMap) -> Result<Codes, Failure> {
     Ok(codes)
 }
 
+/// Makes a request for this namespace one for the root.
+pub fn remove_namespace(headers: &mut HeaderMap, alias: &str) {
+    let named = headers.get(NAMESPACE).and_then(|name| name.to_str().ok());
+    if named.is_some_and(|name| name.trim_matches('/') == alias.trim_matches('/')) {
+        headers.remove(NAMESPACE);
+    }
+}
+
 /// A request for a namespace or another format of wrapping tokens must fail: ignoring the header would do
 /// something else than the client asked for.
 fn refuse_unfinished(namespace: Option<&str>, wrap_format: Option<&str>) -> Result<(), Failure> {
     if namespace.is_some_and(|name| !matches!(name.trim_matches('/'), "" | "root")) {
-        return Err(Failure::invalid("namespaces are not supported: remove the header X-Vault-Namespace"));
+        return Err(Failure::invalid(
+            "namespaces are not supported: remove the header X-Vault-Namespace, or set the servers' namespace_alias to it",
+        ));
     }
     if wrap_format.is_some_and(|format| !format.is_empty()) {
         return Err(Failure::invalid(
@@ -272,6 +282,17 @@ mod tests {
                 (call.operation, call.path.as_str()),
                 (Operation::Read, "sys/internal/path-help/secret/data/a")
             );
+        }
+    }
+
+    #[test]
+    fn only_the_alias_stands_for_the_root_namespace() {
+        for (name, is_root) in
+            [("team/shop", true), ("/team/shop/", true), ("team", false), ("team/shop/a", false)]
+        {
+            let mut headers = HeaderMap::from_iter([(NAMESPACE, name.parse().unwrap())]);
+            remove_namespace(&mut headers, "team/shop/");
+            assert_eq!(parse_headers(&headers).is_ok(), is_root, "{name}");
         }
     }
 

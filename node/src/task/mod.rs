@@ -48,8 +48,17 @@ use crate::service::Service;
 /// Runs all tasks, until `stopping` turns true.
 pub async fn run(service: Arc<Service>, stopping: watch::Receiver<bool>) {
     let (node, stop) = (Arc::clone(service.node()), stopping.clone());
+    if node.config.is_rehearsal {
+        std::thread::spawn(exit_with_input);
+    }
     // It has a request to make when the node stops, so it is not just dropped as the others are.
     tokio::join!(service_registration::run(&node, stop), run_until_stopped(service, stopping));
+}
+
+/// The node of a rehearsal has real secrets, so it must not outlive a command that was killed.
+fn exit_with_input() {
+    let _ended = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
+    std::process::exit(1);
 }
 
 /// Most tasks run only while the node is a member.
@@ -114,7 +123,9 @@ fn begin(service: &Arc<Service>, cluster: Arc<Cluster>) -> JoinSet<()> {
     tasks.spawn(introductions::run(Arc::clone(&cluster)));
     tasks.spawn(format::run(Arc::clone(&cluster)));
     tasks.spawn(audit::run(Arc::clone(service), Arc::clone(&cluster)));
-    tasks.spawn(due::run(Arc::clone(service), Arc::clone(&cluster)));
+    if !node.config.is_rehearsal {
+        tasks.spawn(due::run(Arc::clone(service), Arc::clone(&cluster)));
+    }
     tasks.spawn(last_reads::run(Arc::clone(&cluster)));
     tasks.spawn(mount_defaults::run(Arc::clone(&node), Arc::clone(&cluster)));
     tasks.spawn(initialize::run(Arc::clone(service), Arc::clone(&cluster)));

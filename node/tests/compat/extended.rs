@@ -23,6 +23,11 @@ fn snapshots_of_vault_bring_everything_and_then_the_difference() {
 }
 
 #[test]
+fn a_rehearsal_names_what_keeps_an_untidy_vault_from_moving() {
+    Extended.run_on_one_node(&["untidy_move.py vault"]);
+}
+
+#[test]
 fn the_file_storage_of_vault_is_imported_and_then_the_difference() {
     Extended.run_on_one_node(&["moving_files.py"]);
 }

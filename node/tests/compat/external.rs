@@ -10,6 +10,11 @@ fn snapshots_of_openbao_bring_everything_and_then_the_difference() {
     External.run_on_one_node(&["moving_stores.py openbao"]);
 }
 
+#[test]
+fn a_rehearsal_names_what_keeps_an_untidy_openbao_from_moving() {
+    External.run_on_one_node(&["untidy_move.py openbao"]);
+}
+
 /// Against moto, which creates AWS keys and checks signatures.
 #[test]
 fn backups_go_to_a_bucket_that_checks_signatures_and_come_back() {

@@ -42,26 +42,11 @@ pub async fn run(
         &mut nodes[0],
         &FirstStart { root_token: dev.root_token.as_deref(), ..FirstStart::default() },
     )?;
-    let authority = api::authority_of(&nodes[0]);
     let first = nodes[0].clone();
-    api::wait_until("the first node answers", &nodes, servers, async || {
-        api::health(&first, &authority).await == Health::NotInitialized
-    })
-    .await?;
-    let (unseal_keys, root_token) = initialize(dev, &first, &authority).await?;
-
-    // Initialising replaced the temporary CA with that of the cluster.
-    let ca_cert = copy_authority(&authority, folder, dev.no_tls)?;
-    let ca_path = ca_cert.clone().unwrap_or_else(|| folder.join(CA_FILE));
-    api::wait_until("the first node has its certificate", &nodes, servers, async || {
-        api::health(&first, &ca_path).await == Health::Sealed
-    })
-    .await?;
-    api::unseal(&api::client(&first, &ca_path, None)?, &unseal_keys).await?;
-    api::wait_until("the first node serves", &nodes, servers, async || {
-        api::health(&first, &ca_path).await == Health::Serving
-    })
-    .await?;
+    let shares = (dev.key_shares, dev.key_threshold);
+    let ClusterFile { ca_cert, root_token, unseal_keys, .. } =
+        open_first(&first, shares, folder, servers).await?;
+    let ca_path = folder.join(CA_FILE);
 
     let client = api::client(&first, &ca_path, Some(&root_token))?;
     for node in &mut nodes[1..] {
@@ -69,13 +54,43 @@ pub async fn run(
         let non_voter = node.zone.as_ref().is_some_and(|zone| dev.non_voters.contains(zone));
         servers.start(
             node,
-            &FirstStart { root_token: None, join: Some((&first.api_addr, &token)), non_voter },
+            &FirstStart { join: Some((&first.api_addr, &token)), non_voter, ..FirstStart::default() },
         )?;
     }
     await_members(&nodes, &ca_path, &client, servers).await?;
     enable_secrets(&client).await?;
     let aws = Some(create_access_key(&client).await?);
     Ok(ClusterFile { ca_cert, root_token, unseal_keys, nodes, aws })
+}
+
+/// Initialises and unseals a node that was just started. `shares`: their number, and the threshold.
+pub async fn open_first(
+    first: &Node,
+    shares: (u32, u32),
+    folder: &Path,
+    servers: &mut Servers,
+) -> Result<ClusterFile, Failure> {
+    let authority = api::authority_of(first);
+    let nodes = vec![first.clone()];
+    api::wait_until("the first node answers", &nodes, servers, async || {
+        api::health(first, &authority).await == Health::NotInitialized
+    })
+    .await?;
+    let (unseal_keys, root_token) = initialize(shares, first, &authority).await?;
+
+    // Initialising replaced the temporary CA with that of the cluster.
+    let ca_cert = copy_authority(&authority, folder, first.api_addr.starts_with("http://"))?;
+    let ca_path = ca_cert.clone().unwrap_or_else(|| folder.join(CA_FILE));
+    api::wait_until("the first node has its certificate", &nodes, servers, async || {
+        api::health(first, &ca_path).await == Health::Sealed
+    })
+    .await?;
+    api::unseal(&api::client(first, &ca_path, None)?, &unseal_keys).await?;
+    api::wait_until("the first node serves", &nodes, servers, async || {
+        api::health(first, &ca_path).await == Health::Serving
+    })
+    .await?;
+    Ok(ClusterFile { ca_cert, root_token, unseal_keys, nodes, aws: None })
 }
 
 /// Names, ports and folders of the nodes.
@@ -135,14 +150,18 @@ fn ports_from(base: u16, count: u16) -> Result<Vec<(u16, u16)>, Failure> {
 }
 
 /// API and cluster port of each node, from unused ports.
-fn unused_ports(count: u16) -> Result<Vec<(u16, u16)>, Failure> {
+pub fn unused_ports(count: u16) -> Result<Vec<(u16, u16)>, Failure> {
     let ports = ports::unused(usize::from(count) * 2)
         .map_err(|error| Failure::local(format!("cannot find a free port: {error}")))?;
     Ok(ports.chunks_exact(2).map(|pair| (pair[0], pair[1])).collect())
 }
 
-async fn initialize(dev: &Dev, first: &Node, authority: &Path) -> Result<(Vec<String>, String), Failure> {
-    let body = json!({"secret_shares": dev.key_shares, "secret_threshold": dev.key_threshold});
+async fn initialize(
+    (shares, threshold): (u32, u32),
+    first: &Node,
+    authority: &Path,
+) -> Result<(Vec<String>, String), Failure> {
+    let body = json!({"secret_shares": shares, "secret_threshold": threshold});
     let client = api::client(first, authority, None)?;
     let answer = client.send(Request::put("sys/init", body).once()).await?;
     let keys = answer.data()["keys_base64"].as_array().cloned().unwrap_or_default();

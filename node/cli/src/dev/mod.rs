@@ -12,6 +12,7 @@ mod cluster_file;
 mod process;
 mod restart;
 mod summary;
+pub mod throwaway;
 
 use std::io::{ErrorKind, Write as _};
 use std::path::{Path, PathBuf};

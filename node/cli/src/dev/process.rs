@@ -51,6 +51,8 @@ pub struct FirstStart<'a> {
     /// A member's address, and a join token of its cluster.
     pub join: Option<(&'a str, &'a str)>,
     pub non_voter: bool,
+    /// The folder of a rehearsal's node, which stands in for a pod's service account.
+    pub rehearsal: Option<&'a Path>,
 }
 
 /// The processes that this one has started. Dropping it kills them, unless they were released.
@@ -71,6 +73,14 @@ impl Servers {
         command.stdout(log.try_clone().map_err(fault)?).stderr(log);
         for name in FOREIGN_SETTINGS {
             command.env_remove(name);
+        }
+        if let Some(folder) = first.rehearsal {
+            // The pipe closes however this process ends, and the node ends with it.
+            command
+                .env_clear()
+                .stdin(Stdio::piped())
+                .args(["--rehearsal=true", "--service-account-dir"])
+                .arg(folder);
         }
         // In the environment, since everybody on the machine can read a command line.
         if let Some(token) = first.root_token {
@@ -251,7 +261,7 @@ mod tests {
         let first = FirstStart {
             root_token: Some("canary-root"),
             join: Some(("https://m:8200", "canary-join")),
-            non_voter: false,
+            ..FirstStart::default()
         };
         let line = arguments(&node("https://127.0.0.1:8210"), &first).join(" ");
         let expect = "server --node-name n2 --data-dir /d/n2 --api-listen 127.0.0.1:8210 \

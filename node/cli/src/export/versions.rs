@@ -10,6 +10,7 @@ use super::summary::Outcome;
 use super::vault::{SETTINGS, Vault, differs, members};
 use crate::command::kv::object;
 use crate::command::pages::count;
+use crate::import::is_equal;
 
 /// Keeping the numbers of more versions is not worth the writes.
 const REPLAYED_MAX: u64 = 10_000;
@@ -55,13 +56,14 @@ impl Vault {
         let value = fields(&self.here, secret, &ours, current).await?;
         let last = fields(&self.there, secret, &theirs, written).await?;
         let is_interrupted = last == placeholder() && written <= current;
-        let is_behind =
-            is_interrupted || written < current && last == fields(&self.here, secret, &ours, written).await?;
-        if !is_behind && last != value && !self.overwrites {
+        let is_behind = is_interrupted
+            || written < current && is_equal(&last, &fields(&self.here, secret, &ours, written).await?);
+        let has_value = is_equal(&last, &value);
+        if !is_behind && !has_value && !self.overwrites {
             return Err(differs("it"));
         }
         let has_settings = settings(&theirs) == settings(&ours);
-        if !is_behind && last == value && has_settings {
+        if !is_behind && has_value && has_settings {
             return Ok(Outcome::Same);
         }
         // First, since they say how many versions are kept. If they are refused, the values are still written.
@@ -74,7 +76,7 @@ impl Vault {
         if is_interrupted {
             self.destroy(secret, written).await?;
         }
-        if (is_behind || last != value) && (written + 1..=written + REPLAYED_MAX).contains(&current) {
+        if (is_behind || !has_value) && (written + 1..=written + REPLAYED_MAX).contains(&current) {
             for number in written + 1..=current {
                 let found = fields(&self.here, secret, &ours, number).await?;
                 let state = &ours["versions"][number.to_string()];
@@ -87,11 +89,11 @@ impl Vault {
                 }
                 self.add(secret, number, &found).await?;
             }
-        } else if last != value && !(is_interrupted && value.is_null()) {
+        } else if !(has_value || (is_interrupted && value.is_null())) {
             self.add(secret, written + 1, &value).await?;
             notes.push(format!("version {current} is version {} there", written + 1));
         }
-        self.read_back(&secret.path(Kind::Data), &|found| found["data"] == value).await?;
+        self.read_back(&secret.path(Kind::Data), &|found| is_equal(&found["data"], &value)).await?;
         settled.map(|()| Outcome::Written(notes)).map_err(|failure| failure.with_hint("(its value is there)"))
     }
 

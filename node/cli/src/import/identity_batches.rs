@@ -12,7 +12,7 @@ use super::ids::Ids;
 use super::importer::{Importer, has_members, text, texts};
 use super::journal::Removal;
 use super::stored::identity::{Alias, Entity, Group, entities, groups};
-use super::stored::{Folder, login_fields, mfa, qualify_policies};
+use super::stored::{Folder, login_fields, mfa};
 
 const ENTITIES: &str = "identity/entity/name/";
 const GROUPS: &str = "identity/group/name/";
@@ -44,14 +44,14 @@ const KINDS: [(&str, &str, Split); 5] = [
 
 /// Keeps eight bytes of each ID.
 #[derive(Default)]
-struct IdSet(RandomState, HashSet<u64>);
+pub struct IdSet(RandomState, HashSet<u64>);
 
 impl IdSet {
     fn insert(&mut self, id: &str) {
         self.1.insert(self.0.hash_one(id));
     }
 
-    fn contains(&self, id: &str) -> bool {
+    pub fn contains(&self, id: &str) -> bool {
         self.1.contains(&self.0.hash_one(id))
     }
 }
@@ -69,6 +69,7 @@ pub async fn all(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
     for bucket in entities(&folder) {
         for one in bucket?.1 {
             existing.insert(&one.id);
+            one.merged_ids.iter().chain([&one.id]).for_each(|id| importer.stored_entities.insert(id));
             let path = format!("{ENTITIES}{}", one.name);
             let logins = Vec::from_iter(
                 one.aliases.iter().map(|alias| (ids.translate(&alias.accessor), alias.name.as_str())),
@@ -108,7 +109,7 @@ pub async fn all(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
             importer.mute(*route == "members" && failed.is_empty() && importer.has_only_new_identities());
         for items in source.items(split) {
             for mut item in items? {
-                qualify_policies(&source.folder.store, &mut item.body, &importer.gaps.policies)?;
+                importer.translate_policies(&mut item.body)?;
                 batches.push(importer, item).await?;
             }
         }

@@ -8,6 +8,7 @@ use conclave_toolkit::failure::Failure;
 use conclave_vault_storage::Store;
 use serde_json::{Map, Value, json};
 
+use super::identity_batches::IdSet;
 use super::journal::{Change, Journal, Removal};
 use super::ledger::{Balance, Ledger};
 use super::offboarded::Offboarded;
@@ -68,6 +69,8 @@ pub struct Importer {
     /// Nothing is written.
     pub is_dry_run: bool,
     pub gaps: Gaps,
+    /// The IDs that lead to an entity of a stored source.
+    pub stored_entities: IdSet,
     /// Something was created with a new ID, because the token may not choose IDs.
     pub has_new_ids: bool,
     imported: BTreeMap<String, u64>,
@@ -139,6 +142,7 @@ impl Importer {
             overwrites: false,
             is_dry_run: false,
             gaps: Gaps::default(),
+            stored_entities: IdSet::default(),
             has_new_ids: false,
             imported: BTreeMap::new(),
             planned: BTreeSet::new(),
@@ -189,6 +193,13 @@ impl Importer {
 
     pub fn store(&self) -> Option<Store> {
         Some(self.journal.as_ref()?.source.store.clone())
+    }
+
+    /// Of a token, an entity or a group from storage.
+    pub fn translate_policies(&self, item: &mut Value) -> Result<(), ImportError> {
+        self.journal
+            .as_ref()
+            .map_or(Ok(()), |journal| journal.source.translate_policies(item, &self.gaps.policies))
     }
 
     /// The stored keys of the mount at a path.

@@ -15,7 +15,7 @@ pub const NAMED: &str = "parts of what is listed as not imported";
 pub const NOT_SELECTED: &str = "not selected by -only";
 const UNKNOWN: &str =
     "unknown to this program: find out there what it belongs to, and set that up here by hand";
-const NAMESPACE: &str = "this server has no namespaces: import each by -namespace=PATH, best into a cluster of its own. Its policies are confined to its mounts";
+pub const NAMESPACE: &str = "this server has no namespaces: import each by -namespace=PATH, best into a cluster of its own. Its policies are confined to its mounts";
 
 #[derive(Default)]
 pub struct Ledger {

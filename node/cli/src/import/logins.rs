@@ -9,7 +9,9 @@ use conclave_client::Request;
 use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
-use super::importer::{DIFFERS, Gaps, Importer, Outcome, differing, is_empty, names, set_members, text};
+use super::importer::{
+    DIFFERS, Gaps, Importer, Outcome, differing, is_empty, names, set_members, text, texts,
+};
 use super::mounts::Mount;
 use super::remainder::{self, NotImported};
 use super::routed::{self, Routed, spare_replaced, was_brought};
@@ -87,6 +89,9 @@ const SECRET_SETTINGS: [(&str, &str); 4] = [
 const NOT_WRITTEN: [&str; 6] =
     ["role_id", "key", "ocsp_max_retries", "schema", "password_policy", "rotation_url"];
 
+/// Records that one line of the report names at most.
+const CAUSES_MAX: usize = 10;
+
 fn paths_of(method: &str) -> Option<&'static MethodPaths> {
     ALL.iter().find(|paths| paths.methods.contains(&method))
 }
@@ -156,11 +161,18 @@ fn has_gap(gaps: &Gaps, mount: &Mount) -> bool {
 
 /// Whether a role, a user, a mapping or settings give a policy that does not mean here what it means there.
 fn lacks_policy(gaps: &Gaps, source: &Value) -> bool {
+    lacking_policy(gaps, source).is_some()
+}
+
+fn lacking_policy<'g>(gaps: &'g Gaps, source: &Value) -> Option<&'g String> {
     let has_default = source["token_policies"].is_array() && source["token_no_default_policy"] != true;
-    (has_default && gaps.policies.contains("default"))
-        || ["token_policies", "policies", "allowed_policies", "value"]
-            .iter()
-            .any(|name| gaps.names_policy(&to_list(&source[name])))
+    let lists =
+        ["token_policies", "policies", "allowed_policies", "value"].map(|name| to_list(&source[name]));
+    lists
+        .iter()
+        .flat_map(texts)
+        .chain(has_default.then_some("default"))
+        .find_map(|name| gaps.policies.get(&name.trim().to_lowercase()))
 }
 
 fn report_withheld(importer: &mut Importer, mount: &Mount, what: &str) {
@@ -169,8 +181,17 @@ fn report_withheld(importer: &mut Importer, mount: &Mount, what: &str) {
     } else {
         format!(", or import them all the same with -only={}", mount.path.trim_end_matches('/'))
     };
+    let aliases = importer.gaps.aliases.iter().filter(|(accessor, _)| *accessor == mount.accessor);
+    let owners = aliases.map(|(_, name)| {
+        if name.is_empty() { "an external group".to_owned() } else { format!("the entity of {name:?}") }
+    });
+    let roles = importer.gaps.roles.iter().filter(|path| path.starts_with(&mount.path)).cloned();
+    let cause = match Vec::from_iter(owners.chain(roles).take(CAUSES_MAX)).as_slice() {
+        [] => "a policy, an entity, a group or a setting in this report is missing or differs".to_owned(),
+        records => format!("{} did not come with all restrictions", records.join(", ")),
+    };
     importer.skip(format!(
-        "{what}: a policy, an entity, a group or a setting named above is missing or differs, so their logins could get more \
+        "{what}: {cause}, so their logins could get more \
          rights than they have there: correct that and import again{otherwise}"
     ));
 }
@@ -213,9 +234,11 @@ async fn entries(
         } else {
             withheld += 1;
             if importer.is_stored() {
+                let lacking = lacking_policy(gaps, &source)
+                    .map_or("all that restricts it".to_owned(), |name| format!("the policy {name:?}"));
                 importer.skip_one_of_many(
                     "roles and users",
-                    format!("{path}: it stays out until all that restricts it is here"),
+                    format!("{path}: it stays out until {lacking} is here"),
                 );
             }
             Outcome::Refused

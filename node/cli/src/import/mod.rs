@@ -46,6 +46,7 @@ mod stored;
 mod sweep;
 mod tokens;
 mod transit;
+mod verdict;
 mod verify;
 
 use std::path::PathBuf;
@@ -64,15 +65,20 @@ use self::journal::Journal;
 use self::offboarded::Offboarded;
 use self::selection::Selection;
 use self::storage::StorageArgs;
+use self::verdict::Verdict;
+pub use self::verify::secrets::is_equal;
 use crate::command::change;
 use crate::command::kv::{object, versioned_body, written};
 use crate::command::kv_references::{has_references, marked, may_have, read_raw};
+use crate::dev::throwaway;
 use crate::local::Local;
 use crate::output::{Format, Report};
 use crate::session::Session;
 
 /// The source that means another server instead of a file.
 const VAULT: &str = "vault";
+/// A snapshot's time is that of its packing, which comes after its last change, and is rounded.
+const SNAPSHOT_LAG_MS: i64 = 5_000;
 const TOKEN_FLAG: &str = "--from-token-file";
 /// The variable with the other server's token, if no file contains it.
 const TOKEN_VARIABLE: &str = "CONCLAVE_FROM_TOKEN";
@@ -108,6 +114,10 @@ pub struct Import {
     /// Import nothing: ask the running server at --from and this cluster, and compare their answers
     #[arg(long, requires = "from", conflicts_with_all = ["key", "overwrite", "dry_run"])]
     verify: bool,
+    /// Say whether it is safe to switch: import the snapshot or storage into a throwaway node on this machine, and compare that
+    /// with the running server at --from. It needs no cluster
+    #[arg(long, conflicts_with_all = ["key", "overwrite", "dry_run", "verify", "forget"])]
+    rehearse: bool,
     /// Import nothing: delete this cluster's journal of what came from snapshots or storage, when the move is over
     #[arg(long, conflicts_with_all = ["key", "from", "storage", "dry_run", "only", "namespace"])]
     forget: bool,
@@ -133,11 +143,39 @@ pub struct Import {
     project: Option<String>,
 }
 
+impl Import {
+    /// A client of the other server.
+    fn running(&self, url: &str) -> Result<Client, Failure> {
+        let token = token(self.from_token_file.clone(), TOKEN_FLAG, TOKEN_VARIABLE)?;
+        let mut builder = Client::builder().address(url).token(token.trim()).idempotency(false);
+        if let Some(file) = &self.from_ca_cert {
+            builder = builder.ca_cert(file);
+        }
+        // The environment variables configure the target cluster, not this client.
+        Ok(builder.environment(Environment::default()).build()?.without_stale_fallback())
+    }
+
+    fn in_namespace(&self, client: Client) -> Result<Client, Failure> {
+        let Some(namespace) = &self.namespace else { return Ok(client) };
+        Ok(client.with_header("X-Vault-Namespace", namespace)?)
+    }
+
+    fn is_partial(&self) -> bool {
+        self.namespace.is_some() || !self.only.is_empty()
+    }
+}
+
 pub async fn run(args: Import, session: &Session, local: &Local) -> Result<Report, Failure> {
     let is_vault = args.key.is_none() && args.source == VAULT;
-    if !is_vault && (args.stored.path().is_some() || args.namespace.is_some() || args.verify || args.forget) {
+    if !is_vault
+        && (args.stored.path().is_some()
+            || args.namespace.is_some()
+            || args.verify
+            || args.rehearse
+            || args.forget)
+    {
         return Err(Failure::usage(
-            "-snapshot, -storage, -namespace, -verify and -forget are valid only in: conclave import vault",
+            "-snapshot, -storage, -namespace, -verify, -rehearse and -forget are valid only in: conclave import vault",
         ));
     }
     if args.key.is_none() && cloud::NAMES.contains(&args.source.as_str()) {
@@ -147,6 +185,9 @@ pub async fn run(args: Import, session: &Session, local: &Local) -> Result<Repor
         return Err(Failure::usage(
             "-to, -region and -project are valid only in: conclave import aws, gcp or azure",
         ));
+    }
+    if args.rehearse {
+        return rehearse(&args, local).await;
     }
     if is_vault {
         return from_vault(args, session, local).await;
@@ -168,23 +209,11 @@ async fn from_vault(args: Import, session: &Session, local: &Local) -> Result<Re
         return journal::forget(to).await;
     }
     let (selection, namespace) = (Selection::new(&args.only)?, args.namespace.as_deref());
-    let running = |url: &str| {
-        let token = token(args.from_token_file.clone(), TOKEN_FLAG, TOKEN_VARIABLE)?;
-        let mut builder = Client::builder().address(url).token(token.trim()).idempotency(false);
-        if let Some(file) = &args.from_ca_cert {
-            builder = builder.ca_cert(file);
-        }
-        // The environment variables configure the target cluster, not this client.
-        Ok::<_, Failure>(builder.environment(Environment::default()).build()?.without_stale_fallback())
-    };
     let (mut importer, shown) = match (&args.from, args.stored.path()) {
         (Some(url), _) if args.verify => {
-            let mut from = running(url)?;
+            let from = args.running(url)?;
             check_servers(&from, &to).await?;
-            if let Some(namespace) = namespace {
-                from = from.with_header("X-Vault-Namespace", namespace)?;
-            }
-            return verify::run(from, to, selection).await;
+            return verify::run(args.in_namespace(from)?, to, selection, None).await;
         }
         (Some(_), Some(_)) => {
             return Err(Failure::usage("an import has one source: give --from, or --snapshot or --storage"));
@@ -192,7 +221,7 @@ async fn from_vault(args: Import, session: &Session, local: &Local) -> Result<Re
         (Some(_), None) if namespace.is_some() => {
             return Err(Failure::usage("--namespace needs --snapshot or --storage"));
         }
-        (Some(url), None) => (Importer::new(running(url)?, to, selection), url.clone()),
+        (Some(url), None) => (Importer::new(args.running(url)?, to, selection), url.clone()),
         (None, Some(path)) => {
             // Before the holders of shares are asked for them.
             server::send(&to, Request::get(mounts::ENGINES.path)).await?;
@@ -208,7 +237,38 @@ async fn from_vault(args: Import, session: &Session, local: &Local) -> Result<Re
         }
     };
     (importer.overwrites, importer.is_dry_run) = (args.overwrite, args.dry_run);
-    everything(importer, &shown).await
+    let mut report = everything(importer, &shown).await?;
+    if args.from.is_none() && !Verdict::of_import(&report, args.is_partial()).is_safe() {
+        report.warn(
+            "Clients may need what is listed as not imported. Work through that list before you switch.",
+        );
+    } else if args.from.is_none() && args.dry_run {
+        report.warn("A dry run does not find all that the cluster would refuse: -rehearse does.");
+    }
+    Ok(report)
+}
+
+async fn rehearse(args: &Import, local: &Local) -> Result<Report, Failure> {
+    local.require_server()?;
+    let (Some(url), Some(path)) = (&args.from, args.stored.path()) else {
+        return Err(Failure::usage(
+            "-rehearse needs -snapshot or -storage to import, and -from to compare with",
+        ));
+    };
+    let (from, selection) = (args.running(url)?, Selection::new(&args.only)?);
+    // Before the holders of shares are asked for them.
+    check_token(&from).await?;
+    let source = Arc::new(stored::Source::new(args.stored.open(args.namespace.as_deref(), local).await?));
+    let taken_ms = source.store.origin().taken.as_millisecond() - SNAPSHOT_LAG_MS;
+    throwaway::with_node(async |to| {
+        let importer = Importer::of_storage(Journal::load(to.clone(), source).await?, to.clone(), selection);
+        let imported = Box::pin(everything(importer, &path.display().to_string())).await?;
+        let compared =
+            Box::pin(verify::run(args.in_namespace(from)?, to, Selection::new(&args.only)?, Some(taken_ms)))
+                .await?;
+        Ok(Verdict::of_import(&imported, args.is_partial()).report(&compared))
+    })
+    .await
 }
 
 async fn from_cloud(args: Import, session: &Session) -> Result<Report, Failure> {
@@ -304,6 +364,10 @@ async fn from_storage(importer: &mut Importer, gone: Vec<mount_paths::Gone>) -> 
             journal.finish().await?;
         }
         importer.balance = Some(importer.ledger.balance(&journal.source, &importer.selection)?);
+        let dropped = journal.source.dropped_policies().clone();
+        for name in dropped {
+            importer.note(format!("the policy name {name:?}: it is left out, since no policy has it there, and none can have it here"));
+        }
     }
     Ok(())
 }
@@ -323,14 +387,18 @@ async fn check_servers(from: &Client, to: &Client) -> Result<(), Failure> {
              -address the new one",
         ));
     }
+    check_token(from).await
+}
+
+async fn check_token(from: &Client) -> Result<(), Failure> {
     // Every valid token may read this, whatever its policies are.
-    let mounts = from.send(Request::get("sys/internal/ui/mounts")).await;
-    if mounts.is_err_and(|error| error.refusal().is_some_and(|refusal| refusal.status() == 403)) {
-        return Err(Failure::usage(
-            "the other server does not accept the token: it is wrong, or has expired",
-        ));
+    match from.send(Request::get("sys/internal/ui/mounts")).await {
+        Err(error) if error.status() == Some(403) => {
+            Err(Failure::usage("the other server does not accept the token: it is wrong, or has expired"))
+        }
+        Err(error) if matches!(error.status(), None | Some(503)) => Err(error.into()),
+        _ => Ok(()),
     }
-    Ok(())
 }
 
 async fn import_all(importer: &mut Importer) -> Result<(), Failure> {

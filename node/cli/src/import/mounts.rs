@@ -94,6 +94,9 @@ pub async fn all(importer: &mut Importer, table: Table) -> Result<Vec<Mount>, Fa
         if mount.is_new || is_complete {
             tune(importer, &path, &mount, source, target).await?;
         }
+        if target.is_object() && is_complete && mount.kind != "token" {
+            describe(importer, &path, &source["description"], &target["description"]).await?;
+        }
         mounts.push(mount);
     }
     Ok(mounts)
@@ -165,14 +168,36 @@ async fn create(
 ) -> Result<bool, Failure> {
     let mut config = set_members(&source["config"]);
     config.remove(LOCKOUT);
+    // Vault keeps the type that a mount had before version 0.8.3, also when it gets versions.
+    let kind = if mount.kind == "generic" && mount.is_versioned { "kv" } else { &mount.kind };
     let mut body = json!({
-        "type": mount.kind, "description": source["description"], "options": source["options"], "config": config,
+        "type": kind, "description": source["description"], "options": source["options"], "config": config,
         "local": source["local"], "seal_wrap": source["seal_wrap"],
     });
     let plain = Request::post(path, body.clone());
     body["accessor"] = mount.accessor.as_str().into();
     let import = Request::post(format!("sys/import/mounts/{}", mount.path.trim_end_matches('/')), body);
     Ok(importer.create(table.kind, &mount.path, import, plain).await?.is_some())
+}
+
+/// Gives a mount that the target had already the source's description, unless it has its own.
+async fn describe(
+    importer: &mut Importer,
+    path: &str,
+    source: &Value,
+    target: &Value,
+) -> Result<(), Failure> {
+    if is_empty(source) || source == target {
+        return Ok(());
+    }
+    if is_empty(target) || importer.overwrites {
+        importer
+            .write("settings of mounts", &format!("{path}/tune"), json!({ "description": source }))
+            .await?;
+    } else {
+        importer.note(format!("{path}: it keeps its description: -overwrite replaces that"));
+    }
+    Ok(())
 }
 
 /// Imports the settings of a mount that the target had already, and the user lockout, which cannot be set on creation.

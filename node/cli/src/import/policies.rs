@@ -172,7 +172,21 @@ async fn acl(
         importer.done(path, &body, &written).await?;
     }
     note_changes(importer, path, original, &rewritten, only_paths);
+    if is_default {
+        note_missing_defaults(importer, present, original);
+    }
     Ok(true)
+}
+
+/// An old default policy cannot be told from one whose rules were removed on purpose, so none is added.
+fn note_missing_defaults(importer: &mut Importer, own: &str, imported: &str) {
+    let missing = policy_text::missing_paths(own, imported).join(", ");
+    if !missing.is_empty() {
+        importer.note(format!(
+            "{DEFAULT}: it is old or was edited, and lacks this server's rules for {missing}. Commands such as kv search \
+             need them. Copy those that you want from the default policy of 'conclave dev'"
+        ));
+    }
 }
 
 fn note_changes(

@@ -103,6 +103,17 @@ fn rules(text: &str) -> Vec<Block> {
     rules
 }
 
+/// Whether a policy can have these characters in its name here. Vault takes any, such as `prod jenkins` in place of two names.
+pub fn is_policy_name(name: &str) -> bool {
+    name.trim().bytes().all(|byte| byte.is_ascii_graphic() && !br#",'"\*%?#"#.contains(&byte))
+}
+
+/// The paths that one default policy grants, and another has no rule for.
+pub fn missing_paths(before: &str, after: &str) -> Vec<String> {
+    let kept = paths(after);
+    paths(before).into_iter().filter(|path| !kept.contains(path)).collect()
+}
+
 /// The paths of a policy's rules.
 pub fn paths(text: &str) -> Vec<String> {
     rules(text).into_iter().map(|rule| rule.label).collect()

@@ -11,8 +11,8 @@ use super::importer::{Gaps, ImportError, Importer, is_empty, text, texts};
 use super::journal::Removal;
 use super::leases;
 use super::ledger::{NAMED, NOT_SELECTED};
+use super::stored::Fate;
 use super::stored::tokens::{LEASES, TOKENS, Token, TokenStore, duration_ms, time_ms};
-use super::stored::{Fate, qualify_policies};
 
 /// As many as the cluster allows.
 const ANCESTORS_MAX: u8 = 32;
@@ -24,7 +24,7 @@ const KNOWN_FIELDS: &str = "type id accessor parent policies path meta display_n
     explicit_max_ttl role period entity_id bound_cidrs namespace_id cubbyhole_id DisplayName NumUses CreationTime ExplicitMaxTTL";
 
 const ENDED: &str = "a token that has ended";
-const ROOT: &str = "a root token: use this cluster's own, or better a login";
+pub const ROOT: &str = "a root token: use this cluster's own, or better a login";
 const UNKNOWN: &str =
     "a token with an inline policy, a control group or an unknown field: its holder must get a new one";
 const RESTRICTED: &str =
@@ -170,19 +170,24 @@ impl Tokens<'_> {
         let has_ended =
             |at: jiff::Timestamp| token.entry.is_object() && ends_ms <= at.as_millisecond().unsigned_abs();
         let obstacle = self.obstacle(&importer.gaps, token).or(inherited.obstacle);
+        let entity = text(&token.entry["entity_id"]);
         let fate = if has_ended(self.source.store.origin().taken) {
             Fate::Needless(ENDED)
         } else if !importer.selection.selects(&path) {
             Fate::Left(NOT_SELECTED)
-        } else if importer.offboarded.entity_ids.contains(text(&token.entry["entity_id"])) {
+        } else if importer.offboarded.entity_ids.contains(entity) {
             Fate::Needless("a token of somebody who was offboarded here")
+        } else if !entity.is_empty() && !importer.stored_entities.contains(entity) {
+            // If an earlier run has brought it, it is not revoked: its leases are still valid there.
+            importer.offer(&path, &id);
+            Fate::Needless("a token whose entity was deleted, which no server accepts")
         } else if obstacle.is_some() || (importer.is_dry_run && has_ended(jiff::Timestamp::now())) {
             // It is valid there, so if an earlier run has brought it, it stays.
             importer.offer(&path, &id);
             obstacle.map_or(Fate::Needless(ENDED), |obstacle| leave(importer, token, obstacle))
         } else {
             let mut body = self.body(token, inherited);
-            qualify_policies(&self.source.store, &mut body, &importer.gaps.policies)?;
+            importer.translate_policies(&mut body)?;
             body["cubbyhole"] = cubbyhole.into();
             let removal =
                 Removal::Post("sys/leases/revoke".to_owned(), json!({ "lease_id": token.lease_id }));

@@ -9,6 +9,8 @@ use serde_json::{Value, json};
 use super::engine_items;
 use super::importer::{Importer, Server, has_members, names, read_item};
 use super::mounts::Mount;
+use super::stored::Folder;
+use super::stored::engines::item::{EngineItem, all_of};
 use super::stored::engines::transit as stored;
 
 /// The members of a key that show whether it has changed.
@@ -20,6 +22,7 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
     let mut sent = BTreeSet::new();
     if let Some(folder) = importer.folder(base) {
         let failed = engine_items::send(importer, &folder, "transit keys", stored::keys(&folder)).await?;
+        new_versions(importer, &folder, &failed).await?;
         sent.extend(
             stored::keys(&folder).flatten().map(|item| item.path).filter(|path| !failed.contains(path)),
         );
@@ -115,4 +118,17 @@ async fn has_newest_version(from: &Server, to: &Server, base: &str, name: &str, 
         }
         _ => false,
     }
+}
+
+/// Brings the new versions of the keys that were not replaced, because their settings were changed here.
+async fn new_versions(importer: &mut Importer, folder: &Folder, kept: &[String]) -> Result<(), Failure> {
+    let mut items = Vec::new();
+    for key in stored::keys(folder).flatten().filter(|key| kept.contains(&key.path)).take(kept.len()) {
+        let there = folder.json(&key.path.replacen("keys/", "policy/", 1))?.unwrap_or_default();
+        let here = importer.read_target(&format!("{}{}", folder.path, key.path)).await?;
+        if here.is_some_and(|here| here["latest_version"].as_u64() < there["latest_version"].as_u64()) {
+            items.push(EngineItem::new(format!("{}/versions", key.path), key.fields));
+        }
+    }
+    engine_items::send(importer, folder, "transit keys with new versions", all_of(items)).await.map(drop)
 }

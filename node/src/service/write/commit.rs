@@ -14,6 +14,7 @@ use conclave_core::cubbyhole;
 use conclave_kernel::Operation;
 use conclave_kernel::effect::Effect;
 use conclave_kernel::effect::EffectResult;
+use conclave_kernel::external_call::Task;
 use conclave_kernel::external_change::CHANGE_MS_MAX;
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
@@ -287,6 +288,13 @@ impl PendingWrite<'_> {
             Effect::Request(request) => request.is_private(),
             Effect::PasswordHash(_) | Effect::RsaKey { .. } => false,
         };
+        let fetches = matches!(effect, Effect::Request(request) if !matches!(request.task, Task::PodFile(_)));
+        if service.node.config.is_rehearsal && (acts_outside || fetches) {
+            return Err(Failure::invalid(
+                "it needs another system, which a rehearsal does not call: try it in a real import",
+            )
+            .into());
+        }
         // A plain request counts as no plan: one leads to the next, and they have a bound of their own.
         self.plans += usize::from(!matches!(effect, Effect::Request(_)) || !intent.is_empty());
         if acts_outside || !intent.is_empty() {

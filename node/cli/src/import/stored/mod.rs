@@ -8,10 +8,11 @@ pub mod kv;
 pub mod login_fields;
 pub mod logins;
 pub mod mfa;
-mod system;
+pub mod system;
 pub mod tokens;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use conclave_client::Request;
 use conclave_vault_storage::{Scan, Store};
@@ -19,6 +20,7 @@ use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
 use super::importer::{ImportError, texts};
+use super::policy_text::is_policy_name;
 
 const AREAS: &[Area] = &[
     engines::aws::AREA,
@@ -147,6 +149,7 @@ pub struct Source {
     pub store: Store,
     by_path: BTreeMap<String, Folder>,
     by_prefix: BTreeMap<String, Folder>,
+    dropped_policies: Mutex<BTreeSet<String>>,
 }
 
 impl Source {
@@ -154,8 +157,38 @@ impl Source {
         Self {
             by_path: folders(&store).map(|folder| (folder.path.clone(), folder)).collect(),
             by_prefix: folders(&store).map(|folder| (folder.prefix.clone(), folder)).collect(),
+            dropped_policies: Mutex::default(),
             store,
         }
+    }
+
+    /// Makes the names of an item's policies mean here what they mean there. `foreign`: see [`qualify_policies`].
+    pub fn translate_policies(
+        &self,
+        item: &mut Value,
+        foreign: &BTreeSet<String>,
+    ) -> Result<(), ImportError> {
+        // Not `allowed_policies`, which would allow more if it became empty.
+        for field in ["policies", "token_policies", "value"] {
+            let Some(value) = item.get_mut(field) else { continue };
+            let (all, mut kept) = (fields::to_list(value), Vec::new());
+            for name in texts(&all) {
+                if is_policy_name(name) || system::has_policy(&self.store, &name.trim().to_lowercase())? {
+                    kept.push(name);
+                } else {
+                    self.dropped_policies().insert(name.to_owned());
+                }
+            }
+            if kept.len() < texts(&all).count() {
+                *value = if value.is_string() { kept.join(",").into() } else { kept.into() };
+            }
+        }
+        qualify_policies(&self.store, item, foreign)
+    }
+
+    /// The names that no policy has there, and that none can have here.
+    pub fn dropped_policies(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.dropped_policies.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn folders(&self) -> impl Iterator<Item = &Folder> {
@@ -174,9 +207,7 @@ impl Source {
             Some(area) if request.is_list() => (area.list)(folder, below.trim_end_matches('/')),
             Some(area) if area.is_auth => {
                 let mut found = (area.read)(folder, below)?;
-                found
-                    .iter_mut()
-                    .try_for_each(|item| qualify_policies(&self.store, item, &BTreeSet::new()))?;
+                found.iter_mut().try_for_each(|item| self.translate_policies(item, &BTreeSet::new()))?;
                 Ok(found)
             }
             Some(area) => (area.read)(folder, below),
@@ -202,11 +233,7 @@ impl Source {
 
 /// Puts a namespace's path before the names of an item's policies that it lacks, or that are `foreign` here. Else they would mean the
 /// policies of others, now or after a later import.
-pub fn qualify_policies(
-    store: &Store,
-    item: &mut Value,
-    foreign: &BTreeSet<String>,
-) -> Result<(), ImportError> {
+fn qualify_policies(store: &Store, item: &mut Value, foreign: &BTreeSet<String>) -> Result<(), ImportError> {
     let namespace = &store.namespace().path;
     for field in ["policies", "token_policies", "allowed_policies", "value"] {
         let Some(value) = item.get_mut(field).filter(|value| !namespace.is_empty() && !value.is_null())

@@ -152,8 +152,8 @@ fn classify(folder: &Folder, key: &str) -> Class {
         return Class::Item(path);
     }
     match key.split('/').collect::<Vec<_>>()[..] {
-        ["counters" | "billing" | "reporting" | "utilization", ..] => {
-            Class::Needless("statistics of the other server")
+        ["counters" | "billing" | "reporting" | "utilization" | "pki-certificate-counts", ..] => {
+            Class::Needless(STATISTICS)
         }
         ["quotas", "default_rate_limit_exempt_paths_toggle"] | ["activation-flags", ..] => {
             Class::Needless(OWN)
@@ -170,7 +170,12 @@ fn classify(folder: &Folder, key: &str) -> Class {
 }
 
 const OWN: &str = "the other server's own keys, seal, members and version";
-const NO_UI: &str = "the console has no such settings: set headers and messages at a proxy";
+const STATISTICS: &str = "statistics of the other server";
+pub const AUDIT_DEVICES: &str =
+    "audit devices name files and addresses of the other server: enable them here with conclave audit enable";
+pub const LOCKOUTS: &str =
+    "users who are locked out there can try again here: change their passwords if these were being guessed";
+pub const NO_UI: &str = "the console has no such settings: set headers and messages at a proxy";
 /// Names in `core/`.
 const OWN_NAMES: &str = "autoloaded-license canary-keyring cluster hsm index-header-hmac-key initialize-lock keyring leader license \
                          lock master migration poison-pill raft recovery-config recovery-key recovery-keys-backup root-key \
@@ -192,13 +197,10 @@ pub fn classify_unmounted(store: &Store, key: &str) -> Class {
         {
             Class::Needless("empty tables of audit devices")
         }
-        ["core", "audit" | "local-audit", ..] => Class::Left(
-            "audit devices name files and addresses of the other server: enable them here with conclave audit enable",
-        ),
+        ["core", "audit" | "local-audit", ..] => Class::Left(AUDIT_DEVICES),
+        ["pki-certificate-counts", ..] => Class::Needless(STATISTICS),
         ["audit", ..] => Class::Needless("salts of the other server's audit logs"),
-        ["core", "login", ..] => Class::Left(
-            "users who are locked out there can try again here: change their passwords if these were being guessed",
-        ),
+        ["core", "login", ..] => Class::Left(LOCKOUTS),
         ["core", "namespaces", ..] => Class::Needless("the list of namespaces"),
         ["core", name, ..] if name.starts_with("plugin-") => {
             Class::Left("this server runs no plugins: keep using the other server for their mounts")

@@ -52,6 +52,12 @@ pub async fn policy(servers: &Servers, name: &str) -> Verdict {
 pub async fn token(servers: &Servers, rights: &Rights, accessor: &str) -> Verdict {
     let lookup = Request::post("auth/token/lookup-accessor", json!({ "accessor": accessor }));
     let (source, target) = servers.each(lookup).await?;
+    // A rehearsal's own is of no interest, and the import has named the others.
+    if servers.snapshot_ms.is_some()
+        && [&source, &target].iter().any(|token| token["policies"] == json!(["root"]))
+    {
+        return Err(Finding::Absent);
+    }
     if target.is_null() && texts(&source["policies"]).any(|name| name == "root") {
         return Err(Finding::Note("it is a root token, and those are not imported".to_owned()));
     }
@@ -64,14 +70,26 @@ pub async fn token(servers: &Servers, rights: &Rights, accessor: &str) -> Verdic
         rights.compare(servers, &source).await.map_err(Finding::required)?;
         end(&source, &target, "expire_time")
     };
+    let verdict = servers.unless_changed(&source, compared.await);
+    if verdict.is_err() && is_shut_out(servers, text(&source["entity_id"])).await? {
+        return Err(Finding::Note("its entity is deleted or disabled on both servers".to_owned()));
+    }
     // An accessor alone says nothing about whose token it is.
-    compared.await.map_err(|finding| match finding {
+    verdict.map_err(|finding| match finding {
         Finding::Different(reason) => {
             let policies = texts(&source["policies"]).collect::<Vec<_>>().join(", ");
             Finding::Different(format!("{reason} (from {}, with {policies})", text(&source["path"])))
         }
         other => other,
     })
+}
+
+async fn is_shut_out(servers: &Servers, entity_id: &str) -> Result<bool, Finding> {
+    if entity_id.is_empty() {
+        return Ok(false);
+    }
+    let (source, target) = servers.each(Request::get(format!("identity/entity/id/{entity_id}"))).await?;
+    Ok([source, target].iter().all(|entity| entity.is_null() || entity["disabled"] == true))
 }
 
 /// This server copies the limits of a token's role into the token, and the end of a parent that is a root token.
@@ -135,7 +153,7 @@ impl Rights {
             return Ok(());
         }
         let mut paths = BTreeSet::new();
-        for policy in policies {
+        for policy in policies.into_iter().filter(|name| policy_text::is_policy_name(name)) {
             paths.extend(self.paths(servers, policy).await?.iter().map(|pattern| sample(pattern, &entity)));
         }
         paths.remove("");

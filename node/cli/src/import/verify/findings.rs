@@ -36,6 +36,10 @@ pub enum Finding {
 }
 
 impl Finding {
+    pub fn changed_since() -> Self {
+        Self::Note("it has changed since the snapshot, and comes with the next one".to_owned())
+    }
+
     pub fn or_own(self) -> Self {
         match self {
             Self::OnlyHere => Self::Note("only this cluster has it".to_owned()),

@@ -17,6 +17,8 @@ use crate::import::importer::{is_empty, text};
 
 const TRANSIT: &str = "type derived convergent_encryption exportable allow_plaintext_backup deletion_allowed \
                        latest_version min_decryption_version min_encryption_version auto_rotate_period soft_deleted";
+/// Vault's default `not_before_duration`.
+const BACKDATED_S: i64 = 30;
 /// Its signature means nothing to anybody.
 const SAMPLE: &str = "conclave import vault -verify";
 
@@ -108,7 +110,7 @@ pub async fn issuer(servers: &Servers, mount: &str, path: &str) -> Verdict {
     let ((number_there, there), (number_here, here)) = (crl(&source)?, crl(&target)?);
     for serial in there.difference(&here) {
         match certificate(servers, &format!("{mount}cert/{serial}")).await {
-            Err(Finding::Absent) => {}
+            Err(Finding::Absent | Finding::Note(_)) => {}
             Err(finding @ (Finding::Unknown(_) | Finding::Fatal(_))) => return Err(finding),
             _ => return expect(false, &format!("its CRL lacks {serial} here")),
         }
@@ -135,12 +137,18 @@ fn crl(response: &Value) -> Result<(u64, BTreeSet<String>), Finding> {
 pub async fn certificate(servers: &Servers, path: &str) -> Verdict {
     let (source, target) = servers.each(Request::get(path)).await?;
     if let Ok((_, pem)) = parse_x509_pem(text(&source["certificate"]).as_bytes())
-        && pem.parse_x509().is_ok_and(|parsed| parsed.validity().not_after < ASN1Time::now())
+        && let Ok(parsed) = pem.parse_x509()
     {
-        return Err(Finding::Absent);
+        if parsed.validity().not_after < ASN1Time::now() {
+            return Err(Finding::Absent);
+        }
+        let issued_ms = (parsed.validity().not_before.timestamp() + BACKDATED_S) * 1_000;
+        if target.is_null() && servers.is_after_snapshot(Some(issued_ms)) {
+            return Err(Finding::changed_since());
+        }
     }
     expect_both(&source, &target)?;
-    members::compare(&source, &target, "certificate revocation_time")
+    servers.unless_changed(&source, members::compare(&source, &target, "certificate revocation_time"))
 }
 
 /// A period may end between two requests, so the target is asked before and after the source.

@@ -5,7 +5,10 @@ use serde_json::Value;
 
 use super::findings::{Verdict, expect};
 use crate::command::kv::object;
-use crate::import::importer::is_empty;
+use crate::import::importer::{is_empty, texts};
+use crate::import::policy_text::is_policy_name;
+use crate::import::stored::fields::to_list;
+use crate::import::stored::login_fields::policies;
 
 /// Members that decide nothing for a client, or repeat another under an older name.
 const IGNORED: &str = "id namespace_id namespace_path last_vault_rotation ocsp_max_retries ocsp_cache_size \
@@ -18,8 +21,26 @@ pub fn compare(source: &Value, target: &Value, names: &str) -> Verdict {
         names.extend(object(source).keys().map(String::as_str));
         names.retain(|name| !IGNORED.split(' ').any(|ignored| ignored == *name));
     }
-    names.retain(|name| normalized(&source[name]) != normalized(&target[name]));
+    names.retain(|name| meaning(source, name) != meaning(target, name));
     expect(names.is_empty(), &format!("it differs in {}", names.join(", ")))
+}
+
+/// A member, without what has no effect.
+fn meaning(item: &Value, name: &str) -> Value {
+    let value = &item[name];
+    normalized(&match name {
+        // A policy that has such a name there is a difference of its own.
+        "policies" | "token_policies" | "identity_policies" => {
+            policies(&texts(&to_list(value)).filter(|name| is_policy_name(name)).collect())
+        }
+        // The older name is returned only if it was used.
+        "period" | "explicit_max_ttl" if is_empty(value) => item[format!("token_{name}")].clone(),
+        // It counts for RSA issuers, whose default this is.
+        "signature_bits" if *value == 256 => Value::Null,
+        "algorithm_signer" if value == "default" => Value::Null,
+        "token_type" if value == "default-service" => Value::Null,
+        _ => value.clone(),
+    })
 }
 
 /// All empty values are alike, lists have no order, and times have this server's precision.

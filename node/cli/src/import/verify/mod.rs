@@ -6,7 +6,7 @@ mod credentials;
 mod findings;
 mod keys;
 mod members;
-mod secrets;
+pub mod secrets;
 mod servers;
 mod subjects;
 
@@ -37,9 +37,15 @@ struct Verifier {
     findings: Findings,
 }
 
-pub async fn run(from: Client, to: Client, selection: Selection) -> Result<Report, Failure> {
+/// `snapshot_ms`: see [`Servers`].
+pub async fn run(
+    from: Client,
+    to: Client,
+    selection: Selection,
+    snapshot_ms: Option<i64>,
+) -> Result<Report, Failure> {
     let ids = Ids::load(&mut Importer::new(from.clone(), to.clone(), Selection::new(&[])?)).await?;
-    let servers = Servers { from, to, ids };
+    let servers = Servers { from, to, ids, snapshot_ms };
     let mut verifier = Verifier { servers, rights: Rights::default(), selection, findings: Findings::new() };
     verifier.mounts("sys/mounts", "").await?;
     verifier.mounts("sys/auth", "auth/").await?;
@@ -116,8 +122,14 @@ impl Verifier {
             .map(|name| async move { (compare(servers, rights, subject, mount, &name).await, name) })
             .buffered(CONCURRENCY);
         while let Some((verdict, name)) = verdicts.next().await {
-            let verdict =
-                verdict.map_err(|finding| if subject.may_be_own { finding.or_own() } else { finding });
+            let verdict = verdict.map_err(|finding| match finding {
+                // A rehearsal's node has nothing but the snapshot.
+                Finding::OnlyHere if servers.snapshot_ms.is_some() => {
+                    Finding::Note("the other server does not list it: it may be deleted by now".to_owned())
+                }
+                _ if subject.may_be_own => finding.or_own(),
+                _ => finding,
+            });
             self.findings.add(subject.kind, &subject.shown(mount, &name), verdict)?;
         }
         Ok(())

@@ -32,7 +32,7 @@ pub async fn versioned(servers: &Servers, mount: &str, name: &str) -> Verdict {
 }
 
 /// Vault stores a version's numbers as they were written, and rounds them to doubles when it answers.
-fn is_equal(source: &Value, target: &Value) -> bool {
+pub fn is_equal(source: &Value, target: &Value) -> bool {
     match (source, target) {
         (Value::Number(source), Value::Number(target)) => source.as_f64() == target.as_f64(),
         (Value::Array(source), Value::Array(target)) => {

@@ -26,13 +26,37 @@ const ABSENT: [&str; 10] = [
     "unknown role",
 ];
 
+const CHANGE_TIMES: [&str; 6] = [
+    "issue_time",
+    "last_update_time",
+    "last_updated_time",
+    "last_vault_rotation",
+    "revocation_time_rfc3339",
+    "updated_time",
+];
+
 pub struct Servers {
     pub from: Client,
     pub to: Client,
     pub ids: Ids,
+    /// In a rehearsal: when the snapshot was taken, in Unix milliseconds.
+    pub snapshot_ms: Option<i64>,
 }
 
 impl Servers {
+    /// In a rehearsal, what the source says that clients have changed since the snapshot is no difference.
+    pub fn unless_changed(&self, source: &Value, verdict: Verdict) -> Verdict {
+        let changed_ms = CHANGE_TIMES.iter().filter_map(|name| members::unix_ms(&source[name])).max();
+        match verdict {
+            Err(Finding::Different(_)) if self.is_after_snapshot(changed_ms) => Err(Finding::changed_since()),
+            other => other,
+        }
+    }
+
+    pub fn is_after_snapshot(&self, time_ms: Option<i64>) -> bool {
+        self.snapshot_ms.is_some() && time_ms >= self.snapshot_ms
+    }
+
     /// The response's data; null: not found.
     pub async fn source(&self, request: Request) -> Result<Value, Finding> {
         send(&self.from, "the other server", request).await
@@ -50,7 +74,7 @@ impl Servers {
 
     pub async fn both(&self, request: Request) -> Result<(Value, Value), Finding> {
         let (source, target) = self.each(request).await?;
-        expect_both(&source, &target)?;
+        self.unless_changed(&source, expect_both(&source, &target))?;
         Ok((source, target))
     }
 
@@ -62,8 +86,11 @@ impl Servers {
         } else {
             self.each(request).await?
         };
-        expect_both(&source, &target)?;
-        members::compare(&self.translated(&source), &self.translated(&target), names)?;
+        self.unless_changed(&source, expect_both(&source, &target))?;
+        self.unless_changed(
+            &source,
+            members::compare(&self.translated(&source), &self.translated(&target), names),
+        )?;
         Ok((source, target))
     }
 

@@ -50,6 +50,10 @@ pub const IMPORT: Importable = Importable {
     plan: take_over,
 };
 
+/// For a key whose settings were changed here: they stay, and the other server's new ciphertexts decrypt.
+pub const IMPORT_VERSIONS: Importable =
+    Importable { pattern: "keys/{name}/versions", state: None, plan: take_versions, ..IMPORT };
+
 /// Vault refuses backups and restores with status 500, and its clients tell these refusals by it.
 fn as_vault(error: Error) -> Error {
     match error {
@@ -190,7 +194,26 @@ fn take_over(
         key.exportable |= present.exportable;
         key.allow_plaintext_backup |= present.allow_plaintext_backup;
     }
-    let mut txn = key::put(ctx, mount, present.map_or(0, |present| present.revision), &key)?;
+    put_imported(ctx, mount, present.map_or(0, |present| present.revision), &key)
+}
+
+fn take_versions(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    body: &Map<String, Value>,
+) -> Result<Txn, Error> {
+    let given = given(ctx, name, body)?;
+    let present = key::load(ctx, mount, name)?.filter(|present| present.key.agrees_with(&given));
+    let present =
+        present.ok_or_else(|| Error::invalid("they are versions of another key than the one here"))?;
+    let mut key = present.key.clone();
+    key.add_versions(&given);
+    put_imported(ctx, mount, present.revision, &key)
+}
+
+fn put_imported(ctx: &mut Context<'_>, mount: &Mount, revision: u64, key: &Key) -> Result<Txn, Error> {
+    let mut txn = key::put(ctx, mount, revision, key)?;
     if key.due_ms().is_some() {
         Hold::add_imported(ctx, &mut txn, mount.uuid())?;
     }

@@ -53,7 +53,7 @@ impl Engine for Transit {
     }
 
     fn imports(&self) -> &'static [Importable] {
-        &[backup::IMPORT]
+        &[backup::IMPORT_VERSIONS, backup::IMPORT]
     }
 
     fn record_types(&self) -> &'static [RecordType] {

@@ -1,10 +1,13 @@
 //! PKI: keys and issuers. Before version 1.11, Vault had one bundle in their place.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde_json::{Value, json};
+use x509_parser::pem::parse_x509_pem;
 
 use super::item::{self, EngineItem};
 use crate::command::kv::object;
-use crate::import::importer::{ImportError, text, texts};
+use crate::import::importer::{ImportError, is_empty, text, texts};
 use crate::import::stored::Folder;
 use crate::import::stored::fields::{Field, converted, ignored, lists, same};
 
@@ -80,9 +83,21 @@ impl Catalog {
             let key = format!("config/key/{id}");
             catalog.add_key(folder, &key, &id, &folder.json(&key)?.unwrap_or_default());
         }
+        let mut issuers = BTreeMap::new();
         for id in folder.names("config/issuer/")? {
-            let key = format!("config/issuer/{id}");
-            catalog.add_issuer(folder, &key, &id, &folder.json(&key)?.unwrap_or_default())?;
+            let stored = folder.json(&format!("config/issuer/{id}"))?.unwrap_or_default();
+            issuers.insert(id, stored);
+        }
+        for (id, stored) in &issuers {
+            catalog.add_issuer(folder, &format!("config/issuer/{id}"), id, stored)?;
+            // This server would find only one path.
+            if is_empty(&stored["manual_chain"]) && branches(&stored["ca_chain"]) {
+                let id_of = |pem| {
+                    issuers.iter().find(|(_, other)| other["certificate"] == pem).map(|(id, _)| id.as_str())
+                };
+                catalog.names.fields[id]["manual_chain"] =
+                    texts(&stored["ca_chain"]).filter_map(id_of).collect();
+            }
         }
         if let (Some(bundle), None) = (folder.json(BUNDLE)?, folder.get(MIGRATED)?) {
             catalog.add_bundle(folder, &bundle)?;
@@ -140,6 +155,14 @@ impl Catalog {
         }
         Ok(())
     }
+}
+
+/// Whether a chain has several certificates of one authority, as after cross-signing.
+fn branches(chain: &Value) -> bool {
+    let subject =
+        |pem: &str| Some(parse_x509_pem(pem.as_bytes()).ok()?.1.parse_x509().ok()?.subject().to_string());
+    let mut seen = BTreeSet::new();
+    texts(chain).filter_map(subject).any(|subject| !seen.insert(subject))
 }
 
 fn usage(issuer: &Value) -> Value {
