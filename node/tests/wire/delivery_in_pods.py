@@ -91,7 +91,7 @@ def by_injector(prod: Namespace, manifest: str) -> Way:
 
     def container(name: str, exits: bool) -> dict[str, Any]:
         return {"name": name, "image": given["agent-image"], "env": [{"name": "CONFIG", "value": json.dumps(config | {"exit_after_auth": exits})}],
-                "command": ["sh", "-ec", "printf %s \"$CONFIG\" > /home/vault/config.json && vault agent -config=/home/vault/config.json; exit"],
+                "command": ["sh", "-ec", "printf %s \"$CONFIG\" > ~vault/config.json && vault agent -config ~vault/config.json; exit"],
                 "volumeMounts": [{"name": volume, "mountPath": path} for volume, path in mounts.items()]}
 
     spec = pod_spec("injected") | {"initContainers": [container("vault-agent-init", exits=True)], "containers": [container("vault-agent", exits=False)]}

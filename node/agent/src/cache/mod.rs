@@ -215,7 +215,7 @@ impl<Q: Query> Cache<Q> {
     }
 
     /// As [`Cache::get`], but it also waits for a slow login or request if there is no cached answer to fall back to.
-    pub async fn get_patiently(&self, query: &Q, fallback_delay: Duration) -> Result<CacheHit, Fault> {
+    pub async fn answer_within(&self, query: &Q, fallback_delay: Duration) -> Result<CacheHit, Fault> {
         match self.get(query, fallback_delay).await {
             Err(fault) if fault.cause == Cause::Outage => self.settled(query).await,
             result => return result,

@@ -138,7 +138,7 @@ impl RunSession {
 
 /// The answer that a command starts with.
 pub(super) async fn first<Q: Query>(cache: &Cache<Q>, query: &Q) -> Result<CacheHit, Fault> {
-    cache.get_patiently(query, FALLBACK_DELAY).await.map_err(|mut fault| {
+    cache.answer_within(query, FALLBACK_DELAY).await.map_err(|mut fault| {
         // The cache itself speaks of values that are too old.
         if fault.cause == Cause::Outage && !fault.message.contains("(offline max)") {
             fault.message += NOTHING_KEPT;

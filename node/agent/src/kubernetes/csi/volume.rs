@@ -134,7 +134,7 @@ impl Volume {
             }
         }
         self.cache.confirm(query);
-        let hit = self.cache.get_patiently(query, FALLBACK_DELAY).await?;
+        let hit = self.cache.answer_within(query, FALLBACK_DELAY).await?;
         if hit.is_stale && !self.is_locked_out() {
             warn!(
                 "{}/{} gets the last known answer of {}",

@@ -46,7 +46,11 @@ pub struct Servers {
 impl Servers {
     /// In a rehearsal, what the source says that clients have changed since the snapshot is no difference.
     pub fn unless_changed(&self, source: &Value, verdict: Verdict) -> Verdict {
-        let changed_ms = CHANGE_TIMES.iter().filter_map(|name| members::unix_ms(&source[name])).max();
+        // Of a transit key: Unix seconds, or an object if it has a public key.
+        let latest = &source["keys"][source["latest_version"].to_string()];
+        let rotated_ms = latest.as_i64().map(|seconds| seconds.saturating_mul(1_000));
+        let times = CHANGE_TIMES.iter().map(|name| &source[name]).chain([&latest["creation_time"]]);
+        let changed_ms = times.filter_map(members::unix_ms).max().max(rotated_ms);
         match verdict {
             Err(Finding::Different(_)) if self.is_after_snapshot(changed_ms) => Err(Finding::changed_since()),
             other => other,

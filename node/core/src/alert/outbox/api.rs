@@ -26,7 +26,7 @@ pub fn read(ctx: &Context<'_>, name: &str) -> Result<Reply, Error> {
     Ok(Reply::json(&describe(ctx, name, &receiver)?))
 }
 
-/// Whoever has a chat's URL can post there, so only its host is shown.
+/// A chat's URL is all that a client needs to post there, so only its host is shown.
 fn describe(ctx: &Context<'_>, name: &str, receiver: &Receiver) -> Result<Value, Error> {
     let (since, failure) = Queue(name)
         .failure(ctx)?
