@@ -26,12 +26,16 @@ fn run(seed: u64, trouble_ms: &str, arguments: &[&str]) -> Value {
 
 #[test]
 fn seeds_are_clean() {
-    let reports = are_clean(REGRESSIONS);
+    let mut reports = are_clean(REGRESSIONS);
+    // Any change of the server changes what a seed draws, and some events are rare. Even seeds have churn.
+    let mut further = (2..=100).step_by(2);
     for name in ["commands", "changes_of_voters", "absences", "older_copies", "recoveries"] {
-        assert!(
-            reports.iter().any(|report| report["churn"][name].as_u64().unwrap() > 0),
-            "no seed had {name}"
-        );
+        while reports.iter().all(|report| report["churn"][name].as_u64().unwrap() == 0) {
+            let seed = further.next().unwrap_or_else(|| panic!("no seed had {name}"));
+            let report = run(seed, TROUBLE_MS, &[]);
+            assert_eq!(report["violation"], Value::Null, "seed {seed}");
+            reports.push(report);
+        }
     }
 }
 
