@@ -1,7 +1,7 @@
 //! Starts the console. The styles are in this script, so that it works with the page of any release.
 
 import { render } from "preact";
-import { isCallback } from "./entry/oidc.ts";
+import { isCallback, returnToLoginPage } from "./entry/oidc.ts";
 import { fromVault } from "./lib/bookmarks.ts";
 import { stayLive } from "./lib/live.ts";
 import { followLinks, go, route } from "./lib/router.ts";
@@ -16,13 +16,17 @@ sheet.replaceSync(STYLES);
 document.adoptedStyleSheets = [sheet];
 document.documentElement.dataset.theme = localStorage.getItem("theme") ?? "";
 
-const { path, query } = route.value;
-// The login that is about to be completed replaces the tab's last one.
-if (isCallback(path) && sessionStorage.getItem("oidc")) sessionStorage.removeItem("token");
-else if (/^vault(\/|$)/.test(path)) go(fromVault(location.pathname, query), true);
+function start(): void {
+  const { path, query } = route.value;
+  // The login that is about to be completed replaces the tab's last one.
+  if (isCallback(path) && sessionStorage.getItem("oidc")) sessionStorage.removeItem("token");
+  else if (/^vault(\/|$)/.test(path)) go(fromVault(location.pathname, query), true);
 
-followLinks();
-resumeSession();
-stayLive();
-document.body.replaceChildren();
-render(<App />, document.body);
+  followLinks();
+  resumeSession();
+  stayLive();
+  document.body.replaceChildren();
+  render(<App />, document.body);
+}
+
+if (!returnToLoginPage()) start();

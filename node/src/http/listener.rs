@@ -144,7 +144,10 @@ impl Connection {
         let session =
             Arc::new(Session { service: self.service, settings: self.settings, peer: client, shown });
         let handler = move |request: hyper::Request<Incoming>| {
-            if login_page::is_requested(request.method(), request.uri().path()) {
+            let path = request.uri().path();
+            if login_page::is_requested(request.method(), path)
+                || (login_page::is_callback(request.method(), path) && !session.service.node().config.ui)
+            {
                 let settings = Arc::clone(&session.settings);
                 Either::Left(Either::Left(Box::pin(async move {
                     with_custom_headers(login_page::answer(request).await, &settings)

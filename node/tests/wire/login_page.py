@@ -12,6 +12,7 @@ import time
 import urllib.parse
 import urllib.request
 
+from signer import Signer
 from wire import NODES, TIMEOUT_S, bao, bao_json, check, equal, eventually, free_port
 
 FLAGS = ["--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking", "--disable-component-update", "--disable-sync"]
@@ -120,6 +121,9 @@ def main():
         refusals(browser, page(NODES[0], "r"), callback)
         second_factor(browser, page(NODES[2], "c"))
         has_come_back(browser, "c")
+        with Signer() as signer:
+            single_sign_on(browser, page(NODES[0], "d"), signer)
+            has_come_back(browser, "d")
     except SystemExit:
         print(f"the page shows: {browser.text('body')}")
         raise
@@ -156,6 +160,18 @@ def refusals(browser, url, callback):
     browser.type("#password", "pw" + ENTER)
     equal(error(), "access_denied", "a user who is not assigned")
     bao(NODES[0], "write", "identity/oidc/client/app", "assignments=allow_all")
+
+
+def single_sign_on(browser: Browser, url: str, signer: Signer) -> None:
+    callback = f"{NODES[0]['api_addr']}/ui/vault/auth/staff/oidc/callback"
+    bao(NODES[0], "auth", "enable", "-path=staff", "-listing-visibility=unauth", "oidc")
+    bao(NODES[0], "write", "auth/staff/config", f"oidc_discovery_url={signer.url}", "oidc_client_id=client", "oidc_client_secret=s3cret", "default_role=r")
+    bao(NODES[0], "write", "auth/staff/role/r", "user_claim=sub", f"allowed_redirect_uris={callback}")
+    browser.open(url)
+    browser.ask("POST", f"/element/{browser.element('#submit')}/click", {})
+    eventually(lambda: browser.url().startswith(signer.url), "the browser is not sent to the user's provider")
+    state, code = signer.promise(browser.url(), {})
+    browser.ask("POST", "/url", {"url": f"{callback}?{urllib.parse.urlencode({'state': state, 'code': code})}"})
 
 
 def second_factor(browser, url):

@@ -40,3 +40,12 @@ export async function completeOidc(): Promise<Auth> {
   const returned = { state: query.get("state"), code: query.get("code"), client_nonce: pending.nonce };
   return (await call("GET", `auth/${pending.mount}/oidc/callback`, { query: returned, token: "" })).auth;
 }
+
+/** The login page of this cluster's own OpenID provider shares the callback. Returns whether the browser goes back there. */
+export function returnToLoginPage(): boolean {
+  const pending: { state: string; back: string } | null = JSON.parse(sessionStorage.getItem("provider login") ?? "null");
+  if (!pending || !isCallback(route.value.path) || pending.state !== route.value.query.get("state")) return false;
+  sessionStorage.setItem("provider login", JSON.stringify({ ...pending, returned: location.search }));
+  location.replace(pending.back);
+  return true;
+}

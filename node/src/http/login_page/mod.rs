@@ -54,6 +54,11 @@ pub fn is_requested(method: &Method, path: &str) -> bool {
         && matches!(*method, Method::GET | Method::POST)
 }
 
+/// Whether a browser comes back from single sign-on. The console has that address if it is on, and leads back to the page.
+pub fn is_callback(method: &Method, path: &str) -> bool {
+    method == Method::GET && path.starts_with("/ui/vault/auth/") && path.ends_with("/oidc/callback")
+}
+
 /// The page. A client may also post its request as a form (OpenID Connect Core 1.0, 3.1.2.1): the browser is then
 /// redirected to the page with the same parameters, so that the page stays static.
 pub async fn answer<B>(request: Request<B>) -> Response<Payload>
