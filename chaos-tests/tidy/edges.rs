@@ -60,11 +60,16 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
     (
         "conclave-cli",
         &[
-            "conclave-agent",
+            "conclave-agent conclave-import",
             "conclave-scan conclave-toolkit",
             "conclave-client conclave-cloud conclave-hcl conclave-vault-storage",
             "conclave-proto",
         ],
+        &[],
+    ),
+    (
+        "conclave-import",
+        &["conclave-client conclave-cloud conclave-proto conclave-toolkit conclave-vault-storage"],
         &[],
     ),
     ("conclave-console", &[], &[]),

@@ -20,6 +20,7 @@ pub mod counted;
 pub mod duration;
 mod epoch;
 pub mod path;
+pub mod policy_name;
 pub mod secret;
 pub mod time_layout;
 pub mod txn;

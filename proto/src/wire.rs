@@ -50,6 +50,8 @@ pub const HEADER_WARNING: &str = "x-conclave-warning";
 pub const HEADER_IMPORT: &str = "x-conclave-import";
 /// Begins the warnings that belong into an import's report.
 pub const WARNING_IMPORT: &str = "Import: ";
+/// In an error about a call to another system that was sent and not answered. Our client does not repeat the request.
+pub const MAY_HAVE_TAKEN_EFFECT: &str = "It may have taken effect there";
 /// Refuse the change, instead of making it with this kind of warning.
 pub const HEADER_REFUSE: &str = "x-conclave-refuse";
 pub const REFUSE_LOCK_OUT: &str = "lock-out";

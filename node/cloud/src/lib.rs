@@ -54,6 +54,10 @@ pub struct Error {
 }
 
 impl Error {
+    pub fn is_outcome_unknown(&self) -> bool {
+        self.transient == Some(Transient::UnknownOutcome)
+    }
+
     fn missing(message: impl Into<String>) -> Self {
         Self { kind: ErrorKind::Missing, message: message.into(), transient: None }
     }

@@ -12,7 +12,11 @@ use conclave_cloud::http::{
     Client, DOCUMENT_BYTES_MAX, Method, RETRIES, Request, Settings, authority, parse_url,
 };
 use conclave_kernel::external_call::{ExternalRequest, ExternalResponse, ExternalResult, PodFile, Task};
+use conclave_kernel::strict_json;
+use conclave_proto::wire::MAY_HAVE_TAKEN_EFFECT;
+use futures::future::try_join_all;
 use parking_lot::Mutex;
+use serde_json::{Map, Value};
 use sha2::{Digest as _, Sha256};
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::{Notify, Semaphore};
@@ -33,6 +37,8 @@ const LIMIT_BESIDE_COPY: Duration = Duration::from_secs(2);
 /// The part of a request's time that external requests must leave over: the request must still be decided and
 /// committed.
 const TIME_LEFT: Duration = Duration::from_secs(1);
+/// With a deadline that is this far away, the other server gets all of its time.
+pub const OWN_TIME: Duration = LIMIT.saturating_add(TIME_LEFT);
 /// How long a document is not read again.
 const FRESH: Duration = Duration::from_secs(5 * 60);
 /// How long a cached document is used while its server does not answer. It limits how long a key is trusted
@@ -137,6 +143,7 @@ impl ExternalClient {
             Task::Document { anew } => self.document(external, anew, left, Instant::now()).await,
             // Half of the time, so that there is some for another server that may say the same.
             Task::Question { anew, .. } => self.document(external, anew, left / 2, Instant::now()).await,
+            Task::GetEach(ref urls) => Box::pin(self.ask_each(external, urls, left)).await.map(Arc::new),
             Task::Get | Task::Post(_) | Task::Query(_) | Task::Ldap(_) => {
                 self.ask(external, left, RETRIES).await.map(Arc::new)
             }
@@ -255,6 +262,29 @@ impl ExternalClient {
         Arc::clone(documents.entry(key).or_default())
     }
 
+    async fn ask_each(
+        &self,
+        external: &ExternalRequest,
+        urls: &[String],
+        limit: Duration,
+    ) -> Result<ExternalResult, Overloaded> {
+        let requests = Vec::from_iter(urls.iter().map(|url| ExternalRequest {
+            url: url.clone(),
+            task: Task::Get,
+            ..external.clone()
+        }));
+        let outcomes = try_join_all(requests.iter().map(|request| self.ask(request, limit, RETRIES))).await?;
+        let mut objects = Map::new();
+        for (url, outcome) in urls.iter().zip(outcomes) {
+            let success = outcome.as_ref().ok().filter(|response| response.status == 200);
+            let Some(object) = success.and_then(|response| strict_json::object(&response.body)) else {
+                return Ok(outcome);
+            };
+            objects.insert(url.clone(), object.into());
+        }
+        Ok(Ok(ExternalResponse::of_file(Value::Object(objects).to_string().into_bytes())))
+    }
+
     async fn ask(
         &self,
         external: &ExternalRequest,
@@ -290,7 +320,12 @@ impl ExternalClient {
         let request =
             external.headers.iter().fold(request, |request, (name, value)| request.header(name, value));
         let outcome = self.client(external)?.send(&request.limit(limit).retries(retries)).await;
-        let answer = outcome.inspect_err(|error| self.warn(authority(&url), error))?;
+        let answer = match outcome.inspect_err(|error| self.warn(authority(&url), error)) {
+            Err(error) if error.is_outcome_unknown() && matches!(external.task, Task::Post(_)) => {
+                return Err(format!("{error}. {MAY_HAVE_TAKEN_EFFECT}"));
+            }
+            other => other?,
+        };
         let content_type = answer.header("content-type").unwrap_or_default().to_owned();
         Ok(ExternalResponse { status: answer.status, content_type, body: answer.body })
     }

@@ -23,6 +23,12 @@ fn snapshots_of_vault_bring_everything_and_then_the_difference() {
 }
 
 #[test]
+fn after_a_random_history_and_a_move_the_same_requests_get_the_same_verdicts() {
+    Extended.run_on_one_node(&["seeded_move.py openbao 1"]);
+    Extended.run_on_one_node(&["seeded_move.py vault 2"]);
+}
+
+#[test]
 fn a_rehearsal_names_what_keeps_an_untidy_vault_from_moving() {
     Extended.run_on_one_node(&["untidy_move.py vault"]);
 }

@@ -30,6 +30,7 @@ class Provider(Signer):
         # The answers to the next polls, and more claims for the ID token that follows them.
         self.errors: list[str] = []
         self.claims: dict[str, Any] = {}
+        self.throttles = 1
 
     def id_token(self) -> str:
         now = int(time.time())
@@ -41,6 +42,13 @@ class Provider(Signer):
         match url.path, headers["Authorization"], form:
             case "/.well-known/openid-configuration" | "/keys", _, _:
                 answer = super().tell(path, body, headers)[1] | {"device_authorization_endpoint": f"{self.url}/device"}
+            case "/device", None, {"client_id": "public"} if "client_secret" not in form:
+                return 400, {"error": "invalid_scope", "error_description": "Ask for less\r\nTrace"}
+            case "/admin/directory/v1/groups", _, _ if self.throttles:
+                self.throttles -= 1
+                # Longer than a request waits for the cluster.
+                time.sleep(5)
+                return 403, {"error": {"errors": [{"reason": "userRateLimitExceeded"}]}}
             case "/device", None, {"client_id": "us", "client_secret": "s", "scope": "openid email"}:
                 answer = {"device_code": "d", "user_code": "ABCD", "verification_uri": f"{self.url}/enter", "interval": 1, "expires_in": 900}
             case "/token", None, {"grant_type": "urn:ietf:params:oauth:grant-type:device_code", "device_code": "d", "client_secret": "s"}:
@@ -58,7 +66,7 @@ class Provider(Signer):
             case "/admin/directory/v1/users/ann%2Bx%40shop.example", "Bearer admin", _:
                 answer = {"customSchemas": {query["customFieldMask"]: {"desk": "7"}}}
             case "/v1.0/tenant/users/o1/getMemberObjects" | "/v1.0/users/o1/getMemberObjects" | "/v1.0/me/getMemberObjects", "Bearer anns", _:
-                answer = {"value": ["top@"]}
+                answer = {"value": ["top@", *map(str, range(1500))]}
             case _:
                 return 403, {}
         return 200, answer
@@ -137,8 +145,10 @@ def groups(provider: Provider, accessor: str) -> None:
 def main() -> None:
     with Provider() as provider:
         accessor = HERE.mount("auth/device", "oidc")
-        HERE.write("auth/device/config", provider.settings())
+        HERE.write("auth/device/config", provider.settings() | {"oidc_client_id": "public", "oidc_client_secret": "", "oidc_public_client": True})
         HERE.write("auth/device/role/staff", ROLE)
+        equal(refusal(HERE, "auth/device/oidc/auth_url", {"client_nonce": "n"}), "400 authorization failed: invalid_scope: Ask for less", "a public client")
+        HERE.write("auth/device/config", provider.settings())
         device_flow(provider)
         groups(provider, accessor)
 

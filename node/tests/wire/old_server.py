@@ -26,11 +26,13 @@ class Api:
 
     def __init__(self, name: str, address: str, token: str, ca_cert: str | None = None) -> None:
         self.name, self.address, self.token, self.ca_cert = name, address, token, ca_cert
+        # That of a session keeps its connections.
+        self.request = requests.request
 
     def send(self, method: str, path: str, body: object = None, **options: object) -> requests.Response:
         headers = {"X-Vault-Token": options.pop("token", self.token) or None, **options.pop("headers", {})}
         url = f"{self.address}/v1/{path}"
-        return requests.request(method, url, json=body, headers=headers, verify=self.ca_cert or True, timeout=PATIENCE_S, **options)
+        return self.request(method, url, json=body, headers=headers, verify=self.ca_cert or True, timeout=PATIENCE_S, **options)
 
     def status(self, method: str, path: str, body: object = None, **options: object) -> int:
         return self.send(method, path, body, **options).status_code

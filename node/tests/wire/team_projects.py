@@ -119,7 +119,7 @@ def a_service_outlives_its_maker(maintainer: str) -> None:
 def platforms_prove_their_services() -> None:
     job = project("service", "add", "-mount=staff", "-github=acme/yard", "-branch=main", "yard/prod", "deploy")
     step = yaml.safe_load(job["instructions"][0]["text"])["steps"][0]["with"]
-    equal([step["path"], step["secrets"]], ["staff", "secret/data/yard/prod/app *"], "the step")
+    equal([step["path"], step["secrets"]], ["staff", "secret/data/yard/prod/app **"], "the step")
     claims = {"sub": "repo:acme/yard", "aud": step["jwtGithubAudience"], "repository": "acme/yard", "ref": "refs/heads/main"}
     for wrong in ("aud", "repository", "ref"):
         check(not log_in(job, jwt=jwt(**claims | {wrong: "other"})), f"{wrong} is not checked")

@@ -67,11 +67,11 @@ def rehearse(move: Move, snapshot: Path, code: int) -> dict[str, Any]:
 
 def verdicts(move: Move) -> Path:
     old = move.old
-    old.policy("db admins", {"old/*": ["deny"]})
-    old.write("auth/userpass/users/bob", {"password": PASSWORD, "policies": "readonly,db admins"})
+    old.policy("bob's", {"old/*": ["deny"]})
+    old.write("auth/userpass/users/bob", {"password": PASSWORD, "policies": "readonly,bob's"})
     blockers = rehearse(move, old.snapshot(), 2)["blockers"]
-    check(any(one["items"] == ["auth/userpass/users/bob"] and "db admins" in one["cause"] for one in blockers), f"the cause: {blockers}")
-    old.delete("sys/policies/acl/db admins")
+    check(any(one["items"] == ["auth/userpass/users/bob"] and "bob's" in one["cause"] for one in blockers), f"the cause: {blockers}")
+    old.delete("sys/policies/acl/bob's")
     # What changes in the last seconds before a snapshot may count as later.
     time.sleep(6)
     snapshot = old.snapshot()
@@ -102,7 +102,7 @@ def the_node_ends_with_a_killed_rehearsal(old: OldServer, snapshot: Path) -> Non
 
 def after_the_import(move: Move, logins: list[str]) -> None:
     old, here = move.old, move.here
-    check("prod jenkins" in str(move.bring()["notes"]), "a dropped policy name has no note")
+    check("quoted" in str(move.bring()["notes"]), "a dropped policy name has no note")
     verified = move.verify()
     equal(verified["different"] + verified["unknown"], [], "what -verify finds")
     for path in logins:
@@ -119,6 +119,16 @@ def after_the_import(move: Move, logins: list[str]) -> None:
         move.bring()
         equal(here.write("transit/decrypt/k", {"ciphertext": ciphertext})["plaintext"], "YQ==", "a new version's ciphertext")
     equal(here.read("transit/keys/k")["auto_rotate_period"], 0, "the setting that was changed here")
+
+    for server in (old, here):
+        server.write("transit/keys/k/config", {"deletion_allowed": True})
+    old.delete("transit/keys/k")
+    old.write("transit/keys/k")
+    check("delete the key here" in str(move.bring()["left"]), "a key that was made anew has no remedy")
+    here.delete("transit/keys/k")
+    report = move.bring("-overwrite", "-only=transit/keys/k")
+    ciphertext = old.write("transit/encrypt/k", {"plaintext": "YQ=="})["ciphertext"]
+    equal(here.status("POST", "transit/decrypt/k", {"ciphertext": ciphertext}), 200, f"the new key after {report['left']}")
 
 
 def main(name: str) -> None:

@@ -6,6 +6,7 @@
 pub mod aws_login;
 pub mod env_file;
 pub mod failure;
+pub mod json;
 pub mod login;
 pub mod mount;
 pub mod platform_login;
@@ -18,4 +19,9 @@ pub mod yaml;
 pub fn called_as() -> Option<&'static str> {
     let program = std::path::PathBuf::from(std::env::args_os().next()?);
     ["vault", "bao"].into_iter().find(|name| program.file_name().is_some_and(|own| own == *name))
+}
+
+/// Such as "1 secret" and "2 secrets".
+pub fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }

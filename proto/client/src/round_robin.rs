@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use conclave_proto::wire::MAY_HAVE_TAKEN_EFFECT;
 use tokio::time::Instant;
 
 use crate::attempt::Failure;
@@ -81,7 +82,11 @@ impl<'c> RoundRobin<'c> {
     /// # Errors
     /// No other attempt can help.
     pub fn failed(&mut self, node: usize, failure: Failure) -> Result<(), Error> {
-        match retry::classify(&failure.outcome, self.repeatable) {
+        // An idempotency key does not cover what another system has done.
+        let may_have_acted = failure.error.refusal().is_some_and(|refusal| {
+            refusal.errors().iter().any(|error| error.contains(MAY_HAVE_TAKEN_EFFECT))
+        });
+        match retry::classify(&failure.outcome, self.repeatable && !may_have_acted) {
             Verdict::Final => {
                 // A "not found" also shows which node answers.
                 if matches!(failure.outcome, Outcome::Status { status: 404, .. }) {

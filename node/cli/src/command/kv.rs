@@ -3,6 +3,7 @@
 use clap::{Args, Subcommand};
 use conclave_client::{Answer, Client, Request, is_encrypted};
 use conclave_toolkit::failure::Failure;
+pub use conclave_toolkit::json::object;
 use conclave_toolkit::mount::{Kind, Location, Version};
 use serde_json::{Map, Value, json};
 
@@ -477,10 +478,4 @@ async fn newest_version(client: &Client, path: &str) -> Result<u64, Failure> {
         },
     };
     found.ok_or_else(|| Failure::refused(format!("the server did not report the newest version at {path}")))
-}
-
-/// The fields of an object; none for anything else.
-pub fn object(value: &Value) -> &Map<String, Value> {
-    static NONE: std::sync::LazyLock<Map<String, Value>> = std::sync::LazyLock::new(Map::new);
-    value.as_object().unwrap_or(&NONE)
 }

@@ -1,6 +1,7 @@
 //! Gathers all pages of the answer to a question, and words counts for people.
 
 use conclave_client::{Client, Method, Request};
+pub use conclave_toolkit::counted;
 use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
@@ -93,11 +94,6 @@ pub fn cell(field: &Value) -> String {
 pub fn time_cell(time: &Value) -> String {
     let whole = time.as_str().and_then(|text| text.split_once('.'));
     whole.map_or_else(|| cell(time), |(seconds, _)| cell(&json!(format!("{seconds}Z"))))
-}
-
-/// Such as "1 secret" and "2 secrets".
-pub fn counted(count: u64, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// A count in an answer, which may be missing.

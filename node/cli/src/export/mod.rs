@@ -9,6 +9,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use conclave_client::{Client, Environment, Request};
+use conclave_import::send;
 use conclave_proto::path::SecretPath;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::mount::{Kind, Location};
@@ -21,7 +22,6 @@ use self::vault::Vault;
 use crate::command::kv::object;
 use crate::command::kv_delete::names;
 use crate::command::pages::items;
-use crate::import::server::send;
 use crate::output::{Format, Report};
 use crate::session::Session;
 
@@ -163,10 +163,15 @@ impl Exporter {
             let listed =
                 if name.is_empty() { read(&self.client, Request::list(folder)).await } else { Ok(None) };
             let listed = self.summary.or_left(folder, listed)?.flatten().unwrap_or_default();
-            let listed = items(&listed["keys"]).iter().filter_map(Value::as_str);
-            for name in listed.chain([name]).filter(|name| !name.is_empty()) {
+            let known = Vec::from_iter(items(&listed["keys"]).iter().filter_map(Value::as_str));
+            for name in known.iter().copied().chain([name]).filter(|name| !name.is_empty()) {
                 let path = format!("{folder}/{name}");
                 self.summary.record("policies", &path, vault.policy(&path).await)?;
+            }
+            if name.is_empty()
+                && let Some(note) = vault.policies_only_there(folder, &known).await
+            {
+                self.summary.note(note);
             }
         }
         for (path, entry) in object(mounts) {

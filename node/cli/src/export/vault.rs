@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use conclave_client::{Client, Request};
+use conclave_import::send;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::mount::{Kind, Location, Version};
 use serde_json::{Value, json};
 
 use super::summary::Outcome;
 use super::{VISIBLE_MOUNTS, read};
-use crate::import::server::send;
 
 /// A new mount with versions refuses requests until it has prepared itself.
 const READY_PAUSE: Duration = Duration::from_millis(100);
@@ -105,6 +105,22 @@ impl Vault {
             notes.push("its templates may depend on IDs or accessors, which are different there".to_owned());
         }
         Ok(outcome)
+    }
+
+    /// A note that names them: one that was deleted here stays in force there.
+    pub async fn policies_only_there(&self, folder: &str, known: &[&str]) -> Option<String> {
+        let Ok(listed) = read(&self.there, Request::list(folder)).await else {
+            return Some(format!(
+                "{folder}: it cannot be listed there, so look for policies that you have deleted here"
+            ));
+        };
+        let listed = listed?;
+        let names = listed["keys"].as_array()?.iter().filter_map(Value::as_str);
+        let names = Vec::from_iter(names.filter(|name| !known.contains(name) && *name != "default-ceiling"))
+            .join(", ");
+        (!names.is_empty()).then(|| {
+            format!("{folder}: only the other server has {names}. Delete there what you have deleted here")
+        })
     }
 
     pub async fn mount(&self, mount: &Location, entry: &Value) -> Result<Outcome, Failure> {

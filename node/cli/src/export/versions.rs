@@ -1,6 +1,7 @@
 //! Exports a secret with versions. Vault takes one at a time and numbers them itself, so they are written in their order.
 
 use conclave_client::{Client, Request};
+use conclave_import::is_equal;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::mount::{Kind, Location};
 use serde_json::{Value, json};
@@ -10,7 +11,6 @@ use super::summary::Outcome;
 use super::vault::{SETTINGS, Vault, differs, members};
 use crate::command::kv::object;
 use crate::command::pages::count;
-use crate::import::is_equal;
 
 /// Keeping the numbers of more versions is not worth the writes.
 const REPLAYED_MAX: u64 = 10_000;

@@ -1,84 +1,28 @@
 //! `conclave import`: imports secrets from a file, or everything from another server.
-//!
-//! ```text
-//! import .env secret/app             the fields of one secret, from a file
-//! import aws | gcp | azure           the secrets of a cloud's store (`cloud/`)
-//! import vault --from https://old    everything that a running Vault or OpenBao returns
-//! import vault --snapshot FILE       everything in the storage of one (`stored/`), with a journal for the difference:
-//!     mounts -> identities -> policies -> roles and users -> OIDC provider -> engines' data -> what stays behind
-//! ```
-//!
-//! Roles and users come after policies and identities: nobody can log in before all that restricts them is there.
 
-mod authorities;
-mod batches;
-mod cloud;
-mod cloud_engines;
-mod database;
-mod engine_items;
-mod identities;
-mod identity_batches;
-mod ids;
-mod importer;
-mod journal;
-mod leases;
-mod ledger;
-mod logins;
-mod mfa;
-mod mount_paths;
-mod mounts;
-mod namespaces;
-mod offboarded;
-mod oidc;
-mod policies;
-mod policy_text;
-mod progress;
-mod rabbitmq;
-mod remainder;
-mod routed;
-mod secret_ids;
-mod secrets;
-pub mod selection;
-pub mod server;
-mod settings;
 mod storage;
-mod stored;
-mod sweep;
-mod tokens;
-mod transit;
-mod verdict;
-mod verify;
 
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use clap::Args;
 use conclave_client::{Client, Environment, Request};
-use conclave_toolkit::failure::Failure;
+use conclave_import::{Job, Refusals, Selection, Verdict, cloud};
+use conclave_toolkit::failure::{CODE_REFUSED, Failure};
 use conclave_toolkit::mount::{Kind, Location, Version};
 use conclave_toolkit::{env_file, text_file};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
-use self::ids::Ids;
-use self::importer::Importer;
-use self::journal::Journal;
-use self::offboarded::Offboarded;
-use self::selection::Selection;
 use self::storage::StorageArgs;
-use self::verdict::Verdict;
-pub use self::verify::secrets::is_equal;
 use crate::command::change;
 use crate::command::kv::{object, versioned_body, written};
 use crate::command::kv_references::{has_references, marked, may_have, read_raw};
 use crate::dev::throwaway;
 use crate::local::Local;
-use crate::output::{Format, Report};
+use crate::output::Report;
 use crate::session::Session;
 
 /// The source that means another server instead of a file.
 const VAULT: &str = "vault";
-/// A snapshot's time is that of its packing, which comes after its last change, and is rounded.
-const SNAPSHOT_LAG_MS: i64 = 5_000;
 const TOKEN_FLAG: &str = "--from-token-file";
 /// The variable with the other server's token, if no file contains it.
 const TOKEN_VARIABLE: &str = "CONCLAVE_FROM_TOKEN";
@@ -160,8 +104,23 @@ impl Import {
         Ok(client.with_header("X-Vault-Namespace", namespace)?)
     }
 
+    fn job(&self, to: Client) -> Result<Job, Failure> {
+        Ok(Job {
+            to,
+            selection: Selection::new(&self.only)?,
+            overwrites: self.overwrite,
+            dry_run: self.dry_run.then(Refusals::new),
+        })
+    }
+
     fn is_partial(&self) -> bool {
         self.namespace.is_some() || !self.only.is_empty()
+    }
+}
+
+impl From<conclave_import::Report> for Report {
+    fn from(report: conclave_import::Report) -> Self {
+        Self::new(report.text, &report.data).with_code(if report.has_failed { CODE_REFUSED } else { 0 })
     }
 }
 
@@ -204,46 +163,51 @@ pub async fn run(args: Import, session: &Session, local: &Local) -> Result<Repor
 }
 
 async fn from_vault(args: Import, session: &Session, local: &Local) -> Result<Report, Failure> {
-    let to = session.client()?;
+    let job = args.job(session.client()?)?;
     if args.forget {
-        return journal::forget(to).await;
+        return Ok(conclave_import::forget(job.to).await?.into());
     }
-    let (selection, namespace) = (Selection::new(&args.only)?, args.namespace.as_deref());
-    let (mut importer, shown) = match (&args.from, args.stored.path()) {
+    match (&args.from, args.stored.path()) {
         (Some(url), _) if args.verify => {
             let from = args.running(url)?;
-            check_servers(&from, &to).await?;
-            return verify::run(args.in_namespace(from)?, to, selection, None).await;
+            conclave_import::check_servers(&from, &job.to).await?;
+            Ok(job.verify(args.in_namespace(from)?, None).await?.into())
         }
         (Some(_), Some(_)) => {
-            return Err(Failure::usage("an import has one source: give --from, or --snapshot or --storage"));
+            Err(Failure::usage("an import has one source: give --from, or --snapshot or --storage"))
         }
-        (Some(_), None) if namespace.is_some() => {
-            return Err(Failure::usage("--namespace needs --snapshot or --storage"));
+        (Some(_), None) if args.namespace.is_some() => {
+            Err(Failure::usage("--namespace needs --snapshot or --storage"))
         }
-        (Some(url), None) => (Importer::new(args.running(url)?, to, selection), url.clone()),
-        (None, Some(path)) => {
-            // Before the holders of shares are asked for them.
-            server::send(&to, Request::get(mounts::ENGINES.path)).await?;
-            let source = Arc::new(stored::Source::new(args.stored.open(namespace, local).await?));
-            let journal = Journal::load(to.clone(), source).await?;
-            (Importer::of_storage(journal, to, selection), path.display().to_string())
-        }
-        (None, None) => {
-            return Err(Failure::usage(
-                "the address of the other server is missing: conclave import vault --from=https://..., or give its data with \
-                 --snapshot=FILE or --storage=DIR",
-            ));
-        }
-    };
-    (importer.overwrites, importer.is_dry_run) = (args.overwrite, args.dry_run);
-    let mut report = everything(importer, &shown).await?;
-    if args.from.is_none() && !Verdict::of_import(&report, args.is_partial()).is_safe() {
+        (Some(url), None) => Ok(job.import_server(args.running(url)?, url).await?.into()),
+        (None, Some(path)) => from_storage(&args, job, &path.display().to_string(), local).await,
+        (None, None) => Err(Failure::usage(
+            "the address of the other server is missing: conclave import vault --from=https://..., or give its data with \
+             --snapshot=FILE or --storage=DIR",
+        )),
+    }
+}
+
+async fn from_storage(args: &Import, mut job: Job, shown: &str, local: &Local) -> Result<Report, Failure> {
+    // Before the holders of shares are asked for them.
+    conclave_import::send(&job.to, Request::get("sys/mounts")).await?;
+    let store = args.stored.open(args.namespace.as_deref(), local).await?;
+    let can_rehearse = local.require_server().is_ok();
+    if args.dry_run && can_rehearse {
+        job.dry_run = Some(
+            throwaway::with_node(async |node| conclave_import::refusals(store.clone(), node).await).await?,
+        );
+    }
+    let imported = job.import_storage(store, shown).await?;
+    let is_safe = Verdict::of_import(&imported, args.is_partial()).is_safe();
+    let mut report = Report::from(imported);
+    if !is_safe {
         report.warn(
             "Clients may need what is listed as not imported. Work through that list before you switch.",
         );
-    } else if args.from.is_none() && args.dry_run {
-        report.warn("A dry run does not find all that the cluster would refuse: -rehearse does.");
+    }
+    if args.dry_run && !can_rehearse {
+        report.warn("Only the program with the server finds out in a dry run what the cluster would refuse.");
     }
     Ok(report)
 }
@@ -255,18 +219,16 @@ async fn rehearse(args: &Import, local: &Local) -> Result<Report, Failure> {
             "-rehearse needs -snapshot or -storage to import, and -from to compare with",
         ));
     };
-    let (from, selection) = (args.running(url)?, Selection::new(&args.only)?);
+    let from = args.running(url)?;
     // Before the holders of shares are asked for them.
-    check_token(&from).await?;
-    let source = Arc::new(stored::Source::new(args.stored.open(args.namespace.as_deref(), local).await?));
-    let taken_ms = source.store.origin().taken.as_millisecond() - SNAPSHOT_LAG_MS;
-    throwaway::with_node(async |to| {
-        let importer = Importer::of_storage(Journal::load(to.clone(), source).await?, to.clone(), selection);
-        let imported = Box::pin(everything(importer, &path.display().to_string())).await?;
-        let compared =
-            Box::pin(verify::run(args.in_namespace(from)?, to, Selection::new(&args.only)?, Some(taken_ms)))
-                .await?;
-        Ok(Verdict::of_import(&imported, args.is_partial()).report(&compared))
+    Selection::new(&args.only)?;
+    conclave_import::check_token(&from).await?;
+    let store = args.stored.open(args.namespace.as_deref(), local).await?;
+    let taken = store.origin().taken;
+    throwaway::with_node(async |node| {
+        let imported = args.job(node.clone())?.import_storage(store, &path.display().to_string()).await?;
+        let compared = args.job(node)?.verify(args.in_namespace(from)?, Some(taken)).await?;
+        Ok(Verdict::of_import(&imported, args.is_partial()).report(&compared).into())
     })
     .await
 }
@@ -291,7 +253,7 @@ async fn from_cloud(args: Import, session: &Session) -> Result<Report, Failure> 
         overwrites: args.overwrite,
         is_dry_run: args.dry_run,
     };
-    cloud::run(&args.source, flags, session.client()?).await
+    Ok(cloud::run(&args.source, flags, session.client()?).await?.into())
 }
 
 /// The other server's token.
@@ -321,138 +283,6 @@ fn token_in(text: &str) -> Result<String, String> {
         Some(line) if line.starts_with('{') => Err("it is JSON without an accessToken".to_owned()),
         Some(line) => Ok(line.trim().to_owned()),
     }
-}
-
-async fn everything(mut importer: Importer, url: &str) -> Result<Report, Failure> {
-    let imported = match importer.clients().0.client() {
-        Some(from) => from_server(&mut importer, from).await,
-        None => {
-            let gone = mount_paths::check(&mut importer).await?;
-            from_storage(&mut importer, gone).await
-        }
-    };
-    let completed = match imported {
-        Ok(()) => importer.selection.expect_all_found(),
-        Err(failure) => {
-            Err(failure.with_hint("The import stopped early. Run the command again to continue it."))
-        }
-    };
-    let report = importer.report(url);
-    if completed.is_err() {
-        eprintln!("{}", report.render(Format::Table, None)?);
-    }
-    completed.map(|()| report)
-}
-
-async fn from_storage(importer: &mut Importer, gone: Vec<mount_paths::Gone>) -> Result<(), Failure> {
-    if let Some(journal) = importer.journal.as_mut().filter(|_| !importer.is_dry_run) {
-        journal.begin().await?;
-    }
-    if importer.is_dry_run && importer.overwrites {
-        importer.note("-overwrite also replaces secrets and identities that were changed only here, which a dry run cannot list");
-    }
-    mount_paths::remove(importer, gone).await?;
-    import_all(importer).await?;
-    // Last, because quotas would slow the import down.
-    settings::all(importer).await?;
-    if let Some(journal) = &mut importer.journal {
-        journal.drop_intents().await?;
-    }
-    importer.sweep("").await?;
-    if let Some(journal) = &mut importer.journal {
-        if !importer.is_dry_run {
-            journal.finish().await?;
-        }
-        importer.balance = Some(importer.ledger.balance(&journal.source, &importer.selection)?);
-        let dropped = journal.source.dropped_policies().clone();
-        for name in dropped {
-            importer.note(format!("the policy name {name:?}: it is left out, since no policy has it there, and none can have it here"));
-        }
-    }
-    Ok(())
-}
-
-async fn from_server(importer: &mut Importer, from: &Client) -> Result<(), Failure> {
-    check_servers(from, &importer.to).await?;
-    import_all(importer).await?;
-    remainder::all(importer).await
-}
-
-async fn check_servers(from: &Client, to: &Client) -> Result<(), Failure> {
-    let status = async |client: &Client| client.send(Request::get("sys/seal-status")).await;
-    let (source, target) = (status(from).await?, status(to).await?);
-    if source.body()["cluster_id"].is_string() && source.body()["cluster_id"] == target.body()["cluster_id"] {
-        return Err(Failure::usage(
-            "both addresses belong to the same cluster: --from must be the old server, and VAULT_ADDR or \
-             -address the new one",
-        ));
-    }
-    check_token(from).await
-}
-
-async fn check_token(from: &Client) -> Result<(), Failure> {
-    // Every valid token may read this, whatever its policies are.
-    match from.send(Request::get("sys/internal/ui/mounts")).await {
-        Err(error) if error.status() == Some(403) => {
-            Err(Failure::usage("the other server does not accept the token: it is wrong, or has expired"))
-        }
-        Err(error) if matches!(error.status(), None | Some(503)) => Err(error.into()),
-        _ => Ok(()),
-    }
-}
-
-async fn import_all(importer: &mut Importer) -> Result<(), Failure> {
-    importer.offboarded = Offboarded::load(&importer.to).await?;
-    namespaces::load_claims(importer).await?;
-    let auth_mounts = mounts::all(importer, mounts::AUTH).await?;
-    let engines = mounts::all(importer, mounts::ENGINES).await?;
-    let mut ids = Ids::load(importer).await?;
-    identities::all(importer, &mut ids).await?;
-    // Policies must be rewritten for the IDs that were just generated.
-    if importer.has_new_ids {
-        ids = Ids::load(importer).await?;
-    }
-    let only_paths = namespaces::own_paths(importer, [&engines, &auth_mounts]);
-    policies::all(importer, &ids, only_paths.as_deref()).await?;
-    namespaces::claim(importer).await?;
-    namespaces::report_reach(importer, [&engines, &auth_mounts]).await?;
-    identity_batches::all(importer, &ids).await?;
-    mfa::all(importer, &ids).await?;
-    for mount in &auth_mounts {
-        logins::all(importer, mount).await?;
-    }
-    oidc::all(importer, &ids).await?;
-    for mount in &engines {
-        match mount.kind.as_str() {
-            "database" => database::all(importer, mount).await?,
-            "aws" | "kubernetes" => cloud_engines::all(importer, mount).await?,
-            "rabbitmq" => rabbitmq::all(importer, mount).await?,
-            "pki" => authorities::pki(importer, mount).await?,
-            "ssh" => authorities::ssh(importer, mount).await?,
-            "transit" => transit::all(importer, mount).await?,
-            "totp" => engine_items::totp_keys(importer, mount).await?,
-            _ => secrets::all(importer, mount).await?,
-        }
-    }
-    tokens::all(importer).await?;
-    engine_items::note_hold(importer).await
-}
-
-/// Why a secrets engine of this type cannot be imported; `None`: it can.
-fn engine_obstacle(kind: &str) -> Option<&'static str> {
-    (!matches!(
-        kind,
-        "kv" | "generic"
-            | "aws"
-            | "kubernetes"
-            | "database"
-            | "rabbitmq"
-            | "pki"
-            | "ssh"
-            | "transit"
-            | "totp"
-    ))
-    .then_some("this server has no such secrets engine: keep using the other server for it")
 }
 
 /// Writes the fields in the file, and creates the secret if it does not exist.
@@ -497,19 +327,6 @@ async fn file(path: &str, key: &str, client: &Client) -> Result<Report, Failure>
             Ok(written(&path, &answer))
         }
     }
-}
-
-/// A request body of some members. Missing policies become an empty list, which removes the old ones.
-fn body<const COUNT: usize>(members: [(&str, &Value); COUNT]) -> Value {
-    let mut body = Map::new();
-    for (name, value) in members {
-        match value {
-            Value::Null if name == "policies" => body.insert(name.to_owned(), json!([])),
-            Value::Null => None,
-            value => body.insert(name.to_owned(), value.clone()),
-        };
-    }
-    Value::Object(body)
 }
 
 #[cfg(test)]

@@ -5,11 +5,11 @@ use std::io::{BufRead, IsTerminal as _, Read as _};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use conclave_import::Progress;
 use conclave_toolkit::failure::Failure;
 use conclave_vault_storage::{Bytes, Error, Seal, SealConfig, Sealed, Shares, Store};
 use rustix::process::{Resource, Rlimit, setrlimit};
 
-use super::progress::Progress;
 use crate::local::{Local, VaultSeal};
 use crate::terminal::{printable, prompt_hidden};
 

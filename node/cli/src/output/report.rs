@@ -106,11 +106,6 @@ impl Report {
         self
     }
 
-    /// Null if there is none of this name.
-    pub fn field(&self, name: &str) -> &Value {
-        self.fields.get(name).unwrap_or(&Value::Null)
-    }
-
     pub fn hints(&self) -> &[String] {
         &self.hints
     }

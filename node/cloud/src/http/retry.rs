@@ -13,6 +13,7 @@ use crate::{Error, Transient};
 /// AWS throttles with the status 400 and one of these codes.
 const THROTTLING_CODES: [&str; 4] =
     ["Throttling", "ThrottlingException", "TooManyRequestsException", "RequestLimitExceeded"];
+const GOOGLE_THROTTLING: [&str; 2] = ["rateLimitExceeded", "userRateLimitExceeded"];
 /// A wrong address is likelier than a restart, and should be reported soon.
 const RECONNECTS_MAX: u32 = 2;
 const PAUSE_MAX: Duration = Duration::from_secs(20);
@@ -30,6 +31,12 @@ impl Answer {
         match self.status {
             408 | 429 => Some(Transient::Throttled),
             400 if self.text("/__type").or_else(|| self.element("Code")).is_some_and(is_throttling) => {
+                Some(Transient::Throttled)
+            }
+            403 if self
+                .text("/error/errors/0/reason")
+                .is_some_and(|reason| GOOGLE_THROTTLING.contains(&&*reason)) =>
+            {
                 Some(Transient::Throttled)
             }
             500 | 502..=504 => Some(Transient::UnknownOutcome),

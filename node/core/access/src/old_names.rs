@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use crate::params::{TokenParams, lifetime_s, nets, policies_of};
+use crate::policy::name::Spellings;
 
 /// The deprecated names that a client used. Answers have them beside the current ones.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,7 +39,10 @@ impl OldNames {
             let listed = || Ok::<_, Error>(fields::texts(body, old)?.unwrap_or_default());
             let seconds = || lifetime_s(fields::duration_s(body, old)?.unwrap_or(0), old);
             match old {
-                "policies" => params.policies = policies_of(&listed()?)?,
+                "policies" => {
+                    params.policies = policies_of(&listed()?)?;
+                    params.spellings = Spellings::default();
+                }
                 "bound_cidrs" => params.bound_cidrs = nets(&listed()?, old)?,
                 "num_uses" => {
                     let uses = u64::try_from(fields::integer(body, old)?.unwrap_or(0));

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use crate::identity::login::check_metadata;
-use crate::policy::name;
+use crate::policy::name::{self, Spellings};
 
 /// Policies of a login at most.
 const POLICIES_MAX: usize = 256;
@@ -32,6 +32,8 @@ pub struct TokenParams {
     pub num_uses: u64,
     pub period_s: u64,
     pub policies: Vec<String>,
+    #[serde(skip_serializing_if = "Spellings::is_empty")]
+    pub spellings: Spellings,
     pub strictly_bind_ip: bool,
     pub ttl_s: u64,
     #[serde(rename = "token_type")]
@@ -97,6 +99,7 @@ impl TokenParams {
         }
         if let Some(policies) = fields::texts(body, "token_policies")? {
             self.policies = policies_of(&policies)?;
+            self.spellings = Spellings::of(&policies);
         }
         if let Some(strictly_bind_ip) = fields::boolean(body, "token_strictly_bind_ip")? {
             self.strictly_bind_ip = strictly_bind_ip;
@@ -144,7 +147,7 @@ impl TokenParams {
             "token_no_default_policy": self.no_default_policy,
             "token_num_uses": self.num_uses,
             "token_period": self.period_s,
-            "token_policies": self.policies,
+            "token_policies": self.spellings.apply(&self.policies),
             "token_strictly_bind_ip": self.strictly_bind_ip,
             "token_ttl": self.ttl_s,
             "token_type": self.kind.name(),

@@ -241,6 +241,7 @@ fn renew_found(
             &mut renewed.txn,
             &found.entry.entity_id,
             &origin.mount_accessor,
+            &origin.alias,
             &groups,
         )?
     {

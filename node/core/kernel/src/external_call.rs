@@ -52,6 +52,8 @@ pub enum Task {
     },
     /// Fetches a document for this request only.
     Get,
+    /// Fetches JSON objects from these URLs of the server at once. The response has them by URL, or is the first that failed.
+    GetEach(Vec<String>),
     Post(Zeroizing<Vec<u8>>),
     /// A POST that changes nothing, so that it can be repeated after a transient failure.
     Query(Zeroizing<Vec<u8>>),
@@ -176,7 +178,7 @@ impl ExternalRequest {
 
     /// It is sent for one request only: its answer may be that request's secret, and it may have an effect.
     pub fn is_private(&self) -> bool {
-        matches!(self.task, Task::Get | Task::Post(_) | Task::Query(_) | Task::Ldap(_))
+        matches!(self.task, Task::Get | Task::GetEach(_) | Task::Post(_) | Task::Query(_) | Task::Ldap(_))
     }
 
     /// Whether this is the requested answer, and not a server's error.

@@ -15,3 +15,5 @@ pub const GRANTS: u32 = 9;
 pub const OUTBOX: u32 = 9;
 /// Brought `rotator=random`.
 pub const RANDOM_ROTATION: u32 = 9;
+/// Brought people who are held back, several aliases at one mount, `jwks_pairs`, and public OIDC clients.
+pub const IMPORTED_LOGINS: u32 = 9;

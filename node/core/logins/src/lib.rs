@@ -26,12 +26,15 @@ mod userpass;
 
 use conclave_access::method::LoginMethods;
 use conclave_access::token::Method;
+use conclave_kernel::{fields, format};
+use conclave_proto::policy_name::HELD_BACK;
+use serde_json::{Map, Value};
 
 pub use self::approle::clear::next_batch as clear_approles;
 pub use self::approle::import::import_secret_id;
 pub use self::aws::import_role as import_aws_role;
 pub use self::cert::import_crl;
-pub use self::jwt::{github_actions, is_pending, service_role, since_format, trust_issuer};
+pub use self::jwt::{github_actions, is_pending, service_role, trust_issuer};
 pub use self::lockout::locked::{locked_users, unlock_user};
 pub use self::role_id::import_role_id;
 pub use self::userpass::invited;
@@ -49,3 +52,13 @@ pub const METHODS: LoginMethods = LoginMethods(&[
     &ldap::Ldap,
     &github::Github,
 ]);
+
+/// The storage format since which releases know the settings in `body`; `None`: all do.
+pub fn since_format(body: &Map<String, Value>) -> Option<u32> {
+    let lists = ["policies", "value"].into_iter().filter_map(|name| fields::texts(body, name).ok().flatten());
+    if lists.flatten().any(|name| name == HELD_BACK) {
+        Some(format::IMPORTED_LOGINS)
+    } else {
+        jwt::since_format(body)
+    }
+}

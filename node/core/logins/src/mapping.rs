@@ -190,7 +190,7 @@ impl Rules<'_> {
             policies.extend(user.policies);
             groups.extend(user.groups);
         }
-        if groups.len() > identity::login::LOGIN_GROUPS_MAX {
+        if groups.len() > identity::login::NOTED_GROUPS_MAX {
             // Too many to remember, so only those count that mean something here.
             for name in std::mem::take(&mut groups) {
                 if named::load::<Group>(ctx, mount_uuid, &self.stored_name(&name))?.is_some()

@@ -213,7 +213,12 @@ pub fn end_revoked(
     let prefix = plain_key(Kind::Revocation);
     stored::each_below(ctx.view, ctx.barrier, &prefix, ctx.now_ms, |id, _: IgnoredAny| {
         let entity = former::load(ctx.view, ctx.barrier, id)?;
-        names.extend(entity.and_then(|entity| Some(entity.alias_at(mount.accessor())?.name.to_lowercase())));
+        names.extend(
+            entity
+                .iter()
+                .flat_map(|entity| entity.aliases_at(mount.accessor()))
+                .map(|alias| alias.name.to_lowercase()),
+        );
         Ok(())
     })?;
     let mut revoked = Vec::new();

@@ -81,12 +81,15 @@ impl Directories {
                     }
                     Err(error) => error,
                 };
-            self.failed.lock().insert((*url).to_owned(), Instant::now());
+            let is_news = self.failed.lock().insert((*url).to_owned(), Instant::now()).is_none();
             let reason = match error.kind() {
                 io::ErrorKind::UnexpectedEof => "it closed the connection".to_owned(),
                 _ => crate::trust::explain(&error).unwrap_or_else(|| error.to_string()),
             };
             if has_sent_password && error.kind() != io::ErrorKind::ResourceBusy {
+                if is_news {
+                    tracing::warn!(server = url, reason, "a directory failed during a login");
+                }
                 return to_response(&[Outcome {
                     code: BROKEN_OFF,
                     reason: format!("{url}: {reason}"),
@@ -183,11 +186,12 @@ struct Connection {
     stream: Box<dyn Stream>,
     last_id: u32,
     bytes_left: usize,
+    is_bound: bool,
 }
 
 impl Connection {
     fn new(stream: Box<dyn Stream>) -> Self {
-        Self { stream, last_id: 0, bytes_left: RESPONSE_BYTES_MAX }
+        Self { stream, last_id: 0, bytes_left: RESPONSE_BYTES_MAX, is_bound: false }
     }
 
     async fn converse(mut self, session: &Session) -> io::Result<Vec<Outcome>> {
@@ -198,6 +202,7 @@ impl Connection {
             let searches = rest.iter().take(SEARCHES_AT_ONCE_MAX).take_while(|one| is_search(one)).count();
             let (batch, later) = rest.split_at(searches.max(1));
             let done = self.run(batch, session.dereference).await?;
+            self.is_bound |= searches == 0;
             rest = if searches == 0 && done[0].code != 0 { &[] } else { later };
             outcomes.extend(done);
         }
@@ -244,8 +249,9 @@ impl Connection {
         while !pending.is_empty() {
             let (id, response) = self.receive().await?;
             if matches!(&response, Response::Done { code, .. } if id == 0 || OUT_OF_SERVICE.contains(code)) {
-                // A notice of disconnection does not say what has become of the operation.
-                let kind = if id == 0 { io::ErrorKind::Other } else { io::ErrorKind::ResourceBusy };
+                // A notice of disconnection does not say what has become of the operation. After a bind, the session has had an effect.
+                let kind =
+                    if id == 0 || self.is_bound { io::ErrorKind::Other } else { io::ErrorKind::ResourceBusy };
                 return Err(io::Error::new(kind, "it is busy or shutting down"));
             }
             let index = *pending.get(&id).ok_or_else(malformed)?;

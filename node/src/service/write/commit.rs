@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use conclave_core::cubbyhole;
+use conclave_drivers::external_client;
 use conclave_kernel::Operation;
 use conclave_kernel::effect::Effect;
 use conclave_kernel::effect::EffectResult;
@@ -288,8 +289,17 @@ impl PendingWrite<'_> {
             Effect::Request(request) => request.is_private(),
             Effect::PasswordHash(_) | Effect::RsaKey { .. } => false,
         };
-        let fetches = matches!(effect, Effect::Request(request) if !matches!(request.task, Task::PodFile(_)));
-        if service.node.config.is_rehearsal && (acts_outside || fetches) {
+        if service.node.config.is_rehearsal
+            && let Effect::Request(request) = effect
+            && !acts_outside
+            && !matches!(request.task, Task::PodFile(_))
+        {
+            // Imported settings are stored all the same, as when their provider is down.
+            let outcome = Err("a rehearsal calls no other system".to_owned());
+            call.results.lock().add(EffectResult::Response(request.clone(), outcome.into()));
+            return Ok(());
+        }
+        if service.node.config.is_rehearsal && acts_outside {
             return Err(Failure::invalid(
                 "it needs another system, which a rehearsal does not call: try it in a real import",
             )
@@ -307,6 +317,11 @@ impl PendingWrite<'_> {
             let change_max = Duration::from_millis(CHANGE_MS_MAX);
             let deadline = match effect {
                 Effect::Change(_) => Instant::now().min(decided_at + change_max) + change_max,
+                Effect::Request(request)
+                    if request.is_private() || matches!(request.task, Task::Document { .. }) =>
+                {
+                    Instant::now() + external_client::OWN_TIME
+                }
                 _ => self.deadline,
             };
             match service.effects.run(effect, deadline, &cluster.queues, || caller_of(cluster, call)).await? {

@@ -148,12 +148,17 @@ fn change(
         None => None,
     };
     let mut after = target.as_ref().map_or_else(|| before.clone(), |target| target.value.clone());
-    if after.alias_at(&changed.mount_accessor).is_some() {
+    let stays = target.is_none() && changed.mount_accessor == alias.mount_accessor;
+    if !stays && after.alias_at(&changed.mount_accessor).is_some() {
         let message = "Alias cannot be updated as the given entity already has an alias for this mount ";
         return Err(Error::invalid(message));
     }
     let reply = ids_reply(&after.id, &changed.id);
-    add(&mut after, changed)?;
+    match owner.value.aliases.iter().position(|own| own.id == alias.id) {
+        // Templates read the first alias at a mount.
+        Some(place) if stays => after.aliases.insert(place, changed),
+        _ => add(&mut after, changed)?,
+    }
     let mut txn = Txn::default();
     if target.is_some() {
         store::put_entity(ctx, &mut txn, Some(owner), &before)?;

@@ -66,6 +66,7 @@ pub fn write(ctx: &mut Context<'_>, which: Selector<'_>, body: &Map<String, Valu
     }
     if let Some(policies) = policies::from_body(body)? {
         after.policies = policies;
+        after.spellings = policies::spellings(body)?;
     }
     if let Some(disabled) = fields::boolean(body, "disabled")? {
         after.disabled = disabled;

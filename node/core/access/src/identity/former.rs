@@ -71,7 +71,7 @@ pub fn select(ctx: &Context<'_>, is_meant: &dyn Fn(&Entity) -> bool) -> Result<V
 pub fn named(ctx: &Context<'_>, name: &str, mount_accessor: Option<&str>) -> Result<Vec<Entity>, Error> {
     let name = normal(name);
     select(ctx, &|entity| match mount_accessor {
-        Some(accessor) => entity.alias_at(accessor).is_some_and(|alias| normal(&alias.name) == name),
+        Some(accessor) => entity.aliases_at(accessor).any(|alias| normal(&alias.name) == name),
         None => {
             let aliases = entity.aliases.iter().map(|alias| &alias.name);
             entity.ids().chain([&entity.name]).chain(aliases).any(|known| normal(known) == name)

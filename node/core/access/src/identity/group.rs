@@ -64,6 +64,7 @@ pub fn write(ctx: &mut Context<'_>, which: Selector<'_>, body: &Map<String, Valu
     }
     if let Some(policies) = policies::from_body(body)? {
         after.policies = policies;
+        after.spellings = policies::spellings(body)?;
     }
     let mut txn = Txn::default();
     change_members(ctx, &mut txn, before.as_ref(), &mut after, body)?;

@@ -7,13 +7,14 @@
 //! policies still read it.
 
 use conclave_kernel::fields::{self, required_id};
-use conclave_kernel::{Context, Error, Plan, Reply};
+use conclave_kernel::{Context, Error, Plan, Reply, format};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
 
 use super::offboarded::Offboarded;
 use super::record::{Alias, Entity, Group, GroupKind};
 use super::{alias, clear, group, login, member, name, policies, store};
+use crate::policy::name::HELD_BACK;
 
 pub fn entity(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
     let entity = given_entity(ctx, body)?;
@@ -47,8 +48,8 @@ pub(super) fn new_entity_alias(ctx: &mut Context<'_>, body: &Map<String, Value>)
     if store::entity_by_alias(ctx, &alias.mount_accessor, &alias.name)?.is_some() {
         return Err(Error::invalid("another alias has this name at this mount"));
     }
-    if owner.value.alias_at(&alias.mount_accessor).is_some() {
-        return Err(Error::invalid("the entity already has an alias at this mount"));
+    if owner.value.alias_at(&alias.mount_accessor).is_some() && ctx.view.format() < format::IMPORTED_LOGINS {
+        return Err(Error::invalid("the entity already has an alias at this mount: upgrade all nodes first"));
     }
     let reply = Reply::json(&json!({ "canonical_id": owner.value.id, "id": alias.id }));
     let mut after = owner.value.clone();
@@ -109,7 +110,8 @@ pub(super) fn given_entity(ctx: &Context<'_>, body: &Map<String, Value>) -> Resu
     let (id, name) = (name::imported_id(body, "id")?, required_name(body)?);
     Ok(Entity {
         metadata: name::metadata(body, "metadata")?.unwrap_or_default(),
-        policies: policies::from_body(body)?.unwrap_or_default(),
+        policies: given_policies(ctx, body)?,
+        spellings: policies::spellings(body)?,
         disabled: fields::boolean(body, "disabled")?.unwrap_or(false),
         ..Entity::new(id, name, created_ms(ctx, body)?)
     })
@@ -119,10 +121,21 @@ pub(super) fn given_group(ctx: &Context<'_>, body: &Map<String, Value>) -> Resul
     let (id, name) = (name::imported_id(body, "id")?, required_name(body)?);
     Ok(Group {
         metadata: name::metadata(body, "metadata")?.unwrap_or_default(),
-        policies: policies::from_body(body)?.unwrap_or_default(),
+        policies: given_policies(ctx, body)?,
+        spellings: policies::spellings(body)?,
         modify_index: 1,
         ..Group::new(id, name, group::requested_kind(body, None)?, created_ms(ctx, body)?)
     })
+}
+
+fn given_policies(ctx: &Context<'_>, body: &Map<String, Value>) -> Result<Vec<String>, Error> {
+    let given = policies::from_body(body)?.unwrap_or_default();
+    if given.iter().any(|name| name == HELD_BACK) && ctx.view.format() < format::IMPORTED_LOGINS {
+        return Err(Error::invalid(
+            "it lacks a restriction, and cannot be held back until all nodes are upgraded",
+        ));
+    }
+    Ok(given)
 }
 
 fn created_ms(ctx: &Context<'_>, body: &Map<String, Value>) -> Result<u64, Error> {

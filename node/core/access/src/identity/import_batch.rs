@@ -84,6 +84,7 @@ fn merge_entity(ctx: &mut Context<'_>, txn: &mut Txn, item: &Item<'_>) -> Result
     merge.field(&mut after.name, given.name, false);
     merge.field(&mut after.metadata, given.metadata, false);
     merge.field(&mut after.policies, given.policies, false);
+    after.spellings = given.spellings;
     merge.field(&mut after.disabled, given.disabled, given.disabled);
     // A conflict must not hold up the disabling. It comes up again when the entity is enabled there.
     merge.has_conflict &= !(given.disabled && after.disabled);
@@ -142,8 +143,8 @@ pub fn entity_alias(
         return Ok(Outcome::Ended);
     }
     let owner = store::entity(ctx, &owner_id)?;
-    let present = owner.as_ref().and_then(|owner| owner.value.alias_at(&given.mount_accessor));
-    let present = present.filter(|alias| alias.id == given.id && alias.is_same_login(&given));
+    let mut aliases = owner.iter().flat_map(|owner| &owner.value.aliases);
+    let present = aliases.find(|alias| alias.id == given.id && alias.is_same_login(&given));
     let (mut alias, mut merge) = (present.unwrap_or(&given).clone(), Merge::new(item));
     merge.field(&mut alias.metadata, given.metadata, true);
     merge.field(&mut alias.custom_metadata, given.custom_metadata, false);
@@ -158,8 +159,10 @@ pub fn entity_alias(
                 store::put_login_metadata(ctx, txn, &alias, &owner.value.id)?;
             }
             let mut after = owner.value.clone();
-            after.aliases.retain(|other| other.id != alias.id);
-            after.aliases.push(alias);
+            // In its place, since templates read the first alias at a mount.
+            if let Some(own) = after.alias_mut(&alias.mount_accessor, &alias.name) {
+                *own = alias;
+            }
             store::put_entity(ctx, txn, Some(owner), &after)?;
         }
     }
@@ -177,6 +180,7 @@ pub fn group(ctx: &mut Context<'_>, txn: &mut Txn, item: &Item<'_>) -> Result<Ou
     merge.field(&mut after.name, given.name, false);
     merge.field(&mut after.metadata, given.metadata, false);
     merge.field(&mut after.policies, given.policies, false);
+    after.spellings = given.spellings;
     if store::group_by_name(ctx, &after.name)?.is_some_and(|holder| holder.value.id != after.id) {
         return Err(name_in_use("group"));
     }

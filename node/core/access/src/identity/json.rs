@@ -31,7 +31,7 @@ pub fn entity(resolved: &ResolvedEntity, mounts: &AuthMounts) -> Value {
         "metadata": map_or_null(&entity.metadata),
         "name": entity.name,
         "namespace_id": NAMESPACE,
-        "policies": entity.policies,
+        "policies": entity.spellings.apply(&entity.policies),
     })
 }
 
@@ -130,7 +130,7 @@ pub fn group(group: &Group, member_entity_ids: &[String], mounts: &AuthMounts) -
         "name": group.name,
         "namespace_id": NAMESPACE,
         "parent_group_ids": list_or_null(&group.parent_group_ids),
-        "policies": list_or_null(&group.policies),
+        "policies": list_or_null(&group.spellings.apply(&group.policies)),
         "type": group.kind.name(),
     })
 }

@@ -10,7 +10,9 @@ use super::resolved_entity::{self, ResolvedEntity};
 use super::{alias, entity, member, name, offboard, store};
 
 /// Groups that a mount may report for one login at most.
-pub const LOGIN_GROUPS_MAX: usize = 1_000;
+pub const LOGIN_GROUPS_MAX: usize = 5_000;
+/// Of more than these, an alias remembers only those that mean something here.
+pub const NOTED_GROUPS_MAX: usize = 1_000;
 /// Metadata that a mount may report for one login at most: entries, and bytes of all keys and values. The
 /// limits are higher than for metadata through the API, so that the settings of every login method fit.
 const LOGIN_METADATA_ENTRIES_MAX: usize = 128;
@@ -64,7 +66,8 @@ pub fn plan_login(ctx: &mut Context<'_>, txn: &mut Txn, login: &LoginAlias<'_>) 
         Some(before) => before.value.clone(),
         None => entity::fresh(ctx, None)?,
     };
-    match after.aliases.iter_mut().find(|alias| alias.mount_accessor == login.mount_accessor) {
+    let entity_id = after.id.clone();
+    match after.alias_mut(login.mount_accessor, login.name) {
         Some(known) if !name::names_match(&known.name, login.name) => return Err(Error::Denied),
         Some(known) if known.metadata == login.metadata => {
             // Another login may have changed it, and this node may not have applied that yet.
@@ -76,7 +79,7 @@ pub fn plan_login(ctx: &mut Context<'_>, txn: &mut Txn, login: &LoginAlias<'_>) 
             known.metadata.clone_from(&login.metadata);
             known.updated_ms = ctx.now_ms;
             known.metadata_varies = true;
-            store::put_login_metadata(ctx, txn, known, &after.id)?;
+            store::put_login_metadata(ctx, txn, known, &entity_id)?;
         }
         None => {
             let mut new = Alias::new(name::new_id(ctx), login.mount_accessor, login.name, ctx.now_ms);
@@ -86,7 +89,7 @@ pub fn plan_login(ctx: &mut Context<'_>, txn: &mut Txn, login: &LoginAlias<'_>) 
         }
     }
     if let Some(role) = login.role
-        && let Some(own) = after.aliases.iter_mut().find(|alias| alias.mount_accessor == login.mount_accessor)
+        && let Some(own) = after.alias_mut(login.mount_accessor, login.name)
         && own.roles.len() < ROLES_MAX
         && own.roles.iter().all(|known| known != role)
         // Earlier releases drop the field, so it would be written again and again.
@@ -97,7 +100,7 @@ pub fn plan_login(ctx: &mut Context<'_>, txn: &mut Txn, login: &LoginAlias<'_>) 
     if let Some(groups) = &login.groups {
         follow_groups(ctx, txn, &mut after, login.mount_accessor, groups)?;
         if login.role.is_none() {
-            note_groups(&mut after, login.mount_accessor, groups);
+            note_groups(&mut after, login.mount_accessor, login.name, groups);
         }
     }
     match &before {
@@ -117,13 +120,14 @@ pub(crate) fn plan_renewal(
     txn: &mut Txn,
     entity_id: &str,
     accessor: &str,
+    alias_name: &str,
     groups: &[String],
 ) -> Result<Option<Entity>, Error> {
     let Some(resolved) = ResolvedEntity::load(ctx.view, ctx.barrier, entity_id)? else { return Ok(None) };
     let Some(before) = store::entity(ctx, &resolved.entity.id)? else { return Ok(None) };
     let mut after = before.value.clone();
     follow_groups(ctx, txn, &mut after, accessor, groups)?;
-    note_groups(&mut after, accessor, groups);
+    note_groups(&mut after, accessor, alias_name, groups);
     if after == before.value {
         return Ok(None);
     }
@@ -136,8 +140,8 @@ pub fn has_group_alias(ctx: &Context<'_>, accessor: &str, name: &str) -> Result<
     Ok(store::group_by_alias(ctx, accessor, name)?.is_some())
 }
 
-fn note_groups(entity: &mut Entity, accessor: &str, groups: &[String]) {
-    if let Some(alias) = entity.aliases.iter_mut().find(|alias| alias.mount_accessor == accessor) {
+fn note_groups(entity: &mut Entity, accessor: &str, alias_name: &str, groups: &[String]) {
+    if let Some(alias) = entity.alias_mut(accessor, alias_name) {
         alias.groups = groups.to_vec();
     }
 }
@@ -149,7 +153,7 @@ pub fn each_alias(
     visit: &mut dyn FnMut(&Alias) -> Result<(), Error>,
 ) -> Result<(), Error> {
     entity::each(ctx, |entity| {
-        entity.alias_at(accessor).filter(|_| !offboard::is_blocking(&entity)).map_or(Ok(()), &mut *visit)
+        entity.aliases_at(accessor).filter(|_| !offboard::is_blocking(&entity)).try_for_each(&mut *visit)
     })
 }
 

@@ -66,10 +66,14 @@ fn absorb(
 ) -> Result<(), Error> {
     store::delete_entity_indexes(ctx, txn, &source.value);
     for alias in &source.value.aliases {
-        if let Some(rival) = target.alias_at(&alias.mount_accessor) {
+        let rival =
+            target.aliases_at(&alias.mount_accessor).find(|own| !own.merged_from.contains(&source.value.id));
+        if let Some(rival) = rival {
             match (kept.contains(&rival.id), kept.contains(&alias.id)) {
                 (true, false) => continue,
-                (false, true) => target.aliases.retain(|one| one.mount_accessor != alias.mount_accessor),
+                (false, true) => target
+                    .aliases
+                    .retain(|one| one.mount_accessor != alias.mount_accessor || kept.contains(&one.id)),
                 _ => {
                     return Err(Error::invalid(
                         "both entities have an alias at the same mount: set conflicting_alias_ids_to_keep \

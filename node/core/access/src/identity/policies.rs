@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use conclave_kernel::{Error, fields};
 use serde_json::{Map, Value};
 
-use crate::policy::name;
+use crate::policy::name::{self, Spellings};
 
 /// Policies of one entity or group at most.
 pub const POLICIES_MAX: usize = 256;
@@ -29,6 +29,10 @@ pub fn from_body(body: &Map<String, Value>) -> Result<Option<Vec<String>>, Error
         named.insert(policy);
     }
     Ok(Some(named.into_iter().collect()))
+}
+
+pub fn spellings(body: &Map<String, Value>) -> Result<Spellings, Error> {
+    Ok(Spellings::of(&fields::texts(body, "policies")?.unwrap_or_default()))
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::name::normal;
+use crate::policy::name::Spellings;
 
 /// Version of the records' form: every field that came later has a default.
 const VERSION: u32 = 1;
@@ -33,6 +34,8 @@ pub struct Entity {
     /// In order, each once.
     #[serde(default)]
     pub policies: Vec<String>,
+    #[serde(default, skip_serializing_if = "Spellings::is_empty")]
+    pub spellings: Spellings,
     #[serde(default)]
     pub disabled: bool,
     #[serde(default)]
@@ -104,6 +107,8 @@ pub struct Group {
     /// In order, each once.
     #[serde(default)]
     pub policies: Vec<String>,
+    #[serde(default, skip_serializing_if = "Spellings::is_empty")]
+    pub spellings: Spellings,
     /// Groups that are in this one, in order.
     #[serde(default)]
     pub member_group_ids: Vec<String>,
@@ -129,6 +134,7 @@ impl Entity {
             name,
             metadata: BTreeMap::new(),
             policies: Vec::new(),
+            spellings: Spellings::default(),
             disabled: false,
             aliases: Vec::new(),
             group_ids: Vec::new(),
@@ -155,7 +161,18 @@ impl Entity {
     }
 
     pub fn alias_at(&self, mount_accessor: &str) -> Option<&Alias> {
-        self.aliases.iter().find(|alias| alias.mount_accessor == mount_accessor)
+        self.aliases_at(mount_accessor).next()
+    }
+
+    /// Only an import gives it more than one, as old releases of Vault did.
+    pub fn aliases_at(&self, mount_accessor: &str) -> impl Iterator<Item = &Alias> {
+        self.aliases.iter().filter(move |alias| alias.mount_accessor == mount_accessor)
+    }
+
+    pub fn alias_mut(&mut self, mount_accessor: &str, name: &str) -> Option<&mut Alias> {
+        self.aliases
+            .iter_mut()
+            .find(|alias| alias.mount_accessor == mount_accessor && normal(&alias.name) == normal(name))
     }
 }
 
@@ -195,6 +212,7 @@ impl Group {
             kind,
             metadata: BTreeMap::new(),
             policies: Vec::new(),
+            spellings: Spellings::default(),
             member_group_ids: Vec::new(),
             parent_group_ids: Vec::new(),
             alias: None,

@@ -10,7 +10,7 @@ use conclave_kernel::restore::{Difference, Merge, Outcome};
 use conclave_kernel::{Context, Error, MountTable, Stored};
 use conclave_proto::log::Txn;
 
-use super::record::{Entity, EntityRecord};
+use super::record::{Alias, Entity, EntityRecord};
 use super::{entity, former, group_object, name, offboard, offboarded, store};
 
 /// The rule of entities updates their indexes.
@@ -125,7 +125,8 @@ fn keep_disabled(
         let owner = store::entity_by_alias(ctx, &alias.mount_accessor, &alias.name)?;
         if owner.as_ref().is_none_or(|owner| owner.value.id != merged.id) {
             others.extend(owner.map(|owner| (owner.value.id.clone(), owner)));
-            merged.aliases.retain(|own| own.mount_accessor != alias.mount_accessor);
+            let is_present = |own: &Alias| present.aliases.iter().any(|alias| alias.is_same_login(own));
+            merged.aliases.retain(|own| own.mount_accessor != alias.mount_accessor || is_present(own));
             merged.aliases.push(alias.clone());
         }
     }

@@ -16,7 +16,7 @@ fn an_entity_is_found_by_its_id_and_by_every_spelling_of_its_name() {
         assert_eq!((&answer["id"], &answer["name"]), (&json!(id), &json!("Alice")));
         assert_eq!(
             (&answer["policies"], &answer["metadata"]),
-            (&json!(["a", "b"]), &json!({ "team": "blue" }))
+            (&json!(["A", "b"]), &json!({ "team": "blue" }))
         );
     }
     // A second spelling changes the one that is there, and makes no other.

@@ -1,6 +1,11 @@
 //! Names of policies.
 
+use std::collections::BTreeSet;
+
 use conclave_kernel::Error;
+use conclave_proto::policy_name::is_valid;
+pub use conclave_proto::policy_name::{BYTES_MAX as NAME_BYTES_MAX, HELD_BACK};
+use serde::{Deserialize, Serialize};
 
 /// The policy that allows everything. Only `init` and a quorum of key shares can create a token with it.
 pub const ROOT: &str = "root";
@@ -10,11 +15,34 @@ pub const DEFAULT: &str = "default";
 /// have it.
 pub const RESPONSE_WRAPPING: &str = "response-wrapping";
 
-/// Longest name, in bytes.
-pub const NAME_BYTES_MAX: usize = 128;
+/// The names that were written with capitals. They are read back so, or Terraform's plan would never settle. No right depends on them.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Spellings(BTreeSet<String>);
 
-/// The name under which a policy is kept: in lower case, as in Vault. Only ASCII has unambiguous
-/// cases, so that no other characters are accepted.
+impl Spellings {
+    pub fn of(given: &[String]) -> Self {
+        Self(
+            given
+                .iter()
+                .filter(|name| name.contains(char::is_uppercase))
+                .map(|name| name.trim().to_owned())
+                .collect(),
+        )
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn apply(&self, names: &[String]) -> Vec<String> {
+        names
+            .iter()
+            .map(|name| self.0.iter().find(|given| given.eq_ignore_ascii_case(name)).unwrap_or(name).clone())
+            .collect()
+    }
+}
+
+/// The name under which a policy is kept: in lower case, as in Vault.
 pub fn normalised(name: &str) -> Result<String, Error> {
     Ok(checked(name)?.to_ascii_lowercase())
 }
@@ -24,14 +52,10 @@ pub fn normalised(name: &str) -> Result<String, Error> {
 /// # Errors
 /// [`Error::Invalid`]: empty, too long, or with signs that they cannot have.
 pub fn checked(name: &str) -> Result<&str, Error> {
-    let is_usable = |byte: u8| {
-        byte.is_ascii_graphic() && !matches!(byte, b',' | b'"' | b'\'' | b'\\' | b'*' | b'%' | b'?' | b'#')
-    };
-    let is_canonical = !name.split('/').any(|part| matches!(part, "" | "." | ".."));
-    if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.bytes().all(is_usable) || !is_canonical {
+    if !is_valid(name) {
         return Err(Error::invalid(format!(
-            "the name of a policy must have 1 to {NAME_BYTES_MAX} ASCII characters, without spaces, commas, \
-             quotes and wildcards"
+            "the name of a policy must have 1 to {NAME_BYTES_MAX} ASCII characters, without commas, \
+             quotes, wildcards, and spaces at its ends"
         )));
     }
     Ok(name)
@@ -39,7 +63,7 @@ pub fn checked(name: &str) -> Result<&str, Error> {
 
 /// Whether the policy cannot be written.
 pub fn is_fixed(name: &str) -> bool {
-    matches!(name, ROOT | RESPONSE_WRAPPING)
+    matches!(name, ROOT | RESPONSE_WRAPPING | HELD_BACK)
 }
 
 /// Whether the policy cannot be deleted.
@@ -59,6 +83,7 @@ mod tests {
     #[test]
     fn names_are_kept_in_lower_case() {
         assert_eq!(normalised("Team-A/read_only.v2").unwrap(), "team-a/read_only.v2");
+        assert_eq!(normalised("DB Admins").unwrap(), "db admins");
         assert_eq!(normalised("ROOT").unwrap(), ROOT);
     }
 

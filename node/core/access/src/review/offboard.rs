@@ -75,31 +75,36 @@ impl<'a> Person<'a> {
                 offboarded.insert(earlier.id.clone());
                 continue;
             }
+            let known = aliases.len();
             for alias in &earlier.aliases {
                 let is_free = identity::entity_by_alias(ctx, &alias.mount_accessor, &alias.name)?.is_none();
-                if is_free && aliases.iter().all(|own| own.mount_accessor != alias.mount_accessor) {
+                if is_free && aliases[..known].iter().all(|own| own.mount_accessor != alias.mount_accessor) {
                     aliases.push(alias.clone());
                 }
             }
         }
         let mut users = Vec::new();
         for (mount, method) in review.login_mounts().filter(|(_, method)| !method.kind().has_roles()) {
-            let alias = aliases.iter().find(|alias| alias.mount_accessor == mount.accessor());
-            let Some(wanted) = alias.map(|alias| alias.name.as_str()).or(is_meant(mount).then_some(name))
-            else {
-                continue;
-            };
-            let (wanted, before) = (wanted.to_lowercase(), users.len());
+            let own = aliases.iter().filter(|alias| alias.mount_accessor == mount.accessor());
+            let mut wanted = Vec::from_iter(own.map(|alias| alias.name.to_lowercase()));
+            let has_alias = !wanted.is_empty();
+            if !has_alias {
+                if !is_meant(mount) {
+                    continue;
+                }
+                wanted.push(name.to_lowercase());
+            }
+            let before = users.len();
             method.each_subject(ctx, mount, &mut |subject: LoginSubject| {
-                if subject.alias.as_ref().is_some_and(|(alias, _)| alias.to_lowercase() == wanted) {
+                if subject.alias.as_ref().is_some_and(|(alias, _)| wanted.contains(&alias.to_lowercase())) {
                     let principal = principal::of_subject(ctx, PrincipalKind::User, mount, subject)?;
                     users.push(User { mount, method, principal });
                 }
                 Ok(())
             })?;
             // They have never logged in, and could do so without their record here.
-            if method.kind().maps_groups() && alias.is_none() && users.len() > before {
-                aliases.push(Alias::new(String::new(), mount.accessor(), &wanted, 0));
+            if method.kind().maps_groups() && !has_alias && users.len() > before {
+                aliases.push(Alias::new(String::new(), mount.accessor(), &wanted[0], 0));
             }
         }
         // A new user or entity with the name of an offboarded person is somebody else.

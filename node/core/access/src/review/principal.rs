@@ -213,8 +213,9 @@ impl Review<'_> {
         warnings: &mut Vec<String>,
     ) -> Result<Vec<Principal>, Error> {
         let mut logins = Vec::new();
-        for (mount, method) in self.login_mounts() {
-            let Some(alias) = identity.entity.alias_at(mount.accessor()) else { continue };
+        for (mount, method, alias) in self.login_mounts().flat_map(|(mount, method)| {
+            identity.entity.aliases_at(mount.accessor()).map(move |alias| (mount, method, alias))
+        }) {
             let kind = if method.kind().has_roles() { PrincipalKind::Role } else { PrincipalKind::User };
             // Earlier releases noted only the last role, and not at all methods.
             let used: BTreeSet<_> = alias.roles.iter().chain(alias.metadata.get("role")).collect();
@@ -336,7 +337,7 @@ pub(super) fn of_subject(
                     Entity { aliases: vec![alias], ..new_entity() }
                 }
             };
-            if let Some(own) = entity.aliases.iter_mut().find(|own| own.mount_accessor == mount.accessor()) {
+            if let Some(own) = entity.alias_mut(mount.accessor(), &alias) {
                 own.metadata.extend(metadata);
             }
             Some(Arc::new(ResolvedEntity::after_login(ctx.view, ctx.barrier, entity)?))

@@ -39,8 +39,8 @@ pub fn of(ctx: &Context<'_>, review: Review<'_>, name: &str) -> Result<Reach, Er
                 |(identity, mount)| {
                     identity
                         .entity
-                        .alias_at(mount.accessor())
-                        .is_some_and(|own| own.name.to_lowercase() == lower_case)
+                        .aliases_at(mount.accessor())
+                        .any(|own| own.name.to_lowercase() == lower_case)
                 },
             );
         if has_id || has_alias || is_user || principal.name.to_lowercase() == lower_case {

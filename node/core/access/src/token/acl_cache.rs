@@ -12,6 +12,7 @@ use quick_cache::sync::Cache;
 
 use super::entry::TokenEntry;
 use crate::identity::ResolvedEntity;
+use crate::policy::name::HELD_BACK;
 use crate::policy::{Acl, CALLER_RULES_MAX, Named, RULES_MAX, Subject, store as policies};
 
 /// How long a caller with too many rules is refused before they are counted again: a policy may
@@ -157,8 +158,9 @@ pub fn acl_of(
 /// would be refused at each use.
 ///
 /// # Errors
-/// [`Error::Invalid`]: they have more.
+/// [`Error::Invalid`]: they have more, or an import has held the caller back.
 pub fn check_rules(ctx: &Context<'_>, own: &[String], further: &[String]) -> Result<(), Error> {
+    refuse_held_back(own, further)?;
     let names: BTreeSet<_> = own.iter().chain(further).collect();
     if names.len() * RULES_MAX <= CALLER_RULES_MAX {
         return Ok(());
@@ -175,6 +177,16 @@ pub fn check_rules(ctx: &Context<'_>, own: &[String], further: &[String]) -> Res
     )))
 }
 
+fn refuse_held_back(own: &[String], further: &[String]) -> Result<(), Error> {
+    if own.iter().chain(further).any(|name| name == HELD_BACK) {
+        return Err(Error::invalid(format!(
+            "this user, or one of their groups, was imported without a restriction, and so has the policy {HELD_BACK:?}: \
+             ask an operator to correct what the import has reported, and to import again"
+        )));
+    }
+    Ok(())
+}
+
 /// The names of the token's own policies and of those of its entity, sorted and without duplicates.
 pub fn names(own: &[String], resolved: Option<&ResolvedEntity>) -> Vec<String> {
     let further = resolved.map_or(&[][..], |resolved| &resolved.policies);
@@ -189,6 +201,7 @@ fn held(
     resolved: Option<&ResolvedEntity>,
     load: impl Fn(&str) -> Result<Option<Named>, Error>,
 ) -> Result<Vec<Named>, Error> {
+    refuse_held_back(own, resolved.map_or(&[], |resolved| &resolved.policies))?;
     let mut held = Vec::new();
     for name in names(own, resolved) {
         held.extend(load(&name)?);

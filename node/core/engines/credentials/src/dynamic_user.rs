@@ -12,6 +12,7 @@ use conclave_kernel::lease::secret::{self, State};
 use conclave_kernel::plan::ReplyLease;
 use conclave_kernel::{Context, Error, Plan, PlanOutcome, Reply, Request, fields, stored};
 use conclave_proto::log::Txn;
+use conclave_proto::wire::MAY_HAVE_TAKEN_EFFECT;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
@@ -59,7 +60,7 @@ pub fn hand_out(
             secret::abandon(ctx, &mut txn, &new.lease)?;
         }
         let message = format!("the {system} did not create the user: {message}");
-        return Ok(PlanOutcome::Denied(txn, Error::Upstream(message)));
+        return Ok(PlanOutcome::Denied(txn, upstream_error(changed, message)));
     }
     let mut data = Map::from_iter([("username".to_owned(), json!(new.username))]);
     data.extend(new.given.iter().map(|(field, text)| (field.clone(), json!(text.as_str()))));
@@ -113,8 +114,17 @@ pub fn give_up(
         }
     }
     // Clients repeat a request after an upstream error, and each would create and delete another user.
-    let error = if changed.is_refused { Error::invalid(message) } else { Error::Upstream(message) };
+    let error = if changed.is_refused { Error::invalid(message) } else { upstream_error(changed, message) };
     Ok(PlanOutcome::Denied(txn, error))
+}
+
+fn upstream_error(changed: &ChangeResult, message: String) -> Error {
+    if changed.is_unanswered {
+        return Error::Upstream(format!(
+            "{message}. {MAY_HAVE_TAKEN_EFFECT}, and is then revoked automatically"
+        ));
+    }
+    Error::Upstream(message)
 }
 
 /// The user of another server's lease.

@@ -146,6 +146,9 @@ pub struct Issuer {
     /// Its deletion is recorded, which earlier releases did not do. So its mere absence is an exact restore's doing.
     #[serde(default)]
     pub is_deletion_recorded: bool,
+    /// It came after another signer's certificate for the same authority. Earlier releases did not note that, so their chains stay as they were.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_cross_signed: bool,
 }
 
 impl Issuer {
@@ -254,7 +257,28 @@ impl Catalog {
         if issuer.urls.is_empty() { &self.urls } else { &issuer.urls }
     }
 
-    /// The issuer and those above it. It is one path even after cross-signing, since clients refuse a chain that branches.
+    /// What clients get: [`Catalog::chain`], and then the paths that cross-signing has added.
+    pub fn ca_chain<'c>(&'c self, issuer: &'c Issuer, now_s: i64) -> Vec<&'c Issuer> {
+        let mut all = self.chain(issuer, now_s);
+        let mut next = 0;
+        while let Some(link) = all.get(next).copied().filter(|_| issuer.manual_chain.is_empty()) {
+            next += 1;
+            let parents = self.issuers.iter().filter(|parent| parent.scope == link.parent_scope);
+            if !parents.clone().any(|parent| parent.is_cross_signed) {
+                continue;
+            }
+            let usable =
+                parents.filter(|parent| parent.revoked_ms == 0 && parent.certificate.not_after_s >= now_s);
+            for further in usable.flat_map(|parent| self.chain(parent, now_s)) {
+                if all.iter().all(|known| known.id != further.id) {
+                    all.push(further);
+                }
+            }
+        }
+        all
+    }
+
+    /// The issuer and those above it, by the best path.
     pub fn chain<'c>(&'c self, issuer: &'c Issuer, now_s: i64) -> Vec<&'c Issuer> {
         if !issuer.manual_chain.is_empty() {
             return issuer.manual_chain.iter().filter_map(|id| self.issuer_by_id(id)).collect();
@@ -355,7 +379,10 @@ impl Catalog {
         if lacks_key && !key_id.is_empty() {
             self.default_issuer.clone_from(&id);
         }
+        let is_cross_signed =
+            self.issuers.iter().any(|other| other.scope == scope && other.parent_scope != parent_scope);
         self.issuers.push(Issuer {
+            is_cross_signed,
             id: id.clone(),
             name: name.to_owned(),
             usage: Usage::possible(&certificate),

@@ -35,6 +35,8 @@ pub struct Issuing<'a> {
     pub issuer: &'a Issuer,
     /// The issuer and those above it.
     pub chain: Vec<&'a Certificate>,
+    /// The same, with the other paths after cross-signing.
+    pub ca_chain: Vec<&'a Certificate>,
     key: &'a PrivateKey,
     urls: Urls,
 }
@@ -58,6 +60,11 @@ impl<'a> Issuing<'a> {
             authority,
             issuer,
             chain,
+            ca_chain: authority
+                .ca_chain(issuer, now_s(ctx))
+                .into_iter()
+                .map(|link| &link.certificate)
+                .collect(),
             key,
             urls: authority.urls_of(issuer).filled(&authority.cluster, &issuer.id)?,
         })

@@ -180,7 +180,7 @@ fn take_over(
         if !present.agrees_with(&key) {
             return Err(Error::invalid(
                 "it has other versions here, and replacing it would lose what they have encrypted. Decrypt that data \
-                 first, then disable the mount here, and import again",
+                 first, then delete the key here, and import again with -overwrite -only=MOUNT/keys/NAME",
             ));
         }
         // What was trimmed here does not come back.

@@ -97,6 +97,13 @@ impl KeySet {
         Ok(Self { keys, has_ids: true })
     }
 
+    /// The keys of both published sets.
+    #[must_use]
+    pub fn union(mut self, other: Self) -> Self {
+        self.keys.extend(other.keys);
+        self
+    }
+
     /// Verifies a token with the keys of the set, and returns its claims.
     pub fn verify(&self, token: &str) -> Result<Verified, Unverified> {
         let compact = Compact::parse(token).map_err(Unverified::Malformed)?;

@@ -1,5 +1,6 @@
 //! A login with a token of GitHub's.
 
+use conclave_access::identity;
 use conclave_access::login::AcceptedLogin;
 use conclave_kernel::external_call::{ExternalResponses, Halt};
 use conclave_kernel::fields::{self, body_warnings};
@@ -11,15 +12,32 @@ use super::schema::LOGIN;
 use crate::mapping::{self, Member};
 use crate::platform::TEXT_BYTES_MAX;
 
+const USER_ID: &str = "user_id";
+
 pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<AcceptedLogin, Halt> {
     let (config, unchanged) = mapping::config::<Config>(ctx, mount.uuid())?;
     config.rules().expect_from(request)?;
     let token = fields::jwt(request.body, "token")?.unwrap_or_default();
     let mut member = member(&config, &token, request.responses())?;
+    refuse_namesake(ctx, mount, &member)?;
     member.warnings.extend(body_warnings(request.body, &[LOGIN]));
     let mut login = config.rules().accept(ctx, mount, request, "login", member, &token)?;
     login.txn.preconditions.push(unchanged);
     Ok(login)
+}
+
+/// Anybody can take a name that was given up at GitHub.
+fn refuse_namesake(ctx: &Context<'_>, mount: &Mount, member: &Member) -> Result<(), Error> {
+    let mut entity = identity::entity_by_alias(ctx, mount.accessor(), &member.alias)?;
+    let alias = entity.as_mut().and_then(|entity| entity.value.alias_mut(mount.accessor(), &member.alias));
+    if alias.and_then(|alias| alias.metadata.get(USER_ID)).is_some_and(|id| *id != member.alias_meta[USER_ID])
+    {
+        return Err(Error::invalid(
+            "another GitHub account has logged in with this name before: ask an operator to delete its alias, and its \
+             entry in map/users",
+        ));
+    }
+    Ok(())
 }
 
 /// The token's user, if they are in the organization, with its teams by name and by slug.
@@ -31,6 +49,9 @@ pub fn member(config: &Config, token: &str, responses: &ExternalResponses) -> Re
     let user: Account = api.get("user")?;
     let is_ours = |organization: &Account| organization.id == config.organization_id;
     let organization = api.list::<Account>("user/orgs")?.into_iter().find(is_ours).ok_or_else(|| {
+if token.starts_with("github_pat_") {
+return Error::invalid("GitHub shows no organizations to a fine-grained token: use a classic one with the scope read:org");
+}
         Error::invalid(
             "user is not part of required org, or the token does not show it: it needs the scope read:org, and \
              must be authorized for the organization's single sign-on",
@@ -41,6 +62,7 @@ pub fn member(config: &Config, token: &str, responses: &ExternalResponses) -> Re
     let warning = format!("the organization is now called {:?}: write that to config", organization.login);
     Ok(Member {
         alias: user.login.clone(),
+        alias_meta: [(USER_ID.to_owned(), user.id.to_string())].into(),
         username: user.login,
         groups: teams.flat_map(|team| [team.name, team.slug]).collect(),
         meta: [("org".to_owned(), organization.login)].into(),

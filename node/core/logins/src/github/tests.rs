@@ -69,3 +69,12 @@ fn only_a_token_that_can_be_renewed_keeps_githubs() {
         assert!(!made.auth.to_string().contains("ghp_secret"));
     }
 }
+
+#[test]
+fn another_account_does_not_get_the_entity_of_its_namesake() {
+    let mut world = configured();
+    for (id, is_accepted) in [(1, true), (2, false), (1, true)] {
+        says(&mut world, "user", 200, &json!({ "id": id, "login": "web" }));
+        assert_eq!(world.write("github/login", json!({ "token": "t" })).is_ok(), is_accepted);
+    }
+}

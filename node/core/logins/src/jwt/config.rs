@@ -6,7 +6,7 @@ use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_call::{Halt, holds_authorities, is_url};
 use conclave_kernel::object::ObjectType;
 use conclave_kernel::restore::Merge;
-use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, Request, Stored, fields, stored};
+use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, Request, Stored, fields, format, stored};
 use conclave_keys::jose::document::{FetchError, Library, WELL_KNOWN};
 use conclave_keys::jose::{Algorithm, Key};
 use serde::{Deserialize, Serialize};
@@ -58,19 +58,39 @@ pub enum Signer {
     Given { pems: Vec<String> },
     /// The JSON Web Key Set at a URL.
     Published { url: String, ca_pem: String },
+    /// The key sets at several URLs.
+    Pairs { pairs: Vec<JwksPair> },
     /// The key set in a provider's discovery document.
     Discovered { url: String, ca_pem: String },
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct JwksPair {
+    pub jwks_url: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub jwks_ca_pem: Option<String>,
+}
+
+impl JwksPair {
+    pub fn authorities(&self) -> &str {
+        self.jwks_ca_pem.as_deref().unwrap_or_default()
+    }
 }
 
 /// The client that this server is registered as at a provider.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Client {
     pub id: String,
+    /// Empty: it is a public client.
     pub secret: String,
 }
 
 /// The storage format since which releases know the settings in `body`; `None`: all do.
 pub fn since_format(body: &Map<String, Value>) -> Option<u32> {
+    if is_public_client(body) == Ok(true) || jwks_pairs(body).is_ok_and(|pairs| !pairs.is_empty()) {
+        return Some(format::IMPORTED_LOGINS);
+    }
     if body.get("provider_config").is_some_and(|config| config.get("provider").is_some())
         || body.get("callback_mode").is_some_and(|mode| mode == "device")
     {
@@ -174,7 +194,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         Err(FetchError::Halt(halt)) => return Err(halt),
         Err(FetchError::Bad(cause)) => {
             let what =
-                if matches!(config.signer, Signer::Published { .. }) { "jwks" } else { "oidc discovery" };
+                if matches!(config.signer, Signer::Discovered { .. }) { "oidc discovery" } else { "jwks" };
             let message = format!("error checking {what} URL: {cause}");
             if !skip {
                 return Err(Error::Invalid(message).into());
@@ -265,10 +285,11 @@ impl Config {
         let (mut discovered, mut published, mut given) = (("", ""), ("", ""), &[][..]);
         match &self.signer {
             Signer::Given { pems } => given = pems,
+            Signer::Pairs { .. } => {}
             Signer::Published { url, ca_pem } => published = (url, ca_pem),
             Signer::Discovered { url, ca_pem } => discovered = (url, ca_pem),
         }
-        let shown = json!({
+        let mut shown = json!({
             "bound_issuer": self.bound_issuer,
             "default_role": self.default_role,
             "jwks_ca_pem": published.1,
@@ -284,6 +305,12 @@ impl Config {
             "override_allowed_server_names": [],
             "provider_config": self.provider.without_key(),
         });
+        if let Signer::Pairs { pairs } = &self.signer {
+            shown["jwks_pairs"] = json!(pairs);
+        }
+        if self.client.as_ref().is_some_and(|client| client.secret.is_empty()) {
+            shown["oidc_public_client"] = true.into();
+        }
         match shown {
             Value::Object(shown) => shown,
             _ => Map::new(),
@@ -300,13 +327,20 @@ impl Signer {
         let (discovered, published) = (text(body, "oidc_discovery_url")?, text(body, "jwks_url")?);
         let pems = fields::pems(body, "jwt_validation_pubkeys")?;
         let (discovered_ca, published_ca) = (pem(body, "oidc_discovery_ca_pem")?, pem(body, "jwks_ca_pem")?);
-        let ways = [!discovered.is_empty(), !published.is_empty(), !pems.is_empty()];
+        let pairs = jwks_pairs(body)?;
+        let ways = [!discovered.is_empty(), !published.is_empty(), !pems.is_empty(), !pairs.is_empty()];
         if ways.into_iter().filter(|is_given| *is_given).count() != 1 {
             return Err(Error::invalid(
                 "exactly one of 'jwt_validation_pubkeys', 'jwks_url' or 'oidc_discovery_url' must be set",
             ));
         }
-        if client.is_some_and(|client| client.id.is_empty() || client.secret.is_empty()) {
+        let is_public = is_public_client(body)?;
+        if is_public && client.is_none_or(|client| !client.secret.is_empty()) {
+            return Err(Error::invalid(
+                "oidc_public_client needs an oidc_client_id, and no oidc_client_secret",
+            ));
+        }
+        if !is_public && client.is_some_and(|client| client.id.is_empty() || client.secret.is_empty()) {
             return Err(Error::invalid(
                 "both 'oidc_client_id' and 'oidc_client_secret' must be set for OIDC",
             ));
@@ -332,6 +366,9 @@ impl Signer {
         if client.is_some() {
             return Err(Error::invalid("'oidc_discovery_url' must be set for OIDC"));
         }
+        if !pairs.is_empty() {
+            return Ok(Self::Pairs { pairs });
+        }
         if !published.is_empty() {
             if !holds_authorities(&published_ca) {
                 return Err(Error::invalid("error checking jwks_ca_pem"));
@@ -351,6 +388,23 @@ impl Signer {
                 .map_err(|message| Error::invalid(format!("error parsing public key: {message}")))?;
         }
         Ok(Self::Given { pems })
+    }
+}
+
+fn is_public_client(body: &Map<String, Value>) -> Result<bool, Error> {
+    Ok(fields::boolean(body, "oidc_public_client")? == Some(true))
+}
+
+fn jwks_pairs(body: &Map<String, Value>) -> Result<Vec<JwksPair>, Error> {
+    let Some(given) = body.get("jwks_pairs").filter(|given| !given.is_null() && *given != "") else {
+        return Ok(Vec::new());
+    };
+    let is_usable = |pair: &JwksPair| is_url(&pair.jwks_url) && holds_authorities(pair.authorities());
+    match Vec::deserialize(given) {
+        Ok(pairs) if pairs.len() <= KEYS_MAX && pairs.iter().all(is_usable) => Ok(pairs),
+        _ => Err(Error::invalid(format!(
+            "jwks_pairs must list at most {KEYS_MAX} objects with a jwks_url, and optionally a jwks_ca_pem"
+        ))),
     }
 }
 

@@ -5,10 +5,9 @@
 //! oidc/poll      -> asks the provider with that device code, and logs the user in once they have agreed
 //! ```
 
-use conclave_kernel::external_call::{ExternalRequest, ExternalResult, Halt, Task, is_url};
+use conclave_kernel::external_call::{ExternalResult, Halt, is_url};
 use conclave_kernel::{Error, Request, strict_json};
 use serde_json::{Value, json};
-use url::form_urlencoded::Serializer;
 
 use super::config::Client;
 use super::provider::Provider;
@@ -19,6 +18,7 @@ const INTERVAL_S: u64 = 5;
 /// The longest wait for the user.
 const LIFETIME_S_MAX: u64 = 30 * 60;
 const DEVICE_CODE_BYTES_MAX: usize = 4_096;
+const DESCRIPTION_CHARS_MAX: usize = 200;
 /// Clients look for exactly these messages.
 const PENDING: [&str; 2] = ["authorization_pending", "slow_down"];
 
@@ -46,8 +46,9 @@ pub fn authorize(
     let url = provider.device_url.as_deref();
     let url =
         url.ok_or_else(|| Error::invalid(failed("the provider has no device_authorization_endpoint")))?;
-    let outcome = request.responses().outcome(post(client, authorities, url, &[("scope", &role.scope())]))?;
-    let answer = answer(outcome)?;
+    // The form is preferred for the secret: several providers take no other in this flow.
+    let post = client.post(url, authorities, &[("scope", &role.scope())], provider.secret_in_header);
+    let answer = answer(request.responses().outcome(post)?, &[&client.secret])?;
     let text = |name: &str| answer[name].as_str().filter(|text| !text.is_empty());
     // Google says "url".
     let complete = text("verification_uri_complete").or(text("verification_url_complete"));
@@ -69,27 +70,35 @@ pub fn authorize(
 pub fn tokens(
     client: &Client,
     authorities: &str,
+    provider: &Provider,
     url: &str,
     device_code: &str,
     request: &Request<'_>,
 ) -> Result<Value, Halt> {
     let pairs =
         [("grant_type", "urn:ietf:params:oauth:grant-type:device_code"), ("device_code", device_code)];
-    Ok(answer(request.responses().outcome(post(client, authorities, url, &pairs))?)?)
+    let post = client.post(url, authorities, &pairs, provider.secret_in_header);
+    Ok(answer(request.responses().outcome(post)?, &[&client.secret, device_code])?)
 }
 
-/// The secret is in the form: several providers take no other at these endpoints.
-fn post(client: &Client, authorities: &str, url: &str, pairs: &[(&str, &str)]) -> ExternalRequest {
-    let mut form = Serializer::new(String::new());
-    form.append_pair("client_id", &client.id)
-        .append_pair("client_secret", &client.secret)
-        .extend_pairs(pairs);
-    ExternalRequest::new(url, authorities, Task::Post(form.finish().into_bytes().into()))
-        .with_header("content-type", "application/x-www-form-urlencoded")
-        .with_header("accept", "application/json")
+/// The provider's reason after a colon. Strangers see it, so it is left out if it quotes one of `secrets`, even escaped.
+fn description(answer: &Value, secrets: &[&str]) -> String {
+    let line = answer["error_description"].as_str().and_then(|text| text.lines().next()).unwrap_or_default();
+    let is_separator = |sign: char| !sign.is_ascii_alphanumeric();
+    let mut longest_parts =
+        secrets.iter().filter_map(|secret| secret.split(is_separator).max_by_key(|part| part.len()));
+    let quotes_secret =
+        longest_parts.any(|part| !part.is_empty() && line.contains(part)) || line.contains("Basic ");
+    if line.is_empty() || quotes_secret {
+        return String::new();
+    }
+    format!(
+        ": {}",
+        String::from_iter(line.chars().filter(|sign| !sign.is_control()).take(DESCRIPTION_CHARS_MAX))
+    )
 }
 
-fn answer(outcome: &ExternalResult) -> Result<Value, Error> {
+fn answer(outcome: &ExternalResult, secrets: &[&str]) -> Result<Value, Error> {
     let failed = |cause: &str| Error::Upstream(format!("the provider cannot be used: {cause}"));
     let response = outcome.as_ref().map_err(|cause| failed(cause))?;
     let answer = strict_json::object(&response.body).map_or(Value::Null, Value::Object);
@@ -97,7 +106,9 @@ fn answer(outcome: &ExternalResult) -> Result<Value, Error> {
         |code: &&str| code.len() <= 64 && code.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
     match answer["error"].as_str().filter(is_code) {
         Some(code) if PENDING.contains(&code) => Err(Error::invalid(code)),
-        Some(code) if response.status < 500 => Err(Error::invalid(format!("authorization failed: {code}"))),
+        Some(code) if response.status < 500 => {
+            Err(Error::invalid(format!("authorization failed: {code}{}", description(&answer, secrets))))
+        }
         _ if response.is_success() => Ok(answer),
         _ => Err(failed(&format!("it answered with status {}", response.status))),
     }

@@ -1,15 +1,11 @@
 //! Exchanges an authorization code or a device code at the provider for an ID token, and collects the user's claims
 //! from the token and the UserInfo endpoint.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use conclave_kernel::external_call::{ExternalRequest, Halt, Task};
 use conclave_kernel::{Context, Error, Request, strict_json as json};
 use conclave_keys::jose::document::{FetchError, body};
 use conclave_keys::jose::{Expected, Unverified, audiences, verify_by};
 use serde_json::{Map, Value};
-use url::form_urlencoded::{Serializer, byte_serialize};
-use zeroize::Zeroizing;
 
 use super::config::Config;
 use super::device;
@@ -46,9 +42,16 @@ pub fn claims(
     let url = provider.token_url.clone();
     let url = url.ok_or_else(|| refuse(FetchError::Bad("the provider has no token_endpoint".to_owned())))?;
     let answer = if sent.is_device() {
-        device::tokens(flow.client, flow.authorities, &url, code, request)?
+        device::tokens(flow.client, flow.authorities, &provider, &url, code, request)?
     } else {
-        let outcome = request.responses().outcome(exchange(flow, &provider, url, sent, code))?;
+        let pairs = [
+            ("grant_type", "authorization_code"),
+            ("code", code),
+            ("redirect_uri", &sent.redirect_uri),
+            ("code_verifier", &sent.verifier),
+        ];
+        let exchange = flow.client.post(&url, flow.authorities, &pairs, !provider.secret_in_body);
+        let outcome = request.responses().outcome(exchange)?;
         let answer = body(outcome).and_then(|body| {
             json::object(body).ok_or_else(|| FetchError::Bad("the answer is malformed".to_owned()))
         });
@@ -59,7 +62,7 @@ pub fn claims(
     let mut claims = verify(ctx, flow, config, role, request, &provider, token)?;
     check(ctx, flow, role, sent, &claims)?;
     if let (Some(url), Some(access)) = (provider.user_url, text("access_token")) {
-        complete(&mut claims, request.responses().outcome(about_user(flow, url, access))?);
+        complete(&mut claims, request.responses().outcome(about_user(flow, &url, access))?);
     }
     claims.remove("nonce");
     let access_token = text("access_token").unwrap_or_default().to_owned().into();
@@ -70,42 +73,10 @@ fn unverified(message: &str) -> Error {
     Error::invalid(format!("{UNVERIFIED}{message}"))
 }
 
-fn exchange(
-    flow: &Flow<'_>,
-    provider: &Provider,
-    url: String,
-    sent: &LoginState,
-    code: &str,
-) -> ExternalRequest {
-    let mut form = Serializer::new(String::new());
-    form.append_pair("grant_type", "authorization_code")
-        .append_pair("code", code)
-        .append_pair("redirect_uri", &sent.redirect_uri)
-        .append_pair("code_verifier", &sent.verifier);
-    let mut headers = vec![
-        header("content-type", "application/x-www-form-urlencoded"),
-        header("accept", "application/json"),
-    ];
-    let client = flow.client;
-    if provider.secret_in_body {
-        form.append_pair("client_id", &client.id).append_pair("client_secret", &client.secret);
-    } else {
-        let escaped = |text: &str| byte_serialize(text.as_bytes()).collect::<String>();
-        let pair = Zeroizing::new(format!("{}:{}", escaped(&client.id), escaped(&client.secret)));
-        headers.push(header("authorization", &format!("Basic {}", STANDARD.encode(pair.as_bytes()))));
-    }
-    let form = Zeroizing::new(form.finish().into_bytes());
-    ExternalRequest { url, authorities: flow.authorities.to_owned(), headers, task: Task::Post(form) }
-}
-
-fn about_user(flow: &Flow<'_>, url: String, access: &str) -> ExternalRequest {
-    let headers =
-        vec![header("authorization", &format!("Bearer {access}")), header("accept", "application/json")];
-    ExternalRequest { url, authorities: flow.authorities.to_owned(), headers, task: Task::Get }
-}
-
-fn header(name: &str, value: &str) -> (String, Zeroizing<String>) {
-    (name.to_owned(), Zeroizing::new(value.to_owned()))
+fn about_user(flow: &Flow<'_>, url: &str, access: &str) -> ExternalRequest {
+    ExternalRequest::new(url, flow.authorities, Task::Get)
+        .with_bearer_token(access)
+        .with_header("accept", "application/json")
 }
 
 /// Verifies the ID token and returns its claims. If its key is unknown, the provider's keys are

@@ -2,6 +2,7 @@
 //! user logs in at an OpenID Connect provider.
 
 mod claims;
+mod client;
 mod config;
 mod device;
 mod exchange;

@@ -17,6 +17,8 @@ pub struct Provider {
     pub user_url: Option<String>,
     /// The provider accepts the client secret only in the body (`client_secret_post`).
     pub secret_in_body: bool,
+    /// It accepts it only in a header (`client_secret_basic`).
+    pub secret_in_header: bool,
 }
 
 impl Provider {
@@ -57,6 +59,7 @@ impl Provider {
             device_url: url("device_authorization_endpoint").unwrap_or_default(),
             user_url: url("userinfo_endpoint")?,
             secret_in_body: takes("client_secret_post") && !takes("client_secret_basic"),
+            secret_in_header: takes("client_secret_basic") && !takes("client_secret_post"),
         })
     }
 }
@@ -70,6 +73,19 @@ pub fn keys(config: &Config, responses: &ExternalResponses, anew: bool) -> Resul
             keys.map(KeySet::given).map_err(|message| FetchError::Bad(message.to_owned()))
         }
         Signer::Published { url, ca_pem } => library(ca_pem).keys(url),
+        Signer::Pairs { pairs } => {
+            let mut sets = Vec::new();
+            let mut failures = Vec::new();
+            for pair in pairs {
+                match library(pair.authorities()).keys(&pair.jwks_url) {
+                    Ok(set) => sets.push(set),
+                    // The tokens of the other issuers must still be accepted.
+                    Err(FetchError::Bad(cause)) => failures.push(cause),
+                    Err(halt) => return Err(halt),
+                }
+            }
+            sets.into_iter().reduce(KeySet::union).ok_or_else(|| FetchError::Bad(failures.join("; ")))
+        }
         Signer::Discovered { url, ca_pem } => {
             // The URL of the keys changes less often than the keys do.
             let provider = Provider::discover(&Library { anew: false, ..library(ca_pem) }, url)?;
@@ -83,6 +99,9 @@ pub fn check(config: &Config, responses: &ExternalResponses) -> Result<(), Fetch
     let library = |authorities| Library { responses, authorities, bearer: "", anew: true };
     match &config.signer {
         Signer::Given { .. } => Ok(()),
+        Signer::Pairs { pairs } => {
+            pairs.iter().try_for_each(|pair| library(pair.authorities()).keys(&pair.jwks_url).map(drop))
+        }
         Signer::Published { url, ca_pem } => library(ca_pem).keys(url).map(drop),
         Signer::Discovered { url, ca_pem } => Provider::discover(&library(ca_pem), url).map(drop),
     }

@@ -1,7 +1,7 @@
 //! The fields and parameters of the method's requests.
 
 use conclave_kernel::backend::schema::{
-    Field, boolean, choice, duration, ignored, object, pairs, secret, text, texts,
+    Field, boolean, choice, duration, ignored, object, objects, pairs, secret, text, texts,
 };
 
 pub const LOGIN: &[Field] = &[
@@ -31,17 +31,19 @@ pub const CONFIG: &[Field] = &[
     text("oidc_discovery_ca_pem", "Authorities of the provider's TLS, in PEM. Default: the system's."),
     text("oidc_client_id", "This mount's client ID at the provider, for logins in a browser."),
     secret("oidc_client_secret", "The secret of that client."),
+    boolean("oidc_public_client", "That client has no secret, as in the device flow of Entra ID."),
     choice("oidc_response_mode", "query form_post", "How the provider returns the code. Default: `query`."),
     texts("oidc_response_types", "Only `code` is possible."),
     text("jwks_url", "URL of the issuer's JSON Web Key Set."),
     text("jwks_ca_pem", "Authorities of that URL's TLS, in PEM. Default: the system's."),
+    objects("jwks_pairs", "In place of those two: several objects with `jwks_url` and `jwks_ca_pem`."),
     texts("jwt_validation_pubkeys", "The issuer's public keys, each in PEM."),
     texts("jwt_supported_algs", "Algorithms that tokens may be signed with, such as `RS256`."),
     text("bound_issuer", "The claim `iss` that tokens must have."),
     text("default_role", "The role of logins that name none."),
     boolean("skip_jwks_validation", "Store the settings even if the issuer cannot be read now."),
     object("provider_config", "How groups are fetched from Google Workspace or Entra ID."),
-    ignored("jwks_pairs namespace_in_state override_allowed_server_names"),
+    ignored("namespace_in_state override_allowed_server_names"),
     ignored("unsupported_critical_cert_extensions"),
 ];
 

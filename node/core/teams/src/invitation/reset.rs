@@ -103,7 +103,9 @@ fn user_of<'m>(
     entity: &Entity,
     typed: &str,
 ) -> Result<(&'m Mount, String), Error> {
-    let logins = || mounts.iter().filter_map(|mount| Some((mount, entity.alias_at(mount.accessor())?)));
+    let logins = || {
+        mounts.iter().flat_map(|mount| entity.aliases_at(mount.accessor()).map(move |alias| (mount, alias)))
+    };
     let is_named = |mount: &Mount| typed.starts_with(mount.path()) || typed.starts_with(mount.own_path());
     let names_mount = logins().any(|(mount, _)| is_named(mount));
     let mut users = Vec::new();
@@ -112,6 +114,11 @@ fn user_of<'m>(
         if invited::has_password(ctx, mount, &name)?.is_some() {
             users.push((mount, name));
         }
+    }
+    let is_typed =
+        |(mount, name): &&(&Mount, String)| typed.ends_with(&format!("{}{name}", mount.own_path()));
+    if let Some(user) = users.iter().find(is_typed) {
+        return Ok(user.clone());
     }
     if users.len() > 1 {
         let names = Vec::from_iter(users.iter().map(|(mount, name)| format!("{}{name}", mount.own_path())));
@@ -132,9 +139,9 @@ fn user_of<'m>(
 fn left_open(mounts: &MountTable, own: &Mount, entity: &Entity, extent: &Extent) -> Vec<String> {
     let id = &entity.id;
     let mut warnings = Vec::new();
-    let others = mounts
-        .iter()
-        .filter(|mount| mount.uuid() != own.uuid() && entity.alias_at(mount.accessor()).is_some());
+    let others = mounts.iter().filter(|mount| {
+        entity.aliases_at(mount.accessor()).count() > usize::from(mount.uuid() == own.uuid())
+    });
     let others = Vec::from_iter(others.map(Mount::path)).join(", ");
     if !others.is_empty() {
         warnings.push(format!(

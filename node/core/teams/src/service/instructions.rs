@@ -136,7 +136,7 @@ impl Instructions<'_> {
         let (url, path) = (json!(self.address.split(',').next()), json!(self.login_mount));
         let (role, secrets) = (
             self.project.service_role(self.service),
-            json!(format!("{}data/{} *", self.project.mount, self.secret)),
+            json!(format!("{}data/{} **", self.project.mount, self.secret)),
         );
         format!(
             "\
@@ -152,6 +152,7 @@ steps:
       path: {path}
       role: {role}
       jwtGithubAudience: {role}
+      # The action drops hyphens from the names of keys, and turns dots into __
       secrets: {secrets}"
         )
     }

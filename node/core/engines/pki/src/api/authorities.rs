@@ -284,7 +284,7 @@ pub fn sign_intermediate(ctx: &mut Context<'_>, mount: &Mount, request: &Request
     }
     issued.put(ctx, &mut txn, &authority)?;
     let certificate = &issued.certificate;
-    let chain = std::iter::once(certificate).chain(issuing.chain.iter().copied());
+    let chain = std::iter::once(certificate).chain(issuing.ca_chain.iter().copied());
     let data = json!({
         "serial_number": certificate.serial.text(),
         "expiration": certificate.not_after_s,
@@ -293,7 +293,11 @@ pub fn sign_intermediate(ctx: &mut Context<'_>, mount: &Mount, request: &Request
     });
     Ok(Plan {
         txn,
-        reply: output.reply(data, &Document::of_certificate(certificate, &issuing.chain, None), warnings)?,
+        reply: output.reply(
+            data,
+            &Document::of_certificate(certificate, &issuing.ca_chain, None),
+            warnings,
+        )?,
     })
 }
 

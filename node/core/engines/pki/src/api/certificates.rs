@@ -45,7 +45,7 @@ pub fn read_authority(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_
     let own = issuer.clone().map(|issuer| &issuer.certificate);
     let chain = issuer.map(|issuer| {
         authority
-            .chain(issuer, now_s(ctx))
+            .ca_chain(issuer, now_s(ctx))
             .iter()
             .map(|link| link.certificate.pem())
             .collect::<Vec<_>>()

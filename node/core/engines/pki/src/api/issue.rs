@@ -114,13 +114,16 @@ impl<'a> Call<'a> {
             "issuing_ca": output.certificate(&issuing.issuer.certificate),
         });
         let without_roots = flag(request, "remove_roots_from_chain")?;
-        let chain = issuing.chain.iter().filter(|link| !(without_roots && link.issuer == link.subject));
+        let chain = issuing.ca_chain.iter().filter(|link| !(without_roots && link.issuer == link.subject));
         let chain: Vec<String> = chain.map(|link| output.certificate(link)).collect();
         if !chain.is_empty() {
             data["ca_chain"] = chain.into();
         }
-        let mut reply =
-            output.reply(data, &Document::of_certificate(&certificate, &issuing.chain, private), warnings)?;
+        let mut reply = output.reply(
+            data,
+            &Document::of_certificate(&certificate, &issuing.ca_chain, private),
+            warnings,
+        )?;
         if has_lease {
             let ttl_s = (certificate.not_after_s - now_s(ctx)).max(1).cast_unsigned();
             let (path, data) = (request.full_path.to_owned(), certificate.serial.text().into());

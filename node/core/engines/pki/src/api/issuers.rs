@@ -158,7 +158,7 @@ pub fn configure(catalog: &mut Catalog, id: &str, body: &Map<String, Value>) -> 
 /// What anybody may read.
 fn public(ctx: &Context<'_>, catalog: &Catalog, issuer: &Issuer) -> Value {
     let chain: Vec<_> = catalog
-        .chain(issuer, now_s(ctx))
+        .ca_chain(issuer, now_s(ctx))
         .iter()
         .map(|link| pem::write(LABEL, &link.certificate.der))
         .collect();

@@ -92,7 +92,7 @@ fn terraform_reads_back_what_it_wrote() {
 }
 
 #[test]
-fn a_chain_is_one_path_after_cross_signing() {
+fn a_chain_has_both_paths_after_cross_signing_unless_one_is_chosen() {
     let mut world = World::new();
     world.intermediate(json!({"ttl": "24h"}));
     world.role("int/roles/r", json!({}));
@@ -105,7 +105,12 @@ fn a_chain_is_one_path_after_cross_signing() {
         format!("{}\n{}", crossed["certificate"].as_str().unwrap(), new["certificate"].as_str().unwrap());
     let ids =
         world.post("int/issuers/import/cert", json!({"pem_bundle": bundle}))["imported_issuers"].clone();
-    assert_eq!(verified_chain(&world.post("int/issue/r", json!({"common_name": "localhost"}))), 2);
+    let chain = world.post("int/issue/r", json!({"common_name": "localhost"}))["ca_chain"].clone();
+    let pem = |text: &serde_json::Value| text.as_str().unwrap().trim().to_owned();
+    assert_eq!(
+        Vec::from_iter(chain.as_array().unwrap()[1..].iter().map(pem)),
+        [&old, &crossed, &new].map(|link| pem(&link["certificate"]))
+    );
     world.ok("PATCH", "int/issuer/default", json!({"manual_chain": ["self", ids[0], ids[1]]}));
     assert_eq!(verified_chain(&world.post("int/issue/r", json!({"common_name": "localhost"}))), 3);
 

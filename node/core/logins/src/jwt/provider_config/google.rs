@@ -25,6 +25,7 @@ const GRANT: &str = "grant_type=urn%3Aietf%3Aparams%3Aoauth%3Agrant-type%3Ajwt-b
 const ASSERTION_S: i64 = 600;
 /// Pages of groups that one login reads at most.
 const PAGES_MAX: usize = 200;
+const PAGES_AT_ONCE_MAX: usize = 8;
 
 /// The key file of a service account.
 #[derive(Deserialize)]
@@ -77,6 +78,13 @@ pub fn check(settings: &Settings) -> Result<(), Error> {
     KeyFile::of(settings)?.key().map(drop)
 }
 
+/// Of the groups of a user or group.
+struct Page {
+    member: String,
+    depth: u64,
+    cursor: String,
+}
+
 pub struct Directory<'a> {
     settings: &'a Settings,
     subject: &'a Subject<'a>,
@@ -102,12 +110,15 @@ impl<'a> Directory<'a> {
         Ok(Self { settings, subject, token: token.into() })
     }
 
-    fn get(&self, path: &str, query: &[(&str, &str)]) -> Result<Value, Halt> {
+    fn url(&self, path: &str, query: &[(&str, &str)]) -> String {
         let api = if self.settings.api_url.is_empty() { API } else { &self.settings.api_url };
         let given = query.iter().filter(|(_, value)| !value.is_empty());
         let query: Vec<_> = given.map(|(name, value)| format!("{name}={}", escaped(value))).collect();
-        let url = format!("{api}/admin/directory/v1/{path}?{}", query.join("&"));
-        let request = ExternalRequest::new(&url, "", Task::Get).with_bearer_token(&self.token);
+        format!("{api}/admin/directory/v1/{path}?{}", query.join("&"))
+    }
+
+    fn get(&self, url: &str, task: Task) -> Result<Value, Halt> {
+        let request = ExternalRequest::new(url, "", task).with_bearer_token(&self.token);
         let remedy = "the user is not in this Workspace, or the administrator may not read its directory";
         Ok(answer(self.subject.responses.outcome(request)?, "Google", remedy)?)
     }
@@ -116,37 +127,51 @@ impl<'a> Directory<'a> {
     pub fn groups(&self) -> Result<Vec<String>, Halt> {
         let mut found = BTreeSet::new();
         // Breadth first, so that each group is met at its least depth.
-        let mut pages = VecDeque::from([(self.subject.name.to_owned(), 0, String::new())]);
-        for _ in 0..PAGES_MAX {
-            let Some((member, depth, cursor)) = pages.pop_front() else { return Ok(Vec::from_iter(found)) };
+        let mut pages =
+            VecDeque::from([Page { member: self.subject.name.to_owned(), depth: 0, cursor: String::new() }]);
+        let mut pages_read = 0;
+        while pages_read <= PAGES_MAX {
             // Without a member, Google lists all groups of the domain.
-            if member.is_empty() {
-                continue;
-            }
-            let query = [
-                ("userKey", member.as_str()),
-                ("domain", &self.settings.domain),
-                ("pageToken", &cursor),
-                ("fields", "nextPageToken,groups(email)"),
-            ];
-            let page = self.get("groups", &query)?;
-            for email in
-                page["groups"].as_array().into_iter().flatten().filter_map(|group| group["email"].as_str())
-            {
-                if found.insert(email.to_owned()) && depth < self.settings.groups_recurse_max_depth {
-                    pages.push_back((email.to_owned(), depth + 1, String::new()));
+            pages.retain(|page| !page.member.is_empty());
+            let Some(depth) = pages.front().map(|page| page.depth) else { return Ok(Vec::from_iter(found)) };
+            let count = pages.iter().take(PAGES_AT_ONCE_MAX).take_while(|page| page.depth == depth).count();
+            pages_read += count;
+            let asked = Vec::from_iter(pages.drain(..count));
+            let urls = Vec::from_iter(asked.iter().map(|page| self.url_of(page)));
+            let answers = self.get(&urls[0], Task::GetEach(urls.clone()))?;
+            for (page, url) in asked.into_iter().zip(&urls) {
+                let groups = answers[url]["groups"].as_array().into_iter().flatten();
+                for email in groups.filter_map(|group| group["email"].as_str()) {
+                    if found.insert(email.to_owned()) && depth < self.settings.groups_recurse_max_depth {
+                        pages.push_back(Page {
+                            member: email.to_owned(),
+                            depth: depth + 1,
+                            cursor: String::new(),
+                        });
+                    }
                 }
-            }
-            if let Some(next) = page["nextPageToken"].as_str().filter(|next| !next.is_empty()) {
-                pages.push_front((member, depth, next.to_owned()));
+                if let Some(next) = answers[url]["nextPageToken"].as_str().filter(|next| !next.is_empty()) {
+                    pages.push_front(Page { cursor: next.to_owned(), ..page });
+                }
             }
         }
         Err(Error::invalid("the user is in too many groups: lower groups_recurse_max_depth").into())
     }
 
+    fn url_of(&self, page: &Page) -> String {
+        let query = [
+            ("userKey", page.member.as_str()),
+            ("domain", &self.settings.domain),
+            ("pageToken", &page.cursor),
+            ("fields", "nextPageToken,groups(email)"),
+        ];
+        self.url("groups", &query)
+    }
+
     pub fn custom_schemas(&self) -> Result<Map<String, Value>, Halt> {
         let query = [("projection", "custom"), ("customFieldMask", &self.settings.user_custom_schemas)];
-        let user = self.get(&format!("users/{}", escaped(self.subject.name)), &query)?;
+        let user =
+            self.get(&self.url(&format!("users/{}", escaped(self.subject.name)), &query), Task::Get)?;
         Ok(user["customSchemas"].as_object().cloned().unwrap_or_default())
     }
 }

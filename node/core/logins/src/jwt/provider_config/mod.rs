@@ -169,6 +169,10 @@ fn answer(outcome: &ExternalResult, service: &str, remedy: &str) -> Result<Value
     match (response.status, strict_json::object(&response.body)) {
         (200, Some(object)) => Ok(object.into()),
         (200, None) => Err(Error::Upstream(failed("the answer is malformed"))),
+        // Google says that with 403 too.
+        (403, _) if String::from_utf8_lossy(&response.body).to_lowercase().contains("ratelimitexceeded") => {
+            Err(Error::Upstream(failed("its rate limit is reached: try again in a minute")))
+        }
         (status @ 400..=404, _) => Err(Error::Invalid(failed(&format!("status {status}: {remedy}")))),
         (status, _) => Err(Error::Upstream(failed(&format!("status {status}")))),
     }

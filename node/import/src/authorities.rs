@@ -1,0 +1,252 @@
+//! Imports PKI and SSH mounts. Only storage has the keys of their issuers: a running server gives the public parts.
+
+use std::collections::BTreeMap;
+
+use conclave_client::Request;
+use conclave_toolkit::failure::Failure;
+use serde_json::{Map, Value, json};
+
+use crate::engine_items::{make_room, send, send_credentials, send_names};
+use crate::error::ImportError;
+use crate::importer::{Importer, names, read, read_item};
+use crate::json::{set_members, text};
+use crate::mounts::Mount;
+use crate::remainder::{self, NotImported};
+use crate::stored::Folder;
+use crate::stored::engines::issuers::Catalog;
+use crate::stored::engines::item::all_of;
+use crate::stored::engines::{self as stored, acme, certificates};
+
+const ISSUER_SETTINGS: [&str; 8] = [
+    "usage",
+    "issuer_name",
+    "leaf_not_after_behavior",
+    "issuing_certificates",
+    "crl_distribution_points",
+    "delta_crl_distribution_points",
+    "ocsp_servers",
+    "enable_aia_url_templating",
+];
+/// Vault's limit on its CRLs, and the size of SSH keys of a kind that it no longer makes.
+const OBSOLETE: [&str; 2] = ["max_crl_entries", "key_bits"];
+
+pub async fn pki(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
+    let base = mount.path.as_str();
+    for name in ["cluster", "urls", "crl"] {
+        config(importer, mount, name).await?;
+    }
+    if let Some(folder) = importer.folder(base) {
+        return pki_from_storage(importer, mount, &folder).await;
+    }
+    let (mut ids, mut is_keyless) = (BTreeMap::new(), false);
+    for id in importer.names(&format!("{base}issuers")).await? {
+        let Some(source) = importer.read_source(&format!("{base}issuer/{id}")).await? else { continue };
+        let here = issuer(importer, base, &source).await?;
+        is_keyless |= !text(&source["key_id"]).is_empty() && text(&here["key_id"]).is_empty();
+        ids.extend(here["issuer_id"].as_str().map(|new| (id, new.to_owned())));
+    }
+    default_issuer(importer, base, &ids).await?;
+    roles(importer, base, &ids).await?;
+    if importer.selection.selects(base) {
+        revocations(importer, base).await?;
+        if importer
+            .read_source(&format!("{base}config/acme"))
+            .await?
+            .is_some_and(|acme| acme["enabled"] == true)
+        {
+            importer.skip(format!(
+                "{base}config/acme: write it here once the mount can sign. Accounts cannot be read: clients register again"
+            ));
+        }
+    }
+    if is_keyless {
+        importer.skip(format!(
+            "{base}keys: the keys of issuers cannot be read, so the imported issuers sign nothing here. If you have a key, \
+             write it to {base}keys/import. Else cross-sign, so that verifiers need no change: conclave write -field=csr \
+             {base}intermediate/generate/internal common_name=NAME > new.csr; there, in the mount of the parent: vault write \
+             -field=certificate PARENT/root/sign-intermediate csr=@new.csr format=pem_bundle ttl=TTL > new.pem; conclave write \
+             {base}intermediate/set-signed certificate=@new.pem. Keep the other server's CRL and OCSP reachable until its \
+             certificates have ended"
+        ));
+    }
+    let cel = NotImported::list("cel/roles", "this server has no CEL roles: write ordinary roles instead");
+    remainder::name(importer, base, &[cel]).await
+}
+
+async fn config(importer: &mut Importer, mount: &Mount, name: &str) -> Result<(), Failure> {
+    let path = format!("{}config/{name}", mount.path);
+    let Some(source) = importer.selected(&path).await? else { return Ok(()) };
+    // An empty text clears an address, but stands for the default of a CRL's durations.
+    let body = if importer.is_stored() && name != "crl" { source } else { settings(&source).into() };
+    // Storage has no settings before they are written, so an earlier import may have left the defaults.
+    let is_default = |here: &Value| mount.is_new || stored::pki::is_default(name, here);
+    importer.put_over(is_default, "settings of mounts", &path, body).await.map(drop)
+}
+
+/// `ids`: see [`default_issuer`].
+async fn roles(importer: &mut Importer, base: &str, ids: &BTreeMap<String, String>) -> Result<(), Failure> {
+    for name in importer.names(&format!("{base}roles")).await? {
+        let path = format!("{base}roles/{name}");
+        let Some(source) = importer.read_source(&path).await? else { continue };
+        let mut role = set_members(&source);
+        if let Some(id) = ids.get(text(&source["issuer_ref"])) {
+            role.insert("issuer_ref".to_owned(), id.as_str().into());
+        }
+        importer.put("PKI roles", &path, role.into()).await?;
+        if source["key_bits"] == 224 || source["key_bits"] == 8_192 {
+            importer.skip(format!("{path}: it cannot issue here, since this server generates no keys of its size: choose other key_bits"));
+        }
+    }
+    Ok(())
+}
+
+async fn pki_from_storage(importer: &mut Importer, mount: &Mount, folder: &Folder) -> Result<(), Failure> {
+    config(importer, mount, "auto-tidy").await?;
+    // A catalog that cannot be read stops the import: its issuers would seem to be gone.
+    let Catalog { keys, issuers, names, revocations, mut crl_numbers } = Catalog::of(folder)?;
+    make_room(
+        importer,
+        folder,
+        "issuer",
+        &Vec::from_iter(issuers.iter().chain(&revocations).chain(&crl_numbers)),
+    )
+    .await?;
+    make_room(importer, folder, "key", &Vec::from_iter(&keys)).await?;
+    let mut failed = send(importer, folder, "keys of issuers", all_of(keys)).await?;
+    failed.extend(send(importer, folder, "issuers", all_of(issuers)).await?);
+    send(importer, folder, "revoked issuers", all_of(revocations)).await?;
+    send_names(importer, folder, names, failed).await?;
+    // These first, so that no revoked certificate is known as a good one for a while.
+    send_credentials(importer, folder, "revoked certificates", certificates::revoked(folder)).await?;
+    // The other server may not have published the last revocations. With their count, the item changes all the same.
+    let revoked = folder.store.keys(&folder.key("revoked/")).count();
+    crl_numbers.iter_mut().for_each(|item| item.fields["revocations"] = revoked.into());
+    send(importer, folder, "CRLs", all_of(crl_numbers)).await?;
+    send_credentials(importer, folder, "certificates", certificates::issued(folder)).await?;
+    roles(importer, &folder.path, &BTreeMap::new()).await?;
+    config(importer, mount, "acme").await?;
+    send_credentials(importer, folder, "ACME accounts", acme::accounts(folder)).await?;
+    send_credentials(importer, folder, "certificates of ACME accounts", acme::holders(folder)).await?;
+    send_credentials(importer, folder, "keys for ACME accounts", acme::bindings(folder)).await
+}
+
+/// Else the issuer whose key is imported first would become the default. `ids` leads from the IDs there to those here.
+async fn default_issuer(
+    importer: &mut Importer,
+    base: &str,
+    ids: &BTreeMap<String, String>,
+) -> Result<(), Failure> {
+    let path = format!("{base}config/issuers");
+    if ids.is_empty() || importer.read_target(&path).await?.is_none_or(|here| here["default"] != "") {
+        return Ok(());
+    }
+    let Some(mut source) = importer.read_source(&path).await? else { return Ok(()) };
+    if let Some(id) = ids.get(text(&source["default"])) {
+        source["default"] = id.as_str().into();
+        importer.write("settings of mounts", &path, source).await?;
+    }
+    Ok(())
+}
+
+fn settings(source: &Value) -> Map<String, Value> {
+    let mut members = set_members(source);
+    members.retain(|name, _| !OBSOLETE.contains(&name.as_str()));
+    members
+}
+
+/// Returns the issuer as this server has it; null: it has not.
+async fn issuer(importer: &mut Importer, base: &str, source: &Value) -> Result<Value, Failure> {
+    let (_, to) = importer.clients();
+    let item = format!("{base}issuer/{}", text(&source["issuer_id"]));
+    let find = async || {
+        for id in names(&to, &format!("{base}issuers")).await? {
+            let here = read_item(&to, Request::get(format!("{base}issuer/{id}"))).await?.unwrap_or_default();
+            if text(&here["certificate"]).trim() == text(&source["certificate"]).trim() {
+                return Ok(here);
+            }
+        }
+        Ok::<_, ImportError>(Value::Null)
+    };
+    let (mut here, mut changes) = (importer.or_skip(&item, find().await)?, Vec::new());
+    let is_new = here.is_null();
+    if is_new {
+        let import = Request::post(
+            format!("{base}issuers/import/cert"),
+            json!({ "pem_bundle": source["certificate"], "issuer_id": source["issuer_id"] }),
+        );
+        importer.send("certificates of issuers", &item, import).await?;
+        here = importer.or_skip(&item, find().await)?;
+    }
+    let Some(path) = here["issuer_id"].as_str().map(|id| format!("{base}issuer/{id}")) else {
+        return Ok(here);
+    };
+    if is_new {
+        let mut members = set_members(source);
+        members.retain(|name, _| ISSUER_SETTINGS.contains(&name.as_str()));
+        changes.push(Request::patch(&path, members.into()));
+    }
+    if source["revoked"] == true && here["revoked"] != true {
+        changes.push(Request::post(format!("{path}/revoke"), json!({})));
+    }
+    for change in changes {
+        let sent = importer.attempt(change).await;
+        importer.or_skip(&item, sent)?;
+    }
+    Ok(here)
+}
+
+/// Without them, a CRL that is signed here with an imported key would make revoked certificates valid again.
+async fn revocations(importer: &mut Importer, base: &str) -> Result<(), Failure> {
+    let (from, to) = importer.clients();
+    let listed = names(&from, &format!("{base}certs/revoked")).await;
+    for serial in importer.or_skip(&format!("{base}certs/revoked"), listed)? {
+        let path = format!("{base}cert/{serial}");
+        let is_revoked = async || {
+            let here = read(&to, Request::get(&path)).await?.unwrap_or_default();
+            Ok::<_, ImportError>(here["revocation_time"].as_u64() > Some(0))
+        };
+        if importer.or_skip(&path, is_revoked().await)? {
+            continue;
+        }
+        let Some(source) = importer.read_source(&path).await? else { continue };
+        let revoke = Request::post(format!("{base}revoke"), json!({ "certificate": source["certificate"] }));
+        let sent = importer.attempt(revoke).await;
+        importer.or_skip(&path, sent)?;
+        // One that has expired is not taken.
+        if importer.is_dry_run || importer.or_skip(&path, is_revoked().await)? {
+            importer.count_written("revoked certificates", &path);
+        }
+    }
+    Ok(())
+}
+
+pub async fn ssh(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
+    let base = mount.path.as_str();
+    for name in importer.names(&format!("{base}roles")).await? {
+        let path = format!("{base}roles/{name}");
+        if let Some(source) = importer.read_source(&path).await? {
+            importer.put("SSH roles", &path, settings(&source).into()).await?;
+        }
+    }
+    let path = format!("{base}config/zeroaddress");
+    if let Some(source) = importer.selected(&path).await?.filter(|source| source["roles"][0].is_string()) {
+        importer.put("settings of mounts", &path, source).await?;
+    }
+    if let Some(folder) = importer.folder(base) {
+        let (issuers, names) = stored::ssh::issuers(&folder)?;
+        make_room(importer, &folder, "issuer", &Vec::from_iter(&issuers)).await?;
+        let failed = send(importer, &folder, "SSH authorities", all_of(issuers)).await?;
+        return send_names(importer, &folder, names, failed).await;
+    }
+    let (from, to) = importer.clients();
+    let path = format!("{base}config/ca");
+    // A mount without a key refuses this.
+    let has_key = async |client| matches!(read_item(client, Request::get(&path)).await, Ok(Some(_)));
+    if importer.selection.selects(&path) && has_key(&from).await && !has_key(&to).await {
+        importer.skip(format!(
+            "{path}: its private key cannot be read. If you have it, write it here with its public_key. Else make a new one \
+             with conclave write {path} key_type=ed25519, and add it to the keys that hosts and users trust"
+        ));
+    }
+    Ok(())
+}

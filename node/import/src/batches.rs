@@ -1,0 +1,226 @@
+//! Streams what is numerous from a stored source to the cluster, in bounded batches of which several are in flight.
+
+use std::collections::VecDeque;
+
+use conclave_client::{Error, Request};
+use conclave_toolkit::failure::Failure;
+use serde_json::{Value, json};
+use tokio::task::JoinHandle;
+
+use crate::error::reason;
+use crate::importer::journal::{BATCHED, Journal, Note};
+use crate::importer::{DIFFERS, Importer};
+use crate::json::text;
+use crate::ledger::{NAMED, NOT_SELECTED};
+use crate::refusals::Refused;
+use crate::removal::Removal;
+use crate::server::Writer;
+use crate::stored::Fate;
+
+/// A batch ends with so many items, or with the one that brings it to so many bytes.
+const ITEMS_MAX: usize = 256;
+const BYTES_MAX: usize = 512 * 1024;
+const IN_FLIGHT_MAX: usize = 4;
+/// The requests share this thread with the reading of the store, which gives way after so many items.
+const YIELD_ITEMS: usize = 16;
+
+pub struct Item {
+    /// In the API. The report shows it.
+    pub path: String,
+    /// Unique in its mount, and the same in every snapshot.
+    pub id: String,
+    pub body: Value,
+    /// The stored keys that share its fate.
+    pub keys: Vec<String>,
+    pub removal: Removal,
+}
+
+/// What is kept of an item until its result is known.
+struct Sent {
+    path: String,
+    id: String,
+    keys: Vec<String>,
+}
+
+type Results = Result<Vec<Value>, Error>;
+
+pub struct Batches {
+    kind: &'static str,
+    route: String,
+    in_flight_max: usize,
+    is_overwritable: bool,
+    next: Vec<(Sent, Value)>,
+    bytes: usize,
+    in_flight: VecDeque<(Vec<Sent>, JoinHandle<Results>)>,
+    failed: Vec<String>,
+}
+
+impl Batches {
+    pub fn new(kind: &'static str, route: impl Into<String>) -> Self {
+        Self {
+            kind,
+            route: route.into(),
+            in_flight_max: IN_FLIGHT_MAX,
+            is_overwritable: false,
+            next: Vec::new(),
+            bytes: 0,
+            in_flight: VecDeque::new(),
+            failed: Vec::new(),
+        }
+    }
+
+    /// Each batch waits for the one before it.
+    pub fn serial(self) -> Self {
+        Self { in_flight_max: 1, ..self }
+    }
+
+    /// `-overwrite` applies, and an item that was gone can come again. Neither must hold for credentials.
+    pub fn overwritable(self) -> Self {
+        Self { is_overwritable: true, ..self }
+    }
+
+    pub async fn push(&mut self, importer: &mut Importer, item: Item) -> Result<(), Failure> {
+        let Item { path, id, body, keys, removal } = item;
+        importer.offer(&path, &id);
+        if !importer.selection.selects(&path) {
+            return keys.iter().try_for_each(|key| importer.account(key, Fate::Left(NOT_SELECTED)));
+        }
+        let journal = journal(importer);
+        let note = Note { is_final: !self.is_overwritable, ..journal.note(&path, removal) };
+        let (mut entry, json) =
+            (journal.entry(BATCHED, journal.id(&path, &id), Some(&note)), body.to_string());
+        (entry["fingerprint"], entry["data"]) = (journal.fingerprint(&json).into(), body);
+        self.bytes += json.len();
+        self.next.push((Sent { path, id, keys }, entry));
+        if self.next.len() >= ITEMS_MAX || self.bytes >= BYTES_MAX {
+            self.flush(importer).await?;
+        }
+        if self.next.len().is_multiple_of(YIELD_ITEMS) {
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+
+    /// Waits for all results. Returns the IDs of the items that were refused or differ.
+    pub async fn finish(&mut self, importer: &mut Importer) -> Result<Vec<String>, Failure> {
+        self.flush(importer).await?;
+        self.wait(importer, 0).await?;
+        Ok(std::mem::take(&mut self.failed))
+    }
+
+    async fn flush(&mut self, importer: &mut Importer) -> Result<(), Failure> {
+        let (sent, entries): (Vec<Sent>, Vec<Value>) = self.next.drain(..).unzip();
+        let is_large = std::mem::take(&mut self.bytes) > 4 * BYTES_MAX;
+        if sent.is_empty() {
+            return Ok(());
+        }
+        if importer.is_dry_run {
+            let mut results = foresee(journal(importer), &entries).await?;
+            for (item, result) in
+                sent.iter().zip(&mut results).filter(|(_, result)| result["status"] == "written")
+            {
+                if let Some(cause) =
+                    importer.refusals.remove(&Refused::BatchItem(item.path.clone(), item.id.clone()))
+                {
+                    *result = json!({ "status": "refused", "error": cause });
+                }
+            }
+            return self.report(importer, sent, &results);
+        }
+        self.wait(importer, if is_large { 0 } else { self.in_flight_max - 1 }).await?;
+        let body = journal(importer)
+            .batch(self.is_overwritable && importer.overwrites, self.is_overwritable && importer.revives());
+        let task = tokio::spawn(deliver(importer.writer.clone(), self.route.clone(), body, entries));
+        self.in_flight.push_back((sent, task));
+        Ok(())
+    }
+
+    /// Until no more than so many batches are in flight.
+    async fn wait(&mut self, importer: &mut Importer, count_max: usize) -> Result<(), Failure> {
+        while self.in_flight.len() > count_max
+            && let Some((sent, task)) = self.in_flight.pop_front()
+        {
+            let results = task.await.map_err(|_| Failure::local("a batch could not be sent"))??;
+            self.report(importer, sent, &results)?;
+        }
+        Ok(())
+    }
+
+    fn report(&mut self, importer: &mut Importer, sent: Vec<Sent>, results: &[Value]) -> Result<(), Failure> {
+        if sent.len() != results.len() {
+            return Err(Failure::refused(format!(
+                "{} has not answered for each item of a batch",
+                self.route
+            )));
+        }
+        for (Sent { path, id, keys }, result) in sent.into_iter().zip(results) {
+            let fate = match text(&result["status"]) {
+                "written" => {
+                    importer.count_one_of_many(self.kind, &path);
+                    Fate::Brought
+                }
+                "same" | "unchanged" => {
+                    importer.count(&format!("{} as they were", self.kind));
+                    Fate::Brought
+                }
+                "ended" => Fate::Needless("what has expired, or was revoked or deleted here"),
+                _ => {
+                    let differs = if self.is_overwritable {
+                        DIFFERS
+                    } else {
+                        "another one is in its place here: remove that, and import again"
+                    };
+                    let cause = result["error"].as_str().unwrap_or(differs);
+                    importer.skip_one_of_many(self.kind, format!("{path}: {cause}"));
+                    if !importer.is_dry_run {
+                        importer.refusals.insert(Refused::BatchItem(path, id.clone()), cause.to_owned());
+                    }
+                    self.failed.push(id);
+                    Fate::Left(NAMED)
+                }
+            };
+            keys.iter().try_for_each(|key| importer.account(key, fate))?;
+        }
+        Ok(())
+    }
+}
+
+fn journal(importer: &Importer) -> &Journal {
+    importer.journal.as_ref().expect("only a stored source has batches")
+}
+
+/// The results of a dry run, as far as the journal tells them.
+async fn foresee(journal: &Journal, entries: &[Value]) -> Result<Vec<Value>, Failure> {
+    let mut known = std::collections::BTreeMap::new();
+    if !journal.is_first {
+        let ids = Vec::from_iter(entries.iter().map(|entry| &entry["id"]));
+        let found = journal.lookup(json!({ "ids": ids })).await?.0.into_values();
+        known.extend(found.map(|entry| (text(&entry["id"]).to_owned(), entry)));
+    }
+    let status = |entry: &Value| match known.get(text(&entry["id"])) {
+        Some(before) if before["fingerprint"] == entry["fingerprint"] => "unchanged",
+        Some(before) if before["fingerprint"] == "" => "ended",
+        _ => "written",
+    };
+    Ok(entries.iter().map(|entry| json!({ "status": status(entry) })).collect())
+}
+
+/// Sends a batch. One item can spoil the whole request, by its size or depth, or because it is protected: then halves are sent.
+pub async fn deliver(writer: Writer, route: String, body: Value, entries: Vec<Value>) -> Results {
+    let (mut parts, mut results) = (vec![&entries[..]], Vec::new());
+    while let Some(part) = parts.pop() {
+        let mut body = body.clone();
+        body["items"] = part.into();
+        match writer.send(Request::post(&route, body)).await {
+            Ok(answer) => results.extend(answer.data()["results"].as_array().into_iter().flatten().cloned()),
+            Err(error) => match error.refusal().filter(|refusal| matches!(refusal.status(), 400 | 413)) {
+                Some(refusal) if part.len() == 1 => {
+                    results.push(json!({ "status": "refused", "error": reason(refusal) }))
+                }
+                Some(_) => parts.extend([&part[part.len() / 2..], &part[..part.len() / 2]]),
+                None => return Err(error),
+            },
+        }
+    }
+    Ok(results)
+}

@@ -1,0 +1,164 @@
+//! Reads AWS Secrets Manager.
+
+use std::collections::BTreeMap;
+
+use conclave_client::Client;
+use conclave_cloud::Variables;
+use conclave_cloud::aws::{self, Chain};
+use conclave_cloud::http::{Request, Tls};
+use conclave_toolkit::failure::Failure;
+use serde_json::{Value, json};
+use url::Url;
+
+use super::source::{Options, Secret, Store, Version, ask, pages, secure_url, unix_ms};
+use crate::error::ImportError;
+use crate::json::{text, texts};
+
+const SERVER: &str = "AWS Secrets Manager";
+const SERVICE: &str = "secretsmanager";
+const STAGES: [&str; 3] = ["AWSPREVIOUS", "AWSCURRENT", "AWSPENDING"];
+const PAGE_ITEMS: u32 = 100;
+
+pub struct SecretsManager {
+    url: Url,
+    region: String,
+    tls: Tls,
+    chain: Chain,
+}
+
+impl SecretsManager {
+    pub async fn new(options: Options, target: &Client) -> Result<Self, Failure> {
+        let variables = Variables::of_process();
+        let tls = options.tls().unwrap_or_else(|| aws::tls(&variables));
+        let of_variables = aws::endpoint("SECRETS_MANAGER", &variables);
+        let chain = Chain::new(
+            aws::Options { region: options.region.clone(), ..Default::default() },
+            variables.clone(),
+        );
+        // Without a default: another region would seem to have no secrets.
+        let region = match options.region {
+            Some(region) => region,
+            None => chain
+                .region()
+                .await
+                .ok_or_else(|| Failure::usage("the region is missing: set -region or AWS_REGION"))?,
+        };
+        let region = aws::checked_region(Some(region))?;
+        let usual = || format!("https://{}/", aws::host(SERVICE, &region, &variables));
+        let url = secure_url(&options.from.clone().or(of_variables).unwrap_or_else(usual))?;
+        let is_source =
+            |address: &&str| Url::parse(address).is_ok_and(|address| address.origin() == url.origin());
+        if options.from.is_none() && target.addresses().iter().any(is_source) {
+            return Err(Failure::usage(
+                "the AWS_* variables lead to this cluster: set those of the AWS account, and unset AWS_ENDPOINT_URL \
+                 and AWS_ENDPOINT_URL_SECRETS_MANAGER",
+            ));
+        }
+        Ok(Self { url, region, tls, chain })
+    }
+
+    async fn call(&self, action: &str, body: &Value) -> Result<Value, ImportError> {
+        let asked = ask(SERVER, "/__type", self.chain.forget(), async || {
+            let request =
+                Request::post(SERVER, self.url.clone(), "application/x-amz-json-1.1", body.to_string())
+                    .header("x-amz-target", &format!("{SERVICE}.{action}"))
+                    .tls(self.tls.clone());
+            Ok(self.chain.credentials().await?.signed(SERVICE, &self.region, request))
+        });
+        asked.await.map_err(|error| match error {
+            ImportError::Item(message) => ImportError::Item(format!("{message} to {action}")),
+            fatal => fatal,
+        })
+    }
+
+    async fn all(&self, action: &str, items: &str, body: &Value) -> Result<Vec<Value>, ImportError> {
+        pages((items, "NextToken"), async |next| {
+            let mut body = body.clone();
+            body["MaxResults"] = PAGE_ITEMS.into();
+            if let Some(next) = next {
+                body["NextToken"] = next.into();
+            }
+            self.call(action, &body).await
+        })
+        .await
+    }
+
+    /// What the secret has there, and will lack here.
+    async fn left(&self, entry: &Value) -> Result<Vec<String>, ImportError> {
+        let mut left = Vec::new();
+        if entry["RotationEnabled"] == true {
+            left.push(
+                "its rotation, which goes on there: cancel it, import again, and use RotateSecret here"
+                    .to_owned(),
+            );
+        }
+        match self.call("GetResourcePolicy", &json!({ "SecretId": entry["ARN"] })).await {
+            Ok(answer) if text(&answer["ResourcePolicy"]).is_empty() => {}
+            Ok(_) => left.push(
+                "its resource policy: write it here with PutResourcePolicy, above all if it denies"
+                    .to_owned(),
+            ),
+            Err(ImportError::Item(message)) => {
+                left.push(format!("its resource policy, if it has one: {message}"))
+            }
+            Err(fatal) => return Err(fatal),
+        }
+        Ok(left)
+    }
+}
+
+impl Store for SecretsManager {
+    fn shown(&self) -> String {
+        format!("{} ({})", self.url.origin().ascii_serialization(), self.region)
+    }
+
+    async fn list(&self) -> Result<BTreeMap<String, Value>, ImportError> {
+        let listed = self.all("ListSecrets", "SecretList", &json!({})).await?;
+        let kept = listed.into_iter().filter(|entry| entry["DeletedDate"].is_null());
+        // AWS's API finds `/a/b/` at `~/a/b/~`.
+        let tilde = |is_needed: bool| if is_needed { "~" } else { "" };
+        let path = |name: &str| [tilde(name.starts_with('/')), name, tilde(name.ends_with('/'))].concat();
+        Ok(kept.map(|entry| (path(text(&entry["Name"])), entry)).collect())
+    }
+
+    async fn describe(&self, _: &str, entry: &Value) -> Result<Secret, ImportError> {
+        let arn = text(&entry["ARN"]);
+        let request = json!({ "SecretId": arn, "IncludeDeprecated": true });
+        let mut versions = Vec::new();
+        for listed in self.all("ListSecretVersionIds", "Versions", &request).await? {
+            versions.push(Version {
+                id: text(&listed["VersionId"]).to_owned(),
+                created_ms: unix_ms(&listed["CreatedDate"]),
+                // Those of the list, which are all of one moment.
+                labels: texts(&listed["VersionStages"]).map(str::to_owned).collect(),
+                rank: STAGES
+                    .iter()
+                    .position(|stage| texts(&listed["VersionStages"]).any(|label| label == *stage)),
+                ..Version::default()
+            });
+        }
+        let tags = entry["Tags"].as_array().into_iter().flatten();
+        Ok(Secret {
+            created_ms: unix_ms(&entry["CreatedDate"]),
+            description: text(&entry["Description"]).to_owned(),
+            arn_suffix: arn.rsplit('-').next().unwrap_or_default().to_owned(),
+            tags: tags.map(|tag| (text(&tag["Key"]).to_owned(), text(&tag["Value"]).to_owned())).collect(),
+            versions,
+            left: self.left(entry).await?,
+            ..Secret::default()
+        })
+    }
+
+    async fn read_value(&self, _: &str, entry: &Value, version: &mut Version) -> Result<(), ImportError> {
+        let request = json!({ "SecretId": entry["ARN"], "VersionId": version.id });
+        // A rotation that has failed leaves this label on an empty version. Here it would block the next one.
+        let value = self.call("GetSecretValue", &request).await;
+        let value = value.inspect_err(|_| version.labels.retain(|label| label != "AWSPENDING"))?;
+        // Some servers list other times than they give here.
+        version.created_ms = value.get("CreatedDate").map_or(version.created_ms, unix_ms);
+        version.text = value["SecretString"].as_str().map(str::to_owned);
+        version.base64 = value["SecretBinary"].as_str().map(str::to_owned);
+        version.is_binary = version.base64.is_some();
+        Ok(())
+    }
+}

@@ -1,0 +1,124 @@
+//! Reads Google Secret Manager.
+
+use std::collections::BTreeMap;
+
+use conclave_cloud::Variables;
+use conclave_cloud::google::Chain;
+use conclave_cloud::http::{self, Request, Tls, below};
+use conclave_toolkit::failure::Failure;
+use serde_json::{Value, json};
+use url::Url;
+
+use super::source::{
+    Options, Secret, Store, Version, ask, last_segment, pages, secure_url, text_map, unix_ms,
+};
+use crate::error::ImportError;
+use crate::json::{object, text};
+
+const SERVER: &str = "Google Secret Manager";
+const PAGE_ITEMS: &str = "250";
+
+pub struct SecretManager {
+    /// Of the project, or of its region.
+    parent: Url,
+    tls: Tls,
+    token: Option<String>,
+    chain: Chain,
+}
+
+impl SecretManager {
+    pub fn new(options: Options, project: Option<String>) -> Result<Self, Failure> {
+        let variables = Variables::of_process();
+        let project = project.or_else(|| variables.get("GOOGLE_CLOUD_PROJECT"));
+        let project = project
+            .ok_or_else(|| Failure::usage("the project is missing: set -project or GOOGLE_CLOUD_PROJECT"))?;
+        // It becomes part of a host's name.
+        if http::code(options.region.clone()) != options.region {
+            return Err(Failure::usage("-region must be a region of Google Cloud, such as europe-west3"));
+        }
+        let url = secure_url(&match (&options.from, &options.region) {
+            (Some(from), _) => from.clone(),
+            (None, Some(region)) => format!("https://secretmanager.{region}.rep.googleapis.com"),
+            (None, None) => "https://secretmanager.googleapis.com".to_owned(),
+        })?;
+        let location = options.region.iter().flat_map(|region| ["locations", region]);
+        let parent = below(&url, ["v1", "projects", &project].into_iter().chain(location));
+        let tls = options.tls().unwrap_or_default();
+        Ok(Self { parent, tls, token: options.token, chain: Chain::new(None, variables) })
+    }
+
+    async fn get(&self, url: Url) -> Result<Value, ImportError> {
+        ask(SERVER, "/error/status", self.chain.forget(), async || {
+            let request = Request::get(SERVER, url.clone()).tls(self.tls.clone());
+            Ok(match &self.token {
+                Some(token) => request.bearer(token),
+                None => request.bearer(self.chain.token().await?.expose()),
+            })
+        })
+        .await
+    }
+
+    /// The last segment of `path` names the items.
+    async fn all(&self, path: &[&str]) -> Result<Vec<Value>, ImportError> {
+        pages((path.last().copied().unwrap_or_default(), "nextPageToken"), async |next| {
+            let mut url = below(&self.parent, path.iter().copied());
+            url.query_pairs_mut()
+                .append_pair("pageSize", PAGE_ITEMS)
+                .extend_pairs(next.map(|next| ("pageToken", next)));
+            self.get(url).await
+        })
+        .await
+    }
+}
+
+impl Store for SecretManager {
+    fn shown(&self) -> String {
+        self.parent.to_string()
+    }
+
+    async fn list(&self) -> Result<BTreeMap<String, Value>, ImportError> {
+        let listed = self.all(&["secrets"]).await?;
+        Ok(listed.into_iter().map(|entry| (last_segment(&entry["name"]).to_owned(), entry)).collect())
+    }
+
+    async fn describe(&self, name: &str, entry: &Value) -> Result<Secret, ImportError> {
+        let mut secret = Secret {
+            created_ms: unix_ms(&entry["createTime"]),
+            tags: text_map(&entry["labels"]),
+            settings: [("gcp", json!({ "annotations": text_map(&entry["annotations"]) }))].into(),
+            ..Secret::default()
+        };
+        let listed = self.all(&["secrets", name, "versions"]).await?;
+        for version in &listed {
+            let number = last_segment(&version["name"]);
+            // Google writes its 64-bit numbers as texts.
+            let aliases = object(&entry["versionAliases"]).iter().filter(|(_, target)| *target == number);
+            secret.versions.push(Version {
+                number: number.parse().unwrap_or_default(),
+                created_ms: unix_ms(&version["createTime"]),
+                labels: aliases.map(|(alias, _)| alias.clone()).collect(),
+                is_unavailable: version["state"] != "ENABLED",
+                ..Version::default()
+            });
+        }
+        secret.note_disabled(listed.iter().filter(|version| version["state"] == "DISABLED").count());
+        for (member, left) in [
+            ("expireTime", "its expiry: delete the secret here when its time is over"),
+            ("rotation", "its rotation schedule: configure a rotation here"),
+            ("topics", "its Pub/Sub topics: subscribe to this cluster's events"),
+        ] {
+            if !entry[member].is_null() {
+                secret.left.push(left.to_owned());
+            }
+        }
+        Ok(secret)
+    }
+
+    async fn read_value(&self, name: &str, _: &Value, version: &mut Version) -> Result<(), ImportError> {
+        let url = below(&self.parent, ["secrets", name, "versions", &format!("{}:access", version.number)]);
+        let answer = self.get(url).await?;
+        // Google leaves out what is empty.
+        version.base64 = answer.get("payload").map(|payload| text(&payload["data"]).to_owned());
+        Ok(())
+    }
+}

@@ -1,0 +1,209 @@
+//! `import aws`, `gcp` and `azure`: copies the secrets of a cloud's store into a KV mount, with their versions, labels and tags.
+//!
+//! Each cloud's module reads a [`Secret`]. The cluster compares it with what it has, and writes it in one step (`import/`).
+//! To resume, a run begins with the secrets that are missing here, and reads no value of one whose listing is unchanged.
+
+mod aws;
+mod azure;
+mod gcp;
+mod source;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use conclave_client::{Client, Request};
+use conclave_proto::path::SecretPath;
+use conclave_toolkit::failure::Failure;
+use conclave_toolkit::mount::{Kind, Location};
+use futures::stream::{self, StreamExt as _};
+use serde_json::{Value, json};
+
+use self::source::{Options, Secret, Store, Version};
+use crate::error::ImportError;
+use crate::importer::{DIFFERS, Importer};
+use crate::json::text;
+use crate::report::Report;
+use crate::selection::Selection;
+use crate::server::Writer;
+use conclave_toolkit::counted;
+
+/// The words that mean a cloud instead of a file.
+pub const NAMES: [&str; 3] = ["aws", "gcp", "azure"];
+/// Secrets that are copied concurrently: few enough for the clouds' quotas.
+const CONCURRENCY: usize = 8;
+/// Maximum size of a secret's values, in bytes: one request must hold all of them, also where a text is kept beside its fields.
+const VALUES_BYTES_MAX: usize = 1_500_000;
+
+/// The command's flags.
+pub struct Flags {
+    pub from: Option<String>,
+    pub token: Option<String>,
+    pub ca_cert: Option<PathBuf>,
+    pub region: Option<String>,
+    pub project: Option<String>,
+    pub to: String,
+    pub only: Vec<String>,
+    pub overwrites: bool,
+    pub is_dry_run: bool,
+}
+
+pub async fn run(cloud: &str, mut flags: Flags, client: Client) -> Result<Report, Failure> {
+    for (flag, is_given, clouds) in [
+        ("-project", flags.project.is_some(), &["gcp"][..]),
+        ("-region", flags.region.is_some(), &["aws", "gcp"]),
+    ] {
+        if is_given && !clouds.contains(&cloud) {
+            return Err(Failure::usage(format!("{flag} is not valid in: conclave import {cloud}")));
+        }
+    }
+    let (from, token, ca_cert) = (flags.from.take(), flags.token.take(), flags.ca_cert.take());
+    let options = Options { from, token, ca_cert, region: flags.region.take() };
+    match cloud {
+        "aws" => copy(&aws::SecretsManager::new(options, &client).await?, &flags, client).await,
+        "gcp" => copy(&gcp::SecretManager::new(options, flags.project.take())?, &flags, client).await,
+        _ => copy(&azure::KeyVault::new(options)?, &flags, client).await,
+    }
+}
+
+async fn copy(store: &impl Store, flags: &Flags, client: Client) -> Result<Report, Failure> {
+    let folder = Location::find(&client, None, &flags.to).await?.versioned()?;
+    // Only its counts and lists are used: the source is no Vault.
+    let mut importer = Importer::new(client.clone(), client.clone(), Selection::new(&flags.only)?);
+    importer.is_dry_run = flags.is_dry_run;
+    let copied = copy_all(store, flags, (&client, &folder), &mut importer).await;
+    importer.finish(&store.shown(), copied)
+}
+
+async fn copy_all(
+    store: &impl Store,
+    flags: &Flags,
+    (client, folder): (&Client, &Location),
+    importer: &mut Importer,
+) -> Result<(), Failure> {
+    let below = folder.key().trim_end_matches('/');
+    let place = |name: &str| folder.at(format!("{below}/{name}").trim_start_matches('/'));
+    let mut listed = Vec::from_iter(list(store).await?);
+    listed.retain(|(name, _)| importer.selection.selects(&place(name).shown()));
+    eprintln!("Found {} at {}", counted(listed.len() as u64, "secret"), store.shown());
+    let writer = &importer.writer.clone();
+    let mut was_refused = false;
+    for only_new in [true, false] {
+        let copies = std::mem::take(&mut listed).into_iter().map(|(name, entry)| async move {
+            let transfer = Transfer { writer, flags, place: place(&name), name, entry };
+            (transfer.run(store, only_new).await, transfer)
+        });
+        // In order, so that the others do not use up each new quota while one waits for it.
+        let mut copies = stream::iter(copies).buffered(CONCURRENCY);
+        while let Some((copied, transfer)) = copies.next().await {
+            let path = transfer.place.shown();
+            if matches!(copied, Ok(None)) {
+                listed.push((transfer.name, transfer.entry));
+            }
+            was_refused |= copied.is_err();
+            let Some((outcome, left)) = importer.or_skip(&path, copied)? else { continue };
+            match outcome.as_str() {
+                "imported" => importer.count_written("secrets", &path),
+                "same" => importer.count("secrets as they were"),
+                _ => importer.skip(format!("{path}: {DIFFERS}")),
+            }
+            left.iter().for_each(|left| importer.skip(format!("{path}: {left}")));
+        }
+    }
+    // A revoked session or a firewall is refused in the same words as a single secret. So is an expired token here.
+    if was_refused {
+        list(store).await?;
+        Location::find(client, None, &flags.to).await?;
+    }
+    Ok(())
+}
+
+async fn list(store: &impl Store) -> Result<BTreeMap<String, Value>, Failure> {
+    store.list().await.map_err(|error| match error {
+        ImportError::Item(message) => Failure::refused(format!("cannot list the secrets: {message}")),
+        ImportError::Fatal(failure) => failure,
+    })
+}
+
+/// One secret on its way.
+struct Transfer<'a> {
+    writer: &'a Writer,
+    flags: &'a Flags,
+    place: Location,
+    name: String,
+    /// In the cloud's list.
+    entry: Value,
+}
+
+impl Transfer<'_> {
+    /// Returns what the cluster has done with it, and what stays behind. `None`: it is not new.
+    async fn run(
+        &self,
+        store: &impl Store,
+        only_new: bool,
+    ) -> Result<Option<(String, Vec<String>)>, ImportError> {
+        // A name such as `a/../b` must not lead to another path.
+        SecretPath::parse(&self.name)
+            .map_err(|error| ImportError::Item(format!("its name is no path here: {error}")))?;
+        if only_new && self.compare("").await? != "new" {
+            return Ok(None);
+        }
+        let mut secret = store.describe(&self.name, &self.entry).await?;
+        let (listing, left_before) = (secret.listing(), secret.left.len());
+        if !only_new && self.compare(&listing).await? == "same" {
+            return Ok(Some(("same".to_owned(), secret.left)));
+        }
+        let unread = self.read_values(store, &mut secret).await?;
+        secret.limit_values(VALUES_BYTES_MAX);
+        let body = json!({
+            "secret": secret,
+            "unread": unread,
+            // The next run tries again what is missing, and names it again.
+            "listing": (secret.left.len() == left_before).then_some(listing),
+            "overwrite": self.flags.overwrites,
+            "dry_run": self.flags.is_dry_run,
+        });
+        let answer = self.send(body).await?;
+        if let Some(dropped @ 1..) = answer["dropped_versions"].as_u64() {
+            secret.left.push(format!("its {dropped} oldest versions: max_versions keeps no more"));
+        }
+        Ok(Some((text(&answer["outcome"]).to_owned(), secret.left)))
+    }
+
+    /// Sorts the versions, and returns the places of those that could not be read. Fails if none could.
+    async fn read_values(&self, store: &impl Store, secret: &mut Secret) -> Result<Vec<usize>, ImportError> {
+        for version in secret.versions.iter_mut().filter(|one| !one.is_unavailable) {
+            let name = if version.id.is_empty() { version.number.to_string() } else { version.id.clone() };
+            let name = version.labels.iter().fold(name, |name, label| format!("{name} ({label})"));
+            let why = match store.read_value(&self.name, &self.entry, version).await {
+                Ok(()) if version.has_value() => continue,
+                Ok(()) => "the answer has no value".to_owned(),
+                Err(ImportError::Item(message)) => message,
+                Err(fatal) => return Err(fatal),
+            };
+            secret.left.push(format!("its version {name}: {why}"));
+        }
+        secret.versions.sort_by_key(|one| (one.number, one.created_ms, one.rank));
+        let unread =
+            secret.versions.iter().enumerate().filter(|(_, one)| !one.is_unavailable && !one.has_value());
+        let unread: Vec<usize> = unread.map(|(index, _)| index).collect();
+        let has_value = secret.versions.iter().any(Version::has_value);
+        match secret.left.last().filter(|_| !has_value && !unread.is_empty()) {
+            Some(last) => Err(ImportError::Item(format!("no value can be read, such as {last}"))),
+            None => Ok(unread),
+        }
+    }
+
+    /// Asks the cluster whether the secret is `new`, or the `same` as when it had this listing.
+    async fn compare(&self, listing: &str) -> Result<Value, ImportError> {
+        match self.send(json!({ "listing": listing })).await {
+            // An earlier release cannot tell.
+            Err(error) if error.status() == Some(400) => Ok(Value::Null),
+            answer => Ok(answer?["outcome"].clone()),
+        }
+    }
+
+    async fn send(&self, body: Value) -> Result<Value, conclave_client::Error> {
+        let request = Request::post(self.place.path(Kind::Import), body).query("action", "import:Secret");
+        Ok(self.writer.send(request).await?.data().clone())
+    }
+}

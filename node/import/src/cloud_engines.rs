@@ -1,0 +1,50 @@
+//! Imports the roles and settings of the mounts of `aws` and `kubernetes`, and from storage their connections.
+
+use conclave_toolkit::failure::Failure;
+use serde_json::Value;
+
+use crate::importer::Importer;
+use crate::json::is_empty;
+use crate::mounts::Mount;
+use crate::stored::engines::{aws, kubernetes};
+use crate::{engine_items, remainder};
+
+pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
+    let (base, is_aws) = (mount.path.as_str(), mount.kind == "aws");
+    let path = format!("{base}config/lease");
+    if is_aws && let Some(source) = importer.selected(&path).await?.filter(Value::is_object) {
+        importer.put("settings of mounts", &path, source).await?;
+    }
+    for name in importer.names(&format!("{base}roles")).await? {
+        let path = format!("{base}roles/{name}");
+        if let Some(source) = importer.read_source(&path).await? {
+            importer.put(if is_aws { "AWS roles" } else { "Kubernetes roles" }, &path, source).await?;
+        }
+    }
+    let config = if is_aws { "config/root" } else { "config" };
+    if let Some(folder) = importer.folder(base) {
+        let (kind, items, credential) = match is_aws {
+            true => ("AWS connections", aws::connection(&folder), "secret_key"),
+            false => ("Kubernetes connections", kubernetes::connection(&folder), "service_account_jwt"),
+        };
+        engine_items::send(importer, &folder, kind, items).await?;
+        if folder.json(config).is_ok_and(|stored| is_empty(&stored.unwrap_or_default()[credential])) {
+            importer.note(format!(
+                "{base}{config}: it has no {credential}, so the other server has acted as its own machine or pod: give \
+                 this cluster's nodes the same rights, and check this path here"
+            ));
+        }
+        return Ok(());
+    }
+    if importer.selection.selects(base) {
+        importer.skip(format!(
+            "{base}{config}: its credential cannot be read: write it here, with one of its own"
+        ));
+    }
+    if is_aws {
+        for name in importer.names(&format!("{base}static-roles")).await? {
+            importer.skip(format!("{base}static-roles/{name}: this server has no static roles for AWS"));
+        }
+    }
+    remainder::leases(importer, mount).await
+}

@@ -1,0 +1,120 @@
+//! Sends what only a stored source has of an engine, such as keys and passwords, to `sys/import/engines/MOUNT`.
+
+use conclave_client::Request;
+use conclave_toolkit::failure::Failure;
+use serde_json::json;
+
+use crate::batches::{Batches, Item};
+use crate::importer::{Importer, names, read};
+use crate::json::texts;
+use crate::mounts::Mount;
+use crate::remainder;
+use crate::stored::Folder;
+use crate::stored::engines::item::{EngineItem, Items, all_of};
+use crate::stored::engines::totp;
+
+fn batches(folder: &Folder, kind: &'static str) -> Batches {
+    Batches::new(kind, format!("sys/import/engines/{}", folder.path.trim_end_matches('/')))
+}
+
+/// Keys and connections, which may share a record. Returns the paths below the mount of those that were refused or differ.
+pub async fn send(
+    importer: &mut Importer,
+    folder: &Folder,
+    kind: &'static str,
+    items: Items,
+) -> Result<Vec<String>, Failure> {
+    push_all(importer, folder, batches(folder, kind).serial().overwritable(), items).await
+}
+
+/// Certificates and accounts: one that has ended never comes again.
+pub async fn send_credentials(
+    importer: &mut Importer,
+    folder: &Folder,
+    kind: &'static str,
+    items: Items,
+) -> Result<(), Failure> {
+    push_all(importer, folder, batches(folder, kind), items).await.map(drop)
+}
+
+async fn push_all(
+    importer: &mut Importer,
+    folder: &Folder,
+    mut batches: Batches,
+    items: Items,
+) -> Result<Vec<String>, Failure> {
+    for item in items {
+        let Some(item) = importer.or_skip(&folder.path, item.map(Some))? else { continue };
+        let path = format!("{}{}", folder.path, item.path);
+        note_dropped(importer, &path, &item.dropped);
+        let (body, keys) = (
+            json!({ "path": item.path, "fields": item.fields }),
+            item.keys.iter().map(|key| folder.key(key)).collect(),
+        );
+        batches.push(importer, Item { path, id: item.id, body, keys, removal: item.removal }).await?;
+    }
+    batches.finish(importer).await
+}
+
+pub fn note_dropped(importer: &mut Importer, path: &str, dropped: &[String]) {
+    if !dropped.is_empty() && importer.selection.covers(path) {
+        importer.note(format!(
+            "{path}: it comes without {}, which this server does not have: check that it is safe to use as it is",
+            dropped.join(", ")
+        ));
+    }
+}
+
+/// Deletes the issuers or keys that are gone there before the others come, which may have their names or their content.
+/// `kept`: all items whose paths begin with `noun`.
+pub async fn make_room(
+    importer: &mut Importer,
+    folder: &Folder,
+    noun: &str,
+    kept: &[&EngineItem],
+) -> Result<(), Failure> {
+    let list = format!("{}{noun}s", folder.path);
+    let here = names(&importer.clients().1, &list).await;
+    let is_kept = |id: &String| kept.iter().any(|item| item.path == format!("{noun}/{id}"));
+    // A sweep reads the whole journal.
+    if importer.or_skip(&list, here)?.iter().all(is_kept) {
+        return Ok(());
+    }
+    kept.iter().for_each(|item| importer.offer(&folder.path, &item.id));
+    importer.sweep(&format!("{}{noun}/", folder.path)).await
+}
+
+/// The names and defaults of issuers. With the `failed` ones in it, the item changes when they come after all.
+pub async fn send_names(
+    importer: &mut Importer,
+    folder: &Folder,
+    mut names: EngineItem,
+    failed: Vec<String>,
+) -> Result<(), Failure> {
+    names.fields["missing"] = failed.into();
+    send(importer, folder, "settings of issuers", all_of(vec![names])).await.map(drop)
+}
+
+pub async fn totp_keys(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
+    match importer.folder(&mount.path) {
+        Some(folder) => send(importer, &folder, "TOTP keys", totp::keys(&folder)).await.map(drop),
+        None => remainder::totp_keys(importer, mount).await,
+    }
+}
+
+/// The server holds a mount in the transaction that gives it due work.
+pub async fn note_hold(importer: &mut Importer) -> Result<(), Failure> {
+    if !importer.is_stored() {
+        return Ok(());
+    }
+    let hold = read(&importer.clients().1, Request::get("sys/hold")).await;
+    let hold = importer.or_skip("sys/hold", hold)?.unwrap_or_default();
+    let mounts = Vec::from_iter(texts(&hold["mounts"])).join(", ");
+    if !mounts.is_empty() {
+        importer.note(format!(
+            "{mounts}: held, so nothing is rotated on schedule, and imported leases that run out are not revoked. Stop the \
+             other server, and then run conclave operator activate"
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,67 @@
+//! Which restrictions have not come, and whom that concerns.
+
+use std::collections::BTreeSet;
+
+use conclave_proto::policy_name::{self, HELD_BACK};
+use serde_json::Value;
+
+use crate::json::texts;
+use crate::stored::fields::to_list;
+
+/// Restrictions of the source that are missing at the target, so that a login could get more rights than before.
+#[derive(Default)]
+pub struct Gaps {
+    /// A policy or a group is missing, which any login may lead to.
+    pub is_everywhere: bool,
+    /// The other server's accessors of the mounts at which a login would not lead to its entity.
+    pub accessors: BTreeSet<String>,
+    /// The source's accessors of mounts that are not imported, if their aliases could not be created.
+    pub without_aliases: BTreeSet<String>,
+    /// Of a stored source: the names of the policies that do not mean here what they mean there.
+    pub policies: BTreeSet<String>,
+    /// Those of them that were selected, and that no import has brought. The people who have one are held back.
+    pub missing_policies: BTreeSet<String>,
+    /// The IDs of the entities that lack a restriction.
+    pub entities: BTreeSet<String>,
+    /// Their aliases: the source's accessor, and the name in lower case.
+    pub aliases: BTreeSet<(String, String)>,
+    /// Those of them, and those of external groups, whose logins the cluster would not refuse.
+    pub open_aliases: BTreeSet<(String, String)>,
+    /// The paths of the roles and users that were kept out.
+    pub roles: BTreeSet<String>,
+}
+
+impl Gaps {
+    /// Why the holders of these policies must be held back.
+    pub fn cause_to_hold_back(&self, policies: &Value) -> Option<String> {
+        let missing = texts(&to_list(policies))
+            .find_map(|name| self.missing_policies.get(&name.trim().to_lowercase()))?;
+        Some(format!("the policy {missing:?} did not come"))
+    }
+
+    pub fn names_policy(&self, list: &Value) -> bool {
+        !self.policies.is_empty()
+            && texts(list).any(|name| self.policies.contains(&name.trim().to_lowercase()))
+    }
+}
+
+pub fn is_held_back(policies: &Value) -> bool {
+    texts(policies).any(|name| name == HELD_BACK)
+}
+
+/// Adds [`HELD_BACK`] to a list of policies, and drops the names for which the list would be refused.
+pub fn hold_back(policies: &mut Value) {
+    let list = to_list(policies);
+    let names = BTreeSet::from_iter(
+        texts(&list).map(str::trim).filter(|name| policy_name::is_valid(name)).chain([HELD_BACK]),
+    );
+    let names = Vec::from_iter(names);
+    *policies = if policies.is_string() { names.join(",").into() } else { names.into() };
+}
+
+/// For the report.
+pub fn held_back_line(path: &str, cause: &str) -> String {
+    format!(
+        "{path}: its people are held back, and cannot log in, because {cause}: correct that there, and import again"
+    )
+}

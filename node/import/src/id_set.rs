@@ -1,0 +1,22 @@
+//! A set for very many IDs.
+
+use std::collections::HashSet;
+use std::hash::{BuildHasher as _, Hash, RandomState};
+
+/// Keeps eight bytes of each ID.
+#[derive(Default)]
+pub struct IdSet(RandomState, HashSet<u64>);
+
+impl IdSet {
+    pub fn is_empty(&self) -> bool {
+        self.1.is_empty()
+    }
+
+    pub fn insert(&mut self, id: impl Hash) {
+        self.1.insert(self.0.hash_one(id));
+    }
+
+    pub fn contains(&self, id: impl Hash) -> bool {
+        self.1.contains(&self.0.hash_one(id))
+    }
+}

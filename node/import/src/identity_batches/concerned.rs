@@ -1,0 +1,144 @@
+//! Finds the people whose restrictions have not come, and which of their logins the cluster would not refuse.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use conclave_toolkit::failure::Failure;
+use serde_json::json;
+
+use super::{ENTITIES, GROUPS, Results, Source, alias_id, distinct, login_of, membership_id, policies};
+use crate::importer::Importer;
+use crate::json::{has_members, texts};
+use crate::stored::identity::{Alias, entities, groups};
+
+/// These groups, and those that are in them.
+fn with_descendants(mut open: Vec<String>, mut children: BTreeMap<String, Vec<String>>) -> BTreeSet<String> {
+    let mut found = BTreeSet::new();
+    while let Some(id) = open.pop() {
+        open.extend(children.remove(&id).unwrap_or_default());
+        found.insert(id);
+    }
+    found
+}
+
+impl Source<'_> {
+    /// Adds the members of groups that are held back to the results.
+    pub(super) async fn find_gaps_of_groups(
+        &self,
+        importer: &mut Importer,
+        results: &mut Results,
+    ) -> Result<(), Failure> {
+        let Results { failed, held_back } = results;
+        let mut children_here = BTreeMap::<String, Vec<String>>::new();
+        let (mut children, mut open) = (BTreeMap::<String, Vec<String>>::new(), Vec::new());
+        for bucket in groups(&self.folder) {
+            for one in bucket?.1 {
+                let parents = Vec::from_iter(one.parent_ids.iter().filter(|id| self.existing.contains(id)));
+                let mut is_here = !failed.contains(&one.id)
+                    && parents.iter().all(|parent| !failed.contains(&membership_id(parent, &one.id)));
+                if !importer.selection.covers(&format!("{GROUPS}{}", one.name)) {
+                    let target = importer
+                        .read_target(&format!("identity/group/id/{}", one.id))
+                        .await?
+                        .unwrap_or_default();
+                    let members = BTreeSet::from_iter(texts(&target["member_entity_ids"]));
+                    is_here = has_members(
+                        &target,
+                        &json!({ "id": one.id, "policies": policies(&one.policies), "parent_group_ids": parents }),
+                    ) && one
+                        .alias
+                        .as_ref()
+                        .is_none_or(|alias| target["alias"]["name"] == alias.name)
+                        && one.entity_ids.iter().all(|id| {
+                            members.contains(id.as_str())
+                                || !self.existing.contains(id)
+                                || importer.offboarded.entity_ids.contains(id)
+                        });
+                }
+                for parent in parents {
+                    children.entry(parent.clone()).or_default().push(one.id.clone());
+                    if is_here {
+                        children_here.entry(parent.clone()).or_default().push(one.id.clone());
+                    }
+                }
+                if !is_here || held_back.contains(&one.id) || importer.gaps.names_policy(&json!(one.policies))
+                {
+                    open.push(one.id);
+                }
+            }
+        }
+        let lacking = with_descendants(open, children);
+        *held_back = with_descendants(held_back.iter().cloned().collect(), children_here);
+        let mut open_logins = BTreeSet::new();
+        let mut refused_logins = BTreeSet::new();
+        for bucket in groups(&self.folder) {
+            for one in bucket?.1 {
+                let is_held_back = held_back.contains(&one.id);
+                for id in &one.entity_ids {
+                    let has_failed = failed.contains(&membership_id(&one.id, id));
+                    if has_failed || lacking.contains(&one.id) {
+                        importer.gaps.entities.insert(id.clone());
+                    }
+                    if is_held_back && !has_failed {
+                        held_back.insert(id.clone());
+                    }
+                }
+                let Some(alias) = distinct(one.alias.as_slice()).next() else { continue };
+                let has_failed = failed.contains(&alias_id(&one.id, alias));
+                if is_held_back && !has_failed {
+                    refused_logins.insert(login_of(alias));
+                } else if has_failed || lacking.contains(&one.id) {
+                    open_logins.insert(login_of(alias));
+                }
+            }
+        }
+        importer.gaps.open_aliases.extend(&open_logins - &refused_logins);
+        Ok(())
+    }
+
+    pub(super) async fn find_gaps_of_entities(
+        &self,
+        importer: &mut Importer,
+        results: &Results,
+    ) -> Result<(), Failure> {
+        let Results { failed, held_back } = results;
+        let mut refused_logins = BTreeSet::new();
+        for bucket in entities(&self.folder) {
+            for one in bucket?.1 {
+                if importer.offboarded.entity_ids.contains(&one.id) {
+                    continue;
+                }
+                let is_plain = self.is_plain(&one);
+                let mut is_here = !failed.contains(&one.id)
+                    && one.aliases.iter().all(|alias| !failed.contains(&alias_id(&one.id, alias)));
+                if !is_plain && !importer.selection.covers(&format!("{ENTITIES}{}", one.name)) {
+                    let target = importer
+                        .read_target(&format!("identity/entity/id/{}", one.id))
+                        .await?
+                        .unwrap_or_default();
+                    let has = |alias: &Alias| {
+                        target["aliases"].as_array().into_iter().flatten().any(|own| own["id"] == alias.id)
+                    };
+                    let wanted = json!({ "id": one.id, "policies": policies(&one.policies), "disabled": one.disabled, "metadata": one.metadata });
+                    is_here = has_members(&target, &wanted) && distinct(&one.aliases).all(has);
+                }
+                let gaps = &mut importer.gaps;
+                let is_held_back = held_back.contains(&one.id);
+                if is_held_back {
+                    let here =
+                        distinct(&one.aliases).filter(|alias| !failed.contains(&alias_id(&one.id, alias)));
+                    refused_logins.extend(here.map(login_of));
+                }
+                if !is_here
+                    || is_held_back
+                    || gaps.entities.contains(&one.id)
+                    || gaps.names_policy(&json!(one.policies))
+                {
+                    gaps.aliases.extend(distinct(&one.aliases).filter(|_| !is_plain).map(login_of));
+                    gaps.entities.extend(one.merged_ids.into_iter().chain([one.id]));
+                }
+            }
+        }
+        importer.gaps.open_aliases.extend(&importer.gaps.aliases - &refused_logins);
+        Ok(())
+    }
+}

@@ -1,0 +1,127 @@
+//! The IDs and accessors that an import cannot keep, because the target has the same mount, entity, group or alias
+//! under another one. All others are the same on both servers.
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use conclave_client::Request;
+use conclave_toolkit::failure::Failure;
+use regex::{Captures, Regex};
+use serde_json::Value;
+
+use crate::importer::{Importer, read};
+use crate::json::{object, text};
+use crate::mounts::AUTH;
+
+/// The paths whose items contain IDs.
+const NEEDED_BY: [&str; 2] = ["sys/policies/acl", "identity"];
+
+static WORD: LazyLock<Regex> =
+    LazyLock::new(|| Regex::new("[A-Za-z0-9_-]+").expect("it is a valid expression"));
+
+/// IDs on this server by those on the other server.
+pub type IdMap = BTreeMap<String, String>;
+
+#[derive(Default)]
+pub struct Ids {
+    pub accessors: IdMap,
+    pub entities: IdMap,
+    pub groups: IdMap,
+    pub aliases: IdMap,
+}
+
+impl Ids {
+    pub async fn load(importer: &mut Importer) -> Result<Self, Failure> {
+        let mut ids = Self::default();
+        if !importer.is_stored() && !NEEDED_BY.iter().any(|path| importer.selection.overlaps(path)) {
+            return Ok(ids);
+        }
+        let (source, target) = both(importer, AUTH.path, Request::get).await?;
+        let place = |(path, mount): (&String, &Value)| {
+            (text(&mount["accessor"]).to_owned(), format!("{path} {}", text(&mount["type"])))
+        };
+        ids.accessors = changed(object(&source).iter().map(place), object(&target).iter().map(place));
+        // From storage, entities and groups come with their IDs or not at all.
+        if importer.is_stored() {
+            return Ok(ids);
+        }
+        let (source, target) = both(importer, "identity/group/id", Request::list).await?;
+        ids.groups = changed(names(&source), names(&target));
+        let (source, target) = both(importer, "identity/entity/id", Request::list).await?;
+        ids.entities = changed(names(&source), names(&target));
+        ids.aliases = changed(aliases(&source, &ids), aliases(&target, &ids));
+        Ok(ids)
+    }
+
+    /// Translates an ID of the source to that of the target.
+    pub fn translate<'i>(&'i self, id: &'i str) -> &'i str {
+        let all = [&self.accessors, &self.entities, &self.groups, &self.aliases];
+        all.into_iter().find_map(|changed| changed.get(id)).map_or(id, String::as_str)
+    }
+
+    /// A text with the IDs of this server.
+    pub fn replace(&self, text: &str) -> String {
+        WORD.replace_all(text, |word: &Captures<'_>| self.translate(&word[0]).to_owned()).into_owned()
+    }
+}
+
+/// Reads a path of both servers. If that fails, the IDs in policies cannot be translated, which counts as a gap.
+async fn both(
+    importer: &mut Importer,
+    path: &str,
+    request: fn(String) -> Request,
+) -> Result<(Value, Value), Failure> {
+    let (from, to) = importer.clients();
+    let (source, target) =
+        (read(&from, request(path.to_owned())).await, read(&to, request(path.to_owned())).await);
+    importer.gaps.is_everywhere |= source.is_err() || target.is_err();
+    Ok((
+        importer.or_skip(path, source)?.unwrap_or_default(),
+        importer.or_skip(path, target)?.unwrap_or_default(),
+    ))
+}
+
+fn names(list: &Value) -> impl Iterator<Item = (String, String)> {
+    object(&list["key_info"]).iter().map(|(id, info)| (id.clone(), text(&info["name"]).to_lowercase()))
+}
+
+fn aliases<'v>(entities: &'v Value, ids: &'v Ids) -> impl Iterator<Item = (String, String)> {
+    let all = object(&entities["key_info"]).values().filter_map(|info| info["aliases"].as_array()).flatten();
+    all.map(|alias| {
+        let name = format!(
+            "{} {}",
+            ids.translate(text(&alias["mount_accessor"])),
+            text(&alias["name"]).to_lowercase()
+        );
+        (text(&alias["id"]).to_owned(), name)
+    })
+}
+
+/// Pairs the items, given as ID and name, that have the same name. An ID that both servers have is the same item,
+/// whatever its names are.
+fn changed(
+    source: impl Iterator<Item = (String, String)>,
+    target: impl Iterator<Item = (String, String)>,
+) -> IdMap {
+    let (source, target): (BTreeMap<_, _>, BTreeMap<_, _>) = (source.collect(), target.collect());
+    let mut only_target: BTreeMap<_, _> =
+        target.iter().filter(|(id, _)| !source.contains_key(*id)).map(|(id, name)| (name, id)).collect();
+    let only_source = source.iter().filter(|(id, _)| !target.contains_key(*id));
+    only_source.filter_map(|(id, name)| Some((id.clone(), only_target.remove(name)?.clone()))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_item_that_is_here_under_its_name_with_another_id_is_paired() {
+        let items = |pairs: &'static [(&str, &str)]| {
+            pairs.iter().map(|(id, name)| ((*id).to_owned(), (*name).to_owned()))
+        };
+        let source =
+            items(&[("1", "same"), ("2", "other id"), ("3", "new"), ("4", "renamed"), ("5", "taken")]);
+        let target = items(&[("1", "same"), ("x", "other id"), ("4", "taken"), ("y", "renamed")]);
+        assert_eq!(changed(source, target), IdMap::from([("2".to_owned(), "x".to_owned())]));
+    }
+}

@@ -1,0 +1,483 @@
+//! The client's side of the journal, in which the cluster remembers what was brought from a stored source.
+//!
+//! Items of batches get their entries from the server, in the same transaction. A single item is written by its ordinary route, so its
+//! entry comes first, as an intent: if the import is killed, the next one still knows that the item may be here.
+//!
+//! Entries are hashed and encrypted with a key of the source. So they reveal nothing, and nobody can plant a removal in them, which the
+//! next import would send with its own token.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use aws_lc_rs::hmac;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use conclave_client::{Client, Request};
+use conclave_toolkit::failure::Failure;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::importer::{Importer, WRITE_ONLY, names};
+use crate::json::{differing, is_empty, object, text};
+use crate::removal::Removal;
+use crate::report::Report;
+use crate::server::{Server, send};
+use crate::stored::Source;
+
+pub const JOURNALS: &str = "sys/import/journal";
+/// The groups of entries. Those of single items are few, and are all in memory.
+pub const SINGLE: &str = "s";
+pub const BATCHED: &str = "b";
+/// What users change by themselves. An update leaves it alone unless it has changed at the source.
+const PASSWORDS: [&str; 2] = ["password", "password_hash"];
+pub const CONFLICT: &str = "it has changed on both servers, and stays as it is here: -overwrite replaces it";
+
+/// How a single item compares with the last import.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Change {
+    /// The journal does not have it, or there is none.
+    New,
+    Unchanged,
+    /// It is to be written.
+    Changed,
+    /// It has changed on both servers. That has been reported.
+    Conflict,
+    /// That has been reported.
+    DeletedHere,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct Note {
+    pub path: String,
+    /// The UUID that its mount has at the source, and the path that it had then.
+    pub mount: (String, String),
+    pub removal: Removal,
+    /// Its entry outlasts its removal, so that it never comes again.
+    pub is_final: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub single: Option<Single>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct Single {
+    /// The run that has brought it, and its place among the items.
+    pub order: (u64, usize),
+    /// A write has begun, and is not known to have ended.
+    is_pending: bool,
+    /// Its fingerprint at the source. Empty: no write has ended yet.
+    there: String,
+    /// The names of its members, and the fingerprint that these had here after the write.
+    members: Vec<String>,
+    here: String,
+    passwords: String,
+}
+
+/// What the cluster knows of the source as a whole.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct State {
+    index: Option<u64>,
+    taken_ms: i64,
+    /// The last run that came to its end.
+    finished: u64,
+    /// Empty for the root.
+    namespace: String,
+    /// The paths of the policies and mounts that a namespace has here. Imports from other sources leave them alone.
+    claims: BTreeSet<String>,
+}
+
+impl State {
+    fn is_older_than(&self, other: &Self) -> bool {
+        self.index.zip(other.index).map_or(self.taken_ms < other.taken_ms, |(own, other)| own < other)
+    }
+}
+
+pub struct Journal {
+    pub source: Arc<Source>,
+    client: Client,
+    pub name: String,
+    run: u64,
+    state: State,
+    /// No run came before this one, so nothing can be gone.
+    pub is_first: bool,
+    mac: hmac::Key,
+    cipher: LessSafeKey,
+    pub singles: BTreeMap<u128, Note>,
+    /// The intents of this run whose writes have not succeeded, each with the entry that it has replaced.
+    open: BTreeMap<u128, Option<Note>>,
+    /// The low halves of the IDs of all that the source still has.
+    offered: Vec<u64>,
+    withdrawn: BTreeSet<u128>,
+}
+
+impl Journal {
+    /// Changes nothing.
+    pub async fn load(client: Client, source: Arc<Source>) -> Result<Self, Failure> {
+        let (store, origin) = (&source.store, source.store.origin());
+        let mac = hmac::Key::new(hmac::HMAC_SHA256, &store.fingerprint_key());
+        let cipher =
+            UnboundKey::new(&AES_256_GCM, hmac::sign(&mac, b"notes").as_ref()).expect("it has 32 bytes");
+        let name = hex::encode(
+            &hmac::sign(&mac, format!("name {}", store.namespace().id).as_bytes()).as_ref()[..12],
+        );
+        let head = match send(&client, Request::get(format!("{JOURNALS}/{name}"))).await {
+            Ok(answer) => answer.data().clone(),
+            // A server that lacks the route says so in an error.
+            Err(error)
+                if error
+                    .refusal()
+                    .is_some_and(|refusal| refusal.status() == 404 && refusal.errors().is_empty()) =>
+            {
+                Value::Null
+            }
+            Err(error) if matches!(error.status(), Some(404 | 405)) => {
+                return Err(Failure::refused(
+                    "this server cannot import from storage: VAULT_ADDR or -address must lead to Conclave, of this release or later",
+                ));
+            }
+            Err(error) => {
+                return Err(Failure::with_permission_hint(
+                    error,
+                    "An import from storage needs sudo on sys/import/*.",
+                ));
+            }
+        };
+        let last = State::deserialize(&head["state"]).unwrap_or_default();
+        let state = State {
+            index: origin.index,
+            taken_ms: origin.taken.as_millisecond(),
+            namespace: store.namespace().path.clone(),
+            ..last.clone()
+        };
+        if state.is_older_than(&last) {
+            return Err(Failure::refused(
+                "a later state of this server was imported already, and this one would bring back what has been revoked since: take a \
+                 new snapshot, or a new copy of the storage",
+            ));
+        }
+        let run = head["run"].as_u64().unwrap_or_default();
+        let mut journal = Self {
+            source,
+            client,
+            name,
+            run,
+            state,
+            is_first: run == 0,
+            mac,
+            cipher: LessSafeKey::new(cipher),
+            singles: BTreeMap::new(),
+            open: BTreeMap::new(),
+            offered: Vec::new(),
+            withdrawn: BTreeSet::new(),
+        };
+        journal.load_singles().await?;
+        Ok(journal)
+    }
+
+    async fn load_singles(&mut self) -> Result<(), Failure> {
+        let mut page = (!self.is_first).then(|| json!({ "group": SINGLE }));
+        while let Some(request) = page {
+            let entries;
+            (entries, page) = self.lookup(request).await?;
+            for (id, entry) in entries {
+                self.singles.insert(id, self.open_note(id, &entry)?);
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes over from any import that still runs, which may have written entries until now.
+    pub async fn begin(&mut self) -> Result<(), Failure> {
+        self.advance().await?;
+        self.singles.clear();
+        self.load_singles().await
+    }
+
+    pub async fn finish(&mut self) -> Result<(), Failure> {
+        self.state.finished = self.run;
+        self.advance().await
+    }
+
+    pub async fn claim(&mut self, claims: BTreeSet<String>) -> Result<(), Failure> {
+        self.state.claims = claims;
+        self.advance().await
+    }
+
+    async fn advance(&mut self) -> Result<(), Failure> {
+        self.post("", json!({ "run": self.run, "state": self.state })).await?;
+        self.run += 1;
+        Ok(())
+    }
+
+    /// Takes back the intents whose writes were refused: what an operator writes there by hand is not the import's.
+    pub async fn drop_intents(&mut self) -> Result<(), Failure> {
+        while let Some((id, before)) = self.open.pop_first() {
+            self.write(SINGLE, vec![(id, before)]).await?;
+        }
+        Ok(())
+    }
+
+    async fn post(&self, below: &str, body: Value) -> Result<Value, Failure> {
+        let request = Request::post(format!("{JOURNALS}/{}{below}", self.name), body);
+        Ok(send(&self.client, request).await?.data().clone())
+    }
+
+    /// Entries by their IDs, and the request for the next page.
+    pub async fn lookup(
+        &self,
+        mut request: Value,
+    ) -> Result<(BTreeMap<u128, Value>, Option<Value>), Failure> {
+        let mut data = self.post("/lookup", request.clone()).await?;
+        let id = |entry: &Value| u128::from_str_radix(text(&entry["id"]).split_once('/')?.1, 16).ok();
+        let entries = data.get_mut("items").and_then(Value::as_array_mut).into_iter().flatten();
+        let entries = entries.filter_map(|entry| Some((id(entry)?, entry.take()))).collect();
+        request["after"] = data["next"].clone();
+        Ok((entries, data["next"].is_string().then_some(request)))
+    }
+
+    /// Writes entries, and deletes those without a note.
+    pub async fn write(&mut self, group: &str, notes: Vec<(u128, Option<Note>)>) -> Result<(), Failure> {
+        let items = Vec::from_iter(notes.iter().map(|(id, note)| self.entry(group, *id, note.as_ref())));
+        self.post("/entries", json!({ "run": self.run, "items": items })).await?;
+        for (id, note) in notes.into_iter().filter(|_| group == SINGLE) {
+            match note {
+                Some(note) => self.singles.insert(id, note),
+                None => self.singles.remove(&id),
+            };
+        }
+        Ok(())
+    }
+
+    /// An entry as requests have it, without a fingerprint.
+    pub fn entry(&self, group: &str, id: u128, note: Option<&Note>) -> Value {
+        let sealed = note.map(|note| {
+            let nonce: [u8; NONCE_LEN] = rand::random();
+            let mut bytes = serde_json::to_vec(note).expect("texts always become JSON");
+            self.cipher
+                .seal_in_place_append_tag(
+                    Nonce::assume_unique_for_key(nonce),
+                    Aad::from(id.to_be_bytes()),
+                    &mut bytes,
+                )
+                .expect("a note is far below the cipher's limit");
+            BASE64.encode([&nonce[..], &bytes].concat())
+        });
+        Value::from_iter([("id", format!("{group}/{id:x}")), ("note", sealed.unwrap_or_default())])
+    }
+
+    pub fn open_note(&self, id: u128, entry: &Value) -> Result<Note, Failure> {
+        let open = || {
+            let mut bytes = BASE64.decode(text(&entry["note"])).ok()?;
+            let (nonce, sealed) = bytes.split_first_chunk_mut::<NONCE_LEN>()?;
+            let nonce = Nonce::assume_unique_for_key(*nonce);
+            serde_json::from_slice(
+                self.cipher.open_in_place(nonce, Aad::from(id.to_be_bytes()), sealed).ok()?,
+            )
+            .ok()
+        };
+        open().ok_or_else(|| {
+            Failure::refused(
+                "the journal of earlier imports has been altered: conclave import vault -forget deletes it",
+            )
+        })
+    }
+
+    /// The body of a request with a batch, without its items.
+    pub fn batch(&self, overwrites: bool, revives: bool) -> Value {
+        json!({ "source": self.name, "run": self.run, "overwrite": overwrites, "revive": revives })
+    }
+
+    fn hash(&self, bytes: &[u8]) -> u128 {
+        u128::from_be_bytes(*hmac::sign(&self.mac, bytes).as_ref().first_chunk().expect("it has 32 bytes"))
+    }
+
+    pub fn fingerprint(&self, json: &str) -> String {
+        format!("{:x}", self.hash(json.as_bytes()))
+    }
+
+    fn fingerprint_of<'n>(&self, item: &Value, members: impl Iterator<Item = &'n str>) -> String {
+        let shown = members.map(|name| match &item[name] {
+            value if is_empty(value) => Value::Null,
+            Value::Array(list) => {
+                BTreeSet::from_iter(list.iter().map(Value::to_string)).into_iter().collect()
+            }
+            value => value.clone(),
+        });
+        self.fingerprint(&Value::from_iter(shown).to_string())
+    }
+
+    /// It stays the same when the mount moves, and changes when another mount takes its path.
+    pub fn id(&self, path: &str, name: &str) -> u128 {
+        let (uuid, mount) =
+            self.source.folder(path).map_or(("", ""), |folder| (&*folder.uuid, &*folder.path));
+        self.hash(format!("id {uuid} {}", name.strip_prefix(mount).unwrap_or(name)).as_bytes())
+    }
+
+    pub fn note(&self, path: &str, removal: Removal) -> Note {
+        let mount = self.source.folder(path).map(|folder| (folder.uuid.clone(), folder.path.clone()));
+        Note { path: path.to_owned(), mount: mount.unwrap_or_default(), removal, ..Note::default() }
+    }
+
+    pub fn offer(&mut self, id: u128) {
+        if !self.is_first {
+            self.offered.push(id as u64);
+        }
+        self.withdrawn.remove(&id);
+    }
+
+    /// Comes before [`Self::is_offered`].
+    pub fn sort_offers(&mut self) {
+        self.offered.sort_unstable();
+    }
+
+    pub fn is_offered(&self, id: u128) -> bool {
+        (self.is_first || self.offered.binary_search(&(id as u64)).is_ok()) && !self.withdrawn.contains(&id)
+    }
+
+    fn single(&self, path: &str) -> Option<&Single> {
+        self.singles.get(&self.id(path, path))?.single.as_ref()
+    }
+
+    pub fn knows(&self, path: &str) -> bool {
+        self.single(path).is_some_and(|single| !single.there.is_empty())
+    }
+
+    /// Whether this run has brought the item, or one that was interrupted.
+    pub fn is_fresh(&self, path: &str) -> bool {
+        self.single(path).is_some_and(|single| single.order.0 > self.state.finished)
+    }
+
+    /// Whether the item here is as an import has left it.
+    pub fn is_untouched(&self, path: &str, target: &Value) -> bool {
+        self.singles.get(&self.id(path, path)).is_some_and(|note| self.is_as_noted(note, target))
+    }
+
+    pub fn is_as_noted(&self, note: &Note, target: &Value) -> bool {
+        note.single.as_ref().is_some_and(|single| {
+            single.here == self.fingerprint_of(target, single.members.iter().map(String::as_str))
+        })
+    }
+
+    /// The body that turns the item of the last import into `source`.
+    pub fn update(&self, path: &str, source: &Value, target: &Value) -> Value {
+        let mut body = object(source).clone();
+        if let Some(single) = self.single(path) {
+            if single.passwords == self.fingerprint_of(source, PASSWORDS.into_iter()) {
+                body.retain(|name, _| !PASSWORDS.contains(&name.as_str()));
+            }
+            // A write keeps the members that it does not name.
+            for name in
+                single.members.iter().filter(|name| source[name].is_null() && !is_empty(&target[name]))
+            {
+                let zero = match &target[name] {
+                    Value::Array(_) => json!([]),
+                    Value::Object(_) => json!({}),
+                    Value::Number(_) => json!(0),
+                    Value::Bool(_) => json!(false),
+                    _ => json!(""),
+                };
+                body.insert(name.clone(), zero);
+            }
+        }
+        body.into()
+    }
+}
+
+impl Importer {
+    /// Whether configuration and secrets that were deleted here come again: only if they are asked for by name.
+    pub fn revives(&self) -> bool {
+        self.overwrites && !self.selection.covers("")
+    }
+
+    /// Says that the source still has an item of the mount at `path`.
+    pub fn offer(&mut self, path: &str, id: &str) {
+        if let Some(journal) = &mut self.journal {
+            journal.offer(journal.id(path, id));
+        }
+    }
+
+    /// Says that a single item may no longer be here.
+    pub fn withdraw(&mut self, path: &str) {
+        self.ledger.settled.remove(path);
+        if let Some(journal) = &mut self.journal {
+            journal.withdrawn.insert(journal.id(path, path));
+        }
+    }
+
+    /// Offers a single item, and compares it with the last import. `target`: the item here.
+    pub async fn change(
+        &mut self,
+        path: &str,
+        source: &Value,
+        target: Option<&Value>,
+    ) -> Result<Change, Failure> {
+        self.offer(path, path);
+        let Some(journal) = &self.journal else { return Ok(Change::New) };
+        let Some(single) = journal.single(path) else { return Ok(Change::New) };
+        let Some(target) = target else {
+            if single.there.is_empty() || self.revives() {
+                return Ok(Change::New);
+            }
+            self.skip(format!(
+                "{path}: it was deleted here after an earlier import: -overwrite -only={path} brings it again"
+            ));
+            return Ok(Change::DeletedHere);
+        };
+        let is_untouched = journal.is_untouched(path, target);
+        if single.is_pending || (self.overwrites && !is_untouched) {
+            return Ok(Change::Changed);
+        }
+        if single.there == journal.fingerprint(&source.to_string()) {
+            self.settle(path);
+            return Ok(Change::Unchanged);
+        }
+        if is_untouched || differing(target, source).all(|name| WRITE_ONLY.contains(&name)) {
+            return Ok(Change::Changed);
+        }
+        self.skip(format!("{path}: {CONFLICT}"));
+        Ok(Change::Conflict)
+    }
+
+    /// Comes before a single item is written.
+    pub async fn intend(&mut self, path: &str, removal: Removal) -> Result<(), Failure> {
+        self.offer(path, path);
+        let Some(journal) = self.journal.as_mut().filter(|_| !self.is_dry_run) else { return Ok(()) };
+        let id = journal.id(path, path);
+        let new = || Single { order: (journal.run, journal.singles.len()), ..Single::default() };
+        let single = Single { is_pending: true, ..journal.single(path).cloned().unwrap_or_else(new) };
+        let note = Note { single: Some(single), ..journal.note(path, removal) };
+        journal.open.entry(id).or_insert_with(|| journal.singles.get(&id).cloned());
+        journal.write(SINGLE, vec![(id, Some(note))]).await
+    }
+
+    /// Comes after it was written. `target`: as it was read back.
+    pub async fn done(&mut self, path: &str, source: &Value, target: &Value) -> Result<(), Failure> {
+        self.settle(path);
+        let Some(journal) = self.journal.as_mut().filter(|_| !self.is_dry_run) else { return Ok(()) };
+        let id = journal.id(path, path);
+        let Some(mut note) = journal.singles.get(&id).cloned() else { return Ok(()) };
+        note.single = Some(Single {
+            order: note.single.unwrap_or_default().order,
+            is_pending: false,
+            there: journal.fingerprint(&source.to_string()),
+            members: object(source).keys().cloned().collect(),
+            here: journal.fingerprint_of(target, object(source).keys().map(String::as_str)),
+            passwords: journal.fingerprint_of(source, PASSWORDS.into_iter()),
+        });
+        journal.open.remove(&id);
+        journal.write(SINGLE, vec![(id, Some(note))]).await
+    }
+}
+
+/// `-forget`: deletes the journals of all sources.
+pub async fn forget(client: Client) -> Result<Report, Failure> {
+    let sources = names(&Server::Live(client.clone()), JOURNALS).await?;
+    for name in &sources {
+        while send(&client, Request::delete(format!("{JOURNALS}/{name}"))).await?.data()["done"] == false {}
+    }
+    Ok(Report::new(
+        format!("Journals of imports that were deleted: {}\n", sources.len()),
+        json!({ "deleted": sources.len() }),
+    ))
+}

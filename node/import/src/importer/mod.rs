@@ -1,0 +1,551 @@
+//! An import from a source server to a target server: counts what was imported, and lists what was not.
+
+pub mod journal;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
+
+use conclave_client::{Client, Request};
+use conclave_toolkit::failure::Failure;
+use conclave_vault_storage::Store;
+use serde_json::{Value, json};
+
+use crate::error::ImportError;
+use crate::gaps::Gaps;
+use crate::id_set::IdSet;
+use crate::importer::journal::{Change, Journal};
+use crate::json::{differing, has_members, texts};
+use crate::ledger::{Balance, Ledger};
+use crate::offboarded::Offboarded;
+use crate::progress::Progress;
+use crate::refusals::{Refusals, Refused};
+use crate::removal::Removal;
+use crate::report::Report;
+use crate::selection::Selection;
+use crate::server::Writer;
+pub use crate::server::{Server, read, read_item};
+use crate::stored::{Fate, Folder};
+
+/// Lines that a list of the report has at most for one kind of what is numerous.
+const LINES_MAX: u64 = 1_000;
+/// The reason why an item is not imported without `--overwrite`.
+pub const DIFFERS: &str =
+    "it differs here and was not changed: -overwrite replaces it with that of the other server";
+
+const NEW_IDS: &str = "mounts, entities, groups and aliases have new IDs, because this token lacks sudo on sys/import/* \
+                       and identity/import/*: claims such as sub change, external groups have no members until these \
+                       log in, and logins by aws roles get new entities. To keep the IDs, delete what was imported, \
+                       and import with sudo";
+/// Members of a request that no response has.
+pub const WRITE_ONLY: &[&str] = &[
+    "bindpass",
+    "client_secret",
+    "client_tls_cert",
+    "client_tls_key",
+    "credentials",
+    "oidc_client_secret",
+    "password",
+    "password_hash",
+    "private_key",
+    "provider_config",
+    "secret_key",
+    "service_account_jwt",
+    "skip_jwks_validation",
+    "token_reviewer_jwt",
+];
+
+pub struct Importer {
+    from: Server,
+    pub to: Client,
+    pub writer: Writer,
+    pub offboarded: Offboarded,
+    /// The other namespaces that were imported here, by the paths of their policies and mounts.
+    pub claims: BTreeMap<String, String>,
+    /// `None`: the source is a running server.
+    pub journal: Option<Journal>,
+    pub ledger: Ledger,
+    /// Of an import from storage that has come to its end.
+    pub balance: Option<Balance>,
+    /// The mounts that were disabled here, or that a dry run would disable.
+    pub disabled: BTreeSet<String>,
+    pub progress: Progress,
+    pub selection: Selection,
+    /// Overwrite items that differ at the target.
+    pub overwrites: bool,
+    /// Nothing is written.
+    pub is_dry_run: bool,
+    pub refusals: Refusals,
+    pub gaps: Gaps,
+    /// The IDs that lead to an entity of a stored source.
+    pub stored_entities: IdSet,
+    /// Something was created with a new ID, because the token may not choose IDs.
+    pub has_new_ids: bool,
+    imported: BTreeMap<String, u64>,
+    /// The paths that a dry run would have written.
+    planned: BTreeSet<String>,
+    notes: Vec<String>,
+    skipped: Vec<String>,
+    deleted_versions: u64,
+    removed: Vec<String>,
+    /// How many lines the lists have been given, by list and kind.
+    lines: BTreeMap<(List, &'static str), u64>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum List {
+    Planned,
+    Removed,
+    Skipped,
+}
+
+/// The state of an item at the target after [`Importer::put`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Outcome {
+    Same,
+    Differs,
+    Refused,
+}
+
+impl Importer {
+    pub fn new(from: Client, to: Client, selection: Selection) -> Self {
+        Self {
+            from: Server::Live(from),
+            writer: Writer::new(to.clone()),
+            to,
+            offboarded: Offboarded::default(),
+            claims: BTreeMap::new(),
+            journal: None,
+            ledger: Ledger::default(),
+            balance: None,
+            disabled: BTreeSet::new(),
+            progress: Progress::new(),
+            selection,
+            overwrites: false,
+            is_dry_run: false,
+            refusals: Refusals::new(),
+            gaps: Gaps::default(),
+            stored_entities: IdSet::default(),
+            has_new_ids: false,
+            imported: BTreeMap::new(),
+            planned: BTreeSet::new(),
+            notes: Vec::new(),
+            skipped: Vec::new(),
+            deleted_versions: 0,
+            removed: Vec::new(),
+            lines: BTreeMap::new(),
+        }
+    }
+
+    pub fn of_storage(journal: Journal, to: Client, selection: Selection) -> Self {
+        Self {
+            from: Server::Stored(journal.source.clone()),
+            journal: Some(journal),
+            ..Self::new(to.clone(), to, selection)
+        }
+    }
+
+    /// The source and the target, for concurrent requests.
+    pub fn clients(&self) -> (Server, Server) {
+        (self.from.clone(), Server::Live(self.to.clone()))
+    }
+
+    pub fn is_stored(&self) -> bool {
+        self.journal.is_some()
+    }
+
+    /// The path of the source's namespace, unless that is the root.
+    pub fn namespace(&self) -> Option<&str> {
+        Some(self.journal.as_ref()?.source.store.namespace().path.as_str()).filter(|path| !path.is_empty())
+    }
+
+    /// Drops the cluster's warnings, if `is_muted`, until the returned writer is put back.
+    pub fn mute(&mut self, is_muted: bool) -> Writer {
+        let writer = if is_muted { Writer::new(self.to.clone()) } else { self.writer.clone() };
+        std::mem::replace(&mut self.writer, writer)
+    }
+
+    /// Whether a stored source has found no entity or group of its own here.
+    pub fn has_only_new_identities(&self) -> bool {
+        self.journal.as_ref().is_some_and(|journal| journal.is_first)
+            && !self.overwrites
+            && !["entities as they were", "groups as they were"]
+                .iter()
+                .any(|kind| self.imported.contains_key(*kind))
+    }
+
+    pub fn store(&self) -> Option<Store> {
+        Some(self.journal.as_ref()?.source.store.clone())
+    }
+
+    /// Of a token, an entity or a group from storage.
+    pub fn translate_policies(&self, item: &mut Value) -> Result<(), ImportError> {
+        self.journal
+            .as_ref()
+            .map_or(Ok(()), |journal| journal.source.translate_policies(item, &self.gaps.policies))
+    }
+
+    /// The stored keys of the mount at a path.
+    pub fn folder(&self, path: &str) -> Option<Folder> {
+        self.journal.as_ref()?.source.folder(path).cloned()
+    }
+
+    /// Notes what has become of a stored key.
+    pub fn account(&mut self, key: &str, fate: Fate) -> Result<(), Failure> {
+        self.journal.as_ref().map_or(Ok(()), |journal| self.ledger.note(&journal.source.store, key, fate))
+    }
+
+    /// Notes that an item is here, so that its stored keys count as brought.
+    pub fn settle(&mut self, path: &str) {
+        if self.is_stored() {
+            self.ledger.settled.insert(path.to_owned());
+        }
+    }
+
+    /// The data at a path of the source. `None`: there is none, or it cannot be read, which is reported.
+    pub async fn read_source(&mut self, path: &str) -> Result<Option<Value>, Failure> {
+        let found = read(&self.from, Request::get(path)).await;
+        self.or_skip(path, found)
+    }
+
+    pub async fn read_target(&mut self, path: &str) -> Result<Option<Value>, Failure> {
+        let found = read(&self.clients().1, Request::get(path)).await;
+        self.or_skip(path, found)
+    }
+
+    /// As [`Importer::read_source`], if the path is selected.
+    pub async fn selected(&mut self, path: &str) -> Result<Option<Value>, Failure> {
+        if !self.selection.selects(path) {
+            return Ok(None);
+        }
+        self.read_source(path).await
+    }
+
+    /// The selected names below a path of the other server.
+    pub async fn names(&mut self, path: &str) -> Result<Vec<String>, Failure> {
+        if !self.selection.overlaps(path) {
+            return Ok(Vec::new());
+        }
+        self.selection.selects(path);
+        let found = names(&self.from, path).await;
+        let mut found = self.or_skip(path, found)?;
+        found.retain(|name| self.selection.selects(&format!("{path}/{name}")));
+        Ok(found)
+    }
+
+    /// Reports an item that failed, so that the import continues with the others.
+    pub fn or_skip<T: Default>(&mut self, what: &str, found: Result<T, ImportError>) -> Result<T, Failure> {
+        match found {
+            Ok(found) => Ok(found),
+            Err(ImportError::Item(cause)) => {
+                self.skip(format!("{what}: {cause}"));
+                Ok(T::default())
+            }
+            Err(ImportError::Fatal(failure)) => Err(failure),
+        }
+    }
+
+    /// Writes an item that the target lacks, or that differs if overwriting is on.
+    pub async fn put(&mut self, kind: &'static str, path: &str, body: Value) -> Result<Outcome, Failure> {
+        let target = self.read_target(path).await?;
+        self.replace(target, false, Removal::Delete(path.to_owned()), (kind, path), body).await
+    }
+
+    /// As [`Importer::put`], but also overwrites an item that `is_default`, since no operator has written that. It is not
+    /// deleted when it is gone at the source.
+    pub async fn put_over(
+        &mut self,
+        is_default: impl FnOnce(&Value) -> bool,
+        kind: &'static str,
+        path: &str,
+        body: Value,
+    ) -> Result<Outcome, Failure> {
+        let target = self.read_target(path).await?;
+        // An interrupted run may have created a role, and not yet replaced the ID that came with it.
+        let has_new_parent = self
+            .journal
+            .as_ref()
+            .zip(path.rsplit_once('/'))
+            .is_some_and(|(journal, (parent, _))| journal.is_fresh(parent));
+        let is_default = has_new_parent || target.as_ref().is_some_and(is_default);
+        self.replace(target, is_default, Removal::Setting, (kind, path), body).await
+    }
+
+    async fn replace(
+        &mut self,
+        target: Option<Value>,
+        is_default: bool,
+        removal: Removal,
+        (kind, path): (&'static str, &str),
+        source: Value,
+    ) -> Result<Outcome, Failure> {
+        let change = self.change(path, &source, target.as_ref()).await?;
+        let body = match (change, &target, &self.journal) {
+            // What this server did not keep is missing still.
+            (Change::Unchanged, Some(target), Some(journal)) if journal.is_untouched(path, target) => {
+                return Ok(self.compare(path, &source, target));
+            }
+            (Change::Unchanged, ..) => return Ok(Outcome::Same),
+            (Change::Conflict, ..) => return Ok(Outcome::Differs),
+            (Change::DeletedHere, ..) => return Ok(Outcome::Refused),
+            (Change::Changed, Some(target), Some(journal)) => journal.update(path, &source, target),
+            (_, Some(target), _) if has_members(target, &source) => {
+                self.intend(path, removal).await?;
+                self.done(path, &source, target).await?;
+                return Ok(Outcome::Same);
+            }
+            (_, Some(_), _) if !self.overwrites && !is_default => {
+                self.skip(format!("{path}: {DIFFERS}"));
+                return Ok(Outcome::Differs);
+            }
+            _ => source.clone(),
+        };
+        self.intend(path, removal).await?;
+        if !self.write(kind, path, body).await? {
+            // The role that is here may allow what the source no longer does.
+            if change == Change::Changed && (path.starts_with("auth/") || path.contains("/roles/")) {
+                self.withdraw(path);
+            }
+            return Ok(Outcome::Refused);
+        }
+        if self.is_dry_run {
+            return Ok(self.rehearsed_outcome(path));
+        }
+        let target = self.read_target(path).await?.unwrap_or_default();
+        self.done(path, &source, &target).await?;
+        Ok(self.compare(path, &source, &target))
+    }
+
+    /// Reports the members of a written item that this server has ignored.
+    pub async fn read_back(&mut self, path: &str, body: &Value) -> Result<Outcome, Failure> {
+        if self.is_dry_run {
+            return Ok(self.rehearsed_outcome(path));
+        }
+        let target = self.read_target(path).await?.unwrap_or_default();
+        Ok(self.compare(path, body, &target))
+    }
+
+    fn compare(&mut self, path: &str, body: &Value, target: &Value) -> Outcome {
+        let lost: Vec<&str> = differing(target, body).filter(|name| !WRITE_ONLY.contains(name)).collect();
+        if lost.is_empty() {
+            return Outcome::Same;
+        }
+        self.refusals.insert(Refused::Members(path.to_owned()), lost.join(", "));
+        self.report_lost(path, &lost.join(", "))
+    }
+
+    fn rehearsed_outcome(&mut self, path: &str) -> Outcome {
+        let lost = self.refusals.remove(&Refused::Members(path.to_owned()));
+        lost.map_or(Outcome::Same, |lost| self.report_lost(path, &lost))
+    }
+
+    fn report_lost(&mut self, path: &str, members: &str) -> Outcome {
+        self.skip(format!("{path}: imported without {members}, which this server does not keep: check that it is safe to use as it is"));
+        Outcome::Differs
+    }
+
+    /// Writes to this server. A refusal is reported with its reason.
+    pub async fn write(&mut self, kind: &'static str, path: &str, body: Value) -> Result<bool, Failure> {
+        self.send(kind, path, Request::post(path, body)).await
+    }
+
+    /// As [`Importer::write`], for a request whose path is not that of the item.
+    pub async fn send(&mut self, kind: &'static str, item: &str, request: Request) -> Result<bool, Failure> {
+        let sent = self.attempt(request).await;
+        let is_written = self.or_skip(item, sent.map(|()| true))?;
+        if is_written {
+            self.count_written(kind, item);
+        }
+        Ok(is_written)
+    }
+
+    /// Creates an item by `import`, which keeps its ID; or by `plain` with a new ID, if the token may not choose IDs.
+    /// Returns the data of the response, if it may have a new ID; `None`: it was refused.
+    pub async fn create(
+        &mut self,
+        kind: &'static str,
+        item: &str,
+        import: Request,
+        plain: Request,
+    ) -> Result<Option<Value>, Failure> {
+        if self.is_dry_run || self.is_stored() {
+            return Ok(self.send(kind, item, import).await?.then_some(Value::Null));
+        }
+        let mut sent = self.writer.send(import).await;
+        if sent.as_ref().is_err_and(|error| error.status() == Some(403)) {
+            sent = self.writer.send(plain).await;
+            if sent.is_ok() && !self.has_new_ids {
+                self.has_new_ids = true;
+                self.note(NEW_IDS);
+            }
+        }
+        let data =
+            self.or_skip(item, sent.map(|answer| Some(answer.data().clone())).map_err(ImportError::from))?;
+        if data.is_some() {
+            self.count_written(kind, item);
+        }
+        Ok(data)
+    }
+
+    /// Changes this server, unless this is a dry run. Nothing is reported.
+    pub async fn attempt(&mut self, request: Request) -> Result<(), ImportError> {
+        let key = Refused::Request(request.path().to_owned());
+        if self.is_dry_run {
+            return self.refusals.remove(&key).map_or(Ok(()), |cause| Err(ImportError::Item(cause)));
+        }
+        let sent = self.writer.send(request).await.map(drop).map_err(ImportError::from);
+        if let Err(ImportError::Item(cause)) = &sent {
+            self.refusals.entry(key).or_insert_with(|| cause.clone());
+        }
+        sent
+    }
+
+    pub fn count_written(&mut self, kind: &'static str, item: &str) {
+        if self.is_dry_run {
+            self.planned.insert(item.to_owned());
+        }
+        self.settle(item);
+        self.count(kind);
+    }
+
+    /// As [`Importer::count_written`], in bounded memory.
+    pub fn count_one_of_many(&mut self, kind: &'static str, item: &str) {
+        if self.is_dry_run && self.has_room(List::Planned, kind) {
+            self.planned.insert(item.to_owned());
+        }
+        self.count(kind);
+    }
+
+    pub fn count_removed(&mut self, item: &str) {
+        if self.has_room(List::Removed, "items") {
+            self.removed.push(item.to_owned());
+        }
+    }
+
+    /// As [`Importer::skip`], in bounded memory.
+    pub fn skip_one_of_many(&mut self, kind: &'static str, message: String) {
+        if self.has_room(List::Skipped, kind) {
+            self.skip(message);
+        }
+    }
+
+    fn has_room(&mut self, list: List, kind: &'static str) -> bool {
+        let count = self.lines.entry((list, kind)).or_default();
+        *count += 1;
+        *count <= LINES_MAX
+    }
+
+    pub fn count(&mut self, kind: &str) {
+        *self.imported.entry(kind.to_owned()).or_default() += 1;
+        self.progress.show(|| match &self.journal {
+            Some(journal) => {
+                format!(
+                    "{} of {} stored keys; {}",
+                    self.ledger.noted_count,
+                    journal.source.store.count(),
+                    counts(&self.imported)
+                )
+            }
+            None => counts(&self.imported),
+        });
+    }
+
+    /// Counts the deleted versions of imported secrets, which could still be undeleted at the source.
+    pub fn count_deleted(&mut self, versions: u64) {
+        self.deleted_versions += versions;
+    }
+
+    /// Reports an item that is not imported, and why.
+    pub fn skip(&mut self, message: impl Into<String>) {
+        self.skipped.push(message.into());
+    }
+
+    /// Reports an item that was imported with a difference.
+    pub fn note(&mut self, message: impl Into<String>) {
+        self.notes.push(message.into());
+    }
+
+    /// If the work has failed, the report of what was done until then goes to standard error.
+    pub fn finish(self, from: &str, work: Result<(), Failure>) -> Result<Report, Failure> {
+        let completed = match work {
+            Ok(()) => self.selection.expect_all_found(),
+            Err(failure) => {
+                Err(failure.with_hint("The import stopped early. Run the command again to continue it."))
+            }
+        };
+        let report = self.report(from);
+        if completed.is_err() {
+            eprintln!("{}", report.text);
+        }
+        completed.map(|()| report)
+    }
+
+    fn report(mut self, from: &str) -> Report {
+        self.notes.extend(self.writer.take_warnings());
+        if self.deleted_versions > 0 {
+            let versions = self.deleted_versions;
+            self.skip(format!(
+                "{versions} deleted versions of secrets: they cannot be read unless they are undeleted first"
+            ));
+        }
+        let to = self.to.addresses().first().map(|to| (*to).to_owned()).unwrap_or_default();
+        let verb = if self.is_dry_run { "Dry run, nothing was changed. Would import" } else { "Imported" };
+        let mut text = format!("{verb} from {from} to {to}: {}\n", counts(&self.imported));
+        let mut planned = Vec::from_iter(self.planned);
+        for ((list, kind), count) in self.lines.iter().filter(|(_, count)| **count > LINES_MAX) {
+            let lines = match list {
+                List::Planned => &mut planned,
+                List::Removed => &mut self.removed,
+                List::Skipped => &mut self.skipped,
+            };
+            lines.push(format!("and {} more {kind}", count - LINES_MAX));
+        }
+        self.skipped.extend(self.balance.iter().flat_map(Balance::left));
+        let removed = if self.is_dry_run { "Would revoke or delete" } else { "Revoked or deleted" };
+        for (heading, lines) in [
+            ("Would write", &planned),
+            (removed, &by_folder(&self.removed)),
+            ("Different here", &self.notes),
+            ("Not imported", &self.skipped),
+        ] {
+            if !lines.is_empty() {
+                let _written = writeln!(text, "\n{heading} ({}):\n  {}", lines.len(), lines.join("\n  "));
+            }
+        }
+        let mut data = json!({ "taken": self.imported, "notes": self.notes, "left": self.skipped });
+        if self.is_dry_run {
+            data["would_write"] = planned.into();
+        }
+        if let Some(balance) = &self.balance {
+            text.push_str(&balance.text());
+            (data["keys"], data["removed"]) = (balance.json(), self.removed.into());
+        }
+        Report::new(text, data)
+    }
+}
+
+/// One line for each folder that has many of the paths, as those of tokens do.
+fn by_folder(paths: &[String]) -> Vec<String> {
+    const NAMED_MAX: usize = 10;
+    let mut folders = BTreeMap::<&str, Vec<String>>::new();
+    for path in paths {
+        folders
+            .entry(path.trim_end_matches('/').rsplit_once('/').map_or(path.as_str(), |(folder, _)| folder))
+            .or_default()
+            .push(path.clone());
+    }
+    let lines = folders.into_iter().flat_map(|(folder, paths)| match paths.len() {
+        0..=NAMED_MAX => paths,
+        count => vec![format!("{count} in {folder}/: -format=json names them")],
+    });
+    lines.collect()
+}
+
+fn counts(imported: &BTreeMap<String, u64>) -> String {
+    let counts: Vec<String> = imported.iter().map(|(kind, count)| format!("{kind}: {count}")).collect();
+    if counts.is_empty() { "nothing".to_owned() } else { counts.join(", ") }
+}
+
+pub async fn names(server: &Server, path: &str) -> Result<Vec<String>, ImportError> {
+    let listed = read(server, Request::list(path)).await?.unwrap_or_default();
+    Ok(texts(&listed["keys"]).map(str::to_owned).collect())
+}

@@ -1,0 +1,171 @@
+//! The steps of an import from Vault or OpenBao.
+//!
+//! Roles and users come after policies and identities: nobody can log in before all that restricts them is there.
+
+use std::sync::Arc;
+
+use conclave_client::{Client, Request};
+use conclave_toolkit::failure::Failure;
+use conclave_vault_storage::Store;
+use jiff::Timestamp;
+
+use crate::ids::Ids;
+use crate::importer::Importer;
+use crate::importer::journal::Journal;
+use crate::offboarded::Offboarded;
+use crate::refusals::Refusals;
+use crate::report::Report;
+use crate::selection::Selection;
+use crate::stored::Source;
+use crate::{
+    authorities, cloud_engines, database, engine_items, identities, identity_batches, logins, mfa,
+    mount_paths, mounts, namespaces, oidc, policies, rabbitmq, remainder, secrets, settings, tokens, transit,
+    verify,
+};
+
+/// A snapshot's time is that of its packing, which comes after its last change, and is rounded.
+const SNAPSHOT_LAG_MS: i64 = 5_000;
+
+pub struct Job {
+    pub to: Client,
+    pub selection: Selection,
+    pub overwrites: bool,
+    /// Nothing is written, and these writes count as refused.
+    pub dry_run: Option<Refusals>,
+}
+
+impl Job {
+    /// `shown` names the source in the report.
+    pub async fn import_server(self, from: Client, shown: &str) -> Result<Report, Failure> {
+        let mut importer = Importer::new(from.clone(), self.to, self.selection);
+        importer.overwrites = self.overwrites;
+        importer.is_dry_run = self.dry_run.is_some();
+        let work = Box::pin(from_server(&mut importer, &from)).await;
+        importer.finish(shown, work)
+    }
+
+    pub async fn import_storage(self, store: Store, shown: &str) -> Result<Report, Failure> {
+        let mut importer = self.importer_of(store).await?;
+        let gone = mount_paths::check(&mut importer).await?;
+        let work = Box::pin(from_storage(&mut importer, gone)).await;
+        importer.finish(shown, work)
+    }
+
+    /// With the time of a snapshot, what has changed at the source since then is no difference.
+    pub async fn verify(self, from: Client, snapshot: Option<Timestamp>) -> Result<Report, Failure> {
+        let snapshot_ms = snapshot.map(|taken| taken.as_millisecond() - SNAPSHOT_LAG_MS);
+        Box::pin(verify::run(from, self.to, self.selection, snapshot_ms)).await
+    }
+
+    async fn importer_of(self, store: Store) -> Result<Importer, Failure> {
+        let journal = Journal::load(self.to.clone(), Arc::new(Source::new(store))).await?;
+        let mut importer = Importer::of_storage(journal, self.to, self.selection);
+        importer.overwrites = self.overwrites;
+        importer.is_dry_run = self.dry_run.is_some();
+        importer.refusals = self.dry_run.unwrap_or_default();
+        Ok(importer)
+    }
+}
+
+/// Imports into an empty node, and returns what that refuses. All is imported, since a part may need the rest.
+pub async fn refusals(store: Store, node: Client) -> Result<Refusals, Failure> {
+    let job = Job { to: node, selection: Selection::new(&[])?, overwrites: false, dry_run: None };
+    let mut importer = job.importer_of(store).await?;
+    let gone = mount_paths::check(&mut importer).await?;
+    Box::pin(from_storage(&mut importer, gone)).await?;
+    Ok(importer.refusals)
+}
+
+async fn from_storage(importer: &mut Importer, gone: Vec<mount_paths::Gone>) -> Result<(), Failure> {
+    if let Some(journal) = importer.journal.as_mut().filter(|_| !importer.is_dry_run) {
+        journal.begin().await?;
+    }
+    if importer.is_dry_run && importer.overwrites {
+        importer.note("-overwrite also replaces secrets and identities that were changed only here, which a dry run cannot list");
+    }
+    mount_paths::remove(importer, gone).await?;
+    import_all(importer).await?;
+    // Last, because quotas would slow the import down.
+    settings::all(importer).await?;
+    if let Some(journal) = &mut importer.journal {
+        journal.drop_intents().await?;
+    }
+    importer.sweep("").await?;
+    if let Some(journal) = &mut importer.journal {
+        if !importer.is_dry_run {
+            journal.finish().await?;
+        }
+        importer.balance = Some(importer.ledger.balance(&journal.source, &importer.selection)?);
+        let dropped = journal.source.dropped_policies().clone();
+        for name in dropped {
+            importer.note(format!("the policy name {name:?}: it is left out, since no policy has it there, and none can have it here"));
+        }
+    }
+    Ok(())
+}
+
+async fn from_server(importer: &mut Importer, from: &Client) -> Result<(), Failure> {
+    check_servers(from, &importer.to).await?;
+    import_all(importer).await?;
+    remainder::all(importer).await
+}
+
+pub async fn check_servers(from: &Client, to: &Client) -> Result<(), Failure> {
+    let status = async |client: &Client| client.send(Request::get("sys/seal-status")).await;
+    let (source, target) = (status(from).await?, status(to).await?);
+    if source.body()["cluster_id"].is_string() && source.body()["cluster_id"] == target.body()["cluster_id"] {
+        return Err(Failure::usage(
+            "both addresses belong to the same cluster: --from must be the old server, and VAULT_ADDR or \
+             -address the new one",
+        ));
+    }
+    check_token(from).await
+}
+
+pub async fn check_token(from: &Client) -> Result<(), Failure> {
+    // Every valid token may read this, whatever its policies are.
+    match from.send(Request::get("sys/internal/ui/mounts")).await {
+        Err(error) if error.status() == Some(403) => {
+            Err(Failure::usage("the other server does not accept the token: it is wrong, or has expired"))
+        }
+        Err(error) if matches!(error.status(), None | Some(503)) => Err(error.into()),
+        _ => Ok(()),
+    }
+}
+
+async fn import_all(importer: &mut Importer) -> Result<(), Failure> {
+    importer.offboarded = Offboarded::load(&importer.to).await?;
+    namespaces::load_claims(importer).await?;
+    let auth_mounts = mounts::all(importer, mounts::AUTH).await?;
+    let engines = mounts::all(importer, mounts::ENGINES).await?;
+    let mut ids = Ids::load(importer).await?;
+    identities::all(importer, &mut ids).await?;
+    // Policies must be rewritten for the IDs that were just generated.
+    if importer.has_new_ids {
+        ids = Ids::load(importer).await?;
+    }
+    let only_paths = namespaces::own_paths(importer, [&engines, &auth_mounts]);
+    policies::all(importer, &ids, only_paths.as_deref()).await?;
+    namespaces::claim(importer).await?;
+    namespaces::report_reach(importer, [&engines, &auth_mounts]).await?;
+    identity_batches::all(importer, &ids).await?;
+    mfa::all(importer, &ids).await?;
+    for mount in &auth_mounts {
+        logins::all(importer, mount).await?;
+    }
+    oidc::all(importer, &ids).await?;
+    for mount in &engines {
+        match mount.kind.as_str() {
+            "database" => database::all(importer, mount).await?,
+            "aws" | "kubernetes" => cloud_engines::all(importer, mount).await?,
+            "rabbitmq" => rabbitmq::all(importer, mount).await?,
+            "pki" => authorities::pki(importer, mount).await?,
+            "ssh" => authorities::ssh(importer, mount).await?,
+            "transit" => transit::all(importer, mount).await?,
+            "totp" => engine_items::totp_keys(importer, mount).await?,
+            _ => secrets::all(importer, mount).await?,
+        }
+    }
+    tokens::all(importer).await?;
+    engine_items::note_hold(importer).await
+}

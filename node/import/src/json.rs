@@ -1,0 +1,94 @@
+//! Reads and compares the JSON of items.
+
+use std::collections::BTreeSet;
+
+pub use conclave_toolkit::json::object;
+use serde_json::{Map, Value, json};
+
+/// A request body of some members. Missing policies become an empty list, which removes the old ones.
+pub fn body<const COUNT: usize>(members: [(&str, &Value); COUNT]) -> Value {
+    let mut body = Map::new();
+    for (name, value) in members {
+        match value {
+            Value::Null if name == "policies" => body.insert(name.to_owned(), json!([])),
+            Value::Null => None,
+            value => body.insert(name.to_owned(), value.clone()),
+        };
+    }
+    Value::Object(body)
+}
+
+/// The members that are set. An empty list counts as set.
+pub fn set_members(data: &Value) -> Map<String, Value> {
+    let is_set = |value: &Value| match value {
+        Value::Null => false,
+        Value::String(text) => !text.is_empty(),
+        Value::Object(members) => !members.is_empty(),
+        Value::Array(_) | Value::Bool(_) | Value::Number(_) => true,
+    };
+    let members = object(data).iter().filter(|(_, value)| is_set(value));
+    members.map(|(name, value)| (name.clone(), value.clone())).collect()
+}
+
+/// The texts in a list.
+pub fn texts(list: &Value) -> impl Iterator<Item = &str> {
+    list.as_array().into_iter().flatten().filter_map(Value::as_str)
+}
+
+/// A text; empty if it is none.
+pub fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+/// Whether a value is missing, or is the zero of its type.
+pub fn is_empty(value: &Value) -> bool {
+    matches!(value, Value::Null | Value::Bool(false))
+        || value == &json!(0)
+        || value == &json!("")
+        || value.as_array().is_some_and(Vec::is_empty)
+        || value.as_object().is_some_and(Map::is_empty)
+}
+
+/// Whether the target's item has all members of `body`.
+pub fn has_members(target: &Value, body: &Value) -> bool {
+    differing(target, body).next().is_none()
+}
+
+/// The members of `body` that the target's item lacks. Empty values may be missing; lists may be in another order.
+pub fn differing<'v>(target: &'v Value, body: &'v Value) -> impl Iterator<Item = &'v str> {
+    let sorted = |value: &Value| match value.as_array() {
+        Some(list) => {
+            let mut texts: Vec<String> = list.iter().map(Value::to_string).collect();
+            texts.sort_unstable();
+            json!(texts)
+        }
+        None => value.clone(),
+    };
+    let lower_case = |list: &Value| BTreeSet::from_iter(texts(list).map(str::to_lowercase));
+    let is_same = move |name: &str, value: &Value| {
+        if name.ends_with("policies") && value.is_array() && target[name].is_array() {
+            return lower_case(value) == lower_case(&target[name]);
+        }
+        (is_empty(value) && is_empty(&target[name])) || sorted(value) == sorted(&target[name])
+    };
+    object(body).iter().filter(move |(name, value)| !is_same(name, value)).map(|(name, _)| name.as_str())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_here_already_need_not_be_written() {
+        let target = json!({ "a": ["x", "y"], "b": "", "c": 5, "more": 1 });
+        for (body, is_here) in [
+            (json!({ "a": ["y", "x"], "b": [], "d": false }), true),
+            (json!({ "c": 0 }), false),
+            (json!({ "a": ["x"] }), false),
+            (json!({ "d": true }), false),
+            (json!({}), true),
+        ] {
+            assert_eq!(has_members(&target, &body), is_here, "{body}");
+        }
+    }
+}

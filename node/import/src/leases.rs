@@ -1,0 +1,124 @@
+//! Imports the leases of a store's secrets, under their IDs.
+
+use std::collections::BTreeMap;
+
+use conclave_toolkit::failure::Failure;
+use serde_json::{Map, Value, json};
+
+use crate::batches::{Batches, Item};
+use crate::importer::Importer;
+use crate::json::{is_empty, text};
+use crate::removal::Removal;
+use crate::stored::Fate;
+use crate::stored::tokens::{LEASES, Token, TokenStore, duration_ms, is_lease_of_token, time_ms};
+
+/// Below it, the name of a token, and then one record with the ID of each of its leases.
+const BY_TOKEN: &str = "sys/expire/token/";
+/// What `leaked` finds a lease by. The rest of an answer, such as a private key, is not sent.
+const SECRETS: [&str; 3] = ["password", "secret_key", "service_account_token"];
+/// Leases of batch tokens whose parents are looked for at a time.
+const WAITING_MAX: usize = 10_000;
+
+pub async fn all(importer: &mut Importer, source: &TokenStore) -> Result<(), Failure> {
+    let (mut batches, mut waiting) = (Batches::new("leases", "sys/import/leases"), BTreeMap::new());
+    for key in source.store.keys(LEASES) {
+        let key = key?;
+        let id = &key[LEASES.len()..];
+        if is_lease_of_token(id) || !importer.selection.selects(id) {
+            continue;
+        }
+        let lease = source.json(&key)?.unwrap_or_default();
+        if let Some(fate) = fate(source, id, &lease) {
+            importer.account(&key, fate)?;
+            continue;
+        }
+        let (mut item, token) = (item(id, &lease), text(&lease["client_token"]));
+        if token.starts_with("b.") || token.starts_with("hvb.") {
+            // Vault lets no renewal outlast the batch token, whose end is only in its text.
+            item.body["renewable"] = false.into();
+            waiting.insert(id.to_owned(), item);
+        } else {
+            set_owner(&mut item, source.find(token)?);
+            batches.push(importer, item).await?;
+        }
+        if waiting.len() == WAITING_MAX {
+            push_of_batch_tokens(importer, &mut batches, source, std::mem::take(&mut waiting)).await?;
+        }
+    }
+    push_of_batch_tokens(importer, &mut batches, source, waiting).await?;
+    batches.finish(importer).await?;
+    Ok(())
+}
+
+/// They end with the batch token's parent, which only the index names.
+async fn push_of_batch_tokens(
+    importer: &mut Importer,
+    batches: &mut Batches,
+    source: &TokenStore,
+    mut items: BTreeMap<String, Item>,
+) -> Result<(), Failure> {
+    if items.is_empty() {
+        return Ok(());
+    }
+    for entry in source.store.scan(BY_TOKEN) {
+        let entry = entry?;
+        if let Some(item) = items.get_mut(&*String::from_utf8_lossy(&entry.value)) {
+            set_owner(item, source.named(entry.key[BY_TOKEN.len()..].split('/').next().unwrap_or_default())?);
+        }
+    }
+    for item in items.into_values() {
+        batches.push(importer, item).await?;
+    }
+    Ok(())
+}
+
+/// `None`: it is sent.
+fn fate(source: &TokenStore, id: &str, lease: &Value) -> Option<Fate> {
+    let mount = source.store.mounts().iter().find(|mount| !mount.is_auth && id.starts_with(&mount.path));
+    Some(match mount.map(|mount| mount.kind.as_str()) {
+        Some("kv" | "generic") => Fate::Needless("the lease of a KV secret, whose end changes nothing"),
+        Some("ssh") => Fate::Needless("a one-time password does not come along"),
+        Some("database" | "rabbitmq" | "aws" | "kubernetes" | "pki")
+            if time_ms(&lease["expire_time"]) > 0 =>
+        {
+            return None;
+        }
+        _ => Fate::Left("a lease that no engine here can end: revoke it on the old server"),
+    })
+}
+
+fn item(id: &str, lease: &Value) -> Item {
+    let secret = &lease["secret"];
+    let data: Map<_, _> = SECRETS
+        .into_iter()
+        .filter_map(|name| Some((name.to_owned(), lease["data"].get(name)?.clone())))
+        .collect();
+    let body = without_empty(json!({
+        "lease_id": id,
+        "issued_ms": time_ms(&lease["issue_time"]),
+        "renewed_ms": time_ms(&lease["last_renewal_time"]),
+        "expires_ms": time_ms(&lease["expire_time"]),
+        "ttl_ms": duration_ms(&secret["lease"]),
+        "max_ttl_ms": duration_ms(&secret["max_ttl"]),
+        "renewable": secret["renewable"],
+        "internal_data": secret["internal_data"],
+        "data": data,
+    }));
+    let (key, removal) = (format!("{LEASES}{id}"), Removal::Delete(format!("sys/import/leases/{id}")));
+    Item { path: id.to_owned(), id: key.clone(), body, keys: vec![key], removal }
+}
+
+fn set_owner(item: &mut Item, owner: Option<Token>) {
+    let Some(owner) = owner else { return };
+    // A root token never leaves this machine. No token has its name, so only its end counts.
+    item.body["token"] = if owner.is_root() { owner.name.as_str() } else { text(&owner.entry["id"]) }.into();
+    item.body["token_expires_ms"] = owner.expires_ms().into();
+}
+
+/// The routes take an absent field as empty, and refuse null.
+pub fn without_empty(mut body: Value) -> Value {
+    if let Some(members) = body.as_object_mut() {
+        members.retain(|_, value| !is_empty(value));
+    }
+    body
+}

@@ -1,0 +1,59 @@
+//! Imports from Vault and OpenBao, running or from their storage, and from the clouds' stores; and compares two servers.
+//!
+//! `job.rs` has the order of the steps. `stored/` makes storage answer as a running server does, so both sources share them.
+//! This crate reaches the cluster by the client library only. It knows no flags, asks nothing, and reports no secret.
+
+mod authorities;
+mod batches;
+pub mod cloud;
+mod cloud_engines;
+mod database;
+mod engine_items;
+mod error;
+mod gaps;
+mod id_set;
+mod identities;
+mod identity_batches;
+mod ids;
+mod importer;
+mod job;
+mod json;
+mod leases;
+mod ledger;
+mod logins;
+mod mfa;
+mod mount_paths;
+mod mounts;
+mod namespaces;
+mod offboarded;
+mod oidc;
+mod policies;
+mod policy_text;
+mod progress;
+mod rabbitmq;
+mod refusals;
+mod remainder;
+mod removal;
+mod report;
+mod routed;
+mod secret_ids;
+mod secrets;
+mod selection;
+mod server;
+mod settings;
+mod stored;
+mod sweep;
+mod tokens;
+mod transit;
+mod verdict;
+mod verify;
+
+pub use self::importer::journal::forget;
+pub use self::job::{Job, check_servers, check_token, refusals};
+pub use self::progress::Progress;
+pub use self::refusals::Refusals;
+pub use self::report::Report;
+pub use self::selection::Selection;
+pub use self::server::send;
+pub use self::verdict::Verdict;
+pub use self::verify::secrets::is_equal;

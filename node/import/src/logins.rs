@@ -1,0 +1,478 @@
+//! Imports the settings, roles and users of auth mounts. Passwords and other values that a server never returns come only from its
+//! storage.
+
+use std::collections::BTreeSet;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use conclave_client::Request;
+use conclave_toolkit::failure::Failure;
+use serde_json::{Value, json};
+
+use crate::gaps::{self, Gaps};
+use crate::importer::{DIFFERS, Importer, Outcome, names};
+use crate::json::{differing, is_empty, object, set_members, text, texts};
+use crate::mounts::Mount;
+use crate::remainder::{self, NotImported};
+use crate::routed::{self, Routed, spare_replaced, was_brought};
+use crate::stored::fields::to_list;
+use crate::stored::logins::{CEL, EC2, OTHER_ACCOUNTS, has_own_mfa};
+use crate::{offboarded, policy_text, secret_ids};
+
+/// The paths below an auth mount of one type.
+struct MethodPaths {
+    methods: &'static [&'static str],
+    /// Paths of the settings.
+    settings: &'static [&'static str],
+    /// The folders of its roles, users or groups.
+    entries: &'static [&'static str],
+    not_imported: &'static [NotImported],
+}
+
+const ALL: [MethodPaths; 9] = [
+    MethodPaths { methods: &["token"], settings: &[], entries: &["roles"], not_imported: &[] },
+    MethodPaths { methods: &["approle"], settings: &[], entries: &["role"], not_imported: &[] },
+    MethodPaths { methods: &["userpass"], settings: &[], entries: &["users"], not_imported: &[] },
+    MethodPaths { methods: &["cert"], settings: &["config"], entries: &["certs"], not_imported: &[] },
+    MethodPaths {
+        methods: &["ldap"],
+        settings: &["config"],
+        entries: &["groups", "users"],
+        not_imported: &[],
+    },
+    MethodPaths {
+        methods: &["github"],
+        settings: &["config"],
+        entries: &["map/teams", "map/users"],
+        not_imported: &[],
+    },
+    MethodPaths {
+        methods: &["kubernetes", "gcp", "azure"],
+        settings: &["config"],
+        entries: &["role"],
+        not_imported: &[],
+    },
+    MethodPaths {
+        methods: &["jwt", "oidc"],
+        settings: &["config"],
+        entries: &["role"],
+        not_imported: &[NotImported::list("cel/role", CEL)],
+    },
+    MethodPaths {
+        methods: &["aws"],
+        settings: &["config/client", "config/identity"],
+        entries: &["role"],
+        not_imported: &[
+            NotImported::list("config/sts", OTHER_ACCOUNTS),
+            NotImported::list("config/certificates", EC2),
+            NotImported::list("identity-accesslist", EC2),
+            NotImported::list("roletag-denylist", EC2),
+        ],
+    },
+];
+const ENFORCEMENTS: &str = "identity/mfa/login-enforcement";
+
+/// Settings that responses omit because they are secret, each after the field that shows that it is set.
+const SECRET_SETTINGS: [(&str, &str); 4] = [
+    ("binddn", "bindpass"),
+    ("oidc_client_id", "oidc_client_secret"),
+    ("token_reviewer_jwt_set", "token_reviewer_jwt"),
+    ("access_key", "secret_key"),
+];
+
+/// Members that are not written with their item: a role's ID, a mapping's name, and settings that decide about no login.
+const NOT_WRITTEN: [&str; 6] =
+    ["role_id", "key", "ocsp_max_retries", "schema", "password_policy", "rotation_url"];
+
+/// Records that one line of the report names at most.
+const CAUSES_MAX: usize = 10;
+
+fn paths_of(method: &str) -> Option<&'static MethodPaths> {
+    ALL.iter().find(|paths| paths.methods.contains(&method))
+}
+
+pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
+    let Some(paths) = paths_of(&mount.kind) else { return Ok(()) };
+    let stored = importer.folder(&mount.path);
+    if stored.as_ref().map_or(Ok(false), has_own_mfa)? {
+        importer.gaps.accessors.insert(mount.accessor.clone());
+    }
+    if matches!(mount.kind.as_str(), "ldap" | "github") {
+        return without_roles(importer, mount, paths).await;
+    }
+    let mut has_gap = has_gap(&importer.gaps, mount);
+    for path in paths.settings {
+        // The other methods have no logins without their settings.
+        has_gap |=
+            !settings(importer, mount, path).await? && matches!(mount.kind.as_str(), "aws" | "cert" | "gcp");
+    }
+    if mount.kind == "cert" {
+        has_gap |= !crls(importer, mount).await? && importer.is_stored();
+    }
+    let (count, sound) = entries(importer, mount, paths.entries[0], has_gap).await?;
+    if mount.kind == "userpass" && count > 0 {
+        note_self_service(importer, mount).await?;
+    }
+    match stored {
+        _ if mount.kind != "approle" => {}
+        Some(folder) => secret_ids::all(importer, &folder, &sound).await?,
+        None if count == 0 => {}
+        None => importer.skip(format!(
+            "{0}: secret IDs cannot be read: create new secret IDs for its clients, or register those that they have \
+             with conclave write {0}role/NAME/custom-secret-id secret_id=-",
+            mount.path
+        )),
+    }
+    remainder::name(importer, &mount.path, paths.not_imported).await
+}
+
+async fn note_self_service(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
+    let default = importer.read_target("sys/policies/acl/default").await?.unwrap_or_default();
+    if policy_text::paths(text(&default["policy"])).iter().any(|path| path == "auth/+/change-password") {
+        importer.note(format!(
+            "Access is gained by the users at {0}: the default policy here lets them change their own password and second factor. \
+             For a shared account, deny {0}change-password and {0}second-factor",
+            mount.path
+        ));
+    }
+    Ok(())
+}
+
+/// Whether each user or role has one alias, so that it can stay out alone.
+fn is_judged_by_name(mount: &Mount) -> bool {
+    matches!(mount.kind.as_str(), "approle" | "userpass")
+}
+
+/// Of a user or group of a directory. It cannot stay out, since its people would log in without it. Returns whether they are held back.
+fn hold_back_mapping(importer: &mut Importer, mount: &Mount, path: &str, source: &mut Value) -> bool {
+    let field = match mount.kind.as_str() {
+        "ldap" => "policies",
+        "github" => "value",
+        _ => return false,
+    };
+    let Some(cause) = importer.gaps.cause_to_hold_back(&source[field]) else { return false };
+    gaps::hold_back(&mut source[field]);
+    importer.skip_one_of_many("roles and users", gaps::held_back_line(path, &cause));
+    true
+}
+
+/// The maximum TTL of a role or user, if the TTL in this member exceeds it. Vault stores that, and caps it at each login.
+pub fn capped_ttl<'v>(item: &'v Value, member: &str) -> Option<&'v Value> {
+    item.get("token_max_ttl").filter(|max| max.as_u64() > Some(0) && item[member].as_u64() > max.as_u64())
+}
+
+/// Whether any login at the mount could get more rights than it has there.
+fn has_gap(gaps: &Gaps, mount: &Mount) -> bool {
+    gaps.is_everywhere
+        || gaps.accessors.contains(&mount.accessor)
+        || (!is_judged_by_name(mount)
+            && gaps.open_aliases.iter().any(|(accessor, _)| *accessor == mount.accessor))
+}
+
+/// Whether a role, a user, a mapping or settings give a policy that does not mean here what it means there.
+fn lacks_policy(gaps: &Gaps, source: &Value) -> bool {
+    lacking_policy(gaps, source).is_some()
+}
+
+fn lacking_policy<'g>(gaps: &'g Gaps, source: &Value) -> Option<&'g String> {
+    let has_default = source["token_policies"].is_array() && source["token_no_default_policy"] != true;
+    let lists =
+        ["token_policies", "policies", "allowed_policies", "value"].map(|name| to_list(&source[name]));
+    lists
+        .iter()
+        .flat_map(texts)
+        .chain(has_default.then_some("default"))
+        .find_map(|name| gaps.policies.get(&name.trim().to_lowercase()))
+}
+
+fn report_withheld(importer: &mut Importer, mount: &Mount, what: &str) {
+    let otherwise = if importer.is_stored() {
+        ". With -only, select sys/policies, identity and the whole mount too".to_owned()
+    } else {
+        format!(", or import them all the same with -only={}", mount.path.trim_end_matches('/'))
+    };
+    let aliases = if is_judged_by_name(mount) { &importer.gaps.aliases } else { &importer.gaps.open_aliases };
+    let own = aliases.iter().filter(|(accessor, _)| *accessor == mount.accessor);
+    let owners = own.map(|(_, name)| format!("the entity or group of {name:?}"));
+    let roles = importer.gaps.roles.iter().filter(|path| path.starts_with(&mount.path)).cloned();
+    let cause = match Vec::from_iter(owners.chain(roles).take(CAUSES_MAX)).as_slice() {
+        [] => "a policy, an entity, a group or a setting in this report is missing or differs".to_owned(),
+        records => format!("{} did not come with all restrictions", records.join(", ")),
+    };
+    importer.skip(format!(
+        "{what}: {cause}, so their logins could get more \
+         rights than they have there: correct that and import again{otherwise}"
+    ));
+}
+
+/// Imports the roles, users or groups of a folder. Returns their number, and the paths of those that are here with all restrictions.
+async fn entries(
+    importer: &mut Importer,
+    mount: &Mount,
+    folder: &str,
+    has_gap: bool,
+) -> Result<(usize, BTreeSet<String>), Failure> {
+    let folder = format!("{}{folder}", mount.path);
+    let mut names = importer.names(&folder).await?;
+    if folder.ends_with("/users") {
+        let gone = Vec::from_iter(
+            names.extract_if(.., |name| importer.offboarded.has_login(&mount.accessor_here, name)),
+        );
+        for path in gone.iter().map(|name| format!("{folder}/{name}")) {
+            // A namesake who was created here is not the import's to delete.
+            importer.offer(&path, &path);
+            importer.skip_one_of_many("offboarded people", offboarded::line(&path));
+        }
+    }
+    let (mut withheld, mut sound, mut with_batch_tokens) = (0, BTreeSet::new(), Vec::new());
+    for name in &names {
+        let path = format!("{folder}/{name}");
+        let Some(mut source) = importer.read_source(&path).await? else {
+            importer.gaps.roles.insert(path);
+            continue;
+        };
+        let alias = (mount.accessor.clone(), source["role_id"].as_str().unwrap_or(name).to_lowercase());
+        let target = importer.read_target(&path).await?;
+        let is_held_back = hold_back_mapping(importer, mount, &path, &mut source);
+        let (gaps, is_new) = (&importer.gaps, target.is_none());
+        let is_restricted = has_gap
+            || (!is_held_back && lacks_policy(gaps, &source))
+            || (is_judged_by_name(mount) && gaps.aliases.contains(&alias));
+        // One that is here is still updated, since the source may have taken rights away. But it must not get such a policy.
+        let may_stay =
+            target.is_some_and(|target| !lacks_policy(gaps, &source) || lacks_policy(gaps, &target));
+        let outcome = if !is_restricted || may_stay {
+            entry(importer, &mount.kind, &path, &source, is_new).await?
+        } else {
+            withheld += 1;
+            if importer.is_stored() {
+                let lacking = lacking_policy(gaps, &source)
+                    .map_or("all that restricts it".to_owned(), |name| format!("the policy {name:?}"));
+                importer.skip_one_of_many(
+                    "roles and users",
+                    format!("{path}: it stays out until {lacking} is here"),
+                );
+            }
+            Outcome::Refused
+        };
+        with_batch_tokens
+            .extend((importer.is_stored() && source["token_type"] == "batch").then_some(name.as_str()));
+        if outcome == Outcome::Refused {
+            importer.gaps.roles.insert(path);
+        } else if outcome == Outcome::Same && !is_restricted {
+            sound.insert(path);
+        }
+    }
+    if withheld > 0 {
+        report_withheld(importer, mount, &format!("{folder} ({withheld} new)"));
+    }
+    if !with_batch_tokens.is_empty() {
+        importer.note(format!(
+            "{folder} ({}): batch tokens are not stored, so their holders must log in again",
+            with_batch_tokens.join(", ")
+        ));
+    }
+    Ok((names.len(), sound))
+}
+
+/// With LDAP and GitHub, the settings alone let people in, and a group may bring a policy that denies. So the settings come last.
+async fn without_roles(importer: &mut Importer, mount: &Mount, paths: &MethodPaths) -> Result<(), Failure> {
+    let path = format!("{}config", mount.path);
+    let source = importer.read_source(&path).await?;
+    let is_open = importer.read_target(&path).await?.is_some_and(|target| !is_unset(&target));
+    if !is_open && source.as_ref().is_some_and(|source| source["case_sensitive_names"] == true) {
+        let sent = importer.attempt(Request::post(&path, json!({ "case_sensitive_names": true }))).await;
+        importer.or_skip(&path, sent)?;
+    }
+    let mut has_gap = has_gap(&importer.gaps, mount) || !importer.selection.covers(&mount.path);
+    for folder in paths.entries {
+        let (count, sound) = entries(importer, mount, folder, false).await?;
+        has_gap |= sound.len() < count;
+    }
+    match source {
+        Some(_) if is_open => return settings(importer, mount, "config").await.map(drop),
+        None if is_open => return Ok(()),
+        None => {}
+        Some(source) if has_gap || lacks_policy(&importer.gaps, &source) => report_withheld(importer, mount, &path),
+        Some(_) if lacks_enforcements(importer).await? => importer.skip(format!(
+            "{path}: its logins may need a second factor there: write the enforcements here, or import from a snapshot"
+        )),
+        Some(_) if settings(importer, mount, "config").await? => return Ok(()),
+        Some(_) => {}
+    }
+    importer.gaps.accessors.insert(mount.accessor.clone());
+    Ok(())
+}
+
+/// A running server does not give out the secrets of devices, so its MFA is not imported.
+async fn lacks_enforcements(importer: &mut Importer) -> Result<bool, Failure> {
+    let (from, to) = importer.clients();
+    let (source, target) = (names(&from, ENFORCEMENTS).await, names(&to, ENFORCEMENTS).await);
+    let (is_unknown, target) = (source.is_err(), target.unwrap_or_default());
+    Ok(importer.or_skip(ENFORCEMENTS, source)?.iter().any(|name| !target.contains(name)) || is_unknown)
+}
+
+/// Whether these are the settings of a mount that nobody has set up.
+fn is_unset(settings: &Value) -> bool {
+    settings["organization"] == ""
+        || (settings["url"] == "ldap://127.0.0.1" && settings["userdn"] == "" && settings["upndomain"] == "")
+        || object(settings).values().all(is_empty)
+}
+
+/// Returns whether roles can rely on the settings here.
+async fn settings(importer: &mut Importer, mount: &Mount, below: &str) -> Result<bool, Failure> {
+    let path = format!("{}{below}", mount.path);
+    let Some(fields) = importer.selected(&path).await? else {
+        let Some(folder) = importer.folder(&path) else { return Ok(true) };
+        return Ok(folder.get(below)?.is_none()
+            || (was_brought(importer, &path) && !importer.selection.covers(&path)));
+    };
+    let mut fields = set_members(&fields);
+    // 0 means the server's default, which cannot be written.
+    fields.retain(|name, value| value != &json!(0) && !NOT_WRITTEN.contains(&name.as_str()));
+    if fields.contains_key("groupdn") && !fields.contains_key("groupfilter") {
+        importer.skip(format!(
+            "{path}: an empty groupfilter means the default in some releases, and no groups in others: set it there, or \
+             clear groupdn, and import again"
+        ));
+        return Ok(false);
+    }
+    let secret = SECRET_SETTINGS.iter().find(|(sign, name)| {
+        fields.get(*sign).is_some_and(|value| value != &json!(false)) && !fields.contains_key(*name)
+    });
+    if let Some((_, name)) = secret.filter(|_| !importer.is_stored()) {
+        importer.skip(format!(
+            "{path}: its {name} cannot be read: read the settings there, and write them here with {name}=-"
+        ));
+        return Ok(true);
+    }
+    let (body, has_roles) = (Value::Object(fields), !matches!(mount.kind.as_str(), "ldap" | "github"));
+    let fills_in = importer.is_stored() || !has_roles;
+    let is_default = |target: &Value| {
+        mount.is_new
+            || (fills_in && is_unset(target))
+            || differing(target, &body).all(|name| name == "skip_jwks_validation")
+    };
+    Ok(match importer.put_over(is_default, "settings of logins", &path, body.clone()).await? {
+        Outcome::Same => true,
+        Outcome::Differs => !importer.is_stored() || was_brought(importer, &path),
+        Outcome::Refused => false,
+    })
+}
+
+/// Returns whether all revocation lists of a `cert` mount are here.
+async fn crls(importer: &mut Importer, mount: &Mount) -> Result<bool, Failure> {
+    let (folder, mut is_complete) = (format!("{}crls", mount.path), true);
+    let listed = names(&importer.clients().0, &folder).await;
+    for name in importer.or_skip(&folder, listed)? {
+        let path = format!("{folder}/{name}");
+        // It must not be deleted here if it can no longer be imported.
+        importer.offer(&path, &path);
+        is_complete &= match importer.selected(&path).await? {
+            Some(crl) if is_empty(&crl["cdp"]["url"]) => {
+                let serials = Vec::from_iter(object(&crl["serials"]).keys().map(String::as_str)).join(" ");
+                let request =
+                    Request::post(format!("sys/import/login-crl/{path}"), json!({ "serials": serials }));
+                let source = json!({ "serials": crl["serials"] });
+                let outcome = Routed::new("revocation lists", &path, &source, request).put(importer).await?;
+                outcome == Outcome::Same
+                    || match routed::read_target(importer, &path).await? {
+                        Some(own) => {
+                            object(&crl["serials"]).keys().all(|serial| !own["serials"][serial].is_null())
+                        }
+                        None => was_brought(importer, &path),
+                    }
+            }
+            fetched => {
+                if fetched.is_some() {
+                    importer.skip(format!(
+                        "{path}: this server fetches no CRL from a URL: write it here with crl=@FILE, now and whenever it \
+                         changes, and import again. Without it, revoked certificates could log in"
+                    ));
+                }
+                routed::read_target(importer, &path).await?.is_some()
+            }
+        };
+    }
+    Ok(is_complete)
+}
+
+/// Imports a role or a user.
+async fn entry(
+    importer: &mut Importer,
+    method: &str,
+    path: &str,
+    source: &Value,
+    is_new: bool,
+) -> Result<Outcome, Failure> {
+    let (kind, mut body) = ("roles and users", set_members(source));
+    for member in ["ttl", "token_ttl"] {
+        body.extend(capped_ttl(source, member).map(|max| (member.to_owned(), max.clone())));
+    }
+    if capped_ttl(source, "token_ttl").is_some() {
+        importer
+            .note(format!("{path}: its TTL is lowered to its maximum TTL, which its tokens get there too"));
+    }
+    if method == "aws" && importer.is_stored() {
+        let body = Value::Object(body);
+        let request = Request::post(format!("sys/import/aws-role/{path}"), body.clone());
+        let outcome = Routed::new(kind, path, &body, request).put(importer).await?;
+        if outcome == Outcome::Refused && !is_new {
+            importer.withdraw(path);
+        }
+        return Ok(outcome);
+    }
+    body.retain(|name, _| !NOT_WRITTEN.contains(&name.as_str()));
+    if method == "userpass" && is_new && !importer.is_stored() {
+        // The user gets the same policies, and a random password that nobody knows.
+        let password = BASE64.encode(rand::random::<[u8; 32]>());
+        body.insert("password".to_owned(), password.into());
+        importer.skip(format!(
+            "{path}: its password cannot be read: set a new one with conclave write {path} password=-"
+        ));
+    }
+    let outcome = importer.put(kind, path, Value::Object(body)).await?;
+    if outcome == Outcome::Refused || role_id(importer, method, path, source, is_new).await? {
+        return Ok(outcome);
+    }
+    // Under another ID, its logins would not get their entity.
+    if method == "gcp" && is_new && importer.is_stored() {
+        importer.attempt(Request::delete(path)).await?;
+        importer.withdraw(path);
+        return Ok(Outcome::Refused);
+    }
+    Ok(Outcome::Differs)
+}
+
+/// A role's ID is the name of its alias. The server has generated one for a new role, which is overwritten. Returns whether the role
+/// has the source's ID, or has had it.
+async fn role_id(
+    importer: &mut Importer,
+    method: &str,
+    path: &str,
+    source: &Value,
+    is_new: bool,
+) -> Result<bool, Failure> {
+    let body = json!({ "role_id": source["role_id"] });
+    if method == "approle" {
+        let path = format!("{path}/role-id");
+        let body = if importer.is_stored() { Some(body) } else { importer.read_source(&path).await? };
+        let Some(body) = body else { return Ok(false) };
+        let overwrites = if is_new { importer.overwrites } else { spare_replaced(importer, &path) };
+        let outcome = importer.put_over(|_| is_new, "role IDs", &path, body).await;
+        importer.overwrites = overwrites;
+        return Ok(outcome? == Outcome::Same);
+    }
+    if text(&source["role_id"]).is_empty()
+        || importer.read_target(path).await?.is_some_and(|target| target["role_id"] == source["role_id"])
+    {
+        return Ok(true);
+    }
+    if is_new || importer.overwrites || was_brought(importer, path) {
+        return importer
+            .send("role IDs", path, Request::post(format!("sys/import/role-id/{path}"), body))
+            .await;
+    }
+    importer.skip(format!("the role_id of {path}, by which logins find their entity: {DIFFERS}"));
+    Ok(false)
+}

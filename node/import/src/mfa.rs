@@ -1,0 +1,154 @@
+//! Imports login MFA from storage: TOTP methods, the secrets of devices, and enforcements. A login that needs a second factor there
+//! never goes without one here.
+
+use conclave_client::Request;
+use conclave_toolkit::failure::Failure;
+use serde_json::{Value, json};
+
+use crate::batches::{Batches, Item};
+use crate::ids::Ids;
+use crate::importer::{Importer, Outcome};
+use crate::json::texts;
+use crate::removal::Removal;
+use crate::routed::{Routed, was_brought};
+use crate::stored::mfa::{Enforcement, Method, SEEDS, Totp, enforcements, methods};
+use crate::stored::{Folder, identity};
+
+pub async fn all(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
+    let Some(folder) = importer.folder("identity/") else { return Ok(()) };
+    let (methods, rules) = (methods(&folder.store)?, enforcements(&folder.store)?);
+    for one in &methods {
+        if one.totp.is_some() || rules.iter().any(|rule| usable(rule, &methods).contains(&&one.id)) {
+            method(importer, one).await?;
+        }
+    }
+    if !methods.is_empty() {
+        seeds(importer, &folder, &methods).await?;
+    }
+    for rule in &rules {
+        let path = rule.path();
+        let has_come =
+            importer.selection.selects(&path) && enforcement(importer, ids, rule, &methods).await?;
+        if !has_come && !is_covered(importer, ids, rule).await? {
+            keep_out(importer, &folder, rule, "it is missing or narrower here: import it too");
+            importer.gaps.is_everywhere |= !rule.entity_ids.is_empty() || !rule.group_ids.is_empty();
+        }
+    }
+    for above in folder.store.ancestors() {
+        for rule in enforcements(&above)? {
+            if !selected_mounts(&folder, &rule).is_empty()
+                && importer.read_target(&rule.path()).await?.is_none()
+            {
+                keep_out(
+                    importer,
+                    &folder,
+                    &rule,
+                    "it belongs to a namespace above: write one of this name here, and import again",
+                );
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Any one method satisfies an enforcement, so leaving some out narrows it. If none is TOTP, they become TOTP methods without devices.
+fn usable<'e>(rule: &'e Enforcement, methods: &[Method]) -> Vec<&'e String> {
+    let is_totp = |id: &&String| methods.iter().any(|method| method.id == **id && method.totp.is_some());
+    let totp = Vec::from_iter(rule.method_ids.iter().filter(is_totp));
+    if totp.is_empty() { rule.method_ids.iter().collect() } else { totp }
+}
+
+/// Whether the enforcement of this name here selects all that `rule` does, or an operator has deleted it.
+async fn is_covered(importer: &mut Importer, ids: &Ids, rule: &Enforcement) -> Result<bool, Failure> {
+    let Some(target) = importer.read_target(&rule.path()).await? else {
+        return Ok(was_brought(importer, &rule.path()));
+    };
+    Ok(selectors(ids, rule)
+        .iter()
+        .all(|(name, wanted)| wanted.iter().all(|one| texts(&target[name]).any(|own| own == *one))))
+}
+
+fn selectors<'a>(ids: &'a Ids, rule: &'a Enforcement) -> [(&'static str, Vec<&'a str>); 4] {
+    let all = [
+        ("auth_method_accessors", &rule.accessors),
+        ("auth_method_types", &rule.types),
+        ("identity_group_ids", &rule.group_ids),
+        ("identity_entity_ids", &rule.entity_ids),
+    ];
+    all.map(|(name, list)| (name, list.iter().map(|id| ids.translate(id)).collect()))
+}
+
+/// Their accessors.
+fn selected_mounts(folder: &Folder, rule: &Enforcement) -> Vec<String> {
+    let mounts = folder.store.mounts().iter().filter(|mount| mount.is_auth);
+    let selected =
+        mounts.filter(|mount| rule.types.contains(&mount.kind) || rule.accessors.contains(&mount.accessor));
+    selected.map(|mount| mount.accessor.clone()).collect()
+}
+
+fn keep_out(importer: &mut Importer, folder: &Folder, rule: &Enforcement, why: &str) {
+    importer.gaps.accessors.extend(selected_mounts(folder, rule));
+    if importer.selection.overlaps("auth") {
+        importer.skip(format!("{}: the logins that it may apply to stay out, because {why}", rule.path()));
+    }
+}
+
+async fn method(importer: &mut Importer, method: &Method) -> Result<(), Failure> {
+    let path = method.path();
+    if !importer.selection.selects(&path) {
+        return Ok(());
+    }
+    let mut source = method.totp.as_ref().map_or_else(|| json!({ "issuer": "Conclave" }), Totp::fields);
+    let mut body = source.clone();
+    (source["name"], body["method_name"]) = (method.name.as_str().into(), method.name.as_str().into());
+    let request = Request::post(format!("identity/import/mfa-method/{}", method.id), body);
+    Routed::new("MFA methods", &path, &source, request).put(importer).await.map(drop)
+}
+
+/// Returns whether its logins need a second factor here.
+async fn enforcement(
+    importer: &mut Importer,
+    ids: &Ids,
+    rule: &Enforcement,
+    methods: &[Method],
+) -> Result<bool, Failure> {
+    let (path, method_ids) = (rule.path(), usable(rule, methods));
+    if let Some(other) =
+        methods.iter().find(|method| method.totp.is_none() && rule.method_ids.contains(&method.id))
+    {
+        importer.skip(format!(
+            "{path}: this server has no {}, so it asks for TOTP, and users without a device cannot log in: enrol each with \
+             conclave write identity/mfa/method/totp/admin-generate method_id={} entity_id=ID",
+            other.kind, method_ids[0]
+        ));
+    }
+    let mut source = Value::from_iter(selectors(ids, rule));
+    source["mfa_method_ids"] = json!(method_ids);
+    let request = Request::post(format!("identity/import/mfa-enforcement/{}", rule.name), source.clone());
+    Ok(Routed::new("login enforcements", &path, &source, request).put(importer).await? == Outcome::Same)
+}
+
+/// By the entities: the key of a destroyed secret may still be stored.
+async fn seeds(importer: &mut Importer, folder: &Folder, methods: &[Method]) -> Result<(), Failure> {
+    let mut batches = Batches::new("second factors", "identity/import/mfa-secrets").overwritable();
+    for bucket in identity::entities(folder) {
+        for entity in bucket?.1 {
+            for method in methods {
+                let Some(enrolment) = entity.enrolments.get(&method.id) else { continue };
+                let key = format!("{SEEDS}{}/{}", method.id, entity.id);
+                let Some(stored) = folder.store.json(&key)? else { continue };
+                let owner = json!({ "method_id": method.id, "entity_id": entity.id });
+                let mut body = enrolment.scheme.fields();
+                for (name, from) in [("key", &stored), ("method_id", &owner), ("entity_id", &owner)] {
+                    body[name] = from[name].clone();
+                }
+                let removal = Removal::Post("identity/mfa/method/totp/admin-destroy".to_owned(), owner);
+                let path = format!("{}/{}", method.path(), entity.name);
+                batches
+                    .push(importer, Item { path, id: key.clone(), body, keys: vec![key], removal })
+                    .await?;
+            }
+        }
+    }
+    batches.finish(importer).await.map(drop)
+}

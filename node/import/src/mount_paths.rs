@@ -1,0 +1,153 @@
+//! Before anything comes from a stored source: the paths of its mounts must be free here, and the mounts that it no longer has go.
+
+use conclave_client::Request;
+use conclave_toolkit::failure::Failure;
+use serde_json::{Map, Value};
+
+use crate::importer::journal::{Note, SINGLE};
+use crate::importer::{Importer, names, read};
+use crate::json::{object, text};
+use crate::mounts::{self, AUTH, BUILT_IN, ENGINES, Table};
+use crate::removal::Removal;
+use crate::server::Server;
+
+/// A mount of an earlier import that the source no longer has.
+pub struct Gone {
+    id: u128,
+    note: Note,
+    /// Its path here, if the import has created it.
+    created: Option<String>,
+    /// It was here before the import, and still is. So only what the import has put into it goes.
+    is_shared: bool,
+}
+
+/// All mounts of a server by their whole paths.
+async fn all_of(server: &Server) -> Result<Map<String, Value>, Failure> {
+    let mut all = Map::new();
+    for table in [AUTH, ENGINES] {
+        let mounts = read(server, Request::get(table.path)).await?.unwrap_or_default();
+        all.extend(
+            object(&mounts).iter().map(|(name, mount)| (format!("{}{name}", table.prefix), mount.clone())),
+        );
+    }
+    Ok(all)
+}
+
+/// Changes nothing.
+pub async fn check(importer: &mut Importer) -> Result<Vec<Gone>, Failure> {
+    let (from, to) = importer.clients();
+    let (sources, mut targets) = (all_of(&from).await?, all_of(&to).await?);
+    let gone = gone(importer, &targets).await?;
+    targets.retain(|path, _| gone.iter().all(|mount| mount.created.as_ref() != Some(path)));
+    let (targets, mut lines) = (Value::from(targets), Vec::new());
+    for (path, source) in &sources {
+        let (kind, target) = (text(&source["type"]), &targets[path]);
+        if BUILT_IN.contains(&kind) || kind == "token" {
+            importer.settle(path);
+            continue;
+        }
+        if !importer.selection.overlaps(path) || (Table::of(path).obstacle)(kind).is_some() {
+            continue;
+        }
+        let nested = object(&targets)
+            .keys()
+            .find(|other| *other != path && (other.starts_with(path) || path.starts_with(*other)));
+        let is_imported = target["accessor"] == source["accessor"]
+            || importer.journal.as_ref().is_some_and(|journal| journal.is_untouched(path, target));
+        if let Some(cause) = mounts::conflict(path, source, &targets) {
+            lines.push(format!("{path}: {cause}"));
+        } else if let Some(other) = nested {
+            lines.push(format!("{path}: it overlaps the mount {other} here: move that one away"));
+        } else if target.is_object()
+            && !is_imported
+            && (!importer.overwrites || importer.namespace().is_some())
+            && !is_unused(&to, path, target).await?
+        {
+            lines.push(format!("{path}: another mount is at this path here: move it away"));
+        }
+    }
+    if lines.is_empty() {
+        return Ok(gone);
+    }
+    Err(Failure::refused(format!(
+        "nothing was imported, because paths are in use here:\n  {}\nconclave secrets move and conclave auth move change a mount's path. \
+         Unless the source is a namespace, -overwrite imports into a mount of the same type, and replaces its settings and its items of the same names. -only=PATH \
+         imports other paths.",
+        lines.join("\n  ")
+    )))
+}
+
+/// Whether it is a key-value mount without secrets, as new clusters often have one.
+async fn is_unused(to: &Server, path: &str, mount: &Value) -> Result<bool, Failure> {
+    let folder = format!("{path}{}", if mounts::is_versioned(mount) { "metadata/" } else { "" });
+    Ok(matches!(text(&mount["type"]), "kv" | "generic") && names(to, &folder).await?.is_empty())
+}
+
+async fn gone(importer: &mut Importer, targets: &Map<String, Value>) -> Result<Vec<Gone>, Failure> {
+    let (Some(journal), mut gone) = (&importer.journal, Vec::new()) else { return Ok(Vec::new()) };
+    for (id, note) in &journal.singles {
+        if let Removal::Mount(accessor) = &note.removal
+            && journal.source.folders().all(|folder| folder.uuid != note.mount.0)
+            && importer.selection.selects(&note.path)
+        {
+            let created = targets
+                .iter()
+                .find(|(_, mount)| mount["accessor"] == *accessor)
+                .map(|(path, _)| path.clone());
+            let is_shared = created.is_none()
+                && targets.get(&note.path).is_some_and(|mount| journal.is_as_noted(note, mount));
+            gone.push(Gone { id: *id, note: note.clone(), created, is_shared });
+        }
+    }
+    if gone.is_empty() || importer.overwrites {
+        return Ok(gone);
+    }
+    let has_trash =
+        importer.read_target("sys/trash/config").await?.is_some_and(|trash| trash["retention"] != 0);
+    gone.retain(|mount| match &mount.created {
+        Some(path) if !has_trash && !path.starts_with(AUTH.prefix) => {
+            importer.skip(format!("the mount {path} is gone there, but is still here, since there is no trash: -overwrite deletes it"));
+            false
+        }
+        _ => true,
+    });
+    Ok(gone)
+}
+
+pub async fn remove(importer: &mut Importer, gone: Vec<Gone>) -> Result<(), Failure> {
+    for Gone { id, note, created, is_shared } in gone {
+        if let Some(path) = created {
+            let table = Table::of(&path);
+            let request = Request::delete(format!(
+                "{}/{}",
+                table.path,
+                path[table.prefix.len()..].trim_end_matches('/')
+            ));
+            let disabled = importer.attempt(request.long_running()).await;
+            if !importer.or_skip(
+                &format!("the mount {path} is gone there, but is still here"),
+                disabled.map(|()| true),
+            )? {
+                continue;
+            }
+            importer.note(format!(
+                "{path}: it is gone there, and goes with all that was written to it here. While it is in the trash, conclave trash \
+                 restore {path} brings it back"
+            ));
+            importer.count_removed(&path);
+            importer.disabled.insert(path);
+        }
+        let choose = |_: &Importer, mut item: Note| {
+            // Credentials are revoked in any case: a token may be listed under a mount without ending with it.
+            if !is_shared && !item.is_final {
+                item.removal = Removal::None;
+            }
+            (item.mount.0 == note.mount.0).then_some(item)
+        };
+        importer.sweep_by(true, &choose).await?;
+        if let Some(journal) = importer.journal.as_mut().filter(|_| !importer.is_dry_run) {
+            journal.write(SINGLE, vec![(id, None)]).await?;
+        }
+    }
+    Ok(())
+}

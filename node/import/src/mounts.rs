@@ -1,0 +1,281 @@
+//! Imports the mounts of secrets engines and login methods, with their accessors and settings.
+
+use conclave_client::Request;
+use conclave_toolkit::failure::Failure;
+use serde_json::{Map, Value, json};
+
+use crate::importer::journal::Change;
+use crate::importer::{DIFFERS, Importer};
+use crate::json::{has_members, is_empty, object, set_members, text, texts};
+use crate::removal::Removal;
+use crate::stored;
+
+/// Mounts that each server has by itself, and whose data is imported or named elsewhere.
+pub const BUILT_IN: [&str; 4] = ["agent_registry", "cubbyhole", "identity", "system"];
+const LOCKOUT: &str = "user_lockout_config";
+
+/// One of the two lists of mounts.
+#[derive(Clone, Copy)]
+pub struct Table {
+    pub path: &'static str,
+    /// Precedes the paths in the list.
+    pub prefix: &'static str,
+    /// How its mounts are counted.
+    kind: &'static str,
+    /// Why a mount of a type cannot be imported; `None`: it can.
+    pub obstacle: fn(&str) -> Option<&'static str>,
+}
+
+impl Table {
+    pub fn of(path: &str) -> Self {
+        if path.starts_with(AUTH.prefix) { AUTH } else { ENGINES }
+    }
+}
+
+pub const ENGINES: Table =
+    Table { path: "sys/mounts", prefix: "", kind: "mounts", obstacle: engine_obstacle };
+pub const AUTH: Table =
+    Table { path: "sys/auth", prefix: "auth/", kind: "auth mounts", obstacle: login_obstacle };
+
+/// A mount that both servers have.
+pub struct Mount {
+    /// Ends in a slash.
+    pub path: String,
+    pub kind: String,
+    /// On the other server.
+    pub accessor: String,
+    pub accessor_here: String,
+    pub is_versioned: bool,
+    /// This import has created it, or an interrupted one from the same storage.
+    pub is_new: bool,
+}
+
+/// Creates the selected mounts that are missing, and returns all whose data can be imported.
+pub async fn all(importer: &mut Importer, table: Table) -> Result<Vec<Mount>, Failure> {
+    if !table.prefix.is_empty() && !importer.selection.overlaps(table.prefix) {
+        return Ok(Vec::new());
+    }
+    let source_mounts = importer.read_source(table.path).await?.unwrap_or_default();
+    let mut target_mounts = importer.read_target(table.path).await?.unwrap_or_default();
+    if let Some(mounts) = target_mounts.as_object_mut() {
+        mounts.retain(|name, _| !importer.disabled.contains(&format!("{}{name}", table.prefix)));
+    }
+    importer.settle(table.path);
+    let mut mounts = Vec::new();
+    for (name, source) in object(&source_mounts) {
+        let target = &target_mounts[name];
+        let mut mount = Mount {
+            path: format!("{}{name}", table.prefix),
+            kind: text(&source["type"]).to_owned(),
+            accessor: text(&source["accessor"]).to_owned(),
+            accessor_here: text(target.get("accessor").unwrap_or(&source["accessor"])).to_owned(),
+            is_versioned: is_versioned(source),
+            is_new: !target.is_object(),
+        };
+        if BUILT_IN.contains(&mount.kind.as_str()) || !importer.selection.overlaps(&mount.path) {
+            continue;
+        }
+        let is_complete = importer.selection.selects(&mount.path);
+        let obstacle = (table.obstacle)(&mount.kind)
+            .map(str::to_owned)
+            .or_else(|| {
+                let namespace = importer.claims.get(&mount.path)?;
+                Some(format!("policies of the namespace {namespace} grant this path here: move the mount there, and import again"))
+            })
+            .or_else(|| conflict(name, source, &target_mounts));
+        if let Some(cause) = obstacle {
+            importer.skip(format!("the mount {} ({}): {cause}", mount.path, mount.kind));
+            continue;
+        }
+        let path = format!("{}/{}", table.path, name.trim_end_matches('/'));
+        if !establish(importer, table, &path, &mount, source, target).await? {
+            continue;
+        }
+        mount.is_new |= target["accessor"] == source["accessor"]
+            && importer.journal.as_ref().is_some_and(|journal| journal.is_fresh(&mount.path));
+        if mount.is_new || is_complete {
+            tune(importer, &path, &mount, source, target).await?;
+        }
+        if target.is_object() && is_complete && mount.kind != "token" {
+            describe(importer, &path, &source["description"], &target["description"]).await?;
+        }
+        mounts.push(mount);
+    }
+    Ok(mounts)
+}
+
+/// Creates a mount, or takes the one that is here. Returns whether there is one now.
+async fn establish(
+    importer: &mut Importer,
+    table: Table,
+    path: &str,
+    mount: &Mount,
+    source: &Value,
+    target: &Value,
+) -> Result<bool, Failure> {
+    let identity = json!({ "accessor": mount.accessor });
+    let change = importer.change(&mount.path, &identity, (!mount.is_new).then_some(target)).await?;
+    if matches!(change, Change::New | Change::Changed) {
+        importer.intend(&mount.path, Removal::Mount(mount.accessor.clone())).await?;
+        if mount.is_new && !create(importer, table, path, mount, source).await? {
+            return Ok(false);
+        }
+        importer.done(&mount.path, &identity, if mount.is_new { &identity } else { target }).await?;
+    }
+    for name in texts(&source["unknown_config"]) {
+        importer.note(format!("{}: this server does not have the setting {name} of mounts", mount.path));
+    }
+    Ok(change != Change::DeletedHere)
+}
+
+pub fn is_versioned(mount: &Value) -> bool {
+    mount["options"]["version"] == "2"
+}
+
+/// Why a mount of this server is in the way.
+pub fn conflict(name: &str, source: &Value, target_mounts: &Value) -> Option<String> {
+    let moved = object(target_mounts)
+        .iter()
+        .find(|(other, target)| *other != name && target["accessor"] == source["accessor"]);
+    if let Some((other, _)) = moved {
+        return Some(format!(
+            "it is at {other} here: move it to the same path on both servers, and import again"
+        ));
+    }
+    let target = target_mounts.get(name)?;
+    let kind = |mount: &Value| match text(&mount["type"]) {
+        "kv" | "generic" => format!("key-value version {}", if is_versioned(mount) { 2 } else { 1 }),
+        other => other.to_owned(),
+    };
+    if target["accessor"] == source["accessor"] && is_versioned(source) && !is_versioned(target) {
+        return Some(format!(
+            "it has got versions there: run conclave kv enable-versioning {name}, and import again with -overwrite"
+        ));
+    }
+    (kind(target) != kind(source)).then(|| {
+        format!(
+            "the mount at this path here is {}, not {}: move that one away, and import again",
+            kind(target),
+            kind(source)
+        )
+    })
+}
+
+async fn create(
+    importer: &mut Importer,
+    table: Table,
+    path: &str,
+    mount: &Mount,
+    source: &Value,
+) -> Result<bool, Failure> {
+    let mut config = set_members(&source["config"]);
+    config.remove(LOCKOUT);
+    // Vault keeps the type that a mount had before version 0.8.3, also when it gets versions.
+    let kind = if mount.kind == "generic" && mount.is_versioned { "kv" } else { &mount.kind };
+    let mut body = json!({
+        "type": kind, "description": source["description"], "options": source["options"], "config": config,
+        "local": source["local"], "seal_wrap": source["seal_wrap"],
+    });
+    let plain = Request::post(path, body.clone());
+    body["accessor"] = mount.accessor.as_str().into();
+    let import = Request::post(format!("sys/import/mounts/{}", mount.path.trim_end_matches('/')), body);
+    Ok(importer.create(table.kind, &mount.path, import, plain).await?.is_some())
+}
+
+/// Gives a mount that the target had already the source's description, unless it has its own.
+async fn describe(
+    importer: &mut Importer,
+    path: &str,
+    source: &Value,
+    target: &Value,
+) -> Result<(), Failure> {
+    if is_empty(source) || source == target {
+        return Ok(());
+    }
+    if is_empty(target) || importer.overwrites {
+        importer
+            .write("settings of mounts", &format!("{path}/tune"), json!({ "description": source }))
+            .await?;
+    } else {
+        importer.note(format!("{path}: it keeps its description: -overwrite replaces that"));
+    }
+    Ok(())
+}
+
+/// Imports the settings of a mount that the target had already, and the user lockout, which cannot be set on creation.
+async fn tune(
+    importer: &mut Importer,
+    path: &str,
+    mount: &Mount,
+    source: &Value,
+    target: &Value,
+) -> Result<(), Failure> {
+    let mut config = set_members(&source["config"]);
+    if mount.kind == "token" {
+        config.remove("token_type");
+    }
+    if !matches!(mount.kind.as_str(), "userpass" | "ldap") {
+        config.remove(LOCKOUT);
+    }
+    let (item, wanted) = (format!("{}(settings)", mount.path), Value::from(config.clone()));
+    let change = match mount.is_new {
+        true => Change::New,
+        false => importer.change(&item, &wanted, Some(&target["config"])).await?,
+    };
+    match (change, &importer.journal) {
+        (Change::New, _) if !target.is_object() => config.retain(|name, _| name == LOCKOUT),
+        (Change::New, _) => {}
+        (Change::Changed, Some(journal)) => {
+            config = object(&journal.update(&item, &wanted, &target["config"])).clone()
+        }
+        _ => return Ok(()),
+    }
+    let is_same = has_members(&target["config"], &config.clone().into());
+    // Every server has the mount of tokens, so its existence does not show that somebody has set it up.
+    let is_default = (mount.kind == "token" || importer.is_stored())
+        && object(&target["config"]).iter().all(|(name, value)| name == "token_type" || is_empty(value));
+    if !(is_same || mount.is_new || is_default || importer.overwrites || change == Change::Changed) {
+        importer.skip(format!("{path}/tune: {DIFFERS}"));
+        return Ok(());
+    }
+    if let Some(lockout) = config.get_mut(LOCKOUT) {
+        // Responses have `user_` before the names that requests have.
+        let renamed = object(lockout)
+            .iter()
+            .map(|(name, value)| (name.trim_start_matches("user_").to_owned(), value.clone()));
+        *lockout = renamed.collect::<Map<_, _>>().into();
+    }
+    importer.intend(&item, Removal::None).await?;
+    let request = Request::post(format!("{path}/tune"), config.into());
+    let is_tuned = is_same || importer.send("settings of mounts", &mount.path, request).await?;
+    if is_tuned && importer.is_stored() && !importer.is_dry_run {
+        let tuned = importer.read_target(path).await?.unwrap_or_default();
+        importer.done(&item, &wanted, &tuned["config"]).await?;
+    }
+    Ok(())
+}
+
+/// Why a secrets engine of this type cannot be imported; `None`: it can.
+fn engine_obstacle(kind: &str) -> Option<&'static str> {
+    (!matches!(
+        kind,
+        "kv" | "generic"
+            | "aws"
+            | "kubernetes"
+            | "database"
+            | "rabbitmq"
+            | "pki"
+            | "ssh"
+            | "transit"
+            | "totp"
+    ))
+    .then_some("this server has no such secrets engine: keep using the other server for it")
+}
+
+/// Why an auth mount of this type cannot be imported; `None`: it can.
+pub fn login_obstacle(method: &str) -> Option<&'static str> {
+    (method != "token" && !stored::logins::AREA.types.contains(&method)).then_some(
+        "this server has no such login method: give its users another one. Their entities and external groups are \
+         imported as they are now, and no longer follow this mount",
+    )
+}

@@ -1,0 +1,143 @@
+//! Keeps namespaces apart in a cluster that has none: their policies are confined, and they share no policy or mount with others.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use conclave_client::Request;
+use conclave_toolkit::failure::Failure;
+use serde_json::json;
+
+use crate::error::ImportError;
+use crate::importer::journal::JOURNALS;
+use crate::importer::{Importer, names, read};
+use crate::json::{text, texts};
+use crate::mounts::{BUILT_IN, Mount};
+use crate::policy_text;
+
+pub const POLICIES: &str = "sys/policies/acl/";
+
+/// Notes the policies and mounts that other namespaces have brought.
+pub async fn load_claims(importer: &mut Importer) -> Result<(), Failure> {
+    let (from, to) = importer.clients();
+    let sources = match names(&to, JOURNALS).await {
+        Err(ImportError::Item(_)) => {
+            importer.note(format!(
+                "{JOURNALS} cannot be listed, so it is not known whether a namespace was imported here whose tokens gain by this import"
+            ));
+            return Ok(());
+        }
+        sources => sources?,
+    };
+    let mut claims = BTreeMap::new();
+    for name in sources.iter().filter(|name| importer.journal.as_ref().is_none_or(|own| own.name != **name)) {
+        let head = read(&to, Request::get(format!("{JOURNALS}/{name}"))).await?.unwrap_or_default();
+        let namespace = text(&head["state"]["namespace"]);
+        claims.extend(texts(&head["state"]["claims"]).map(|path| (path.to_owned(), namespace.to_owned())));
+    }
+    // An import from storage compares all policies anyway.
+    let is_live = !importer.is_stored();
+    for path in claims.keys().filter(|_| is_live) {
+        let Some(name) = path.strip_prefix(POLICIES).filter(|name| *name != "default") else { continue };
+        let source = read(&from, Request::get(path)).await.ok().flatten().unwrap_or_default();
+        if importer.read_target(path).await?.unwrap_or_default()["policy"] != source["policy"] {
+            importer.gaps.policies.insert(name.to_owned());
+        }
+    }
+    importer.claims = claims;
+    Ok(())
+}
+
+/// Records what a namespace has here, before anybody can log in with it.
+pub async fn claim(importer: &mut Importer) -> Result<(), Failure> {
+    let is_due = importer.namespace().is_some() && !importer.is_dry_run;
+    let Some(journal) = importer.journal.as_mut().filter(|_| is_due) else { return Ok(()) };
+    let is_claimed =
+        |path: &&String| path.starts_with(POLICIES) || (path.ends_with('/') && *path != "auth/token/");
+    let paths = journal.singles.values().map(|note| &note.path).filter(is_claimed);
+    let mut claims: BTreeSet<String> = paths.filter(|path| journal.knows(path)).cloned().collect();
+    let has_logins = journal.singles.values().any(|note| note.path.starts_with("auth/"));
+    claims.extend(has_logins.then(|| format!("{POLICIES}default")));
+    journal.claim(claims).await
+}
+
+/// The paths at which a namespace's policies may grant. Writing a user, role, entity or policy could give any right in the cluster.
+pub fn own_paths(importer: &Importer, mounts: [&[Mount]; 2]) -> Option<Vec<String>> {
+    let journal = importer.journal.as_ref().filter(|_| importer.namespace().is_some())?;
+    let mut paths = Vec::new();
+    for folder in journal.source.folders().filter(|folder| !BUILT_IN.contains(&folder.kind.as_str())) {
+        let path = &folder.path;
+        // As a pattern, it would match other mounts.
+        if path.split('/').any(|segment| segment == "+") {
+            continue;
+        }
+        let is_here = mounts.iter().copied().flatten().any(|mount| mount.path == *path)
+            || (journal.knows(path) && !importer.selection.overlaps(path));
+        if is_here && !path.starts_with("auth/") {
+            paths.push(format!("{path}*"));
+        } else if is_here && folder.kind == "approle" {
+            paths.extend(["role-id", "secret-id*"].map(|below| format!("{path}role/+/{below}")));
+        }
+    }
+    paths.extend(policy_text::self_service_paths().map(str::to_owned));
+    Some(paths)
+}
+
+/// Reports it if writing a policy would share it between a namespace and others. `exists`: it has another text here.
+pub async fn is_taken(importer: &mut Importer, path: &str, exists: bool) -> Result<bool, Failure> {
+    let is_own = importer.journal.as_ref().is_some_and(|journal| journal.knows(path));
+    let owner = match importer.claims.get(path) {
+        _ if importer.overwrites && importer.selection.names(path) => return Ok(false),
+        Some(namespace) => format!("the namespace {namespace}"),
+        None if importer.namespace().is_none() || is_own => return Ok(false),
+        None if exists || has_holders(importer, path).await? => "others than this namespace".to_owned(),
+        None => return Ok(false),
+    };
+    importer.skip(format!(
+        "{path}: this name is used here by {owner}, and one side would gain the other's rights: move its rules to a policy of another \
+         name there, or import into another cluster. -overwrite -only={path} writes it for both"
+    ));
+    Ok(true)
+}
+
+/// Tokens and roles can name a policy that does not exist. Without the right to ask, some may.
+async fn has_holders(importer: &Importer, path: &str) -> Result<bool, Failure> {
+    let body = json!({ "policy": r#"path "*" { capabilities = ["deny"] }"#, "limit": 1 });
+    match read(&importer.clients().1, Request::post(path.replacen("/acl/", "/dry-run/", 1), body)).await {
+        Err(ImportError::Item(_)) => Ok(true),
+        found => Ok(found?.unwrap_or_default()["holders"] != 0),
+    }
+}
+
+/// Names the policies that reach into a namespace's mounts from outside. There, these had the namespace's name before their paths.
+pub async fn report_reach(importer: &mut Importer, mounts: [&[Mount]; 2]) -> Result<(), Failure> {
+    let mut owners = importer.claims.clone();
+    if let Some(namespace) = importer.namespace() {
+        let own = mounts.into_iter().flatten().filter(|mount| mount.kind != "token");
+        owners.extend(own.map(|mount| (mount.path.clone(), namespace.to_owned())));
+    }
+    owners.retain(|path, _| path.ends_with('/'));
+    if owners.is_empty() {
+        return Ok(());
+    }
+    let listed = names(&importer.clients().1, POLICIES).await;
+    for name in importer.or_skip(POLICIES, listed)? {
+        let path = format!("{POLICIES}{name}");
+        let is_own = importer.namespace().is_some()
+            && importer.journal.as_ref().is_some_and(|journal| journal.knows(&path));
+        if is_own || importer.claims.contains_key(&path) {
+            continue;
+        }
+        let policy = importer.read_target(&path).await?.unwrap_or_default();
+        let reached =
+            owners.iter().filter(|(mount, _)| policy_text::grants_below(text(&policy["policy"]), mount));
+        let reached =
+            Vec::from_iter(reached.map(|(mount, namespace)| format!("{mount} (there {namespace}{mount})")));
+        if !reached.is_empty() {
+            importer.note(format!(
+                "Access may be gained by all who have the policy {name:?}: it matches mounts of a namespace, and rules for their former \
+                 paths no longer apply. Deny those that they should not have: {}",
+                reached.join(", ")
+            ));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,49 @@
+//! Those whom the cluster keeps out of imports. The report names them, and their absence holds nobody else back.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use conclave_client::{Client, Request};
+use conclave_toolkit::failure::Failure;
+use serde::Deserialize;
+
+use crate::server::send;
+
+#[derive(Default, Deserialize)]
+pub struct Offboarded {
+    pub entity_ids: BTreeSet<String>,
+    /// Names in lower case, by the accessors of their mounts here.
+    logins: BTreeMap<String, BTreeSet<String>>,
+}
+
+impl Offboarded {
+    pub async fn load(client: &Client) -> Result<Self, Failure> {
+        match send(client, Request::get("identity/import/offboarded")).await {
+            Ok(answer) => Ok(Self::deserialize(answer.data()).unwrap_or_default()),
+            // Then the cluster's refusals name them.
+            Err(error) if matches!(error.status(), Some(400..500)) => Ok(Self::default()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    pub fn has_login(&self, accessor: &str, name: &str) -> bool {
+        self.logins.get(accessor).is_some_and(|names| names.contains(&name.to_lowercase()))
+    }
+
+    /// If an entity of the source was offboarded by its ID or by a login: adds the rest of it, and returns its line in the report.
+    pub fn recognise(&mut self, path: &str, id: &str, logins: &[(&str, &str)]) -> Option<String> {
+        if !self.entity_ids.contains(id)
+            && !logins.iter().any(|(accessor, name)| self.has_login(accessor, name))
+        {
+            return None;
+        }
+        self.entity_ids.insert(id.to_owned());
+        for (accessor, name) in logins {
+            self.logins.entry((*accessor).to_owned()).or_default().insert(name.to_lowercase());
+        }
+        Some(line(&logins.iter().fold(path.to_owned(), |shown, (_, name)| format!("{shown} ({name})"))))
+    }
+}
+
+pub fn line(item: &str) -> String {
+    format!("{item}: this person was offboarded here, and stays out with their logins and tokens")
+}

@@ -1,0 +1,222 @@
+//! Imports the OIDC provider and identity tokens: the issuer, keys (their pairs only from storage), roles, scopes, assignments,
+//! providers, and clients with their IDs and secrets.
+
+use conclave_client::Request;
+use conclave_toolkit::failure::Failure;
+use serde_json::{Value, json};
+
+use crate::ids::Ids;
+use crate::importer::{DIFFERS, Importer, Outcome, read};
+use crate::json::{body, has_members, text, texts};
+use crate::routed::{Routed, spare_replaced, was_brought};
+
+const BASE: &str = "identity/oidc";
+/// Follows the address in an issuer.
+const ISSUER_PATH: &str = "/v1/identity/oidc";
+/// The name of the key and of the provider that every server has.
+const DEFAULT: &str = "default";
+
+pub async fn all(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
+    let path = format!("{BASE}/config");
+    if let Some(source) = importer.selected(&path).await?
+        && (source["issuer"] != "" || importer.is_stored())
+    {
+        let body = json!({ "issuer": source["issuer"] });
+        if importer.put_over(|target| target["issuer"] == "", "OIDC settings", &path, body).await?
+            == Outcome::Same
+            && source["issuer"] != ""
+        {
+            note_issuer(importer, &path, text(&source["issuer"]));
+        }
+    }
+    // Each kind comes after those that it names.
+    for (name, path, source) in items(importer, "key").await? {
+        key(importer, &name, &path, source).await?;
+    }
+    let roles = items(importer, "role").await?;
+    let has_roles = !roles.is_empty();
+    for (kind, list) in [("OIDC roles", roles), ("OIDC scopes", items(importer, "scope").await?)] {
+        for (_, path, mut source) in list {
+            source["template"] = ids.replace(text(&source["template"])).into();
+            importer.put(kind, &path, source).await?;
+        }
+    }
+    for (_, path, source) in items(importer, "assignment").await? {
+        let target =
+            |field: &str| texts(&source[field]).map(|id| ids.translate(id).to_owned()).collect::<Vec<_>>();
+        let body = json!({ "entity_ids": target("entity_ids"), "group_ids": target("group_ids") });
+        importer.put("OIDC assignments", &path, body).await?;
+    }
+    let clients = items(importer, "client").await?;
+    for (name, path, source) in items(importer, "provider").await? {
+        if importer.is_stored() {
+            stored_provider(importer, &name, &path, source, !clients.is_empty()).await?;
+        } else {
+            provider(importer, &name, &path, source, !clients.is_empty()).await?;
+        }
+    }
+    if has_roles
+        && importer.is_stored()
+        && importer.read_source(&path).await?.is_none_or(|config| config["issuer"] == "")
+    {
+        note_no_issuer(importer, &path);
+    }
+    if !importer.is_stored() && (has_roles || !clients.is_empty()) {
+        importer.skip(format!(
+            "{BASE}/key: private keys cannot be read, so this server signs with new ones, and does not accept the tokens \
+             of the other server. Services find the new keys by the discovery document: update those with a fixed key"
+        ));
+    }
+    for (name, path, source) in clients {
+        client(importer, &name, &path, source).await?;
+    }
+    Ok(())
+}
+
+/// The name, the path and the data of the selected items of one kind.
+async fn items(importer: &mut Importer, kind: &str) -> Result<Vec<(String, String, Value)>, Failure> {
+    let mut items = Vec::new();
+    for name in importer.names(&format!("{BASE}/{kind}")).await? {
+        let path = format!("{BASE}/{kind}/{name}");
+        if let Some(source) = importer.read_source(&path).await?.filter(Value::is_object) {
+            items.push((name, path, source));
+        }
+    }
+    Ok(items)
+}
+
+async fn key(importer: &mut Importer, name: &str, path: &str, source: Value) -> Result<(), Failure> {
+    let built_in = json!({
+        "algorithm": "RS256", "allowed_client_ids": ["*"], "rotation_period": 86_400, "verification_ttl": 86_400,
+    });
+    let is_built_in = |target: &Value| name == DEFAULT && has_members(target, &built_in);
+    let settings = body(
+        ["algorithm", "allowed_client_ids", "rotation_period", "verification_ttl"]
+            .map(|name| (name, &source[name])),
+    );
+    // The default key gets its pairs when it is first used.
+    if source["signing_key"].is_null() {
+        return importer.put_over(is_built_in, "OIDC keys", path, settings).await.map(drop);
+    }
+    // The pairs that a key has here go on verifying.
+    let is_default = importer
+        .read_target(path)
+        .await?
+        .is_some_and(|target| is_built_in(&target) || has_members(&target, &settings));
+    let request = Request::post(format!("identity/import/oidc-key/{name}"), source.clone());
+    Routed { is_default, ..Routed::new("OIDC keys", path, &source, request) }.put(importer).await.map(drop)
+}
+
+/// Storage has the issuer as it was written. A response has a path after it, and a node's address if none is set.
+async fn stored_provider(
+    importer: &mut Importer,
+    name: &str,
+    path: &str,
+    written: Value,
+    is_used: bool,
+) -> Result<(), Failure> {
+    let settings = body(["allowed_client_ids", "scopes_supported"].map(|name| (name, &written[name])));
+    let (mut shown, address) = (settings.clone(), text(&written["issuer"]));
+    if !address.is_empty() {
+        shown["issuer"] = format!("{address}{ISSUER_PATH}/provider/{name}").into();
+    }
+    let built_in = json!({ "allowed_client_ids": ["*"], "scopes_supported": [] });
+    let is_default = name == DEFAULT
+        && importer.read_target(path).await?.is_some_and(|target| has_members(&target, &built_in))
+        && is_unused(importer).await?;
+    // Without an issuer there, one that was set here stays.
+    let request = Request::post(path, if address.is_empty() { settings } else { written.clone() });
+    let is_first = !was_brought(importer, path);
+    let outcome =
+        Routed { is_default, ..Routed::new("OIDC providers", path, &shown, request) }.put(importer).await?;
+    match address {
+        _ if outcome != Outcome::Same || !is_used || !is_first => {}
+        "" => note_no_issuer(importer, path),
+        _ => note_issuer(importer, path, address),
+    }
+    Ok(())
+}
+
+fn note_no_issuer(importer: &mut Importer, path: &str) {
+    importer.note(format!(
+        "{path}: its issuer was the other server's api_addr, which is not stored. Services expect it: keep it with conclave \
+         write {path} issuer=URL"
+    ));
+}
+
+fn note_issuer(importer: &mut Importer, path: &str, address: &str) {
+    importer.note(format!(
+        "{path}: the issuer is still {address}: let this address lead here, or set another one with conclave write \
+         {path} issuer=URL"
+    ));
+}
+
+async fn provider(
+    importer: &mut Importer,
+    name: &str,
+    path: &str,
+    mut source: Value,
+    is_used: bool,
+) -> Result<(), Failure> {
+    let issuer = source["issuer"].take();
+    let address = text(&issuer).split_once(ISSUER_PATH).map_or("", |(address, _)| address);
+    // A response does not say whether the issuer was set. If it was not, it is the server's own address.
+    let Some(from) = importer.clients().0.client().cloned() else { return Ok(()) };
+    let leader = from.send(Request::get("sys/leader")).await;
+    let is_own = from.addresses().iter().any(|own| own.trim_end_matches('/') == address)
+        || leader.is_ok_and(|leader| leader.body()["leader_address"] == address);
+    let mut shown = json!({ "allowed_client_ids": source["allowed_client_ids"], "scopes_supported": source["scopes_supported"] });
+    let mut body = shown.clone();
+    let built_in = json!({ "allowed_client_ids": ["*"], "scopes_supported": [] });
+    if name == DEFAULT && !is_used && has_members(&shown, &built_in) {
+        return Ok(());
+    }
+    if is_own {
+        importer.note(format!(
+            "{path}: its issuer was the other server's address, and is not kept. If that address will lead here, keep it \
+             with conclave write {path} issuer={address}; otherwise give services the new issuer"
+        ));
+    } else {
+        (shown["issuer"], body["issuer"]) = (issuer.clone(), address.into());
+    }
+    match importer.read_target(path).await? {
+        Some(target) if has_members(&target, &shown) => {}
+        Some(target)
+            if !(importer.overwrites
+                || (name == DEFAULT && has_members(&target, &built_in) && is_unused(importer).await?)) =>
+        {
+            importer.skip(format!("{path}: {DIFFERS}"));
+        }
+        _ => {
+            if importer.write("OIDC providers", path, body).await? && !is_own {
+                note_issuer(importer, path, address);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Whether this server has no clients yet, so that no service depends on its default provider.
+async fn is_unused(importer: &mut Importer) -> Result<bool, Failure> {
+    let path = format!("{BASE}/client");
+    let listed = read(&importer.clients().1, Request::list(&path)).await;
+    importer.or_skip(&path, listed.map(|clients| clients.is_none()))
+}
+
+async fn client(importer: &mut Importer, name: &str, path: &str, source: Value) -> Result<(), Failure> {
+    let kind = "OIDC clients";
+    let credentials = json!({ "client_id": source["client_id"], "client_secret": source["client_secret"] });
+    if importer.read_target(path).await?.is_some_and(|target| has_members(&target, &credentials)) {
+        return importer.put(kind, path, source).await.map(drop);
+    }
+    let request = Request::post(format!("identity/import/oidc-client/{name}"), source.clone());
+    let overwrites = spare_replaced(importer, path);
+    // The ID and the secret of a client never change.
+    let outcome =
+        Routed { only_creates: true, ..Routed::new(kind, path, &source, request) }.put(importer).await;
+    importer.overwrites = overwrites;
+    if outcome? == Outcome::Same && !importer.is_stored() {
+        importer.read_back(path, &source).await?;
+    }
+    Ok(())
+}

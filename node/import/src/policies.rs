@@ -1,0 +1,287 @@
+//! Imports ACL policies and password policies.
+
+use std::collections::BTreeSet;
+
+use conclave_client::Request;
+use conclave_proto::policy_name;
+use conclave_toolkit::failure::Failure;
+use serde_json::{Value, json};
+
+use crate::error::ImportError;
+use crate::ids::Ids;
+use crate::importer::journal::Change;
+use crate::importer::{DIFFERS, Importer, names, read};
+use crate::json::{has_members, set_members, text};
+use crate::namespaces;
+use crate::policy_text::{self, PLACEHOLDER, Rewritten};
+use crate::removal::Removal;
+use crate::routed::was_brought;
+
+const KIND: &str = "policies";
+const ACL_POLICIES: &str = "sys/policies/acl";
+const PASSWORD_POLICIES: &str = "sys/policies/password";
+const DEFAULT: &str = "sys/policies/acl/default";
+/// Built-in policies that nobody can change.
+const FIXED: [&str; 2] = ["response-wrapping", "root"];
+/// Read-only fields of a policy.
+const READ_ONLY_FIELDS: [&str; 3] = ["modified", "name", "version"];
+
+/// `only_paths`: to which the policies of a namespace are confined.
+pub async fn all(importer: &mut Importer, ids: &Ids, only_paths: Option<&[String]>) -> Result<(), Failure> {
+    if importer.is_stored() {
+        stored(importer, ids, only_paths).await?;
+    } else if importer.selection.overlaps(ACL_POLICIES) {
+        let listed = names(&importer.clients().0, ACL_POLICIES).await;
+        importer.gaps.is_everywhere |= listed.is_err();
+        for name in importer.or_skip(ACL_POLICIES, listed)? {
+            let path = format!("{ACL_POLICIES}/{name}");
+            if importer.selection.selects(&path)
+                && !FIXED.contains(&name.as_str())
+                && !acl(importer, &path, ids, None).await?
+            {
+                importer.gaps.is_everywhere = true;
+            }
+        }
+    }
+    for name in importer.names(PASSWORD_POLICIES).await? {
+        let path = format!("{PASSWORD_POLICIES}/{name}");
+        if let Some(source) = importer.read_source(&path).await? {
+            importer.put(KIND, &path, writable(&source)).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Imports the selected ACL policies, and finds all names that would give a token other rights here than it has there.
+async fn stored(importer: &mut Importer, ids: &Ids, only_paths: Option<&[String]>) -> Result<(), Failure> {
+    let (from, to) = importer.clients();
+    let there = BTreeSet::from_iter(names(&from, ACL_POLICIES).await?);
+    // One that is gone there must grant nothing to the tokens that come now.
+    importer.selection.selects(ACL_POLICIES);
+    there.iter().for_each(|name| importer.offer(ACL_POLICIES, &format!("{ACL_POLICIES}/{name}")));
+    importer.sweep_singles(ACL_POLICIES).await?;
+    let here = BTreeSet::from_iter(names(&to, ACL_POLICIES).await?);
+    for name in there.union(&here).filter(|name| !FIXED.contains(&name.as_str())) {
+        let path = format!("{ACL_POLICIES}/{name}");
+        let is_sound = if there.contains(name) && importer.selection.selects(&path) {
+            acl(importer, &path, ids, only_paths).await?
+        } else if there.contains(name) {
+            let source = read(&from, Request::get(&path)).await.ok().flatten().unwrap_or_default();
+            let target = importer.read_target(&path).await?;
+            keeps_default(importer, &path, text(&source["policy"])).await?
+                || target.is_some_and(|target| {
+                    policy_text::rewrite(text(&source["policy"]), ids)
+                        .is_some_and(|own| target["policy"] == confined(&own.text, only_paths))
+                })
+        } else {
+            let is_gone = importer.journal.as_ref().is_some_and(|journal| journal.knows(&path));
+            // In a namespace, such a name is qualified.
+            only_paths.is_some()
+                || path == DEFAULT
+                || (is_gone && importer.is_dry_run && importer.selection.covers(&path))
+        };
+        if !is_sound {
+            importer.gaps.policies.insert(name.clone());
+            if there.contains(name) && importer.selection.covers(&path) && !was_brought(importer, &path) {
+                importer.gaps.missing_policies.insert(name.clone());
+            }
+        }
+    }
+    Ok(())
+}
+
+fn writable(policy: &Value) -> Value {
+    let mut body = set_members(policy);
+    body.retain(|name, _| !READ_ONLY_FIELDS.contains(&name.as_str()));
+    body.into()
+}
+
+/// Imports an ACL policy. Returns whether the target denies all that it denies; for a stored source also, that the
+/// policy here stems from it.
+async fn acl(
+    importer: &mut Importer,
+    path: &str,
+    ids: &Ids,
+    only_paths: Option<&[String]>,
+) -> Result<bool, Failure> {
+    let Some(source) = importer.read_source(path).await? else { return Ok(false) };
+    let original = text(&source["policy"]);
+    let is_known = importer.journal.as_ref().is_some_and(|journal| journal.knows(path));
+    if !is_known && keeps_default(importer, path, original).await? {
+        if policy_text::is_old_default(original) {
+            importer.note(format!("{path}: it is that of an old release, so the one here stays, which also allows logins at the OIDC provider"));
+        }
+        importer.settle(path);
+        return Ok(true);
+    }
+    let names_lost_alias =
+        importer.gaps.without_aliases.iter().any(|accessor| original.contains(accessor.as_str()));
+    if names_lost_alias && !policy_text::has_denies_of("", original) {
+        importer.skip(format!(
+            "{path}: it denies paths, and names aliases that only a token with sudo can import"
+        ));
+        importer.gaps.is_everywhere = true;
+    }
+    let Some(rewritten) = policy_text::rewrite(original, ids) else {
+        importer.skip(format!(
+            "{path}: it denies paths by IDs that are different here: delete the entities and groups that exist here \
+             with other IDs, and import again"
+        ));
+        return Ok(false);
+    };
+    let mut body = writable(&source);
+    body["policy"] = confined(&rewritten.text, only_paths).into();
+    let target = importer.read_target(path).await?.unwrap_or_default();
+    let present = text(&target["policy"]);
+    let has_denies = policy_text::has_denies_of(present, &rewritten.text);
+    // These may be overwritten: the server or an earlier import has written them, and no operator.
+    let is_missing = present.is_empty() || present.starts_with(PLACEHOLDER);
+    let is_outdated = present == original && present != rewritten.text;
+    let is_default = path == DEFAULT && policy_text::is_unchanged_default(present);
+    if body["policy"] != present && namespaces::is_taken(importer, path, !is_missing && !is_default).await? {
+        importer.gaps.policies.insert(path.trim_start_matches(namespaces::POLICIES).to_owned());
+        return Ok(!importer.is_stored());
+    }
+    let change = match present.starts_with(PLACEHOLDER) {
+        true => Change::New,
+        false => importer.change(path, &body, target.is_object().then_some(&target)).await?,
+    };
+    let is_same = change == Change::New && has_members(&target, &body);
+    match change {
+        Change::Unchanged => return Ok(true),
+        Change::Conflict | Change::DeletedHere => return Ok(false),
+        Change::New if !(is_same || importer.overwrites || is_missing || is_outdated || is_default) => {
+            let loss = if has_denies { "" } else { ", which denies paths that this one does not" };
+            importer.skip(format!("{path}: {DIFFERS}{loss}"));
+            return Ok(has_denies && !importer.is_stored());
+        }
+        Change::New | Change::Changed => {}
+    }
+    importer
+        .intend(path, if path == DEFAULT { Removal::None } else { Removal::Delete(path.to_owned()) })
+        .await?;
+    if is_same {
+        return importer.done(path, &body, &target).await.map(|()| true);
+    }
+    let mut request = body.clone();
+    if body["cas_required"] == true || target["cas_required"] == true {
+        request["cas"] = target.get("version").cloned().unwrap_or(json!(-1));
+    }
+    match importer.attempt(Request::post(path, request)).await {
+        Ok(()) => importer.count_written(KIND, path),
+        // The version of an earlier import may allow what the source no longer does.
+        Err(ImportError::Item(cause)) if is_missing || (change == Change::Changed && path != DEFAULT) => {
+            return Ok(placeholder(importer, path, &rewritten.text, &cause).await? && !importer.is_stored());
+        }
+        Err(error) => {
+            return importer.or_skip(path, Err(error)).map(|()| has_denies && !importer.is_stored());
+        }
+    }
+    if importer.is_stored() {
+        let written = importer.read_target(path).await?.unwrap_or_default();
+        importer.done(path, &body, &written).await?;
+    }
+    note_changes(importer, path, original, &rewritten, only_paths);
+    if is_default {
+        note_missing_defaults(importer, present, original);
+    }
+    Ok(true)
+}
+
+/// Rules may have been removed on purpose, so none is added.
+fn note_missing_defaults(importer: &mut Importer, own: &str, imported: &str) {
+    let missing = policy_text::missing_paths(own, imported).join(", ");
+    if !missing.is_empty() {
+        importer.note(format!(
+            "{DEFAULT}: it is old or was edited, and lacks this server's rules for {missing}. Commands such as kv search \
+             need them. Copy those that you want from the default policy of 'conclave dev'"
+        ));
+    }
+}
+
+fn note_changes(
+    importer: &mut Importer,
+    path: &str,
+    original: &str,
+    rewritten: &Rewritten,
+    only_paths: Option<&[String]>,
+) {
+    let plain = policy_text::without_recover(original);
+    if plain != original {
+        importer.note(format!(
+            "{path}: imported without the capability recover, which this server does not have"
+        ));
+    }
+    let merged = policy_text::without_repeated_keys(&plain);
+    if merged != plain {
+        importer.note(format!(
+            "{path}: a rule has a key twice, so the two were merged, as Vault 1 and OpenBao do"
+        ));
+    }
+    if rewritten.text != merged {
+        importer.note(format!("{path}: rewritten for the accessors and IDs that are different here"));
+    }
+    if rewritten.has_moved_paths {
+        importer.note(format!(
+            "{path}: for those whose IDs are different here, its templates lead to other paths: move their secrets. \
+             Paths that it denied by the former IDs are denied to all its holders"
+        ));
+    }
+    let beyond = only_paths.map(|only| policy_text::beyond(&rewritten.text, only)).unwrap_or_default();
+    if !beyond.is_empty() {
+        importer.note(format!(
+            "{path}: confined to the mounts of its namespace, without sudo, since its rules for {} would apply to the whole cluster. \
+             If they should, remove only_paths from it",
+            beyond.join(", ")
+        ));
+    }
+}
+
+fn confined(text: &str, only_paths: Option<&[String]>) -> String {
+    only_paths.map_or_else(|| text.to_owned(), |only| policy_text::confine(text, only))
+}
+
+/// Whether it is a default policy that nobody has changed, so that the one here serves. With a namespace, that must be unchanged too.
+async fn keeps_default(importer: &mut Importer, path: &str, source: &str) -> Result<bool, Failure> {
+    if path != DEFAULT {
+        return Ok(false);
+    }
+    // The rule for the OIDC provider may have been removed on purpose, if that has clients.
+    let is_old = policy_text::is_old_default(source)
+        && names(&importer.clients().0, "identity/oidc/client").await.is_ok_and(|clients| clients.is_empty());
+    if !is_old && !policy_text::is_unchanged_default(source) {
+        return Ok(false);
+    }
+    if importer.namespace().is_none() && !importer.claims.contains_key(path) {
+        return Ok(true);
+    }
+    let target = importer.read_target(path).await?.unwrap_or_default();
+    Ok(policy_text::is_unchanged_default(text(&target["policy"])))
+}
+
+/// Writes a stand-in for a policy that this server has refused. Returns whether that has worked.
+async fn placeholder(
+    importer: &mut Importer,
+    path: &str,
+    refused: &str,
+    cause: &str,
+) -> Result<bool, Failure> {
+    if !policy_name::is_valid(path.trim_start_matches(namespaces::POLICIES)) {
+        importer
+            .skip(format!("{path}: {cause}: replace it there by one with another name, and import again"));
+        return Ok(false);
+    }
+    let is_written = match policy_text::placeholder(refused) {
+        Some(policy) => match importer.attempt(Request::post(path, json!({ "policy": policy }))).await {
+            Err(ImportError::Fatal(failure)) => return Err(failure),
+            written => written.is_ok(),
+        },
+        None => false,
+    };
+    let meanwhile =
+        if is_written { " Until then, a policy of this name denies all of its paths" } else { "" };
+    importer.skip(format!(
+        "{path}: {cause}: correct it there and import again, or write it here by hand.{meanwhile}"
+    ));
+    Ok(is_written)
+}

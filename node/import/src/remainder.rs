@@ -1,0 +1,197 @@
+//! Names the data of the other server that its API does not give out, each kind with the way to bring it.
+
+use conclave_client::Request;
+use conclave_toolkit::failure::Failure;
+use serde_json::Value;
+
+use crate::importer::Importer;
+use crate::json::{is_empty, object, text, texts};
+use crate::mounts::Mount;
+
+/// Names that one line shows at most.
+const NAMES_MAX: usize = 10;
+/// Headers that Vault writes to audit logs without being told to.
+pub const DEFAULT_AUDIT_HEADERS: [&str; 3] = ["correlation-id", "user-agent", "x-correlation-id"];
+
+const SAME_WAY: &str = "read them there, and write them to the same path here";
+const MFA: &str = "the secrets of devices cannot be read: set up login MFA again here, and enrol its users. Until then, \
+                   logins need no second factor";
+const PLUGINS: &str = "this server runs no plugins: keep using the other server for their mounts";
+const SENTINEL: &str =
+    "this server has no Sentinel policies, so they restrict nothing here: write ACL policies instead";
+const EXTERNAL_KEYS: &str = "this server uses no keys of other systems: keep using the other server for them";
+const NO_UI: &str = "the console has no such settings: set headers and messages at a proxy";
+
+/// A kind of data that is not imported.
+pub struct NotImported {
+    request: fn(String) -> Request,
+    path: &'static str,
+    /// The names of the items in a response. If there are none, nothing is reported.
+    found: fn(&Value) -> Vec<String>,
+    advice: &'static str,
+}
+
+impl NotImported {
+    pub const fn list(path: &'static str, advice: &'static str) -> Self {
+        Self {
+            request: Request::list,
+            path,
+            found: |data| texts(&data["keys"]).map(str::to_owned).collect(),
+            advice,
+        }
+    }
+
+    const fn read(path: &'static str, found: fn(&Value) -> Vec<String>, advice: &'static str) -> Self {
+        Self { request: Request::get, path, found, advice }
+    }
+}
+
+const ALL: &[NotImported] = &[
+    NotImported::read(
+        "sys/audit",
+        |data| object(data).keys().cloned().collect(),
+        "audit devices name files and addresses of the other server: enable them here with conclave audit enable",
+    ),
+    NotImported::read(
+        "sys/config/auditing/request-headers",
+        |data| {
+            object(&data["headers"])
+                .keys()
+                .filter(|name| !DEFAULT_AUDIT_HEADERS.contains(&name.as_str()))
+                .cloned()
+                .collect()
+        },
+        SAME_WAY,
+    ),
+    NotImported::read("sys/config/cors", |data| set(data, &["allowed_origins"]), SAME_WAY),
+    NotImported::read(
+        "sys/config/control-group",
+        |data| set(data, &["max_ttl"]),
+        "this server has no control groups: use login MFA",
+    ),
+    NotImported::list(
+        "sys/config/oauth-resource-server",
+        "this server accepts no OAuth tokens: let these clients log in by auth/jwt",
+    ),
+    NotImported::list("sys/config/ui/custom-messages", NO_UI),
+    NotImported::list("sys/config/ui/headers", NO_UI),
+    NotImported::list("sys/external-keys/configs", EXTERNAL_KEYS),
+    NotImported::list("sys/managed-keys/awskms", EXTERNAL_KEYS),
+    NotImported::list("sys/managed-keys/azurekeyvault", EXTERNAL_KEYS),
+    NotImported::list("sys/managed-keys/gcpckms", EXTERNAL_KEYS),
+    NotImported::list("sys/managed-keys/pkcs11", EXTERNAL_KEYS),
+    NotImported::list("sys/mfa/method", MFA),
+    NotImported::list("identity/mfa/method", MFA),
+    NotImported::list("identity/mfa/login-enforcement", MFA),
+    NotImported::list(
+        "sys/namespaces",
+        "this server has no namespaces: keep using the other server for them",
+    ),
+    NotImported::read("sys/plugins/catalog", external_plugins, PLUGINS),
+    NotImported::list("sys/policies/egp", SENTINEL),
+    NotImported::list("sys/policies/rgp", SENTINEL),
+    NotImported::read(
+        "sys/quotas/config",
+        |data| set(data, &["enable_rate_limit_audit_logging", "enable_rate_limit_response_headers"]),
+        SAME_WAY,
+    ),
+    NotImported::list("sys/quotas/lease-count", SAME_WAY),
+    NotImported::list("sys/quotas/rate-limit", SAME_WAY),
+    NotImported::read("sys/rotate/config", |data| set(data, &["interval"]), SAME_WAY),
+    NotImported::list(
+        "sys/storage/raft/snapshot-auto/config",
+        "set up backup schedules here: they have their own destinations and keys",
+    ),
+    NotImported::list(
+        "sys/workflows/manage",
+        "this server has no workflows: let their clients send the requests themselves",
+    ),
+    NotImported::list(
+        "agent-registry/registration/id",
+        "this server has no agent registry: restrict agents by their entities' policies",
+    ),
+];
+
+/// Those of these fields that are set.
+fn set(data: &Value, fields: &[&str]) -> Vec<String> {
+    fields.iter().filter(|field| !is_empty(&data[field])).map(|field| (*field).to_owned()).collect()
+}
+
+fn external_plugins(catalog: &Value) -> Vec<String> {
+    let all = catalog["detailed"].as_array().into_iter().flatten();
+    all.filter(|plugin| plugin["builtin"] != true).map(|plugin| text(&plugin["name"]).to_owned()).collect()
+}
+
+pub async fn all(importer: &mut Importer) -> Result<(), Failure> {
+    if importer.selection.selects("auth/token") {
+        importer.skip(
+            "auth/token: tokens cannot be read, nor their cubbyholes and wrapped responses: clients log in again, and \
+             tokens that were made by hand are made anew with conclave token create",
+        );
+    }
+    name(importer, "", ALL).await
+}
+
+pub async fn totp_keys(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
+    let keys = NotImported::list(
+        "keys",
+        "the secrets of TOTP keys cannot be read: write each key here with its url, or generate it anew and enrol its user again",
+    );
+    name(importer, &mount.path, &[keys]).await
+}
+
+/// Reports the leases of a mount whose engine creates users in another system.
+pub async fn leases(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
+    let leases = NotImported::list(
+        "sys/leases/lookup",
+        "the users that the other server has created end only by its leases: keep it running until they have expired, or \
+         revoke them there",
+    );
+    if importer.selection.selects(&mount.path) {
+        probe(importer, &format!("{}/{}creds/", leases.path, mount.path), &leases).await?;
+    }
+    Ok(())
+}
+
+/// Reports the selected kinds that the other server has below `base`.
+pub async fn name(importer: &mut Importer, base: &str, kinds: &[NotImported]) -> Result<(), Failure> {
+    for kind in kinds {
+        let path = format!("{base}{}", kind.path);
+        if importer.selection.selects(&path) {
+            probe(importer, &path, kind).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Reports a kind if the other server has any of it at `path`, or if that cannot be known.
+async fn probe(importer: &mut Importer, path: &str, kind: &NotImported) -> Result<(), Failure> {
+    // Of a stored source, the ledger names all that stays behind.
+    let Some(from) = importer.clients().0.client().cloned() else { return Ok(()) };
+    let found = match from.send((kind.request)(path.to_owned())).await {
+        Ok(answer) => (kind.found)(answer.data()),
+        // Servers say in all these ways that they have no such feature.
+        Err(error) if matches!(error.status(), Some(400 | 404 | 405 | 501)) => Vec::new(),
+        Err(error) => {
+            let Some(status) = error.status() else { return Err(error.into()) };
+            importer.skip(format!(
+                "{path}: it cannot be read (status {status}). If there are any: {}",
+                kind.advice
+            ));
+            return Ok(());
+        }
+    };
+    if !found.is_empty() {
+        let more = if found.len() > NAMES_MAX {
+            format!(" and {} more", found.len() - NAMES_MAX)
+        } else {
+            String::new()
+        };
+        importer.skip(format!(
+            "{path} ({}{more}): {}",
+            found[..found.len().min(NAMES_MAX)].join(", "),
+            kind.advice
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,79 @@
+//! Single items that are read at their own path, and written by a route for imports.
+
+use conclave_client::Request;
+use conclave_toolkit::failure::Failure;
+use serde_json::Value;
+
+use crate::error::ImportError;
+use crate::importer::journal::Change;
+use crate::importer::{DIFFERS, Importer, Outcome, read};
+use crate::json::has_members;
+use crate::removal::Removal;
+
+pub struct Routed<'a> {
+    pub kind: &'static str,
+    pub path: &'a str,
+    /// In the shape of a read.
+    pub source: &'a Value,
+    pub request: Request,
+    /// The item that is here may be replaced without `-overwrite`.
+    pub is_default: bool,
+    /// The route only creates, so the item that is here is deleted first.
+    pub only_creates: bool,
+}
+
+impl<'a> Routed<'a> {
+    pub fn new(kind: &'static str, path: &'a str, source: &'a Value, request: Request) -> Self {
+        Self { kind, path, source, request, is_default: false, only_creates: false }
+    }
+
+    /// As [`Importer::put`].
+    pub async fn put(self, importer: &mut Importer) -> Result<Outcome, Failure> {
+        let Self { kind, path, source, request, is_default, only_creates } = self;
+        let before = read_target(importer, path).await?;
+        let is_same = before.as_ref().is_some_and(|target| has_members(target, source));
+        let change = importer.change(path, source, before.as_ref()).await?;
+        match change {
+            Change::Unchanged => return Ok(Outcome::Same),
+            Change::Conflict => return Ok(Outcome::Differs),
+            Change::DeletedHere => return Ok(Outcome::Refused),
+            Change::New if before.is_some() && !(is_same || is_default || importer.overwrites) => {
+                importer.skip(format!("{path}: {DIFFERS}"));
+                return Ok(Outcome::Differs);
+            }
+            Change::New | Change::Changed => importer.intend(path, Removal::Delete(path.to_owned())).await?,
+        }
+        if change == Change::Changed || !is_same {
+            if only_creates && before.is_some() {
+                let deleted = importer.attempt(Request::delete(path)).await;
+                importer.or_skip(path, deleted)?;
+            }
+            if !importer.send(kind, path, request).await? {
+                return Ok(Outcome::Refused);
+            }
+        }
+        let after = read_target(importer, path).await?.unwrap_or_default();
+        importer.done(path, source, &after).await?;
+        Ok(Outcome::Same)
+    }
+}
+
+pub async fn read_target(importer: &mut Importer, path: &str) -> Result<Option<Value>, Failure> {
+    match read(&importer.clients().1, Request::get(path)).await {
+        // It comes with the status 400, as in Vault.
+        Err(ImportError::Item(cause)) if cause.contains("no such CRL") => Ok(None),
+        found => importer.or_skip(path, found),
+    }
+}
+
+/// Whether this import from storage has brought the item, or an earlier one.
+pub fn was_brought(importer: &Importer, path: &str) -> bool {
+    importer.journal.as_ref().is_some_and(|journal| journal.knows(path))
+}
+
+/// Turns `-overwrite` off for a credential that may have been replaced here after a leak. Returns the setting so far.
+pub fn spare_replaced(importer: &mut Importer, path: &str) -> bool {
+    let overwrites = importer.overwrites;
+    importer.overwrites &= importer.revives() || !was_brought(importer, path);
+    overwrites
+}

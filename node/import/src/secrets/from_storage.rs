@@ -1,0 +1,135 @@
+//! Sends the secrets of a stored mount in batches.
+
+use aws_lc_rs::digest::{SHA256, digest};
+use conclave_proto::path::SecretPath;
+use conclave_toolkit::failure::Failure;
+use conclave_vault_storage::{Entry, Timestamp};
+use prost::Message as _;
+use serde_json::{Map, Value, json};
+
+use super::LowerLimits;
+use crate::batches::{Batches, Item};
+use crate::importer::Importer;
+use crate::ledger::NAMED;
+use crate::removal::Removal;
+use crate::stored::kv::{Data, Metadata, ROUTE, base, read, span};
+use crate::stored::{Fate, Folder};
+
+/// Of all versions of a secret together: they are in one transaction.
+const VERSIONS_BYTES_MAX: usize = 15 * 1024 * 1024;
+
+fn time(stored: Option<&Timestamp>) -> Option<String> {
+    Some(jiff::Timestamp::new(stored?.seconds, stored?.nanos).ok()?.to_string())
+}
+
+pub async fn secrets(importer: &mut Importer, folder: &Folder) -> Result<(), Failure> {
+    let mut batches = Batches::new("secrets", ROUTE).overwritable();
+    let base = base(folder);
+    let salt = base
+        .as_ref()
+        .map(|base| folder.get(&format!("{base}salt")))
+        .transpose()?
+        .flatten()
+        .unwrap_or_default();
+    let mut limits = LowerLimits::below(&read(folder, "config").ok().flatten().unwrap_or_default());
+    for entry in folder.scan(&base.as_ref().map_or_else(String::new, |base| format!("{base}metadata/"))) {
+        let entry = entry?;
+        let item = match &base {
+            Some(base) => versioned(importer, folder, (base, &salt), &entry)?,
+            None => serde_json::from_slice::<Value>(&entry.value).ok().map(|data| {
+                let path = format!("{}{}", folder.path, &entry.key[folder.prefix.len()..]);
+                item(path, Value::from_iter([("data", data)]), vec![entry.key.clone()])
+            }),
+        };
+        let Some(item) = item else { continue };
+        if importer.selection.selects(&item.path) {
+            limits.see(&item.path, &item.body["metadata"]);
+        }
+        // The server would refuse it too, but name no remedy.
+        match SecretPath::parse(&item.path[folder.path.len()..]) {
+            Err(error) if importer.selection.selects(&item.path) => {
+                importer.skip_one_of_many(
+                    "secrets",
+                    format!("{}: {error}: rename it there, and import again", item.path),
+                );
+                item.keys.iter().try_for_each(|key| importer.account(key, Fate::Left(NAMED)))?;
+            }
+            _ => batches.push(importer, item).await?,
+        }
+    }
+    limits.report(importer);
+    batches.finish(importer).await.map(drop)
+}
+
+fn item(path: String, mut body: Value, keys: Vec<String>) -> Item {
+    body["path"] = path.as_str().into();
+    Item { id: path.clone(), path, body, keys, removal: Removal::Secret }
+}
+
+fn versioned(
+    importer: &mut Importer,
+    folder: &Folder,
+    (base, salt): (&str, &[u8]),
+    entry: &Entry,
+) -> Result<Option<Item>, Failure> {
+    let Ok(stored) = Metadata::decode(&entry.value[..]) else { return Ok(None) };
+    let path = format!("{}{}", folder.path, stored.path);
+    let (mut keys, mut data, mut versions) = (vec![entry.key.clone()], Map::new(), Map::new());
+    let (mut bytes, mut lost, mut is_damaged) = (0, 0, false);
+    // The newest first: above the size limit, the oldest stay behind.
+    for (number, version) in stored.versions.iter().rev() {
+        let mut state = json!({ "created_time": time(version.created.as_ref()) });
+        state["deletion_time"] = time(version.deletion.as_ref()).unwrap_or_default().into();
+        if let Some(author) = &version.author {
+            state["created_by"] = json!({ "actor": author.actor, "entity_id": author.entity_id });
+        }
+        versions.insert(number.to_string(), state);
+        if version.destroyed {
+            continue;
+        }
+        let hash =
+            hex::encode(digest(&SHA256, &[salt, format!("{}|{number}", stored.path).as_bytes()].concat()));
+        let key = folder.key(&format!("{base}versions/{}/{}", &hash[..3], &hash[3..]));
+        let value = folder.store.get(&key)?.unwrap_or_default();
+        bytes += value.len();
+        let decoded = Data::decode(&value[..]).ok().filter(|_| bytes <= VERSIONS_BYTES_MAX);
+        match decoded
+            .and_then(|version| serde_json::from_slice::<Option<Map<String, Value>>>(&version.json).ok())
+        {
+            Some(fields) => {
+                data.insert(number.to_string(), fields.unwrap_or_default().into());
+                keys.push(key);
+            }
+            None => {
+                importer.account(&key, Fate::Left(NAMED))?;
+                lost += 1;
+                is_damaged |= bytes <= VERSIONS_BYTES_MAX;
+            }
+        }
+    }
+    // File storage has no checksums, and an incomplete copy must not replace a whole secret.
+    let may_be_here = importer.journal.as_ref().is_some_and(|journal| !journal.is_first);
+    if is_damaged && (may_be_here || data.is_empty()) && importer.selection.selects(&path) {
+        importer.offer(&path, &path);
+        let line = format!(
+            "{path}: versions of it are missing or damaged: copy the storage again, or destroy them there"
+        );
+        importer.skip_one_of_many("secrets", line);
+        return keys.iter().try_for_each(|key| importer.account(key, Fate::Left(NAMED))).map(|()| None);
+    }
+    if lost > 0 && importer.selection.selects(&path) {
+        let line = format!(
+            "{path}: {lost} of its versions are damaged there, or too large together with the newer ones, and count as destroyed here: \
+             copy those that you need by hand"
+        );
+        importer.skip_one_of_many("secrets", line);
+    }
+    let mut metadata = json!({
+        "created_time": time(stored.created.as_ref()), "updated_time": time(stored.updated.as_ref()),
+        "max_versions": stored.max_versions, "cas_required": stored.cas_required, "custom_metadata": stored.custom,
+        "metadata_cas_required": stored.metadata_cas_required, "current_metadata_version": stored.metadata_version,
+        "delete_version_after": span(stored.delete_version_after.as_ref()),
+    });
+    metadata["versions"] = versions.into();
+    Ok(Some(item(path, Value::from_iter([("metadata", metadata), ("data", data.into())]), keys)))
+}

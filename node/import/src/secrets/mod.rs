@@ -1,0 +1,341 @@
+//! Imports the secrets of key-value mounts concurrently: versions with their numbers and times, and metadata.
+//!
+//! A repeated import copies only secrets that have changed at the source. A secret that was changed at the target since
+//! the last import is skipped, unless `--overwrite` is given.
+
+mod from_storage;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+use conclave_client::Request;
+use conclave_toolkit::failure::Failure;
+use futures::stream::{self, StreamExt as _};
+use jiff::Timestamp;
+use serde_json::{Map, Value, json};
+
+use crate::error::ImportError;
+use crate::importer::{DIFFERS, Importer, Server, names, read};
+use crate::json::{is_empty, object, set_members};
+use crate::mounts::Mount;
+use crate::server::Writer;
+
+/// Number of secrets that are copied concurrently.
+const CONCURRENCY: usize = 16;
+/// Maximum size of a secret's versions, in bytes: one request must hold all of them.
+const VERSIONS_BYTES_MAX: usize = 4 * 1000 * 1000;
+
+/// The result for one secret.
+enum SecretOutcome {
+    /// Imported, without this number of deleted versions, which could be undeleted at the source.
+    Imported { deleted: u64 },
+    /// Unchanged: both servers have the same.
+    Same,
+    /// Not imported: the reason.
+    Skipped(String),
+    /// Imported in part: what is missing.
+    Partial(String),
+}
+
+/// The two clients, and whether secrets that differ are overwritten.
+struct Servers<'a> {
+    from: &'a Server,
+    to: &'a Server,
+    writer: Writer,
+    overwrites: bool,
+    is_dry_run: bool,
+    limits: RefCell<LowerLimits>,
+}
+
+/// Counts the secrets whose `max_versions` is below their mount's. Vault keeps the larger number of versions, this server the secret's.
+pub struct LowerLimits {
+    of_mount: u64,
+    count: u64,
+    example: Option<String>,
+}
+
+impl LowerLimits {
+    pub fn below(config: &Value) -> Self {
+        Self { of_mount: config["max_versions"].as_u64().unwrap_or_default(), count: 0, example: None }
+    }
+
+    pub fn see(&mut self, path: &str, metadata: &Value) {
+        if (1..self.of_mount).contains(&metadata["max_versions"].as_u64().unwrap_or_default()) {
+            self.count += 1;
+            self.example.get_or_insert_with(|| path.to_owned());
+        }
+    }
+
+    pub fn report(self, importer: &mut Importer) {
+        let Self { of_mount, count, example: Some(path) } = self else { return };
+        importer.note(format!(
+            "{path} (secrets of this kind in its mount: {count}): its max_versions is below the mount's {of_mount}. Here the secret's \
+             own number counts, so its next write drops older versions. To keep them: conclave kv metadata put -max-versions=0 {path}"
+        ));
+    }
+}
+
+pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
+    let config = format!("{}config", mount.path);
+    // Before the secrets: the configuration limits the number of their versions.
+    if mount.is_versioned
+        && (mount.is_new || importer.selection.selects(&mount.path))
+        && let Some(source) = importer.read_source(&config).await?
+    {
+        let is_stored = importer.is_stored();
+        let is_unset = |target: &Value| object(target).values().all(|value| is_empty(value) || value == "0s");
+        // A dry run cannot read the settings of a mount that it has not created.
+        if is_stored && importer.is_dry_run && mount.is_new && is_unset(&source) {
+            importer.offer(&config, &config);
+            importer.settle(&config);
+        } else {
+            importer
+                .put_over(
+                    |target| mount.is_new || (is_stored && is_unset(target)),
+                    "settings of mounts",
+                    &config,
+                    set_members(&source).into(),
+                )
+                .await?;
+        }
+    }
+    if let Some(folder) = importer.folder(&mount.path) {
+        return from_storage::secrets(importer, &folder).await;
+    }
+    let (from, to) = importer.clients();
+    let settings = match mount.is_versioned {
+        true => read(&from, Request::get(&config)).await.ok().flatten(),
+        false => None,
+    };
+    let servers = Servers {
+        limits: RefCell::new(LowerLimits::below(&settings.unwrap_or_default())),
+        from: &from,
+        to: &to,
+        writer: importer.writer.clone(),
+        overwrites: importer.overwrites,
+        is_dry_run: importer.is_dry_run,
+    };
+    let folder = if mount.is_versioned { format!("{}metadata/", mount.path) } else { mount.path.clone() };
+    let mut folders = vec![String::new()];
+    while !folders.is_empty() {
+        let listed = stream::iter(folders.drain(..).map(|below| {
+            let (from, path) = (&from, format!("{folder}{below}"));
+            async move { (names(from, &path).await, path, below) }
+        }));
+        let listed: Vec<_> = listed.buffer_unordered(CONCURRENCY).collect().await;
+        for (found, path, below) in listed {
+            let found = importer.or_skip(&path, found)?;
+            let (mut deeper, mut secrets): (Vec<_>, Vec<_>) =
+                found.into_iter().map(|name| format!("{below}{name}")).partition(|name| name.ends_with('/'));
+            deeper.retain(|name| importer.selection.overlaps(&format!("{}{name}", mount.path)));
+            secrets.retain(|name| importer.selection.selects(&format!("{}{name}", mount.path)));
+            folders.extend(deeper);
+            let mut copied = stream::iter(secrets.into_iter().map(|name| {
+                let servers = &servers;
+                async move {
+                    let outcome = if mount.is_versioned {
+                        versioned(servers, &mount.path, &name).await
+                    } else {
+                        plain(servers, &format!("{}{name}", mount.path)).await
+                    };
+                    (name, outcome)
+                }
+            }))
+            .buffer_unordered(CONCURRENCY);
+            while let Some((name, outcome)) = copied.next().await {
+                let left = match outcome {
+                    Ok(SecretOutcome::Imported { deleted }) => {
+                        importer.count_written("secrets", &format!("{}{name}", mount.path));
+                        importer.count_deleted(deleted);
+                        continue;
+                    }
+                    Ok(SecretOutcome::Same) => {
+                        importer.count("secrets as they were");
+                        continue;
+                    }
+                    Ok(SecretOutcome::Partial(message)) => {
+                        importer.count("secrets");
+                        message
+                    }
+                    Ok(SecretOutcome::Skipped(message)) | Err(ImportError::Item(message)) => message,
+                    Err(ImportError::Fatal(failure)) => return Err(failure),
+                };
+                importer.skip(format!("{}{name}: {left}", mount.path));
+            }
+        }
+    }
+    servers.limits.into_inner().report(importer);
+    Ok(())
+}
+
+/// Imports an unversioned secret. If both servers have one, it is unknown which is newer.
+async fn plain(servers: &Servers<'_>, path: &str) -> Result<SecretOutcome, ImportError> {
+    let Some(source) = read(servers.from, Request::get(path)).await? else { return Ok(SecretOutcome::Same) };
+    match read(servers.to, Request::get(path)).await? {
+        Some(target) if target == source => return Ok(SecretOutcome::Same),
+        Some(_) if !servers.overwrites => return Ok(SecretOutcome::Skipped(DIFFERS.to_owned())),
+        _ => {}
+    }
+    if !servers.is_dry_run {
+        servers.writer.send(Request::put(path, source)).await?;
+    }
+    Ok(SecretOutcome::Imported { deleted: 0 })
+}
+
+async fn versioned(servers: &Servers<'_>, mount: &str, name: &str) -> Result<SecretOutcome, ImportError> {
+    let metadata = format!("{mount}metadata/{name}");
+    let Some(source) = read(servers.from, Request::get(&metadata)).await? else {
+        return Ok(SecretOutcome::Same);
+    };
+    servers.limits.borrow_mut().see(&format!("{mount}{name}"), &source);
+    let target = read(servers.to, Request::get(&metadata)).await?;
+    if let Some(target) = &target {
+        if fingerprint(target) == fingerprint(&source) {
+            return Ok(SecretOutcome::Same);
+        }
+        if !servers.overwrites && !is_unchanged_since_import(target, &source) {
+            return Ok(SecretOutcome::Skipped(DIFFERS.to_owned()));
+        }
+    }
+    let numbers = readable(&source);
+    let destroyed = object(&source["versions"]).values().filter(|state| state["destroyed"] == true).count();
+    let deleted = object(&source["versions"]).len() - destroyed - numbers.len();
+    if servers.is_dry_run {
+        return Ok(SecretOutcome::Imported { deleted: deleted as u64 });
+    }
+    let mut data = BTreeMap::new();
+    let (mut bytes, mut cut) = (0, 0);
+    // The newest first: above the size limit, the oldest are omitted.
+    for number in numbers.iter().rev() {
+        let request = Request::get(format!("{mount}data/{name}")).query("version", number.to_string());
+        let Some(found) = read(servers.from, request).await? else { continue };
+        bytes += found["data"].to_string().len();
+        if bytes > VERSIONS_BYTES_MAX {
+            cut += 1;
+        } else if found["data"].is_object() {
+            data.insert(number.to_string(), found["data"].clone());
+        }
+    }
+    let cas = target.map(|target| target["current_version"].clone());
+    let options = cas.map_or_else(Map::new, |cas| Map::from_iter([("cas".to_owned(), cas)]));
+    let body = json!({ "metadata": source, "data": data, "options": options });
+    servers.writer.send(Request::post(format!("{mount}import/{name}"), body)).await?;
+    if cut > 0 {
+        return Ok(SecretOutcome::Partial(format!(
+            "its {cut} oldest versions were not imported: together the versions are too large"
+        )));
+    }
+    Ok(SecretOutcome::Imported { deleted: deleted as u64 })
+}
+
+/// Whether all versions at the target come from the source, and none was deleted only at the target.
+fn is_unchanged_since_import(target: &Value, source: &Value) -> bool {
+    let (ours, theirs) = (object(&target["versions"]), object(&source["versions"]));
+    let oldest = theirs.keys().filter_map(|number| number.parse::<u64>().ok()).min().unwrap_or(u64::MAX);
+    let (kept, readable_at_source) = (readable(target), readable(source));
+    let is_theirs = |(number, state): (&String, &Value)| {
+        let is_gone_at_source = number.parse::<u64>().is_ok_and(|number| number < oldest);
+        let is_known = theirs
+            .get(number)
+            .is_some_and(|theirs| unix_ms(&theirs["created_time"]) == unix_ms(&state["created_time"]));
+        let number = number.parse().unwrap_or_default();
+        is_gone_at_source || (is_known && (kept.contains(&number) || !readable_at_source.contains(&number)))
+    };
+    target["current_metadata_version"].as_u64().unwrap_or_default() == 0 && ours.iter().all(is_theirs)
+}
+
+/// The properties that are equal on two servers if they have the same secret.
+fn fingerprint(metadata: &Value) -> (Option<i64>, Value, Value, Vec<u64>, Vec<Option<i64>>) {
+    let settings =
+        json!([metadata["max_versions"], metadata["cas_required"], metadata["delete_version_after"]]);
+    let custom = if object(&metadata["custom_metadata"]).is_empty() {
+        Value::Null
+    } else {
+        metadata["custom_metadata"].clone()
+    };
+    let created =
+        object(&metadata["versions"]).values().map(|state| unix_ms(&state["created_time"])).collect();
+    (unix_ms(&metadata["updated_time"]), settings, custom, readable(metadata), created)
+}
+
+/// The numbers of the versions that have data.
+fn readable(metadata: &Value) -> Vec<u64> {
+    let now = Timestamp::now().as_millisecond();
+    let is_readable = |state: &Value| {
+        state["destroyed"] != true && unix_ms(&state["deletion_time"]).is_none_or(|deleted| deleted > now)
+    };
+    let versions = object(&metadata["versions"]).iter().filter(|(_, state)| is_readable(state));
+    let mut numbers: Vec<u64> = versions.filter_map(|(number, _)| number.parse().ok()).collect();
+    numbers.sort_unstable();
+    numbers
+}
+
+/// A time in whole milliseconds, the precision of this server.
+fn unix_ms(time: &Value) -> Option<i64> {
+    Some(time.as_str()?.parse::<Timestamp>().ok()?.as_millisecond())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_limit_below_that_of_the_mount_is_counted() {
+        for (of_mount, own, count) in [(5, 2, 1), (5, 5, 0), (5, 0, 0), (0, 2, 0)] {
+            let mut limits = LowerLimits::below(&json!({ "max_versions": of_mount }));
+            limits.see("kv/a", &json!({ "max_versions": own }));
+            assert_eq!(limits.count, count, "{of_mount} {own}");
+        }
+    }
+
+    #[test]
+    fn a_secret_changed_at_the_target_is_distinguished_from_an_outdated_one() {
+        let version = |second: u32, deleted: bool| {
+            let deletion = if deleted { "2026-01-02T00:00:00Z" } else { "" };
+            json!({ "created_time": format!("2026-01-01T00:00:{second:02}Z"), "deletion_time": deletion, "destroyed": false })
+        };
+        let source =
+            json!({ "versions": { "2": version(2, false), "3": version(3, true), "4": version(4, false) } });
+        let target = |versions: Value| json!({ "current_metadata_version": 0, "versions": versions });
+        for (versions, is_older) in [
+            (json!({ "1": version(1, false), "2": version(2, false) }), true),
+            (json!({ "2": version(2, false), "3": version(3, false) }), true),
+            (json!({ "2": version(2, false), "3": version(9, false) }), false),
+            (json!({ "2": version(2, true), "3": version(3, true) }), false),
+            (json!({ "4": version(4, false), "5": version(5, false) }), false),
+        ] {
+            assert_eq!(is_unchanged_since_import(&target(versions.clone()), &source), is_older, "{versions}");
+        }
+        let mut described = target(json!({ "2": version(2, false) }));
+        described["current_metadata_version"] = 1.into();
+        assert!(!is_unchanged_since_import(&described, &source));
+    }
+
+    #[test]
+    fn a_secret_is_the_same_if_its_metadata_is() {
+        let source = json!({
+            "updated_time": "2026-01-02T03:04:05.123456789Z", "custom_metadata": null, "max_versions": 0, "cas_required": false,
+            "delete_version_after": "0s", "versions": {
+                "1": { "created_time": "2026-01-01T00:00:00.5Z", "deletion_time": "2026-01-01T01:00:00Z", "destroyed": false },
+                "2": { "created_time": "2026-01-02T03:04:05.123456789Z", "deletion_time": "", "destroyed": false },
+            },
+        });
+        let mut target = source.clone();
+        target["updated_time"] = "2026-01-02T03:04:05.123Z".into();
+        target["versions"]["2"]["created_time"] = "2026-01-02T03:04:05.123Z".into();
+        target["versions"]["1"]["destroyed"] = true.into();
+        target["oldest_version"] = 0.into();
+        assert!(fingerprint(&source) == fingerprint(&target));
+        assert_eq!(readable(&source), [2]);
+        for (pointer, value) in [
+            ("/versions/2/destroyed", json!(true)),
+            ("/updated_time", json!("2026-01-02T03:04:05.124Z")),
+            ("/custom_metadata", json!({ "a": "b" })),
+            ("/max_versions", json!(5)),
+        ] {
+            let mut other = target.clone();
+            *other.pointer_mut(pointer).unwrap() = value;
+            assert!(fingerprint(&source) != fingerprint(&other), "{pointer}");
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! The requests of an import: reads from a running server or from the storage of one, and writes to this cluster.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use conclave_client::{Answer, Client, Error, Request};
+use conclave_proto::wire::{HEADER_IMPORT, WARNING_IMPORT};
+use serde_json::Value;
+
+use crate::error::{ImportError, reason};
+use crate::stored::Source;
+
+/// The pauses after which a request that was refused by a rate limit or a full queue is sent again, in milliseconds.
+const PAUSES_MS: [u64; 9] = [100, 400, 1_000, 2_000, 4_000, 8_000, 15_000, 30_000, 60_000];
+
+#[derive(Clone)]
+#[expect(clippy::large_enum_variant, reason = "an import has two")]
+pub enum Server {
+    Live(Client),
+    Stored(Arc<Source>),
+}
+
+impl Server {
+    pub fn client(&self) -> Option<&Client> {
+        match self {
+            Self::Live(client) => Some(client),
+            Self::Stored(_) => None,
+        }
+    }
+}
+
+/// Sends changes through the cluster's gate, and collects what that reports.
+#[derive(Clone)]
+pub struct Writer {
+    client: Client,
+    warnings: Arc<Mutex<BTreeSet<String>>>,
+}
+
+impl Writer {
+    const WARNINGS_MAX: usize = 10_000;
+
+    pub fn new(client: Client) -> Self {
+        Self { client, warnings: Arc::default() }
+    }
+
+    pub async fn send(&self, request: Request) -> Result<Answer, Error> {
+        let answer = send(&self.client, request.header(HEADER_IMPORT, "true")).await?;
+        let mut warnings = self.warnings.lock().unwrap_or_else(PoisonError::into_inner);
+        for warning in answer.warnings().iter().filter_map(|warning| warning.strip_prefix(WARNING_IMPORT)) {
+            let has_room = warnings.len() < Self::WARNINGS_MAX;
+            warnings.insert(
+                if has_room { warning } else { "The cluster has sent more warnings than these" }.to_owned(),
+            );
+        }
+        Ok(answer)
+    }
+
+    pub fn take_warnings(&self) -> BTreeSet<String> {
+        std::mem::take(&mut self.warnings.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+/// Sends a request, and waits out rate limits: an earlier run may have imported some.
+pub async fn send(client: &Client, request: Request) -> Result<Answer, Error> {
+    for pause_ms in PAUSES_MS {
+        match client.send(request.clone()).await {
+            Err(error) if error.status() == Some(429) => {
+                tokio::time::sleep(Duration::from_millis(pause_ms)).await
+            }
+            answered => return answered,
+        }
+    }
+    client.send(request).await
+}
+
+/// The data of a response; `None`: not found.
+pub async fn read(server: &Server, request: Request) -> Result<Option<Value>, ImportError> {
+    read_with(server, request, false).await
+}
+
+/// As [`read`], where the status 500 is about the item: Vault refuses some reads with it.
+pub async fn read_item(server: &Server, request: Request) -> Result<Option<Value>, ImportError> {
+    read_with(server, request, true).await
+}
+
+async fn read_with(
+    server: &Server,
+    request: Request,
+    blames_item: bool,
+) -> Result<Option<Value>, ImportError> {
+    let client = match server {
+        Server::Live(client) => client,
+        Server::Stored(source) => return source.answer(&request),
+    };
+    match send(client, request).await {
+        Ok(answer) => Ok(Some(answer.data().clone())),
+        Err(error) if error.status() == Some(404) => Ok(None),
+        Err(error) => Err(match error.refusal().filter(|refusal| blames_item && refusal.status() == 500) {
+            Some(refusal) => ImportError::Item(reason(refusal)),
+            None => error.into(),
+        }),
+    }
+}

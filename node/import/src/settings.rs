@@ -1,0 +1,108 @@
+//! Imports the settings of the whole server from a stored source: audited headers, CORS, the autopilot and quotas.
+
+use conclave_client::Request;
+use conclave_toolkit::failure::Failure;
+use serde_json::{Value, json};
+
+use crate::error::ImportError;
+use crate::importer::journal::Change;
+use crate::importer::{DIFFERS, Importer, read};
+use crate::json::{has_members, is_empty, object, set_members, texts};
+use crate::remainder::DEFAULT_AUDIT_HEADERS;
+use crate::removal::Removal;
+
+const KIND: &str = "settings of the server";
+const HEADERS: &str = "sys/config/auditing/request-headers";
+const CORS: &str = "sys/config/cors";
+const AUTOPILOT: &str = "sys/storage/raft/autopilot/configuration";
+const QUOTAS: &str = "sys/quotas/config";
+
+pub async fn all(importer: &mut Importer) -> Result<(), Failure> {
+    if let Some(headers) = importer.selected(HEADERS).await? {
+        let mut is_complete = true;
+        for (name, body) in
+            object(&headers).iter().filter(|(name, _)| !DEFAULT_AUDIT_HEADERS.contains(&name.as_str()))
+        {
+            is_complete &=
+                setting(importer, &format!("{HEADERS}/{name}"), body, &|data| data.get(name).cloned())
+                    .await?;
+        }
+        if is_complete {
+            importer.settle(HEADERS);
+        }
+    }
+    match importer.selected(CORS).await? {
+        Some(cors) if is_empty(&cors["enabled"]) => importer.settle(CORS),
+        Some(cors) => {
+            let mut body = set_members(&cors);
+            body.remove("enabled");
+            setting(importer, CORS, &body.into(), &|data| (data["enabled"] == true).then_some(data)).await?;
+        }
+        None => {}
+    }
+    if let Some(config) = importer.selected(AUTOPILOT).await? {
+        let unset = json!({ "min_quorum": 0, "dead_server_last_contact_threshold": "24h0m0s", "server_stabilization_time": "0s" });
+        importer.put_over(|target| has_members(target, &unset), KIND, AUTOPILOT, config).await?;
+    }
+    if let Some(config) = importer.selected(QUOTAS).await? {
+        let flags = ["enable_rate_limit_audit_logging", "enable_rate_limit_response_headers"];
+        let mut body = Value::from_iter(flags.map(|name| (name, config[name] == true)));
+        let exempt = texts(&config["rate_limit_exempt_paths"])
+            .chain(texts(&config["absolute_rate_limit_exempt_paths"]));
+        body["rate_limit_exempt_paths"] = json!(Vec::from_iter(exempt));
+        let has_limits = read(&importer.clients().1, Request::list("sys/quotas/rate-limit"))
+            .await
+            .is_ok_and(|list| list.is_some());
+        importer
+            .put_over(
+                |target| !has_limits && flags.iter().all(|name| target[name] != true),
+                KIND,
+                QUOTAS,
+                body,
+            )
+            .await?;
+    }
+    for folder in ["sys/quotas/lease-count", "sys/quotas/rate-limit"] {
+        let names = importer.names(folder).await?;
+        // Only one quota may have a path, so one that was renamed must go first.
+        names.iter().for_each(|name| importer.offer(folder, &format!("{folder}/{name}")));
+        importer.sweep_singles(folder).await?;
+        for name in names {
+            let path = format!("{folder}/{name}");
+            if let Some(source) = importer.read_source(&path).await? {
+                importer.put("quotas", &path, source).await?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Imports an item that does not read back as it is written. `shown` finds it in an answer. Returns whether it is here now.
+async fn setting(
+    importer: &mut Importer,
+    path: &str,
+    body: &Value,
+    shown: &dyn Fn(Value) -> Option<Value>,
+) -> Result<bool, Failure> {
+    let (_, to) = importer.clients();
+    let current = async || match read(&to, Request::get(path)).await {
+        Err(ImportError::Fatal(failure)) => Err(failure),
+        found => Ok(found.ok().flatten().and_then(shown)),
+    };
+    let target = current().await?;
+    match importer.change(path, body, target.as_ref()).await? {
+        Change::Unchanged => return Ok(true),
+        Change::Conflict | Change::DeletedHere => return Ok(false),
+        Change::New if !importer.overwrites && target.is_some_and(|target| !has_members(&target, body)) => {
+            importer.skip(format!("{path}: {DIFFERS}"));
+            return Ok(false);
+        }
+        Change::New | Change::Changed => {}
+    }
+    importer.intend(path, Removal::Delete(path.to_owned())).await?;
+    let is_written = importer.write(KIND, path, body.clone()).await?;
+    if is_written {
+        importer.done(path, body, &current().await?.unwrap_or_default()).await?;
+    }
+    Ok(is_written)
+}

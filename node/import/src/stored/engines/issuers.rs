@@ -1,0 +1,182 @@
+//! PKI: keys and issuers. Before version 1.11, Vault had one bundle in their place.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+use x509_parser::pem::parse_x509_pem;
+
+use super::item::{self, EngineItem};
+use crate::error::ImportError;
+use crate::json::{is_empty, object, text, texts};
+use crate::stored::Folder;
+use crate::stored::fields::{Field, converted, ignored, lists, same};
+
+pub const BUNDLE: &str = "config/ca_bundle";
+/// The bundle has become issuers, which may have been deleted since.
+pub const MIGRATED: &str = "config/legacyMigrationBundleLog";
+pub const CRL_NUMBERS: &str = "crls/config";
+
+const ISSUES: u64 = 2;
+const SIGNS_CRLS: u64 = 4;
+const SIGNS_OCSP: u64 = 8;
+/// By their numbers in Go's `crypto/x509`. Any other gives way to the usual one for the key.
+const ALGORITHMS: [(u64, &str); 10] = [
+    (4, "SHA256WithRSA"),
+    (5, "SHA384WithRSA"),
+    (6, "SHA512WithRSA"),
+    (10, "ECDSAWithSHA256"),
+    (11, "ECDSAWithSHA384"),
+    (12, "ECDSAWithSHA512"),
+    (13, "SHA256WithRSAPSS"),
+    (14, "SHA384WithRSAPSS"),
+    (15, "SHA512WithRSAPSS"),
+    (16, "PureEd25519"),
+];
+
+const KEY: &[Field] = &[same("private_key"), ignored("id name private_key_type public_key")];
+const ISSUER: &[Field] = &[
+    same("certificate"),
+    converted("not_after_behavior", "leaf_not_after_behavior", |number| {
+        item::named(number, &["err", "truncate", "permit", "always_enforce_err"])
+    }),
+    converted("revocation_signature_algorithm", "revocation_signature_algorithm", |number| {
+        json!(ALGORITHMS.iter().find(|(known, _)| number == known).map_or("", |(_, name)| *name))
+    }),
+    lists("issuing_certificates crl_distribution_points delta_crl_distribution_points ocsp_servers"),
+    converted("enable_templating", "enable_aia_url_templating", |flag| json!(flag == true)),
+    converted("disable_name_constraint_checks", "disable_name_constraint_checks", |flag| json!(flag == true)),
+    ignored("id name key_id ca_chain manual_chain serial_number usage aia_uris last_modified version"),
+    ignored("revoked revocation_time revocation_time_utc"),
+];
+
+/// All of a mount's, each kind in the order in which it is sent.
+pub struct Catalog {
+    pub keys: Vec<EngineItem>,
+    pub issuers: Vec<EngineItem>,
+    /// Names, chains and defaults.
+    pub names: EngineItem,
+    pub revocations: Vec<EngineItem>,
+    pub crl_numbers: Vec<EngineItem>,
+}
+
+impl Catalog {
+    pub fn of(folder: &Folder) -> Result<Self, ImportError> {
+        let mut names = EngineItem::new("issuers".to_owned(), json!({}));
+        for (key, stored, field) in [
+            ("config/issuers", "default", "default"),
+            ("config/issuers", "default_follows_latest_issuer", "default_follows_latest_issuer"),
+            ("config/keys", "default", "default_key"),
+        ] {
+            if let Some(value) = folder.json(key)?.and_then(|config| config.get(stored).cloned()) {
+                names.fields[field] = value;
+                names.keys.push(key.to_owned());
+            }
+        }
+        let mut catalog = Self {
+            keys: Vec::new(),
+            issuers: Vec::new(),
+            names,
+            revocations: Vec::new(),
+            crl_numbers: Vec::new(),
+        };
+        for id in folder.names("config/key/")? {
+            let key = format!("config/key/{id}");
+            catalog.add_key(folder, &key, &id, &folder.json(&key)?.unwrap_or_default());
+        }
+        let mut issuers = BTreeMap::new();
+        for id in folder.names("config/issuer/")? {
+            let stored = folder.json(&format!("config/issuer/{id}"))?.unwrap_or_default();
+            issuers.insert(id, stored);
+        }
+        for (id, stored) in &issuers {
+            catalog.add_issuer(folder, &format!("config/issuer/{id}"), id, stored)?;
+            // This server would find only one path.
+            if is_empty(&stored["manual_chain"]) && branches(&stored["ca_chain"]) {
+                let id_of = |pem| {
+                    issuers.iter().find(|(_, other)| other["certificate"] == pem).map(|(id, _)| id.as_str())
+                };
+                catalog.names.fields[id]["manual_chain"] =
+                    texts(&stored["ca_chain"]).filter_map(id_of).collect();
+            }
+        }
+        if let (Some(bundle), None) = (folder.json(BUNDLE)?, folder.get(MIGRATED)?) {
+            catalog.add_bundle(folder, &bundle)?;
+        }
+        Ok(catalog)
+    }
+
+    fn add_key(&mut self, folder: &Folder, key: &str, id: &str, stored: &Value) {
+        self.keys.push(EngineItem::translated(folder, format!("key/{id}"), stored, KEY).stored_at(key));
+        self.names.fields[id] = json!({ "name": text(&stored["name"]) });
+    }
+
+    fn add_issuer(
+        &mut self,
+        folder: &Folder,
+        key: &str,
+        id: &str,
+        stored: &Value,
+    ) -> Result<(), ImportError> {
+        let flat: Value =
+            object(stored).clone().into_iter().chain(object(&stored["aia_uris"]).clone()).collect();
+        let mut issuer = EngineItem::translated(folder, format!("issuer/{id}"), &flat, ISSUER).stored_at(key);
+        issuer.fields["usage"] = usage(stored);
+        self.issuers.push(issuer);
+        self.names.fields[id] = json!({ "name": text(&stored["name"]), "manual_chain": Vec::from_iter(texts(&stored["manual_chain"])) });
+        if stored["revoked"] == true {
+            let fields = json!({ "revocation_time": revocation_time(stored) });
+            self.revocations.push(EngineItem::new(format!("issuer/{id}/revoke"), fields).stored_at(key));
+        }
+        if !text(&stored["key_id"]).is_empty() {
+            let crls = folder.json(CRL_NUMBERS)?.unwrap_or_default();
+            let number = crls["crl_number_map"][text(&crls["issuer_id_crl_map"][id])].as_u64();
+            let mut item =
+                EngineItem::new(format!("issuer/{id}/crl"), json!({ "number": number.unwrap_or_default() }));
+            item.keys.extend(number.map(|_| CRL_NUMBERS.to_owned()));
+            self.crl_numbers.push(item);
+        }
+        Ok(())
+    }
+
+    /// It has a key alone while its CSR is not signed.
+    fn add_bundle(&mut self, folder: &Folder, bundle: &Value) -> Result<(), ImportError> {
+        let (own, key_id) = (text(&bundle["certificate"]), item::id_of(text(&bundle["private_key"])));
+        self.add_key(folder, BUNDLE, &key_id, &json!({ "private_key": bundle["private_key"] }));
+        self.names.fields["default_key"] = key_id.as_str().into();
+        self.names.fields["default"] = item::id_of(own).into();
+        for certificate in [own, text(&bundle["issuing_ca"])].into_iter().chain(texts(&bundle["ca_chain"])) {
+            let id = item::id_of(certificate);
+            if !certificate.is_empty() && self.names.fields.get(&id).is_none() {
+                let key_id = (certificate == own).then_some(&key_id);
+                let stored =
+                    json!({ "certificate": certificate, "key_id": key_id, "usage": ISSUES | SIGNS_CRLS });
+                self.add_issuer(folder, BUNDLE, &id, &stored)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether a chain has several certificates of one authority, as after cross-signing.
+fn branches(chain: &Value) -> bool {
+    let subject =
+        |pem: &str| Some(parse_x509_pem(pem.as_bytes()).ok()?.1.parse_x509().ok()?.subject().to_string());
+    let mut seen = BTreeSet::new();
+    texts(chain).filter_map(subject).any(|subject| !seen.insert(subject))
+}
+
+fn usage(issuer: &Value) -> Value {
+    let bits = issuer["usage"].as_u64().unwrap_or_default();
+    // The first issuers had no usage for OCSP, and answer if they sign CRLs.
+    let ocsp = if issuer["version"].as_u64() > Some(0) { SIGNS_OCSP } else { SIGNS_OCSP | SIGNS_CRLS };
+    let names = [(ISSUES, "issuing-certificates"), (SIGNS_CRLS, "crl-signing"), (ocsp, "ocsp-signing")];
+    names.into_iter().filter(|(bit, _)| bits & bit != 0).map(|(_, name)| name).collect()
+}
+
+/// Of an issuer or a certificate. Never null, which would mean that it is not revoked.
+pub fn revocation_time(stored: &Value) -> Value {
+    match item::to_time(&stored["revocation_time_utc"]) {
+        Value::Null => json!(stored["revocation_time"].as_u64().unwrap_or(1)),
+        time => time,
+    }
+}

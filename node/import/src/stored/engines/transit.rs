@@ -1,0 +1,82 @@
+//! Transit: a key and its archive together are a backup of it.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use serde_json::json;
+use zeroize::Zeroizing;
+
+use super::item::{self, Answer, EngineItem, Items};
+use crate::error::ImportError;
+use crate::json::is_empty;
+use crate::removal::Removal;
+use crate::stored::fields::{Field, ignored, same, translate};
+use crate::stored::{Area, Class, Folder};
+
+pub const AREA: Area = Area { types: &["transit"], is_auth: false, read, list, classify };
+
+/// Higher numbers stand for external keys, CMAC, CBC and post-quantum signatures.
+const LAST_TYPE: u64 = 11;
+/// The server reads these itself.
+const KNOWN: &[Field] = &[ignored(
+    "name keys key_size type derived kdf kdf_mode cipher convergent_encryption convergent_version exportable \
+     min_decryption_version min_encryption_version latest_version archive_version archive_min_version \
+     min_available_version deletion_allowed backup_info restore_info allow_plaintext_backup version_template \
+     auto_rotate_period Imported AllowImportedKeyRotation soft_deleted ParameterSet HybridConfig",
+)];
+
+fn read(folder: &Folder, path: &str) -> Answer {
+    match path {
+        "config/keys" => item::read(folder, path, &[same("disable_upsert")]),
+        "cache-config" => item::read(folder, "config/cache", &[same("size")]),
+        _ => Ok(None),
+    }
+}
+
+fn list(folder: &Folder, path: &str) -> Answer {
+    let mut names = folder.names("policy/")?;
+    names.retain(|name| !name.ends_with('/'));
+    Ok((path == "keys").then(|| json!({ "keys": names })))
+}
+
+fn classify(_: &Folder, key: &str) -> Class {
+    if key.ends_with("/import/wrapping-key") {
+        return Class::Needless("the mount makes its own wrapping key");
+    }
+    item::place_of(
+        key,
+        &[
+            ("policy/", "keys/"),
+            ("archive/", "keys/"),
+            ("config/keys", "config/keys"),
+            ("config/cache", "cache-config"),
+        ],
+    )
+}
+
+pub fn keys(folder: &Folder) -> Items {
+    item::each(folder, "policy/", |folder, name, stored| {
+        if name.contains('/') {
+            return Ok(None);
+        }
+        let (policy, archive) = (item::parse(stored)?, format!("archive/{name}"));
+        // Vault's 10 is a key in a KMS. OpenBao's is an HMAC key, which has a size.
+        if policy["type"].as_u64() > Some(LAST_TYPE)
+            || (policy["type"] == 10 && is_empty(&policy["key_size"]))
+        {
+            let remedy =
+                "this server has no keys of its type: decrypt its data there, and use a new key here";
+            return Err(ImportError::Item(remedy.to_owned()));
+        }
+        // As one text: audit records hash texts, and the numbers in it are keys.
+        let backup =
+            Zeroizing::new(json!({ "policy": policy, "archived_keys": folder.json(&archive)? }).to_string());
+        let advice =
+            "if nothing that it has encrypted here is needed, set its deletion_allowed and delete it";
+        Ok(Some(EngineItem {
+            dropped: translate(&policy, &[KNOWN]).unknown,
+            keys: vec![archive],
+            removal: Removal::Keep(advice.to_owned()),
+            ..EngineItem::new(format!("keys/{name}"), json!({ "backup": BASE64.encode(backup.as_bytes()) }))
+        }))
+    })
+}

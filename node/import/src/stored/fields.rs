@@ -1,0 +1,124 @@
+//! Tables that lead from the names and units in Vault's storage to those of its API.
+
+use serde_json::{Map, Value, json};
+
+use crate::error::ImportError;
+use crate::json::{is_empty, object};
+
+/// How Go writes a time that is not set.
+pub const ZERO_TIME: &str = "0001-01-01T00:00:00Z";
+const SECOND_NS: i64 = 1_000_000_000;
+
+/// One row.
+#[derive(Clone, Copy)]
+pub struct Field {
+    /// Stored names, with spaces between them.
+    names: &'static str,
+    /// Empty: the stored name.
+    api: &'static str,
+    convert: fn(&Value) -> Value,
+}
+
+pub const fn converted(names: &'static str, api: &'static str, convert: fn(&Value) -> Value) -> Field {
+    Field { names, api, convert }
+}
+
+pub const fn renamed(name: &'static str, api: &'static str) -> Field {
+    converted(name, api, Value::clone)
+}
+
+pub const fn same(names: &'static str) -> Field {
+    renamed(names, "")
+}
+
+pub const fn lists(names: &'static str) -> Field {
+    converted(names, "", to_list)
+}
+
+pub const fn seconds(names: &'static str) -> Field {
+    converted(names, "", to_seconds)
+}
+
+pub const fn ignored(names: &'static str) -> Field {
+    converted(names, "", |_| Value::Null)
+}
+
+/// Less than a second becomes one: 0 would mean no limit.
+pub fn to_seconds(nanoseconds: &Value) -> Value {
+    match nanoseconds.as_i64() {
+        Some(short) if short / SECOND_NS == 0 => short.signum().into(),
+        Some(long) => (long / SECOND_NS).into(),
+        None => nanoseconds.clone(),
+    }
+}
+
+/// Old versions have stored lists as texts with commas.
+pub fn to_list(list: &Value) -> Value {
+    match list {
+        Value::Null => json!([]),
+        Value::String(text) => text.split(',').map(str::trim).filter(|item| !item.is_empty()).collect(),
+        other => other.clone(),
+    }
+}
+
+pub struct Translated {
+    pub data: Value,
+    /// The stored fields that are set, and in no row.
+    pub unknown: Vec<String>,
+}
+
+impl Translated {
+    /// For an item that grants something: an unknown field may restrict it.
+    pub fn strict(self) -> Result<Value, ImportError> {
+        if self.unknown.is_empty() {
+            return Ok(self.data);
+        }
+        Err(ImportError::Item(format!(
+            "it has {}, which this server does not know, and which may restrict it: unset that there and import again, or \
+             write it here by hand",
+            self.unknown.join(", ")
+        )))
+    }
+}
+
+/// Of several rows for one name in the API, the first that is not empty counts.
+pub fn translate(stored: &Value, tables: &[&[Field]]) -> Translated {
+    let (mut data, mut known) = (Map::new(), Vec::new());
+    for field in tables.iter().copied().flatten() {
+        for name in field.names.split_whitespace() {
+            known.push(name);
+            let (api, value) =
+                (if field.api.is_empty() { name } else { field.api }, (field.convert)(&stored[name]));
+            if !value.is_null() && data.get(api).is_none_or(|first| is_empty(first) && !is_empty(&value)) {
+                data.insert(api.to_owned(), value);
+            }
+        }
+    }
+    let set = object(stored).iter().filter(|(_, value)| !is_empty(value) && **value != ZERO_TIME);
+    let unknown = set.map(|(name, _)| name).filter(|name| !known.contains(&name.as_str())).cloned().collect();
+    Translated { data: data.into(), unknown }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_limit_is_lost_in_translation() {
+        const TABLE: &[Field] = &[
+            lists("cidrs none"),
+            converted("Old", "cidrs", to_list),
+            seconds("ttl short"),
+            same("absent"),
+            ignored("id"),
+        ];
+        let mut stored =
+            json!({ "cidrs": null, "Old": "a, b", "ttl": 60 * SECOND_NS, "short": 5, "id": 1, "new": [] });
+        let expected = json!({ "cidrs": ["a", "b"], "none": [], "ttl": 60, "short": 1 });
+        assert_eq!(translate(&stored, &[TABLE]).strict().unwrap(), expected);
+        (stored["cidrs"], stored["new"]) = (json!(["c"]), json!(["x"]));
+        let translated = translate(&stored, &[TABLE]);
+        assert_eq!(translated.data["cidrs"], json!(["c"]));
+        assert!(matches!(translated.strict(), Err(ImportError::Item(cause)) if cause.contains("has new,")));
+    }
+}

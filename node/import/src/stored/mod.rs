@@ -1,0 +1,260 @@
+//! The storage of a Vault or OpenBao as the source of an import. It answers reads and lists in the shape of their API, with the secret
+//! fields that a server would hide. Each area translates the keys of one type of mount, and says what becomes of each.
+
+pub mod engines;
+pub mod fields;
+pub mod identity;
+pub mod kv;
+pub mod login_fields;
+pub mod logins;
+pub mod mfa;
+pub mod system;
+pub mod tokens;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use conclave_client::Request;
+use conclave_proto::policy_name::{self, HELD_BACK};
+use conclave_vault_storage::{Scan, Store};
+use serde_json::{Value, json};
+use zeroize::Zeroizing;
+
+use crate::error::ImportError;
+use crate::json::texts;
+
+const AREAS: &[Area] = &[
+    engines::aws::AREA,
+    engines::database::AREA,
+    engines::kubernetes::AREA,
+    engines::pki::AREA,
+    engines::rabbitmq::AREA,
+    engines::ssh::AREA,
+    engines::totp::AREA,
+    engines::transit::AREA,
+    identity::AREA,
+    kv::AREA,
+    logins::AREA,
+    mfa::AREA,
+    system::AREA,
+    tokens::AREA,
+    tokens::CUBBYHOLES,
+    tokens::EXPIRY,
+];
+
+/// Folders of `sys/` that are not [`system`]'s, with the types of their areas.
+const SYSTEM_PARTS: [(&str, &str); 3] = [("expire/", "expire"), ("login-mfa/", "mfa"), ("mfa/", "mfa")];
+
+/// Takes a path below the mount, and returns the `data` of Vault's answer.
+type Reader = fn(&Folder, &str) -> Result<Option<Value>, ImportError>;
+
+pub struct Area {
+    pub types: &'static [&'static str],
+    pub is_auth: bool,
+    pub read: Reader,
+    pub list: Reader,
+    /// Takes a key below the folder whose [`Fate`] the import has not noted.
+    pub classify: fn(&Folder, &str) -> Class,
+}
+
+/// What a stored key is.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Class {
+    /// A part of the item at this path below the mount, or with a leading slash at this whole path. It shares the item's fate.
+    Item(String),
+    /// Why.
+    Needless(&'static str),
+    /// Why, and what to do.
+    Left(&'static str),
+    Unknown,
+}
+
+/// What has become of a stored key. Of several, the greatest counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Fate {
+    Needless(&'static str),
+    Brought,
+    Left(&'static str),
+}
+
+/// The keys of one mount.
+#[derive(Clone)]
+pub struct Folder {
+    pub store: Store,
+    /// Of its keys.
+    pub prefix: String,
+    /// In the API, with `auth/` and a last slash.
+    pub path: String,
+    pub kind: String,
+    pub accessor: String,
+    pub uuid: String,
+    /// From the table of mounts.
+    pub entry: Value,
+}
+
+impl Folder {
+    pub fn key(&self, below: &str) -> String {
+        format!("{}{below}", self.prefix)
+    }
+
+    pub fn get(&self, below: &str) -> Result<Option<Zeroizing<Vec<u8>>>, ImportError> {
+        Ok(self.store.get(&self.key(below))?)
+    }
+
+    /// A value that is not JSON fails only its item.
+    pub fn json(&self, below: &str) -> Result<Option<Value>, ImportError> {
+        self.store.json(&self.key(below)).or_else(|error| {
+            self.get(below)?;
+            Err(ImportError::Item(format!("{error}: write it there again, or here by hand")))
+        })
+    }
+
+    pub fn names(&self, below: &str) -> Result<Vec<String>, ImportError> {
+        Ok(self.store.list(&self.key(below))?)
+    }
+
+    /// The names as the answer to a list.
+    pub fn listing(&self, below: &str) -> Result<Option<Value>, ImportError> {
+        let names = self.names(below)?;
+        Ok((!names.is_empty()).then(|| json!({ "keys": names })))
+    }
+
+    pub fn scan(&self, below: &str) -> Scan {
+        self.store.scan(&self.key(below))
+    }
+
+    fn area(&self, kind: &str) -> Option<&'static Area> {
+        AREAS.iter().find(|area| area.is_auth == self.path.starts_with("auth/") && area.types.contains(&kind))
+    }
+}
+
+/// For an area that answers no reads, or no lists.
+pub fn nothing(_: &Folder, _: &str) -> Result<Option<Value>, ImportError> {
+    Ok(None)
+}
+
+/// The mounts, without those that were being disabled.
+fn folders(store: &Store) -> impl Iterator<Item = Folder> {
+    store.mounts().iter().filter(|mount| mount.entry["tainted"] != true).map(|mount| Folder {
+        store: store.clone(),
+        prefix: mount.prefix.clone(),
+        path: format!("{}{}", if mount.is_auth { "auth/" } else { "" }, mount.path),
+        kind: mount.kind.clone(),
+        accessor: mount.accessor.clone(),
+        uuid: mount.uuid.clone(),
+        entry: mount.entry.clone(),
+    })
+}
+
+pub struct Source {
+    pub store: Store,
+    by_path: BTreeMap<String, Folder>,
+    by_prefix: BTreeMap<String, Folder>,
+    dropped_policies: Mutex<BTreeSet<String>>,
+}
+
+impl Source {
+    pub fn new(store: Store) -> Self {
+        Self {
+            by_path: folders(&store).map(|folder| (folder.path.clone(), folder)).collect(),
+            by_prefix: folders(&store).map(|folder| (folder.prefix.clone(), folder)).collect(),
+            dropped_policies: Mutex::default(),
+            store,
+        }
+    }
+
+    /// Makes the names of an item's policies mean here what they mean there. `foreign`: see [`qualify_policies`].
+    pub fn translate_policies(
+        &self,
+        item: &mut Value,
+        foreign: &BTreeSet<String>,
+    ) -> Result<(), ImportError> {
+        // Not `allowed_policies`, which would allow more if it became empty.
+        for field in ["policies", "token_policies", "value"] {
+            let Some(value) = item.get_mut(field) else { continue };
+            let (all, mut kept) = (fields::to_list(value), Vec::new());
+            for name in texts(&all) {
+                if policy_name::is_valid(name.trim())
+                    || system::has_policy(&self.store, &name.trim().to_lowercase())?
+                {
+                    kept.push(name);
+                } else {
+                    self.dropped_policies().insert(name.to_owned());
+                }
+            }
+            if kept.len() < texts(&all).count() {
+                *value = if value.is_string() { kept.join(",").into() } else { kept.into() };
+            }
+        }
+        qualify_policies(&self.store, item, foreign)
+    }
+
+    /// The names that no policy has there, and that none can have here.
+    pub fn dropped_policies(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.dropped_policies.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn folders(&self) -> impl Iterator<Item = &Folder> {
+        self.by_path.values()
+    }
+
+    /// The mount at or above a path of the API.
+    pub fn folder(&self, path: &str) -> Option<&Folder> {
+        innermost(&self.by_path, path).or_else(|| self.by_path.get(&format!("{path}/")))
+    }
+
+    pub fn answer(&self, request: &Request) -> Result<Option<Value>, ImportError> {
+        let Some(folder) = self.folder(request.path()) else { return Ok(None) };
+        let below = request.path().strip_prefix(&folder.path).unwrap_or_default();
+        match folder.area(&folder.kind) {
+            Some(area) if request.is_list() => (area.list)(folder, below.trim_end_matches('/')),
+            Some(area) if area.is_auth => {
+                let mut found = (area.read)(folder, below)?;
+                found.iter_mut().try_for_each(|item| self.translate_policies(item, &BTreeSet::new()))?;
+                Ok(found)
+            }
+            Some(area) => (area.read)(folder, below),
+            None => Ok(None),
+        }
+    }
+
+    /// The mount that has a stored key.
+    pub fn owner(&self, key: &str) -> Option<&Folder> {
+        innermost(&self.by_prefix, key)
+    }
+
+    pub fn classify(&self, key: &str) -> Class {
+        let Some(folder) = self.owner(key) else { return system::classify_unmounted(&self.store, key) };
+        let below = &key[folder.prefix.len()..];
+        let part = SYSTEM_PARTS.iter().find(|(part, _)| folder.kind == "system" && below.starts_with(part));
+        match folder.area(part.map_or(folder.kind.as_str(), |(_, kind)| *kind)) {
+            Some(area) => (area.classify)(folder, below),
+            None => Class::Left("this server has no such type of mount: keep using the other server for it"),
+        }
+    }
+}
+
+/// Puts a namespace's path before the names of an item's policies that it lacks, or that are `foreign` here. Else they would mean the
+/// policies of others, now or after a later import.
+fn qualify_policies(store: &Store, item: &mut Value, foreign: &BTreeSet<String>) -> Result<(), ImportError> {
+    let namespace = &store.namespace().path;
+    for field in ["policies", "token_policies", "allowed_policies", "value"] {
+        let Some(value) = item.get_mut(field).filter(|value| !namespace.is_empty() && !value.is_null())
+        else {
+            continue;
+        };
+        let mut names = Vec::new();
+        for name in texts(&fields::to_list(value)) {
+            let stored = name.trim().to_lowercase();
+            let is_own = ["default", "root", "response-wrapping", HELD_BACK].contains(&stored.as_str())
+                || (!foreign.contains(&stored) && system::has_policy(store, &stored)?);
+            names.push(if is_own { name.to_owned() } else { namespace.to_lowercase() + &stored });
+        }
+        *value = if value.is_string() { names.join(",").into() } else { names.into() };
+    }
+    Ok(())
+}
+
+fn innermost<'f>(folders: &'f BTreeMap<String, Folder>, path: &str) -> Option<&'f Folder> {
+    path.rmatch_indices('/').find_map(|(slash, _)| folders.get(&path[..=slash]))
+}

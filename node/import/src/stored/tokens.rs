@@ -1,0 +1,181 @@
+//! Tokens, their roles and cubbyholes, and leases, as Vault and OpenBao store them.
+
+use aws_lc_rs::{digest, hmac};
+use conclave_vault_storage::Store;
+use serde_json::Value;
+use zeroize::Zeroizing;
+
+use super::fields::{Field, converted, ignored, lists, renamed, same, seconds, to_seconds, translate};
+use super::{Area, Class, Folder, nothing};
+use crate::error::ImportError;
+use crate::json::{text, texts};
+use crate::selection::NOT_SELECTED;
+
+pub const TOKENS: &str = "sys/token/id/";
+pub const LEASES: &str = "sys/expire/id/";
+const INDEX: &str = "an index, which this cluster makes anew";
+const NS_PER_MS: u64 = 1_000_000;
+
+pub const AREA: Area = Area { types: &["token"], is_auth: true, read, list, classify };
+/// Those of stored tokens share their fate.
+pub const CUBBYHOLES: Area = Area {
+    types: &["cubbyhole"],
+    is_auth: false,
+    read: nothing,
+    list: nothing,
+    classify: |_, _| Class::Needless("the cubbyhole of a token that has ended"),
+};
+pub const EXPIRY: Area =
+    Area { types: &["expire"], is_auth: false, read: nothing, list: nothing, classify: classify_lease };
+
+const ROLE: &[Field] = &[
+    same("name orphan path_suffix renewable token_no_default_policy"),
+    same("allowed_entity_aliases token_bound_cidrs token_num_uses"),
+    lists("allowed_policies allowed_policies_glob disallowed_policies disallowed_policies_glob"),
+    seconds("token_period token_explicit_max_ttl"),
+    converted("period", "token_period", to_seconds),
+    converted("explicit_max_ttl", "token_explicit_max_ttl", to_seconds),
+    renamed("bound_cidrs", "token_bound_cidrs"),
+    converted("token_type", "token_type", |stored| match stored.as_u64() {
+        Some(0 | 3) => "default-service".into(),
+        Some(1) => "service".into(),
+        Some(2) => "batch".into(),
+        Some(4) => "default-batch".into(),
+        _ => stored.clone(),
+    }),
+    // All roles have these fields, but the token store does not use them.
+    ignored("token_ttl token_max_ttl token_policies alias_metadata"),
+];
+
+fn read(folder: &Folder, path: &str) -> Result<Option<Value>, ImportError> {
+    let stored = if path.starts_with("roles/") { folder.json(path)? } else { None };
+    stored.map(|role| translate(&role, &[ROLE]).strict()).transpose()
+}
+
+fn list(folder: &Folder, path: &str) -> Result<Option<Value>, ImportError> {
+    if path == "roles" { folder.listing("roles/") } else { Ok(None) }
+}
+
+fn classify(_: &Folder, key: &str) -> Class {
+    match key.split('/').next() {
+        Some("roles") => Class::Item(key.to_owned()),
+        Some("id") => Class::Left(NOT_SELECTED),
+        Some("accessor" | "parent" | "salt") => Class::Needless(INDEX),
+        _ => Class::Unknown,
+    }
+}
+
+fn classify_lease(_: &Folder, key: &str) -> Class {
+    match key.split('/').nth(1) {
+        Some("id") if is_lease_of_token(key) => Class::Needless("the lease of a token that has ended"),
+        Some("id") => Class::Left(NOT_SELECTED),
+        Some("token") => Class::Needless(INDEX),
+        _ => Class::Unknown,
+    }
+}
+
+/// Such an ID ends in a hash, which is longer than the random name or UUID of a secret's lease.
+pub fn is_lease_of_token(id: &str) -> bool {
+    const SHA1_CHARACTERS: usize = 40;
+    id.rsplit('/')
+        .next()
+        .and_then(|name| name.split('.').next())
+        .is_some_and(|name| name.len() >= SHA1_CHARACTERS)
+}
+
+/// In Unix milliseconds; 0 for Go's zero time.
+pub fn time_ms(stored: &Value) -> u64 {
+    let time = text(stored).parse::<jiff::Timestamp>();
+    time.ok().and_then(|time| u64::try_from(time.as_millisecond()).ok()).unwrap_or_default()
+}
+
+pub fn duration_ms(stored: &Value) -> u64 {
+    stored.as_u64().unwrap_or_default() / NS_PER_MS
+}
+
+/// A token with its lease, which alone knows of renewals.
+pub struct Token {
+    /// The last segment of its key.
+    pub name: String,
+    /// Null if it cannot be read.
+    pub entry: Value,
+    pub lease_id: String,
+    /// Null: it has none.
+    pub lease: Value,
+}
+
+impl Token {
+    pub fn is_root(&self) -> bool {
+        texts(&self.entry["policies"]).any(|policy| policy == "root")
+    }
+
+    /// 0: unlimited. Negative: it is being revoked.
+    pub fn uses(&self) -> i64 {
+        let counts = ["num_uses", "NumUses"].into_iter().filter_map(|name| self.entry[name].as_i64());
+        counts.filter(|uses| *uses != 0).min().unwrap_or_default()
+    }
+
+    /// In Unix milliseconds; 0: it has ended.
+    pub fn expires_ms(&self) -> u64 {
+        match time_ms(&self.lease["expire_time"]) {
+            _ if self.uses() < 0 => 0,
+            0 if self.is_root() && duration_ms(&self.entry["ttl"]) == 0 => u64::MAX,
+            expires_ms => expires_ms,
+        }
+    }
+}
+
+/// Finds the records that belong to a token.
+pub struct TokenStore {
+    pub store: Store,
+    salt: Zeroizing<Vec<u8>>,
+    /// Of the IDs of leases: empty in the root namespace.
+    suffix: String,
+}
+
+impl TokenStore {
+    pub fn new(store: Store) -> Result<Self, ImportError> {
+        let namespace = store.namespace();
+        let suffix = if namespace.path.is_empty() { String::new() } else { format!(".{}", namespace.id) };
+        Ok(Self { salt: store.get("sys/token/salt")?.unwrap_or_default(), suffix, store })
+    }
+
+    /// A record that is no JSON is null: one damaged token must not stop all others.
+    pub fn json(&self, key: &str) -> Result<Option<Value>, ImportError> {
+        Ok(self.store.get(key)?.map(|text| serde_json::from_slice(&text).unwrap_or_default()))
+    }
+
+    pub fn named(&self, name: &str) -> Result<Option<Token>, ImportError> {
+        let Some(entry) = self.json(&format!("{TOKENS}{name}"))? else { return Ok(None) };
+        let path: Vec<_> = text(&entry["path"]).split('/').filter(|segment| !segment.is_empty()).collect();
+        let lease_id = format!("{}/{name}{}", path.join("/"), self.suffix);
+        let lease = self.json(&format!("{LEASES}{lease_id}"))?.unwrap_or_default();
+        Ok(Some(Token { name: name.to_owned(), entry, lease_id, lease }))
+    }
+
+    pub fn find(&self, token: &str) -> Result<Option<Token>, ImportError> {
+        if self.suffix.is_empty() && !token.contains('.') {
+            return self.named(&salted(&self.salt, token));
+        }
+        let mac = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &self.salt), token.as_bytes());
+        self.named(&format!("h{}", hex::encode(mac)))
+    }
+
+    /// The prefix of the keys in a token's cubbyhole.
+    pub fn cubbyhole(&self, token: &Token) -> Option<String> {
+        let mount = self.store.mounts().iter().find(|mount| mount.kind == "cubbyhole")?;
+        let folder = match text(&token.entry["cubbyhole_id"]) {
+            // Custom IDs, and tokens from before Vault 1.0.
+            "" => salted(mount.uuid.as_bytes(), &salted(&self.salt, text(&token.entry["id"]))),
+            id => id.to_owned(),
+        };
+        Some(format!("{}{folder}/", mount.prefix))
+    }
+}
+
+fn salted(salt: &[u8], id: &str) -> String {
+    hex::encode(digest::digest(
+        &digest::SHA1_FOR_LEGACY_USE_ONLY,
+        &Zeroizing::new([salt, id.as_bytes()].concat()),
+    ))
+}

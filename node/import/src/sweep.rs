@@ -1,0 +1,215 @@
+//! Removes what an earlier import has brought, and this one was not offered: it is gone at the source, or may no longer come.
+//!
+//! An entry of the journal ends only after its item, so an interrupted sweep is completed by the next one.
+
+use std::cmp::Reverse;
+
+use conclave_client::Request;
+use conclave_toolkit::failure::Failure;
+use futures::stream::{self, StreamExt as _};
+use serde_json::json;
+
+use crate::batches::deliver;
+use crate::error::ImportError;
+use crate::error::reason;
+use crate::importer::journal::{BATCHED, Journal, Note, SINGLE};
+use crate::importer::{Importer, read, read_item};
+use crate::json::text;
+use crate::removal::Removal;
+use crate::stored::kv;
+
+const CONCURRENCY: usize = 32;
+/// The words in which routes refuse to remove what is not there.
+const ABSENT: [&str; 6] = [
+    "invalid accessor",
+    "lease not found",
+    "failed to find accessor",
+    "does not exist",
+    "no such CRL",
+    "invalid entity ID",
+];
+
+/// Takes the note of an item that was not offered, and returns it as it is to be carried out; `None`: it is left alone.
+pub type Choice<'c> = &'c dyn Fn(&Importer, Note) -> Option<Note>;
+
+enum Swept {
+    Removed,
+    /// Nothing was to be done.
+    Forgotten,
+    /// It was deleted here, while the source still has it: the journal must go on knowing that.
+    Remembered,
+}
+
+impl Importer {
+    /// Sweeps the selected items whose paths begin with `prefix`, in the mounts that both servers have.
+    pub async fn sweep(&mut self, prefix: &str) -> Result<(), Failure> {
+        self.sweep_by(true, &|importer, note| importer.chosen(prefix, note)).await
+    }
+
+    /// The same for a folder that has no items of batches, whose entries take long to read.
+    pub async fn sweep_singles(&mut self, prefix: &str) -> Result<(), Failure> {
+        self.sweep_by(false, &|importer, note| importer.chosen(prefix, note)).await
+    }
+
+    fn chosen(&self, prefix: &str, note: Note) -> Option<Note> {
+        moved(self.journal.as_ref()?, note).filter(|note| {
+            note.path.starts_with(prefix)
+                && self.selection.covers(&note.path)
+                && self.ledger.settled.contains(&note.mount.1)
+        })
+    }
+
+    pub async fn sweep_by(&mut self, with_batches: bool, choose: Choice<'_>) -> Result<(), Failure> {
+        let Some(journal) = &mut self.journal else { return Ok(()) };
+        journal.sort_offers();
+        let (mut page, mut swept, mut compared) =
+            ((with_batches && !journal.is_first).then(|| json!({ "group": BATCHED })), Vec::new(), 0);
+        while let (Some(request), Some(journal)) = (page.take(), &self.journal) {
+            let (entries, next) = journal.lookup(request).await?;
+            let mut gone = Vec::new();
+            page = next;
+            compared += entries.len();
+            // Without a fingerprint it has been removed already.
+            for (id, entry) in
+                entries.iter().filter(|(id, entry)| !journal.is_offered(**id) && entry["fingerprint"] != "")
+            {
+                gone.extend(choose(self, journal.open_note(*id, entry)?).map(|note| (*id, note)));
+            }
+            swept.extend(gone.iter().map(|(id, _)| *id));
+            for (_, note, cause) in self.remove_all(BATCHED, gone).await? {
+                self.report_kept(&note, &cause);
+            }
+            self.progress.show(|| format!("Looking for what is gone there: {compared} compared"));
+        }
+        let Some(journal) = &self.journal else { return Ok(()) };
+        let singles = journal
+            .singles
+            .iter()
+            .filter(|(id, note)| !journal.is_offered(**id) && !matches!(note.removal, Removal::Mount(_)));
+        let mut gone =
+            Vec::from_iter(singles.filter_map(|(id, note)| Some((*id, choose(self, note.clone())?))));
+        // What came later may depend on what came earlier. An update can reverse that, so what is refused is tried once more.
+        gone.sort_by_key(|(_, note)| Reverse(note.single.as_ref().map(|single| single.order)));
+        let mut refused = Vec::new();
+        for one in gone {
+            swept.push(one.0);
+            refused.extend(self.remove_all(SINGLE, vec![one]).await?);
+        }
+        for (id, note, _) in refused {
+            for (_, note, cause) in self.remove_all(SINGLE, vec![(id, note)]).await? {
+                self.report_kept(&note, &cause);
+            }
+        }
+        // A later sweep of this run must not report them again.
+        if let Some(journal) = &mut self.journal {
+            swept.into_iter().for_each(|id| journal.offer(id));
+        }
+        Ok(())
+    }
+
+    fn report_kept(&mut self, note: &Note, cause: &str) {
+        let line = format!(
+            "{}: it is gone there, or can no longer be imported, but is still here: {cause}",
+            note.path
+        );
+        self.skip_one_of_many("removals", line);
+    }
+
+    /// Returns those that are still here, each with the reason.
+    async fn remove_all(
+        &mut self,
+        group: &str,
+        gone: Vec<(u128, Note)>,
+    ) -> Result<Vec<(u128, Note, String)>, Failure> {
+        let Some(journal) = self.journal.as_mut().filter(|_| !gone.is_empty()) else { return Ok(Vec::new()) };
+        if !self.is_dry_run {
+            // This fails if another import has taken over, whose items would all seem to be gone.
+            journal.write(group, Vec::new()).await?;
+        }
+        let removals = gone.iter().map(|(id, note)| self.remove(*id, note));
+        let results: Vec<_> = stream::iter(Vec::from_iter(removals)).buffered(CONCURRENCY).collect().await;
+        let (mut ended, mut kept) = (Vec::new(), Vec::new());
+        for ((id, note), result) in gone.into_iter().zip(results) {
+            match result {
+                Ok(Swept::Remembered) => {}
+                Ok(swept) => {
+                    if matches!(swept, Swept::Removed) {
+                        self.count_removed(&note.path);
+                    }
+                    ended.push((id, note.is_final.then(Note::default)));
+                }
+                Err(ImportError::Item(cause)) => kept.push((id, note, cause)),
+                Err(ImportError::Fatal(failure)) => return Err(failure),
+            }
+        }
+        if let Some(journal) = self.journal.as_mut().filter(|_| !self.is_dry_run) {
+            journal.write(group, ended).await?;
+        }
+        Ok(kept)
+    }
+
+    async fn remove(&self, id: u128, note: &Note) -> Result<Swept, ImportError> {
+        let (from, to) = self.clients();
+        let request = match &note.removal {
+            Removal::None | Removal::Mount(_) => return Ok(Swept::Forgotten),
+            Removal::Keep(advice) => return Err(ImportError::Item(advice.clone())),
+            Removal::Setting => {
+                return match read_item(&to, Request::get(&note.path)).await {
+                    Ok(Some(_)) => Err(ImportError::Item("change or delete it here".to_owned())),
+                    Ok(None) | Err(ImportError::Item(_)) => Ok(Swept::Forgotten),
+                    Err(fatal) => Err(fatal),
+                };
+            }
+            Removal::Delete(path)
+                if note.single.is_some()
+                    && !matches!(read(&from, Request::get(path)).await, Ok(None))
+                    && matches!(read_item(&to, Request::get(path)).await, Ok(None)) =>
+            {
+                return Ok(Swept::Remembered);
+            }
+            _ if self.is_dry_run => return Ok(Swept::Removed),
+            Removal::Secret => return self.remove_secret(id, note).await,
+            Removal::Delete(path) => Request::delete(path),
+            Removal::Post(path, body) => Request::post(path, body.clone()),
+        };
+        let Err(error) = self.writer.send(request).await else { return Ok(Swept::Removed) };
+        match error.refusal().map(|refusal| (refusal.status(), reason(refusal))) {
+            Some((status, cause)) if status == 404 || ABSENT.iter().any(|words| cause.contains(words)) => {
+                Ok(Swept::Forgotten)
+            }
+            // Such as a database that does not answer: the other revocations must not wait for it.
+            Some((500 | 502, cause)) => Err(ImportError::Item(cause)),
+            _ => Err(error.into()),
+        }
+    }
+
+    async fn remove_secret(&self, id: u128, note: &Note) -> Result<Swept, ImportError> {
+        let Some(journal) = &self.journal else { return Ok(Swept::Remembered) };
+        let mut entry = journal.entry(BATCHED, id, None);
+        entry["data"] = json!({ "path": note.path, "deleted": true });
+        let body = journal.batch(self.overwrites, false);
+        let result = deliver(self.writer.clone(), kv::ROUTE.to_owned(), body, vec![entry])
+            .await?
+            .pop()
+            .unwrap_or_default();
+        match text(&result["status"]) {
+            "ended" => Ok(Swept::Removed),
+            "differs" => Err(ImportError::Item("it has changed here: -overwrite deletes it".to_owned())),
+            _ => Err(ImportError::Item(text(&result["error"]).to_owned())),
+        }
+    }
+}
+
+/// A note with the path that its mount has now; `None`: the source no longer has the mount.
+fn moved(journal: &Journal, mut note: Note) -> Option<Note> {
+    let now = &journal.source.folders().find(|folder| folder.uuid == note.mount.0)?.path;
+    let then = std::mem::replace(&mut note.mount.1, now.clone());
+    let removal = match &mut note.removal {
+        Removal::Delete(path) | Removal::Post(path, _) => Some(path),
+        _ => None,
+    };
+    for path in removal.into_iter().chain([&mut note.path]).filter(|path| path.starts_with(&then)) {
+        path.replace_range(..then.len(), now);
+    }
+    Some(note)
+}

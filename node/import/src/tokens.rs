@@ -1,0 +1,302 @@
+//! Imports the live tokens of a store, parents before their children.
+
+use std::collections::HashMap;
+
+use conclave_toolkit::failure::Failure;
+use conclave_vault_storage::Mount;
+use serde_json::{Map, Value, json};
+
+use crate::batches::{Batches, Item};
+use crate::error::ImportError;
+use crate::gaps::Gaps;
+use crate::importer::Importer;
+use crate::json::{is_empty, text, texts};
+use crate::leases;
+use crate::ledger::{NAMED, NOT_SELECTED};
+use crate::removal::Removal;
+use crate::stored::Fate;
+use crate::stored::tokens::{LEASES, TOKENS, Token, TokenStore, duration_ms, time_ms};
+
+/// As many as the cluster allows.
+const ANCESTORS_MAX: u8 = 32;
+const CACHED_PARENTS_MAX: usize = 10_000;
+/// What fits into one record with its names.
+const CUBBYHOLE_BYTES_MAX: usize = conclave_proto::wire::RECORD_BYTES_MAX - 16 * 1024;
+/// Any other field that is set may be a restriction, as `inline_policy` and the control group in `internal_meta` are.
+const KNOWN_FIELDS: &str = "type id accessor parent policies path meta display_name num_uses creation_time ttl \
+    explicit_max_ttl role period entity_id bound_cidrs namespace_id cubbyhole_id DisplayName NumUses CreationTime ExplicitMaxTTL";
+
+const ENDED: &str = "a token that has ended";
+pub const ROOT: &str = "a root token: use this cluster's own, or better a login";
+const UNKNOWN: &str =
+    "a token with an inline policy, a control group or an unknown field: its holder must get a new one";
+const RESTRICTED: &str =
+    "a token whose policy, entity, role or MFA did not come as it is there: correct that, and import again";
+const NO_METHOD: &str = "a token of a login method that is not here: its holder must use another one";
+const TOO_DEEP: &str = "a token with more than 32 ancestors: create a new one";
+const TOO_LARGE: &str = "a cubbyhole of about 1 MiB or more: its holder must move the data into KV";
+
+/// What a token passes on to its children.
+#[derive(Clone, Copy)]
+struct Inherited {
+    /// The number of ancestors that are imported. Root tokens are not.
+    generation: u8,
+    /// When the first ancestor expires, in Unix milliseconds.
+    ends_ms: u64,
+    /// Why an ancestor stays behind.
+    obstacle: Option<&'static str>,
+}
+
+const ORPHAN: Inherited = Inherited { generation: 0, ends_ms: u64::MAX, obstacle: None };
+
+struct Tokens<'a> {
+    source: &'a TokenStore,
+    envelope_key: String,
+    /// By the parent's text.
+    parents: HashMap<String, Inherited>,
+}
+
+/// Leases follow, since they end with their tokens.
+pub async fn all(importer: &mut Importer) -> Result<(), Failure> {
+    let Some(store) = importer.store() else { return Ok(()) };
+    let source = TokenStore::new(store.clone())?;
+    let key = store.root().get("core/index-header-hmac-key")?.unwrap_or_default();
+    let mut tokens = Tokens {
+        source: &source,
+        envelope_key: String::from_utf8_lossy(&key).into_owned(),
+        parents: HashMap::new(),
+    };
+    // The tokens of one role's logins share a record, so concurrent batches would conflict.
+    let mut batches = Batches::new("tokens", "sys/import/tokens").serial();
+    // One byte for each token, so that later passes read only their own.
+    let (mut generations, mut pass) = (Vec::new(), 0);
+    while pass <= generations.iter().copied().max().unwrap_or_default() {
+        for (number, key) in store.keys(TOKENS).enumerate() {
+            let key = key?;
+            if generations.get(number).is_some_and(|generation| *generation != pass) {
+                continue;
+            }
+            let token = source.named(&key[TOKENS.len()..])?;
+            let token = token.ok_or_else(|| Failure::local("a listed token cannot be read: import again"))?;
+            let inherited = tokens.inherited(&importer.gaps, &token, 0)?;
+            if pass == 0 {
+                generations.push(inherited.generation);
+            }
+            if generations[number] == pass
+                && let Some(item) = tokens.item(importer, &token, inherited)?
+            {
+                batches.push(importer, item).await?;
+            }
+        }
+        batches.finish(importer).await?;
+        pass += 1;
+    }
+    leases::all(importer, &source).await
+}
+
+impl Tokens<'_> {
+    fn inherited(&mut self, gaps: &Gaps, token: &Token, depth: u8) -> Result<Inherited, ImportError> {
+        let id = text(&token.entry["parent"]);
+        if let Some(known) = self.parents.get(id) {
+            return Ok(*known);
+        }
+        // Vault accepts a token whose parent has no record any more.
+        let Some(parent) = (if id.is_empty() { None } else { self.source.find(id)? }) else {
+            return Ok(ORPHAN);
+        };
+        let too_deep = Inherited { obstacle: Some(TOO_DEEP), ..ORPHAN };
+        let above = if depth > ANCESTORS_MAX { too_deep } else { self.inherited(gaps, &parent, depth + 1)? };
+        // Not cached: the first tokens of so long a chain can come.
+        if above.obstacle == too_deep.obstacle || above.generation == ANCESTORS_MAX {
+            return Ok(too_deep);
+        }
+        let mut inherited = Inherited { ends_ms: above.ends_ms.min(parent.expires_ms()), ..above };
+        if !parent.is_root() {
+            inherited.generation += 1;
+            inherited.obstacle = above.obstacle.or_else(|| self.obstacle(gaps, &parent));
+        }
+        if self.parents.len() >= CACHED_PARENTS_MAX {
+            self.parents.clear();
+        }
+        self.parents.insert(id.to_owned(), inherited);
+        Ok(inherited)
+    }
+
+    /// The auth mount that has issued a token. A wrapping token has the path of whatever it wraps, and counts as the token store's.
+    fn mount(&self, token: &Token) -> Option<&Mount> {
+        let is_wrapping = token.entry["policies"][0] == "response-wrapping";
+        let path = if is_wrapping { "token/" } else { token.lease_id.strip_prefix("auth/")? };
+        self.source.store.mounts().iter().find(|mount| mount.is_auth && path.starts_with(&mount.path))
+    }
+
+    fn obstacle(&self, gaps: &Gaps, token: &Token) -> Option<&'static str> {
+        let is_known = |(name, value): (&String, &Value)| {
+            is_empty(value) || KNOWN_FIELDS.split(' ').any(|known| known == name)
+        };
+        if token.is_root() {
+            return Some(ROOT);
+        } else if !token.entry.as_object().is_some_and(|entry| entry.iter().all(is_known)) {
+            return Some(UNKNOWN);
+        }
+        let mount = self.mount(token).filter(|mount| crate::mounts::login_obstacle(&mount.kind).is_none());
+        let Some(mount) = mount else { return Some(NO_METHOD) };
+        let (entity, subject) = (text(&token.entry["entity_id"]), subject(mount, token));
+        let lacks_role =
+            |folder: &&str| gaps.roles.contains(&format!("auth/{}{folder}/{subject}", mount.path));
+        let lacks_identity = gaps.entities.contains(entity) || gaps.accessors.contains(&mount.accessor);
+        let is_restricted = gaps.is_everywhere
+            || gaps.names_policy(&token.entry["policies"])
+            || (!entity.is_empty() && lacks_identity)
+            || ["role", "roles", "users", "certs"].iter().any(lacks_role);
+        is_restricted.then_some(RESTRICTED)
+    }
+
+    /// `None`: it is not sent, and its keys are accounted for.
+    fn item(
+        &self,
+        importer: &mut Importer,
+        token: &Token,
+        inherited: Inherited,
+    ) -> Result<Option<Item>, Failure> {
+        let mount = format!("auth/{}", self.mount(token).map_or("token/", |mount| &mount.path));
+        let path = if token.lease_id.starts_with(&mount) {
+            token.lease_id.clone()
+        } else {
+            format!("{mount}{}", token.name)
+        };
+        // A custom ID can be used again, for another token.
+        let id = format!("{}/{}", token.name, text(&token.entry["accessor"]));
+        let (cubbyhole, mut keys) = self.cubbyhole(importer, token)?;
+        keys.push(format!("{TOKENS}{}", token.name));
+        keys.extend((!token.lease.is_null()).then(|| format!("{LEASES}{}", token.lease_id)));
+        let ends_ms = token.expires_ms().min(inherited.ends_ms);
+        let has_ended =
+            |at: jiff::Timestamp| token.entry.is_object() && ends_ms <= at.as_millisecond().unsigned_abs();
+        let obstacle = self.obstacle(&importer.gaps, token).or(inherited.obstacle);
+        let entity = text(&token.entry["entity_id"]);
+        let fate = if has_ended(self.source.store.origin().taken) {
+            Fate::Needless(ENDED)
+        } else if !importer.selection.selects(&path) {
+            Fate::Left(NOT_SELECTED)
+        } else if importer.offboarded.entity_ids.contains(entity) {
+            Fate::Needless("a token of somebody who was offboarded here")
+        } else if !entity.is_empty() && !importer.stored_entities.contains(entity) {
+            // If an earlier run has brought it, it is not revoked: its leases are still valid there.
+            importer.offer(&path, &id);
+            Fate::Needless("a token whose entity was deleted, which no server accepts")
+        } else if obstacle.is_some() || (importer.is_dry_run && has_ended(jiff::Timestamp::now())) {
+            // It is valid there, so if an earlier run has brought it, it stays.
+            importer.offer(&path, &id);
+            obstacle.map_or(Fate::Needless(ENDED), |obstacle| leave(importer, token, obstacle))
+        } else {
+            let mut body = self.body(token, inherited);
+            importer.translate_policies(&mut body)?;
+            body["cubbyhole"] = cubbyhole.into();
+            let removal =
+                Removal::Post("sys/leases/revoke".to_owned(), json!({ "lease_id": token.lease_id }));
+            return Ok(Some(Item { path, id, body: leases::without_empty(body), keys, removal }));
+        };
+        keys.iter().try_for_each(|key| importer.account(key, fate))?;
+        Ok(None)
+    }
+
+    /// The entries as JSON text, and their keys.
+    fn cubbyhole(
+        &self,
+        importer: &mut Importer,
+        token: &Token,
+    ) -> Result<(Map<String, Value>, Vec<String>), Failure> {
+        let (mut entries, mut keys, mut bytes) = (Map::new(), Vec::new(), 0);
+        let Some(prefix) = self.source.cubbyhole(token) else { return Ok((entries, keys)) };
+        for entry in self.source.store.scan(&prefix) {
+            let entry = entry?;
+            bytes += entry.key.len() + entry.value.len();
+            if bytes > CUBBYHOLE_BYTES_MAX {
+                importer.account(&entry.key, Fate::Left(TOO_LARGE))?;
+            } else {
+                entries.insert(
+                    entry.key[prefix.len()..].to_owned(),
+                    String::from_utf8_lossy(&entry.value).into(),
+                );
+                keys.push(entry.key);
+            }
+        }
+        Ok((entries, keys))
+    }
+
+    fn body(&self, token: &Token, inherited: Inherited) -> Value {
+        let (entry, auth) = (&token.entry, &token.lease["auth"]);
+        let created_s = first(&[&entry["creation_time"], &entry["CreationTime"]]).as_u64();
+        let created_ms =
+            created_s.map_or(time_ms(&token.lease["issue_time"]), |seconds| seconds.saturating_mul(1_000));
+        let (mut expires_ms, renewed_ms) = (token.expires_ms(), time_ms(&token.lease["last_renewal_time"]));
+        // Only the lease has the limits that come from a token role.
+        let limits = [&auth["explicit_max_ttl"], &entry["explicit_max_ttl"], &entry["ExplicitMaxTTL"]];
+        let mut limits_ms = limits.map(duration_ms).to_vec();
+        // The child of a root token becomes an orphan, and must not outlive that token by this.
+        if inherited.generation == 0 && inherited.ends_ms != u64::MAX {
+            limits_ms.push(inherited.ends_ms.saturating_sub(created_ms).max(1));
+            expires_ms = expires_ms.min(inherited.ends_ms);
+        }
+        let login = self.mount(token).filter(|mount| mount.kind != "token").map(|mount| {
+            let subject = subject(mount, token);
+            let alias = auth["alias"]["name"].as_str().unwrap_or(&subject);
+            leases::without_empty(
+                json!({ "alias": alias, "subject": subject, "internal_data": auth["internal_data"] }),
+            )
+        });
+        json!({
+            "token": entry["id"],
+            "parent": (inherited.generation > 0).then_some(&entry["parent"]),
+            "accessor": entry["accessor"],
+            "envelope_key": text(&entry["id"]).starts_with("hvs.").then_some(&self.envelope_key),
+            "lease_id": token.lease_id,
+            "policies": entry["policies"],
+            "meta": entry["meta"],
+            "display_name": first(&[&entry["display_name"], &entry["DisplayName"]]),
+            "role": entry["role"],
+            "entity_id": entry["entity_id"],
+            "bound_cidrs": entry["bound_cidrs"],
+            "num_uses": token.uses(),
+            "renewable": auth["renewable"],
+            "created_ms": created_ms,
+            "renewed_ms": renewed_ms,
+            "expires_ms": expires_ms,
+            "ttl_ms": duration_ms(first(&[&entry["ttl"], &auth["lease"]])),
+            "renewed_for_ms": (renewed_ms > 0).then(|| duration_ms(&auth["lease"])),
+            "max_ttl_ms": duration_ms(&auth["max_ttl"]),
+            "explicit_max_ttl_ms": limits_ms.into_iter().filter(|limit_ms| *limit_ms > 0).min(),
+            "period_ms": duration_ms(first(&[&auth["period"], &entry["period"]])),
+            "login": login,
+        })
+    }
+}
+
+/// Names a token that stays behind, so that its application can be found.
+fn leave(importer: &mut Importer, token: &Token, obstacle: &str) -> Fate {
+    let policies = texts(&token.entry["policies"]).map(|name| match importer.gaps.policies.contains(name) {
+        true => format!("{name} [missing or different here]"),
+        false => name.to_owned(),
+    });
+    let policies = Vec::from_iter(policies).join(", ");
+    let [path, name] = ["path", "display_name"].map(|field| text(&token.entry[field]));
+    importer.skip_one_of_many("tokens", format!("{path} ({name:?} with {policies}): {obstacle}"));
+    Fate::Left(NAMED)
+}
+
+/// The user or role by whose settings a token is renewed. Holders can choose some of the metadata, so the order matters.
+fn subject(mount: &Mount, token: &Token) -> String {
+    let (meta, auth) = (&token.entry["meta"], &token.lease["auth"]);
+    let internal = &auth["internal_data"];
+    let name = match mount.kind.as_str() {
+        "token" => return text(&token.entry["role"]).to_owned(),
+        "userpass" | "ldap" | "github" => first(&[&meta["username"], &auth["alias"]["name"]]),
+        "cert" => &meta["cert_name"],
+        _ => first(&[&internal["role_name"], &internal["role"], &meta["role"], &meta["role_name"]]),
+    };
+    text(name).to_lowercase()
+}
+
+fn first<'v>(choices: &[&'v Value]) -> &'v Value {
+    choices.iter().copied().find(|choice| !is_empty(choice)).unwrap_or(&Value::Null)
+}

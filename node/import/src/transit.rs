@@ -1,0 +1,135 @@
+//! Imports the keys of a transit mount with all their versions. A running server gives out only those that may be backed up.
+
+use std::collections::BTreeSet;
+
+use conclave_client::Request;
+use conclave_toolkit::failure::Failure;
+use serde_json::{Value, json};
+
+use crate::engine_items;
+use crate::importer::{Importer, Server, names, read_item};
+use crate::json::has_members;
+use crate::mounts::Mount;
+use crate::stored::Folder;
+use crate::stored::engines::item::{EngineItem, all_of};
+use crate::stored::engines::transit as stored;
+
+/// The members of a key that show whether it has changed.
+const COMPARED: [&str; 4] = ["type", "latest_version", "min_decryption_version", "min_encryption_version"];
+
+pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
+    let base = mount.path.as_str();
+    let (from, _) = importer.clients();
+    let mut sent = BTreeSet::new();
+    if let Some(folder) = importer.folder(base) {
+        let failed = engine_items::send(importer, &folder, "transit keys", stored::keys(&folder)).await?;
+        new_versions(importer, &folder, &failed).await?;
+        sent.extend(
+            stored::keys(&folder).flatten().map(|item| item.path).filter(|path| !failed.contains(path)),
+        );
+        let path = format!("{base}cache-config");
+        if let Some(source) = importer.selected(&path).await? {
+            importer.put_over(|here| here["size"] == 0, "settings of mounts", &path, source).await?;
+        }
+    }
+    let listed = names(&from, &format!("{base}keys")).await;
+    let mut is_complete = listed.is_ok();
+    for name in importer.or_skip(&format!("{base}keys"), listed)? {
+        let path = format!("{base}keys/{name}");
+        let is_here = importer.selection.selects(&path)
+            && if importer.is_stored() {
+                sent.contains(&format!("keys/{name}"))
+            } else {
+                key(importer, base, &name).await?
+            };
+        is_complete &= is_here || importer.read_target(&path).await?.is_some();
+    }
+    let path = format!("{base}config/keys");
+    if !mount.is_new && !importer.selection.selects(&path) {
+        return Ok(());
+    }
+    let is_off_at_source =
+        importer.read_source(&path).await?.is_some_and(|source| source["disable_upsert"] == true);
+    // An encryption would otherwise create a new key under the name of one that is missing.
+    let is_off = is_off_at_source || !is_complete;
+    if is_off && !is_off_at_source {
+        importer.note(format!(
+            "{path}: disable_upsert is set, so that no new key takes the name of one that is not imported"
+        ));
+    }
+    importer
+        .put_over(|_| is_off, "settings of mounts", &path, json!({ "disable_upsert": is_off }))
+        .await
+        .map(drop)
+}
+
+/// Returns whether the target has a key of this name now.
+async fn key(importer: &mut Importer, base: &str, name: &str) -> Result<bool, Failure> {
+    let path = format!("{base}keys/{name}");
+    let Some(source) = importer.read_source(&path).await? else { return Ok(false) };
+    let target = importer.read_target(&path).await?;
+    if source["exportable"] != true || source["allow_plaintext_backup"] != true {
+        let namesake = if target.is_some() { ". The key of this name here may be another one" } else { "" };
+        importer.skip(format!(
+            "{path}: it may not be backed up, so what it has encrypted cannot be decrypted here. Allow that for good with \
+             vault write {path}/config exportable=true allow_plaintext_backup=true, and import again; or decrypt the \
+             data there and encrypt it with a new key here{namesake}"
+        ));
+        return Ok(target.is_some());
+    }
+    let outline: Value = COMPARED.iter().map(|name| (*name, source[name].clone())).collect();
+    let (from, to) = importer.clients();
+    if let Some(target) = &target {
+        let is_same_key = has_newest_version(&from, &to, base, name, target).await;
+        if is_same_key && has_members(target, &outline) {
+            return Ok(true);
+        }
+        // Not even `-overwrite` replaces a key that decrypts something which the new one does not.
+        if !is_same_key || target["min_decryption_version"] != source["min_decryption_version"] {
+            importer.skip(format!(
+                "{path}: it has other versions here, and replacing it would lose what they have encrypted. If nothing needs \
+                 them, delete the key here and import again; or read {base}backup/{name} there, and write it to \
+                 {base}restore/OTHER-NAME here"
+            ));
+            return Ok(true);
+        }
+    }
+    // Reading a backup is noted in the key, so a dry run does not.
+    if !importer.is_dry_run {
+        let backup = read_item(&from, Request::get(format!("{base}backup/{name}"))).await;
+        let Some(backup) = importer.or_skip(&path, backup)? else { return Ok(target.is_some()) };
+        let body = json!({ "force": target.is_some(), "backup": backup["backup"] });
+        // A refusal has the status 500.
+        let restored = read_item(&to, Request::post(format!("{base}restore/{name}"), body)).await;
+        if importer.or_skip(&path, restored)?.is_none() {
+            return Ok(false);
+        }
+    }
+    importer.count_written("transit keys", &path);
+    importer.read_back(&path, &outline).await?;
+    Ok(true)
+}
+
+/// Whether the source has the target's newest version of the key. Every version of every type has an HMAC key to compare.
+async fn has_newest_version(from: &Server, to: &Server, base: &str, name: &str, target: &Value) -> bool {
+    let request = || Request::get(format!("{base}export/hmac-key/{name}/{}", target["latest_version"]));
+    match (read_item(from, request()).await, read_item(to, request()).await) {
+        (Ok(Some(source)), Ok(Some(target))) => {
+            source["keys"].is_object() && source["keys"] == target["keys"]
+        }
+        _ => false,
+    }
+}
+
+/// Brings the new versions of the keys that were not replaced, because their settings were changed here.
+async fn new_versions(importer: &mut Importer, folder: &Folder, kept: &[String]) -> Result<(), Failure> {
+    let mut items = Vec::new();
+    for key in stored::keys(folder).flatten().filter(|key| kept.contains(&key.path)).take(kept.len()) {
+        let there = folder.json(&key.path.replacen("keys/", "policy/", 1))?.unwrap_or_default();
+        let here = importer.read_target(&format!("{}{}", folder.path, key.path)).await?;
+        if here.is_some_and(|here| here["latest_version"].as_u64() < there["latest_version"].as_u64()) {
+            items.push(EngineItem::new(format!("{}/versions", key.path), key.fields));
+        }
+    }
+    engine_items::send(importer, folder, "transit keys with new versions", all_of(items)).await.map(drop)
+}

@@ -1,0 +1,101 @@
+//! Says whether it is safe to switch, from the reports of an import and of a comparison.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+use serde_json::{Value, json};
+
+use crate::json::{text, texts};
+use crate::report::Report;
+use crate::stored::system::{AUDIT_DEVICES, LOCKOUTS, NO_UI};
+use crate::{ledger, tokens};
+
+/// What no import brings, and no change of the source would.
+const BY_HAND: [&str; 4] = [tokens::ROOT, AUDIT_DEVICES, LOCKOUTS, NO_UI];
+const DIFFERENT: &str =
+    ". If it has changed since the snapshot, rehearse with a new one. Else write it here after the import";
+const UNKNOWN: &str = ". So it was not compared: give a token that may read it, or check it by hand";
+/// Items that the text names for one cause.
+const SHOWN_MAX: usize = 5;
+
+/// Items by their cause, which includes the remedy.
+#[derive(Default)]
+struct Causes(BTreeMap<String, Vec<String>>);
+
+impl Causes {
+    fn add(&mut self, line: &str, remedy: &str) {
+        let (item, cause) = line.split_once(": ").unwrap_or((line, "others"));
+        self.0.entry([cause, remedy].concat()).or_default().push(item.to_owned());
+    }
+
+    fn text(&self, heading: &str) -> String {
+        let mut text = if self.0.is_empty() { String::new() } else { format!("\n{heading}:\n") };
+        for (cause, items) in &self.0 {
+            let _written = writeln!(text, "- {}", items[..items.len().min(SHOWN_MAX)].join("\n  "));
+            if items.len() > SHOWN_MAX {
+                let _written =
+                    writeln!(text, "  and {} more, which -format=json names", items.len() - SHOWN_MAX);
+            }
+            let _written = writeln!(text, "    {cause}");
+        }
+        text
+    }
+
+    fn json(&self) -> Value {
+        self.0.iter().map(|(cause, items)| json!({ "cause": cause, "items": items })).collect()
+    }
+}
+
+#[derive(Default)]
+pub struct Verdict {
+    blockers: Causes,
+    by_hand: Causes,
+    notes: Causes,
+    /// Only a namespace or some paths were selected.
+    is_partial: bool,
+}
+
+impl Verdict {
+    pub fn of_import(imported: &Report, is_partial: bool) -> Self {
+        let mut verdict = Self { is_partial, ..Self::default() };
+        for line in texts(&imported.data["left"]) {
+            let is_expected = BY_HAND.iter().any(|cause| line.ends_with(cause))
+                || (is_partial && line.ends_with(ledger::NAMESPACE));
+            let list = if is_expected { &mut verdict.by_hand } else { &mut verdict.blockers };
+            list.add(line, "");
+        }
+        texts(&imported.data["notes"]).for_each(|line| verdict.notes.add(line, ""));
+        verdict
+    }
+
+    pub fn is_safe(&self) -> bool {
+        self.blockers.0.is_empty()
+    }
+
+    pub fn report(mut self, compared: &Report) -> Report {
+        // Most differences follow from what was left behind, and would hide it.
+        let mut further = Causes::default();
+        let list = if self.is_safe() { &mut self.blockers } else { &mut further };
+        texts(&compared.data["different"]).for_each(|line| list.add(line, DIFFERENT));
+        texts(&compared.data["unknown"]).for_each(|line| list.add(line, UNKNOWN));
+        texts(&compared.data["notes"]).for_each(|line| self.notes.add(line, ""));
+        let conclusion = match (self.is_safe(), self.is_partial) {
+            (true, false) => "It is safe to switch.",
+            (true, true) => "For what was selected, it is safe to switch.",
+            (false, _) => "Do not switch yet: remove the blockers, and rehearse with a new snapshot.",
+        };
+        let text = format!(
+            "Imported into a throwaway node, and compared that with the other server.\nNot compared: {}.\n{}{}{}{}\n{conclusion}\n",
+            text(&compared.data["not_compared"]),
+            self.notes.text("Notes"),
+            self.by_hand.text("To do by hand"),
+            further.text("Differences, which may follow from the blockers"),
+            self.blockers.text("Blockers"),
+        );
+        let data = json!({
+            "safe": self.is_safe(), "blockers": self.blockers.json(), "differences": further.json(), "by_hand": self.by_hand.json(),
+            "notes": self.notes.json(), "compared": &compared.data["counts"],
+        });
+        Report { has_failed: !self.is_safe(), ..Report::new(text, data) }
+    }
+}

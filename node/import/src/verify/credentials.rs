@@ -1,0 +1,245 @@
+//! Compares policies, tokens with what they may do, secret IDs and leases. Credentials are named by their accessors, so
+//! none is used up.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use conclave_client::Request;
+use conclave_proto::policy_name;
+use futures::lock::Mutex;
+use serde_json::{Value, json};
+
+use super::findings::{Finding, Verdict, expect};
+use super::members::{self, unix_ms};
+use super::servers::{Servers, expect_both};
+use crate::json::{is_empty, text, texts};
+use crate::policy_text;
+
+const TOKEN: &str = "policies identity_policies entity_id meta num_uses bound_cidrs renewable path role";
+const SECRET_ID: &str = "cidr_list token_bound_cidrs metadata secret_id_num_uses";
+/// Policies that are part of the server.
+const BUILT_IN: [&str; 4] = ["control-group", "default-ceiling", "response-wrapping", "root"];
+/// Servers round times differently.
+const TOLERANCE_MS: u64 = 2_000;
+const PATHS_PER_REQUEST: usize = 64;
+const REMEMBERED_MAX: usize = 10_000;
+
+/// Most tokens share their policies and entity with others, and need no further question.
+#[derive(Default)]
+pub struct Rights {
+    paths_by_policy: Mutex<BTreeMap<String, Vec<String>>>,
+    same: Mutex<BTreeSet<String>>,
+}
+
+/// The policy on both servers; `None`: each has its own, which nobody has changed.
+async fn read_policy(servers: &Servers, name: &str) -> Result<Option<(Value, Value)>, Finding> {
+    if BUILT_IN.contains(&name) {
+        return Ok(None);
+    }
+    let (source, target) = servers.each(Request::get(format!("sys/policies/acl/{name}"))).await?;
+    let is_default =
+        |policy: &Value| name == "default" && policy_text::is_unchanged_default(text(&policy["policy"]));
+    let is_old = policy_text::is_old_default(text(&source["policy"]));
+    Ok((!(is_default(&source) || is_old) || !is_default(&target)).then_some((source, target)))
+}
+
+pub async fn policy(servers: &Servers, name: &str) -> Verdict {
+    let (mut source, target) = read_policy(servers, name).await?.ok_or(Finding::Absent)?;
+    expect_both(&source, &target)?;
+    if let Some(rewritten) = policy_text::rewrite(text(&source["policy"]), &servers.ids) {
+        source["policy"] = rewritten.text.into();
+    }
+    members::compare(&source, &target, "policy expiration")
+}
+
+pub async fn token(servers: &Servers, rights: &Rights, accessor: &str) -> Verdict {
+    let lookup = Request::post("auth/token/lookup-accessor", json!({ "accessor": accessor }));
+    let (source, target) = servers.each(lookup).await?;
+    // A rehearsal's own is of no interest, and the import has named the others.
+    if servers.snapshot_ms.is_some()
+        && [&source, &target].iter().any(|token| token["policies"] == json!(["root"]))
+    {
+        return Err(Finding::Absent);
+    }
+    if target.is_null() && texts(&source["policies"]).any(|name| name == "root") {
+        return Err(Finding::Note("it is a root token, and those are not imported".to_owned()));
+    }
+    let is_imported = target["imported"] == true;
+    let compared = async {
+        expect_both(&source, &target)
+            .map_err(|finding| if is_imported { finding } else { finding.or_own() })?;
+        members::compare(&servers.translated(&source), &servers.translated(&target), TOKEN)?;
+        lifetime(&source, &target)?;
+        rights.compare(servers, &source).await.map_err(Finding::required)?;
+        end(&source, &target, "expire_time")
+    };
+    let verdict = servers.unless_changed(&source, compared.await);
+    if verdict.is_err() && is_shut_out(servers, text(&source["entity_id"])).await? {
+        return Err(Finding::Note("its entity is deleted or disabled on both servers".to_owned()));
+    }
+    // An accessor alone says nothing about whose token it is.
+    verdict.map_err(|finding| match finding {
+        Finding::Different(reason) => {
+            let policies = texts(&source["policies"]).collect::<Vec<_>>().join(", ");
+            Finding::Different(format!("{reason} (from {}, with {policies})", text(&source["path"])))
+        }
+        other => other,
+    })
+}
+
+async fn is_shut_out(servers: &Servers, entity_id: &str) -> Result<bool, Finding> {
+    if entity_id.is_empty() {
+        return Ok(false);
+    }
+    let (source, target) = servers.each(Request::get(format!("identity/entity/id/{entity_id}"))).await?;
+    Ok([source, target].iter().all(|entity| entity.is_null() || entity["disabled"] == true))
+}
+
+/// This server copies the limits of a token's role into the token, and the end of a parent that is a root token.
+fn lifetime(source: &Value, target: &Value) -> Verdict {
+    let has_role = !text(&source["role"]).is_empty();
+    // Old releases have the period of a login only in its lease, and do not show it.
+    let is_period_hidden = is_empty(&source["period"]) && !text(&source["path"]).starts_with("auth/token/");
+    for (member, is_copied) in [
+        ("period", has_role || is_period_hidden),
+        ("explicit_max_ttl", has_role || source["orphan"] != target["orphan"]),
+    ] {
+        let [there, here] = [source, target]
+            .map(|token| token[member].as_u64().filter(|seconds| *seconds > 0).unwrap_or(u64::MAX));
+        expect(here == there || (is_copied && here < there), &format!("it differs in {member}"))?;
+    }
+    Ok(())
+}
+
+/// `path` ends in `role/NAME/secret-id/ACCESSOR`.
+pub async fn secret_id(servers: &Servers, path: &str) -> Verdict {
+    let (folder, accessor) = path.rsplit_once('/').unwrap_or_default();
+    let lookup =
+        Request::post(format!("{folder}-accessor/lookup"), json!({ "secret_id_accessor": accessor }));
+    let (source, target) = servers.same(lookup, SECRET_ID).await?;
+    end(&source, &target, "expiration_time")
+}
+
+pub async fn lease(servers: &Servers, id: &str) -> Verdict {
+    let lookup = Request::post("sys/leases/lookup", json!({ "lease_id": id }));
+    let (source, target) = servers.both(lookup).await?;
+    end(&source, &target, "expire_time")
+}
+
+/// Clients go on renewing while the servers are compared.
+fn end(source: &Value, target: &Value, member: &str) -> Verdict {
+    let times =
+        |member: &str| [source, target].map(|found| unix_ms(&found[member]).unwrap_or_default().max(0));
+    let differ = |[there, here]: [i64; 2]| there.abs_diff(here) > TOLERANCE_MS;
+    let ([there, here], renewals) = (times(member), times("last_renewal"));
+    if differ([there, here]) && here > 0 && renewals[0] != renewals[1] {
+        let end = text(&target[member]);
+        return Err(Finding::Note(format!("it was renewed on one server only, and ends here at {end}")));
+    }
+    if differ([there, here]) && here > 0 && here < there && source["orphan"] != target["orphan"] {
+        return Err(Finding::Note("its parent is a root token, so it has that token's end here".to_owned()));
+    }
+    expect(!differ([there, here]), "it ends at another time here")
+}
+
+impl Rights {
+    /// Asks what a token may do at one path for each rule that its policies have on either server.
+    async fn compare(&self, servers: &Servers, token: &Value) -> Verdict {
+        let policies: BTreeSet<&str> =
+            texts(&token["policies"]).chain(texts(&token["identity_policies"])).collect();
+        let holder = json!([policies, token["entity_id"]]).to_string();
+        if self.same.lock().await.contains(&holder) {
+            return Ok(());
+        }
+        let entity = match text(&token["entity_id"]) {
+            "" => Value::Null,
+            id => servers.same(Request::get(format!("identity/entity/id/{id}")), "disabled").await?.0,
+        };
+        if entity["disabled"] == true {
+            return Ok(());
+        }
+        let mut paths = BTreeSet::new();
+        for policy in policies.into_iter().filter(|name| policy_name::is_valid(name)) {
+            paths.extend(self.paths(servers, policy).await?.iter().map(|pattern| sample(pattern, &entity)));
+        }
+        paths.remove("");
+        for paths in Vec::from_iter(paths).chunks(PATHS_PER_REQUEST) {
+            let question = json!({ "accessor": token["accessor"], "paths": paths });
+            let (source, target) = servers.both(Request::post("sys/capabilities-accessor", question)).await?;
+            for path in paths {
+                let [there, here] =
+                    [&source, &target].map(|rights| texts(&rights[path]).collect::<BTreeSet<_>>());
+                expect(
+                    there == here,
+                    &format!("at {path} it has {} there, and {} here", json!(there), json!(here)),
+                )?;
+            }
+        }
+        let mut same = self.same.lock().await;
+        if same.len() < REMEMBERED_MAX {
+            same.insert(holder);
+        }
+        Ok(())
+    }
+
+    async fn paths(&self, servers: &Servers, policy: &str) -> Result<Vec<String>, Finding> {
+        let mut known = self.paths_by_policy.lock().await;
+        if !known.contains_key(policy) {
+            let (source, target) = read_policy(servers, policy).await?.unwrap_or_default();
+            let paths = [source, target].map(|policy| policy_text::paths(text(&policy["policy"])));
+            known.insert(policy.to_owned(), paths.concat());
+        }
+        Ok(known[policy].clone())
+    }
+}
+
+/// A path that a rule matches for this entity. Templates about groups are not filled in.
+fn sample(pattern: &str, entity: &Value) -> String {
+    let mut path = String::new();
+    for part in pattern.split("{{") {
+        let rest = part.split_once("}}").map_or(part, |(variable, rest)| {
+            path.push_str(value_of(variable.trim(), entity).unwrap_or("any"));
+            rest
+        });
+        path.push_str(&rest.replace(['*', '+'], "any"));
+    }
+    path
+}
+
+fn value_of<'v>(variable: &str, entity: &'v Value) -> Option<&'v str> {
+    let (mut owner, mut member) = (entity, variable.strip_prefix("identity.entity.")?);
+    if let Some((accessor, rest)) = member.strip_prefix("aliases.").and_then(|rest| rest.split_once('.')) {
+        owner = entity["aliases"].as_array()?.iter().find(|alias| alias["mount_accessor"] == accessor)?;
+        member = rest;
+    }
+    member.splitn(2, '.').fold(owner, |value, name| &value[name]).as_str()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rule_is_tried_at_a_path_of_the_tokens_entity() {
+        let entity = json!({ "id": "7", "aliases": [{ "mount_accessor": "m", "metadata": { "a.b": "c" } }] });
+        let pattern = "kv/+/{{ identity.entity.id }}-{{identity.entity.aliases.m.metadata.a.b}}/{{other}}/*";
+        assert_eq!(sample(pattern, &entity), "kv/any/7-c/any/any");
+    }
+
+    #[test]
+    fn a_role_explains_a_lower_limit_but_not_a_lost_one() {
+        let token = |role: &str, limit: u64| json!({ "role": role, "explicit_max_ttl": limit });
+        assert!(lifetime(&token("ci", 0), &token("ci", 60)).is_ok());
+        assert!(lifetime(&token("ci", 60), &token("ci", 0)).is_err());
+        assert!(lifetime(&token("", 0), &token("", 60)).is_err());
+    }
+
+    #[test]
+    fn only_a_renewal_explains_another_end() {
+        let (early, late) = ("2026-01-01T00:00:00Z", "2026-01-02T00:00:00Z");
+        let (first, renewed) = (json!({ "end": early }), json!({ "end": late, "last_renewal": early }));
+        assert!(end(&first, &first, "end").is_ok());
+        assert!(matches!(end(&renewed, &first, "end"), Err(Finding::Note(_))));
+        assert!(matches!(end(&first, &json!({ "end": late }), "end"), Err(Finding::Different(_))));
+        assert!(matches!(end(&renewed, &json!({}), "end"), Err(Finding::Different(_))));
+    }
+}

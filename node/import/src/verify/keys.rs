@@ -1,0 +1,175 @@
+//! Compares keys that no server shows, by what they compute.
+
+use std::collections::BTreeSet;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use conclave_client::Request;
+use serde_json::{Value, json};
+use x509_parser::parse_x509_crl;
+use x509_parser::pem::parse_x509_pem;
+use x509_parser::time::ASN1Time;
+
+use super::findings::{Finding, Verdict, expect};
+use super::members;
+use super::servers::{Servers, expect_both};
+use crate::json::{is_empty, text};
+
+const TRANSIT: &str = "type derived convergent_encryption exportable allow_plaintext_backup deletion_allowed \
+                       latest_version min_decryption_version min_encryption_version auto_rotate_period soft_deleted";
+/// Vault's default `not_before_duration`.
+const BACKDATED_S: i64 = 30;
+/// Its signature means nothing to anybody.
+const SAMPLE: &str = "conclave import vault -verify";
+
+pub async fn transit(servers: &Servers, mount: &str, name: &str) -> Verdict {
+    let (key, target) = servers.same(Request::get(format!("{mount}keys/{name}")), TRANSIT).await?;
+    if key["soft_deleted"] == true {
+        return Err(Finding::Note("it is deleted on both servers, so it was not tried".to_owned()));
+    }
+    let number = |member: &str| key[member].as_u64().unwrap_or_default();
+    let mut untried = 0;
+    for version in number("min_decryption_version").max(1)..=number("latest_version") {
+        let listed = version.to_string();
+        members::compare(&key["keys"][&listed], &target["keys"][&listed], "public_key")?;
+        if version < number("min_encryption_version") {
+            untried += 1;
+        } else if !is_public_only(servers, (mount, name), &key, version).await {
+            transit_version(servers, (mount, name), &key, version).await.map_err(Finding::required)?;
+        }
+    }
+    match untried {
+        0 => Ok(()),
+        _ => Err(Finding::Note(format!(
+            "versions below min_encryption_version cannot be tried ({untried}): decrypt one of their ciphertexts here"
+        ))),
+    }
+}
+
+/// Only a refusal shows that a version was imported without its private key.
+async fn is_public_only(servers: &Servers, (mount, name): (&str, &str), key: &Value, version: u64) -> bool {
+    let sign = Request::post(
+        format!("{mount}sign/{name}"),
+        json!({ "input": BASE64.encode(SAMPLE), "key_version": version }),
+    );
+    key["imported_key"] == true
+        && key["supports_signing"] == true
+        && matches!(servers.source(sign).await, Err(Finding::Unknown(reason)) if reason.contains("a private part"))
+}
+
+async fn transit_version(
+    servers: &Servers,
+    (mount, name): (&str, &str),
+    key: &Value,
+    version: u64,
+) -> Verdict {
+    let sample = BASE64.encode(SAMPLE);
+    let request = |operation: &str, mut body: Value| {
+        if key["derived"] == true && operation != "hmac" {
+            body["context"] = sample.as_str().into();
+        }
+        Request::post(format!("{mount}{operation}/{name}"), body)
+    };
+    let input = json!({ "input": sample, "key_version": version });
+    let (there, here) = servers.both(request("hmac", input.clone())).await?;
+    expect(there["hmac"] == here["hmac"], &format!("version {version} is another key here"))?;
+    if key["supports_encryption"] == true {
+        let plaintext = json!({ "plaintext": sample, "key_version": version });
+        let (there, here) = servers.both(request("encrypt", plaintext)).await?;
+        let decrypt =
+            |encrypted: &Value| request("decrypt", json!({ "ciphertext": encrypted["ciphertext"] }));
+        let opened = [servers.target(decrypt(&there)).await?, servers.source(decrypt(&here)).await?];
+        let converges = key["convergent_encryption"] != true || there["ciphertext"] == here["ciphertext"];
+        expect(
+            converges && opened.iter().all(|opened| opened["plaintext"] == sample),
+            &format!("the ciphertexts of version {version} differ"),
+        )?;
+    }
+    if key["supports_signing"] == true {
+        let signed = servers.target(request("sign", input)).await?;
+        let verified = request("verify", json!({ "input": sample, "signature": signed["signature"] }));
+        expect(
+            servers.source(verified).await?["valid"] == true,
+            &format!("the other server refuses what version {version} signs here"),
+        )?;
+    }
+    Ok(())
+}
+
+/// A server links an issuer only to the key of its certificate.
+pub async fn issuer(servers: &Servers, mount: &str, path: &str) -> Verdict {
+    let (source, target) =
+        servers.same(Request::get(path), "certificate ca_chain issuer_name revoked").await?;
+    expect(is_empty(&source["key_id"]) || !is_empty(&target["key_id"]), "its key is missing here")?;
+    let usage = |issuer: &Value| json!({ "usage": text(&issuer["usage"]).split(',').collect::<Vec<_>>() });
+    members::compare(&usage(&source), &usage(&target), "")?;
+    if is_empty(&source["key_id"]) || !text(&source["usage"]).contains("crl-signing") {
+        return Ok(());
+    }
+    let (source, target) = servers.each(Request::get(format!("{path}/crl"))).await?;
+    let ((number_there, there), (number_here, here)) = (crl(&source)?, crl(&target)?);
+    for serial in there.difference(&here) {
+        match certificate(servers, &format!("{mount}cert/{serial}")).await {
+            Err(Finding::Absent | Finding::Note(_)) => {}
+            Err(finding @ (Finding::Unknown(_) | Finding::Fatal(_))) => return Err(finding),
+            _ => return expect(false, &format!("its CRL lacks {serial} here")),
+        }
+    }
+    expect(number_here >= number_there, "its CRL has a lower number here")
+}
+
+/// The number and the serial numbers of the CRL in a response.
+fn crl(response: &Value) -> Result<(u64, BTreeSet<String>), Finding> {
+    if is_empty(&response["crl"]) {
+        return Ok((0, BTreeSet::new()));
+    }
+    let unreadable = || Finding::Unknown("its CRL cannot be parsed".to_owned());
+    let (_, pem) = parse_x509_pem(text(&response["crl"]).as_bytes()).map_err(|_| unreadable())?;
+    let (_, crl) = parse_x509_crl(&pem.contents).map_err(|_| unreadable())?;
+    let number = crl.crl_number().map_or(Ok(0), u64::try_from).map_err(|_| unreadable())?;
+    let serials = crl
+        .iter_revoked_certificates()
+        .map(|revoked| revoked.raw_serial_as_string().trim_start_matches("00:").to_owned());
+    Ok((number, serials.collect()))
+}
+
+/// Vault keeps expired certificates until it is told to tidy, and an import leaves them out.
+pub async fn certificate(servers: &Servers, path: &str) -> Verdict {
+    let (source, target) = servers.each(Request::get(path)).await?;
+    if let Ok((_, pem)) = parse_x509_pem(text(&source["certificate"]).as_bytes())
+        && let Ok(parsed) = pem.parse_x509()
+    {
+        if parsed.validity().not_after < ASN1Time::now() {
+            return Err(Finding::Absent);
+        }
+        let issued_ms = (parsed.validity().not_before.timestamp() + BACKDATED_S) * 1_000;
+        if target.is_null() && servers.is_after_snapshot(Some(issued_ms)) {
+            return Err(Finding::changed_since());
+        }
+    }
+    expect_both(&source, &target)?;
+    servers.unless_changed(&source, members::compare(&source, &target, "certificate revocation_time"))
+}
+
+/// A period may end between two requests, so the target is asked before and after the source.
+pub async fn code(servers: &Servers, path: &str) -> Verdict {
+    let (_, before) = servers.both(Request::get(path)).await?;
+    let (source, after) =
+        (servers.source(Request::get(path)).await?, servers.target(Request::get(path)).await?);
+    expect([before, after].iter().any(|target| target["code"] == source["code"]), "its codes differ")
+}
+
+pub async fn key_set(servers: &Servers, path: &str) -> Verdict {
+    let (source, target) = servers.each(Request::get(path)).await?;
+    let keys = source["keys"].as_array().filter(|keys| !keys.is_empty()).ok_or(Finding::Absent)?;
+    let here = target["keys"].as_array().map(Vec::as_slice).unwrap_or_default();
+    let contains = |all: &[Value], some: &[Value]| {
+        some.iter()
+            .all(|key| all.iter().any(|other| members::compare(key, other, "kid kty crv n e x y").is_ok()))
+    };
+    if keys.len() > here.len() && contains(keys, here) && !path.contains("/provider/") {
+        let note = "the other server lists more keys: Vault also lists those of `default` if no role uses it";
+        return Err(Finding::Note(note.to_owned()));
+    }
+    expect(contains(here, keys), "a key that verifies its ID tokens is missing here")
+}

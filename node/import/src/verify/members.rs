@@ -1,0 +1,104 @@
+//! Compares two responses by what they mean. The values of secrets are compared more strictly, in `secrets.rs`.
+
+use std::sync::LazyLock;
+
+use conclave_proto::policy_name;
+use jiff::Timestamp;
+use percent_encoding::percent_decode_str;
+use regex::Regex;
+use serde_json::Value;
+
+use super::findings::{Verdict, expect};
+use crate::json::{is_empty, object, text, texts};
+use crate::logins::capped_ttl;
+use crate::stored::fields::to_list;
+use crate::stored::login_fields::policies;
+
+/// Members that decide nothing for a client, or repeat another under an older name.
+const IGNORED: &str = "id namespace_id namespace_path last_vault_rotation ocsp_max_retries ocsp_cache_size \
+                       role_cache_size disable_automated_rotation local_secret_ids schema bound_cidr_list status";
+
+/// In a URL, or in `key=value` pairs. Servers differ in which they mask.
+static PASSWORD: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r"password\s*=\s*('(\\.|[^'])*'|[^\s&]*)|:[^:/@]*@").expect("it is a valid expression")
+});
+
+/// `names` are separated by spaces. Without any, all members of the source count.
+pub fn compare(source: &Value, target: &Value, names: &str) -> Verdict {
+    let mut names: Vec<&str> = names.split_whitespace().collect();
+    if names.is_empty() {
+        names.extend(object(source).keys().map(String::as_str));
+        names.retain(|name| !IGNORED.split(' ').any(|ignored| ignored == *name));
+    }
+    names.retain(|name| meaning(source, name) != meaning(target, name));
+    expect(names.is_empty(), &format!("it differs in {}", names.join(", ")))
+}
+
+/// A member, without what has no effect.
+fn meaning(item: &Value, name: &str) -> Value {
+    let value = &item[name];
+    normalized(&match name {
+        // A policy that has such a name there is a difference of its own.
+        "policies" | "token_policies" | "identity_policies" => {
+            policies(&texts(&to_list(value)).filter(|name| policy_name::is_valid(name.trim())).collect())
+        }
+        // The older name is returned only if it was used.
+        "period" | "explicit_max_ttl" if is_empty(value) => item[format!("token_{name}")].clone(),
+        "ttl" | "token_ttl" => capped_ttl(item, name).unwrap_or(value).clone(),
+        "connection_url" => {
+            PASSWORD.replace_all(&percent_decode_str(text(value)).decode_utf8_lossy(), "").into()
+        }
+        // It counts for RSA issuers, whose default this is.
+        "signature_bits" if *value == 256 => Value::Null,
+        "algorithm_signer" if value == "default" => Value::Null,
+        "token_type" if value == "default-service" => Value::Null,
+        _ => value.clone(),
+    })
+}
+
+/// All empty values are alike, lists have no order, and times have this server's precision.
+fn normalized(value: &Value) -> Value {
+    match value {
+        _ if is_empty(value) => Value::Null,
+        Value::String(text) => unix_ms(value).map_or_else(|| text.trim_end_matches('\n').into(), Value::from),
+        // Old Vaults allow one length for each type of SSH key.
+        Value::Array(list) if list.len() == 1 && list[0].is_number() => normalized(&list[0]),
+        Value::Array(list) => {
+            let mut texts: Vec<String> = list.iter().map(|item| normalized(item).to_string()).collect();
+            texts.sort_unstable();
+            texts.dedup();
+            texts.into()
+        }
+        Value::Object(members) => {
+            members.iter().map(|(name, value)| (name.clone(), normalized(value))).collect()
+        }
+        _ => value.clone(),
+    }
+}
+
+pub fn unix_ms(time: &Value) -> Option<i64> {
+    Some(time.as_str()?.parse::<Timestamp>().ok()?.as_millisecond())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_the_spelling_may_differ() {
+        for (source, target, is_same) in [
+            (json!(["a", "b"]), json!(["b", "a"]), true),
+            (json!([]), json!(null), true),
+            (json!("2026-01-01T01:00:00.1234+01:00"), json!("2026-01-01T00:00:00.123Z"), true),
+            (json!(["a"]), json!(["a", "b"]), false),
+            (json!(["10.0.0.0/8"]), json!(null), false),
+            (json!(null), json!(true), false),
+            (json!({ "a": "" }), json!({ "a": "", "permit-pty": "" }), false),
+        ] {
+            let verdict = compare(&json!({ "x": source }), &json!({ "x": target, "more": 1 }), "");
+            assert_eq!(verdict.is_ok(), is_same, "{source} {target}");
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! `import vault -verify`: asks both servers the same questions, and changes nothing at either.
+//!
+//! It knows neither the snapshot nor the journal, so a mistake in reading or translating them cannot hide itself.
+
+mod credentials;
+mod findings;
+mod keys;
+mod members;
+pub mod secrets;
+mod servers;
+mod subjects;
+
+use std::collections::BTreeSet;
+
+use conclave_client::{Client, Request};
+use conclave_toolkit::failure::Failure;
+use futures::stream::{self, StreamExt as _};
+use serde_json::{Value, json};
+
+use self::credentials::Rights;
+use self::findings::{Finding, Findings, Verdict};
+use self::servers::Servers;
+use self::subjects::{Check, SUBJECTS, Subject};
+use crate::ids::Ids;
+use crate::importer::Importer;
+use crate::json::{object, text};
+use crate::report::Report;
+use crate::selection::Selection;
+
+/// Number of items that are compared concurrently.
+const CONCURRENCY: usize = 16;
+
+struct Verifier {
+    servers: Servers,
+    rights: Rights,
+    selection: Selection,
+    findings: Findings,
+}
+
+/// `snapshot_ms`: see [`Servers`].
+pub async fn run(
+    from: Client,
+    to: Client,
+    selection: Selection,
+    snapshot_ms: Option<i64>,
+) -> Result<Report, Failure> {
+    let ids = Ids::load(&mut Importer::new(from.clone(), to.clone(), Selection::new(&[])?)).await?;
+    let servers = Servers { from, to, ids, snapshot_ms };
+    let mut verifier = Verifier { servers, rights: Rights::default(), selection, findings: Findings::new() };
+    verifier.mounts("sys/mounts", "").await?;
+    verifier.mounts("sys/auth", "auth/").await?;
+    if verifier.findings.is_success() {
+        verifier.selection.expect_all_found()?;
+    }
+    Ok(verifier.findings.report())
+}
+
+impl Verifier {
+    async fn mounts(&mut self, table: &str, prefix: &str) -> Result<(), Failure> {
+        if !prefix.is_empty() && !self.selection.overlaps(prefix) {
+            return Ok(());
+        }
+        let (source, target) = match self.servers.both(Request::get(table)).await {
+            Ok(tables) => tables,
+            Err(finding) => return self.findings.add("mounts", table, Err(finding.required())),
+        };
+        for name in object(&source).keys().chain(object(&target).keys()).collect::<BTreeSet<_>>() {
+            let (path, source, target) = (format!("{prefix}{name}"), &source[name], &target[name]);
+            let kind = format!("{prefix}{}", type_of(source));
+            if !self.selection.overlaps(&path) || matches!(kind.as_str(), "cubbyhole" | "agent_registry") {
+                continue;
+            }
+            let is_comparable = type_of(source) == type_of(target);
+            if self.selection.selects(&path) || !is_comparable {
+                self.findings.add("mounts", &path, mount(source, target))?;
+            }
+            for subject in SUBJECTS.iter().filter(|subject| is_comparable && subject.is_of(&kind)) {
+                self.subject(subject, &path).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn subject(&mut self, subject: &Subject, mount: &str) -> Result<(), Failure> {
+        let Some(list) = subject.list(mount) else {
+            return self.items(subject, mount, vec![String::new()]).await;
+        };
+        let mut folders = vec![String::new()];
+        while let Some(folder) = folders.pop() {
+            if !self.selection.overlaps(&subject.shown(mount, &folder)) {
+                continue;
+            }
+            let path = format!("{list}{folder}");
+            let names = match self.servers.names(&path).await {
+                // Old Vaults list serial numbers with hyphens.
+                Ok(names) if subject.check == Check::Certificate => {
+                    names.iter().map(|name| name.replace('-', ":")).collect()
+                }
+                Ok(names) => names,
+                Err(finding) => {
+                    self.findings.add(subject.kind, &path, Err(finding))?;
+                    continue;
+                }
+            };
+            // Each role counts as the folder of its secret IDs.
+            let rest = if subject.check == Check::SecretId && folder.is_empty() { "/secret-id/" } else { "" };
+            let (deeper, items): (Vec<_>, Vec<_>) = names
+                .into_iter()
+                .map(|name| format!("{folder}{name}{rest}"))
+                .partition(|name| name.ends_with('/'));
+            // OpenBao lists the folder of its wrapping key among the keys.
+            folders.extend(deeper.into_iter().filter(|_| subject.check != Check::Transit));
+            self.items(subject, mount, items).await?;
+        }
+        Ok(())
+    }
+
+    async fn items(&mut self, subject: &Subject, mount: &str, mut names: Vec<String>) -> Result<(), Failure> {
+        names.retain(|name| self.selection.selects(&subject.shown(mount, name)));
+        let (servers, rights) = (&self.servers, &self.rights);
+        let mut verdicts = stream::iter(names)
+            .map(|name| async move { (compare(servers, rights, subject, mount, &name).await, name) })
+            .buffered(CONCURRENCY);
+        while let Some((verdict, name)) = verdicts.next().await {
+            let verdict = verdict.map_err(|finding| match finding {
+                // A rehearsal's node has nothing but the snapshot.
+                Finding::OnlyHere if servers.snapshot_ms.is_some() => {
+                    Finding::Note("the other server does not list it: it may be deleted by now".to_owned())
+                }
+                _ if subject.may_be_own => finding.or_own(),
+                _ => finding,
+            });
+            self.findings.add(subject.kind, &subject.shown(mount, &name), verdict)?;
+        }
+        Ok(())
+    }
+}
+
+async fn compare(servers: &Servers, rights: &Rights, subject: &Subject, mount: &str, name: &str) -> Verdict {
+    let path = subject.path(mount, name);
+    match subject.check {
+        Check::Members => servers.same(Request::get(path), "").await.map(drop),
+        Check::Only(names) => servers.same(Request::get(path), names).await.map(drop),
+        Check::Settings(names) => servers.settings(&path, names).await,
+        Check::Alias => alias(servers, &path).await,
+        Check::Connection => connection(servers, &path).await,
+        Check::Secret => secrets::plain(servers, &path).await,
+        Check::Versions => secrets::versioned(servers, mount, name).await,
+        Check::Policy => credentials::policy(servers, name).await,
+        Check::Token => credentials::token(servers, rights, name).await,
+        Check::SecretId => credentials::secret_id(servers, &path).await,
+        Check::Lease => credentials::lease(servers, &path).await,
+        Check::Transit => keys::transit(servers, mount, name).await,
+        Check::Issuer => keys::issuer(servers, mount, &path).await,
+        Check::Certificate => keys::certificate(servers, &path).await,
+        Check::Code => keys::code(servers, &path).await,
+        Check::KeySet => keys::key_set(servers, &path).await,
+    }
+}
+
+async fn alias(servers: &Servers, path: &str) -> Verdict {
+    let members = "name canonical_id mount_accessor metadata custom_metadata";
+    let verdict = servers.same(Request::get(path), members).await.map(drop);
+    if matches!(verdict, Err(Finding::Different(_)))
+        && let (source, Value::Null) = servers.each(Request::get(servers.ids.replace(path))).await?
+    {
+        let login = json!({ "alias_name": source["name"], "alias_mount_accessor": source["mount_accessor"] });
+        let owner = servers.target(Request::post("identity/lookup/entity", login)).await?;
+        if owner.is_object() && owner["id"] == source["canonical_id"] {
+            return Err(Finding::Note(
+                "its entity has the same alias in another case, which serves for both".to_owned(),
+            ));
+        }
+    }
+    verdict
+}
+
+/// Among the details, Vault stores any field that it was sent.
+async fn connection(servers: &Servers, path: &str) -> Verdict {
+    let (source, target) = servers.same(Request::get(path), "plugin_name allowed_roles").await?;
+    members::compare(
+        &source["connection_details"],
+        &target["connection_details"],
+        "connection_url host username",
+    )
+}
+
+fn type_of(mount: &Value) -> &str {
+    match text(&mount["type"]).trim_start_matches("ns_") {
+        "kv" | "generic" if mount["options"]["version"] == "2" => "kv-v2",
+        "generic" => "kv",
+        "oidc" => "jwt",
+        other => other,
+    }
+}
+
+fn mount(source: &Value, target: &Value) -> Verdict {
+    servers::expect_both(source, target).map_err(Finding::or_own)?;
+    let described = |mount: &Value| {
+        let config = &mount["config"];
+        json!({
+            "type": type_of(mount), "default_lease_ttl": config["default_lease_ttl"],
+            "max_lease_ttl": config["max_lease_ttl"], "token_type": config["token_type"],
+        })
+    };
+    members::compare(&described(source), &described(target), "")
+}

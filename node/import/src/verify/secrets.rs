@@ -1,0 +1,64 @@
+//! Compares key-value secrets: every version that can be read, and their metadata.
+
+use conclave_client::Request;
+use serde_json::Value;
+
+use super::findings::{Verdict, expect};
+use super::members;
+use super::servers::Servers;
+use crate::json::object;
+
+const METADATA: &str = "current_version max_versions cas_required custom_metadata";
+
+pub async fn plain(servers: &Servers, path: &str) -> Verdict {
+    let (source, target) = servers.both(Request::get(path)).await?;
+    expect(source == target, "its value differs")
+}
+
+pub async fn versioned(servers: &Servers, mount: &str, name: &str) -> Verdict {
+    let (source, target) = servers.same(Request::get(format!("{mount}metadata/{name}")), METADATA).await?;
+    for (number, state) in object(&source["versions"]) {
+        let request = Request::get(format!("{mount}data/{name}")).query("version", number);
+        let (there, here) = servers.each(request).await?;
+        expect(is_equal(&there["data"], &here["data"]), &format!("the value of version {number} differs"))?;
+        let states =
+            members::compare(state, &target["versions"][number], "created_time deletion_time destroyed");
+        expect(states.is_ok(), &format!("version {number} differs in its times, or in being destroyed"))?;
+    }
+    expect(
+        object(&source["versions"]).len() == object(&target["versions"]).len(),
+        "it has more versions here",
+    )
+}
+
+/// Vault stores a version's numbers as they were written, and rounds them to doubles when it answers.
+pub fn is_equal(source: &Value, target: &Value) -> bool {
+    match (source, target) {
+        (Value::Number(source), Value::Number(target)) => source.as_f64() == target.as_f64(),
+        (Value::Array(source), Value::Array(target)) => {
+            source.len() == target.len() && source.iter().zip(target).all(|(one, other)| is_equal(one, other))
+        }
+        (Value::Object(source), Value::Object(target)) => {
+            source.len() == target.len()
+                && source.iter().all(|(name, one)| target.get(name).is_some_and(|other| is_equal(one, other)))
+        }
+        _ => source == target,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::is_equal;
+
+    #[test]
+    fn order_blanks_and_empty_fields_are_part_of_a_value() {
+        assert!(is_equal(&json!({ "a": [1] }), &json!({ "a": [1.0] })));
+        for other in
+            [json!({ "a": ["x", 1] }), json!({ "a": [1, "x\n"] }), json!({ "a": [1, "x"], "b": null })]
+        {
+            assert!(!is_equal(&json!({ "a": [1, "x"] }), &other), "{other}");
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! Sends one request to both servers, and tells "it does not exist" from "the server does not say".
+
+use std::collections::BTreeSet;
+
+use conclave_client::{Client, Request};
+use futures::future::join;
+use serde_json::Value;
+
+use super::findings::{Finding, Verdict, expect};
+use super::members;
+use crate::ids::Ids;
+use crate::json::texts;
+use crate::server;
+
+/// Errors that mean "not found" under another status than 404.
+const ABSENT: [&str; 10] = [
+    "bad token",
+    "does not exist",
+    "failed to find accessor",
+    "haven't been configured",
+    "invalid accessor",
+    "invalid lease",
+    "no default issuer",
+    "unable to find",
+    "unknown key",
+    "unknown role",
+];
+
+const CHANGE_TIMES: [&str; 6] = [
+    "issue_time",
+    "last_update_time",
+    "last_updated_time",
+    "last_vault_rotation",
+    "revocation_time_rfc3339",
+    "updated_time",
+];
+
+pub struct Servers {
+    pub from: Client,
+    pub to: Client,
+    pub ids: Ids,
+    /// In a rehearsal: when the snapshot was taken, in Unix milliseconds.
+    pub snapshot_ms: Option<i64>,
+}
+
+impl Servers {
+    /// In a rehearsal, what the source says that clients have changed since the snapshot is no difference.
+    pub fn unless_changed(&self, source: &Value, verdict: Verdict) -> Verdict {
+        // Of a transit key: Unix seconds, or an object if it has a public key.
+        let latest = &source["keys"][source["latest_version"].to_string()];
+        let rotated_ms = latest.as_i64().map(|seconds| seconds.saturating_mul(1_000));
+        let times = CHANGE_TIMES.iter().map(|name| &source[name]).chain([&latest["creation_time"]]);
+        let changed_ms = times.filter_map(members::unix_ms).max().max(rotated_ms);
+        match verdict {
+            Err(Finding::Different(_)) if self.is_after_snapshot(changed_ms) => Err(Finding::changed_since()),
+            other => other,
+        }
+    }
+
+    pub fn is_after_snapshot(&self, time_ms: Option<i64>) -> bool {
+        self.snapshot_ms.is_some() && time_ms >= self.snapshot_ms
+    }
+
+    /// The response's data; null: not found.
+    pub async fn source(&self, request: Request) -> Result<Value, Finding> {
+        send(&self.from, "the other server", request).await
+    }
+
+    pub async fn target(&self, request: Request) -> Result<Value, Finding> {
+        send(&self.to, "this cluster", request).await
+    }
+
+    /// The responses of source and target, each of which may be null.
+    pub async fn each(&self, request: Request) -> Result<(Value, Value), Finding> {
+        let (source, target) = join(self.source(request.clone()), self.target(request)).await;
+        Ok((source?, target?))
+    }
+
+    pub async fn both(&self, request: Request) -> Result<(Value, Value), Finding> {
+        let (source, target) = self.each(request).await?;
+        self.unless_changed(&source, expect_both(&source, &target))?;
+        Ok((source, target))
+    }
+
+    /// The responses, if these members are the same in them.
+    pub async fn same(&self, request: Request, names: &str) -> Result<(Value, Value), Finding> {
+        let (source, target) = if request.path().starts_with("identity/") {
+            let here = Request::get(self.ids.replace(request.path()));
+            (self.source(request).await?, self.target(here).await?)
+        } else {
+            self.each(request).await?
+        };
+        self.unless_changed(&source, expect_both(&source, &target))?;
+        self.unless_changed(
+            &source,
+            members::compare(&self.translated(&source), &self.translated(&target), names),
+        )?;
+        Ok((source, target))
+    }
+
+    /// For settings that nobody has written, one server has 404 where another has its defaults.
+    pub async fn settings(&self, path: &str, names: &str) -> Verdict {
+        match self.each(Request::get(path)).await? {
+            (Value::Null, _) => Err(Finding::Absent),
+            (source, target) => members::compare(&source, &target, names),
+        }
+    }
+
+    /// The names that either server lists.
+    pub async fn names(&self, path: &str) -> Result<BTreeSet<String>, Finding> {
+        let (source, target) = self.each(Request::list(path).long_running()).await?;
+        Ok(texts(&source["keys"]).chain(texts(&target["keys"])).map(str::to_owned).collect())
+    }
+
+    /// With the target's IDs, where an import could not keep them.
+    pub fn translated(&self, value: &Value) -> Value {
+        serde_json::from_str(&self.ids.replace(&value.to_string())).unwrap_or_else(|_| value.clone())
+    }
+}
+
+pub fn expect_both(source: &Value, target: &Value) -> Verdict {
+    match (source.is_null(), target.is_null()) {
+        (true, true) => Err(Finding::Absent),
+        (true, false) => Err(Finding::OnlyHere),
+        (false, is_missing) => expect(!is_missing, "it is missing here"),
+    }
+}
+
+async fn send(client: &Client, name: &str, request: Request) -> Result<Value, Finding> {
+    let error = match server::send(client, request.unwrapped()).await {
+        // Key sets come without an envelope.
+        Ok(response) => return Ok(response.body().get("data").unwrap_or(response.body()).clone()),
+        Err(error) if error.is_outage() && error.status() != Some(500) => {
+            return Err(Finding::Fatal(error.into()));
+        }
+        Err(error) => error,
+    };
+    let Some(refusal) = error.refusal() else { return Err(Finding::Unknown(format!("{name}: {error}"))) };
+    let reason = refusal.errors().join(": ").split_whitespace().collect::<Vec<_>>().join(" ");
+    if refusal.status() == 404 || ABSENT.iter().any(|words| reason.contains(words)) {
+        return Ok(Value::Null);
+    }
+    Err(Finding::Unknown(format!("{name} answers {}: {reason}", refusal.status())))
+}
