@@ -246,8 +246,11 @@ async fn entries(
         } else {
             withheld += 1;
             if importer.is_stored() {
-                let lacking = lacking_policy(gaps, &source)
-                    .map_or("all that restricts it".to_owned(), |name| format!("the policy {name:?}"));
+                let lacking = lacking_policy(gaps, &source).map_or(
+                    if has_gap { "all that restricts it" } else { "all of its entity and its groups" }
+                        .to_owned(),
+                    |name| format!("the policy {name:?}"),
+                );
                 importer.skip_one_of_many(
                     "roles and users",
                     format!("{path}: it stays out until {lacking} is here"),
@@ -263,7 +266,7 @@ async fn entries(
             sound.insert(path);
         }
     }
-    if withheld > 0 {
+    if withheld > 0 && (has_gap || !importer.is_stored()) {
         report_withheld(importer, mount, &format!("{folder} ({withheld} new)"));
     }
     if !with_batch_tokens.is_empty() {

@@ -280,8 +280,8 @@ async fn placeholder(
     };
     let meanwhile =
         if is_written { " Until then, a policy of this name denies all of its paths" } else { "" };
-    importer.skip(format!(
-        "{path}: {cause}: correct it there and import again, or write it here by hand.{meanwhile}"
-    ));
+    // From storage, its tokens and roles come only with the policy itself.
+    let otherwise = if importer.is_stored() { "" } else { ", or write it here by hand" };
+    importer.skip(format!("{path}: {cause}: correct it there and import again{otherwise}.{meanwhile}"));
     Ok(is_written)
 }

@@ -192,6 +192,14 @@ impl Tokens<'_> {
             let mut body = self.body(token, inherited);
             importer.translate_policies(&mut body)?;
             body["cubbyhole"] = cubbyhole.into();
+            // Vault renews no token of a deleted role.
+            let role = text(&token.entry["role"]);
+            if !role.is_empty()
+                && let Some(folder) = importer.folder("auth/token/")
+                && folder.get(&format!("roles/{role}"))?.is_none()
+            {
+                body["renewable"] = false.into();
+            }
             let removal =
                 Removal::Post("sys/leases/revoke".to_owned(), json!({ "lease_id": token.lease_id }));
             return Ok(Some(Item { path, id, body: leases::without_empty(body), keys, removal }));

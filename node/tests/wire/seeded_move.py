@@ -14,12 +14,13 @@ from wire import conclave
 
 
 def rights(server: Api, history: History, token: str) -> dict[str, object]:
-    """The values that a token can read, and whether it is accepted at all."""
+    """The values that a token can read, and whether it can be renewed. Empty: it is refused."""
     if server.status("GET", "auth/token/lookup-self", token=token) != 200:
         return {}
     answers = {path: server.send("GET", path, token=token) for path in history.readable}
     data = {path: answer.json()["data"] for path, answer in answers.items() if answer.ok}
-    return {"accepted": True} | {path: value.get("data", value) for path, value in data.items()}
+    renews = server.send("POST", "auth/token/renew-self", {}, token=token).ok
+    return {"renews": renews} | {path: value.get("data", value) for path, value in data.items()}
 
 
 def records_of(history: History, holder: str, token: str) -> list[str]:

@@ -128,8 +128,13 @@ class History:
 
     def create_token(self) -> None:
         limit = self.dice.choice([{"ttl": "2h"}, {"period": "1h"}, {"explicit_max_ttl": "3h"}])
-        if made := self.post("auth/token/create", {"policies": ["base", *self.some_policies()]} | limit):
-            self.tokens[made["client_token"]] = "auth/token/create"
+        role = f"role-{len(self.tokens)}"
+        self.old.write(f"auth/token/roles/{role}", {"bound_cidrs": "127.0.0.0/8"})
+        path = self.dice.choice(["auth/token/create", f"auth/token/create/{role}"])
+        if made := self.post(path, {"policies": ["base", *self.some_policies()]} | limit):
+            self.tokens[made["client_token"]] = path
+        if self.dice.randrange(2):
+            self.old.delete(f"auth/token/roles/{role}")
 
     def change_entity(self) -> None:
         changes = [{"policies": self.some_policies()}] * 4 + [{"disabled": True}, {"metadata": {"desk": "7"}}]

@@ -25,6 +25,7 @@ impl Examiner<'_> {
         let policies = store::names(ctx.view, ctx.barrier, ctx.now_ms)?.into_iter().collect();
         let (index, mut by_noun) =
             (self.types.index(ctx.barrier, mounts.iter()), BTreeMap::<_, Examples>::new());
+        let mut held_back = Examples::default();
         for (position, range) in index.ranges.iter().enumerate() {
             let Some(references) = range.row.references else { continue };
             scan(ctx.view, &range.prefix, None, |key, record| {
@@ -36,7 +37,13 @@ impl Examiner<'_> {
                 let source =
                     Source { mount_uuid, sealed_path: &opened.path, payload: &opened.payload, expires_at_ms };
                 for (holder, target) in references(ctx, mounts, &source)? {
-                    if !self.exists(ctx, &policies, &target)? {
+                    if matches!(&target, Reference::Policy(policy) if policy == name::HELD_BACK) {
+                        if self.may_name(ctx, &holder) {
+                            held_back.add(holder, None);
+                        } else {
+                            held_back.hidden += 1;
+                        }
+                    } else if !self.exists(ctx, &policies, &target)? {
                         self.add(ctx, by_noun.entry(noun(&target)).or_default(), &holder, &target)?;
                     }
                 }
@@ -47,7 +54,12 @@ impl Examiner<'_> {
             let code = format!("missing-{}", noun.to_lowercase().replace(' ', "-"));
             examples.into_finding(&code, &format!("The {noun} that is named does not exist"), remedy(noun))
         };
-        Ok(by_noun.into_iter().filter_map(finding).collect())
+        let held_back = held_back.into_finding(
+            "held-back",
+            "People cannot log in, because an import could not bring all that restricts them",
+            "Correct on the old server what the import has reported, and import again",
+        );
+        Ok(by_noun.into_iter().filter_map(finding).chain(held_back).collect())
     }
 
     fn exists(

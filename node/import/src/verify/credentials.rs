@@ -53,7 +53,15 @@ pub async fn policy(servers: &Servers, name: &str) -> Verdict {
 
 pub async fn token(servers: &Servers, rights: &Rights, accessor: &str) -> Verdict {
     let lookup = Request::post("auth/token/lookup-accessor", json!({ "accessor": accessor }));
-    let (source, target) = servers.each(lookup).await?;
+    let (mut source, target) = servers.each(lookup).await?;
+    // Vault calls the token of a deleted role renewable, and does not renew it.
+    let role = text(&source["role"]);
+    if target["renewable"] == false
+        && !role.is_empty()
+        && servers.source(Request::get(format!("auth/token/roles/{role}"))).await?.is_null()
+    {
+        source["renewable"] = false.into();
+    }
     // A rehearsal's own is of no interest, and the import has named the others.
     if servers.snapshot_ms.is_some()
         && [&source, &target].iter().any(|token| token["policies"] == json!(["root"]))

@@ -43,11 +43,15 @@ fn meaning(item: &Value, name: &str) -> Value {
             policies(&texts(&to_list(value)).filter(|name| policy_name::is_valid(name.trim())).collect())
         }
         // The older name is returned only if it was used.
-        "period" | "explicit_max_ttl" if is_empty(value) => item[format!("token_{name}")].clone(),
+        "period" | "explicit_max_ttl" | "bound_cidrs" if is_empty(value) => {
+            item[format!("token_{name}")].clone()
+        }
         "ttl" | "token_ttl" => capped_ttl(item, name).unwrap_or(value).clone(),
         "connection_url" => {
             PASSWORD.replace_all(&percent_decode_str(text(value)).decode_utf8_lossy(), "").into()
         }
+        // Only this server notes the ID of the account.
+        "metadata" if item["mount_type"] == "github" => Value::Null,
         // It counts for RSA issuers, whose default this is.
         "signature_bits" if *value == 256 => Value::Null,
         "algorithm_signer" if value == "default" => Value::Null,

@@ -1,7 +1,7 @@
 //! `identity/import/*`: creates entities, groups and aliases with the IDs that they had on another server.
 //!
 //! Policies, paths of secrets and other services know users by these IDs, so an ID brings rights with it:
-//! the routes need `sudo`. They only create. An ID or a name that is in use is refused.
+//! the routes need `sudo`. An ID or a name that is in use is refused, unless a disabled person could log in by it.
 //!
 //! An alias may name an accessor that no mount has, as it does after its mount was disabled: templates in
 //! policies still read it.
@@ -45,8 +45,18 @@ pub(super) fn new_entity_alias(ctx: &mut Context<'_>, body: &Map<String, Value>)
     if store::entity_by_alias_id(ctx, &alias.id)?.is_some() {
         return Err(Error::invalid("alias ID is already in use"));
     }
-    if store::entity_by_alias(ctx, &alias.mount_accessor, &alias.name)?.is_some() {
-        return Err(Error::invalid("another alias has this name at this mount"));
+    let mut txn = Txn::default();
+    if let Some(holder) = store::entity_by_alias(ctx, &alias.mount_accessor, &alias.name)? {
+        if !(owner.value.disabled && holder.value.id != owner.value.id && is_made_by_login(&holder.value)) {
+            return Err(Error::invalid(format!(
+                "another alias has this name at this mount, so {:?} logs in without the restrictions of this entity. If a \
+                 login here has made the other one, run 'conclave delete identity/entity/id/{}', and import again",
+                alias.name, holder.value.id
+            )));
+        }
+        // Their first login was at both servers. That must not hold up the disabling.
+        let disabled = Entity { disabled: true, aliases: Vec::new(), ..holder.value.clone() };
+        store::put_entity(ctx, &mut txn, Some(&holder), &disabled)?;
     }
     if owner.value.alias_at(&alias.mount_accessor).is_some() && ctx.view.format() < format::IMPORTED_LOGINS {
         return Err(Error::invalid("the entity already has an alias at this mount: upgrade all nodes first"));
@@ -54,9 +64,12 @@ pub(super) fn new_entity_alias(ctx: &mut Context<'_>, body: &Map<String, Value>)
     let reply = Reply::json(&json!({ "canonical_id": owner.value.id, "id": alias.id }));
     let mut after = owner.value.clone();
     alias::add(&mut after, alias)?;
-    let mut txn = Txn::default();
     store::put_entity(ctx, &mut txn, Some(&owner), &after)?;
     Ok(Plan { txn, reply })
+}
+
+fn is_made_by_login(entity: &Entity) -> bool {
+    entity.name.starts_with("entity_") && entity.aliases.len() == 1 && entity.policies.is_empty()
 }
 
 /// An external group can have members here too: those that its mount reported at their last logins.
@@ -231,6 +244,17 @@ mod tests {
             let message = world.refused(request, "", body.clone());
             assert!(message.contains(words), "{body}: {message}");
         }
+    }
+
+    #[test]
+    fn a_first_login_at_both_servers_does_not_outlast_the_disabling() {
+        let mut world = World::new();
+        let own = world.login(JWT, "eve", None).unwrap();
+        world.make(R::EntityImport, json!({ "id": "e-1", "name": "Eve" }));
+        assert!(world.refused(R::EntityAliasImport, "", alias("a-1", "e-1", JWT, "eve")).contains(&own));
+        world.run(R::EntityWriteById, "e-1", json!({ "disabled": true })).unwrap();
+        world.make(R::EntityAliasImport, alias("a-1", "e-1", JWT, "eve"));
+        assert!(world.login(JWT, "eve", None).is_err() && world.brings(&own).unwrap().entity.disabled);
     }
 
     #[test]

@@ -96,7 +96,12 @@ impl Principal {
 
     /// Its logins and tokens are refused.
     pub fn is_disabled(&self) -> bool {
-        self.identity.as_ref().is_some_and(|identity| identity.entity.disabled)
+        let is_held_back = |policies: &[String]| policies.iter().any(|policy| policy == name::HELD_BACK);
+        is_held_back(&self.own_policies)
+            || self
+                .identity
+                .as_ref()
+                .is_some_and(|identity| identity.entity.disabled || is_held_back(&identity.policies))
     }
 
     /// Whether templates get their values only from the one who logs in, or is a member.
