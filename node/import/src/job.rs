@@ -12,6 +12,7 @@ use jiff::Timestamp;
 use crate::ids::Ids;
 use crate::importer::Importer;
 use crate::importer::journal::Journal;
+use crate::importer::odd_policies::dropped_line;
 use crate::offboarded::Offboarded;
 use crate::refusals::Refusals;
 use crate::report::Report;
@@ -98,7 +99,7 @@ async fn from_storage(importer: &mut Importer, gone: Vec<mount_paths::Gone>) -> 
         importer.balance = Some(importer.ledger.balance(&journal.source, &importer.selection)?);
         let dropped = journal.source.dropped_policies().clone();
         for name in dropped {
-            importer.note(format!("the policy name {name:?}: it is left out, since no policy has it there, and none can have it here"));
+            importer.note(dropped_line(&name));
         }
     }
     Ok(())

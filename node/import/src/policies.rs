@@ -38,6 +38,8 @@ pub async fn all(importer: &mut Importer, ids: &Ids, only_paths: Option<&[String
             if importer.selection.selects(&path)
                 && !FIXED.contains(&name.as_str())
                 && !acl(importer, &path, ids, None).await?
+// Else its holders are refused or held back one by one.
+&& policy_name::is_valid(&name)
             {
                 importer.gaps.is_everywhere = true;
             }

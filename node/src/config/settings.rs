@@ -241,7 +241,7 @@ pub(super) struct Settings {
     /// tokens of clients that log in [default: /var/run/secrets/kubernetes.io/serviceaccount].
     #[arg(long, env = "CONCLAVE_SERVICE_ACCOUNT_DIR")]
     pub service_account_dir: Option<PathBuf>,
-    /// A name in X-Vault-Namespace that stands for the root, for the clients of an imported namespace.
+    /// A name in X-Vault-Namespace or in URLs that stands for the root, for the clients of an imported namespace.
     #[arg(long, env = "CONCLAVE_NAMESPACE_ALIAS")]
     pub namespace_alias: Option<String>,
     #[arg(long, hide = true)]

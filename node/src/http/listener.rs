@@ -17,6 +17,7 @@ use tokio_rustls::TlsAcceptor;
 use super::activity::Activity;
 use super::connection::{Bounds, Server, stopped};
 use super::cors::CrossOrigin;
+use super::mounted::is_mounted;
 use super::request::MalformedRequest;
 use super::socket::Socket;
 use super::wire_api::{Exchange, Responding};
@@ -205,7 +206,7 @@ fn handle(
     let websocket = events::WebSocketRequest::of(&mut request);
     let proxies = &session.settings.proxies;
     if let Some(alias) = &session.service.node().config.namespace_alias {
-        request::remove_namespace(request.headers_mut(), alias);
+        request::remove_namespace(&mut request, alias, |path| is_mounted(path, &session.service));
     }
     let mut parsed = request::parse(request, peer, proxies);
     if let Ok(call) = &mut parsed {

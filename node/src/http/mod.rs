@@ -17,6 +17,7 @@ mod events;
 mod gcp;
 mod listener;
 mod login_page;
+mod mounted;
 mod opening;
 mod request;
 mod response;

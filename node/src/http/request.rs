@@ -215,12 +215,23 @@ fn codes(headers: &HeaderMap) -> Result<Codes, Failure> {
     Ok(codes)
 }
 
-/// Makes a request for this namespace one for the root.
-pub fn remove_namespace(headers: &mut HeaderMap, alias: &str) {
-    let named = headers.get(NAMESPACE).and_then(|name| name.to_str().ok());
-    if named.is_some_and(|name| name.trim_matches('/') == alias.trim_matches('/')) {
-        headers.remove(NAMESPACE);
+/// Makes a request for this namespace one for the root. It may be named in the header, or else in the URL, as in those of CRLs.
+pub fn remove_namespace<B>(request: &mut Request<B>, alias: &str, is_mounted: impl FnOnce(&str) -> bool) {
+    let alias = alias.trim_matches('/');
+    let named = request.headers().get(NAMESPACE).and_then(|name| name.to_str().ok());
+    if named.is_some_and(|name| name.trim_matches('/') == alias) {
+        request.headers_mut().remove(NAMESPACE);
+    } else if let Some(uri) = without_folder(request.uri(), alias)
+        && !is_mounted(request.uri().path())
+    {
+        *request.uri_mut() = uri;
     }
+}
+
+fn without_folder(uri: &Uri, folder: &str) -> Option<Uri> {
+    let rest =
+        uri.path_and_query()?.as_str().strip_prefix("/v1/")?.strip_prefix(folder)?.strip_prefix('/')?;
+    format!("/v1/{rest}").parse().ok()
 }
 
 /// A request for a namespace or another format of wrapping tokens must fail: ignoring the header would do
@@ -290,9 +301,18 @@ mod tests {
         for (name, is_root) in
             [("team/shop", true), ("/team/shop/", true), ("team", false), ("team/shop/a", false)]
         {
-            let mut headers = HeaderMap::from_iter([(NAMESPACE, name.parse().unwrap())]);
-            remove_namespace(&mut headers, "team/shop/");
-            assert_eq!(parse_headers(&headers).is_ok(), is_root, "{name}");
+            let mut request = Request::get("/v1/a").header(NAMESPACE, name).body(()).unwrap();
+            remove_namespace(&mut request, "team/shop/", |_| false);
+            assert_eq!(parse_headers(request.headers()).is_ok(), is_root, "{name}");
+        }
+        for (uri, is_mounted, meant) in [
+            ("/v1/shop/a?b", false, "/v1/a?b"),
+            ("/v1/shop/a", true, "/v1/shop/a"),
+            ("/v1/shops/a", false, "/v1/shops/a"),
+        ] {
+            let mut request = Request::get(uri).body(()).unwrap();
+            remove_namespace(&mut request, "shop", |_| is_mounted);
+            assert_eq!(request.uri(), meant);
         }
     }
 

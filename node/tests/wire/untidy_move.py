@@ -131,6 +131,20 @@ def after_the_import(move: Move, logins: list[str]) -> None:
     equal(here.status("POST", "transit/decrypt/k", {"ciphertext": ciphertext}), 200, f"the new key after {report['left']}")
 
 
+def from_the_running_server(move: Move) -> None:
+    old = move.old
+    old.policy("bob's", {"old/*": ["deny"]})
+    accessor = old.mount("auth/apps", "approle")
+    for name, policy in [("fine", '"quoted"'), ("restricted", "bob's")]:
+        old.write(f"auth/apps/role/{name}", {"role_id": name, "bind_secret_id": False, "token_bound_cidrs": "127.0.0.1"})
+        entity = old.write("identity/entity", {"name": name, "policies": [policy]})["id"]
+        old.write("identity/entity-alias", {"name": name, "canonical_id": entity, "mount_accessor": accessor})
+    report = move.run(f"-from={old.address}").stdout
+    fine, restricted = (move.here.send("POST", "auth/apps/login", {"role_id": name}, token="") for name in ("fine", "restricted"))
+    check(fine.ok and "held back" in restricted.text, f"{fine.status_code} {restricted.status_code} after {report}")
+    check("identity/entity/" in str([one for one in move.here.read("sys/doctor")["findings"] if one["code"] == "held-back"]), "doctor's finding")
+
+
 def main(name: str) -> None:
     move = Move(OldServer(name))
     os.environ["TMPDIR"] = str(move.old.folder)
@@ -138,6 +152,7 @@ def main(name: str) -> None:
     fill_engines(move.old)
     the_node_ends_with_a_killed_rehearsal(move.old, verdicts(move))
     after_the_import(move, logins)
+    from_the_running_server(move)
 
 
 if PROGRAMS[sys.argv[1]]:

@@ -120,6 +120,17 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_request_that_may_have_acted_on_another_system_is_not_repeated() {
+        for (error, attempts) in [("refused", 2), (conclave_proto::wire::MAY_HAVE_TAKEN_EFFECT, 1)] {
+            let failed = Reply::json(502, &json!({ "errors": [error] }).to_string());
+            let server = Server::start([failed, Reply::json(200, "{}")]).await;
+            let client = Client::builder().address(server.address()).build().unwrap();
+            assert_eq!(client.send(Request::get("a")).await.is_ok(), attempts == 2);
+            assert_eq!(server.seen().len(), attempts);
+        }
+    }
+
+    #[tokio::test]
     async fn each_node_that_does_not_serve_is_named_with_its_reason() {
         let sealed = Server::start([Reply::json(503, r#"{"sealed":true}"#)]).await;
         let alone = r#"{"serving":false,"reasons":[{"message":"no majority"}]}"#;

@@ -1,6 +1,7 @@
 //! An import from a source server to a target server: counts what was imported, and lists what was not.
 
 pub mod journal;
+pub mod odd_policies;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -203,7 +204,14 @@ impl Importer {
 
     /// The data at a path of the source. `None`: there is none, or it cannot be read, which is reported.
     pub async fn read_source(&mut self, path: &str) -> Result<Option<Value>, Failure> {
-        let found = read(&self.from, Request::get(path)).await;
+        let mut found = read(&self.from, Request::get(path)).await;
+        if !self.is_stored()
+            && (path.starts_with("auth/") || path.starts_with("identity/"))
+            && let Ok(Some(item)) = &mut found
+            && let Err(error) = odd_policies::translate(self, path, item).await
+        {
+            found = Err(error);
+        }
         self.or_skip(path, found)
     }
 

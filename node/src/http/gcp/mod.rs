@@ -3,7 +3,7 @@
 mod grpc;
 mod service_account;
 
-use conclave_kernel::{MountTable, Reply};
+use conclave_kernel::Reply;
 use conclave_kv::gcp::Code;
 use conclave_kv::gcp::wire::{self, Asked};
 use conclave_proto::secret::Secret;
@@ -12,9 +12,10 @@ use hyper::{Method, Request};
 use serde_json::json;
 
 use super::bearer::{self, BODY_BYTES_MAX, Refused};
+use super::mounted::is_mounted;
 use super::wire_api::{Exchange, Responding};
 use crate::request_syntax::parse_query;
-use crate::service::{Service, known_mounts, plan};
+use crate::service::Service;
 
 /// The path in the audit records of requests that name no secret yet.
 const API: &str = "gcp:secretmanager";
@@ -29,20 +30,6 @@ pub fn is_requested<B>(request: &Request<B>, service: &Service) -> bool {
             || !(headers.contains_key(HEADER_TOKEN) || is_mounted(path, service));
     }
     path.starts_with(wire::SERVICE) && request.method() == Method::POST
-}
-
-/// By this node's state.
-fn is_mounted(path: &str, service: &Service) -> bool {
-    let Ok(cluster) = service.unsealed_cluster() else { return false };
-    let has_path = |table: &MountTable| table.resolve(path.trim_start_matches("/v1/")).is_some();
-    let found = plan::read_state(&cluster, |ctx| {
-        let revision = ctx.view.stamp(&MountTable::record_key(ctx.barrier))?.map(|stamp| stamp.revision);
-        match known_mounts(&cluster).filter(|table| Some(table.revision()) == revision) {
-            Some(table) => Ok(has_path(&table)),
-            None => Ok(has_path(&MountTable::load(ctx.view, ctx.barrier)?)),
-        }
-    });
-    found.unwrap_or(false)
 }
 
 pub fn answer(mut exchange: Exchange) -> Responding {
