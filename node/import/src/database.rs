@@ -5,6 +5,7 @@
 
 use conclave_client::Request;
 use conclave_toolkit::failure::Failure;
+use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 
 use crate::importer::{DIFFERS, Importer, read_item};
@@ -117,6 +118,13 @@ async fn connection(importer: &mut Importer, hold: &mut Hold<'_>, path: &str) ->
     let Some(source) = importer.read_source(path).await? else { return Ok(()) };
     let mut details = set_members(&source["connection_details"]);
     let mut advice = format!("conclave write {path} password=-");
+    // Vault shows `key=value` pairs as if they were the path of a URL.
+    if let Some(Value::String(url)) = details.get_mut("connection_url")
+        && url.split_once('=').is_some_and(|(key, _)| !key.contains(['/', ':', '@']))
+        && !url.contains(' ')
+    {
+        *url = percent_decode_str(url).decode_utf8_lossy().into_owned();
+    }
     if let Some(Value::String(url)) = details.get_mut("connection_url")
         && url.contains(REDACTED)
     {

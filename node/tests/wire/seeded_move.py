@@ -14,13 +14,12 @@ from wire import conclave
 
 
 def rights(server: Api, history: History, token: str) -> dict[str, object]:
-    """The values that a token can read, and whether it can be renewed. Empty: it is refused."""
+    """The values that a token can read, and whether it is accepted at all."""
     if server.status("GET", "auth/token/lookup-self", token=token) != 200:
         return {}
     answers = {path: server.send("GET", path, token=token) for path in history.readable}
     data = {path: answer.json()["data"] for path, answer in answers.items() if answer.ok}
-    renews = server.send("POST", "auth/token/renew-self", {}, token=token).ok
-    return {"renews": renews} | {path: value.get("data", value) for path, value in data.items()}
+    return {"accepted": True} | {path: value.get("data", value) for path, value in data.items()}
 
 
 def records_of(history: History, holder: str, token: str) -> list[str]:
@@ -51,6 +50,20 @@ def compare_credentials(move: Move, history: History, blockers: list[str]) -> in
         answers = [server.send("POST", login.path, login.body, token="") for server in (move.old, move.here)]
         kept_out += compare(login.holder, login.path, *(answer.json()["auth"]["client_token"] if answer.ok else "none" for answer in answers))
     return kept_out
+
+
+def compare_renewals(move: Move, history: History) -> None:
+    """Last, since the renewal of a JWT login there sets the entity's external groups back to those of that login."""
+    for token, holder in history.tokens.items():
+        theirs, ours = (server.send("POST", "auth/token/renew-self", {}, token=token) for server in (move.old, move.here))
+        # They take capitals in a user's policies for a change.
+        if "policies have changed" in theirs.text:
+            policies = move.old.send("GET", f"auth/userpass/users/{holder}").json().get("data", {}).get("token_policies", [])
+            if any(name != name.lower() for name in policies):
+                continue
+        # For a deleted user, they answer 204 and renew nothing.
+        if (theirs.status_code == 200) != (ours.status_code == 200):
+            check(False, f"a renewal of {holder}: {[(one.status_code, one.ok or one.text) for one in (theirs, ours)]}")
 
 
 def compare_engines(move: Move, history: History) -> None:
@@ -105,6 +118,7 @@ def main(name: str, seed: int) -> None:
         remove_blockers(move, history)
         print("Still left:", move.bring()["left"])
         compare_credentials(move, history, [])
+    compare_renewals(move, history)
     offboard_second_aliases(move, history)
     print(f"{len(history.tokens) + len(history.logins)} credentials, of which {kept_out} were kept out at first")
 

@@ -128,7 +128,11 @@ pub const AWS_CLIENT: &[Field] = &[
 pub const AWS_IDENTITY: &[Field] = &[
     same("iam_alias"),
     converted("iam_auth_metadata_handler", "iam_metadata", chosen_metadata),
-    ignored("ec2_alias ec2_auth_metadata_handler"),
+    // Terraform sets an empty list, and this server keeps no other.
+    converted("ec2_auth_metadata_handler", "ec2_metadata", |handler| {
+        if chosen_metadata(handler) == json!([]) { json!([]) } else { Value::Null }
+    }),
+    ignored("ec2_alias"),
 ];
 pub const AWS: &[Field] = &[
     same("role_id auth_type"),
