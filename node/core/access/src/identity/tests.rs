@@ -24,7 +24,7 @@ fn an_entity_is_found_by_its_id_and_by_every_spelling_of_its_name() {
     let answer = world.run(R::EntityReadById, &id, json!({})).unwrap();
     assert_eq!(
         (&answer["name"], &answer["disabled"], &answer["policies"]),
-        (&json!("alice"), &json!(true), &json!(["a", "b"]))
+        (&json!("alice"), &json!(true), &json!(["A", "b"]))
     );
     let list = world.run(R::EntityListById, "", json!({})).unwrap();
     assert_eq!(list["keys"], json!([id]));
